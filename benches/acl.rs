@@ -116,6 +116,7 @@ fn filled(secrets: &[String]) -> State {
             .apply(
                 index,
                 &Stamped {
+                    optional: Default::default(),
                     checksum: None,
                     at: Timestamp::default(),
                     command,

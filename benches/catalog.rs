@@ -148,6 +148,7 @@ impl Catalog {
             .apply(
                 self.index,
                 &Stamped {
+                    optional: Default::default(),
                     checksum: None,
                     at: Timestamp::default(),
                     command: Command::Catalog(command),

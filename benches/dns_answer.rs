@@ -104,6 +104,7 @@ impl Bench {
             self.state.apply(
                 index,
                 &Stamped {
+                    optional: Default::default(),
                     checksum: None,
                     at: Timestamp::default(),
                     command: Command::Catalog(command),

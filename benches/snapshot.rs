@@ -93,6 +93,7 @@ fn put(state: &mut State, index: u64, key: u64) {
     state.apply(
         index,
         &Stamped {
+            optional: Default::default(),
             checksum: None,
             at: Timestamp::from_unix_nanos(index),
             command,

@@ -180,6 +180,7 @@ static CATALOG: LazyLock<State> = LazyLock::new(|| {
             state.apply(
                 index,
                 &Stamped {
+                    optional: Default::default(),
                     checksum: None,
                     at: Timestamp::default(),
                     command: Command::Catalog(command),

@@ -23,6 +23,7 @@ pub fn run(input: &[u8]) {
         let (_, touched) = state.apply(
             index,
             &Stamped {
+                optional: Default::default(),
                 checksum: None,
                 at: Timestamp::from_unix_nanos(index),
                 command,

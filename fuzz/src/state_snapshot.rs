@@ -27,6 +27,7 @@ pub fn seeds() -> Vec<(&'static str, Vec<u8>)> {
         state.apply(
             index,
             &Stamped {
+                optional: Default::default(),
                 checksum: None,
                 at: Timestamp::from_unix_nanos(index),
                 command,

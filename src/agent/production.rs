@@ -1,5 +1,6 @@
 //! The agent as a process: tokio, signals, exit codes.
 
+mod audit_files;
 mod auto_reload;
 mod exit;
 mod log_file;
@@ -58,7 +59,13 @@ pub(crate) fn run_with_outputs(
         .map(|paths| FileStamps::of(paths, &config.tls));
     let log = logging::install(&config, outputs.clone());
     log.count_drops_in(outputs.dropped_lines());
+
     let exit = AgentExit::new(outputs.clone());
+    match outputs.audit_sink() {
+        Ok(sink) => sink.into_iter().for_each(|sink| log.audit_to(sink)),
+        Err(why) => return exit.finish(Err(StartError::Audit(why))),
+    }
+
     exit.clone().watch_panics();
     let on_panic = exit.clone();
     let supervisor = Supervisor::new(move |message| {

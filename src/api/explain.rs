@@ -22,6 +22,8 @@ pub enum ExplainSubject {
     Dns(String),
     /// Everything that endangers the datacenter, for `muster doctor`.
     Cluster,
+    /// What has happened within this time.
+    Timeline(std::time::Duration),
 }
 
 /// A request for a [`Diagnosis`].
@@ -93,6 +95,30 @@ pub struct Diagnosis {
     pub servers: Vec<ServerSummary>,
     /// The counters of the agent that answered, if `servers` is filled and it is a client agent.
     pub agent_load: Option<LoadCounters>,
+    /// For the timeline: what has happened, oldest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub events: Vec<TimelineEvent>,
+}
+
+/// One entry of the journal.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct TimelineEvent {
+    /// When the leader recorded it, in RFC 3339.
+    pub time: String,
+    /// The index at which it did.
+    pub index: u64,
+    /// A stable name for its kind, such as `election`.
+    pub kind: String,
+    /// What has happened. It may contain any characters of users' names.
+    pub summary: String,
+    /// The node that it is about.
+    pub node: Option<String>,
+    /// The service that it is about.
+    pub service: Option<String>,
+    /// The instance that it is about.
+    #[serde(rename = "ServiceID")]
+    pub service_id: Option<String>,
 }
 
 /// One server, as it describes itself.
@@ -112,6 +138,9 @@ pub struct ServerSummary {
     pub voter: bool,
     /// Whether it responded to this agent.
     pub reachable: bool,
+    /// Whether a server with another ID has taken its name.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub replaced: bool,
     /// Its release; empty if gossip does not know it.
     pub version: String,
     /// When it became the leader, in RFC 3339.

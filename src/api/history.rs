@@ -85,6 +85,8 @@ struct ChangeShape<'a> {
     key: &'a [u8],
     deleted: bool,
     entry: Option<EntryShape<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    author: Option<String>,
 }
 
 #[derive(Serialize)]
@@ -132,6 +134,7 @@ fn shape(change: &Change) -> ChangeShape<'_> {
         key: &change.key,
         deleted: entry.is_none(),
         entry,
+        author: change.optional.author.map(|it| it.to_string()),
     }
 }
 
@@ -228,6 +231,7 @@ mod tests {
             })
         });
         Arc::new(Change {
+            optional: Default::default(),
             index,
             at: Timestamp::from_unix_nanos(1_000_000_000),
             key,

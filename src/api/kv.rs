@@ -243,6 +243,18 @@ pub struct EntryShape<'a> {
     session: Option<SessionId>,
     create_index: u64,
     modify_index: u64,
+    #[serde(rename = "TTL", skip_serializing_if = "Option::is_none")]
+    ttl: Option<String>,
+}
+
+impl<'a> EntryShape<'a> {
+    /// With its TTL, which a client needs to write it again.
+    pub(crate) fn with_ttl(entry: &'a Entry) -> EntryShape<'a> {
+        EntryShape {
+            ttl: entry.ttl().map(crate::model::duration::format),
+            ..EntryShape::from(entry)
+        }
+    }
 }
 
 impl<'a> From<&'a Entry> for EntryShape<'a> {
@@ -264,6 +276,7 @@ impl<'a> From<&'a Entry> for EntryShape<'a> {
             session,
             create_index: *create_index,
             modify_index: *modify_index,
+            ttl: None,
         }
     }
 }

@@ -29,6 +29,10 @@ pub(super) const GROUPS: &[(&str, &str)] = &[
     ),
     ("acl token", "Manages ACL tokens."),
     (
+        "backup",
+        "Lists and recovers the states in a continuous backup.",
+    ),
+    (
         "bench",
         "Measures the throughput and latency of a Consul-compatible cluster.",
     ),
@@ -112,6 +116,7 @@ pub(super) fn commands() -> impl Iterator<Item = &'static CliCommand> + Clone {
         super::explain::COMMANDS,
         super::identity::COMMANDS,
         kv::COMMANDS,
+        super::backup::COMMANDS,
         super::migrate::COMMANDS,
         operator::COMMANDS,
         services::COMMANDS,

@@ -17,6 +17,8 @@ const TAG: FlagSpec = value(
     "A tag that the instances must have. May be repeated.",
 );
 
+const SINCE: FlagSpec = value("since", "duration", "How far to look back.").or("1h");
+
 pub(super) const COMMANDS: &[CliCommand] = &[
     CliCommand {
         name: DOCTOR,
@@ -72,6 +74,14 @@ pub(super) const COMMANDS: &[CliCommand] = &[
         flags: || [&[TAG, FORMAT], CLIENT_FLAGS, DATACENTER].concat(),
         action: Action::Report(|call| explain(call, "service", "NAME")),
     },
+    CliCommand {
+        name: "timeline",
+        arguments: "",
+        about: "Shows elections, failed nodes, removed instances, restores and repairs.",
+        example: "-since=24h",
+        flags: || [&[SINCE, FORMAT], CLIENT_FLAGS].concat(),
+        action: Action::Report(timeline),
+    },
 ];
 
 /// The label, the Nagios exit code and the ANSI colour of a severity.
@@ -104,6 +114,43 @@ fn doctor(call: &Invocation<'_>) -> CommandResult {
     })
 }
 
+fn timeline(call: &Invocation<'_>) -> CommandResult {
+    call.args.no_words()?;
+    call.args.duration("since")?;
+
+    let diagnosis = fetch(call, "timeline")?;
+    let code = u8::from(diagnosis.status != Severity::Ok);
+    if OutputFormat::of(&call.args)? == OutputFormat::Json {
+        return Ok(Report {
+            code,
+            ..show(call, &diagnosis)?
+        });
+    }
+
+    let mut rows = vec![header(["Time", "Index", "Event"])];
+    for event in &diagnosis.events {
+        let time = event.time.split(['.', 'Z']).next().unwrap_or_default();
+        rows.push([
+            format!("{time}Z"),
+            event.index.to_string(),
+            event.summary.clone(),
+        ]);
+    }
+    let events = if diagnosis.events.is_empty() {
+        String::new()
+    } else {
+        table(&rows) + "\n"
+    };
+
+    let rest = show(call, &diagnosis)?.out;
+    let rest = rest.strip_prefix(b"OK: ").unwrap_or(&rest);
+    Ok(Report {
+        out: [events.as_bytes(), rest].concat(),
+        code,
+        ..Report::default()
+    })
+}
+
 /// A failure of `doctor` itself, which a monitoring system must not take for a warning.
 pub(super) fn undiagnosed(failure: Report) -> Report {
     Report {
@@ -118,11 +165,15 @@ fn fetch(call: &Invocation<'_>, subject: &str) -> Result<Diagnosis, String> {
         QueryParams::default().with_server_flags(&call.args),
         |query, tag| query.with("tag", tag),
     );
+    let query = query.with_some("since", call.args.value("since"));
     let answer = call
         .client()?
         .send("GET", &format!("/v1/explain/{subject}"), query, Vec::new())
         .and_then(|response| match response.status {
             200 => decoded(&response.body),
+            404 if subject == "timeline" => {
+                Err("the agent has no timeline: it must run Muster 0.4.0 or later".to_owned())
+            }
             404 => Err(NO_ROUTE.to_owned()),
             _ => Err(unexpected(&response)),
         });
@@ -203,7 +254,9 @@ pub(super) fn server_table(servers: &[ServerSummary]) -> String {
         let fsync = server.fsync_micros.map_or("-".to_owned(), |micros| {
             format!("{:.1} ms", micros as f64 / 1_000.0)
         });
-        let link = if server.reachable || server.role == "unreachable" {
+        let link = if server.replaced {
+            " (old ID)"
+        } else if server.reachable || server.role == "unreachable" {
             ""
         } else {
             " (no link)"

@@ -3,6 +3,7 @@
 mod acl;
 mod agent;
 mod args;
+mod backup;
 mod bench;
 mod call;
 mod catalog;

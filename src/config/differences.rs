@@ -56,12 +56,6 @@ const MESH_KEYS: &str = "connect ports.grpc ports.sidecar ports.expose ports.pro
 /// Keys without effect by their beginnings, with impact, effect and advice. Other such keys are harmless.
 const MISSING: &[(&str, DifferenceImpact, &str, &str)] = &[
     (
-        "audit",
-        Unprotected,
-        "No audit log is written.",
-        "Log requests in a reverse proxy in front of the HTTP API.",
-    ),
-    (
         "server_rejoin_age_max",
         Unprotected,
         "A server rejoins its cluster however long it was down.",
@@ -88,8 +82,8 @@ const MISSING: &[(&str, DifferenceImpact, &str, &str)] = &[
     (
         "snapshot_agent",
         Lost,
-        "No snapshots are saved on a schedule.",
-        "Run 'muster snapshot save' from a timer.",
+        "This block saves no snapshots.",
+        "Set backup.dir on the servers, as docs/backup.md describes.",
     ),
     (
         "ui_dir ui_config.dir",
@@ -450,9 +444,9 @@ mod tests {
     #[test]
     fn the_worst_comes_first_and_a_feature_that_is_off_is_harmless() {
         check(
-            r#"disable_update_check = true start_join = ["a"] ui_dir = "a" audit { enabled = true } auto_encrypt { tls = true } bogus = 1"#,
+            r#"disable_update_check = true start_join = ["a"] ui_dir = "a" segment = "a" auto_encrypt { tls = true } bogus = 1"#,
             &[
-                (Unprotected, "audit"),
+                (Unprotected, "segment"),
                 (Lost, "ui_dir"),
                 (Changed, "start_join"),
                 (Harmless, "disable_update_check"),

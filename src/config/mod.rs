@@ -4,6 +4,8 @@
 mod acl;
 mod addresses;
 mod assemble;
+mod audit;
+mod backup;
 mod changed_keys;
 mod cluster;
 pub mod definition;
@@ -45,6 +47,8 @@ mod tests;
 mod tls_tests;
 
 pub use acl::{AclSettings, AgentTokenKind, DefaultPolicy, DownPolicy};
+pub use audit::AuditSinkSettings;
+pub use backup::BackupSettings;
 pub use changed_keys::{ChangedKeys, MergedSettings};
 pub use differences::{ConsulDifference, DifferenceImpact, consul_differences};
 pub use docker::{ContainerRules, DeregisterMode, DockerTuning};
@@ -176,6 +180,10 @@ pub struct Config {
     pub log_level: String,
     /// `log_json`.
     pub log_json: bool,
+    /// `audit`: the sinks of the audit log; none if it is off.
+    pub audit: Vec<AuditSinkSettings>,
+    /// `backup`; `None` without `backup.dir`, and on a client agent.
+    pub backup: Option<BackupSettings>,
     /// `log_file` and `enable_syslog`.
     pub log_outputs: LogOutputSettings,
     /// `service` and `services`, in source order.

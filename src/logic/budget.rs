@@ -281,6 +281,7 @@ mod tests {
         let mut state = State::default();
         for (index, (key, bytes)) in (1..).zip(keys) {
             let stamped = Stamped {
+                optional: Default::default(),
                 at: Timestamp::default(),
                 command: put(key, *bytes),
                 checksum: None,

@@ -3,6 +3,7 @@
 pub mod access;
 pub(crate) mod admission;
 pub mod antientropy;
+pub(crate) mod audit;
 pub mod autopilot;
 #[doc(hidden)]
 pub mod budget;

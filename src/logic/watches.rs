@@ -163,6 +163,7 @@ mod tests {
         state.apply(
             3,
             &Stamped {
+                optional: Default::default(),
                 checksum: None,
                 at: Timestamp::default(),
                 command: Command::Kv(put),

@@ -48,6 +48,8 @@ impl FormatLevel {
     pub(crate) const RENEWALS: FormatLevel = FormatLevel(5);
     /// Required to rehearse a migration, to fence Consul before the pause, and to take over from a backup.
     pub(crate) const STAGED_SWITCH: FormatLevel = FormatLevel(5);
+    /// Required for the journal, and for the authors of changes.
+    pub(crate) const JOURNAL: FormatLevel = FormatLevel(5);
     /// The newest level that comes into force as soon as all servers read it. In an upgraded cluster a
     /// later one waits until the upgrade is finalized.
     pub(crate) const LAST_IMMEDIATE: FormatLevel = FormatLevel(4);

@@ -93,6 +93,7 @@ pub(super) struct RaftInner<R: Runtime> {
     pub(super) meters: Arc<RaftMeters>,
     pub(super) integrity: Arc<Integrity<R>>,
     pub(super) observer: Option<Arc<dyn Observer>>,
+    pub(super) backup: Option<Arc<super::BackupFeed>>,
 }
 
 impl<R: Runtime> Raft<R> {
@@ -252,6 +253,11 @@ impl<R: Runtime> Raft<R> {
     /// Whether the disk has space for more entries.
     pub fn space(&self) -> DiskSpace {
         self.0.space.space()
+    }
+
+    /// The applied entries, if this server has a continuous backup.
+    pub(crate) fn backup_feed(&self) -> Option<&Arc<super::BackupFeed>> {
+        self.0.backup.as_ref()
     }
 
     /// Takes a snapshot and compacts the log now.

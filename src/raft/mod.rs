@@ -2,6 +2,7 @@
 
 mod active_format;
 mod async_runtime;
+mod backup_feed;
 mod catch_up;
 mod compaction;
 mod config;
@@ -43,6 +44,7 @@ mod wire;
 
 pub use active_format::ActiveFormat;
 pub use async_runtime::{RaftInstant, RaftRuntime, RaftWatch, Timeout};
+pub(crate) use backup_feed::{BackupFeed, LogStretch};
 pub use errors::{
     BootstrapError, ChangeError, LeaderHint, OpenError, ProposeError, ReadError, Retry,
     TransferError,

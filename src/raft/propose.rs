@@ -9,7 +9,7 @@ use super::setup::PROPOSALS;
 use super::types::{ProposalResponder, Types};
 use crate::logic::admission::WriteClass;
 use crate::model::simulation::{is_planted, takes_rare_turn};
-use crate::model::{FormatLevel, Index, codec};
+use crate::model::{AclId, FormatLevel, Index, codec};
 use crate::rpc::{FRAME_BYTES, transfer_time};
 use crate::runtime::{Elapsed, Runtime, timeout};
 use crate::state::acl::AclCommand;
@@ -45,13 +45,14 @@ impl<R: Runtime> Raft<R> {
     ///
     /// If the future is dropped, the command may still take effect.
     pub async fn propose(&self, command: Command) -> Result<(Index, Reply), ProposeError> {
-        self.propose_holding(command, None).await
+        self.propose_holding(command, None, None).await
     }
 
     /// The same, and keeps `reservation` until the entry is applied or discarded, even if the future is dropped.
     pub(crate) async fn propose_holding(
         &self,
         command: Command,
+        author: Option<AclId>,
         reservation: Option<Arc<dyn Send + Sync>>,
     ) -> Result<(Index, Reply), ProposeError> {
         // Deletes are accepted as long as any space is left, because that is how an operator frees some.
@@ -94,12 +95,9 @@ impl<R: Runtime> Raft<R> {
         let _under_way = ProposalInFlight::begin(&self.0.under_way, &command);
         let (kind, began) = (MeteredCommand::of(&command), R::now());
 
-        let mut stamped = Stamped {
-            at: R::wall(),
-            command,
-            checksum: None,
-        };
+        let mut stamped = Stamped::new(R::wall(), command);
         if self.0.published.format() >= FormatLevel::OPTIONAL_FIELDS {
+            stamped.optional.author = author;
             stamped.checksum = Some(checksum_of(&stamped));
         } else if !matches!(stamped.command, Command::Kv(_)) {
             // The leader applies the command in its memory, and followers what the entry's layout holds. Keys have no

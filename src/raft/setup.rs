@@ -76,6 +76,7 @@ impl<R: Runtime> Raft<R> {
         P: PeerCalls,
     {
         let safeguards = Safeguards {
+            backup: None,
             observer,
             incidents: Incidents::new::<R>(),
             wal: None,
@@ -100,6 +101,7 @@ impl<R: Runtime> Raft<R> {
                 source,
             })?;
         let observer = safeguards.observer.clone();
+        let backup = safeguards.backup.clone();
         let peers = PeerClient::new(setup.peers.clone());
         let integrity = Arc::new(Integrity::new(
             safeguards,
@@ -112,7 +114,8 @@ impl<R: Runtime> Raft<R> {
         let (machine, published) = StateMachine::restore(snapshots.clone(), newest, WAITERS);
         let machine = machine
             .observed_by(observer.clone())
-            .verified_by(integrity.clone());
+            .verified_by(integrity.clone())
+            .backed_up_by(backup.clone());
         let meters = machine.meters();
         setup.space.follow_format(published.active_format());
         let refused = |e: &dyn std::fmt::Display| OpenError::Refused(e.to_string());
@@ -170,6 +173,7 @@ impl<R: Runtime> Raft<R> {
             meters,
             integrity,
             observer,
+            backup,
         }));
         upkeep::start(&raft, (urgent, setup.peers), leading, setup.on_fatal)
             .await

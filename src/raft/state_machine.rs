@@ -1,5 +1,6 @@
 //! Applies committed entries to the state, and publishes views of it.
 
+use super::backup_feed::{BackupFeed, FedEntry};
 use super::integrity::Integrity;
 use super::meters::RaftMeters;
 use super::observe::{AppliedEntry, Observer};
@@ -7,10 +8,11 @@ use super::snapshot::{SnapshotFile, SnapshotStore, final_name};
 use super::types::{LogEntry, LogId, Payload, SnapshotMeta, StoredMembership, Types};
 use super::view::{PublishedViews, View};
 use crate::model::simulation::{is_at_bound, reached, takes_rare_turn};
-use crate::model::{Index, Touched};
+use crate::model::{Index, Timestamp, Touched};
 use crate::runtime::panics::applying;
 use crate::runtime::{Disk, Runtime, is_no_room, sleep};
 use crate::state::Command;
+use crate::state::backup::BackupStep;
 use crate::state::{Reply, Stamped, State};
 use futures_util::{Stream, TryStreamExt};
 use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine, Snapshot};
@@ -34,6 +36,7 @@ pub struct StateMachine<R: Runtime> {
     meters: Arc<RaftMeters>,
     observer: Option<Arc<dyn Observer>>,
     integrity: Option<Arc<Integrity<R>>>,
+    backup: Option<Arc<BackupFeed>>,
 }
 
 impl<R: Runtime> StateMachine<R> {
@@ -65,6 +68,7 @@ impl<R: Runtime> StateMachine<R> {
                 meters: Arc::default(),
                 observer: None,
                 integrity: None,
+                backup: None,
             },
             published,
         )
@@ -87,6 +91,32 @@ impl<R: Runtime> StateMachine<R> {
         self
     }
 
+    /// Reports the current state and all later entries to `backup`.
+    pub(super) fn backed_up_by(mut self, backup: Option<Arc<BackupFeed>>) -> StateMachine<R> {
+        self.backup = backup;
+        self.restart_backup();
+        self
+    }
+
+    fn restart_backup(&self) {
+        if let Some(backup) = &self.backup {
+            let term = self.last.map_or(0, |last| last.committed_leader_id().term);
+            let index = self.state.index_of(self.applied_index());
+            backup.start_from(term, index, &self.state);
+        }
+    }
+
+    fn back_up(&self, term: u64, log: Index, command: Option<(Timestamp, BackupStep<'_>)>) {
+        if let Some(backup) = &self.backup {
+            backup.push(FedEntry {
+                term,
+                index: self.state.index_of(log),
+                command,
+                state: &self.state,
+            });
+        }
+    }
+
     pub(super) fn applied_index(&self) -> Index {
         index_of::<R>(&self.last)
     }
@@ -100,6 +130,7 @@ impl<R: Runtime> StateMachine<R> {
     pub(super) fn replace_state(&mut self, state: State) -> State {
         let previous = std::mem::replace(&mut self.state, state);
         self.observe_installed();
+        self.restart_backup();
         self.published.republish(self.view());
         if let Some(integrity) = &self.integrity {
             integrity.note_new_state();
@@ -116,10 +147,19 @@ impl<R: Runtime> StateMachine<R> {
         self.last = Some(entry.log_id);
         let term = entry.log_id.committed_leader_id().term;
         match entry.payload {
-            Payload::<R>::Blank => self.observed(term, index, None, Reply::Done),
+            Payload::<R>::Blank => {
+                self.back_up(term, index, None);
+                self.observed(term, index, None, Reply::Done)
+            }
             Payload::<R>::Normal(stamped) => {
+                let step = self
+                    .backup
+                    .is_some()
+                    .then(|| self.state.backup_step(&stamped));
                 let (reply, changed) = self.state.apply(index, &stamped);
                 touched.merge(changed);
+                self.back_up(term, index, step.map(|step| (stamped.at, step)));
+
                 if let Some(observer) = &self.observer {
                     observer.alter(index, &stamped, &mut self.state);
                 }
@@ -137,6 +177,7 @@ impl<R: Runtime> StateMachine<R> {
                     membership.get_joint_config().len() > 1,
                 );
                 self.membership = StoredMembership::<R>::new(Some(entry.log_id), membership);
+                self.back_up(term, index, None);
                 self.observed(term, index, None, Reply::Done)
             }
         }
@@ -257,6 +298,10 @@ impl<R: Runtime> RaftStateMachine<Types<R>> for StateMachine<R> {
 
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder<R> {
         self.observe_snapshot();
+        // A restart applies only the entries after the snapshot again.
+        if let Some(backup) = &self.backup {
+            backup.hurry();
+        }
         SnapshotBuilder {
             meta: self.meta(),
             state: self.state.clone(),

@@ -11,6 +11,7 @@
 pub(crate) mod checked_file;
 mod command;
 mod disk;
+mod file_cursor;
 mod incidents;
 mod net;
 mod open_files;
@@ -27,6 +28,7 @@ pub mod watch;
 pub use command::{ProgramEnd, ProgramOutcome, ProgramSpec, shell};
 pub(crate) use disk::is_media_error;
 pub use disk::{Disk, DiskFile, FileSyncer, is_no_room, replace_file};
+pub(crate) use file_cursor::{FileCursor, FileHolder};
 pub(crate) use incidents::Incidents;
 pub use net::{TcpListener, TcpStream, UdpSocket, os_text};
 pub use open_files::OpenFiles;

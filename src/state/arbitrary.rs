@@ -211,6 +211,7 @@ pub(crate) fn an_acl_command() -> impl Strategy<Value = AclCommand> {
 fn an_order() -> impl Strategy<Value = WriteOrder> {
     (an_id(), 1u64..3, 1u64..9, vec(1u64..9, 0..3)).prop_map(|(node, life, number, open)| {
         WriteOrder {
+            optional: Default::default(),
             node,
             life,
             number,

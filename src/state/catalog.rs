@@ -1,6 +1,8 @@
 //! Applies catalog commands, which change nodes, service instances and checks together.
 
+use super::checks::SERF_HEALTH;
 use super::checks::{Check, CheckSpec};
+use super::journal::{JournalEvent, RemovalCause, bounded_text};
 use super::node_key::{NodeKey, fold};
 use super::nodes::{self, NameTaken, NodeChange, NodeSlot};
 use super::services::{CheckOwner, Service};
@@ -32,7 +34,10 @@ pub(super) fn apply(
     command: &CatalogCommand,
     touched: &mut Touched,
 ) -> Reply {
-    let mut change = CatalogEdit::new(state, at, touched);
+    apply_edit(CatalogEdit::new(state, at, touched), command)
+}
+
+fn apply_edit(mut change: CatalogEdit<'_>, command: &CatalogCommand) -> Reply {
     match command {
         CatalogCommand::Register {
             node,
@@ -69,7 +74,12 @@ pub(super) fn apply_ordered(
         reached("superseded-write", true);
         return reply;
     }
-    let reply = apply(state, at, command, touched);
+
+    let edit = CatalogEdit {
+        cause: order.optional.cause,
+        ..CatalogEdit::new(state, at, touched)
+    };
+    let reply = apply_edit(edit, command);
     if state.nodes.with_id(order.node).is_none() {
         state.fences.left(order.node, at.index);
     }
@@ -82,6 +92,8 @@ pub(super) struct CatalogEdit<'a> {
     at: AppliedAt,
     index: Index,
     touched: &'a mut Touched,
+    /// Why it removes instances, if it does.
+    cause: RemovalCause,
 }
 
 impl<'a> CatalogEdit<'a> {
@@ -95,6 +107,7 @@ impl<'a> CatalogEdit<'a> {
             at,
             index: at.index,
             touched,
+            cause: RemovalCause::Catalog,
         }
     }
 }
@@ -433,6 +446,19 @@ impl CatalogEdit<'_> {
                 .histories
                 .record(self.at.at, existing.as_deref(), &row);
         }
+        if row.id() == SERF_HEALTH {
+            let was_failed = existing
+                .as_ref()
+                .is_some_and(|old| old.status().is_critical());
+            let event = match (was_failed, row.status().is_critical()) {
+                (false, true) => Some(JournalEvent::NodeFailed(row.node().clone())),
+                (true, false) => Some(JournalEvent::NodeReturned(row.node().clone())),
+                (false, false) | (true, true) => None,
+            };
+            event
+                .into_iter()
+                .for_each(|it| self.state.journal.record(self.at, it));
+        }
         if let Some(old) = existing {
             old.release(&mut self.state.pools);
             self.state.checks.take(&old);
@@ -506,7 +532,15 @@ impl CatalogEdit<'_> {
     fn remove_node(&mut self, slot: &NodeSlot) {
         let folded = &slot.home.folded;
         let services: Vec<Arc<Service>> = self.state.services.on(folded).cloned().collect();
-        services.iter().for_each(|row| self.remove_service(row));
+        for row in &services {
+            self.journal_removal(row, RemovalCause::Node);
+            self.remove_service(row);
+        }
+        if self.state.checks.at(folded, SERF_HEALTH).is_some() {
+            let event = JournalEvent::NodeRemoved(slot.row.spec.name.clone());
+            self.state.journal.record(self.at, event);
+        }
+
         let checks: Vec<Arc<Check>> = self.state.checks.of(folded, "").cloned().collect();
         checks.iter().for_each(|row| self.remove_check(row));
         // Removing the checks already invalidated their sessions. These depend only on the node.
@@ -533,8 +567,19 @@ impl CatalogEdit<'_> {
             rows.iter().for_each(|row| self.remove_service(row));
         }
         if let Some(row) = self.state.services.at(&fold(node.as_str()), id).cloned() {
+            self.journal_removal(&row, self.cause);
             self.remove_service(&row);
         }
+    }
+
+    fn journal_removal(&mut self, row: &Service, cause: RemovalCause) {
+        let event = JournalEvent::InstanceRemoved {
+            node: row.node().clone(),
+            service: bounded_text(row.name()),
+            id: bounded_text(row.id()),
+            cause,
+        };
+        self.state.journal.record(self.at, event);
     }
 
     fn remove_service(&mut self, row: &Arc<Service>) {

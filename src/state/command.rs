@@ -5,6 +5,7 @@ use super::autopilot::AutopilotSettings;
 use super::checks::CheckSpec;
 use super::coordinates::Located;
 use super::identity::IdentityCommand;
+use super::journal::{JournalEvent, RemovalCause};
 use super::migration::MigrationCommand;
 use super::nodes::NodeSpec;
 use super::queries::QueryCommand;
@@ -12,8 +13,10 @@ use super::restore::RestoreCommand;
 use super::sessions::SessionCommand;
 use super::timers::Expiry;
 use super::txn::{TxnOp, TxnReply};
+use crate::model::codec::optional_fields;
 use crate::model::{
-    FormatLevel, Index, Key, LockToken, NodeId, NodeName, ServiceSpec, SessionId, Timestamp, octets,
+    AclId, FormatLevel, Index, Key, LockToken, NodeId, NodeName, ServiceSpec, SessionId, Timestamp,
+    octets,
 };
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -29,6 +32,28 @@ pub struct Stamped {
     /// The proposer's checksum of the other fields. The log entry carries it beside them.
     #[serde(skip)]
     pub checksum: Option<u32>,
+    /// What format level 5 has added.
+    pub optional: StampedFields,
+}
+
+optional_fields! {
+    /// The optional fields of a stamped command.
+    pub struct StampedFields {
+        /// The accessor of the token that has asked for a change of keys.
+        1 => pub(crate) author: Option<AclId>,
+    }
+}
+
+impl Stamped {
+    /// A command without a checksum or an author.
+    pub fn new(at: Timestamp, command: Command) -> Stamped {
+        Stamped {
+            at,
+            command,
+            checksum: None,
+            optional: StampedFields::default(),
+        }
+    }
 }
 
 /// One change to the replicated state.
@@ -90,6 +115,8 @@ pub enum Command {
     Identity(Box<IdentityCommand>),
     /// Leader-internal: a step of a live migration from Consul.
     Migration(Box<MigrationCommand>),
+    /// Server-internal: adds an entry to the journal. Returns [`Reply::Done`].
+    Journal(Box<JournalEvent>),
 }
 
 /// The position of a write among all writes of one agent.
@@ -108,6 +135,16 @@ pub struct WriteOrder {
     /// Older writes of the same `life` that were still awaited when this one was sent. None touches the same rows as
     /// this one. At most [`super::MAX_OPEN_WRITES`].
     pub open: Vec<u64>,
+    /// What format level 5 has added.
+    pub optional: WriteOrderFields,
+}
+
+optional_fields! {
+    /// The optional fields of an agent's write.
+    pub struct WriteOrderFields {
+        /// Why it removes an instance, if it does.
+        1 => pub(crate) cause: RemovalCause,
+    }
 }
 
 /// Precondition of a write.

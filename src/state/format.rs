@@ -24,6 +24,7 @@ impl Command {
             Command::Nothing | Command::Autopilot { .. } | Command::Locate(_) => FIRST,
             Command::Identity(command) => command.needs(),
             Command::Migration(command) => command.step.needs(),
+            Command::Journal(_) => FormatLevel::JOURNAL,
             Command::Kv(command) | Command::Fenced { then: command, .. } => command.needs(),
             Command::Sequence { write, .. } => write.needs().max(FormatLevel::new(2)),
             Command::Catalog(command) | Command::Ordered { command, .. } => command.needs(),
@@ -148,6 +149,7 @@ mod tests {
             state.apply(
                 index,
                 &Stamped {
+                    optional: Default::default(),
                     checksum: None,
                     at: Timestamp::default(),
                     command,

@@ -58,6 +58,7 @@ impl State {
             ("prepared queries", restored.queries == expected.queries),
             ("ACLs", restored.acl == expected.acl),
             ("identities", restored.identity == expected.identity),
+            ("journal", restored.journal == expected.journal),
             ("staged restores", restored.restoring == expected.restoring),
         ];
         let differing = tables.iter().find(|(_, is_equal)| !is_equal);

@@ -10,6 +10,8 @@ mod addresses;
 pub(crate) mod arbitrary;
 pub mod archive;
 pub mod autopilot;
+#[doc(hidden)]
+pub mod backup;
 mod catalog;
 pub mod checks;
 mod command;
@@ -19,6 +21,7 @@ mod format;
 pub mod identity;
 mod interner;
 mod invariants;
+pub mod journal;
 pub mod kv;
 pub mod migration;
 mod node_key;
@@ -39,7 +42,8 @@ mod write_order;
 
 pub use crate::model::Touched;
 pub use command::{
-    CatalogCommand, Command, Condition, KvCommand, NodeUpdate, Reply, Stamped, WriteOrder,
+    CatalogCommand, Command, Condition, KvCommand, NodeUpdate, Reply, Stamped, StampedFields,
+    WriteOrder, WriteOrderFields,
 };
 pub use queries::QueryCommand;
 pub use restore::RestoreCommand;
@@ -81,6 +85,7 @@ pub struct State {
     migration: Option<Arc<migration::Migration>>,
     lineage: restore::Lineage,
     cluster: Option<u64>,
+    journal: journal::ClusterJournal,
     format: FormatLevel,
     /// Boxed, since it exists only during a restore.
     restoring: Option<Box<restore::RestoreInProgress>>,
@@ -137,7 +142,9 @@ impl State {
             "commands are applied in the order of their indexes"
         );
         let (mut touched, catalog_index) = (Touched::default(), self.last_catalog_change());
+        let keys_before = self.kv.len();
         self.kv.history.turn(stamped.at);
+        self.kv.history.set_author(stamped.optional.author);
         let at = AppliedAt {
             index,
             at: stamped.at,
@@ -188,12 +195,17 @@ impl State {
                 self.cluster.get_or_insert(*id);
                 Reply::Done
             }
+            Command::Journal(event) => {
+                self.journal.record(at, (**event).clone());
+                Reply::Done
+            }
             Command::RaiseFormat(level) => {
                 self.note_format_of_birth(*level);
                 self.format = self.format.max(*level);
                 Reply::Done
             }
         };
+        self.note_deleted_keys(at, &stamped.command, keys_before);
         sessions::update_checks(self, at, &mut touched);
         self.clear_detached(
             crate::model::simulation::bound("large-delete", CLEARED_IN_PASSING, 0),
@@ -281,6 +293,11 @@ impl State {
             .max(self.sessions.index)
             .max(self.coordinates.index)
             .max(self.restored_at())
+    }
+
+    /// The timestamp of the last command that was applied since the state was loaded.
+    pub(crate) fn last_stamp(&self) -> Timestamp {
+        self.kv.history.now()
     }
 
     /// The ID that distinguishes clusters with the same datacenter name. A restore does not change it.

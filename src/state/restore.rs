@@ -6,6 +6,7 @@
 
 mod locks;
 
+use super::journal::JournalEvent;
 use super::snapshot::{Loader, SnapshotOrigin};
 use super::{AppliedAt, Reply, State, identity};
 use crate::model::codec::optional_fields;
@@ -299,6 +300,8 @@ impl State {
         // The format level describes this cluster's servers, not the restored data.
         state.format = self.format;
         state.cluster = self.cluster;
+        state.journal = self.journal.clone();
+        state.journal.record(applied, JournalEvent::Restored);
         identity::carry_over(self, &mut state, applied, touched);
 
         *self = state;

@@ -19,6 +19,7 @@ use super::autopilot::AutopilotRow;
 use super::checks::StoredHistory;
 use super::coordinates::Located;
 use super::identity::IdentityRow;
+use super::journal::JournalEntry;
 use super::kv::{Entry, TreeTombstone};
 use super::migration::Migration;
 use super::nodes::fold;
@@ -78,6 +79,8 @@ enum SnapshotSection {
     Identity(Vec<IdentityRow>, (Index, Index)),
     /// Not in archives.
     Migration(Arc<Migration>),
+    /// Not in archives.
+    Journal(Vec<Arc<JournalEntry>>),
 }
 
 impl SnapshotSection {
@@ -107,6 +110,7 @@ impl SnapshotSection {
                 .fold(FormatLevel::IDENTITY, FormatLevel::max),
             SnapshotSection::Migration(_) => FormatLevel::IDENTITY,
             SnapshotSection::TreeTombstones(_) => FormatLevel::SLICED_DELETES,
+            SnapshotSection::Journal(_) => FormatLevel::JOURNAL,
             SnapshotSection::Cluster(_) | SnapshotSection::AclReplication(_) => {
                 FormatLevel::FEDERATION
             }
@@ -149,6 +153,9 @@ impl State {
             .replication_sections()
             .map(SnapshotSection::AclReplication)
             .chain(self.cluster.map(SnapshotSection::Cluster));
+        let journal = batches(self.journal.entries().cloned(), |_| {
+            size_of::<JournalEntry>()
+        });
         let identity = batches(self.identity.rows(), |_| size_of::<IdentityRow>());
         // The empty batch carries the indexes of a table without rows.
         let identity = identity
@@ -164,6 +171,7 @@ impl State {
                 .chain(identity)
                 .chain(self.migration.clone().map(SnapshotSection::Migration))
                 .chain(histories)
+                .chain(journal.map(SnapshotSection::Journal))
                 .chain(lineage)
                 .chain(begun)
                 .chain(pieces),
@@ -173,6 +181,45 @@ impl State {
     /// The encoding for an archive: only the tables, without cluster-specific state.
     pub fn archived(&self) -> impl Iterator<Item = Vec<u8>> + '_ {
         framed(self.format, self.tables())
+    }
+
+    /// What a replay needs besides the archive of this state. Like the archive, it has none of the cluster's own secrets.
+    pub(super) fn replay_context(&self) -> Vec<u8> {
+        let migration = self.migration.as_deref().map(|migration| Migration {
+            source: Default::default(),
+            ..migration.clone()
+        });
+        let trees = Some(self.kv.tree_tombstones.clone()).filter(|trees| !trees.is_empty());
+
+        let sections = [
+            Some(SnapshotSection::Format(self.format)),
+            Some(SnapshotSection::Lineage(self.lineage.clone())),
+            trees.map(SnapshotSection::TreeTombstones),
+            self.cluster.map(SnapshotSection::Cluster),
+            migration.map(|it| SnapshotSection::Migration(Arc::new(it))),
+        ];
+        let replication = self
+            .acl
+            .replication_sections()
+            .map(SnapshotSection::AclReplication);
+
+        let sections = sections.into_iter().flatten().chain(replication);
+        sections
+            .flat_map(|section| frame(self.format, &section))
+            .collect()
+    }
+
+    /// Adds what [`State::replay_context`] wrote to the state of an archive.
+    pub(super) fn add_replay_context(&mut self, mut bytes: &[u8]) -> Result<(), CodecError> {
+        while !bytes.is_empty() {
+            let body = loader::body(bytes)?.ok_or_else(|| malformed("cut off"))?;
+            self.add(
+                codec::decode_compact(WHAT, VERSION, body)?,
+                SnapshotOrigin::Archive,
+            )?;
+            bytes = &bytes[4 + body.len()..];
+        }
+        Ok(())
     }
 
     fn tables(&self) -> impl Iterator<Item = SnapshotSection> + '_ {
@@ -265,6 +312,12 @@ impl State {
                 in_order(self.migration.replace(migration).is_none())
             }
             SnapshotSection::Cluster(id) => in_order(self.cluster.replace(id).is_none()),
+            SnapshotSection::Journal(entries) => {
+                entries
+                    .into_iter()
+                    .for_each(|entry| self.journal.push(entry));
+                Ok(())
+            }
             SnapshotSection::AclReplication(section) => {
                 in_order(Arc::make_mut(&mut self.acl).add_replication(section))
             }
@@ -438,6 +491,7 @@ mod tests {
             state.apply(
                 index,
                 &Stamped {
+                    optional: Default::default(),
                     checksum: None,
                     at: Timestamp::default(),
                     command,

@@ -12,6 +12,7 @@ fn apply(state: &mut State, index: Index, command: CatalogCommand) -> (Reply, Ve
     let (reply, touched) = state.apply(
         index,
         &Stamped {
+            optional: Default::default(),
             checksum: None,
             at: Timestamp::default(),
             command: Command::Catalog(command),
@@ -244,6 +245,7 @@ fn autopilots_settings_are_set_on_condition() {
         let (reply, touched) = state.apply(
             index,
             &Stamped {
+                optional: Default::default(),
                 checksum: None,
                 at: Timestamp::default(),
                 command: Command::Autopilot {
@@ -296,7 +298,7 @@ proptest! {
         let mut seconds = 0;
         for (index, (command, passed)) in (1..).zip(commands) {
             seconds += passed;
-            let stamped = Stamped { checksum: None, at: Timestamp::from_unix_nanos(seconds * 1_000_000_000), command };
+            let stamped = Stamped { optional: Default::default(), checksum: None, at: Timestamp::from_unix_nanos(seconds * 1_000_000_000), command };
             let done = one.apply(index, &stamped);
             // The other server restarts from a snapshot before every command.
             other = State::decode(&other.encode()).unwrap();

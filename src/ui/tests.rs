@@ -63,7 +63,7 @@ proptest! {
     ) {
         let mut state = State::default();
         for (command, index) in commands.into_iter().zip(1..) {
-            state.apply(index, &Stamped { checksum: None, at: Timestamp::default(), command });
+            state.apply(index, &Stamped { optional: Default::default(), checksum: None, at: Timestamp::default(), command });
         }
         let fetch = |source: &UiSource| match source {
             UiSource::Leader => UiValue::Leader(None),

@@ -119,6 +119,7 @@ impl<A: Agent> Cluster<A> {
             ));
         }
         world::with(|w| w.network.links = plan.links.clone());
+        world::with(|w| w.has_backups = plan.settings.contains_key("backup"));
         for (host, settings) in &plan.agent_settings {
             settings.iter().for_each(|(key, value)| {
                 crate::harness::script::configure(*host, key, value.clone())

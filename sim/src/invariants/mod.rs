@@ -8,6 +8,7 @@ pub mod agent_model;
 pub(crate) mod altered_state;
 pub mod api;
 pub mod availability;
+pub(crate) mod backups;
 mod blocking;
 pub(crate) mod bystander;
 pub mod catalog;

@@ -136,6 +136,7 @@ fn asked(command: &Command) -> impl Iterator<Item = (&Key, Change)> {
         | Command::Migration(_)
         | Command::RaiseFormat(_)
         | Command::NameCluster(_)
+        | Command::Journal(_)
         | Command::Acl(_)
         | Command::Sequence { .. } => None,
     };
@@ -168,6 +169,7 @@ fn is_checked(command: &Command) -> bool {
         | Command::Migration(_)
         | Command::RaiseFormat(_)
         | Command::NameCluster(_)
+        | Command::Journal(_)
         | Command::Acl(_)
         | Command::Sequence { .. } => false,
     }

@@ -264,6 +264,9 @@ impl Observer for ServerObserver {
             // Every state, entry and file could have raised an alarm.
             judged(false_alarm::ID, 1);
             entry.state.check_invariants();
+            if world::try_with(|w| w.has_backups).unwrap_or(false) {
+                super::backups::observe(entry.term, entry.index, entry.state);
+            }
             digest(&entry.state.encode())
         });
         let is_sampled =

@@ -191,6 +191,9 @@ pub(crate) const INVARIANTS: &[Invariant] = &[
     proven("F14-reverted-voter-abstains",
         "a server that is known to have lost acknowledged entries helps to elect nobody until it has them again, \
          also after a restart"),
+    proven("F15-backup-recovers",
+        "recovery from a server's continuous backup to a drawn index gives the archive of the state at that index, \
+         and after the faults every server's backup catches up"),
     proven("G2-slow-member-doubts-itself", "a slow member causes no live member to be declared dead"),
     proven("G4-living-stay-alive", "nor does one that was cut off"),
     proven("G6-no-resurrection", "stale gossip revives no member and lowers no incarnation"),

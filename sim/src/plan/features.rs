@@ -6,6 +6,9 @@ use crate::record::syntax::words;
 use crate::record::{Fault, Prng, Runbook};
 use serde_json::json;
 
+/// The `backup.dir` of generated plans, as a path on a simulated disk.
+pub(crate) const BACKUP_DIRECTORY: &str = "backups";
+
 /// Certificates are backdated by an hour, and join tokens last as long. Clocks must stay within that.
 const MAX_CLOCK_SKEW_MILLIS: i64 = 50 * 60 * 1_000;
 
@@ -159,6 +162,22 @@ impl Plan {
         }
     }
 
+    /// Gives the servers of some plans a continuous backup, with periods that end many times within the run.
+    pub(super) fn generate_backups(&mut self) {
+        let mut rng = Prng::new(self.seed, "backups", 0);
+
+        if rng.chance(300_000) {
+            let backup = json!({
+                "dir": format!("/{BACKUP_DIRECTORY}"),
+                "interval": rng.pick(&["5s", "20s", "1h"]),
+                "log_interval": rng.pick(&["1s", "3s"]),
+                "retain": rng.pick(&["10s", "168h"]),
+                "retain_bytes": rng.pick(&[50_000, 1 << 30]),
+            });
+            self.settings.insert("backup".to_owned(), backup);
+        }
+    }
+
     /// Drops the features that the manual does not support under the plan's faults, and the runbooks that needed them.
     pub(crate) fn drop_conflicts(&mut self) {
         let is_damaged = self.has_fault(|it| it.leaves_damage() || it.brings_outsiders());
@@ -182,6 +201,10 @@ impl Plan {
         // The previous release neither checksums its RPCs nor repairs its files.
         if is_damaged || self.has_fault(|it| matches!(it, Fault::FlipBits(_))) {
             self.older.clear();
+        }
+        // Its files would be among those that rot, and its archives could be of an altered state.
+        if is_damaged {
+            self.settings.remove("backup");
         }
         // The cluster would finalize while its older server is away, and lock it out.
         if !self.older.is_empty() && self.has_fault(Fault::removes_voter) {

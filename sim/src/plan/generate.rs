@@ -75,6 +75,7 @@ impl Plan {
         (profile.finish)(&mut plan, overrides);
 
         plan.generate_releases_and_periods(&runbooks);
+        plan.generate_backups();
         plan.generate_runbooks(&runbooks, profile.lasts);
         plan.drop_conflicts();
         plan

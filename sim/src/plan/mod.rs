@@ -6,7 +6,7 @@
 pub mod agent_config;
 pub mod catalog;
 pub mod fault_kind;
-mod features;
+pub(crate) mod features;
 mod file;
 mod generate;
 pub mod outsiders;

@@ -14,6 +14,10 @@ pub const BUGGIFY_POINTS: &[(&str, &str)] = &[
         "apply-batch",
         "committed entries are applied in several batches",
     ),
+    (
+        "backup-feed",
+        "a continuous backup falls behind, and starts again after a gap",
+    ),
     ("call-buffer", "RPCs wait for buffer space"),
     (
         "catalog-writes",

@@ -181,6 +181,7 @@ impl Applied {
             | Command::Migration(_)
             | Command::RaiseFormat(_)
             | Command::NameCluster(_)
+            | Command::Journal(_)
             | Command::Acl(_)
             | Command::Sequence { .. } => None,
         }

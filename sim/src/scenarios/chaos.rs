@@ -1,6 +1,7 @@
 //! The default scenario: a KV workload under random faults, then a recovery phase, then all checks.
 
 use crate::checker::{Action, Mode, Operation, Outcome, Verdict};
+use crate::harness::backups::recover_from_backups;
 use crate::harness::recovery::settle;
 use crate::harness::script::until;
 use crate::harness::workload::{self, HistoryRecorder};
@@ -130,6 +131,8 @@ pub async fn chaos(plan: Arc<Plan>) -> Findings {
     for user in users {
         user.await.expect("users' hosts have no faults");
     }
+    recover_from_backups(&cluster, &plan).await;
+
     let mut record = world::with(|w| w.take_record());
     record.recovery = Some(recovery);
     let history = recorder.take().into_record(&mut record);

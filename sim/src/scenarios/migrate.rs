@@ -36,9 +36,9 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// For each old server: enough to last until the fence is set.
 const DIRECT_WRITES: u32 = 300;
-/// Delays of the old cluster's disks. With the longer ones, a write that was authorized before the fence commits only
-/// after all the steps between the fence and the snapshot.
-const OLD_DISK_DELAYS_MS: [u64; 3] = [30, 150, 300];
+const OLD_DISK_DELAY: Duration = Duration::from_millis(60);
+/// Longer than all steps between the fence and the snapshot.
+const STALL_AT_FENCE: Duration = Duration::from_millis(600);
 /// More than may wait at the old cluster.
 const WATCHED_KEYS: u32 = 140;
 /// For a read from the cache of an agent that has just forwarded a read.
@@ -309,21 +309,23 @@ impl MigrationRun {
             for key in (0..if self.has_acls { DIRECT_WRITES } else { 0 })
                 .map(|number| format!("direct/{server}/{number}"))
             {
-                if !self
-                    .ask(server, &format!("PUT kv/{key}"), &json!({}))
+                match self
+                    .send(server, &format!("PUT kv/{key}"), Bytes::new())
                     .await
-                    .0
                 {
-                    break;
+                    Some((200, _)) => acknowledged.push(json!(key)),
+                    Some((403, _)) => {
+                        self.stall_old_disks().await;
+                        break;
+                    }
+                    _ => break,
                 }
-                acknowledged.push(json!(key));
             }
             acknowledged
         };
-        let delay = *Prng::new(self.seed, "migrate-disks", 0).pick(&OLD_DISK_DELAYS_MS);
         let slowed = OLD.map(|host| {
             self.cluster.faults.inject(
-                &Fault::SlowDisk(FaultTarget::At(host), Duration::from_millis(delay)),
+                &Fault::SlowDisk(FaultTarget::At(host), OLD_DISK_DELAY),
                 None,
             )
         });
@@ -350,6 +352,15 @@ impl MigrationRun {
             )),
             None => Ok(()),
         }
+    }
+
+    /// Keeps the writes that were authorized before the fence from committing for a while.
+    async fn stall_old_disks(&self) {
+        let faults = &self.cluster.faults;
+        let stalls = OLD.map(|host| faults.inject(&Fault::StallDisk(FaultTarget::At(host)), None));
+
+        KernelWait::after(STALL_AT_FENCE).await;
+        stalls.into_iter().for_each(|stall| faults.heal(stall));
     }
 
     /// Returns whether the abort came before the activation.

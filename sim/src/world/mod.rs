@@ -83,6 +83,8 @@ pub struct World {
     pub in_tls: bool,
     /// Whether ACLs deny by default, and agents and users have a token.
     pub with_acls: bool,
+    /// Whether the servers keep continuous backups.
+    pub has_backups: bool,
     /// The files outside the data directories, the same on every host.
     pub files: BTreeMap<std::path::PathBuf, Vec<u8>>,
     /// Extra configuration keys per host.
@@ -132,6 +134,7 @@ pub fn begin(seed: u64, text: Option<Box<dyn Write + Send>>) {
         archives: Archives::Ignored,
         encrypted: false,
         with_acls: false,
+        has_backups: false,
         in_tls: false,
         files: BTreeMap::new(),
         settings: BTreeMap::new(),

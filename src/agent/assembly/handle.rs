@@ -6,6 +6,7 @@ use crate::agent::assembly::identity::AgentIdentity;
 use crate::agent::assembly::member_tags::MemberTagState;
 use crate::agent::assembly::wan_pool::WanMemory;
 use crate::agent::cluster::archives::SnapshotArchives;
+use crate::agent::cluster::backup::ContinuousBackup;
 use crate::agent::cluster::bootstrap::Bootstrap;
 use crate::agent::cluster::identity_admin::ROOT_TAG;
 use crate::agent::cluster::requests::Router;
@@ -77,6 +78,8 @@ pub(crate) struct AgentInner<R: Runtime> {
     pub events: Arc<UserEventStore>,
     pub watches: Arc<ConfiguredWatches<R>>,
     pub archives: SnapshotArchives<R>,
+    pub join_error: Mutex<Option<String>>,
+    pub backup: Option<Arc<ContinuousBackup<R>>>,
     pub bootstrap: Arc<Bootstrap<R>>,
     /// DNS settings and counters.
     pub dns: Arc<dns::SharedDns>,
@@ -232,6 +235,9 @@ impl<R: Runtime> Agent<R> {
         tokio::join!(biased; self.local().rest(), OptionFuture::from(rpc_server));
         if let Some(raft) = self.raft() {
             raft.shutdown().await;
+        }
+        if let Some(backup) = &self.0.backup {
+            backup.finish().await;
         }
         self.lan().shutdown().await;
         if let Some(wan) = self.wan() {

@@ -21,12 +21,42 @@ const TIMEOUT: Duration = Duration::from_millis(1_500);
 /// How long heartbeats go on after a sign of trouble. An agent that reaches nobody probes only every 9 s.
 const AFTERMATH: Duration = Duration::from_secs(15);
 
+/// Warns of probes that only TCP answers. A single one is a lost datagram.
+#[derive(Default)]
+struct UdpWatch {
+    /// The start of the current period, and the count of such probes then.
+    since: Instant,
+    count_then: u64,
+    has_warned: bool,
+}
+
+impl UdpWatch {
+    const PERIOD: Duration = Duration::from_secs(60);
+    const MIN_PROBES: u64 = 3;
+
+    fn look(&mut self, now: Instant, count: u64) {
+        let probes = count - self.count_then;
+        if probes >= UdpWatch::MIN_PROBES && !self.has_warned {
+            self.has_warned = true;
+            tracing::warn!(
+                probes,
+                "gossip probes are answered only over TCP: UDP is blocked to or from a gossip port; 'muster doctor' names it"
+            );
+        }
+
+        if now.since(self.since) >= UdpWatch::PERIOD {
+            (self.since, self.count_then, self.has_warned) = (now, count, false);
+        }
+    }
+}
+
 impl<R: Runtime> Agent<R> {
     /// Runs until the agent stops.
     pub(super) async fn send_heartbeats(&self) {
         let mut unanswered_probes = 0;
         let mut needed_until = Instant::ZERO;
         let mut server = None;
+        let mut udp = UdpWatch::default();
 
         loop {
             let began = R::now();
@@ -36,6 +66,7 @@ impl<R: Runtime> Agent<R> {
                 needed_until = began + AFTERMATH;
             }
             unanswered_probes = unanswered;
+            udp.look(began, stats.probes_only_tcp);
 
             if began < needed_until && self.lan().local().status == MemberStatus::Alive {
                 server = self.send_heartbeat(server).await;

@@ -167,6 +167,29 @@ impl<R: Runtime> Agent<R> {
         pool: PoolKind,
         targets: &JoinTargets,
     ) -> Result<usize, JoinRefused> {
+        let joined = self.join_hosts(pool, targets).await;
+
+        if pool == PoolKind::Lan {
+            let error = joined.as_ref().err().map(ToString::to_string);
+            *self.0.join_error.lock().expect("no panic while held") = error;
+        }
+        joined
+    }
+
+    /// Why the last join of a configured address has failed, if it has.
+    pub(super) fn last_join_error(&self) -> Option<String> {
+        self.0
+            .join_error
+            .lock()
+            .expect("no panic while held")
+            .clone()
+    }
+
+    async fn join_hosts(
+        &self,
+        pool: PoolKind,
+        targets: &JoinTargets,
+    ) -> Result<usize, JoinRefused> {
         if targets.hosts.is_empty() {
             return Err(JoinRefused::new(targets.failures.join("; ")));
         }

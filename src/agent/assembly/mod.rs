@@ -11,6 +11,7 @@ mod explain;
 pub(crate) mod handle;
 mod heartbeats;
 pub(crate) mod identity;
+mod journal;
 mod listeners;
 pub(crate) mod member_tags;
 pub(crate) mod membership;

@@ -112,6 +112,7 @@ impl<R: Runtime> RaftStart<'_, R> {
             observer,
             incidents: self.incidents.clone(),
             wal: Some(wal.clone()),
+            backup: self.config.backup.is_some().then(Arc::default),
         };
 
         let opened = Raft::open_guarded(setup, safeguards).await;

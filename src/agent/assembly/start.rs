@@ -14,6 +14,7 @@ use crate::agent::assembly::wan_pool::WanMemory;
 use crate::agent::checks::ProbeSetting;
 use crate::agent::cluster::access::AccessControl;
 use crate::agent::cluster::archives::{SnapshotArchives, TemporaryFiles};
+use crate::agent::cluster::backup::{ContinuousBackup, check_backup_dir};
 use crate::agent::cluster::bootstrap::{Bootstrap, check_claim};
 use crate::agent::cluster::coordinates::send_coordinates;
 use crate::agent::cluster::leader::{LeaderDuties, LeaderState};
@@ -93,6 +94,13 @@ async fn open_agent<R: Runtime>(
     let settings = HttpSettings::from_config(&config)?;
     let DataDir { disk, node_id } = data_dir::open::<R>(path.clone(), &config).await?;
     check_claim(&disk)?;
+    if let Some(backup) = &config.backup {
+        let checked = check_backup_dir::<R>(backup).await;
+        checked.map_err(|source| StartError::BackupDir {
+            path: backup.dir.clone(),
+            source,
+        })?;
+    }
     crate::agent::cluster::federation::check_primary(&config, &disk).await?;
     check_filters(&config).map_err(StartError::Watch)?;
     check_scripts(&config, config.check_tuning.scripts)?;
@@ -211,11 +219,13 @@ async fn assemble<R: Runtime>(
         wan_memory: WanMemory::open(disk.clone()),
         cluster_choice,
         learning: Mutex::default(),
+        join_error: Mutex::default(),
         subscriptions,
         local,
         events,
         watches: Arc::new(watches),
         archives: SnapshotArchives::new(router.clone(), temp_files),
+        backup: ContinuousBackup::new(&router, node_id, &hooks.shell),
         bootstrap: Arc::new(Bootstrap::new(router.clone(), node_id, disk.clone())),
         router,
         dns,
@@ -278,7 +288,8 @@ impl<R: Runtime> Agent<R> {
         self.0
             .proxies
             .apply(listeners.proxies, &self.0.subscriptions);
-        let http = Http::<R, Agent<R>>::new(settings, self.clone());
+        let http =
+            Http::<R, Agent<R>>::audited(settings, self.clone(), self.0.hooks.log.audit_sink());
         self.0.http.get_or_init(|| Box::new(http.downgrade()));
         let config = self.config();
         let engine = docker_socket(config, &self.0.hooks).unwrap_or_else(|| USUAL_SOCKET.into());
@@ -322,6 +333,9 @@ impl<R: Runtime> Agent<R> {
     ) -> Result<(), StartError> {
         let agent = self.clone();
         self.keep(async move { agent.follow_members().await });
+        if let Some(backup) = self.0.backup.clone() {
+            self.keep(async move { backup.run().await });
+        }
         let agent = self.clone();
         self.keep(async move { agent.send_heartbeats().await });
         let agent = self.clone();
@@ -417,12 +431,15 @@ impl<R: Runtime> Agent<R> {
         Ok(())
     }
 
-    /// Starts a server's tasks that form its cluster and name it.
+    /// Starts a server's tasks that form its cluster, name it and keep its journal.
     fn start_bootstrap(&self, raft: &Raft<R>, disk: &R::Disk) {
         let config = self.config();
         let bootstrap = self.0.bootstrap.clone();
         bootstrap.set_join_pending(!config.start_join.is_empty() || !config.retry_join.is_empty());
         self.keep(async move { bootstrap.form_cluster().await });
+
+        let (agent, log) = (self.clone(), raft.clone());
+        self.keep(async move { agent.keep_journal(&log).await });
 
         let agent = self.clone();
         let raft = raft.clone();

@@ -16,6 +16,8 @@ mod tcp;
 mod tls;
 mod udp;
 
+pub(crate) use native::query_dns;
+
 pub use setting::ProbeSetting;
 
 use crate::agent::docker::Exec;

@@ -2,6 +2,7 @@
 
 pub(crate) mod access;
 pub(crate) mod archives;
+pub(crate) mod backup;
 pub(crate) mod bootstrap;
 pub(crate) mod cloud_client;
 pub(crate) mod coordinates;

@@ -4,6 +4,7 @@
 //! on its redirects.
 
 mod answer;
+mod audit;
 mod authorize;
 mod backend;
 mod body;
@@ -33,6 +34,7 @@ use crate::agent::support::connections::{
     Admission, AdmittedConnection, ConnectionActivity, ConnectionLimits, ConnectionSignal,
     Connections,
 };
+use crate::agent::support::log_stream::AuditSink;
 use crate::api::metrics::Metric;
 use crate::runtime::panics::contain;
 use crate::runtime::{
@@ -91,6 +93,7 @@ pub(crate) struct SharedHttp<B> {
     long_writes: Arc<tokio::sync::Semaphore>,
     wire: http1::Builder,
     web: Option<Arc<web::WebUi>>,
+    audit: Option<AuditSink>,
 }
 
 impl<R: Runtime, B: Backend> Clone for Http<R, B> {
@@ -105,6 +108,15 @@ impl<R: Runtime, B: Backend> Clone for Http<R, B> {
 impl<R: Runtime, B: Backend> Http<R, B> {
     /// Creates a server without listeners.
     pub fn new(settings: HttpSettings, backend: B) -> Http<R, B> {
+        Http::audited(settings, backend, None)
+    }
+
+    /// The same, with an audit log.
+    pub(crate) fn audited(
+        settings: HttpSettings,
+        backend: B,
+        audit: Option<AuditSink>,
+    ) -> Http<R, B> {
         let mut wire = http1::Builder::new();
         wire.title_case_headers(true)
             .auto_date_header(false)
@@ -127,6 +139,7 @@ impl<R: Runtime, B: Backend> Http<R, B> {
             documents: Arc::new(documents::Documents::new::<R>()),
             long_writes: Arc::new(tokio::sync::Semaphore::new(2 * R::cores())),
             wire,
+            audit,
             web: settings.ui.clone().map(web::WebUi::new::<R>),
             settings,
         };

@@ -1,7 +1,8 @@
 //! Takes a request from its head to its endpoint.
 
 use super::answer::AnswerBody;
-use super::authorize::{authorize, header_token, token};
+use super::audit::{RequestTrail, RequestWeight, log_request};
+use super::authorize::{Guard, authorize, header_token, token};
 use super::body::ApiBody;
 use super::endpoints::{self, RequestContext};
 use super::parking::may_wait;
@@ -40,10 +41,13 @@ pub(crate) async fn answer<R: Runtime, B: Backend>(
     let body = ApiBody::Left(body);
     let mut reply = match way(shared, &head.method, &head.uri) {
         _ if let Some(ui) = shared.web.as_ref().filter(|ui| ui.serves(&head)) => {
-            Box::pin(web::answer::<R, B>(
-                ui, shared, activity, client, &head, body,
-            ))
-            .await
+            let page = web::answer::<R, B>(ui, shared, activity, client, &head, body);
+            let reply = Box::pin(page).await;
+            // A form's writes have records of their own, with the token.
+            if head.method == Method::POST || reply.status() == StatusCode::FORBIDDEN {
+                record_unrouted::<R, B>(shared, client, &head, &reply);
+            }
+            reply
         }
         PathTarget::To { route, path } => {
             let reply = serve::<R, B>(shared, activity, client, route, &path, &head, body).await;
@@ -54,10 +58,12 @@ pub(crate) async fn answer<R: Runtime, B: Backend>(
             }
             reply
         }
-        PathTarget::Blocked => reply::text(
-            StatusCode::FORBIDDEN,
-            "Endpoint is blocked by agent configuration",
-        ),
+        PathTarget::Blocked => {
+            let text = "Endpoint is blocked by agent configuration";
+            let reply = reply::text(StatusCode::FORBIDDEN, text);
+            record_unrouted::<R, B>(shared, client, &head, &reply);
+            reply
+        }
         PathTarget::Elsewhere(path) => moved(&head.method, &path, head.uri.query()),
         PathTarget::Nowhere => reply::empty(StatusCode::NOT_FOUND),
         PathTarget::Malformed => reply::empty(StatusCode::BAD_REQUEST),
@@ -66,6 +72,7 @@ pub(crate) async fn answer<R: Runtime, B: Backend>(
         reply = finish::compress::<R>(reply).await;
     }
     let ended = R::now();
+    log_request(&head, client, reply.status(), ended.since(began));
     let acl = shared.backend.acl();
     let policy = if acl.enabled {
         acl.default_policy
@@ -89,6 +96,19 @@ pub(crate) async fn answer<R: Runtime, B: Backend>(
         AnswerBody::Stream(_) => {}
     }
     reply
+}
+
+/// Writes a request that has reached no endpoint of the API to the audit log.
+fn record_unrouted<R: Runtime, B>(
+    shared: &SharedHttp<B>,
+    client: IpAddr,
+    head: &Parts,
+    reply: &HttpReply,
+) {
+    if let Some(sink) = &shared.audit {
+        let path = head.uri.path().as_bytes();
+        RequestTrail::<R>::new(Some(sink), head, path, client, RequestWeight::Change).finish(reply);
+    }
 }
 
 /// Copies the head, which otherwise pins the whole buffer that it arrived in.
@@ -209,7 +229,27 @@ pub(super) async fn serve<R: Runtime, B: Backend>(
             .cloned()
     };
     let requester = Requester::from(given.and_then(Secret::given).or_else(default));
+
+    let weight = RequestWeight::of(route.endpoint, verb, &params);
+    let is_recorded = match weight {
+        RequestWeight::Read => false,
+        // A transaction may delete a prefix.
+        RequestWeight::Change => shared.audit.is_some() || route.endpoint == Endpoint::Txn,
+        RequestWeight::Notable => true,
+    };
+    let new_trail = || {
+        Box::new(RequestTrail::<R>::new(
+            shared.audit.as_ref(),
+            head,
+            path,
+            client,
+            weight,
+        ))
+    };
+    let trail = is_recorded.then(new_trail);
+
     let call = RequestContext {
+        notes: trail.as_ref().map(|trail| &trail.notes),
         requester: &requester,
         backend: &shared.backend,
         settings: &shared.settings,
@@ -225,11 +265,31 @@ pub(super) async fn serve<R: Runtime, B: Backend>(
         layout,
         peer: client,
     };
-    if let Err(error) = permit(&call, client).and_then(|()| check_stream(&call, route)) {
+    if let Some(trail) = &trail {
+        let request = Box::pin(execute::<R, B>(&call, route, need, head, body));
+        return Box::pin(trail.follow(&shared.backend, &requester, request)).await;
+    }
+
+    let reply = execute::<R, B>(&call, route, need, head, body).await;
+    if shared.audit.is_some() && reply.status() == StatusCode::FORBIDDEN {
+        let denied = std::future::ready(reply);
+        return Box::pin(new_trail().follow(&shared.backend, &requester, denied)).await;
+    }
+    reply
+}
+
+async fn execute<R: Runtime, B: Backend>(
+    call: &RequestContext<'_, B>,
+    route: &Route,
+    need: Guard,
+    head: &Parts,
+    body: ApiBody,
+) -> HttpReply {
+    if let Err(error) = permit(call, call.peer).and_then(|()| check_stream(call, route)) {
         return reply::refusal(error);
     }
-    let answered = match authorize(&call, need).await {
-        Ok(()) => endpoints::answer::<R, B>(route.endpoint, &call, body).await,
+    let answered = match authorize(call, need).await {
+        Ok(()) => endpoints::answer::<R, B>(route.endpoint, call, body).await,
         Err(error) => Err(error),
     };
     match answered {
@@ -241,7 +301,7 @@ pub(super) async fn serve<R: Runtime, B: Backend>(
                 None => reply::refusal(ApiError::rejected(error.text.into_owned())),
             }
         }
-        Err(error) => reply::refusal(Box::pin(explained(&shared.backend, error)).await),
+        Err(error) => reply::refusal(Box::pin(explained(call.backend, error)).await),
     }
 }
 

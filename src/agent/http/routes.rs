@@ -694,6 +694,11 @@ pub(super) static ROUTES: &[Route] = &[
         &[(Verb::Get, SERVICE_READ)],
     ),
     route(
+        "/v1/explain/timeline",
+        Endpoint::Explain,
+        &[(Verb::Get, NODE_READ)],
+    ),
+    route(
         "/v1/health/checks/",
         Endpoint::Health(HealthRoute::Checks),
         &[(Verb::Get, SERVICE_READ)],

@@ -20,6 +20,7 @@ pub(super) struct RotatingFile {
     dir: PathBuf,
     stem: String,
     extension: String,
+    mode: u32,
     current: Option<OpenLogFile>,
 }
 
@@ -46,9 +47,15 @@ impl RotatingFile {
                 .to_owned(),
             stem: path.file_stem().map_or_else(|| "consul".to_owned(), text),
             extension: path.extension().map_or_else(|| "log".to_owned(), text),
+            mode: 0o640,
             current: None,
             settings,
         }
+    }
+
+    /// Creates files with these permissions.
+    pub fn with_mode(self, mode: u32) -> RotatingFile {
+        RotatingFile { mode, ..self }
     }
 
     /// A line is never split across two files.
@@ -90,7 +97,7 @@ impl RotatingFile {
         let file = File::options()
             .append(true)
             .create(true)
-            .mode(0o640)
+            .mode(self.mode)
             .open(self.dir.join(&name))?;
         // A failed symlink or cleanup must not lose log lines.
         let _ = self.link_to(&name);

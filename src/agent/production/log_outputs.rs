@@ -3,10 +3,11 @@
 //! Each output has a queue and a thread of its own, so one that is stuck holds up neither the agent nor the others. One
 //! that fails is retried after a delay. Stderr reports the failure, and the number of lost lines.
 
+use super::audit_files;
 use super::log_file::RotatingFile;
 use super::log_queue::{LogQueue, QueuedLog};
 use super::syslog::SyslogSender;
-use crate::agent::support::log_stream::DroppedLines;
+use crate::agent::support::log_stream::{AuditSink, DroppedLines};
 use crate::agent::support::logging::json_line;
 use crate::config::Config;
 use crate::model::Instant;
@@ -34,6 +35,10 @@ pub(crate) struct LogOutputs {
     stdout: Option<Arc<LogQueue>>,
     /// The log file and syslog, with their labels in the metric.
     further: Vec<(&'static str, Arc<LogQueue>)>,
+    /// The sinks of the audit log, which get no other lines.
+    audit: Vec<Arc<LogQueue>>,
+    /// Why one of them could not be opened.
+    audit_error: Option<String>,
     is_json: bool,
 }
 
@@ -44,6 +49,8 @@ impl LogOutputs {
             stderr: Arc::default(),
             stdout: None,
             further: Vec::new(),
+            audit: Vec::new(),
+            audit_error: None,
             is_json,
         };
         outputs.start_writer("stderr", outputs.stderr.clone(), LogOutput::stderr);
@@ -79,6 +86,14 @@ impl LogOutputs {
                 let mut syslog = SyslogSender::new(settings);
                 LogOutput::new(name, PAUSE, move |line, level| syslog.write(line, level))
             });
+        }
+
+        let dropped = Arc::default();
+        for sink in &config.audit {
+            match audit_files::start(sink, Arc::clone(&dropped)) {
+                Ok(queue) => outputs.audit.push(queue),
+                Err(error) => outputs.audit_error = Some(error),
+            }
         }
 
         outputs
@@ -163,8 +178,24 @@ impl LogOutputs {
 
     pub(super) fn dropped_lines(&self) -> DroppedLines {
         self.queues()
+            .chain(self.audit.first().map(|queue| ("audit", queue)))
             .map(|(label, queue)| (label, queue.dropped.clone()))
             .collect()
+    }
+
+    /// The audit log, if there is one. Fails if a sink could not be opened.
+    pub(super) fn audit_sink(&self) -> Result<Option<AuditSink>, String> {
+        if let Some(error) = &self.audit_error {
+            return Err(error.clone());
+        }
+
+        let queues = self.audit.clone();
+        let sink: AuditSink = Arc::new(move |line| {
+            for queue in &queues {
+                queue.offer(line.clone(), Level::INFO);
+            }
+        });
+        Ok(Some(sink).filter(|_| !self.audit.is_empty()))
     }
 
     /// Writes a banner to stdout.
@@ -208,8 +239,8 @@ impl LogOutputs {
         for (_, queue) in self.queues() {
             queue.flush(deadline);
         }
-        if let Some(stdout) = &self.stdout {
-            stdout.flush(deadline);
+        for queue in self.stdout.iter().chain(&self.audit) {
+            queue.flush(deadline);
         }
     }
 }

@@ -59,6 +59,14 @@ impl LogBacklog {
 }
 
 impl LogQueue {
+    /// A queue that counts its lost lines in `dropped`.
+    pub fn counting_in(dropped: Arc<AtomicU64>) -> LogQueue {
+        LogQueue {
+            dropped,
+            ..LogQueue::default()
+        }
+    }
+
     /// Queues a line, or drops it if the queue is full. It never waits for the output.
     pub fn offer(&self, line: Arc<[u8]>, level: Level) {
         let mut backlog = self.lock();
@@ -68,9 +76,12 @@ impl LogQueue {
             Some(QueuedLog::Gap(count)) if bytes >= RESUME_BYTES => *count += 1,
             _ if bytes >= MAX_BYTES => backlog.push(QueuedLog::Gap(1)),
             _ => {
+                let was_empty = backlog.entries.is_empty();
                 backlog.push(QueuedLog::Line(line, level));
                 drop(backlog);
-                self.filled.notify_one();
+                if was_empty {
+                    self.filled.notify_one();
+                }
                 return;
             }
         }
@@ -99,7 +110,26 @@ impl LogQueue {
         drop(backlog);
 
         write(entry, now);
+        self.finish_write();
+    }
 
+    /// Waits for an entry, and passes all that are queued to `write`.
+    pub fn write_all(&self, write: impl FnOnce(VecDeque<QueuedLog>)) {
+        let is_empty = |backlog: &mut LogBacklog| backlog.entries.is_empty();
+        drop(self.filled.wait_while(self.lock(), is_empty));
+
+        let now = Tokio::now();
+        let mut backlog = self.lock();
+        let entries = std::mem::take(&mut backlog.entries);
+        backlog.bytes = 0;
+        backlog.writing_since = Some(now);
+        drop(backlog);
+
+        write(entries);
+        self.finish_write();
+    }
+
+    fn finish_write(&self) {
         let mut backlog = self.lock();
         backlog.writing_since = None;
         if backlog.entries.is_empty() {

@@ -513,6 +513,7 @@ mod tests {
                 checks: Vec::new(),
             };
             let order = WriteOrder {
+                optional: Default::default(),
                 node: by,
                 life: 1,
                 number: 1,

@@ -18,6 +18,9 @@ const MAX_READERS: usize = 64;
 /// The name of each output of the process's logger, with the number of lines that it has lost.
 pub(crate) type DroppedLines = Vec<(&'static str, Arc<AtomicU64>)>;
 
+/// Queues one line of the audit log, and never waits.
+pub(crate) type AuditSink = Arc<dyn Fn(Arc<[u8]>) + Send + Sync>;
+
 /// Applies level changes to the process's logger.
 pub(crate) trait LogWriter: Send + Sync {
     /// Sets the level of the agent's own log.
@@ -34,6 +37,7 @@ pub struct LogStream(Arc<SharedLogStream>);
 struct SharedLogStream {
     writer: OnceLock<Box<dyn LogWriter>>,
     dropped: OnceLock<DroppedLines>,
+    audit: OnceLock<AuditSink>,
     /// The level of the agent's own log, once set. Held while the writer is updated.
     level: Mutex<Option<Level>>,
     readers: Mutex<Readers>,
@@ -73,6 +77,15 @@ impl LogStream {
     /// Installs the counters of [`metrics`](LogStream::metrics). Later calls are ignored.
     pub(crate) fn count_drops_in(&self, counters: DroppedLines) {
         let _ = self.0.dropped.set(counters);
+    }
+
+    /// Installs the audit log. Later calls are ignored.
+    pub(crate) fn audit_to(&self, sink: AuditSink) {
+        let _ = self.0.audit.set(sink);
+    }
+
+    pub(crate) fn audit_sink(&self) -> Option<AuditSink> {
+        self.0.audit.get().cloned()
     }
 
     pub(crate) fn metrics(&self) -> impl Iterator<Item = Metric> {

@@ -137,6 +137,17 @@ pub enum StartError {
     /// The agent cannot get or use its credentials, or its node was revoked.
     #[error("{0}")]
     Identity(String),
+    /// A sink of the audit log cannot be opened.
+    #[error("{0}")]
+    Audit(String),
+    /// No file can be created in `backup.dir`.
+    #[error("backup.dir {path}: {source}: make it a directory that this user can write to")]
+    BackupDir {
+        /// The directory.
+        path: std::path::PathBuf,
+        /// The error from the operating system.
+        source: std::io::Error,
+    },
 }
 
 /// The agent rejected a definition from a configuration file.

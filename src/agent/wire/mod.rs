@@ -708,6 +708,7 @@ mod tests {
         state.apply(
             1,
             &crate::state::Stamped {
+                optional: Default::default(),
                 checksum: None,
                 at: Default::default(),
                 command: Command::Catalog(register),

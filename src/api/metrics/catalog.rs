@@ -86,7 +86,7 @@ const METRICS: &[(&str, MetricKind, &str, &str)] = &[
         "agent.log.dropped",
         Counter,
         "output",
-        "Log lines that stderr, the file or syslog lacks, because it was stuck or failed.",
+        "Lines that stderr, the log file, syslog or the audit log lacks, because it was stuck or failed.",
     ),
     (
         "agent.reloads",
@@ -183,6 +183,30 @@ const METRICS: &[(&str, MetricKind, &str, &str)] = &[
         Gauge,
         "",
         "1 if all servers are healthy. On the leader only.",
+    ),
+    (
+        "backup.age",
+        Gauge,
+        "",
+        "With backup.dir: seconds since the last time that this server's backup can recover, or since the start.",
+    ),
+    (
+        "backup.failures",
+        Counter,
+        "task",
+        "Rounds in which a log file or an archive could not be written, or a file not be shipped.",
+    ),
+    (
+        "backup.gaps",
+        Gauge,
+        "",
+        "Gaps in this server's backup files.",
+    ),
+    (
+        "backup.unshipped",
+        Gauge,
+        "",
+        "Backup files that backup.ship_command has not shipped yet.",
     ),
     (
         "cache.bypass",

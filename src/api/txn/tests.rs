@@ -200,6 +200,7 @@ fn an_instance_without_tags_has_null_for_them() {
     let (Reply::Txn(done), _) = state.apply(
         1,
         &Stamped {
+            optional: Default::default(),
             checksum: None,
             at: Timestamp::default(),
             command: Command::Txn(ops(body)),

@@ -26,6 +26,8 @@ struct KeyChange {
     time: String,
     deleted: bool,
     entry: Option<serde_json::Value>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    author: Option<String>,
 }
 
 /// Prints a key's retained changes, oldest first.
@@ -67,7 +69,12 @@ fn pretty(history: &KeyHistory) -> String {
             ),
             Some(_) => String::new(),
         };
-        out += &format!("{:<12}{}  {}\n", change.index, change.time, visible(&value));
+        let author = change
+            .author
+            .as_ref()
+            .map(|it| format!("  (by {})", visible(it)));
+        let (value, author) = (visible(&value), author.unwrap_or_default());
+        out += &format!("{:<12}{}  {value}{author}\n", change.index, change.time);
     }
     out + &format!(
         "History is kept from index {} to {}\n",

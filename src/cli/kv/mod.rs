@@ -6,11 +6,15 @@ pub(super) mod get;
 pub(super) mod history;
 pub(super) mod import;
 pub(super) mod put;
+pub(super) mod restore;
 pub(super) mod rollback;
 
 use super::args::{FlagSpec, value};
+use super::backup::TARGET_FLAGS;
 use super::call::{Action, CliCommand, Invocation};
-use super::client::{CLIENT_FLAGS, Client, QueryParams, SERVER_FLAGS, decoded, path, unexpected};
+use super::client::{
+    CLIENT_FLAGS, Client, DATACENTER, QueryParams, SERVER_FLAGS, decoded, path, unexpected,
+};
 use super::files::{MAX_INPUT_BYTES, read_file};
 use crate::api::from_base64;
 use base64::engine::general_purpose::STANDARD;
@@ -66,6 +70,14 @@ pub(super) const COMMANDS: &[CliCommand] = &[
         action: Action::Report(put::run),
     },
     CliCommand {
+        name: "kv restore",
+        arguments: "PREFIX",
+        about: "Brings the keys with a prefix back from a snapshot, a backup or their history.",
+        example: "-from=backup.snap app/",
+        flags: || [restore::FLAGS, TARGET_FLAGS, CLIENT_FLAGS, DATACENTER].concat(),
+        action: Action::Report(restore::run),
+    },
+    CliCommand {
         name: "kv rollback",
         arguments: "KEY",
         about: "Restores a key to its value at an earlier index.",
@@ -93,10 +105,16 @@ struct KvPair {
     modify_index: u64,
     #[serde(default)]
     session: Option<String>,
+    #[serde(default, rename = "TTL", skip_serializing)]
+    ttl: Option<String>,
     value: Option<String>,
 }
 
 impl KvPair {
+    fn is_locked(&self) -> bool {
+        self.session.as_ref().is_some_and(|id| !id.is_empty())
+    }
+
     fn value(&self) -> Result<Vec<u8>, String> {
         let text = self.value.as_deref().unwrap_or("");
         from_base64(text).map_err(|at| {

@@ -1,5 +1,6 @@
 //! `snapshot`: backups of the cluster state.
 
+pub(super) mod decode;
 pub(super) mod inspect;
 pub(super) mod restore;
 pub(super) mod save;
@@ -7,12 +8,21 @@ pub(super) mod save;
 use super::call::{Action, CliCommand};
 use super::client::{CLIENT_FLAGS, SERVER_FLAGS};
 use crate::logic::consul::{ConsulSnapshot, ImportAction, ImportReport, import_archive};
+use crate::state::StateRows;
 use crate::state::archive::{ArchiveError, ArchiveReader, Meta, TableSize, Tally};
 use crate::state::kv::Entry;
 use std::fs::File;
 use std::io::{BufReader, ErrorKind, Read};
 
 pub(super) const COMMANDS: &[CliCommand] = &[
+    CliCommand {
+        name: "snapshot decode",
+        arguments: "FILE",
+        about: "Prints the rows of a snapshot file as JSON lines, secrets included.",
+        example: "backup.snap",
+        flags: Vec::new,
+        action: Action::Report(decode::run),
+    },
     CliCommand {
         name: "snapshot inspect",
         arguments: "FILE",
@@ -44,6 +54,21 @@ const PIECE: usize = 1 << 20;
 
 fn open(file: &str) -> Result<File, String> {
     File::open(file).map_err(|e| format!("Error opening snapshot file: {file}: {e}"))
+}
+
+/// The verified rows of an archive. Of Consul's, those that Muster can import.
+pub(super) fn load(file: &str) -> Result<(Meta, StateRows), String> {
+    let damaged = |error: ArchiveError| format!("Error reading snapshot: {file}: {error}");
+
+    let reader =
+        ArchiveReader::open(BufReader::with_capacity(PIECE, open(file)?)).map_err(damaged)?;
+    let meta = reader.meta().clone();
+    let rows = if meta.is_consul() {
+        import_archive(reader).map_err(damaged)?.rows
+    } else {
+        reader.load().map_err(damaged)?.rows()
+    };
+    Ok((meta, rows))
 }
 
 /// Reads and verifies a whole archive in chunks, calling `each` for every key. Only Consul's has a report.

@@ -355,6 +355,43 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "how long a new server must be healthy to become a voter",
     ),
     later("autopilot.upgrade_version_tag", Text),
+    used(
+        "audit",
+        Open,
+        "",
+        "the [audit log](audit.md): `enabled`, and a `sink` for each file",
+    ),
+    used(
+        "backup.dir",
+        Text,
+        "",
+        "directory of a server's [continuous backup](backup.md)",
+    ),
+    used("backup.interval", Span, "1h", "time between archives"),
+    used(
+        "backup.log_interval",
+        Span,
+        "30s",
+        "time between log files; the most that a lost server's backup lacks",
+    ),
+    used(
+        "backup.retain",
+        Span,
+        "168h",
+        "how far back a recovery can go",
+    ),
+    used(
+        "backup.retain_bytes",
+        Int,
+        "10737418240",
+        "size limit of the cluster's files in the directory; the newest chain is always kept",
+    ),
+    used(
+        "backup.ship_command",
+        Text,
+        "",
+        "shell command that copies `$MUSTER_BACKUP_FILE` elsewhere",
+    ),
     live(
         "cache.entry_fetch_max_burst",
         Int,

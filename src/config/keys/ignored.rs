@@ -72,7 +72,6 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "address of the [statsd](metrics.md#statsd-and-dogstatsd) server",
     ),
     later("telemetry.statsite_address", Text),
-    later("audit", Open),
     later("cloud", Open),
     later("config_entries", Open),
     later("connect", Open),

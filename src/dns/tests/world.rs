@@ -149,6 +149,7 @@ impl World {
         self.state.apply(
             self.index,
             &Stamped {
+                optional: Default::default(),
                 checksum: None,
                 at: Timestamp::default(),
                 command: Command::Query(QueryCommand::Create { id, query }),
@@ -167,6 +168,7 @@ impl World {
         self.state.apply(
             self.index,
             &Stamped {
+                optional: Default::default(),
                 checksum: None,
                 at: Timestamp::default(),
                 command: Command::Catalog(command),

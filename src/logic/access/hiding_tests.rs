@@ -229,6 +229,7 @@ fn apply(state: &mut State, command: Command) {
     state.apply(
         state.last_change() + 1,
         &Stamped {
+            optional: Default::default(),
             checksum: None,
             at: Timestamp::default(),
             command,

@@ -77,9 +77,24 @@ impl RestrictedRead<'_> {
                 | AclQuery::Auth(AuthQuery::TokenOf(..)),
             ) => query.answer(state),
             Query::LastChange | Query::Trust => query.answer(state),
-            Query::KvGet { key } | Query::KvAt { key, .. } | Query::KvHistory { key } => {
+            Query::KvGet { key } | Query::KvAt { key, .. } => {
                 rights.require(Resource::Key.read(), &**key)?;
                 query.answer(state)
+            }
+            Query::KvHistory { key } => {
+                rights.require(Resource::Key.read(), &**key)?;
+
+                let mut answer = query.answer(state);
+                if rights.allows(Resource::Acl.read(), "")
+                    && let Rows::Changes { changes, .. } = &mut *answer.rows
+                {
+                    let history = state.kv().history();
+                    *changes = changes
+                        .drain(..)
+                        .map(|it| history.with_author(it))
+                        .collect();
+                }
+                answer
             }
             // The index of a key list covers only visible keys, so hidden changes do not wake blocking queries.
             Query::KvList { prefix } => self

@@ -44,6 +44,7 @@ fn apply(state: &mut State, command: Command) {
         .apply(
             state.last_change() + 1,
             &Stamped {
+                optional: Default::default(),
                 checksum: None,
                 at: Timestamp::default(),
                 command,
@@ -180,7 +181,7 @@ proptest! {
         for (index, command) in (1..).zip(commands) {
             let is_bootstrap = matches!(command, Command::Acl(AclCommand::Bootstrap { .. }));
             let (allowed, before) = (authorize_write(&command, &state, &reader).is_ok(), state.clone());
-            state.apply(index, &Stamped { checksum: None, at: Timestamp::default(), command });
+            state.apply(index, &Stamped { optional: Default::default(), checksum: None, at: Timestamp::default(), command });
             assert!(!allowed || is_bootstrap || state == before);
         }
     }
@@ -397,7 +398,7 @@ proptest! {
         let mut states = vec![State::default()];
         for (command, index) in commands.into_iter().zip(1..) {
             let mut state = states[states.len() - 1].clone();
-            state.apply(index, &Stamped { checksum: None, at: Timestamp::default(), command });
+            state.apply(index, &Stamped { optional: Default::default(), checksum: None, at: Timestamp::default(), command });
             states.push(state);
         }
         let choices = [
@@ -539,6 +540,7 @@ fn a_filter_over_the_catalog_visits_the_changed_node_until_that_is_forgotten() {
     state.apply(
         state.last_change() + 1,
         &Stamped {
+            optional: Default::default(),
             checksum: None,
             at: Timestamp::default(),
             command: Command::Txn(ops),
@@ -612,6 +614,7 @@ fn a_list_from_before_a_restore_is_not_updated() {
             .apply(
                 log,
                 &Stamped {
+                    optional: Default::default(),
                     checksum: None,
                     at: Timestamp::default(),
                     command: Command::Restore(step),
@@ -632,6 +635,7 @@ fn a_list_from_before_a_restore_is_not_updated() {
     state.apply(
         4_000,
         &Stamped {
+            optional: Default::default(),
             checksum: None,
             at: Timestamp::default(),
             command: tagged(7, 20, "primary"),

@@ -97,6 +97,7 @@ pub fn authorize_write(
         | Command::Migration(_)
         | Command::RaiseFormat(_)
         | Command::NameCluster(_)
+        | Command::Journal(_)
         | Command::Acl(
             AclCommand::Initialize(_) | AclCommand::Replicate(_) | AclCommand::DeleteExpired,
         ) => servers_only(rights),

@@ -42,6 +42,7 @@ impl WriteNumbers {
         (
             WriteId(self.last),
             WriteOrder {
+                optional: Default::default(),
                 node: self.node,
                 life: self.life,
                 number: self.last,
@@ -110,6 +111,7 @@ mod tests {
                 check: "c".to_owned(),
             };
             let stamped = Stamped {
+                optional: Default::default(),
                 checksum: None,
                 at: Timestamp::default(),
                 command: Command::Ordered { order, command },

@@ -1,6 +1,6 @@
-//! Writes Consul's `state.bin`.
+//! Writes rows as Consul's records: packed for its `state.bin`, or as JSON lines.
 
-use super::import::{BOOTSTRAP_KEY, kind, kind_of};
+use super::import::{BOOTSTRAP_KEY, describe, kind, kind_of};
 use super::msgpack::{pack, time_bytes};
 use super::record::{ConsulRow, merged, nanos};
 use super::{acl, catalog, sessions};
@@ -10,6 +10,8 @@ use crate::model::Index;
 use crate::state::acl::{AclRow, AuthRow};
 use crate::state::autopilot::AutopilotRow;
 use crate::state::{NodeRows, State, StateRows};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
 fn indexed(row: Value, [created, modified]: [Index; 2]) -> Value {
@@ -20,63 +22,105 @@ fn indexed(row: Value, [created, modified]: [Index; 2]) -> Value {
 }
 
 /// The records of `rows`, which belong to `datacenter`. Nodes come first, because sessions need them.
-pub fn export(rows: StateRows, datacenter: &str) -> impl Iterator<Item = Vec<u8>> {
-    let sessions = rows.sessions.into_iter().map(|row| {
+pub fn export(mut rows: StateRows, datacenter: &str) -> impl Iterator<Item = Vec<u8>> {
+    for node in rows.catalog.values_mut() {
+        node.services
+            .retain(|id, (service, _)| id != SERVERS && !catalog::is_proxy(service));
+        catalog::drop_orphaned_checks(node);
+    }
+
+    let header = pack(&[], &json!({"LastIndex": rows.index}), &[]);
+    std::iter::once(header).chain(records(rows, datacenter, RecordForm::Packed))
+}
+
+/// The same records for people and scripts, each as a line `{"Type": .., "Data": ..}`.
+pub(crate) fn json_lines(rows: StateRows) -> impl Iterator<Item = Vec<u8>> {
+    records(rows, "", RecordForm::JsonLine)
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum RecordForm {
+    Packed,
+    JsonLine,
+}
+
+impl RecordForm {
+    /// A record with the fields of `value`, and those of `binary`.
+    fn write(self, kind: u8, value: &Value, binary: &[(&str, &[u8])]) -> Vec<u8> {
+        if self == RecordForm::Packed {
+            return pack(&[kind], value, binary);
+        }
+
+        let mut data = value.clone();
+        for (name, bytes) in binary {
+            data[*name] = match *name {
+                "Key" => String::from_utf8_lossy(bytes).into(),
+                _ => STANDARD.encode(bytes).into(),
+            };
+        }
+        format!("{{\"Type\":\"{}\",\"Data\":{data}}}\n", describe(kind).0).into_bytes()
+    }
+}
+
+fn records(rows: StateRows, datacenter: &str, form: RecordForm) -> impl Iterator<Item = Vec<u8>> {
+    let sessions = rows.sessions.into_iter().map(move |row| {
         let session = merged(
             sessions::session_json(&row.spec),
             json!({"ID": row.id.to_string()}),
         );
-        pack(
-            &[kind::SESSION],
+        form.write(
+            kind::SESSION,
             &indexed(session, [row.create_index, row.modify_index]),
             &[],
         )
     });
-    let keys = rows.entries.into_iter().map(|row| {
-        let key = json!({"Flags": row.flags, "LockIndex": row.lock_index(), "Session": row.session().map(|id| id.to_string()).unwrap_or_default()});
+    let keys = rows.entries.into_iter().map(move |row| {
+        let session = row.session().map(|id| id.to_string()).unwrap_or_default();
+        let mut key =
+            json!({"Flags": row.flags, "LockIndex": row.lock_index(), "Session": session});
+        if let Some(ttl) = row.ttl().filter(|_| form == RecordForm::JsonLine) {
+            key["TTL"] = crate::model::duration::format(ttl).into();
+        }
+
         let binary = [("Key", &row.key[..]), ("Value", &row.value)];
-        pack(&[kind::KEY], &indexed(key, [row.create_index, row.modify_index]), &binary[..if row.value.is_empty() { 1 } else { 2 }])
+        form.write(
+            kind::KEY,
+            &indexed(key, [row.create_index, row.modify_index]),
+            &binary[..if row.value.is_empty() { 1 } else { 2 }],
+        )
     });
-    let queries = rows.queries.into_iter().map(|row| {
+    let queries = rows.queries.into_iter().map(move |row| {
         let query = merged(sessions::query_json(&row.spec), json!({"ID": row.id}));
-        pack(
-            &[kind::QUERY],
+        form.write(
+            kind::QUERY,
             &indexed(query, [row.create_index, row.modify_index]),
             &[],
         )
     });
-    let coordinates = rows.coordinates.into_iter().map(|row| {
+    let coordinates = rows.coordinates.into_iter().map(move |row| {
         let at = row.coordinate;
         let at = json!({"Vec": at.vec, "Error": at.error, "Adjustment": at.adjustment, "Height": at.height});
-        pack(&[kind::COORDINATES], &json!([{"Node": row.node.as_str(), "Coord": at}]), &[])
+        form.write(kind::COORDINATES, &json!([{"Node": row.node.as_str(), "Coord": at}]), &[])
     });
     // Without tombstones, a table's index could otherwise go back.
     let indexes = [(BOOTSTRAP_KEY, rows.bootstrap), ("kvs", rows.index)]
         .into_iter()
         .filter(|(_, index)| *index > 0);
-    std::iter::once(pack(&[], &json!({"LastIndex": rows.index}), &[]))
-        .chain(
-            rows.catalog
-                .into_values()
-                .flat_map(move |node| registrations(node, datacenter)),
-        )
+    rows.catalog
+        .into_values()
+        .flat_map(move |node| registrations(&node, datacenter, form))
         .chain(coordinates)
         .chain(sessions)
-        .chain(rows.acl.into_iter().map(|row| acl_record(&row)))
+        .chain(rows.acl.into_iter().map(move |row| acl_record(&row, form)))
         .chain(keys)
         .chain(queries)
-        .chain(rows.autopilot.map(autopilot_record))
-        .chain(
-            indexes.map(|(key, index)| {
-                pack(&[kind::INDEX], &json!({"Key": key, "Value": index}), &[])
-            }),
-        )
+        .chain(rows.autopilot.map(|row| autopilot_record(row, form)))
+        .chain(indexes.map(move |(key, index)| {
+            form.write(kind::INDEX, &json!({"Key": key, "Value": index}), &[])
+        }))
 }
 
-fn registrations(mut rows: NodeRows, datacenter: &str) -> Vec<Vec<u8>> {
-    rows.services
-        .retain(|id, (service, _)| id != SERVERS && !catalog::is_proxy(service));
-    catalog::drop_orphaned_checks(&mut rows);
+fn registrations(rows: &NodeRows, datacenter: &str, form: RecordForm) -> Vec<Vec<u8>> {
     let node = indexed(
         merged(
             catalog::node_json(&rows.node.0),
@@ -104,11 +148,11 @@ fn registrations(mut rows: NodeRows, datacenter: &str) -> Vec<Vec<u8>> {
         .into_iter()
         .chain(services)
         .chain(checks)
-        .map(|more| pack(&[kind::REGISTER], &merged(node.clone(), more), &[]))
+        .map(|more| form.write(kind::REGISTER, &merged(node.clone(), more), &[]))
         .collect()
 }
 
-fn acl_record(row: &AuthRow) -> Vec<u8> {
+fn acl_record(row: &AuthRow, form: RecordForm) -> Vec<u8> {
     let mut binary = Vec::new();
     let (fields, more, indexes) = match row {
         AuthRow::Method(method) => {
@@ -135,17 +179,16 @@ fn acl_record(row: &AuthRow) -> Vec<u8> {
                     json!({"ID": role.id.to_string()}),
                 ),
                 AclRow::Token(token) => {
-                    binary.push(("CreateTime", time_bytes(token.created)));
-                    binary.extend(
-                        token
-                            .spec
-                            .expires
-                            .map(|at| ("ExpirationTime", time_bytes(at))),
-                    );
-                    (
-                        acl::token_json(token.accessor, &token.spec),
-                        json!({"SecretID": token.secret.reveal(), "AuthMethod": method}),
-                    )
+                    let mut more = json!({"SecretID": token.secret.reveal(), "AuthMethod": method});
+                    let expires = token.spec.expires.map(|at| ("ExpirationTime", at));
+
+                    for (name, at) in [("CreateTime", token.created)].into_iter().chain(expires) {
+                        match form {
+                            RecordForm::Packed => binary.push((name, time_bytes(at))),
+                            RecordForm::JsonLine => more[name] = at.rfc3339().into(),
+                        }
+                    }
+                    (acl::token_json(token.accessor, &token.spec), more)
                 }
             };
             binary.push(("Hash", row.version().hash.to_vec()));
@@ -160,8 +203,8 @@ fn acl_record(row: &AuthRow) -> Vec<u8> {
         .iter()
         .map(|(name, bytes)| (*name, &bytes[..]))
         .collect();
-    pack(
-        &[kind_of(row)],
+    form.write(
+        kind_of(row),
         &indexed(merged(fields, more), indexes),
         &binary,
     )
@@ -173,6 +216,7 @@ fn autopilot_record(
         create_index,
         modify_index,
     }: AutopilotRow,
+    form: RecordForm,
 ) -> Vec<u8> {
     let fields = json!({
         "CleanupDeadServers": settings.cleanup_dead_servers, "LastContactThreshold": nanos(settings.last_contact_threshold),
@@ -180,8 +224,8 @@ fn autopilot_record(
         "ServerStabilizationTime": nanos(settings.server_stabilization_time), "RedundancyZoneTag": settings.redundancy_zone_tag,
         "DisableUpgradeMigration": settings.disable_upgrade_migration, "UpgradeVersionTag": settings.upgrade_version_tag,
     });
-    pack(
-        &[kind::AUTOPILOT],
+    form.write(
+        kind::AUTOPILOT,
         &indexed(fields, [create_index, modify_index]),
         &[],
     )

@@ -50,7 +50,7 @@ pub(super) mod kind {
 pub(super) const BOOTSTRAP_KEY: &str = "acl-token-bootstrap";
 
 /// A record type's name in `snapshot inspect`, its name in reports, and what is done with it and why.
-fn describe(kind: u8) -> (&'static str, &'static str, ImportAction, &'static str) {
+pub(super) fn describe(kind: u8) -> (&'static str, &'static str, ImportAction, &'static str) {
     use ImportAction::{LeftOut, Refused, Taken};
     match kind {
         kind::REGISTER => ("Register", "registrations", Taken, ""),

@@ -17,6 +17,7 @@ mod tests;
 
 pub(crate) use agent_files::AgentFileWriter;
 pub use agent_files::{ConsulFile, is_member_file, read_agent_file};
+pub(crate) use export::json_lines;
 pub use export::{export, only_in_muster};
 pub use import::{ConsulSnapshot, import_archive, import_state};
 pub use report::{ImportAction, ImportLine, ImportReport};

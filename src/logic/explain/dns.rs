@@ -53,6 +53,7 @@ impl Inquiry {
         let next_step = match code {
             "dns-disabled" => "Set ports.dns, and restart the agent.",
             "dns-token" => SET_TOKEN,
+            "recursors-failing" => super::reach::CHECK_RECURSORS,
             "outside-domain" => "Use a name in the domain, or set recursors.",
             "unknown-datacenter" => "See 'muster catalog datacenters' and 'muster members -wan'.",
             "bad-name" => "Before the domain, use [TAG.]SERVICE.service, NODE.node or QUERY.query.",
@@ -156,13 +157,14 @@ impl Inquiry {
                     format!("does not resolve: the agent's DNS token lacks node:read on {node}."),
                 )
             }
-            Some(found) => (
-                (Severity::Ok, "resolves"),
-                format!(
-                    "resolves to {}, whatever the node's health.",
-                    found.spec.address
-                ),
-            ),
+            Some(found) => {
+                let address = &found.spec.address;
+                self.note_alias(address);
+                (
+                    (Severity::Ok, "resolves"),
+                    format!("resolves to {address}, whatever the node's health."),
+                )
+            }
             None => (
                 (Severity::Critical, "not-registered"),
                 format!(

@@ -3,9 +3,11 @@
 use super::checks::revive;
 use super::service::weakness;
 use super::words::{argument, counted, excerpt, listed, span};
-use super::{AgentEvidence, Exposure, Inquiry, ServerEvidence, UnsyncedRow, release_of};
+use super::{
+    AgentEvidence, Exposure, Inquiry, OUTAGES, ServerEvidence, UnsyncedRow, impact_rank, release_of,
+};
 use crate::acl::Resource;
-use crate::api::explain::Severity;
+use crate::api::explain::{Finding, Severity};
 use crate::gossip::MemberStatus;
 use crate::logic::antientropy::SyncObstacle;
 use crate::logic::budget::BudgetStatus;
@@ -13,6 +15,7 @@ use crate::logic::query::WholeNode;
 use crate::model::IncidentKind;
 use crate::model::Timestamp;
 use crate::state::checks::SERF_HEALTH;
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -88,7 +91,10 @@ impl Inquiry {
         self.judge_incidents(servers, agents);
         self.judge_budget(servers);
         self.judge_identities(servers);
+        self.judge_backups(servers);
         self.judge_agents(agents);
+        self.judge_flapping_nodes();
+        self.note_restores();
         self.judge_clocks(agents);
         self.judge_members(servers, catalog);
         self.note_upgrade(servers);
@@ -113,7 +119,22 @@ impl Inquiry {
             .findings
             .iter()
             .filter(|finding| finding.severity >= Severity::Warning);
-        let verdict = match problems.clone().find(|finding| finding.severity == status) {
+        let down = problems
+            .clone()
+            .filter(|it| it.code == "service-down")
+            .count();
+
+        // What users feel comes before a risk, however severe. A dead node is felt least.
+        let order = |finding: &&Finding| {
+            let is_felt = impact_rank(finding) < OUTAGES.len() - 1;
+            (!is_felt, Reverse(finding.severity), impact_rank(finding))
+        };
+        let verdict = match problems.clone().min_by_key(order) {
+            Some(worst) if worst.code == "service-down" && down > 1 => format!(
+                "{}. {down} services have no instance served. {}",
+                counted(problems.count(), "problem"),
+                worst.summary
+            ),
             Some(worst) => format!(
                 "{}. {}",
                 counted(problems.count(), "problem"),
@@ -167,6 +188,8 @@ impl Inquiry {
 
     /// What is wrong with each agent by itself.
     pub(super) fn judge_agents(&mut self, agents: &[AgentEvidence]) {
+        self.judge_reach(agents);
+
         let is_operator = self.rights.allows(Resource::Operator.read(), "");
         for agent in agents {
             for row in agent

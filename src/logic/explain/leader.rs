@@ -52,6 +52,14 @@ impl ServerEvidence {
         self.opinion.is_err() && leader.is_some_and(reaches)
     }
 
+    /// Whether a live server with another ID has its name, as after the loss of its data directory.
+    fn is_replaced(&self, servers: &[ServerEvidence]) -> bool {
+        let has_name = |other: &ServerEvidence| {
+            other.name == self.name && other.id != self.id && other.is_alive
+        };
+        !self.is_alive && self.opinion.is_err() && servers.iter().any(has_name)
+    }
+
     /// Whether it responds, but cannot acknowledge a write in time.
     fn is_stalled(&self) -> bool {
         self.vitals
@@ -97,11 +105,15 @@ impl Inquiry {
         if is_detailed {
             servers
                 .iter()
-                .for_each(|server| self.judge_server(server, leader));
+                .for_each(|server| self.judge_server(server, leader, servers));
             self.judge_links(servers);
+            self.judge_elections();
             self.diagnosis.servers = servers
                 .iter()
-                .map(|server| summary(server, leader, &voters))
+                .map(|server| ServerSummary {
+                    replaced: server.is_replaced(servers),
+                    ..summary(server, leader, &voters)
+                })
                 .collect();
         } else {
             self.could_not_ask(
@@ -183,10 +195,21 @@ impl Inquiry {
             .map(|server| server.expect)
             .filter(|expect| *expect > 0)
             .collect();
+        let joined = servers.iter().filter(|server| server.is_alive).count();
+        let replaced = servers
+            .iter()
+            .filter(|server| server.is_replaced(servers))
+            .count();
+
         let (code, verdict, next_step) = match (
             present.count(),
             Vec::from_iter(expected).as_slice(),
         ) {
+            _ if let Some((verdict, advice)) =
+                self.join_failure().filter(|_| servers.is_empty()) =>
+            {
+                ("no-servers", verdict, advice)
+            }
             _ if servers.is_empty() => (
                 "no-servers",
                 "No leader is known: this agent knows no server.".to_owned(),
@@ -199,6 +222,15 @@ impl Inquiry {
                     counted(servers.len(), "server")
                 ),
                 "Start the servers. If they run, check this agent's TLS settings and its path to their RPC port.",
+            ),
+            (responding, _) if voters == 0 && responding < joined => (
+                "not-bootstrapped",
+                format!(
+                    "There is no leader, because the cluster has not formed: {} have joined, but this agent reaches the RPC \
+                     port of only {responding}.",
+                    counted(joined, "server")
+                ),
+                "Open the RPC port (8300 by default) between the servers, and check their TLS settings.",
             ),
             (joined, expected) if voters == 0 => {
                 let why = match expected {
@@ -219,6 +251,15 @@ impl Inquiry {
                     next_step,
                 )
             }
+            _ if responding < majority(voters) && replaced > 0 => (
+                "no-quorum",
+                format!(
+                    "There is no leader: the quorum is {}, and {replaced} of {voters} voters have come back with new IDs, so \
+                     their data directories were lost.",
+                    majority(voters)
+                ),
+                "Put their old data directories back, or see 'Recover from a lost majority' in docs/operations.md.",
+            ),
             _ if responding < majority(voters) => (
                 "no-quorum",
                 format!(
@@ -240,9 +281,27 @@ impl Inquiry {
         self.conclude(Severity::Critical, verdict);
     }
 
-    fn judge_server(&mut self, server: &ServerEvidence, leader: Option<&ServerEvidence>) {
+    fn judge_server(
+        &mut self,
+        server: &ServerEvidence,
+        leader: Option<&ServerEvidence>,
+        all: &[ServerEvidence],
+    ) {
         let (name, vitals) = (&server.name, server.vitals.clone().unwrap_or_default());
-        if let (Err(why), true) = (&server.opinion, server.is_only_far(leader)) {
+        if server.is_replaced(all) {
+            let summary = format!(
+                "Server {name} is back with a new ID, as with an empty data directory. Raft still lists the old one, {}.",
+                server.id
+            );
+            let advice = if leader.is_some() {
+                "Autopilot replaces the old entry by itself."
+            } else {
+                "The new one cannot vote. See 'Recover from a lost majority' in docs/operations.md."
+            };
+            self.add(Severity::Warning, "server-replaced", summary)
+                .about(name, "")
+                .advise(advice);
+        } else if let (Err(why), true) = (&server.opinion, server.is_only_far(leader)) {
             let other = if leader.is_some_and(|leader| leader.id == server.id) {
                 "a follower"
             } else {
@@ -404,6 +463,7 @@ fn summary(
         role: role.to_owned(),
         voter,
         reachable: server.opinion.is_ok(),
+        replaced: false,
         version: server.version.clone(),
         leader_since: vitals
             .and_then(|vitals| vitals.leader_since)

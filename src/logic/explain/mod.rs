@@ -3,6 +3,7 @@
 //! Nothing here learns whether ACLs removed a row. A hint about permissions follows from [`Rights`] alone, so it is the
 //! same whether or not something is hidden.
 
+mod backups;
 mod checks;
 mod dns;
 mod doctor;
@@ -10,16 +11,21 @@ mod incidents;
 mod leader;
 mod lock;
 mod node;
+mod reach;
 mod service;
+mod timeline;
 mod vitals;
 mod words;
 
 pub(crate) use dns::DnsTarget;
 pub(crate) use leader::{RaftOpinion, SLOW_LINK, ServerEvidence};
 pub(crate) use lock::{LockEvidence, semaphore_of};
+pub(crate) use reach::{DnsProbe, SilentAgent};
 pub(crate) use service::ServiceEvidence;
+pub(crate) use timeline::{FLAP_WINDOW, JournalExcerpt, JournalRequest, MEMORY};
 pub(crate) use vitals::{
-    AgentEvidence, AgentVitals, Exposure, IdentityVitals, LockTimers, ServerVitals, UnsyncedRow,
+    AgentEvidence, AgentVitals, BackupVitals, Exposure, IdentityVitals, LockTimers, ServerVitals,
+    UnsyncedRow,
 };
 pub(crate) use words::{listed, suggestion};
 
@@ -29,11 +35,34 @@ use crate::gossip::{Member, MemberStatus};
 use crate::model::Timestamp;
 use crate::state::nodes::fold;
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 const MAX_FINDINGS: usize = 100;
+
+/// The findings that users feel now, the worst first. All others are risks.
+const OUTAGES: [&str; 13] = [
+    "no-servers",
+    "not-bootstrapped",
+    "no-quorum",
+    "election",
+    "writes-stalled",
+    "split-cluster",
+    "service-down",
+    "dns-failing",
+    "rpc-unreachable",
+    "recursors-failing",
+    "leader-flapping",
+    "node-flapping",
+    "node-dead",
+];
+
+/// The place of a finding among [`OUTAGES`], or after them.
+fn impact_rank(finding: &Finding) -> usize {
+    let place = OUTAGES.iter().position(|code| *code == finding.code);
+    place.unwrap_or(OUTAGES.len())
+}
 
 /// A diagnosis in the making, with the evidence that all subjects share.
 pub(crate) struct Inquiry {
@@ -43,6 +72,19 @@ pub(crate) struct Inquiry {
     pub members: BTreeMap<Arc<str>, Member>,
     /// `dns_config.only_passing` of this agent.
     pub only_passing: bool,
+    /// The entries about the subject, if a server has answered.
+    pub journal: Option<JournalExcerpt>,
+    /// Why this agent's last join has failed, and whether the token may read its log.
+    pub join_error: Option<(String, bool)>,
+    pub silent: Vec<SilentAgent>,
+    /// Whether no other agent has answered this one over UDP, although several were asked.
+    pub hears_no_udp: bool,
+    /// The host names that the served instances have in place of an address.
+    aliases: BTreeSet<String>,
+    /// Whether one of them is outside the DNS domain.
+    has_foreign_alias: bool,
+    /// This agent's DNS domain.
+    pub domain: String,
     pub diagnosis: Diagnosis,
 }
 
@@ -62,6 +104,13 @@ impl Inquiry {
             rights,
             members,
             only_passing: false,
+            journal: None,
+            join_error: None,
+            silent: Vec::new(),
+            hears_no_udp: false,
+            aliases: BTreeSet::new(),
+            has_foreign_alias: false,
+            domain: String::new(),
             diagnosis: Diagnosis::default(),
         }
     }
@@ -147,7 +196,7 @@ impl Inquiry {
         }
         diagnosis
             .findings
-            .sort_by_key(|finding| Reverse(finding.severity));
+            .sort_by_key(|finding| (Reverse(finding.severity), impact_rank(finding)));
         diagnosis.omitted += diagnosis.findings.len().saturating_sub(MAX_FINDINGS);
         diagnosis.findings.truncate(MAX_FINDINGS);
         Diagnosis {

@@ -1,7 +1,7 @@
 //! The health of one node, from gossip, the catalog and its own agent.
 
 use super::checks::revive;
-use super::words::{counted, suggestion};
+use super::words::{counted, span, suggestion};
 use super::{AgentEvidence, Inquiry};
 use crate::acl::Resource;
 use crate::api::explain::Severity;
@@ -25,6 +25,7 @@ impl Inquiry {
     ) {
         let gossip = self.members.get(&fold(name)).map(|member| member.status);
         self.judge_agents(agents);
+        self.judge_flapping_nodes();
         let Some(rows) = rows else {
             return self.explain_unlisted_node(name, gossip, others);
         };
@@ -60,7 +61,8 @@ impl Inquiry {
                     Severity::Critical,
                     "node-dead",
                     format!(
-                        "Gossip shows that {name} has failed, but no leader has recorded that."
+                        "Gossip shows that {name} has failed, but no leader has recorded that. Either it has just failed, \
+                         or its RPCs arrive while its gossip port or advertise_addr cannot be reached."
                     ),
                 )
                 .about(name, "")
@@ -87,8 +89,16 @@ impl Inquiry {
             .iter()
             .filter(|service| !hidden.contains("") && !hidden.contains(service.id()))
             .count();
+        self.report_removals(|_, id| rows.services.iter().any(|service| service.id() == id));
+
+        let has_asked_all = self.diagnosis.not_asked.is_empty() || gossip.is_none();
+        let least = if has_asked_all {
+            Severity::Ok
+        } else {
+            Severity::Unknown
+        };
         self.conclude(
-            self.worst(),
+            self.worst().max(least),
             format!(
                 "{name} {state}, with {served} of {} served.",
                 counted(rows.services.len(), "instance")
@@ -112,6 +122,11 @@ impl Inquiry {
             Some(MemberStatus::Leaving | MemberStatus::Left) => {
                 ("node-left", format!("{name} has left the cluster."), "To bring it back, start its agent with retry_join.".to_owned())
             }
+            Some(MemberStatus::None) | None if let Some(at) = self.last_node_removal() => (
+                "node-left",
+                format!("{name} left or was removed from the cluster {} ago.", span(self.now.since(at))),
+                "To bring it back, start its agent with retry_join.".to_owned(),
+            ),
             Some(MemberStatus::None) | None => (
                 "not-registered",
                 format!("No node is named {name}.{}", suggestion(name, others)),

@@ -1,9 +1,10 @@
 //! Why the instances of a service are served or hidden.
 
-use super::words::{argument, counted, listed, suggestion};
+use super::reach::address_fault;
+use super::words::{argument, counted, excerpt, listed, suggestion};
 use super::{Inquiry, UnsyncedRow};
 use crate::acl::{Resource, Rights};
-use crate::api::explain::Severity;
+use crate::api::explain::{Finding, Severity};
 use crate::gossip::MemberStatus;
 use crate::logic::antientropy::SyncObstacle;
 use crate::logic::local::{Lint, lint_kinds};
@@ -12,6 +13,7 @@ use crate::logic::reconcile::SERVERS;
 use crate::state::checks::{Check, SERF_HEALTH, StatusChange};
 use crate::state::nodes::fold;
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -89,6 +91,23 @@ impl Inquiry {
         }
         let is_limited =
             self.hint_at_hidden(Resource::Node, "instances on other nodes are not counted");
+        for instance in &served {
+            self.judge_address(instance);
+        }
+        let removal = self.report_removals(|node, id| places.contains(&(&*fold(node), id)));
+        if let Some(removal) = removal.filter(|_| total == 0) {
+            self.add(
+                Severity::Critical,
+                "not-registered",
+                format!("The catalog shows no instance of {name} any more."),
+            )
+            .advise("Remove the cause of its removal, and register it again.");
+            self.conclude(
+                Severity::Critical,
+                format!("{name} has no instance. {removal}"),
+            );
+            return served;
+        }
         if total == 0 {
             self.add(Severity::Critical, "not-registered", format!("The catalog shows no instance of {name}."))
                 .advise("Check the name and the datacenter, or register it with 'muster services register'.");
@@ -199,7 +218,13 @@ impl Inquiry {
                 .iter()
                 .filter(|change| self.now.since(change.at) < FLAP_WINDOW)
                 .count();
-            if flaps >= FLAP_CHANGES {
+            if flaps >= FLAP_CHANGES && check.id() == SERF_HEALTH {
+                let is_known =
+                    |it: &Finding| it.code == "node-flapping" && it.node.as_deref() == Some(node);
+                if !self.diagnosis.findings.iter().any(is_known) {
+                    self.report_flapping_node(node, flaps / 2);
+                }
+            } else if flaps >= FLAP_CHANGES {
                 self.add(
                     Severity::Warning,
                     "check-flapping",
@@ -230,6 +255,39 @@ impl Inquiry {
             .advise("Only a leader can hide it. If this lasts, run 'muster explain leader'.");
         }
         is_served
+    }
+
+    /// Reports an address that clients cannot use.
+    fn judge_address(&mut self, instance: &Instance) {
+        let (id, node) = (instance.service.id(), instance.service.node().as_str());
+        let of_node = instance.node.spec.address.as_str();
+        let address = Some(instance.service.address())
+            .filter(|it| !it.is_empty())
+            .unwrap_or(of_node);
+        let is_loopback = |text: &str| {
+            text == "localhost" || text.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
+        };
+
+        if let Some(fault) = address_fault(address) {
+            let summary = format!(
+                "The address of {id}{} is {fault}, which DNS cannot serve.",
+                excerpt(address)
+            );
+            self.add(Severity::Warning, "bad-address", summary)
+                .about(node, id)
+                .advise(
+                    "Register only an IP address or a host name as Address, and the port as Port.",
+                );
+        } else if is_loopback(address) && !is_loopback(of_node) {
+            let summary = format!(
+                "The address of {id} is {address}, which leads there only on {node} itself."
+            );
+            self.add(Severity::Warning, "loopback-address", summary)
+                .about(node, id)
+                .advise("Register an address that other hosts reach, or none to use the node's.");
+        } else {
+            self.note_alias(address);
+        }
     }
 
     /// One finding for each kind of weakness, with the names that have it.

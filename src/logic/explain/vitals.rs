@@ -30,6 +30,9 @@ pub(crate) struct AgentVitals {
     pub more_unsynced: usize,
     /// The most important ones, without details.
     pub incidents: Vec<IncidentReport>,
+    /// Whether it is a client agent that knows live servers, and has no connection to any.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_rpc: bool,
 }
 
 /// A registration that differs from its row in the catalog.
@@ -157,9 +160,28 @@ pub(crate) struct ServerVitals {
     pub load: LoadCounters,
     pub incidents: Vec<IncidentReport>,
     pub identity: Option<IdentityVitals>,
+    /// With `backup.dir`.
+    pub backup: Option<BackupVitals>,
     pub lock: Option<LockTimers>,
+    pub journal: Option<super::JournalExcerpt>,
     /// When each check of a node last changed its status.
     pub changed: BTreeMap<String, Timestamp>,
+}
+
+/// The state of a server's continuous backup.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct BackupVitals {
+    pub has_backup: bool,
+    /// Of the last time that can be recovered, or else of the process.
+    pub age: Duration,
+    pub log_interval: Duration,
+    pub gaps: usize,
+    pub last_gap: Option<(Timestamp, Timestamp)>,
+    /// Why the last file could not be written.
+    pub error: Option<String>,
+    pub unshipped: usize,
+    pub shipping_error: Option<String>,
 }
 
 /// What the leader knows of the built-in CA.

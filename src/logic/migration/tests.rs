@@ -22,6 +22,7 @@ fn apply(state: &mut State, command: Command) -> bool {
         .apply(
             state.last_change() + 1,
             &Stamped {
+                optional: Default::default(),
                 checksum: None,
                 at: Timestamp::from_unix_nanos(0),
                 command,

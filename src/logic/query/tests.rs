@@ -21,6 +21,7 @@ fn apply(state: &mut State, index: Index, command: Command) -> Vec<Topic> {
         .apply(
             index,
             &Stamped {
+                optional: Default::default(),
                 checksum: None,
                 at: Timestamp::default(),
                 command,
@@ -314,7 +315,7 @@ proptest! {
         for (index, command) in (2..).zip(commands) {
             watches.register(query.topics(&state), ()).unwrap();
             let extent = query.extent(&state);
-            let (_, touched) = state.apply(index, &Stamped { checksum: None, at: Timestamp::default(), command });
+            let (_, touched) = state.apply(index, &Stamped { optional: Default::default(), checksum: None, at: Timestamp::default(), command });
             let woken = !watches.wake(&touched).is_empty();
             let after = query.answer(&state);
             assert!(after.marks.index >= before.marks.index, "an index went back");
@@ -340,7 +341,7 @@ proptest! {
     fn what_is_at_an_address_is_what_a_look_at_all_rows_finds(commands in proptest::collection::vec(a_command(), 1..30)) {
         let mut state = State::default();
         for (index, command) in (1..).zip(commands) {
-            state.apply(index, &Stamped { checksum: None, at: Timestamp::default(), command });
+            state.apply(index, &Stamped { optional: Default::default(), checksum: None, at: Timestamp::default(), command });
         }
         for n in 0..10 {
             let address = format!("10.0.0.{n}");
@@ -361,7 +362,7 @@ proptest! {
     fn health_is_what_a_look_at_all_rows_gives(commands in proptest::collection::vec(a_command(), 1..30), choice in a_choice()) {
         let mut state = State::default();
         for (index, command) in (1..).zip(commands) {
-            state.apply(index, &Stamped { checksum: None, at: Timestamp::default(), command });
+            state.apply(index, &Stamped { optional: Default::default(), checksum: None, at: Timestamp::default(), command });
         }
         for name in ["s", "t", "S"] {
             let rows = state.services().iter().filter(|row| row.name().eq_ignore_ascii_case(name));

@@ -89,6 +89,7 @@ impl Leader {
         let (reply, _) = self.state.apply(
             self.index,
             &Stamped {
+                optional: Default::default(),
                 checksum: None,
                 at: Timestamp::default(),
                 command,

@@ -46,6 +46,8 @@ pub(crate) struct Safeguards<R: Runtime> {
     pub incidents: Incidents,
     /// Without it the log is not scrubbed, and a state that differs is not repaired.
     pub wal: Option<WalHandle<R>>,
+    /// With `backup.dir`.
+    pub backup: Option<Arc<super::BackupFeed>>,
 }
 
 /// The defences' state, shared by the Raft handle, the network and the state machine.

@@ -31,6 +31,7 @@ fn log(terms: &str, committed: Index) -> ServerRemains<Tokio> {
 
 fn proposal(nanos: u64, command: Command) -> Payload<Tokio> {
     Payload::<Tokio>::Normal(Stamped {
+        optional: Default::default(),
         checksum: Some(0),
         at: Timestamp::from_unix_nanos(nanos),
         command,

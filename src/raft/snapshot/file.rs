@@ -240,6 +240,7 @@ mod tests {
             state.apply(
                 index,
                 &Stamped {
+                    optional: Default::default(),
                     checksum: None,
                     at: Timestamp::from_unix_nanos(1),
                     command: Command::Kv(put),

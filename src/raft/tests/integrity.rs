@@ -147,6 +147,7 @@ impl Servers {
                     on_fatal: Arc::new(|why| panic!("{why}")),
                 };
                 let safeguards = Safeguards {
+                    backup: None,
                     observer: None,
                     incidents: self.incidents[n].clone(),
                     wal: Some(wal.clone()),
@@ -281,6 +282,7 @@ impl Servers {
             state.apply(
                 index,
                 &Stamped {
+                    optional: Default::default(),
                     at: Timestamp::default(),
                     command: put("0", "wrong"),
                     checksum: None,

@@ -33,6 +33,7 @@ fn put(index: u64) -> Payload<Tokio> {
         condition: Condition::Always,
     };
     Payload::<Tokio>::Normal(Stamped {
+        optional: Default::default(),
         checksum: None,
         at: Timestamp::from_unix_nanos(index),
         command: Command::Kv(put),

@@ -161,6 +161,7 @@ mod tests {
             condition: Condition::Always,
         });
         let payload = Payload::<Tokio>::Normal(Stamped {
+            optional: Default::default(),
             checksum: None,
             at: Timestamp::from_unix_nanos(1),
             command,

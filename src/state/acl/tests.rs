@@ -23,6 +23,7 @@ fn ids(number: u128) -> TokenIds {
 
 fn apply_at(state: &mut State, second: u64, command: AclCommand) -> Result<bool, String> {
     let stamped = Stamped {
+        optional: Default::default(),
         checksum: None,
         at: Timestamp::from_unix_nanos(second * 1_000_000_000),
         command: Command::Acl(command),
@@ -277,6 +278,7 @@ fn newest_state() -> State {
     state.apply(
         1,
         &Stamped {
+            optional: Default::default(),
             checksum: None,
             at: Timestamp::default(),
             command: Command::RaiseFormat(FormatLevel::NEWEST),

@@ -19,6 +19,7 @@ fn state(keys: u64) -> State {
         state.apply(
             index,
             &Stamped {
+                optional: Default::default(),
                 checksum: None,
                 at: Timestamp::default(),
                 command,

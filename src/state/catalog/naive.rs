@@ -431,7 +431,7 @@ proptest! {
             let changed = marks.note(index, &before.looks(), &naive.looks());
             marks.note(index, &before.own_checks(), &naive.own_checks());
             let old = state.clone();
-            let (reply, touched) = state.apply(index, &Stamped { checksum: None, at: Timestamp::default(), command: Command::Catalog(command) });
+            let (reply, touched) = state.apply(index, &Stamped { optional: Default::default(), checksum: None, at: Timestamp::default(), command: Command::Catalog(command) });
             assert_eq!(reply == Reply::Done, done, "{reply:?}");
             assert_eq!(state == old, before == naive);
             same_rows(&state, &naive);

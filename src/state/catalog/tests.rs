@@ -59,6 +59,7 @@ impl Store {
         let (reply, touched) = self.state.apply(
             self.index,
             &Stamped {
+                optional: Default::default(),
                 checksum: None,
                 at: Timestamp::default(),
                 command: Command::Catalog(command),

@@ -183,7 +183,7 @@ mod tests {
             let [old, new] = [FormatLevel::new(1), FormatLevel::ACL].map(|level| {
                 let mut state = State::default();
                 for (index, command) in (1..).zip([Command::RaiseFormat(level)].into_iter().chain(commands.clone())) {
-                    state.apply(index, &Stamped { checksum: None, at: Timestamp::from_unix_nanos(index), command });
+                    state.apply(index, &Stamped { optional: Default::default(), checksum: None, at: Timestamp::from_unix_nanos(index), command });
                     state.check_invariants();
                 }
                 state

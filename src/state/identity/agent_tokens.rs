@@ -2,7 +2,7 @@
 
 use super::{EnrolledNode, IdentityCommand, IdentityRow, IdentityTable};
 use crate::acl::PolicyTemplate;
-use crate::model::{NodeName, Table, Topic, Touched};
+use crate::model::{NodeName, Table, Timestamp, Topic, Touched};
 use crate::state::acl::{AclCommand, AclLinks, AclToken, TemplatedPolicy, TokenSpec};
 use crate::state::nodes::fold;
 use crate::state::{AppliedAt, Reply, State};
@@ -27,8 +27,32 @@ pub(in crate::state) fn apply(
         touched.add(Topic::Table(Table::Trust));
     }
 
+    let changes = token_changes(&before, state, command);
+    change_acls(state, at, &changes, touched);
+    Reply::Done
+}
+
+/// The changes to ACL tokens that `command` would make, if it were applied to `state` at the time `now`.
+pub(in crate::state) fn token_changes_of(
+    state: &State,
+    now: Timestamp,
+    command: &IdentityCommand,
+) -> Vec<AclCommand> {
+    let mut changed = state.clone();
+    match Arc::make_mut(&mut changed.identity).change_at(state.format, now, command) {
+        Ok(()) => token_changes(&state.identity, &changed, command),
+        Err(_) => Vec::new(),
+    }
+}
+
+/// `command` has changed the table of `state` from `before`. The tokens have yet to follow.
+fn token_changes(
+    before: &IdentityTable,
+    state: &State,
+    command: &IdentityCommand,
+) -> Vec<AclCommand> {
     let mut changes = Vec::new();
-    for name in affected_nodes(&before, command) {
+    for name in affected_nodes(before, command) {
         let new = state.identity.node(name);
         let old_token = before.node(name).and_then(|node| node.token.as_ref());
         if old_token == new.and_then(|node| node.token.as_ref()) {
@@ -51,8 +75,7 @@ pub(in crate::state) fn apply(
             sole_node(state, token) == Some(fold(name.as_str()))
         }));
     }
-    change_acls(state, at, &changes, touched);
-    Reply::Done
+    changes
 }
 
 /// The nodes whose tokens `command` may change.

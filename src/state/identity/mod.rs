@@ -9,7 +9,7 @@ mod join_tokens;
 #[cfg(test)]
 mod tests;
 
-pub(super) use agent_tokens::{apply, carry_over};
+pub(super) use agent_tokens::{apply, carry_over, token_changes_of};
 pub use command::{IdentityCommand, REVOKED_NODE};
 
 use super::acl::TokenIds;

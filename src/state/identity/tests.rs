@@ -20,6 +20,7 @@ fn apply(state: &mut State, command: Command) -> Result<(), String> {
         .apply(
             state.last_change() + 1,
             &Stamped {
+                optional: Default::default(),
                 checksum: None,
                 at: NOW,
                 command,

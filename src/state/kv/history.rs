@@ -6,8 +6,9 @@
 
 use super::Entry;
 use super::table::EntryTable;
+use crate::model::codec::optional_fields;
 use crate::model::simulation::is_at_bound;
-use crate::model::{Index, Key, Timestamp};
+use crate::model::{AclId, Index, Key, Timestamp};
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -39,6 +40,16 @@ pub struct Change {
     pub before: Option<Arc<Entry>>,
     /// The new entry; `None` if the key was deleted.
     pub after: Option<Arc<Entry>>,
+    /// What format level 5 has added. It is set only in a response.
+    pub optional: ChangeFields,
+}
+
+optional_fields! {
+    /// The optional fields of a change.
+    pub struct ChangeFields {
+        /// The accessor of the token that has made it.
+        1 => pub(crate) author: Option<AclId>,
+    }
 }
 
 /// The range of indexes that can be read.
@@ -72,6 +83,10 @@ pub struct History {
     since: Index,
     /// Timestamp of the command being applied.
     now: Timestamp,
+    /// Its author.
+    author: Option<AclId>,
+    /// Apart from the changes, so that no response has them unless it asks.
+    authors: OrdMap<Index, AclId>,
 }
 
 /// History does not affect the equality of states.
@@ -85,6 +100,10 @@ impl History {
     /// The oldest readable index.
     pub fn since(&self) -> Index {
         self.since
+    }
+
+    pub(in crate::state) fn now(&self) -> Timestamp {
+        self.now
     }
 
     /// Clears the history, so that it starts at `index`.
@@ -116,6 +135,41 @@ impl History {
         }
     }
 
+    /// Sets the author of the next command.
+    pub(in crate::state) fn set_author(&mut self, author: Option<AclId>) {
+        self.author = author;
+    }
+
+    fn note_author(&mut self, index: Index) {
+        let Some(author) = self.author else { return };
+        self.authors.insert(index, author);
+
+        // More than are added, so that they keep up with the changes.
+        for _ in 0..2 {
+            if let Some((oldest, _)) = self
+                .authors
+                .get_min()
+                .copied()
+                .filter(|it| it.0 <= self.since)
+            {
+                self.authors.remove(&oldest);
+            }
+        }
+    }
+
+    /// `change` with its author, if that is known.
+    pub(crate) fn with_author(&self, change: Arc<Change>) -> Arc<Change> {
+        let Some(author) = self.authors.get(&change.index).copied() else {
+            return change;
+        };
+        Arc::new(Change {
+            optional: ChangeFields {
+                author: Some(author),
+            },
+            ..(*change).clone()
+        })
+    }
+
     /// Records that the current command deleted `rows`, which were all the rows under `prefix`.
     pub(in crate::state) fn note_tree(&mut self, index: Index, prefix: &Key, rows: EntryTable) {
         // Once a transaction has overflowed the history, skip measuring its further prefixes.
@@ -135,6 +189,7 @@ impl History {
             .values()
             .map(|row| CHANGE_BYTES + row.key.len() + row.value.len())
             .sum();
+        self.note_author(index);
         Arc::make_mut(&mut self.trees).push(DeletedTree {
             index,
             at: self.now,
@@ -165,6 +220,7 @@ impl History {
                 key: row.key.clone(),
                 before: Some(row.clone()),
                 after: None,
+                optional: ChangeFields::default(),
             })
         };
         (!self.changes.contains_key(&(tree.index, row.key.clone()))).then(change)
@@ -213,7 +269,9 @@ impl History {
             key: key.clone(),
             before,
             after,
+            optional: ChangeFields::default(),
         };
+        self.note_author(index);
         self.bytes += bytes_of(&change);
         self.by_key.insert((key.clone(), index));
         self.changes.insert((index, key.clone()), Arc::new(change));

@@ -21,6 +21,7 @@ impl Store {
         let (reply, touched) = self.state.apply(
             self.index,
             &Stamped {
+                optional: Default::default(),
                 checksum: None,
                 at,
                 command: Command::Kv(command),

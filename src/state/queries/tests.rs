@@ -38,6 +38,7 @@ impl Store {
     fn apply(&mut self, command: QueryCommand) -> Result<(), String> {
         self.index += 1;
         let stamped = Stamped {
+            optional: Default::default(),
             checksum: None,
             at: Timestamp::default(),
             command: Command::Query(command),

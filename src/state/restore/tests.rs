@@ -22,6 +22,7 @@ fn apply(state: &mut State, log: u64, command: Command) -> Reply {
         .apply(
             log,
             &Stamped {
+                optional: Default::default(),
                 checksum: None,
                 at: Timestamp::from_unix_nanos(log),
                 command,
@@ -247,6 +248,7 @@ fn one_that_nobody_goes_on_with_is_due_to_be_forgotten() {
     current.apply(
         4,
         &Stamped {
+            optional: Default::default(),
             checksum: None,
             at,
             command: begin,

@@ -334,6 +334,7 @@ impl Naive {
             | Command::Migration(_)
             | Command::RaiseFormat(_)
             | Command::NameCluster(_)
+            | Command::Journal(_)
             | Command::Acl(_)
             | Command::Sequence { .. } => unreachable!("not among the commands"),
         }
@@ -597,6 +598,7 @@ impl Pair {
         self.index += 1;
         let (before, rows_before) = (self.state.clone(), rows(&self.state));
         let stamped = Stamped {
+            optional: Default::default(),
             checksum: None,
             at: Timestamp::from_unix_nanos(self.index),
             command,

@@ -31,6 +31,7 @@ impl World {
             .apply(
                 self.index,
                 &Stamped {
+                    optional: Default::default(),
                     checksum: None,
                     at: Timestamp::default(),
                     command,

@@ -413,6 +413,7 @@ mod tests {
             state.apply(
                 index,
                 &Stamped {
+                    optional: Default::default(),
                     checksum: None,
                     at: Timestamp::default(),
                     command: Command::Catalog(command),

@@ -79,6 +79,7 @@ impl Loader {
                 | SnapshotSection::Migration(_)
                 | SnapshotSection::Cluster(_)
                 | SnapshotSection::AclReplication(_)
+                | SnapshotSection::Journal(_)
                     if self.origin == SnapshotOrigin::Archive =>
                 {
                     return Err(malformed("an archive holds no history of its cluster"));
@@ -139,7 +140,7 @@ mod tests {
         fn a_state_reads_back_however_its_bytes_are_cut(commands in proptest::collection::vec(a_command(), 0..40), size in 1usize..300) {
             let mut state = State::default();
             for (index, command) in (1..).zip(commands) {
-                state.apply(index, &Stamped { checksum: None, at: Timestamp::from_unix_nanos(index), command });
+                state.apply(index, &Stamped { optional: Default::default(), checksum: None, at: Timestamp::from_unix_nanos(index), command });
             }
             let bytes: Vec<u8> = state.archived().flatten().collect();
             let mut loader = Loader::new(SnapshotOrigin::Archive);

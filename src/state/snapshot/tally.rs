@@ -126,6 +126,7 @@ fn table_of(section: &SnapshotSection) -> Option<(&'static str, usize)> {
         | SnapshotSection::Migration(_)
         | SnapshotSection::Cluster(_)
         | SnapshotSection::AclReplication(_)
+        | SnapshotSection::Journal(_)
         | SnapshotSection::Format(_) => ("Index", 1),
         SnapshotSection::Restoring(..) | SnapshotSection::Piece(_) => ("Restore", 1),
         SnapshotSection::End { .. } => return None,

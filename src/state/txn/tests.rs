@@ -17,6 +17,7 @@ impl World {
     fn run(&mut self, ops: Vec<TxnOp>) -> TxnReply {
         self.index += 1;
         let stamped = Stamped {
+            optional: Default::default(),
             checksum: None,
             at: Timestamp::default(),
             command: Command::Txn(ops),
@@ -227,6 +228,7 @@ fn locks_are_told_why_they_are_refused_and_tokens_are_demanded() {
         world.state.apply(
             world.index,
             &Stamped {
+                optional: Default::default(),
                 checksum: None,
                 at: Timestamp::default(),
                 command,

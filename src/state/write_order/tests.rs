@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 fn order(life: u64, number: u64, open: &[u64]) -> WriteOrder {
     WriteOrder {
+        optional: Default::default(),
         node: NodeId::from_u128(1),
         life,
         number,
@@ -62,6 +63,7 @@ impl Store {
             .apply(
                 self.index,
                 &Stamped {
+                    optional: Default::default(),
                     checksum: None,
                     at: Timestamp::default(),
                     command,
@@ -193,6 +195,7 @@ fn a_machine_whose_name_another_took_writes_nothing_there() {
     let failed = || CheckSpec::serf_failed();
     store.apply(Command::Catalog(register(1, None, &[failed()])));
     let other = WriteOrder {
+        optional: Default::default(),
         node: NodeId::from_u128(2),
         ..order(1, 1, &[])
     };
@@ -253,6 +256,7 @@ fn a_write_beyond_the_bounds_is_refused_by_name_and_changes_nothing() {
 fn of_nodes_that_went_the_last_4096_are_remembered() {
     let mut fences = AcceptedByAgent::default();
     let of = |n: u64, number| WriteOrder {
+        optional: Default::default(),
         node: NodeId::from_u128(u128::from(n)),
         ..order(1, number, &[])
     };

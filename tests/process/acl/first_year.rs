@@ -80,6 +80,33 @@ fn the_first_server_returns_by_itself_after_all_secrets_were_replaced() {
 }
 
 #[test]
+fn a_server_that_was_down_during_a_restart_of_all_others_can_be_forced_to_leave() {
+    let site = Site::new("year-forgotten");
+    let (mut agents, root) = cluster(&site, "-log-level=info");
+    agents.iter_mut().for_each(Agent::kill);
+    agents.remove(2);
+    agents.iter_mut().for_each(Agent::start);
+
+    let server = &agents[0];
+    await_writes(server, &root);
+    assert!(!server.prints(&root, "members", &[]).contains("n3"));
+
+    server.prints(&root, "force-leave n3", &[]);
+    assert!(
+        !server
+            .prints(&root, "operator raft list-peers", &[])
+            .contains("n3")
+    );
+    server.prints(&root, "tls rotate-ca", &[]);
+    assert!(
+        server
+            .run(&root, "force-leave n3", &[])
+            .1
+            .contains("No node found")
+    );
+}
+
+#[test]
 fn one_command_replaces_what_a_stolen_server_knew() {
     let site = Site::new("year-stolen");
     let (mut agents, root) = cluster(&site, "-log-level=info");

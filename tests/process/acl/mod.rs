@@ -1,7 +1,9 @@
 //! ACLs with real processes. The agents log at trace level, so that the search for secrets has something to read.
 
 mod agents;
+mod audit;
 mod auto_encrypt;
+mod backups;
 mod commands;
 mod consul_samples;
 mod first_year;

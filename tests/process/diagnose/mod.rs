@@ -2,6 +2,7 @@
 
 mod bench;
 mod hosts;
+mod memory;
 mod permissions;
 mod servers;
 mod services;

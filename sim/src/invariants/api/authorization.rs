@@ -59,7 +59,8 @@ pub(super) fn allows(may: &Permissions, model: &StateModel, command: &Command) -
         | Command::Identity(_)
         | Command::Migration(_)
         | Command::RaiseFormat(_)
-        | Command::NameCluster(_) => false,
+        | Command::NameCluster(_)
+        | Command::Journal(_) => false,
     }
 }
 

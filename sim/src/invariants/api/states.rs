@@ -174,6 +174,7 @@ pub(in crate::invariants) fn missed_changes(record: &Record, queries: &[Query]) 
             let (_, touched) = state.apply(
                 log,
                 &Stamped {
+                    optional: Default::default(),
                     checksum: None,
                     at: entry.stamp,
                     command: command.clone(),

@@ -60,6 +60,7 @@ impl Story {
         let (reply, _) = self.state.apply(
             index,
             &Stamped {
+                optional: Default::default(),
                 checksum: None,
                 at: stamp,
                 command: command.clone(),

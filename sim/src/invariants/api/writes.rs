@@ -125,7 +125,8 @@ fn is_internal(command: &Command, before: &StateModel) -> bool {
         | Command::Identity(_)
         | Command::Migration(_)
         | Command::RaiseFormat(_)
-        | Command::NameCluster(_) => true,
+        | Command::NameCluster(_)
+        | Command::Journal(_) => true,
         _ => false,
     }
 }

@@ -49,6 +49,7 @@ impl Log {
         let (reply, _) = self.state.apply(
             index,
             &Stamped {
+                optional: Default::default(),
                 checksum: None,
                 at: Timestamp::from_unix_nanos(at),
                 command: command.clone(),

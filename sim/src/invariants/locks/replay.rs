@@ -194,6 +194,7 @@ fn is_of_locks(command: &Command) -> bool {
         | Command::Migration(_)
         | Command::RaiseFormat(_)
         | Command::NameCluster(_)
+        | Command::Journal(_)
         | Command::Acl(_)
         | Command::Sequence { .. } => false,
     }

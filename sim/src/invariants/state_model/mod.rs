@@ -383,7 +383,7 @@ impl StateModel {
             Command::Acl(command) => Arc::make_mut(&mut self.acl).apply(index, now, command),
             Command::Migration(_) => self.has_migrated = true,
             Command::Identity(_) => self.has_built_in_ca = true,
-            Command::Nothing | Command::NameCluster(_) => {}
+            Command::Nothing | Command::NameCluster(_) | Command::Journal(_) => {}
         }
         None
     }

@@ -274,6 +274,7 @@ fn story(seed: u64) -> (Vec<Applied>, Vec<State>) {
             let (reply, _) = state.apply(
                 index,
                 &Stamped {
+                    optional: Default::default(),
                     checksum: None,
                     at: Timestamp::from_unix_nanos(at),
                     command: command.clone(),

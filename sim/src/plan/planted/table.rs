@@ -132,6 +132,8 @@ pub const ALL: &[Planted] = &[
         .about("the snapshot does not wait for writes that were authorized before the fence"),
     planted("forwarding-during-switch", "migrate", &["K1-linearizable", "K2-real-time-order", "K4-cas-honesty"], 200)
         .about("writes are forwarded while the snapshot is staged"),
+    planted("backup-without-agent-tokens", "first-year", &["F15-backup-recovers"], 100)
+        .about("a backup's log omits the tokens of enrolled nodes with the CA's secrets"),
     planted("reusable-join-token", "secure", &["I2-single-use"], 10).about("a join token is not marked as used"),
     planted("unsaved-enrollment", "secure", &["I2-single-use"], 100)
         .about("the first server records the use of a join token only in memory"),

@@ -120,6 +120,7 @@ async fn observe(plan: Arc<Plan>) -> Observed {
     }
     recovery.trials = super::chaos::prove(&cluster.nodes, &primary, &HistoryRecorder::new()).await;
     await_sync(&cluster, &primary, &log).await;
+    crate::harness::backups::recover_from_backups(&cluster, &primary).await;
 
     let mut record = world::with(|w| w.take_record());
     record.recovery = Some(recovery);

@@ -21,6 +21,7 @@ impl<R: Runtime> Agent<R> {
         metrics.extend(self.0.hooks.log.metrics());
         if let Some(raft) = self.raft() {
             metrics.extend(raft.metrics());
+            metrics.extend(self.0.backup.iter().flat_map(|backup| backup.metrics()));
             metrics.extend(self.router().request_limit_metrics());
             metrics.extend(self.router().leader().metrics(now));
             if let Some(budget) = self.router().budget_status() {

@@ -5,7 +5,7 @@ use crate::agent::gossip::QueryReply;
 use crate::agent::node::events::VITALS_QUERY;
 use crate::gossip::{MAX_SAID, MemberStatus, QuestionReply, QuestionSpec, Scope};
 use crate::logic::explain::{AgentEvidence, AgentVitals, Inquiry, UnsyncedRow, listed};
-use crate::runtime::{Runtime, timeout};
+use crate::runtime::{Runtime, sleep, timeout};
 use crate::state::nodes::fold;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -18,6 +18,8 @@ const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
 const ATTEMPTS: usize = 2;
 /// An attempt lasts this many gossip intervals for each digit of the pool's size, and a round trip.
 const TIMEOUT_INTERVALS: u32 = 6;
+/// For TCP, TLS and the handshake.
+const DIAL_ROUND_TRIPS: u32 = 3;
 /// More never fit into a response.
 const MAX_ROWS: usize = 24;
 const MAX_INCIDENTS: usize = 3;
@@ -38,6 +40,17 @@ impl<R: Runtime> Agent<R> {
         inquiry: &mut Inquiry,
         query: VitalsQuery,
     ) -> Vec<AgentEvidence> {
+        let agents = self.ask_agents(inquiry, &query).await;
+        if !agents.iter().any(|agent| agent.vitals.lacks_rpc) {
+            return agents;
+        }
+
+        // The question has made those agents dial their servers.
+        sleep::<R>(self.config().raft.max_round_trip() * DIAL_ROUND_TRIPS).await;
+        self.ask_agents(inquiry, &query).await
+    }
+
+    async fn ask_agents(&self, inquiry: &mut Inquiry, query: &VitalsQuery) -> Vec<AgentEvidence> {
         let only = query.node.as_deref().map(fold);
         let asked = inquiry.members.iter().filter(|(name, one)| {
             one.status == MemberStatus::Alive && only.as_ref().is_none_or(|only| only == *name)
@@ -103,6 +116,15 @@ impl<R: Runtime> Agent<R> {
                 }
             }
         }
+
+        // An explanation of a service is not about the links of all agents.
+        if query.service.is_none() {
+            let own = self.config().node_name.as_str();
+            let others = agents.iter().filter(|agent| agent.node != own).count();
+            inquiry.hears_no_udp = others + older.len() == 0 && silent.len() > 1;
+            self.probe_silent(inquiry, &silent).await;
+        }
+
         for (nodes, why) in [
             (silent, "no response to a gossip query"),
             (older, "that release does not report its state"),
@@ -200,6 +222,7 @@ impl<R: Runtime> Agent<R> {
 
         AgentVitals {
             incidents,
+            lacks_rpc: self.lacks_rpc(),
             expiry: [tls.expires(), tls.ca_expires()],
             overdue: self
                 .0

@@ -14,6 +14,8 @@ use crate::runtime::Runtime;
 use futures_util::FutureExt;
 use std::collections::BTreeSet;
 
+const ADDRESS_TYPES: [&str; 2] = ["A", "AAAA"];
+
 fn settled(name: String, severity: Severity, code: &'static str, outcome: String) -> Conclusion {
     Box::new(move |inquiry| inquiry.explain_settled_name(&name, (severity, code), &outcome))
 }
@@ -75,6 +77,14 @@ impl<R: Runtime> Collector<'_, R> {
         }
         let target = target_of(parsed.as_name(), &settings);
         match target {
+            DnsTarget::Settled(_, "recursed", _)
+                if !self.is_quick
+                    && let Some(probe) = self.probe_dns(&name, &ADDRESS_TYPES).boxed().await =>
+            {
+                return Ok(Box::new(move |inquiry| {
+                    inquiry.explain_recursed_name(&name, &probe)
+                }));
+            }
             DnsTarget::Settled(severity, code, outcome) => {
                 return Ok(settled(name, severity, code, outcome));
             }
@@ -98,6 +108,8 @@ impl<R: Runtime> Collector<'_, R> {
                 return Ok(undecided(name));
             }
         };
+        let is_probed =
+            !self.is_quick && matches!(target, DnsTarget::Service(..) | DnsTarget::Node(_));
         let Some(conclusion) = self.look_up(name.clone(), target, rights).await else {
             return Ok(undecided(name));
         };
@@ -116,7 +128,20 @@ impl<R: Runtime> Collector<'_, R> {
                 outcome.to_owned(),
             ));
         }
-        Ok(conclusion)
+
+        // The names of RFC 2782 and DNS-SD have no address records.
+        if !is_probed || name.split('.').any(|label| label.starts_with('_')) {
+            return Ok(conclusion);
+        }
+        let probe = self.probe_dns(&name, &ADDRESS_TYPES).boxed().await;
+        let has_recursors = self.has_recursors();
+
+        Ok(Box::new(move |inquiry| {
+            conclusion(inquiry);
+            if let Some(probe) = probe {
+                inquiry.judge_lookup(&name, &probe, has_recursors);
+            }
+        }))
     }
 
     async fn look_up(

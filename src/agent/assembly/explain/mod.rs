@@ -4,6 +4,7 @@
 mod agents;
 mod dns;
 mod lock;
+mod probes;
 mod servers;
 
 pub(super) use agents::MAX_SURVEYS;
@@ -13,7 +14,10 @@ use crate::agent::assembly::handle::Agent;
 use crate::agent::wire::RequestError;
 use crate::api::ApiError;
 use crate::api::explain::{Diagnosis, ExplainRequest, ExplainSubject, Severity};
-use crate::logic::explain::{AgentEvidence, Inquiry, ServiceEvidence, listed, suggestion};
+use crate::logic::explain::{
+    AgentEvidence, FLAP_WINDOW, Inquiry, JournalRequest, MEMORY, ServiceEvidence, listed,
+    suggestion,
+};
 use crate::logic::query::{Query, ReadMode, ReadOptions, RowFilter, Rows};
 use crate::model::Requester;
 use crate::runtime::{Runtime, timeout};
@@ -24,6 +28,9 @@ use servers::ServerTopic;
 
 /// How long a leader has to answer before a stale state is used, in the longest supported round trips.
 const PROBE_ROUND_TRIPS: u32 = 4;
+
+/// Enough for a display.
+const MAX_QUICK_EVENTS: usize = 20;
 
 /// One request's access to the evidence.
 struct Collector<'a, R: Runtime> {
@@ -63,7 +70,10 @@ impl<R: Runtime> Agent<R> {
             .map(str::to_owned);
         if let (
             Some(dc),
-            ExplainSubject::Leader | ExplainSubject::Cluster | ExplainSubject::Dns(_),
+            ExplainSubject::Leader
+            | ExplainSubject::Cluster
+            | ExplainSubject::Dns(_)
+            | ExplainSubject::Timeline(_),
         ) = (&dc, &subject)
         {
             return Err(ApiError::bad_request(format!(
@@ -91,6 +101,7 @@ impl<R: Runtime> Agent<R> {
             {
                 let mut inquiry = Inquiry::new(R::wall(), Rights::UNRESTRICTED, &[]);
                 inquiry.could_not_ask(format!("the token's permissions: {error}"));
+                inquiry.join_error = self.last_join_error().map(|error| (error, false));
                 let servers = self
                     .survey_servers(&mut inquiry, None, is_quick)
                     .boxed()
@@ -119,6 +130,17 @@ impl<R: Runtime> Agent<R> {
             inquiry,
         };
         collector.inquiry.only_passing = self.0.dns.settings().only_passing;
+        collector.inquiry.domain = self
+            .config()
+            .dns
+            .domain
+            .trim_end_matches('.')
+            .to_ascii_lowercase();
+        let reads_log = collector
+            .require(Resource::Agent, self.config().node_name.as_str())
+            .is_ok();
+        collector.inquiry.join_error = self.last_join_error().map(|error| (error, reads_log));
+
         let conclude = match subject {
             ExplainSubject::Service { name, tags } => collector.service(name, tags).boxed(),
             ExplainSubject::Node(name) => collector.node(name).boxed(),
@@ -126,6 +148,7 @@ impl<R: Runtime> Agent<R> {
             ExplainSubject::Lock(key) => collector.lock(key).boxed(),
             ExplainSubject::Dns(name) => collector.dns(name).boxed(),
             ExplainSubject::Cluster => collector.cluster().boxed(),
+            ExplainSubject::Timeline(since) => collector.timeline(since).boxed(),
         };
         let (conclude, mut inquiry) = (conclude.await?, collector.inquiry);
         inquiry.now = R::wall();
@@ -236,6 +259,36 @@ impl<R: Runtime> Collector<'_, R> {
         Vec::new()
     }
 
+    /// Fetches the journal's entries for `request`. An explanation does without them if no server has any.
+    async fn remember(&mut self, request: JournalRequest) {
+        if self.dc.is_none() {
+            let topic = ServerTopic::Journal(request);
+            let asked = self
+                .agent
+                .ask_best_server(self.requester, topic)
+                .boxed()
+                .await;
+            self.inquiry.journal = asked.ok().and_then(|vitals| vitals.journal);
+        }
+    }
+
+    async fn timeline(&mut self, since: std::time::Duration) -> Result<Conclusion, ApiError> {
+        let request = JournalRequest {
+            since,
+            limit: self.is_quick.then_some(MAX_QUICK_EVENTS),
+            ..JournalRequest::default()
+        };
+        let vitals = self
+            .server("the journal", ServerTopic::Journal(request))
+            .await;
+
+        if vitals.journal.is_some() && vitals.leader_since.is_none() {
+            self.inquiry.used_stale(vitals.behind.unwrap_or_default());
+        }
+        self.inquiry.journal = vitals.journal;
+        Ok(Box::new(move |inquiry| inquiry.explain_timeline(since)))
+    }
+
     async fn service(&mut self, name: String, tags: Vec<String>) -> Result<Conclusion, ApiError> {
         self.require(Resource::Service, &name)?;
         let dns = self.check_dns_token().await;
@@ -307,6 +360,13 @@ impl<R: Runtime> Collector<'_, R> {
             ),
             _ => Default::default(),
         };
+        self.remember(JournalRequest {
+            since: MEMORY,
+            service: Some(name.clone()),
+            ..JournalRequest::default()
+        })
+        .await;
+
         Some(ServiceEvidence {
             name,
             tags,
@@ -349,6 +409,13 @@ impl<R: Runtime> Collector<'_, R> {
                     .changed
             }
         };
+        self.remember(JournalRequest {
+            since: MEMORY,
+            node: Some(name.clone()),
+            ..JournalRequest::default()
+        })
+        .await;
+
         Ok(Box::new(move |inquiry| {
             inquiry.explain_node(&name, rows.as_ref(), &changed, &agents, &others)
         }))
@@ -402,9 +469,24 @@ impl<R: Runtime> Collector<'_, R> {
             )
             .boxed()
             .await;
+        if is_operator && !self.is_quick {
+            self.remember_recent(&servers).await;
+        }
+
         Ok(Box::new(move |inquiry| {
             _ = inquiry.explain_leader(&servers, is_operator)
         }))
+    }
+
+    /// Without a leader, asking would wait for the servers that are gone once more.
+    async fn remember_recent(&mut self, servers: &[crate::logic::explain::ServerEvidence]) {
+        if servers.iter().any(|it| it.leader() == Some(it.id)) {
+            let request = JournalRequest {
+                since: FLAP_WINDOW,
+                ..JournalRequest::default()
+            };
+            self.remember(request).await;
+        }
     }
 
     async fn cluster(&mut self) -> Result<Conclusion, ApiError> {
@@ -420,8 +502,13 @@ impl<R: Runtime> Collector<'_, R> {
         let (servers, (agents, catalog)) = tokio::join!(biased; agent.survey_servers(&mut of_servers, Some(requester), is_quick).boxed(), async {
             (self.agents(VitalsQuery::default()).await, self.read("the catalog", Query::WholeCatalog).await)
         });
+        let mut dns = None;
         if catalog.is_some() {
             self.check_dns_token().await;
+        }
+        if catalog.is_some() && !is_quick {
+            self.remember_recent(&servers).await;
+            dns = self.probe_own_dns().boxed().await;
         }
         self.inquiry
             .diagnosis
@@ -434,6 +521,9 @@ impl<R: Runtime> Collector<'_, R> {
             Vec::new()
         };
         Ok(Box::new(move |inquiry| {
+            if let Some((own, recursed)) = &dns {
+                inquiry.judge_dns(own, recursed.as_ref());
+            }
             inquiry.explain_cluster(&servers, &agents, &catalog)
         }))
     }

@@ -7,7 +7,8 @@ use crate::api::explain::LoadCounters;
 use crate::api::metrics::{Metric, Reading};
 use crate::gossip::MemberStatus;
 use crate::logic::explain::{
-    Inquiry, LockTimers, RaftOpinion, SLOW_LINK, ServerEvidence, ServerVitals, release_of,
+    Inquiry, JournalRequest, LockTimers, RaftOpinion, SLOW_LINK, ServerEvidence, ServerVitals,
+    release_of,
 };
 use crate::model::{NodeId, Requester, Secret};
 use crate::raft::Raft;
@@ -37,6 +38,7 @@ pub(super) enum ServerTopic {
     Leader(NodeId),
     Lock(String),
     Node(String),
+    Journal(JournalRequest),
 }
 
 impl<R: Runtime> Agent<R> {
@@ -338,6 +340,9 @@ impl<R: Runtime> Agent<R> {
                         .call_server(leader, wire::SERVER_VITALS, body.into(), limit)
                         .await;
                 }
+                ServerTopic::Journal(request) => {
+                    vitals.journal = Some(request.answer(&raft.view().state, &rights, R::wall()));
+                }
                 ServerTopic::Lock(key) => {
                     require(Resource::Key, &key)?;
                     let view = raft.view();
@@ -460,6 +465,7 @@ impl<R: Runtime> Agent<R> {
             incidents: self.0.incidents.reports(),
             upgrade: Some(self.router().upgrade_status(raft)),
             identity: self.router().identity_vitals(raft),
+            backup: self.0.backup.as_ref().map(|backup| backup.vitals()),
             ..vitals
         }
     }

@@ -62,6 +62,18 @@ pub async fn ask<R: Runtime>(
     }
 }
 
+/// One query over UDP. Returns the response code, and whether the answer has records of that type.
+pub(crate) async fn query_dns<R: Runtime>(
+    to: SocketAddr,
+    name: &str,
+    kind: &str,
+    time_limit: Duration,
+) -> Result<(u8, bool), String> {
+    let asked = async { over_udp::<R>(to, &question(name, kind)?, time_limit).await };
+    let answer = asked.await.map_err(|error| error.to_string())?;
+    Ok((answer.code, answer.records > 0 || answer.is_truncated))
+}
+
 async fn over_udp<R: Runtime>(
     to: SocketAddr,
     question: &[u8],

@@ -12,6 +12,8 @@ mod smtp;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use dns::query_dns;
+
 use super::dial::DialError;
 use super::tls::TlsError;
 use super::{ProbeSetting, RunLimits, critical, dial, passing};

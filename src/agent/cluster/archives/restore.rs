@@ -1,13 +1,13 @@
 //! Restore: the receiving agent reads and verifies the whole archive, then writes it through the Raft log in pieces.
 
 use super::SnapshotArchives;
-use super::temporary_files::{FileCursor, TemporaryFile};
+use super::temporary_files::TemporaryFile;
 use crate::agent::wire::Refusal;
 use crate::api::upgrade::UpgradeOperation;
 use crate::logic::consul::{ImportAction, import_archive};
 use crate::model::simulation::{bound, reached};
 use crate::model::{FormatLevel, Index, Requester};
-use crate::runtime::Runtime;
+use crate::runtime::{FileCursor, Runtime};
 use crate::state::archive::{ArchiveError, ArchiveReader, Meta, section_needs};
 use crate::state::{Command, RestoreCommand};
 use bytes::Bytes;
@@ -22,7 +22,7 @@ const ATTEMPTS: usize = 5;
 const MAX_ARCHIVE_BYTES: u64 = 16 << 30;
 const BUFFER: usize = 256 * 1024;
 
-type RestoreReader<R> = ArchiveReader<BufReader<FileCursor<<R as Runtime>::Disk>>>;
+type RestoreReader<R> = ArchiveReader<BufReader<FileCursor<TemporaryFile<<R as Runtime>::Disk>>>>;
 
 /// The verified state that a restore sends.
 enum RestoreSource<R: Runtime> {

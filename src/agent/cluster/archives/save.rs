@@ -1,6 +1,6 @@
 //! Save: the archive of a view is written in the background and sent in parts.
 
-use super::temporary_files::{FileCursor, TemporaryFile};
+use super::temporary_files::TemporaryFile;
 use super::{PART, Parts, SavedSnapshot, SnapshotArchives};
 use crate::agent::cluster::requests::{
     AttemptEnd, Repeat, RouteTarget, Router, unexpected_response,
@@ -12,7 +12,7 @@ use crate::logic::query::Query;
 use crate::model::Instant;
 use crate::model::Requester;
 use crate::raft::View;
-use crate::runtime::{Runtime, timeout};
+use crate::runtime::{FileCursor, Runtime, timeout};
 use crate::state::archive::{self, Meta};
 use bytes::Bytes;
 use futures_util::stream;

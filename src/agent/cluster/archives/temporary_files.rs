@@ -1,7 +1,7 @@
 //! An agent's temporary files. Each is deleted when its last handle is dropped, and leftovers at the next start.
 
-use crate::runtime::{Disk, DiskFile, Runtime};
-use std::io::{self, Read, Seek, SeekFrom, Write};
+use crate::runtime::{Disk, DiskFile, FileHolder, Runtime};
+use std::io;
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -74,65 +74,18 @@ impl<D: Disk> Drop for TemporaryFile<D> {
     }
 }
 
-/// Sequential `Read` and `Write` on a temporary file.
-pub(super) struct FileCursor<D: Disk> {
-    temp_file: Arc<TemporaryFile<D>>,
-    offset: u64,
-}
+impl<D: Disk> FileHolder for TemporaryFile<D> {
+    type File = D::File;
 
-impl<D: Disk> FileCursor<D> {
-    pub(super) fn start(temp_file: Arc<TemporaryFile<D>>) -> FileCursor<D> {
-        FileCursor {
-            temp_file,
-            offset: 0,
-        }
-    }
-}
-
-impl<D: Disk> Read for FileCursor<D> {
-    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        let left = self.temp_file.file.size()?.saturating_sub(self.offset);
-        let length = usize::try_from(left).unwrap_or(into.len()).min(into.len());
-        self.temp_file
-            .file
-            .read_at(self.offset, &mut into[..length])?;
-        self.offset += length as u64;
-        Ok(length)
-    }
-}
-
-impl<D: Disk> Write for FileCursor<D> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.temp_file.write_at(self.offset, bytes)?;
-        self.offset += bytes.len() as u64;
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
-}
-
-impl<D: Disk> Seek for FileCursor<D> {
-    fn seek(&mut self, to: SeekFrom) -> io::Result<u64> {
-        let beyond = || io::Error::from(io::ErrorKind::InvalidInput);
-        self.offset = match to {
-            SeekFrom::Start(offset) => offset,
-            SeekFrom::Current(by) => self.offset.checked_add_signed(by).ok_or_else(beyond)?,
-            SeekFrom::End(by) => self
-                .temp_file
-                .file
-                .size()?
-                .checked_add_signed(by)
-                .ok_or_else(beyond)?,
-        };
-        Ok(self.offset)
+    fn file(&self) -> &D::File {
+        &self.file
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{FileCursor, MAX_FILES, TemporaryFiles};
+    use super::{MAX_FILES, TemporaryFiles};
+    use crate::runtime::FileCursor;
     use crate::runtime::tokio::Tokio;
     use crate::runtime::{Disk, Runtime};
     use std::io::{Read, Seek, SeekFrom, Write};

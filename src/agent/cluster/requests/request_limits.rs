@@ -64,6 +64,7 @@ impl ChargedAs {
             | Command::Restore(_)
             | Command::RaiseFormat(_)
             | Command::NameCluster(_)
+            | Command::Journal(_)
             | Command::Identity(_)
             | Command::Migration(_) => None,
         }

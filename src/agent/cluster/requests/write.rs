@@ -160,6 +160,7 @@ impl<R: Runtime> Router<R> {
                     match Box::pin(self.propose(
                         raft,
                         Command::Acl(AclCommand::Auth(issue)),
+                        None,
                         hold,
                         permit,
                     ))
@@ -237,7 +238,16 @@ impl<R: Runtime> Router<R> {
             Command::Acl(AclCommand::Bootstrap { reset: Some(_), .. })
         );
         let acquirer = acquiring_session(&command);
-        let mut end = self.propose(raft, command, hold, permit).await;
+        let changes_keys = matches!(
+            command,
+            Command::Kv(_) | Command::Fenced { .. } | Command::Sequence { .. } | Command::Txn(_)
+        );
+        let author = rights
+            .grant()
+            .filter(|_| changes_keys)
+            .map(|grant| grant.accessor);
+
+        let mut end = self.propose(raft, command, author, hold, permit).await;
         match &mut end {
             AttemptEnd::Done(Ok((_, Reply::Refused(reason))))
                 if acquirer.is_some_and(|id| lacks_session(&raft.view().state, id)) =>
@@ -318,6 +328,7 @@ impl<R: Runtime> Router<R> {
         &self,
         raft: &Raft<R>,
         command: Command,
+        author: Option<crate::model::AclId>,
         hold: &LeaderWait,
         permit: &Arc<WritePermit>,
     ) -> AttemptEnd<(Index, Reply)> {
@@ -332,7 +343,7 @@ impl<R: Runtime> Router<R> {
         }
 
         // The entry stays in the log's way if its client gives up, so its room stays taken too.
-        let proposal = raft.propose_holding(command, Some(permit.clone()));
+        let proposal = raft.propose_holding(command, author, Some(permit.clone()));
 
         // A leader without a quorum never commits, so the wait ends with an unknown outcome.
         let timeout = hold

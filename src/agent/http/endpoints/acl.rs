@@ -338,12 +338,7 @@ async fn update_token<B: Backend>(
         secret: sent.secret,
         spec: sent.spec,
     });
-    match call
-        .backend
-        .write(call.requester, command, call.dc())
-        .await?
-        .1
-    {
+    match call.write(command, call.dc()).await?.1 {
         Reply::Acl(row) => Ok(reply::json(
             call.layout,
             &AuthShape::Whole(&AuthRow::Acl(row, method)),
@@ -367,8 +362,7 @@ async fn change<B: Backend>(
         call.requester
     };
     match call
-        .backend
-        .write(requester, Command::Acl(command), call.dc())
+        .write_as(requester, Command::Acl(command), call.dc())
         .await?
         .1
     {

@@ -245,7 +245,7 @@ async fn remove_forgotten<B: Backend>(
         node: row.node.spec.name.clone(),
         only_id: row.node.spec.id,
     });
-    match backend.write(requester, deregister, None).await {
+    match call.write(deregister, None).await {
         // The token may lack `node:write`. The leader removes the row of an absent member by itself, only later.
         Err(RequestError::Denied(_)) if is_server => Ok(true),
         written => written.map(|_| true),

@@ -66,13 +66,7 @@ async fn change<B: Backend>(
 ) -> Result<HttpReply, ApiError> {
     let datacenter = asked.datacenter.or_else(|| call.dc());
     let (_, outcome) = call
-        .backend
-        .write_for(
-            call.peer,
-            call.requester,
-            Command::Catalog(asked.command),
-            datacenter,
-        )
+        .write(Command::Catalog(asked.command), datacenter)
         .await?;
     outcome.settled().map_err(ApiError::rejected)?;
     Ok(reply::json(call.layout, &true))

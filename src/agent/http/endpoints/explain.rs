@@ -6,6 +6,8 @@ use crate::agent::http::backend::Backend;
 use crate::agent::http::reply::{self, HttpReply};
 use crate::api::ApiError;
 use crate::api::explain::{ExplainRequest, ExplainSubject};
+use crate::model::{duration, quote};
+use std::time::Duration;
 
 pub(super) async fn answer<B: Backend>(
     call: &RequestContext<'_, B>,
@@ -20,6 +22,7 @@ pub(super) async fn answer<B: Backend>(
         "lock/" => ExplainSubject::Lock(call.needed("Missing key name")?),
         "dns/" => ExplainSubject::Dns(call.needed("Missing DNS name")?),
         "leader" => ExplainSubject::Leader,
+        "timeline" => ExplainSubject::Timeline(since(call)?),
         _ => ExplainSubject::Cluster,
     };
     // A client would mistake the answer for a filtered or a changed one.
@@ -28,7 +31,7 @@ pub(super) async fn answer<B: Backend>(
         .find(|name| call.params.has(name))
     {
         return Err(ApiError::bad_request(format!(
-            "?{name} is not supported here: an explanation takes dc, quick, and tag for a service"
+            "?{name} is not supported here: an explanation takes dc, quick, tag for a service, and since for the timeline"
         )));
     }
     let request = ExplainRequest {
@@ -40,4 +43,16 @@ pub(super) async fn answer<B: Backend>(
         call.layout,
         &call.backend.explain(call.requester, request).await?,
     ))
+}
+
+fn since<B>(call: &RequestContext<'_, B>) -> Result<Duration, ApiError> {
+    let Some(text) = call.params.value("since") else {
+        return Ok(Duration::from_hours(1));
+    };
+    duration::parse(text).map_err(|_| {
+        ApiError::bad_request(format!(
+            "since {} must be a duration, such as 30m or 24h",
+            quote(text)
+        ))
+    })
 }

@@ -157,13 +157,16 @@ pub(super) async fn list<R: Runtime, B: Backend>(
     if rows.count() == 0 && !(matches!(**rows, Rows::Keys(_)) && call.segment.is_empty()) {
         return Ok(reply::empty(StatusCode::NOT_FOUND));
     }
-    let reply = call.write_list::<R>(rows.clone(), |rows, context| match rows {
+
+    let shape = if call.params.has("at") {
+        past_entry
+    } else {
+        present_entry
+    };
+    let reply = call.write_list::<R>(rows.clone(), move |rows, context| match rows {
         Rows::Entries(entries) => Some(to_vec(
             context.layout,
-            &entries
-                .iter()
-                .map(|entry| EntryShape::from(&**entry))
-                .collect::<Vec<_>>(),
+            &entries.iter().map(|entry| shape(entry)).collect::<Vec<_>>(),
         )),
         Rows::Keys(keys) => Some(to_vec(
             context.layout,
@@ -172,6 +175,14 @@ pub(super) async fn list<R: Runtime, B: Backend>(
         _ => None,
     });
     reply.await
+}
+
+fn present_entry(entry: &Entry) -> EntryShape<'_> {
+    EntryShape::from(entry)
+}
+
+fn past_entry(entry: &Entry) -> EntryShape<'_> {
+    EntryShape::with_ttl(entry)
 }
 
 async fn put<R: Runtime, B: Backend>(
@@ -290,11 +301,7 @@ async fn write_back<B: Backend>(
             then: command,
         },
     };
-    match call
-        .backend
-        .write_for(call.peer, call.requester, command, call.dc())
-        .await?
-    {
+    match call.write(command, call.dc()).await? {
         (_, Outcome::LockLost(text)) => Err(ApiError::new(409, text)),
         (_, Outcome::Created(key)) => Ok(reply::json(call.layout, &KeyShape(&key))),
         (_, Outcome::Locked(token)) if in_sequence => Ok(with_token(

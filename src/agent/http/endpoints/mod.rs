@@ -49,14 +49,16 @@ use crate::api::json::Layout;
 use crate::api::limit::BodyLimit;
 use crate::api::params::Params;
 use crate::api::read::{CacheControl, check_namespace, check_partition};
+use crate::logic::audit::ChangeNotes;
 use crate::logic::query::{Query, ReadOptions};
-use crate::model::{CheckStatus, Datacenter, Requester};
+use crate::model::{CheckStatus, Datacenter, Index, Requester};
 use crate::runtime::{Runtime, sleep};
+use crate::state::{Command, Reply};
 use hyper::header::{CACHE_CONTROL, HeaderName};
 use hyper::{HeaderMap, StatusCode};
 use std::borrow::Cow;
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// The default limit for JSON request bodies.
@@ -103,6 +105,8 @@ pub(super) struct RequestContext<'a, B> {
     pub(super) layout: Layout,
     /// The client's address.
     pub(super) peer: IpAddr,
+    /// Where to note what the request changes, if it is recorded.
+    pub(super) notes: Option<&'a Mutex<ChangeNotes>>,
 }
 
 pub(super) async fn answer<R: Runtime, B: Backend>(
@@ -299,6 +303,37 @@ impl<B: Backend> RequestContext<'_, B> {
                 .await
             }
         }
+    }
+
+    fn note(&self, add: impl FnOnce(&mut ChangeNotes)) {
+        if let Some(notes) = self.notes {
+            add(&mut notes.lock().expect("no panic while held"));
+        }
+    }
+
+    /// Writes with the request's token, in the datacenter `dc`.
+    async fn write(
+        &self,
+        command: Command,
+        dc: Option<String>,
+    ) -> Result<(Index, Reply), RequestError> {
+        self.write_as(self.requester, command, dc).await
+    }
+
+    async fn write_as(
+        &self,
+        requester: &Requester,
+        command: Command,
+        dc: Option<String>,
+    ) -> Result<(Index, Reply), RequestError> {
+        self.note(|notes| notes.note_command(&command));
+        let (index, reply) = self
+            .backend
+            .write_for(self.peer, requester, command, dc)
+            .await?;
+
+        self.note(|notes| notes.note_reply(index, &reply));
+        Ok((index, reply))
     }
 
     /// Reads the request body within `limit`. The response's latency is measured from its end.

@@ -130,9 +130,7 @@ pub(super) async fn set_autopilot<R: Runtime, B: Backend>(
     };
     let settings = parse_autopilot(&call.body::<R>(body, MAX_JSON_BODY).await?)?;
     let (_, outcome) = call
-        .backend
         .write(
-            call.requester,
             Command::Autopilot {
                 settings,
                 condition,

@@ -117,14 +117,7 @@ async fn create<R: Runtime, B: Backend>(
         id: id.clone(),
         query: sent.spec,
     });
-    let id = created_id(
-        call.backend
-            .write_for(call.peer, call.requester, command, call.dc())
-            .await?
-            .1,
-        id,
-    )
-    .map_err(ApiError::rejected)?;
+    let id = created_id(call.write(command, call.dc()).await?.1, id).map_err(ApiError::rejected)?;
     Ok(reply::json(call.layout, &CreatedQuery { id }))
 }
 
@@ -152,15 +145,7 @@ async fn change<B: Backend>(
     call: &RequestContext<'_, B>,
     command: QueryCommand,
 ) -> Result<(), ApiError> {
-    let (_, outcome) = call
-        .backend
-        .write_for(
-            call.peer,
-            call.requester,
-            Command::Query(command),
-            call.dc(),
-        )
-        .await?;
+    let (_, outcome) = call.write(Command::Query(command), call.dc()).await?;
     outcome.settled().map(drop).map_err(ApiError::rejected)
 }
 

@@ -175,6 +175,7 @@ async fn if_allowed<B: Backend>(
     call: &RequestContext<'_, B>,
     change: LocalChange,
 ) -> Result<Result<(), LocalError>, ApiError> {
+    call.note(|notes| notes.note_local(&change));
     let rights = call.rights().await?;
     let view = call.backend.local();
     authorize_local(&change, &view, call.backend.node_name(), &rights)?;

@@ -58,10 +58,7 @@ async fn create<R: Runtime, B: Backend>(
         .for_each(|half| half.copy_from_slice(&R::random().to_le_bytes()));
     let id = SessionId::from_random(bytes);
     let (_, outcome) = call
-        .backend
-        .write_for(
-            call.peer,
-            call.requester,
+        .write(
             Command::Session(SessionCommand::Create { id, spec }),
             call.dc(),
         )
@@ -75,13 +72,7 @@ async fn destroy<B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, 
     call.check_namespace()?;
     let id = id(call)?;
     let (_, outcome) = call
-        .backend
-        .write_for(
-            call.peer,
-            call.requester,
-            Command::Session(SessionCommand::Destroy { id }),
-            call.dc(),
-        )
+        .write(Command::Session(SessionCommand::Destroy { id }), call.dc())
         .await?;
     Ok(reply::json(
         call.layout,

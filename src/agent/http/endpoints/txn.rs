@@ -42,11 +42,7 @@ async fn change<R: Runtime, B: Backend>(
     call: &RequestContext<'_, B>,
     command: Command,
 ) -> Result<HttpReply, ApiError> {
-    match call
-        .backend
-        .write_for(call.peer, call.requester, command, call.dc())
-        .await?
-    {
+    match call.write(command, call.dc()).await? {
         (_, Outcome::Txn(reply)) => document::<R, B>(call, reply, None).await,
         (_, Outcome::Refused(text) | Outcome::LockLost(text)) => Err(ApiError::rejected(text)),
         (_, Outcome::Denied(denial)) => Err(denial.into()),
@@ -67,6 +63,7 @@ async fn read<R: Runtime, B: Backend>(
     call: &RequestContext<'_, B>,
     reads: Vec<TxnRead>,
 ) -> Result<HttpReply, ApiError> {
+    call.note(|notes| notes.is_read_only = true);
     let options = ReadOptions {
         min_index: 0,
         cached: None,
@@ -90,6 +87,7 @@ async fn document<R: Runtime, B: Backend>(
     done: TxnReply,
     freshness: Option<TxnFreshness>,
 ) -> Result<HttpReply, ApiError> {
+    call.note(|notes| notes.note_txn_reply(&done));
     let (rows, status) = match &done {
         TxnReply::Done(rows) => (rows.len(), StatusCode::OK),
         TxnReply::Failed(errors) => (errors.len(), StatusCode::CONFLICT),

@@ -173,6 +173,7 @@ impl Local {
         let (reply, touched) = store.state.apply(
             index,
             &Stamped {
+                optional: Default::default(),
                 checksum: None,
                 at: Timestamp::default(),
                 command,

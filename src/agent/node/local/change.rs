@@ -41,6 +41,9 @@ impl<R: Runtime> LocalAgent<R> {
             .step(|core, now| core.local.clone().apply(now.wall, change.clone()))?
             .files;
         self.write(files).await?;
+        self.0
+            .removals
+            .note(&change, crate::state::journal::RemovalCause::Deregistered);
         let weakly_checked = match &change {
             LocalChange::RegisterService { definition, .. } => lint(&definition.checks)
                 .map(|_| (definition.spec.id.clone(), definition.spec.name.clone())),

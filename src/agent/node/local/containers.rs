@@ -53,6 +53,9 @@ impl<R: Runtime> LocalAgent<R> {
         self.write_containers(files).await?;
         self.step(|core, now| {
             for (service, change) in changes {
+                self.0
+                    .removals
+                    .note(&change, crate::state::journal::RemovalCause::Container);
                 if let Err(why) = core.change(now, change, self) {
                     refused.push((service, why.to_string()));
                 }

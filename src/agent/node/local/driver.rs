@@ -16,6 +16,7 @@ use crate::logic::local::{FileChange, LocalChange};
 use crate::logic::query::{Query, ReadOptions, Rows, WholeNode};
 use crate::model::{CheckStatus, Index, Instant, Secret};
 use crate::runtime::{Runtime, sleep};
+use crate::state::journal::RemovalCause;
 use crate::state::{CatalogCommand, Command, Reply, WriteOrder};
 use futures_util::StreamExt;
 use futures_util::future::{BoxFuture, FutureExt};
@@ -207,7 +208,10 @@ impl<R: Runtime> RegistrationDriver<R> {
                 Some(found) => antientropy::SyncInput::Fetched { fetch, found },
                 None => antientropy::SyncInput::FetchFailed(fetch),
             },
-            CatalogRequest::Write(write, order, command, token) => {
+            CatalogRequest::Write(write, mut order, command, token) => {
+                if let CatalogCommand::DeregisterService { service, .. } = &*command {
+                    order.optional.cause = self.local.0.removals.of(service);
+                }
                 self.local.keep_life(order.life).await;
                 let row = row_of(&command);
                 let outcome = match self.write(&order, &command, token).await {
@@ -217,7 +221,11 @@ impl<R: Runtime> RegistrationDriver<R> {
                     }
                     Ok((_, Reply::Superseded { life })) => WriteOutcome::Superseded { life },
                     Ok((_, reply)) => {
+                        tracing::debug!(row, "anti-entropy: synced a registration");
                         self.local.write_failures().succeeded(&row);
+                        if let CatalogCommand::DeregisterService { service, .. } = &*command {
+                            self.local.0.removals.forget(service);
+                        }
                         reply
                             .settled()
                             .map_or_else(WriteOutcome::Refused, |_| WriteOutcome::Done)
@@ -265,12 +273,14 @@ impl<R: Runtime> RegistrationDriver<R> {
         // An instance whose token was deleted would stay passing in the catalog forever. The agent may not update it,
         // but may deregister it from its node.
         if let Some(removal) = removal_if_critical(command) {
+            let mut order = order.clone();
+            order.optional.cause = RemovalCause::TokenDenied;
             match self
                 .router
                 .write(
                     &self.router.access().itself(),
                     Command::Ordered {
-                        order: order.clone(),
+                        order,
                         command: removal,
                     },
                     None,
@@ -323,13 +333,12 @@ impl<R: Runtime> RegistrationDriver<R> {
 
     async fn give_up(&self, service: Arc<str>) {
         tracing::warn!(%service, "deregistered: a check of it was critical for longer than deregister_critical_service_after");
-        if let Err(error) = self
-            .local
-            .register(LocalChange::DeregisterService {
-                id: service.as_ref().to_owned(),
-            })
-            .await
-        {
+        let change = LocalChange::DeregisterService {
+            id: service.as_ref().to_owned(),
+        };
+        self.local.0.removals.note(&change, RemovalCause::Critical);
+
+        if let Err(error) = self.local.register(change).await {
             tracing::warn!(%service, %error, "a service that stays critical is not deregistered yet");
         }
     }

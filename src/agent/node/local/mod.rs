@@ -15,6 +15,7 @@ mod hand_back;
 mod life;
 mod lint_log;
 mod records;
+mod removals;
 mod runs;
 mod tokens;
 mod write_failures;
@@ -70,6 +71,7 @@ struct SharedLocal<R: Runtime> {
     /// Held while check states are written, because a round may outlive the task that started it.
     writing: Arc<Mutex<()>>,
     write_failures: Mutex<WriteFailures>,
+    removals: removals::RemovalCauses,
     lint_log: Mutex<lint_log::LintLog>,
     setting: ProbeSetting,
     scripts: ScriptChecks,
@@ -197,6 +199,7 @@ impl<R: Runtime> LocalAgent<R> {
             life: tokio::sync::Mutex::new(life),
             writing: Arc::default(),
             write_failures: Mutex::default(),
+            removals: Default::default(),
             lint_log: Mutex::default(),
             setting,
             scripts: tuning.scripts,

@@ -192,6 +192,7 @@ fn a_node_that_was_removed_by_hand_comes_back_in_a_new_life_with_all_that_is_her
 fn a_restored_data_directory_is_put_right_by_the_first_answer() {
     let mut world = World::begun(1, secs(300), 7);
     let newer = WriteOrder {
+        optional: Default::default(),
         node: crate::model::NodeId::from_u128(1),
         life: 5,
         number: 9,

@@ -13,6 +13,7 @@ fn state_after(commands: impl IntoIterator<Item = Command>) -> State {
         state.apply(
             index,
             &Stamped {
+                optional: Default::default(),
                 checksum: None,
                 at: Timestamp::default(),
                 command,

@@ -57,6 +57,7 @@ impl World {
         self.state.apply(
             self.index,
             &Stamped {
+                optional: Default::default(),
                 checksum: None,
                 at: Timestamp::default(),
                 command,

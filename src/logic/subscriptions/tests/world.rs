@@ -161,6 +161,7 @@ impl Change {
                 state.apply(
                     index,
                     &Stamped {
+                        optional: Default::default(),
                         checksum: None,
                         at: Timestamp::default(),
                         command: Command::Kv(put),
@@ -172,6 +173,7 @@ impl Change {
         state.apply(
             index,
             &Stamped {
+                optional: Default::default(),
                 checksum: None,
                 at: Timestamp::default(),
                 command: Command::Catalog(command),

@@ -93,6 +93,7 @@ impl Bench {
         let (follower, folder) = (Follower::default(), TestDirectory::new());
         let addr = SocketAddr::from(([127, 0, 0, 1], 1));
         let safeguards = Safeguards {
+            backup: None,
             observer: None,
             incidents: Incidents::new::<Tokio>(),
             wal: None,

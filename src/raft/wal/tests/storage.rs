@@ -21,6 +21,7 @@ fn log_id(index: u64, term: u64) -> LogId<Tokio> {
 
 fn entry(index: u64, term: u64) -> LogEntry<Tokio> {
     let stamped = Stamped {
+        optional: Default::default(),
         checksum: None,
         at: Timestamp::from_unix_nanos(index),
         command: Command::Nothing,

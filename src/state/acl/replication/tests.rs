@@ -27,6 +27,7 @@ impl Site {
             .apply(
                 self.1,
                 &Stamped {
+                    optional: Default::default(),
                     checksum: None,
                     at: Timestamp::default(),
                     command,

@@ -21,6 +21,7 @@ fn apply(state: &mut State, index: u64, at: u64, command: Command) {
     state.apply(
         index,
         &Stamped {
+            optional: Default::default(),
             checksum: None,
             at: Timestamp::from_unix_nanos(at),
             command,

@@ -48,6 +48,7 @@ impl Store {
         self.state.apply(
             self.index,
             &Stamped {
+                optional: Default::default(),
                 checksum: None,
                 at: Timestamp::default(),
                 command,

@@ -49,6 +49,7 @@ impl LockingCluster {
     fn apply(&mut self, command: Command) -> Reply {
         self.log += 1;
         let stamped = Stamped {
+            optional: Default::default(),
             checksum: None,
             at: Timestamp::default(),
             command,

@@ -1,0 +1,115 @@
+//! Evidence that must be probed for: a member's gossip port, and this agent's own DNS.
+
+use super::Collector;
+use crate::agent::assembly::handle::Agent;
+use crate::agent::checks::query_dns;
+use crate::logic::explain::{DnsProbe, Inquiry, SilentAgent};
+use crate::logic::reconcile::SERVERS;
+use crate::runtime::{Runtime, timeout};
+use crate::state::nodes::fold;
+use futures_util::future::join_all;
+use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::time::Duration;
+
+/// The rest are listed as not asked.
+const MAX_DIALLED: usize = 16;
+/// Longer than a recursor gets by default.
+const DNS_TIMEOUT: Duration = Duration::from_secs(3);
+
+impl<R: Runtime> Agent<R> {
+    /// Dials the gossip ports of `silent`, to tell a blocked UDP port from an address that leads nowhere.
+    pub(super) async fn probe_silent(&self, inquiry: &mut Inquiry, silent: &BTreeSet<String>) {
+        let limit = self.config().raft.max_round_trip() * 2;
+        let members = silent
+            .iter()
+            .filter_map(|node| Some((node, inquiry.members.get(&fold(node))?.addr())));
+
+        let dials = members.take(MAX_DIALLED).map(|(node, address)| async move {
+            let dialled = match timeout::<R, _>(limit, R::tcp_connect(address)).await {
+                Ok(connected) => connected.map(drop).map_err(|error| error.to_string()),
+                Err(_) => Err(format!("no TCP connection within {limit:?}")),
+            };
+            SilentAgent {
+                node: node.clone(),
+                address,
+                dialled,
+            }
+        });
+        let probed = join_all(Vec::from_iter(dials)).await;
+        inquiry.silent = probed;
+    }
+
+    /// Whether this is a client agent without a working connection to any server. It then dials a few, so that the
+    /// answer to the next question is not just that it was idle.
+    pub(super) fn lacks_rpc(&self) -> bool {
+        const MAX_SERVERS: usize = 5;
+
+        let servers = self.router().directory().all();
+        let alive = || {
+            servers
+                .iter()
+                .filter(|server| server.is_alive())
+                .map(|server| server.addr)
+        };
+        let pool = self.router().rpc_pool();
+        let is_reached = |addr| pool.is_connected(addr) && !pool.is_unresponsive(addr);
+        if self.raft().is_some() || alive().next().is_none() || alive().any(is_reached) {
+            return false;
+        }
+
+        alive()
+            .take(MAX_SERVERS)
+            .for_each(|addr| pool.connect(addr));
+        true
+    }
+}
+
+impl<R: Runtime> Collector<'_, R> {
+    pub(super) fn has_recursors(&self) -> bool {
+        !self.agent.0.reloaded.load().dns.recursors.is_empty()
+    }
+
+    /// A query within the domain, and one outside it if there are recursors.
+    pub(super) async fn probe_own_dns(&self) -> Option<(DnsProbe, Option<DnsProbe>)> {
+        let servers = format!("{SERVERS}.service.{}", self.inquiry.domain);
+        let own = self.probe_dns(&servers, &["A"]).await?;
+
+        let mut recursed = None;
+        if self.has_recursors() {
+            recursed = self.probe_dns(".", &["NS"]).await;
+        }
+        Some((own, recursed))
+    }
+
+    /// Asks this agent's DNS port for each of `types` in turn, until one has records. `None` without such a port.
+    pub(super) async fn probe_dns(&self, name: &str, types: &[&str]) -> Option<DnsProbe> {
+        let mut address = *self.agent.config().listen.dns.first()?;
+        match address.ip() {
+            IpAddr::V4(ip) if ip.is_unspecified() => address.set_ip(Ipv4Addr::LOCALHOST.into()),
+            IpAddr::V6(ip) if ip.is_unspecified() => address.set_ip(Ipv6Addr::LOCALHOST.into()),
+            _ => {}
+        }
+
+        let mut probe = None;
+        for kind in types {
+            let asked = Box::pin(query_dns::<R>(address, name, kind, DNS_TIMEOUT));
+            let answer = match timeout::<R, _>(DNS_TIMEOUT, asked).await {
+                Ok(Ok((code, has_records))) => DnsProbe::Answered { code, has_records },
+                Ok(Err(why)) => DnsProbe::Silent(why),
+                Err(_) => DnsProbe::Silent(format!("within {DNS_TIMEOUT:?}")),
+            };
+
+            let is_empty = answer
+                == DnsProbe::Answered {
+                    code: 0,
+                    has_records: false,
+                };
+            probe = Some(answer);
+            if !is_empty {
+                break;
+            }
+        }
+        probe
+    }
+}

@@ -1,0 +1,109 @@
+//! Writes the journal's entries that follow from no command: elections, changes of the servers, and incidents.
+
+use super::handle::Agent;
+use crate::agent::cluster::leader::LeaderTerms;
+use crate::model::{FormatLevel, NodeId, NodeName};
+use crate::raft::Raft;
+use crate::runtime::{Runtime, sleep, timeout};
+use crate::state::Command;
+use crate::state::journal::JournalEvent;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+const INTERVAL: Duration = Duration::from_secs(2);
+/// An incident that keeps happening is written at most this often.
+const INCIDENT_INTERVAL: Duration = Duration::from_secs(600);
+
+impl<R: Runtime> Agent<R> {
+    /// Runs as long as the server.
+    pub(super) async fn keep_journal(&self, raft: &Raft<R>) {
+        tokio::join!(biased; self.journal_terms(raft), self.journal_incidents(raft));
+    }
+
+    async fn journal_terms(&self, raft: &Raft<R>) {
+        let mut terms = LeaderTerms::of(raft);
+
+        while let Some(mut term) = terms.next().await {
+            if !term.is_proven().await {
+                continue;
+            }
+            let mut known = servers_of(raft);
+            let mut events = vec![JournalEvent::Elected {
+                leader: self.config().node_name.clone(),
+                term: term.number,
+            }];
+
+            while !term.is_over() {
+                // An entry that is written later has the wrong time. A new cluster has its level within a moment.
+                let is_kept = raft.view_when(|view| view.state.format() >= FormatLevel::JOURNAL);
+                if !events.is_empty() && timeout::<R, _>(INTERVAL, is_kept).await.is_err() {
+                    events.clear();
+                }
+                for event in events.drain(..) {
+                    // After an unknown outcome a second attempt could write it twice.
+                    let _ = raft.propose(Command::Journal(Box::new(event))).await;
+                }
+                let _ = timeout::<R, _>(INTERVAL, term.news()).await;
+
+                let servers = servers_of(raft);
+                let only_in = |one: &BTreeMap<NodeId, NodeName>,
+                               other: &BTreeMap<NodeId, NodeName>| {
+                    Vec::from_iter(
+                        one.iter()
+                            .filter(|(id, _)| !other.contains_key(id))
+                            .map(|(_, name)| name.clone()),
+                    )
+                };
+                events.extend(
+                    only_in(&known, &servers)
+                        .into_iter()
+                        .map(JournalEvent::ServerRemoved),
+                );
+                events.extend(
+                    only_in(&servers, &known)
+                        .into_iter()
+                        .map(JournalEvent::ServerAdded),
+                );
+                known = servers;
+            }
+        }
+    }
+
+    async fn journal_incidents(&self, raft: &Raft<R>) {
+        // By code: the count that was written, and when.
+        let mut written = BTreeMap::new();
+
+        loop {
+            sleep::<R>(INTERVAL).await;
+            if raft.view().state.format() < FormatLevel::JOURNAL {
+                continue;
+            }
+
+            for report in self.0.incidents.reports().into_iter().rev() {
+                let is_due = |(count, at): &(u64, _)| {
+                    report.count > *count && R::now().since(*at) >= INCIDENT_INTERVAL
+                };
+                if !written.get(&report.code).is_none_or(is_due) {
+                    continue;
+                }
+
+                let event = JournalEvent::Incident {
+                    node: self.config().node_name.clone(),
+                    code: report.code.as_str().into(),
+                };
+                let itself = self.router().access().itself();
+                let write = self
+                    .router()
+                    .write(&itself, Command::Journal(Box::new(event)), None);
+                if Box::pin(write).await.is_ok() {
+                    written.insert(report.code, (report.count, R::now()));
+                }
+            }
+        }
+    }
+}
+
+fn servers_of<R: Runtime>(raft: &Raft<R>) -> BTreeMap<NodeId, NodeName> {
+    let servers = raft.configuration().servers.into_iter();
+    servers.map(|(id, it)| (id, it.server.name)).collect()
+}

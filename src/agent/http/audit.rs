@@ -1,0 +1,363 @@
+//! Records requests: in the audit log, and in the agent's own.
+//!
+//! A record has names and IDs only. It never has a body, a token, the text of an error or an unlisted parameter.
+
+use super::Backend;
+use super::authorize::token;
+use super::reply::HttpReply;
+use super::routes::{AclRoute, Endpoint, SessionRoute, Verb};
+use crate::agent::support::log_stream::AuditSink;
+use crate::api::params::Params;
+use crate::logic::audit::ChangeNotes;
+use crate::model::{AclId, ErrorKind, Requester, Timestamp};
+use crate::runtime::{Runtime, timeout};
+use hyper::StatusCode;
+use hyper::header::USER_AGENT;
+use hyper::http::request::Parts;
+use serde::Serialize;
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::marker::PhantomData;
+use std::net::IpAddr;
+use std::sync::Mutex;
+use std::time::Duration;
+
+/// The parameters that say what a request does, and can hold no secret.
+const LISTED_PARAMS: [&str; 14] = [
+    "address", "at", "cas", "dc", "enable", "flags", "force", "id", "prune", "recurse", "sequence",
+    "stale", "ttl", "wan",
+];
+/// Of any text that the client has chosen.
+const MAX_TEXT_BYTES: usize = 1_024;
+/// How long the accessor may take, counted from the request's start. A client agent may have to ask a server.
+const ACCESSOR_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Where a request is recorded besides the log at level `debug`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum RequestWeight {
+    /// In the audit log if it is denied.
+    Read,
+    /// In the audit log.
+    Change,
+    /// In the audit log, and in the agent's log at level `info`.
+    Notable,
+}
+
+impl RequestWeight {
+    pub(super) fn of(endpoint: Endpoint, verb: Verb, params: &Params<'_>) -> RequestWeight {
+        match (endpoint, verb) {
+            // It has all tokens' secrets.
+            (Endpoint::Snapshot, Verb::Get) => RequestWeight::Change,
+            (_, Verb::Get)
+            | (
+                Endpoint::Session(SessionRoute::Renew)
+                | Endpoint::Acl(AclRoute::Authorize | AclRoute::Template),
+                _,
+            ) => RequestWeight::Read,
+
+            (Endpoint::Acl(AclRoute::Login | AclRoute::Logout), _) => RequestWeight::Change,
+            (Endpoint::Kv, Verb::Delete) if params.has("recurse") => RequestWeight::Notable,
+            (
+                Endpoint::Acl(_)
+                | Endpoint::Identity(_)
+                | Endpoint::Snapshot
+                | Endpoint::Migration
+                | Endpoint::Upgrade
+                | Endpoint::Keyring
+                | Endpoint::AgentLeave
+                | Endpoint::AgentForceLeave
+                | Endpoint::RaftPeer
+                | Endpoint::RaftTransferLeader
+                | Endpoint::AutopilotConfiguration,
+                _,
+            ) => RequestWeight::Notable,
+            _ => RequestWeight::Change,
+        }
+    }
+}
+
+/// A request in progress. It is recorded when this is dropped, so also if its client hangs up: a write may still take
+/// effect then.
+pub(super) struct RequestTrail<'a, R: Runtime> {
+    sink: Option<&'a AuditSink>,
+    head: &'a Parts,
+    path: &'a [u8],
+    client: IpAddr,
+    weight: RequestWeight,
+    began: Timestamp,
+    accessor: Mutex<Option<AclId>>,
+    status: Mutex<Option<(StatusCode, Option<ErrorKind>)>>,
+    pub(super) notes: Mutex<ChangeNotes>,
+    runtime: PhantomData<fn() -> R>,
+}
+
+#[derive(Serialize)]
+struct AuditLine<'a> {
+    created_at: &'a str,
+    event_type: &'static str,
+    payload: AuditPayload<'a>,
+}
+
+#[derive(Serialize)]
+struct AuditPayload<'a> {
+    id: AclId,
+    version: &'static str,
+    r#type: &'static str,
+    timestamp: &'a str,
+    auth: AuditAuth,
+    request: AuditRequest<'a>,
+    response: AuditResponse,
+    stage: &'static str,
+    objects: &'a [String],
+    outcome: &'static str,
+}
+
+#[derive(Serialize)]
+struct AuditAuth {
+    accessor_id: String,
+}
+
+#[derive(Serialize)]
+struct AuditRequest<'a> {
+    operation: &'a str,
+    endpoint: &'a str,
+    remote_addr: IpAddr,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    forwarded_for: Option<&'a str>,
+    user_agent: &'a str,
+    query_params: BTreeMap<&'static str, &'a str>,
+}
+
+#[derive(Serialize)]
+struct AuditResponse {
+    status: String,
+}
+
+impl<'a, R: Runtime> RequestTrail<'a, R> {
+    pub(super) fn new(
+        sink: Option<&'a AuditSink>,
+        head: &'a Parts,
+        path: &'a [u8],
+        client: IpAddr,
+        weight: RequestWeight,
+    ) -> RequestTrail<'a, R> {
+        RequestTrail {
+            sink,
+            head,
+            path,
+            client,
+            weight,
+            began: R::wall(),
+            accessor: Mutex::default(),
+            status: Mutex::default(),
+            notes: Mutex::default(),
+            runtime: PhantomData,
+        }
+    }
+
+    /// Runs the request, and looks up its token's accessor meanwhile.
+    pub(super) async fn follow<B: Backend>(
+        &self,
+        backend: &B,
+        requester: &Requester,
+        request: impl Future<Output = HttpReply>,
+    ) -> HttpReply {
+        // The lookup is polled first, because the request may delete its own token.
+        let lookup = async {
+            if !backend.has_acls() {
+                return;
+            }
+            let rights = timeout::<R, _>(ACCESSOR_TIMEOUT, backend.rights(requester)).await;
+            let accessor = rights.ok().and_then(|it| Some(it.ok()?.grant()?.accessor));
+            *self.accessor.lock().expect("no panic while held") = accessor;
+        };
+        let answer = async {
+            let reply = request.await;
+            self.finish(&reply);
+            reply
+        };
+        tokio::join!(biased; lookup, answer).1
+    }
+
+    pub(super) fn finish(&self, reply: &HttpReply) {
+        let kind = reply.extensions().get::<ErrorKind>().copied();
+        *self.status.lock().expect("no panic while held") = Some((reply.status(), kind));
+    }
+
+    fn write_line(&self, sink: &AuditSink, record: &TrailRecord<'_>) {
+        let header = |name: &str| {
+            let value = self.head.headers.get(name)?.to_str().ok()?;
+            Some(bounded(value))
+        };
+        let listed = LISTED_PARAMS
+            .into_iter()
+            .filter(|name| record.params.has(name));
+        let query_params =
+            listed.map(|name| (name, bounded(record.params.value(name).unwrap_or_default())));
+        let status = record.status.map(|status| status.as_str().to_owned());
+
+        let line = AuditLine {
+            created_at: &R::wall().rfc3339(),
+            event_type: "audit",
+            payload: AuditPayload {
+                id: AclId::from_u128(u128::from(R::random()) << 64 | u128::from(R::random())),
+                version: "1",
+                r#type: "HTTPEvent",
+                timestamp: &self.began.rfc3339(),
+                auth: AuditAuth {
+                    accessor_id: record.accessor.clone(),
+                },
+                request: AuditRequest {
+                    operation: self.head.method.as_str(),
+                    endpoint: &record.path,
+                    remote_addr: self.client,
+                    forwarded_for: header("x-forwarded-for"),
+                    user_agent: header(USER_AGENT.as_str()).unwrap_or_default(),
+                    query_params: query_params.collect(),
+                },
+                response: AuditResponse {
+                    status: status.unwrap_or_default(),
+                },
+                stage: "OperationComplete",
+                objects: &record.notes.objects,
+                outcome: record.outcome,
+            },
+        };
+
+        let mut bytes = Vec::with_capacity(768);
+        serde_json::to_writer(&mut bytes, &line).expect("texts and numbers are JSON");
+        bytes.push(b'\n');
+        sink(bytes.into());
+    }
+}
+
+/// What both logs say about a request.
+struct TrailRecord<'a> {
+    path: Cow<'a, str>,
+    params: Params<'a>,
+    accessor: String,
+    status: Option<StatusCode>,
+    outcome: &'static str,
+    notes: ChangeNotes,
+}
+
+impl<R: Runtime> Drop for RequestTrail<'_, R> {
+    fn drop(&mut self) {
+        // They are poisoned only by a panic of this request.
+        let accessor = self.accessor.get_mut().ok().and_then(|it| *it);
+        let ended = self.status.get_mut().ok().and_then(|it| *it);
+        let notes = self.notes.get_mut().map(std::mem::take).unwrap_or_default();
+
+        let outcome = match ended {
+            None | Some((_, Some(ErrorKind::UnknownOutcome))) => "unknown",
+            Some((StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN, _)) => "denied",
+            Some(_) if notes.is_denied => "denied",
+            Some((status, _)) if status.is_client_error() || status.is_server_error() => "failed",
+            Some(_) if notes.is_not_applied => "not-applied",
+            Some(_) => "success",
+        };
+        if notes.is_read_only && outcome != "denied" {
+            return;
+        }
+
+        let params = self.head.uri.query().map(Params::parse).unwrap_or_default();
+        let record = TrailRecord {
+            path: shown_path(self.path, token(&params, &self.head.headers)),
+            accessor: accessor.map(|it| it.to_string()).unwrap_or_default(),
+            status: ended.map(|(status, _)| status),
+            params,
+            outcome,
+            notes,
+        };
+        if let Some(sink) = self.sink {
+            self.write_line(sink, &record);
+        }
+
+        let is_notable = self.weight == RequestWeight::Notable || record.notes.deletes_tree;
+        if is_notable && matches!(outcome, "success" | "unknown") {
+            tracing::info!(
+                method = %self.head.method,
+                path = ?record.path,
+                objects = ?record.notes.objects,
+                from = %self.client,
+                accessor = record.accessor,
+                index = record.notes.index,
+                outcome,
+                "change requested"
+            );
+        }
+    }
+}
+
+/// Logs any request at level `debug`.
+pub(super) fn log_request(head: &Parts, client: IpAddr, status: StatusCode, latency: Duration) {
+    if !tracing::enabled!(tracing::Level::DEBUG) {
+        return;
+    }
+
+    let params = head.uri.query().map(Params::parse).unwrap_or_default();
+    let path = shown_path(head.uri.path().as_bytes(), token(&params, &head.headers));
+    let listed = LISTED_PARAMS.into_iter().filter(|name| params.has(name));
+    tracing::debug!(
+        method = %head.method,
+        ?path,
+        params = ?Vec::from_iter(listed),
+        from = %client,
+        status = status.as_u16(),
+        ?latency,
+        "request finished"
+    );
+}
+
+/// The path without what may be a secret: the request's own token, and the names of routes that once took one.
+fn shown_path<'a>(path: &'a [u8], token: Option<&str>) -> Cow<'a, str> {
+    const HIDDEN: &str = "<hidden>";
+    const WITH_SECRET: [&str; 5] = [
+        "/v1/acl/info/",
+        "/v1/acl/clone/",
+        "/v1/acl/destroy/",
+        "/v1/acl/update/",
+        "/v1/operator/join-token/",
+    ];
+    /// The ID of a join token is shorter than the token.
+    const MAX_ID_BYTES: usize = 16;
+
+    let path = String::from_utf8_lossy(&path[..path.len().min(MAX_TEXT_BYTES)]);
+    let has_secret = |start: &&str| {
+        path.strip_prefix(start)
+            .is_some_and(|name| name.len() > MAX_ID_BYTES)
+    };
+    if let Some(start) = WITH_SECRET.into_iter().find(has_secret) {
+        return format!("{start}{HIDDEN}").into();
+    }
+
+    match token.filter(|token| !token.is_empty() && path.split('/').skip(3).any(|it| it == *token))
+    {
+        Some(token) if !path.starts_with("/v1/kv/") => path.replace(token, HIDDEN).into(),
+        _ => path,
+    }
+}
+
+fn bounded(text: &str) -> &str {
+    &text[..text.floor_char_boundary(MAX_TEXT_BYTES)]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::shown_path;
+
+    #[test]
+    fn a_secret_in_a_path_is_hidden() {
+        let secret = "7c1d6e0a-5a5e-4c38-9d39-0d3f6a8a1b2c";
+        let shown = |start: &str, token| {
+            shown_path(format!("{start}{secret}").as_bytes(), token).into_owned()
+        };
+
+        assert_eq!(shown("/v1/acl/info/", None), "/v1/acl/info/<hidden>");
+        assert_eq!(
+            shown("/v1/acl/token/", Some(secret)),
+            "/v1/acl/token/<hidden>"
+        );
+        assert!(shown("/v1/acl/token/", Some("another")).ends_with(secret));
+    }
+}

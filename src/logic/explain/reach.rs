@@ -1,0 +1,322 @@
+//! Whether agents reach each other, and whether DNS really answers. This evidence comes from probes.
+
+use super::words::{excerpt, listed};
+use super::{AgentEvidence, Inquiry};
+use crate::acl::Resource;
+use crate::api::explain::Severity;
+use std::net::{IpAddr, SocketAddr};
+
+const NO_ERROR: u8 = 0;
+const NAME_ERROR: u8 = 3;
+
+/// The words of a failed join that tell its cause, and that cause for a caller who may not read the agent's log.
+const JOIN_CAUSES: [(&str, &str, &str); 7] = [
+    (
+        "wrong datacenter",
+        "its datacenter differs from that of the agents that it joins",
+        "Correct datacenter or retry_join.",
+    ),
+    (
+        "is taken",
+        "another member has its node name",
+        "Give it another node_name.",
+    ),
+    (
+        "conflicting node ID",
+        "another member has its node ID",
+        "Remove node-id from its data_dir, and restart it.",
+    ),
+    (
+        "clusters do not merge",
+        "its join address belongs to another cluster",
+        "Correct retry_join.",
+    ),
+    (
+        "onnection refused",
+        "nothing listens at its join address",
+        "Start the servers, or correct retry_join.",
+    ),
+    (
+        "encrypt",
+        "the gossip keys differ",
+        "Give it the cluster's gossip key.",
+    ),
+    (
+        "",
+        "its join fails",
+        "Check retry_join, the gossip key and the gossip port.",
+    ),
+];
+
+/// A live member that has not answered a gossip query, which travels over UDP.
+#[derive(Debug, Clone)]
+pub(crate) struct SilentAgent {
+    pub node: String,
+    pub address: SocketAddr,
+    /// Of a TCP connection to that address.
+    pub dialled: Result<(), String>,
+}
+
+/// What this agent's own DNS port has answered.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum DnsProbe {
+    Answered { code: u8, has_records: bool },
+    Silent(String),
+}
+
+impl DnsProbe {
+    /// `None` if the server has made up its mind, with or without records.
+    fn failure(&self) -> Option<String> {
+        match self {
+            DnsProbe::Answered {
+                code: NO_ERROR | NAME_ERROR,
+                ..
+            } => None,
+            DnsProbe::Answered { code: 2, .. } => Some("gets SERVFAIL".to_owned()),
+            DnsProbe::Answered { code: 5, .. } => Some("is REFUSED".to_owned()),
+            DnsProbe::Answered { code, .. } => Some(format!("gets the response code {code}")),
+            DnsProbe::Silent(why) => Some(format!("gets no response{}", excerpt(why))),
+        }
+    }
+
+    pub fn has_records(&self) -> bool {
+        matches!(
+            self,
+            DnsProbe::Answered {
+                has_records: true,
+                ..
+            }
+        )
+    }
+}
+
+/// Why `address` cannot be in an A record or a CNAME.
+pub(super) fn address_fault(address: &str) -> Option<&'static str> {
+    let is_label = |label: &str| {
+        (1..=63).contains(&label.len())
+            && label
+                .bytes()
+                .all(|it| it.is_ascii_alphanumeric() || b"-_".contains(&it))
+    };
+
+    if address.parse::<IpAddr>().is_ok() || address.trim_end_matches('.').split('.').all(is_label) {
+        None
+    } else if address.contains("://") {
+        Some("a URL")
+    } else if address
+        .rsplit_once(':')
+        .is_some_and(|(_, port)| port.parse::<u16>().is_ok())
+    {
+        Some("an address with a port")
+    } else {
+        Some("neither an IP address nor a host name")
+    }
+}
+
+impl Inquiry {
+    /// The verdict and the advice for an agent that knows no server, if its last join has failed.
+    pub(super) fn join_failure(&self) -> Option<(String, &'static str)> {
+        let (error, is_readable) = self.join_error.as_ref()?;
+        let (_, cause, advice) = JOIN_CAUSES
+            .into_iter()
+            .find(|(words, ..)| error.contains(words))?;
+
+        let detail = if *is_readable {
+            format!(" The last attempt: {error}")
+        } else {
+            String::new()
+        };
+        let verdict =
+            format!("No leader is known: this agent has not joined, because {cause}.{detail}");
+        Some((verdict, advice))
+    }
+
+    /// `agents` are those that have answered.
+    pub(super) fn judge_reach(&mut self, agents: &[AgentEvidence]) {
+        for node in agents
+            .iter()
+            .filter(|it| it.vitals.lacks_rpc)
+            .map(|it| &it.node)
+        {
+            let summary = format!(
+                "The agent on {node} gossips, but reaches no server's RPC port. Its API and DNS fail, and its checks \
+                 are not updated."
+            );
+            self.add(Severity::Warning, "rpc-unreachable", summary)
+                .about(node, "")
+                .advise(format!("Open the servers' RPC port (8300 by default) for it, or run 'muster explain leader' on {node} for TLS errors."));
+        }
+
+        let silent = std::mem::take(&mut self.silent);
+        let (over_tcp, unreached): (Vec<_>, Vec<_>) =
+            silent.iter().partition(|it| it.dialled.is_ok());
+
+        if self.hears_no_udp && !over_tcp.is_empty() {
+            let summary = format!(
+                "UDP does not pass between this agent and {}, although TCP does. The cause may be on either side.",
+                listed(over_tcp.iter().map(|it| &it.node))
+            );
+            self.add(Severity::Warning, "gossip-udp-blocked", summary)
+                .advise("Open the gossip port for UDP in both directions. Ask at a third agent to see which side it is.");
+        } else {
+            for SilentAgent { node, address, .. } in over_tcp {
+                let summary = format!(
+                    "The agent on {node} accepts TCP at {address}, but does not answer over UDP: that port is blocked \
+                     for UDP, or the process is stalled."
+                );
+                self.add(Severity::Warning, "gossip-udp-blocked", summary)
+                    .about(node, "")
+                    .advise("Open the gossip port for UDP in both directions. Without it, failures are detected late and events are lost.");
+            }
+        }
+
+        for SilentAgent {
+            node,
+            address,
+            dialled,
+        } in unreached
+        {
+            let why = excerpt(dialled.as_ref().err().map_or("", String::as_str));
+            let summary = format!(
+                "The agent on {node} cannot be reached at {address}, the address that it advertises{why}. Gossip still lists it as alive."
+            );
+            self.add(Severity::Warning, "agent-unreachable", summary)
+                .about(node, "")
+                .advise("Unless it has just stopped, correct its advertise_addr, or open its gossip port for TCP and UDP.");
+        }
+    }
+
+    /// Notes an address that is a host name, which DNS serves as a CNAME.
+    pub(super) fn note_alias(&mut self, address: &str) {
+        if address.parse::<IpAddr>().is_err() {
+            let name = address.trim_end_matches('.').to_ascii_lowercase();
+            self.has_foreign_alias |= !name.ends_with(&format!(".{}", self.domain));
+            self.aliases.insert(name);
+        }
+    }
+
+    /// Corrects a verdict that `name` resolves, if a real query says otherwise.
+    pub fn judge_lookup(&mut self, name: &str, probe: &DnsProbe, has_recursors: bool) {
+        if self.diagnosis.status == Severity::Critical || probe.has_records() {
+            return;
+        }
+        let has_bad_address = self
+            .diagnosis
+            .findings
+            .iter()
+            .any(|it| it.code == "bad-address");
+        let aliases = listed(&self.aliases);
+
+        let (severity, code, outcome, advice) = match probe.failure() {
+            Some(failure) if aliases.is_empty() => (
+                Severity::Critical,
+                "dns-failing",
+                failure,
+                "Run 'muster explain leader' here, and read this agent's log.",
+            ),
+            _ if has_bad_address => (
+                Severity::Critical,
+                "dns-no-address",
+                "gets no address, because DNS cannot express that of its instances".to_owned(),
+                "",
+            ),
+            _ if aliases.is_empty() && self.diagnosis.status == Severity::Unknown => return,
+            _ if aliases.is_empty() => (
+                Severity::Warning,
+                "dns-no-address",
+                "gets no address, although the catalog has one".to_owned(),
+                "Ask again. If it lasts, this agent's cache is stale: run 'muster explain leader' here.",
+            ),
+            _ if self.has_foreign_alias && !has_recursors => (
+                Severity::Unknown,
+                "dns-alias",
+                format!(
+                    "gets only an alias for {aliases}, which this agent has no recursors to look up"
+                ),
+                "Clients must resolve that name themselves. To have it resolved here, set recursors.",
+            ),
+            _ => (
+                Severity::Critical,
+                "dns-no-address",
+                format!("gets only an alias for {aliases}, which leads to no address"),
+                "Register an IP address, or a name that resolves. For a name outside the domain, check the recursors.",
+            ),
+        };
+
+        let verdict = format!("A query for {name} {outcome}.");
+        self.add(severity, code, verdict.clone()).advise(advice);
+        self.conclude(severity.max(self.diagnosis.status), verdict);
+    }
+
+    /// The verdict on a name outside the domain.
+    pub fn explain_recursed_name(&mut self, name: &str, probe: &DnsProbe) {
+        let (finding, outcome) = match probe.failure() {
+            Some(failure) => (
+                (Severity::Critical, "recursors-failing"),
+                format!("{failure}: no recursor answers for it."),
+            ),
+            None if probe.has_records() => (
+                (Severity::Ok, "recursed"),
+                "resolves through the recursors.".to_owned(),
+            ),
+            None => (
+                (Severity::Critical, "recursed"),
+                "does not resolve: the recursors know no address for it.".to_owned(),
+            ),
+        };
+        self.explain_settled_name(name, finding, &outcome);
+    }
+
+    /// `own` is a query within the domain, and `recursed` one for the root, if there are recursors.
+    pub fn judge_dns(&mut self, own: &DnsProbe, recursed: Option<&DnsProbe>) {
+        let has_token = self
+            .diagnosis
+            .findings
+            .iter()
+            .all(|it| it.code != "dns-token");
+        if let Some(failure) = own.failure().filter(|_| has_token) {
+            self.add(
+                Severity::Warning,
+                "dns-failing",
+                format!("A DNS query to this agent {failure}."),
+            )
+            .advise("Run 'muster explain leader' here, and read this agent's log.");
+        }
+
+        let is_operator = self.rights.allows(Resource::Operator.read(), "");
+        if let Some(failure) = recursed.filter(|_| is_operator).and_then(DnsProbe::failure) {
+            let summary =
+                format!("No recursor of this agent answers: a query outside the domain {failure}.");
+            self.add(Severity::Warning, "recursors-failing", summary)
+                .advise(CHECK_RECURSORS);
+        }
+    }
+}
+
+pub(super) const CHECK_RECURSORS: &str =
+    "Check that the addresses in recursors run a resolver that this agent may use.";
+
+#[cfg(test)]
+mod tests {
+    use super::address_fault;
+
+    #[test]
+    fn an_address_is_an_ip_address_or_a_host_name() {
+        for sound in [
+            "192.0.2.1",
+            "2001:db8::1",
+            "db.example.com.",
+            "_x.service.consul",
+        ] {
+            assert_eq!(address_fault(sound), None, "{sound}");
+        }
+        for (address, fault) in [
+            ("192.0.2.1:8080", "with a port"),
+            ("[2001:db8::1]:80", "with a port"),
+            ("http://192.0.2.1/", "a URL"),
+            ("two words", "neither"),
+        ] {
+            assert!(address_fault(address).unwrap().contains(fault), "{address}");
+        }
+    }
+}

@@ -1,0 +1,354 @@
+//! The journal in words, and the findings that need its memory.
+
+use super::Inquiry;
+use super::words::{argument, counted, listed, rfc3339, span};
+use crate::acl::{Resource, Rights};
+use crate::api::explain::{Severity, TimelineEvent};
+use crate::model::{FormatLevel, IncidentKind, Timestamp};
+use crate::state::State;
+use crate::state::journal::{JournalEntry, JournalEvent, RemovalCause};
+use crate::state::nodes::fold;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// So many elections or failures of one node within [`FLAP_WINDOW`] are a finding. A rolling restart of three servers
+/// can take three elections.
+const FLAP_ELECTIONS: usize = 4;
+const FLAP_FAILURES: usize = 3;
+pub(crate) const FLAP_WINDOW: Duration = Duration::from_secs(600);
+/// How far back an explanation of a service or a node looks.
+pub(crate) const MEMORY: Duration = Duration::from_hours(24);
+const MAX_REMOVALS: usize = 5;
+
+const ELECTION: &str = "election";
+const NODE_FAILED: &str = "node-failed";
+const INSTANCE_REMOVED: &str = "instance-removed";
+const NODE_REMOVED: &str = "node-removed";
+
+/// Which entries of the journal a caller wants.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct JournalRequest {
+    pub since: Duration,
+    /// Only those about this service's instances.
+    pub service: Option<String>,
+    /// Only those about this node.
+    pub node: Option<String>,
+    /// Only the newest so many.
+    pub limit: Option<usize>,
+}
+
+/// A server's answer.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct JournalExcerpt {
+    /// Oldest first.
+    pub events: Vec<TimelineEvent>,
+    /// Whether the format level allows a journal.
+    pub is_kept: bool,
+    /// Set if entries of the requested time may have been dropped.
+    pub complete_since: Option<Timestamp>,
+}
+
+impl JournalRequest {
+    /// The entries that match, and that `rights` may read.
+    pub fn answer(&self, state: &State, rights: &Rights, now: Timestamp) -> JournalExcerpt {
+        let is_recent = |at: Timestamp| now.since(at) <= self.since;
+        let is_named = |wanted: &Option<String>, name: &Option<String>| {
+            wanted
+                .as_deref()
+                .is_none_or(|wanted| name.as_deref().map(fold) == Some(fold(wanted)))
+        };
+
+        let entries = state.journal().entries();
+        let visible =
+            entries.filter(|entry| is_recent(entry.at) && is_visible(&entry.event, rights));
+        let mut events = Vec::from_iter(visible.map(|entry| describe(entry)));
+        events.retain(|it| is_named(&self.service, &it.service) && is_named(&self.node, &it.node));
+        events.sort_by_key(|event| event.index);
+        events.drain(
+            ..events
+                .len()
+                .saturating_sub(self.limit.unwrap_or(usize::MAX)),
+        );
+
+        JournalExcerpt {
+            events,
+            is_kept: state.format() >= FormatLevel::JOURNAL,
+            complete_since: state.journal().complete_since().filter(|at| is_recent(*at)),
+        }
+    }
+}
+
+fn is_visible(event: &JournalEvent, rights: &Rights) -> bool {
+    let reads = |resource: Resource, name: &str| rights.allows(resource.read(), name);
+
+    match event {
+        JournalEvent::NodeFailed(node)
+        | JournalEvent::NodeReturned(node)
+        | JournalEvent::NodeRemoved(node) => reads(Resource::Node, node.as_str()),
+        JournalEvent::InstanceRemoved { node, service, .. } => {
+            reads(Resource::Node, node.as_str()) && reads(Resource::Service, service)
+        }
+        // The count includes keys below the prefix.
+        JournalEvent::KeysDeleted { prefix, .. } => {
+            rights.reads_all(Resource::Key) || rights.require_tree(prefix).is_ok()
+        }
+        JournalEvent::Elected { .. }
+        | JournalEvent::Restored
+        | JournalEvent::Incident { .. }
+        | JournalEvent::ServerAdded(_)
+        | JournalEvent::ServerRemoved(_) => reads(Resource::Operator, ""),
+    }
+}
+
+fn describe(entry: &JournalEntry) -> TimelineEvent {
+    let (kind, node, summary) = match &entry.event {
+        JournalEvent::Elected { leader, term } => (
+            ELECTION,
+            Some(leader),
+            format!("{leader} became the leader in term {term}."),
+        ),
+        JournalEvent::NodeFailed(node) => (NODE_FAILED, Some(node), format!("Node {node} failed.")),
+        JournalEvent::NodeReturned(node) => (
+            "node-returned",
+            Some(node),
+            format!("Node {node} is alive again."),
+        ),
+        JournalEvent::NodeRemoved(node) => (
+            NODE_REMOVED,
+            Some(node),
+            format!("Node {node} left, or was removed from the catalog."),
+        ),
+        JournalEvent::InstanceRemoved {
+            node, id, cause, ..
+        } => {
+            let summary = format!(
+                "Instance {id} on {node} was deregistered: {}.",
+                reason(*cause)
+            );
+            (INSTANCE_REMOVED, Some(node), summary)
+        }
+        JournalEvent::KeysDeleted { prefix, count } => {
+            let summary = format!(
+                "A recursive delete removed {} with the prefix {:?}. The last index before it is {}.",
+                counted(*count as usize, "key"),
+                String::from_utf8_lossy(prefix),
+                entry.index - 1
+            );
+            ("keys-deleted", None, summary)
+        }
+        JournalEvent::Restored => (
+            "restore",
+            None,
+            "The state was replaced by a snapshot.".to_owned(),
+        ),
+        JournalEvent::Incident { node, code } => {
+            let kind = IncidentKind::ALL.iter().find(|kind| kind.code() == &**code);
+            let what = kind.map_or("reported an incident", |kind| kind.summary());
+            ("incident", Some(node), format!("Server {node} {what}."))
+        }
+        JournalEvent::ServerAdded(node) => (
+            "server-added",
+            Some(node),
+            format!("Server {node} was added to Raft."),
+        ),
+        JournalEvent::ServerRemoved(node) => (
+            "server-removed",
+            Some(node),
+            format!("Server {node} was removed from Raft."),
+        ),
+    };
+    let instance = match &entry.event {
+        JournalEvent::InstanceRemoved { service, id, .. } => Some((service, id)),
+        _ => None,
+    };
+
+    TimelineEvent {
+        time: entry.at.rfc3339(),
+        index: entry.index,
+        kind: kind.to_owned(),
+        summary,
+        node: node.map(ToString::to_string),
+        service: instance.map(|(service, _)| service.to_string()),
+        service_id: instance.map(|(_, id)| id.to_string()),
+    }
+}
+
+const fn reason(cause: RemovalCause) -> &'static str {
+    match cause {
+        RemovalCause::Agent => "its agent removed it",
+        RemovalCause::Deregistered => "a request to its agent asked for that",
+        RemovalCause::Critical => {
+            "a check was critical for longer than DeregisterCriticalServiceAfter"
+        }
+        RemovalCause::Container => "its container stopped",
+        RemovalCause::Unregistered => {
+            "its agent has no such registration, so anti-entropy removed it. It was registered only in the catalog, or \
+             was dropped from the agent's configuration"
+        }
+        RemovalCause::TokenDenied => "it was critical, and its token may no longer write it",
+        RemovalCause::Catalog => "a request to the catalog asked for that",
+        RemovalCause::Node => "its node left or was removed",
+    }
+}
+
+impl Inquiry {
+    pub fn explain_timeline(&mut self, since: Duration) {
+        let Some(journal) = self.journal.take() else {
+            return self.undecided("the journal");
+        };
+
+        if !journal.is_kept {
+            let verdict = "There is no journal until the upgrade is finalized.".to_owned();
+            self.add(Severity::Unknown, "no-journal", verdict.clone())
+                .advise("See 'muster operator upgrade status'.");
+            return self.conclude(Severity::Unknown, verdict);
+        }
+        if let Some(at) = journal.complete_since {
+            let summary = format!(
+                "The journal is full: events before {} may be missing.",
+                rfc3339(at)
+            );
+            self.add(Severity::Ok, "journal-full", summary);
+        }
+        for resource in [Resource::Node, Resource::Service, Resource::Key] {
+            self.hint_at_hidden(resource, "some events may be hidden");
+        }
+        if !self.rights.allows(Resource::Operator.read(), "") {
+            self.could_not_ask(
+                "elections, restores and repairs: they need a token with operator:read".to_owned(),
+            );
+        }
+
+        let verdict = format!(
+            "{} in the last {}.",
+            counted(journal.events.len(), "event"),
+            span(since)
+        );
+        self.conclude(Severity::Ok, verdict);
+        self.diagnosis.events = journal.events;
+    }
+
+    fn remembered(
+        &self,
+        kind: &'static str,
+        within: Duration,
+    ) -> impl DoubleEndedIterator<Item = &TimelineEvent> {
+        let events = self.journal.iter().flat_map(|journal| &journal.events);
+        events.filter(move |event| event.kind == kind && self.now.since(time_of(event)) <= within)
+    }
+
+    pub(super) fn judge_elections(&mut self) {
+        let elections = Vec::from_iter(self.remembered(ELECTION, FLAP_WINDOW));
+        let [first, .., last] = elections[..] else {
+            return;
+        };
+        if elections.len() < FLAP_ELECTIONS {
+            return;
+        }
+
+        let summary = format!(
+            "The leader is unstable: there were {} within {}, the last {} ago.",
+            counted(elections.len(), "election"),
+            span(time_of(last).since(time_of(first))),
+            span(self.now.since(time_of(last)))
+        );
+        self.add(Severity::Warning, "leader-flapping", summary).advise(
+            "See 'muster timeline'. Unless servers were restarted on purpose, check their CPU, disks and links.",
+        );
+    }
+
+    pub(super) fn judge_flapping_nodes(&mut self) {
+        let mut failures: BTreeMap<String, usize> = BTreeMap::new();
+        for node in self
+            .remembered(NODE_FAILED, FLAP_WINDOW)
+            .filter_map(|it| it.node.clone())
+        {
+            *failures.entry(node).or_default() += 1;
+        }
+
+        for (node, count) in failures
+            .into_iter()
+            .filter(|(_, count)| *count >= FLAP_FAILURES)
+        {
+            self.report_flapping_node(&node, count);
+        }
+    }
+
+    pub(super) fn report_flapping_node(&mut self, node: &str, failures: usize) {
+        let summary = format!(
+            "Node {node} flaps: it has failed {failures} times in 10 min, which hides its instances."
+        );
+        self.add(Severity::Warning, "node-flapping", summary)
+            .about(node, "")
+            .advise(format!(
+                "Check {} for CPU starvation, pauses, restarts and packet loss on its gossip port.",
+                argument(node)
+            ));
+    }
+
+    /// Reports the newest removals of instances that are not back. Returns the last one's summary.
+    pub(super) fn report_removals(
+        &mut self,
+        is_back: impl Fn(&str, &str) -> bool,
+    ) -> Option<String> {
+        let mut removals: Vec<TimelineEvent> = Vec::new();
+        for event in self.remembered(INSTANCE_REMOVED, MEMORY).rev() {
+            let (node, id) = place_of(event);
+            if !is_back(node, id) && removals.iter().all(|known| place_of(known) != (node, id)) {
+                removals.push(event.clone());
+            }
+            if removals.len() == MAX_REMOVALS {
+                break;
+            }
+        }
+
+        let mut summaries = Vec::new();
+        for event in &removals {
+            let (at, (node, id)) = (time_of(event), place_of(event));
+            let summary = format!(
+                "{} That was {} ago.",
+                event.summary,
+                span(self.now.since(at))
+            );
+            self.add(Severity::Ok, INSTANCE_REMOVED, summary.clone())
+                .about(node, id)
+                .began(Some(at));
+            summaries.push(summary);
+        }
+        summaries.into_iter().next()
+    }
+
+    /// When the node that the journal was asked about was last removed.
+    pub(super) fn last_node_removal(&self) -> Option<Timestamp> {
+        self.remembered(NODE_REMOVED, MEMORY)
+            .next_back()
+            .map(time_of)
+    }
+
+    /// Notes the restores of the last minutes, which explain why data is older than expected.
+    pub(super) fn note_restores(&mut self) {
+        let times = self
+            .remembered("restore", FLAP_WINDOW)
+            .map(|event| rfc3339(time_of(event)));
+        let times = listed(Vec::from_iter(times));
+        if !times.is_empty() {
+            self.add(
+                Severity::Ok,
+                "restored",
+                format!("The state was replaced by a snapshot at {times}."),
+            );
+        }
+    }
+}
+
+fn time_of(event: &TimelineEvent) -> Timestamp {
+    Timestamp::parse_rfc3339(&event.time).unwrap_or_default()
+}
+
+fn place_of(event: &TimelineEvent) -> (&str, &str) {
+    let [node, id] = [&event.node, &event.service_id].map(|it| it.as_deref().unwrap_or_default());
+    (node, id)
+}

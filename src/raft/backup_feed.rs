@@ -1,0 +1,240 @@
+//! Hands what the state machine applies to the continuous backup, and never waits for it.
+//!
+//! The feed is a copy in memory, so the backup does not hold back compaction either. If the backup falls too far behind,
+//! the feed drops what it has, and starts again from the current state. That leaves a gap.
+
+use super::peers_file::epoch_of;
+use crate::model::simulation::{bound, reached};
+use crate::model::{Index, Timestamp};
+use crate::state::State;
+use crate::state::backup::{BackupStep, append_step};
+use std::collections::VecDeque;
+use std::sync::{Mutex, MutexGuard};
+use tokio::sync::Notify;
+
+const MAX_BYTES: usize = 64 << 20;
+/// The backup is woken at this fraction of [`MAX_BYTES`].
+const WAKE_DIVISOR: usize = 8;
+/// Each stretch can keep a whole state in memory.
+const MAX_STRETCHES: usize = 4;
+
+/// Consecutive entries of one epoch.
+pub(crate) struct LogStretch {
+    pub term: u64,
+    pub after: Index,
+    pub through: Index,
+    /// The state at `after`, if no earlier stretch leads there.
+    pub start: Option<StretchStart>,
+    /// The content of a log file.
+    pub records: Vec<u8>,
+    /// A time at which `through` was the newest index, if one is known.
+    pub until: Option<Timestamp>,
+}
+
+pub(crate) struct StretchStart {
+    pub state: State,
+    /// A time at which it was the newest state, once one is known.
+    pub time: Option<Timestamp>,
+    /// Whether it has replaced a state that may have been wrong, and with it the archives of that state.
+    pub is_replacement: bool,
+}
+
+impl LogStretch {
+    pub(crate) fn epoch(&self) -> u64 {
+        epoch_of(self.term)
+    }
+
+    /// An empty stretch at `index`.
+    fn at(
+        term: u64,
+        index: Index,
+        start: Option<StretchStart>,
+        until: Option<Timestamp>,
+    ) -> LogStretch {
+        LogStretch {
+            term,
+            after: index,
+            through: index,
+            start,
+            records: Vec::new(),
+            until,
+        }
+    }
+
+    /// Notes that `through` was the newest index at `time`.
+    fn was_current_at(&mut self, time: Timestamp) {
+        self.until = self.until.max(Some(time));
+        if let Some(start) = &mut self.start {
+            start.time.get_or_insert(time);
+        }
+    }
+}
+
+/// The entries that the backup has not taken yet.
+#[derive(Default)]
+pub(crate) struct BackupFeed {
+    /// Once the state machine has started, it is never empty. Entries go to the last one.
+    stretches: Mutex<VecDeque<LogStretch>>,
+    wake: Notify,
+}
+
+/// One applied entry.
+pub(super) struct FedEntry<'a> {
+    pub term: u64,
+    pub index: Index,
+    /// `None` for an entry of Raft's own.
+    pub command: Option<(Timestamp, BackupStep<'a>)>,
+    /// The state after it.
+    pub state: &'a State,
+}
+
+impl BackupFeed {
+    /// Starts again from `state`, which was loaded or received.
+    pub(super) fn start_from(&self, term: u64, index: Index, state: &State) {
+        let mut stretches = self.stretches();
+        let start = StretchStart {
+            state: state.clone(),
+            time: None,
+            is_replacement: !stretches.is_empty(),
+        };
+        self.cut(
+            &mut stretches,
+            LogStretch::at(term, index, Some(start), None),
+        );
+    }
+
+    pub(super) fn push(&self, entry: FedEntry<'_>) {
+        let max_bytes = bound("backup-feed", MAX_BYTES, 1_024);
+        let time = entry.command.as_ref().map(|(time, _)| *time);
+
+        let mut stretches = self.stretches();
+        let bytes: usize = stretches.iter().map(|it| it.records.len()).sum();
+        let last = stretches.back_mut().expect("the state machine has started");
+
+        let is_new_epoch = last.epoch() != epoch_of(entry.term);
+        if let Some(time) = time.filter(|_| !is_new_epoch) {
+            last.was_current_at(time);
+        }
+
+        let is_restored = entry.state.restored_at() == entry.index;
+        let is_full = reached("backup-feed", bytes >= max_bytes);
+        if is_new_epoch || is_restored || is_full {
+            if is_full {
+                stretches.clear();
+            }
+            let start = StretchStart {
+                state: entry.state.clone(),
+                time,
+                is_replacement: false,
+            };
+            let next = LogStretch::at(entry.term, entry.index, Some(start), time);
+            return self.cut(&mut stretches, next);
+        }
+
+        if let Some((time, step)) = &entry.command {
+            append_step(&mut last.records, entry.index, *time, step);
+        }
+        last.term = entry.term;
+        last.through = entry.index;
+        if bytes >= max_bytes / WAKE_DIVISOR {
+            self.wake.notify_one();
+        }
+    }
+
+    fn cut(&self, stretches: &mut VecDeque<LogStretch>, next: LogStretch) {
+        if stretches.len() == MAX_STRETCHES {
+            stretches.pop_front();
+        }
+        stretches.push_back(next);
+        self.wake.notify_one();
+    }
+
+    /// Asks the backup to take the entries now.
+    pub(crate) fn hurry(&self) {
+        self.wake.notify_one();
+    }
+
+    /// Completes when entries should be taken before their time.
+    pub(crate) async fn urgent(&self) {
+        self.wake.notified().await;
+    }
+
+    /// The term of the last entry.
+    pub(crate) fn term(&self) -> u64 {
+        self.stretches().back().map_or(0, |last| last.term)
+    }
+
+    /// Takes the entries so far. The server had applied all that was committed at `current_at`, if that is given.
+    ///
+    /// Every stretch that is returned has its times. One without any waits for them if it is the last.
+    pub(crate) fn take(&self, current_at: Option<Timestamp>) -> Vec<LogStretch> {
+        let mut stretches = self.stretches();
+        let Some(mut last) = stretches.pop_back() else {
+            return Vec::new();
+        };
+        if let Some(time) = current_at {
+            last.was_current_at(time);
+        }
+
+        let mut taken = Vec::from_iter(stretches.drain(..).filter(|it| it.until.is_some()));
+        if last.until.is_some() {
+            stretches.push_back(LogStretch::at(last.term, last.through, None, last.until));
+            taken.push(last);
+        } else {
+            stretches.push_back(last);
+        }
+        taken
+    }
+
+    fn stretches(&self) -> MutexGuard<'_, VecDeque<LogStretch>> {
+        self.stretches.lock().expect("no panic while held")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::state::{Command, Condition, KvCommand};
+    use std::borrow::Cow;
+
+    fn push(feed: &BackupFeed, index: Index, bytes: usize) {
+        let command = Command::Kv(KvCommand::Put {
+            key: "key".into(),
+            value: vec![0; bytes].into(),
+            flags: 0,
+            condition: Condition::Always,
+        });
+        let step = BackupStep::Command(Cow::Owned(command));
+
+        feed.push(FedEntry {
+            term: 1,
+            index,
+            command: Some((Timestamp::from_unix_nanos(index), step)),
+            state: &State::default(),
+        });
+    }
+
+    fn take(feed: &BackupFeed) -> Vec<(Index, Index, bool)> {
+        let taken = feed.take(None).into_iter();
+        taken
+            .map(|it| (it.after, it.through, it.start.is_some()))
+            .collect()
+    }
+
+    #[test]
+    fn a_backup_that_falls_behind_gets_a_gap_and_a_new_start() {
+        let feed = BackupFeed::default();
+        feed.start_from(1, 5, &State::default());
+        assert_eq!(take(&feed), [], "nothing says when that state was current");
+
+        push(&feed, 6, 1);
+        assert_eq!(take(&feed), [(5, 6, true)]);
+        push(&feed, 7, 1);
+        assert_eq!(take(&feed), [(6, 7, false)]);
+
+        push(&feed, 8, MAX_BYTES);
+        push(&feed, 9, 1);
+        push(&feed, 10, 1);
+        assert_eq!(take(&feed), [(9, 10, true)]);
+    }
+}

@@ -1,0 +1,28 @@
+//! The files of a continuous backup, and point-in-time recovery from them.
+//!
+//! A server writes three kinds of immutable files into one flat directory:
+//!
+//! | file | contents |
+//! |---|---|
+//! | `CHAIN-INDEX-TIME.snap` | an ordinary archive of the state at that index |
+//! | `CHAIN-INDEX-TIME.ctx` | what an archive leaves out and a replay needs, such as the format level |
+//! | `CHAIN-AFTER-THROUGH-TIME.log` | the committed commands between two indexes. No other was committed before `TIME` |
+//!
+//! `CHAIN` is the cluster ID, the epoch and the server. Within one cluster and epoch an index names the same state on
+//! every server, so one server's files can fill the gap of another. The names alone tell what can be recovered.
+
+mod chain;
+mod names;
+mod recover;
+mod replay;
+mod segment;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use chain::{BackupRetention, expired_files};
+pub use chain::{RecoveryWindow, recovery_windows};
+pub use names::BackupFile;
+pub(crate) use names::{BackupFileKind, ChainName};
+pub use recover::{RecoveredState, RecoveryFailure, RecoveryTarget, recover};
+pub(crate) use replay::BackupStep;
+pub(crate) use segment::{append_step, encode_context, encode_segment};

@@ -1,0 +1,136 @@
+//! The names of a backup's files.
+
+use crate::model::{Index, Timestamp};
+use chrono::{DateTime, NaiveDateTime};
+use std::fmt;
+
+const TIME_FORMAT: &str = "%Y%m%dT%H%M%S%.3fZ";
+const NANOS_PER_MILLI: u64 = 1_000_000;
+
+/// Whose files these are.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct ChainName {
+    pub cluster: u64,
+    pub epoch: u64,
+    /// The first digits of the server's node ID.
+    pub server: u32,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum BackupFileKind {
+    Archive,
+    Context,
+    Log,
+}
+
+/// One file of a continuous backup, as its name describes it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct BackupFile {
+    pub(crate) chain: ChainName,
+    /// A log continues the state at this index. For the other kinds it equals `through`.
+    pub(crate) after: Index,
+    pub(crate) through: Index,
+    /// In whole milliseconds: a time at which `through` was the cluster's newest index.
+    pub(crate) time: Timestamp,
+    pub(crate) kind: BackupFileKind,
+}
+
+/// Times are compared in the precision of the names.
+pub(super) fn whole_millis(time: Timestamp) -> Timestamp {
+    Timestamp::from_unix_nanos(time.as_unix_nanos() / NANOS_PER_MILLI * NANOS_PER_MILLI)
+}
+
+impl BackupFile {
+    pub(crate) fn archive(chain: ChainName, index: Index, time: Timestamp) -> BackupFile {
+        BackupFile {
+            kind: BackupFileKind::Archive,
+            ..BackupFile::log(chain, index, index, time)
+        }
+    }
+
+    pub(crate) fn log(
+        chain: ChainName,
+        after: Index,
+        through: Index,
+        time: Timestamp,
+    ) -> BackupFile {
+        assert!(after <= through, "a log runs forward");
+        BackupFile {
+            chain,
+            after,
+            through,
+            time: whole_millis(time),
+            kind: BackupFileKind::Log,
+        }
+    }
+
+    /// The context file of this archive.
+    pub(crate) fn context(self) -> BackupFile {
+        BackupFile {
+            kind: BackupFileKind::Context,
+            ..self
+        }
+    }
+
+    pub(crate) fn is_archive(&self) -> bool {
+        self.kind == BackupFileKind::Archive
+    }
+
+    /// The ID of the cluster that wrote it.
+    pub fn cluster(&self) -> u64 {
+        self.chain.cluster
+    }
+
+    /// `None` for any name that a server would not write.
+    pub fn parse(name: &str) -> Option<BackupFile> {
+        let (stem, extension) = name.rsplit_once('.')?;
+        let kind = match extension {
+            "snap" => BackupFileKind::Archive,
+            "ctx" => BackupFileKind::Context,
+            "log" => BackupFileKind::Log,
+            _ => return None,
+        };
+
+        let mut parts = stem.split('-');
+        let chain = ChainName {
+            cluster: u64::from_str_radix(parts.next()?, 16).ok()?,
+            epoch: parts.next()?.parse().ok()?,
+            server: u32::from_str_radix(parts.next()?, 16).ok()?,
+        };
+        let after = parts.next()?.parse().ok()?;
+        let through = match kind {
+            BackupFileKind::Log => parts.next()?.parse().ok()?,
+            BackupFileKind::Archive | BackupFileKind::Context => after,
+        };
+        let time = NaiveDateTime::parse_from_str(parts.next()?, TIME_FORMAT).ok()?;
+        let nanos = u64::try_from(time.and_utc().timestamp_nanos_opt()?).ok()?;
+
+        let file = BackupFile {
+            chain,
+            after,
+            through,
+            time: Timestamp::from_unix_nanos(nanos),
+            kind,
+        };
+        (after <= through && file.to_string() == name).then_some(file)
+    }
+}
+
+impl fmt::Display for BackupFile {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let ChainName {
+            cluster,
+            epoch,
+            server,
+        } = self.chain;
+        write!(f, "{cluster:016x}-{epoch}-{server:08x}-{:012}-", self.after)?;
+
+        let nanos = i64::try_from(self.time.as_unix_nanos()).unwrap_or(i64::MAX);
+        let time = DateTime::from_timestamp_nanos(nanos).format(TIME_FORMAT);
+        match self.kind {
+            BackupFileKind::Archive => write!(f, "{time}.snap"),
+            BackupFileKind::Context => write!(f, "{time}.ctx"),
+            BackupFileKind::Log => write!(f, "{:012}-{time}.log", self.through),
+        }
+    }
+}

@@ -1,0 +1,173 @@
+//! The audit log, the requests in the agent's own log, and the authors of changes.
+
+use super::{Agent, LONG, ROOT, Site, client, server, string};
+use serde_json::{Value, json};
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+
+fn audit_flag(dir: &Path, more: &str) -> String {
+    let path = dir.join("audit.json");
+    format!(r#"-hcl=audit {{ enabled = true sink "file" {{ path = {path:?} {more} }} }}"#)
+}
+
+/// The contents of the rotated files, oldest first.
+fn audit_files(dir: &Path) -> Vec<String> {
+    let mut paths = Vec::from_iter(
+        fs::read_dir(dir)
+            .unwrap()
+            .map(|entry| entry.unwrap().path()),
+    );
+    paths.retain(|path| !path.is_symlink());
+    paths.sort();
+    paths
+        .iter()
+        .filter_map(|path| fs::read_to_string(path).ok())
+        .collect()
+}
+
+/// The payloads up to that of a request for `last`.
+fn payloads(agent: &Agent, dir: &Path, last: &str) -> Vec<Value> {
+    agent.until("the audit log has it", || {
+        let text = audit_files(dir).concat();
+        text.contains(last) && text.ends_with('\n')
+    });
+
+    let text = audit_files(dir).concat();
+    let lines = text
+        .lines()
+        .map(|line| serde_json::from_str::<Value>(line).unwrap());
+    lines.map(|line| line["payload"].clone()).collect()
+}
+
+#[test]
+fn changes_and_denials_are_recorded_without_secrets_or_values() {
+    let site = Site::new("audit");
+    let dir = site.folder.join("audit");
+    let server = server(&site, &[]);
+    let itself = format!(r#"-hcl=acl {{ tokens {{ agent = {ROOT:?} }} }}"#);
+    let agent = client(&site, 2, &[super::CLOSED, &itself, &audit_flag(&dir, "")]);
+    let token = server.token(r#"key_prefix "app/" { policy = "write" }"#);
+    let ask = |line: &str, body: &str| agent.ask(&token.secret, line, body).status;
+
+    let txn = |verb: &str, key: &str| {
+        json!([{"KV": {"Verb": verb, "Key": key, "Value": "aGlkZGVu"}}]).to_string()
+    };
+    ask("PUT /v1/kv/app/a", "hidden-value");
+    ask("GET /v1/kv/app/a", "");
+    ask("PUT /v1/txn", &txn("get", "app/a"));
+    ask("PUT /v1/kv/app/a?cas=0", "hidden-value");
+    ask("GET /v1/kv/payroll", "");
+    ask("PUT /v1/txn", &txn("set", "payroll"));
+    ask("PUT /v1/txn", &txn("delete-tree", "app/"));
+    agent.ask(
+        "",
+        &format!("DELETE /v1/kv/app/last?recurse&token={}", token.secret),
+        "",
+    );
+
+    let payloads = payloads(&agent, &dir, "app/last");
+    let told = payloads.iter().map(|it| {
+        assert_eq!(it["auth"]["accessor_id"], token.accessor, "{it}");
+        assert!(
+            string(&it["request"]["remote_addr"]).starts_with("127."),
+            "{it}"
+        );
+        format!(
+            "{} {} {}",
+            string(&it["request"]["operation"]),
+            it["objects"],
+            string(&it["outcome"])
+        )
+    });
+    assert_eq!(
+        Vec::from_iter(told),
+        [
+            r#"PUT ["key:app/a"] success"#,
+            r#"PUT ["key:app/a"] not-applied"#,
+            "GET [] denied",
+            r#"PUT ["key:payroll"] denied"#,
+            r#"PUT ["delete-tree:app/"] success"#,
+            r#"DELETE ["delete-tree:app/last"] success"#,
+        ]
+    );
+
+    let logs = audit_files(&dir).concat() + &agent.said();
+    assert!(
+        [&token.secret, "hidden-value", "aGlkZGVu"]
+            .iter()
+            .all(|it| !logs.contains(*it))
+    );
+    let mode = fs::metadata(dir.join("audit.json"))
+        .unwrap()
+        .permissions()
+        .mode();
+    assert_eq!(mode & 0o777, 0o600);
+}
+
+#[test]
+fn it_rotates_and_a_sink_that_cannot_be_written_refuses_the_start() {
+    let site = Site::new("audit-rotation");
+    let dir = site.folder.join("audit");
+    let agent = server(
+        &site,
+        &[&audit_flag(
+            &dir,
+            "rotate_bytes = 1000 rotate_max_files = 2",
+        )],
+    );
+
+    for number in 0..20 {
+        agent.must(ROOT, &format!("PUT /v1/kv/key-{number}"), &json!(1));
+    }
+    let kept = payloads(&agent, &dir, "key-19").len();
+    assert!(audit_files(&dir).len() == 3 && kept < 10, "{kept}");
+
+    let below_a_file = dir.join("audit.json").join("below");
+    let mut refused = site.agent(2, &[&audit_flag(&below_a_file, "")]).started();
+    assert_eq!(refused.ended(LONG), Some(1));
+    assert!(
+        refused.said().contains("audit: cannot write to"),
+        "{}",
+        refused.said()
+    );
+}
+
+#[test]
+fn without_any_setting_a_recursive_delete_is_logged_and_the_history_names_its_author() {
+    let site = Site::new("audit-default");
+    let agent = server(&site, &["-log-level=info"]);
+    let token = agent.token(r#"key_prefix "" { policy = "write" }"#);
+
+    agent.must(&token.secret, "PUT /v1/kv/payments/db", &json!(1));
+    agent.must(
+        &token.secret,
+        "DELETE /v1/kv/payments/?recurse",
+        &Value::Null,
+    );
+
+    let is_logged = |parts: &[&str]| {
+        agent
+            .said()
+            .lines()
+            .any(|line| parts.iter().all(|it| line.contains(it)))
+    };
+    agent.until("it is logged", || {
+        is_logged(&["INFO", "DELETE", "payments/", "127.", &token.accessor])
+    });
+    assert!(is_logged(&[
+        "INFO",
+        "/v1/acl/token",
+        &format!("token:{}", token.accessor)
+    ]));
+    assert!(!is_logged(&["payments/db"]));
+
+    let history = |secret: &str| agent.prints(secret, "kv history payments/db", &[]);
+    assert_eq!(
+        history(ROOT).matches(&token.accessor).count(),
+        2,
+        "{}",
+        history(ROOT)
+    );
+    assert!(!history(&token.secret).contains(&token.accessor));
+}
