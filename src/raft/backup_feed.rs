@@ -1,7 +1,7 @@
 //! Hands what the state machine applies to the continuous backup, and never waits for it.
 //!
-//! The feed is a copy in memory, so the backup does not hold back compaction either. If the backup falls too far behind,
-//! the feed drops what it has, and starts again from the current state. That leaves a gap.
+//! The feed is a copy in memory, so the backup does not hold back compaction either. If the backup falls too far
+//! behind, the feed drops what it has, and starts again from the current state. That leaves a gap.
 
 use super::peers_file::epoch_of;
 use crate::model::simulation::{bound, reached};

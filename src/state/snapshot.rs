@@ -183,7 +183,7 @@ impl State {
         framed(self.format, self.tables())
     }
 
-    /// What a replay needs besides the archive of this state. Like the archive, it has none of the cluster's own secrets.
+    /// What a replay needs besides the archive of this state. It has none of the secrets that archives omit.
     pub(super) fn replay_context(&self) -> Vec<u8> {
         let migration = self.migration.as_deref().map(|migration| Migration {
             source: Default::default(),

@@ -34,7 +34,7 @@ const ACCESSOR_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Where a request is recorded besides the log at level `debug`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum RequestWeight {
+pub(super) enum AuditClass {
     /// In the audit log if it is denied.
     Read,
     /// In the audit log.
@@ -43,20 +43,20 @@ pub(super) enum RequestWeight {
     Notable,
 }
 
-impl RequestWeight {
-    pub(super) fn of(endpoint: Endpoint, verb: Verb, params: &Params<'_>) -> RequestWeight {
+impl AuditClass {
+    pub(super) fn of(endpoint: Endpoint, verb: Verb, params: &Params<'_>) -> AuditClass {
         match (endpoint, verb) {
             // It has all tokens' secrets.
-            (Endpoint::Snapshot, Verb::Get) => RequestWeight::Change,
+            (Endpoint::Snapshot, Verb::Get) => AuditClass::Change,
             (_, Verb::Get)
             | (
                 Endpoint::Session(SessionRoute::Renew)
                 | Endpoint::Acl(AclRoute::Authorize | AclRoute::Template),
                 _,
-            ) => RequestWeight::Read,
+            ) => AuditClass::Read,
 
-            (Endpoint::Acl(AclRoute::Login | AclRoute::Logout), _) => RequestWeight::Change,
-            (Endpoint::Kv, Verb::Delete) if params.has("recurse") => RequestWeight::Notable,
+            (Endpoint::Acl(AclRoute::Login | AclRoute::Logout), _) => AuditClass::Change,
+            (Endpoint::Kv, Verb::Delete) if params.has("recurse") => AuditClass::Notable,
             (
                 Endpoint::Acl(_)
                 | Endpoint::Identity(_)
@@ -70,8 +70,8 @@ impl RequestWeight {
                 | Endpoint::RaftTransferLeader
                 | Endpoint::AutopilotConfiguration,
                 _,
-            ) => RequestWeight::Notable,
-            _ => RequestWeight::Change,
+            ) => AuditClass::Notable,
+            _ => AuditClass::Change,
         }
     }
 }
@@ -83,7 +83,7 @@ pub(super) struct RequestTrail<'a, R: Runtime> {
     head: &'a Parts,
     path: &'a [u8],
     client: IpAddr,
-    weight: RequestWeight,
+    class: AuditClass,
     began: Timestamp,
     accessor: Mutex<Option<AclId>>,
     status: Mutex<Option<(StatusCode, Option<ErrorKind>)>>,
@@ -139,14 +139,14 @@ impl<'a, R: Runtime> RequestTrail<'a, R> {
         head: &'a Parts,
         path: &'a [u8],
         client: IpAddr,
-        weight: RequestWeight,
+        class: AuditClass,
     ) -> RequestTrail<'a, R> {
         RequestTrail {
             sink,
             head,
             path,
             client,
-            weight,
+            class,
             began: R::wall(),
             accessor: Mutex::default(),
             status: Mutex::default(),
@@ -273,7 +273,7 @@ impl<R: Runtime> Drop for RequestTrail<'_, R> {
             self.write_line(sink, &record);
         }
 
-        let is_notable = self.weight == RequestWeight::Notable || record.notes.deletes_tree;
+        let is_notable = self.class == AuditClass::Notable || record.notes.deletes_tree;
         if is_notable && matches!(outcome, "success" | "unknown") {
             tracing::info!(
                 method = %self.head.method,

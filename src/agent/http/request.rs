@@ -1,7 +1,7 @@
 //! Takes a request from its head to its endpoint.
 
 use super::answer::AnswerBody;
-use super::audit::{RequestTrail, RequestWeight, log_request};
+use super::audit::{AuditClass, RequestTrail, log_request};
 use super::authorize::{Guard, authorize, header_token, token};
 use super::body::ApiBody;
 use super::endpoints::{self, RequestContext};
@@ -107,7 +107,7 @@ fn record_unrouted<R: Runtime, B>(
 ) {
     if let Some(sink) = &shared.audit {
         let path = head.uri.path().as_bytes();
-        RequestTrail::<R>::new(Some(sink), head, path, client, RequestWeight::Change).finish(reply);
+        RequestTrail::<R>::new(Some(sink), head, path, client, AuditClass::Change).finish(reply);
     }
 }
 
@@ -230,12 +230,12 @@ pub(super) async fn serve<R: Runtime, B: Backend>(
     };
     let requester = Requester::from(given.and_then(Secret::given).or_else(default));
 
-    let weight = RequestWeight::of(route.endpoint, verb, &params);
-    let is_recorded = match weight {
-        RequestWeight::Read => false,
+    let class = AuditClass::of(route.endpoint, verb, &params);
+    let is_recorded = match class {
+        AuditClass::Read => false,
         // A transaction may delete a prefix.
-        RequestWeight::Change => shared.audit.is_some() || route.endpoint == Endpoint::Txn,
-        RequestWeight::Notable => true,
+        AuditClass::Change => shared.audit.is_some() || route.endpoint == Endpoint::Txn,
+        AuditClass::Notable => true,
     };
     let new_trail = || {
         Box::new(RequestTrail::<R>::new(
@@ -243,7 +243,7 @@ pub(super) async fn serve<R: Runtime, B: Backend>(
             head,
             path,
             client,
-            weight,
+            class,
         ))
     };
     let trail = is_recorded.then(new_trail);

@@ -10,7 +10,7 @@ const NO_ERROR: u8 = 0;
 const NAME_ERROR: u8 = 3;
 
 /// The words of a failed join that tell its cause, and that cause for a caller who may not read the agent's log.
-const JOIN_CAUSES: [(&str, &str, &str); 7] = [
+const JOIN_CAUSES: [(&str, &str, &str); 8] = [
     (
         "wrong datacenter",
         "its datacenter differs from that of the agents that it joins",
@@ -19,6 +19,11 @@ const JOIN_CAUSES: [(&str, &str, &str); 7] = [
     (
         "is taken",
         "another member has its node name",
+        "Give it another node_name.",
+    ),
+    (
+        "is this agent's own",
+        "the agent that it joins has its node name",
         "Give it another node_name.",
     ),
     (
@@ -117,12 +122,17 @@ impl Inquiry {
     /// The verdict and the advice for an agent that knows no server, if its last join has failed.
     pub(super) fn join_failure(&self) -> Option<(String, &'static str)> {
         let (error, is_readable) = self.join_error.as_ref()?;
-        let (_, cause, advice) = JOIN_CAUSES
+        let (words, cause, advice) = JOIN_CAUSES
             .into_iter()
             .find(|(words, ..)| error.contains(words))?;
 
+        // A join's error is a list in the layout of Go's multierror.
+        let mut attempts = error
+            .lines()
+            .filter_map(|line| line.trim().strip_prefix("* "));
+        let error = attempts.find(|it| it.contains(words)).unwrap_or(error);
         let detail = if *is_readable {
-            format!(" The last attempt: {error}")
+            format!(" The last attempt: {error}.")
         } else {
             String::new()
         };
@@ -208,7 +218,7 @@ impl Inquiry {
         let aliases = listed(&self.aliases);
 
         let (severity, code, outcome, advice) = match probe.failure() {
-            Some(failure) if aliases.is_empty() => (
+            Some(failure) if aliases.is_empty() && !has_bad_address => (
                 Severity::Critical,
                 "dns-failing",
                 failure,

@@ -6,7 +6,7 @@
 //! |---|---|
 //! | `CHAIN-INDEX-TIME.snap` | an ordinary archive of the state at that index |
 //! | `CHAIN-INDEX-TIME.ctx` | what an archive leaves out and a replay needs, such as the format level |
-//! | `CHAIN-AFTER-THROUGH-TIME.log` | the committed commands between two indexes. No other was committed before `TIME` |
+//! | `CHAIN-AFTER-THROUGH-TIME.log` | the commands between two indexes. No later one was committed before `TIME` |
 //!
 //! `CHAIN` is the cluster ID, the epoch and the server. Within one cluster and epoch an index names the same state on
 //! every server, so one server's files can fill the gap of another. The names alone tell what can be recovered.

@@ -94,7 +94,7 @@ fn a_deleted_prefix_comes_back_as_it_was_a_moment_before() {
     // A crash loses no entry of the backup: the server applies them again.
     agent.kill();
     agent.start();
-    await_writes(&agent, ROOT);
+    agent.until("it leads again", || agent.leader().is_some());
     let last = agent.write(ROOT, "app/00", "last");
     let before = agent.keys("app/");
     agent.must(ROOT, "DELETE /v1/kv/app/?recurse", &Value::Null);

@@ -101,7 +101,7 @@ fn a_failed_join_is_explained_by_its_own_error() {
 
     for (host, flag, cause) in [
         (2, "-datacenter=dc2", "its datacenter differs"),
-        (3, "-node=n1", "another member has its node name"),
+        (3, "-node=n1", "has its node name"),
     ] {
         let client = site.agent(host, &[&join, flag]).started();
         client.says("explain leader", &["CRITICAL", cause, "The last attempt"]);

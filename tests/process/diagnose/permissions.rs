@@ -165,7 +165,7 @@ fn an_explanation_is_the_same_with_and_without_hidden_rows() {
     server.says_to(
         ROOT,
         "doctor",
-        &["may not write web", "probe_interval", "Service wbe"],
+        &["Service wbe", "may not write web", "probe_interval"],
     );
     assert_eq!(explained(), before);
 }

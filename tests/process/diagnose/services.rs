@@ -21,7 +21,7 @@ fn each_hidden_instance_is_named_with_its_cause() {
     client.says(
         "doctor",
         &[
-            "OK: No problem found in 5 agents and 2 services.\n\nServer",
+            "OK: No problem found in 5 agents and 2 services.\n\nnote      No server keeps a continuous backup.",
             "exit 0",
         ],
     );
@@ -80,8 +80,8 @@ fn each_hidden_instance_is_named_with_its_cause() {
     client.says(
         "doctor",
         &[
-            "WARNING: 2 problems. Node n5 is dead",
-            "Service web has 0 of 3 instances served",
+            "WARNING: 2 problems. Service web has 0 of 3 instances served",
+            "Node n5 is dead",
             "exit 1",
         ],
     );

@@ -94,6 +94,8 @@ impl<R: Runtime> ContinuousBackup<R> {
     ) -> io::Result<Option<PendingArchive>> {
         let files = self.survey(directory).await?.finished;
         if self.raft.is_quarantined() {
+            // The repair brings a state of its own.
+            self.pending().clear();
             return Ok(None);
         }
         let is_covered = |file: &BackupFile| {
