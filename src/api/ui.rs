@@ -17,6 +17,8 @@ const EXTERNAL_SOURCE: &str = "external-source";
 #[derive(Debug, Default)]
 pub struct Overview<'a> {
     services: BTreeMap<&'a str, Summary<'a>>,
+    /// Whether it also writes `InstancesPassing`, which Consul lacks.
+    pub(crate) counts_passing: bool,
 }
 
 #[derive(Debug, Default)]
@@ -27,6 +29,8 @@ struct Summary<'a> {
     nodes: Vec<&'a str>,
     sources: BTreeSet<&'a str>,
     tally: CheckTally,
+    /// The instances whose own checks and whose node's all pass.
+    passing: u64,
 }
 
 /// Check counts by status.
@@ -67,8 +71,11 @@ impl<'a> Overview<'a> {
         for name in names {
             self.services.entry(name).or_default().tally.add_all(own);
         }
+        let failing = checks.iter().filter(|check| !check.status().is_passing());
+        let failing: BTreeSet<&str> = failing.map(|check| check.service_id()).collect();
         for service in services {
             let summary = self.services.entry(service.name()).or_default();
+            summary.passing += u64::from(!failing.contains("") && !failing.contains(service.id()));
             summary.kind = service.mesh().map_or("", |mesh| &mesh.kind);
             summary.tags.extend(service.tags().iter().map(|tag| &**tag));
             summary.nodes.push(node.spec.name.as_str());
@@ -91,13 +98,13 @@ impl<'a> Overview<'a> {
     /// Writes the services, by name.
     pub fn write(&self, to: &mut Document, datacenter: &Datacenter) {
         to.list(&self.services, |to, (name, summary)| {
-            summary.write(to, name, datacenter)
+            summary.write(to, name, datacenter, self.counts_passing)
         });
     }
 }
 
 impl Summary<'_> {
-    fn write(&self, to: &mut Document, name: &str, datacenter: &Datacenter) {
+    fn write(&self, to: &mut Document, name: &str, datacenter: &Datacenter, counts_passing: bool) {
         to.raw("{");
         if !self.kind.is_empty() {
             to.raw("\"Kind\":");
@@ -116,6 +123,10 @@ impl Summary<'_> {
         write_or_null(to, &self.sources);
         to.raw(",\"InstanceCount\":");
         to.index(self.nodes.len() as u64);
+        if counts_passing {
+            to.raw(",\"InstancesPassing\":");
+            to.index(self.passing);
+        }
         to.raw(",\"ChecksPassing\":");
         to.index(self.tally.passing);
         to.raw(",\"ChecksWarning\":");

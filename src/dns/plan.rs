@@ -87,6 +87,7 @@ pub fn found_nothing(rows: &Rows) -> bool {
         | Rows::Autopilot(_)
         | Rows::Usage(_)
         | Rows::Page(_)
+        | Rows::WebLogin(_)
         | Rows::Trust(_)
         | Rows::Sessions(_)
         | Rows::Located(_)

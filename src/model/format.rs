@@ -15,7 +15,7 @@ use std::fmt;
 /// | 2 | 0.2.0 | ACLs and RPCs that carry a token; sequential keys; the history of checks |
 /// | 3 | 0.2.0 | prefix tombstones and reaping in slices; shared large responses; federation |
 /// | 4 | 0.3.0 | auth methods; the built-in CA; fields, check types and limits of Consul after 1.10; follower reads |
-/// | 5 | 0.4.0 | optional fields; finalizing an upgrade; renewals and reusable join tokens; a staged switch |
+/// | 5 | 0.4.0 | optional fields; finalizing an upgrade; renewals, reusable join tokens; a staged switch; web logins |
 ///
 /// A level is frozen by the release that introduces it. Until then new formats are added to it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -48,6 +48,8 @@ impl FormatLevel {
     pub(crate) const RENEWALS: FormatLevel = FormatLevel(5);
     /// Required to rehearse a migration, to fence Consul before the pause, and to take over from a backup.
     pub(crate) const STAGED_SWITCH: FormatLevel = FormatLevel(5);
+    /// Required to share the web UI's logins between agents, and to list deleted keys.
+    pub(crate) const WEB_LOGINS: FormatLevel = FormatLevel(5);
     /// The newest level that comes into force as soon as all servers read it. In an upgraded cluster a
     /// later one waits until the upgrade is finalized.
     pub(crate) const LAST_IMMEDIATE: FormatLevel = FormatLevel(4);

@@ -6,6 +6,7 @@ use super::checks::{CheckSpec, SERF_HEALTH};
 use super::coordinates::Located;
 use super::nodes::NodeSpec;
 use super::queries::{NAME_PREFIX_MATCH, QuerySpec, ServiceQuery, TemplateSpec};
+use super::web_logins::WebLoginCommand;
 use super::{CatalogCommand, Command, Condition, KvCommand, NodeUpdate, QueryCommand, WriteOrder};
 use crate::model::{
     AclId, CatalogStatus, CheckStatus, Coordinate, Key, NodeId, NodeName, Secret, ServiceAddress,
@@ -208,6 +209,19 @@ pub(crate) fn an_acl_command() -> impl Strategy<Value = AclCommand> {
     )
 }
 
+fn a_login_command() -> impl Strategy<Value = WebLoginCommand> {
+    (0..4, 0u8..3, 0u128..2).prop_map(|(kind, id, owner)| match kind {
+        0 => WebLoginCommand::Renew([id; 32]),
+        1 => WebLoginCommand::End([id; 32]),
+        _ => WebLoginCommand::Begin {
+            id: [id; 32],
+            owner: AclId::from_u128(owner),
+            sealed: "sealed".into(),
+            life: std::time::Duration::from_secs(60),
+        },
+    })
+}
+
 fn an_order() -> impl Strategy<Value = WriteOrder> {
     (an_id(), 1u64..3, 1u64..9, vec(1u64..9, 0..3)).prop_map(|(node, life, number, open)| {
         WriteOrder {
@@ -241,5 +255,6 @@ pub(crate) fn a_command() -> impl Strategy<Value = Command> {
         1 => settings.prop_map(move |settings| Command::Autopilot { settings, condition }),
         1 => a_query_command().prop_map(Command::Query),
         3 => an_acl_command().prop_map(Command::Acl),
+        1 => a_login_command().prop_map(|command| Command::WebLogin(Box::new(command))),
     ]
 }

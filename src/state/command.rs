@@ -12,6 +12,7 @@ use super::restore::RestoreCommand;
 use super::sessions::SessionCommand;
 use super::timers::Expiry;
 use super::txn::{TxnOp, TxnReply};
+use super::web_logins::WebLoginCommand;
 use crate::model::{
     FormatLevel, Index, Key, LockToken, NodeId, NodeName, ServiceSpec, SessionId, Timestamp, octets,
 };
@@ -90,6 +91,8 @@ pub enum Command {
     Identity(Box<IdentityCommand>),
     /// Leader-internal: a step of a live migration from Consul.
     Migration(Box<MigrationCommand>),
+    /// Begins, renews or ends a login of the web UI.
+    WebLogin(Box<WebLoginCommand>),
 }
 
 /// The position of a write among all writes of one agent.

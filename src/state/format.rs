@@ -23,6 +23,7 @@ impl Command {
         match self {
             Command::Nothing | Command::Autopilot { .. } | Command::Locate(_) => FIRST,
             Command::Identity(command) => command.needs(),
+            Command::WebLogin(_) => FormatLevel::WEB_LOGINS,
             Command::Migration(command) => command.step.needs(),
             Command::Kv(command) | Command::Fenced { then: command, .. } => command.needs(),
             Command::Sequence { write, .. } => write.needs().max(FormatLevel::new(2)),

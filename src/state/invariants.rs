@@ -29,6 +29,7 @@ impl State {
         self.checks.check_invariants();
         self.histories.check_invariants(&self.checks);
         self.acl.check_invariants();
+        self.web_logins.check_invariants();
         self.check_owners();
         self.check_holders();
         self.check_timers();
@@ -57,6 +58,7 @@ impl State {
             ("coordinates", restored.coordinates == expected.coordinates),
             ("prepared queries", restored.queries == expected.queries),
             ("ACLs", restored.acl == expected.acl),
+            ("web logins", restored.web_logins == expected.web_logins),
             ("identities", restored.identity == expected.identity),
             ("staged restores", restored.restoring == expected.restoring),
         ];

@@ -35,6 +35,7 @@ pub mod sessions;
 mod snapshot;
 pub mod timers;
 pub mod txn;
+pub mod web_logins;
 mod write_order;
 
 pub use crate::model::Touched;
@@ -79,6 +80,7 @@ pub struct State {
     acl: Arc<acl::AclTables>,
     identity: Arc<identity::IdentityTable>,
     migration: Option<Arc<migration::Migration>>,
+    web_logins: web_logins::WebLoginTable,
     lineage: restore::Lineage,
     cluster: Option<u64>,
     format: FormatLevel,
@@ -184,6 +186,7 @@ impl State {
             Command::Query(command) => queries::apply(self, index, command, &mut touched),
             Command::Acl(command) => Arc::make_mut(&mut self.acl).apply(at, command, &mut touched),
             Command::Identity(command) => identity::apply(self, at, command, &mut touched),
+            Command::WebLogin(command) => self.web_logins.apply(stamped.at, command),
             Command::NameCluster(id) => {
                 self.cluster.get_or_insert(*id);
                 Reply::Done
@@ -296,6 +299,11 @@ impl State {
     /// The built-in CA, join tokens and enrolled nodes.
     pub fn identity(&self) -> &Arc<identity::IdentityTable> {
         &self.identity
+    }
+
+    /// The logins of the web UI.
+    pub(crate) fn web_logins(&self) -> &web_logins::WebLoginTable {
+        &self.web_logins
     }
 
     /// Prepared queries.

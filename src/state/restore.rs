@@ -299,6 +299,8 @@ impl State {
         // The format level describes this cluster's servers, not the restored data.
         state.format = self.format;
         state.cluster = self.cluster;
+        // Whoever restores stays logged in, if the archive has their token.
+        state.web_logins = self.web_logins.clone();
         identity::carry_over(self, &mut state, applied, touched);
 
         *self = state;

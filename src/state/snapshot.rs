@@ -24,6 +24,7 @@ use super::migration::Migration;
 use super::nodes::fold;
 use super::queries::section::{self as queries, QuerySection};
 use super::restore::{Lineage, RestoreInProgress};
+use super::web_logins::WebLogin;
 use crate::model::codec::{self, CodecError};
 use crate::model::simulation::is_at_bound;
 use crate::model::{FormatLevel, Index, Key, Timestamp, octets};
@@ -78,6 +79,8 @@ enum SnapshotSection {
     Identity(Vec<IdentityRow>, (Index, Index)),
     /// Not in archives.
     Migration(Arc<Migration>),
+    /// Not in archives, whose restore would revive logins that have ended.
+    WebLogins(Vec<Arc<WebLogin>>),
 }
 
 impl SnapshotSection {
@@ -106,6 +109,7 @@ impl SnapshotSection {
                 .map(IdentityRow::needs)
                 .fold(FormatLevel::IDENTITY, FormatLevel::max),
             SnapshotSection::Migration(_) => FormatLevel::IDENTITY,
+            SnapshotSection::WebLogins(_) => FormatLevel::WEB_LOGINS,
             SnapshotSection::TreeTombstones(_) => FormatLevel::SLICED_DELETES,
             SnapshotSection::Cluster(_) | SnapshotSection::AclReplication(_) => {
                 FormatLevel::FEDERATION
@@ -154,6 +158,9 @@ impl State {
         let identity = identity
             .chain((self.identity.marks.0 > 0).then(Vec::new))
             .map(|rows| SnapshotSection::Identity(rows, self.identity.marks));
+        let logins = batches(self.web_logins.rows.values().cloned(), |login| {
+            size_of::<WebLogin>() + login.sealed.len()
+        });
         framed(
             self.format,
             format
@@ -163,6 +170,7 @@ impl State {
                 .chain(federation)
                 .chain(identity)
                 .chain(self.migration.clone().map(SnapshotSection::Migration))
+                .chain(logins.map(SnapshotSection::WebLogins))
                 .chain(histories)
                 .chain(lineage)
                 .chain(begun)
@@ -264,6 +272,9 @@ impl State {
             SnapshotSection::Migration(migration) => {
                 in_order(self.migration.replace(migration).is_none())
             }
+            SnapshotSection::WebLogins(rows) => rows
+                .into_iter()
+                .try_for_each(|login| in_order(self.web_logins.load(login))),
             SnapshotSection::Cluster(id) => in_order(self.cluster.replace(id).is_none()),
             SnapshotSection::AclReplication(section) => {
                 in_order(Arc::make_mut(&mut self.acl).add_replication(section))

@@ -43,22 +43,31 @@ pub(super) fn cause(cause: Option<&ListedCheck>) -> Markup {
     } }
 }
 
-pub(super) fn address(row: &ListedEntity) -> Markup {
+pub(super) fn host_and_port(host: &str, port: i64) -> String {
+    match port {
+        0 => host.to_owned(),
+        _ if host.contains(':') => format!("[{host}]:{port}"),
+        _ => format!("{host}:{port}"),
+    }
+}
+
+/// Where a node or an instance is reached.
+pub(super) fn endpoint(row: &ListedEntity) -> String {
     let host = row
         .service
         .as_ref()
         .map(|service| service.address())
         .filter(|own| !own.is_empty())
         .unwrap_or(&row.node.spec.address);
-    let address = match &row.service {
+    match &row.service {
         Some(service) if !service.socket_path().is_empty() => service.socket_path().to_owned(),
-        Some(service) if service.port() != 0 && host.contains(':') => {
-            format!("[{host}]:{}", service.port())
-        }
-        Some(service) if service.port() != 0 => format!("{host}:{}", service.port()),
-        _ => host.to_owned(),
-    };
-    html! { code { (text(&address)) } }
+        Some(service) => host_and_port(host, service.port()),
+        None => host.to_owned(),
+    }
+}
+
+pub(super) fn address(row: &ListedEntity) -> Markup {
+    html! { code { (text(&endpoint(row))) } }
 }
 
 pub(super) fn services(visit: &Visit<'_>) -> Shown {
@@ -72,7 +81,7 @@ pub(super) fn services(visit: &Visit<'_>) -> Shown {
         ]
     });
     let body = html! {
-        (toolbar(visit, "Search by name, tag, node or status", Some(page.grades)))
+        (toolbar(visit, "Search by name, tag, node, address, ID or status", Some(page.grades)))
         (table(visit, &["Service", "Status", "Instances", "Tags"], page.total, &mut rows))
         (list_end(visit, page.total, "services", OF_INSTANCES))
     };

@@ -5,10 +5,14 @@ use super::widgets::{button, denial, notice, prose, text};
 use super::{Screen, Shown, redirect};
 use crate::acl::Permission;
 use crate::api::ApiError;
-use crate::api::params::Params;
 use crate::model::RequestOutcome;
 use maud::{Markup, html};
 use serde_json::Value;
+use std::collections::BTreeSet;
+
+const MAX_OPTIONS: usize = 500;
+/// No form has more.
+const MAX_FIELDS: usize = 32;
 
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum FormControl {
@@ -67,10 +71,17 @@ impl<'a> FormBuilder<'a> {
         hint: &str,
         initial: &str,
     ) {
-        let (value, fault) = (
-            self.visit.posted(name).unwrap_or(initial),
-            self.fault.take_if(|fault| fault.field == name),
-        );
+        let value = self.visit.posted(name).unwrap_or(initial);
+        self.control(control, name, label, hint, value);
+    }
+
+    /// A text field that shows `value` whatever was posted.
+    pub fn line(&mut self, name: &str, label: &str, hint: &str, value: &str) {
+        self.control(FormControl::Line, name, label, hint, value);
+    }
+
+    fn control(&mut self, control: FormControl, name: &str, label: &str, hint: &str, value: &str) {
+        let fault = self.fault.take_if(|fault| fault.field == name);
         let (id, about, is_wrong) = (
             format!("field-{name}"),
             format!("about-{name}"),
@@ -87,6 +98,8 @@ impl<'a> FormBuilder<'a> {
                 FormControl::Lines => textarea id=(id) name=(name) rows=(value.lines().count().clamp(7, 24) + 1) spellcheck="false"
                     aria-describedby=(about) aria-invalid=(is_wrong) autofocus[is_wrong] { "\n" (value) },
                 FormControl::Select(options) => select id=(id) name=(name) aria-describedby=(about) aria-invalid=(is_wrong) {
+                    // Otherwise the browser would send the first option in place of a stored value.
+                    @if !value.is_empty() && !options.contains(&value) { option selected { (value) } }
                     @for option in options { option selected[*option == value] { (option) } }
                 },
                 FormControl::Line | FormControl::Password => {
@@ -96,6 +109,24 @@ impl<'a> FormBuilder<'a> {
                 }
             }
             div id=(about) { @if let Some(fault) = fault { p.fault { (prose(&fault.text)) } } small { (hint) } }
+        } });
+    }
+
+    /// A checkbox for each of `options`, the `chosen` ones first. Names beyond [`MAX_OPTIONS`] are typed.
+    pub fn picker(&mut self, name: &str, label: &str, options: &[&str], chosen: &str) {
+        let fault = self.fault.take_if(|fault| fault.field == name);
+        let chosen = Vec::from_iter(chosen.split(',').map(str::trim).filter(|it| !it.is_empty()));
+        let others: BTreeSet<_> = options.iter().filter(|it| !chosen.contains(it)).collect();
+
+        self.add(html! { fieldset.field.picker {
+            legend { (label) }
+            div {
+                @for option in &chosen { label { input type="checkbox" name=(name) value=(option) checked; (text(option)) } }
+                @for option in others.iter().take(MAX_OPTIONS) { label { input type="checkbox" name=(name) value=(option); (text(option)) } }
+                @if chosen.is_empty() && others.is_empty() { small { "There are none yet." } }
+            }
+            @if others.len() > MAX_OPTIONS { label { "Further names, separated by commas" input name=(name) spellcheck="false"; } }
+            @if let Some(fault) = fault { p.fault role="alert" { (prose(&fault.text)) } }
         } });
     }
 
@@ -123,7 +154,7 @@ impl<'a> FormBuilder<'a> {
 
     pub fn finish(self, class: &str, submit: &str, back: &str) -> Markup {
         // Otherwise Back restores the typed text beside a newer `cas`, and saving overwrites a version that nobody saw.
-        html! { form #form method="post" autocomplete="off" data-keep {
+        html! { form #form method="post" autocomplete="off" data-keep data-posted[self.visit.form.is_some()] {
             @if let Some(fault) = self.fault { div role="alert" { (notice("critical", prose(&fault.text))) } }
             (self.content)
             .actions { button class=(class) { (submit) } (button("", back, "Cancel")) }
@@ -184,6 +215,7 @@ pub(super) fn outcome(visit: &Visit<'_>) -> Markup {
         ),
         "saved" => notice("passing", html! { "Saved." }),
         "deleted" => notice("passing", html! { "Deleted." }),
+        "restored" => notice("passing", html! { "Restored." }),
         "done" => notice("passing", html! { "Done." }),
         _ => html! {},
     }
@@ -199,15 +231,16 @@ pub(super) fn unsent(visit: &Visit<'_>) -> Markup {
     else {
         return html! {};
     };
-    let names = body
-        .split('&')
-        .take(32)
-        .filter_map(|pair| pair.split_once('='))
-        .map(|(name, _)| name);
-    let posted = Params::parse(body);
-    html! { form #form.card.dialog method="post" data-final {
+    let mut names = Vec::new();
+    for (name, _) in body.split('&').filter_map(|pair| pair.split_once('=')) {
+        if names.len() < MAX_FIELDS && !names.contains(&name) && !name.eq_ignore_ascii_case("token")
+        {
+            names.push(name);
+        }
+    }
+    html! { form #form.card.dialog method="post" data-final data-posted {
         p { "This is what you entered." }
-        @for name in names.filter(|name| !name.eq_ignore_ascii_case("token")) { @if let Some(value) = posted.value(name) {
+        @for name in names { @if let Some(value) = visit.posted_list(name).filter(|value| !value.is_empty()) {
             @if matches!(name, "cas" | "flags" | "ttl") { input type="hidden" name=(name) value=(value); }
             @else { label.field { (text(name)) textarea name=(name) rows=(value.lines().count().min(24)) { "\n" (value) } } }
         } }

@@ -3,7 +3,7 @@
 use super::routes::SECTIONS;
 use super::visit::{UiCall, UiSource, Visit, items, settled, string};
 use super::widgets::{notice, prose, text, time};
-use super::{Diversion, Screen, Shown, UiResponse, forms};
+use super::{Diversion, Screen, Shown, UiResponse, forms, login};
 use crate::api::ApiError;
 use crate::model::visible;
 use maud::{DOCTYPE, Markup, html};
@@ -103,17 +103,17 @@ pub(super) fn document(visit: &Visit<'_>, status: u16, screen: &Screen) -> UiRes
                         span #live data-keep {}
                         span { "Agent " (text(&visit.site.node)) " · " (crate::VERSION) }
                         @if visit.request.has_acls {
-                            a href=(visit.login_href()) { @if visit.request.is_logged_in { "Your token" } @else { "Log in" } }
+                            (login::link(visit, "", if visit.request.is_logged_in { "Your token" } else { "Log in" }))
                         }
                     }
                 }
                 main #main tabindex="-1" {
-                    #alerts role="status" { #lost data-keep {} #notices { (outage(visit, screen)) (forms::outcome(visit)) } }
+                    #alerts role="status" { #lost data-keep {} #notices { (outage(visit, screen)) (login::lapse(visit)) (forms::outcome(visit)) } }
                     #page.stale[visit.is_stale() && status == 200 && !screen.is_first_hand] {
                         @if let Some((path, title)) = section.filter(|(_, title)| *title != screen.title) {
                             nav.crumbs aria-label="Breadcrumbs" { a href=(visit.href(path, &[])) { (title) } (screen.crumbs) }
                         }
-                        #heading { h1 { (text(&screen.title)) } (screen.badge) .actions { (screen.actions) } }
+                        #heading { h1 { (prose(&screen.title)) } (screen.badge) .actions { (screen.actions) } }
                         (screen.body)
                     }
                 }
@@ -171,7 +171,7 @@ pub(super) fn failure(visit: &Visit<'_>, error: &ApiError) -> UiResponse {
             @if status == 503 && visit.form.is_none() {
                 p { "The state is unknown, not empty. The page fills in as soon as it can be read." }
             }
-            @if status == 403 && visit.request.has_acls { p { a.button href=(visit.login_href()) { "Use another token" } } }
+            @if status == 403 && visit.request.has_acls { p { (login::link(visit, "button", "Use another token")) } }
         }
         (forms::unsent(visit))
     };

@@ -1,21 +1,81 @@
-//! Maintenance mode: at this agent for what is registered here, and otherwise in the catalog.
+//! Maintenance mode. This agent's own goes through its API. Any other is requested by a check in the catalog, which the
+//! node's agent turns into its own maintenance; see [`CATALOG_MAINTENANCE`].
 
 use super::forms::{self, FormControl};
-use super::visit::{UiCall, UiSource, Visit, settled};
-use super::widgets::{button, copyable, text};
+use super::visit::{UiCall, UiSource, Visit, settled, unexpected};
+use super::widgets::{button, copyable, notice, text};
 use super::{Screen, Shown, redirect};
 use crate::acl::Resource;
+use crate::logic::antientropy::CONSUL_SERVICE;
 use crate::logic::local::CATALOG_MAINTENANCE;
 use crate::logic::query::browse::{HealthGrade, ListedEntity};
-use crate::state::checks::Check;
+use crate::logic::query::{Query, RowFilter, Rows};
+use crate::state::checks::{Check, SERF_HEALTH};
 use maud::{Markup, html};
 use serde_json::json;
+use std::sync::Arc;
+
+/// Who keeps the maintenance of a node or instance.
+#[derive(Clone, Copy, PartialEq)]
+enum MaintenanceKeeper {
+    ThisAgent,
+    /// It follows requests in the catalog. In another datacenter its release is unknown, so that is assumed.
+    OtherAgent,
+    /// Release 0.3 leaves a request in the catalog.
+    AgentThatIgnores,
+    /// Earlier ones and Consul remove it.
+    AgentThatRemoves,
+    /// An external node, or the service `consul`, which the leader registers.
+    Catalog,
+}
 
 fn maintenance_check(row: &ListedEntity) -> Option<&Check> {
     row.cause
         .as_ref()
         .filter(|_| row.grade() == HealthGrade::Maintenance)
         .map(|cause| &*cause.check)
+}
+
+fn is_request(check: &Check) -> bool {
+    check.id().starts_with(CATALOG_MAINTENANCE)
+}
+
+fn checks_on<'a>(visit: &Visit<'a>, node: &str) -> Shown<&'a [Arc<Check>]> {
+    let query = Query::HealthNode {
+        node: node.to_owned(),
+        choice: RowFilter::default(),
+    };
+    match visit.rows(query, 0)? {
+        Rows::Checks(checks) => Ok(checks),
+        _ => unexpected(),
+    }
+}
+
+/// `id` is that of an instance, or empty for the node.
+fn keeper(visit: &Visit<'_>, node: &str, id: &str) -> Shown<MaintenanceKeeper> {
+    if id == CONSUL_SERVICE {
+        return Ok(MaintenanceKeeper::Catalog);
+    }
+    if visit.is_local() && node.eq_ignore_ascii_case(&visit.site.node) {
+        return Ok(MaintenanceKeeper::ThisAgent);
+    }
+
+    let releases = settled(visit.json(UiSource::Releases, 0, true))?.ok();
+    let release = releases
+        .filter(|_| visit.is_local())
+        .and_then(|releases| releases[node].as_str());
+    let is_of = |prefix| release.is_some_and(|release| release.starts_with(prefix));
+    let checks = checks_on(visit, node)?;
+
+    Ok(if release == Some("") || is_of("0.1.") || is_of("0.2.") {
+        MaintenanceKeeper::AgentThatRemoves
+    } else if is_of("0.3.") {
+        MaintenanceKeeper::AgentThatIgnores
+    } else if checks.iter().any(|check| check.id() == SERF_HEALTH) {
+        MaintenanceKeeper::OtherAgent
+    } else {
+        MaintenanceKeeper::Catalog
+    })
 }
 
 pub(super) fn action(visit: &Visit<'_>, row: &ListedEntity) -> Markup {
@@ -27,6 +87,63 @@ pub(super) fn action(visit: &Visit<'_>, row: &ListedEntity) -> Markup {
         ),
         None => button("", "?do=maintain", "Start maintenance"),
     }
+}
+
+/// Says so while a maintenance, or its end, is only in the catalog.
+pub(super) fn progress(visit: &Visit<'_>, row: &ListedEntity) -> Shown<Markup> {
+    let Some(active) = maintenance_check(row) else {
+        return Ok(html! {});
+    };
+    let (node, id) = (row.node.spec.name.as_str(), active.service_id());
+    let keeper = keeper(visit, node, id)?;
+    let is_ending = checks_on(visit, node)?.iter().any(|check| {
+        is_request(check) && check.service_id() == id && !check.status().is_critical()
+    });
+
+    let content = if is_ending {
+        html! {
+            b { "The agent on " (text(node)) " has not ended the maintenance yet." }
+            " It does so as soon as it reaches the servers, if it runs 0.4 or later. Otherwise run this there:"
+            (command(id, "disable"))
+        }
+    } else if !is_request(active) {
+        return Ok(html! {});
+    } else if matches!(
+        keeper,
+        MaintenanceKeeper::ThisAgent | MaintenanceKeeper::OtherAgent
+    ) {
+        html! {
+            b { "The agent on " (text(node)) " has not taken over the maintenance yet." }
+            " It does so as soon as it reaches the servers, if it runs 0.4 or later. Until then the maintenance is only "
+            "in the catalog, and a graceful leave would end it."
+        }
+    } else {
+        caveat(keeper, node, id)
+    };
+    Ok(html! { #maintenance { (notice("warning", content)) } })
+}
+
+/// What it means that no agent takes over a maintenance.
+fn caveat(keeper: MaintenanceKeeper, node: &str, id: &str) -> Markup {
+    match keeper {
+        MaintenanceKeeper::Catalog => html! {
+            "No agent manages it, so the maintenance is kept in the catalog. Deregistering it ends the maintenance too."
+        },
+        MaintenanceKeeper::AgentThatIgnores | MaintenanceKeeper::AgentThatRemoves => html! {
+            b { "The agent on " (text(node)) " runs an older release, so the maintenance is only in the catalog." }
+            " It ends when that agent leaves, as in a reboot. For one that lasts, run this there:"
+            (command(id, "enable"))
+        },
+        MaintenanceKeeper::ThisAgent | MaintenanceKeeper::OtherAgent => html! {},
+    }
+}
+
+fn command(id: &str, switch: &str) -> Markup {
+    let service = match id {
+        "" => String::new(),
+        id => format!(" -service='{}'", id.replace('\'', r"'\''")),
+    };
+    copyable(&format!("muster maint -{switch}{service}"))
 }
 
 /// The form that the URL asks for, if any.
@@ -41,57 +158,65 @@ pub(super) fn page(visit: &Visit<'_>, row: &ListedEntity) -> Option<Shown> {
     }
 }
 
+/// The write that ends `active`, or else starts maintenance; `None` if only the node's own API can.
+fn call(
+    keeper: MaintenanceKeeper,
+    node: &str,
+    id: &str,
+    active: Option<&Check>,
+    reason: &str,
+) -> Option<UiCall> {
+    let in_catalog = |verb: &str, check_id: &str, name: &str, status: &str| {
+        let check = json!({"Node": node, "CheckID": check_id, "ServiceID": id, "Name": name, "Status": status, "Notes": reason});
+        UiCall::new("PUT", "txn").sending(&json!([{"Check": {"Verb": verb, "Check": check}}]))
+    };
+    let request = format!("{CATALOG_MAINTENANCE}{id}");
+
+    Some(match (keeper, active) {
+        (MaintenanceKeeper::ThisAgent, _) if !active.is_some_and(is_request) => {
+            let path = match id {
+                "" => "agent/maintenance".to_owned(),
+                id => format!("agent/service/maintenance/{id}"),
+            };
+            UiCall::new("PUT", path)
+                .with("enable", &active.is_none().to_string())
+                .with("reason", reason)
+        }
+        (MaintenanceKeeper::AgentThatRemoves, None) => return None,
+        (_, None) => in_catalog("set", &request, "Maintenance", "critical"),
+        // It replaces a request to start, which the agent may be following just now.
+        (MaintenanceKeeper::ThisAgent | MaintenanceKeeper::OtherAgent, Some(_)) => {
+            in_catalog("set", &request, "End of maintenance", "passing")
+        }
+        (_, Some(check)) if keeper == MaintenanceKeeper::Catalog || is_request(check) => {
+            in_catalog("delete", check.id(), "Maintenance", "critical")
+        }
+        (_, Some(_)) => return None,
+    })
+}
+
 /// Ends the maintenance that `active` stands for, or else starts one.
 fn switch(visit: &Visit<'_>, row: &ListedEntity, active: Option<&Check>) -> Shown {
-    let (node, id) = (
-        row.node.spec.name.as_str(),
-        row.service.as_ref().map_or("", |service| service.id()),
-    );
-    // The leader registers the service `consul`, so no agent knows it.
-    let is_own = visit.is_local() && node.eq_ignore_ascii_case(&visit.site.node) && id != "consul";
-    let at_agent = active.map_or(is_own, |check| !check.id().starts_with(CATALOG_MAINTENANCE));
-    let (starts, reason) = (active.is_none(), visit.posted("reason").unwrap_or_default());
-    let submit = if starts {
-        "Start maintenance"
+    let node = row.node.spec.name.as_str();
+    let id = row.service.as_ref().map_or("", |service| service.id());
+    let keeper = keeper(visit, node, id)?;
+    let starts = active.is_none();
+    let (submit, flag) = if starts {
+        ("Start maintenance", "enable")
     } else {
-        "End maintenance"
+        ("End maintenance", "disable")
     };
     let title = format!("{submit} of {}?", if id.is_empty() { node } else { id });
-    if !is_own && (at_agent || starts && removes_catalog_maintenance(visit, node)?) {
-        let service = if id.is_empty() {
-            String::new()
-        } else {
-            format!(" -service='{}'", id.replace('\'', r"'\''"))
-        };
+
+    let reason = visit.posted("reason").unwrap_or_default();
+    let Some(call) = call(keeper, node, id, active, reason) else {
         let body = html! { .card.dialog {
-            p {
-                @if starts { "The agent on " (text(node)) " runs an older release, which only its own API can put into maintenance." }
-                @else { "It was started at the agent on " (text(node)) ", so only that agent can end it." }
-                " Run this there:"
-            }
-            (copyable(&format!("muster maint -{}{service}", if starts { "enable" } else { "disable" })))
+            p { "The agent on " (text(node)) " runs an older release, which takes this only from its own API. Run this there:" }
+            (command(id, flag))
         } };
         return Ok(Screen::new(title, body));
-    }
-    let call = if at_agent {
-        let path = if id.is_empty() {
-            "agent/maintenance".to_owned()
-        } else {
-            format!("agent/service/maintenance/{id}")
-        };
-        UiCall::new("PUT", path)
-            .with("enable", &starts.to_string())
-            .with("reason", reason)
-    } else {
-        let check_id = active.map_or_else(
-            || format!("{CATALOG_MAINTENANCE}{id}"),
-            |check| check.id().to_owned(),
-        );
-        let check = json!({"Node": node, "CheckID": check_id, "ServiceID": id, "Name": "Maintenance", "Status": "critical", "Notes": reason});
-        UiCall::new("PUT", "txn").sending(
-            &json!([{"Check": {"Verb": if starts { "set" } else { "delete" }, "Check": check}}]),
-        )
     };
+
     let mut form = forms::submit(visit, call, &visit.here(), "done")?;
     let (resource, name) = row
         .service
@@ -109,11 +234,14 @@ fn switch(visit: &Visit<'_>, row: &ListedEntity, active: Option<&Check>) -> Show
             "",
         );
     }
-    let consequences = html! { p {
-        @if id.is_empty() { "Every instance on this node" } @else { "This instance" }
-        @if starts { " will be hidden from DNS and from ?passing queries until the maintenance is ended." }
-        @else { " will be visible again if its checks pass." }
-    } };
+    let consequences = html! {
+        p {
+            @if id.is_empty() { "Every instance on this node" } @else { "This instance" }
+            @if starts { " will be hidden from DNS and from ?passing queries until the maintenance is ended." }
+            @else { " will be visible again if its checks pass." }
+        }
+        @if starts { div { (caveat(keeper, node, id)) } }
+    };
     Ok(forms::confirmation(
         title,
         consequences,
@@ -121,15 +249,4 @@ fn switch(visit: &Visit<'_>, row: &ListedEntity, active: Option<&Check>) -> Show
         "primary",
         submit,
     ))
-}
-
-/// Before 0.3, anti-entropy removes every check that the agent does not know.
-fn removes_catalog_maintenance(visit: &Visit<'_>, node: &str) -> Shown<bool> {
-    let releases = settled(visit.json(UiSource::Releases, 0, true))?
-        .ok()
-        .filter(|_| visit.is_local());
-    let release = releases.and_then(|releases| releases[node].as_str());
-    Ok(release.is_some_and(|release| {
-        release.is_empty() || release.starts_with("0.1.") || release.starts_with("0.2.")
-    }))
 }

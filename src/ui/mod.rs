@@ -24,7 +24,9 @@ mod widgets;
 
 pub(crate) use frame::{ASSETS, assets_version};
 pub use visit::UiSite;
-pub(crate) use visit::{LeaderOutage, UiCall, UiNeed, UiRequest, UiSource, UiValue, UiValues};
+pub(crate) use visit::{
+    LeaderOutage, LoginLapse, UiCall, UiNeed, UiRequest, UiSource, UiValue, UiValues,
+};
 
 use crate::api::ApiError;
 use crate::model::Secret;

@@ -46,7 +46,7 @@ proptest! {
     }
 
     #[test]
-    fn saving_an_untouched_editor_changes_no_byte(value in bytes_like("(\r\n|[\r\n\0{}aé ]){0,6}")) {
+    fn saving_an_untouched_editor_changes_no_byte(value in bytes_like("(\r\n|[\r\n\0{}aé␍ ]){0,6}")) {
         let (format, text) = encoded(&value);
         let posted = text.replace("\r\n", "\n").replace('\r', "\n").replace('\n', "\r\n").replace('\0', "\u{fffd}");
         assert_eq!(decoded(format, &posted), Ok(value));
@@ -56,8 +56,8 @@ proptest! {
     fn any_request_ends_escapes_its_text_and_writes_at_most_once(
         commands in vec(a_command(), 0..40),
         targets in vec("(dc1|dc1|dc1|<x>|@login)/(overview|services|services/s/instances/a|nodes|kv|queries|acls/roles|servers)\
-            (/([abps]|create|<x>|%ff|)){0,2}[?]do=(|edit|delete|history|rollback|lock|maintain|remove)\
-            &(filter|from|to|sent|id)=(|1|4294967295|<x>)", 8),
+            (/([abps]|create|<x>|%ff|)){0,2}[?]do=(|edit|delete|history|rollback|lock|maintain|remove|deleted|restore|rtt|duplicate)\
+            &(filter|from|to|sent|id|at)=(|1|4294967295|<x>)", 8),
         form in proptest::option::of("(cas|name|value|Name)=(0|<x>)"),
         answers in any::<bool>(),
     ) {
@@ -91,5 +91,16 @@ fn a_dashboard_link_escapes_what_it_fills_in() {
     assert_eq!(
         catalog::dashboard(template, "a&b", "dc1"),
         "https://g/d?s=a%26b&dc=dc1&x="
+    );
+}
+
+#[test]
+fn mixed_line_ends_stay_text_and_yaml_is_checked() {
+    assert_eq!(encoded(b"a\r\nb\nc").1, "a␍\nb\nc");
+    assert_eq!(decoded("YAML", "a: [1]"), Ok(b"a: [1]".to_vec()));
+    assert!(
+        decoded("YAML", "a: 1\nb: [")
+            .unwrap_err()
+            .contains("not YAML")
     );
 }

@@ -63,6 +63,16 @@ pub(crate) struct UiRequest {
     pub origin: String,
     pub has_acls: bool,
     pub is_logged_in: bool,
+    pub lapse: Option<LoginLapse>,
+}
+
+/// Why a browser with a login's cookie is not logged in.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum LoginLapse {
+    /// It has expired, or was revoked.
+    Ended,
+    /// This agent does not know it, and no leader can tell.
+    Unverified,
 }
 
 /// A value that a page asks for.
@@ -84,6 +94,9 @@ pub(crate) enum UiSource {
     Releases,
     Query(Query),
     Api(UiCall),
+    /// Writes that may be repeated, made for as long as there is time. The result has the number `Done`, and the first
+    /// `Error`.
+    Writes(Vec<UiCall>),
 }
 
 /// A request to the HTTP API, with the visitor's token and address.
@@ -151,7 +164,11 @@ impl UiCall {
 
 impl UiSource {
     pub fn is_write(&self) -> bool {
-        matches!(self, UiSource::Api(call) if call.method != "GET")
+        match self {
+            UiSource::Api(call) => call.method != "GET",
+            UiSource::Writes(_) => true,
+            _ => false,
+        }
     }
 
     /// The paths at which the API serves the same rows. If one is blocked, so is this source.
@@ -164,6 +181,11 @@ impl UiSource {
         };
         match self {
             UiSource::Api(call) => vec![call.path.clone()],
+            UiSource::Writes(calls) => calls.iter().map(|call| call.path.clone()).collect(),
+            UiSource::Query(Query::KvChanges { prefix, .. } | Query::KvKeys { prefix, .. }) => {
+                paths(&["kv/"], prefix)
+            }
+            UiSource::Query(Query::Coordinates { .. }) => paths(&["coordinate/nodes"], b""),
             UiSource::Releases => paths(&["agent/members"], b""),
             UiSource::Query(Query::KvGet { key } | Query::KvHistory { key }) => {
                 paths(&["kv/"], key)
@@ -286,6 +308,12 @@ impl<'a> Visit<'a> {
         self.form
             .as_ref()
             .map(|form| form.value(name).unwrap_or_default())
+    }
+
+    /// The same with all its values, such as those of checkboxes, separated by commas.
+    pub fn posted_list(&self, name: &str) -> Option<String> {
+        let values = self.form.as_ref()?.all(name);
+        Some(Vec::from_iter(values.filter(|value| !value.is_empty())).join(", "))
     }
 
     pub fn ask(&self, source: UiSource, round: u64, is_required: bool) -> Shown<&'a UiValue> {

@@ -29,6 +29,11 @@ pub(super) fn prose(text: &str) -> Markup {
     clipped(text, 800)
 }
 
+/// A text on its object's own page. The size of a request has bounded it.
+pub(super) fn whole(text: &str) -> Markup {
+    clipped(text, text.len())
+}
+
 /// Makes control characters visible, except line ends and tabs.
 pub(super) fn readable(text: &str) -> String {
     let line = |line: &str| line.split('\t').map(visible).collect::<Vec<_>>().join("\t");
@@ -103,6 +108,11 @@ pub(super) fn tags(tags: &mut dyn Iterator<Item = &str>, most: usize) -> Markup 
     html! { @for tag in tags.take(most) { span.tag { (text(tag)) } " " } @if tags.next().is_some() { "…" } }
 }
 
+/// The tags on an object's own page.
+pub(super) fn all_tags(tags: impl IntoIterator<Item = impl AsRef<str>>) -> Markup {
+    html! { @for tag in tags { span.tag { (whole(tag.as_ref())) } " " } }
+}
+
 /// Labelled values. Empty ones are left out.
 pub(super) fn facts(facts: &[(&str, Markup)]) -> Markup {
     html! { dl.card { @for (label, value) in facts { @if !value.0.is_empty() { div { dt { (text(label)) } dd { (value) } } } } } }
@@ -173,6 +183,8 @@ pub(super) fn offset(visit: &Visit<'_>, name: &str) -> Shown<u32> {
 pub(super) fn selected(visit: &Visit<'_>, subject: BrowseSubject) -> Shown<Browse> {
     let (search, mut grades) = (visit.param("filter"), [visit.param("status").is_empty(); 4]);
     for word in visit.param("status").split_terminator(',') {
+        // Consul's UI has this status for what has no checks, which counts as passing.
+        let word = if word == "empty" { "passing" } else { word };
         match HealthGrade::ALL
             .into_iter()
             .find(|grade| grade.as_str() == word)
@@ -284,7 +296,7 @@ pub(super) fn hidden_by_acls(visit: &Visit<'_>, resources: &[Resource]) -> Optio
             @if visit.rights().is_some_and(|rights| rights.is_anonymous()) { "The anonymous token" } @else { "Your token" }
             @if rights.is_some() { " lacks " } @else { " may lack " }
             @for (at, resource) in lacking.iter().enumerate() { @if at > 0 { " and " } code { (resource.read().to_string()) } }
-            " on some or all names, and those are not shown. " a href=(visit.login_href()) { "Use another token" }
+            " on some or all names, and those are not shown. " (super::login::link(visit, "", "Use another token"))
         }
     })
 }

@@ -55,6 +55,7 @@ mod upgrades;
 mod verify;
 mod views;
 mod waiting;
+mod web_cluster;
 mod web_forms;
 mod whole_commands;
 

@@ -21,7 +21,7 @@ const SCREENS = {
   unknown: (me) => me.open("dc1/servces", 404),
   async form(me) {
     await me.follow("ACLs", "New token");
-    await me.submit("Save", { Description: "Deployments", Policies: "chekout" });
+    await me.submit("Save", { Description: "Deployments", "Expires after": "soon" });
   },
   async denied(me) {
     await me.logIn(token.SecretID);

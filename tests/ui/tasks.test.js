@@ -226,11 +226,15 @@ task("create, change and delete a policy", async (me) => {
 
 task("create, change and delete a role and a token", async (me) => {
   await me.follow("ACLs", "Roles", "New role");
-  await me.submit("Save", { Name: "on-call", Policies: "nothing" });
-  await me.seesWrong("Policies", "nothing");
-  await me.submit("Save", { Policies: "global-management" });
+  await me.field("global-management").check();
+  await me.submit("Save", { Name: "on call" });
+  await me.seesWrong("Name", "on call");
+  await me.submit("Save", { Name: "on-call" });
+  await me.click("global-management");
+  await me.sees(/Roles\s+on-call/, "#used-by");
   await me.follow("ACLs", "New token");
-  await me.submit("Save", { Description: "Robin", Roles: "on-call", "Expires after": "1h" });
+  await me.field("on-call").check();
+  await me.submit("Save", { Description: "Robin", "Expires after": "1h" });
   const secret = await me.page.innerText("#secret code");
   await me.follow("Continue", "Edit");
   await me.submit("Save", { "Service identities": "web, search" });
@@ -238,6 +242,46 @@ task("create, change and delete a role and a token", async (me) => {
   await remove(me, "acl/tokens", "Robin");
   await me.follow("Roles", "on-call");
   await remove(me, "acl/roles", "on-call");
+});
+
+task("be asked before typed text is lost, and only then", async (me) => {
+  let questions = 0;
+  me.page.on("dialog", (dialog) => (questions++, dialog.dismiss()));
+  await me.follow("Keys", "New key", "Cancel", "New key");
+  await me.field("Value").fill("{ typed");
+  await me.submit("Save", { Name: "draft" });
+  assert.equal(questions, 0);
+  await me.field("Value").click();
+  await me.page.getByRole("link", { name: "Overview" }).click({ noWaitAfter: true });
+  await eventually("it asks", async () => questions === 1);
+  await me.seesWrong("Value", "{ typed");
+});
+
+task("save what was typed after the login has ended", async (me) => {
+  await me.follow("Keys", "New key");
+  await me.field("Value").fill("typed");
+  await me.field("Name").fill("late");
+  const other = await me.newTab();
+  await other.open("@login");
+  await other.click("Log out");
+  await me.click("Save");
+  await other.logIn(MANAGEMENT);
+  await me.click("Save");
+  assert.equal(await client.api("kv/late?raw"), "typed");
+});
+
+task("restore a deleted folder, and duplicate a token", async (me) => {
+  await me.follow("Keys", "config/", "Delete folder");
+  await me.submit("Delete");
+  await me.follow("Deleted keys", "Restore");
+  await me.sees("config/web/banner");
+  await me.submit("Restore");
+  assert.equal(await client.api("kv/config/web/banner?raw"), "on");
+  await me.open(`dc1/acls/tokens/${(await client.api("acl/token/self")).AccessorID}`);
+  await me.sees("yours", "#heading");
+  await me.click("Duplicate");
+  await me.submit("Duplicate", { Description: "twin" });
+  assert.equal((await client.api(`acl/token/self?token=${await me.page.innerText("#secret code")}`)).Description, "twin");
 });
 
 task("go back to an editor without overwriting a newer version", async (me) => {

@@ -179,6 +179,7 @@ impl Applied {
             | Command::Query(_)
             | Command::Identity(_)
             | Command::Migration(_)
+            | Command::WebLogin(_)
             | Command::RaiseFormat(_)
             | Command::NameCluster(_)
             | Command::Acl(_)

@@ -12,6 +12,7 @@ pub(crate) mod handle;
 mod heartbeats;
 pub(crate) mod identity;
 mod listeners;
+mod maintenance;
 pub(crate) mod member_tags;
 pub(crate) mod membership;
 pub(crate) mod peer_requests;

@@ -1,6 +1,7 @@
 //! Handles RPCs from other agents.
 
 use crate::agent::assembly::handle::Agent;
+use crate::agent::assembly::maintenance;
 use crate::agent::support::meters::AgentCount;
 use crate::agent::wire::{self, AgentRequest, AgentResponse, CallAccess, Refusal, liveness};
 use crate::logic::admission::WriteSource;
@@ -228,10 +229,12 @@ impl<R: Runtime> Agent<R> {
             AgentRequest::OfferedRows(number) => router.offered_rows(number),
             AgentRequest::Write { command, relay } => {
                 let source = WriteSource::Agent(caller.address.ip());
-                let written = router
+                let addressee = maintenance::addressee(&command);
+                let (index, reply) = router
                     .write_for(source, &requester, command, Some(relay))
-                    .await;
-                written.map(|(index, reply)| AgentResponse::Written { index, reply })
+                    .await?;
+                self.pass_on_maintenance_request(addressee, &reply);
+                Ok(AgentResponse::Written { index, reply })
             }
             AgentRequest::Renew { timer, relay } => router
                 .renew(&requester, &timer, Some(relay))

@@ -26,7 +26,8 @@ pub(super) struct PolledMember {
 pub(super) struct PolledService {
     name: String,
     instance_count: u64,
-    checks_passing: u64,
+    /// Agents before 0.4 do not count them.
+    instances_passing: Option<u64>,
     checks_warning: u64,
     checks_critical: u64,
 }
@@ -204,21 +205,12 @@ impl Board {
                 (0, _) => (Severity::Warning, "warning"),
                 _ => (Severity::Critical, "critical"),
             };
-            let (instances, checks) = (
-                service.instance_count,
-                service.checks_passing + service.checks_warning + service.checks_critical,
-            );
-            (
-                service.name,
-                (
-                    severity,
-                    status,
-                    format!(
-                        "{instances} registered, {}/{checks} checks pass",
-                        service.checks_passing
-                    ),
-                ),
-            )
+            let instances = service.instance_count;
+            let details = match service.instances_passing {
+                Some(passing) => format!("{passing} of {instances} passing"),
+                None => format!("{instances} registered"),
+            };
+            (service.name, (severity, status, details))
         };
         for change in self
             .services

@@ -96,16 +96,13 @@ impl Poller {
     }
 
     /// Lists may be long and links slow, so they get the time of a blocking query.
-    async fn fetch<T: DeserializeOwned>(&self, path: &str, flag: &str) -> Result<T, String> {
+    async fn fetch<T: DeserializeOwned>(&self, path: &str, flags: &[&str]) -> Result<T, String> {
+        let params = flags.iter().fold(QueryParams::default(), |params, flag| {
+            params.with(flag, true)
+        });
         let asked = self
             .agent
-            .wait(
-                "GET",
-                path,
-                QueryParams::default().with(flag, true),
-                Vec::new(),
-                Duration::from_secs(110),
-            )
+            .wait("GET", path, params, Vec::new(), Duration::from_secs(110))
             .await;
         asked
             .map_err(|error| error.to_string())
@@ -126,7 +123,7 @@ impl Poller {
             ))
         };
         let diagnosis =
-            timeout::<Tokio, _>(AGENT_TIMEOUT, self.fetch("/v1/explain/leader", "quick"))
+            timeout::<Tokio, _>(AGENT_TIMEOUT, self.fetch("/v1/explain/leader", &["quick"]))
                 .await
                 .unwrap_or_else(late);
         self.board()
@@ -135,12 +132,14 @@ impl Poller {
     }
 
     async fn poll_members(&self) {
-        let members = self.fetch("/v1/agent/members", "stale").await;
+        let members = self.fetch("/v1/agent/members", &["stale"]).await;
         self.board().update_members(Tokio::wall(), members);
     }
 
     async fn poll_services(&self) {
-        let services = self.fetch("/v1/internal/ui/services", "stale").await;
+        let services = self
+            .fetch("/v1/internal/ui/services", &["stale", "count-passing"])
+            .await;
         self.board().update_services(Tokio::wall(), services);
     }
 
@@ -156,7 +155,7 @@ impl Poller {
         let histories = join_all(
             paths
                 .iter()
-                .map(|path| self.fetch::<Vec<Value>>(path, "stale"))
+                .map(|path| self.fetch::<Vec<Value>>(path, &["stale"]))
                 .collect::<Vec<_>>(),
         )
         .await;

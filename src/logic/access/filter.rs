@@ -94,6 +94,7 @@ pub fn filter_rows(rows: &mut Rows, rights: &Rights) -> bool {
         Rows::Absent
         | Rows::Autopilot(_)
         | Rows::Usage(_)
+        | Rows::WebLogin(_)
         | Rows::Trust(_)
         | Rows::OutsideWindow(_)
         | Rows::Executed(Err(_))

@@ -4,7 +4,7 @@ use super::filter::{Visibility, filter_rows};
 use super::txn_reads::hide_txn_reads;
 use super::write::{authorize_txn_read, txn_errors};
 use crate::acl::{Access, Denial, Permission, Resource, Rights};
-use crate::logic::query::browse::Browse;
+use crate::logic::query::browse::{Browse, BrowseSubject};
 use crate::logic::query::{
     AclQuery, Answer, AuthQuery, Execution, Query, RowFilter, Rows, VisibleRows, kv,
 };
@@ -13,6 +13,12 @@ use crate::model::{Key, Secret};
 use crate::state::queries::{PreparedQuery, QuerySpec, Resolved};
 use crate::state::{IndexMarks, State, TxnReply};
 use std::sync::Arc;
+
+/// What listing a prefix needs with `enable_key_list_policy`.
+pub(crate) const KEY_LIST: Permission = Permission {
+    resource: Resource::Key,
+    access: Access::List,
+};
 
 /// What a server needs for ACL enforcement besides the state.
 pub trait AccessContext {
@@ -76,7 +82,7 @@ impl RestrictedRead<'_> {
                 | AclQuery::GrantOf(..)
                 | AclQuery::Auth(AuthQuery::TokenOf(..)),
             ) => query.answer(state),
-            Query::LastChange | Query::Trust => query.answer(state),
+            Query::LastChange | Query::Trust | Query::WebLogin(_) => query.answer(state),
             Query::KvGet { key } | Query::KvAt { key, .. } | Query::KvHistory { key } => {
                 rights.require(Resource::Key.read(), &**key)?;
                 query.answer(state)
@@ -171,20 +177,23 @@ impl RestrictedRead<'_> {
     }
 
     fn page(&self, browse: &Browse) -> Result<Answer, Denial> {
-        browse
+        let may_list = browse
             .subject
             .key_prefix()
-            .map_or(Ok(()), |prefix| self.may_list(&prefix))?;
-        Ok(self.dated(browse.answer(self.state, self.rights)))
+            .map_or(Ok(()), |prefix| self.may_list(&prefix));
+        let page = match (may_list, &browse.subject) {
+            // This list has no prefix that the reader could narrow.
+            (Err(_), BrowseSubject::Locks(_)) => {
+                browse.answer_with(self.state, self.rights, KEY_LIST)
+            }
+            (may_list, _) => may_list.map(|()| browse.answer(self.state, self.rights))?,
+        };
+        Ok(self.dated(page))
     }
 
     fn may_list(&self, prefix: &Key) -> Result<(), Denial> {
-        let list = Permission {
-            resource: Resource::Key,
-            access: Access::List,
-        };
         if self.context.key_list_policy() {
-            self.rights.require(list, &**prefix)
+            self.rights.require(KEY_LIST, &**prefix)
         } else {
             Ok(())
         }

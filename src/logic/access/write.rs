@@ -7,6 +7,7 @@ use crate::state::acl::{AclCommand, AuthCommand};
 use crate::state::queries::QuerySpec;
 use crate::state::timers::Timer;
 use crate::state::txn::TxnError;
+use crate::state::web_logins::{MAX_SEALED_BYTES, WebLoginCommand};
 use crate::state::{Command, KvCommand, QueryCommand, SessionCommand, State, TxnOp, TxnRead};
 
 /// Why a command was denied.
@@ -76,6 +77,7 @@ pub fn authorize_write(
                 .chain(old)
                 .try_for_each(|spec| prepared_query(spec, state, rights))
         }
+        Command::WebLogin(command) => web_login(command, rights),
         // The state machine allows it only once.
         Command::Acl(AclCommand::Bootstrap { .. }) => Ok(()),
         Command::Acl(AclCommand::Auth(command)) => auth(command, state, rights),
@@ -158,6 +160,21 @@ fn auth(command: &AuthCommand, state: &State, rights: &Rights) -> Result<(), Den
         AuthCommand::Login(_) => Ok(()),
         AuthCommand::Logout(secret) => state.acl().login_of(secret).map(drop),
         AuthCommand::IssueToken(_) => servers_only(rights),
+    }
+}
+
+/// A login counts against the quota of its owner. Whoever knows its ID holds its cookie.
+fn web_login(command: &WebLoginCommand, rights: &Rights) -> Result<(), Denial> {
+    match command {
+        WebLoginCommand::Begin { owner, sealed, .. } => {
+            let is_own = rights.grant().is_some_and(|grant| grant.accessor == *owner);
+            if is_own && sealed.len() <= MAX_SEALED_BYTES {
+                Ok(())
+            } else {
+                servers_only(rights)
+            }
+        }
+        WebLoginCommand::Renew(_) | WebLoginCommand::End(_) => Ok(()),
     }
 }
 

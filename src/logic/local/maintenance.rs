@@ -10,8 +10,9 @@ pub const NODE_MAINTENANCE: &str = "_node_maintenance";
 /// ID prefix of a service's maintenance check; the service's ID follows.
 pub const SERVICE_MAINTENANCE: &str = "_service_maintenance:";
 
-/// ID prefix of a maintenance check that exists only in the catalog; the service's ID follows, if any. Agents accept no
-/// requests from each other, so this is how the web UI takes another node out of service. Anti-entropy leaves it alone.
+/// ID prefix of a check in the catalog that requests maintenance; the service's ID follows, if any. While it is
+/// critical it asks the node's agent to start maintenance, and otherwise to end it. The agent does so and removes the
+/// check. Without an agent, the check itself is the maintenance. Anti-entropy leaves it alone.
 pub const CATALOG_MAINTENANCE: &str = "_catalog_maintenance:";
 
 /// ID of the maintenance check of `service`.

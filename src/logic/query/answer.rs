@@ -15,6 +15,7 @@ use crate::state::nodes::Node;
 use crate::state::queries::PreparedQuery;
 use crate::state::services::Service;
 use crate::state::sessions::Session;
+use crate::state::web_logins::WebLogin;
 use crate::state::{IndexMarks, State, TxnReply, txn};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -107,6 +108,8 @@ pub enum Rows {
     Trust(Option<Arc<TrustBundle>>),
     /// One page of a list of the web UI.
     Page(Box<super::browse::BrowsedPage>),
+    /// A login of the web UI, if it is stored.
+    WebLogin(Option<Arc<WebLogin>>),
 }
 
 /// An instance with its node and, if requested, its checks, node checks first.
@@ -196,6 +199,10 @@ impl Query {
                 Rows::Usage(Box::new(CatalogUsage::of(state))),
             ),
             Query::Browse(browse) => browse.answer(state, &crate::acl::Rights::UNRESTRICTED),
+            Query::WebLogin(id) => Answer::new(
+                IndexMarks::at(state.last_change()),
+                Rows::WebLogin(state.web_logins().find(id).cloned()),
+            ),
             Query::Trust => Answer::new(
                 IndexMarks::at(state.identity().trust_index()),
                 Rows::Trust(state.identity().ca().map(|ca| ca.trust.clone())),

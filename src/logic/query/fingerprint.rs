@@ -93,6 +93,7 @@ impl Fingerprint {
             | Rows::Autopilot(_)
             | Rows::Usage(_)
             | Rows::Page(_)
+            | Rows::WebLogin(_)
             | Rows::Trust(_)
             | Rows::Absent
             | Rows::Txn(_) => {

@@ -23,6 +23,8 @@ impl Query {
             Query::Acl(AclQuery::Auth(_)) => FormatLevel::IDENTITY,
             Query::Acl(_) | Query::ViewOf { .. } => FormatLevel::ACL,
             Query::HealthHistory { .. } => FormatLevel::ACL,
+            Query::WebLogin(_) => FormatLevel::WEB_LOGINS,
+            Query::Browse(browse) if browse.subject.is_of_deletions() => FormatLevel::WEB_LOGINS,
             Query::Usage | Query::Browse(_) => FormatLevel::LATER_CONSUL,
             Query::Trust => FormatLevel::IDENTITY,
             Query::Txn { reads } => reads

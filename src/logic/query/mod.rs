@@ -48,6 +48,7 @@ pub use visible::VisibleRows;
 use crate::model::{Index, Key, Secret, SessionId, Table, Topic};
 use crate::state::nodes::fold;
 use crate::state::queries::ServiceQuery;
+use crate::state::web_logins::WebLoginId;
 use crate::state::{State, TxnRead};
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
@@ -245,6 +246,8 @@ pub enum Query {
     Trust,
     /// One page of a list of the web UI.
     Browse(Box<browse::Browse>),
+    /// One login of the web UI. It never blocks.
+    WebLogin(WebLoginId),
 }
 
 /// The service views that a subscription supports. A separate type from [`Query`], so that queries cannot nest.
@@ -333,7 +336,7 @@ impl Query {
             Query::ExecutePrepared { .. }
             | Query::ExecuteForOther { .. }
             | Query::ExplainPrepared { .. } => Vec::new(),
-            Query::LastChange | Query::Txn { .. } => Vec::new(),
+            Query::LastChange | Query::Txn { .. } | Query::WebLogin(_) => Vec::new(),
             Query::Acl(query) => query.topics(state),
             Query::ViewOf { token, view } => view
                 .query()

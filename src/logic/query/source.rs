@@ -74,6 +74,7 @@ impl Query {
             | Query::KvListAt { .. }
             | Query::KvHistory { .. }
             | Query::KvChanges { .. } => true,
+            Query::Browse(browse) => browse.subject.is_of_deletions(),
             // Revocations of tokens and certificates depend on these, and must not wait for a queue or for replication.
             Query::LastChange | Query::Trust => true,
             _ => false,

@@ -89,6 +89,7 @@ impl ViewRows<'_> {
             | Rows::Autopilot(_)
             | Rows::Usage(_)
             | Rows::Page(_)
+            | Rows::WebLogin(_)
             | Rows::Trust(_) => None,
         }
     }

@@ -332,6 +332,7 @@ impl Naive {
             | Command::Ordered { .. }
             | Command::Identity(_)
             | Command::Migration(_)
+            | Command::WebLogin(_)
             | Command::RaiseFormat(_)
             | Command::NameCluster(_)
             | Command::Acl(_)

@@ -77,6 +77,7 @@ impl Loader {
                 | SnapshotSection::TreeTombstones(_)
                 | SnapshotSection::Identity(..)
                 | SnapshotSection::Migration(_)
+                | SnapshotSection::WebLogins(_)
                 | SnapshotSection::Cluster(_)
                 | SnapshotSection::AclReplication(_)
                     if self.origin == SnapshotOrigin::Archive =>

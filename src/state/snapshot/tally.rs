@@ -124,6 +124,7 @@ fn table_of(section: &SnapshotSection) -> Option<(&'static str, usize)> {
         | SnapshotSection::Lineage(_)
         | SnapshotSection::Identity(..)
         | SnapshotSection::Migration(_)
+        | SnapshotSection::WebLogins(_)
         | SnapshotSection::Cluster(_)
         | SnapshotSection::AclReplication(_)
         | SnapshotSection::Format(_) => ("Index", 1),

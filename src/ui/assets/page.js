@@ -11,6 +11,7 @@ const firstRights = document.body.dataset.rights;
 let watched = document.body.dataset.watch;
 let searches = 0;
 let typing;
+let isSubmitting = false;
 
 function localTime(date) {
   const time = date.toLocaleTimeString([], { hourCycle: "h23" });
@@ -57,6 +58,27 @@ function patch(shown, next) {
   }
 }
 
+// Whether leaving would lose something. A form that came back from a failed save holds it as its initial text.
+function hasUnsavedInput() {
+  const form = byId("form");
+  if (!form || byId("login")) return false;
+  return [...form.elements].some((field) => {
+    if (field.type === "checkbox") return field.name && field.checked !== field.defaultChecked;
+    if (!["text", "textarea", "password"].includes(field.type)) return false;
+    if (form.hasAttribute("data-posted")) return field.value !== "";
+    // An input drops the line ends of its initial text.
+    return field.value !== (field.type === "textarea" ? field.defaultValue : field.defaultValue.replace(/[\r\n]/g, ""));
+  });
+}
+
+// Errors in JSON, YAML and rules name a line, so a text area says where its caret is.
+function showCaret(area) {
+  const about = byId(area.getAttribute("aria-describedby"));
+  if (!about) return;
+  const lines = area.value.slice(0, area.selectionStart).split("\n");
+  about.dataset.caret = `Line ${lines.length}, column ${lines.at(-1).length + 1}`;
+}
+
 function indicate(tone, word) {
   Object.assign(byId("live"), { className: `status ${tone}`, textContent: word });
 }
@@ -76,7 +98,7 @@ function show(html) {
   const { status, rights } = next.body.dataset;
   const isDenied = status === "403" || (rights !== firstRights && next.getElementById("hidden"));
   // What the token may no longer read disappears, unless that would lose what was typed.
-  if (document.body.dataset.status === "200" && status !== "200" && (!isDenied || byId("editor"))) {
+  if (document.body.dataset.status === "200" && status !== "200" && (!isDenied || byId("editor") || hasUnsavedInput())) {
     patch(byId("notices"), next.getElementById("notices"));
     const [now, reason] = [localTime(new Date()), next.getElementById("reason")?.textContent];
     const hasOutage = document.querySelector("#notices .critical");
@@ -136,7 +158,16 @@ worker.onmessage = ({ data: { page, html, lostSince, isPaused } }) => {
   }
 };
 
-addEventListener("pageshow", watch);
+addEventListener("pageshow", () => {
+  isSubmitting = false;
+  watch();
+});
+addEventListener("submit", ({ target }) => (isSubmitting = target.id === "form"));
+addEventListener("beforeunload", (event) => {
+  if (!isSubmitting && hasUnsavedInput()) event.preventDefault();
+  isSubmitting = false;
+});
+for (const type of ["keyup", "click"]) addEventListener(type, ({ target }) => target.matches("textarea") && showCaret(target));
 addEventListener("pagehide", () => worker.postMessage(null));
 document.addEventListener("visibilitychange", () => (isShared && document.hidden) || watch());
 addEventListener("input", ({ target }) => {
@@ -147,6 +178,7 @@ addEventListener("input", ({ target }) => {
 });
 addEventListener("click", ({ target }) => {
   if (target.matches(".copy")) copy(target);
+  if (target.matches("a.login") && hasUnsavedInput()) target.target = "_blank";
   if (!target.closest(".switch")) document.querySelector(".switch").open = false;
 });
 addEventListener("keydown", (event) => {

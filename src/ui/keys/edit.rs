@@ -14,8 +14,20 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use maud::{Markup, html};
 use serde::de::IgnoredAny;
 use serde_json::Value;
+use yaml_rust2::parser::{Event, Parser};
 
-const FORMATS: [&str; 5] = ["Automatic", "JSON", "Text", "Text with CRLF", "Base64"];
+const FORMATS: [&str; 7] = [
+    "Automatic",
+    "JSON",
+    "YAML",
+    "Text",
+    "Text with CRLF",
+    MIXED,
+    "Base64",
+];
+/// The format for mixed line ends, in which [`VISIBLE_CR`] stands for a carriage return.
+const MIXED: &str = "Text with ␍ for CR";
+const VISIBLE_CR: &str = "␍";
 
 /// How a save ended, unless it succeeded.
 enum FailedSave {
@@ -41,6 +53,7 @@ pub(in crate::ui) fn encoded(value: &[u8]) -> (&'static str, String) {
         Some(text) if !text.split("\r\n").any(|line| line.contains(['\r', '\n'])) => {
             ("Text with CRLF", text.to_owned())
         }
+        Some(text) if !text.contains(VISIBLE_CR) => (MIXED, text.replace('\r', VISIBLE_CR)),
         _ => ("Base64", BASE64_STANDARD.encode(value)),
     }
 }
@@ -61,7 +74,25 @@ pub(in crate::ui) fn decoded(format: &str, posted: &str) -> Result<Vec<u8>, Stri
             .decode(text.replace(char::is_whitespace, ""))
             .map_err(|error| format!("This is not Base64: {error}")),
         "Text with CRLF" => Ok(text.replace('\n', "\r\n").into()),
+        MIXED => Ok(text.replace(VISIBLE_CR, "\r").into()),
+        "YAML" => check_yaml(&text).map(|()| text.into()),
         _ => Ok(text.into()),
+    }
+}
+
+/// Reads only the events, so that aliases are not expanded and nesting takes no stack.
+fn check_yaml(text: &str) -> Result<(), String> {
+    let mut parser = Parser::new_from_str(text);
+    loop {
+        match parser.next_token() {
+            Ok((Event::StreamEnd, _)) => return Ok(()),
+            Ok(_) => {}
+            Err(error) => {
+                return Err(format!(
+                    "This is not YAML: {error}. To save it as it is, choose the format Text."
+                ));
+            }
+        }
     }
 }
 
@@ -146,9 +177,14 @@ fn look_up(visit: &Visit<'_>, key: &Key, cas: &str, sent: &str) -> Shown<Markup>
 }
 
 fn value_fields(form: &mut FormBuilder<'_>, current: Option<&Entry>) {
-    let (format, text) = encoded(bytes(current));
+    let (mut format, text) = encoded(bytes(current));
+    let is_named_yaml =
+        current.is_some_and(|entry| entry.key.ends_with(b".yaml") || entry.key.ends_with(b".yml"));
+    if format == "Text" && is_named_yaml && check_yaml(&text).is_ok() {
+        format = "YAML";
+    }
     form.field(FormControl::Lines, "value", "Value", "", &text);
-    let hint = "JSON is checked before it is saved. Automatic does so for a value that begins with { or [.";
+    let hint = "JSON and YAML are checked before they are saved. Automatic takes a value that begins with { or [ for JSON.";
     form.field(
         FormControl::Select(&FORMATS),
         "format",

@@ -1,5 +1,6 @@
 //! Folders, keys and locks.
 
+mod deleted;
 pub(super) mod edit;
 mod history;
 
@@ -11,8 +12,9 @@ use super::widgets::{
     toolbar,
 };
 use super::{Diversion, Screen, Shown, UiResponse, redirect};
-use crate::acl::Resource;
+use crate::acl::{Resource, UnknownWords, parse_rules};
 use crate::api::ApiError;
+use crate::logic::access::KEY_LIST;
 use crate::logic::query::browse::{Browse, BrowseSubject, BrowsedPage, MAX_PAGE_ROWS};
 use crate::logic::query::{Query, Rows};
 use crate::model::{Key, SessionId, duration};
@@ -20,6 +22,7 @@ use crate::state::kv::Entry;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use maud::{Markup, html};
 use serde_json::json;
+use std::collections::BTreeSet;
 
 /// How much of a value the read view shows.
 const SHOWN_BYTES: usize = 24_000;
@@ -53,6 +56,8 @@ pub(super) fn page(visit: &Visit<'_>) -> Shown {
     let screen = match (is_folder, visit.param("do")) {
         (true, _) if visit.path.ends_with("/create") => edit::create(visit, &key),
         (true, "delete") if !key.is_empty() => delete_folder(visit, &key),
+        (true, "deleted") => deleted::page(visit, &key),
+        (true, "restore") => deleted::restore(visit, &key),
         (true, _) => folder(visit, &key),
         (false, "edit") => edit::edit(visit, &key),
         (false, "history") => history::page(visit, &key),
@@ -70,7 +75,7 @@ pub(super) fn page(visit: &Visit<'_>) -> Shown {
     let slashes = (0..path.len()).filter(|at| path[*at] == b'/').take(16);
     let crumbs = html! {
         @for at in slashes { (link(&visit.folder_href(&path[..=at]), &label(split_key(&path[..at]).1))) }
-        @if !is_folder { (link(&visit.key_href(&key), &label(split_key(&key).1))) }
+        @if !is_folder && !key.ends_with(b"/") { (link(&visit.key_href(&key), &label(split_key(&key).1))) }
     };
     Ok(Screen { crumbs, ..screen })
 }
@@ -135,8 +140,55 @@ fn value(value: &[u8]) -> Markup {
     }
 }
 
+/// The folders below `prefix` that the token's rules let it list, for `enable_key_list_policy`.
+fn listable_folders(visit: &Visit<'_>, prefix: &Key) -> BTreeSet<String> {
+    let Some(rights) = visit.rights() else {
+        return BTreeSet::new();
+    };
+    let policies = rights.grant().into_iter().flat_map(|grant| &grant.policies);
+    policies
+        .flat_map(|policy| parse_rules(&policy.rules, UnknownWords::Ignored).unwrap_or_default())
+        .filter(|rule| rule.resource == Resource::Key && rule.name.as_bytes().starts_with(prefix))
+        .map(|rule| format!("{}/", rule.name.strip_suffix('/').unwrap_or(&rule.name)))
+        .filter(|folder| folder.len() > prefix.len() && rights.allows(KEY_LIST, folder))
+        .collect()
+}
+
+fn folder_title(prefix: &Key) -> String {
+    if prefix.is_empty() {
+        "Keys".to_owned()
+    } else {
+        lossy(prefix)
+    }
+}
+
+/// The page of a folder whose list has failed.
+fn unlisted(visit: &Visit<'_>, prefix: &Key, error: ApiError) -> Shown {
+    let folders = listable_folders(visit, prefix);
+    if error.status != 403 || folders.is_empty() {
+        return Err(Diversion::Failed(error));
+    }
+
+    let mut rows = folders
+        .iter()
+        .skip(widgets::offset(visit, "from")? as usize)
+        .take(widgets::PAGE_ROWS as usize)
+        .map(|name| {
+            vec![html! { a.folder href=(visit.folder_href(name.as_bytes())) { (text(name)) } }]
+        });
+    let body = html! {
+        p.muted { "Your token may not list this folder, but these below it." }
+        (table(visit, &["Name"], folders.len() as u32, &mut rows))
+    };
+    Ok(Screen::new(folder_title(prefix), body))
+}
+
 fn folder(visit: &Visit<'_>, prefix: &Key) -> Shown {
-    let page = visit.browse(selected(visit, BrowseSubject::Keys(prefix.clone()))?)?;
+    let listed = visit.browse(selected(visit, BrowseSubject::Keys(prefix.clone()))?);
+    let page = match settled(listed)? {
+        Ok(page) => page,
+        Err(error) => return unlisted(visit, prefix, error),
+    };
     let create = button(
         "primary",
         &(visit.folder_href(prefix) + "create"),
@@ -155,7 +207,12 @@ fn folder(visit: &Visit<'_>, prefix: &Key) -> Shown {
             };
             return redirect(visit.folder_href(above) + "?done=deleted");
         }
-        let more = html! { (nearest_sibling(visit, path)?) .actions { (create) } };
+        let deletions = settled(deleted::list(visit, prefix))?.ok();
+        let more = html! {
+            @if let Some(page) = deletions.filter(|page| page.total > 0) { (section("Deleted", deleted::deletions(visit, page))) }
+            (nearest_sibling(visit, path)?)
+            .actions { (create) }
+        };
         return Err(widgets::not_found(
             visit,
             "folder",
@@ -168,7 +225,11 @@ fn folder(visit: &Visit<'_>, prefix: &Key) -> Shown {
         let (class, href) = if row.keys > 0 { ("folder", visit.folder_href(&row.key)) } else { ("key", visit.key_href(&row.key)) };
         vec![
             html! {
-                a class=(class) href=(href) { (text(&label(row.key.get(prefix.len()..).unwrap_or_default()))) }
+                a class=(class) href=(href) { @match row.key.get(prefix.len()..).unwrap_or_default() {
+                    // Consul's UI makes a folder by writing this key.
+                    [] => i { "The folder's own key" },
+                    name => (text(&label(name))),
+                } }
                 @if row.session.is_some() { " " span.tag { "locked" } }
             },
             html! { @if row.keys > 0 { (counted(row.keys, "key")) } },
@@ -183,18 +244,12 @@ fn folder(visit: &Visit<'_>, prefix: &Key) -> Shown {
     };
     let actions = html! {
         @if !prefix.is_empty() && page.total > 0 { (button("risky", "?do=delete", "Delete folder")) }
+        (button("", "?do=deleted", "Deleted keys"))
         (create)
     };
     Ok(Screen {
         actions,
-        ..Screen::new(
-            if prefix.is_empty() {
-                "Keys".to_owned()
-            } else {
-                lossy(prefix)
-            },
-            body,
-        )
+        ..Screen::new(folder_title(prefix), body)
     })
 }
 
@@ -214,7 +269,8 @@ fn delete_folder(visit: &Visit<'_>, prefix: &Key) -> Shown {
     let keys = page.keys.iter().map(|row| row.keys.max(1)).sum::<u32>()
         + page.total.saturating_sub(MAX_PAGE_ROWS);
     let consequences = html! { p {
-        "This deletes " b { @if page.total > MAX_PAGE_ROWS { "at least " } (counted(keys, "key")) } ". It cannot be undone."
+        "This deletes " b { @if page.total > MAX_PAGE_ROWS { "at least " } (counted(keys, "key")) } ". "
+        "They can be restored under Deleted keys only while the servers remember them, at most about ten minutes."
     } };
     Ok(forms::confirmation(
         format!("Delete {}?", lossy(prefix)),

@@ -5,7 +5,7 @@ use super::kinds::ObjectKind;
 use crate::acl::Resource;
 use crate::api::ApiError;
 use crate::ui::forms::{self, FormBuilder, FormFault};
-use crate::ui::visit::{UiCall, Visit, settled, string};
+use crate::ui::visit::{UiCall, Visit, items, settled, string};
 use crate::ui::widgets::{button, copyable, notice};
 use crate::ui::{Screen, Shown, redirect};
 use maud::{Markup, html};
@@ -21,7 +21,7 @@ pub(super) fn page(visit: &Visit<'_>, kind: &ObjectKind, stored: Option<&Value>)
     let version = object["ModifyIndex"].to_string();
     let store = |field: &&ObjectField| {
         field
-            .store(&mut object, visit.posted(field.path)?)
+            .store(&mut object, &visit.posted_list(field.path)?)
             .err()
             .map(|text| FormFault::new(field.path, &text))
     };
@@ -76,15 +76,9 @@ pub(super) fn page(visit: &Visit<'_>, kind: &ObjectKind, stored: Option<&Value>)
     }
     form.hidden("cas", &version);
     for (form, fields) in [(&mut form, open), (&mut more, folded)] {
-        fields.iter().for_each(|field| {
-            form.field(
-                field.control(),
-                field.path,
-                field.label,
-                field.hint,
-                &field.text(&object),
-            )
-        });
+        for field in fields {
+            add_field(visit, form, field, &object)?;
+        }
     }
     form.add(more.folded());
     let is_event = kind.resource == Resource::Event;
@@ -104,6 +98,28 @@ pub(super) fn page(visit: &Visit<'_>, kind: &ObjectKind, stored: Option<&Value>)
         watch: Vec::from_iter(sent.map(|name| ("sent", name))),
         ..Screen::new(title, body)
     })
+}
+
+/// Links are picked from a list, or typed if that cannot be read.
+fn add_field(
+    visit: &Visit<'_>,
+    form: &mut FormBuilder<'_>,
+    field: &ObjectField,
+    object: &Value,
+) -> Shown<()> {
+    let text = field.text(object);
+    if let MemberType::Links(list) = field.kind {
+        match settled(visit.api(UiCall::new("GET", list)))? {
+            Ok(all) => {
+                let names = Vec::from_iter(items(all).iter().map(|one| string(&one["Name"])));
+                form.picker(field.path, field.label, &names, &text);
+            }
+            Err(_) => form.line(field.path, field.label, field.hint, &text),
+        }
+    } else {
+        form.field(field.control(), field.path, field.label, field.hint, &text);
+    }
+    Ok(())
 }
 
 fn call(kind: &ObjectKind, object: &Value, exists: bool) -> UiCall {
@@ -130,7 +146,7 @@ fn blamed(visit: &Visit<'_>, fields: &[&ObjectField], error: &ApiError) -> &'sta
     let text = error.text.to_lowercase();
     let is_quoted = |path| {
         visit
-            .posted(path)
+            .posted_list(path)
             .unwrap_or_default()
             .split_terminator(',')
             .any(|item| error.text.contains(item.trim()))
@@ -180,7 +196,7 @@ fn look_up(
 }
 
 /// The only page with a token's secret.
-fn new_token(visit: &Visit<'_>, kind: &ObjectKind, token: &Value) -> Screen {
+pub(super) fn new_token(visit: &Visit<'_>, kind: &ObjectKind, token: &Value) -> Screen {
     let body = html! { #secret.card.dialog data-final {
         p { "This is its secret. Copy it now: the web UI does not show it again." }
         (copyable(string(&token["SecretID"])))

@@ -3,7 +3,7 @@
 use crate::model::{Timestamp, duration, json_fault};
 use crate::ui::forms::FormControl;
 use crate::ui::visit::{Visit, items, string};
-use crate::ui::widgets::{block, link, tags, text, time};
+use crate::ui::widgets::{all_tags, block, link, prose, tags, text, time, whole};
 use maud::{Markup, html};
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -29,7 +29,10 @@ pub(super) enum MemberType {
     List,
     /// A list of objects, of which this member is shown.
     Named(&'static str),
+    /// Names of the objects that the API lists at this path.
+    Links(&'static str),
     NodeIdentities,
+    ServiceIdentities,
 }
 
 #[derive(Clone, Copy)]
@@ -65,6 +68,11 @@ pub(super) const fn field(
         is_fixed: false,
         is_rare: false,
     }
+}
+
+/// Whether an item survives being split at commas and trimmed.
+fn is_plain_item(item: &str) -> bool {
+    !item.is_empty() && item.trim() == item && !item.contains([',', '[', '\r', '\n'])
 }
 
 impl ObjectField {
@@ -112,6 +120,13 @@ impl ObjectField {
     fn item_text(&self, item: &Value) -> String {
         match self.kind {
             MemberType::Named(name) => string(&item[name]).to_owned(),
+            MemberType::Links(_) => string(&item["Name"]).to_owned(),
+            MemberType::ServiceIdentities => {
+                let parts = [&item["ServiceName"]]
+                    .into_iter()
+                    .chain(items(&item["Datacenters"]));
+                Vec::from_iter(parts.map(string)).join(":")
+            }
             MemberType::NodeIdentities => format!(
                 "{}:{}",
                 string(&item["NodeName"]),
@@ -136,11 +151,7 @@ impl ObjectField {
                 String::from_utf8_lossy(&BASE64_STANDARD.decode(string(value)).unwrap_or_default())
                     .into_owned()
             }
-            (MemberType::List, value)
-                if items(value)
-                    .iter()
-                    .any(|item| string(item).contains([',', '['])) =>
-            {
+            (MemberType::List, value) if !items(value).iter().map(string).all(is_plain_item) => {
                 value.to_string()
             }
             (_, Value::Array(list)) => list
@@ -152,7 +163,7 @@ impl ObjectField {
         }
     }
 
-    /// Stores what was typed. What the text cannot express, such as the datacenters of an identity, is kept.
+    /// Stores what was typed. An unchanged item keeps what its text does not express, such as the ID of a link.
     pub fn store(&self, object: &mut Value, typed: &str) -> Result<(), String> {
         let typed = typed.replace("\r\n", "\n");
         // A browser removes the line ends in an input, and normalises those in a text area.
@@ -177,6 +188,11 @@ impl ObjectField {
             kept.unwrap_or_else(
                 || match (self.kind, name.rsplit_once(':').unwrap_or((name, ""))) {
                     (MemberType::Named(member), _) => json!({member: name}),
+                    (MemberType::Links(_), _) => json!({"Name": name}),
+                    (MemberType::ServiceIdentities, _) => {
+                        let parts = Vec::from_iter(name.split(':').map(str::trim));
+                        json!({"ServiceName": parts[0], "Datacenters": parts[1..]})
+                    }
                     (MemberType::NodeIdentities, (node, dc)) => {
                         json!({"NodeName": node, "Datacenter": dc})
                     }
@@ -200,7 +216,11 @@ impl ObjectField {
                 .parse::<u32>()
                 .map_err(|_| "This must be a whole number, 0 or more.")?
                 .into(),
-            MemberType::List | MemberType::Named(_) | MemberType::NodeIdentities => typed
+            MemberType::List
+            | MemberType::Named(_)
+            | MemberType::Links(_)
+            | MemberType::NodeIdentities
+            | MemberType::ServiceIdentities => typed
                 .split(',')
                 .map(str::trim)
                 .filter(|name| !name.is_empty())
@@ -216,7 +236,19 @@ impl ObjectField {
         Ok(())
     }
 
-    /// The member for reading; nothing if it is not set.
+    /// The member in a list, where long ones are cut.
+    pub fn brief(&self, visit: &Visit<'_>, object: &Value) -> Markup {
+        match self.kind {
+            MemberType::List => tags(&mut items(self.member(object)).iter().map(string), 50),
+            MemberType::Payload => html! { samp { (prose(&self.text(object))) } },
+            MemberType::Line if !matches!(self.label, "Node" | "Service") => {
+                text(&self.text(object))
+            }
+            _ => self.shown(visit, object),
+        }
+    }
+
+    /// The whole member for reading; nothing if it is not set.
     pub fn shown(&self, visit: &Visit<'_>, object: &Value) -> Markup {
         let (value, plain) = (self.member(object), self.text(object));
         match (self.kind, self.label) {
@@ -232,11 +264,10 @@ impl ObjectField {
             (MemberType::Time, _) => Timestamp::parse_rfc3339(&plain)
                 .map(time)
                 .unwrap_or_default(),
-            (MemberType::Code | MemberType::Json, _) => block(&plain, 24_000),
-            (MemberType::Payload, _) => html! { samp { (crate::ui::widgets::prose(&plain)) } },
-            (MemberType::List, _) => tags(&mut items(value).iter().map(string), 50),
-            _ if value.is_array() => tags(&mut plain.split(", "), 50),
-            _ => text(&plain),
+            (MemberType::Code | MemberType::Json, _) => block(&plain, plain.len()),
+            (MemberType::Payload, _) => html! { samp { (whole(&plain)) } },
+            _ if value.is_array() => all_tags(items(value).iter().map(|item| self.item_text(item))),
+            _ => whole(&plain),
         }
     }
 }
@@ -259,6 +290,12 @@ mod tests {
                 json!(["a,b"]),
                 r#"["a,b", "c"]"#,
                 json!(["a,b", "c"]),
+            ),
+            (
+                MemberType::ServiceIdentities,
+                json!([{"ServiceName": "wbe", "Datacenters": ["a", "b"]}]),
+                "web:a:b, db",
+                json!([{"ServiceName": "web", "Datacenters": ["a", "b"]}, {"ServiceName": "db", "Datacenters": []}]),
             ),
             (MemberType::Hidden, json!("secret"), "-", Value::Null),
         ] {

@@ -1,8 +1,8 @@
 //! The objects that have a list, a read view and a form, and their fields in the API's JSON.
 
 use super::fields::MemberType::{
-    Choice, Code, Flag, Hidden, Json, Line, List, Named, NodeIdentities, Number, Payload, Span,
-    Time,
+    Choice, Code, Flag, Hidden, Json, Line, Links, List, Named, NodeIdentities, Number, Payload,
+    ServiceIdentities, Span, Time,
 };
 use super::fields::{ObjectField, field};
 use crate::acl::Resource;
@@ -32,7 +32,7 @@ const DESCRIPTION: ObjectField =
 const POLICIES: ObjectField = field(
     "Policies",
     "Policies",
-    Named("Name"),
+    Links("acl/policies"),
     "Names, separated by commas.",
 )
 .blamed_for("acl policy")
@@ -40,8 +40,8 @@ const POLICIES: ObjectField = field(
 const SERVICES: ObjectField = field(
     "ServiceIdentities",
     "Service identities",
-    Named("ServiceName"),
-    "Service names, separated by commas.",
+    ServiceIdentities,
+    "Service names, separated by commas. web:dc1:dc2 is valid only in those datacenters.",
 )
 .blamed_for("service identity");
 const NODES: ObjectField = field(
@@ -142,7 +142,7 @@ pub(super) static KINDS: [ObjectKind; 8] = [
         fields: &[
             DESCRIPTION,
             POLICIES,
-            field("Roles", "Roles", Named("Name"), "Names, separated by commas.").blamed_for("acl role").listed(),
+            field("Roles", "Roles", Links("acl/roles"), "Names, separated by commas.").blamed_for("acl role").listed(),
             SERVICES,
             NODES.rare(),
             TEMPLATED,

@@ -3,11 +3,12 @@
 mod edit;
 mod fields;
 mod kinds;
+mod users;
 
-use super::forms::{self, FormControl};
+use super::forms::{self, FormBuilder, FormControl, FormFault};
 use super::links::escaped;
 use super::visit::{UiCall, UiSource, Visit, items, settled, string};
-use super::widgets::{self, PAGE_ROWS, button, facts, link, notice, prose, section, table, text};
+use super::widgets::{self, PAGE_ROWS, button, facts, link, notice, prose, section, table, whole};
 use super::{Diversion, Screen, Shown, keys};
 use crate::acl::Resource;
 use crate::logic::query::browse::BrowseSubject;
@@ -151,10 +152,10 @@ impl ObjectKind {
             .skip(widgets::offset(visit, "from")? as usize)
             .take(PAGE_ROWS as usize)
             .map(|object| {
-                let name = link(&self.href(visit, object), &self.name(object));
+                let name = html! { (link(&self.href(visit, object), &self.name(object))) (own_mark(visit, object)) };
                 [name]
                     .into_iter()
-                    .chain(columns.iter().map(|field| field.shown(visit, object)))
+                    .chain(columns.iter().map(|field| field.brief(visit, object)))
                     .collect()
             });
         let head: Vec<_> = [&self.fields[0]]
@@ -213,13 +214,51 @@ impl ObjectKind {
         let (long, short): (Vec<&fields::ObjectField>, _) = self.fields[1..]
             .iter()
             .partition(|field| field.control() == FormControl::Lines);
-        let mut rows = vec![(self.id, html! { code { (text(string(&object[self.id]))) } })];
+        let mut rows = vec![(
+            self.id,
+            html! { code { (whole(string(&object[self.id]))) } },
+        )];
+        // The heading shows the name, but cuts a long one.
+        let name = self.name(object);
+        if prose(&name).0 != whole(&name).0 {
+            rows.push((self.fields[0].label, whole(&name)));
+        }
         rows.extend(
             short
                 .iter()
                 .map(|field| (field.label, field.shown(visit, object))),
         );
+
+        let mut others = Vec::new();
+        self.collect_others("", object, &mut others);
+        rows.extend(
+            others
+                .iter()
+                .map(|(path, value)| (path.as_str(), whole(value))),
+        );
         html! { (facts(&rows)) @for field in long { (section(field.label, field.shown(visit, object))) } }
+    }
+
+    /// Adds the members below `path` that are set and have no field, by their names in the API.
+    fn collect_others(&self, path: &str, value: &Value, found: &mut Vec<(String, String)>) {
+        let has_field = path == self.id || self.fields.iter().any(|field| field.path == path);
+        if has_field || matches!(path, "SecretID" | "Hash") {
+            return;
+        }
+
+        match value {
+            Value::Object(members) => {
+                for (name, member) in members {
+                    let below = format!("{path}.{name}");
+                    self.collect_others(below.trim_start_matches('.'), member, found);
+                }
+            }
+            Value::Null | Value::Bool(false) => {}
+            Value::Array(list) if list.is_empty() => {}
+            _ if *value == "" || *value == 0 => {}
+            Value::String(text) => found.push((path.to_owned(), text.clone())),
+            _ => found.push((path.to_owned(), value.to_string())),
+        }
     }
 
     fn object_page(&self, visit: &Visit<'_>, id: &str) -> Shown {
@@ -236,6 +275,7 @@ impl ObjectKind {
         match visit.param("do") {
             "edit" if self.is_editable() => return edit::page(visit, self, Some(object)),
             "delete" if self.resource != Resource::Event => return self.delete(visit, id, object),
+            "duplicate" if self.noun == "token" => return self.duplicate(visit, id, object),
             "renew" if self.resource == Resource::Session => {
                 let form = forms::submit(
                     visit,
@@ -265,20 +305,54 @@ impl ObjectKind {
             Resource::Query if object["Template"]["Type"] == "" => {
                 results(visit, id, &self.name(object))
             }
-            _ => html! {},
+            _ => section("Used by", users::of(visit, self, object)?),
         };
         let actions = html! {
             @if self.resource != Resource::Event { (button("risky", "?do=delete", "Delete")) }
             @if !string(&object["TTL"]).is_empty() { form method="post" action="?do=renew" { button { "Renew" } } }
+            @if self.noun == "token" { (button("", "?do=duplicate", "Duplicate")) }
             @if self.is_editable() { (button("primary", "?do=edit", "Edit")) }
         };
         Ok(Screen {
             actions,
+            badge: own_mark(visit, object),
             ..Screen::new(
                 self.name(object),
                 html! { (self.facts(visit, object)) (more) },
             )
         })
+    }
+
+    fn duplicate(&self, visit: &Visit<'_>, id: &str, token: &Value) -> Shown {
+        let description = visit.posted("Description").unwrap_or_default();
+        let call = UiCall::new("PUT", format!("{}/{id}/clone", self.one))
+            .sending(&serde_json::json!({"Description": description}));
+        let fault = match visit.write(call)? {
+            None => None,
+            Some(Ok(copy)) => return Ok(edit::new_token(visit, self, copy)),
+            Some(Err(error)) if forms::is_unknown(&error) => {
+                return super::redirect(visit.href(self.section, &[]) + "?done=unknown");
+            }
+            Some(Err(error)) => Some(FormFault::new("", &error.text)),
+        };
+
+        let mut form = FormBuilder::new(visit, fault);
+        form.needs(Resource::Acl.write(), b"");
+        let name = self.name(token);
+        form.field(
+            FormControl::Line,
+            "Description",
+            "Description",
+            "",
+            &format!("Copy of {name}"),
+        );
+        Ok(forms::confirmation(
+            format!("Duplicate the token {name}?"),
+            html! { p { "The new token has the same permissions and expiry, and a secret of its own." } },
+            form,
+            "primary",
+            "Duplicate",
+        ))
     }
 
     fn delete(&self, visit: &Visit<'_>, id: &str, object: &Value) -> Shown {
@@ -301,7 +375,13 @@ impl ObjectKind {
                 b""
             },
         );
-        let consequences = html! { p { (self.deletion) " This cannot be undone." } };
+        let consequences = html! {
+            @if is_own_token(visit, object) {
+                (notice("critical", html! { b { "This is the token that you are using." } " You lose your access with it." }))
+            }
+            p { (self.deletion) " This cannot be undone." }
+            (section("Used by", users::of(visit, self, object)?))
+        };
         Ok(forms::confirmation(
             format!("Delete the {} {}?", self.noun, self.name(object)),
             consequences,
@@ -310,6 +390,15 @@ impl ObjectKind {
             "Delete",
         ))
     }
+}
+
+fn is_own_token(visit: &Visit<'_>, object: &Value) -> bool {
+    let grant = visit.rights().and_then(|rights| rights.grant());
+    grant.is_some_and(|grant| object["AccessorID"] == grant.accessor.to_string())
+}
+
+fn own_mark(visit: &Visit<'_>, object: &Value) -> Markup {
+    html! { @if is_own_token(visit, object) { " " span.tag { "yours" } } }
 }
 
 /// What a prepared query returns now. It shuffles its results, so they are sorted to keep the page still.
@@ -327,7 +416,7 @@ fn results(visit: &Visit<'_>, id: &str, name: &str) -> Markup {
             places.sort();
             let is_cut = places.len() == PAGE_ROWS as usize;
             facts(&[
-                ("Answered by", text(string(&result["Datacenter"]))),
+                ("Answered by", whole(string(&result["Datacenter"]))),
                 (
                     "Found",
                     html! { @if is_cut { "at least " } (widgets::counted(places.len() as u32, "instance")) },

@@ -49,6 +49,8 @@ pub(super) fn allows(may: &Permissions, model: &StateModel, command: &Command) -
             AclCommand::Bootstrap { .. }
             | AclCommand::Auth(AuthCommand::Login(_) | AuthCommand::Logout(_)),
         ) => true,
+        // Its cookie is the credential.
+        Command::WebLogin(_) => true,
         Command::Acl(_) | Command::Restore(_) => may.writes("acl", ""),
         // No request stands for these.
         Command::Nothing

@@ -134,7 +134,10 @@ pub(in crate::invariants) fn missed_changes(record: &Record, queries: &[Query]) 
     let mut state = State::default();
     // Snapshots do not hold the history of keys, which W1 to W6 check.
     let is_of_history = |query: &Query| match query {
-        Query::Browse(list) => list.subject == BrowseSubject::KeyChanges,
+        Query::Browse(list) => matches!(
+            list.subject,
+            BrowseSubject::KeyChanges | BrowseSubject::Deletions(_)
+        ),
         _ => matches!(
             query,
             Query::KvChanges { .. }

@@ -124,6 +124,7 @@ fn is_internal(command: &Command, before: &StateModel) -> bool {
         | Command::Restore(_)
         | Command::Identity(_)
         | Command::Migration(_)
+        | Command::WebLogin(_)
         | Command::RaiseFormat(_)
         | Command::NameCluster(_) => true,
         _ => false,

@@ -192,6 +192,7 @@ fn is_of_locks(command: &Command) -> bool {
         | Command::Restore(_) => false,
         Command::Identity(_)
         | Command::Migration(_)
+        | Command::WebLogin(_)
         | Command::RaiseFormat(_)
         | Command::NameCluster(_)
         | Command::Acl(_)

@@ -383,7 +383,8 @@ impl StateModel {
             Command::Acl(command) => Arc::make_mut(&mut self.acl).apply(index, now, command),
             Command::Migration(_) => self.has_migrated = true,
             Command::Identity(_) => self.has_built_in_ca = true,
-            Command::Nothing | Command::NameCluster(_) => {}
+            // No index and no response of the API depends on these.
+            Command::Nothing | Command::NameCluster(_) | Command::WebLogin(_) => {}
         }
         None
     }

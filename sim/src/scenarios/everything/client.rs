@@ -2,6 +2,7 @@
 
 use super::placeholders;
 use crate::harness::dns::{self, DnsResponse, DnsTransport};
+use crate::harness::real_agent::TOKEN;
 use crate::harness::workload::{Connection, NextChunk, NoReply, Reply};
 use crate::invariants::api::{ApiCall, ApiResponse, DNS, Url, datacenter_of};
 use crate::plan::{Op, Schedule};
@@ -9,6 +10,7 @@ use crate::record::{HostId, ImpairedSpan, Impairment, Prng};
 use crate::world::runtime::KernelWait;
 use crate::world::{self, now};
 use bytes::Bytes;
+use hyper::header::HeaderValue;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -19,6 +21,9 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const DNS_TIMEOUT: Duration = Duration::from_secs(2);
 /// The pause before a blocking query that has failed is sent again.
 const BACKOFF: Duration = Duration::from_millis(400);
+
+/// A request for it stands for a login at the web UI, and the logout.
+pub(super) const LOGIN_PAGE: &str = "/ui/@login";
 
 #[derive(Default)]
 struct ClientLog {
@@ -73,6 +78,7 @@ impl ApiClient {
                         .snapshot(&method.0, &path.0, &body.0, datacenter(&path.0))
                         .await;
                 }
+                Op::Request(_, path, _) if &*path.0 == LOGIN_PAGE => client.log_in_and_out().await,
                 // The model knows no HTML. The laws on states check the queries behind the page.
                 Op::Request(_, path, _) if path.0.starts_with("/ui/") => {
                     _ = client
@@ -191,6 +197,32 @@ impl ApiClient {
 
         if world::with(|w| w.impairments.iter().any(breaks_it)) {
             self.connection = Connection::new(agent);
+        }
+    }
+
+    /// The laws on states check what this does to the replicas.
+    async fn log_in_and_out(&mut self) {
+        let mut headers = hyper::HeaderMap::new();
+        headers.insert("sec-fetch-site", HeaderValue::from_static("same-origin"));
+
+        let logout = format!("{LOGIN_PAGE}?do=logout");
+        for (path, form) in [
+            (LOGIN_PAGE, format!("token={TOKEN}")),
+            (&logout, String::new()),
+        ] {
+            let posted = self.connection.ask_with(
+                hyper::Method::POST,
+                path,
+                headers.clone(),
+                form.into(),
+                TIMEOUT,
+            );
+            let cookie = posted
+                .await
+                .ok()
+                .and_then(|reply| reply.headers.get("set-cookie").cloned());
+            let Some(cookie) = cookie else { return };
+            headers.insert("cookie", cookie);
         }
     }
 

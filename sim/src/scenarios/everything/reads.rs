@@ -1,5 +1,6 @@
 //! Generates reads and DNS queries.
 
+use super::client::LOGIN_PAGE;
 use super::names::{RandomRequest, TOKENS, accessor};
 
 impl RandomRequest<'_> {
@@ -175,7 +176,11 @@ impl RandomRequest<'_> {
             format!("nodes/{node}{search}"),
             format!("kv/{}{}", self.prefix(), self.of(&["", "?filter=a"])),
         ];
-        format!("/ui/dc1/{}", self.0.pick(&pages))
+        match self.below(8) {
+            0 => LOGIN_PAGE.to_owned(),
+            1 => format!("/ui/dc1/kv/{}?do=deleted", self.prefix()),
+            _ => format!("/ui/dc1/{}", self.0.pick(&pages)),
+        }
     }
 
     pub fn why(&mut self) -> String {

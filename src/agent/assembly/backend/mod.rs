@@ -140,6 +140,7 @@ impl<R: Runtime> Backend for Agent<R> {
             .await?);
         }
         let changes_acls = matches!(command, Command::Acl(_));
+        let addressee = super::maintenance::addressee(&command);
         let (index, reply) = self
             .router()
             .within_rate()?
@@ -151,6 +152,7 @@ impl<R: Runtime> Backend for Agent<R> {
                 .confirmation
                 .note_write(R::boot_time());
         }
+        self.pass_on_maintenance_request(addressee, &reply);
         self.subscriptions().saw(index);
         Ok((index, reply))
     }

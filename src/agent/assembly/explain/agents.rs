@@ -29,6 +29,9 @@ pub(super) struct VitalsQuery {
     pub node: Option<String>,
     /// Asks only for the unsynced instances of this service.
     pub service: Option<String>,
+    /// Asks for nothing, but tells the agent that the catalog has a request for maintenance.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub maintenance: bool,
 }
 
 impl<R: Runtime> Agent<R> {
@@ -60,18 +63,7 @@ impl<R: Runtime> Agent<R> {
             ));
             return agents;
         };
-        let digits = self.lan().members().len().max(1).ilog10() + 1;
-        let limit = self.config().gossip_lan.gossip_interval * TIMEOUT_INTERVALS * digits
-            + self.config().raft.max_round_trip();
-        let (name, scope) = (VITALS_QUERY.to_owned(), Scope::default());
-        let spec = QuestionSpec {
-            name,
-            payload: payload.into(),
-            scope,
-            patience: Some(limit),
-            relays: 0,
-            until: 100,
-        };
+        let spec = self.vitals_question(payload);
         for _ in 0..ATTEMPTS {
             if silent.is_empty() {
                 break;
@@ -115,6 +107,52 @@ impl<R: Runtime> Agent<R> {
         agents
     }
 
+    fn vitals_question(&self, payload: Vec<u8>) -> QuestionSpec {
+        let digits = self.lan().members().len().max(1).ilog10() + 1;
+        let limit = self.config().gossip_lan.gossip_interval * TIMEOUT_INTERVALS * digits
+            + self.config().raft.max_round_trip();
+        QuestionSpec {
+            name: VITALS_QUERY.to_owned(),
+            payload: payload.into(),
+            scope: Scope::default(),
+            patience: Some(limit),
+            relays: 0,
+            until: 100,
+        }
+    }
+
+    /// Tells the agent on `node` to read the catalog's requests for maintenance. The query grants nothing, so it needs
+    /// no token. If it is lost, the agent finds them at its next full sync.
+    pub(in crate::agent::assembly) async fn announce_maintenance_request(&self, node: &str) {
+        let is_node = |name: &str| name.eq_ignore_ascii_case(node);
+        let is_alive =
+            self.lan().members().iter().any(|member| {
+                member.status == MemberStatus::Alive && is_node(member.name().as_str())
+            });
+        let query = VitalsQuery {
+            node: Some(node.to_owned()),
+            service: None,
+            maintenance: true,
+        };
+        let payload = serde_json::to_vec(&query).unwrap_or_default();
+        if !is_alive || payload.len() > MAX_SAID {
+            return;
+        }
+        let Ok(_permit) = timeout::<R, _>(QUEUE_TIMEOUT, self.0.surveys.acquire()).await else {
+            return;
+        };
+
+        let spec = self.vitals_question(payload);
+        for _ in 0..ATTEMPTS {
+            let mut replies = self.lan().question(spec.clone()).await;
+            while let Some(QueryReply::Word { by, .. }) = replies.next().await {
+                if is_node(by.as_str()) {
+                    return;
+                }
+            }
+        }
+    }
+
     pub(in crate::agent::assembly) fn answer_vitals_query(&self, payload: &[u8]) -> QuestionReply {
         let is_asked = |query: &VitalsQuery| {
             query
@@ -125,6 +163,10 @@ impl<R: Runtime> Agent<R> {
         let Some(query) = serde_json::from_slice(payload).ok().filter(is_asked) else {
             return QuestionReply::Nothing;
         };
+        if query.maintenance {
+            self.local().check_maintenance_requests();
+            return QuestionReply::Nothing;
+        }
         let mut vitals = if query.service.is_some() {
             AgentVitals::default()
         } else {

@@ -259,8 +259,8 @@ impl<R: Runtime> Collector<'_, R> {
         // Before the catalog is read, so that an instance which is being synced is in one of the two.
         let agents = self
             .agents(VitalsQuery {
-                node: None,
                 service: Some(name.clone()),
+                ..VitalsQuery::default()
             })
             .await;
         agents
@@ -329,7 +329,7 @@ impl<R: Runtime> Collector<'_, R> {
         let agents = self
             .agents(VitalsQuery {
                 node: Some(name.clone()),
-                service: None,
+                ..VitalsQuery::default()
             })
             .await;
         let others = if rows.is_none() {

@@ -55,6 +55,7 @@ impl ChargedAs {
             | Command::Catalog(_)
             | Command::Session(_)
             | Command::Query(_)
+            | Command::WebLogin(_)
             | Command::Acl(_) => Some(ChargedAs::Write),
             Command::Ordered { .. }
             | Command::Nothing

@@ -36,8 +36,10 @@ async fn services<R: Runtime, B: Backend>(
         return Err(unexpected_response());
     };
     let context = RowContext::of(call);
+    let counts_passing = call.params.has("count-passing");
     let reply = write::<R>(nodes.len(), move || {
         let mut overview = Overview::default();
+        overview.counts_passing = counts_passing;
         nodes
             .iter()
             .for_each(|whole| overview.add(&whole.node, &whole.services, &whole.checks));

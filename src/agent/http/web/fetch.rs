@@ -10,6 +10,7 @@ use crate::config::AgentTokenKind;
 use crate::logic::query::{Query, ReadMode, ReadOptions, Rows};
 use crate::model::{ErrorKind, Index, Requester, Secret, Timestamp};
 use crate::ui::{LeaderOutage, UiCall, UiNeed, UiSource, UiValue};
+use futures_util::future::join_all;
 use http_body_util::BodyExt;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -19,7 +20,9 @@ use std::time::Duration;
 const TIMEOUT: Duration = Duration::from_secs(12);
 /// The wait of a blocking query.
 const WAIT: Duration = Duration::from_secs(30);
-const STALE: ReadMode = ReadMode::Stale { max_age: None };
+pub(super) const STALE: ReadMode = ReadMode::Stale { max_age: None };
+/// Writes that are sent together share an `fdatasync`.
+const WRITES_IN_FLIGHT: usize = 32;
 /// Of values, and of datacenters with an outage.
 const MAX_REMEMBERED: usize = 128;
 /// An outage that no page has observed for this long may have ended in between.
@@ -47,6 +50,15 @@ impl WebVisitor {
                 .get(&AgentTokenKind::Default)
                 .cloned()
         }))
+    }
+
+    /// Whether a page has just found that this datacenter's leader does not answer.
+    pub(super) fn has_recent_outage(&self) -> bool {
+        let (site, now) = (&self.ui.site, self.host.wall());
+        let memory = self.ui.memory.lock().expect("no panic while held");
+        memory.outages.iter().any(|(dc, _, observed)| {
+            *dc == site.datacenter && now.since(*observed) < site.leader_timeout * 2
+        })
     }
 
     pub(super) async fn within<T>(
@@ -151,7 +163,31 @@ impl WebVisitor {
                 Ok((UiValue::Rows(answer.rows), answer.marks.index.max(1)))
             }
             UiSource::Api(call) => self.call(call.clone().with("dc", &need.dc), &options).await,
+            UiSource::Writes(calls) => Ok((self.write_all(calls, &need.dc, &options).await, 0)),
         }
+    }
+
+    /// Stops after an error, or in time to report how far it got.
+    async fn write_all(&self, calls: &[UiCall], dc: &str, options: &ReadOptions) -> UiValue {
+        let deadline = self.host.now() + TIMEOUT * 2 / 3;
+        let mut done = 0;
+        let mut error = None;
+
+        for batch in calls.chunks(WRITES_IN_FLIGHT) {
+            if error.is_some() || self.host.now() >= deadline {
+                break;
+            }
+            let write = |call: &UiCall| self.call(call.clone().with("dc", dc), options);
+            for result in join_all(Vec::from_iter(batch.iter().map(write))).await {
+                match result {
+                    Ok((UiValue::Failed(failure), _)) | Err(failure) => {
+                        error.get_or_insert(failure.text.to_string());
+                    }
+                    Ok(_) => done += 1,
+                }
+            }
+        }
+        UiValue::Json(serde_json::json!({"Done": done, "Error": error}))
     }
 
     async fn call(

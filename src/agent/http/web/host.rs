@@ -16,6 +16,7 @@ use crate::logic::query::{Query, ReadOptions};
 use crate::model::{Instant, Requester, Timestamp};
 use crate::runtime::panics::contain;
 use crate::runtime::{Runtime, sleep};
+use crate::state::{Command, Reply};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
@@ -55,6 +56,11 @@ pub(super) trait WebHost: Send + Sync {
         query: Query,
         options: ReadOptions,
     ) -> BoxFuture<'_, Result<QueryAnswer, RequestError>>;
+    fn write<'a>(
+        &'a self,
+        requester: &'a Requester,
+        command: Command,
+    ) -> BoxFuture<'a, Result<Reply, RequestError>>;
     fn members(&self) -> BoxFuture<'_, Result<Option<Vec<MemberShape>>, RequestError>>;
     /// Serves a request to the API as if the browser's address had sent it.
     fn serve<'a>(
@@ -160,6 +166,16 @@ impl<R: Runtime, B: Backend> WebHost for AgentHost<R, B> {
         options: ReadOptions,
     ) -> BoxFuture<'_, Result<QueryAnswer, RequestError>> {
         Box::pin(self.shared.backend.read(query, options))
+    }
+
+    fn write<'a>(
+        &'a self,
+        requester: &'a Requester,
+        command: Command,
+    ) -> BoxFuture<'a, Result<Reply, RequestError>> {
+        let backend = &self.shared.backend;
+        let written = backend.write_for(self.client, requester, command, None);
+        Box::pin(async { written.await.map(|(_, reply)| reply) })
     }
 
     fn members(&self) -> BoxFuture<'_, Result<Option<Vec<MemberShape>>, RequestError>> {

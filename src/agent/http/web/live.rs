@@ -12,13 +12,17 @@ use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::OwnedSemaphorePermit;
+use tokio::sync::oneshot::error::TryRecvError;
+use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 pub(super) const MAX_STREAMS: usize = 256;
 /// Per stream. `stream.js` keeps to it.
 pub(super) const MAX_PAGES: usize = 16;
 /// `stream.js` reports the agent as lost after three missed ones.
 const HEARTBEAT: Duration = Duration::from_millis(500);
+
+/// How often a stream checks its login, which may have ended at another agent.
+const LOGIN_INTERVAL: Duration = Duration::from_secs(2);
 
 struct OpenPage {
     request: Arc<UiRequest>,
@@ -34,6 +38,8 @@ struct OpenPage {
 struct LiveStream {
     fetcher: Fetcher,
     pages: Vec<OpenPage>,
+    /// Closed when the login has changed. Dropping it ends the task that checks.
+    login: oneshot::Receiver<()>,
     _permit: OwnedSemaphorePermit,
 }
 
@@ -70,6 +76,7 @@ pub(super) fn stream(
     let live = LiveStream {
         fetcher: Fetcher::new(visitor.clone(), true),
         pages: pages.into_iter().map(open).collect(),
+        login: watch_login(visitor),
         _permit,
     };
     let events =
@@ -84,12 +91,37 @@ pub(super) fn stream(
     ))
 }
 
+/// Keeps the login in use. That takes a task, because without a leader a check outlasts the heartbeats.
+fn watch_login(visitor: &Arc<WebVisitor>) -> oneshot::Receiver<()> {
+    let (mut unchanged, receiver) = oneshot::channel();
+    let watcher = visitor.clone();
+    let changed = async move {
+        let Some(cookie) = &watcher.cookie else {
+            return std::future::pending().await;
+        };
+        loop {
+            watcher.host.sleep(LOGIN_INTERVAL).await;
+            if watcher.check_login(cookie).await.err() != watcher.lapse {
+                return;
+            }
+        }
+    };
+    visitor.host.spawn(Box::pin(async move {
+        tokio::select! {
+            biased;
+            () = unchanged.closed() => {}
+            () = changed => {}
+        }
+    }));
+    receiver
+}
+
 impl LiveStream {
-    /// The next events. The stream ends with its login.
+    /// The next events. The stream ends when its login does, or is accepted after all; the browser then reconnects.
     async fn next(&mut self) -> Option<Bytes> {
         let visitor = self.fetcher.visitor.clone();
         let heartbeat = visitor.host.now() + HEARTBEAT;
-        while visitor.keep_login() {
+        while self.login.try_recv() == Err(TryRecvError::Empty) {
             let mut events = String::new();
             for page in self.pages.iter_mut().filter(|page| page.is_due) {
                 events += &page

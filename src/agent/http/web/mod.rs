@@ -7,6 +7,7 @@ mod host;
 mod live;
 mod logins;
 mod needs;
+mod shared_logins;
 
 pub(super) use host::answer;
 
@@ -18,11 +19,12 @@ use crate::api::ApiError;
 use crate::api::params::Params;
 use crate::model::Secret;
 use crate::runtime::Runtime;
-use crate::ui::{ASSETS, UiRequest, UiResponse, UiSite, assets_version};
+use crate::ui::{ASSETS, LoginLapse, UiRequest, UiResponse, UiSite, assets_version};
 use host::WebHost;
 use hyper::header::HeaderValue;
 use hyper::http::request::Parts;
 use hyper::{Method, StatusCode};
+use logins::LoginCookie;
 use std::sync::{Arc, Mutex};
 use tokio::sync::Semaphore;
 
@@ -42,7 +44,7 @@ const HEADERS: [(&str, &str); 7] = [
     ("x-accel-buffering", "no"),
 ];
 
-/// The state of the web UI. It has no task of its own.
+/// The state of the web UI.
 pub(super) struct WebUi {
     site: UiSite,
     logins: Mutex<logins::BrowserLogins>,
@@ -55,8 +57,9 @@ pub(super) struct WebUi {
 struct WebVisitor {
     ui: Arc<WebUi>,
     host: Box<dyn WebHost>,
-    /// The handle of its login.
-    handle: Option<Secret>,
+    cookie: Option<LoginCookie>,
+    /// Why its cookie was not accepted.
+    lapse: Option<LoginLapse>,
     /// The token of its login, or else the one that a reverse proxy has added.
     token: Option<Secret>,
 }
@@ -89,37 +92,36 @@ impl WebUi {
         }
     }
 
-    /// Browsers send a cookie to every port of a host, so each agent has its own name.
+    /// Browsers send a cookie to every port of a host, and a login is valid in one datacenter.
     fn cookie_name(&self) -> String {
-        format!(
-            "muster-{:08x}",
-            crc32fast::hash(format!("{}.{}", self.site.node, self.site.datacenter).as_bytes())
-        )
+        format!("muster-{}", self.site.datacenter)
     }
 
-    fn visitor(self: &Arc<WebUi>, host: Box<dyn WebHost>, head: &Parts) -> Arc<WebVisitor> {
-        let (name, mut logins) = (
-            self.cookie_name() + "=",
-            self.logins.lock().expect("no panic while held"),
-        );
-        let cookies = head
+    async fn visitor(self: &Arc<WebUi>, host: Box<dyn WebHost>, head: &Parts) -> Arc<WebVisitor> {
+        let name = self.cookie_name() + "=";
+        // A browser sends the one with the longest path first.
+        let cookie = head
             .headers
             .get_all("cookie")
             .iter()
-            .flat_map(|all| all.as_bytes().split(|byte| *byte == b';'));
-        let mut handles = cookies
+            .flat_map(|all| all.as_bytes().split(|byte| *byte == b';'))
             .filter_map(|cookie| str::from_utf8(cookie).ok()?.trim().strip_prefix(&name))
-            .map(Secret::new);
-        let (token, handle) = handles
-            .find_map(|handle| Some((logins.token(&handle, host.now())?, handle)))
-            .unzip();
-        let token = token.or_else(|| Secret::given(header_token(&head.headers)?));
-        Arc::new(WebVisitor {
+            .find_map(LoginCookie::parse);
+        let mut visitor = WebVisitor {
             ui: self.clone(),
+            cookie: cookie.filter(|_| host.has_acls()),
             host,
-            handle,
-            token,
-        })
+            lapse: None,
+            token: header_token(&head.headers).and_then(Secret::given),
+        };
+
+        if let Some(cookie) = &visitor.cookie {
+            match visitor.check_login(cookie).await {
+                Ok(token) => visitor.token = Some(token),
+                Err(lapse) => visitor.lapse = Some(lapse),
+            }
+        }
+        Arc::new(visitor)
     }
 }
 
@@ -151,7 +153,7 @@ async fn respond(
     head: &Parts,
     form: Result<Option<Vec<u8>>, ApiError>,
 ) -> HttpReply {
-    let mut reply = async { route(ui.visitor(host, head), head, form?).await }
+    let mut reply = async { route(ui, host, head, form?).await }
         .await
         .unwrap_or_else(reply::refusal);
     for (name, value) in HEADERS {
@@ -168,12 +170,13 @@ async fn respond(
 }
 
 async fn route(
-    visitor: Arc<WebVisitor>,
+    ui: &Arc<WebUi>,
+    host: Box<dyn WebHost>,
     head: &Parts,
     form: Option<Vec<u8>>,
 ) -> Result<HttpReply, ApiError> {
     let (root, query) = (
-        &visitor.ui.site.settings.content_path,
+        &ui.site.settings.content_path,
         head.uri.query().unwrap_or_default(),
     );
     let Some(path) = head.uri.path().strip_prefix(root) else {
@@ -193,6 +196,8 @@ async fn route(
             caching,
         ));
     }
+
+    let visitor = ui.visitor(host, head).await;
     let first = |name| header(&head.headers, name).and_then(|list| list.split(',').next());
     let is_secure = visitor.host.is_tls()
         || ["x-forwarded-proto", "origin"]
@@ -214,7 +219,8 @@ async fn route(
                 .trim_end_matches('/')
         ),
         has_acls: visitor.host.has_acls(),
-        is_logged_in: visitor.handle.is_some(),
+        is_logged_in: visitor.cookie.is_some() && visitor.lapse.is_none(),
+        lapse: visitor.lapse,
     };
     if path == "@live" {
         let page = |target: &str| UiRequest {
@@ -248,46 +254,20 @@ async fn route(
                 "content-disposition",
                 "attachment",
             ),
-            UiResponse::Login(token, to) => with_header(
-                see_other(&to),
-                "set-cookie",
-                &visitor.log_in(token, is_secure),
-            ),
+            UiResponse::Login(token, to) => {
+                let cookie = visitor.replace_login(token).await?;
+                let header = set_cookie(&ui.cookie_name(), cookie.as_ref(), is_secure);
+                with_header(see_other(&to), "set-cookie", &header)
+            }
         },
     )
 }
 
-impl WebVisitor {
-    /// Replaces its login, and returns the cookie. That has no `Path`: only the browser knows a reverse proxy's.
-    fn log_in(&self, token: Option<Secret>, is_secure: bool) -> String {
-        let mut logins = self.ui.logins.lock().expect("no panic while held");
-        self.handle.iter().for_each(|handle| logins.end(handle));
-        let value = token.map(|token| {
-            let handle: String = (0..4)
-                .map(|_| format!("{:016x}", self.host.random()))
-                .collect();
-            logins.begin(Secret::new(&handle), token, self.host.now());
-            handle
-        });
-        let secure = if is_secure { "; Secure" } else { "" };
-        format!(
-            "{}={}; HttpOnly; SameSite=Strict{secure}",
-            self.ui.cookie_name(),
-            value.as_deref().unwrap_or("; Max-Age=0")
-        )
-    }
-
-    /// Counts as a use of its login, if it has one. Returns `false` once that has ended.
-    fn keep_login(&self) -> bool {
-        self.handle.as_ref().is_none_or(|handle| {
-            self.ui
-                .logins
-                .lock()
-                .expect("no panic while held")
-                .token(handle, self.host.now())
-                .is_some()
-        })
-    }
+/// Sets or clears the cookie. It has no `Path`: only the browser knows a reverse proxy's.
+fn set_cookie(name: &str, cookie: Option<&LoginCookie>, is_secure: bool) -> String {
+    let value = cookie.map_or("; Max-Age=0", LoginCookie::reveal);
+    let secure = if is_secure { "; Secure" } else { "" };
+    format!("{name}={value}; HttpOnly; SameSite=Strict{secure}")
 }
 
 fn see_other(location: &str) -> HttpReply {

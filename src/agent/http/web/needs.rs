@@ -37,7 +37,7 @@ fn interval(source: &UiSource) -> Option<Duration> {
         UiSource::Releases => Some(Duration::from_secs(5)),
         // Only to drop expired versions: a page asks again when the key changes.
         UiSource::Query(Query::KvHistory { .. }) => Some(Duration::from_secs(30)),
-        UiSource::Query(_) => None,
+        UiSource::Query(_) | UiSource::Writes(_) => None,
         UiSource::Api(call) => call.poll,
     }
 }

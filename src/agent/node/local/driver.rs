@@ -149,6 +149,7 @@ impl<R: Runtime> RegistrationDriver<R> {
                 self.local.write_states_as_they_change(),
                 Box::pin(self.local.keep_consuls_files()),
                 self.follow_aliases(),
+                Box::pin(self.serve_maintenance_requests()),
                 self.notify_members()
             );
         };
@@ -204,7 +205,10 @@ impl<R: Runtime> RegistrationDriver<R> {
     async fn run(&self, request: CatalogRequest) {
         let input = match request {
             CatalogRequest::Fetch(fetch) => match self.fetch_own_node().await {
-                Some(found) => antientropy::SyncInput::Fetched { fetch, found },
+                Some(found) => {
+                    self.notice_maintenance_requests(found.as_ref());
+                    antientropy::SyncInput::Fetched { fetch, found }
+                }
                 None => antientropy::SyncInput::FetchFailed(fetch),
             },
             CatalogRequest::Write(write, order, command, token) => {

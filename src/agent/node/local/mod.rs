@@ -14,6 +14,7 @@ mod driver;
 mod hand_back;
 mod life;
 mod lint_log;
+mod maintenance_requests;
 mod records;
 mod runs;
 mod tokens;
@@ -60,6 +61,8 @@ struct SharedLocal<R: Runtime> {
     aliases: Notify,
     /// The same, for the task that resolves the tokens of alias checks of this agent's own services.
     alias_tokens: Notify,
+    /// Signals that the catalog may have requests for maintenance.
+    maintenance_requests: Notify,
     disk: R::Disk,
     /// Whether a Consul agent has run in the data directory.
     is_shared_with_consul: bool,
@@ -191,6 +194,7 @@ impl<R: Runtime> LocalAgent<R> {
             urgent: Notify::new(),
             aliases: Notify::new(),
             alias_tokens: Notify::new(),
+            maintenance_requests: Notify::new(),
             is_shared_with_consul: consul_files::is_shared(&disk),
             records_written: Notify::new(),
             disk,

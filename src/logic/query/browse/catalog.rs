@@ -348,7 +348,8 @@ impl<'a> BrowsedCatalog<'a> {
         names
     }
 
-    /// The lowercase names of the services with `word` in the name, a tag or the node of a visible instance.
+    /// The lowercase names of the services with `word` in the name, a tag, the ID, an address or the node of a visible
+    /// instance.
     fn services_with(&self, word: &SearchWord) -> BTreeSet<&'a str> {
         let (table, mut names) = (self.state.services(), BTreeSet::new());
         let is_visible = |row: &&Arc<Service>| {
@@ -393,6 +394,21 @@ impl<'a> BrowsedCatalog<'a> {
                     .any(|row| word.is_in("node:", row.folded_node()))
             };
             names.extend(table.names().map(|name| &**name).filter(has_node));
+        }
+
+        // IDs and addresses have no index, so only a word without a field pays for this scan.
+        if !word.is_tied() {
+            for name in table.names().map(|name| &**name) {
+                let has_word = |row: GradedEntity<'_>| {
+                    word.is_in("", &row.node.spec.address)
+                        || row.service.is_some_and(|service| {
+                            word.is_in("", service.id()) || word.is_in("", service.address())
+                        })
+                };
+                if !names.contains(name) && self.instances(name).any(has_word) {
+                    names.insert(name);
+                }
+            }
         }
         names
     }

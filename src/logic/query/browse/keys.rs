@@ -1,12 +1,13 @@
 //! Pages of keys.
 
 use super::{Browse, BrowseSubject, BrowsedPage, ListedKey, search};
-use crate::acl::{Resource, Rights};
+use crate::acl::{Permission, Resource, Rights};
 use crate::model::Key;
-use crate::state::kv::Entry;
+use crate::state::kv::{Change, Entry};
 use crate::state::nodes::folded;
 use crate::state::{IndexMarks, State};
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 /// How far back the history is searched for changes that the reader may see.
 const MAX_CHANGES_VISITED: usize = 500;
@@ -16,9 +17,10 @@ pub(super) fn page(
     prefix: &Key,
     state: &State,
     rights: &Rights,
+    needed: Permission,
 ) -> (IndexMarks, BrowsedPage) {
     let (kv, words): (_, Vec<String>) = (state.kv(), search::words(&browse.search).collect());
-    let is_visible = |key: &Key| rights.allows(Resource::Key.read(), &**key);
+    let is_visible = |key: &Key| rights.allows(needed, &**key);
     let matches = |key: &Key| {
         words
             .iter()
@@ -45,6 +47,18 @@ pub(super) fn page(
                     at: Some(change.at),
                     ..ListedKey::default()
                 });
+            }
+        }
+        BrowseSubject::Deletions(_) => {
+            let history = kv.history();
+            let (mut changes, _) = history.after(prefix, history.since(), usize::MAX);
+            changes.retain(|change| {
+                let is_deletion = change.before.is_some() && change.after.is_none();
+                is_deletion && is_visible(&change.key) && kv.get(&change.key).is_none()
+            });
+
+            for deleted in changes.chunk_by(|one, next| one.index == next.index).rev() {
+                add(browse, &mut page, || deletion(deleted));
             }
         }
         BrowseSubject::Locks(holder) => {
@@ -116,6 +130,23 @@ fn add(browse: &Browse, page: &mut BrowsedPage, row: impl FnOnce() -> ListedKey)
     page.keys
         .extend(browse.window().contains(&(page.total as usize)).then(row));
     page.total += 1;
+}
+
+/// `changes` are those of one command, sorted by key, and not empty.
+fn deletion(changes: &[Arc<Change>]) -> ListedKey {
+    let (first, last) = (&changes[0], &changes[changes.len() - 1]);
+    let pairs = first.key.iter().zip(last.key.iter());
+    let shared = pairs.take_while(|(one, other)| one == other).count();
+    let entries = changes.iter().filter_map(|change| change.before.as_ref());
+
+    ListedKey {
+        key: Key::new(&first.key[..shared]),
+        keys: changes.len() as u32,
+        bytes: Some(entries.map(|entry| entry.value.len() as u64).sum()),
+        index: first.index,
+        at: Some(first.at),
+        ..ListedKey::default()
+    }
 }
 
 fn listed(entry: &Entry) -> ListedKey {

@@ -7,7 +7,7 @@ mod search;
 mod tests;
 
 use super::{Answer, LONG_FROM, Rows};
-use crate::acl::Rights;
+use crate::acl::{Permission, Resource, Rights};
 use crate::logic::local::{CATALOG_MAINTENANCE, is_maintenance};
 use crate::model::{Index, Key, SessionId, Table, Timestamp, Topic};
 use crate::state::State;
@@ -64,6 +64,8 @@ pub enum BrowseSubject {
     ServiceLike(String),
     /// The node whose name is most like this one.
     NodeLike(String),
+    /// The deletions below this prefix that can be undone, newest first. A row has what its keys begin with.
+    Deletions(Key),
 }
 
 /// The health of a check or of what it belongs to, worst first.
@@ -203,10 +205,14 @@ impl BrowseSubject {
     /// The prefix of the keys that it lists; `None` for the catalog.
     pub fn key_prefix(&self) -> Option<Key> {
         match self {
-            BrowseSubject::Keys(prefix) => Some(prefix.clone()),
+            BrowseSubject::Keys(prefix) | BrowseSubject::Deletions(prefix) => Some(prefix.clone()),
             BrowseSubject::KeyChanges | BrowseSubject::Locks(_) => Some(Key::default()),
             _ => None,
         }
+    }
+
+    pub(crate) fn is_of_deletions(&self) -> bool {
+        matches!(self, BrowseSubject::Deletions(_))
     }
 }
 
@@ -224,8 +230,18 @@ impl Browse {
     }
 
     pub(in crate::logic) fn answer(&self, state: &State, rights: &Rights) -> Answer {
+        self.answer_with(state, rights, Resource::Key.read())
+    }
+
+    /// Lists only the keys on which `rights` have `needed`.
+    pub(in crate::logic) fn answer_with(
+        &self,
+        state: &State,
+        rights: &Rights,
+        needed: Permission,
+    ) -> Answer {
         let (marks, page) = match self.subject.key_prefix() {
-            Some(prefix) => keys::page(self, &prefix, state, rights),
+            Some(prefix) => keys::page(self, &prefix, state, rights, needed),
             None => catalog::page(self, state, rights),
         };
         Answer::new(marks, Rows::Page(Box::new(page)))
@@ -250,6 +266,7 @@ impl Browse {
     /// An upper bound, or at least [`LONG_FROM`].
     pub(super) fn rows_to_visit(&self, state: &State) -> usize {
         match self.subject.key_prefix() {
+            Some(_) if self.subject.is_of_deletions() => LONG_FROM,
             Some(prefix) => state.kv().below(&prefix).take(LONG_FROM).count(),
             None => state.nodes().len() + state.services().len() + state.checks().len(),
         }

@@ -37,6 +37,10 @@ impl SearchWord {
             })
     }
 
+    pub fn is_tied(&self) -> bool {
+        self.field.is_some()
+    }
+
     pub fn is_in(&self, field: &str, text: &str) -> bool {
         self.field.is_none_or(|own| own == field) && folded(text).contains(&self.text)
     }
