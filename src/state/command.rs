@@ -13,6 +13,7 @@ use super::restore::RestoreCommand;
 use super::sessions::SessionCommand;
 use super::timers::Expiry;
 use super::txn::{TxnOp, TxnReply};
+use super::web_logins::WebLoginCommand;
 use crate::model::codec::optional_fields;
 use crate::model::{
     AclId, FormatLevel, Index, Key, LockToken, NodeId, NodeName, ServiceSpec, SessionId, Timestamp,
@@ -115,6 +116,8 @@ pub enum Command {
     Identity(Box<IdentityCommand>),
     /// Leader-internal: a step of a live migration from Consul.
     Migration(Box<MigrationCommand>),
+    /// Begins, renews or ends a login of the web UI.
+    WebLogin(Box<WebLoginCommand>),
     /// Server-internal: adds an entry to the journal. Returns [`Reply::Done`].
     Journal(Box<JournalEvent>),
 }

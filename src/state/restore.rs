@@ -300,6 +300,8 @@ impl State {
         // The format level describes this cluster's servers, not the restored data.
         state.format = self.format;
         state.cluster = self.cluster;
+        // Whoever restores stays logged in, if the archive has their token.
+        state.web_logins = self.web_logins.clone();
         state.journal = self.journal.clone();
         state.journal.record(applied, JournalEvent::Restored);
         identity::carry_over(self, &mut state, applied, touched);

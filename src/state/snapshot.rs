@@ -25,6 +25,7 @@ use super::migration::Migration;
 use super::nodes::fold;
 use super::queries::section::{self as queries, QuerySection};
 use super::restore::{Lineage, RestoreInProgress};
+use super::web_logins::WebLogin;
 use crate::model::codec::{self, CodecError};
 use crate::model::simulation::is_at_bound;
 use crate::model::{FormatLevel, Index, Key, Timestamp, octets};
@@ -79,6 +80,8 @@ enum SnapshotSection {
     Identity(Vec<IdentityRow>, (Index, Index)),
     /// Not in archives.
     Migration(Arc<Migration>),
+    /// Not in archives, whose restore would revive logins that have ended.
+    WebLogins(Vec<Arc<WebLogin>>),
     /// Not in archives.
     Journal(Vec<Arc<JournalEntry>>),
 }
@@ -109,6 +112,7 @@ impl SnapshotSection {
                 .map(IdentityRow::needs)
                 .fold(FormatLevel::IDENTITY, FormatLevel::max),
             SnapshotSection::Migration(_) => FormatLevel::IDENTITY,
+            SnapshotSection::WebLogins(_) => FormatLevel::WEB_LOGINS,
             SnapshotSection::TreeTombstones(_) => FormatLevel::SLICED_DELETES,
             SnapshotSection::Journal(_) => FormatLevel::JOURNAL,
             SnapshotSection::Cluster(_) | SnapshotSection::AclReplication(_) => {
@@ -161,6 +165,9 @@ impl State {
         let identity = identity
             .chain((self.identity.marks.0 > 0).then(Vec::new))
             .map(|rows| SnapshotSection::Identity(rows, self.identity.marks));
+        let logins = batches(self.web_logins.rows.values().cloned(), |login| {
+            size_of::<WebLogin>() + login.sealed.len()
+        });
         framed(
             self.format,
             format
@@ -170,6 +177,7 @@ impl State {
                 .chain(federation)
                 .chain(identity)
                 .chain(self.migration.clone().map(SnapshotSection::Migration))
+                .chain(logins.map(SnapshotSection::WebLogins))
                 .chain(histories)
                 .chain(journal.map(SnapshotSection::Journal))
                 .chain(lineage)
@@ -311,6 +319,9 @@ impl State {
             SnapshotSection::Migration(migration) => {
                 in_order(self.migration.replace(migration).is_none())
             }
+            SnapshotSection::WebLogins(rows) => rows
+                .into_iter()
+                .try_for_each(|login| in_order(self.web_logins.load(login))),
             SnapshotSection::Cluster(id) => in_order(self.cluster.replace(id).is_none()),
             SnapshotSection::Journal(entries) => {
                 entries

@@ -13,6 +13,7 @@ mod heartbeats;
 pub(crate) mod identity;
 mod journal;
 mod listeners;
+mod maintenance;
 pub(crate) mod member_tags;
 pub(crate) mod membership;
 pub(crate) mod peer_requests;

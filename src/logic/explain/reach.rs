@@ -42,7 +42,7 @@ const JOIN_CAUSES: [(&str, &str, &str); 8] = [
         "Start the servers, or correct retry_join.",
     ),
     (
-        "encrypt",
+        "decrypt",
         "the gossip keys differ",
         "Give it the cluster's gossip key.",
     ),

@@ -31,7 +31,7 @@ impl State {
             Command::Identity(command) => {
                 BackupStep::Withheld(identity::token_changes_of(self, stamped.at, command))
             }
-            Command::Restore(_) | Command::Journal(_) => nothing,
+            Command::Restore(_) | Command::WebLogin(_) | Command::Journal(_) => nothing,
             Command::Migration(command) => match &command.step {
                 MigrationStep::Start(_, has_acls) => {
                     let redacted = MigrationCommand {

@@ -150,6 +150,7 @@ impl<R: Runtime> RegistrationDriver<R> {
                 self.local.write_states_as_they_change(),
                 Box::pin(self.local.keep_consuls_files()),
                 self.follow_aliases(),
+                Box::pin(self.serve_maintenance_requests()),
                 self.notify_members()
             );
         };
@@ -205,7 +206,10 @@ impl<R: Runtime> RegistrationDriver<R> {
     async fn run(&self, request: CatalogRequest) {
         let input = match request {
             CatalogRequest::Fetch(fetch) => match self.fetch_own_node().await {
-                Some(found) => antientropy::SyncInput::Fetched { fetch, found },
+                Some(found) => {
+                    self.notice_maintenance_requests(found.as_ref());
+                    antientropy::SyncInput::Fetched { fetch, found }
+                }
                 None => antientropy::SyncInput::FetchFailed(fetch),
             },
             CatalogRequest::Write(write, mut order, command, token) => {
