@@ -15,7 +15,7 @@ use std::fmt;
 /// | 2 | 0.2.0 | ACLs and RPCs that carry a token; sequential keys; the history of checks |
 /// | 3 | 0.2.0 | prefix tombstones and reaping in slices; shared large responses; federation |
 /// | 4 | 0.3.0 | auth methods; the built-in CA; fields, check types and limits of Consul after 1.10; follower reads |
-/// | 5 | 0.4.0 | optional fields; finalizing an upgrade; renewals, reusable join tokens; a staged switch; web logins; journal |
+/// | 5 | 0.4.0 | optional fields; finalized upgrades; renewals, reusable join tokens; staged switch; logins; journal |
 ///
 /// A level is frozen by the release that introduces it. Until then new formats are added to it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -266,6 +266,7 @@ mod tests {
         ];
         for (index, command) in (1..).zip(commands) {
             let stamped = Stamped {
+                optional: Default::default(),
                 at: START,
                 command,
                 checksum: None,

@@ -6,6 +6,7 @@
 
 mod catalog;
 mod checks;
+mod doctor;
 mod explain;
 mod forms;
 mod frame;

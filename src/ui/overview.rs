@@ -4,7 +4,7 @@ use super::catalog::{OF_INSTANCES, cause, passing};
 use super::servers::ServerList;
 use super::visit::{Visit, settled};
 use super::widgets::{self, counted, link, mark, number, prose, section, status, text, time};
-use super::{Diversion, Screen, Shown, checks, explain, keys};
+use super::{Diversion, Screen, Shown, checks, doctor, explain, keys};
 use crate::logic::query::browse::{Browse, BrowseSubject, BrowsedPage, HealthGrade};
 use maud::{Markup, html};
 
@@ -72,6 +72,7 @@ pub(super) fn page(visit: &Visit<'_>) -> Shown {
         } }
         (section("What is wrong", wrong))
         (section("Recent changes", changes(visit, checks.ok(), keys.ok())))
+        (doctor::timeline(visit))
     };
     Ok(Screen::new("Overview", body))
 }

@@ -3,18 +3,19 @@
 use super::visit::{Visit, items, string};
 use super::widgets::text;
 use super::{
-    Diversion, Screen, Shown, catalog, checks, frame, keys, login, objects, overview, redirect,
-    servers,
+    Diversion, Screen, Shown, catalog, checks, doctor, frame, keys, login, objects, overview,
+    redirect, servers,
 };
 use crate::config::nearest;
 use maud::html;
 
 /// The path and title of each section.
-pub(super) const SECTIONS: [(&str, &str); 10] = [
+pub(super) const SECTIONS: [(&str, &str); 11] = [
     ("overview", "Overview"),
     ("services", "Services"),
     ("nodes", "Nodes"),
     ("servers", "Servers"),
+    ("doctor", "Doctor"),
     ("kv", "Keys"),
     ("sessions", "Sessions"),
     ("locks", "Locks"),
@@ -42,6 +43,7 @@ pub(super) fn screen(visit: &Visit<'_>) -> Shown {
         [] => redirect(visit.href("overview", &[])),
         ["overview"] => overview::page(visit),
         ["servers"] | ["overview", "server-status"] => servers::page(visit),
+        ["doctor"] => doctor::page(visit),
         ["services"] => catalog::services(visit),
         ["services", service, "instances", node, id, ..] => {
             checks::instance(visit, service, node, id)

@@ -20,6 +20,8 @@ struct ServerRow<'a> {
     role: &'a str,
     version: &'a str,
     is_voter: bool,
+    /// Whether another row has its name, with a new ID.
+    is_replaced: bool,
     responds: bool,
     lag: Option<u64>,
     since: Option<Timestamp>,
@@ -67,6 +69,7 @@ impl<'a> ServerList<'a> {
                     ""
                 },
                 is_voter: server["Voter"] == true,
+                is_replaced: server["Replaced"] == true,
                 // A server that is cut off from the leader is no help to the quorum, even if this agent reaches it.
                 responds: !(matches!(role, "unreachable" | "unhealthy")
                     || role == "leaderless" && has_leader),
@@ -185,7 +188,7 @@ pub(super) fn page(visit: &Visit<'_>) -> Shown {
             @if row.role == "follower" { " " (button("", &format!("?do=transfer&id={}", row.id), "Make leader")) }
         };
         vec![
-            link(&visit.href("nodes", &[row.name]), row.name),
+            html! { (link(&visit.href("nodes", &[row.name]), row.name)) @if row.is_replaced { " " span.tag { "old ID" } } },
             mark(tone, row.role),
             html! { code { (row.address) } },
             html! { @if let Some(lag) = row.lag { (widgets::number(lag)) @if lag == 1 { " entry" } @else { " entries" } } },

@@ -14,7 +14,7 @@ await client.api("event/fire/deploy", "checkout 2.4.1");
 const KEY = ["Keys", "config/", "checkout/", "limits"];
 const SCREENS = {
   overview: [], services: ["Services"], service: ["checkout"], instance: ["checkout-2"], maintenance: ["checkout-2", "Start maintenance"],
-  nodes: ["Nodes"], node: ["Nodes", "app-1"], servers: ["Servers"], remove: ["Servers", "Remove"],
+  nodes: ["Nodes"], node: ["Nodes", "app-1"], servers: ["Servers"], doctor: ["Doctor"], remove: ["Servers", "Remove"],
   keys: ["Keys"], key: KEY, history: [...KEY, "History"], rollback: [...KEY, "History", "Roll back"],
   sessions: ["Sessions"], session: ["Sessions", "nightly-backup"], locks: ["Locks"], events: ["Events"],
   queries: ["Queries"], query: ["Queries", "web-anywhere"], tokens: ["ACLs"], policy: ["ACLs", "Policies", "checkout"], login: ["Your token"],

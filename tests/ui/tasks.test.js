@@ -92,6 +92,13 @@ task("transfer leadership", async (me) => {
   await me.sees(`${next.name} leader since`);
 });
 
+task("read the doctor's report and the timeline", async (me) => {
+  await me.click("Doctor");
+  await me.sees(/\d+ problems?\. Service \S+ has 0 of/);
+  await me.sees("No server keeps a continuous backup.");
+  await me.sees(/s\d became the leader in term/);
+});
+
 task("browse and search the key tree", async (me) => {
   await me.click("Keys");
   await me.sees(/config\/\s+3 keys/);

@@ -20,7 +20,7 @@ mod words;
 pub(crate) use dns::DnsTarget;
 pub(crate) use leader::{RaftOpinion, SLOW_LINK, ServerEvidence};
 pub(crate) use lock::{LockEvidence, semaphore_of};
-pub(crate) use reach::{DnsProbe, SilentAgent};
+pub(crate) use reach::{DialledAgent, DnsProbe};
 pub(crate) use service::ServiceEvidence;
 pub(crate) use timeline::{FLAP_WINDOW, JournalExcerpt, JournalRequest, MEMORY};
 pub(crate) use vitals::{
@@ -76,7 +76,7 @@ pub(crate) struct Inquiry {
     pub journal: Option<JournalExcerpt>,
     /// Why this agent's last join has failed, and whether the token may read its log.
     pub join_error: Option<(String, bool)>,
-    pub silent: Vec<SilentAgent>,
+    pub dialled: Vec<DialledAgent>,
     /// Whether no other agent has answered this one over UDP, although several were asked.
     pub hears_no_udp: bool,
     /// The host names that the served instances have in place of an address.
@@ -106,7 +106,7 @@ impl Inquiry {
             only_passing: false,
             journal: None,
             join_error: None,
-            silent: Vec::new(),
+            dialled: Vec::new(),
             hears_no_udp: false,
             aliases: BTreeSet::new(),
             has_foreign_alias: false,

@@ -53,11 +53,13 @@ const JOIN_CAUSES: [(&str, &str, &str); 8] = [
     ),
 ];
 
-/// A live member that has not answered a gossip query, which travels over UDP.
+/// A live member whose gossip address was dialled.
 #[derive(Debug, Clone)]
-pub(crate) struct SilentAgent {
+pub(crate) struct DialledAgent {
     pub node: String,
     pub address: SocketAddr,
+    /// Whether it has not answered the gossip query, which travels over UDP.
+    pub is_silent: bool,
     /// Of a TCP connection to that address.
     pub dialled: Result<(), String>,
 }
@@ -157,9 +159,12 @@ impl Inquiry {
                 .advise(format!("Open the servers' RPC port (8300 by default) for it, or run 'muster explain leader' on {node} for TLS errors."));
         }
 
-        let silent = std::mem::take(&mut self.silent);
-        let (over_tcp, unreached): (Vec<_>, Vec<_>) =
-            silent.iter().partition(|it| it.dialled.is_ok());
+        let dialled = std::mem::take(&mut self.dialled);
+        let over_tcp = Vec::from_iter(
+            dialled
+                .iter()
+                .filter(|it| it.is_silent && it.dialled.is_ok()),
+        );
 
         if self.hears_no_udp && !over_tcp.is_empty() {
             let summary = format!(
@@ -169,7 +174,7 @@ impl Inquiry {
             self.add(Severity::Warning, "gossip-udp-blocked", summary)
                 .advise("Open the gossip port for UDP in both directions. Ask at a third agent to see which side it is.");
         } else {
-            for SilentAgent { node, address, .. } in over_tcp {
+            for DialledAgent { node, address, .. } in over_tcp {
                 let summary = format!(
                     "The agent on {node} accepts TCP at {address}, but does not answer over UDP: that port is blocked \
                      for UDP, or the process is stalled."
@@ -180,11 +185,12 @@ impl Inquiry {
             }
         }
 
-        for SilentAgent {
+        for DialledAgent {
             node,
             address,
             dialled,
-        } in unreached
+            ..
+        } in dialled.iter().filter(|it| it.dialled.is_err())
         {
             let why = excerpt(dialled.as_ref().err().map_or("", String::as_str));
             let summary = format!(

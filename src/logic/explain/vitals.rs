@@ -33,6 +33,8 @@ pub(crate) struct AgentVitals {
     /// Whether it is a client agent that knows live servers, and has no connection to any.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub lacks_rpc: bool,
+    /// How often it has refuted a suspicion since its start.
+    pub refutations: u64,
 }
 
 /// A registration that differs from its row in the catalog.

@@ -4,7 +4,7 @@ use super::{attributes, cas_of, entry, lossy, put};
 use crate::acl::Resource;
 use crate::api::ApiError;
 use crate::logic::query::{Query, Rows};
-use crate::model::{Index, Key, Timestamp};
+use crate::model::{AclId, Index, Key, Timestamp};
 use crate::state::kv::Entry;
 use crate::ui::visit::{Visit, unexpected};
 use crate::ui::widgets::{self, PAGE_ROWS, button, readable, section, size, table, time};
@@ -24,6 +24,8 @@ pub(super) struct KeyVersion<'a> {
     pub at: Option<Timestamp>,
     /// `None` for a deletion.
     pub entry: Option<&'a Entry>,
+    /// The accessor of its author's token, if this one may read ACLs.
+    pub author: Option<AclId>,
 }
 
 /// Newest first. A query for history cannot block, so it is repeated whenever the `current` entry changes.
@@ -44,12 +46,14 @@ pub(super) fn versions<'a>(
         index: change.index,
         at: Some(change.at),
         entry: change.after.as_deref(),
+        author: change.optional.author,
     });
     Ok(written
         .chain(oldest.map(|entry| KeyVersion {
             index: entry.modify_index,
             at: None,
             entry: Some(entry),
+            author: None,
         }))
         .collect())
 }
@@ -105,7 +109,12 @@ pub(super) fn page(visit: &Visit<'_>, key: &Key) -> Shown {
         };
         let index = html! { b id={ "version-" (version.index) } { (version.index) } @if at == 0 { " " span.tag { "current" } } };
         let size = html! { @if let Some(entry) = version.entry { (size(entry.value.len() as u64)) } };
-        vec![index, version.at.map_or_else(|| html! { "earlier" }, time), html! { (change) }, size, actions]
+        let author = version.author.map(|accessor| accessor.to_string());
+        let change = html! {
+            (change)
+            @if let Some(author) = author { " by " (widgets::link(&visit.href("acls/tokens", &[&author]), &author[..8])) }
+        };
+        vec![index, version.at.map_or_else(|| html! { "earlier" }, time), change, size, actions]
     });
     let comparison = html! { @if let (Some(old), Some(new)) = (old, new) {
         form.actions action="#difference" {

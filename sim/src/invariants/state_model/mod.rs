@@ -384,7 +384,10 @@ impl StateModel {
             Command::Migration(_) => self.has_migrated = true,
             Command::Identity(_) => self.has_built_in_ca = true,
             // No index and no response of the API depends on these.
-            Command::Nothing | Command::NameCluster(_) | Command::WebLogin(_) | Command::Journal(_) => {}
+            Command::Nothing
+            | Command::NameCluster(_)
+            | Command::WebLogin(_)
+            | Command::Journal(_) => {}
         }
         None
     }

@@ -114,7 +114,7 @@ impl<R: Runtime> Agent<R> {
             let own = self.config().node_name.as_str();
             let others = agents.iter().filter(|agent| agent.node != own).count();
             inquiry.hears_no_udp = others + older.len() == 0 && silent.len() > 1;
-            self.probe_silent(inquiry, &silent).await;
+            self.dial_members(inquiry, &silent, &agents).await;
         }
 
         for (nodes, why) in [
@@ -265,6 +265,7 @@ impl<R: Runtime> Agent<R> {
         AgentVitals {
             incidents,
             lacks_rpc: self.lacks_rpc(),
+            refutations: self.lan().stats().refutations,
             expiry: [tls.expires(), tls.ca_expires()],
             overdue: self
                 .0

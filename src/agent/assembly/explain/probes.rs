@@ -3,41 +3,59 @@
 use super::Collector;
 use crate::agent::assembly::handle::Agent;
 use crate::agent::checks::query_dns;
-use crate::logic::explain::{DnsProbe, Inquiry, SilentAgent};
+use crate::logic::explain::{AgentEvidence, DialledAgent, DnsProbe, Inquiry};
 use crate::logic::reconcile::SERVERS;
 use crate::runtime::{Runtime, timeout};
 use crate::state::nodes::fold;
 use futures_util::future::join_all;
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
 
-/// The rest are listed as not asked.
-const MAX_DIALLED: usize = 16;
+/// In a larger pool, only the most suspicious members are dialled.
+const MAX_DIALLED: usize = 32;
 /// Longer than a recursor gets by default.
 const DNS_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl<R: Runtime> Agent<R> {
-    /// Dials the gossip ports of `silent`, to tell a blocked UDP port from an address that leads nowhere.
-    pub(super) async fn probe_silent(&self, inquiry: &mut Inquiry, silent: &BTreeSet<String>) {
+    /// Dials the addresses that members advertise. That tells a blocked UDP port from an address that leads nowhere,
+    /// and finds a wrong address of an agent that answers all the same.
+    pub(super) async fn dial_members(
+        &self,
+        inquiry: &mut Inquiry,
+        silent: &BTreeSet<String>,
+        answered: &[AgentEvidence],
+    ) {
         let limit = self.config().raft.max_round_trip() * 2;
-        let members = silent
+
+        // Others suspect a member that they cannot reach, so it refutes often.
+        let mut answered = Vec::from_iter(
+            answered
+                .iter()
+                .filter(|it| it.node != self.config().node_name.as_str()),
+        );
+        answered.sort_by_key(|agent| Reverse(agent.vitals.refutations));
+        let nodes = silent
             .iter()
-            .filter_map(|node| Some((node, inquiry.members.get(&fold(node))?.addr())));
+            .chain(answered.iter().map(|agent| &agent.node));
+        let members =
+            nodes.filter_map(|node| Some((node, inquiry.members.get(&fold(node))?.addr())));
 
         let dials = members.take(MAX_DIALLED).map(|(node, address)| async move {
             let dialled = match timeout::<R, _>(limit, R::tcp_connect(address)).await {
                 Ok(connected) => connected.map(drop).map_err(|error| error.to_string()),
                 Err(_) => Err(format!("no TCP connection within {limit:?}")),
             };
-            SilentAgent {
+            DialledAgent {
                 node: node.clone(),
                 address,
+                is_silent: silent.contains(node),
                 dialled,
             }
         });
-        let probed = join_all(Vec::from_iter(dials)).await;
-        inquiry.silent = probed;
+        let dialled = join_all(Vec::from_iter(dials)).await;
+        inquiry.dialled = dialled;
     }
 
     /// Whether this is a client agent without a working connection to any server. It then dials a few, so that the
