@@ -1,6 +1,6 @@
 //! The lists of services, instances and nodes.
 
-use super::links::{escaped, segment};
+use super::links::{api_segment, escaped, segment};
 use super::visit::{UiSource, Visit, string};
 use super::widgets::{
     self, link, list_end, number, section, selected, status, table, tags, text, time, toolbar,
@@ -113,7 +113,7 @@ pub(super) fn service(visit: &Visit<'_>, name: &str) -> Shown {
         widgets::dig(visit, name, "service"),
         Some(widgets::curl(
             visit,
-            &format!("health/service/{}?", escaped(name.as_bytes())),
+            &format!("health/service/{}?", api_segment(name)),
         )),
     ];
     let body = html! { (instances(visit, page, "Node")) (why) (widgets::commands(&Vec::from_iter(lines.into_iter().flatten()))) };

@@ -1,7 +1,7 @@
 //! The pages of one instance and of one node, with their checks.
 
 use super::catalog::{self, OF_INSTANCES, cause, host_and_port};
-use super::links::escaped;
+use super::links::{api_segment, escaped};
 use super::visit::{Visit, unexpected};
 use super::widgets::{
     self, all_tags, block, button, facts, link, mark, notice, prose, section, status, tags, text,
@@ -77,10 +77,7 @@ pub(super) fn instance(visit: &Visit<'_>, name: &str, node: &str, id: &str) -> S
     let mut lines = Vec::from_iter(widgets::dig(visit, name, "service"));
     lines.push(widgets::curl(
         visit,
-        &format!(
-            "health/service/{}?filter={filter}&",
-            escaped(name.as_bytes())
-        ),
+        &format!("health/service/{}?filter={filter}&", api_segment(name)),
     ));
     let body = html! {
         #verdict { (notice(row.grade().as_str(), html! { b { (verdict) } (cause(row.cause.as_ref())) })) }
@@ -245,7 +242,7 @@ pub(super) fn node(visit: &Visit<'_>, name: &str) -> Shown {
     let mut lines = Vec::from_iter(widgets::dig(visit, name, "node"));
     lines.push(widgets::curl(
         visit,
-        &format!("health/node/{}?", escaped(name.as_bytes())),
+        &format!("health/node/{}?", api_segment(name)),
     ));
     let body = html! {
         (maintenance::progress(visit, row)?)

@@ -16,6 +16,14 @@ pub(super) fn escaped(text: &[u8]) -> String {
     percent_encode(text, RESERVED).to_string()
 }
 
+/// A name in a path of the API, which redirects `.` and `..` unless they are escaped.
+pub(super) fn api_segment(name: &str) -> String {
+    match name {
+        "." | ".." => name.replace('.', "%2E"),
+        name => escaped(name.as_bytes()),
+    }
+}
+
 pub(super) fn segment(name: &[u8]) -> String {
     let text = escaped(name);
     if NORMALISED.contains(&text.as_str()) {

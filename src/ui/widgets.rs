@@ -137,8 +137,14 @@ pub(super) fn curl(visit: &Visit<'_>, target: &str) -> String {
     } else {
         ""
     };
+    // Some versions of curl resolve even escaped dots.
+    let as_is = if target.contains("/%2E") {
+        "--path-as-is "
+    } else {
+        ""
+    };
     format!(
-        "curl {token}'{}/v1/{target}dc={}'",
+        "curl {as_is}{token}'{}/v1/{target}dc={}'",
         visit.request.origin.replace('\'', "%27"),
         visit.dc
     )

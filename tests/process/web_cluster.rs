@@ -299,6 +299,21 @@ fn pages_show_all_of_an_object_and_who_uses_it() {
     );
     has(server.prints(ROOT, "top", &[]), &["1 of 1 passing"]);
 
+    write(
+        &server,
+        "agent/service/register",
+        json!({"Name": "..", "ID": "a\"b"}),
+    );
+    let odd = browser.page(&server, "services/!../instances/n1/a%22b");
+    has(
+        odd,
+        &[
+            "--path-as-is",
+            "/v1/health/service/%2E%2E?",
+            "%22a%5Cx22b%22",
+        ],
+    );
+
     let [one, two] = ["one", "two"].map(|name| write(&server, "acl/policy", json!({"Name": name})));
     let identity = json!([{"ServiceName": "wbe", "Datacenters": ["staging"]}]);
     let token = write(

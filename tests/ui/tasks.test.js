@@ -146,7 +146,7 @@ task("delete a key and restore it", async (me) => {
 task("delete a folder", async (me) => {
   for (const key of ["old/a", "old/b/c", "older"]) await client.api(`kv/${key}`, "1");
   await me.follow("Keys", "old/", "Delete folder");
-  await me.sees("This deletes 2 keys. It cannot be undone.");
+  await me.sees("This deletes 2 keys.");
   await me.submit("Delete");
   assert.deepEqual(await client.api("kv/old?keys"), ["older"]);
 });

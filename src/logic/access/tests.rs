@@ -639,3 +639,23 @@ fn a_list_from_before_a_restore_is_not_updated() {
     );
     assert_eq!(second.follow(&query, &state, &Rights::UNRESTRICTED), 4_000);
 }
+
+#[test]
+fn a_token_begins_only_its_own_web_logins() {
+    use crate::state::web_logins::WebLoginCommand;
+
+    let grant = Grant::empty(AclId::from_u128(7));
+    let rights = Rights::of(grant.into(), DefaultPolicy::Allow);
+    let may_begin = |owner| {
+        let begin = WebLoginCommand::Begin {
+            id: [0; 32],
+            owner: AclId::from_u128(owner),
+            sealed: "sealed".into(),
+            life: Duration::MAX,
+        };
+        let command = Command::WebLogin(Box::new(begin));
+        authorize_write(&command, &State::default(), &rights).is_ok()
+    };
+
+    assert!(may_begin(7) && !may_begin(8));
+}

@@ -5,7 +5,7 @@ use super::visible::{AllRows, VisibleRows};
 use super::{InstanceList, Query, SharedRows, catalog, health, kv, near, past};
 use crate::acl::Grant;
 use crate::api::usage::CatalogUsage;
-use crate::model::{Index, Key, TrustBundle};
+use crate::model::{FormatLevel, Index, Key, TrustBundle};
 use crate::state::acl::{AclRow, AuthRow};
 use crate::state::autopilot::AutopilotRow;
 use crate::state::checks::{Check, StatusChange};
@@ -199,6 +199,10 @@ impl Query {
                 Rows::Usage(Box::new(CatalogUsage::of(state))),
             ),
             Query::Browse(browse) => browse.answer(state, &crate::acl::Rights::UNRESTRICTED),
+            // There is no table yet, which says nothing about the login.
+            Query::WebLogin(_) if state.format() < FormatLevel::WEB_LOGINS => {
+                Answer::new(IndexMarks::at(state.last_change()), Rows::Absent)
+            }
             Query::WebLogin(id) => Answer::new(
                 IndexMarks::at(state.last_change()),
                 Rows::WebLogin(state.web_logins().find(id).cloned()),

@@ -6,7 +6,7 @@ mod kinds;
 mod users;
 
 use super::forms::{self, FormBuilder, FormControl, FormFault};
-use super::links::escaped;
+use super::links::api_segment;
 use super::visit::{UiCall, UiSource, Visit, items, settled, string};
 use super::widgets::{self, PAGE_ROWS, button, facts, link, notice, prose, section, table, whole};
 use super::{Diversion, Screen, Shown, keys};
@@ -436,7 +436,7 @@ fn results(visit: &Visit<'_>, id: &str, name: &str) -> Markup {
     let mut lines = Vec::from_iter(widgets::dig(visit, name, "query"));
     lines.push(widgets::curl(
         visit,
-        &format!("query/{}/execute?", escaped(name.as_bytes())),
+        &format!("query/{}/execute?", api_segment(name)),
     ));
     html! { (section("Result", found)) (widgets::commands(&lines)) }
 }
