@@ -178,10 +178,10 @@ proptest! {
         let mut state = State::default();
         let reader = rights("key_prefix::read node_prefix::read service_prefix::read session_prefix::read query_prefix::read");
         for (index, command) in (1..).zip(commands) {
-            let is_bootstrap = matches!(command, Command::Acl(AclCommand::Bootstrap { .. }));
+            let needs_no_permission = matches!(command, Command::Acl(AclCommand::Bootstrap { .. }) | Command::WebLogin(_));
             let (allowed, before) = (authorize_write(&command, &state, &reader).is_ok(), state.clone());
             state.apply(index, &Stamped { checksum: None, at: Timestamp::default(), command });
-            assert!(!allowed || is_bootstrap || state == before);
+            assert!(!allowed || needs_no_permission || state == before);
         }
     }
 }

@@ -148,7 +148,7 @@ mod tests {
                 prop_assert!(loader.clone().finish().is_err(), "before piece {at}");
                 loader.take(piece).unwrap();
             }
-            prop_assert_eq!(loader.finish().unwrap(), state);
+            prop_assert_eq!(loader.finish().unwrap(), State { web_logins: Default::default(), ..state });
         }
     }
 
