@@ -49,7 +49,7 @@ pub(super) fn allows(may: &Permissions, model: &StateModel, command: &Command) -
             AclCommand::Bootstrap { .. }
             | AclCommand::Auth(AuthCommand::Login(_) | AuthCommand::Logout(_)),
         ) => true,
-        // Its cookie is the credential.
+        // Its cookie is the credential. `grants` checks who begins it.
         Command::WebLogin(_) => true,
         Command::Acl(_) | Command::Restore(_) => may.writes("acl", ""),
         // No request stands for these.

@@ -4,12 +4,14 @@
 
 use super::authorization::allows;
 use super::{ModelHistory, PRIMARY};
+use crate::invariants::state_model::StateModel;
 use crate::record::{Record, Violation};
 use muster::config::DefaultPolicy;
 use muster::logic::access::{RightsCache, authorize_write};
 use muster::model::{Datacenter, Secret};
 use muster::state::Command;
 use muster::state::acl::{AclCommand, AuthCommand};
+use muster::state::web_logins::WebLoginCommand;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -54,13 +56,28 @@ pub(super) fn violation(record: &Record, history: &ModelHistory) -> Option<Viola
                         secret.reveal()
                     )
                 };
-                (is_allowed != allows(may, &before.model, command)).then(|| Violation {
+                let is_expected = allows(may, &before.model, command)
+                    && !is_login_of_another(&before.model, secret, command);
+                (is_allowed != is_expected).then(|| Violation {
                     id: super::writes::AUTHORIZED,
                     message: message(),
                     at: after.at,
                 })
             })
     })
+}
+
+/// A web login needs no permission, but only its owner may begin it.
+fn is_login_of_another(model: &StateModel, secret: &Secret, command: &Command) -> bool {
+    let Command::WebLogin(login) = command else {
+        return false;
+    };
+    let WebLoginCommand::Begin { owner, .. } = &**login else {
+        return false;
+    };
+
+    let token = model.acl.token_of(secret.reveal());
+    token.is_none_or(|(accessor, _)| accessor != owner)
 }
 
 /// What a client could send of a command. The model does not follow a transaction from one operation to the next.
