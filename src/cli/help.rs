@@ -22,7 +22,7 @@ const BY_PURPOSE: [(&str, &str); 6] = [
     ("Events:", "event, query, exec"),
     (
         "Cluster:",
-        "join, leave, force-leave, tags, operator, snapshot, migrate",
+        "join, leave, force-leave, tags, operator, snapshot, backup",
     ),
     (
         "Security:",
@@ -30,9 +30,12 @@ const BY_PURPOSE: [(&str, &str); 6] = [
     ),
     (
         "Diagnostics:",
-        "explain, doctor, top, bench, info, monitor, debug, rtt",
+        "explain, doctor, timeline, top, bench, info, monitor, debug, rtt",
     ),
-    ("Setup:", "validate, reload, completion, man, version"),
+    (
+        "Setup:",
+        "validate, reload, migrate, completion, man, version",
+    ),
 ];
 const WIDTH: usize = 80;
 

@@ -93,6 +93,8 @@ pub struct HttpResponse {
     pub lock_token: Option<String>,
     /// `X-Muster-Error`, which Consul and releases up to 0.3.0 do not send.
     pub error_name: Option<String>,
+    /// Whether ACLs have hidden some of the results.
+    pub is_filtered: bool,
     /// The whole body.
     pub body: Vec<u8>,
 }
@@ -118,6 +120,7 @@ impl HttpResponse {
             index,
             error_name: text(ErrorKind::HEADER).map(str::to_owned),
             lock_token: text(TOKEN_HEADER).map(str::to_owned),
+            is_filtered: text("x-consul-results-filtered-by-acls") == Some("true"),
             body: Vec::new(),
         }
     }
@@ -402,6 +405,7 @@ mod tests {
             index: Some(7),
             error_name: Some("e".to_owned()),
             lock_token: Some("t".to_owned()),
+            is_filtered: false,
             body: b"true\n".to_vec(),
         };
         assert_eq!(response.unwrap(), expected);

@@ -71,6 +71,10 @@ impl ChangeNotes {
 
         match reply {
             Reply::Took(false) => self.is_not_applied = true,
+            Reply::Created(key) if self.objects.iter().any(|it| it.starts_with("key:")) => {
+                self.objects.clear();
+                self.add("key", String::from_utf8_lossy(key));
+            }
             Reply::Acl(row) | Reply::Auth(AuthRow::Acl(row, _)) => match row {
                 AclRow::Token(token) => self.add("token", token.accessor),
                 AclRow::Policy(policy) => self.add("policy", policy.id),

@@ -26,8 +26,8 @@ use crate::config::Config;
 use crate::gossip::Tags;
 use crate::logic::reconcile::WAN_ADDR_TAG;
 use crate::logic::server_tags::ServerTags;
-use crate::model::NodeId;
 use crate::model::simulation::announced_format;
+use crate::model::{Instant, NodeId};
 use crate::raft::Raft;
 use crate::rpc;
 use crate::rpc::ServerStatus;
@@ -78,6 +78,7 @@ pub(crate) struct AgentInner<R: Runtime> {
     pub events: Arc<UserEventStore>,
     pub watches: Arc<ConfiguredWatches<R>>,
     pub archives: SnapshotArchives<R>,
+    pub started: Instant,
     pub join_error: Mutex<Option<String>>,
     pub backup: Option<Arc<ContinuousBackup<R>>>,
     pub bootstrap: Arc<Bootstrap<R>>,

@@ -219,6 +219,7 @@ async fn assemble<R: Runtime>(
         wan_memory: WanMemory::open(disk.clone()),
         cluster_choice,
         learning: Mutex::default(),
+        started: R::now(),
         join_error: Mutex::default(),
         subscriptions,
         local,

@@ -23,10 +23,11 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 /// The parameters that say what a request does, and can hold no secret.
-const LISTED_PARAMS: [&str; 14] = [
-    "address", "at", "cas", "dc", "enable", "flags", "force", "id", "prune", "recurse", "sequence",
-    "stale", "ttl", "wan",
+const LISTED_PARAMS: [&str; 16] = [
+    "acquire", "release", "address", "at", "cas", "dc", "enable", "flags", "force", "id", "prune",
+    "recurse", "sequence", "stale", "ttl", "wan",
 ];
+const HIDDEN: &str = "<hidden>";
 /// Of any text that the client has chosen.
 const MAX_TEXT_BYTES: usize = 1_024;
 /// How long the accessor may take, counted from the request's start. A client agent may have to ask a server.
@@ -76,6 +77,14 @@ impl AuditClass {
     }
 }
 
+/// What the web UI adds to its response, because the request's head does not show it.
+#[derive(Clone)]
+pub(super) enum WebActor {
+    /// The token that the request has used, or logged in with.
+    Known(Requester),
+    RefusedLogin,
+}
+
 /// A request in progress. It is recorded when this is dropped, so also if its client hangs up: a write may still take
 /// effect then.
 pub(super) struct RequestTrail<'a, R: Runtime> {
@@ -100,7 +109,7 @@ struct AuditLine<'a> {
 
 #[derive(Serialize)]
 struct AuditPayload<'a> {
-    id: AclId,
+    id: String,
     version: &'static str,
     r#type: &'static str,
     timestamp: &'a str,
@@ -179,9 +188,26 @@ impl<'a, R: Runtime> RequestTrail<'a, R> {
         tokio::join!(biased; lookup, answer).1
     }
 
-    pub(super) fn finish(&self, reply: &HttpReply) {
+    fn finish(&self, reply: &HttpReply) {
         let kind = reply.extensions().get::<ErrorKind>().copied();
         *self.status.lock().expect("no panic while held") = Some((reply.status(), kind));
+    }
+
+    /// Records a request that has reached no endpoint of the API.
+    pub(super) async fn finish_unrouted<B: Backend>(
+        &self,
+        backend: &B,
+        mut reply: HttpReply,
+    ) -> HttpReply {
+        let actor = reply.extensions_mut().remove::<WebActor>();
+        if let Some(WebActor::Known(requester)) = &actor {
+            let answered = std::future::ready(reply);
+            return self.follow(backend, requester, answered).await;
+        }
+
+        self.notes.lock().expect("no panic while held").is_denied = actor.is_some();
+        self.finish(&reply);
+        reply
     }
 
     fn write_line(&self, sink: &AuditSink, record: &TrailRecord<'_>) {
@@ -196,11 +222,12 @@ impl<'a, R: Runtime> RequestTrail<'a, R> {
             listed.map(|name| (name, bounded(record.params.value(name).unwrap_or_default())));
         let status = record.status.map(|status| status.as_str().to_owned());
 
+        let id = AclId::from_u128(u128::from(R::random()) << 64 | u128::from(R::random()));
         let line = AuditLine {
             created_at: &R::wall().rfc3339(),
             event_type: "audit",
             payload: AuditPayload {
-                id: AclId::from_u128(u128::from(R::random()) << 64 | u128::from(R::random())),
+                id: id.to_string(),
                 version: "1",
                 r#type: "HTTPEvent",
                 timestamp: &self.began.rfc3339(),
@@ -311,7 +338,6 @@ pub(super) fn log_request(head: &Parts, client: IpAddr, status: StatusCode, late
 
 /// The path without what may be a secret: the request's own token, and the names of routes that once took one.
 fn shown_path<'a>(path: &'a [u8], token: Option<&str>) -> Cow<'a, str> {
-    const HIDDEN: &str = "<hidden>";
     const WITH_SECRET: [&str; 5] = [
         "/v1/acl/info/",
         "/v1/acl/clone/",
@@ -334,8 +360,22 @@ fn shown_path<'a>(path: &'a [u8], token: Option<&str>) -> Cow<'a, str> {
     match token.filter(|token| !token.is_empty() && path.split('/').skip(3).any(|it| it == *token))
     {
         Some(token) if !path.starts_with("/v1/kv/") => path.replace(token, HIDDEN).into(),
-        _ => path,
+        _ => without_token_id(&path).map_or(path, Cow::Owned),
     }
+}
+
+/// Shortens the ID in the path of a token to its first group: users mistake secrets for accessors.
+fn without_token_id(path: &str) -> Option<String> {
+    const START: &str = "/v1/acl/token/";
+
+    let rest = path.strip_prefix(START)?;
+    let (id, end) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+    if matches!(id, "" | "self") {
+        return None;
+    }
+
+    let group = id.get(..9).filter(|it| id.len() == 36 && it.ends_with('-'));
+    Some(format!("{START}{}{HIDDEN}{end}", group.unwrap_or_default()))
 }
 
 fn bounded(text: &str) -> &str {
@@ -358,6 +398,14 @@ mod tests {
             shown("/v1/acl/token/", Some(secret)),
             "/v1/acl/token/<hidden>"
         );
-        assert!(shown("/v1/acl/token/", Some("another")).ends_with(secret));
+        assert_eq!(
+            shown("/v1/acl/token/", Some("another")),
+            "/v1/acl/token/7c1d6e0a-<hidden>"
+        );
+        assert_eq!(
+            shown_path(b"/v1/acl/token/short/clone", None),
+            "/v1/acl/token/<hidden>/clone"
+        );
+        assert!(shown("/v1/acl/policy/", None).ends_with(secret));
     }
 }

@@ -45,9 +45,10 @@ pub(crate) async fn answer<R: Runtime, B: Backend>(
             let reply = Box::pin(page).await;
             // A form's writes have records of their own, with the token.
             if head.method == Method::POST || reply.status() == StatusCode::FORBIDDEN {
-                record_unrouted::<R, B>(shared, client, &head, &reply);
+                Box::pin(record_unrouted::<R, B>(shared, client, &head, reply)).await
+            } else {
+                reply
             }
-            reply
         }
         PathTarget::To { route, path } => {
             let reply = serve::<R, B>(shared, activity, client, route, &path, &head, body).await;
@@ -61,8 +62,7 @@ pub(crate) async fn answer<R: Runtime, B: Backend>(
         PathTarget::Blocked => {
             let text = "Endpoint is blocked by agent configuration";
             let reply = reply::text(StatusCode::FORBIDDEN, text);
-            record_unrouted::<R, B>(shared, client, &head, &reply);
-            reply
+            Box::pin(record_unrouted::<R, B>(shared, client, &head, reply)).await
         }
         PathTarget::Elsewhere(path) => moved(&head.method, &path, head.uri.query()),
         PathTarget::Nowhere => reply::empty(StatusCode::NOT_FOUND),
@@ -99,16 +99,19 @@ pub(crate) async fn answer<R: Runtime, B: Backend>(
 }
 
 /// Writes a request that has reached no endpoint of the API to the audit log.
-fn record_unrouted<R: Runtime, B>(
+async fn record_unrouted<R: Runtime, B: Backend>(
     shared: &SharedHttp<B>,
     client: IpAddr,
     head: &Parts,
-    reply: &HttpReply,
-) {
-    if let Some(sink) = &shared.audit {
-        let path = head.uri.path().as_bytes();
-        RequestTrail::<R>::new(Some(sink), head, path, client, AuditClass::Change).finish(reply);
-    }
+    reply: HttpReply,
+) -> HttpReply {
+    let Some(sink) = &shared.audit else {
+        return reply;
+    };
+
+    let path = head.uri.path().as_bytes();
+    let trail = RequestTrail::<R>::new(Some(sink), head, path, client, AuditClass::Change);
+    trail.finish_unrouted(&shared.backend, reply).await
 }
 
 /// Copies the head, which otherwise pins the whole buffer that it arrived in.

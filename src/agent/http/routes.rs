@@ -696,7 +696,7 @@ pub(super) static ROUTES: &[Route] = &[
     route(
         "/v1/explain/timeline",
         Endpoint::Explain,
-        &[(Verb::Get, NODE_READ)],
+        &[(Verb::Get, OPEN)],
     ),
     route(
         "/v1/health/checks/",

@@ -60,6 +60,10 @@ pub(super) fn start(
     let spawned = thread.spawn(move || {
         loop {
             source.write_all(|entries| writer.write_entries(entries));
+            #[expect(
+                clippy::disallowed_methods,
+                reason = "this thread is outside the runtime"
+            )]
             std::thread::sleep(LINGER);
         }
     });
@@ -125,7 +129,7 @@ impl AuditWriter {
             return Ok(());
         }
 
-        // A failed write may have left half a line.
+        // A failed write to a stream may have left half a line.
         let start = if self.is_failing { "\n" } else { "" };
         let gap = json!({"created_at": Tokio::wall().rfc3339(), "event_type": "audit_gap", "dropped": self.lost});
         (self.write)(format!("{start}{gap}\n").as_bytes())?;

@@ -82,7 +82,15 @@ impl RotatingFile {
             Some(open) => open,
             None => self.open_next(now)?,
         };
-        self.current.insert(open).file.write_all(line)
+
+        // Half a line, as on a full disk, would stop a JSON parser.
+        let file = &mut self.current.insert(open).file;
+        let length = file.metadata()?.len();
+        let written = file.write_all(line);
+        if written.is_err() {
+            let _ = file.set_len(length);
+        }
+        written
     }
 
     fn open_next(&self, now: Timestamp) -> io::Result<OpenLogFile> {

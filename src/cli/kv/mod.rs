@@ -115,6 +115,10 @@ impl KvPair {
         self.session.as_ref().is_some_and(|id| !id.is_empty())
     }
 
+    fn ttl(&self) -> Option<std::time::Duration> {
+        crate::model::duration::parse(self.ttl.as_deref()?).ok()
+    }
+
     fn value(&self) -> Result<Vec<u8>, String> {
         let text = self.value.as_deref().unwrap_or("");
         from_base64(text).map_err(|at| {
@@ -133,12 +137,22 @@ fn without_slash(key: &str) -> &str {
 
 /// The pairs under a key or prefix; none if there is nothing there.
 fn pairs(client: &Client<'_>, key: &str, query: QueryParams) -> Result<Vec<KvPair>, String> {
+    visible_pairs(client, key, query).map(|(pairs, _)| pairs)
+}
+
+/// The same, and whether ACLs have hidden others.
+fn visible_pairs(
+    client: &Client<'_>,
+    key: &str,
+    query: QueryParams,
+) -> Result<(Vec<KvPair>, bool), String> {
     let response = client.send("GET", &format!("/v1/kv/{}", path(key)), query, Vec::new())?;
-    match response.status {
-        200 => decoded(&response.body),
-        404 => Ok(Vec::new()),
-        _ => Err(unexpected(&response)),
-    }
+    let pairs = match response.status {
+        200 => decoded(&response.body)?,
+        404 => Vec::new(),
+        _ => return Err(unexpected(&response)),
+    };
+    Ok((pairs, response.is_filtered))
 }
 
 /// Resolves a value argument: `@file`, `-` for standard input, or a literal.

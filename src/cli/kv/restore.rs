@@ -3,7 +3,7 @@
 //! Every write is a compare-and-set on what the difference has shown. So a key that is changed or locked meanwhile is
 //! left alone, and a second run writes only what the first has not.
 
-use super::{KvPair, STANDARD, pairs, path, took_effect, without_slash};
+use super::{KvPair, STANDARD, pairs, path, took_effect, visible_pairs, without_slash};
 use crate::cli::args::{FlagSpec, switch, value};
 use crate::cli::backup::{recover_from, warnings};
 use crate::cli::call::Invocation;
@@ -60,8 +60,13 @@ pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
     let dc = || QueryParams::default().with_some("dc", call.args.value("datacenter"));
 
     let mut report = Report::default();
-    let then = earlier_keys(call, &client, prefix, &mut report.err)?;
-    let now = pairs(&client, prefix, dc().with("recurse", "true"))
+    let then = earlier_keys(call, &client, prefix, &mut report)?;
+    if then.is_empty() {
+        report.err += "Warning: no key with this prefix was found in that state. Check the prefix, and the token.\n";
+    }
+
+    let query = dc().with("recurse", "true").with("with-ttl", "true");
+    let now = pairs(&client, prefix, query)
         .map_err(|error| format!("Error reading the keys: {error}"))?;
 
     let remedies = compare(then, now, call.args.is_on("prune"))?;
@@ -134,7 +139,7 @@ fn earlier_keys(
     call: &Invocation<'_>,
     client: &Client<'_>,
     prefix: &str,
-    notes: &mut String,
+    report: &mut Report,
 ) -> Result<EarlierKeys, String> {
     let given = |flags: &[&'static str]| {
         flags
@@ -146,7 +151,7 @@ fn earlier_keys(
     match call.args.value("from") {
         Some(dir) if Path::new(dir).is_dir() => {
             let recovered = recover_from(dir, &call.args)?;
-            *notes += &warnings(&recovered);
+            report.err += &warnings(&recovered);
             let start = Key::new(prefix.as_bytes());
             of_entries(recovered.state.kv().below(&start).map(|it| &**it))
         }
@@ -167,7 +172,7 @@ fn earlier_keys(
             let index = call.args.number("index")?;
             let index = index
                 .ok_or("Error! Give -from, or -index with an index that 'kv history' shows")?;
-            of_history(call, client, prefix, index)
+            of_history(call, client, prefix, index, report)
         }
     }
 }
@@ -198,14 +203,19 @@ fn of_history(
     client: &Client<'_>,
     prefix: &str,
     index: u64,
+    report: &mut Report,
 ) -> Result<EarlierKeys, String> {
     let query = QueryParams::default()
         .with_some("dc", call.args.value("datacenter"))
         .with("recurse", "true")
         .with("at", index);
-    let found = pairs(client, prefix, query).map_err(|error| {
+    let (found, is_filtered) = visible_pairs(client, prefix, query).map_err(|error| {
         format!("Error reading the keys at index {index}: {error}. For an older state, use -from")
     })?;
+    if is_filtered {
+        report.err += "Error! ACLs hide some keys of this prefix, and those are not restored. Use a token that may write all of them.\n";
+        report.code = 1;
+    }
 
     let earlier = |pair: KvPair| {
         if pair.key.contains(char::REPLACEMENT_CHARACTER) {
@@ -214,10 +224,7 @@ fn of_history(
         let earlier = EarlierKey {
             value: pair.value()?,
             flags: pair.flags,
-            ttl: pair
-                .ttl
-                .as_deref()
-                .and_then(|ttl| duration::parse(ttl).ok()),
+            ttl: pair.ttl(),
             was_locked: pair.is_locked(),
         };
         Ok((pair.key, earlier))
@@ -237,12 +244,20 @@ fn compare(
 
     for pair in now {
         let remedy = match then.remove(&pair.key) {
-            Some(earlier) if earlier.value == pair.value()? && earlier.flags == pair.flags => {
+            Some(earlier)
+                if earlier.value == pair.value()?
+                    && earlier.flags == pair.flags
+                    && earlier.ttl == pair.ttl() =>
+            {
                 continue;
             }
             _ if pair.is_locked() => KeyRemedy::Keep("it is a held lock"),
             Some(earlier) if earlier.was_locked => WAS_LOCKED,
             Some(earlier) => KeyRemedy::Write(earlier, pair.modify_index),
+            // JSON has replaced its bytes, so a delete would name another key.
+            None if pair.key.contains(char::REPLACEMENT_CHARACTER) => {
+                KeyRemedy::Keep("it is new, and its name is not UTF-8")
+            }
             None if prunes => KeyRemedy::Delete(pair.modify_index),
             None => KeyRemedy::Keep("it is new; -prune deletes it"),
         };

@@ -78,7 +78,8 @@ mod tests {
     use crate::config::{Config, MergedSettings};
 
     /// Enables the features that some keys depend on.
-    const BASE: &str = r#"server = true log_file = "/l" enable_syslog = true"#;
+    const BASE: &str =
+        r#"server = true log_file = "/l" enable_syslog = true backup { dir = "/b" }"#;
 
     #[test]
     fn setting_a_key_to_its_documented_default_changes_nothing() {

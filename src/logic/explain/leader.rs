@@ -158,6 +158,14 @@ impl Inquiry {
                 .and_then(|vitals| vitals.leader_since),
             self.now,
         );
+        if leader.vitals.as_ref().is_some_and(|it| it.lacks_space) {
+            let verdict = format!("{name} is the leader, but rejects writes: its disk is full.");
+            self.add(Severity::Critical, "writes-stalled", verdict.clone())
+                .advise("Free space there. Writes resume by themselves.");
+            self.conclude(Severity::Critical, verdict);
+            return None;
+        }
+
         let following = voting().filter(|server| {
             server.leader() == Some(leader.id) || server.is_only_far(Some(leader))
         });
@@ -371,6 +379,15 @@ impl Inquiry {
             )
             .about(name, "")
             .advise("Check its disk, its CPU and its link to the leader.");
+        }
+        if vitals.lacks_space {
+            self.add(
+                Severity::Warning,
+                "no-space",
+                format!("Server {name} has no space left for its log."),
+            )
+            .about(name, "")
+            .advise("Free space on the disk with data_dir, or grow it.");
         }
         if let Some(pending) = vitals.pending_fsync.filter(|pending| *pending > MAX_BEHIND) {
             self.add(

@@ -26,6 +26,7 @@ impl Inquiry {
         let gossip = self.members.get(&fold(name)).map(|member| member.status);
         self.judge_agents(agents);
         self.judge_flapping_nodes();
+        self.note_recent_start(agents);
         let Some(rows) = rows else {
             return self.explain_unlisted_node(name, gossip, others);
         };
@@ -104,6 +105,18 @@ impl Inquiry {
                 counted(rows.services.len(), "instance")
             ),
         );
+    }
+
+    /// Gossip never notices an agent that is restarted within seconds of each crash.
+    fn note_recent_start(&mut self, agents: &[AgentEvidence]) {
+        for AgentEvidence { node, vitals, .. } in agents {
+            if let Some(seconds) = vitals.uptime {
+                let summary = format!("The agent on {node} started {seconds} s ago.");
+                self.add(Severity::Ok, "recent-start", summary)
+                    .about(node, "")
+                    .advise("If nobody has restarted it, read its log: it may be in a crash loop.");
+            }
+        }
     }
 
     fn explain_unlisted_node(

@@ -10,7 +10,7 @@ const NO_ERROR: u8 = 0;
 const NAME_ERROR: u8 = 3;
 
 /// The words of a failed join that tell its cause, and that cause for a caller who may not read the agent's log.
-const JOIN_CAUSES: [(&str, &str, &str); 8] = [
+const JOIN_CAUSES: [(&str, &str, &str); 12] = [
     (
         "wrong datacenter",
         "its datacenter differs from that of the agents that it joins",
@@ -45,6 +45,26 @@ const JOIN_CAUSES: [(&str, &str, &str); 8] = [
         "decrypt",
         "the gossip keys differ",
         "Give it the cluster's gossip key.",
+    ),
+    (
+        "encryption is not configured",
+        "the cluster encrypts gossip, and it has no key",
+        "Give it the cluster's gossip key.",
+    ),
+    (
+        "failed to lookup address",
+        "the host name in its join address does not resolve",
+        "Correct retry_join, or this host's resolver.",
+    ),
+    (
+        "a frame of",
+        "its join address is not a gossip port",
+        "In retry_join, use the gossip port (8301 by default).",
+    ),
+    (
+        "closed by the other side",
+        "its join address closes the connection, as an RPC port does",
+        "In retry_join, use the gossip port (8301 by default). If it is that, read the other agent's log.",
     ),
     (
         "",

@@ -35,6 +35,9 @@ pub(crate) struct AgentVitals {
     pub lacks_rpc: bool,
     /// How often it has refuted a suspicion since its start.
     pub refutations: u64,
+    /// In seconds, if it has started recently.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub uptime: Option<u64>,
 }
 
 /// A registration that differs from its row in the catalog.
@@ -148,6 +151,8 @@ pub(crate) struct ServerVitals {
     pub lags: BTreeMap<String, u64>,
     pub fsync: Option<Duration>,
     pub pending_fsync: Option<Duration>,
+    /// Whether its log's disk is so full that it rejects writes.
+    pub lacks_space: bool,
     /// On the leader.
     pub budget: Option<crate::logic::budget::BudgetStatus>,
     /// On the leader: the servers that have just answered a heartbeat.

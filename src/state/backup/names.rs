@@ -41,6 +41,11 @@ pub(super) fn whole_millis(time: Timestamp) -> Timestamp {
 }
 
 impl BackupFile {
+    /// The time in its name, which is also in an archive's ID.
+    pub(crate) fn unix_millis(self) -> u64 {
+        self.time.as_unix_nanos() / NANOS_PER_MILLI
+    }
+
     pub(crate) fn archive(chain: ChainName, index: Index, time: Timestamp) -> BackupFile {
         BackupFile {
             kind: BackupFileKind::Archive,

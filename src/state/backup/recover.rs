@@ -139,6 +139,17 @@ pub fn recover<F: Read>(
     Ok(recovered)
 }
 
+/// Loads the archive that `name` stands for, and no other that was copied over it.
+fn load_archive(name: BackupFile, file: impl Read) -> Result<State, String> {
+    let reader = ArchiveReader::open(BufReader::new(file)).map_err(|error| error.to_string())?;
+
+    let id = &reader.meta().id;
+    if !id.ends_with(&format!("-{}", name.unix_millis())) {
+        return Err(format!("it holds another archive, with the ID {id:?}"));
+    }
+    reader.load().map_err(|error| error.to_string())
+}
+
 struct BackupReplay<O> {
     /// Of one cluster and epoch, by index.
     files: Vec<BackupFile>,
@@ -229,11 +240,7 @@ impl<F: Read, O: FnMut(&str) -> io::Result<F>> BackupReplay<O> {
 
         let loaded = (self.open)(&archive.to_string())
             .map_err(|error| error.to_string())
-            .and_then(|file| {
-                ArchiveReader::open(BufReader::new(file))
-                    .and_then(ArchiveReader::load)
-                    .map_err(|error| error.to_string())
-            });
+            .and_then(|file| load_archive(archive, file));
         let mut state = self.unless_damaged(archive, loaded)?;
 
         let added = state.add_replay_context(&context);
@@ -315,6 +322,10 @@ impl<F: Read, O: FnMut(&str) -> io::Result<F>> BackupReplay<O> {
 
         let last = position.file;
         match self.files.iter().find(|file| file.after > position.index) {
+            Some(next) if next.kind == BackupFileKind::Context => {
+                let archive = BackupFile::archive(next.chain, next.through, next.time);
+                format!("there is a gap between {last} and {archive}")
+            }
             Some(next) => format!("there is a gap between {last} and {next}"),
             None => format!("the backup ends with {last}"),
         }

@@ -12,6 +12,10 @@ use std::sync::Arc;
 
 /// The record of one command. New variants go at the end.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "one exists at a time, and nearly all are commands"
+)]
 pub(crate) enum BackupStep<'a> {
     Command(Cow<'a, Command>),
     /// A command for a table that archives omit, with what it did to the ACL tokens.

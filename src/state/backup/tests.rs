@@ -76,7 +76,8 @@ impl BackedUp {
     fn write_archive(&mut self) -> BackupFile {
         let file = BackupFile::archive(CHAIN, self.index(), second(self.log));
         let mut bytes = Cursor::new(Vec::new());
-        archive::write(&mut bytes, &self.state, Meta::new(1, 1, 0)).unwrap();
+        let meta = Meta::new(1, 1, file.unix_millis());
+        archive::write(&mut bytes, &self.state, meta).unwrap();
 
         self.files.insert(file.to_string(), bytes.into_inner());
         let context = encode_context(&file, &self.state);
@@ -277,6 +278,12 @@ fn an_earlier_archive_or_another_servers_log_makes_up_for_a_damaged_one() {
         (recovered.state.kv().len(), recovered.skipped.len()),
         (33, 2)
     );
+
+    let older = server.files[&archives[0].to_string()].clone();
+    server.files.insert(archives[1].to_string(), older);
+    let recovered = server.recover(RecoveryTarget::Index(33)).unwrap();
+    assert_eq!(recovered.state.kv().len(), 33);
+    assert!(recovered.skipped.concat().contains("another archive"));
 
     server.files.remove(&archives[0].to_string());
     let error = server.keys_at(RecoveryTarget::Index(33)).unwrap_err();

@@ -1,6 +1,7 @@
 //! The audit log, the requests in the agent's own log, and the authors of changes.
 
 use super::{Agent, LONG, ROOT, Site, client, server, string};
+use crate::http::{self, Request};
 use serde_json::{Value, json};
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -69,6 +70,7 @@ fn changes_and_denials_are_recorded_without_secrets_or_values() {
     let payloads = payloads(&agent, &dir, "app/last");
     let told = payloads.iter().map(|it| {
         assert_eq!(it["auth"]["accessor_id"], token.accessor, "{it}");
+        assert_eq!(string(&it["id"]).len(), 36, "{it}");
         assert!(
             string(&it["request"]["remote_addr"]).starts_with("127."),
             "{it}"
@@ -103,6 +105,39 @@ fn changes_and_denials_are_recorded_without_secrets_or_values() {
         .permissions()
         .mode();
     assert_eq!(mode & 0o777, 0o600);
+}
+
+#[test]
+fn a_login_to_the_web_ui_is_recorded_with_its_outcome_and_token() {
+    let site = Site::new("audit-ui");
+    let dir = site.folder.join("audit");
+    let agent = server(&site, &["-ui", &audit_flag(&dir, "")]);
+    let token = agent.token(r#"key_prefix "app/" { policy = "write" }"#);
+
+    for secret in ["11111111-2222-3333-4444-555555555555", &token.secret] {
+        let request = Request {
+            method: "POST".to_owned(),
+            headers: vec![("Sec-Fetch-Site".to_owned(), "same-origin".to_owned())],
+            body: Some(format!("token={secret}").into()),
+            ..Request::get("/ui/@login", LONG)
+        };
+        http::call(&agent.http, &request).expect("an answer");
+    }
+    agent.ask(ROOT, &format!("DELETE /v1/acl/token/{}", token.secret), "");
+    agent.ask(ROOT, "PUT /v1/kv/last", "");
+
+    let mut logins = payloads(&agent, &dir, "kv/last");
+    logins.retain(|it| it["request"]["endpoint"] == "/ui/@login");
+    let told = logins
+        .iter()
+        .map(|it| json!([it["outcome"], it["auth"]["accessor_id"]]));
+    assert_eq!(
+        Vec::from_iter(told),
+        [json!(["denied", ""]), json!(["success", token.accessor])]
+    );
+
+    let logs = audit_files(&dir).concat() + &agent.said();
+    assert!(!logs.contains(&token.secret));
 }
 
 #[test]

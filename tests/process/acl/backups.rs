@@ -172,7 +172,19 @@ fn the_history_and_an_archive_restore_a_prefix_with_its_ttls() {
             [refreshed("app/lease"), refreshed("app/plain")],
             [true, false]
         );
+
+        // Only the TTL differs.
+        agent.write(ROOT, "app/plain?ttl=1h", "1");
+        agent.prints(ROOT, "kv restore -yes", &[&source, "app/"]);
+        assert!(!refreshed("app/plain"));
     }
+
+    let token = agent.token(r#"key "app/plain" { policy = "write" }"#);
+    agent.must(ROOT, "DELETE /v1/kv/?recurse", &Value::Null);
+    let source = format!("-index={index}");
+    let (code, ..) = agent.run(&token.secret, "kv restore -yes", &[&source, "app/"]);
+    assert_eq!(agent.keys("app/"), ["app/plain:1"]);
+    assert_eq!(code, 1, "a key that ACLs hide is missing");
 }
 
 #[test]
@@ -299,6 +311,7 @@ fn a_lost_directory_delays_no_write_and_is_reported_until_it_is_back() {
     agent.until("doctor is content", || {
         !agent.run(ROOT, "doctor", &[]).1.contains("cannot write")
     });
+    assert!(agent.said().contains("files have disappeared"));
     assert!(text(&agent.ask(ROOT, "GET /v1/agent/metrics", "").body).contains("backup.age"));
 }
 

@@ -8,7 +8,8 @@ use serde_json::{Value, json};
 
 /// The routes that need no permission begin with one of these.
 const OPEN: &str = "status/ catalog/datacenters coordinate/datacenters agent/version acl/bootstrap acl/log acl/replication \
-    internal/acl/authorize agent/connect/ connect/ca/roots connect/intentions discovery-chain/ config/ explain/leader";
+    internal/acl/authorize agent/connect/ connect/ca/roots connect/intentions discovery-chain/ config/ explain/leader \
+    explain/timeline";
 /// Routes that an agent serves locally, or only with its own ACLs enabled.
 const OF_THE_AGENT: &str = "agent/ acl/ event/ explain/ config connect/ operator/keyring";
 const UNUSED_ID: &str = "11111111-2222-3333-4444-555555555555";

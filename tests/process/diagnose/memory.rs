@@ -153,6 +153,32 @@ fn a_name_is_ok_only_if_a_real_query_gets_an_address() {
 }
 
 #[test]
+fn a_name_resolves_if_only_the_first_recursor_is_silent() {
+    let site = Site::new("explain-second-recursor");
+    let [silent, working] = [8, 9].map(|host| UdpSocket::bind((site.address(host), 0)).unwrap());
+    let flags = [&silent, &working].map(|it| format!("-recursor={}", it.local_addr().unwrap()));
+    let agent = lone(&site, &[&flags[0], &flags[1]]);
+
+    std::thread::spawn(move || {
+        const HEADER_BYTES: usize = 12;
+        const A_RECORD: [u8; 16] = [0xC0, 12, 0, 1, 0, 1, 0, 0, 0, 9, 0, 4, 192, 0, 2, 1];
+
+        let mut query = [0; 512];
+        while let Ok((_, from)) = working.recv_from(&mut query) {
+            let name = query[HEADER_BYTES..].iter().position(|it| *it == 0);
+            let question = &query[HEADER_BYTES..][..name.unwrap() + 5];
+            let counts = [0x81, 0x80, 0, 1, 0, 1, 0, 0, 0, 0];
+            let response = [&query[..2], &counts, question, &A_RECORD].concat();
+            working.send_to(&response, from).unwrap();
+        }
+    });
+    agent.says(
+        "explain dns outside.test",
+        &["resolves through the recursors"],
+    );
+}
+
+#[test]
 fn servers_that_lost_their_disks_are_not_called_unreachable() {
     let mut cluster = Cluster::formed("explain-new-ids");
     cluster.servers[1..]

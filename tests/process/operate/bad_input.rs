@@ -160,10 +160,13 @@ fn a_refusal_names_the_permission_and_how_to_give_a_token() {
         | "kv export"
         | "migrate check"
         | "services lint"
+        | "timeline"
         | "top" => code == Some(0),
         "catalog nodes" | "catalog services" => {
             code == Some(0) && message.contains("check the token")
         }
+        // The archive has no key with that prefix.
+        "kv restore" => code == Some(0) && message.contains("Check the prefix, and the token"),
         "doctor" => code == Some(3) && message.contains("operator:read"),
         "members" => code == Some(2) && message.contains("node:read"),
         "rtt" | "services history" => code == Some(1) && message.contains("node:read"),

@@ -23,6 +23,7 @@ const DIAL_ROUND_TRIPS: u32 = 3;
 /// More never fit into a response.
 const MAX_ROWS: usize = 24;
 const MAX_INCIDENTS: usize = 3;
+const RECENT_START: Duration = Duration::from_secs(60);
 
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -262,8 +263,10 @@ impl<R: Runtime> Agent<R> {
             incident.detail.clear();
         }
 
+        let uptime = R::now().since(self.0.started);
         AgentVitals {
             incidents,
+            uptime: (uptime < RECENT_START).then_some(uptime.as_secs()),
             lacks_rpc: self.lacks_rpc(),
             refutations: self.lan().stats().refutations,
             expiry: [tls.expires(), tls.ca_expires()],

@@ -15,8 +15,8 @@ use std::time::Duration;
 
 /// In a larger pool, only the most suspicious members are dialled.
 const MAX_DIALLED: usize = 32;
-/// Longer than a recursor gets by default.
-const DNS_TIMEOUT: Duration = Duration::from_secs(3);
+const MIN_DNS_TIMEOUT: Duration = Duration::from_secs(3);
+const MAX_DNS_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl<R: Runtime> Agent<R> {
     /// Dials the addresses that members advertise. That tells a blocked UDP port from an address that leads nowhere,
@@ -88,6 +88,15 @@ impl<R: Runtime> Collector<'_, R> {
         !self.agent.0.reloaded.load().dns.recursors.is_empty()
     }
 
+    /// Long enough for the agent to try each of its recursors.
+    fn dns_timeout(&self) -> Duration {
+        let config = self.agent.0.reloaded.load();
+        let recursors = config.dns.recursors.len() as u32;
+        let all = config.dns.recursor_timeout.saturating_mul(recursors);
+        all.saturating_add(Duration::from_secs(1))
+            .clamp(MIN_DNS_TIMEOUT, MAX_DNS_TIMEOUT)
+    }
+
     /// A query within the domain, and one outside it if there are recursors.
     pub(super) async fn probe_own_dns(&self) -> Option<(DnsProbe, Option<DnsProbe>)> {
         let servers = format!("{SERVERS}.service.{}", self.inquiry.domain);
@@ -109,13 +118,14 @@ impl<R: Runtime> Collector<'_, R> {
             _ => {}
         }
 
+        let limit = self.dns_timeout();
         let mut probe = None;
         for kind in types {
-            let asked = Box::pin(query_dns::<R>(address, name, kind, DNS_TIMEOUT));
-            let answer = match timeout::<R, _>(DNS_TIMEOUT, asked).await {
+            let asked = Box::pin(query_dns::<R>(address, name, kind, limit));
+            let answer = match timeout::<R, _>(limit, asked).await {
                 Ok(Ok((code, has_records))) => DnsProbe::Answered { code, has_records },
                 Ok(Err(why)) => DnsProbe::Silent(why),
-                Err(_) => DnsProbe::Silent(format!("within {DNS_TIMEOUT:?}")),
+                Err(_) => DnsProbe::Silent(format!("within {limit:?}")),
             };
 
             let is_empty = answer

@@ -461,6 +461,7 @@ impl<R: Runtime> Agent<R> {
         ServerVitals {
             load: self.load_counters(metrics),
             pending_fsync: raft.pending_fsync(),
+            lacks_space: raft.space() == crate::raft::DiskSpace::Short,
             budget: self.router().budget_status(),
             incidents: self.0.incidents.reports(),
             upgrade: Some(self.router().upgrade_status(raft)),

@@ -88,9 +88,10 @@ async fn over_udp<R: Runtime>(
     socket.connect(to).await?;
     let mut buf = vec![0; MAX_MESSAGE_BYTES];
     let (mut edns, mut tries) = (EdnsUse::Offered, 0);
+    // A repetition keeps the ID, so that a slow response to an earlier attempt counts.
+    let mut id = R::random() as u16;
     loop {
         tries += 1;
-        let id = R::random() as u16;
         socket.send_to(&query(id, question, edns), to).await?;
         let hearing = hear(&socket, id, question, &mut buf);
         // The last attempt runs until the check's timeout.
@@ -105,7 +106,7 @@ async fn over_udp<R: Runtime>(
                 code: FORMERR | NOTIMP,
                 ..
             })) if edns == EdnsUse::Offered => {
-                (edns, tries) = (EdnsUse::Unused, 0);
+                (edns, tries, id) = (EdnsUse::Unused, 0, R::random() as u16);
             }
             Ok(received) => return received,
             Err(_) => {}

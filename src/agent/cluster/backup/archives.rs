@@ -6,7 +6,7 @@ use crate::raft::peers_file::epoch_of;
 use crate::runtime::{Runtime, sleep};
 use crate::state::State;
 use crate::state::backup::{BackupFile, BackupRetention, ChainName, expired_files};
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::sync::MutexGuard;
 
@@ -157,7 +157,8 @@ impl<R: Runtime> ContinuousBackup<R> {
         chain: ChainName,
         verified: Option<BackupFile>,
     ) -> io::Result<()> {
-        let mut files = directory.list().await?.finished;
+        let listing = directory.list().await?;
+        let mut files = listing.finished;
         files.retain(|file| file.cluster() == chain.cluster);
 
         let is_usable = |it: &&BackupFile| {
@@ -177,6 +178,15 @@ impl<R: Runtime> ContinuousBackup<R> {
         let expired = expired_files(&directory.sizes(files).await?, chain, retention, R::wall());
         if !expired.is_empty() && verified != Some(newest) {
             directory.verify(newest).await?;
+        }
+
+        let unshipped = BTreeSet::from_iter(listing.unshipped);
+        let files = expired.iter().filter(|it| unshipped.contains(*it)).count();
+        if files > 0 {
+            tracing::error!(
+                files,
+                "backup: removing expired files that were never shipped"
+            );
         }
         directory.remove(expired).await
     }

@@ -1,6 +1,5 @@
 //! The files in `backup.dir`. Every operation runs off the tasks that serve requests, because the directory may hang.
 
-use crate::model::Timestamp;
 use crate::runtime::{Disk, DiskFile, FileCursor, Runtime};
 use crate::state::State;
 use crate::state::archive::{self, ArchiveReader, Meta, Tally};
@@ -109,7 +108,7 @@ impl<R: Runtime> BackupDirectory<R> {
             move |out: OpenFile<R>| out.write_at(0, &encode_context(&file, &of_context));
         self.place(file.context(), write_context).await?;
 
-        let meta = Meta::new(state.last_change(), term, unix_millis(file.time));
+        let meta = Meta::new(state.last_change(), term, file.unix_millis());
         let write = move |out| archive::write(FileCursor::start(out), &state, meta).map(drop);
         let placed = self.place(file, write).await;
         if placed.is_err() {
@@ -219,8 +218,4 @@ fn verify_archive<F: DiskFile>(file: Arc<F>) -> io::Result<()> {
 
 fn naming(file: BackupFile, error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("{file}: {error}"))
-}
-
-fn unix_millis(time: Timestamp) -> u64 {
-    time.as_unix_nanos() / 1_000_000
 }

@@ -54,12 +54,34 @@ impl BackupTask {
 struct BackupProgress {
     /// Of this server's files, as last listed.
     windows: Vec<RecoveryWindow>,
+    /// The times that the files had covered when they all disappeared.
+    lost: Option<(Timestamp, Timestamp)>,
     unshipped: usize,
     /// The bytes of log since the last archive.
     log_bytes: u64,
     failures: BTreeMap<BackupTask, u64>,
     /// Of the tasks whose last round failed.
     errors: BTreeMap<BackupTask, String>,
+}
+
+impl BackupProgress {
+    /// Retention never removes the newest archive, so a directory without one was emptied, replaced or unmounted.
+    fn notice_loss(&mut self, before: &[RecoveryWindow]) {
+        match (self.windows.first(), before.first().zip(before.last())) {
+            (None, Some((first, last))) => {
+                self.lost = Some((first.first_time, last.last_time));
+                tracing::warn!(
+                    from = first.first_time.rfc3339(),
+                    to = last.last_time.rfc3339(),
+                    "backup: this server's files have disappeared; starting a new chain"
+                );
+            }
+            (Some(oldest), _) => {
+                self.lost.take_if(|(from, _)| oldest.first_time <= *from);
+            }
+            (None, None) => {}
+        }
+    }
 }
 
 pub(crate) struct ContinuousBackup<R: Runtime> {
@@ -80,7 +102,7 @@ pub(crate) struct ContinuousBackup<R: Runtime> {
 
 /// Fails if the directory can never take a file. One that is full or hangs may recover.
 pub(crate) async fn check_backup_dir<R: Runtime>(settings: &BackupSettings) -> io::Result<()> {
-    use io::ErrorKind::{AlreadyExists, NotADirectory, PermissionDenied};
+    use io::ErrorKind::{AlreadyExists, NotADirectory, PermissionDenied, ReadOnlyFilesystem};
 
     let probe = async {
         let directory = BackupDirectory::<R>::open(settings.dir.clone(), false).await?;
@@ -90,7 +112,7 @@ pub(crate) async fn check_backup_dir<R: Runtime>(settings: &BackupSettings) -> i
         Ok(Err(error))
             if matches!(
                 error.kind(),
-                PermissionDenied | NotADirectory | AlreadyExists
+                PermissionDenied | ReadOnlyFilesystem | NotADirectory | AlreadyExists
             ) =>
         {
             Err(error)
@@ -176,6 +198,7 @@ impl<R: Runtime> ContinuousBackup<R> {
         let mut progress = self.progress();
         progress.unshipped = listing.unshipped.iter().filter(is_own).count();
         let before = std::mem::replace(&mut progress.windows, windows);
+        progress.notice_loss(&before);
         if let [.., earlier, last] = &progress.windows[..]
             && last.has_gap_after(earlier)
             && before
@@ -221,7 +244,7 @@ impl<R: Runtime> ContinuousBackup<R> {
         *progress.failures.entry(task).or_default() += 1;
         if progress.errors.insert(task, error.clone()).is_none() {
             let dir = self.settings.dir.display();
-            tracing::error!(task = task.as_str(), %dir, error, "backup: failed; retrying");
+            tracing::warn!(task = task.as_str(), %dir, error, "backup: failed; retrying");
         }
     }
 
@@ -236,7 +259,11 @@ impl<R: Runtime> ContinuousBackup<R> {
             .windows
             .windows(2)
             .filter(|it| it[1].has_gap_after(&it[0]));
-        let gaps = Vec::from_iter(gaps.map(|it| (it[0].last_time, it[1].first_time)));
+        let gaps = gaps.map(|it| (it[0].last_time, it[1].first_time));
+        let lost = progress
+            .lost
+            .filter(|(_, to)| R::wall().since(*to) < self.settings.retain);
+        let gaps = Vec::from_iter(lost.into_iter().chain(gaps));
         let error_of = |task| progress.errors.get(&task).cloned();
 
         BackupVitals {

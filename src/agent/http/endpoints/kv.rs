@@ -158,10 +158,10 @@ pub(super) async fn list<R: Runtime, B: Backend>(
         return Ok(reply::empty(StatusCode::NOT_FOUND));
     }
 
-    let shape = if call.params.has("at") {
-        past_entry
+    let shape = if call.params.has("at") || call.params.has("with-ttl") {
+        entry_with_ttl
     } else {
-        present_entry
+        plain_entry
     };
     let reply = call.write_list::<R>(rows.clone(), move |rows, context| match rows {
         Rows::Entries(entries) => Some(to_vec(
@@ -177,11 +177,11 @@ pub(super) async fn list<R: Runtime, B: Backend>(
     reply.await
 }
 
-fn present_entry(entry: &Entry) -> EntryShape<'_> {
+fn plain_entry(entry: &Entry) -> EntryShape<'_> {
     EntryShape::from(entry)
 }
 
-fn past_entry(entry: &Entry) -> EntryShape<'_> {
+fn entry_with_ttl(entry: &Entry) -> EntryShape<'_> {
     EntryShape::with_ttl(entry)
 }
 

@@ -11,13 +11,14 @@ mod shared_logins;
 
 pub(super) use host::answer;
 
+use super::audit::WebActor;
 use super::authorize::header_token;
 use super::browser::{self, header};
 use super::reply::{self, HttpReply};
 use crate::agent::support::shared_work::SideThreads;
 use crate::api::ApiError;
 use crate::api::params::Params;
-use crate::model::Secret;
+use crate::model::{Requester, Secret};
 use crate::runtime::Runtime;
 use crate::ui::{ASSETS, LoginLapse, UiRequest, UiResponse, UiSite, assets_version};
 use host::WebHost;
@@ -238,29 +239,35 @@ async fn route(
                 .collect(),
         );
     }
-    Ok(
-        match needs::Fetcher::new(visitor.clone(), false)
-            .respond(Arc::new(request))
-            .await?
-        {
-            UiResponse::Page(status, html) => {
-                let mut reply = reply::of_type("text/html; charset=utf-8", html.into());
-                *reply.status_mut() = StatusCode::from_u16(status).unwrap_or_default();
-                reply
-            }
-            UiResponse::Redirect(to) => see_other(&to),
-            UiResponse::Download(value) => with_header(
-                reply::of_type("application/octet-stream", value.into()),
-                "content-disposition",
-                "attachment",
-            ),
-            UiResponse::Login(token, to) => {
-                let cookie = visitor.replace_login(token).await?;
-                let header = set_cookie(&ui.cookie_name(), cookie.as_ref(), is_secure);
-                with_header(see_other(&to), "set-cookie", &header)
-            }
-        },
-    )
+
+    let fetcher = needs::Fetcher::new(visitor.clone(), false);
+    let response = fetcher.respond(Arc::new(request)).await?;
+    let actor = match &response {
+        UiResponse::Login(Some(token), _) => WebActor::Known(Requester::Token(token.clone())),
+        UiResponse::Page(..) if path == "@login" => WebActor::RefusedLogin,
+        _ => WebActor::Known(Requester::from(visitor.token.clone())),
+    };
+
+    let mut reply = match response {
+        UiResponse::Page(status, html) => {
+            let mut reply = reply::of_type("text/html; charset=utf-8", html.into());
+            *reply.status_mut() = StatusCode::from_u16(status).unwrap_or_default();
+            reply
+        }
+        UiResponse::Redirect(to) => see_other(&to),
+        UiResponse::Download(value) => with_header(
+            reply::of_type("application/octet-stream", value.into()),
+            "content-disposition",
+            "attachment",
+        ),
+        UiResponse::Login(token, to) => {
+            let cookie = visitor.replace_login(token).await?;
+            let header = set_cookie(&ui.cookie_name(), cookie.as_ref(), is_secure);
+            with_header(see_other(&to), "set-cookie", &header)
+        }
+    };
+    reply.extensions_mut().insert(actor);
+    Ok(reply)
 }
 
 /// Sets or clears the cookie. It has no `Path`: only the browser knows a reverse proxy's.
