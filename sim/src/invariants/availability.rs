@@ -165,9 +165,11 @@ impl Availability {
     }
 
     /// Until when an attempt of a request that lasted `time` may arrive. An agent repeats a request that a cut link
-    /// holds up, and TCP still delivers the first attempt once the link is back.
+    /// holds up, after a second or as soon as there is a new leader. TCP still delivers the first attempt once the
+    /// link is back.
     pub(crate) fn last_arrival(&self, time: &Range<Nanos>) -> Nanos {
-        let was_repeated = time.end - time.start >= SECOND;
+        let has_new_leader = self.raft_changes.iter().any(|at| time.contains(at));
+        let was_repeated = has_new_leader || time.end - time.start >= SECOND;
         if !was_repeated {
             return time.end;
         }
@@ -450,6 +452,16 @@ mod tests {
             world.is_steady(CLIENT, &time),
             world.is_prompt(CLIENT, &time),
         ]
+    }
+
+    #[test]
+    fn only_a_repeated_request_may_arrive_after_its_response() {
+        let mut world = world(&[Impairment::cut(HostId(1), CLIENT)]);
+        let request = 30 * SECOND..30 * SECOND + SECOND / 2;
+        assert_eq!(world.last_arrival(&request), request.end);
+
+        world.raft_changes.push(request.start + 1);
+        assert_eq!(world.last_arrival(&request), 70 * SECOND);
     }
 
     #[test]
