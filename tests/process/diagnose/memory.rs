@@ -153,6 +153,19 @@ fn a_name_is_ok_only_if_a_real_query_gets_an_address() {
 }
 
 #[test]
+fn a_restart_that_gossip_has_missed_is_noted() {
+    let site = Site::new("explain-restart");
+    let mut agent = lone(&site, &[]);
+
+    agent.kill();
+    agent.start();
+    agent.says(
+        "explain node n1",
+        &["The agent on n1 started", "crash loop"],
+    );
+}
+
+#[test]
 fn a_name_resolves_if_only_the_first_recursor_is_silent() {
     let site = Site::new("explain-second-recursor");
     let [silent, working] = [8, 9].map(|host| UdpSocket::bind((site.address(host), 0)).unwrap());

@@ -120,6 +120,7 @@ fn an_explanation_is_the_same_with_and_without_hidden_rows() {
         "dns/n3.node.consul",
         "cluster",
     ];
+    let is_uptime = |finding: &Value| finding["Code"] == "recent-start";
     let explained = || {
         subjects.map(|subject| {
             let mut all = server.must(&token, &format!("GET /v1/explain/{subject}"), &Value::Null);
@@ -127,7 +128,7 @@ fn an_explanation_is_the_same_with_and_without_hidden_rows() {
             all["Findings"]
                 .as_array_mut()
                 .expect("a list")
-                .retain(|finding| finding["Code"] != "slow-disk");
+                .retain(|finding| finding["Code"] != "slow-disk" && !is_uptime(finding));
             [
                 if subject == "cluster" {
                     "Status"
