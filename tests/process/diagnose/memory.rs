@@ -10,10 +10,14 @@ use std::net::UdpSocket;
 #[test]
 fn the_journal_outlives_elections_and_restarts() {
     let mut cluster = Cluster::formed("journal");
+
+    // An agent syncs a change after it has responded.
     cluster.other.runs("web-1", &Value::Null);
+    cluster.client.says("catalog services", &["web"]);
     cluster
         .other
         .must("", "PUT /v1/agent/service/deregister/web-1", &Value::Null);
+    cluster.client.says("timeline", &["was deregistered"]);
     cluster.other.kill();
     let events = [
         "became the leader",
@@ -52,6 +56,7 @@ fn a_vanished_instance_is_explained_with_the_reason() {
     let mut agent = lone(&site, &[]);
 
     agent.runs("web-1", &Value::Null);
+    agent.says("catalog services", &["web"]);
     agent.must("", "PUT /v1/agent/service/deregister/web-1", &Value::Null);
     agent.says(
         "explain service web",

@@ -115,9 +115,8 @@ pub(super) async fn answer<R: Runtime, B: Backend>(
     body: ApiBody,
 ) -> Result<HttpReply, ApiError> {
     match endpoint {
-        // The hottest endpoint is not boxed.
-        Endpoint::Kv => kv::answer::<R, B>(call, body).await,
         // A blocking query keeps its future for minutes, so each of these gets its own box, sized for it alone.
+        Endpoint::Kv => Box::pin(kv::answer::<R, B>(call, body)).await,
         Endpoint::Catalog(one) => Box::pin(catalog::answer::<R, B>(one, call, body)).await,
         Endpoint::Health(one) => Box::pin(health::answer::<R, B>(one, call)).await,
         other => Box::pin(answer_other::<R, B>(other, call, body)).await,
