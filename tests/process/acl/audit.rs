@@ -155,8 +155,14 @@ fn it_rotates_and_a_sink_that_cannot_be_written_refuses_the_start() {
     for number in 0..20 {
         agent.must(ROOT, &format!("PUT /v1/kv/key-{number}"), &json!(1));
     }
-    let kept = payloads(&agent, &dir, "key-19").len();
-    assert!(audit_files(&dir).len() == 3 && kept < 10, "{kept}");
+    payloads(&agent, &dir, "key-19");
+
+    // A file below the limit takes one more batch, which ends with the line that passes the limit.
+    let files = audit_files(&dir);
+    let line = files.concat().lines().map(str::len).max().unwrap() + 1;
+    assert_eq!(files.len(), 3);
+    assert!(files.iter().all(|file| file.len() < 2 * 1_000 + line));
+    assert!(!files.concat().contains("key-0"));
 
     let below_a_file = dir.join("audit.json").join("below");
     let mut refused = site.agent(2, &[&audit_flag(&below_a_file, "")]).started();
