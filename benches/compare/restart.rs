@@ -4,7 +4,6 @@ use crate::agent::{Agent, first_number, wait_until};
 use crate::row;
 use serde_json::{Value, json};
 use std::fs;
-use std::process::{Command, Stdio};
 
 const PER_NODE: usize = 10;
 const SERVICES: usize = 1_000;
@@ -41,22 +40,9 @@ pub fn restart() {
             .any(|name| name.ends_with(".snapshot") && name > format!("{index:020}"))
     });
     let snapshot = idle_seconds(&server) - archived;
-    let line = fs::read_to_string(format!("/proc/{}/cmdline", server.process.id()))
-        .expect("a running agent");
-    let words: Vec<&str> = line.split_terminator('\0').collect();
-    server
-        .process
-        .kill()
-        .and_then(|()| server.process.wait())
-        .expect("our own child");
-    server.process = Command::new(words[0])
-        .args(&words[1..])
-        .stdout(Stdio::null())
-        .spawn()
-        .expect("the binary runs");
-    wait_until("the server listens", || {
-        std::net::TcpStream::connect(crate::http_address(&server)).is_ok()
-    });
+    server.kill();
+    server.restart();
+    wait_until("the server listens", || server.is_listening());
     assert!(
         server
             .connect()

@@ -17,6 +17,7 @@ pub struct Agent {
     pub process: Child,
     pub address: String,
     pub folder: PathBuf,
+    command: Command,
 }
 
 /// An agent's resource usage and work counters since its start.
@@ -85,10 +86,9 @@ impl Agent {
                 .expect("the binary runs"),
             address,
             folder,
+            command,
         };
-        wait_until("the agent listens", || {
-            TcpStream::connect((agent.address.as_str(), 8500)).is_ok()
-        });
+        wait_until("the agent listens", || agent.is_listening());
         wait_until("the agent takes writes", || {
             agent
                 .connect()
@@ -101,6 +101,20 @@ impl Agent {
             agent.connect().get(&checks).length > 3
         });
         agent
+    }
+
+    pub fn is_listening(&self) -> bool {
+        TcpStream::connect((self.address.as_str(), 8500)).is_ok()
+    }
+
+    pub fn kill(&mut self) {
+        let _ = (self.process.kill(), self.process.wait());
+    }
+
+    /// Starts it again with the same flags, and does not wait for it.
+    #[allow(dead_code, reason = "the growth tables restart nothing")]
+    pub fn restart(&mut self) {
+        self.process = self.command.spawn().expect("the binary runs");
     }
 
     pub fn connect(&self) -> Connection {
@@ -165,19 +179,30 @@ impl Agent {
             .collect()
     }
 
-    fn counts(&self) -> Usage {
+    /// The gauge whose name ends with `name`.
+    #[allow(dead_code, reason = "the growth tables read several at once")]
+    pub fn gauge(&self, name: &str) -> Option<f64> {
+        self.gauges()(name)
+    }
+
+    /// Reads the metrics once, and returns a lookup in them.
+    fn gauges(&self) -> impl Fn(&str) -> Option<f64> {
         let metrics: Value =
             serde_json::from_slice(&self.connect().get("/v1/agent/metrics").body).expect("JSON");
-        let gauge = |name: &str| {
+
+        move |name: &str| {
             let mut gauges = metrics["Gauges"].as_array().into_iter().flatten();
-            gauges
-                .find(|gauge| {
-                    gauge["Name"]
-                        .as_str()
-                        .is_some_and(|full| full.ends_with(name))
-                })
-                .and_then(|gauge| gauge["Value"].as_f64())
-        };
+            let has_name = |gauge: &&Value| {
+                gauge["Name"]
+                    .as_str()
+                    .is_some_and(|full| full.ends_with(name))
+            };
+            gauges.find(has_name)?["Value"].as_f64()
+        }
+    }
+
+    fn counts(&self) -> Usage {
+        let gauge = self.gauges();
         let [rows, bytes] = ["work.rows_visited", "work.bytes_encoded"]
             .map(|name| gauge(name).expect("agents count their work"));
         Usage {
@@ -217,11 +242,8 @@ impl Agent {
 
 impl Drop for Agent {
     fn drop(&mut self) {
-        let _ = (
-            self.process.kill(),
-            self.process.wait(),
-            fs::remove_dir_all(&self.folder),
-        );
+        self.kill();
+        let _ = fs::remove_dir_all(&self.folder);
     }
 }
 

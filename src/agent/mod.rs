@@ -29,7 +29,7 @@ pub use assembly::{
     certificates::read_certificates, check_start::check_start, reload::ReloadError, start::start,
 };
 pub(crate) use cluster::migration::{ConsulClient, Rehearsal};
-pub use production::run_production;
+pub use production::{LightAgent, run_production};
 pub(crate) use production::{LogOutputs, run_with_outputs};
 pub(crate) use support::data_dir::refuse_consul_server;
 pub use support::data_dir::{DataDirError, LAYOUT_FILE};

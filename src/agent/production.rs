@@ -3,6 +3,7 @@
 mod audit_files;
 mod auto_reload;
 mod exit;
+mod light_agent;
 mod log_file;
 mod log_outputs;
 mod log_queue;
@@ -10,6 +11,7 @@ mod statsd;
 mod syslog;
 mod systemd;
 
+pub use light_agent::LightAgent;
 pub(crate) use log_outputs::LogOutputs;
 
 use crate::agent::assembly::certificates::read_certificates;

@@ -165,6 +165,17 @@ pub enum GossipInput {
     SetCluster(u64),
     /// Leave the pool, forget its members, and belong to this cluster, or to the next one that is joined.
     SwitchCluster(Option<u64>),
+    /// Like [`GossipInput::Ask`], but sent to each of `members` and to nobody else.
+    AskDirectly {
+        /// Echoed in the responses.
+        ticket: u64,
+        /// Random, unique query ID.
+        id: u128,
+        /// The query and its filters.
+        ask: QuestionSpec,
+        /// Those that are not live members are skipped.
+        members: Vec<NodeName>,
+    },
 }
 
 /// An action for the driver, or a notification for the agent.

@@ -43,6 +43,19 @@ pub enum KeyringChange {
     Remove(GossipKey),
 }
 
+impl KeyringChange {
+    /// Whether applying this change after `other` takes back what `other` did.
+    pub(crate) fn undoes(&self, other: &KeyringChange) -> bool {
+        use KeyringChange::{Install, Remove, Use};
+
+        match (self, other) {
+            (Use(key), Use(other)) => key != other,
+            (Install(key), Remove(other)) | (Remove(key), Install(other)) => key == other,
+            _ => false,
+        }
+    }
+}
+
 /// Why a keyring change was rejected. The messages follow Consul's.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum KeyringError {

@@ -74,6 +74,8 @@ pub struct Gossip {
     pub(super) query_clock: Lamport,
     pub(super) events: RecentEvents<ReceivedEvent>,
     pub(super) questions: RecentEvents<()>,
+    /// The IDs of the last direct queries, oldest first.
+    pub(super) direct_questions: VecDeque<u128>,
     /// Events waiting for causal delivery.
     pub(super) order: CausalOrder,
     pub(super) asked: OwnQueries,
@@ -143,6 +145,7 @@ impl Gossip {
             query_clock: Lamport::of(setup.clocks.questions),
             events: RecentEvents::above(reported.events),
             questions: RecentEvents::above(reported.questions),
+            direct_questions: VecDeque::new(),
             order: CausalOrder::default(),
             asked: OwnQueries::default(),
             vivaldi: Vivaldi::new(super::hash::mix(setup.seed)),
@@ -179,7 +182,7 @@ impl Gossip {
     ) {
         for (profile, incarnation) in members {
             if self.table.find(&profile.name).is_none() && self.vet(&profile).is_ok() {
-                self.place(
+                let _skipped_if_full = self.place(
                     profile,
                     incarnation,
                     LastingCondition::Here,
@@ -342,6 +345,7 @@ impl Gossip {
         self.relays_due(now);
         self.suspicions_due(now);
         self.claimants_due(now);
+        self.direct_queries_due(now);
         self.finish_queries(now);
         self.order_due(now);
         if self.timers.spread.is_some_and(|at| at <= now) {
@@ -398,6 +402,14 @@ impl Machine for Gossip {
             GossipInput::SetTags { tags } => self.set_tags(now, tags),
             GossipInput::Fire { event } => self.fire(now, event),
             GossipInput::Ask { ticket, id, ask } => self.start_query(now, ticket, id, ask),
+            GossipInput::AskDirectly {
+                ticket,
+                id,
+                ask,
+                members,
+            } => {
+                self.start_direct_query(now, ticket, id, ask, members);
+            }
             GossipInput::Say { question, word } => self.say(&question, word),
             GossipInput::SetCluster(cluster) => self.set_cluster(now, cluster),
             GossipInput::SwitchCluster(cluster) => self.switch_cluster(now, cluster),

@@ -377,6 +377,23 @@ pub enum JoinRefusal {
     /// See [`IdentityConflict`].
     #[error(transparent)]
     Conflict(#[from] IdentityConflict),
+    /// The table has no departed member that could make room.
+    #[error(
+        "Member '{name}' is refused: the pool has {} members, its limit; start another datacenter",
+        super::MAX_MEMBERS
+    )]
+    Full {
+        /// The refused node.
+        name: NodeName,
+    },
+    /// Syncs could not tell it from another member.
+    #[error(
+        "Member '{name}' is refused: its name has the same 64-bit hash as another member's; rename it"
+    )]
+    NameHash {
+        /// The refused node.
+        name: NodeName,
+    },
 }
 
 #[cfg(test)]

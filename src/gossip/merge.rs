@@ -23,13 +23,21 @@ use super::machine::{Gossip, GossipOutput};
 use super::member::{EventKind, IdentityConflict, JoinRefusal, MemberEvent, Profile, Versions};
 use super::packet::{Alive, Claim, ClaimKind, Rumor};
 use super::suspicion::{Confirmation, Suspicion, shortest};
-use super::table::{LeaveIntent, Liveness, SlotId};
+use super::table::{AdmissionError, LeaveIntent, Liveness, SlotId};
 use crate::model::simulation::{if_planted, is_planted};
 use crate::model::{Instant, NodeName};
 use rand::RngExt;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
+
+/// Whether a newly admitted member is broadcast.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Announcement {
+    Broadcast,
+    /// It is one of so many that they must be a pool's established members.
+    Skip,
+}
 
 impl Gossip {
     /// Handles one gossip message. If it is stale, `from` is sent a correction.
@@ -53,6 +61,16 @@ impl Gossip {
         alive: Alive,
         from: Option<SocketAddr>,
     ) -> Result<(), JoinRefusal> {
+        self.merge_alive(now, alive, from, Announcement::Broadcast)
+    }
+
+    pub(super) fn merge_alive(
+        &mut self,
+        now: Instant,
+        alive: Alive,
+        from: Option<SocketAddr>,
+        announcement: Announcement,
+    ) -> Result<(), JoinRefusal> {
         let cluster = alive.profile.cluster();
         match self.table.find(&alive.profile.name) {
             // An echo of our own message, or another node using our name.
@@ -63,7 +81,7 @@ impl Gossip {
             }
             None => {
                 self.vet(&alive.profile)?;
-                self.admit(now, alive)
+                self.admit(now, alive, announcement)
             }
         }?;
 
@@ -124,7 +142,12 @@ impl Gossip {
         }
     }
 
-    fn admit(&mut self, now: Instant, alive: Alive) -> Result<(), JoinRefusal> {
+    fn admit(
+        &mut self,
+        now: Instant,
+        alive: Alive,
+        announcement: Announcement,
+    ) -> Result<(), JoinRefusal> {
         let name = alive.profile.name.clone();
         // A leave or prune may have overtaken the first alive message. Without the intent the member would stay alive.
         let mark = match self.intents.recall(now, &name, alive.incarnation) {
@@ -144,37 +167,46 @@ impl Gossip {
                 return Ok(());
             }
         };
-        let Some(id) = self.place(
-            alive.profile,
-            alive.incarnation,
-            mark,
-            (now, Instant::from_nanos(u64::MAX)),
-        ) else {
-            return Ok(());
+
+        if let Some(departed) = self.table.next_to_evict() {
+            self.stats.evicted += 1;
+            self.forget(now, departed, Vec::new());
+        }
+        let times = (now, Instant::from_nanos(u64::MAX));
+        let id = match self.place(alive.profile, alive.incarnation, mark, times) {
+            Ok(id) => id,
+            Err(AdmissionError::Full) => {
+                self.stats.members_refused += 1;
+                return Err(JoinRefusal::Full { name });
+            }
+            Err(AdmissionError::Collision) => return Err(JoinRefusal::NameHash { name }),
         };
+
         self.wake_prober(now);
         self.event(id, EventKind::Joined, Vec::new());
         if mark == LastingCondition::Leaving {
             self.event(id, EventKind::Leaving, Vec::new());
         }
-        self.broadcast_alive(now, id);
+        if announcement == Announcement::Broadcast {
+            self.broadcast_alive(now, id);
+        }
         Ok(())
     }
 
-    /// Allocates a slot for an unknown member. Returns `None`, and counts it, if the table cannot take it.
+    /// Allocates a slot for an unknown member.
     pub(super) fn place(
         &mut self,
         profile: Arc<Profile>,
         incarnation: u64,
         mark: LastingCondition,
         times: (Instant, Instant),
-    ) -> Option<SlotId> {
+    ) -> Result<SlotId, AdmissionError> {
+        self.rejoin.give_up(profile.addr);
+
         let rng = &mut self.rng;
-        let placed = self.table.insert(profile, incarnation, mark, times, |n| {
+        self.table.insert(profile, incarnation, mark, times, |n| {
             rng.random_range(0..n)
-        });
-        self.stats.refused += u64::from(placed.is_err());
-        placed.ok()
+        })
     }
 
     fn renew(&mut self, now: Instant, id: SlotId, alive: Alive) -> Result<(), JoinRefusal> {
@@ -256,6 +288,7 @@ impl Gossip {
 
     fn revive(&mut self, now: Instant, id: SlotId, incarnation: u64, profile: Arc<Profile>) {
         self.unfile(id);
+        self.rejoin.give_up(profile.addr);
         let rng = &mut self.rng;
         self.table.change(
             id,

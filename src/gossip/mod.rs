@@ -10,6 +10,7 @@ mod claimants;
 mod clones;
 mod cluster;
 mod difference;
+mod direct_query;
 mod dissemination;
 mod envelope;
 pub mod frame;
@@ -21,6 +22,7 @@ mod lamport;
 mod leave;
 mod machine;
 mod member;
+mod member_list;
 mod merge;
 mod order;
 pub mod packet;
@@ -43,6 +45,7 @@ mod vivaldi;
 mod wan;
 
 pub(crate) use cluster::EPOCH_TAG;
+pub(crate) use direct_query::{DIRECT_BURST, time_to_ask};
 pub use envelope::EnvelopeError;
 pub use keyring::{
     Keyring, KeyringChange, KeyringError, MAX_KEYS, SealNonce, UnopenedError, is_sealed,
@@ -55,6 +58,7 @@ pub use member::{
     Doubt, EventKind, IdentityConflict, JoinRefusal, MAX_TAG_BYTES, Member, MemberEvent,
     MemberStatus, Profile, Tags, TagsError, Versions,
 };
+pub(crate) use member_list::MemberList;
 pub use order::{EventMark, MAX_AFTER};
 pub use position::CompactCoordinate;
 pub use question::{Question, QuestionReply, QuestionResult, QuestionSpec, RelayedReply};

@@ -76,6 +76,15 @@ pub enum ProbeMessage {
         /// The response to relay.
         saying: RelayedReply,
     },
+    /// A query that the recipient does not pass on. Since version 5.
+    Ask {
+        /// The intended recipient.
+        to: NodeName,
+        /// Milliseconds since the query began if this is a retransmission, and otherwise 0.
+        age: u32,
+        /// The query itself.
+        question: Arc<Question>,
+    },
 }
 
 /// A broadcast message, usually about one member.

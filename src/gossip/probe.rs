@@ -230,6 +230,9 @@ impl Gossip {
             }
             ProbeMessage::Say(saying) => self.handle_query_reply(saying),
             ProbeMessage::Pass { to, saying } => self.relay_query_reply(&to, saying),
+            ProbeMessage::Ask { to, age, question } => {
+                self.handle_direct_query(now, &to, age, question)
+            }
             ProbeMessage::Nack { seq } => self.handle_nack(seq),
             ProbeMessage::AskPing { seq, to, addr } => self.relay_ping(now, from, seq, to, addr),
         }

@@ -1,10 +1,12 @@
 //! Queries, as in Serf: they spread like user events, and responses go directly to the originator. Members that do not
 //! match the filters respond too, so that the originator knows when it has all responses.
 
+use super::direct_query::DirectSends;
 use super::frame::LastingCondition;
 use super::lamport::MAX_LAMPORT;
 use super::machine::{Gossip, GossipOutput};
 use super::packet::{ProbeMessage, Rumor};
+use super::recent::EventTime;
 use super::user_event::{MAX_SAID, Scope};
 use crate::model::{Instant, NodeName, octets};
 use bytes::Bytes;
@@ -50,8 +52,8 @@ pub struct Question {
 }
 
 impl Question {
-    fn is_fit(&self) -> bool {
-        (1..=MAX_LAMPORT).contains(&self.at)
+    pub(super) fn is_within_limits(&self) -> bool {
+        self.at <= MAX_LAMPORT
             && self.name.len() + self.payload.len() + self.scope.len() <= MAX_SAID
     }
 }
@@ -116,13 +118,15 @@ pub struct QuestionResult {
 
 /// A local query that awaits responses.
 #[derive(Debug)]
-struct PendingQuery {
+pub(super) struct PendingQuery {
     ticket: u64,
     ends_at: Instant,
     members: usize,
     /// Members without a final response yet.
-    silent: BTreeSet<NodeName>,
-    heard: BTreeSet<NodeName>,
+    pub silent: BTreeSet<NodeName>,
+    pub heard: BTreeSet<NodeName>,
+    /// Set while a direct query has datagrams to send.
+    pub direct: Option<DirectSends>,
     /// Members that sent a final response.
     finished: BTreeSet<NodeName>,
     until: u8,
@@ -131,12 +135,14 @@ struct PendingQuery {
 /// Pending local queries, by ID.
 #[derive(Debug, Default)]
 pub(super) struct OwnQueries {
-    waiting: BTreeMap<u128, PendingQuery>,
+    pub waiting: BTreeMap<u128, PendingQuery>,
 }
 
 impl OwnQueries {
     pub fn deadline(&self) -> Option<Instant> {
-        self.waiting.values().map(|one| one.ends_at).min()
+        let sends = self.waiting.values().filter_map(|it| it.direct.as_ref());
+        let ends = self.waiting.values().map(|it| it.ends_at);
+        ends.chain(sends.map(|it| it.due)).min()
     }
 
     pub fn check_invariants(&self) {
@@ -161,20 +167,37 @@ impl Gossip {
             .chain([self.setup.name.clone()])
             .collect();
 
+        let at = self.query_clock.tick();
+        if let Some(question) = self.open_query(now, ticket, (at, id), ask, members) {
+            self.handle_query(now, question);
+        }
+    }
+
+    /// Begins to wait for the responses of `members`. `None` if too many queries are pending, which finishes this one.
+    pub(super) fn open_query(
+        &mut self,
+        now: Instant,
+        ticket: u64,
+        (at, id): EventTime,
+        ask: QuestionSpec,
+        members: BTreeSet<NodeName>,
+    ) -> Option<Arc<Question>> {
         if self.asked.waiting.len() >= MAX_ASKED {
             let tally = QuestionResult {
                 members: members.len(),
                 silent: members.into_iter().collect(),
             };
-            return self.output(GossipOutput::Finished { ticket, tally });
+            self.output(GossipOutput::Finished { ticket, tally });
+            return None;
         }
+
         let patience = ask
             .patience
             .unwrap_or_else(|| self.default_query_timeout())
             .min(MAX_TIMEOUT);
         let question = Question {
             id,
-            at: self.query_clock.tick(),
+            at,
             asker: self.setup.name.clone(),
             reply_to: self.setup.addr,
             name: ask.name,
@@ -184,7 +207,7 @@ impl Gossip {
             patience: u32::try_from(patience.as_millis()).unwrap_or(u32::MAX),
         };
         assert!(
-            question.is_fit(),
+            question.is_within_limits(),
             "a query longer than {MAX_SAID} bytes was let in"
         );
         let waiting = PendingQuery {
@@ -193,11 +216,12 @@ impl Gossip {
             members: members.len(),
             silent: members,
             heard: BTreeSet::new(),
+            direct: None,
             finished: BTreeSet::new(),
             until: ask.until.min(100),
         };
         self.asked.waiting.insert(id, waiting);
-        self.handle_query(now, Arc::new(question));
+        Some(Arc::new(question))
     }
 
     fn default_query_timeout(&self) -> Duration {
@@ -207,7 +231,7 @@ impl Gossip {
 
     /// Handles a remote or local query.
     pub(super) fn handle_query(&mut self, now: Instant, question: Arc<Question>) {
-        if !question.is_fit() {
+        if question.at == 0 || !question.is_within_limits() {
             self.stats.refused += 1;
             return;
         }

@@ -167,8 +167,8 @@ impl Gossip {
 
     pub(super) fn remember(&mut self, now: Instant, addrs: &[SocketAddr]) {
         let until = now + self.setup.reconnect_timeout;
-        let own = self.setup.addr;
-        let strangers = addrs.iter().filter(|addr| **addr != own);
+        let met: BTreeSet<SocketAddr> = self.table.iter().map(|slot| slot.profile.addr).collect();
+        let strangers = addrs.iter().filter(|addr| !met.contains(addr));
         self.rejoin
             .remembered
             .extend(strangers.take(MAX_REMEMBERED).map(|addr| (*addr, until)));
@@ -231,15 +231,9 @@ impl Gossip {
         }
     }
 
-    /// Drops remembered addresses whose members are in the table again, in any state.
+    /// Drops the remembered addresses that have been sought for too long. The others go when their members are met.
     fn forget_remembered(&mut self, now: Instant) {
-        if self.rejoin.remembered.is_empty() {
-            return;
-        }
-        let met: BTreeSet<SocketAddr> = self.table.iter().map(|slot| slot.profile.addr).collect();
-        self.rejoin
-            .remembered
-            .retain(|addr, until| *until > now && !met.contains(addr));
+        self.rejoin.remembered.retain(|_, until| *until > now);
     }
 
     fn random_missing(&mut self) -> Option<SocketAddr> {

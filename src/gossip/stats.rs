@@ -29,6 +29,10 @@ pub struct Stats {
     pub corrupt: u64,
     /// Messages ignored as invalid: wrong datacenter or version, conflicts, implausible numbers.
     pub refused: u64,
+    /// Live nodes refused because the member table was full.
+    pub members_refused: u64,
+    /// Departed members forgotten early, to make room.
+    pub evicted: u64,
     /// Probes started.
     pub probes: u64,
     /// Probes that ended in a suspicion.

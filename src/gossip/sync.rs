@@ -23,6 +23,7 @@ use super::envelope::SenderLabel;
 use super::frame::{self, BucketDigests, MemberRow, SyncFrame, SyncOpening};
 use super::machine::{Gossip, GossipOutput, StreamId};
 use super::member::{IdentityConflict, JoinRefusal, MAX_TAG_BYTES, Profile, Versions};
+use super::merge::Announcement;
 use super::probe::AckPath;
 use super::table::{BUCKETS, MAX_MEMBERS, SlotId};
 use crate::model::{Instant, NodeName};
@@ -32,7 +33,7 @@ use std::net::SocketAddr;
 use std::ops::Range;
 use std::time::Duration;
 
-/// Maximum inbound streams. Further ones are closed immediately and counted.
+/// Maximum inbound streams. Further ones are refused and counted.
 pub const MAX_ACCEPTED: usize = 1024;
 
 /// Maximum syncs served concurrently. Further ones queue, so that a mass join does not need a copy of the table per
@@ -294,8 +295,14 @@ impl Gossip {
 
     pub(super) fn stream_opened(&mut self, now: Instant, id: StreamId) {
         match id {
-            StreamId::Accepted(_) if self.syncs.accepted >= MAX_ACCEPTED || self.is_clone() => {
+            StreamId::Accepted(_) if self.is_clone() => {
+                self.output(GossipOutput::StreamClose { id })
+            }
+            StreamId::Accepted(_) if self.syncs.accepted >= MAX_ACCEPTED => {
                 self.stats.streams_refused += 1;
+
+                let reason = format!("that agent has {MAX_ACCEPTED} gossip connections, its limit");
+                self.send_frame(id, &SyncFrame::Refused { reason });
                 self.output(GossipOutput::StreamClose { id });
             }
             StreamId::Accepted(_) => {
@@ -673,7 +680,8 @@ impl Gossip {
         own: &MemberRow,
         open: &SyncOpening,
     ) -> Result<(), SyncFrame> {
-        let Err(refusal) = self.handle_row(now, own.clone(), &open.from) else {
+        let Err(refusal) = self.handle_row(now, own.clone(), &open.from, Announcement::Broadcast)
+        else {
             return Ok(());
         };
         self.claimants.note_direct(&own.profile);
@@ -802,14 +810,6 @@ impl Gossip {
                 Vec::new()
             };
             self.send_frame(id, &SyncFrame::Rows { rows, wanted, more });
-        }
-    }
-
-    fn handle_rows(&mut self, now: Instant, rows: Vec<MemberRow>, peer: &NodeName) {
-        for row in rows {
-            if let Err(refusal) = self.handle_row(now, row, peer) {
-                self.report(now, &refusal);
-            }
         }
     }
 }

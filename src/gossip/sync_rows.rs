@@ -4,21 +4,42 @@
 use super::frame::{LastingCondition, MemberRow};
 use super::machine::Gossip;
 use super::member::{EventKind, JoinRefusal};
+use super::merge::Announcement;
 use super::packet::{Alive, Claim, ClaimKind};
 use super::table::{Liveness, SlotId};
 use crate::model::{Instant, NodeName};
 use std::time::Duration;
 
+/// A frame with more rows is a bulk transfer, as to an agent that joins. Broadcasting them would tell a large pool what
+/// it knows, for minutes. If two large pools merge, the syncs that follow a change spread the rows.
+const MAX_ANNOUNCED_ROWS: usize = 256;
+
 impl Gossip {
+    /// Merges a frame of rows received from `peer`.
+    pub(super) fn handle_rows(&mut self, now: Instant, rows: Vec<MemberRow>, peer: &NodeName) {
+        let announcement = if rows.len() > MAX_ANNOUNCED_ROWS {
+            Announcement::Skip
+        } else {
+            Announcement::Broadcast
+        };
+
+        for row in rows {
+            if let Err(refusal) = self.handle_row(now, row, peer, announcement) {
+                self.report(now, &refusal);
+            }
+        }
+    }
+
     /// Merges one row received from `peer`.
     pub(super) fn handle_row(
         &mut self,
         now: Instant,
         row: MemberRow,
         peer: &NodeName,
+        announcement: Announcement,
     ) -> Result<(), JoinRefusal> {
         match self.table.find(&row.profile.name) {
-            None => self.learn(now, row, peer),
+            None => self.learn(now, row, peer, announcement),
             Some(SlotId::SELF) if self.is_predecessor(&row) => {
                 // A peer that already knows us keeps its row until we announce a newer incarnation.
                 if row.incarnation >= self.table.own().incarnation && self.departure.takes_part() {
@@ -84,19 +105,22 @@ impl Gossip {
     }
 
     /// Adds an unknown member. Dead ones are added too unless they are about to expire, so that all tables converge.
-    fn learn(&mut self, now: Instant, row: MemberRow, peer: &NodeName) -> Result<(), JoinRefusal> {
+    fn learn(
+        &mut self,
+        now: Instant,
+        row: MemberRow,
+        peer: &NodeName,
+        announcement: Announcement,
+    ) -> Result<(), JoinRefusal> {
         let name = row.profile.name.clone();
         let kind = match row.mark {
             LastingCondition::Here | LastingCondition::Leaving => {
                 let claim = claim_of(&row, peer);
-                self.handle_alive(
-                    now,
-                    Alive {
-                        profile: row.profile,
-                        incarnation: row.incarnation,
-                    },
-                    None,
-                )?;
+                let alive = Alive {
+                    profile: row.profile,
+                    incarnation: row.incarnation,
+                };
+                self.merge_alive(now, alive, None, announcement)?;
                 if let Some(claim) = claim {
                     self.handle_claim(now, claim, None);
                 }
@@ -116,7 +140,9 @@ impl Gossip {
         {
             return Ok(());
         }
-        if let Some(id) = self.place(
+
+        // A full table does without it.
+        if let Ok(id) = self.place(
             row.profile,
             row.incarnation,
             row.mark,

@@ -5,13 +5,13 @@ use super::hash::{fingerprint, mix};
 use super::member::{Doubt, Member, MemberStatus, Profile, Versions};
 use super::suspicion::Suspicion;
 use crate::model::{Instant, NodeId, NodeName, codec};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Maximum members, so that all digests fit in one frame. Further nodes are rejected and counted.
+/// Maximum members, so that all digests fit in one frame. Departed members make room, and then nodes are refused.
 pub const MAX_MEMBERS: usize = 32_768;
 
 /// Buckets a sync compares before it compares members.
@@ -144,6 +144,13 @@ impl MemberSlot {
         self.profile.versions.max < Versions::CHECKSUMS && self.mark() != LastingCondition::Left
     }
 
+    /// Its place in the order of eviction. A dead server has none: forgetting it would remove it from Raft.
+    fn eviction_rank(&self, id: SlotId) -> Option<EvictionRank> {
+        let is_evictable =
+            id != SlotId::SELF && self.life == Liveness::Dead && !self.profile.is_server();
+        is_evictable.then_some((self.intent == LeaveIntent::Stay, self.expires, id))
+    }
+
     fn sum(&self) -> u64 {
         let mark = self.mark() as u64;
         mix(self.name_hash
@@ -151,6 +158,9 @@ impl MemberSlot {
             ^ mix(u64::from(self.profile_hash)))
     }
 }
+
+/// Members that have left go before failed ones, which may return. Of each kind the oldest goes first.
+type EvictionRank = (bool, Instant, SlotId);
 
 /// Fingerprint of a name, as digests carry it.
 pub(super) fn name_hash(name: &NodeName) -> u64 {
@@ -191,6 +201,9 @@ pub(super) struct MemberTable {
     gone: Vec<SlotId>,
     /// How many of `gone` have failed; the rest has left.
     failed: usize,
+    evictable: BTreeSet<EvictionRank>,
+    /// The members that have changed since [`MemberTable::take_changed`]. `None` until that is first called.
+    changed: Option<BTreeSet<NodeName>>,
     /// How many members would drop a datagram with a checksum.
     older: usize,
     /// How many would drop one with a label.
@@ -233,6 +246,8 @@ impl MemberTable {
             cursor: 0,
             gone,
             failed: 0,
+            evictable: BTreeSet::new(),
+            changed: None,
             older: 0,
             unlabelled: 0,
             sums,
@@ -282,6 +297,24 @@ impl MemberTable {
 
     pub fn failed_count(&self) -> usize {
         self.failed
+    }
+
+    /// The departed member that must be forgotten before another can be inserted, if the table is full.
+    pub fn next_to_evict(&self) -> Option<SlotId> {
+        let (_, _, id) = self.evictable.first()?;
+        (self.len() >= MAX_MEMBERS).then_some(*id)
+    }
+
+    /// The names of the members that were inserted, changed or removed since the last call. `None` at the first.
+    pub fn take_changed(&mut self) -> Option<BTreeSet<NodeName>> {
+        self.changed.replace(BTreeSet::new())
+    }
+
+    fn note_change(&mut self, name: &NodeName) {
+        self.revision += 1;
+        if let Some(changed) = &mut self.changed {
+            changed.insert(name.clone());
+        }
     }
 
     /// The member at `addr`, preferably one that is not dead. It scans the table.
@@ -371,10 +404,11 @@ impl MemberTable {
         self.older += usize::from(slot.is_older());
         self.unlabelled += usize::from(!slot.profile.versions.reads_labels());
         self.claim_id(&slot.profile, id);
+        self.evictable.extend(slot.eviction_rank(id));
+        self.note_change(&slot.profile.name);
         self.slots[id.at()] = Some(slot);
         self.by_name.insert(name_hash, id);
         self.enlist(id, at);
-        self.revision += 1;
         self.lasting += 1;
         Ok(id)
     }
@@ -395,8 +429,11 @@ impl MemberTable {
         self.unlabelled -= usize::from(!slot.profile.versions.reads_labels());
         self.by_name.remove(&slot.name_hash);
         self.release_id(&slot.profile, id);
+        if let Some(rank) = slot.eviction_rank(id) {
+            self.evictable.remove(&rank);
+        }
         self.free.push(id);
-        self.revision += 1;
+        self.note_change(&slot.profile.name);
         self.lasting += 1;
         slot
     }
@@ -414,7 +451,11 @@ impl MemberTable {
             .expect("ids in use point at members");
         let (sum, mark, profile) = (slot.sum(), slot.mark(), slot.profile.clone());
         self.older -= usize::from(slot.is_older());
+        if let Some(rank) = slot.eviction_rank(id) {
+            self.evictable.remove(&rank);
+        }
         change(slot);
+        self.evictable.extend(slot.eviction_rank(id));
         self.older += usize::from(slot.is_older());
         assert_eq!(slot.profile.name, profile.name, "a member keeps its name");
         if !Arc::ptr_eq(&profile, &slot.profile) {
@@ -430,7 +471,7 @@ impl MemberTable {
             self.claim_id(&new_profile, id);
         }
         self.relist(id, mark, new_mark, at);
-        self.revision += 1;
+        self.note_change(&profile.name);
         self.lasting += u64::from(sum != new_sum);
     }
 
@@ -580,6 +621,15 @@ impl MemberTable {
             .filter(|id| self[**id].mark() == LastingCondition::Failed)
             .count();
         assert_eq!(failed, self.failed, "the failed are counted");
+        let ranks = self
+            .gone
+            .iter()
+            .filter_map(|id| self[*id].eviction_rank(*id));
+        assert_eq!(
+            BTreeSet::from_iter(ranks),
+            self.evictable,
+            "the departed are ranked"
+        );
         assert_eq!(
             self.iter().filter(|slot| slot.is_older()).count(),
             self.older,

@@ -12,7 +12,7 @@ mod row;
 pub use pool_view::{DeathDoubt, PoolView, SETTLING, WITNESSED};
 pub use row::{SERF_PROTOCOL, SERVERS, WAN_ADDR_TAG};
 
-use crate::gossip::{EventKind, Member, MemberEvent, MemberStatus};
+use crate::gossip::{EventKind, Member, MemberEvent, MemberList, MemberStatus};
 use crate::model::{Datacenter, Instant, NodeId, NodeName};
 use crate::state::checks::{CheckSpec, SERF_HEALTH};
 use crate::state::nodes::{Node, NodeSpec, fold};
@@ -150,17 +150,27 @@ impl Reconciler {
         (pool, pool_view): (&[Member], PoolView),
         state: &State,
     ) -> Vec<Command> {
-        self.look(now, pool.len(), pool_view);
-        let ids: BTreeSet<NodeId> = pool
-            .iter()
-            .filter_map(|member| member.profile.id())
-            .collect();
+        let pool = MemberList::of(pool.iter().cloned());
+        self.events_in(now, events, (&pool, pool_view), state)
+    }
+
+    /// The same, in a time that does not depend on the size of the pool.
+    pub(crate) fn events_in<'a>(
+        &mut self,
+        now: Instant,
+        events: impl IntoIterator<Item = &'a MemberEvent>,
+        (pool, pool_view): (&MemberList, PoolView),
+        state: &State,
+    ) -> Vec<Command> {
+        self.look(now, pool.count(), pool_view);
+        let is_member = |id| pool.with_id(id).next().is_some();
+
         let mut commands = Vec::new();
         for event in events {
             // A node that replaces a dead one must not wait for the next pass: it cannot register anything until the
             // name is free.
             commands.extend(
-                replaced(&event.member, &ids, state).filter(|_| pool_view != PoolView::CutOff),
+                replaced(&event.member, is_member, state).filter(|_| pool_view != PoolView::CutOff),
             );
             commands.extend(self.event(now, event, state));
         }
@@ -194,8 +204,10 @@ impl Reconciler {
             .collect();
         let mut commands = Vec::new();
         for member in members {
-            commands
-                .extend(replaced(member, &ids, state).filter(|_| pool_view != PoolView::CutOff));
+            commands.extend(
+                replaced(member, |id| ids.contains(&id), state)
+                    .filter(|_| pool_view != PoolView::CutOff),
+            );
             commands.extend(self.member(now, member, &[], state));
         }
         self.confirmed.clear();
@@ -360,7 +372,7 @@ impl Reconciler {
 /// Removes a node that has a live member's name and an ID that no member has. Names are unique in the pool, so that
 /// node was replaced or came from another cluster's snapshot. The state would never release a name whose holder appears
 /// healthy.
-fn replaced(member: &Member, ids: &BTreeSet<NodeId>, state: &State) -> Option<Command> {
+fn replaced(member: &Member, is_member: impl Fn(NodeId) -> bool, state: &State) -> Option<Command> {
     let id = member
         .profile
         .id()
@@ -369,7 +381,7 @@ fn replaced(member: &Member, ids: &BTreeSet<NodeId>, state: &State) -> Option<Co
     let holder_id = holder
         .spec
         .id
-        .filter(|holder_id| *holder_id != id && !ids.contains(holder_id))?;
+        .filter(|holder_id| *holder_id != id && !is_member(*holder_id))?;
     // Without that check it is an external node.
     state.checks().get(member.name().as_str(), SERF_HEALTH)?;
     Some(Command::Catalog(CatalogCommand::DeregisterNode {

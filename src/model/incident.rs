@@ -44,7 +44,7 @@ const CHECK_MEMORY: &str = "Check this host's memory. After the repair, raft/evi
 incident_kinds! {
     ForeignCluster "foreign-cluster":
         "refused an agent of another cluster",
-        "Correct that agent's join addresses, and give each cluster its own gossip key.";
+        "If the two should be one cluster, run 'muster explain leader' on that agent. Otherwise correct its join addresses, and give each cluster its own gossip key.";
     DatacenterRefused "datacenter-refused":
         "refused a server whose datacenter name belongs to another cluster in the WAN pool",
         "If that datacenter was rebuilt, remove its old servers with 'muster force-leave -wan -prune'. Otherwise rename one of the two.";

@@ -83,11 +83,15 @@ impl Timestamp {
     pub fn rfc3339(self) -> String {
         let time =
             chrono::DateTime::from_timestamp_nanos(i64::try_from(self.0).unwrap_or(i64::MAX));
-        let whole = time.to_rfc3339_opts(chrono::SecondsFormat::Nanos, true);
-        format!(
-            "{}Z",
-            whole.trim_end_matches(['Z', '0']).trim_end_matches('.')
-        )
+        let mut text = time.to_rfc3339_opts(chrono::SecondsFormat::Nanos, true);
+
+        text.truncate(
+            text.trim_end_matches(['Z', '0'])
+                .trim_end_matches('.')
+                .len(),
+        );
+        text.push('Z');
+        text
     }
 
     /// The time `nanos` nanoseconds after the epoch.

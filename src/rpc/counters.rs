@@ -28,6 +28,10 @@ counters! {
     refused,
     /// Connections rejected by the per-address limit.
     over_limit,
+    /// Connections rejected by the limit on open files.
+    out_of_files,
+    /// Those of the `connected` ones that a server no longer serves.
+    closed,
     /// Malformed frames. Each closed its connection.
     malformed,
     /// Connections lost with calls in flight.

@@ -45,7 +45,7 @@ pub struct RpcLimits {
     /// The timeout from the first SYN to the peer's hello.
     pub dial: Duration,
     /// How long a peer that owes a reply may be silent before retryable calls go elsewhere. A server sends keepalives
-    /// at a third of this.
+    /// at a third of this, or at half while only blocking queries wait.
     pub unresponsive: Duration,
     /// After this much silence a client agent probes its server before it sends a write, whose outcome on a dead link
     /// would be unknown. Servers rely on their leader's heartbeats instead.

@@ -161,7 +161,7 @@ fn admit<R: Runtime, H: Handler>(
         false => match side.kept.unknown.clone().try_acquire_owned() {
             Ok(kept) => Some(kept),
             Err(_) => {
-                count(&side.counters.over_limit);
+                count(&side.counters.out_of_files);
                 return turn_away(stream, NO_FILES_LEFT.to_owned());
             }
         },
@@ -271,6 +271,7 @@ async fn converse<R: Runtime, H: Handler, S: AsyncRead + AsyncWrite + Unpin>(
         why = revoked => why,
         why = absorb_own_wakes(|| false, serving.run(side.handler.status())) => why,
     };
+    count(&side.counters.closed);
     if serving.in_flight() > 0 {
         count(&side.counters.lost);
     }
@@ -344,7 +345,10 @@ async fn greet<R: Runtime, H, S: AsyncRead + AsyncWrite + Unpin>(
                     PeerRole::Server => Ok((them, None)),
                     PeerRole::Client => match side.kept.client_agents.clone().try_acquire_owned() {
                         Ok(place) => Ok((them, Some(place))),
-                        Err(_) => Err(NO_FILES_LEFT.to_owned()),
+                        Err(_) => {
+                            count(&side.counters.out_of_files);
+                            Err(NO_FILES_LEFT.to_owned())
+                        }
                     },
                 })
         }

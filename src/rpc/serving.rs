@@ -35,6 +35,12 @@ const FREE_WAIT_BYTES: usize = 1 << 10;
 /// The keepalive interval. A client's timeouts may be shorter than this server's.
 const MAX_SIGN_INTERVAL: Duration = Duration::from_millis(333);
 
+/// The same while only blocking queries wait, as on the connection of every idle client agent. The client's timeouts,
+/// and so its failover times, are the same: a keepalive may be half a second late.
+const MAX_IDLE_SIGN_INTERVAL: Duration = Duration::from_millis(500);
+/// Those keepalives are due at multiples of this, so that one wake-up of a thread serves many connections.
+const IDLE_SIGN_TICK_NANOS: u64 = 20_000_000;
+
 /// How long a TLS record may stay incomplete. The largest takes a second at the minimum rate.
 ///
 /// TLS cannot check a record's length until that many bytes have arrived. If the length is corrupt, the requests
@@ -498,12 +504,25 @@ where
     fn due(&self) -> Instant {
         match self.blocked {
             Some(since) => since + self.limits.stalled,
-            None if self.is_at_work() => {
-                self.spoke
-                    + MAX_SIGN_INTERVAL.min(self.limits.unresponsive.min(self.limits.silence) / 3)
-            }
+            None if self.is_at_work() => self.next_sign(),
             None => self.heard.max(self.spoke) + self.limits.idle * 2,
         }
+    }
+
+    fn next_sign(&self) -> Instant {
+        let patience = self.limits.unresponsive.min(self.limits.silence);
+        let soon = self.spoke + MAX_SIGN_INTERVAL.min(patience / 3);
+
+        // The first frame after a request is the client's measure of the round trip.
+        let is_idle = self.waits == self.in_flight.len()
+            && self.heard < self.spoke
+            && !self.wire.is_receiving();
+        if !is_idle {
+            return soon;
+        }
+
+        let latest = (self.spoke + MAX_IDLE_SIGN_INTERVAL.min(patience / 2)).as_nanos();
+        Instant::from_nanos(latest - latest % IDLE_SIGN_TICK_NANOS).max(soon)
     }
 
     /// Aborts the requests whose timeouts have expired. It scans all of them, so it runs less often than keepalives.

@@ -35,6 +35,11 @@ impl OpenFiles {
         descriptor < self.limit - self.kept()
     }
 
+    /// How many clients can be connected. `None` without a limit.
+    pub(crate) fn for_clients(self) -> Option<usize> {
+        (self != OpenFiles::UNLIMITED).then(|| self.limit - self.kept())
+    }
+
     /// `default`, capped at one `fraction`th of the reserved descriptors. At least one.
     pub fn at_most(self, default: usize, fraction: usize) -> usize {
         default.min(self.kept() / fraction).max(1)

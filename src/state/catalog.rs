@@ -2,7 +2,7 @@
 
 use super::checks::SERF_HEALTH;
 use super::checks::{Check, CheckSpec};
-use super::journal::{JournalEvent, RemovalCause, bounded_text};
+use super::journal::{JournalEvent, RemovalCause, SessionEnd, bounded_text};
 use super::node_key::{NodeKey, fold};
 use super::nodes::{self, NameTaken, NodeChange, NodeSlot};
 use super::services::{CheckOwner, Service};
@@ -472,14 +472,17 @@ impl CatalogEdit<'_> {
         self.note_check(&row);
         // In the same command, so that no reader sees the check critical while its lock is still held.
         if *row.status() == CheckStatus::Critical {
-            self.end_sessions_on(&row);
+            self.end_sessions_on(&row, SessionEnd::CheckFailed);
         }
     }
 
     /// Invalidates the sessions that depend on a check.
-    fn end_sessions_on(&mut self, row: &Check) {
+    fn end_sessions_on(&mut self, row: &Check, cause: fn(Arc<str>) -> SessionEnd) {
         let ids = self.state.sessions.on_check(&row.home.folded, &row.id);
-        sessions::end_all(self.state, self.at, ids, self.touched);
+        if !ids.is_empty() {
+            let cause = cause(bounded_text(&row.id));
+            sessions::end_all(self.state, self.at, ids, &cause, self.touched);
+        }
     }
 
     /// Marks the health of everything that a check affects as changed.
@@ -545,7 +548,13 @@ impl CatalogEdit<'_> {
         checks.iter().for_each(|row| self.remove_check(row));
         // Removing the checks already invalidated their sessions. These depend only on the node.
         let left = self.state.sessions.on(folded);
-        sessions::end_all(self.state, self.at, left, self.touched);
+        sessions::end_all(
+            self.state,
+            self.at,
+            left,
+            &SessionEnd::NodeRemoved,
+            self.touched,
+        );
         self.state.nodes.take(slot, self.index, self.touched);
         self.state
             .coordinates
@@ -617,7 +626,7 @@ impl CatalogEdit<'_> {
         self.state.checks.take(row);
         self.state.histories.forget(row);
         self.note_check(row);
-        self.end_sessions_on(row);
+        self.end_sessions_on(row, SessionEnd::CheckRemoved);
     }
 }
 

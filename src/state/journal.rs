@@ -59,6 +59,34 @@ pub enum JournalEvent {
     ServerAdded(NodeName),
     /// A server was removed from the Raft configuration.
     ServerRemoved(NodeName),
+    /// A session has ended while it held locks.
+    LockLost {
+        /// The first of its keys.
+        key: Key,
+        /// How many more it held.
+        others: u64,
+        /// The session's node.
+        node: NodeName,
+        /// Why the session has ended.
+        cause: SessionEnd,
+    },
+}
+
+/// Why a session has ended. New variants go at the end.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SessionEnd {
+    /// A request has destroyed it.
+    Destroyed,
+    /// It was not renewed within its TTL.
+    Expired,
+    /// The check with this ID has become critical.
+    CheckFailed(Arc<str>),
+    /// The check with this ID was deregistered.
+    CheckRemoved(Arc<str>),
+    /// Its node was removed from the catalog.
+    NodeRemoved,
+    /// A migration could not keep it.
+    Migration,
 }
 
 /// Why an instance was removed. New variants go at the end.
@@ -98,20 +126,22 @@ enum JournalClass {
     Nodes,
     Instances,
     Keys,
+    Locks,
 }
 
 impl JournalClass {
-    const ALL: [JournalClass; 4] = [
+    const ALL: [JournalClass; 5] = [
         JournalClass::Servers,
         JournalClass::Nodes,
         JournalClass::Instances,
         JournalClass::Keys,
+        JournalClass::Locks,
     ];
 
     const fn max_entries(self) -> usize {
         match self {
             JournalClass::Servers | JournalClass::Keys => 256,
-            JournalClass::Nodes => 1_024,
+            JournalClass::Nodes | JournalClass::Locks => 1_024,
             JournalClass::Instances => 2_048,
         }
     }
@@ -128,6 +158,7 @@ impl JournalClass {
             | JournalEvent::NodeRemoved(_) => JournalClass::Nodes,
             JournalEvent::InstanceRemoved { .. } => JournalClass::Instances,
             JournalEvent::KeysDeleted { .. } => JournalClass::Keys,
+            JournalEvent::LockLost { .. } => JournalClass::Locks,
         }
     }
 }
@@ -181,6 +212,28 @@ impl State {
     /// What has happened to the cluster.
     pub(crate) fn journal(&self) -> &ClusterJournal {
         &self.journal
+    }
+
+    /// Records that a session on `node` has ended while it held `keys`.
+    pub(super) fn note_lost_locks(
+        &mut self,
+        at: AppliedAt,
+        keys: &[Key],
+        node: &NodeName,
+        cause: &SessionEnd,
+    ) {
+        // A shortened key might be one that other tokens may read.
+        let Some(key) = keys.iter().find(|key| key.len() <= MAX_TEXT_BYTES) else {
+            return;
+        };
+
+        let event = JournalEvent::LockLost {
+            key: key.clone(),
+            others: keys.len() as u64 - 1,
+            node: node.clone(),
+            cause: cause.clone(),
+        };
+        self.journal.record(at, event);
     }
 
     /// Records the recursive deletes of `command`, before which there were `keys_before` keys.

@@ -487,7 +487,13 @@ impl State {
             .filter(|session| is_backup || is_homeless(&session.spec.node))
             .map(|session| session.id)
             .collect();
-        sessions::end_all(self, at, homeless, touched);
+        sessions::end_all(
+            self,
+            at,
+            homeless,
+            &super::journal::SessionEnd::Migration,
+            touched,
+        );
         Ok(())
     }
 

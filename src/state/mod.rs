@@ -249,7 +249,9 @@ impl State {
                 continue;
             }
             match &expiry.timer {
-                timers::Timer::Session(id) => sessions::end(self, at, *id, touched),
+                timers::Timer::Session(id) => {
+                    sessions::end(self, at, *id, &journal::SessionEnd::Expired, touched)
+                }
                 timers::Timer::LockDelay(id) => sessions::end_lock_delay(self, *id, touched),
                 // The key was removed by a bulk prefix deletion.
                 timers::Timer::Key(key)

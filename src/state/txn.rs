@@ -246,7 +246,13 @@ fn step(
         TxnOp::Kv(command) => kv::change(state, at, command, touched, rows),
         TxnOp::Catalog(op) => catalog::change(state, at, op, touched, rows),
         TxnOp::DestroySession { id } => {
-            super::sessions::end(state, at, *id, touched);
+            super::sessions::end(
+                state,
+                at,
+                *id,
+                &super::journal::SessionEnd::Destroyed,
+                touched,
+            );
             Ok(())
         }
         TxnOp::Refused { what } => Err(what.clone()),

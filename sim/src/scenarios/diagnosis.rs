@@ -33,6 +33,9 @@ const NAMES: [(&str, u16); 11] = [
     ("13.0.0.10.in-addr.arpa", dns::PTR),
 ];
 const ROUNDS: u64 = 4;
+/// So many crashes within that time are a finding.
+const CRASH_LOOP: u32 = 3;
+const CRASH_MEMORY: Duration = Duration::from_secs(600);
 
 /// Injects one fault at a time.
 pub async fn diagnosis() -> Findings {
@@ -77,9 +80,16 @@ async fn simulate() -> Result<u64, String> {
         &json!({"Name": "web", "Service": {"Service": "web"}}),
     )
     .await?;
+    let mut crashes = 0;
     for _ in 0..ROUNDS {
         finds("cluster", None).await?;
-        strike_host(&cluster, &mut rng).await?;
+        strike_host(&cluster, &mut rng, &mut crashes).await?;
+
+        // One server may have been struck by all of them, which is a crash loop.
+        if crashes == CRASH_LOOP {
+            KernelWait::after(CRASH_MEMORY).await;
+            crashes = 0;
+        }
         finds("cluster", None).await?;
         strike_instance(&mut rng).await?;
     }
@@ -151,7 +161,11 @@ async fn page_has(page: &str, text: &str, expected: bool) -> Result<(), String> 
     }
 }
 
-async fn strike_host(cluster: &Cluster<RealAgent>, rng: &mut Prng) -> Result<(), String> {
+async fn strike_host(
+    cluster: &Cluster<RealAgent>,
+    rng: &mut Prng,
+    crashes: &mut u32,
+) -> Result<(), String> {
     let one = *rng.pick(&SERVERS);
     let (other, at, slow) = (
         HostId(one.0 % 3 + 1),
@@ -211,6 +225,7 @@ async fn strike_host(cluster: &Cluster<RealAgent>, rng: &mut Prng) -> Result<(),
         cluster.nodes.step_wall(WORKER, -HOUR_NANOS);
         return Ok(());
     };
+    *crashes += u32::from(matches!(fault, Fault::Crash(..) | Fault::Blackout(_)));
     let active = cluster.faults.inject(fault, cluster.leader());
     finds("cluster", Some((code, text))).await?;
     match *code {

@@ -169,11 +169,8 @@ impl<R: Runtime> Agent<R> {
                 return;
             };
 
-            let members = self.lan().members();
-            let mut servers: Vec<_> = members
-                .iter()
-                .filter(|member| member.profile.is_server())
-                .collect();
+            let members = self.lan().member_list();
+            let mut servers = Vec::from_iter(members.servers());
             servers.sort_by_key(|server| server.status != MemberStatus::Alive);
             let mut servers: Vec<_> = servers
                 .iter()
@@ -217,10 +214,9 @@ impl<R: Runtime> Agent<R> {
     /// Whether gossip knows a live and unsuspected server of this agent's cluster, or any before there is a cluster.
     pub(super) fn has_live_server(&self) -> bool {
         let has_cluster = self.lan().cluster().is_some();
-        self.lan().members().iter().any(|member| {
+        self.lan().member_list().servers().iter().any(|member| {
             member.status == MemberStatus::Alive
                 && member.doubt == Doubt::Trusted
-                && member.profile.is_server()
                 && (!has_cluster || member.profile.may_hold_log())
         })
     }
@@ -285,7 +281,7 @@ impl<R: Runtime> Agent<R> {
         let current = history.current?;
         let answers = self.identify_until_served(&current.servers, ours).await;
         let survivor = answers.iter().find(|agent| serves(agent, ours));
-        if survivor.is_some() || !are_servers_dead(&self.lan().members(), &answers) {
+        if survivor.is_some() || !are_servers_dead(self.lan().member_list().servers(), &answers) {
             return survivor.map(|agent| agent.addr);
         }
 
@@ -363,7 +359,8 @@ impl<R: Runtime> Agent<R> {
 
         loop {
             sleep::<R>(
-                RETURN_INTERVAL + RETURN_INTERVAL_PER_MEMBER * self.lan().members().len() as u32,
+                RETURN_INTERVAL
+                    + RETURN_INTERVAL_PER_MEMBER * self.lan().member_list().count() as u32,
             )
             .await;
 

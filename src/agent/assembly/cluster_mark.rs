@@ -134,7 +134,7 @@ impl<R: Runtime> Agent<R> {
     pub(super) fn learn_members(&self) {
         // Two tasks must not store their member lists in the opposite order of reading them.
         let _turn = self.0.learning.lock().expect("no panic while held");
-        let members = self.lan().members();
+        let members = self.lan().member_list();
 
         if self.raft().is_none() {
             self.guard().set_cluster(ClusterMark {
@@ -142,7 +142,7 @@ impl<R: Runtime> Agent<R> {
                 epoch: 0,
             });
         } else {
-            for member in members.iter() {
+            for member in members.servers() {
                 if let Some(Ok(epoch)) = member.tag(EPOCH_TAG).map(str::parse) {
                     self.guard().witness(ClusterMark {
                         id: member.profile.cluster(),

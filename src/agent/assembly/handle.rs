@@ -79,7 +79,12 @@ pub(crate) struct AgentInner<R: Runtime> {
     pub watches: Arc<ConfiguredWatches<R>>,
     pub archives: SnapshotArchives<R>,
     pub started: Instant,
+    pub crashes: super::crashes::CrashLog<R>,
+    pub refusals: super::limits::RecentRefusals,
+    pub self_tests: super::explain::SelfTests,
     pub join_error: Mutex<Option<String>>,
+    pub has_wan_join_failed: AtomicBool,
+    pub has_reload_failed: AtomicBool,
     pub backup: Option<Arc<ContinuousBackup<R>>>,
     pub bootstrap: Arc<Bootstrap<R>>,
     /// DNS settings and counters.
@@ -244,6 +249,7 @@ impl<R: Runtime> Agent<R> {
         if let Some(wan) = self.wan() {
             wan.shutdown().await;
         }
+        self.0.crashes.note_shutdown().await;
         self.0.lifecycle.enter(AgentPhase::Stopped);
         let tasks = std::mem::take(&mut *self.0.tasks.lock().expect("no panic while held"));
         tasks.iter().for_each(R::abort);

@@ -85,10 +85,11 @@ impl<R: Runtime> Agent<R> {
             return true;
         }
 
-        let members = self.lan().members();
+        let members = self.lan().member_list();
         members
+            .servers()
             .iter()
-            .any(|member| member.doubt == Doubt::Suspected && member.profile.is_server())
+            .any(|it| it.doubt == Doubt::Suspected)
     }
 
     /// Sends one heartbeat. A client agent sends it to `server` if there is one, and returns the server for the next.
@@ -158,12 +159,11 @@ impl<R: Runtime> Agent<R> {
         let raft = self.raft().ok_or("not a server")?;
 
         // When a server fails, all agents send heartbeats. The leader needs only those of nodes that are in doubt.
-        let members = self.lan().members();
-        let found = members.binary_search_by(|member| member.name().cmp(&heartbeat.name));
-        let is_trusted = found.is_ok_and(|place| {
-            members[place].status == MemberStatus::Alive && members[place].doubt == Doubt::Trusted
-        });
-        drop(members);
+        let is_trusted = self
+            .lan()
+            .member_list()
+            .get(&heartbeat.name)
+            .is_some_and(|it| it.status == MemberStatus::Alive && it.doubt == Doubt::Trusted);
 
         let has_leader = if is_trusted && !raft.leadership().is_us() {
             self.router().known_leader(raft).is_some()
@@ -175,15 +175,11 @@ impl<R: Runtime> Agent<R> {
 
     /// Handles [`liveness::FAILED_MEMBERS`].
     pub(super) fn answer_failed_members(&self, body: &[u8]) -> Result<Bytes, String> {
-        let asked: BTreeSet<NodeId> = liveness::decode(body).map_err(|error| error.to_string())?;
+        let mut asked: BTreeSet<NodeId> =
+            liveness::decode(body).map_err(|error| error.to_string())?;
 
-        let members = self.lan().members();
-        let failed: BTreeSet<NodeId> = members
-            .iter()
-            .filter(|member| member.status == MemberStatus::Failed)
-            .filter_map(|member| member.profile.id())
-            .filter(|id| asked.contains(id))
-            .collect();
-        Ok(liveness::encode(&failed))
+        let members = self.lan().member_list();
+        asked.retain(|id| members.failed(*id).is_some());
+        Ok(liveness::encode(&asked))
     }
 }

@@ -13,6 +13,7 @@ use crate::model::simulation::if_planted;
 use crate::runtime::{Runtime, UdpSocket, sleep, timeout};
 use futures_util::future::{OptionFuture, join_all};
 use std::net::{IpAddr, SocketAddr};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// How long a leaving server tries to transfer leadership and leave the Raft configuration.
@@ -110,8 +111,8 @@ impl<R: Runtime> Agent<R> {
     }
 
     pub(super) fn knows_server_with_log(&self) -> bool {
-        let members = self.lan().members();
-        members.iter().any(|member| member.profile.may_hold_log())
+        let members = self.lan().member_list();
+        members.servers().iter().any(|it| it.profile.may_hold_log())
     }
 
     /// Lets the bootstrap go ahead, unless the join has found a cluster and has not got in yet.
@@ -172,8 +173,23 @@ impl<R: Runtime> Agent<R> {
         if pool == PoolKind::Lan {
             let error = joined.as_ref().err().map(ToString::to_string);
             *self.0.join_error.lock().expect("no panic while held") = error;
+        } else {
+            self.0
+                .has_wan_join_failed
+                .store(joined.is_err(), Ordering::Relaxed);
         }
         joined
+    }
+
+    /// Whether the last configured WAN join has failed, and no other datacenter has joined this one instead.
+    pub(super) fn is_wan_join_failing(&self) -> bool {
+        let own = Some(self.config().datacenter.clone());
+        let is_alone = |wan: &GossipPool<R>| {
+            wan.members()
+                .iter()
+                .all(|it| it.profile.datacenter() == own)
+        };
+        self.0.has_wan_join_failed.load(Ordering::Relaxed) && self.wan().is_some_and(is_alone)
     }
 
     /// Why the last join of a configured address has failed, if it has.
@@ -288,7 +304,7 @@ impl<R: Runtime> Agent<R> {
     /// Whether a join only met this agent itself, while a later lookup may find others. Servers that start together
     /// may each be the only one that the provider lists yet.
     fn expects_more(&self, pool: PoolKind, targets: &JoinTargets) -> bool {
-        targets.may_grow && self.pool_of(pool).members().len() < 2
+        targets.may_grow && self.pool_of(pool).member_list().count() < 2
     }
 
     /// Joins `retry_join`, and stops the agent after `retry_max` attempts. For the WAN pool the keys end in `_wan`.

@@ -19,6 +19,7 @@ use crate::model::quote;
 use crate::runtime::Runtime;
 use crate::tls::TlsFileError;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 /// Why a reload failed. The previous configuration stays in effect.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -70,6 +71,10 @@ impl<R: Runtime> Agent<R> {
         let agent = self.clone();
         let reloading = R::run_to_end(async move {
             let reloaded = agent.read_and_take_over().await;
+            agent
+                .0
+                .has_reload_failed
+                .store(reloaded.is_err(), Ordering::Relaxed);
             agent.router().meters().count(if reloaded.is_ok() {
                 AgentCount::Reload
             } else {

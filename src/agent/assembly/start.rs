@@ -4,6 +4,7 @@ use crate::agent::assembly::access_control::with_acl_tags;
 use crate::agent::assembly::certificates::{CertificatesDigest, load_certificates};
 use crate::agent::assembly::cluster_choice::ClusterChoice;
 use crate::agent::assembly::cluster_mark::{open_guard, settle_guard, with_cluster_tags};
+use crate::agent::assembly::crashes::CrashLog;
 use crate::agent::assembly::handle::{Agent, AgentInner, ShutdownMode};
 use crate::agent::assembly::identity::AgentIdentity;
 use crate::agent::assembly::listeners::Listeners;
@@ -220,7 +221,12 @@ async fn assemble<R: Runtime>(
         cluster_choice,
         learning: Mutex::default(),
         started: R::now(),
+        crashes: CrashLog::open(disk.clone()),
+        refusals: Default::default(),
+        self_tests: Default::default(),
         join_error: Mutex::default(),
+        has_wan_join_failed: false.into(),
+        has_reload_failed: false.into(),
         subscriptions,
         local,
         events,
@@ -340,6 +346,10 @@ impl<R: Runtime> Agent<R> {
         let agent = self.clone();
         self.keep(async move { agent.send_heartbeats().await });
         let agent = self.clone();
+        self.keep(async move {
+            tokio::join!(biased; agent.0.crashes.note_start(), agent.run_self_tests(), agent.watch_limits());
+        });
+        let agent = self.clone();
         let receiver = EventReceiver {
             vitals: Box::new(move |payload| agent.answer_vitals_query(payload)),
             store: self.0.events.clone(),
@@ -363,7 +373,7 @@ impl<R: Runtime> Agent<R> {
         let registrations = RegistrationDriver {
             local: self.local().clone(),
             router: self.0.router.clone(),
-            lan: self.lan().clone(),
+            lan: Some(self.lan().clone()),
             lifecycle: self.0.lifecycle.clone(),
             tokens: Mutex::default(),
         };
@@ -382,7 +392,11 @@ impl<R: Runtime> Agent<R> {
         match self.raft() {
             None => {
                 self.keep(async move { subscriptions.keep_views_current().await });
-                self.keep(async move { router.follow_the_leader().await });
+                let lan = self.lan().clone();
+                self.keep(async move {
+                    let rebalancing = router.rebalance(|| lan.member_list().alive_count());
+                    tokio::join!(biased; router.follow_the_leader(), rebalancing);
+                });
 
                 let agent = self.clone();
                 let disk = disk.clone();

@@ -2,7 +2,7 @@
 
 use crate::agent::assembly::handle::Agent;
 use crate::agent::assembly::membership::{JoinRefused, addresses_of};
-use crate::agent::gossip::{GossipPool, PoolNotice, PublicPool};
+use crate::agent::gossip::{GossipPool, KEYRING_QUERY, PoolNotice, PublicPool};
 use crate::agent::node::keyring;
 use crate::agent::support::start_error::StartError;
 use crate::agent::wire::PoolKind;
@@ -301,7 +301,7 @@ impl<R: Runtime> Agent<R> {
     async fn receive_wan_events(&self, wan: &GossipPool<R>, mut heard: mpsc::Receiver<PublicPool>) {
         while let Some(next) = heard.recv().await {
             match next {
-                PublicPool::Question(query) if query.name == keyring::QUESTION => {
+                PublicPool::Question(query) if query.name == KEYRING_QUERY => {
                     keyring::answer(wan, query).await
                 }
                 PublicPool::Question(query) => wan.say(query, QuestionReply::Nothing).await,
@@ -355,13 +355,14 @@ impl<R: Runtime> Agent<R> {
         let mut backoff = Backoff::new(INITIAL_BACKOFF, SEARCH_EVERY);
 
         loop {
-            let (neighbours, members) = (self.lan().members(), wan.members());
+            let (neighbours, members) = (self.lan().member_list(), wan.members());
             let is_in = |server: &Member| {
                 members.iter().any(|member| {
                     member.status == MemberStatus::Alive && member.tag("id") == server.tag("id")
                 })
             };
             let living = neighbours
+                .servers()
                 .iter()
                 .filter(|member| member.status == MemberStatus::Alive);
             let outside: Vec<SocketAddr> = living

@@ -3,7 +3,6 @@
 use crate::agent::cluster::requests::Router;
 use crate::agent::gossip::GossipPool;
 use crate::agent::wire::{Operation, Refusal};
-use crate::gossip::MemberStatus;
 use crate::model::{NodeName, Requester};
 use crate::runtime::{Runtime, sleep};
 use crate::state::Command;
@@ -67,11 +66,7 @@ impl<R: Runtime> Router<R> {
 /// rate.
 pub(crate) async fn send_coordinates<R: Runtime>(lan: GossipPool<R>, router: Arc<Router<R>>) {
     loop {
-        let alive = lan
-            .members()
-            .iter()
-            .filter(|member| member.status == MemberStatus::Alive)
-            .count();
+        let alive = lan.member_list().alive_count();
         let interval = INTERVAL_MIN.max(Duration::from_secs_f64(alive as f64 / RATE));
         sleep::<R>(interval + interval.mul_f64(R::random() as f64 / u64::MAX as f64)).await;
         let coordinates = lan.coordinates().await;

@@ -73,6 +73,10 @@ pub(in crate::agent) struct DnsCounters {
 }
 
 impl DnsCounters {
+    pub(super) fn total(&self, event: CountedEvent) -> u64 {
+        self.events[event as usize].load(Ordering::Relaxed)
+    }
+
     pub(super) fn count(&self, event: CountedEvent) {
         self.events[event as usize].fetch_add(1, Ordering::Relaxed);
     }

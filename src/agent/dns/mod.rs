@@ -38,7 +38,7 @@ const MAX_WORKERS: usize = 4;
 /// Limit on queries that wait for a server, and separately on those that wait for a recursor.
 const MAX_WAIT_LIST: usize = 1_024;
 /// TCP connections in total, and per client address. Resolvers on this host share one address.
-const MAX_CONNECTIONS: usize = 4_096;
+pub(super) const MAX_CONNECTIONS: usize = 4_096;
 const MAX_CONNECTIONS_PER_CLIENT: usize = 512;
 /// Timeout for a TCP connection that is idle, does not read its responses, or has sent half a query (RFC 7766, section
 /// 6.2.3).
@@ -95,6 +95,12 @@ impl SharedDns {
 
     pub(super) fn metrics(&self) -> Vec<Metric> {
         counters::metrics(self.counters.iter())
+    }
+
+    pub(super) fn refused_connections(&self) -> u64 {
+        let each = self.counters.iter();
+        each.map(|it| it.total(counters::CountedEvent::ConnectionRefused))
+            .sum()
     }
 
     /// The slots for waiting queries. Unresponsive recursors cannot use up those of our own domain.

@@ -233,16 +233,26 @@ impl<R: Runtime> Driver<R> {
                 self.feed(GossipInput::Fire { event }).await;
                 let _nobody_waits = reply.send(());
             }
-            PoolCommand::Ask { ask, asker } => {
+            PoolCommand::Ask {
+                ask,
+                members,
+                asker,
+            } => {
                 self.tickets += 1;
-                self.askers.insert(self.tickets, asker);
+                let ticket = self.tickets;
+                self.askers.insert(ticket, asker);
+
                 let id = u128::from(R::random()) << 64 | u128::from(R::random());
-                self.feed(GossipInput::Ask {
-                    ticket: self.tickets,
-                    id,
-                    ask,
-                })
-                .await;
+                let input = match members {
+                    None => GossipInput::Ask { ticket, id, ask },
+                    Some(members) => GossipInput::AskDirectly {
+                        ticket,
+                        id,
+                        ask,
+                        members,
+                    },
+                };
+                self.feed(input).await;
             }
             PoolCommand::Say { question, word } => {
                 self.feed(GossipInput::Say { question, word }).await
@@ -370,8 +380,7 @@ impl<R: Runtime> Driver<R> {
         let changed = revision != self.revision;
         if changed {
             self.revision = revision;
-            let mut members: Vec<_> = self.machine.members().collect();
-            members.sort_unstable_by(|a, b| a.name().cmp(b.name()));
+            let members = self.machine.member_list(&self.published.members.load());
             self.published.members.store(members.into());
             self.published.local.store(self.machine.local().into());
             if let Some(member_file) = &self.member_file {

@@ -9,6 +9,7 @@ use crate::runtime::{Disk, Runtime, replace_file};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use std::borrow::Cow;
+use std::collections::VecDeque;
 use std::fmt;
 use std::io;
 use std::net::SocketAddr;
@@ -16,6 +17,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::Mutex;
+
+/// The name of the query that lists and changes keyrings.
+pub(crate) const KEYRING_QUERY: &str = "_keyring";
+
+/// How many changes are remembered, to recognise an earlier one that arrives after them.
+const MAX_RECENT_CHANGES: usize = 16;
 
 /// A member with a wrong key sends several messages a second.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
@@ -32,6 +39,9 @@ pub enum KeyringChangeError {
     /// The change is invalid.
     #[error(transparent)]
     Refused(#[from] KeyringError),
+    /// A change with a later Lamport time has been applied, and this one would undo it.
+    #[error("a later change of the keyring has overtaken this one; check the keys, and repeat it")]
+    Overtaken,
     /// The keyring file could not be written.
     #[error("the keyring was not written to {file}: {cause}")]
     Disk {
@@ -50,7 +60,8 @@ pub struct PoolEncryption<R: Runtime> {
     takes_clear: bool,
     /// `encrypt_verify_outgoing` is off: plaintext is sent.
     speaks_clear: bool,
-    changing: Mutex<()>,
+    /// Held during a change. The last changes that queries have made, with their Lamport times.
+    changing: Mutex<VecDeque<(u64, KeyringChange)>>,
     unopened: AtomicU64,
     /// The time of the last warning, in nanoseconds; 0 is never.
     complained: AtomicU64,
@@ -94,7 +105,7 @@ impl<R: Runtime> PoolEncryption<R> {
             file,
             takes_clear: !setup.verify_incoming,
             speaks_clear: !setup.verify_outgoing,
-            changing: Mutex::new(()),
+            changing: Mutex::default(),
             unopened: AtomicU64::new(0),
             complained: AtomicU64::new(0),
         })
@@ -108,7 +119,7 @@ impl<R: Runtime> PoolEncryption<R> {
             file: None,
             takes_clear: true,
             speaks_clear: true,
-            changing: Mutex::new(()),
+            changing: Mutex::default(),
             unopened,
             complained,
         }
@@ -187,10 +198,36 @@ impl<R: Runtime> PoolEncryption<R> {
 
     /// Persists the change, then applies it.
     pub async fn change(&self, change: KeyringChange) -> Result<(), KeyringChangeError> {
+        let _one_at_a_time = self.changing.lock().await;
+        self.apply(change).await
+    }
+
+    /// Like [`PoolEncryption::change`], for a query with the Lamport time `at`. Queries can arrive in any order.
+    pub(crate) async fn change_at(
+        &self,
+        at: u64,
+        change: KeyringChange,
+    ) -> Result<(), KeyringChangeError> {
+        let mut recent = self.changing.lock().await;
+        if recent
+            .iter()
+            .any(|(time, later)| *time > at && change.undoes(later))
+        {
+            return Err(KeyringChangeError::Overtaken);
+        }
+
+        self.apply(change.clone()).await?;
+        if recent.len() == MAX_RECENT_CHANGES {
+            recent.pop_front();
+        }
+        recent.push_back((at, change));
+        Ok(())
+    }
+
+    async fn apply(&self, change: KeyringChange) -> Result<(), KeyringChangeError> {
         let Some(ring) = &self.ring else {
             return Err(KeyringChangeError::Off);
         };
-        let _one_at_a_time = self.changing.lock().await;
         let mut next = Keyring::clone(&ring.load());
         next.change(change)?;
         if let Some((disk, name)) = &self.file {
@@ -334,6 +371,19 @@ mod tests {
             !hears(&steps[3], &steps[0]) && !hears(&steps[0], &steps[3]),
             "a closed pool and an open one do not understand each other"
         );
+    }
+
+    #[test]
+    fn a_change_that_arrives_late_does_not_undo_a_later_one() {
+        use KeyringChange::{Install, Remove, Use};
+        let pool = in_memory(&setup(Some(1)));
+        let applies = |at, change| Tokio::block_on(pool.change_at(at, change)).is_ok();
+
+        assert!(applies(3, Install(key(3))) && applies(1, Install(key(2))));
+        assert!(applies(4, Use(key(3))) && applies(5, Remove(key(1))));
+
+        assert!(!applies(2, Use(key(2))) && !applies(1, Install(key(1))));
+        assert!(pool.keyring().unwrap().keys().eq([&key(3), &key(2)]));
     }
 
     #[test]

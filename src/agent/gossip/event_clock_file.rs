@@ -71,6 +71,11 @@ impl<D: Disk> ClockFile<D> {
         (self.clocks, self.turn) = (next, 1 - self.turn);
         Ok(())
     }
+
+    /// Makes the stored times survive a power loss, once the directory has been synced too.
+    pub async fn sync(&mut self) -> io::Result<()> {
+        self.file.sync().await
+    }
 }
 
 /// The maximum of each clock.

@@ -1,10 +1,12 @@
 //! Relays user events and queries from gossip to the agent. It persists each one's time before delivery, so that a
 //! restart delivers nothing twice. A slow agent or disk never slows gossip down.
 
+use super::encryption::KEYRING_QUERY;
 use super::event_clock_file::{ClockFile, later};
 use super::pool::PublicPool;
 use crate::gossip::Clocks;
-use crate::runtime::Disk;
+use crate::runtime::{Runtime, timeout};
+use std::time::Duration;
 use tokio::sync::mpsc;
 
 /// The queue length. When it is full, gossip drops new events and counts them.
@@ -13,11 +15,14 @@ pub(super) const WAITING: usize = 1024;
 /// Events per write of the clock file.
 const BATCH: usize = 64;
 
+/// Events wait no longer for a slow disk.
+const SYNC_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// Relays until gossip or the agent is gone.
-pub(super) async fn relay_events<D: Disk>(
+pub(super) async fn relay_events<R: Runtime>(
     mut waiting: mpsc::Receiver<PublicPool>,
     agent: mpsc::Sender<PublicPool>,
-    mut clocks: Option<ClockFile<D>>,
+    mut clocks: Option<ClockFile<R::Disk>>,
 ) {
     let mut batch = Vec::with_capacity(BATCH);
     let mut failing = false;
@@ -30,6 +35,12 @@ pub(super) async fn relay_events<D: Disk>(
                 tracing::warn!(%error, "cannot persist the event clock: events may be delivered again after a restart");
             }
             failing = noted.is_err();
+
+            // A keyring change survives a power loss, so its time must too. A late duplicate would undo the next
+            // change.
+            if batch.iter().any(is_keyring_query) {
+                let _ = timeout::<R, _>(SYNC_TIMEOUT, file.sync()).await;
+            }
         }
         for what in batch.drain(..) {
             if agent.send(what).await.is_err() {
@@ -37,6 +48,10 @@ pub(super) async fn relay_events<D: Disk>(
             }
         }
     }
+}
+
+fn is_keyring_query(what: &PublicPool) -> bool {
+    matches!(what, PublicPool::Question(query) if query.name == KEYRING_QUERY)
 }
 
 fn time_of(what: &PublicPool) -> Clocks {
@@ -83,7 +98,7 @@ mod tests {
         Tokio::block_on(async {
             let noted = || ClockFile::open(&disk, "clocks").unwrap();
             let ((gossip, waiting), (teller, mut agent)) = (mpsc::channel(8), mpsc::channel(1));
-            let task = Tokio::spawn(relay_events(waiting, teller, Some(noted())));
+            let task = Tokio::spawn(relay_events::<Tokio>(waiting, teller, Some(noted())));
             for (at, known) in [(4, 4), (3, 4), (9, 9)] {
                 gossip.send(event(at)).await.unwrap();
                 assert_eq!(

@@ -1,12 +1,14 @@
 //! The task that persists the member list. It diffs the published list instead of following events, so it cannot miss
 //! any.
 
-use super::member_memory::{self, LeftInOrder, MemberFile};
+use super::member_memory::{self, MemberFile, MemberFileLine};
 use super::pool::PublishedPool;
-use crate::gossip::MemberStatus;
+use crate::gossip::{Member, MemberList, MemberStatus};
 use crate::logic::consul::is_member_file;
+use crate::model::NodeName;
 use crate::model::simulation::is_planted;
 use crate::runtime::{Disk, DiskFile, Runtime, is_media_error, replace_file, sleep};
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -16,8 +18,8 @@ use tokio::sync::{mpsc, oneshot};
 /// Changes within this time are written together.
 const GATHER: Duration = Duration::from_millis(500);
 
-/// The file is compacted when it is this many times larger than necessary, and larger than [`SMALL`].
-const BLOAT: u64 = 4;
+/// The file is compacted when it has this many records for each member, and is larger than [`SMALL`].
+const BLOAT: usize = 4;
 
 /// A file up to this size is never compacted.
 const SMALL: u64 = 64 * 1024;
@@ -38,9 +40,26 @@ pub(super) enum MemberFileRequest {
 pub(super) struct MemberFileWriter<D: Disk> {
     disk: D,
     name: String,
-    written: MemberFile,
-    /// `None` if the file must be rewritten.
-    length: Option<u64>,
+    /// The bytes and the records in the file. `None` if it must be rewritten.
+    size: Option<(u64, usize)>,
+}
+
+/// What the file should say. It follows the member list at a cost that depends only on the changes.
+struct WantedMembers {
+    file: MemberFile,
+    /// Members from before the restart stay in the file until they are met, so that a second restart tries them too.
+    sought: BTreeMap<SocketAddr, BTreeSet<NodeName>>,
+    /// The list that `file` reflects.
+    seen: Arc<MemberList>,
+}
+
+/// The records that bring the file up to date.
+#[derive(Default)]
+struct MemberFileUpdate {
+    records: Vec<MemberFileLine>,
+    needs_sync: bool,
+    /// No record can say that a leave is over.
+    needs_rewrite: bool,
 }
 
 impl<D: Disk> MemberFileWriter<D> {
@@ -62,15 +81,8 @@ impl<D: Disk> MemberFileWriter<D> {
             }
             Err(error) => return Err(error),
         };
-        Ok((
-            MemberFileWriter {
-                disk,
-                name,
-                written: memory.clone(),
-                length: None,
-            },
-            memory,
-        ))
+        let size = None;
+        Ok((MemberFileWriter { disk, name, size }, memory))
     }
 
     /// Serves requests until the driver is gone.
@@ -80,17 +92,17 @@ impl<D: Disk> MemberFileWriter<D> {
         published: Arc<PublishedPool>,
         sought: MemberFile,
     ) {
-        // Members from before the restart stay in the file until they are met or given up, so that a second restart
-        // tries them too.
-        let mut sought = sought;
+        let mut wanted = WantedMembers::new(sought.members);
+
         while let Some(request) = requests.recv().await {
             if matches!(request, MemberFileRequest::Changed) {
                 sleep::<R>(GATHER).await;
             }
-            let next = current(&published, &mut sought);
-            if let Err(error) = self.write(next).await {
+
+            let update = wanted.follow(published.members.load_full(), &published.local.load_full());
+            if let Err(error) = self.write(&wanted.file, update).await {
                 tracing::warn!(file = self.name, %error, "cannot write the gossip snapshot; retrying with the next change");
-                self.length = None;
+                self.size = None;
             }
             if let MemberFileRequest::Flush(done) = request {
                 let _nobody_waits = done.send(());
@@ -98,35 +110,112 @@ impl<D: Disk> MemberFileWriter<D> {
         }
     }
 
-    async fn write(&mut self, next: MemberFile) -> io::Result<()> {
-        let records = self.written.difference(&next);
-        let fits = self.length.filter(|length| {
-            *length <= SMALL.max(BLOAT * member_memory::write(&next.records()).len() as u64)
-        });
-        let Some(length) = fits else {
-            let bytes = member_memory::write(&next.records());
-            replace_file(&self.disk, &self.name, &bytes).await?;
-            // The file's directory, which is also the keyring's, may be new.
-            if !is_planted("unsynced-keyring") {
-                self.disk.sync_dir("").await?;
-            }
-            self.length = Some(bytes.len() as u64);
-            self.written = next;
-            return Ok(());
+    async fn write(&mut self, wanted: &MemberFile, update: MemberFileUpdate) -> io::Result<()> {
+        let is_compact = |(length, records): &(u64, usize)| {
+            *length <= SMALL || *records <= BLOAT * wanted.members.len()
         };
-        if records.is_empty() {
+        let appendable = self
+            .size
+            .filter(|it| is_compact(it) && !update.needs_rewrite);
+        let Some((length, records)) = appendable else {
+            return self.rewrite(wanted).await;
+        };
+        if update.records.is_empty() {
             return Ok(());
         }
-        let bytes = member_memory::write(&records);
+
+        let bytes = member_memory::write(&update.records);
         let file = self.disk.open(&self.name)?;
         file.write_at(length, &bytes)?;
-        // An agent that remembers no member neither rejoins by itself nor fetches the events that it has missed.
-        if next.left.is_some() || self.written.members.is_empty() {
+        if update.needs_sync {
             file.sync().await?;
         }
-        self.length = Some(length + bytes.len() as u64);
-        self.written = next;
+        self.size = Some((length + bytes.len() as u64, records + update.records.len()));
         Ok(())
+    }
+
+    async fn rewrite(&mut self, wanted: &MemberFile) -> io::Result<()> {
+        let records = wanted.records();
+        let bytes = member_memory::write(&records);
+        replace_file(&self.disk, &self.name, &bytes).await?;
+
+        // The file's directory, which is also the keyring's, may be new.
+        if !is_planted("unsynced-keyring") {
+            self.disk.sync_dir("").await?;
+        }
+        self.size = Some((bytes.len() as u64, records.len()));
+        Ok(())
+    }
+}
+
+impl WantedMembers {
+    fn new(members: BTreeMap<NodeName, SocketAddr>) -> WantedMembers {
+        let mut sought: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
+        for (name, addr) in &members {
+            sought.entry(*addr).or_default().insert(name.clone());
+        }
+
+        WantedMembers {
+            file: MemberFile {
+                members,
+                ..MemberFile::default()
+            },
+            sought,
+            seen: Arc::default(),
+        }
+    }
+
+    fn follow(&mut self, members: Arc<MemberList>, local: &Member) -> MemberFileUpdate {
+        // An agent that remembers no member neither rejoins by itself nor fetches the events that it has missed.
+        let was_empty = self.file.members.is_empty();
+        let mut update = MemberFileUpdate::default();
+
+        let seen = std::mem::replace(&mut self.seen, members.clone());
+        for (name, member) in members.changes_since(&seen) {
+            let former = self.file.members.get(name);
+            if let Some(names) = former.and_then(|addr| self.sought.get_mut(addr)) {
+                names.remove(name);
+            }
+            let replaced = member.and_then(|it| self.sought.remove(&it.addr()));
+            for other in replaced.unwrap_or_default() {
+                self.set(&other, None, &mut update);
+            }
+
+            // Failed members are kept, because the cause may be a partition.
+            let kept = member.filter(|it| it.status != MemberStatus::Left && name != local.name());
+            self.set(name, kept.map(Member::addr), &mut update);
+        }
+
+        if self.file.incarnation != Some(local.incarnation) {
+            self.append(MemberFileLine::Incarnation(local.incarnation), &mut update);
+        }
+        let has_left = matches!(local.status, MemberStatus::Leaving | MemberStatus::Left);
+        if !has_left {
+            update.needs_rewrite = self.file.left.take().is_some();
+        } else if self.file.left.is_none() {
+            self.append(MemberFileLine::Left, &mut update);
+        }
+
+        update.needs_sync = was_empty || has_left;
+        update
+    }
+
+    fn set(&mut self, name: &NodeName, addr: Option<SocketAddr>, update: &mut MemberFileUpdate) {
+        if self.file.members.get(name).copied() == addr {
+            return;
+        }
+
+        let name = name.clone();
+        let record = match addr {
+            Some(addr) => MemberFileLine::Member { name, addr },
+            None => MemberFileLine::Gone { name },
+        };
+        self.append(record, update);
+    }
+
+    fn append(&mut self, record: MemberFileLine, update: &mut MemberFileUpdate) {
+        self.file.apply(record.clone());
+        update.records.push(record);
     }
 }
 
@@ -138,31 +227,59 @@ pub(crate) fn remembered_members(disk: &impl Disk, name: &str) -> Vec<SocketAddr
     }
 }
 
-/// The desired contents. Failed members are kept, because the cause may be a partition.
-fn current(published: &PublishedPool, sought: &mut MemberFile) -> MemberFile {
-    let (members, local) = (published.members.load(), published.local.load());
-    sought.members.retain(|name, addr| {
-        !members
-            .iter()
-            .any(|member| member.name() == name || member.addr() == *addr)
-    });
-    let mut next = MemberFile {
-        members: sought.members.clone(),
-        incarnation: Some(local.incarnation),
-        left: None,
-    };
-    for member in members
-        .iter()
-        .filter(|member| member.name() != local.name())
-    {
-        match member.status {
-            MemberStatus::Alive | MemberStatus::Leaving | MemberStatus::Failed => {
-                next.members.insert(member.name().clone(), member.addr());
-            }
-            MemberStatus::None | MemberStatus::Left => {}
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::gossip::{Doubt, Profile, Versions};
+
+    fn member(number: u16, port: u16, status: MemberStatus) -> Member {
+        let profile = Profile {
+            name: NodeName::parse(&format!("n{number}")).unwrap(),
+            addr: ([127, 0, 0, 1], port).into(),
+            tags: Default::default(),
+            versions: Versions::OURS,
+        };
+        Member {
+            profile: profile.into(),
+            status,
+            doubt: Doubt::Trusted,
+            incarnation: 1,
         }
     }
-    next.left =
-        matches!(local.status, MemberStatus::Leaving | MemberStatus::Left).then_some(LeftInOrder);
-    next
+
+    #[test]
+    fn a_remembered_member_stays_until_its_name_or_its_address_is_met() {
+        let alive = |number, port| member(number, port, MemberStatus::Alive);
+        let local = alive(0, 100);
+        let before = [alive(1, 1), alive(2, 2), alive(3, 3), alive(4, 4)];
+        let mut wanted = WantedMembers::new(before.map(|it| (it.name().clone(), it.addr())).into());
+        let mut on_disk = wanted.file.clone();
+
+        let mut follow = |others: &[Member]| {
+            let list = MemberList::of(others.iter().chain([&local]).cloned());
+            let records = wanted.follow(list.into(), &local).records;
+            let count = records.len();
+            records.into_iter().for_each(|record| on_disk.apply(record));
+            assert_eq!(on_disk, wanted.file);
+
+            let members = on_disk.members.iter();
+            let shown =
+                Vec::from_iter(members.map(|(name, addr)| format!("{name}:{}", addr.port())));
+            (shown.join(" "), count)
+        };
+
+        // n1 has moved, and n5 has the address of n2. A second member at the former address of n1 does not remove it.
+        let mut pool = vec![
+            alive(1, 11),
+            alive(5, 2),
+            member(3, 3, MemberStatus::Failed),
+            alive(6, 1),
+        ];
+        assert_eq!(follow(&pool).0, "n1:11 n3:3 n4:4 n5:2 n6:1");
+        assert_eq!(follow(&pool).1, 0);
+
+        pool[1].status = MemberStatus::Left;
+        pool.pop();
+        assert_eq!(follow(&pool), ("n1:11 n3:3 n4:4".to_owned(), 2));
+    }
 }

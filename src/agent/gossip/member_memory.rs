@@ -85,36 +85,6 @@ impl MemberFile {
             .chain(self.left.map(|LeftInOrder| MemberFileLine::Left));
         members.chain(rest).collect()
     }
-
-    /// The records that turn this state into `next`.
-    pub fn difference(&self, next: &MemberFile) -> Vec<MemberFileLine> {
-        let gone = self
-            .members
-            .keys()
-            .filter(|name| !next.members.contains_key(*name));
-        let mut records: Vec<MemberFileLine> = gone
-            .map(|name| MemberFileLine::Gone { name: name.clone() })
-            .collect();
-        let moved = next
-            .members
-            .iter()
-            .filter(|(name, addr)| self.members.get(*name) != Some(*addr));
-        records.extend(moved.map(|(name, addr)| MemberFileLine::Member {
-            name: name.clone(),
-            addr: *addr,
-        }));
-        records.extend(
-            next.incarnation
-                .filter(|now| self.incarnation != Some(*now))
-                .map(MemberFileLine::Incarnation),
-        );
-        records.extend(
-            next.left
-                .filter(|_| self.left.is_none())
-                .map(|LeftInOrder| MemberFileLine::Left),
-        );
-        records
-    }
 }
 
 /// Encodes `records`.
@@ -193,26 +163,6 @@ mod tests {
         flipped[two + 12] ^= 1;
         assert_eq!(MemberFile::read(&flipped).members.len(), 2);
         assert_eq!(MemberFile::read(&[0xff; 64]), MemberFile::default());
-    }
-
-    #[test]
-    fn the_difference_leads_from_one_memory_to_the_next() {
-        let mut from = MemberFile::read(&write(&[
-            member(1),
-            member(2),
-            MemberFileLine::Incarnation(1),
-        ]));
-        let next = MemberFile::read(&write(&[
-            member(2),
-            member(3),
-            MemberFileLine::Incarnation(2),
-            MemberFileLine::Left,
-        ]));
-        let records = from.difference(&next);
-        assert_eq!(records.len(), 4);
-        records.into_iter().for_each(|record| from.apply(record));
-        assert_eq!(from, next);
-        assert_eq!(from.difference(&next), []);
     }
 
     #[test]

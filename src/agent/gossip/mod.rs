@@ -18,6 +18,7 @@ mod streams;
 mod tests;
 mod wire;
 
+pub(crate) use encryption::KEYRING_QUERY;
 pub use encryption::{KeyringChangeError, PoolEncryption, parse_ring};
 pub use events::{EventReader, PoolNotice};
 pub(crate) use identify::IdentifiedAgent;

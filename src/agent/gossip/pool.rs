@@ -6,7 +6,8 @@ use super::member_counts::MemberCounts;
 use super::query_replies::{QueryReplies, ReplySender, asker};
 use crate::api::metrics::Metric;
 use crate::gossip::{
-    ClustersByServer, Member, Question, QuestionReply, QuestionSpec, Stats, Tags, UserEvent,
+    ClustersByServer, Member, MemberList, Question, QuestionReply, QuestionSpec, Stats, Tags,
+    UserEvent,
 };
 use crate::model::{Coordinate, NodeName};
 use crate::runtime::{Incidents, Runtime, watch};
@@ -59,6 +60,8 @@ pub(super) enum PoolCommand {
     },
     Ask {
         ask: QuestionSpec,
+        /// `None` broadcasts it.
+        members: Option<Vec<NodeName>>,
         asker: ReplySender,
     },
     Say {
@@ -121,7 +124,7 @@ pub struct UnknownMember {
 /// The state that the driver publishes for readers.
 #[derive(Debug)]
 pub(super) struct PublishedPool {
-    pub members: ArcSwap<Vec<Member>>,
+    pub members: ArcSwap<MemberList>,
     pub local: ArcSwap<Member>,
     pub stats: ArcSwap<Stats>,
     pub cluster: watch::Sender<Option<u64>>,
@@ -159,8 +162,13 @@ impl<R: Runtime> Clone for GossipPool<R> {
 }
 
 impl<R: Runtime> GossipPool<R> {
-    /// A lock-free snapshot of all known members, including this one, sorted by name.
+    /// A snapshot of all known members, including this one, sorted by name. The first call after a change copies them.
     pub fn members(&self) -> Arc<Vec<Member>> {
+        self.published.members.load().sorted()
+    }
+
+    /// The same with indexes, and without a copy.
+    pub(crate) fn member_list(&self) -> Arc<MemberList> {
         self.published.members.load_full()
     }
 
@@ -293,8 +301,22 @@ impl<R: Runtime> GossipPool<R> {
     /// Sends a query of at most [`crate::gossip::MAX_SAID`] bytes to all members. Each sends at most an ack and a
     /// response, and the stream ends with [`super::QueryReply::End`].
     pub async fn question(&self, ask: QuestionSpec) -> QueryReplies {
+        self.query_members(ask, None).await
+    }
+
+    /// The same for `members` only, if they are given. No other member then hears of it.
+    pub(crate) async fn query_members(
+        &self,
+        ask: QuestionSpec,
+        members: Option<Vec<NodeName>>,
+    ) -> QueryReplies {
         let (asker, replies) = asker();
-        let _ends_at_once_if_stopped = self.commands.send(PoolCommand::Ask { ask, asker }).await;
+        let command = PoolCommand::Ask {
+            ask,
+            members,
+            asker,
+        };
+        let _ends_at_once_if_stopped = self.commands.send(command).await;
         replies
     }
 

@@ -11,7 +11,7 @@ use super::sources::AllowedSources;
 use super::streams::{StreamContext, accept};
 use super::wire::{MAX_DATAGRAM, receive_datagram};
 use crate::config::GossipTuning;
-use crate::gossip::{self, Clocks, Gossip, GossipInput, RejoinKind, Tags};
+use crate::gossip::{self, Clocks, Gossip, GossipInput, MemberList, RejoinKind, Tags};
 use crate::model::{Datacenter, Machine, NodeName};
 use crate::runtime::{Incidents, watch};
 use crate::runtime::{Runtime, TcpListener, sleep};
@@ -114,7 +114,7 @@ pub(crate) async fn start_in_cluster<R: Runtime>(
     }
     assert!(machine.poll_output().is_none(), "remembering says nothing");
     let published = Arc::new(PublishedPool {
-        members: ArcSwap::from_pointee(machine.members().collect()),
+        members: ArcSwap::from_pointee(MemberList::of(machine.members())),
         local: ArcSwap::from_pointee(machine.local()),
         stats: ArcSwap::from_pointee(machine.stats()),
         cluster: watch::channel(cluster).0,
@@ -173,7 +173,7 @@ fn notify_agent<R: Runtime>(
         .as_ref()
         .map_or_else(Clocks::default, ClockFile::clocks);
     let (public, waiting) = mpsc::channel(WAITING);
-    drop(R::spawn(relay_events(waiting, agent, file)));
+    drop(R::spawn(relay_events::<R>(waiting, agent, file)));
     Ok((Some(public), clocks))
 }
 

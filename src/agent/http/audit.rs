@@ -12,7 +12,7 @@ use crate::logic::audit::ChangeNotes;
 use crate::model::{AclId, ErrorKind, Requester, Timestamp};
 use crate::runtime::{Runtime, timeout};
 use hyper::StatusCode;
-use hyper::header::USER_AGENT;
+use hyper::header::{HeaderName, USER_AGENT};
 use hyper::http::request::Parts;
 use serde::Serialize;
 use std::borrow::Cow;
@@ -27,6 +27,7 @@ const LISTED_PARAMS: [&str; 16] = [
     "acquire", "release", "address", "at", "cas", "dc", "enable", "flags", "force", "id", "prune",
     "recurse", "sequence", "stale", "ttl", "wan",
 ];
+static FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const HIDDEN: &str = "<hidden>";
 /// Of any text that the client has chosen.
 const MAX_TEXT_BYTES: usize = 1_024;
@@ -113,17 +114,17 @@ struct AuditPayload<'a> {
     version: &'static str,
     r#type: &'static str,
     timestamp: &'a str,
-    auth: AuditAuth,
+    auth: AuditAuth<'a>,
     request: AuditRequest<'a>,
-    response: AuditResponse,
+    response: AuditResponse<'a>,
     stage: &'static str,
     objects: &'a [String],
     outcome: &'static str,
 }
 
 #[derive(Serialize)]
-struct AuditAuth {
-    accessor_id: String,
+struct AuditAuth<'a> {
+    accessor_id: &'a str,
 }
 
 #[derive(Serialize)]
@@ -138,8 +139,8 @@ struct AuditRequest<'a> {
 }
 
 #[derive(Serialize)]
-struct AuditResponse {
-    status: String,
+struct AuditResponse<'a> {
+    status: &'a str,
 }
 
 impl<'a, R: Runtime> RequestTrail<'a, R> {
@@ -211,7 +212,7 @@ impl<'a, R: Runtime> RequestTrail<'a, R> {
     }
 
     fn write_line(&self, sink: &AuditSink, record: &TrailRecord<'_>) {
-        let header = |name: &str| {
+        let header = |name: &HeaderName| {
             let value = self.head.headers.get(name)?.to_str().ok()?;
             Some(bounded(value))
         };
@@ -220,7 +221,6 @@ impl<'a, R: Runtime> RequestTrail<'a, R> {
             .filter(|name| record.params.has(name));
         let query_params =
             listed.map(|name| (name, bounded(record.params.value(name).unwrap_or_default())));
-        let status = record.status.map(|status| status.as_str().to_owned());
 
         let id = AclId::from_u128(u128::from(R::random()) << 64 | u128::from(R::random()));
         let line = AuditLine {
@@ -232,18 +232,18 @@ impl<'a, R: Runtime> RequestTrail<'a, R> {
                 r#type: "HTTPEvent",
                 timestamp: &self.began.rfc3339(),
                 auth: AuditAuth {
-                    accessor_id: record.accessor.clone(),
+                    accessor_id: &record.accessor,
                 },
                 request: AuditRequest {
                     operation: self.head.method.as_str(),
                     endpoint: &record.path,
                     remote_addr: self.client,
-                    forwarded_for: header("x-forwarded-for"),
-                    user_agent: header(USER_AGENT.as_str()).unwrap_or_default(),
+                    forwarded_for: header(&FORWARDED_FOR),
+                    user_agent: header(&USER_AGENT).unwrap_or_default(),
                     query_params: query_params.collect(),
                 },
                 response: AuditResponse {
-                    status: status.unwrap_or_default(),
+                    status: record.status.as_ref().map_or("", StatusCode::as_str),
                 },
                 stage: "OperationComplete",
                 objects: &record.notes.objects,
@@ -357,10 +357,14 @@ fn shown_path<'a>(path: &'a [u8], token: Option<&str>) -> Cow<'a, str> {
         return format!("{start}{HIDDEN}").into();
     }
 
+    if path.starts_with("/v1/kv/") {
+        return path;
+    }
+
     match token.filter(|token| !token.is_empty() && path.split('/').skip(3).any(|it| it == *token))
     {
-        Some(token) if !path.starts_with("/v1/kv/") => path.replace(token, HIDDEN).into(),
-        _ => without_token_id(&path).map_or(path, Cow::Owned),
+        Some(token) => path.replace(token, HIDDEN).into(),
+        None => without_token_id(&path).map_or(path, Cow::Owned),
     }
 }
 

@@ -61,7 +61,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use stream::{ClientStream, WatchedStream};
 use telemetry::Telemetry;
-use turn_away::{RejectReason, Rejector};
+use turn_away::{ConnectionCounts, RejectReason, Rejector};
 
 /// In total, for all clients.
 const MAX_CONNECTIONS: usize = 20_000;
@@ -226,6 +226,18 @@ impl<R: Runtime, B: Backend> Http<R, B> {
         .gather(R::now(), &Rights::UNRESTRICTED)
     }
 
+    pub(crate) fn connection_counts(&self) -> ConnectionCounts {
+        let rejected = &self.shared.turn_away;
+        ConnectionCounts {
+            open: self.shared.connections.count(),
+            max: MAX_CONNECTIONS,
+            max_per_client: self.shared.settings.live.load().max_connections_per_client,
+            over_total: rejected.total(RejectReason::AgentIsFull),
+            over_per_client: rejected.total(RejectReason::TooManyOfClient),
+            out_of_files: rejected.total(RejectReason::OutOfFiles),
+        }
+    }
+
     /// A weak handle, for the server's own backend to hold.
     pub fn downgrade(&self) -> impl Fn() -> Option<Http<R, B>> + Send + Sync + use<R, B> {
         let shared = Arc::downgrade(&self.shared);
@@ -278,7 +290,8 @@ impl<R: Runtime, B: Backend> Http<R, B> {
                 }
                 return;
             }
-            Admission::Admitted(_) | Admission::Full => RejectReason::AgentIsFull,
+            Admission::Admitted(_) => RejectReason::OutOfFiles,
+            Admission::Full => RejectReason::AgentIsFull,
             Admission::TooMany => RejectReason::TooManyOfClient,
         };
         // Over TLS an error response would need a handshake, which costs more than serving a request.
@@ -286,6 +299,8 @@ impl<R: Runtime, B: Backend> Http<R, B> {
             self.shared
                 .turn_away
                 .answer::<R>(plaintext::<R>(stream), reason);
+        } else {
+            self.shared.turn_away.count(reason);
         }
     }
 
@@ -305,7 +320,11 @@ impl<R: Runtime, B: Backend> Http<R, B> {
                     admitted,
                 ))));
             }
-            Admission::Admitted(_) | Admission::Full | Admission::TooMany => self
+            Admission::Admitted(_) => self
+                .shared
+                .turn_away
+                .answer::<R>(stream, RejectReason::OutOfFiles),
+            Admission::Full | Admission::TooMany => self
                 .shared
                 .turn_away
                 .answer::<R>(stream, RejectReason::AgentIsFull),

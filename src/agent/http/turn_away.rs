@@ -1,7 +1,6 @@
 //! Rejects connections with an HTTP error.
 
 use super::stream::ClientStream;
-use crate::model::Instant;
 use crate::runtime::{OpenFiles, Runtime, timeout};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,8 +12,6 @@ use tokio::sync::Semaphore;
 const MAX_CONNECTIONS: usize = 64;
 /// How long a client has to read the response.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// Between warnings that the connection limit is reached.
-const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 const TOO_MANY_OF_CLIENT: &[u8] =
     b"HTTP/1.1 429 Too Many Requests\r\nContent-Type: text/plain\r\nContent-Length: 65\r\nConnection: close\r\n\r\n\
@@ -33,8 +30,10 @@ const PLAIN_TO_HTTPS: &[u8] =
 pub(super) enum RejectReason {
     /// The per-client limit is reached.
     TooManyOfClient,
-    /// The total limit, or the limit on open files, is reached.
+    /// The total limit is reached.
     AgentIsFull,
+    /// The limit on open files is reached.
+    OutOfFiles,
     /// A plaintext request on the HTTPS port.
     PlainToHttps,
 }
@@ -42,8 +41,19 @@ pub(super) enum RejectReason {
 #[derive(Debug)]
 pub(super) struct Rejector {
     places: Arc<Semaphore>,
-    /// The time of the last warning, in nanoseconds; 0 is never.
-    logged: AtomicU64,
+    /// By [`RejectReason`].
+    counts: [AtomicU64; 4],
+}
+
+/// The HTTP server's connections, and those that it has rejected since its start.
+#[derive(Debug)]
+pub(crate) struct ConnectionCounts {
+    pub open: usize,
+    pub max: usize,
+    pub max_per_client: usize,
+    pub over_total: u64,
+    pub over_per_client: u64,
+    pub out_of_files: u64,
 }
 
 impl Rejector {
@@ -51,8 +61,16 @@ impl Rejector {
     pub(super) fn new(files: OpenFiles) -> Rejector {
         Rejector {
             places: Arc::new(Semaphore::new(files.at_most(MAX_CONNECTIONS, 16))),
-            logged: AtomicU64::new(0),
+            counts: Default::default(),
         }
+    }
+
+    pub(super) fn count(&self, reason: RejectReason) {
+        self.counts[reason as usize].fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(super) fn total(&self, reason: RejectReason) -> u64 {
+        self.counts[reason as usize].load(Ordering::Relaxed)
     }
 
     /// Sends the error and closes. The request is drained, because closing with unread data would reset the connection
@@ -61,11 +79,10 @@ impl Rejector {
         let answer = match reason {
             RejectReason::TooManyOfClient => TOO_MANY_OF_CLIENT,
             RejectReason::PlainToHttps => PLAIN_TO_HTTPS,
-            RejectReason::AgentIsFull => {
-                self.log(R::now());
-                AGENT_IS_FULL
-            }
+            RejectReason::AgentIsFull | RejectReason::OutOfFiles => AGENT_IS_FULL,
         };
+        self.count(reason);
+
         let Ok(permit) = self.places.clone().try_acquire_owned() else {
             return;
         };
@@ -81,16 +98,6 @@ impl Rejector {
             drop(timeout::<R, _>(TIMEOUT, telling).await);
             drop(permit);
         }));
-    }
-
-    fn log(&self, now: Instant) {
-        let last = self.logged.load(Ordering::Relaxed);
-        if last == 0 || now.since(Instant::from_nanos(last)) > LOG_INTERVAL {
-            self.logged.store(now.as_nanos().max(1), Ordering::Relaxed);
-            tracing::warn!(
-                "http: clients have as many connections as the limit of open files allows; more are answered 503: raise LimitNOFILE or ulimit -n"
-            );
-        }
     }
 }
 

@@ -3,7 +3,7 @@
 //! The query and its responses are encrypted with a key of the pool, even while `encrypt_verify_outgoing` is off. That
 //! proves that the sender has one.
 
-use crate::agent::gossip::GossipPool;
+use crate::agent::gossip::{GossipPool, KEYRING_QUERY};
 use crate::agent::node::events::ask_everybody;
 use crate::api::keyring::{KeyringCall, KeyringRequest, RingReport};
 use crate::gossip::{
@@ -12,9 +12,6 @@ use crate::gossip::{
 use crate::model::GossipKey;
 use crate::runtime::Runtime;
 use std::sync::Arc;
-
-/// The name of the query.
-pub(crate) const QUESTION: &str = "_keyring";
 
 /// The first line of a successful response.
 const DONE: &str = "ok";
@@ -38,7 +35,7 @@ pub(crate) async fn ask_ring<R: Runtime>(pool: &GossipPool<R>, call: &KeyringCal
         };
     };
     let query = QuestionSpec {
-        name: QUESTION.to_owned(),
+        name: KEYRING_QUERY.to_owned(),
         payload,
         scope: Scope::default(),
         patience: None,
@@ -106,7 +103,8 @@ pub(crate) async fn answer<R: Runtime>(pool: &GossipPool<R>, query: Arc<Question
             .encryption()
             .keyring()
             .map_or_else(|| DONE.to_owned(), |ring| list(&ring)),
-        KeyringRequest::Change(change) => match pool.encryption().change(change).await {
+        KeyringRequest::Change(change) => match pool.encryption().change_at(query.at, change).await
+        {
             Ok(()) => {
                 tracing::info!(asker = %query.asker, "the gossip keyring was changed");
                 DONE.to_owned()

@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 /// Lines are collected for this long, so that a busy agent makes few system calls.
-const LINGER: Duration = Duration::from_millis(5);
+const LINGER: Duration = Duration::from_millis(20);
 const MAX_WRITE_BYTES: u64 = 64 << 10;
 
 type WriteLines = Box<dyn FnMut(&[u8]) -> io::Result<()> + Send>;
@@ -23,6 +23,8 @@ struct AuditWriter {
     path: String,
     write: WriteLines,
     max_write_bytes: usize,
+    /// Empty between calls, and kept for its capacity.
+    buffer: Vec<u8>,
     /// The lines that were lost since the last one that was written.
     lost: u64,
     is_failing: bool,
@@ -49,6 +51,7 @@ pub(super) fn start(
             .rotate_bytes
             .unwrap_or(u64::MAX)
             .min(MAX_WRITE_BYTES) as usize,
+        buffer: Vec::new(),
         lost: 0,
         is_failing: false,
         dropped: dropped.clone(),
@@ -90,7 +93,7 @@ fn open(sink: &AuditSinkSettings) -> io::Result<WriteLines> {
 
 impl AuditWriter {
     fn write_entries(&mut self, entries: impl IntoIterator<Item = QueuedLog>) {
-        let mut lines = Vec::new();
+        let mut lines = std::mem::take(&mut self.buffer);
         let mut count = 0;
 
         for entry in entries {
@@ -99,16 +102,21 @@ impl AuditWriter {
                     lines.extend_from_slice(&line);
                     count += 1;
                     if lines.len() >= self.max_write_bytes {
-                        self.write_lines(&std::mem::take(&mut lines), std::mem::take(&mut count));
+                        self.write_lines(&lines, std::mem::take(&mut count));
+                        lines.clear();
                     }
                 }
                 QueuedLog::Gap(lost) => {
-                    self.write_lines(&std::mem::take(&mut lines), std::mem::take(&mut count));
+                    self.write_lines(&lines, std::mem::take(&mut count));
+                    lines.clear();
                     self.lost += lost;
                 }
             }
         }
         self.write_lines(&lines, count);
+
+        lines.clear();
+        self.buffer = lines;
     }
 
     fn write_lines(&mut self, lines: &[u8], count: u64) {
@@ -164,6 +172,7 @@ mod tests {
                 }
             }),
             max_write_bytes: 100,
+            buffer: Vec::new(),
             lost: 0,
             is_failing: false,
             dropped: Arc::default(),

@@ -1,15 +1,16 @@
 //! The servers of this datacenter, according to gossip and to heartbeats.
 
 use crate::config::DefaultPolicy;
-use crate::gossip::{Member, MemberStatus};
+use crate::gossip::{Member, MemberList, MemberStatus};
 use crate::logic::server_tags::ServerTags;
 use crate::model::{Datacenter, FormatLevel, NodeId, NodeName};
 use crate::rpc::NodeClaim;
 use crate::state::{CatalogCommand, Command, Reply};
 use arc_swap::{ArcSwap, ArcSwapOption};
+use siphasher::sip::SipHasher13;
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// The gossip tag of a server whose ACLs deny by default.
 pub(crate) const ACL_POLICY_TAG: &str = "acl_policy";
@@ -68,54 +69,87 @@ impl ServerEntry {
 }
 
 /// The list of servers, replaced atomically when gossip reports a change.
+///
+/// Each client agent ranks the servers in an order of its own (rendezvous hashing). It starts with the first, and fails
+/// over to the next. So the agents of a lost server spread over all others, and nobody else moves.
 #[derive(Debug, Default)]
 pub(crate) struct Directory {
     servers: ArcSwap<Vec<ServerEntry>>,
-    /// All members of the pool, sorted by name.
-    members: ArcSwap<Vec<Member>>,
-    /// The index of a client agent's current server, modulo the number of live ones.
-    turn: AtomicUsize,
+    members: ArcSwap<MemberList>,
+    /// The key of this agent's ranking.
+    chance: u64,
+    /// The live servers by rank, or else the failed ones, because gossip may be late.
+    ranked: ArcSwap<Vec<ServerEntry>>,
+    /// A client agent's current server.
+    current: ArcSwapOption<SocketAddr>,
     /// The last server that has answered a heartbeat, until it misses one.
     answering: ArcSwapOption<SocketAddr>,
 }
 
 impl Directory {
-    /// An empty directory. The random `chance` picks a client agent's first server.
+    /// An empty directory. The random `chance` decides a client agent's ranking.
     pub fn new(chance: u64) -> Directory {
         Directory {
-            servers: ArcSwap::default(),
-            members: ArcSwap::default(),
-            turn: AtomicUsize::new((chance >> 32) as usize),
-            answering: ArcSwapOption::empty(),
+            chance,
+            ..Directory::default()
         }
     }
 
-    /// Replaces the contents with `members`, which are sorted by name.
-    pub fn learn(&self, members: Arc<Vec<Member>>, datacenter: &Datacenter) {
-        let servers: Vec<ServerEntry> = members
-            .iter()
-            .filter_map(|member| ServerEntry::of(member, datacenter))
-            .collect();
+    /// Replaces the contents with `members`.
+    pub fn learn(&self, members: Arc<MemberList>, datacenter: &Datacenter) {
+        let of_datacenter = |member| ServerEntry::of(member, datacenter);
+        let servers = Vec::from_iter(members.servers().iter().filter_map(of_datacenter));
+
+        self.ranked.store(Arc::new(self.rank(&servers)));
         self.servers.store(Arc::new(servers));
         self.members.store(members);
+
+        // A server that returns must not get all its agents back at once.
+        let current = self
+            .current_place(&self.ranked.load())
+            .map(|(_, addr)| addr);
+        self.current.store(current.map(Arc::new));
+    }
+
+    fn rank(&self, servers: &[ServerEntry]) -> Vec<ServerEntry> {
+        let status = if servers.iter().any(ServerEntry::is_alive) {
+            MemberStatus::Alive
+        } else {
+            MemberStatus::Failed
+        };
+        let mut ranked = Vec::from_iter(servers.iter().filter(|it| it.status == status).cloned());
+
+        let hasher = SipHasher13::new_with_keys(self.chance, 0);
+        ranked.sort_by_key(|server| hasher.hash(server.name.as_str().as_bytes()));
+
+        // A replaced server may be listed with the address of its successor.
+        let mut addresses = BTreeSet::new();
+        ranked.retain(|server| addresses.insert(server.addr));
+        ranked
+    }
+
+    /// The place of the current server in `ranked`, and its address. The first stands in for one that is not there.
+    fn current_place(&self, ranked: &[ServerEntry]) -> Option<(usize, SocketAddr)> {
+        let current = self.current.load();
+        let place = ranked
+            .iter()
+            .position(|it| Some(&it.addr) == current.as_deref());
+        let place = place.unwrap_or(0);
+        Some((place, ranked.get(place)?.addr))
     }
 
     /// All members of the pool, sorted by name.
     pub fn members(&self) -> Arc<Vec<Member>> {
-        self.members.load_full()
+        self.members.load().sorted()
     }
 
     /// The node that has this name in the pool, alive or failed.
     fn holder(&self, name: &NodeName) -> Option<NodeId> {
         let members = self.members.load();
-        let found = members
-            .binary_search_by(|member| member.name().cmp(name))
-            .ok()?;
-        members
-            .get(found)
-            .filter(|member| member.status != MemberStatus::Left)?
-            .profile
-            .id()
+        let holder = members
+            .get(name)
+            .filter(|it| it.status != MemberStatus::Left)?;
+        holder.profile.id()
     }
 
     /// Another address at which the node that `claim` names is alive. A server is found under any name.
@@ -127,9 +161,7 @@ impl Directory {
         let name = server.map_or(&claim.name, |server| &server.name);
 
         let members = self.members.load();
-        let holder = &members[members
-            .binary_search_by(|member| member.name().cmp(name))
-            .ok()?];
+        let holder = members.get(name)?;
         let is_rival = holder.addr() != claim.addr
             && holder.status == MemberStatus::Alive
             && holder.profile.id() == Some(claim.id);
@@ -243,24 +275,22 @@ impl Directory {
     /// The server for a client agent's subscription: a live one, one that answers, or else a failed one, because gossip
     /// may be late.
     pub fn preferred(&self) -> Option<ServerEntry> {
-        let servers = self.servers.load();
-        let living: Vec<&ServerEntry> = servers.iter().filter(|server| server.is_alive()).collect();
-        if living.is_empty()
+        let ranked = self.ranked.load();
+        if !ranked.iter().any(ServerEntry::is_alive)
             && let Some(answering) = self.answering()
         {
             return Some(answering);
         }
 
-        let candidates = if living.is_empty() {
-            servers
-                .iter()
-                .filter(|server| server.status == MemberStatus::Failed)
-                .collect()
-        } else {
-            living
-        };
-        let turn = self.turn.load(Ordering::Relaxed);
-        (!candidates.is_empty()).then(|| candidates[turn % candidates.len()].clone())
+        let (place, _) = self.current_place(&ranked)?;
+        Some(ranked[place].clone())
+    }
+
+    /// The live server that this agent ranks first, unless that is its current one.
+    pub fn better_server(&self) -> Option<SocketAddr> {
+        let ranked = self.ranked.load();
+        let (place, _) = self.current_place(&ranked)?;
+        (place > 0 && ranked[0].is_alive()).then(|| ranked[0].addr)
     }
 
     /// The server for a client agent's requests: its current one, if that is alive or answers. Requests never wait for
@@ -272,28 +302,22 @@ impl Directory {
 
     /// Switches to the live server at `addr`.
     pub fn prefer(&self, addr: SocketAddr) {
-        let servers = self.servers.load();
-        let place = servers
+        if self
+            .ranked
+            .load()
             .iter()
-            .filter(|server| server.is_alive())
-            .position(|server| server.addr == addr);
-        if let Some(place) =
-            place.filter(|_| self.preferred().is_some_and(|server| server.addr != addr))
+            .any(|it| it.addr == addr && it.is_alive())
         {
-            // Keeps the random part of the index, which spreads the agents when the number of servers changes.
-            let (turn, living) = (
-                self.turn.load(Ordering::Relaxed),
-                servers.iter().filter(|server| server.is_alive()).count(),
-            );
-            self.turn
-                .store(turn - turn % living + place, Ordering::Relaxed);
+            self.current.store(Some(Arc::new(addr)));
         }
     }
 
     /// Switches to the next server if the current one is at `addr`.
     pub fn distrust(&self, addr: SocketAddr) {
-        if self.preferred().is_some_and(|server| server.addr == addr) {
-            self.turn.fetch_add(1, Ordering::Relaxed);
+        let ranked = self.ranked.load();
+        if let Some((place, _)) = self.current_place(&ranked).filter(|(_, it)| *it == addr) {
+            let next = &ranked[(place + 1) % ranked.len()];
+            self.current.store(Some(Arc::new(next.addr)));
         }
     }
 }
@@ -301,7 +325,7 @@ impl Directory {
 #[cfg(test)]
 mod tests {
     use super::{Directory, ServerEntry};
-    use crate::gossip::{Doubt, Member, MemberStatus, Profile, Tags, Versions};
+    use crate::gossip::{Doubt, Member, MemberList, MemberStatus, Profile, Tags, Versions};
     use crate::model::{Datacenter, FormatLevel, NodeId, NodeName};
     use crate::state::nodes::NodeSpec;
     use crate::state::{CatalogCommand, Command, NodeUpdate, WriteOrder};
@@ -350,7 +374,7 @@ mod tests {
 
     fn directory(members: &[Member]) -> Directory {
         let directory = Directory::new(0);
-        directory.learn(Arc::new(members.to_vec()), &dc());
+        directory.learn(Arc::new(MemberList::of(members.to_vec())), &dc());
         directory
     }
 
@@ -449,6 +473,54 @@ mod tests {
     }
 
     #[test]
+    fn the_agents_of_a_lost_server_spread_and_only_they_want_to_return() {
+        let pool = |first| {
+            let statuses = [
+                (1, first),
+                (2, MemberStatus::Alive),
+                (3, MemberStatus::Alive),
+            ];
+            Arc::new(MemberList::of(
+                statuses.map(|(n, status)| member(n, status, &[])),
+            ))
+        };
+        let agents = Vec::from_iter((0..900).map(Directory::new));
+        let spread = |first| {
+            agents
+                .iter()
+                .for_each(|agent| agent.learn(pool(first), &dc()));
+            [1, 2, 3].map(|n| {
+                agents
+                    .iter()
+                    .filter(|it| it.to_ask().unwrap().id == node(n))
+                    .count()
+            })
+        };
+
+        let before = spread(MemberStatus::Alive);
+        assert!(
+            before.iter().all(|count| (250..350).contains(count)),
+            "{before:?}"
+        );
+
+        let during = spread(MemberStatus::Failed);
+        assert!(
+            during[1..].iter().all(|count| (400..500).contains(count)),
+            "{during:?}"
+        );
+
+        assert_eq!(
+            spread(MemberStatus::Alive),
+            during,
+            "nobody moves by itself"
+        );
+        assert_eq!(
+            agents.iter().filter_map(Directory::better_server).count(),
+            before[0]
+        );
+    }
+
+    #[test]
     fn the_living_come_first_and_the_failed_before_nobody() {
         let (alive, failed) = (
             member(2, MemberStatus::Alive, &[]),
@@ -533,7 +605,10 @@ mod tests {
     #[test]
     fn what_gossip_no_longer_knows_is_gone() {
         let directory = directory(&[member(1, MemberStatus::Alive, &[])]);
-        directory.learn(Arc::new(vec![member(2, MemberStatus::Alive, &[])]), &dc());
+        directory.learn(
+            Arc::new(MemberList::of([member(2, MemberStatus::Alive, &[])])),
+            &dc(),
+        );
         assert_eq!(
             (
                 directory.find(node(1)),

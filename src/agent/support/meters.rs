@@ -80,6 +80,10 @@ impl AgentMeters {
         self.counts[what as usize].fetch_add(1, Ordering::Relaxed);
     }
 
+    pub fn total(&self, what: AgentCount) -> u64 {
+        self.counts[what as usize].load(Ordering::Relaxed)
+    }
+
     /// The timer for this kind of query, if it has one.
     pub fn meter_of(&self, query: &Query) -> Option<&SharedMeter> {
         match query {

@@ -487,6 +487,24 @@ const METRICS: &[(&str, MetricKind, &str, &str)] = &[
         "Time the leader took to write membership changes to the catalog.",
     ),
     (
+        "limits.max",
+        Gauge,
+        "limit",
+        "The value of a limit on members, subscriptions or connections.",
+    ),
+    (
+        "limits.refused",
+        Counter,
+        "limit",
+        "Members, subscriptions or connections that were refused at a limit.",
+    ),
+    (
+        "limits.used",
+        Gauge,
+        "limit",
+        "How much of a limit is in use.",
+    ),
+    (
         "memberlist.health.score",
         Gauge,
         "",
@@ -794,6 +812,12 @@ const METRICS: &[(&str, MetricKind, &str, &str)] = &[
         Counter,
         "",
         "Gossip packets dropped because the agent was overloaded.",
+    ),
+    (
+        "serf.lan.evicted",
+        Counter,
+        "",
+        "Departed members that were forgotten early, to make room for live ones.",
     ),
     (
         "serf.lan.malformed",

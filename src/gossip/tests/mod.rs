@@ -3,6 +3,7 @@
 mod claimants;
 mod clusters;
 mod events;
+mod fleet;
 mod leaving;
 mod net;
 mod order;

@@ -453,6 +453,7 @@ fn in_words(packet: &Packet) -> String {
         ProbeMessage::Pass { to, saying } => {
             format!("tell {to} that {} says {:?}", saying.by, saying.word)
         }
+        ProbeMessage::Ask { to, question, .. } => format!("ask {to} for {}", question.name),
         ProbeMessage::Nack { .. } => "nack".to_owned(),
         ProbeMessage::AskPing { to, .. } => format!("ping {to} for me"),
     });

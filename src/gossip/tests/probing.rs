@@ -27,7 +27,7 @@ fn seq_of(head: &ProbeMessage) -> u32 {
         | ProbeMessage::AckAt { seq, .. }
         | ProbeMessage::Nack { seq }
         | ProbeMessage::AskPing { seq, .. } => *seq,
-        ProbeMessage::Say(_) | ProbeMessage::Pass { .. } => {
+        ProbeMessage::Say(_) | ProbeMessage::Pass { .. } | ProbeMessage::Ask { .. } => {
             panic!("a question's head has no number")
         }
     }

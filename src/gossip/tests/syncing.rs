@@ -355,12 +355,17 @@ fn streams_beyond_the_bound_and_frames_out_of_turn_are_closed() {
     for n in 0..1024 {
         assert_eq!(open(&mut machine, n), []);
     }
-    assert_eq!(
-        open(&mut machine, 1024),
-        [GossipOutput::StreamClose {
-            id: StreamId::Accepted(1024)
-        }]
-    );
+    let refused = open(&mut machine, 1024);
+    let [
+        GossipOutput::StreamSend { frame, .. },
+        GossipOutput::StreamClose {
+            id: StreamId::Accepted(1024),
+        },
+    ] = &refused[..]
+    else {
+        panic!("{refused:?}");
+    };
+    assert!(frame.ends_with(b"1024 gossip connections, its limit"));
     assert_eq!(machine.stats().streams_refused, 1);
     let frame = frame::encode(&SyncFrame::Same).into();
     machine.handle(

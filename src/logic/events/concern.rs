@@ -54,6 +54,11 @@ impl Concern {
         })
     }
 
+    /// The filter on node names, if there is one.
+    pub(crate) fn node_filter(&self) -> Option<&Regex> {
+        self.node.as_ref()
+    }
+
     /// Whether an agent with this name, tags and services matches.
     pub fn takes(&self, node: &str, tags: &Tags, view: &LocalView) -> bool {
         let tagged = |tags: &[String]| {

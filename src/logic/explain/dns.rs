@@ -23,7 +23,7 @@ pub(crate) enum DnsTarget {
     Settled(Severity, &'static str, String),
 }
 
-const SET_TOKEN: &str = "Give the agent a token with the templated policy builtin/dns: 'muster acl set-agent-token dns TOKEN'.";
+pub(super) const SET_TOKEN: &str = "Give the agent a token with the templated policy builtin/dns: 'muster acl set-agent-token dns TOKEN'.";
 
 /// What an empty result proves. DNS has a token of its own, which may see more.
 fn absence(is_limited: bool) -> (Severity, &'static str) {
@@ -56,6 +56,7 @@ impl Inquiry {
             "recursors-failing" => super::reach::CHECK_RECURSORS,
             "outside-domain" => "Use a name in the domain, or set recursors.",
             "unknown-datacenter" => "See 'muster catalog datacenters' and 'muster members -wan'.",
+            "wan-join-failing" => super::own_faults::CHECK_WAN_JOIN,
             "bad-name" => "Before the domain, use [TAG.]SERVICE.service, NODE.node or QUERY.query.",
             _ => "",
         };
@@ -70,6 +71,13 @@ impl Inquiry {
             suggestion(datacenter, known)
         );
         self.explain_settled_name(name, (Severity::Critical, "unknown-datacenter"), &outcome);
+    }
+
+    pub fn explain_unjoined_datacenter(&mut self, name: &str, datacenter: &str) {
+        let outcome = format!(
+            "does not resolve: this server does not know {datacenter}, and its WAN join fails."
+        );
+        self.explain_settled_name(name, (Severity::Critical, "wan-join-failing"), &outcome);
     }
 
     /// Removes the instances that the DNS token may not read, and reports that.
@@ -116,6 +124,10 @@ impl Inquiry {
                 }
             })
             .collect();
+        if name.starts_with('_') {
+            self.warn_of_missing_ports();
+        }
+
         let health = &self.diagnosis.verdict;
         let (status, verdict) = match (served.len(), healthy) {
             (0, 0) if !self.rights.reads_all(Resource::Node) => (
@@ -136,6 +148,15 @@ impl Inquiry {
             ),
         };
         self.conclude(status, verdict);
+    }
+
+    /// Whoever asks for a name of RFC 2782 needs the port.
+    fn warn_of_missing_ports(&mut self) {
+        for finding in &mut self.diagnosis.findings {
+            if finding.code == "no-port" {
+                finding.severity = Severity::Warning;
+            }
+        }
     }
 
     pub fn explain_node_name(
@@ -246,6 +267,15 @@ impl Inquiry {
                 let verdict = format!(
                     "{name} {end}: the prepared query shows no healthy instance of {service}."
                 );
+                let verdict = match self
+                    .diagnosis
+                    .findings
+                    .iter()
+                    .find(|it| it.code == "no-such-tag")
+                {
+                    Some(cause) => format!("{verdict} {}", cause.summary),
+                    None => verdict,
+                };
                 self.add(severity, "no-match", verdict.clone())
                     .advise(format!(
                         "Run 'muster explain service {}', and check the query's tags and metadata.",

@@ -189,8 +189,13 @@ impl Inquiry {
     /// What is wrong with each agent by itself.
     pub(super) fn judge_agents(&mut self, agents: &[AgentEvidence]) {
         self.judge_reach(agents);
+        self.judge_own_faults(agents);
+        self.judge_crashes(agents);
 
         let is_operator = self.rights.allows(Resource::Operator.read(), "");
+        if is_operator {
+            self.judge_limits(agents);
+        }
         for agent in agents {
             for row in agent
                 .vitals

@@ -13,6 +13,8 @@ const SLOW_DISK: Duration = Duration::from_millis(100);
 /// Twice the longest supported round trip.
 const MAX_BEHIND: Duration = Duration::from_secs(2);
 
+const MERGE_CLUSTERS: &str = "Save a snapshot of both. Restart the servers of one with an empty data_dir and without bootstrap.";
+
 /// A server that gossip or a Raft configuration lists.
 #[derive(Debug, Clone)]
 pub(crate) struct ServerEvidence {
@@ -102,6 +104,12 @@ impl Inquiry {
         let leader =
             claimant.filter(|server| server.opinion.is_err() || server.leader() == Some(server.id));
         let voting = || servers.iter().filter(|server| voters.contains(&server.id));
+        let is_alone = servers.iter().filter(|it| it.is_alive).count() <= 1;
+        if leader.is_none() && is_alone && self.is_shut_out() {
+            self.explain_no_leader(&[], 0, 0);
+            return None;
+        }
+
         if is_detailed {
             servers
                 .iter()
@@ -142,9 +150,17 @@ impl Inquiry {
             self.add(
                 Severity::Critical,
                 "split-cluster",
-                format!("A second cluster with its own leader has formed: {}.", listed(apart.iter().map(|one| &one.name))),
+                format!(
+                    "A second cluster with its own leader has formed: {}.",
+                    listed(apart.iter().map(|one| &one.name))
+                ),
             )
-            .advise("Save a snapshot of both. Restart the servers of one with an empty data_dir and without bootstrap.");
+            .advise(MERGE_CLUSTERS);
+        } else if is_detailed && self.joins_foreign_cluster() {
+            let summary =
+                "This agent's retry_join leads to another cluster, which has data of its own.";
+            self.add(Severity::Critical, "split-cluster", summary.to_owned())
+                .advise(format!("If the address is wrong, correct it. Otherwise they were bootstrapped apart. {MERGE_CLUSTERS}"));
         }
         let name = if is_detailed {
             leader.name.clone()
@@ -553,6 +569,36 @@ mod tests {
             Some("A second cluster with its own leader has formed: s3.")
         );
         assert_eq!(with(server(3, Some(3), &[1, 2, 3])), None);
+    }
+
+    #[test]
+    fn a_refused_join_explains_a_server_that_is_alone() {
+        let codes = |error: &str, own: ServerEvidence| {
+            let lost = ServerEvidence {
+                is_alive: false,
+                opinion: Err(String::new()),
+                ..server(2, None, &[])
+            };
+            let mut inquiry =
+                Inquiry::new(Timestamp::from_unix_nanos(0), Rights::UNRESTRICTED, &[]);
+            inquiry.join_error = Some((error.to_owned(), true));
+
+            inquiry.explain_leader(&[own, lost], true);
+            Vec::from_iter(inquiry.finish().findings.into_iter().map(|it| it.code))
+        };
+
+        assert_eq!(
+            codes("conflicting node ID", server(1, None, &[1, 2])),
+            ["no-servers"]
+        );
+        assert_eq!(
+            codes("connection refused", server(1, None, &[1, 2]))[0],
+            "no-quorum"
+        );
+        assert_eq!(
+            codes("clusters do not merge", server(1, Some(1), &[1]))[0],
+            "split-cluster"
+        );
     }
 
     #[test]

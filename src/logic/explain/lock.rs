@@ -58,6 +58,7 @@ impl Inquiry {
                 format!("This token cannot take the lock: it lacks key:write on {key}."),
             );
         }
+        let loss = self.note_lost_lock();
         if let Some(id) = holder(entry) {
             return self.explain_holder(evidence, id, began);
         }
@@ -101,6 +102,12 @@ impl Inquiry {
                 Severity::Ok,
                 format!("{key} is free{}.", since(began, self.now)),
             ),
+        }
+
+        // A later holder may have released it in order.
+        let is_newest = handover.is_none_or(|change| self.lost_lock_at() >= Some(change.index));
+        if let Some(loss) = loss.filter(|_| is_newest) {
+            self.diagnosis.verdict += &format!(" {loss}");
         }
     }
 

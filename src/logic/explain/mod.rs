@@ -9,8 +9,10 @@ mod dns;
 mod doctor;
 mod incidents;
 mod leader;
+mod limits;
 mod lock;
 mod node;
+mod own_faults;
 mod reach;
 mod service;
 mod timeline;
@@ -19,7 +21,9 @@ mod words;
 
 pub(crate) use dns::DnsTarget;
 pub(crate) use leader::{RaftOpinion, SLOW_LINK, ServerEvidence};
+pub(crate) use limits::{FleetLimit, LimitUse};
 pub(crate) use lock::{LockEvidence, semaphore_of};
+pub(crate) use own_faults::OwnFault;
 pub(crate) use reach::{DialledAgent, DnsProbe};
 pub(crate) use service::ServiceEvidence;
 pub(crate) use timeline::{FLAP_WINDOW, JournalExcerpt, JournalRequest, MEMORY};
@@ -42,7 +46,7 @@ use std::time::Duration;
 const MAX_FINDINGS: usize = 100;
 
 /// The findings that users feel now, the worst first. All others are risks.
-const OUTAGES: [&str; 13] = [
+const OUTAGES: [&str; 17] = [
     "no-servers",
     "not-bootstrapped",
     "no-quorum",
@@ -52,7 +56,11 @@ const OUTAGES: [&str; 13] = [
     "service-down",
     "dns-failing",
     "rpc-unreachable",
+    "large-packets-dropped",
+    "limit-reached",
     "recursors-failing",
+    "dns-tcp-failing",
+    "crash-loop",
     "leader-flapping",
     "node-flapping",
     "node-dead",
@@ -76,6 +84,8 @@ pub(crate) struct Inquiry {
     pub journal: Option<JournalExcerpt>,
     /// Why this agent's last join has failed, and whether the token may read its log.
     pub join_error: Option<(String, bool)>,
+    /// Whether this agent's configuration names no agent to join.
+    pub lacks_join_addresses: bool,
     pub dialled: Vec<DialledAgent>,
     /// Whether no other agent has answered this one over UDP, although several were asked.
     pub hears_no_udp: bool,
@@ -106,6 +116,7 @@ impl Inquiry {
             only_passing: false,
             journal: None,
             join_error: None,
+            lacks_join_addresses: false,
             dialled: Vec::new(),
             hears_no_udp: false,
             aliases: BTreeSet::new(),

@@ -107,11 +107,15 @@ impl Inquiry {
         );
     }
 
-    /// Gossip never notices an agent that is restarted within seconds of each crash.
     fn note_recent_start(&mut self, agents: &[AgentEvidence]) {
         for AgentEvidence { node, vitals, .. } in agents {
             if let Some(seconds) = vitals.uptime {
-                let summary = format!("The agent on {node} started {seconds} s ago.");
+                let cause = if vitals.crashes.is_some() {
+                    ", after a crash or a kill"
+                } else {
+                    ""
+                };
+                let summary = format!("The agent on {node} started {seconds} s ago{cause}.");
                 self.add(Severity::Ok, "recent-start", summary)
                     .about(node, "")
                     .advise("If nobody has restarted it, read its log: it may be in a crash loop.");

@@ -2,15 +2,29 @@
 
 use super::words::{excerpt, listed};
 use super::{AgentEvidence, Inquiry};
-use crate::acl::Resource;
 use crate::api::explain::Severity;
 use std::net::{IpAddr, SocketAddr};
 
 const NO_ERROR: u8 = 0;
 const NAME_ERROR: u8 = 3;
 
+const FOREIGN_CLUSTER: &str = "clusters do not merge";
+/// The words of a join that a running agent has refused.
+const JOIN_REFUSALS: [&str; 5] = [
+    "wrong datacenter",
+    "is taken",
+    "conflicting node ID",
+    FOREIGN_CLUSTER,
+    "decrypt",
+];
+
 /// The words of a failed join that tell its cause, and that cause for a caller who may not read the agent's log.
-const JOIN_CAUSES: [(&str, &str, &str); 12] = [
+const JOIN_CAUSES: [(&str, &str, &str); 13] = [
+    (
+        "members, its limit",
+        "the pool is full",
+        "Join another datacenter, or remove agents from this one.",
+    ),
     (
         "wrong datacenter",
         "its datacenter differs from that of the agents that it joins",
@@ -29,10 +43,10 @@ const JOIN_CAUSES: [(&str, &str, &str); 12] = [
     (
         "conflicting node ID",
         "another member has its node ID",
-        "Remove node-id from its data_dir, and restart it.",
+        "Its data_dir is probably a copy. Remove node-id from that of a client agent, or empty that of a server, and restart it.",
     ),
     (
-        "clusters do not merge",
+        FOREIGN_CLUSTER,
         "its join address belongs to another cluster",
         "Correct retry_join.",
     ),
@@ -82,6 +96,8 @@ pub(crate) struct DialledAgent {
     pub is_silent: bool,
     /// Of a TCP connection to that address.
     pub dialled: Result<(), String>,
+    /// Whether the first connection has timed out, and another has not.
+    pub is_lossy: bool,
 }
 
 /// What this agent's own DNS port has answered.
@@ -93,7 +109,7 @@ pub(crate) enum DnsProbe {
 
 impl DnsProbe {
     /// `None` if the server has made up its mind, with or without records.
-    fn failure(&self) -> Option<String> {
+    pub fn failure(&self) -> Option<String> {
         match self {
             DnsProbe::Answered {
                 code: NO_ERROR | NAME_ERROR,
@@ -143,6 +159,15 @@ pub(super) fn address_fault(address: &str) -> Option<&'static str> {
 impl Inquiry {
     /// The verdict and the advice for an agent that knows no server, if its last join has failed.
     pub(super) fn join_failure(&self) -> Option<(String, &'static str)> {
+        if self.lacks_join_addresses {
+            let verdict =
+                "No leader is known: this agent has no retry_join, and has joined no server.";
+            return Some((
+                verdict.to_owned(),
+                "Set retry_join to the servers' addresses, and restart it.",
+            ));
+        }
+
         let (error, is_readable) = self.join_error.as_ref()?;
         let (words, cause, advice) = JOIN_CAUSES
             .into_iter()
@@ -161,6 +186,21 @@ impl Inquiry {
         let verdict =
             format!("No leader is known: this agent has not joined, because {cause}.{detail}");
         Some((verdict, advice))
+    }
+
+    /// Whether other agents run, and have refused this one. Its view of the servers then says nothing about them.
+    pub(super) fn is_shut_out(&self) -> bool {
+        JOIN_REFUSALS.iter().any(|words| self.join_error_has(words))
+    }
+
+    pub(super) fn joins_foreign_cluster(&self) -> bool {
+        self.join_error_has(FOREIGN_CLUSTER)
+    }
+
+    fn join_error_has(&self, words: &str) -> bool {
+        self.join_error
+            .as_ref()
+            .is_some_and(|(error, _)| error.contains(words))
     }
 
     /// `agents` are those that have answered.
@@ -183,8 +223,17 @@ impl Inquiry {
         let over_tcp = Vec::from_iter(
             dialled
                 .iter()
-                .filter(|it| it.is_silent && it.dialled.is_ok()),
+                .filter(|it| it.is_silent && it.dialled.is_ok() && !it.is_lossy),
         );
+
+        for DialledAgent { node, .. } in dialled.iter().filter(|it| it.is_lossy) {
+            let summary = format!(
+                "Packets are lost between this agent and {node}: some TCP connections time out, and others do not."
+            );
+            self.add(Severity::Warning, "lossy-link", summary)
+                .about(node, "")
+                .advise("Check that host's link for drops and saturation. Ask at a third agent to see which side it is.");
+        }
 
         if self.hears_no_udp && !over_tcp.is_empty() {
             let summary = format!(
@@ -244,6 +293,12 @@ impl Inquiry {
         let aliases = listed(&self.aliases);
 
         let (severity, code, outcome, advice) = match probe.failure() {
+            Some(failure) if matches!(probe, DnsProbe::Silent(_)) && aliases.is_empty() => (
+                Severity::Critical,
+                "dns-failing",
+                format!("over UDP {failure}"),
+                OPEN_DNS_PORT,
+            ),
             Some(failure) if aliases.is_empty() && !has_bad_address => (
                 Severity::Critical,
                 "dns-failing",
@@ -303,32 +358,23 @@ impl Inquiry {
         self.explain_settled_name(name, finding, &outcome);
     }
 
-    /// `own` is a query within the domain, and `recursed` one for the root, if there are recursors.
-    pub fn judge_dns(&mut self, own: &DnsProbe, recursed: Option<&DnsProbe>) {
-        let has_token = self
-            .diagnosis
-            .findings
-            .iter()
-            .all(|it| it.code != "dns-token");
-        if let Some(failure) = own.failure().filter(|_| has_token) {
-            self.add(
-                Severity::Warning,
-                "dns-failing",
-                format!("A DNS query to this agent {failure}."),
-            )
-            .advise("Run 'muster explain leader' here, and read this agent's log.");
+    /// Corrects a verdict that `name` resolves, if the same query fails over TCP.
+    pub fn judge_lookup_over_tcp(&mut self, name: &str, probe: &DnsProbe) {
+        if !matches!(probe, DnsProbe::Silent(_)) || self.diagnosis.status == Severity::Critical {
+            return;
         }
 
-        let is_operator = self.rights.allows(Resource::Operator.read(), "");
-        if let Some(failure) = recursed.filter(|_| is_operator).and_then(DnsProbe::failure) {
-            let summary =
-                format!("No recursor of this agent answers: a query outside the domain {failure}.");
-            self.add(Severity::Warning, "recursors-failing", summary)
-                .advise(CHECK_RECURSORS);
-        }
+        let failure = probe.failure().unwrap_or_default();
+        let verdict = format!(
+            "{name} resolves over UDP, but a query over TCP {failure}. Truncated answers cannot be fetched."
+        );
+        self.add(Severity::Warning, "dns-tcp-failing", verdict.clone())
+            .advise(OPEN_DNS_PORT);
+        self.conclude(Severity::Warning, verdict);
     }
 }
 
+pub(super) const OPEN_DNS_PORT: &str = "Open the DNS port (8600 by default) for UDP and TCP in that host's firewall, and read the agent's log.";
 pub(super) const CHECK_RECURSORS: &str =
     "Check that the addresses in recursors run a resolver that this agent may use.";
 

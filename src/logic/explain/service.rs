@@ -94,6 +94,8 @@ impl Inquiry {
         for instance in &served {
             self.judge_address(instance);
         }
+        self.note_missing_ports(&served);
+
         let removal = self.report_removals(|node, id| places.contains(&(&*fold(node), id)));
         if let Some(removal) = removal.filter(|_| total == 0) {
             self.add(
@@ -110,16 +112,17 @@ impl Inquiry {
         }
         if total == 0 {
             self.add(Severity::Critical, "not-registered", format!("The catalog shows no instance of {name}."))
-                .advise("Check the name and the datacenter, or register it with 'muster services register'.");
+                .advise("Check the name and the datacenter, or register it with 'muster services register'. If a file defines it, run 'muster validate' on that agent's configuration.");
             let state = if is_limited {
                 "has no instance that this token may read"
             } else {
                 "is not registered"
             };
-            self.conclude(
-                Severity::Critical,
-                format!("{name} {state}.{}", suggestion(name, &evidence.others)),
-            );
+            let hint = match suggestion(name, &evidence.others) {
+                none if none.is_empty() => self.restore_hint(),
+                similar => similar,
+            };
+            self.conclude(Severity::Critical, format!("{name} {state}.{hint}"));
             return served;
         }
         let (status, count) = match served.len() {
@@ -255,6 +258,20 @@ impl Inquiry {
             .advise("Only a leader can hide it. If this lasts, run 'muster explain leader'.");
         }
         is_served
+    }
+
+    fn note_missing_ports(&mut self, served: &[&Instance]) {
+        let without = served.iter().filter(|it| it.service.port() == 0);
+        let ids = listed(without.map(|it| it.service.id()));
+
+        if !ids.is_empty() {
+            self.add(
+                Severity::Ok,
+                "no-port",
+                format!("No port is registered, so SRV records have port 0: {ids}."),
+            )
+            .advise("If clients take the port from SRV records or the API, register it as Port.");
+        }
     }
 
     /// Reports an address that clients cannot use.

@@ -4,9 +4,10 @@ use super::Inquiry;
 use super::words::{argument, counted, listed, rfc3339, span};
 use crate::acl::{Resource, Rights};
 use crate::api::explain::{Severity, TimelineEvent};
-use crate::model::{FormatLevel, IncidentKind, Timestamp};
+use crate::model::{FormatLevel, IncidentKind, Index, Timestamp};
 use crate::state::State;
-use crate::state::journal::{JournalEntry, JournalEvent, RemovalCause};
+use crate::state::checks::SERF_HEALTH;
+use crate::state::journal::{JournalEntry, JournalEvent, RemovalCause, SessionEnd};
 use crate::state::nodes::fold;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -25,6 +26,8 @@ const ELECTION: &str = "election";
 const NODE_FAILED: &str = "node-failed";
 const INSTANCE_REMOVED: &str = "instance-removed";
 const NODE_REMOVED: &str = "node-removed";
+const LOCK_LOST: &str = "lock-lost";
+const RESTORE: &str = "restore";
 
 /// Which entries of the journal a caller wants.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -35,6 +38,8 @@ pub(crate) struct JournalRequest {
     pub service: Option<String>,
     /// Only those about this node.
     pub node: Option<String>,
+    /// Only those about this lock.
+    pub lock: Option<String>,
     /// Only the newest so many.
     pub limit: Option<usize>,
 }
@@ -61,11 +66,23 @@ impl JournalRequest {
                 .is_none_or(|wanted| name.as_deref().map(fold) == Some(fold(wanted)))
         };
 
+        let is_of_lock = |event: &JournalEvent| match (&self.lock, event) {
+            (None, _) => true,
+            (Some(wanted), JournalEvent::LockLost { key, .. }) => **key == *wanted.as_bytes(),
+            (Some(_), _) => false,
+        };
+
         let entries = state.journal().entries();
-        let visible =
-            entries.filter(|entry| is_recent(entry.at) && is_visible(&entry.event, rights));
+        let visible = entries.filter(|it| {
+            is_recent(it.at) && is_of_lock(&it.event) && is_visible(&it.event, rights)
+        });
         let mut events = Vec::from_iter(visible.map(|entry| describe(entry)));
-        events.retain(|it| is_named(&self.service, &it.service) && is_named(&self.node, &it.node));
+
+        // A restore concerns every service and node.
+        events.retain(|it| {
+            it.kind == RESTORE
+                || is_named(&self.service, &it.service) && is_named(&self.node, &it.node)
+        });
         events.sort_by_key(|event| event.index);
         events.drain(
             ..events
@@ -94,6 +111,10 @@ fn is_visible(event: &JournalEvent, rights: &Rights) -> bool {
         // The count includes keys below the prefix.
         JournalEvent::KeysDeleted { prefix, .. } => {
             rights.reads_all(Resource::Key) || rights.require_tree(prefix).is_ok()
+        }
+        JournalEvent::LockLost { key, node, .. } => {
+            rights.require(Resource::Key.read(), &**key).is_ok()
+                && reads(Resource::Session, node.as_str())
         }
         JournalEvent::Elected { .. }
         | JournalEvent::Restored
@@ -139,8 +160,26 @@ fn describe(entry: &JournalEntry) -> TimelineEvent {
             );
             ("keys-deleted", None, summary)
         }
+        JournalEvent::LockLost {
+            key,
+            others,
+            node,
+            cause,
+        } => {
+            let more = if *others > 0 {
+                format!(" and {others} more")
+            } else {
+                String::new()
+            };
+            let summary = format!(
+                "A session on {node} lost the lock {:?}{more}: {}.",
+                String::from_utf8_lossy(key),
+                end_of_session(cause)
+            );
+            (LOCK_LOST, Some(node), summary)
+        }
         JournalEvent::Restored => (
-            "restore",
+            RESTORE,
             None,
             "The state was replaced by a snapshot.".to_owned(),
         ),
@@ -191,6 +230,22 @@ const fn reason(cause: RemovalCause) -> &'static str {
         RemovalCause::TokenDenied => "it was critical, and its token may no longer write it",
         RemovalCause::Catalog => "a request to the catalog asked for that",
         RemovalCause::Node => "its node left or was removed",
+    }
+}
+
+fn end_of_session(cause: &SessionEnd) -> String {
+    match cause {
+        SessionEnd::Destroyed => "it was destroyed without a release".to_owned(),
+        SessionEnd::Expired => "it was not renewed within its TTL".to_owned(),
+        SessionEnd::CheckFailed(check) if &**check == SERF_HEALTH => "its node failed".to_owned(),
+        SessionEnd::CheckFailed(check) => format!("its check {check} became critical"),
+        SessionEnd::CheckRemoved(check) if &**check != SERF_HEALTH => {
+            format!("its check {check} was deregistered")
+        }
+        SessionEnd::CheckRemoved(_) | SessionEnd::NodeRemoved => {
+            "its node left or was removed".to_owned()
+        }
+        SessionEnd::Migration => "a migration ended it".to_owned(),
     }
 }
 
@@ -328,10 +383,42 @@ impl Inquiry {
             .map(time_of)
     }
 
+    /// Notes the last loss of the lock that the journal was asked about, and returns that note.
+    pub(super) fn note_lost_lock(&mut self) -> Option<String> {
+        let event = self.remembered(LOCK_LOST, MEMORY).next_back()?.clone();
+        let at = time_of(&event);
+
+        let summary = format!(
+            "{} That was {} ago.",
+            event.summary,
+            span(self.now.since(at))
+        );
+        self.add(Severity::Ok, LOCK_LOST, summary.clone())
+            .about(place_of(&event).0, "")
+            .began(Some(at));
+        Some(summary)
+    }
+
+    pub(super) fn lost_lock_at(&self) -> Option<Index> {
+        Some(self.remembered(LOCK_LOST, MEMORY).next_back()?.index)
+    }
+
+    /// A sentence about the last restore, for a verdict that something is missing. Empty without one.
+    pub(super) fn restore_hint(&self) -> String {
+        let last = self.remembered(RESTORE, MEMORY).next_back();
+        let age = last.map(|event| span(self.now.since(time_of(event))));
+        age.map(|age| {
+            format!(
+                " A snapshot was restored {age} ago, which removes what was registered after it."
+            )
+        })
+        .unwrap_or_default()
+    }
+
     /// Notes the restores of the last minutes, which explain why data is older than expected.
     pub(super) fn note_restores(&mut self) {
         let times = self
-            .remembered("restore", FLAP_WINDOW)
+            .remembered(RESTORE, FLAP_WINDOW)
             .map(|event| rfc3339(time_of(event)));
         let times = listed(Vec::from_iter(times));
         if !times.is_empty() {

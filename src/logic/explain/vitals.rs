@@ -38,6 +38,18 @@ pub(crate) struct AgentVitals {
     /// In seconds, if it has started recently.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub uptime: Option<u64>,
+    /// How often it has crashed within [`FLAP_WINDOW`](super::FLAP_WINDOW).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub crashes: Option<usize>,
+    /// Those that are near, or have caused refusals.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub limits: Vec<super::LimitUse>,
+    /// Whether its self-test is still running.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_testing: bool,
+    /// What its self-test has found.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub faults: Vec<super::OwnFault>,
 }
 
 /// A registration that differs from its row in the catalog.

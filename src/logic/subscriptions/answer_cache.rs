@@ -220,6 +220,17 @@ impl AnswerCache {
         self.reader.rows_visited
     }
 
+    /// Evicts `view` if it has no subscriber. Unlike [`AnswerCache::tidy`] it scans nothing.
+    pub(super) fn release(&mut self, view: &Query) {
+        let entry = self.entries.get(view);
+        if entry.is_some_and(|entry| Arc::strong_count(&entry.version) == 1) {
+            self.entries.remove(view);
+        }
+        if self.entries.is_empty() {
+            self.reader.lists.clear();
+        }
+    }
+
     /// Evicts views without subscribers.
     pub fn tidy(&mut self) {
         self.entries

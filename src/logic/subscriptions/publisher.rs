@@ -81,6 +81,14 @@ impl Publisher {
         }
     }
 
+    /// Ends the subscription, and evicts the views that had no other subscriber.
+    pub(crate) fn close(self, answers: &mut AnswerCache) {
+        for PublishedQuery { query, last } in self.views.into_values() {
+            drop(last);
+            answers.release(&query);
+        }
+    }
+
     /// Number of subscribed views.
     pub fn len(&self) -> usize {
         self.views.len()

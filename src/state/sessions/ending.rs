@@ -3,6 +3,7 @@
 use super::{Behavior, LockDelays, MAX_LOCK_DELAY};
 use crate::model::simulation::is_planted;
 use crate::model::{SessionId, Touched};
+use crate::state::journal::SessionEnd;
 use crate::state::timers::Timer;
 use crate::state::{AppliedAt, State};
 
@@ -11,6 +12,7 @@ pub(in crate::state) fn end(
     state: &mut State,
     at: AppliedAt,
     id: SessionId,
+    cause: &SessionEnd,
     touched: &mut Touched,
 ) {
     let Some(session) = state.sessions.take(id) else {
@@ -33,6 +35,8 @@ pub(in crate::state) fn end(
                 .is_some_and(|entry| entry.session() == Some(id))
         })
         .collect();
+    state.note_lost_locks(at, &keys, &session.spec.node, cause);
+
     match session.spec.behavior {
         _ if is_planted("lock-outlives-session") => {}
         Behavior::Release => {
@@ -71,9 +75,11 @@ pub(in crate::state) fn end_all(
     state: &mut State,
     at: AppliedAt,
     ids: Vec<SessionId>,
+    cause: &SessionEnd,
     touched: &mut Touched,
 ) {
-    ids.into_iter().for_each(|id| end(state, at, id, touched));
+    ids.into_iter()
+        .for_each(|id| end(state, at, id, cause, touched));
 }
 
 /// Ends a session's lock-delay, so that its keys can be locked again.

@@ -344,7 +344,13 @@ pub(super) fn apply(
             Err(refusal) => Reply::Refused(refusal.to_string()),
         },
         SessionCommand::Destroy { id } => {
-            end(state, at, *id, touched);
+            end(
+                state,
+                at,
+                *id,
+                &super::journal::SessionEnd::Destroyed,
+                touched,
+            );
             Reply::Took(true)
         }
     }

@@ -29,7 +29,7 @@ pub(super) const ROOT: &str = "the-secret-that-manages-all";
 pub(super) const CLOSED: &str = r#"-hcl=acl { enabled = true default_policy = "deny" }"#;
 
 pub(super) struct Token {
-    accessor: String,
+    pub(super) accessor: String,
     pub(super) secret: String,
 }
 

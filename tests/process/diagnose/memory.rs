@@ -154,7 +154,7 @@ fn a_name_is_ok_only_if_a_real_query_gets_an_address() {
         "explain dns outside.test",
         &["CRITICAL", "no recursor answers"],
     );
-    agent.says("doctor", &["problems. No recursor of this agent answers"]);
+    agent.says("doctor", &["problems. No recursor of n1 answers"]);
 }
 
 #[test]
@@ -168,6 +168,155 @@ fn a_restart_that_gossip_has_missed_is_noted() {
         "explain node n1",
         &["The agent on n1 started", "crash loop"],
     );
+}
+
+#[test]
+fn three_crashes_are_a_crash_loop_until_a_graceful_shutdown() {
+    let site = Site::new("explain-crash-loop");
+    let mut agent = lone(&site, &[]);
+
+    for _ in 0..3 {
+        agent.kill();
+        agent.start();
+        agent.says("explain service consul", &["1 is served"]);
+    }
+    agent.says(
+        "explain node n1",
+        &["WARNING", "is in a crash loop: it has ended 3 times"],
+    );
+
+    agent.signal(rustix::process::Signal::TERM);
+    agent.ended(crate::process::LONG);
+    agent.start();
+    let printed = agent.says("explain node n1", &["The agent on n1 started"]);
+    assert!(
+        !printed.contains("after a crash") && !printed.contains("is in a crash loop"),
+        "{printed}"
+    );
+}
+
+#[test]
+fn a_lost_lock_is_explained_with_the_end_of_its_session() {
+    let site = Site::new("explain-lost-lock");
+    let agent = lone(&site, &[]);
+    let check = json!({"Name": "disk", "TTL": "1h", "Status": "passing"});
+    agent.must("", "PUT /v1/agent/check/register", &check);
+    let is_synced = || {
+        agent
+            .json("/v1/health/node/n1")
+            .is_some_and(|it| it.to_string().contains("disk"))
+    };
+    crate::process::eventually(
+        "the catalog has the check",
+        crate::process::LONG,
+        is_synced,
+        || agent.said(),
+    );
+
+    let acquire = |session: Value| {
+        let session = agent.must("", "PUT /v1/session/create", &session);
+        let id = session["ID"].as_str().unwrap().to_owned();
+        assert_eq!(
+            agent.must("", &format!("PUT /v1/kv/job?acquire={id}"), &json!(1)),
+            true
+        );
+        id
+    };
+    acquire(json!({"Checks": ["disk"], "LockDelay": "1ms"}));
+    agent.must("", "PUT /v1/agent/check/fail/disk", &Value::Null);
+
+    let cause = "A session on n1 lost the lock \"job\": its check disk became critical";
+    agent.says("explain lock job", &["job is free", cause]);
+    agent.says("timeline", &[cause]);
+
+    let next = acquire(json!({}));
+    agent.must("", &format!("PUT /v1/kv/job?release={next}"), &json!(1));
+    let printed = agent.says("explain lock job", &["job is free"]);
+    assert!(
+        !printed.lines().next().unwrap().contains("lost"),
+        "{printed}"
+    );
+}
+
+#[test]
+fn an_idle_client_reports_its_deleted_token_and_its_dead_recursor() {
+    let site = Site::new("explain-self-test");
+    let server = server(&site, &[]);
+    let token = server.token(r#"node "n2" { policy = "write" }"#);
+
+    let silent = UdpSocket::bind((site.address(9), 0)).unwrap();
+    let settings = format!(
+        "-hcl=acl {{ enabled = true tokens {{ agent = {:?} }} }} dns_config {{ recursor_timeout = \"200ms\" }}",
+        token.secret
+    );
+    let recursor = format!("-recursor={}", silent.local_addr().unwrap());
+    let join = format!("-retry-join={}", server.address);
+    let _client = site.agent(2, &[&join, &settings, &recursor]).started();
+
+    let printed = server.says_to(ROOT, "explain node n2", &["No recursor of n2 answers"]);
+    assert!(!printed.contains("agent token"), "{printed}");
+
+    server.must(
+        ROOT,
+        &format!("DELETE /v1/acl/token/{}", token.accessor),
+        &Value::Null,
+    );
+    server.says_to(
+        ROOT,
+        "doctor",
+        &["The agent token of n2 is unknown or expired"],
+    );
+}
+
+#[test]
+fn a_refusal_at_a_limit_is_a_finding_and_a_metric() {
+    let site = Site::new("doctor-limits");
+    let agent = lone(&site, &["-hcl=limits { http_max_conns_per_client = 3 }"]);
+
+    let connect = |_| std::net::TcpStream::connect(&agent.http).unwrap();
+    let mut clients = Vec::from_iter((0..4).map(connect));
+    let mut refusal = String::new();
+    std::io::Read::read_to_string(clients.last_mut().unwrap(), &mut refusal).unwrap();
+    assert!(refusal.starts_with("HTTP/1.1 429"), "{refusal}");
+    drop(clients);
+
+    let finding = "The limit of 3 HTTP connections from one address is reached on n1";
+    agent.says(
+        "doctor",
+        &[finding, "raise limits.http_max_conns_per_client"],
+    );
+    assert!(agent.said().contains("http-per-address"));
+
+    let metrics = agent.json("/v1/agent/metrics").unwrap().to_string();
+    assert!(
+        metrics.contains("limits.refused") && metrics.contains("http-per-address"),
+        "{metrics}"
+    );
+}
+
+#[test]
+fn what_a_query_or_a_registration_lacks_is_named() {
+    let site = Site::new("explain-lacks");
+    let agent = lone(&site, &[]);
+    agent.must(
+        "",
+        "PUT /v1/agent/service/register",
+        &json!({"ID": "web-1", "Name": "web", "Tags": ["blue"]}),
+    );
+
+    let query = json!({"Name": "live", "Service": {"Service": "web", "Tags": ["bleu"]}});
+    agent.must("", "POST /v1/query", &query);
+    agent.says(
+        "explain dns live.query.consul",
+        &["CRITICAL", "No instance has the tag bleu"],
+    );
+    agent.says(
+        "explain dns _web._tcp.service.consul",
+        &["WARNING", "SRV records have port 0: web-1"],
+    );
+
+    let alone = site.agent(2, &[]).started();
+    alone.says("explain leader", &["CRITICAL", "has no retry_join"]);
 }
 
 #[test]
@@ -214,4 +363,42 @@ fn servers_that_lost_their_disks_are_not_called_unreachable() {
     ];
     let printed = cluster.servers[0].says("explain leader", &parts);
     assert!(!printed.contains("failed in gossip too"), "{printed}");
+}
+
+#[test]
+fn a_failed_reload_an_unwritable_directory_a_rate_limit_and_a_failing_wan_join_are_named() {
+    let site = Site::new("explain-own-faults");
+    let [config, data] = ["config", "data"].map(|name| site.folder.join(name));
+    std::fs::create_dir(&config).expect("a new directory");
+
+    let agent = lone(
+        &site,
+        &[
+            &format!("-config-dir={}", config.display()),
+            &format!("-data-dir={}", data.display()),
+            &format!("-retry-join-wan={}", site.address(9)),
+            r#"-hcl=limits { request_limits { mode = "enforcing" write_rate = 1 } }"#,
+        ],
+    );
+    agent.says(
+        "explain dns web.service.dc2.consul",
+        &["its WAN join fails"],
+    );
+
+    std::fs::write(config.join("typo.json"), "{").expect("written");
+    agent.says("reload", &["exit 1"]);
+    // Permissions would not stop root.
+    std::fs::create_dir(data.join("starts.probe")).expect("a new directory");
+    for _ in 0..40 {
+        agent.run("", "kv put key value", &[]);
+    }
+
+    for finding in [
+        "cannot write to its data_dir",
+        "The last reload on n1 has failed",
+        "The WAN join of n1 fails",
+        "The limit of 1 writes a second is reached on n1",
+    ] {
+        agent.says("doctor", &[finding]);
+    }
 }

@@ -64,8 +64,7 @@ impl Agent {
 
     /// Registers the instance `NAME-SUFFIX` with the tag `blue`.
     fn runs(&self, id: &str, check: &Value) {
-        let service =
-            json!({"ID": id, "Name": id.split('-').next(), "Tags": ["blue"], "Check": check});
+        let service = json!({"ID": id, "Name": id.split('-').next(), "Port": 80, "Tags": ["blue"], "Check": check});
         self.must("", "PUT /v1/agent/service/register", &service);
     }
 

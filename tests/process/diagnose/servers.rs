@@ -83,7 +83,7 @@ fn a_cluster_that_has_not_formed_says_why() {
     let site = Site::new("explain-unformed");
     site.agent(3, &[]).started().says(
         "explain leader",
-        &["this agent knows no server", "retry_join"],
+        &["this agent has no retry_join", "Set retry_join"],
     );
     let first = site
         .agent(

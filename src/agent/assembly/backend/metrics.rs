@@ -16,6 +16,7 @@ impl<R: Runtime> Agent<R> {
         metrics.extend(self.call_metrics());
         metrics.extend(self.gossip_metrics());
         metrics.extend(self.incident_metrics());
+        metrics.extend(self.limit_metrics());
         metrics.extend(self.registration_metrics());
         metrics.extend(self.0.dns.metrics());
         metrics.extend(self.0.hooks.log.metrics());
@@ -133,7 +134,7 @@ impl<R: Runtime> Agent<R> {
     fn gossip_metrics(&self) -> Vec<Metric> {
         let pool = self.lan().stats();
         let mut metrics = vec![
-            Metric::gauge("serf.lan.members", self.lan().members().len() as f64),
+            Metric::gauge("serf.lan.members", self.lan().member_list().count() as f64),
             Metric::gauge("serf.queue.Event", pool.shout_queue as f64),
             Metric::gauge("memberlist.queue.broadcasts", pool.broadcast_queue as f64),
             Metric::gauge("memberlist.health.score", f64::from(pool.health_score)),
@@ -144,6 +145,7 @@ impl<R: Runtime> Agent<R> {
             Metric::total("memberlist.tcp.sent", pool.frame_bytes_sent),
             Metric::total("serf.lan.probes", pool.probes),
             Metric::total("serf.lan.probes_failed", pool.probes_failed),
+            Metric::total("serf.lan.evicted", pool.evicted),
             Metric::total("serf.lan.malformed", pool.malformed),
             Metric::total("serf.lan.refused", pool.refused),
             Metric::total("serf.lan.dropped", pool.datagrams_dropped),
@@ -180,12 +182,7 @@ impl<R: Runtime> Agent<R> {
 
     /// The size of the replicated state and the number of live agents, as this server sees them.
     fn datacenter_metrics(&self, state: &State) -> [Metric; 8] {
-        let alive = self
-            .lan()
-            .members()
-            .iter()
-            .filter(|member| member.status == MemberStatus::Alive)
-            .count();
+        let alive = self.lan().member_list().alive_count();
         let servers = self
             .router()
             .directory()

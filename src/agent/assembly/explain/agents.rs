@@ -1,20 +1,24 @@
 //! The gossip query for the vitals of agents. Client agents have no other port that an agent can ask.
 
+use super::self_test::SelfTestStep;
 use crate::agent::assembly::handle::Agent;
-use crate::agent::gossip::QueryReply;
+use crate::agent::gossip::{QueryReplies, QueryReply};
 use crate::agent::node::events::VITALS_QUERY;
-use crate::gossip::{MAX_SAID, MemberStatus, QuestionReply, QuestionSpec, Scope};
-use crate::logic::explain::{AgentEvidence, AgentVitals, Inquiry, UnsyncedRow, listed};
+use crate::gossip::{MAX_SAID, MemberStatus, QuestionReply, QuestionSpec, Scope, time_to_ask};
+use crate::logic::explain::{
+    AgentEvidence, AgentVitals, FLAP_WINDOW, Inquiry, UnsyncedRow, listed,
+};
+use crate::model::NodeName;
 use crate::runtime::{Runtime, sleep, timeout};
 use crate::state::nodes::fold;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Surveys at once on one agent. They share gossip's queue with user events, and any reader can start them.
 pub(in crate::agent::assembly) const MAX_SURVEYS: usize = 2;
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Gossip may miss a member, and UDP may lose its response.
+/// UDP may lose a response.
 const ATTEMPTS: usize = 2;
 /// An attempt lasts this many gossip intervals for each digit of the pool's size, and a round trip.
 const TIMEOUT_INTERVALS: u32 = 6;
@@ -24,6 +28,14 @@ const DIAL_ROUND_TRIPS: u32 = 3;
 const MAX_ROWS: usize = 24;
 const MAX_INCIDENTS: usize = 3;
 const RECENT_START: Duration = Duration::from_secs(60);
+
+/// A self-test dials every server and queries the recursors, so only so many agents are asked for one at once.
+pub(super) const MAX_SELF_TESTS: usize = 256;
+/// The pause before the results are first collected. It doubles up to the longest.
+const FIRST_PAUSE: Duration = Duration::from_millis(50);
+const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+/// Longer than a self-test in which everything times out.
+const SELF_TEST_TIMEOUT: Duration = Duration::from_secs(12);
 
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -35,6 +47,23 @@ pub(super) struct VitalsQuery {
     /// Asks for nothing, but tells the agent that the catalog has a request for maintenance.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub maintenance: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub self_test: Option<SelfTestStep>,
+}
+
+/// The responses to the rounds of one survey. An agent's newest one counts.
+#[derive(Default)]
+struct AgentResponses {
+    agents: BTreeMap<String, AgentEvidence>,
+    /// The agents of a release without this query.
+    older: BTreeSet<String>,
+}
+
+impl AgentResponses {
+    fn nodes_where(&self, holds: impl Fn(&AgentVitals) -> bool) -> BTreeSet<String> {
+        let agents = self.agents.values().filter(|it| holds(&it.vitals));
+        agents.map(|it| it.node.clone()).collect()
+    }
 }
 
 impl<R: Runtime> Agent<R> {
@@ -42,47 +71,97 @@ impl<R: Runtime> Agent<R> {
     pub(super) async fn survey_agents(
         &self,
         inquiry: &mut Inquiry,
-        query: VitalsQuery,
+        mut query: VitalsQuery,
     ) -> Vec<AgentEvidence> {
-        let agents = self.ask_agents(inquiry, &query).await;
-        if !agents.iter().any(|agent| agent.vitals.lacks_rpc) {
-            return agents;
-        }
-
-        // The question has made those agents dial their servers.
-        sleep::<R>(self.config().raft.max_round_trip() * DIAL_ROUND_TRIPS).await;
-        self.ask_agents(inquiry, &query).await
-    }
-
-    async fn ask_agents(&self, inquiry: &mut Inquiry, query: &VitalsQuery) -> Vec<AgentEvidence> {
         let only = query.node.as_deref().map(fold);
         let asked = inquiry.members.iter().filter(|(name, one)| {
             one.status == MemberStatus::Alive && only.as_ref().is_none_or(|only| only == *name)
         });
-        let mut silent: BTreeSet<_> = asked.map(|(_, member)| member.name().to_string()).collect();
-        let (payload, mut agents, mut older) = (
-            serde_json::to_vec(&query).unwrap_or_default(),
-            Vec::new(),
-            BTreeSet::new(),
-        );
-        if payload.len() > MAX_SAID {
+        let asked = BTreeSet::from_iter(asked.map(|(_, member)| member.name().to_string()));
+
+        // An explanation of a service is not about the health of all agents.
+        let is_about_hosts = query.service.is_none();
+        if is_about_hosts && asked.len() <= MAX_SELF_TESTS {
+            query.self_test = Some(SelfTestStep::Start);
+        } else if is_about_hosts {
+            inquiry.note_skipped_self_tests(MAX_SELF_TESTS);
+        }
+
+        if serde_json::to_vec(&query).unwrap_or_default().len() > MAX_SAID - "Collect".len() {
             inquiry.could_not_ask(format!(
                 "the agents: the name does not fit into a gossip query of {MAX_SAID} bytes"
             ));
-            return agents;
+            return Vec::new();
         }
         let Ok(_permit) = timeout::<R, _>(QUEUE_TIMEOUT, self.0.surveys.acquire()).await else {
             inquiry.could_not_ask(format!(
                 "the agents: {MAX_SURVEYS} other requests are asking them, the limit; try again"
             ));
-            return agents;
+            return Vec::new();
         };
-        let spec = self.vitals_question(payload);
+
+        let mut responses = AgentResponses::default();
+        let silent = self.ask_agents(&query, asked, &mut responses).await;
+        self.await_late_evidence(query, &mut responses).await;
+
+        let unfinished = responses.nodes_where(|it| it.is_testing);
+        let agents = Vec::from_iter(responses.agents.into_values());
+        if is_about_hosts {
+            let own = self.config().node_name.as_str();
+            let others = agents.iter().filter(|agent| agent.node != own).count();
+            inquiry.hears_no_udp = others + responses.older.len() == 0 && silent.len() > 1;
+            self.dial_members(inquiry, &silent, &agents).await;
+        }
+
+        for (nodes, why) in [
+            (silent, "no response to a gossip query"),
+            (responses.older, "that release does not report its state"),
+            (unfinished, "its self-test has not finished"),
+        ] {
+            if !nodes.is_empty() {
+                inquiry.could_not_ask(format!("the agent on {}: {why}", listed(nodes)));
+            }
+        }
+        agents
+    }
+
+    /// Asks again for the self-tests, and for the connections that the first query has made agents dial.
+    async fn await_late_evidence(&self, mut query: VitalsQuery, responses: &mut AgentResponses) {
+        query.self_test = query.self_test.map(|_| SelfTestStep::Collect);
+        let began = R::now();
+        let dial_time = self.config().raft.max_round_trip() * DIAL_ROUND_TRIPS;
+        let mut is_dialling = true;
+        let mut pause = FIRST_PAUSE;
+
+        while R::now().since(began) < SELF_TEST_TIMEOUT {
+            let pending = responses.nodes_where(|it| it.is_testing || it.lacks_rpc && is_dialling);
+            if pending.is_empty() {
+                return;
+            }
+
+            sleep::<R>(pause).await;
+            pause = LONGEST_PAUSE.min(pause * 2);
+            is_dialling = R::now().since(began) < dial_time;
+            self.ask_agents(&query, pending, responses).await;
+        }
+    }
+
+    /// Asks `nodes`, and returns those that do not respond.
+    async fn ask_agents(
+        &self,
+        query: &VitalsQuery,
+        nodes: BTreeSet<String>,
+        responses: &mut AgentResponses,
+    ) -> BTreeSet<String> {
+        let mut silent = nodes;
+
         for _ in 0..ATTEMPTS {
             if silent.is_empty() {
                 break;
             }
-            let (sent, mut replies) = (R::wall(), self.lan().question(spec.clone()).await);
+
+            let sent = R::wall();
+            let mut replies = self.send_vitals_query(query, &silent).await;
             while !silent.is_empty()
                 && let Some(QueryReply::Word { by, word }) = replies.next().await
             {
@@ -93,86 +172,76 @@ impl<R: Runtime> Agent<R> {
                         serde_json::from_slice::<AgentVitals>(&json).ok()
                     }
                 };
-                match (silent.take(by.as_str()), vitals) {
-                    (Some(node), Some(mut vitals)) => {
-                        vitals
-                            .unsynced
-                            .iter_mut()
-                            .for_each(|row| row.node.clone_from(&node));
-                        agents.push(AgentEvidence {
-                            node,
-                            vitals,
-                            between: [sent, R::wall()],
-                        });
-                    }
-                    (node, _) => older.extend(node),
+                let Some(node) = silent.take(by.as_str()) else {
+                    continue;
+                };
+                let Some(mut vitals) = vitals else {
+                    responses.older.insert(node);
+                    continue;
+                };
+
+                for row in &mut vitals.unsynced {
+                    row.node.clone_from(&node);
                 }
+                let between = [sent, R::wall()];
+                responses.agents.insert(
+                    node.clone(),
+                    AgentEvidence {
+                        node,
+                        vitals,
+                        between,
+                    },
+                );
             }
         }
-
-        // An explanation of a service is not about the links of all agents.
-        if query.service.is_none() {
-            let own = self.config().node_name.as_str();
-            let others = agents.iter().filter(|agent| agent.node != own).count();
-            inquiry.hears_no_udp = others + older.len() == 0 && silent.len() > 1;
-            self.dial_members(inquiry, &silent, &agents).await;
-        }
-
-        for (nodes, why) in [
-            (silent, "no response to a gossip query"),
-            (older, "that release does not report its state"),
-        ] {
-            if !nodes.is_empty() {
-                inquiry.could_not_ask(format!("the agent on {}: {why}", listed(nodes)));
-            }
-        }
-        agents.sort_by(|one, other| one.node.cmp(&other.node));
-        agents
+        silent
     }
 
-    fn vitals_question(&self, payload: Vec<u8>) -> QuestionSpec {
-        let digits = self.lan().members().len().max(1).ilog10() + 1;
+    async fn send_vitals_query(
+        &self,
+        query: &VitalsQuery,
+        nodes: &BTreeSet<String>,
+    ) -> QueryReplies {
+        // With an older agent among them, the query is broadcast.
+        let digits = self.lan().member_list().count().max(1).ilog10() + 1;
         let limit = self.config().gossip_lan.gossip_interval * TIMEOUT_INTERVALS * digits
-            + self.config().raft.max_round_trip();
-        QuestionSpec {
+            + self.config().raft.max_round_trip()
+            + time_to_ask(nodes.len());
+        let spec = QuestionSpec {
             name: VITALS_QUERY.to_owned(),
-            payload: payload.into(),
+            payload: serde_json::to_vec(query).unwrap_or_default().into(),
             scope: Scope::default(),
             patience: Some(limit),
             relays: 0,
             until: 100,
-        }
+        };
+
+        let nodes = nodes.iter().filter_map(|node| NodeName::parse(node).ok());
+        self.lan().query_members(spec, Some(nodes.collect())).await
     }
 
     /// Tells the agent on `node` to read the catalog's requests for maintenance. The query grants nothing, so it needs
     /// no token. If it is lost, the agent finds them at its next full sync.
     pub(in crate::agent::assembly) async fn announce_maintenance_request(&self, node: &str) {
-        let is_node = |name: &str| name.eq_ignore_ascii_case(node);
-        let is_alive =
-            self.lan().members().iter().any(|member| {
-                member.status == MemberStatus::Alive && is_node(member.name().as_str())
-            });
+        let members = self.lan().members();
+        let alive = members.iter().filter(|it| it.status == MemberStatus::Alive);
+        let names = alive
+            .map(|it| it.name().as_str())
+            .filter(|it| it.eq_ignore_ascii_case(node));
+        let nodes = BTreeSet::from_iter(names.map(str::to_owned));
+
         let query = VitalsQuery {
             node: Some(node.to_owned()),
-            service: None,
             maintenance: true,
+            ..VitalsQuery::default()
         };
-        let payload = serde_json::to_vec(&query).unwrap_or_default();
-        if !is_alive || payload.len() > MAX_SAID {
+        if nodes.is_empty() || serde_json::to_vec(&query).unwrap_or_default().len() > MAX_SAID {
             return;
         }
-        let Ok(_permit) = timeout::<R, _>(QUEUE_TIMEOUT, self.0.surveys.acquire()).await else {
-            return;
-        };
 
-        let spec = self.vitals_question(payload);
-        for _ in 0..ATTEMPTS {
-            let mut replies = self.lan().question(spec.clone()).await;
-            while let Some(QueryReply::Word { by, .. }) = replies.next().await {
-                if is_node(by.as_str()) {
-                    return;
-                }
-            }
+        if let Ok(_permit) = timeout::<R, _>(QUEUE_TIMEOUT, self.0.surveys.acquire()).await {
+            self.ask_agents(&query, nodes, &mut AgentResponses::default())
+                .await;
         }
     }
 
@@ -195,6 +264,12 @@ impl<R: Runtime> Agent<R> {
         } else {
             self.host_vitals()
         };
+        if let Some(step) = query.self_test {
+            let faults = self.0.self_tests.step(R::now(), step);
+            vitals.is_testing = faults.is_none();
+            vitals.faults = faults.unwrap_or_default();
+        }
+
         vitals.unsynced = self.unsynced_rows(query.service.as_deref());
         let registered =
             |rows: &[UnsyncedRow]| rows.iter().filter(|row| !row.service.is_empty()).count();
@@ -204,8 +279,11 @@ impl<R: Runtime> Agent<R> {
             vitals.more_unsynced = all - registered(&vitals.unsynced);
             match serde_json::to_vec(&vitals) {
                 Ok(json) if json.len() <= MAX_SAID => return QuestionReply::Answer(json.into()),
-                _ if vitals.unsynced.pop().is_none() => return QuestionReply::Nothing,
-                _ => {}
+                _ if vitals.unsynced.pop().is_some() => {}
+                _ if vitals.incidents.pop().is_some() => {}
+                _ if vitals.limits.pop().is_some() => {}
+                _ if vitals.faults.pop().is_some() => {}
+                _ => return QuestionReply::Nothing,
             }
         }
     }
@@ -267,6 +345,8 @@ impl<R: Runtime> Agent<R> {
         AgentVitals {
             incidents,
             uptime: (uptime < RECENT_START).then_some(uptime.as_secs()),
+            crashes: Some(self.0.crashes.count_within(FLAP_WINDOW)).filter(|count| *count > 0),
+            limits: self.alarming_limits(),
             lacks_rpc: self.lacks_rpc(),
             refutations: self.lan().stats().refutations,
             expiry: [tls.expires(), tls.ca_expires()],

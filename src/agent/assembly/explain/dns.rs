@@ -6,7 +6,7 @@ use crate::agent::http::Backend;
 use crate::agent::wire::Refusal;
 use crate::api::ApiError;
 use crate::api::explain::Severity;
-use crate::dns::{OwnedName, has_label, target_of};
+use crate::dns::{OwnedName, Transport, has_label, target_of};
 use crate::logic::explain::DnsTarget;
 use crate::logic::query::{Execution, Query, ReadOptions, RowFilter, Rows};
 use crate::model::{Datacenter, Requester, quote};
@@ -68,8 +68,13 @@ impl<R: Runtime> Collector<'_, R> {
         if let DnsTarget::Datacenter(dc) = target_of(parsed.as_name(), &settings) {
             let known = self.agent.datacenters().await?;
             let Some(other) = Datacenter::parse(&dc).ok().filter(|_| known.contains(&dc)) else {
+                let is_unjoined = self.agent.is_wan_join_failing();
                 return Ok(Box::new(move |inquiry| {
-                    inquiry.explain_unknown_datacenter(&name, &dc, &known)
+                    if is_unjoined {
+                        inquiry.explain_unjoined_datacenter(&name, &dc);
+                    } else {
+                        inquiry.explain_unknown_datacenter(&name, &dc, &known);
+                    }
                 }));
             };
             (settings.datacenter, self.dc) = (other, Some(dc));
@@ -79,7 +84,11 @@ impl<R: Runtime> Collector<'_, R> {
         match target {
             DnsTarget::Settled(_, "recursed", _)
                 if !self.is_quick
-                    && let Some(probe) = self.probe_dns(&name, &ADDRESS_TYPES).boxed().await =>
+                    && let Some(probe) = self
+                        .agent
+                        .probe_dns(&name, &ADDRESS_TYPES, Transport::Udp)
+                        .boxed()
+                        .await =>
             {
                 return Ok(Box::new(move |inquiry| {
                     inquiry.explain_recursed_name(&name, &probe)
@@ -133,13 +142,21 @@ impl<R: Runtime> Collector<'_, R> {
         if !is_probed || name.split('.').any(|label| label.starts_with('_')) {
             return Ok(conclusion);
         }
-        let probe = self.probe_dns(&name, &ADDRESS_TYPES).boxed().await;
-        let has_recursors = self.has_recursors();
+        let probe = |transport| {
+            self.agent
+                .probe_dns(&name, &ADDRESS_TYPES, transport)
+                .boxed()
+        };
+        let probes = tokio::join!(biased; probe(Transport::Udp), probe(Transport::Tcp));
+        let has_recursors = self.agent.has_recursors();
 
         Ok(Box::new(move |inquiry| {
             conclusion(inquiry);
-            if let Some(probe) = probe {
-                inquiry.judge_lookup(&name, &probe, has_recursors);
+            if let (Some(udp), Some(tcp)) = probes {
+                inquiry.judge_lookup(&name, &udp, has_recursors);
+                if udp.has_records() {
+                    inquiry.judge_lookup_over_tcp(&name, &tcp);
+                }
             }
         }))
     }
@@ -283,7 +300,24 @@ impl<R: Runtime> Collector<'_, R> {
         {
             others = all.iter().map(|one| one.spec.name.clone()).collect();
         }
+
+        let mut service = None;
+        if let Some(empty) = executed.as_ref().ok().filter(|it| it.instances.is_empty())
+            && self
+                .require(Resource::Service, &empty.query.service)
+                .is_ok()
+        {
+            let required = empty.query.tags.iter().filter(|tag| !tag.starts_with('!'));
+            let tags = required.cloned().collect();
+            service = self
+                .service_evidence(&empty.query.service, tags, Rights::UNRESTRICTED)
+                .await;
+        }
+
         Some(Box::new(move |inquiry| {
+            if let Some(service) = &service {
+                inquiry.explain_service(service);
+            }
             inquiry.explain_query_name(
                 &name,
                 &query,

@@ -4,7 +4,7 @@ use super::servers::ServerTopic;
 use super::{Collector, Conclusion, undecided};
 use crate::acl::Resource;
 use crate::api::ApiError;
-use crate::logic::explain::{LockEvidence, semaphore_of};
+use crate::logic::explain::{JournalRequest, LockEvidence, MEMORY, semaphore_of};
 use crate::logic::query::{Query, Rows};
 use crate::model::Key;
 use crate::runtime::Runtime;
@@ -84,6 +84,13 @@ impl<R: Runtime> Collector<'_, R> {
         if evidence.entry.is_none() {
             evidence.others = self.similar_keys(&given).await;
         }
+        self.remember(JournalRequest {
+            since: MEMORY,
+            lock: Some(evidence.key.clone()),
+            ..JournalRequest::default()
+        })
+        .await;
+
         Ok(Box::new(move |inquiry| inquiry.explain_lock(&evidence)))
     }
 

@@ -5,9 +5,11 @@ mod agents;
 mod dns;
 mod lock;
 mod probes;
+mod self_test;
 mod servers;
 
 pub(super) use agents::MAX_SURVEYS;
+pub(crate) use self_test::SelfTests;
 
 use crate::acl::{Resource, Rights};
 use crate::agent::assembly::handle::Agent;
@@ -95,20 +97,10 @@ impl<R: Runtime> Agent<R> {
         }
         let rights = match self.subscriptions().cluster_rights(requester).await {
             // The missing leader may be the reason why the token cannot be resolved.
-            Err(error)
-                if !error.is_denial()
-                    && matches!(subject, ExplainSubject::Leader | ExplainSubject::Cluster) =>
-            {
-                let mut inquiry = Inquiry::new(R::wall(), Rights::UNRESTRICTED, &[]);
-                inquiry.could_not_ask(format!("the token's permissions: {error}"));
-                inquiry.join_error = self.last_join_error().map(|error| (error, false));
-                let servers = self
-                    .survey_servers(&mut inquiry, None, is_quick)
-                    .boxed()
-                    .await;
-                inquiry.explain_leader(&servers, false);
-                inquiry.diagnosis.status = inquiry.diagnosis.status.max(Severity::Unknown);
-                return Ok(inquiry.finish());
+            Err(error) if !error.is_denial() => {
+                let explained =
+                    self.explain_unresolved_token(&subject, error.to_string(), is_quick);
+                return Ok(explained.boxed().await);
             }
             rights => rights?,
         };
@@ -140,6 +132,7 @@ impl<R: Runtime> Agent<R> {
             .require(Resource::Agent, self.config().node_name.as_str())
             .is_ok();
         collector.inquiry.join_error = self.last_join_error().map(|error| (error, reads_log));
+        collector.inquiry.lacks_join_addresses = self.lacks_join_addresses();
 
         let conclude = match subject {
             ExplainSubject::Service { name, tags } => collector.service(name, tags).boxed(),
@@ -159,6 +152,35 @@ impl<R: Runtime> Agent<R> {
         concluded
             .await
             .map_err(|error| RequestError::Refused(error.to_string()))
+    }
+
+    /// Without the token's permissions it tells only what anyone may know about the leader.
+    async fn explain_unresolved_token(
+        &self,
+        subject: &ExplainSubject,
+        error: String,
+        is_quick: bool,
+    ) -> Diagnosis {
+        let mut inquiry = Inquiry::new(R::wall(), Rights::UNRESTRICTED, &[]);
+        inquiry.could_not_ask(format!("the token's permissions: {error}"));
+        inquiry.join_error = self.last_join_error().map(|error| (error, false));
+        inquiry.lacks_join_addresses = self.lacks_join_addresses();
+
+        let servers = self.survey_servers(&mut inquiry, None, is_quick).await;
+        inquiry.explain_leader(&servers, false);
+
+        let diagnosis = &mut inquiry.diagnosis;
+        diagnosis.status = diagnosis.status.max(Severity::Unknown);
+        if !matches!(subject, ExplainSubject::Leader | ExplainSubject::Cluster) {
+            diagnosis
+                .verdict
+                .insert_str(0, "This agent cannot check the token. ");
+        }
+        inquiry.finish()
+    }
+
+    fn lacks_join_addresses(&self) -> bool {
+        self.config().retry_join.is_empty() && self.config().start_join.is_empty()
     }
 }
 
@@ -502,13 +524,12 @@ impl<R: Runtime> Collector<'_, R> {
         let (servers, (agents, catalog)) = tokio::join!(biased; agent.survey_servers(&mut of_servers, Some(requester), is_quick).boxed(), async {
             (self.agents(VitalsQuery::default()).await, self.read("the catalog", Query::WholeCatalog).await)
         });
-        let mut dns = None;
-        if catalog.is_some() {
-            self.check_dns_token().await;
-        }
         if catalog.is_some() && !is_quick {
             self.remember_recent(&servers).await;
-            dns = self.probe_own_dns().boxed().await;
+        }
+        // Otherwise this agent's self-test has done that.
+        if catalog.is_some() && (is_quick || agents.len() > agents::MAX_SELF_TESTS) {
+            self.check_dns_token().await;
         }
         self.inquiry
             .diagnosis
@@ -521,9 +542,6 @@ impl<R: Runtime> Collector<'_, R> {
             Vec::new()
         };
         Ok(Box::new(move |inquiry| {
-            if let Some((own, recursed)) = &dns {
-                inquiry.judge_dns(own, recursed.as_ref());
-            }
             inquiry.explain_cluster(&servers, &agents, &catalog)
         }))
     }

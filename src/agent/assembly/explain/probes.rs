@@ -1,10 +1,9 @@
 //! Evidence that must be probed for: a member's gossip port, and this agent's own DNS.
 
-use super::Collector;
 use crate::agent::assembly::handle::Agent;
 use crate::agent::checks::query_dns;
+use crate::dns::Transport;
 use crate::logic::explain::{AgentEvidence, DialledAgent, DnsProbe, Inquiry};
-use crate::logic::reconcile::SERVERS;
 use crate::runtime::{Runtime, timeout};
 use crate::state::nodes::fold;
 use futures_util::future::join_all;
@@ -15,6 +14,8 @@ use std::time::Duration;
 
 /// In a larger pool, only the most suspicious members are dialled.
 const MAX_DIALLED: usize = 32;
+/// After a timeout, so many connections at once tell packet loss from a blocked port.
+const REDIALS: usize = 8;
 const MIN_DNS_TIMEOUT: Duration = Duration::from_secs(3);
 const MAX_DNS_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -43,7 +44,18 @@ impl<R: Runtime> Agent<R> {
             nodes.filter_map(|node| Some((node, inquiry.members.get(&fold(node))?.addr())));
 
         let dials = members.take(MAX_DIALLED).map(|(node, address)| async move {
-            let dialled = match timeout::<R, _>(limit, R::tcp_connect(address)).await {
+            let dial = || timeout::<R, _>(limit, R::tcp_connect(address));
+            let mut outcome = dial().await;
+
+            let mut is_lossy = false;
+            if outcome.is_err() {
+                let redials = join_all([(); REDIALS].map(|()| dial())).await;
+                if let Some(connected) = redials.into_iter().find(|it| matches!(it, Ok(Ok(_)))) {
+                    (outcome, is_lossy) = (connected, true);
+                }
+            }
+
+            let dialled = match outcome {
                 Ok(connected) => connected.map(drop).map_err(|error| error.to_string()),
                 Err(_) => Err(format!("no TCP connection within {limit:?}")),
             };
@@ -52,6 +64,7 @@ impl<R: Runtime> Agent<R> {
                 address,
                 is_silent: silent.contains(node),
                 dialled,
+                is_lossy,
             }
         });
         let dialled = join_all(Vec::from_iter(dials)).await;
@@ -81,37 +94,28 @@ impl<R: Runtime> Agent<R> {
             .for_each(|addr| pool.connect(addr));
         true
     }
-}
 
-impl<R: Runtime> Collector<'_, R> {
     pub(super) fn has_recursors(&self) -> bool {
-        !self.agent.0.reloaded.load().dns.recursors.is_empty()
+        !self.0.reloaded.load().dns.recursors.is_empty()
     }
 
     /// Long enough for the agent to try each of its recursors.
     fn dns_timeout(&self) -> Duration {
-        let config = self.agent.0.reloaded.load();
+        let config = self.0.reloaded.load();
         let recursors = config.dns.recursors.len() as u32;
         let all = config.dns.recursor_timeout.saturating_mul(recursors);
         all.saturating_add(Duration::from_secs(1))
             .clamp(MIN_DNS_TIMEOUT, MAX_DNS_TIMEOUT)
     }
 
-    /// A query within the domain, and one outside it if there are recursors.
-    pub(super) async fn probe_own_dns(&self) -> Option<(DnsProbe, Option<DnsProbe>)> {
-        let servers = format!("{SERVERS}.service.{}", self.inquiry.domain);
-        let own = self.probe_dns(&servers, &["A"]).await?;
-
-        let mut recursed = None;
-        if self.has_recursors() {
-            recursed = self.probe_dns(".", &["NS"]).await;
-        }
-        Some((own, recursed))
-    }
-
     /// Asks this agent's DNS port for each of `types` in turn, until one has records. `None` without such a port.
-    pub(super) async fn probe_dns(&self, name: &str, types: &[&str]) -> Option<DnsProbe> {
-        let mut address = *self.agent.config().listen.dns.first()?;
+    pub(super) async fn probe_dns(
+        &self,
+        name: &str,
+        types: &[&str],
+        transport: Transport,
+    ) -> Option<DnsProbe> {
+        let mut address = *self.config().listen.dns.first()?;
         match address.ip() {
             IpAddr::V4(ip) if ip.is_unspecified() => address.set_ip(Ipv4Addr::LOCALHOST.into()),
             IpAddr::V6(ip) if ip.is_unspecified() => address.set_ip(Ipv6Addr::LOCALHOST.into()),
@@ -121,7 +125,7 @@ impl<R: Runtime> Collector<'_, R> {
         let limit = self.dns_timeout();
         let mut probe = None;
         for kind in types {
-            let asked = Box::pin(query_dns::<R>(address, name, kind, limit));
+            let asked = Box::pin(query_dns::<R>((address, transport), name, kind, limit));
             let answer = match timeout::<R, _>(limit, asked).await {
                 Ok(Ok((code, has_records))) => DnsProbe::Answered { code, has_records },
                 Ok(Err(why)) => DnsProbe::Silent(why),

@@ -39,6 +39,8 @@ pub(super) enum ServerTopic {
     Lock(String),
     Node(String),
     Journal(JournalRequest),
+    /// Asks for the request itself, to test the path.
+    Echo(String),
 }
 
 impl<R: Runtime> Agent<R> {
@@ -296,6 +298,10 @@ impl<R: Runtime> Agent<R> {
             let (token, topic): (String, ServerTopic) = serde_json::from_slice(&body)
                 .map_err(|_| "the request is unknown to this release")?;
             let raft = self.raft().ok_or("not a server")?;
+            if matches!(topic, ServerTopic::Echo(_)) {
+                return Ok(body);
+            }
+
             let rights = self
                 .subscriptions()
                 .rights(&Secret::given(&token).into())
@@ -340,6 +346,7 @@ impl<R: Runtime> Agent<R> {
                         .call_server(leader, wire::SERVER_VITALS, body.into(), limit)
                         .await;
                 }
+                ServerTopic::Echo(_) => {}
                 ServerTopic::Journal(request) => {
                     vitals.journal = Some(request.answer(&raft.view().state, &rights, R::wall()));
                 }

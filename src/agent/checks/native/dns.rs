@@ -3,6 +3,7 @@
 use super::connection::ServerConnection;
 use super::{NativeError, NativeRequest};
 use crate::agent::checks::dial;
+use crate::dns::Transport;
 use crate::runtime::{Runtime, UdpSocket, timeout};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
@@ -62,15 +63,20 @@ pub async fn ask<R: Runtime>(
     }
 }
 
-/// One query over UDP. Returns the response code, and whether the answer has records of that type.
+/// One query. Returns the response code, and whether the answer has records of that type.
 pub(crate) async fn query_dns<R: Runtime>(
-    to: SocketAddr,
+    (to, transport): (SocketAddr, Transport),
     name: &str,
     kind: &str,
     time_limit: Duration,
 ) -> Result<(u8, bool), String> {
-    let asked = async { over_udp::<R>(to, &question(name, kind)?, time_limit).await };
-    let answer = asked.await.map_err(|error| error.to_string())?;
+    let question = question(name, kind).map_err(|error| error.to_string())?;
+    let answer = match transport {
+        Transport::Udp => over_udp::<R>(to, &question, time_limit).await,
+        Transport::Tcp => over_tcp::<R>(to, &question).await,
+    };
+
+    let answer = answer.map_err(|error| error.to_string())?;
     Ok((answer.code, answer.records > 0 || answer.is_truncated))
 }
 

@@ -228,7 +228,7 @@ impl<R: Runtime> TermDuties<'_, R> {
 
     /// Tells the reconciler which nodes send heartbeats. Returns whether that changes the fate of a failed member.
     fn weigh_heartbeats(&mut self) -> bool {
-        let members = self.leader.lan.members();
+        let members = self.leader.lan.member_list();
         let (reachable, has_changed) =
             self.kept
                 .weigh(R::now(), &self.leader.state.heard, &members);
@@ -310,11 +310,11 @@ impl<R: Runtime> TermDuties<'_, R> {
 
     /// A full reconcile of all members against the catalog.
     async fn pass(&mut self) -> ProposalProgress {
-        let (members, began) = (self.leader.lan.members(), R::now());
-        let pool_view = self.pool_view(&members);
+        let (members, began) = (self.leader.lan.member_list(), R::now());
+        let pool_view = self.pool_view(members.servers());
         let commands = self.reconciler.pass(
             R::now(),
-            &members,
+            &members.sorted(),
             pool_view,
             &self.leader.raft.view().state,
         );
@@ -325,9 +325,9 @@ impl<R: Runtime> TermDuties<'_, R> {
 
     /// Reconciles these members.
     async fn act_on(&mut self, members: &BTreeMap<NodeName, MemberEvent>) -> ProposalProgress {
-        let (pool, began) = (self.leader.lan.members(), R::now());
-        let pool_view = self.pool_view(&pool);
-        let commands = self.reconciler.events(
+        let (pool, began) = (self.leader.lan.member_list(), R::now());
+        let pool_view = self.pool_view(pool.servers());
+        let commands = self.reconciler.events_in(
             R::now(),
             members.values(),
             (&pool, pool_view),
@@ -404,10 +404,11 @@ impl<R: Runtime> TermDuties<'_, R> {
         let stats = self.leader.raft.stats();
         let datacenter = &self.leader.config.datacenter;
         let (members, identity) = (
-            self.leader.lan.members(),
+            self.leader.lan.member_list(),
             self.leader.raft.view().state.identity().clone(),
         );
         let pooled = members
+            .servers()
             .iter()
             .filter(|member| !identity.is_revoked(member.name()))
             .filter_map(|member| PooledServer::of(member, datacenter))

@@ -5,7 +5,7 @@
 
 use super::LeaderDuties;
 use crate::agent::wire::liveness;
-use crate::gossip::{Member, MemberStatus};
+use crate::gossip::{Member, MemberList};
 use crate::model::{IncidentKind, Instant, NodeId};
 use crate::runtime::Runtime;
 use futures_util::future::join_all;
@@ -55,7 +55,7 @@ impl KeptMembers {
         &mut self,
         now: Instant,
         heard: &HeardNodes,
-        members: &[Member],
+        members: &MemberList,
     ) -> (BTreeSet<NodeId>, bool) {
         let mut heard = heard.table();
         heard.retain(|node, at| {
@@ -70,12 +70,10 @@ impl KeptMembers {
         let reachable: BTreeSet<NodeId> = heard.keys().copied().collect();
         drop(heard);
 
-        let kept: BTreeMap<NodeId, Instant> = members
+        let kept: BTreeMap<NodeId, Instant> = reachable
             .iter()
-            .filter(|member| !reachable.is_empty() && member.status == MemberStatus::Failed)
-            .filter_map(|member| member.profile.id())
-            .filter(|node| reachable.contains(node))
-            .map(|node| (node, self.0.get(&node).copied().unwrap_or(now)))
+            .filter(|node| members.failed(**node).is_some())
+            .map(|node| (*node, self.0.get(node).copied().unwrap_or(now)))
             .collect();
         let has_changed = kept != self.0;
         self.0 = kept;
@@ -84,15 +82,14 @@ impl KeptMembers {
     }
 
     /// The members that gossip should have found again by now.
-    fn blocked<'a>(&self, now: Instant, members: &'a [Member]) -> Vec<&'a Member> {
-        let is_blocked = |member: &&Member| {
-            let since = member.profile.id().and_then(|node| self.0.get(&node));
-            since.is_some_and(|since| now.since(*since) >= MIN_BLOCKED)
-        };
-        let failed = members
+    fn blocked<'a>(&self, now: Instant, members: &'a MemberList) -> Vec<&'a Member> {
+        let overdue = self
+            .0
             .iter()
-            .filter(|it| it.status == MemberStatus::Failed);
-        failed.filter(is_blocked).collect()
+            .filter(|(_, since)| now.since(**since) >= MIN_BLOCKED);
+        let mut blocked = Vec::from_iter(overdue.filter_map(|(node, _)| members.failed(*node)));
+        blocked.sort_by_key(|member| member.name());
+        blocked
     }
 }
 
@@ -100,12 +97,8 @@ impl<R: Runtime> LeaderDuties<R> {
     /// Opens or closes the incident about a blocked gossip port.
     pub(super) fn report_blocked_gossip(&self, kept: &KeptMembers) {
         let incidents = self.rpc_pool.guard().incidents();
-        let members = self.lan.members();
-        let blocked = if kept.0.is_empty() {
-            Vec::new()
-        } else {
-            kept.blocked(R::now(), &members)
-        };
+        let members = self.lan.member_list();
+        let blocked = kept.blocked(R::now(), &members);
         if blocked.is_empty() {
             incidents.close(IncidentKind::GossipBlocked);
             return;

@@ -316,7 +316,10 @@ mod tests {
             .await
             .unwrap();
         let directory = Arc::new(Directory::new(0));
-        directory.learn(Arc::new(vec![member_at(addr)]), &config.datacenter);
+        directory.learn(
+            Arc::new(crate::gossip::MemberList::of([member_at(addr)])),
+            &config.datacenter,
+        );
         let path = std::env::temp_dir().join(format!(
             "muster-majority-{}-{}",
             std::process::id(),

@@ -6,6 +6,7 @@ mod kept_lists;
 mod lock_delay;
 mod majority;
 mod read;
+mod rebalance;
 mod refusing_servers;
 mod renew;
 mod request_limits;

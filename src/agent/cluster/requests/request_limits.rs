@@ -228,6 +228,14 @@ impl<R: Runtime> Router<R> {
         self.request_limiter.configure(limits);
     }
 
+    /// How many reads and writes the limits have rejected.
+    pub(crate) fn rejected_requests(&self) -> [u64; 2] {
+        let rejected = |kind: ChargedAs| {
+            self.request_limiter.exceeded[kind as usize][1].load(Ordering::Relaxed)
+        };
+        [ChargedAs::Read, ChargedAs::Write].map(rejected)
+    }
+
     pub(crate) fn request_limit_metrics(&self) -> Vec<Metric> {
         self.request_limiter.metrics()
     }

@@ -343,7 +343,8 @@ impl<R: Runtime> Router<R> {
         }
 
         // The entry stays in the log's way if its client gives up, so its room stays taken too.
-        let proposal = raft.propose_holding(command, author, Some(permit.clone()));
+        // It is pinned here, because every future that it is moved into would hold another copy of its 9 kB.
+        let proposal = std::pin::pin!(raft.propose_holding(command, author, Some(permit.clone())));
 
         // A leader without a quorum never commits, so the wait ends with an unknown outcome.
         let timeout = hold

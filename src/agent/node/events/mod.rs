@@ -6,14 +6,16 @@ mod remote_exec;
 pub(crate) use remote_exec::RemoteJobs;
 
 use crate::acl::{Denial, Resource, Rights};
-use crate::agent::gossip::{GossipPool, PublicPool, QueryReply};
+use crate::agent::gossip::{GossipPool, KEYRING_QUERY, PublicPool, QueryReplies, QueryReply};
 use crate::agent::node::keyring;
 use crate::agent::node::local::LocalAgent;
 use crate::agent::node::watches::ConfiguredWatches;
 use crate::api::event::GossipAnswers;
 use crate::api::remote_exec::EVENT as EXEC_EVENT;
 use crate::config::Config;
-use crate::gossip::{MemberStatus, Question, QuestionReply, QuestionSpec, UserEvent};
+use crate::gossip::{
+    DIRECT_BURST, Member, MemberStatus, Question, QuestionReply, QuestionSpec, UserEvent,
+};
 use crate::logic::access::authorize_scope;
 use crate::logic::events::{Concern, EventRing};
 use crate::model::NodeName;
@@ -132,7 +134,7 @@ impl<R: Runtime> EventReceiver<R> {
         if !concerned {
             return self.lan.say(question, QuestionReply::Nothing).await;
         }
-        if question.name == keyring::QUESTION {
+        if question.name == KEYRING_QUERY {
             return keyring::answer(&self.lan, question).await;
         }
         if question.name == VITALS_QUERY {
@@ -173,7 +175,10 @@ pub(crate) async fn ask_everybody<R: Runtime>(
     lan: &GossipPool<R>,
     ask: QuestionSpec,
 ) -> GossipAnswers {
-    let mut replies = lan.question(ask).await;
+    collect_answers(lan.question(ask).await).await
+}
+
+async fn collect_answers(mut replies: QueryReplies) -> GossipAnswers {
     let mut answers = GossipAnswers::default();
     while let Some(reply) = replies.next().await {
         match reply {
@@ -197,19 +202,34 @@ pub(crate) async fn ask_for<R: Runtime>(
         return Err(Denial::Forbidden("a query needs a name".to_owned()));
     }
     let is_visible = |node: &NodeName| rights.allows(Resource::Node.read(), node.as_str());
-    let living = lan
-        .members()
-        .iter()
-        .filter(|member| member.status == MemberStatus::Alive && is_visible(member.name()))
-        .count();
-    let mut answers = ask_everybody(lan, ask).await;
-    answers.members = if rights.reads_all(Resource::Node) {
-        answers.members
-    } else {
-        living
-    };
+    let members = lan.members();
+    let living = || members.iter().filter(|it| it.status == MemberStatus::Alive);
+
+    let named = few_named(&ask, living());
+    let is_broadcast = named.is_none();
+    let mut answers = collect_answers(lan.query_members(ask, named).await).await;
+
+    if !is_broadcast || !rights.reads_all(Resource::Node) {
+        answers.members = living().filter(|it| is_visible(it.name())).count();
+    }
     answers.concerned.retain(is_visible);
     answers.silent.retain(is_visible);
     answers.answers.retain(|node, _| is_visible(node));
     Ok(answers)
+}
+
+/// The members that the node filter selects, if they are few enough to be asked directly. Relays are for networks in
+/// which a direct datagram may not arrive.
+fn few_named<'a>(
+    ask: &QuestionSpec,
+    members: impl Iterator<Item = &'a Member>,
+) -> Option<Vec<NodeName>> {
+    let concern = Concern::of(&ask.scope).ok().filter(|_| ask.relays == 0)?;
+    let filter = concern.node_filter()?;
+
+    let named = members
+        .map(Member::name)
+        .filter(|name| filter.is_match(name.as_str()));
+    let named = Vec::from_iter(named.take(DIRECT_BURST + 1).cloned());
+    (named.len() <= DIRECT_BURST).then_some(named)
 }

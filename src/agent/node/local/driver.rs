@@ -9,8 +9,7 @@ use crate::agent::cluster::requests::Router;
 use crate::agent::gossip::{GossipPool, PoolNotice};
 use crate::agent::support::lifecycle::Lifecycle;
 use crate::agent::support::meters::AgentCount;
-use crate::agent::wire::Refusal;
-use crate::gossip::MemberStatus;
+use crate::agent::wire::{Answered, Refusal};
 use crate::logic::antientropy::{self, WriteOutcome};
 use crate::logic::local::{FileChange, LocalChange};
 use crate::logic::query::{Query, ReadOptions, Rows, WholeNode};
@@ -64,7 +63,7 @@ impl<R: Runtime> LocalAgent<R> {
         })
     }
 
-    pub(super) fn tell(&self, input: antientropy::SyncInput) {
+    pub(in crate::agent) fn tell(&self, input: antientropy::SyncInput) {
         self.step(|core, now| core.tell(now, input));
     }
 
@@ -135,8 +134,8 @@ pub(crate) struct RegistrationDriver<R: Runtime> {
     pub local: LocalAgent<R>,
     /// Reads and writes the catalog.
     pub router: Arc<Router<R>>,
-    /// Supplies the cluster size, and events about new servers.
-    pub lan: GossipPool<R>,
+    /// Supplies the cluster size, and events about new servers. An agent without gossip reports them itself.
+    pub lan: Option<GossipPool<R>>,
     pub lifecycle: Lifecycle,
     pub tokens: Mutex<RegisteredTokens>,
 }
@@ -301,8 +300,7 @@ impl<R: Runtime> RegistrationDriver<R> {
         Err(Denial::Invalid(denials.join("; ")).into())
     }
 
-    /// This node's rows in the catalog. `None` if the read fails.
-    async fn fetch_own_node(&self) -> Option<Option<WholeNode>> {
+    pub(super) async fn read_own_node(&self) -> Result<Answered, Refusal> {
         let query = Query::WholeNode {
             node: self.router.config().node_name.to_string(),
         };
@@ -310,7 +308,12 @@ impl<R: Runtime> RegistrationDriver<R> {
             requester: self.router.access().itself(),
             ..ReadOptions::default()
         };
-        let answered = self.router.read(&query, &options, None).await;
+        self.router.read(&query, &options, None).await
+    }
+
+    /// This node's rows in the catalog. `None` if the read fails.
+    async fn fetch_own_node(&self) -> Option<Option<WholeNode>> {
+        let answered = self.read_own_node().await;
         if answered.as_ref().err().is_none_or(Refusal::is_denial) {
             self.tokens
                 .lock()
@@ -349,15 +352,11 @@ impl<R: Runtime> RegistrationDriver<R> {
 
     /// Feeds anti-entropy the pool's size, and events about servers that become reachable.
     async fn notify_members(&self) {
-        let mut events = self.lan.events();
+        let Some(lan) = &self.lan else { return };
+        let mut events = lan.events();
         let mut leadership = self.router.raft().map(crate::raft::Raft::watch_leadership);
         loop {
-            let alive = self
-                .lan
-                .members()
-                .iter()
-                .filter(|member| member.status == MemberStatus::Alive)
-                .count();
+            let alive = lan.member_list().alive_count();
             self.local.tell(antientropy::SyncInput::Members(alive));
             let led = async {
                 match &mut leadership {

@@ -9,7 +9,7 @@ use super::{LocalAgent, RegistrationDriver};
 use crate::logic::local::{
     CATALOG_MAINTENANCE, LocalChange, Maintenance, NODE_MAINTENANCE, maintenance_of,
 };
-use crate::logic::query::{Query, ReadOptions, Rows, WholeNode};
+use crate::logic::query::{Rows, WholeNode};
 use crate::runtime::{Runtime, sleep};
 use crate::state::checks::Check;
 use crate::state::{CatalogOp, Command, Condition, Reply, TxnOp, TxnReply};
@@ -114,14 +114,7 @@ impl<R: Runtime> RegistrationDriver<R> {
     }
 
     async fn checks_in_catalog(&self) -> Result<Vec<Arc<Check>>, String> {
-        let query = Query::WholeNode {
-            node: self.router.config().node_name.to_string(),
-        };
-        let options = ReadOptions {
-            requester: self.router.access().itself(),
-            ..ReadOptions::default()
-        };
-        let answered = self.router.read(&query, &options, None).await;
+        let answered = self.read_own_node().await;
         let answered = answered.map_err(|refusal| refusal.to_string())?;
         Ok(match answered.answer.rows.into_rows() {
             Rows::WholeNode(Some(node)) => node.checks,

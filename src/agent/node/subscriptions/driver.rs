@@ -133,8 +133,7 @@ impl<R: Runtime> Subscriptions<R> {
         if cut_off {
             self.router.distrust(server);
         }
-        // The preferred server changes as servers come and go. Without this rebalancing, all agents would stay on the
-        // server that survived the last outage.
+        // The subscription follows the agent's requests, after a failover and when it rebalances.
         if self
             .router
             .directory()

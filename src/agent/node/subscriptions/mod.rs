@@ -11,6 +11,7 @@ mod subscription_cache;
 mod tokens;
 
 pub(crate) use local_answer::LocalAnswer;
+pub(crate) use served::MAX_SUBSCRIPTIONS;
 
 use crate::agent::cluster::requests::Router;
 use crate::config::CacheTuning;
@@ -19,6 +20,7 @@ use crate::logic::subscriptions::RecentViews;
 use crate::model::Index;
 use crate::runtime::{Runtime, watch};
 use served::ServedSubscriptions;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use subscription_cache::{CopyTime, SubscriptionCache};
 
@@ -79,6 +81,11 @@ impl<R: Runtime> Subscriptions<R> {
     /// The number of client agents subscribed to this server.
     pub fn subscribers(&self) -> usize {
         self.served.len()
+    }
+
+    /// How many subscriptions this server has refused at [`MAX_SUBSCRIPTIONS`].
+    pub fn refused_subscribers(&self) -> u64 {
+        self.served.refused.load(Ordering::Relaxed)
     }
 
     /// How many rows this agent has scanned for lists and subscriptions.

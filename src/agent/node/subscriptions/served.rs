@@ -9,12 +9,12 @@ use crate::raft::{Raft, TopicFeed, TouchedNumbers};
 use crate::runtime::{Runtime, watch};
 use futures_util::FutureExt;
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::sync::Notify;
 
-/// Beyond this limit an agent is told to use another server.
-const MAX_SUBSCRIPTIONS: usize = 4_096;
+/// One for each agent of the largest pool. Beyond this limit an agent is told to use another server.
+pub(crate) const MAX_SUBSCRIPTIONS: usize = crate::gossip::MAX_MEMBERS;
 
 /// A server's subscriptions, and the newest answers of their views.
 #[derive(Default)]
@@ -23,6 +23,8 @@ pub(super) struct ServedSubscriptions {
     answers: Mutex<AnswerCache>,
     /// Signals the first subscription.
     came: Notify,
+    /// The subscriptions that were refused at the limit.
+    pub(super) refused: AtomicU64,
 }
 
 #[derive(Default)]
@@ -69,6 +71,7 @@ impl ServedSubscriptions {
     ) -> Result<Arc<Subscription>, TooManySubscriptions> {
         let mut kept = self.kept();
         if kept.len() >= MAX_SUBSCRIPTIONS || kept.contains_key(&id) {
+            self.refused.fetch_add(1, Ordering::Relaxed);
             return Err(TooManySubscriptions);
         }
         let subscription = Arc::new(Subscription {
@@ -95,9 +98,9 @@ impl ServedSubscriptions {
         let closed = self.kept().remove(&id);
         if let Some(subscription) = closed {
             // The caller may still hold a reference, so free its memory now.
-            *subscription.publisher() = Publisher::default();
+            let publisher = std::mem::take(&mut *subscription.publisher());
+            publisher.close(&mut self.answers());
         }
-        self.answers().tidy();
     }
 
     /// Ends the subscriptions whose agents have stopped polling.
@@ -111,9 +114,9 @@ impl ServedSubscriptions {
         self.answers().tidy();
     }
 
-    /// Completes when there is at least one subscription.
+    /// Completes when there is a subscription, or a view that one has left behind.
     pub(super) async fn any(&self) {
-        while self.len() == 0 {
+        while self.len() == 0 && self.answers().is_empty() {
             self.came.notified().await;
         }
     }

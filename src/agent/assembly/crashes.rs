@@ -1,0 +1,72 @@
+//! Remembers the starts that no graceful shutdown followed. Gossip never notices an agent that is restarted within
+//! seconds of each crash.
+
+use crate::model::Timestamp;
+use crate::model::simulation::if_planted;
+use crate::runtime::{Disk, Runtime, checked_file};
+use std::time::Duration;
+
+const FILE: &str = "starts";
+const PROBE_FILE: &str = "starts.probe";
+const MAX_STARTS: usize = 16;
+
+/// The start times of the processes that crashed since the last graceful shutdown.
+pub(crate) struct CrashLog<R: Runtime> {
+    disk: R::Disk,
+    crashed: Vec<Timestamp>,
+    /// Held during a write. Whether the agent has shut down.
+    has_stopped: tokio::sync::Mutex<bool>,
+}
+
+impl<R: Runtime> CrashLog<R> {
+    pub(super) fn open(disk: R::Disk) -> CrashLog<R> {
+        CrashLog {
+            crashed: checked_file::read_or_default(&disk, FILE),
+            has_stopped: Default::default(),
+            disk,
+        }
+    }
+
+    /// How many processes have started within `window`, and crashed.
+    pub(super) fn count_within(&self, window: Duration) -> usize {
+        self.crashed
+            .iter()
+            .filter(|at| R::wall().since(**at) <= window)
+            .count()
+    }
+
+    /// Whether a file can be created beside this one.
+    pub(super) fn is_disk_writable(&self) -> bool {
+        let created = self.disk.create(PROBE_FILE).map(drop);
+        let removed = self.disk.remove(PROBE_FILE);
+
+        // A crash may have left the file behind.
+        created.is_ok() || removed.is_ok()
+    }
+
+    pub(super) async fn note_start(&self) {
+        let has_stopped = self.has_stopped.lock().await;
+        if *has_stopped {
+            return;
+        }
+
+        // This write syncs the data directory, which would hide that fault.
+        if_planted!("unsynced-keyring" => return);
+
+        let newest = self.crashed.len().saturating_sub(MAX_STARTS - 1);
+        self.write([&self.crashed[newest..], &[R::wall()]].concat())
+            .await;
+    }
+
+    pub(super) async fn note_shutdown(&self) {
+        let mut has_stopped = self.has_stopped.lock().await;
+        *has_stopped = true;
+        self.write(Vec::new()).await;
+    }
+
+    async fn write(&self, starts: Vec<Timestamp>) {
+        if let Err(error) = checked_file::write(&self.disk, FILE, &starts).await {
+            tracing::debug!(%error, "cannot write {FILE}; a crash loop may go unnoticed");
+        }
+    }
+}

@@ -1,0 +1,209 @@
+//! An agent's test of itself: its tokens, its DNS port and recursors, its disk, and its path to each server.
+//!
+//! It may take seconds, and a gossip query must be answered at once. So the first query starts it, and later ones
+//! collect the result.
+
+use super::servers::ServerTopic;
+use crate::agent::assembly::handle::Agent;
+use crate::agent::wire;
+use crate::dns::Transport;
+use crate::logic::explain::{DnsProbe, OwnFault};
+use crate::logic::reconcile::SERVERS;
+use crate::model::{Instant, Requester};
+use crate::rpc::{CallError, transfer_time};
+use crate::runtime::{Runtime, timeout};
+use bytes::Bytes;
+use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
+use std::net::SocketAddr;
+use std::sync::atomic::Ordering;
+use std::sync::{Mutex, MutexGuard};
+use std::time::Duration;
+use tokio::sync::Notify;
+
+/// Any member can ask for a test, so one follows another only after this pause.
+const PAUSE: Duration = Duration::from_millis(200);
+const MAX_SERVERS: usize = 5;
+/// More than a jumbo frame.
+const LARGE_RPC_BYTES: usize = 10_000;
+/// A small RPC is sent too if the large one takes longer than this.
+const HEDGE: Duration = Duration::from_millis(300);
+const TOKEN_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// What a query asks of the self-test.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum SelfTestStep {
+    Start,
+    Collect,
+}
+
+/// The state of the last test.
+#[derive(Default)]
+pub(crate) struct SelfTests {
+    last: Mutex<LastSelfTest>,
+    started: Notify,
+}
+
+#[derive(Default)]
+enum LastSelfTest {
+    #[default]
+    None,
+    Running,
+    Done(Instant, Vec<OwnFault>),
+}
+
+impl SelfTests {
+    /// The faults, or `None` while the test runs.
+    pub(super) fn step(&self, now: Instant, step: SelfTestStep) -> Option<Vec<OwnFault>> {
+        let mut last = self.last();
+        match &*last {
+            LastSelfTest::Running => None,
+            LastSelfTest::Done(at, faults)
+                if step == SelfTestStep::Collect || now.since(*at) < PAUSE =>
+            {
+                Some(faults.clone())
+            }
+            LastSelfTest::None | LastSelfTest::Done(..) => {
+                *last = LastSelfTest::Running;
+                self.started.notify_one();
+                None
+            }
+        }
+    }
+
+    fn last(&self) -> MutexGuard<'_, LastSelfTest> {
+        self.last.lock().expect("no panic while held")
+    }
+}
+
+impl<R: Runtime> Agent<R> {
+    /// Runs until the agent stops.
+    pub(in crate::agent::assembly) async fn run_self_tests(&self) {
+        loop {
+            self.0.self_tests.started.notified().await;
+            let faults = Box::pin(self.test_itself()).await;
+            *self.0.self_tests.last() = LastSelfTest::Done(R::now(), faults);
+        }
+    }
+
+    async fn test_itself(&self) -> Vec<OwnFault> {
+        let servers = self.router().directory().all();
+        let others = servers
+            .iter()
+            .filter(|it| it.is_alive() && it.id != self.node_id());
+        let paths = Vec::from_iter(others.take(MAX_SERVERS).map(|it| self.test_path(it.addr)));
+
+        let itself = self.router().access().itself();
+        let (lacks_token, mut faults, paths) =
+            tokio::join!(biased; self.is_unknown(&itself), self.test_dns(), join_all(paths));
+
+        faults.extend(lacks_token.then_some(OwnFault::AgentToken));
+        faults.extend(paths.into_iter().flatten());
+        faults.extend(self.test_host());
+        faults
+    }
+
+    fn test_host(&self) -> impl Iterator<Item = OwnFault> {
+        let leading = self.raft().filter(|raft| raft.leadership().is_us());
+        let replication = leading.map(|raft| self.router().federation().replication_status(raft));
+
+        let faults = [
+            (OwnFault::ReadOnlyDisk, !self.0.crashes.is_disk_writable()),
+            (
+                OwnFault::Reload,
+                self.0.has_reload_failed.load(Ordering::Relaxed),
+            ),
+            (OwnFault::WanJoin, self.is_wan_join_failing()),
+            (
+                OwnFault::AclReplication,
+                replication.is_some_and(|it| it.last_error_message.is_some()),
+            ),
+        ];
+        faults
+            .into_iter()
+            .filter_map(|(fault, is_found)| is_found.then_some(fault))
+    }
+
+    async fn is_unknown(&self, requester: &Requester) -> bool {
+        let rights = Box::pin(self.subscriptions().cluster_rights(requester));
+        let rights = timeout::<R, _>(TOKEN_TIMEOUT, rights).await;
+        matches!(rights, Ok(Err(refusal)) if refusal.is_denial())
+    }
+
+    async fn test_dns(&self) -> Vec<OwnFault> {
+        if self.config().listen.dns.is_empty() {
+            return Vec::new();
+        }
+
+        // The address in this name is its answer, so a missing leader cannot make the port look closed.
+        let domain = &self.config().dns.domain;
+        let static_name = format!("7f000001.addr.{domain}");
+        let servers = format!("{SERVERS}.service.{domain}");
+        let requester = self.router().dns_requester();
+        let recursed = async {
+            if !self.has_recursors() {
+                return None;
+            }
+            self.probe_dns(".", &["NS"], Transport::Udp).await
+        };
+        let (lacks_token, udp, tcp, catalog, recursed) = tokio::join!(
+            biased;
+            self.is_unknown(&requester),
+            self.probe_dns(&static_name, &["A"], Transport::Udp),
+            self.probe_dns(&static_name, &["A"], Transport::Tcp),
+            self.probe_dns(&servers, &["A"], Transport::Udp),
+            recursed
+        );
+
+        let is_silent = |probe| matches!(probe, Some(DnsProbe::Silent(_)));
+        let fails = |probe: Option<DnsProbe>| probe.is_some_and(|it| it.failure().is_some());
+        let lacks_udp = is_silent(udp);
+        let faults = [
+            (OwnFault::DnsToken, lacks_token),
+            (OwnFault::DnsUdp, lacks_udp),
+            (OwnFault::DnsTcp, is_silent(tcp)),
+            (
+                OwnFault::DnsError,
+                !lacks_udp && !lacks_token && fails(catalog),
+            ),
+            (OwnFault::Recursors, !lacks_udp && fails(recursed)),
+        ];
+        faults
+            .into_iter()
+            .filter_map(|(fault, is_found)| is_found.then_some(fault))
+            .collect()
+    }
+
+    /// Only a client agent reports a server that it does not reach at all. Servers measure their links anyway.
+    async fn test_path(&self, server: SocketAddr) -> Option<OwnFault> {
+        let mut large = std::pin::pin!(self.echo(server, LARGE_RPC_BYTES));
+        let (passes_large, passes_small) = match timeout::<R, _>(HEDGE, &mut large).await {
+            Ok(true) => return None,
+            Ok(false) => (false, self.echo(server, 0).await),
+            Err(_) => tokio::join!(biased; large, self.echo(server, 0)),
+        };
+        if passes_large {
+            return None;
+        }
+        if !passes_small {
+            return self.raft().is_none().then_some(OwnFault::NoRpc(server));
+        }
+
+        // One failure may have been a lost packet or a restart.
+        (!self.echo(server, LARGE_RPC_BYTES).await).then_some(OwnFault::NoLargeRpc(server))
+    }
+
+    /// Whether so many bytes get to `server` and back. It uses a connection of its own, which may get stuck.
+    async fn echo(&self, server: SocketAddr, bytes: usize) -> bool {
+        let request = ("", ServerTopic::Echo(" ".repeat(bytes)));
+        let body = Bytes::from(serde_json::to_vec(&request).expect("texts are JSON"));
+
+        let pool = self.router().rpc_pool().sibling();
+        let limit =
+            pool.limits().dial + self.config().raft.max_round_trip() + transfer_time(2 * bytes);
+
+        // An older release refuses the topic, which is an answer too.
+        let reply = pool.call(server, wire::SERVER_VITALS, body, limit).await;
+        matches!(reply, Ok(_) | Err(CallError::Refused(_)))
+    }
+}
