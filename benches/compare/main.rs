@@ -247,30 +247,35 @@ fn register(server: &Agent, count: usize, service: impl Fn(usize) -> String) {
 
 fn dns() {
     let server = Agent::server();
-    let files = [100, 3].map(|count| {
+    for count in [100, 3] {
         register(&server, count, |_| format!("web{count}"));
-        let file = server.folder.join(format!("queries-{count}"));
-        std::fs::write(&file, format!("web{count}.service.consul A\n")).expect("room on the disk");
-        file
-    });
-    let rate = |file| {
-        let report = output(
-            Command::new("dnsperf")
-                .args(["-s", &server.address, "-p8600", "-l1", "-c8", "-q100", "-d"])
-                .arg(file),
+    }
+
+    for (kind, edns) in [("A", None), ("A", Some("-e")), ("SRV", Some("-e"))] {
+        let rate = |count: usize| {
+            let file = server.folder.join("queries");
+            std::fs::write(&file, format!("web{count}.service.consul {kind}\n"))
+                .expect("room on the disk");
+
+            let mut dnsperf = Command::new("dnsperf");
+            dnsperf.args(["-s", &server.address, "-p8600", "-l1", "-c8", "-q100", "-d"]);
+            let report = output(dnsperf.arg(file).args(edns));
+
+            assert_eq!(
+                number_after(&report, "NOERROR"),
+                number_after(&report, "Queries completed:"),
+                "{report}"
+            );
+            number_after(&report, "Queries per second:")
+        };
+
+        let with = if edns.is_some() { "with" } else { "without" };
+        row(
+            &format!("{kind} queries per second {with} EDNS, 100 instances"),
+            "3 instances",
+            (0..TURNS).map(|_| [100, 3].map(rate)),
         );
-        assert_eq!(
-            number_after(&report, "NOERROR"),
-            number_after(&report, "Queries completed:"),
-            "{report}"
-        );
-        number_after(&report, "Queries per second:")
-    };
-    row(
-        "DNS queries per second, 100 instances",
-        "3 instances",
-        (0..TURNS).map(|_| files.each_ref().map(rate)),
-    );
+    }
 }
 
 fn memory() {

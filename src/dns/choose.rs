@@ -6,8 +6,10 @@ use super::plan::QuestionPlan;
 use super::service::{is_called, is_wanted};
 use crate::logic::query::{Instance, InstanceList, RowPosition, Rows};
 use crate::model::CheckStatus;
+use foldhash::fast::FixedState;
+use indexmap::IndexSet;
 use rand::{Rng, RngExt};
-use std::cmp::Ordering;
+use std::hash::Hash;
 use std::net::IpAddr;
 
 /// An instance selected for the response.
@@ -17,16 +19,10 @@ pub(super) struct ChosenInstance {
     pub(super) row: RowPosition,
     /// Its IP address or host name.
     pub(super) place: Locality,
-    /// Its position in the response order.
-    pub(super) order: usize,
-    /// Whether it is the first instance with its target.
-    pub(super) leads_target: bool,
-    /// Whether it is the first of its node.
-    pub(super) leads_node: bool,
 }
 
 /// The location of an instance or node.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum Locality {
     /// An IP address.
     At(IpAddr),
@@ -93,9 +89,6 @@ impl<'a> QuestionContext<'a> {
         let unplaced = |row| ChosenInstance {
             row,
             place: Locality::Named,
-            order: 0,
-            leads_target: true,
-            leads_node: true,
         };
         picks.clear();
         instances
@@ -122,7 +115,6 @@ impl<'a> QuestionContext<'a> {
             }
             picks[kept] = ChosenInstance {
                 place,
-                order: kept,
                 ..picks[next]
             };
             kept += 1;
@@ -178,26 +170,22 @@ impl<'a> QuestionContext<'a> {
     }
 }
 
-/// Removes duplicates, keeping the first of each and the original order.
-pub(super) fn distinct(
-    picks: &mut Vec<ChosenInstance>,
-    compare: impl Fn(&ChosenInstance, &ChosenInstance) -> Ordering,
-) {
-    picks.sort_unstable_by(|one, other| compare(one, other).then(one.order.cmp(&other.order)));
-    picks.dedup_by(|one, other| compare(one, other).is_eq());
-    picks.sort_unstable_by_key(|pick| pick.order);
+/// The keys that a response has used. The seed is drawn for each response, so that no registration can aim at
+/// collisions.
+pub(super) type SeenKeys<K> = IndexSet<K, FixedState>;
+
+pub(super) fn seen_keys<K>(capacity: usize, seed: u64) -> SeenKeys<K> {
+    SeenKeys::with_capacity_and_hasher(capacity, FixedState::with_seed(seed))
 }
 
-/// Marks the first of each group of equal picks, preserving the order.
-pub(super) fn lead(
-    picks: &mut [ChosenInstance],
-    compare: impl Fn(&ChosenInstance, &ChosenInstance) -> Ordering,
-    set: impl Fn(&mut ChosenInstance, bool),
+/// Keeps the first pick of each key, in the original order.
+pub(super) fn distinct<K: Hash + Eq>(
+    picks: &mut Vec<ChosenInstance>,
+    seed: u64,
+    key: impl Fn(&ChosenInstance) -> K,
 ) {
-    picks.sort_unstable_by(|one, other| compare(one, other).then(one.order.cmp(&other.order)));
-    for at in 0..picks.len() {
-        let leads = at == 0 || compare(&picks[at - 1], &picks[at]).is_ne();
-        set(&mut picks[at], leads);
+    if picks.len() > 1 {
+        let mut seen = seen_keys(picks.len(), seed);
+        picks.retain(|pick| seen.insert(key(pick)));
     }
-    picks.sort_unstable_by_key(|pick| pick.order);
 }

@@ -32,6 +32,8 @@ pub struct Composer {
     extras: Vec<u8>,
     picks: Vec<ChosenInstance>,
     why: String,
+    /// For the sets that find duplicates. It changes no response.
+    hash_seed: u64,
 }
 
 /// A summary of a composed response.
@@ -61,6 +63,7 @@ impl Composer {
     /// must be resolved to complete the response. Pass their records to [`Composer::compose`].
     pub fn choose<R: Rng>(&mut self, query: &QuestionContext<'_>, rng: &mut R) -> Vec<OwnedName> {
         query.pick(&mut self.picks, query.enough_addresses(), rng);
+        self.hash_seed = rng.next_u64();
         query.names_to_follow(&self.picks)
     }
 
@@ -77,6 +80,7 @@ impl Composer {
             extras,
             picks,
             why,
+            hash_seed,
         } = self;
         let request = query.request;
         let mut opt = request.edns.map(|edns| Opt {
@@ -101,6 +105,7 @@ impl Composer {
             writer,
             query: *query,
             picks,
+            hash_seed: *hash_seed,
             followed,
             now,
             rcode: Rcode::NoError,
@@ -198,6 +203,7 @@ pub(super) struct ResponseBuilder<'s, 'a> {
     pub(super) writer: MessageWriter<'s>,
     pub(super) query: QuestionContext<'a>,
     pub(super) picks: &'s mut Vec<ChosenInstance>,
+    pub(super) hash_seed: u64,
     followed: &'a [LookedUpRecord],
     now: Timestamp,
     rcode: Rcode,

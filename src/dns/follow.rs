@@ -138,9 +138,7 @@ impl<'a> QuestionContext<'a> {
             Locality::At(address) => Some(address).filter(|address| is_wanted(*address, kind)),
             Locality::Named => None,
         };
-        distinct(&mut picks, |one, other| {
-            address_of(one).cmp(&address_of(other))
-        });
+        distinct(&mut picks, rng.next_u64(), address_of);
         let of_one = self
             .sole_address()
             .filter(|address| is_wanted(*address, kind));

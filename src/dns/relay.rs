@@ -3,7 +3,8 @@
 use super::edns::Opt;
 use super::kind::Rcode;
 use super::name::Name;
-use super::request::{DnsRequest, HEADER, OPT, QuestionRecord};
+use super::request::{DnsRequest, HEADER, OPT, RawRecord};
+use hickory_proto::serialize::binary::BinDecoder;
 
 /// Rewrites a recursor's response for `request`: restores the client's ID, sets RA, and clears AD, since we validated
 /// nothing. EDNS is hop-by-hop (RFC 6891 section 6.2.6), so the recursor's OPT is replaced by ours if the client sent
@@ -63,12 +64,14 @@ fn question_end(message: &[u8]) -> Option<usize> {
 fn take_opt(message: &mut Vec<u8>) {
     let number = |at: usize| u32::from(u16::from_be_bytes([message[at], message[at + 1]]));
     let (before, additional) = (number(6) + number(8), number(10));
-    let Some(mut rest) = question_end(message).and_then(|end| message.get(end..)) else {
+    let mut decoder = BinDecoder::new(message);
+    if question_end(message).is_none_or(|end| decoder.read_slice(end).is_err()) {
         return;
-    };
+    }
+
     for at in 0..before + additional {
-        let begun = message.len() - rest.len();
-        let Some((record, behind)) = QuestionRecord::read(rest) else {
+        let begun = decoder.index();
+        let Some(record) = RawRecord::read(&mut decoder) else {
             return;
         };
         if at >= before && record.kind == OPT {
@@ -76,7 +79,6 @@ fn take_opt(message: &mut Vec<u8>) {
             count(message, 10, at as i32 - (before + additional) as i32);
             return;
         }
-        rest = behind;
     }
 }
 

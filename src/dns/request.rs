@@ -1,9 +1,13 @@
-//! Parses DNS queries. A malformed one gets an error code, or no response where responding could do harm.
+//! Parses DNS queries with `hickory-proto`. A malformed one gets an error code, or no response where responding could
+//! do harm.
 
 use super::cookie::FullCookie;
 use super::edns::{Edns, Opt};
 use super::kind::{Rcode, RecordType};
 use super::name::Name;
+use hickory_proto::op::{Header, HeaderCounts, MessageType, OpCode, Query};
+use hickory_proto::rr;
+use hickory_proto::serialize::binary::{BinDecodable, BinDecoder};
 
 /// Bytes of a message's header.
 pub(super) const HEADER: usize = 12;
@@ -118,47 +122,51 @@ impl<'a> DnsRequest<'a> {
     /// # Errors
     /// The message is not a valid query.
     pub fn read(message: &'a [u8], transport: Transport) -> Result<DnsRequest<'a>, Refused> {
-        let Some((header, body)) = message.split_first_chunk::<HEADER>() else {
+        let mut decoder = BinDecoder::new(message);
+        let (Some(start), Ok(header)) = (message.first_chunk(), Header::read(&mut decoder)) else {
             return Err(Refused {
                 reason: RefusalReason::Short,
                 reply: None,
             });
         };
-        let refused = |reason, question: &[u8]| Refused::of(reason, header, question);
-        let count = |at: usize| u16::from_be_bytes([header[at], header[at + 1]]);
-        if header[2] & 0x80 != 0 {
+        let refused = |reason, question: &[u8]| Refused::of(reason, start, question);
+
+        let Header { metadata, counts } = header;
+        if metadata.message_type == MessageType::Response {
             return Err(refused(RefusalReason::Answer, &[]));
         }
-        if header[2] & 0x78 != 0 {
+        if metadata.op_code != OpCode::Query {
             return Err(refused(RefusalReason::Operation, &[]));
         }
-        if count(4) != 1 {
+        if counts.queries != 1 {
             return Err(refused(RefusalReason::Questions, &[]));
         }
-        let (name, [t0, t1, c0, c1]) =
-            read_question(body).ok_or_else(|| refused(RefusalReason::Name, &[]))?;
-        let (question, rest) = body.split_at(name.as_bytes().len() + 4);
-        let kind = RecordType::of(u16::from_be_bytes([t0, t1]));
+
+        // The response repeats the question's bytes, so its name must not be compressed.
+        let query = Query::read(&mut decoder);
+        let question = &message[HEADER..decoder.index()];
+        let (Ok(query), Some(name)) = (query, Name::read(question)) else {
+            return Err(refused(RefusalReason::Name, &[]));
+        };
+
         // Consul treats the classes CHAOS and HESIOD as IN.
-        if !matches!(u16::from_be_bytes([c0, c1]), 1 | 3 | 4 | 255) {
+        if !matches!(u16::from(query.query_class()), 1 | 3 | 4 | 255) {
             return Err(refused(RefusalReason::Class, question));
         }
+        let kind = RecordType::of(query.query_type().into());
         if kind.is_operation() {
             return Err(refused(RefusalReason::Transfer, question));
         }
-        let records = u32::from(count(6)) + u32::from(count(8));
-        let edns =
-            read_records(rest, records, count(10)).map_err(|reason| refused(reason, question))?;
-        let recursion_desired = header[2] & 1 != 0;
-        let checking_disabled = header[3] & 0x10 != 0;
+
+        let edns = read_records(decoder, counts).map_err(|reason| refused(reason, question))?;
         Ok(DnsRequest {
-            id: count(0),
+            id: metadata.id,
             name,
             kind,
             edns,
             transport,
-            recursion_desired,
-            checking_disabled,
+            recursion_desired: metadata.recursion_desired,
+            checking_disabled: metadata.checking_disabled,
             cookie: None,
             question,
         })
@@ -176,25 +184,18 @@ impl<'a> DnsRequest<'a> {
     }
 }
 
-fn read_question(body: &[u8]) -> Option<(Name<'_>, [u8; 4])> {
-    let name = Name::read(body)?;
-    let (numbers, _) = body[name.as_bytes().len()..].split_first_chunk::<4>()?;
-    Some((name, *numbers))
-}
-
-/// Skips `records` records and looks for OPT in `additional` more, which must end the message.
+/// Reads the records after the question, which must end the message, and returns what OPT says.
 fn read_records(
-    mut rest: &[u8],
-    records: u32,
-    additional: u16,
+    mut decoder: BinDecoder<'_>,
+    counts: HeaderCounts,
 ) -> Result<Option<Edns<'_>>, RefusalReason> {
-    let mut edns = None;
-    for _ in 0..records {
-        (_, rest) = QuestionRecord::read(rest).ok_or(RefusalReason::Records)?;
+    for _ in 0..u32::from(counts.answers) + u32::from(counts.authorities) {
+        RawRecord::read(&mut decoder).ok_or(RefusalReason::Records)?;
     }
-    for _ in 0..additional {
-        let (record, behind) = QuestionRecord::read(rest).ok_or(RefusalReason::Records)?;
-        rest = behind;
+
+    let mut edns = None;
+    for _ in 0..counts.additionals {
+        let record = RawRecord::read(&mut decoder).ok_or(RefusalReason::Records)?;
         if record.kind != OPT {
             continue;
         }
@@ -210,7 +211,8 @@ fn read_records(
             ..read
         });
     }
-    if rest.is_empty() {
+
+    if decoder.is_empty() {
         Ok(edns)
     } else {
         Err(RefusalReason::Records)
@@ -220,8 +222,11 @@ fn read_records(
 /// The type number of OPT.
 pub(super) const OPT: u16 = 41;
 
-/// A record that accompanies a query.
-pub(super) struct QuestionRecord<'a> {
+/// A record whose data is not decoded.
+///
+/// `hickory-proto` would reject a query for a malformed record that does not matter, and accept one with a truncated
+/// EDNS option, which RFC 6891 answers with FORMERR.
+pub(super) struct RawRecord<'a> {
     of_root: bool,
     pub(super) kind: u16,
     class: u16,
@@ -231,34 +236,23 @@ pub(super) struct QuestionRecord<'a> {
     content: &'a [u8],
 }
 
-impl<'a> QuestionRecord<'a> {
-    pub(super) fn read(bytes: &'a [u8]) -> Option<(QuestionRecord<'a>, &'a [u8])> {
-        let mut at = 0;
-        loop {
-            match usize::from(*bytes.get(at)?) {
-                0 => break at += 1,
-                // A pointer ends a name; where it points does not matter.
-                length if length >= 0xC0 => break at += 2,
-                length if length <= 63 && at <= super::name::MAX_NAME_LEN => at += 1 + length,
-                _ => return None,
-            }
-        }
-        let (head, behind) = bytes.get(at..)?.split_first_chunk::<10>()?;
-        let (content, rest) =
-            behind.split_at_checked(usize::from(u16::from_be_bytes([head[8], head[9]])))?;
-        let number = |at: usize| u16::from_be_bytes([head[at], head[at + 1]]);
-        let of_root = bytes[0] == 0;
-        Some((
-            QuestionRecord {
-                of_root,
-                kind: number(0),
-                class: number(2),
-                version: head[5],
-                flags: head[6],
-                content,
-            },
-            rest,
-        ))
+impl<'a> RawRecord<'a> {
+    pub(super) fn read(decoder: &mut BinDecoder<'a>) -> Option<RawRecord<'a>> {
+        let name = rr::Name::read(decoder).ok()?;
+        let kind = decoder.read_u16().ok()?.unverified();
+        let class = decoder.read_u16().ok()?.unverified();
+        let [_, version, flags, _] = decoder.read_u32().ok()?.unverified().to_be_bytes();
+        let length = decoder.read_u16().ok()?.unverified();
+        let content = decoder.read_slice(length.into()).ok()?.unverified();
+
+        Some(RawRecord {
+            of_root: name.is_root(),
+            kind,
+            class,
+            version,
+            flags,
+            content,
+        })
     }
 }
 

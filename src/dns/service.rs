@@ -1,6 +1,6 @@
 //! Responses to service lookups.
 
-use super::choose::{ChosenInstance, Locality, address_of, distinct, lead, worst};
+use super::choose::{ChosenInstance, Locality, address_of, distinct, seen_keys, worst};
 use super::composer::ResponseBuilder;
 use super::context::QuestionContext;
 use super::kind::{Rcode, RecordType};
@@ -9,7 +9,6 @@ use super::svcb;
 use super::writer::{MessageSection, NameTarget, RecordContent, RecordTooLong};
 use crate::logic::query::Instance;
 use crate::model::CheckStatus;
-use std::cmp::Ordering;
 use std::net::IpAddr;
 
 /// Whether an address is of the family that is asked for.
@@ -95,7 +94,7 @@ fn addresses(response: &mut ResponseBuilder<'_, '_>, ttl: DnsTtl) {
         return;
     }
     response.picks.retain(|pick| wanted(pick).is_some());
-    distinct(response.picks, |one, other| wanted(one).cmp(&wanted(other)));
+    distinct(response.picks, response.hash_seed, |pick| pick.place);
     match response.query.settings.a_record_limit {
         0 => {}
         limit => response.picks.truncate(limit),
@@ -117,7 +116,7 @@ fn addresses(response: &mut ResponseBuilder<'_, '_>, ttl: DnsTtl) {
 }
 
 /// The target of an SRV record.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum SrvTarget<'a> {
     /// The node, whose address the instance uses.
     Node(&'a str),
@@ -146,39 +145,48 @@ fn port_of(instance: &Instance) -> Option<u16> {
 fn places(response: &mut ResponseBuilder<'_, '_>, ttl: DnsTtl) {
     let query = response.query;
     let instances = query.instances();
-    let leads = |pick: &ChosenInstance| SrvTarget::of(&instances[pick.row], pick.place);
-    let port = |pick: &ChosenInstance| instances[pick.row].service.port();
-    let node = |pick: &ChosenInstance| instances[pick.row].node.spec.name.as_str();
-    response
+
+    // Even the shortest record has 20 bytes.
+    let capacity = response
         .picks
-        .retain(|pick| port_of(&instances[pick.row]).is_some());
-    distinct(response.picks, |one, other| {
-        leads(one)
-            .cmp(&leads(other))
-            .then_with(|| port(one).cmp(&port(other)))
-    });
-    lead(
-        response.picks,
-        |one, other| leads(one).cmp(&leads(other)),
-        |pick, leads| pick.leads_target = leads,
-    );
-    lead(
-        response.picks,
-        |one: &ChosenInstance, other: &ChosenInstance| -> Ordering { node(one).cmp(node(other)) },
-        |pick, leads| pick.leads_node = leads,
-    );
+        .len()
+        .min(query.max_answers())
+        .min(query.request.limit() / 20);
+    let mut endpoints = seen_keys(capacity, response.hash_seed);
+    let mut targets = seen_keys(capacity, response.hash_seed);
+    let mut nodes = seen_keys(capacity, response.hash_seed);
+
     let mut written = 0;
     for at in 0..response.picks.len() {
-        if written == response.query.max_answers() {
+        let pick = response.picks[at];
+        let instance = &instances[pick.row];
+        let Some(port) = port_of(instance) else {
+            continue;
+        };
+
+        let (target, leads_target) = targets.insert_full(SrvTarget::of(instance, pick.place));
+        if !endpoints.insert((target, port)) {
+            continue;
+        }
+        if written == query.max_answers() {
             return response.omit();
         }
-        let pick = response.picks[at];
-        let outcome = match place(response, ttl, &pick, AdditionalRecords::All) {
+
+        let node = &instance.node.spec;
+        let has_meta = query.settings.node_meta_txt && !node.meta.is_empty();
+        let all = AdditionalRecords {
+            addresses: leads_target,
+            meta: has_meta && nodes.insert(node.name.as_str()),
+        };
+        let outcome = match place(response, ttl, &pick, all) {
             // Include the first record even if only it fits.
-            Err(RecordTooLong::Full) if written == 0 => {
-                place(response, ttl, &pick, AdditionalRecords::Addresses)
-                    .or_else(|_| place(response, ttl, &pick, AdditionalRecords::None))
-            }
+            Err(RecordTooLong::Full) if written == 0 => place(
+                response,
+                ttl,
+                &pick,
+                AdditionalRecords { meta: false, ..all },
+            )
+            .or_else(|_| place(response, ttl, &pick, AdditionalRecords::default())),
             outcome => outcome,
         };
         match outcome {
@@ -189,12 +197,11 @@ fn places(response: &mut ResponseBuilder<'_, '_>, ttl: DnsTtl) {
     }
 }
 
-/// The additional records that accompany an answer.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum AdditionalRecords {
-    All,
-    Addresses,
-    None,
+/// The additional records that accompany an answer. Only the first instance of a target or a node has them.
+#[derive(Debug, Clone, Copy, Default)]
+struct AdditionalRecords {
+    addresses: bool,
+    meta: bool,
 }
 
 /// Writes one instance with its additional records, or nothing if they do not fit.
@@ -252,7 +259,7 @@ fn place_behind(
         .writer
         .name_in(record, skipped)
         .map_or(target, NameTarget::Written);
-    if extras != AdditionalRecords::None && pick.leads_target {
+    if extras.addresses {
         match (pick.place, own_name) {
             (Locality::At(address), _) => response.writer.record(
                 MessageSection::Additional,
@@ -264,7 +271,7 @@ fn place_behind(
             (Locality::Named, None) => named(response, ttl, target, &instance.node.spec.address)?,
         }
     }
-    if extras == AdditionalRecords::All && query.settings.node_meta_txt && pick.leads_node {
+    if extras.meta {
         let node = &instance.node.spec;
         let owner = if instance.service.address().is_empty() {
             target

@@ -167,11 +167,12 @@ impl<'w> MessageWriter<'w> {
     ) -> Option<()> {
         self.name(section, owner, self.naming.compression)?;
         let to = self.buffer(section);
-        to.extend_from_slice(&content.kind().number().to_be_bytes());
-        to.extend_from_slice(&[0, 1]);
-        to.extend_from_slice(&ttl.as_secs().to_be_bytes());
-        let length_at = to.len();
-        to.extend_from_slice(&[0, 0]);
+        let [k0, k1] = content.kind().number().to_be_bytes();
+        let [t0, t1, t2, t3] = ttl.as_secs().to_be_bytes();
+        // The type, the class IN, the TTL, and room for the length.
+        to.extend_from_slice(&[k0, k1, 0, 1, t0, t1, t2, t3, 0, 0]);
+        let length_at = to.len() - 2;
+
         self.content(section, content)?;
         let to = self.buffer(section);
         let length = u16::try_from(to.len() - length_at - 2).ok()?;

@@ -18,12 +18,8 @@ pub(super) fn apex(response: &mut ResponseBuilder<'_, '_>) {
     response
         .picks
         .retain(|pick| instances[pick.row].node.spec.name.is_dns_safe());
-    distinct(response.picks, |one, other| {
-        instances[one.row]
-            .node
-            .spec
-            .name
-            .cmp(&instances[other.row].node.spec.name)
+    distinct(response.picks, response.hash_seed, |pick| {
+        instances[pick.row].node.spec.name.as_str()
     });
     response.picks.truncate(MAX_SERVERS);
     let section = match response.kind() {
