@@ -100,7 +100,12 @@ impl<R: Runtime> Agent<R> {
                 );
                 // Counted before shutdown is checked, so that the write is either awaited or refused.
                 let _under_way = changes.then(|| self.0.changes.begin());
-                if changes && self.0.lifecycle.is_draining() {
+                // A draining server would answer a blocking query at once, and its client would ask again at once.
+                let blocks = matches!(
+                    &request,
+                    AgentRequest::Read { options, .. } | AgentRequest::ReadOrOffer { options, .. } if options.min_index > 0
+                );
+                if (changes || blocks) && self.0.lifecycle.is_draining() {
                     return Ok(wire::encode_response(
                         caller.layout,
                         &AgentResponse::Refused(Refusal::NotLeader(None)),
