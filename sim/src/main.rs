@@ -8,5 +8,13 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Runs the command line.
 pub fn main() -> ExitCode {
-    sim::cli::main(std::env::args().skip(1).collect(), sim_agent::run)
+    let arguments = std::env::args_os().skip(1).map(|word| word.into_string());
+
+    match arguments.collect() {
+        Ok(arguments) => sim::cli::main(arguments, sim_agent::run),
+        Err(word) => {
+            eprintln!("the argument {word:?} must be UTF-8");
+            sim::cli::Exit::Usage.into()
+        }
+    }
 }

@@ -6,7 +6,7 @@
 //!
 //! The simulator keeps tables of both kinds of names, and a test there finds any that are missing.
 
-use super::FormatLevel;
+use super::{FormatLevel, Probe};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -35,6 +35,8 @@ pub struct RunSwitches {
     pub is_older_release: Option<fn() -> bool>,
     /// The first thing that such an agent could not decode.
     pub unreadable: Option<&'static str>,
+    /// Why the run cannot execute a check of this kind, whose registration is then refused.
+    pub refusal_of_probe: Option<fn(&Probe) -> Option<String>>,
     /// Call counts of the hooks that fire only periodically.
     passes: BTreeMap<&'static str, u64>,
 }
@@ -92,6 +94,12 @@ pub(crate) use if_planted;
 #[inline]
 pub fn is_planted_every(name: &'static str, every: u64) -> bool {
     switches(|run| run.planted == Some(name) && run.is_turn_of(name, every))
+}
+
+/// Why a check of this kind cannot be executed in this run. Always `None` for a real agent.
+#[inline]
+pub(crate) fn refusal_of_probe(probe: &Probe) -> Option<String> {
+    switches(|run| run.refusal_of_probe).and_then(|refusal_of| refusal_of(probe))
 }
 
 /// A limit: `usual`, or `small` in runs that aim to hit it.

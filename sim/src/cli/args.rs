@@ -21,6 +21,8 @@ pub struct Args {
     flags: BTreeMap<&'static str, Vec<String>>,
     /// Positional arguments.
     pub words: Vec<String>,
+    /// The command line after `--`, for the commands that run one.
+    pub program: Vec<String>,
 }
 
 impl Args {
@@ -57,6 +59,28 @@ impl Args {
             args.flags.entry(flag.name).or_default().push(value);
         }
         Ok(args)
+    }
+
+    /// The arguments as a shell reads them, each after a space, without the flags `omitted`.
+    pub fn line_without(&self, omitted: &[&str]) -> String {
+        let mut words = self.words.clone();
+        for (name, values) in self
+            .flags
+            .iter()
+            .filter(|(name, _)| !omitted.contains(name))
+        {
+            for value in values {
+                words.push(format!("--{name}"));
+                words.extend((!value.is_empty()).then(|| value.clone()));
+            }
+        }
+        words.extend((!self.program.is_empty()).then(|| "--".to_owned()));
+
+        words
+            .iter()
+            .chain(&self.program)
+            .map(|word| format!(" {}", quoted(word)))
+            .collect()
     }
 
     /// Whether a flag was given.
@@ -143,6 +167,16 @@ pub fn parse_seeds(text: &str) -> Result<Range<u64>, String> {
         Err(format!(
             "the range of seeds {text:?} is empty: the end must be above the start"
         ))
+    }
+}
+
+/// A word as a shell reads it.
+pub fn quoted(word: &str) -> String {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:=,@%+".contains(c);
+    if !word.is_empty() && word.chars().all(is_plain) {
+        word.to_owned()
+    } else {
+        format!("'{}'", word.replace('\'', r"'\''"))
     }
 }
 

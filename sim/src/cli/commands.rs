@@ -3,7 +3,7 @@
 use super::args::{Args, Flag};
 use super::{
     Exit, Failure, check, determinism, etcd, gossip, live, mass_restart, planted, rare,
-    regressions, replay, run, search, shrink, speed, what_if,
+    regressions, replay, run, search, serve, shrink, speed, what_if,
 };
 
 pub struct Command {
@@ -114,6 +114,82 @@ const OF_HISTORY: &[Flag] = &[
     },
     STALE_READS,
     FORMAT,
+];
+
+const OF_SERVE: &[Flag] = &[
+    Flag {
+        about: "Seeds to run, excluding B. Default: 0.",
+        ..SEEDS
+    },
+    Flag {
+        name: "copies",
+        value: "N",
+        about: "Copies of COMMAND, each at its own client agent. Default: one for each.",
+    },
+    Flag {
+        name: "check",
+        value: "SHELL",
+        about: "Runs at the end, while the copies still run. It must exit with 0.",
+    },
+    Flag {
+        name: "fail-on",
+        value: "NOTE,...",
+        about: "Notes about misuse that fail a run, or `all`. Default: none.",
+    },
+    Flag {
+        about: "Duration of a run. Default: 1m or the file's, and 1h without COMMAND.",
+        ..FOR
+    },
+    Flag {
+        name: "warm-up",
+        value: "TIME",
+        about: "Time without faults before that, for the copies to start. Default: 0s.",
+    },
+    Flag {
+        name: "servers",
+        value: "N",
+        about: "Servers, without a file. Default: 3.",
+    },
+    Flag {
+        name: "clients",
+        value: "N",
+        about: "Client agents, without a file. Default: --copies, or 3.",
+    },
+    Flag {
+        about: "Draw only these kinds of faults (a,b).",
+        ..ONLY
+    },
+    Flag {
+        about: "Draw all other kinds of faults.",
+        ..WITHOUT
+    },
+    Flag {
+        name: "no-faults",
+        value: "",
+        about: "Inject no faults.",
+    },
+    Flag {
+        name: "port",
+        value: "N",
+        about: "The first agent's HTTP port. DNS is 100 higher. Default: free ports.",
+    },
+    Flag {
+        name: "max-lag",
+        value: "TIME",
+        about: "A run that falls further behind real time has no verdict. Default: 500ms.",
+    },
+    Flag {
+        about: "Parallel runs. Default: 1, because programs may use fixed ports.",
+        ..JOBS
+    },
+    Flag {
+        about: "Directory for the pages, logs and files of runs. Default: target/serve.",
+        ..OUT
+    },
+    Flag {
+        value: "human|json|junit",
+        ..FORMAT
+    },
 ];
 
 const OF_LIVE: &[Flag] = &[
@@ -408,6 +484,14 @@ pub const COMMANDS: &[Command] = &[
             FORMAT,
         ],
         run: what_if::run,
+    },
+    Command {
+        name: "serve",
+        words: "[FILE|NAME] [-- COMMAND]",
+        about: "Put a simulated cluster behind real ports, and test any program under its faults.",
+        example: "--seeds 0..20 --copies 3 -- python3 worker.py",
+        flags: OF_SERVE,
+        run: serve::run,
     },
     Command {
         name: "check live",

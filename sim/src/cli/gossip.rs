@@ -1,7 +1,7 @@
 //! `cargo sim gossip`: thousands of gossip state machines on one event queue.
 
 use super::{Args, Exit, Failure, jobs_of, json_of, terminal};
-use crate::scenarios::gossip_scale::{GossipReport, GossipScenario, scenarios};
+use crate::scenarios::gossip_scale::{GossipReport, GossipScenario, large_scenarios, scenarios};
 use crate::tools::parallel;
 use serde_json::{Map, Value, json};
 use std::io::{IsTerminal, Write};
@@ -15,6 +15,9 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
     let (jobs, json) = (jobs_of(args)?, json_of(args)?);
     let mut ending = Exit::Success;
     for scenario in chosen(args.text("scenario"))? {
+        let is_large = large_scenarios().iter().any(|it| it.name == scenario.name);
+        let jobs = if is_large { 1 } else { jobs };
+
         let report = simulate(scenario, seeds.clone(), jobs, json);
         if json {
             report.samples.iter().for_each(|sample| {
@@ -37,11 +40,11 @@ fn chosen(name: Option<&str>) -> Result<&'static [GossipScenario], String> {
     let Some(name) = name else {
         return Ok(scenarios());
     };
-    let at = scenarios()
-        .iter()
-        .position(|scenario| scenario.name == name);
-    let names: Vec<&str> = scenarios().iter().map(|scenario| scenario.name).collect();
-    at.map(|at| &scenarios()[at..=at]).ok_or_else(|| {
+    let all = || scenarios().iter().chain(large_scenarios());
+    let names: Vec<&str> = all().map(|scenario| scenario.name).collect();
+
+    let found = all().find(|scenario| scenario.name == name);
+    found.map(std::slice::from_ref).ok_or_else(|| {
         format!(
             "there is no gossip scenario {name:?}; there are {}",
             names.join(", ")

@@ -32,7 +32,8 @@ pub(super) fn list(topic: &str) -> Option<String> {
             let all = table(scenarios::ALL.iter().map(|it| (it.name, it.about)));
             let steady = table([(scenarios::STEADY.name, scenarios::STEADY.about)]);
             let gossip = scenarios::gossip_scale::scenarios();
-            let gossip = table(gossip.iter().map(|it| (it.name, it.goal)));
+            let large = scenarios::gossip_scale::large_scenarios();
+            let gossip = table(gossip.iter().chain(large).map(|it| (it.name, it.goal)));
 
             format!(
                 "For run, search, determinism and speed:\n{all}\nFor speed:\n{steady}\nFor gossip:\n{gossip}"
@@ -93,6 +94,9 @@ pub(super) fn usage_of(command: &Command) -> String {
         }
         Some("play") => {
             "Exit codes: 0 as expected, 1 an expectation is not met or a run failed, 2 bad flags or a bad file"
+        }
+        Some("serve") => {
+            "Exit codes: 0 passed, 1 a run failed, 2 bad flags or a bad file, 6 no verdict"
         }
         Some("determinism") => "Exit codes: 0 identical, 2 bad flags, 3 nondeterminism",
         _ => "Exit codes: 0 passed, 1 a run failed, 2 bad flags or a bad file",

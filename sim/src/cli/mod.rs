@@ -16,6 +16,7 @@ mod regressions;
 mod replay;
 mod run;
 mod search;
+mod serve;
 mod shrink;
 mod speed;
 mod tally;
@@ -23,6 +24,7 @@ mod terminal;
 mod what_if;
 
 use crate::plan::planted::Planted;
+use crate::tools::serve::{SUPERVISE, supervise};
 use args::Args;
 use choice::{in_turn, jobs_of, json_of, scenarios_of};
 use commands::{COMMANDS, Command};
@@ -40,7 +42,7 @@ pub enum Exit {
     Usage,
     /// A run was not reproducible.
     Nondeterminism,
-    /// The search ran out of budget.
+    /// The search ran out of budget, or a served run has no verdict.
     Undecided,
 }
 
@@ -111,9 +113,16 @@ pub fn main(given: Vec<String>, muster: fn(&[String]) -> ExitCode) -> ExitCode {
     if name == "agent" {
         return agent(rest, muster);
     }
+    if name == SUPERVISE {
+        return supervise(rest);
+    }
     let Some((command, rest)) = find(given) else {
         terminal::complain(format!("unknown command {name:?}\n\n{}", usage()));
         return Exit::Usage.into();
+    };
+    let (rest, program) = match rest.iter().position(|word| word == "--") {
+        Some(at) if command.words.contains("-- COMMAND") => (&rest[..at], &rest[at + 1..]),
+        _ => (rest, &[][..]),
     };
     if rest.iter().any(|word| HELP.contains(&word.as_str())) {
         terminal::print(usage_of(command));
@@ -121,7 +130,8 @@ pub fn main(given: Vec<String>, muster: fn(&[String]) -> ExitCode) -> ExitCode {
     }
     let ended = Args::parse(rest, command.flags)
         .map_err(Failure::Usage)
-        .and_then(|args| {
+        .and_then(|mut args| {
+            args.program = program.to_vec();
             let unwanted = args.words.first().filter(|_| command.words.is_empty());
             unwanted.map_or_else(
                 || (command.run)(&args),

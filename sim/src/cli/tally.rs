@@ -146,8 +146,9 @@ pub fn junit_case(report: &Report) -> String {
     )
 }
 
-fn escape(text: &str) -> String {
-    let text = text.replace(|c: char| c.is_control() && c != '\n', " ");
+pub(super) fn escape(text: &str) -> String {
+    let is_illegal = |c: char| c.is_control() && c != '\n' || matches!(c, '\u{fffe}' | '\u{ffff}');
+    let text = text.replace(is_illegal, " ");
     text.replace('&', "&amp;")
         .replace('<', "&lt;")
         .replace('>', "&gt;")

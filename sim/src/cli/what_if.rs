@@ -9,8 +9,8 @@ use crate::tools::what_if::{self, SHIPPED, WhatIf, WhatIfStats};
 use std::path::Path;
 use std::sync::Arc;
 
-/// Runs a file or a shipped scenario, and prints the distributions.
-pub fn run(args: &Args) -> Result<Exit, Failure> {
+/// The name and the text of the file or the shipped scenario.
+pub(super) fn text_of(args: &Args) -> Result<(&str, String), Failure> {
     let names = || SHIPPED.map(|(name, _)| name).join(", ");
     let [word] = &args.words[..] else {
         return Err(format!("name one file, or one of {}", names()).into());
@@ -23,12 +23,22 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
         None => what_if::read_text(Path::new(word))
             .map_err(|e| Failure::File(format!("{e}. Shipped scenarios: {}", names())))?,
     };
+    Ok((word, text))
+}
+
+pub(super) fn parse(name: &str, text: &str) -> Result<WhatIf, Failure> {
+    let directory = Path::new(name).parent().unwrap_or(Path::new(""));
+    WhatIf::parse(text, directory).map_err(|rule| Failure::File(format!("{name}: {rule}")))
+}
+
+/// Runs a file or a shipped scenario, and prints the distributions.
+pub fn run(args: &Args) -> Result<Exit, Failure> {
+    let (word, text) = text_of(args)?;
     if args.has("print") {
         terminal::print(text.trim_end());
         return Ok(Exit::Success);
     }
-    let story = WhatIf::parse(&text, Path::new(word).parent().unwrap_or(Path::new("")));
-    let story = Arc::new(story.map_err(|rule| Failure::File(format!("{word}: {rule}")))?);
+    let story = Arc::new(parse(word, &text)?);
     let (json, seeds) = (
         json_of(args)?,
         args.seeds("seeds")?.unwrap_or(0..story.seeds),

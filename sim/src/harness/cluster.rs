@@ -106,7 +106,7 @@ impl<A: Agent> Cluster<A> {
         Cluster::launch(plan, Some(sidecar))
     }
 
-    fn launch(plan: &Plan, sidecar: Option<Sidecar>) -> Cluster<A> {
+    pub(crate) fn launch(plan: &Plan, sidecar: Option<Sidecar>) -> Cluster<A> {
         let nodes = Arc::new(Nodes::default());
         let running = RunningAgents::default();
         let (exits, exited) = mpsc::unbounded_channel();

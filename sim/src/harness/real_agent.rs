@@ -67,7 +67,8 @@ impl Agent for RealAgent {
         let (dying, reloading) = (member.clone(), member.clone());
         let observer = ServerObserver::take(host, &records);
         let hook = observer.clone();
-        let env = AgentHooks {
+        let is_observed = world::with(|w| w.real_dial.is_none());
+        let mut env = AgentHooks {
             on_fatal: Arc::new(move |why| fatal(&dying, why)),
             host: Arc::new(unknown_host),
             process: muster::agent::ResourceUsage::default,
@@ -81,12 +82,17 @@ impl Agent for RealAgent {
                 Arc::new(hook.clone().of_server(id)) as Arc<dyn Observer>
             })),
         };
+        if !is_observed {
+            env.observer = None;
+            world::with(|w| w.logs.insert(host, env.log.clone()));
+        }
+
         let agent = muster::agent::start::<Sim>(configure(&member)?, env)
             .await
             .inspect_err(|error| provisioning::note_refusal(host, &error.to_string()))?;
 
         provisioning::note_start(host, agent.invitations());
-        if let Some(raft) = agent.raft() {
+        if let Some(raft) = agent.raft().filter(|_| is_observed) {
             drop(Sim::spawn(observer.follow(raft.clone())));
         }
         Ok(RealAgent(agent))

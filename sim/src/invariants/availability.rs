@@ -426,7 +426,7 @@ mod tests {
 
     /// Three servers of which n1 leads, with these impairments from second 20 to second 60.
     fn world(impairments: &[Impairment]) -> Availability {
-        let led = |server: u8| RoleChange {
+        let led = |server: u16| RoleChange {
             at: 0,
             server: HostId(server),
             term: 4 - u64::from(server),

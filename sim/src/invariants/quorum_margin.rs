@@ -91,7 +91,7 @@ mod tests {
 
     #[test]
     fn while_n3_is_down_only_its_removal_is_harmless() {
-        let id = |host: &u8| NodeId::from_u128((*host).into());
+        let id = |host: &u16| NodeId::from_u128((*host).into());
         let record = Record {
             identities: (1..=4).map(|host| ((HostId(host), 0), id(&host))).collect(),
             ..Record::default()
@@ -102,7 +102,7 @@ mod tests {
             from: 0,
             to: None,
         };
-        let change = |before: &[u8], after: &[u8]| {
+        let change = |before: &[u16], after: &[u16]| {
             let change = VoterChange {
                 at: 9 * SECOND,
                 before: before.iter().map(id).collect(),

@@ -36,8 +36,8 @@ mod tests {
 
     #[test]
     fn only_an_impairment_within_the_quorum_excuses_it() {
-        let is_violated_without = |down: u8| {
-            let led = |server: u8| RoleChange {
+        let is_violated_without = |down: u16| {
+            let led = |server: u16| RoleChange {
                 at: 0,
                 server: HostId(server),
                 term: server.into(),

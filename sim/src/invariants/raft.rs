@@ -108,7 +108,7 @@ mod tests {
     use muster::model::NodeId;
 
     /// The server `host`, which has these voters, leads term 1, and has its own state at index 8.
-    fn leader(host: u8, voters: &[u128]) -> Records {
+    fn leader(host: u16, voters: &[u128]) -> Records {
         let server = HostId(host);
         let at = u64::from(host);
 
@@ -140,7 +140,7 @@ mod tests {
     }
 
     fn ids(processes: Vec<Records>, broken: Vec<(RaftAssumption, u64)>) -> Vec<&'static str> {
-        let own_vote = |host: u8| DiskEvent {
+        let own_vote = |host: u16| DiskEvent {
             at: 0,
             server: HostId(host),
             disk: 0,

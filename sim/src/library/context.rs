@@ -12,7 +12,7 @@ use std::net::IpAddr;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU16, AtomicU64, Ordering};
 use std::task::Poll;
 use tokio::sync::Notify;
 
@@ -25,7 +25,7 @@ pub struct Pulse {
     /// Counts as simulated time passes.
     pub beats: AtomicU64,
     /// The host whose program is being polled, or 0.
-    pub polled: AtomicU8,
+    pub polled: AtomicU16,
 }
 
 #[derive(Default)]

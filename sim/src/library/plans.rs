@@ -2,14 +2,14 @@
 
 use super::Simulation;
 use crate::plan::{FaultKind, FaultProfile, Plan, ScenarioOverrides, agent_config};
-use crate::record::{Fault, HostId, PlanSyntax, Prng};
+use crate::record::{Fault, HostId, PlanSyntax};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::path::Path;
 use std::time::Duration;
 
 const SCENARIO: &str = "library";
-const FIRST_CLIENT: u8 = 11;
+const FIRST_CLIENT: u16 = 11;
 /// The host of `setup` and `finally`. The programs' hosts follow it.
 pub const TEST_HOST: HostId = HostId(100);
 pub const MAX_HOSTS: usize = 100;
@@ -58,20 +58,7 @@ const OF_ANY_HOST: &[FaultKind] = &[
     FaultKind::SlowDisk,
 ];
 
-/// The pauses are longer than those of `chaos`, because the cluster and the programs each have their lanes of faults.
-const PROFILE: FaultProfile = FaultProfile {
-    lasts: Duration::ZERO,
-    afterwards: Duration::ZERO,
-    clients: 0,
-    pause: 2_000..10_000,
-    kinds: &[],
-    features: &[],
-    runbooks: &[],
-    runbook_ppm: 0,
-    jobs: &["rust"],
-    prefix: "",
-    finish: |_, _| {},
-};
+const PROFILE: FaultProfile = FaultProfile::BESIDE_PROGRAMS;
 
 /// The agent that a host talks to when its program starts.
 pub fn agent_of(plan: &Plan, host: HostId) -> HostId {
@@ -191,7 +178,6 @@ impl Simulation {
         plan
     }
 
-    /// The generator aims at agents. So the programs' hosts stand in as the servers of a second plan.
     fn strike_hosts(&self, plan: &mut Plan, profile: &FaultProfile) {
         let servers: Vec<HostId> = self
             .host_ids()
@@ -202,14 +188,9 @@ impl Simulation {
         if servers.is_empty() {
             return;
         }
-        let mut second = Plan {
-            servers,
-            storm: plan.storm,
-            ..Plan::empty(SCENARIO, Prng::new(plan.seed, "hosts", 0).bits())
-        };
-        second.generate_faults(profile, &ScenarioOverrides::only(self.faults_of_hosts));
+        let second = plan.faults_aimed_at(servers, profile, self.faults_of_hosts);
         for mut scheduled in second.scheduled_faults {
-            scheduled.fault = match scheduled.fault.resolved(None) {
+            scheduled.fault = match scheduled.fault {
                 Fault::Unlink(host, same) if host == same => {
                     Fault::Unlink(host, agent_of(plan, host))
                 }
@@ -274,7 +255,7 @@ mod tests {
     #[test]
     fn the_default_faults_strike_agents_and_programs_but_no_reliable_host() {
         let plans: Vec<Plan> = (0..50).map(|seed| three_hosts().generate(seed)).collect();
-        let struck = |host: u8| -> BTreeSet<&str> {
+        let struck = |host: u16| -> BTreeSet<&str> {
             let faults = plans
                 .iter()
                 .flat_map(|plan| &plan.scheduled_faults)

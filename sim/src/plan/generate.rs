@@ -9,9 +9,9 @@ use std::ops::Range;
 use std::time::Duration;
 
 /// The host number of the first client agent.
-const FIRST_CLIENT: u8 = 11;
+const FIRST_CLIENT: u16 = 11;
 /// The host number of the first user.
-const FIRST_USER: u8 = 101;
+const FIRST_USER: u16 = 101;
 /// Pause between the start and the first fault.
 const SETTLING: Duration = Duration::from_secs(3);
 
@@ -23,7 +23,7 @@ pub struct FaultProfile {
     /// How long the workload continues after it.
     pub afterwards: Duration,
     /// The minimum number of client agents.
-    pub clients: u8,
+    pub clients: u16,
     /// The delay between two faults of one lane (a sequence of faults), in milliseconds.
     pub pause: Range<u64>,
     /// The kinds of faults that its invariants tolerate, in groups. Those of the first group are the most likely.
@@ -42,7 +42,45 @@ pub struct FaultProfile {
     pub finish: fn(&mut Plan, &ScenarioOverrides),
 }
 
+impl FaultProfile {
+    /// For a user's programs. The pauses are longer than those of `chaos`, because the cluster and the programs each
+    /// have their lanes of faults.
+    pub(crate) const BESIDE_PROGRAMS: FaultProfile = FaultProfile {
+        lasts: Duration::ZERO,
+        afterwards: Duration::ZERO,
+        clients: 0,
+        pause: 2_000..10_000,
+        kinds: &[],
+        features: &[],
+        runbooks: &[],
+        runbook_ppm: 0,
+        jobs: &["rust"],
+        prefix: "",
+        finish: |_, _| {},
+    };
+}
+
 impl Plan {
+    /// A second plan whose faults strike only `hosts`. The generator aims at agents, so they stand in as its servers.
+    pub(crate) fn faults_aimed_at(
+        &self,
+        hosts: Vec<HostId>,
+        profile: &FaultProfile,
+        kinds: &'static [FaultKind],
+    ) -> Plan {
+        let mut second = Plan {
+            servers: hosts,
+            storm: self.storm,
+            ..Plan::empty(self.scenario, Prng::new(self.seed, "hosts", 0).bits())
+        };
+        second.generate_faults(profile, &ScenarioOverrides::only(kinds));
+
+        for scheduled in &mut second.scheduled_faults {
+            scheduled.fault = scheduled.fault.resolved(None);
+        }
+        second
+    }
+
     /// The plan of `seed`. Without a profile, only the agents' settings and the buggify points are generated. The
     /// script does the rest.
     pub fn generate(
@@ -110,15 +148,15 @@ impl Plan {
     }
 
     /// Generates hosts, and the latency between them.
-    pub fn generate_nodes(&mut self, servers: Option<u8>, min_clients: u8) {
+    pub fn generate_nodes(&mut self, servers: Option<u16>, min_clients: u16) {
         let mut rng = Prng::new(self.seed, "shape", 0);
         self.servers = (1..=servers.unwrap_or(*rng.pick(&[3, 3, 5])))
             .map(HostId)
             .collect();
-        self.clients = (0..rng.within(min_clients.into()..6) as u8)
+        self.clients = (0..rng.within(min_clients.into()..6) as u16)
             .map(|n| HostId(FIRST_CLIENT + n))
             .collect();
-        self.users = (0..rng.within(2..6) as u8)
+        self.users = (0..rng.within(2..6) as u16)
             .map(|n| HostId(FIRST_USER + n))
             .collect();
         self.latency = Duration::from_micros(100)..Duration::from_micros(rng.within(500..5_000));

@@ -6,7 +6,7 @@ use crate::plan::FaultKind;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ScenarioOverrides {
     /// The number of servers; `None`: random.
-    pub servers: Option<u8>,
+    pub servers: Option<u16>,
     /// The kinds of faults; empty: random.
     pub kinds: &'static [FaultKind],
     /// Kinds that are generated and then omitted, so that the others keep their times.

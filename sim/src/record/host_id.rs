@@ -4,18 +4,31 @@ use std::cell::Cell;
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
+/// The network of a run's hosts.
+#[derive(Clone, Copy)]
+enum AddressRange {
+    Private,
+    Ipv6,
+    Loopback,
+}
+
 thread_local! {
-    static IS_IPV6: Cell<bool> = const { Cell::new(false) };
+    static RANGE: Cell<AddressRange> = const { Cell::new(AddressRange::Private) };
 }
 
 /// Gives the hosts of this thread's run IPv6 addresses. Call it before any of them starts.
 pub(crate) fn use_ipv6() {
-    IS_IPV6.set(true);
+    RANGE.set(AddressRange::Ipv6);
 }
 
-/// A host's number: the last part of its address, 10.0.0.x or fd00::x.
+/// The same with 127.10.x.y, so that a real program that dials a host's address stays on its own machine.
+pub(crate) fn use_loopback() {
+    RANGE.set(AddressRange::Loopback);
+}
+
+/// A host's number: the last two bytes of its address, 10.0.x.y or fd00::x.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct HostId(pub u8);
+pub struct HostId(pub u16);
 
 /// The host that runs the scenario itself. Faults never hit it.
 pub const SUPERVISOR: HostId = HostId(254);
@@ -29,10 +42,11 @@ impl fmt::Display for HostId {
 impl HostId {
     /// The host's address.
     pub fn ip(self) -> IpAddr {
-        if IS_IPV6.get() {
-            IpAddr::V6(Ipv6Addr::new(0xfd00, 0, 0, 0, 0, 0, 0, self.0.into()))
-        } else {
-            IpAddr::V4(Ipv4Addr::new(10, 0, 0, self.0))
+        let [high, low] = self.0.to_be_bytes();
+        match RANGE.get() {
+            AddressRange::Private => Ipv4Addr::new(10, 0, high, low).into(),
+            AddressRange::Ipv6 => Ipv6Addr::new(0xfd00, 0, 0, 0, 0, 0, 0, self.0).into(),
+            AddressRange::Loopback => Ipv4Addr::new(127, 10, high, low).into(),
         }
     }
 
@@ -43,10 +57,15 @@ impl HostId {
 
     /// The host that `ip` refers to from `me`; `None` outside the simulated network.
     pub fn behind(ip: IpAddr, me: HostId) -> Option<HostId> {
+        let is_own = ip.is_ipv4() && (ip.is_loopback() || ip.is_unspecified());
+        HostId::at(ip).or(is_own.then_some(me))
+    }
+
+    /// The host whose address is `ip`.
+    pub(crate) fn at(ip: IpAddr) -> Option<HostId> {
         let host = match ip {
-            IpAddr::V4(v4) if v4.is_loopback() || v4.is_unspecified() => return Some(me),
-            IpAddr::V4(v4) => HostId(v4.octets()[3]),
-            IpAddr::V6(v6) => HostId(v6.octets()[15]),
+            IpAddr::V4(v4) => HostId(v4.to_bits() as u16),
+            IpAddr::V6(v6) => HostId(v6.segments()[7]),
         };
         (host.ip() == ip).then_some(host)
     }
@@ -62,7 +81,9 @@ mod tests {
             HostId::behind("127.0.0.1".parse().unwrap(), HostId(3)),
             Some(HostId(3))
         );
-        assert_eq!(HostId::behind(HostId(4).ip(), HostId(3)), Some(HostId(4)));
+        for host in [HostId(4), HostId(1_028)] {
+            assert_eq!(HostId::behind(host.ip(), HostId(3)), Some(host));
+        }
         assert_eq!(
             HostId::behind("192.168.0.4".parse().unwrap(), HostId(3)),
             None

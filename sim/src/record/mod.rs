@@ -14,8 +14,8 @@ pub mod trace;
 mod violation;
 
 pub use fault::{Crash, Fault, FaultTarget, InjectedFault};
-pub(crate) use host_id::use_ipv6;
 pub use host_id::{HostId, SUPERVISOR};
+pub(crate) use host_id::{use_ipv6, use_loopback};
 pub use impairment::{ImpairedSpan, Impairment};
 pub use observation::{Record, Records};
 pub use outcome::Outcome;

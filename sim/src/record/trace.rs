@@ -93,7 +93,7 @@ impl Trace {
     }
 
     /// Folds in an event of node `host_id` at `now` nanoseconds of virtual time.
-    pub fn record(&mut self, now: u64, host_id: u8, entry: Entry) {
+    pub fn record(&mut self, now: u64, host_id: u16, entry: Entry) {
         let mut hash = fold(self.hash, entry.kind.as_bytes());
         let [a, b] = entry.numbers;
         for word in [
@@ -122,14 +122,14 @@ impl Trace {
     }
 
     /// Prints a detail that only a full trace has.
-    pub fn line(&mut self, now: u64, host_id: u8, line: fmt::Arguments<'_>) {
+    pub fn line(&mut self, now: u64, host_id: u16, line: fmt::Arguments<'_>) {
         if self.is_full {
             self.print(now, host_id, line);
         }
     }
 
     /// Prints a line that is not part of the hash.
-    pub fn print(&mut self, now: u64, host_id: u8, line: fmt::Arguments<'_>) {
+    pub fn print(&mut self, now: u64, host_id: u16, line: fmt::Arguments<'_>) {
         if let Some(text) = &mut self.text {
             // A closed output (`| head`) must not affect the run.
             let host = if host_id == crate::record::SUPERVISOR.0 {

@@ -57,7 +57,7 @@ async fn echo(host: HostId) {
         drop(Sim::spawn(async move {
             let mut bytes = Vec::new();
             stream.read_to_end(&mut bytes).await?;
-            bytes.push(host.0);
+            bytes.push(host.0 as u8);
             stream.write_all(&bytes).await
         }));
     }
@@ -152,6 +152,6 @@ async fn connect(rng: &mut Prng) -> io::Result<HostId> {
     received
         .pop()
         .filter(|_| received == sent)
-        .map(HostId)
+        .map(|host| HostId(host.into()))
         .ok_or_else(|| io::Error::other(format!("{} of {length} bytes came back", received.len())))
 }

@@ -117,7 +117,7 @@ struct VoterTest {
 }
 
 impl VoterTest {
-    fn begin(servers: u8) -> VoterTest {
+    fn begin(servers: u16) -> VoterTest {
         let plan = crate::harness::script::plan(
             &(1..=servers).map(HostId).collect::<Vec<_>>(),
             &[],

@@ -5,5 +5,6 @@ pub mod mass_restart;
 pub mod parallel;
 pub mod regressions;
 pub(crate) mod search;
+pub(crate) mod serve;
 pub mod shrink;
 pub mod what_if;

@@ -123,6 +123,11 @@ impl World {
         key
     }
 
+    /// When the next event is due.
+    pub(crate) fn next_event(&self) -> Option<u64> {
+        self.events.queue.first_key_value().map(|((at, _), _)| *at)
+    }
+
     /// Schedules `event` after a delay.
     pub fn schedule_after(&mut self, after: Duration, event: Event) -> EventKey {
         self.schedule(self.now() + after.as_nanos() as u64, event)

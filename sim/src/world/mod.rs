@@ -34,14 +34,19 @@ use crate::world::runtime::meter;
 use crate::world::runtime::tcp::Connections;
 use crate::world::timeline::Timeline;
 use events::Events;
+use futures_util::future::BoxFuture;
 use madsim::task::NodeId;
 use madsim::time::TimeHandle;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use std::cell::RefCell;
-use std::io::Write;
+use std::io::{self, Write};
+use std::net::SocketAddr;
 use std::task::Waker;
+
+/// Opens a TCP connection for an agent, possibly to the real host.
+pub(crate) type RealDial = fn(SocketAddr) -> BoxFuture<'static, io::Result<runtime::tcp::Stream>>;
 
 /// Everything the nodes share.
 pub struct World {
@@ -93,6 +98,10 @@ pub struct World {
     pub tuned: BTreeMap<HostId, Arc<muster::config::Config>>,
     /// The HTML timeline, if requested.
     pub timeline: Option<Timeline>,
+    /// Set if real programs use the cluster. Such a run is long, and records nothing for the invariants.
+    pub(crate) real_dial: Option<RealDial>,
+    /// The log of each host's latest agent, in such a run.
+    pub(crate) logs: BTreeMap<HostId, muster::agent::LogStream>,
     time: TimeHandle,
     events: Events,
     ids: BTreeMap<NodeId, HostId>,
@@ -140,6 +149,8 @@ pub fn begin(seed: u64, text: Option<Box<dyn Write + Send>>) {
         settings: BTreeMap::new(),
         tuned: BTreeMap::new(),
         timeline: None,
+        real_dial: None,
+        logs: BTreeMap::new(),
         time: TimeHandle::current(),
         events: Events::default(),
         ids: BTreeMap::new(),

@@ -195,8 +195,16 @@ impl Network {
 
     fn way(&mut self, from: HostId, to: HostId) -> (&mut Link, &NetworkConfig) {
         let rng = |protocol| {
-            self.rng
-                .of(u64::from_le_bytes([from.0, to.0, protocol, 0, 0, 0, 0, 0]))
+            self.rng.of(u64::from_le_bytes([
+                from.0 as u8,
+                to.0 as u8,
+                protocol,
+                (from.0 >> 8) as u8,
+                (to.0 >> 8) as u8,
+                0,
+                0,
+                0,
+            ]))
         };
         let way = self.ways.entry((from, to)).or_insert_with(|| Link {
             datagrams: rng(0),

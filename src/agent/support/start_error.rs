@@ -171,6 +171,7 @@ impl DefinitionRefused {
             | LocalError::UnknownCheck(_)
             | LocalError::NoTtl(_)
             | LocalError::ScriptsDisabled
+            | LocalError::UnsupportedCheck(_)
             | LocalError::Full(_)
             | LocalError::Disk(_) => None,
         };

@@ -91,6 +91,9 @@ pub enum LocalError {
         "Scripts are disabled on this agent from remote calls; to enable, configure 'enable_script_checks' to true"
     )]
     ScriptsDisabled,
+    /// The simulator cannot execute this kind of check.
+    #[error("{0}")]
+    UnsupportedCheck(String),
     /// The check cannot be run.
     #[error("Invalid check: {id:?}: {fault}")]
     InvalidCheck {

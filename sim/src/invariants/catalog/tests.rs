@@ -146,7 +146,7 @@ fn ids(seen: &CatalogObservations) -> Vec<&'static str> {
 
 /// The world of three servers, of which n1 leads, under these faults.
 fn availability(faults: &[InjectedFault]) -> Availability {
-    let led = |server: u8| RoleChange {
+    let led = |server: u16| RoleChange {
         at: 0,
         server: HostId(server),
         term: 4 - u64::from(server),
@@ -623,7 +623,7 @@ fn a_blocking_query_that_wakes_for_nothing_is_found() {
 
 #[test]
 fn an_index_that_goes_back_is_found() {
-    let pair = |asked: u8, staleness, boots: &[u64]| {
+    let pair = |asked: u16, staleness, boots: &[u64]| {
         checked(http(), |seen| {
             seen.boots.extend(boots.iter().map(|at| Boot {
                 at: *at,

@@ -47,9 +47,9 @@ pub struct WanCall {
     /// The kind of request.
     pub op: WanOp,
     /// The datacenter of the agent that received it.
-    pub from: u8,
+    pub from: u16,
     /// The target datacenter.
-    pub to: u8,
+    pub to: u16,
     /// From invocation to response.
     pub time: Range<u64>,
     /// The HTTP status; 0 without a response.
@@ -64,13 +64,13 @@ pub struct WanCall {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WanTrouble {
     /// A one-way partition from the first datacenter to the second.
-    Cut(u8, u8),
+    Cut(u16, u16),
     /// All servers of the datacenter are down.
-    Away(u8),
+    Away(u16),
     /// One server of the datacenter is frozen.
-    OneFrozen(u8),
+    OneFrozen(u16),
     /// The datacenter has lost its leader.
-    Election(u8),
+    Election(u16),
 }
 
 /// The requests, faults and states of a run.
@@ -83,7 +83,7 @@ pub struct WanHistory {
     /// Tells the users to stop.
     pub is_over: bool,
     /// The states of each datacenter by log index, each with the time when a server first had it.
-    states: BTreeMap<u8, BTreeMap<u64, (u64, State)>>,
+    states: BTreeMap<u16, BTreeMap<u64, (u64, State)>>,
 }
 
 impl WanHistory {
@@ -105,7 +105,7 @@ impl WanHistory {
             .any(|(_, time)| time.start + RECOVERY / 2 < now && now + RECOVERY / 2 < time.end)
     }
 
-    fn states_of(&self, datacenter: u8) -> impl DoubleEndedIterator<Item = &(u64, State)> {
+    fn states_of(&self, datacenter: u16) -> impl DoubleEndedIterator<Item = &(u64, State)> {
         self.states
             .get(&datacenter)
             .into_iter()
@@ -113,7 +113,7 @@ impl WanHistory {
     }
 
     /// The states that a datacenter had at any moment of `time`.
-    fn states_during(&self, datacenter: u8, time: Range<u64>) -> impl Iterator<Item = &State> {
+    fn states_during(&self, datacenter: u16, time: Range<u64>) -> impl Iterator<Item = &State> {
         let at_start = self.states_of(datacenter).rfind(|(at, _)| *at < time.start);
         at_start
             .into_iter()
@@ -125,7 +125,7 @@ impl WanHistory {
     }
 
     /// Whether servers of this datacenter had a fault during `time`, or shortly before.
-    fn had_fault(&self, datacenter: u8, time: &Range<u64>) -> bool {
+    fn had_fault(&self, datacenter: u16, time: &Range<u64>) -> bool {
         let mut near = self
             .troubles
             .iter()
@@ -158,6 +158,6 @@ pub fn unsettled(pools: &[(HostId, Vec<Member>)], states: &[(HostId, State)]) ->
 }
 
 /// Agents 21 to 29 are in dc2.
-pub fn datacenter_of(host: HostId) -> u8 {
+pub fn datacenter_of(host: HostId) -> u16 {
     host.0 / 10
 }

@@ -39,7 +39,7 @@ pub(super) fn breach(history: &WanHistory) -> Option<Breach> {
         })
 }
 
-fn copies(history: &WanHistory, datacenter: u8, value: &str) -> usize {
+fn copies(history: &WanHistory, datacenter: u16, value: &str) -> usize {
     let last = history.states_of(datacenter).next_back();
     last.map_or(0, |(_, state)| {
         state

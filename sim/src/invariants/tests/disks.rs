@@ -9,17 +9,17 @@ use std::collections::BTreeSet;
 const SECOND: u64 = 1_000_000_000;
 const RIGHT: [&str; 0] = [];
 
-fn id(server: u8) -> NodeId {
+fn id(server: u16) -> NodeId {
     NodeId::from_u128(server.into())
 }
 
-fn voters(sets: &[&[u8]]) -> Vec<BTreeSet<NodeId>> {
+fn voters(sets: &[&[u16]]) -> Vec<BTreeSet<NodeId>> {
     sets.iter()
         .map(|set| set.iter().copied().map(id).collect())
         .collect()
 }
 
-fn on_disk(server: u8, second: u64, what: OnDisk) -> DiskEvent {
+fn on_disk(server: u16, second: u64, what: OnDisk) -> DiskEvent {
     DiskEvent {
         at: second * SECOND,
         server: HostId(server),
@@ -42,7 +42,7 @@ fn elect(record: &mut Record, roles: Vec<RoleChange>) {
 }
 
 /// Servers 1 to 3 vote and 4 does not. Entries 5 to 8 are on the disks of `holders` when they are applied.
-fn held_by(holders: &[u8], change: impl FnOnce(&mut Record)) -> Vec<&'static str> {
+fn held_by(holders: &[u16], change: impl FnOnce(&mut Record)) -> Vec<&'static str> {
     checked(|record| {
         record.voters.insert(0, voters(&[&[1, 2, 3]]));
         record.identities = (1..=4)
@@ -105,7 +105,7 @@ fn a_commit_of_an_older_terms_entry_by_count_is_wrong() {
 
 #[test]
 fn a_change_of_voters_before_an_entry_of_the_leaders_own_term_or_without_overlap_is_wrong() {
-    let changed = |sets: &[&[u8]], term| {
+    let changed = |sets: &[&[u16]], term| {
         held_by(&[1, 2, 4], |record| {
             record.voters.insert(8, voters(sets));
             record
@@ -235,7 +235,7 @@ fn a_deaf_follower_is_no_reason_for_an_election() {
             record.roles = [1, 2]
                 .map(|n| RoleChange {
                     at: n * 15 * SECOND,
-                    server: HostId(n as u8),
+                    server: HostId(n as u16),
                     term: n,
                     last: (1, 8),
                 })

@@ -22,7 +22,7 @@ fn put(key: &str, value: &str, condition: Condition) -> KvCommand {
     }
 }
 
-fn applied(server: u8, at: u64, index: u64, kv: KvCommand) -> Applied {
+fn applied(server: u16, at: u64, index: u64, kv: KvCommand) -> Applied {
     let command = u128::from(index) * 1_000;
     let reply = Reply::Took(true);
     Applied {
@@ -354,7 +354,7 @@ fn a_cluster_that_does_not_come_back_is_found() {
     assert_eq!(with(|c| c.equal_states = None), ["R12-liveness"]);
     assert_eq!(with(|c| c.trials[0].succeeded = None), ["R12-liveness"]);
     assert_eq!(with(|c| c.trials.clear()), ["R12-liveness"]);
-    fn sees(c: &mut Recovery, other: u8, liveness: Liveness) {
+    fn sees(c: &mut Recovery, other: u16, liveness: Liveness) {
         c.views
             .entry(HostId(2))
             .or_default()

@@ -64,7 +64,7 @@ pub async fn full_disk() -> Findings {
             };
         }
         if rng.chance(30_000) {
-            let host = HostId(rng.within(1..u64::from(servers) + 1) as u8);
+            let host = HostId(rng.within(1..u64::from(servers) + 1) as u16);
             cluster
                 .nodes
                 .crash(host, *rng.pick(&[Crash::Process, Crash::Power]));
@@ -74,7 +74,7 @@ pub async fn full_disk() -> Findings {
         }
         let (key, to) = (
             rng.below(KEYS),
-            HostId(rng.within(1..u64::from(servers) + 1) as u8),
+            HostId(rng.within(1..u64::from(servers) + 1) as u16),
         );
         let written = keys.entry(key).or_default();
         written.tried += 1;

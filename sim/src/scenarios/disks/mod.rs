@@ -24,7 +24,7 @@ use std::time::Duration;
 
 const USER: HostId = HostId(101);
 
-fn plan(servers: u8) -> Plan {
+fn plan(servers: u16) -> Plan {
     crate::harness::script::plan(&(1..=servers).map(HostId).collect::<Vec<_>>(), &[], &[USER])
 }
 

@@ -108,7 +108,7 @@ impl WanFault {
     }
 }
 
-fn all_ways_of(one: u8) -> Vec<(u8, u8)> {
+fn all_ways_of(one: u16) -> Vec<(u16, u16)> {
     DATACENTERS
         .into_iter()
         .filter(|other| *other != one)
@@ -128,7 +128,7 @@ impl Saboteur<'_> {
         KernelWait::after(lasts).await;
     }
 
-    async fn cut(&self, links: &[(u8, u8)], lasts: Duration) {
+    async fn cut(&self, links: &[(u16, u16)], lasts: Duration) {
         let all = || links.iter().flat_map(|(from, to)| ways(*from, *to));
         world::with(|w| all().for_each(|(from, to)| w.network.cut(from, to)));
         self.during(
@@ -165,7 +165,7 @@ impl Saboteur<'_> {
             .await;
     }
 
-    fn leader_of(&self, datacenter: u8) -> Option<HostId> {
+    fn leader_of(&self, datacenter: u16) -> Option<HostId> {
         servers_of(datacenter).into_iter().find(|host| {
             self.cluster
                 .agent(*host)

@@ -23,21 +23,21 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// The first is the primary.
-pub const DATACENTERS: [u8; 3] = [1, 2, 3];
+pub const DATACENTERS: [u16; 3] = [1, 2, 3];
 /// Where the servers of dc2 move to.
 const SPARES: [HostId; 3] = [HostId(25), HostId(26), HostId(27)];
 /// Missing servers are redialled once a minute, and the WAN pool's push/pull has the same interval.
 const HEALS_WITHIN: Duration = Duration::from_secs(150);
 
-fn servers_of(datacenter: u8) -> [HostId; 3] {
+fn servers_of(datacenter: u16) -> [HostId; 3] {
     [1, 2, 3].map(|number| HostId(datacenter * 10 + number))
 }
 
-fn client_of(datacenter: u8) -> HostId {
+fn client_of(datacenter: u16) -> HostId {
     HostId(datacenter * 10 + 4)
 }
 
-fn hosts_of(datacenter: u8) -> impl Iterator<Item = HostId> + Clone {
+fn hosts_of(datacenter: u16) -> impl Iterator<Item = HostId> + Clone {
     (1..=7).map(move |number| HostId(datacenter * 10 + number))
 }
 
@@ -207,6 +207,6 @@ fn set_up(plan: &Plan, fault: WanFault, rng: &mut Prng) {
 }
 
 /// All host pairs from one datacenter to another.
-fn ways(from: u8, to: u8) -> impl Iterator<Item = (HostId, HostId)> {
+fn ways(from: u16, to: u16) -> impl Iterator<Item = (HostId, HostId)> {
     hosts_of(from).flat_map(move |from| hosts_of(to).map(move |to| (from, to)))
 }

@@ -71,7 +71,7 @@ pub(super) async fn work(seed: u64, history: Arc<Mutex<WanHistory>>) {
 }
 
 struct WanUser<'a> {
-    from: u8,
+    from: u16,
     history: &'a Mutex<WanHistory>,
     connection: Connection,
     rng: Prng,
@@ -82,7 +82,7 @@ struct WanUser<'a> {
 }
 
 impl WanUser<'_> {
-    async fn call(&mut self, op: WanOp, to: u8, method: Method, path: &str, body: Value) -> Value {
+    async fn call(&mut self, op: WanOp, to: u16, method: Method, path: &str, body: Value) -> Value {
         let (invoked, body) = (
             now(),
             if body.is_null() {
@@ -160,7 +160,7 @@ impl WanUser<'_> {
         }
     }
 
-    async fn work_in(&mut self, to: u8) {
+    async fn work_in(&mut self, to: u16) {
         let (value, read) = (self.rng.bits(), format!("/v1/kv/own?raw&dc=dc{to}"));
         match self.rng.below(8) {
             0 => {

@@ -24,6 +24,15 @@ pub const LARGE: GossipScenario = GossipScenario {
     ..SMALL
 };
 
+/// The largest supported pool. Every member has a table of all, which takes about 14 GiB for each job.
+pub const FLEET: GossipScenario = GossipScenario {
+    name: "detect-5000",
+    goal: "5,000 members: all detect a killed one at p50 <= 22 s and p99 <= 28 s",
+    simulate: |seed| simulate(seed, 5_000),
+    check: |samples| check(samples, 22.0, 28.0),
+    ..SMALL
+};
+
 /// A detection that takes longer counts as never.
 const GIVE_UP: Duration = Duration::from_secs(120);
 

@@ -40,6 +40,11 @@ pub fn scenarios() -> &'static [GossipScenario] {
     }
 }
 
+/// The scenarios that run only by name, because of their memory.
+pub fn large_scenarios() -> &'static [GossipScenario] {
+    const { &[detect::FLEET] }
+}
+
 /// Runs the scenario called `name` once for each seed; `None` if there is none of that name.
 pub fn run(name: &str, seeds: Range<u64>) -> Option<GossipReport> {
     let scenario = scenarios().iter().find(|scenario| scenario.name == name)?;

@@ -29,7 +29,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 pub async fn founding() -> Findings {
     let seed = world::with(|w| w.seed);
     let mut rng = Prng::new(seed, "founding", 0);
-    let count = rng.within(EXPECTED..6) as u8;
+    let count = rng.within(EXPECTED..6) as u16;
     let servers: Vec<HostId> = (1..=count).map(HostId).collect();
     let first = rng.below(u64::from(count)) as usize;
     let expecting: Vec<bool> = (0..servers.len())

@@ -23,7 +23,7 @@ use std::time::Duration;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Size {
     /// The number of client agents.
-    pub agents: u8,
+    pub agents: u16,
     /// The number of distinct services.
     pub services: u32,
     /// Instances on each agent.

@@ -16,7 +16,10 @@ use toml::Spanned;
 
 const MAX_ZONES: usize = 20;
 const MAX_SERVERS: usize = 9;
-const MAX_AGENTS: usize = 100;
+const MAX_AGENTS: usize = 1_000;
+/// The first so many agents are the hosts 1 and up. The numbers after them are reserved, up to [`HIGH_HOSTS`].
+const LOW_HOSTS: u16 = 100;
+const HIGH_HOSTS: u16 = 256;
 const MAX_RUN_TIME: Duration = Duration::from_secs(3_600);
 const MAX_FILE_BYTES: u64 = 1 << 20;
 
@@ -66,9 +69,9 @@ struct RawNetwork {
 struct RawZone {
     name: String,
     #[serde(default)]
-    servers: u8,
+    servers: u32,
     #[serde(default)]
-    clients: u8,
+    clients: u32,
     #[serde(default)]
     config: Vec<String>,
 }
@@ -272,7 +275,7 @@ impl WhatIf {
 
     /// The host of a zone's clients.
     pub fn programs_of(zone: usize) -> HostId {
-        HostId((MAX_AGENTS + 1 + zone) as u8)
+        HostId(LOW_HOSTS + 1 + zone as u16)
     }
 
     /// The number of a zone.
@@ -293,10 +296,7 @@ impl WhatIf {
     }
 
     fn check_zone(&self, raw: &RawZone) -> Result<(), String> {
-        let (name, count) = (
-            &raw.name,
-            usize::from(raw.servers) + usize::from(raw.clients),
-        );
+        let (name, count) = (&raw.name, raw.servers as usize + raw.clients as usize);
         let is_word = (1..=30).contains(&name.len())
             && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '-');
         if !is_word || self.zones.contains(name) || super::faults::GROUPS.contains(&name.as_str()) {
@@ -337,17 +337,22 @@ impl WhatIf {
                 text: config.hcl.clone(),
             };
             let files = [files.collect::<Result<Vec<_>, _>>()?.concat(), vec![inline]].concat();
+            if count == 0 {
+                continue;
+            }
+
+            let config = Arc::new(tuning::load(files, is_server)?);
             for number in 1..=count {
-                let (host, config) = (
-                    HostId(self.agents.len() as u8 + 1),
-                    Arc::new(tuning::load(files.clone(), is_server)?),
-                );
+                let host = match self.agents.len() as u16 {
+                    place @ ..LOW_HOSTS => HostId(place + 1),
+                    place => HostId(HIGH_HOSTS + place - LOW_HOSTS),
+                };
                 self.agents.push(PlacedAgent {
                     host,
                     name: format!("{name}-{role}-{number}"),
                     zone: self.zones.len(),
                     is_server,
-                    config,
+                    config: config.clone(),
                 });
             }
         }

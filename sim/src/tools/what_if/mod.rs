@@ -11,15 +11,18 @@ mod stats;
 mod tests;
 mod tuning;
 
+pub(super) use faults::{inject, lay_links};
 pub use file::{WhatIf, read_text};
 pub use stats::WhatIfStats;
 
 use crate::checker::page::Page;
 use crate::checker::rounds::Budget;
 use crate::checker::{self, Nanos, Verdict};
+use crate::harness::cluster::Sidecar;
 use crate::harness::fault::is_under;
+use crate::harness::real_agent::leader_state;
 use crate::harness::run::{ViewOptions, set_plan, simulate_with};
-use crate::harness::script::{configure, insist};
+use crate::harness::script::{configure, insist, until};
 use crate::harness::workload::HistoryRecorder;
 use crate::harness::{Cluster, RealAgent};
 use crate::plan::Plan;
@@ -34,7 +37,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The built-in scenario files, by name.
-pub const SHIPPED: [(&str, &str); 7] = [
+pub const SHIPPED: [(&str, &str); 8] = [
     ("zone-cut", include_str!("../../../scenarios/zone-cut.toml")),
     (
         "leader-crash",
@@ -43,6 +46,10 @@ pub const SHIPPED: [(&str, &str); 7] = [
     (
         "rolling-restart",
         include_str!("../../../scenarios/rolling-restart.toml"),
+    ),
+    (
+        "rolling-freeze",
+        include_str!("../../../scenarios/rolling-freeze.toml"),
     ),
     (
         "lossy-network",
@@ -103,7 +110,12 @@ pub fn simulate(
     (measured, page)
 }
 
-async fn run(story: Arc<WhatIf>, seed: u64) -> Result<Measured, String> {
+/// Starts the agents of `story`. The plan has their hosts, and no faults.
+pub(super) fn start_cluster(
+    story: &WhatIf,
+    seed: u64,
+    sidecar: Option<Sidecar>,
+) -> (Plan, Cluster<RealAgent>) {
     let hosts = |is_server| {
         story
             .agents
@@ -134,24 +146,46 @@ async fn run(story: Arc<WhatIf>, seed: u64) -> Result<Measured, String> {
         });
     }
     set_plan(Arc::new(plan.clone()));
-    let cluster = Cluster::<RealAgent>::start(&plan);
-    faults::lay_links(&story, &[]);
-    let is_formed = crate::harness::script::until(FORMS_WITHIN, || {
-        joining::is_one_cluster(&cluster, &plan.servers)
+    let cluster = Cluster::launch(&plan, sidecar);
+    (plan, cluster)
+}
+
+async fn await_servers(cluster: &Cluster<RealAgent>, plan: &Plan) -> Result<(), String> {
+    let is_formed = until(FORMS_WITHIN, || {
+        joining::is_one_cluster(cluster, &plan.servers)
     })
     .await;
+    is_formed.then_some(()).ok_or(format!(
+        "the servers formed no cluster within {FORMS_WITHIN:?}; are their links too slow for the timeouts of Raft?"
+    ))
+}
+
+/// Waits until the catalog has every agent.
+pub(super) async fn await_members(cluster: &Cluster<RealAgent>, plan: &Plan) -> Result<(), String> {
+    await_servers(cluster, plan).await?;
+
+    let has_all = || {
+        leader_state(cluster)
+            .is_some_and(|state| state.nodes().iter().count() == plan.agents().len())
+    };
+    let have_joined = until(FORMS_WITHIN, has_all).await;
+    have_joined.then_some(()).ok_or(format!(
+        "not every agent has joined within {FORMS_WITHIN:?}"
+    ))
+}
+
+async fn run(story: Arc<WhatIf>, seed: u64) -> Result<Measured, String> {
+    let (plan, cluster) = start_cluster(&story, seed, None);
+    lay_links(&story, &[]);
+    await_servers(&cluster, &plan).await?;
+
     let registering = cluster.nodes.spawn(plan.users[0], register(story.clone()));
-    if !is_formed {
-        return Err(format!(
-            "the servers formed no cluster within {FORMS_WITHIN:?}; are their links too slow for the timeouts of Raft?"
-        ));
-    }
     registering.await.map_err(|e| e.to_string())??;
 
     let (begin, recorder) = (now(), HistoryRecorder::new());
     let end = begin + story.duration.as_nanos() as Nanos;
     let probes = probes::start(&story, &cluster.nodes, &recorder, end);
-    let ((), leaders) = tokio::join!(biased; faults::inject(&story, &cluster), follow_leaders(&cluster, &plan.servers, end));
+    let ((), leaders) = tokio::join!(biased; inject(&story, &cluster), follow_leaders(&cluster, &plan.servers, end));
     let mut samples = Vec::new();
     for probe in probes {
         samples.push(probe.await.map_err(|e| e.to_string())?);

@@ -91,7 +91,7 @@ pub struct ZoneClient {
 
 /// The port of an agent's instance, which identifies it in responses.
 pub fn port_of(agent: HostId) -> u16 {
-    FIRST_PORT + u16::from(agent.0)
+    FIRST_PORT + agent.0
 }
 
 /// Starts all clients. They poll until `end`.
@@ -188,7 +188,7 @@ async fn ask(
         ProbeResult::Instances(
             ports
                 .into_iter()
-                .map(|port| HostId(port.wrapping_sub(FIRST_PORT) as u8))
+                .map(|port| HostId(port.wrapping_sub(FIRST_PORT)))
                 .collect(),
         )
     };

@@ -76,7 +76,7 @@ fn an_outage_lasts_until_the_next_answer_and_a_value_is_stale_once_a_later_one_w
 
 #[test]
 fn a_dead_instance_that_is_listed_is_stale_and_a_living_one_that_is_not_is_a_false_alarm() {
-    let listed = |agents: &[u8]| {
+    let listed = |agents: &[u16]| {
         Some(ProbeResult::Instances(
             agents.iter().copied().map(HostId).collect(),
         ))

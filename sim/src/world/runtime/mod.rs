@@ -31,7 +31,7 @@ use std::cell::Cell;
 
 use std::future::Future;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::time::Duration;
 
@@ -165,7 +165,24 @@ impl Runtime for Sim {
     }
 
     async fn tcp_connect(addr: SocketAddr) -> io::Result<tcp::Stream> {
-        tcp::connect(addr).await
+        match world::with(|w| w.real_dial) {
+            Some(dial) => dial(addr).await,
+            None => tcp::connect(addr).await,
+        }
+    }
+
+    async fn resolve(host: &str) -> io::Result<Vec<IpAddr>> {
+        if host == "localhost" && world::with(|w| w.real_dial.is_some()) {
+            return Ok(vec![Ipv4Addr::LOCALHOST.into()]);
+        }
+
+        let unknown = |_| {
+            io::Error::new(
+                io::ErrorKind::NotFound,
+                format!("host {host:?}: this runtime has no resolver"),
+            )
+        };
+        host.parse().map(|ip| vec![ip]).map_err(unknown)
     }
 
     async fn unix_listen(path: &Path) -> io::Result<UnixConnections<UnixStream>> {

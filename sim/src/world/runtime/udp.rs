@@ -204,7 +204,7 @@ impl Socket {
             w.network_now().corrupt(self.host_id, to, &mut content);
         }
         let content = Bytes::from(content);
-        let ip = if addr.ip().is_loopback() {
+        let ip = if addr.ip().is_loopback() && HostId::at(addr.ip()).is_none() {
             addr.ip()
         } else {
             self.host_id.ip()

@@ -211,7 +211,7 @@ fn finish(done: Result<(), LocalError>) -> Result<HttpReply, ApiError> {
         Err(LocalError::UnknownCheck(id)) => {
             Err(ApiError::internal(LocalError::NoTtl(id).to_string()))
         }
-        Err(error @ LocalError::CheckIdTaken { .. }) => {
+        Err(error @ (LocalError::CheckIdTaken { .. } | LocalError::UnsupportedCheck(_))) => {
             Err(ApiError::bad_request(error.to_string()))
         }
         Err(error) => Err(ApiError::internal(error.to_string())),

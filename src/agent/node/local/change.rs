@@ -3,6 +3,7 @@
 use super::{LocalAgent, records};
 use crate::config::{CheckTuning, ScriptChecks, runs_programs};
 use crate::logic::local::{FileChange, LocalChange, LocalError, RecordFolder, lint};
+use crate::model::simulation::refusal_of_probe;
 use crate::model::{CheckDefinition, ServiceAddress, ServiceDefinition, ServiceSpec};
 use crate::runtime::{Runtime, timeout};
 use std::net::IpAddr;
@@ -33,7 +34,7 @@ impl<R: Runtime> LocalAgent<R> {
     }
 
     pub(super) async fn register(&self, change: LocalChange) -> Result<(), LocalError> {
-        self.refuse_scripts(&change)?;
+        self.refuse_checks(&change)?;
         let change = completed(change);
         let turn = self.0.changing.lock().await;
         // Validated on a copy first: nothing may take effect before it is on disk.
@@ -110,7 +111,7 @@ impl<R: Runtime> LocalAgent<R> {
     }
 
     /// Script checks over HTTP let any writer run commands, so they need `enable_script_checks`.
-    fn refuse_scripts(&self, change: &LocalChange) -> Result<(), LocalError> {
+    fn refuse_checks(&self, change: &LocalChange) -> Result<(), LocalError> {
         let checks: &[CheckDefinition] = match change {
             LocalChange::RegisterService { definition, .. } => &definition.checks,
             LocalChange::RegisterCheck { definition } => std::slice::from_ref(definition),
@@ -120,6 +121,10 @@ impl<R: Runtime> LocalAgent<R> {
             | LocalChange::ServiceMaintenance { .. }
             | LocalChange::NodeMaintenance(_) => &[],
         };
+        if let Some(why) = checks.iter().find_map(|it| refusal_of_probe(&it.probe)) {
+            return Err(LocalError::UnsupportedCheck(why));
+        }
+
         match self.0.scripts {
             ScriptChecks::All => Ok(()),
             ScriptChecks::Off | ScriptChecks::Files

@@ -27,7 +27,7 @@ fn on_three(check: impl FnOnce(&Faults, &Nodes) + Send + 'static) {
     assert_eq!(simulated.value, Ok(()));
 }
 
-fn open(from: u8, to: u8) -> bool {
+fn open(from: u16, to: u16) -> bool {
     world::with(|w| w.network.is_open(HostId(from), HostId(to)))
 }
 

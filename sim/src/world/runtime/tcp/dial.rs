@@ -39,7 +39,7 @@ pub async fn connect(addr: SocketAddr) -> io::Result<Stream> {
         KernelWait::after(NEIGHBOUR_WAIT).await;
         return Err(io::ErrorKind::HostUnreachable.into());
     };
-    let ip = if addr.ip().is_loopback() {
+    let ip = if addr.ip().is_loopback() && HostId::at(addr.ip()).is_none() {
         addr.ip()
     } else {
         me.ip()

@@ -1,0 +1,268 @@
+//! `serve`: a simulated cluster behind real ports, for programs that know nothing of the simulator.
+//!
+//! Simulated time follows real time. A seed repeats the faults, but not the timing of the programs, so these runs are
+//! not deterministic. They judge the programs, and record nothing for Muster's own invariants.
+
+mod copies;
+mod director;
+mod faults;
+mod gateway;
+mod misuse;
+mod monitor;
+mod reactor;
+mod supervisor;
+mod tap;
+
+pub(crate) use faults::SERVED_FAULTS;
+pub(crate) use gateway::DNS_PORT_OFFSET;
+pub(crate) use misuse::{Misuse, MisuseNote};
+pub(crate) use supervisor::{SUPERVISE, supervise};
+
+use super::what_if::{self, WhatIf};
+use crate::checker::Nanos;
+use crate::checker::page::{Bar, Lane, Page};
+use crate::harness::cluster::Sidecar;
+use crate::harness::run::{ViewOptions, simulate_with};
+use crate::harness::script::configure;
+use crate::harness::{Cluster, RealAgent};
+use crate::plan::FaultKind;
+use crate::record::{HostId, use_loopback};
+use crate::world::{self, now, timeline};
+use director::Director;
+use gateway::AgentPorts;
+use muster::model::simulation::switches;
+use rustix::time::ClockId;
+use serde::Serialize;
+use serde_json::json;
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+use tokio::sync::mpsc::unbounded_channel;
+
+/// The cluster forms ahead of real time. Its wall clocks begin this far behind, so that they need not be set back.
+const WALL_CLOCK_HEADROOM: Nanos = 10_000_000_000;
+
+/// What to serve, and what to run against it.
+pub(crate) struct ServeSpec {
+    pub story: Arc<WhatIf>,
+    /// The kinds of faults that the seed draws. `None` for the faults of the story.
+    pub drawn_faults: Option<Vec<FaultKind>>,
+    /// How long the copies run before `duration` begins.
+    pub warm_up: Duration,
+    pub duration: Duration,
+    /// The program and its arguments. Empty if the user starts the clients.
+    pub command: Vec<String>,
+    /// The client agent of each copy.
+    pub copies: Vec<HostId>,
+    /// A shell command whose exit code is part of the verdict.
+    pub check: Option<String>,
+    /// The notes that fail a run.
+    pub fail_on: Vec<Misuse>,
+    /// The first agent's HTTP port. `None` for any free ports.
+    pub first_port: Option<u16>,
+    /// A run that falls further behind real time has no verdict.
+    pub max_lag: Duration,
+    /// Called for what happens, as it happens.
+    pub announce: fn(ServeEvent),
+    /// False after Ctrl-C.
+    pub should_continue: fn() -> bool,
+}
+
+/// Something that happens during a run.
+#[derive(Debug, Serialize)]
+#[serde(tag = "event", rename_all = "lowercase")]
+pub(crate) enum ServeEvent {
+    /// The cluster has formed. With ACLs there is a management token.
+    Ready {
+        agents: Vec<ServedAgent>,
+        token: Option<&'static str>,
+    },
+    /// A fault, an election, or a line of a copy's output.
+    Line {
+        seconds: f64,
+        text: String,
+    },
+    Note(MisuseNote),
+}
+
+/// An agent's name and real addresses.
+#[derive(Debug, Serialize)]
+pub(crate) struct ServedAgent {
+    pub name: String,
+    pub http: SocketAddr,
+    pub dns: SocketAddr,
+}
+
+/// The judgement of a run.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum ServeVerdict {
+    #[default]
+    Passed,
+    Failed,
+    /// The host did not keep pace with real time.
+    Undecided,
+    Interrupted,
+}
+
+/// The result of one seed.
+#[derive(Debug, Default, Serialize)]
+pub(crate) struct ServedRun {
+    pub seed: u64,
+    pub verdict: ServeVerdict,
+    /// Why it has not passed.
+    pub reason: String,
+    /// The last output of the program that has failed.
+    pub output: Vec<String>,
+    pub seconds: f64,
+    pub faults: usize,
+    pub requests: u64,
+    pub failed_requests: u64,
+    pub notes: Vec<MisuseNote>,
+    #[serde(skip)]
+    pub page: Option<Page>,
+}
+
+/// What a run adds to the simulator's page.
+#[derive(Default)]
+struct PageAdditions {
+    begin: Nanos,
+    bars: Vec<Bar>,
+    names: BTreeMap<Lane, String>,
+    violation: Option<Nanos>,
+}
+
+/// Serves one seed. The copies get `directory` for their files. An error says why the run could not take place.
+pub(crate) fn run_seed(
+    spec: &Arc<ServeSpec>,
+    seed: u64,
+    directory: &Path,
+) -> Result<ServedRun, String> {
+    let options = ViewOptions {
+        timeline: !spec.command.is_empty(),
+        ..ViewOptions::default()
+    };
+    let (spec, directory) = (spec.clone(), directory.to_owned());
+
+    let simulated = simulate_with(seed, options, move || async move {
+        reactor::begin().map_err(|error| format!("cannot create an epoll instance: {error}"))?;
+        let served = serve(&spec, seed, directory).await;
+        reactor::end();
+        served
+    });
+    let (mut run, additions) = simulated
+        .value
+        .map_err(|panic| format!("the simulator has failed: {panic}"))??;
+
+    let footprint = &simulated.footprint;
+    let page = timeline::page(
+        footprint.timeline.as_ref(),
+        &footprint.injected,
+        String::new(),
+        String::new(),
+        None,
+    );
+    run.page = page.map(|page| additions.add_to(page));
+    run.faults = footprint.injected.len();
+    Ok(run)
+}
+
+async fn serve(
+    spec: &ServeSpec,
+    seed: u64,
+    directory: PathBuf,
+) -> Result<(ServedRun, PageAdditions), String> {
+    let _monitors = monitor::install();
+    use_loopback();
+    world::with(|w| w.real_dial = Some(gateway::DIAL));
+    switches(|run| run.refusal_of_probe = Some(gateway::refusal_of));
+
+    let mut ports = BTreeMap::new();
+    for (place, agent) in (0..).zip(&spec.story.agents) {
+        ports.insert(
+            agent.host,
+            AgentPorts::reserve(spec.first_port.map(|first| first + place))?,
+        );
+        configure(agent.host, "ui_config", json!({"enabled": true}));
+    }
+    let ports = Arc::new(ports);
+
+    let (exchanges, finished) = unbounded_channel();
+    let broken_port = Arc::new(OnceLock::new());
+    let (its_ports, its_broken_port) = (ports.clone(), broken_port.clone());
+    let sidecar: Sidecar = Arc::new(move |host| {
+        let (ports, exchanges, broken_port) = (
+            its_ports.clone(),
+            exchanges.clone(),
+            its_broken_port.clone(),
+        );
+        Box::pin(async move {
+            if let Err(error) = gateway::serve(host, &ports[&host], exchanges).await {
+                let AgentPorts { http, dns, .. } = &ports[&host];
+                broken_port.get_or_init(|| format!("cannot listen on {http} and {dns}: {error}"));
+            }
+        })
+    });
+
+    let (plan, cluster) = what_if::start_cluster(&spec.story, seed, Some(sidecar));
+    if spec.drawn_faults.is_none() {
+        what_if::lay_links(&spec.story, &[]);
+    }
+    set_wall_clocks(&cluster, WALL_CLOCK_HEADROOM);
+    what_if::await_members(&cluster, &plan).await?;
+    set_wall_clocks(&cluster, 0);
+
+    let lag = Cell::new(Duration::ZERO);
+    let director = Director::new(spec, seed, &cluster, &ports, &directory, finished, &lag);
+    let faults = async {
+        faults::inject(spec, &plan, &cluster).await;
+        std::future::pending().await
+    };
+
+    // In this order and in one task, the director stops a copy before any task of its dead agent closes a socket.
+    tokio::select! {
+        biased;
+        never = faults => never,
+        result = director.run(&broken_port) => result,
+        error = reactor::keep_pace(&lag) => Err(format!("cannot wait for sockets: {error}")),
+    }
+}
+
+/// Sets the wall clocks of all hosts to the real time, less `behind`.
+fn set_wall_clocks(cluster: &Cluster<RealAgent>, behind: Nanos) {
+    let real = reactor::real_time(ClockId::Realtime) - behind;
+
+    for host in cluster.nodes.everyone() {
+        let now = now();
+        let simulated = world::with(|w| w.host(host).clock.wall(now));
+        cluster
+            .nodes
+            .step_wall(host, real as i64 - simulated as i64);
+    }
+}
+
+impl PageAdditions {
+    /// Also drops the formation of the cluster, so that the page has the times that were printed.
+    fn add_to(self, mut page: Page) -> Page {
+        let shift = |time: Nanos| time.saturating_sub(self.begin);
+        page.bars.extend(self.bars);
+        page.names.extend(self.names);
+        page.violation = self.violation.map(|at| (shift(at), shift(at)));
+
+        page.bars
+            .retain(|bar| bar.to.is_none_or(|to| to >= self.begin));
+        for bar in &mut page.bars {
+            (bar.from, bar.to) = (shift(bar.from), bar.to.map(shift));
+        }
+        for fault in &mut page.faults {
+            (fault.from, fault.to) = (shift(fault.from), fault.to.map(shift));
+        }
+
+        // The messages between agents say little about a program, and would crowd out its requests.
+        page.messages.clear();
+        page
+    }
+}

@@ -1,0 +1,77 @@
+//! Passes each agent's log to its readers of `/v1/agent/monitor`.
+
+use crate::world::{self, runtime::Sim};
+use madsim::runtime::Handle;
+use muster::agent::LogStream;
+use muster::api::monitor::{Level, LogLine};
+use muster::runtime::Runtime;
+use std::fmt;
+use tracing::field::Field;
+use tracing::subscriber::{DefaultGuard, Interest};
+use tracing::{Event, Metadata, Subscriber};
+use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
+
+struct MonitorLayer;
+
+/// Replaces this thread's subscriber until the guard is dropped.
+pub(super) fn install() -> DefaultGuard {
+    tracing::subscriber::set_default(tracing_subscriber::registry().with(MonitorLayer))
+}
+
+fn is_of_agent(metadata: &Metadata<'_>) -> bool {
+    metadata.is_event() && metadata.target().starts_with("muster")
+}
+
+/// The log of the running task's agent, if anybody reads it.
+fn monitored_log() -> Option<LogStream> {
+    Handle::try_current().ok()?;
+
+    let node = madsim::plugin::node();
+    let log = world::try_with(|w| w.logs.get(&w.host_id(node)).cloned())??;
+    (log.readers() > 0).then_some(log)
+}
+
+impl<S: Subscriber> Layer<S> for MonitorLayer {
+    fn register_callsite(&self, metadata: &'static Metadata<'static>) -> Interest {
+        if is_of_agent(metadata) {
+            Interest::sometimes()
+        } else {
+            Interest::never()
+        }
+    }
+
+    fn enabled(&self, metadata: &Metadata<'_>, _: Context<'_, S>) -> bool {
+        is_of_agent(metadata) && monitored_log().is_some()
+    }
+
+    fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
+        let Some(log) = monitored_log() else {
+            return;
+        };
+        let level = match *event.metadata().level() {
+            tracing::Level::ERROR => Level::Error,
+            tracing::Level::WARN => Level::Warn,
+            tracing::Level::INFO => Level::Info,
+            tracing::Level::DEBUG => Level::Debug,
+            tracing::Level::TRACE => Level::Trace,
+        };
+
+        let mut line = LogLine {
+            time: Sim::wall(),
+            level,
+            module: event.metadata().target().to_owned(),
+            message: String::new(),
+            fields: Vec::new(),
+        };
+        event.record(
+            &mut |field: &Field, value: &dyn fmt::Debug| match field.name() {
+                "message" => line.message = format!("{value:?}"),
+                name => line.fields.push((
+                    name.to_owned(),
+                    format!("{value:?}").trim_matches('"').to_owned(),
+                )),
+            },
+        );
+        log.write(&line);
+    }
+}

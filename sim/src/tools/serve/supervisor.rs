@@ -1,0 +1,217 @@
+//! A process that stands in for a copy's host: it freezes, thaws and kills the copy with all its descendants.
+//!
+//! It is their subreaper, so a daemon that leaves its process group is still found. It takes orders on its standard
+//! input, and kills them all when that closes. So none outlives the simulator, even if that is killed.
+
+use rustix::process::{
+    Pid, Signal, WaitOptions, getpid, kill_process, kill_process_group, set_child_subreaper, wait,
+};
+use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsStr;
+use std::io::{self, PipeReader, Read, Write};
+use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::process::{Child, Command, ExitCode, Stdio};
+use std::sync::Arc;
+
+/// The hidden command of the simulator that runs [`supervise`].
+pub(crate) const SUPERVISE: &str = "supervise";
+/// A shell's exit codes for a program that did not start, and for one that a signal ended, less the signal's number.
+const NOT_STARTED: u8 = 127;
+pub(super) const SIGNALLED: i32 = 128;
+/// Longer lines of output are split.
+const MAX_LINE_BYTES: usize = 4_096;
+/// The size of a pipe.
+const READ_BYTES: usize = 64 << 10;
+
+#[derive(Debug, Clone, Copy)]
+pub(super) enum SupervisorOrder {
+    Freeze,
+    Thaw,
+    Terminate,
+}
+
+/// Runs `command`, and exits with its status once all its descendants are gone.
+pub(crate) fn supervise(command: &[String]) -> ExitCode {
+    let child = match start(command) {
+        Ok(child) => child,
+        Err(error) => {
+            eprintln!("cannot start {:?}: {error}", command.join(" "));
+            return NOT_STARTED.into();
+        }
+    };
+
+    let status = loop {
+        match wait(WaitOptions::empty()) {
+            Ok(Some((pid, status))) if pid == child => break status,
+            Ok(_) | Err(rustix::io::Errno::INTR) => {}
+            Err(_) => return ExitCode::FAILURE,
+        }
+    };
+
+    // A process that was forked during a scan is found by the next one, when its parent has been reaped.
+    while signal_all(Signal::KILL) > 0 && wait(WaitOptions::empty()).is_ok() {}
+
+    let signalled = status.terminating_signal().map(|signal| SIGNALLED + signal);
+    ExitCode::from(status.exit_status().or(signalled).unwrap_or(1) as u8)
+}
+
+fn start(command: &[String]) -> io::Result<Pid> {
+    let (program, arguments) = command.split_first().ok_or(io::ErrorKind::InvalidInput)?;
+    set_child_subreaper(Some(getpid()))?;
+
+    // `pkill muster-sim` reaches this process too, which must outlive the simulator to clean up.
+    for signal in [SIGHUP, SIGINT, SIGTERM] {
+        signal_hook::flag::register(signal, Arc::default())?;
+    }
+
+    let mut command = Command::new(program);
+    let child = Pid::from_child(
+        &command
+            .args(arguments)
+            .stdin(Stdio::null())
+            .process_group(0)
+            .spawn()?,
+    );
+    std::thread::Builder::new().spawn(move || obey(child))?;
+    Ok(child)
+}
+
+fn obey(child: Pid) {
+    use SupervisorOrder::{Freeze, Terminate, Thaw};
+
+    for byte in io::stdin().lock().bytes().map_while(Result::ok) {
+        match [Freeze, Thaw, Terminate]
+            .into_iter()
+            .find(|it| *it as u8 == byte)
+        {
+            // The second scan finds what was forked during the first.
+            Some(Freeze) => (0..2).for_each(|_| _ = signal_all(Signal::STOP)),
+            Some(Thaw) => _ = signal_all(Signal::CONT),
+            Some(Terminate) => _ = kill_process_group(child, Signal::TERM),
+            None => {}
+        }
+    }
+
+    // Stopped first, so that none reacts to the death of another.
+    signal_all(Signal::STOP);
+    signal_all(Signal::KILL);
+}
+
+/// Signals all descendants of this process, and returns how many.
+fn signal_all(signal: Signal) -> usize {
+    let mut children: BTreeMap<i32, Vec<i32>> = BTreeMap::new();
+    for entry in std::fs::read_dir("/proc").into_iter().flatten().flatten() {
+        if let Some((pid, parent)) = lineage(&entry.file_name()) {
+            children.entry(parent).or_default().push(pid);
+        }
+    }
+
+    let mut descendants = BTreeSet::new();
+    let mut parents = vec![getpid().as_raw_nonzero().get()];
+    while let Some(parent) = parents.pop() {
+        let found = children.remove(&parent).unwrap_or_default();
+        descendants.extend(found.iter().copied());
+        parents.extend(found);
+    }
+
+    let pids = descendants.into_iter().filter_map(Pid::from_raw);
+    pids.filter(|pid| kill_process(*pid, signal).is_ok())
+        .count()
+}
+
+/// The ID and the parent of the process that an entry of `/proc` names.
+fn lineage(entry: &OsStr) -> Option<(i32, i32)> {
+    let pid = entry.to_str()?.parse().ok()?;
+    let stat = std::fs::read(format!("/proc/{pid}/stat")).ok()?;
+
+    // The program's name comes first, and may hold anything.
+    let stat = String::from_utf8_lossy(&stat);
+    let (_, fields) = stat.rsplit_once(')')?;
+    Some((pid, fields.split_whitespace().nth(1)?.parse().ok()?))
+}
+
+/// A command under a supervisor, as the simulator sees it. Dropping it kills the command.
+pub(super) struct Supervised {
+    supervisor: Child,
+    /// Standard output and standard error.
+    output: PipeReader,
+    unfinished_line: Vec<u8>,
+}
+
+impl Supervised {
+    /// `prepare` sets the environment.
+    pub fn start(command: &[String], prepare: impl FnOnce(&mut Command)) -> io::Result<Supervised> {
+        let (output, writer) = io::pipe()?;
+        rustix::io::ioctl_fionbio(&output, true)?;
+
+        // This path still works after the binary has been replaced. Ctrl-C does not reach a process group of its own.
+        let mut supervisor = Command::new("/proc/self/exe");
+        supervisor
+            .arg0("muster-sim")
+            .arg(SUPERVISE)
+            .args(command)
+            .process_group(0);
+        supervisor
+            .stdin(Stdio::piped())
+            .stdout(writer.try_clone()?)
+            .stderr(writer);
+        prepare(&mut supervisor);
+
+        Ok(Supervised {
+            supervisor: supervisor.spawn()?,
+            output,
+            unfinished_line: Vec::new(),
+        })
+    }
+
+    pub fn order(&mut self, order: SupervisorOrder) {
+        if let Some(orders) = &mut self.supervisor.stdin {
+            // It may have exited.
+            let _ = orders.write_all(&[order as u8]);
+        }
+    }
+
+    /// Blocks until all processes are gone.
+    pub fn kill(&mut self) {
+        self.supervisor.stdin = None;
+        let _ = self.supervisor.wait();
+    }
+
+    /// The exit code, once the command and all its descendants have ended.
+    pub fn exit_code(&mut self) -> Option<i32> {
+        let status = self.supervisor.try_wait().ok()??;
+        status
+            .code()
+            .or(status.signal().map(|signal| SIGNALLED + signal))
+    }
+
+    /// The lines that were written since the last call.
+    pub fn new_lines(&mut self) -> Vec<String> {
+        let read = (&self.output)
+            .take(READ_BYTES as u64)
+            .read_to_end(&mut self.unfinished_line);
+        let has_ended = read.is_ok_and(|length| length < READ_BYTES);
+
+        let mut lines = Vec::new();
+        let mut taken = 0;
+        for line in self
+            .unfinished_line
+            .split_inclusive(|byte| *byte == b'\n')
+            .flat_map(|it| it.chunks(MAX_LINE_BYTES))
+        {
+            if line.ends_with(b"\n") || line.len() == MAX_LINE_BYTES || has_ended {
+                lines.push(String::from_utf8_lossy(line.trim_ascii_end()).into_owned());
+                taken += line.len();
+            }
+        }
+        self.unfinished_line.drain(..taken);
+        lines
+    }
+}
+
+impl Drop for Supervised {
+    fn drop(&mut self) {
+        self.kill();
+    }
+}
