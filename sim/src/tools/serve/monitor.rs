@@ -6,7 +6,7 @@ use muster::agent::LogStream;
 use muster::api::monitor::{Level, LogLine};
 use muster::runtime::Runtime;
 use std::fmt;
-use tracing::field::Field;
+use tracing::field::{Field, Visit};
 use tracing::subscriber::{DefaultGuard, Interest};
 use tracing::{Event, Metadata, Subscriber};
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
@@ -19,7 +19,7 @@ pub(super) fn install() -> DefaultGuard {
 }
 
 fn is_of_agent(metadata: &Metadata<'_>) -> bool {
-    metadata.is_event() && metadata.target().starts_with("muster")
+    !metadata.is_span() && metadata.target().starts_with("muster")
 }
 
 /// The log of the running task's agent, if anybody reads it.
@@ -56,22 +56,29 @@ impl<S: Subscriber> Layer<S> for MonitorLayer {
             tracing::Level::TRACE => Level::Trace,
         };
 
-        let mut line = LogLine {
+        let mut line = LineVisitor(LogLine {
             time: Sim::wall(),
             level,
             module: event.metadata().target().to_owned(),
             message: String::new(),
             fields: Vec::new(),
-        };
-        event.record(
-            &mut |field: &Field, value: &dyn fmt::Debug| match field.name() {
-                "message" => line.message = format!("{value:?}"),
-                name => line.fields.push((
-                    name.to_owned(),
-                    format!("{value:?}").trim_matches('"').to_owned(),
-                )),
-            },
-        );
-        log.write(&line);
+        });
+        event.record(&mut line);
+        log.write(&line.0);
+    }
+}
+
+struct LineVisitor(LogLine);
+
+impl Visit for LineVisitor {
+    fn record_str(&mut self, field: &Field, value: &str) {
+        match field.name() {
+            "message" => self.0.message = value.to_owned(),
+            name => self.0.fields.push((name.to_owned(), value.to_owned())),
+        }
+    }
+
+    fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
+        self.record_str(field, &format!("{value:?}"));
     }
 }

@@ -72,8 +72,13 @@ pub(super) fn real_time(clock: ClockId) -> Nanos {
 }
 
 /// Keeps simulated time at the pace of real time, forever. `lag` is raised to how late events happen.
-pub(super) async fn keep_pace(lag: &Cell<Duration>) -> io::Error {
-    let (simulated_start, real_start) = (now(), real_time(ClockId::Monotonic));
+///
+/// Time counts from this call, not from the first poll: programs may be told of the cluster in between.
+pub(super) fn keep_pace(lag: &Cell<Duration>) -> impl Future<Output = io::Error> {
+    pace_from(now(), real_time(ClockId::Monotonic), lag)
+}
+
+async fn pace_from(simulated_start: Nanos, real_start: Nanos, lag: &Cell<Duration>) -> io::Error {
     let real_now = || simulated_start + (real_time(ClockId::Monotonic) - real_start);
 
     loop {
