@@ -41,9 +41,18 @@ impl<R: Runtime> Federation<'_, R> {
             self.router.meters().count(AgentCount::CallToDatacenter);
             let (delivery, timeout) = self.delivery_of(&request);
             if self.router.raft().is_none() {
-                return self
+                let response = self
                     .ask_through_server(datacenter, requester, &request, delivery, timeout + SLACK)
                     .await;
+
+                // Only this server knows that the datacenter is unreachable. Another would wait for it first.
+                if matches!(
+                    response,
+                    Err(Refusal::Full(_)) | Ok(AgentResponse::Refused(Refusal::Full(_)))
+                ) {
+                    self.router.postpone_rebalancing();
+                }
+                return response;
             }
             let (requester, request) = (self.abroad(requester), &|_| request.clone());
             let (server, response) = self

@@ -91,6 +91,8 @@ pub(crate) struct Router<R: Runtime> {
     refusing: RefusingServers,
     majority: majority::MajorityWatch,
     detours: detour::Detours,
+    /// A client agent does not rebalance before this time.
+    stays_until: Mutex<crate::model::Instant>,
     /// By [`Consistency`](crate::raft::Consistency).
     read_index_queues: [follower_read::ReadIndexQueue; 2],
     access: AccessControl<R>,
@@ -129,6 +131,7 @@ impl<R: Runtime> Router<R> {
             refusing: RefusingServers::default(),
             majority: Default::default(),
             detours: detour::Detours::new(),
+            stays_until: Mutex::default(),
             read_index_queues: Default::default(),
             shared: shared_answers::SharedAnswers::new::<R>(),
             write_queue: write_queue::WriteQueue::new::<R>(),

@@ -25,13 +25,20 @@ impl<R: Runtime> Router<R> {
             let half = MIN_PERIOD.max(PERIOD_PER_AGENT * pool_size() as u32) / 2;
             sleep::<R>(half + half.mul_f64(R::random() as f64 / u64::MAX as f64)).await;
 
-            if let Some(server) = self.directory.better_server()
+            let stays_until = *self.stays_until.lock().expect("no panic while held");
+            if R::now() >= stays_until
+                && let Some(server) = self.directory.better_server()
                 && Box::pin(self.is_caught_up(server)).await
             {
                 tracing::debug!(%server, "rebalancing: switching servers");
                 self.directory.prefer(server);
             }
         }
+    }
+
+    /// Keeps the agent at its current server for a period.
+    pub(crate) fn postpone_rebalancing(&self) {
+        *self.stays_until.lock().expect("no panic while held") = R::now() + MIN_PERIOD;
     }
 
     /// Also opens the connection, so that no request waits for that.
