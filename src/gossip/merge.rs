@@ -297,6 +297,9 @@ impl Gossip {
                 if slot.mark() != LastingCondition::Here {
                     slot.since = now;
                 }
+                if slot.life == Liveness::Dead {
+                    slot.returned = Some(now);
+                }
                 slot.profile = profile;
                 slot.incarnation = incarnation;
                 slot.life = Liveness::Alive;
@@ -366,7 +369,7 @@ impl Gossip {
         if incarnation < slot.incarnation {
             return;
         }
-        let kind = self.credible(kind, by);
+        let kind = self.credible(now, kind, by);
         if self.table[id].life == Liveness::Dead && incarnation > self.table[id].incarnation {
             if_planted!("ignored-second-death" => if matches!(kind, ClaimKind::Failed) { return });
             match kind {
@@ -410,12 +413,19 @@ impl Gossip {
     }
 
     /// Downgrades a failure claim to a suspicion if the accuser is itself suspected or dead: it may just be isolated.
-    fn credible(&self, kind: ClaimKind, by: &NodeName) -> ClaimKind {
+    /// So it does if the accuser has just returned, because a suspicion from its isolation may expire before the
+    /// refutation reaches it.
+    fn credible(&self, now: Instant, kind: ClaimKind, by: &NodeName) -> ClaimKind {
         if_planted!("trusted-suspect" => return kind);
-        let doubted = self
-            .table
-            .find(by)
-            .is_some_and(|accuser| self.table[accuser].life != Liveness::Alive);
+        let tuning = &self.setup.tuning;
+        let is_recent = |at| {
+            let members = self.table.alive_count();
+            now.since(at) < shortest(tuning.suspicion_mult, members, tuning.probe_interval)
+        };
+
+        let accuser = self.table.find(by).map(|id| &self.table[id]);
+        let doubted = accuser
+            .is_some_and(|it| it.life != Liveness::Alive || it.returned.is_some_and(is_recent));
         match kind {
             ClaimKind::Failed if doubted => ClaimKind::Suspect,
             ClaimKind::Failed

@@ -74,6 +74,8 @@ pub(super) struct MemberSlot {
     pub intent: LeaveIntent,
     /// When `life` or `intent` last changed here.
     pub since: Instant,
+    /// When it last came back after being dead here.
+    pub returned: Option<Instant>,
     /// When the member is reaped, if dead.
     pub expires: Instant,
     pub suspicion: Option<Box<Suspicion>>,
@@ -224,6 +226,7 @@ impl MemberTable {
             intent: LeaveIntent::Stay,
             since: now,
             expires: Instant::from_nanos(u64::MAX),
+            returned: None,
             suspicion: None,
             place: 0,
         };
@@ -393,6 +396,7 @@ impl MemberTable {
             intent,
             since,
             expires,
+            returned: None,
             suspicion: None,
             place: 0,
         };

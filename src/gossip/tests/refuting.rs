@@ -226,6 +226,28 @@ fn who_is_suspected_cannot_bury_the_living() {
 }
 
 #[test]
+fn an_accuser_that_has_just_returned_only_raises_a_suspicion() {
+    for (seconds, expected) in [(3, MemberStatus::Alive), (4, MemberStatus::Failed)] {
+        let mut machine = machine_among(1, &[2, 3, 4]);
+        tell(
+            &mut machine,
+            start(),
+            4,
+            vec![claim(ClaimKind::Failed, 2, 0, 4), alive(2, 1)],
+        );
+
+        let later = start() + std::time::Duration::from_secs(seconds);
+        tell(
+            &mut machine,
+            later,
+            2,
+            vec![claim(ClaimKind::Failed, 3, 0, 2)],
+        );
+        assert_eq!(status(&machine, 3), expected, "after {seconds} s");
+    }
+}
+
+#[test]
 fn who_missed_that_somebody_came_back_does_not_bury_it_again() {
     // n2 failed and came back at incarnation 1. We missed that, and then learn that n3 suspects it, or that n4, which
     // is suspected itself, calls it dead.
