@@ -204,7 +204,7 @@ async fn execute<R: Runtime, B: Backend>(
         name: name.to_owned(),
         execution: execution.clone(),
     };
-    let mut answered = call.read(asked, options.clone()).await?;
+    let mut answered = call.read(asked.clone(), options.clone()).await?;
     let mut found = executed(&mut answered)?;
     let mut datacenter = options
         .dc
@@ -219,15 +219,23 @@ async fn execute<R: Runtime, B: Backend>(
                 execution,
                 ReadOptions {
                     requester: call.requester.clone(),
-                    ..options
+                    ..options.clone()
                 },
             )
             .await?;
-        (found.instances, datacenter, failovers) = (
-            elsewhere.instances,
-            elsewhere.datacenter.unwrap_or(datacenter),
-            elsewhere.asked.into(),
-        );
+
+        // The failover looks the query up again. If it has been deleted meanwhile, no datacenter was asked, and an
+        // empty result would be false.
+        if elsewhere.asked == 0 {
+            answered = call.read(asked, options).await?;
+            found = executed(&mut answered)?;
+        } else {
+            (found.instances, datacenter, failovers) = (
+                elsewhere.instances,
+                elsewhere.datacenter.unwrap_or(datacenter),
+                elsewhere.asked.into(),
+            );
+        }
     }
     let context = RowContext {
         datacenter: Datacenter::parse(&datacenter)
