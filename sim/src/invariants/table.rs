@@ -177,7 +177,7 @@ pub(crate) const INVARIANTS: &[Invariant] = &[
         "a vote is durable, with its term, before it is granted, and a leader's own before it leads"),
     proven("F7-failed-sync-stops", "a failed sync stops the log"),
     proven("F8-new-disk-new-server", "a server with an empty disk is a new server"),
-    proven("F9-damage-is-refused", "a corrupt log prevents the startup of a sole server"),
+    proven("F9-damage-is-refused", "a corrupt log prevents the startup of a sole server, unless a snapshot has all that was lost"),
     unproven("F10-synced-before-rename",
         "a temporary file is synced before it is renamed, unless it holds the status of a check"),
     unproven("F11-log-by-the-model",

@@ -1,5 +1,5 @@
 //! A log segment of a single server is truncated or corrupted while it is down. The lost entries were acknowledged and
-//! have no other copy, so the server must refuse to start.
+//! have no other copy, so the server must refuse to start. Only corruption that a snapshot covers may be repaired.
 
 use super::{ask, now, plan, until};
 use crate::harness::{Cluster, Findings, RealAgent};
@@ -17,6 +17,8 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 /// How long to wait for a start. The supervisor retries every second.
 const STARTS_WITHIN: Duration = Duration::from_secs(5);
 const KEYS: u64 = 60;
+const VALUE: [u8; 300] = [b'x'; 300];
+const DAMAGE_IS_REFUSED: &str = "F9-damage-is-refused";
 
 /// The segment is cut short.
 pub async fn cut_log() -> Findings {
@@ -25,7 +27,7 @@ pub async fn cut_log() -> Findings {
 
 /// A bit flips, a sector is lost, or a sector is misdirected.
 pub async fn rotten_log() -> Findings {
-    harm_log("F9-damage-is-refused", rot_somewhere).await
+    harm_log(DAMAGE_IS_REFUSED, rot_somewhere).await
 }
 
 async fn harm_log(
@@ -42,7 +44,7 @@ async fn harm_log(
             SERVER,
             Method::PUT,
             &format!("/v1/kv/{key}"),
-            vec![b'x'; 300].into(),
+            VALUE.to_vec().into(),
             TIMEOUT,
         )
         .await;
@@ -57,7 +59,9 @@ async fn harm_log(
     cluster.nodes.restart(SERVER);
     KernelWait::after(STARTS_WITHIN).await;
     let mut violations = Vec::new();
-    if judges(id, acknowledged > 0) && cluster.agent(SERVER).is_some() {
+    let has_started = cluster.agent(SERVER).is_some();
+    let is_repaired = has_started && id == DAMAGE_IS_REFUSED && has_all_keys(&cluster).await;
+    if judges(id, acknowledged > 0) && has_started && !is_repaired {
         let message = format!(
             "{SERVER} has started on a log that was {how} at offset {cut}, before the end of what it had acknowledged"
         );
@@ -71,6 +75,25 @@ async fn harm_log(
         violations,
         counts: BTreeMap::from([("acknowledged", acknowledged), ("cut-at", cut)]),
     }
+}
+
+async fn has_all_keys(cluster: &Cluster<RealAgent>) -> bool {
+    for key in 0..KEYS {
+        let path = format!("/v1/kv/{key}?raw");
+        let answer = ask(
+            cluster,
+            SERVER,
+            Method::GET,
+            &path,
+            Vec::new().into(),
+            TIMEOUT,
+        )
+        .await;
+        if !answer.is_some_and(|answer| answer.status == 200 && answer.body[..] == VALUE) {
+            return false;
+        }
+    }
+    true
 }
 
 /// The first segment's path and content, and up to where it was written.
