@@ -510,8 +510,8 @@ where
     }
 
     fn next_sign(&self) -> Instant {
-        let patience = self.limits.unresponsive.min(self.limits.silence);
-        let soon = self.spoke + MAX_SIGN_INTERVAL.min(patience / 3);
+        let timeout = self.limits.unresponsive.min(self.limits.silence);
+        let soon = self.spoke + MAX_SIGN_INTERVAL.min(timeout / 3);
 
         // The first frame after a request is the client's measure of the round trip.
         let is_idle = self.waits == self.in_flight.len()
@@ -521,7 +521,7 @@ where
             return soon;
         }
 
-        let latest = (self.spoke + MAX_IDLE_SIGN_INTERVAL.min(patience / 2)).as_nanos();
+        let latest = (self.spoke + MAX_IDLE_SIGN_INTERVAL.min(timeout / 2)).as_nanos();
         Instant::from_nanos(latest - latest % IDLE_SIGN_TICK_NANOS).max(soon)
     }
 

@@ -190,6 +190,7 @@ async fn serve(
     }
     let ports = Arc::new(ports);
 
+    // The director empties it at every tick, and simulated time cannot pass a tick, so it holds one tick's exchanges.
     let (exchanges, finished) = unbounded_channel();
     let broken_port = Arc::new(OnceLock::new());
     let (its_ports, its_broken_port) = (ports.clone(), broken_port.clone());

@@ -13,6 +13,7 @@ use std::io::{self, PipeReader, Read, Write};
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::process::{Child, Command, ExitCode, Stdio};
 use std::sync::Arc;
+use std::time::Duration;
 
 /// The hidden command of the simulator that runs [`supervise`].
 pub(crate) const SUPERVISE: &str = "supervise";
@@ -23,6 +24,9 @@ pub(super) const SIGNALLED: i32 = 128;
 const MAX_LINE_BYTES: usize = 4_096;
 /// The size of a pipe.
 const READ_BYTES: usize = 64 << 10;
+/// A process of another user, or one that waits for a hung disk, does not end at SIGKILL.
+const KILL_TIMEOUT: Duration = Duration::from_secs(10);
+const KILL_POLL: Duration = Duration::from_millis(1);
 
 #[derive(Debug, Clone, Copy)]
 pub(super) enum SupervisorOrder {
@@ -172,9 +176,23 @@ impl Supervised {
         }
     }
 
-    /// Blocks until all processes are gone.
+    /// Blocks until all processes are gone, or for [`KILL_TIMEOUT`].
+    #[expect(clippy::disallowed_methods, reason = "it waits for real processes")]
     pub fn kill(&mut self) {
         self.supervisor.stdin = None;
+
+        // The clocks of this thread are simulated, so the pauses are counted instead.
+        for _ in 0..KILL_TIMEOUT.as_millis() / KILL_POLL.as_millis() {
+            if !matches!(self.supervisor.try_wait(), Ok(None)) {
+                return;
+            }
+            std::thread::sleep(KILL_POLL);
+        }
+
+        eprintln!(
+            "warning: a process of the command has survived SIGKILL for {KILL_TIMEOUT:?}, and is left behind"
+        );
+        let _ = self.supervisor.kill();
         let _ = self.supervisor.wait();
     }
 
