@@ -126,6 +126,9 @@ pub enum DefaultsProfile {
     Files,
 }
 
+/// How a message of [`Sources::skipped`] begins if names or subdirectories are the reason.
+pub(crate) const UNREAD_FILES: &str = "not read in";
+
 /// All sources of an agent's configuration.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Sources {

@@ -61,6 +61,7 @@ pub use host::{Host, HostAddress};
 pub use identity::{IdentityMode, IdentitySettings, IntroAuthorizer, check_sans};
 pub use join::{CloudProvider, CloudQuery, JoinEntry};
 pub use keys::key_reference;
+pub(crate) use load::UNREAD_FILES;
 pub use load::{ConfigSource, DefaultsProfile, SourceFormat, Sources, load};
 pub use log::{LogFileSettings, LogOutputSettings, SyslogSettings};
 pub use nearest::nearest;

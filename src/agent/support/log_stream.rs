@@ -3,8 +3,11 @@
 //! Each reader has a bounded queue. When it is full, lines are dropped and counted, and the count is reported before
 //! the next line. So logging never waits for a reader.
 
+use super::recent_warnings::RecentWarnings;
 use crate::api::metrics::Metric;
 use crate::api::monitor::{Level, LogLine, Monitor};
+use crate::logic::explain::LoggedProblem;
+use crate::model::Timestamp;
 use bytes::Bytes;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
@@ -43,6 +46,7 @@ struct SharedLogStream {
     readers: Mutex<Readers>,
     /// Held while the readers' level is updated, so that the last update wins.
     telling: Mutex<()>,
+    warnings: Mutex<RecentWarnings>,
 }
 
 #[derive(Default)]
@@ -95,6 +99,23 @@ impl LogStream {
             Metric::total("agent.log.dropped", count.load(Ordering::Relaxed))
                 .labelled("output", *output)
         })
+    }
+
+    /// The number of lines that the audit log has lost.
+    pub(crate) fn dropped_audit_lines(&self) -> u64 {
+        let outputs = self.0.dropped.get().into_iter().flatten();
+        let audit = outputs.filter(|(output, _)| *output == "audit");
+        audit.map(|(_, count)| count.load(Ordering::Relaxed)).sum()
+    }
+
+    /// Keeps a warning or an error for [`problems`](LogStream::problems).
+    pub(crate) fn remember(&self, callsite: &'static str, line: &LogLine) {
+        self.0.warnings().record(callsite, line);
+    }
+
+    /// The recent errors and repeated warnings, the newest first.
+    pub(crate) fn problems(&self, now: Timestamp) -> Vec<LoggedProblem> {
+        self.0.warnings().problems(now)
     }
 
     /// Sets the level of the agent's own log. It has no effect without a writer.
@@ -166,6 +187,10 @@ impl SharedLogStream {
         self.readers
             .lock()
             .expect("nothing panics while it holds the readers")
+    }
+
+    fn warnings(&self) -> MutexGuard<'_, RecentWarnings> {
+        self.warnings.lock().expect("no panic while held")
     }
 
     fn notify_writer(&self) {

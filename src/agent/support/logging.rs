@@ -26,8 +26,8 @@ pub(crate) fn install(
 ) -> LogStream {
     let journal = LogStream::new();
     let (own, own_filter) = reload::Layer::new(filter(filter_of(configured_level(config))));
-    // Without readers this filter passes nothing, so the stream costs nothing.
-    let (readers, readers_filter) = reload::Layer::new(Targets::new());
+    // Without readers this filter passes only warnings and errors, which the stream keeps for diagnostics.
+    let (readers, readers_filter) = reload::Layer::new(filter(LevelFilter::WARN));
     // Reporting an error on a closed stderr would panic, and the agent must outlive its log's reader.
     let lines = tracing_subscriber::fmt::layer()
         .with_writer(outputs)
@@ -46,7 +46,8 @@ pub(crate) fn install(
     journal.write_by(Box::new(Filters {
         own: move |level| drop(own_filter.reload(filter(level))),
         readers: move |level: Option<LevelFilter>| {
-            drop(readers_filter.reload(level.map_or_else(Targets::new, filter)))
+            let level = level.unwrap_or(LevelFilter::OFF).max(LevelFilter::WARN);
+            drop(readers_filter.reload(filter(level)));
         },
     }));
     journal
@@ -237,6 +238,9 @@ impl<S: Subscriber> Layer<S> for LogStreamLayer {
             message: output.message,
             fields: output.fields,
         };
+        if level <= Level::Warn {
+            self.0.remember(metadata.name(), &line);
+        }
         self.0.write(&line);
     }
 }

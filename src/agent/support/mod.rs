@@ -13,6 +13,7 @@ pub(crate) mod lifecycle;
 pub(crate) mod log_stream;
 pub(crate) mod logging;
 pub(crate) mod meters;
+mod recent_warnings;
 pub(crate) mod response_error;
 pub(crate) mod shared_work;
 pub(crate) mod start_error;

@@ -1,7 +1,7 @@
 //! Reads the configuration files and fragments named on the command line, in order.
 
 use super::super::args::{Args, FlagSpec, switch, value};
-use crate::config::{ConfigSource, DefaultsProfile, Flag, SourceFormat, Sources};
+use crate::config::{ConfigSource, DefaultsProfile, Flag, SourceFormat, Sources, UNREAD_FILES};
 use crate::model::decode_text;
 use std::ffi::OsString;
 use std::fs;
@@ -171,7 +171,7 @@ fn read_path(
     ] {
         if !names.is_empty() {
             sources.skipped.push(format!(
-                "not read in {}: {}: {why}",
+                "{UNREAD_FILES} {}: {}: {why}",
                 path.display(),
                 names.join(", ")
             ));

@@ -85,10 +85,13 @@ impl Inquiry {
                     .advise("Run 3 or 5 servers."),
                 false => self
                     .add(Severity::Critical, "no-tolerance", summary)
-                    .advise("Restore the missing servers before you restart any other."),
+                    .advise(
+                        "Repair the servers that are down or lag before you restart any other.",
+                    ),
             };
         }
         self.judge_incidents(servers, agents);
+        self.judge_datacenters(servers);
         self.judge_budget(servers);
         self.judge_identities(servers);
         self.judge_backups(servers);
@@ -162,7 +165,14 @@ impl Inquiry {
             (status.active_level, server.leader() == Some(server.id))
         });
         let Some((_, status)) = best else { return };
-        if status.finalized {
+        // Servers that have never formed a cluster have no format level yet.
+        let has_formed = |server: &ServerEvidence| {
+            server
+                .opinion
+                .as_ref()
+                .is_ok_and(|it| !it.voters.is_empty())
+        };
+        if status.finalized || !servers.iter().any(has_formed) {
             return;
         }
 
@@ -191,6 +201,7 @@ impl Inquiry {
         self.judge_reach(agents);
         self.judge_own_faults(agents);
         self.judge_crashes(agents);
+        self.note_logged_problems(agents);
 
         let is_operator = self.rights.allows(Resource::Operator.read(), "");
         if is_operator {
@@ -396,6 +407,27 @@ impl Inquiry {
             );
             self.add(Severity::Warning, "rotation-pending", summary)
                 .advise("Start those agents, or remove them with 'muster force-leave'.");
+        }
+    }
+
+    fn judge_datacenters(&mut self, servers: &[ServerEvidence]) {
+        let mut lost: BTreeMap<&str, (Vec<&str>, &str)> = BTreeMap::new();
+        for server in servers {
+            for (datacenter, why) in server.vitals.iter().flat_map(|it| &it.lost_datacenters) {
+                let (names, _) = lost.entry(datacenter).or_insert((Vec::new(), why));
+                names.push(&server.name);
+            }
+        }
+
+        for (datacenter, (names, why)) in lost {
+            let summary = format!(
+                "Requests from {} to datacenter {datacenter} fail{}.",
+                listed(names),
+                excerpt(why)
+            );
+            self.add(Severity::Warning, "datacenter-unreachable", summary).advise(
+                "Check that its servers run, their RPC port (8300 by default) and the TLS settings. If it is gone for good, remove them with 'muster force-leave -wan -prune'.",
+            );
         }
     }
 

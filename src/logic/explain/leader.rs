@@ -3,6 +3,7 @@
 use super::words::{argument, counted, listed, rfc3339, since, span};
 use super::{Inquiry, ServerVitals};
 use crate::api::explain::{ServerSummary, Severity};
+use crate::gossip::MemberStatus;
 use crate::model::{Index, NodeId, majority};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -300,9 +301,37 @@ impl Inquiry {
                 "Ask again in a few seconds. If it lasts, check the links between the servers and their disks.",
             ),
         };
+        let verdict = match code {
+            "not-bootstrapped" => verdict + &self.who_has_joined(servers),
+            _ => verdict,
+        };
         self.add(Severity::Critical, code, verdict.clone())
             .advise(next_step);
         self.conclude(Severity::Critical, verdict);
+
+        if servers.len() <= 1 || code == "no-servers" {
+            self.quote_own_log();
+        }
+    }
+
+    /// The missing server is often among the members, but without `server = true`.
+    fn who_has_joined(&self, servers: &[ServerEvidence]) -> String {
+        let alive = self
+            .members
+            .values()
+            .filter(|it| it.status == MemberStatus::Alive);
+        let (joined, clients): (Vec<_>, Vec<_>) = alive
+            .map(|member| member.name().as_str())
+            .partition(|name| servers.iter().any(|server| server.name == *name));
+
+        let mut text = String::new();
+        if !joined.is_empty() {
+            text += &format!(" Joined as servers: {}.", listed(joined));
+        }
+        if !clients.is_empty() {
+            text += &format!(" Joined without server = true: {}.", listed(clients));
+        }
+        text
     }
 
     fn judge_server(
@@ -343,13 +372,29 @@ impl Inquiry {
             } else {
                 "It has failed in gossip too"
             };
+            let advice = if why.contains("certificate") || why.contains("tls:") {
+                "It runs, but the TLS handshake fails. Check the certificates, the CA and the clocks on both sides.".to_owned()
+            } else if why.contains("silent") {
+                format!(
+                    "Check whether its process or host is frozen, or a firewall drops its packets. If it is gone for good, run 'muster force-leave {}'.",
+                    argument(name)
+                )
+            } else {
+                format!(
+                    "Start it, or check its RPC port. If it is gone for good, run 'muster force-leave {}'.",
+                    argument(name)
+                )
+            };
             self.add(
                 Severity::Warning,
                 "server-unreachable",
-                format!("Server {name} at {} is unreachable ({why}). {gossip}.", server.address),
+                format!(
+                    "Server {name} at {} is unreachable ({why}). {gossip}.",
+                    server.address
+                ),
             )
             .about(name, "")
-            .advise(format!("Start it, or check its RPC port. If it is gone for good, run 'muster force-leave {}'.", argument(name)));
+            .advise(advice);
         } else if leader
             .and_then(|leader| leader.vitals.as_ref())
             .is_some_and(|vitals| vitals.too_old.contains(name))
@@ -388,13 +433,26 @@ impl Inquiry {
                 ""
             });
         } else if let Some(behind) = vitals.behind.filter(|behind| *behind > MAX_BEHIND) {
-            self.add(
-                Severity::Warning,
-                "server-lagging",
-                format!("Server {name} lags {} behind the leader.", span(behind)),
-            )
-            .about(name, "")
-            .advise("Check its disk, its CPU and its link to the leader.");
+            let has_fast_disk = vitals
+                .fsync
+                .max(vitals.pending_fsync)
+                .is_some_and(|it| it < SLOW_DISK);
+            let (cause, advice) = if has_fast_disk {
+                (
+                    ", although its disk is fast",
+                    "Check the bandwidth of its link to the leader, and its CPU.",
+                )
+            } else {
+                ("", "Check its disk, its CPU and its link to the leader.")
+            };
+
+            let summary = format!(
+                "Server {name} lags {} behind the leader{cause}.",
+                span(behind)
+            );
+            self.add(Severity::Warning, "server-lagging", summary)
+                .about(name, "")
+                .advise(advice);
         }
         if vitals.lacks_space {
             self.add(

@@ -6,8 +6,9 @@ use crate::acl::Resource;
 use crate::api::explain::Severity;
 use crate::model::{SessionId, Timestamp};
 use crate::state::kv::{Change, Entry};
-use crate::state::sessions::Session;
+use crate::state::sessions::{Session, SessionSpec};
 use std::sync::Arc;
+use std::time::Duration;
 
 #[derive(Default)]
 pub(crate) struct LockEvidence {
@@ -124,32 +125,14 @@ impl Inquiry {
             "sessions on other nodes are not described",
         );
         if let Some(Session { spec, .. }) = session.map(|session| &**session) {
-            let left = evidence
-                .timers
-                .and_then(|timers| timers.left)
-                .map(|left| format!(", in {} unless renewed", span(left)));
-            let ttl = spec.ttl.as_ref().map(|ttl| {
-                format!(
-                    "when its TTL of {} expires{}",
-                    ttl.text,
-                    left.unwrap_or_default()
-                )
-            });
-            let checks = Some(spec.checks())
-                .filter(|checks| !checks.is_empty())
-                .map(|checks| format!("when a check fails ({})", listed(checks)));
-            let finding = match ttl
-                .into_iter()
-                .chain(checks)
-                .collect::<Vec<_>>()
-                .join(", or ")
-            {
-                ends if ends.is_empty() => self.add(
+            let left = evidence.timers.and_then(|timers| timers.left);
+            let finding = match ending(spec, left) {
+                None => self.add(
                     Severity::Warning,
                     "endless-session",
                     "The session has no TTL and no check, so it outlives its program.".to_owned(),
                 ),
-                ends => self.add(
+                Some(ends) => self.add(
                     Severity::Ok,
                     "lock-held",
                     format!(
@@ -175,12 +158,14 @@ impl Inquiry {
             .filter(|session| holders.contains(&session.id))
             .collect();
         for session in &alive {
-            self.add(
-                Severity::Ok,
-                "lock-held",
-                format!("One slot is held by {}.", described(session)),
-            )
-            .about(session.spec.node.as_str(), "");
+            let ends =
+                ending(&session.spec, None).unwrap_or("only when it is destroyed".to_owned());
+            let summary = format!(
+                "One slot is held by {}, which ends {ends}.",
+                described(session)
+            );
+            self.add(Severity::Ok, "lock-held", summary)
+                .about(session.spec.node.as_str(), "");
         }
         // The key lists a dead holder until the next contender removes it.
         let held = match self.hint_at_hidden(
@@ -190,14 +175,42 @@ impl Inquiry {
             true => format!("at most {}", holders.len()),
             false => alive.len().to_string(),
         };
+        let wait = if alive.len() as u64 >= limit {
+            " Others wait until a holder releases its slot, or its session ends."
+        } else {
+            ""
+        };
         self.conclude(
             Severity::Ok,
             format!(
-                "{} is a semaphore, with {held} of {} held.",
+                "{} is a semaphore, with {held} of {} held.{wait}",
                 evidence.key,
                 counted(limit as usize, "slot")
             ),
         );
+    }
+}
+
+/// When a session ends by itself. `left` is the rest of its TTL.
+fn ending(spec: &SessionSpec, left: Option<Duration>) -> Option<String> {
+    let left = left.map(|left| format!(", in {} unless renewed", span(left)));
+    let ttl = spec.ttl.as_ref().map(|ttl| {
+        format!(
+            "when its TTL of {} expires{}",
+            ttl.text,
+            left.unwrap_or_default()
+        )
+    });
+    let checks = Some(spec.checks())
+        .filter(|checks| !checks.is_empty())
+        .map(|checks| format!("when a check fails ({})", listed(checks)));
+
+    match (ttl, checks) {
+        (Some(ttl), Some(checks)) => Some(format!("{ttl}, or {checks}")),
+        (None, Some(checks)) => Some(format!(
+            "{checks}. It has no TTL, so the exit of its program may not end it"
+        )),
+        (ttl, None) => ttl,
     }
 }
 

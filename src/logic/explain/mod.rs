@@ -11,8 +11,10 @@ mod incidents;
 mod leader;
 mod limits;
 mod lock;
+mod log;
 mod node;
 mod own_faults;
+mod ports;
 mod reach;
 mod service;
 mod timeline;
@@ -23,7 +25,9 @@ pub(crate) use dns::DnsTarget;
 pub(crate) use leader::{RaftOpinion, SLOW_LINK, ServerEvidence};
 pub(crate) use limits::{FleetLimit, LimitUse};
 pub(crate) use lock::{LockEvidence, semaphore_of};
+pub(crate) use log::LoggedProblem;
 pub(crate) use own_faults::OwnFault;
+pub(crate) use ports::{DialFailure, DialFailures, instance_address};
 pub(crate) use reach::{DialledAgent, DnsProbe};
 pub(crate) use service::ServiceEvidence;
 pub(crate) use timeline::{FLAP_WINDOW, JournalExcerpt, JournalRequest, MEMORY};
@@ -46,7 +50,7 @@ use std::time::Duration;
 const MAX_FINDINGS: usize = 100;
 
 /// The findings that users feel now, the worst first. All others are risks.
-const OUTAGES: [&str; 17] = [
+const OUTAGES: [&str; 18] = [
     "no-servers",
     "not-bootstrapped",
     "no-quorum",
@@ -55,6 +59,7 @@ const OUTAGES: [&str; 17] = [
     "split-cluster",
     "service-down",
     "dns-failing",
+    "datacenter-unreachable",
     "rpc-unreachable",
     "large-packets-dropped",
     "limit-reached",
@@ -86,6 +91,10 @@ pub(crate) struct Inquiry {
     pub join_error: Option<(String, bool)>,
     /// Whether this agent's configuration names no agent to join.
     pub lacks_join_addresses: bool,
+    /// This agent's node name.
+    pub own_node: String,
+    /// The problems in this agent's log, if the token may read it.
+    pub own_log: Vec<LoggedProblem>,
     pub dialled: Vec<DialledAgent>,
     /// Whether no other agent has answered this one over UDP, although several were asked.
     pub hears_no_udp: bool,
@@ -117,6 +126,8 @@ impl Inquiry {
             journal: None,
             join_error: None,
             lacks_join_addresses: false,
+            own_node: String::new(),
+            own_log: Vec::new(),
             dialled: Vec::new(),
             hears_no_udp: false,
             aliases: BTreeSet::new(),
@@ -147,7 +158,9 @@ impl Inquiry {
             "no-evidence",
             "No server of its datacenter answered.".to_owned(),
         )
-        .advise("Run 'muster explain leader' at an agent of that datacenter.");
+        .advise(
+            "Run 'muster doctor' here, and 'muster explain leader' at an agent of that datacenter.",
+        );
         self.conclude(
             Severity::Unknown,
             format!("The state of {name} is unknown."),

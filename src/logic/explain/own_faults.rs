@@ -27,10 +27,18 @@ pub(crate) enum OwnFault {
     /// Its DNS port responds with an error to a query in its domain.
     DnsError,
     Recursors,
+    /// They fail, and one of them is the DNS port of a member.
+    RecursorLoop,
     /// It cannot create a file in its data directory.
     ReadOnlyDisk,
     /// Its last reload has failed.
     Reload,
+    /// Its configuration directory has files that are not read.
+    UnreadFiles,
+    /// A reload has found changes that need a restart.
+    RestartPending,
+    /// Its audit log has dropped lines.
+    AuditDrops,
     /// Its last join of `retry_join_wan` has failed.
     WanJoin,
     /// It leads a secondary datacenter, and its last attempt to replicate ACLs has failed.
@@ -39,6 +47,16 @@ pub(crate) enum OwnFault {
     NoRpc(SocketAddr),
     /// Small RPCs do, and large ones do not.
     NoLargeRpc(SocketAddr),
+}
+
+impl OwnFault {
+    fn severity(self) -> Severity {
+        match self {
+            // Both may be intended.
+            OwnFault::UnreadFiles | OwnFault::RestartPending => Severity::Ok,
+            _ => Severity::Warning,
+        }
+    }
 }
 
 impl Inquiry {
@@ -67,7 +85,7 @@ impl Inquiry {
             let Some((code, summary, advice)) = self.describe_fault(fault, &listed(&nodes)) else {
                 continue;
             };
-            let finding = self.add(Severity::Warning, code, summary).advise(advice);
+            let finding = self.add(fault.severity(), code, summary).advise(advice);
             if let [node] = nodes[..] {
                 finding.about(node, "");
             }
@@ -112,7 +130,9 @@ impl Inquiry {
                 format!("A DNS query to {nodes} gets SERVFAIL."),
                 "Run 'muster explain leader' there, and read that agent's log.",
             ),
-            OwnFault::Recursors if !self.rights.allows(Resource::Operator.read(), "") => {
+            OwnFault::Recursors | OwnFault::RecursorLoop
+                if !self.rights.allows(Resource::Operator.read(), "") =>
+            {
                 return None;
             }
             OwnFault::Recursors => (
@@ -121,6 +141,32 @@ impl Inquiry {
                     "No recursor of {nodes} answers, so names outside the domain do not resolve there."
                 ),
                 CHECK_RECURSORS,
+            ),
+            OwnFault::RecursorLoop => (
+                "recursors-failing",
+                format!(
+                    "No recursor of {nodes} answers, and one is the DNS port of an agent: queries may go round in a loop."
+                ),
+                "Set recursors to resolvers that do not forward to an agent.",
+            ),
+            OwnFault::UnreadFiles => (
+                "unread-files",
+                format!(
+                    "The configuration directory on {nodes} has files that are not read: only *.json and *.hcl are, and no subdirectory."
+                ),
+                "Run 'muster validate DIRECTORY' there to see their names.",
+            ),
+            OwnFault::RestartPending => (
+                "restart-pending",
+                format!("The configuration on {nodes} has changes that a reload does not apply."),
+                "Run 'muster reload' there to see the keys, and restart the agent.",
+            ),
+            OwnFault::AuditDrops => (
+                "audit-dropping",
+                format!(
+                    "The audit log on {nodes} has dropped lines: its file cannot be written, or not fast enough."
+                ),
+                "Check the space and the permissions at the sink's path. The agent's log has the error.",
             ),
             OwnFault::ReadOnlyDisk => (
                 "disk-unwritable",

@@ -243,10 +243,15 @@ impl Inquiry {
             self.add(Severity::Warning, "gossip-udp-blocked", summary)
                 .advise("Open the gossip port for UDP in both directions. Ask at a third agent to see which side it is.");
         } else {
+            let doubt = if self.members.len() == 2 {
+                " No third agent can confirm that, so this agent's own firewall or advertise_addr may be the cause."
+            } else {
+                ""
+            };
             for DialledAgent { node, address, .. } in over_tcp {
                 let summary = format!(
                     "The agent on {node} accepts TCP at {address}, but does not answer over UDP: that port is blocked \
-                     for UDP, or the process is stalled."
+                     for UDP, or the process is stalled.{doubt}"
                 );
                 self.add(Severity::Warning, "gossip-udp-blocked", summary)
                     .about(node, "")

@@ -2,7 +2,7 @@
 
 use super::reach::address_fault;
 use super::words::{argument, counted, excerpt, listed, suggestion};
-use super::{Inquiry, UnsyncedRow};
+use super::{AgentEvidence, DialFailures, Inquiry, UnsyncedRow};
 use crate::acl::{Resource, Rights};
 use crate::api::explain::{Finding, Severity};
 use crate::gossip::MemberStatus;
@@ -28,6 +28,9 @@ pub(crate) struct ServiceEvidence {
     pub instances: Vec<Instance>,
     pub histories: Vec<CheckHistory>,
     pub unsynced: Vec<UnsyncedRow>,
+    /// The agents whose configuration may not be in effect.
+    pub misconfigured: Vec<AgentEvidence>,
+    pub dial_failures: DialFailures,
     /// The names of all services, if this one has no instance.
     pub others: Vec<Arc<str>>,
     /// The rights of the agent's DNS token.
@@ -91,8 +94,10 @@ impl Inquiry {
         }
         let is_limited =
             self.hint_at_hidden(Resource::Node, "instances on other nodes are not counted");
+        let mut closed = 0;
         for instance in &served {
             self.judge_address(instance);
+            closed += usize::from(self.judge_port(instance, &evidence.dial_failures));
         }
         self.note_missing_ports(&served);
 
@@ -111,6 +116,7 @@ impl Inquiry {
             return served;
         }
         if total == 0 {
+            self.judge_own_faults(&evidence.misconfigured);
             self.add(Severity::Critical, "not-registered", format!("The catalog shows no instance of {name}."))
                 .advise("Check the name and the datacenter, or register it with 'muster services register'. If a file defines it, run 'muster validate' on that agent's configuration.");
             let state = if is_limited {
@@ -137,10 +143,17 @@ impl Inquiry {
         } else {
             format!(" with the tag {}", listed(&evidence.tags))
         };
+        let doubt = match closed {
+            0 => String::new(),
+            _ => format!(
+                " This agent cannot connect to {}.",
+                counted(closed, "served instance")
+            ),
+        };
         self.conclude(
             status,
             format!(
-                "{name} has {}, {count} served{tagged}.",
+                "{name} has {}, {count} served{tagged}.{doubt}",
                 counted(total, "instance")
             ),
         );

@@ -44,12 +44,19 @@ pub(crate) struct AgentVitals {
     /// Those that are near, or have caused refusals.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub limits: Vec<super::LimitUse>,
+    /// The number of [`LoggedProblem`](super::LoggedProblem)s.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub logged_problems: usize,
     /// Whether its self-test is still running.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_testing: bool,
     /// What its self-test has found.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub faults: Vec<super::OwnFault>,
+}
+
+fn is_zero(count: &usize) -> bool {
+    *count == 0
 }
 
 /// A registration that differs from its row in the catalog.
@@ -176,6 +183,8 @@ pub(crate) struct ServerVitals {
     pub links: BTreeMap<String, Result<Duration, String>>,
     /// What to do about a round trip beyond the supported one.
     pub link_advice: Option<String>,
+    /// The other datacenters that it cannot send requests to, each with the reason.
+    pub lost_datacenters: BTreeMap<String, String>,
     pub load: LoadCounters,
     pub incidents: Vec<IncidentReport>,
     pub identity: Option<IdentityVitals>,

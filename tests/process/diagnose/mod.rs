@@ -4,6 +4,7 @@ mod bench;
 mod hosts;
 mod memory;
 mod permissions;
+mod probes;
 mod servers;
 mod services;
 mod terminal;
@@ -62,9 +63,10 @@ impl Agent {
         })
     }
 
-    /// Registers the instance `NAME-SUFFIX` with the tag `blue`.
+    /// Registers the instance `NAME-SUFFIX` with the tag `blue`. The gossip port stands in for the program's.
     fn runs(&self, id: &str, check: &Value) {
-        let service = json!({"ID": id, "Name": id.split('-').next(), "Port": 80, "Tags": ["blue"], "Check": check});
+        let port = &self.must("", "GET /v1/agent/self", &Value::Null)["Member"]["Port"];
+        let service = json!({"ID": id, "Name": id.split('-').next(), "Port": port, "Tags": ["blue"], "Check": check});
         self.must("", "PUT /v1/agent/service/register", &service);
     }
 

@@ -31,9 +31,9 @@ const RECENT_START: Duration = Duration::from_secs(60);
 
 /// A self-test dials every server and queries the recursors, so only so many agents are asked for one at once.
 pub(super) const MAX_SELF_TESTS: usize = 256;
-/// The pause before the results are first collected. It doubles up to the longest.
-const FIRST_PAUSE: Duration = Duration::from_millis(50);
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+/// The pause before the results are first collected. It doubles up to the maximum.
+const INITIAL_BACKOFF: Duration = Duration::from_millis(50);
+const MAX_BACKOFF: Duration = Duration::from_secs(1);
 /// Longer than a self-test in which everything times out.
 const SELF_TEST_TIMEOUT: Duration = Duration::from_secs(12);
 
@@ -131,7 +131,7 @@ impl<R: Runtime> Agent<R> {
         let began = R::now();
         let dial_time = self.config().raft.max_round_trip() * DIAL_ROUND_TRIPS;
         let mut is_dialling = true;
-        let mut pause = FIRST_PAUSE;
+        let mut pause = INITIAL_BACKOFF;
 
         while R::now().since(began) < SELF_TEST_TIMEOUT {
             let pending = responses.nodes_where(|it| it.is_testing || it.lacks_rpc && is_dialling);
@@ -140,7 +140,7 @@ impl<R: Runtime> Agent<R> {
             }
 
             sleep::<R>(pause).await;
-            pause = LONGEST_PAUSE.min(pause * 2);
+            pause = MAX_BACKOFF.min(pause * 2);
             is_dialling = R::now().since(began) < dial_time;
             self.ask_agents(&query, pending, responses).await;
         }
@@ -260,7 +260,10 @@ impl<R: Runtime> Agent<R> {
             return QuestionReply::Nothing;
         }
         let mut vitals = if query.service.is_some() {
-            AgentVitals::default()
+            AgentVitals {
+                faults: self.configuration_faults(),
+                ..AgentVitals::default()
+            }
         } else {
             self.host_vitals()
         };
@@ -347,6 +350,7 @@ impl<R: Runtime> Agent<R> {
             uptime: (uptime < RECENT_START).then_some(uptime.as_secs()),
             crashes: Some(self.0.crashes.count_within(FLAP_WINDOW)).filter(|count| *count > 0),
             limits: self.alarming_limits(),
+            logged_problems: self.0.hooks.log.problems(R::wall()).len(),
             lacks_rpc: self.lacks_rpc(),
             refutations: self.lan().stats().refutations,
             expiry: [tls.expires(), tls.ca_expires()],

@@ -17,8 +17,8 @@ use crate::agent::wire::RequestError;
 use crate::api::ApiError;
 use crate::api::explain::{Diagnosis, ExplainRequest, ExplainSubject, Severity};
 use crate::logic::explain::{
-    AgentEvidence, FLAP_WINDOW, Inquiry, JournalRequest, MEMORY, ServiceEvidence, listed,
-    suggestion,
+    AgentEvidence, DialFailures, FLAP_WINDOW, Inquiry, JournalRequest, MEMORY, ServiceEvidence,
+    listed, suggestion,
 };
 use crate::logic::query::{Query, ReadMode, ReadOptions, RowFilter, Rows};
 use crate::model::Requester;
@@ -133,6 +133,10 @@ impl<R: Runtime> Agent<R> {
             .is_ok();
         collector.inquiry.join_error = self.last_join_error().map(|error| (error, reads_log));
         collector.inquiry.lacks_join_addresses = self.lacks_join_addresses();
+        collector.inquiry.own_node = self.config().node_name.to_string();
+        if reads_log {
+            collector.inquiry.own_log = self.0.hooks.log.problems(R::wall());
+        }
 
         let conclude = match subject {
             ExplainSubject::Service { name, tags } => collector.service(name, tags).boxed(),
@@ -341,6 +345,8 @@ impl<R: Runtime> Collector<'_, R> {
         agents
             .iter()
             .for_each(|agent| self.inquiry.note_truncation(agent));
+        let misconfigured = agents.iter().filter(|it| !it.vitals.faults.is_empty());
+        let misconfigured = Vec::from_iter(misconfigured.cloned());
         let mut unsynced: Vec<_> = agents
             .into_iter()
             .flat_map(|agent| agent.vitals.unsynced)
@@ -360,6 +366,7 @@ impl<R: Runtime> Collector<'_, R> {
         let Rows::Instances(instances) = self.read("the catalog", query).await? else {
             return None;
         };
+        let instances = instances.into_vec();
         let more = match instances.is_empty() {
             true => self.read(
                 "the catalog",
@@ -389,10 +396,21 @@ impl<R: Runtime> Collector<'_, R> {
         })
         .await;
 
+        let dial_failures = if self.is_quick {
+            DialFailures::new()
+        } else {
+            self.agent
+                .dial_instances(&self.inquiry, &instances)
+                .boxed()
+                .await
+        };
+
         Some(ServiceEvidence {
+            misconfigured,
+            dial_failures,
             name,
             tags,
-            instances: instances.into_vec(),
+            instances,
             histories,
             unsynced,
             others,

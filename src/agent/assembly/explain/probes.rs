@@ -1,18 +1,22 @@
-//! Evidence that must be probed for: a member's gossip port, and this agent's own DNS.
+//! Evidence that must be probed for: a member's gossip port, an instance's port, and this agent's own DNS.
 
 use crate::agent::assembly::handle::Agent;
 use crate::agent::checks::query_dns;
 use crate::dns::Transport;
-use crate::logic::explain::{AgentEvidence, DialledAgent, DnsProbe, Inquiry};
+use crate::logic::explain::{
+    AgentEvidence, DialFailure, DialFailures, DialledAgent, DnsProbe, Inquiry, instance_address,
+};
+use crate::logic::query::Instance;
 use crate::runtime::{Runtime, timeout};
 use crate::state::nodes::fold;
 use futures_util::future::join_all;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
+use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
 
-/// In a larger pool, only the most suspicious members are dialled.
+/// Of more members, only the most suspicious are dialled, and of more instances the first.
 const MAX_DIALLED: usize = 32;
 /// After a timeout, so many connections at once tell packet loss from a blocked port.
 const REDIALS: usize = 8;
@@ -69,6 +73,41 @@ impl<R: Runtime> Agent<R> {
         });
         let dialled = join_all(Vec::from_iter(dials)).await;
         inquiry.dialled = dialled;
+    }
+
+    /// Dials the healthy instances on the hosts of members. Anyone who registers a service chooses its address, so no
+    /// other host is dialled.
+    pub(super) async fn dial_instances(
+        &self,
+        inquiry: &Inquiry,
+        instances: &[Instance],
+    ) -> DialFailures {
+        let limit = self.config().raft.max_round_trip() * 2;
+        let hosts = BTreeSet::from_iter(inquiry.members.values().map(|member| member.addr().ip()));
+
+        let healthy = instances
+            .iter()
+            .filter(|it| it.checks.iter().all(|check| !check.status().is_critical()));
+        let addresses = healthy
+            .filter_map(instance_address)
+            .filter(|it| hosts.contains(&it.ip()));
+        let addresses = BTreeSet::from_iter(addresses.take(MAX_DIALLED));
+
+        let dials = addresses.into_iter().map(|address| async move {
+            let failure = match timeout::<R, _>(limit, R::tcp_connect(address)).await {
+                Ok(Ok(_)) => return None,
+                Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => {
+                    DialFailure::Refused
+                }
+                Ok(Err(_)) | Err(_) => DialFailure::Unreachable,
+            };
+            Some((address, failure))
+        });
+        join_all(Vec::from_iter(dials))
+            .await
+            .into_iter()
+            .flatten()
+            .collect()
     }
 
     /// Whether this is a client agent without a working connection to any server. It then dials a few, so that the

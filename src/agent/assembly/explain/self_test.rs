@@ -6,6 +6,7 @@
 use super::servers::ServerTopic;
 use crate::agent::assembly::handle::Agent;
 use crate::agent::wire;
+use crate::config::UNREAD_FILES;
 use crate::dns::Transport;
 use crate::logic::explain::{DnsProbe, OwnFault};
 use crate::logic::reconcile::SERVERS;
@@ -29,6 +30,8 @@ const LARGE_RPC_BYTES: usize = 10_000;
 /// A small RPC is sent too if the large one takes longer than this.
 const HEDGE: Duration = Duration::from_millis(300);
 const TOKEN_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long dropped audit lines are reported.
+const AUDIT_DROP_WINDOW: Duration = Duration::from_mins(10);
 
 /// What a query asks of the self-test.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,6 +45,8 @@ pub(super) enum SelfTestStep {
 pub(crate) struct SelfTests {
     last: Mutex<LastSelfTest>,
     started: Notify,
+    /// The number of dropped audit lines, and when a test first saw it.
+    audit_drops: Mutex<(u64, Instant)>,
 }
 
 #[derive(Default)]
@@ -71,9 +76,23 @@ impl SelfTests {
         }
     }
 
+    fn has_recent_audit_drops(&self, now: Instant, total: u64) -> bool {
+        let mut seen = self.audit_drops.lock().expect("no panic while held");
+        if total > seen.0 {
+            *seen = (total, now);
+        }
+        total > 0 && now.since(seen.1) < AUDIT_DROP_WINDOW
+    }
+
     fn last(&self) -> MutexGuard<'_, LastSelfTest> {
         self.last.lock().expect("no panic while held")
     }
+}
+
+fn found<const N: usize>(faults: [(OwnFault, bool); N]) -> impl Iterator<Item = OwnFault> {
+    faults
+        .into_iter()
+        .filter_map(|(fault, is_found)| is_found.then_some(fault))
 }
 
 impl<R: Runtime> Agent<R> {
@@ -100,28 +119,49 @@ impl<R: Runtime> Agent<R> {
         faults.extend(lacks_token.then_some(OwnFault::AgentToken));
         faults.extend(paths.into_iter().flatten());
         faults.extend(self.test_host());
+        faults.extend(self.configuration_faults());
         faults
+    }
+
+    /// Why the configuration in effect may differ from the files.
+    pub(super) fn configuration_faults(&self) -> Vec<OwnFault> {
+        let reloaded = self.0.reloaded.load();
+        let changes = self.config().given.changes(&reloaded.given);
+        let has_unread_files = reloaded
+            .warnings
+            .iter()
+            .any(|it| it.starts_with(UNREAD_FILES));
+
+        Vec::from_iter(found([
+            (
+                OwnFault::Reload,
+                self.0.has_reload_failed.load(Ordering::Relaxed),
+            ),
+            (OwnFault::UnreadFiles, has_unread_files),
+            (OwnFault::RestartPending, !changes.at_restart.is_empty()),
+        ]))
     }
 
     fn test_host(&self) -> impl Iterator<Item = OwnFault> {
         let leading = self.raft().filter(|raft| raft.leadership().is_us());
         let replication = leading.map(|raft| self.router().federation().replication_status(raft));
 
-        let faults = [
+        let audit_drops = self.0.hooks.log.dropped_audit_lines();
+
+        found([
             (OwnFault::ReadOnlyDisk, !self.0.crashes.is_disk_writable()),
             (
-                OwnFault::Reload,
-                self.0.has_reload_failed.load(Ordering::Relaxed),
+                OwnFault::AuditDrops,
+                self.0
+                    .self_tests
+                    .has_recent_audit_drops(R::now(), audit_drops),
             ),
             (OwnFault::WanJoin, self.is_wan_join_failing()),
             (
                 OwnFault::AclReplication,
                 replication.is_some_and(|it| it.last_error_message.is_some()),
             ),
-        ];
-        faults
-            .into_iter()
-            .filter_map(|(fault, is_found)| is_found.then_some(fault))
+        ])
     }
 
     async fn is_unknown(&self, requester: &Requester) -> bool {
@@ -158,6 +198,11 @@ impl<R: Runtime> Agent<R> {
         let is_silent = |probe| matches!(probe, Some(DnsProbe::Silent(_)));
         let fails = |probe: Option<DnsProbe>| probe.is_some_and(|it| it.failure().is_some());
         let lacks_udp = is_silent(udp);
+        let of_recursors = if self.recurses_to_member() {
+            OwnFault::RecursorLoop
+        } else {
+            OwnFault::Recursors
+        };
         let faults = [
             (OwnFault::DnsToken, lacks_token),
             (OwnFault::DnsUdp, lacks_udp),
@@ -166,12 +211,33 @@ impl<R: Runtime> Agent<R> {
                 OwnFault::DnsError,
                 !lacks_udp && !lacks_token && fails(catalog),
             ),
-            (OwnFault::Recursors, !lacks_udp && fails(recursed)),
+            (of_recursors, !lacks_udp && fails(recursed)),
         ];
-        faults
-            .into_iter()
-            .filter_map(|(fault, is_found)| is_found.then_some(fault))
-            .collect()
+        found(faults).collect()
+    }
+
+    /// Members do not announce their DNS port, so this agent's stands in for it.
+    fn recurses_to_member(&self) -> bool {
+        let config = self.0.reloaded.load();
+        let has_dns_port = |recursor: &&SocketAddr| {
+            config
+                .listen
+                .dns
+                .iter()
+                .any(|own| own.port() == recursor.port())
+        };
+
+        config
+            .dns
+            .recursors
+            .iter()
+            .filter(has_dns_port)
+            .any(|recursor| {
+                let members = self.lan().members();
+                members
+                    .iter()
+                    .any(|member| member.addr().ip() == recursor.ip())
+            })
     }
 
     /// Only a client agent reports a server that it does not reach at all. Servers measure their links anyway.

@@ -10,6 +10,7 @@ use crate::logic::explain::{
     Inquiry, JournalRequest, LockTimers, RaftOpinion, SLOW_LINK, ServerEvidence, ServerVitals,
     release_of,
 };
+use crate::logic::federation::NoRoute;
 use crate::model::{NodeId, Requester, Secret};
 use crate::raft::Raft;
 use crate::rpc::{CallError, Method};
@@ -20,6 +21,7 @@ use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -466,6 +468,7 @@ impl<R: Runtime> Agent<R> {
                 .extend((server.format < format).then(|| server.name.to_string()));
         }
         ServerVitals {
+            lost_datacenters: self.lost_datacenters(),
             load: self.load_counters(metrics),
             pending_fsync: raft.pending_fsync(),
             lacks_space: raft.space() == crate::raft::DiskSpace::Short,
@@ -476,6 +479,20 @@ impl<R: Runtime> Agent<R> {
             backup: self.0.backup.as_ref().map(|backup| backup.vitals()),
             ..vitals
         }
+    }
+
+    fn lost_datacenters(&self) -> BTreeMap<String, String> {
+        let routes = self.router().federation().links().routes();
+
+        let lost = routes.nearest_first().into_iter().filter_map(|known| {
+            let why = match routes.choose(R::now(), &known.name, |_| true).err()? {
+                NoRoute::Down(_, why) => why,
+                NoRoute::TwoClusters => "two clusters have that name".to_owned(),
+                NoRoute::Unknown | NoRoute::AllTried => return None,
+            };
+            Some((known.name, why))
+        });
+        lost.collect()
     }
 
     async fn round_trip_to(&self, to: SocketAddr) -> Result<Duration, String> {

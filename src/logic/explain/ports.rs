@@ -1,0 +1,101 @@
+//! Whether a served instance accepts connections where clients are sent. Its checks may test something else.
+
+use super::Inquiry;
+use crate::api::explain::Severity;
+use crate::logic::query::Instance;
+use crate::state::checks::Check;
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+/// The addresses of instances to which this agent could not connect.
+pub(crate) type DialFailures = BTreeMap<SocketAddr, DialFailure>;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum DialFailure {
+    Refused,
+    /// A timeout, or no route.
+    Unreachable,
+}
+
+/// Where clients connect, if that is an IP address with a port.
+pub(crate) fn instance_address(instance: &Instance) -> Option<SocketAddr> {
+    let own = Some(instance.service.address()).filter(|it| !it.is_empty());
+    let ip = own.unwrap_or(&instance.node.spec.address).parse().ok()?;
+    let port = u16::try_from(instance.service.port()).ok()?;
+    (port != 0).then_some(SocketAddr::new(ip, port))
+}
+
+/// The checks of the instance that make a TCP connection.
+fn tcp_checks(instance: &Instance) -> impl Iterator<Item = &Arc<Check>> {
+    let own = instance
+        .checks
+        .iter()
+        .filter(|it| !it.service_id().is_empty());
+    own.filter(|check| matches!(check.kind(), "http" | "tcp" | "grpc" | "h2ping"))
+}
+
+impl Inquiry {
+    /// Returns whether a connection to it has failed.
+    pub(super) fn judge_port(&mut self, instance: &Instance, failures: &DialFailures) -> bool {
+        let Some(address) = instance_address(instance) else {
+            return false;
+        };
+        let id = instance.service.id();
+        let has_tcp_check = tcp_checks(instance).next().is_some();
+
+        // Without such a check the service may use only UDP. A firewall may admit its clients, and not this agent.
+        let (severity, code, summary, advice) = match failures.get(&address) {
+            Some(DialFailure::Refused) if has_tcp_check => (
+                Severity::Warning,
+                "port-closed",
+                format!(
+                    "{id} is served, but {address} refuses connections: its check tests another address or port."
+                ),
+                "Correct its Address and Port, or the address that the program listens on. Let its check test them.",
+            ),
+            Some(DialFailure::Refused) => (
+                Severity::Ok,
+                "port-closed",
+                format!("{id} is served, but {address} refuses TCP connections."),
+                "Unless it uses only UDP, start the program or correct the registration, and add a check of that port.",
+            ),
+            Some(DialFailure::Unreachable) => (
+                Severity::Ok,
+                "port-unreachable",
+                format!(
+                    "{id} is served, but a TCP connection from this agent to {address} gets no response."
+                ),
+                "If clients on this host need it, open that port in the firewall.",
+            ),
+            None if has_tcp_check && self.is_untested(instance, address) => (
+                Severity::Ok,
+                "untested-address",
+                format!(
+                    "Nothing tests {address}, where clients of {id} are sent: it is no agent's host, and the check goes elsewhere."
+                ),
+                "Make sure that the address is right, and let the check test it.",
+            ),
+            None => return false,
+        };
+
+        self.add(severity, code, summary)
+            .about(instance.service.node().as_str(), id)
+            .advise(advice);
+        failures.contains_key(&address)
+    }
+
+    /// The catalog has no check's definition, but its output names the target.
+    fn is_untested(&self, instance: &Instance, address: SocketAddr) -> bool {
+        let ip = address.ip().to_string();
+        let is_elsewhere =
+            |check: &Arc<Check>| !check.output().is_empty() && !check.output().contains(&ip);
+
+        instance.node.spec.address != ip
+            && tcp_checks(instance).all(is_elsewhere)
+            && self
+                .members
+                .values()
+                .all(|member| member.addr().ip() != address.ip())
+    }
+}
