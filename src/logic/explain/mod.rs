@@ -27,7 +27,7 @@ pub(crate) use limits::{FleetLimit, LimitUse};
 pub(crate) use lock::{LockEvidence, semaphore_of};
 pub(crate) use log::LoggedProblem;
 pub(crate) use own_faults::OwnFault;
-pub(crate) use ports::{DialFailure, DialFailures, instance_address};
+pub(crate) use ports::{PortFailure, PortFailures, instance_address};
 pub(crate) use reach::{DialledAgent, DnsProbe};
 pub(crate) use service::ServiceEvidence;
 pub(crate) use timeline::{FLAP_WINDOW, JournalExcerpt, JournalRequest, MEMORY};

@@ -9,10 +9,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 /// The addresses of instances to which this agent could not connect.
-pub(crate) type DialFailures = BTreeMap<SocketAddr, DialFailure>;
+pub(crate) type PortFailures = BTreeMap<SocketAddr, PortFailure>;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum DialFailure {
+pub(crate) enum PortFailure {
     Refused,
     /// A timeout, or no route.
     Unreachable,
@@ -37,7 +37,7 @@ fn tcp_checks(instance: &Instance) -> impl Iterator<Item = &Arc<Check>> {
 
 impl Inquiry {
     /// Returns whether a connection to it has failed.
-    pub(super) fn judge_port(&mut self, instance: &Instance, failures: &DialFailures) -> bool {
+    pub(super) fn judge_port(&mut self, instance: &Instance, failures: &PortFailures) -> bool {
         let Some(address) = instance_address(instance) else {
             return false;
         };
@@ -46,7 +46,7 @@ impl Inquiry {
 
         // Without such a check the service may use only UDP. A firewall may admit its clients, and not this agent.
         let (severity, code, summary, advice) = match failures.get(&address) {
-            Some(DialFailure::Refused) if has_tcp_check => (
+            Some(PortFailure::Refused) if has_tcp_check => (
                 Severity::Warning,
                 "port-closed",
                 format!(
@@ -54,13 +54,13 @@ impl Inquiry {
                 ),
                 "Correct its Address and Port, or the address that the program listens on. Let its check test them.",
             ),
-            Some(DialFailure::Refused) => (
+            Some(PortFailure::Refused) => (
                 Severity::Ok,
                 "port-closed",
                 format!("{id} is served, but {address} refuses TCP connections."),
                 "Unless it uses only UDP, start the program or correct the registration, and add a check of that port.",
             ),
-            Some(DialFailure::Unreachable) => (
+            Some(PortFailure::Unreachable) => (
                 Severity::Ok,
                 "port-unreachable",
                 format!(

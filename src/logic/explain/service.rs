@@ -2,7 +2,7 @@
 
 use super::reach::address_fault;
 use super::words::{argument, counted, excerpt, listed, suggestion};
-use super::{AgentEvidence, DialFailures, Inquiry, UnsyncedRow};
+use super::{AgentEvidence, Inquiry, PortFailures, UnsyncedRow};
 use crate::acl::{Resource, Rights};
 use crate::api::explain::{Finding, Severity};
 use crate::gossip::MemberStatus;
@@ -30,7 +30,7 @@ pub(crate) struct ServiceEvidence {
     pub unsynced: Vec<UnsyncedRow>,
     /// The agents whose configuration may not be in effect.
     pub misconfigured: Vec<AgentEvidence>,
-    pub dial_failures: DialFailures,
+    pub port_failures: PortFailures,
     /// The names of all services, if this one has no instance.
     pub others: Vec<Arc<str>>,
     /// The rights of the agent's DNS token.
@@ -97,7 +97,7 @@ impl Inquiry {
         let mut closed = 0;
         for instance in &served {
             self.judge_address(instance);
-            closed += usize::from(self.judge_port(instance, &evidence.dial_failures));
+            closed += usize::from(self.judge_port(instance, &evidence.port_failures));
         }
         self.note_missing_ports(&served);
 

@@ -75,6 +75,7 @@ fn the_log_is_quoted_by_its_own_agent_and_counted_by_others() {
     let client = site
         .agent(2, &[&format!("-retry-join={}", server.address), &audit])
         .started();
+    client.says("kv put key value", &["exit 0"]);
 
     // Each line needs a new file.
     fs::rename(&directory, site.folder.join("moved")).expect("renamed");

@@ -17,7 +17,7 @@ use crate::agent::wire::RequestError;
 use crate::api::ApiError;
 use crate::api::explain::{Diagnosis, ExplainRequest, ExplainSubject, Severity};
 use crate::logic::explain::{
-    AgentEvidence, DialFailures, FLAP_WINDOW, Inquiry, JournalRequest, MEMORY, ServiceEvidence,
+    AgentEvidence, FLAP_WINDOW, Inquiry, JournalRequest, MEMORY, PortFailures, ServiceEvidence,
     listed, suggestion,
 };
 use crate::logic::query::{Query, ReadMode, ReadOptions, RowFilter, Rows};
@@ -396,8 +396,8 @@ impl<R: Runtime> Collector<'_, R> {
         })
         .await;
 
-        let dial_failures = if self.is_quick {
-            DialFailures::new()
+        let port_failures = if self.is_quick {
+            PortFailures::new()
         } else {
             self.agent
                 .dial_instances(&self.inquiry, &instances)
@@ -407,7 +407,7 @@ impl<R: Runtime> Collector<'_, R> {
 
         Some(ServiceEvidence {
             misconfigured,
-            dial_failures,
+            port_failures,
             name,
             tags,
             instances,

@@ -4,7 +4,7 @@ use crate::agent::assembly::handle::Agent;
 use crate::agent::checks::query_dns;
 use crate::dns::Transport;
 use crate::logic::explain::{
-    AgentEvidence, DialFailure, DialFailures, DialledAgent, DnsProbe, Inquiry, instance_address,
+    AgentEvidence, DialledAgent, DnsProbe, Inquiry, PortFailure, PortFailures, instance_address,
 };
 use crate::logic::query::Instance;
 use crate::runtime::{Runtime, timeout};
@@ -81,7 +81,7 @@ impl<R: Runtime> Agent<R> {
         &self,
         inquiry: &Inquiry,
         instances: &[Instance],
-    ) -> DialFailures {
+    ) -> PortFailures {
         let limit = self.config().raft.max_round_trip() * 2;
         let hosts = BTreeSet::from_iter(inquiry.members.values().map(|member| member.addr().ip()));
 
@@ -97,9 +97,9 @@ impl<R: Runtime> Agent<R> {
             let failure = match timeout::<R, _>(limit, R::tcp_connect(address)).await {
                 Ok(Ok(_)) => return None,
                 Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => {
-                    DialFailure::Refused
+                    PortFailure::Refused
                 }
-                Ok(Err(_)) | Err(_) => DialFailure::Unreachable,
+                Ok(Err(_)) | Err(_) => PortFailure::Unreachable,
             };
             Some((address, failure))
         });
