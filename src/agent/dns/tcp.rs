@@ -97,7 +97,10 @@ impl<R: Runtime> Dns<R> {
             ended = conversation.hold() => ended,
             () = admitted.activity.ordered(ConnectionSignal::Finish) => match admitted.activity.phase() {
                 ConnectionPhase::Arriving => Err(io::ErrorKind::TimedOut.into()),
-                ConnectionPhase::Idle | ConnectionPhase::Answering | ConnectionPhase::Parked => Ok(()),
+                ConnectionPhase::Idle
+                | ConnectionPhase::Answering
+                | ConnectionPhase::Parked
+                | ConnectionPhase::ParkedIdle => Ok(()),
             },
         };
         if let Err(error) = ended {

@@ -46,11 +46,11 @@ use finish::DateHeader;
 use futures_util::StreamExt;
 use futures_util::TryFutureExt;
 use hyper::Request;
-use hyper::body::Incoming;
+use hyper::body::{Body, Incoming};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
-use parking::{Driven, ParkingSlot, may_wait, stand_in};
+use parking::{Driven, MAX_BUFFERED_IDLE, ParkingSlot, may_wait, park_idle, stand_in};
 use reply::HttpReply;
 use std::convert::Infallible;
 use std::io;
@@ -385,9 +385,27 @@ impl<R: Runtime, B: Backend> Http<R, B> {
             admitted.activity.clone(),
             shared.long_writes.clone(),
         );
+        let parks_idle = shared.connections.count() > MAX_BUFFERED_IDLE;
+
         loop {
-            let service = service_fn(|request| {
-                answer_at::<R, B>(&place, shared, activity, client.ip(), request)
+            let service = service_fn(|request: Request<Incoming>| {
+                // Outside the future, which hyper need not poll at once: the connection is no longer idle.
+                let brought = place.brought();
+                let parks_after = parks_idle && request.body().is_end_stream();
+                let place = &place;
+
+                async move {
+                    let reply = match brought {
+                        Some(reply) => reply,
+                        None => {
+                            answer_at::<R, B>(place, shared, activity, client.ip(), request).await
+                        }
+                    };
+                    if parks_after {
+                        place.finish(&reply);
+                    }
+                    Ok::<_, Infallible>(reply)
+                }
             });
             // Boxed, so that a parked request does not keep its memory.
             let mut connection =
@@ -401,18 +419,27 @@ impl<R: Runtime, B: Backend> Http<R, B> {
                 }
             };
             let waiting = match turn {
-                Driven::Waits(waiting) => waiting,
+                Driven::Waits(waiting) => Some(waiting),
+                Driven::Idle => None,
                 Driven::Ended(Ok(())) => return,
                 Driven::Ended(Err(error)) => {
                     return tracing::debug!(%client, %error, "http: connection ended");
                 }
             };
-            // The request blocks, perhaps for minutes. Drop hyper's connection and its buffers, and keep the socket.
+
+            // Nothing may happen for minutes. Drop hyper's connection and its buffers, and keep the socket.
             let parts = Pin::into_inner(connection).into_parts();
             stream = parts.io.into_inner();
             stream.put_back(&parts.read_buf);
             // Pipelined bytes were copied, so this 8 KiB buffer can go too.
             drop(parts.read_buf);
+
+            let Some(waiting) = waiting else {
+                if park_idle(&mut stream, activity).await {
+                    continue;
+                }
+                return;
+            };
             let Some(reply) = waiting.answer(&mut stream, activity).await else {
                 return;
             };
@@ -426,27 +453,23 @@ fn plaintext<R: Runtime>(stream: R::TcpStream) -> ClientStream<R> {
     ClientStream::Tcp(MaybeTls::Plain(PeekedStream::new(stream)))
 }
 
-/// Answers a request, or returns the response of a parked one.
+/// Answers a request. If it may block, it waits in `place`.
 async fn answer_at<'a, R: Runtime, B: Backend>(
     place: &ParkingSlot<'a>,
     shared: &'a Arc<SharedHttp<B>>,
     activity: &'a Arc<ConnectionActivity>,
     client: IpAddr,
     request: Request<Incoming>,
-) -> Result<HttpReply, Infallible> {
-    if let Some(reply) = place.brought() {
-        return Ok(reply);
-    }
-
+) -> HttpReply {
     let answer = |request| {
         contain(request::answer::<R, B>(shared, activity, client, request))
             .unwrap_or_else(reply::after_panic)
     };
     if may_wait(&request) {
         let stand_in = stand_in(&request);
-        return Ok(place.answer(stand_in, answer(request)).await);
+        return place.answer(stand_in, answer(request)).await;
     }
-    Ok(answer(request).await)
+    answer(request).await
 }
 
 /// Drives `connection` until its in-flight request is done or it is cut off.

@@ -1,4 +1,4 @@
-//! Parks blocking queries without their connection's buffers.
+//! Parks blocking queries and idle connections without their buffers.
 //!
 //! hyper keeps two 8 KiB buffers and its own state while a request is open, which for a blocking query is minutes. So a
 //! request that has to wait is parked: its hyper connection is dropped, and only the socket, any pipelined bytes and
@@ -17,7 +17,11 @@
 //! Three cases need care. A request with a body cannot be replayed, so it is never parked. A connection that is still
 //! sending would lose bytes, so it is not dropped. Pipelined requests that hyper has already read are put back into the
 //! stream.
+//!
+//! A server with many connections also parks them between requests. That too is safe only after a request without a
+//! body: hyper may still be discarding an unread body, and a new connection would take the rest of it for a request.
 
+use super::answer::AnswerBody;
 use super::reply::HttpReply;
 use super::stream::WatchedStream;
 use crate::agent::support::connections::{ConnectionActivity, ConnectionPhase, ConnectionSignal};
@@ -31,6 +35,10 @@ use std::pin::Pin;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, ready};
 
+/// Connections that are opened while this many exist are parked between requests. The others keep their buffers, which
+/// saves them two allocations a request.
+pub(super) const MAX_BUFFERED_IDLE: usize = 256;
+
 type PendingAnswer<'a> = Pin<Box<dyn Future<Output = HttpReply> + Send + 'a>>;
 
 /// Holds a connection's blocking request, shared by hyper's service and the connection's task. A connection answers one
@@ -43,6 +51,8 @@ enum SlotState<'a> {
     Waiting(ParkedRequest<'a>),
     /// The response of a parked request. The next request to arrive is its replayed head.
     Answered(HttpReply),
+    /// hyper has the whole response to its last request. Once that is sent, the connection can be parked.
+    Finished,
 }
 
 pub(super) struct ParkedRequest<'a> {
@@ -55,6 +65,8 @@ pub(super) enum Driven<'a> {
     Ended(hyper::Result<()>),
     /// Its request is blocking and all earlier responses were sent, so it can be parked.
     Waits(ParkedRequest<'a>),
+    /// It is between two requests, so it can be parked.
+    Idle,
 }
 
 /// Whether a request may block and can be parked. One with a body cannot.
@@ -95,13 +107,21 @@ impl<'a> ParkingSlot<'a> {
         *self.held() = SlotState::Answered(reply);
     }
 
-    /// Takes the stored response.
+    /// Lets the connection be parked after `reply`, which answers a request without a body.
+    pub(super) fn finish(&self, reply: &HttpReply) {
+        if matches!(reply.body(), AnswerBody::Whole(_)) {
+            *self.held() = SlotState::Finished;
+        }
+    }
+
+    /// Empties the slot for a new request, and returns the stored response.
     pub(super) fn brought(&self) -> Option<HttpReply> {
         let mut held = self.held();
         match std::mem::replace(&mut *held, SlotState::Nothing) {
             SlotState::Answered(reply) => Some(reply),
             // Left over from a request that hyper abandoned. Otherwise no new request could precede its response.
-            SlotState::Waiting(_) | SlotState::Nothing => None,
+            SlotState::Waiting(_) => None,
+            SlotState::Finished | SlotState::Nothing => None,
         }
     }
 
@@ -142,18 +162,16 @@ impl<'a> ParkingSlot<'a> {
             Poll::Ready(ended) => Poll::Ready(Driven::Ended(ended)),
             // hyper must first finish sending an earlier response.
             Poll::Pending if activity.is_sending() => Poll::Pending,
-            Poll::Pending => self
-                .waiting()
-                .map_or(Poll::Pending, |waiting| Poll::Ready(Driven::Waits(waiting))),
+            Poll::Pending => self.take_parkable().map_or(Poll::Pending, Poll::Ready),
         })
         .await
     }
 
-    /// Takes the waiting request.
-    fn waiting(&self) -> Option<ParkedRequest<'a>> {
+    fn take_parkable(&self) -> Option<Driven<'a>> {
         let mut held = self.held();
         match std::mem::replace(&mut *held, SlotState::Nothing) {
-            SlotState::Waiting(waiting) => Some(waiting),
+            SlotState::Waiting(waiting) => Some(Driven::Waits(waiting)),
+            SlotState::Finished => Some(Driven::Idle),
             other @ (SlotState::Answered(_) | SlotState::Nothing) => {
                 // A stored response is for the service, which hyper has not called yet.
                 *held = other;
@@ -182,6 +200,23 @@ impl ParkedRequest<'_> {
         stream.put_back(&self.head);
         Some(reply)
     }
+}
+
+/// Parks an idle connection until a request begins or the server closes it. Returns false if the client disconnects.
+pub(super) async fn park_idle<R: Runtime>(
+    stream: &mut WatchedStream<R>,
+    activity: &ConnectionActivity,
+) -> bool {
+    activity.enter(ConnectionPhase::ParkedIdle, R::now());
+    let is_open = tokio::select! {
+        biased;
+        is_open = stream.has_input() => is_open,
+        // hyper closes it, with TLS's alert.
+        () = activity.ordered(ConnectionSignal::Finish) => true,
+    };
+
+    activity.enter(ConnectionPhase::Arriving, R::now());
+    is_open
 }
 
 #[cfg(test)]

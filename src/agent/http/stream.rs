@@ -13,7 +13,7 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// The read size on a connection that is only watched for a disconnect.
+/// The read size on a parked connection.
 const GLANCE: usize = 256;
 
 /// A longer write must wait for a turn.
@@ -144,17 +144,30 @@ impl<R: Runtime> WatchedStream<R> {
     }
 
     fn poll_gone(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        if ready!(self.poll_input(cx)) {
+            Poll::Pending
+        } else {
+            Poll::Ready(())
+        }
+    }
+
+    /// Waits for input without consuming it. Returns false if the client disconnects first.
+    pub(super) async fn has_input(&mut self) -> bool {
+        poll_fn(|cx| self.poll_input(cx)).await
+    }
+
+    fn poll_input(&mut self, cx: &mut Context<'_>) -> Poll<bool> {
         if !self.ahead.is_empty() {
-            return Poll::Pending;
+            return Poll::Ready(true);
         }
         let mut space = [0; GLANCE];
         let mut buf = ReadBuf::new(&mut space);
         let read = ready!(Pin::new(&mut *self).poll_read(cx, &mut buf));
         if read.is_err() || buf.filled().is_empty() {
-            return Poll::Ready(());
+            return Poll::Ready(false);
         }
         self.put_back(buf.filled());
-        Poll::Pending
+        Poll::Ready(true)
     }
 
     /// Records progress: a connection that is receiving its response is not idle.
@@ -227,6 +240,8 @@ impl<R: Runtime> AsyncWrite for WatchedStream<R> {
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        // TLS sends an alert, and the connection must not be parked while that waits.
+        self.activity.sends(WriteProgress::Begun);
         Pin::new(&mut self.stream).poll_shutdown(cx)
     }
 }

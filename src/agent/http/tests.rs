@@ -3,6 +3,7 @@ mod conduct;
 mod coordinates;
 mod events;
 mod history;
+mod idle;
 mod kv;
 mod local;
 mod monitor;

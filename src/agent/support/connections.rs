@@ -32,6 +32,8 @@ pub(crate) enum ConnectionPhase {
     Answering,
     /// The same, while the request is parked.
     Parked,
+    /// Idle, and parked until its next request.
+    ParkedIdle,
 }
 
 /// A command from the server to a connection.
@@ -99,7 +101,8 @@ impl ConnectionActivity {
             0 => ConnectionPhase::Idle,
             1 => ConnectionPhase::Arriving,
             2 => ConnectionPhase::Answering,
-            _ => ConnectionPhase::Parked,
+            3 => ConnectionPhase::Parked,
+            _ => ConnectionPhase::ParkedIdle,
         }
     }
 
@@ -139,7 +142,7 @@ impl ConnectionActivity {
     fn is_overdue(&self, now: Instant, allowed: &ConnectionLimits) -> bool {
         let lasted = now.since(Instant::from_nanos(self.since.load(Ordering::Relaxed)));
         match self.phase() {
-            ConnectionPhase::Idle => lasted > allowed.idle,
+            ConnectionPhase::Idle | ConnectionPhase::ParkedIdle => lasted > allowed.idle,
             ConnectionPhase::Arriving => lasted > allowed.arrival,
             ConnectionPhase::Answering | ConnectionPhase::Parked => false,
         }
@@ -389,6 +392,20 @@ mod tests {
                 ConnectionSignal::Serve
             ]
         );
+    }
+
+    #[test]
+    fn a_parked_idle_connection_has_the_idle_timeout() {
+        let connections = connections(9);
+        let connection = admit(&connections, 1).unwrap();
+        let activity = &connection.activity;
+        activity.enter(ConnectionPhase::ParkedIdle, Instant::ZERO);
+
+        connections.sweep(Instant::ZERO + IDLE_LIMIT);
+        assert_eq!(activity.order(), ConnectionSignal::Serve);
+
+        connections.sweep(Instant::ZERO + IDLE_LIMIT + SECOND);
+        assert_eq!(activity.order(), ConnectionSignal::Cut);
     }
 
     #[test]

@@ -6,7 +6,7 @@ use crate::agent::support::connections::ConnectionPhase;
 use crate::api::json::Layout;
 use crate::config::TelemetryTuning;
 use crate::runtime::tokio::Tokio;
-use crate::runtime::{Runtime, TcpListener};
+use crate::runtime::{Runtime, TcpListener, timeout};
 use arc_swap::ArcSwap;
 use std::future::Future;
 use std::net::SocketAddr;
@@ -91,15 +91,18 @@ impl Served {
 
     /// Waits until `count` requests are parked.
     pub(super) async fn until_parked(&self, count: usize) {
-        while self
-            .http
-            .shared
-            .connections
-            .count_in(ConnectionPhase::Parked)
-            != count
-        {
-            tokio::task::yield_now().await;
-        }
+        self.until_in(ConnectionPhase::Parked, count).await;
+    }
+
+    /// Waits until `count` connections are in `phase`.
+    pub(super) async fn until_in(&self, phase: ConnectionPhase, count: usize) {
+        let reached = async {
+            while self.http.shared.connections.count_in(phase) != count {
+                tokio::task::yield_now().await;
+            }
+        };
+        let reached = timeout::<Tokio, _>(Duration::from_secs(60), reached).await;
+        assert!(reached.is_ok(), "not {count} connections in {phase:?}");
     }
 
     /// Sends one request on a new connection.
