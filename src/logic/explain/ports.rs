@@ -89,7 +89,7 @@ impl Inquiry {
     fn is_untested(&self, instance: &Instance, address: SocketAddr) -> bool {
         let ip = address.ip().to_string();
         let is_elsewhere =
-            |check: &Arc<Check>| !check.output().is_empty() && !check.output().contains(&ip);
+            |check: &Arc<Check>| !check.output().is_empty() && !names_ip(check.output(), &ip);
 
         instance.node.spec.address != ip
             && tcp_checks(instance).all(is_elsewhere)
@@ -97,5 +97,30 @@ impl Inquiry {
                 .members
                 .values()
                 .all(|member| member.addr().ip() != address.ip())
+    }
+}
+
+/// Whether `text` has `ip` as a whole, and not as a part of a longer address.
+fn names_ip(text: &str, ip: &str) -> bool {
+    text.match_indices(ip).any(|(start, _)| {
+        let before = &text[..start];
+        let after = &text[start + ip.len()..];
+        let is_digit = |it: char| it.is_ascii_hexdigit();
+        !before.ends_with(is_digit) && !after.starts_with(is_digit)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::names_ip;
+
+    #[test]
+    fn an_address_is_not_found_inside_a_longer_one() {
+        assert!(names_ip("TCP connect 10.0.0.1:80: Success", "10.0.0.1"));
+        assert!(names_ip("HTTP GET http://[fd00::1]/: 200 OK", "fd00::1"));
+
+        assert!(!names_ip("TCP connect 10.0.0.12:80: Success", "10.0.0.1"));
+        assert!(!names_ip("TCP connect 110.0.0.1:80: Success", "10.0.0.1"));
+        assert!(!names_ip("HTTP GET http://[fd00::1a]/: 200 OK", "fd00::1"));
     }
 }

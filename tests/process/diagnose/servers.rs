@@ -29,6 +29,7 @@ fn the_loss_of_each_further_server_is_explained() {
             "with 2 of 3 voters",
             "Server n1 at",
             "is unreachable",
+            "Start it, or check its RPC port",
         ],
     );
     client.says(

@@ -285,4 +285,6 @@ fn a_lock_is_explained_while_it_is_held_delayed_and_free() {
         inside.contains("pool/.lock is a semaphore, with 1 of 2 slots held."),
         "{inside}"
     );
+    assert!(inside.contains("which ends when its TTL"), "{inside}");
+    assert!(!inside.contains("Others wait"), "{inside}");
 }
