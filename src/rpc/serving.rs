@@ -511,18 +511,16 @@ where
 
     fn next_sign(&self) -> Instant {
         let timeout = self.limits.unresponsive.min(self.limits.silence);
-        let soon = self.spoke + MAX_SIGN_INTERVAL.min(timeout / 3);
 
         // The first frame after a request is the client's measure of the round trip.
         let is_idle = self.waits == self.in_flight.len()
             && self.heard < self.spoke
             && !self.wire.is_receiving();
-        if !is_idle {
-            return soon;
+        if is_idle {
+            idle_keepalive_due(self.spoke, timeout)
+        } else {
+            keepalive_due(self.spoke, timeout)
         }
-
-        let latest = (self.spoke + MAX_IDLE_SIGN_INTERVAL.min(timeout / 2)).as_nanos();
-        Instant::from_nanos(latest - latest % IDLE_SIGN_TICK_NANOS).max(soon)
     }
 
     /// Aborts the requests whose timeouts have expired. It scans all of them, so it runs less often than keepalives.
@@ -546,5 +544,54 @@ where
     fn arm(&mut self, at: Instant) {
         self.clock.set(R::sleep_until(at));
         self.armed = at;
+    }
+}
+
+/// When a keepalive follows the frame sent at `spoke`, for a peer that waits `timeout`.
+fn keepalive_due(spoke: Instant, timeout: Duration) -> Instant {
+    spoke + MAX_SIGN_INTERVAL.min(timeout / 3)
+}
+
+/// The same while only blocking queries wait.
+fn idle_keepalive_due(spoke: Instant, timeout: Duration) -> Instant {
+    let latest = (spoke + MAX_IDLE_SIGN_INTERVAL.min(timeout / 2)).as_nanos();
+    let on_tick = Instant::from_nanos(latest - latest % IDLE_SIGN_TICK_NANOS);
+    on_tick.max(keepalive_due(spoke, timeout))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::idle_keepalive_due;
+    use crate::model::Instant;
+    use std::collections::BTreeSet;
+    use std::time::Duration;
+
+    fn a_second_of_frames() -> impl Iterator<Item = Instant> {
+        (0..1_000).map(|millis| Instant::ZERO + Duration::from_millis(millis))
+    }
+
+    #[test]
+    fn an_idle_keepalive_leaves_half_of_any_timeout_for_its_delivery() {
+        for timeout in [3, 30, 300, 1_000, 9_000].map(Duration::from_millis) {
+            for spoke in a_second_of_frames() {
+                let interval = idle_keepalive_due(spoke, timeout).since(spoke);
+                assert!(
+                    !interval.is_zero() && interval <= timeout / 2,
+                    "{interval:?} of {timeout:?}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn idle_connections_get_two_keepalives_a_second_and_share_their_timers() {
+        let mut timers = BTreeSet::new();
+        for spoke in a_second_of_frames() {
+            let due = idle_keepalive_due(spoke, Duration::from_secs(1));
+            assert!(due.since(spoke) > Duration::from_millis(480));
+            timers.insert(due);
+        }
+
+        assert_eq!(timers.len(), 50);
     }
 }
