@@ -1,6 +1,6 @@
 //! The CPU time of a restart with a large catalog, against that of its snapshots.
 
-use crate::agent::{Agent, first_number, wait_until};
+use crate::agent::{Agent, wait_until};
 use crate::row;
 use serde_json::{Value, json};
 use std::fs;
@@ -50,7 +50,7 @@ pub fn restart() {
             .length
             > 3
     );
-    let restart = cpu_seconds(&server);
+    let restart = server.cpu_time().as_secs_f64();
     row(
         &format!("ms of CPU time to restart with {instances} instances"),
         "their Raft snapshot",
@@ -85,17 +85,5 @@ fn registration(node: usize) -> Value {
 
 fn idle_seconds(server: &Agent) -> f64 {
     server.settle();
-    cpu_seconds(server)
-}
-
-/// Unlike [`Agent::micros`], this includes threads that have ended.
-fn cpu_seconds(server: &Agent) -> f64 {
-    let stat =
-        fs::read_to_string(format!("/proc/{}/stat", server.process.id())).expect("a running agent");
-    stat.split(' ')
-        .skip(13)
-        .take(2)
-        .map(first_number)
-        .sum::<f64>()
-        / 100.0
+    server.cpu_time().as_secs_f64()
 }

@@ -90,13 +90,13 @@ impl FleetBench {
     }
 
     fn idle(&mut self) {
-        let cpu = |servers: &[Agent]| servers.iter().map(Agent::micros).sum::<f64>();
+        let cpu = |servers: &[Agent]| servers.iter().map(Agent::cpu_time).sum::<Duration>();
 
         // The first start leaves snapshots to write.
         std::thread::sleep(IDLE_TIME / 2);
         let before = cpu(&self.servers);
         std::thread::sleep(IDLE_TIME);
-        let cores = (cpu(&self.servers) - before) / IDLE_TIME.as_micros() as f64;
+        let cores = (cpu(&self.servers) - before).div_duration_f64(IDLE_TIME);
 
         let each = cores * 1e6 / self.size as f64;
         let memory = self.servers.iter().map(Agent::memory).fold(0.0, f64::max);

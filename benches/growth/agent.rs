@@ -164,6 +164,18 @@ impl Agent {
             .sum()
     }
 
+    /// CPU time of the process, with the threads that have ended. It is counted in ticks of 10 ms.
+    #[allow(dead_code, reason = "too coarse for the growth tables")]
+    pub fn cpu_time(&self) -> Duration {
+        let stat = fs::read_to_string(format!("/proc/{}/stat", self.process.id()));
+        let stat = stat.expect("a running agent");
+        let (_, after_name) = stat.rsplit_once(')').expect("a name in parentheses");
+
+        let user_and_system = after_name.split_whitespace().skip(11).take(2);
+        let ticks: f64 = user_and_system.map(first_number).sum();
+        Duration::from_millis(10).mul_f64(ticks)
+    }
+
     /// CPU time by thread ID.
     pub fn micros_by_thread(&self) -> Vec<(u64, f64)> {
         let threads = fs::read_dir(format!("/proc/{}/task", self.process.id()))
