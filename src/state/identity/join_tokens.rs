@@ -135,29 +135,40 @@ impl IdentityTable {
         }
     }
 
-    /// The token with this digest, if it admits `node`.
+    /// The token with this digest if it admits `node`, or else why not, as the end of a sentence.
+    pub(crate) fn admitting_token(
+        &self,
+        now: Timestamp,
+        node: &EnrolledNode,
+        digest: &SecretDigest,
+    ) -> Result<&StoredJoinToken, String> {
+        let token = self
+            .join_token(digest)
+            .ok_or("is unknown to this cluster")?;
+        if let Some(fault) = token.fault(now, node) {
+            return Err(fault);
+        }
+
+        // The revoked machine has this token in its configuration.
+        if token.is_reusable() && self.is_revoked(&node.name) {
+            return Err("is reusable, and a revoked name needs a single-use token".to_owned());
+        }
+        Ok(token)
+    }
+
+    /// The same, with the message for the node's operator.
     pub(super) fn check_join_token(
         &self,
         now: Timestamp,
         node: &EnrolledNode,
         digest: &SecretDigest,
     ) -> Result<&StoredJoinToken, String> {
-        let fault = match self.join_token(digest) {
-            None => "is unknown to this cluster".to_owned(),
-            Some(token) => match token.fault(now, node) {
-                Some(fault) => fault,
-                // The revoked machine has this token in its configuration.
-                None if token.is_reusable() && self.is_revoked(&node.name) => {
-                    "is reusable, and a revoked name needs a single-use token".to_owned()
-                }
-                None => return Ok(token),
-            },
-        };
-
-        Err(format!(
-            "the join token {fault}: get another with 'muster join-token create -role={}'",
-            node.role
-        ))
+        self.admitting_token(now, node, digest).map_err(|fault| {
+            format!(
+                "the join token {fault}: get another with 'muster join-token create -role={}'",
+                node.role
+            )
+        })
     }
 }
 

@@ -151,7 +151,10 @@ fn the_first_server_remembers_a_use_before_the_quorum_and_may_be_lost_after_it()
     second.until("it runs", || second.said().contains("agent running!"));
     first.kill();
     first.start();
-    assert_refused(run_line(&site, 3, &lines[0]), "already used by node n2");
+    assert_refused(
+        run_line(&site, 3, &lines[0]),
+        "already used by node n2: the cluster has not formed yet, so restart its first server",
+    );
     let third = run_line(&site, 3, &lines[1]);
     await_writes(&third, &root);
     first.kill();

@@ -292,6 +292,10 @@ impl<R: Runtime> Agent<R> {
             {
                 return Ok(Some(Arc::new(table.clone())));
             }
+            if let (Ok(node), Some(digest)) = (node, &join_token) {
+                self.check_token_while_unformed(table, node, digest)?;
+            }
+
             // The other servers may have formed the cluster and created this token.
             let Some(token) = join_token.and_then(|digest| table.join_token(&digest)) else {
                 return Ok(None);
@@ -321,6 +325,27 @@ impl<R: Runtime> Agent<R> {
             .await
             .map_err(Unavailable)?;
         decided.unwrap_or(Ok(None))
+    }
+
+    /// Until the first server has enrolled all others there is no leader. So nobody else can know a token, and
+    /// `join-token create` cannot replace it.
+    fn check_token_while_unformed(
+        &self,
+        table: &IdentityTable,
+        node: &EnrolledNode,
+        digest: &SecretDigest,
+    ) -> Result<(), EnrollmentError> {
+        let servers = table.nodes().filter(|it| it.role == NodeRole::Server);
+        if servers.count() >= self.config().bootstrap_expect as usize {
+            return Ok(());
+        }
+
+        match table.admitting_token(R::wall(), node, digest) {
+            Ok(_) => Ok(()),
+            Err(fault) => Err(Refused(format!(
+                "the join token {fault}: the cluster has not formed yet, so restart its first server, which prints new ones"
+            ))),
+        }
     }
 
     /// A name passes to another machine only while no live member has it.
