@@ -18,7 +18,7 @@
 //! catch up.
 
 use super::CONFIRMED;
-use super::belief::{Belief, Beliefs};
+use super::belief::{Belief, Beliefs, CatalogRead};
 use super::compare::service_of;
 use super::deferred::DeferredWrites;
 use super::due::DueWrites;
@@ -66,6 +66,7 @@ pub struct AntiEntropy {
     pub(super) deferred: DeferredWrites,
     pub(super) pace: SyncPace,
     pub(super) numbers: WriteNumbers,
+    has_restarted: bool,
     last_full: Option<Instant>,
     counts: SyncCounts,
     pub(super) outputs: VecDeque<SyncOutput>,
@@ -122,6 +123,7 @@ impl AntiEntropy {
             deferred: DeferredWrites::default(),
             pace: SyncPace::new(now),
             numbers: WriteNumbers::new(setup.id, setup.life),
+            has_restarted: setup.life > 1,
             last_full: None,
             counts: SyncCounts::default(),
             outputs: VecDeque::new(),
@@ -322,8 +324,20 @@ impl AntiEntropy {
         !self.under_way.values().flatten().any(of_service)
     }
 
+    /// After a restart the catalog has most rows already. Writing them unread would cost a log entry for every instance
+    /// of a fleet that restarts, so writes wait for the first full sync while that is due or in progress.
+    fn awaits_first_read(&self, now: Instant) -> bool {
+        let is_reading =
+            self.pace.fetching().is_some() || self.pace.due().is_some_and(|due| due <= now);
+        self.has_restarted && self.beliefs.read == CatalogRead::Never && is_reading
+    }
+
     /// Starts writes while slots are free. While anything is held, only one write at a time probes the servers.
-    fn pump(&mut self) {
+    fn pump(&mut self, now: Instant) {
+        if self.awaits_first_read(now) {
+            return;
+        }
+
         let room = if self.held.is_empty() {
             MAX_UNDER_WAY
         } else {
@@ -377,7 +391,7 @@ impl Machine for AntiEntropy {
             SyncInput::Members(members) => self.pace.set_members(members),
             SyncInput::ServerFound => self.pace.found(now, &mut self.rng),
         }
-        self.pump();
+        self.pump(now);
     }
 
     fn handle_timeout(&mut self, now: Instant) {
@@ -392,7 +406,7 @@ impl Machine for AntiEntropy {
         if let Some(fetch) = self.pace.begin(now) {
             self.begin_fetch(fetch);
         }
-        self.pump();
+        self.pump(now);
     }
 
     fn poll_output(&mut self) -> Option<SyncOutput> {

@@ -1,7 +1,8 @@
 //! Anti-entropy: a sans-IO state machine that makes the catalog match the agent's local registrations.
 //!
 //! Registration and status changes are written immediately; output-only changes are deferred. A periodic full sync
-//! compares everything, to repair lost writes and manual edits. Rows known to be in sync are not rewritten.
+//! compares everything, to repair lost writes and manual edits. Rows known to be in sync are not rewritten, and an
+//! agent that has restarted reads the catalog before it writes.
 //!
 //! Failed writes wait for the next full sync, which is retried four times quickly, then every 15 to 30 seconds, and
 //! within three seconds of finding a server. Meanwhile only new changes are attempted, one at a time.

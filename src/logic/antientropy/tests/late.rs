@@ -155,7 +155,7 @@ fn an_agent_that_was_restarted_reads_nothing_before_its_last_life_is_over() {
     let mut world = World::begun(2, secs(300), 7);
     (world.view, world.catalog) = (before.view, before.catalog);
     world.set("c1", Passing, "ok");
-    world.heard.clear();
+    world.run_for(secs(0));
     let mut idle = World::begun(2, secs(300), 7);
     idle.run_for(secs(0));
     assert!(

@@ -4,6 +4,7 @@ mod failing;
 mod following;
 mod late;
 mod random;
+mod restart;
 mod story;
 mod syncing;
 mod world;
