@@ -53,6 +53,8 @@ pub struct Record {
     pub watches: Vec<Watched>,
     /// Responses that do not have Consul's shape.
     pub malformed: Vec<Malformed>,
+    /// The nodes that the operator has asked to deregister, and when.
+    pub operator_removals: Vec<(Nanos, String)>,
     /// The recovery phase; `None` if the run ended before it.
     pub recovery: Option<Recovery>,
 }

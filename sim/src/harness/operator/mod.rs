@@ -291,6 +291,9 @@ impl Operator {
     /// Removes a node from the catalog that has a `serfHealth` check, and yet no agent.
     async fn deregister_if_stray(&mut self, name: &str) {
         if !is_of_an_agent(&self.plan, name) {
+            let removal = (now(), name.to_owned());
+            world::with(|w| w.seen.with(|record| record.operator_removals.push(removal)));
+
             let (server, node) = (self.any_server(), serde_json::json!({"Node": name}));
             let _ = self.ask(server, "PUT catalog/deregister", &node).await;
         }

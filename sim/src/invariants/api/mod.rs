@@ -60,6 +60,8 @@ pub struct ApiRun {
     pub availability: Availability,
     /// `None` if ACLs are off.
     pub tokens: Option<DefaultTokens>,
+    /// The nodes of the primary datacenter that the operator has asked to deregister, and when.
+    pub operator_removals: Vec<(Nanos, String)>,
     /// When the run ended.
     pub end: Nanos,
 }

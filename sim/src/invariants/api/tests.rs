@@ -171,6 +171,7 @@ impl Story {
             faults: self.faults,
             availability: crate::invariants::Availability::of(&self.record),
             tokens,
+            operator_removals: Vec::new(),
             end: self.now,
         };
         let found = [

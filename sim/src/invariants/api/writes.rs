@@ -6,7 +6,7 @@ use super::answers::txn_results;
 use super::authorization::allows;
 use super::commands::{command_of, comparable};
 use super::history::Moment;
-use super::{ApiCall, ApiResponse, ApiRun};
+use super::{ApiCall, ApiResponse, ApiRun, PRIMARY};
 use crate::invariants::state_model::{Expected, ModelRow, StateModel};
 use crate::record::judgements::judges;
 use crate::record::{Fault, HostId, InjectedFault, PlanSyntax, Violation};
@@ -51,11 +51,15 @@ pub(super) fn violations(run: &ApiRun) -> Vec<Violation> {
         for (call, command) in &writes {
             found.extend(violation(run, call, command, &mut log));
         }
-        let unclaimed = log.iter().filter(|entry| {
+
+        log.retain(|entry| {
             !entry.is_claimed
                 && !is_internal(&entry.command, &history.at(entry.moment.index - 1).model)
         });
-        found.extend(unclaimed.map(
+        if datacenter == PRIMARY {
+            discount_operator_removals(run, &mut log);
+        }
+        found.extend(log.iter().map(
             |LoggedWrite {
                  moment, command, ..
              }| {
@@ -72,6 +76,22 @@ pub(super) fn violations(run: &ApiRun) -> Vec<Violation> {
         ));
     }
     found
+}
+
+/// Removes from `log` at most one entry for each node that the operator has asked to deregister.
+fn discount_operator_removals(run: &ApiRun, log: &mut Vec<LoggedWrite<'_>>) {
+    for (asked, name) in &run.operator_removals {
+        let is_its = |entry: &LoggedWrite<'_>| match &entry.command {
+            Command::Catalog(CatalogCommand::DeregisterNode { node, .. }) => {
+                node.as_str() == name && entry.moment.at >= *asked
+            }
+            _ => false,
+        };
+
+        if let Some(place) = log.iter().position(is_its) {
+            log.remove(place);
+        }
+    }
 }
 
 fn moment_command(moment: &Moment) -> Option<&Command> {

@@ -152,6 +152,7 @@ async fn observe(plan: Arc<Plan>) -> Observed {
             faults: cluster.faults.injected(),
             availability,
             tokens,
+            operator_removals: records[PRIMARY].operator_removals.clone(),
             end: now(),
         },
         records,
