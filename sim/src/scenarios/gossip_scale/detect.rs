@@ -24,11 +24,11 @@ pub const LARGE: GossipScenario = GossipScenario {
     ..SMALL
 };
 
-/// The largest supported pool. Every member has a table of all, which takes about 14 GiB for each job.
+/// The largest supported pool. Every member has a table of all, which takes about 16 GiB for each job.
 pub const FLEET: GossipScenario = GossipScenario {
-    name: "detect-5000",
-    goal: "5,000 members: all detect a killed one at p50 <= 22 s and p99 <= 28 s",
-    simulate: |seed| simulate(seed, 5_000),
+    name: "detect-10000",
+    goal: "10,000 members: all detect a killed one at p50 <= 22 s and p99 <= 28 s",
+    simulate: |seed| simulate(seed, 10_000),
     check: |samples| check(samples, 22.0, 28.0),
     ..SMALL
 };
