@@ -13,11 +13,7 @@ pub(super) struct Cluster {
 
 impl Cluster {
     pub(super) fn formed(test: &str) -> Cluster {
-        let cluster = Cluster::formed_by(test, |_| {});
-
-        // The leader takes writes before it has raised the level, and checks get no history until then.
-        cluster.servers[0].await_level(5);
-        cluster
+        Cluster::formed_by(test, |_| {})
     }
 
     /// A cluster of agents that `prepare` may change before they start.

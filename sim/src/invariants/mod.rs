@@ -22,6 +22,7 @@ mod failed_sync;
 mod false_alarm;
 pub mod federation;
 mod final_state;
+mod first_format;
 pub mod leftovers;
 mod listing;
 mod liveness;
@@ -128,6 +129,7 @@ pub fn check(record: &Record, history: &History) -> CheckResult {
     violations.extend(reference.disagreements(&record.applied));
     violations.extend(quorum_margin::violations(record));
     violations.extend(steady_leader::violations(record));
+    violations.extend(first_format::violation(record));
     for trial in &record.quorum_trials {
         violations.extend(quorum_progress::violation(trial, &availability));
     }

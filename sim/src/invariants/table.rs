@@ -248,6 +248,7 @@ pub(crate) const INVARIANTS: &[Invariant] = &[
     proven("E1-runbook-finishes",
         "once the faults are over, an abandoned [runbook](plans.md#runbooks) finishes within 120 s when it is repeated"),
     unproven("E2-older-release-reads", "an agent of the previous release never gets data in a format that it cannot read"),
+    proven("E3-new-cluster-is-current", "a new cluster raises its format level before it registers a server"),
     unproven("A1-answer-shape", "responses have Consul's format"),
     proven("M1-no-panic", "there is no panic and no busy-looping task"),
     proven("M2-no-errors", "there is no error in a log unless the host failed"),

@@ -41,11 +41,19 @@ impl ClusterSnapshot {
 
     /// Whether a server of an older release is known, alive or not.
     pub(crate) fn has_older_release(&self) -> bool {
-        let mut pooled = self
-            .servers
-            .values()
-            .filter_map(|server| server.pooled.as_ref());
-        pooled.any(|server| server.format < FormatLevel::NEWEST)
+        self.known_formats()
+            .any(|format| format < FormatLevel::NEWEST)
+    }
+
+    /// Whether a server is known that reads only the first level, alive or not.
+    pub(crate) fn has_first_release(&self) -> bool {
+        self.known_formats()
+            .any(|format| format == FormatLevel::FIRST)
+    }
+
+    fn known_formats(&self) -> impl Iterator<Item = FormatLevel> {
+        let servers = self.servers.values();
+        servers.filter_map(|server| Some(server.pooled.as_ref()?.format))
     }
 
     /// Whether all servers in the Raft configuration are alive.

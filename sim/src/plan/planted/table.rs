@@ -50,6 +50,8 @@ pub const ALL: &[Planted] = &[
         .about("a failed server keeps its vote for a minute although it has been replaced"),
     planted("no-deaths", "dead-holder", &["L8-dead-node-lets-go"], 10)
         .about("the leader never marks a member as failed, so a dead host keeps its sessions and locks"),
+    planted("single-first-raise", "chaos", &["E3-new-cluster-is-current"], 200)
+        .about("the first leader does not retry raising the format level before it registers the servers"),
     planted("early-founders", "founding", &["J1-one-cluster"], 20)
         .about("bootstrap does not wait for the expected servers, so both sides of a partition form a cluster"),
     planted("filter-before-hiding", "tokens", &["T6-hidden-rows-change-nothing"], 10)

@@ -161,8 +161,11 @@ impl<R: Runtime> TermDuties<'_, R> {
             seen: None,
         };
 
-        // Before the first reconcile: see `FormatDuty::new`.
-        self.raise_format().await;
+        // Before the first reconcile: see `formats::is_unused`.
+        self.raise_format_first(term).await;
+        if term.is_over() {
+            return;
+        }
         // Before any server is added, so that one with the log of another cluster is told apart.
         self.name_cluster().await;
 

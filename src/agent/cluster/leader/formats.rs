@@ -6,15 +6,28 @@
 
 use super::LeaderState;
 use super::duties::TermDuties;
+use super::term::LeaderTerm;
 use crate::logic::autopilot::ClusterSnapshot;
 use crate::logic::reconcile::SERVERS;
-use crate::model::simulation::{reached, takes_rare_turn};
+use crate::model::simulation::{if_planted, reached, takes_rare_turn};
 use crate::model::{FormatLevel, Instant, NodeId};
 use crate::raft::ProposeError;
-use crate::runtime::Runtime;
+use crate::runtime::{Runtime, sleep};
 use crate::state::{Command, State};
 use std::collections::BTreeSet;
 use std::time::Duration;
+
+/// How long the first leader of a cluster postpones its other duties until the level is raised.
+const FIRST_RAISE_TIMEOUT: Duration = Duration::from_secs(2);
+const FIRST_RAISE_RETRY: Duration = Duration::from_millis(20);
+
+/// Whether no leader has raised the level or registered a server yet.
+///
+/// A leader of this release does the two in that order. So a catalog that has servers at the first level is the work of
+/// 0.1.0.
+fn is_unused(state: &State) -> bool {
+    state.format() == FormatLevel::FIRST && state.services().named(SERVERS).next().is_none()
+}
 
 /// The leader's format state during one term.
 #[derive(Debug, Default)]
@@ -55,15 +68,9 @@ impl LeaderState {
 
 impl FormatDuty {
     /// The state at the start of a term.
-    ///
-    /// A leader of this release raises the level before it registers the servers. So a catalog that
-    /// has servers at the first level is the work of 0.1.0.
     pub(super) fn new(state: &State) -> FormatDuty {
-        let has_servers = state.services().named(SERVERS).next().is_some();
-        let is_new_cluster = state.format() == FormatLevel::FIRST && !has_servers;
-
         FormatDuty {
-            is_new_cluster: is_new_cluster && !takes_rare_turn("pending-upgrade", 1),
+            is_new_cluster: is_unused(state) && !takes_rare_turn("pending-upgrade", 1),
             ..FormatDuty::default()
         }
     }
@@ -82,6 +89,23 @@ impl<R: Runtime> TermDuties<'_, R> {
     pub(super) fn format(&self) -> FormatLevel {
         let proposed = self.monitor().formats.proposed;
         self.leader.raft.view().state.format().max(proposed)
+    }
+
+    /// Raises the level at the start of a term. In a new cluster it retries for a while, because a leader that was
+    /// just elected may not hear its quorum yet, or may not have seen every server in gossip.
+    pub(super) async fn raise_format_first(&self, term: &LeaderTerm<'_, R>) {
+        let deadline = R::now() + FIRST_RAISE_TIMEOUT;
+        loop {
+            self.raise_format().await;
+            if_planted!("single-first-raise" => return);
+
+            let is_pending =
+                is_unused(&self.leader.raft.view().state) && !self.snapshot().has_first_release();
+            if !is_pending || term.is_over() || R::now() >= deadline {
+                return;
+            }
+            sleep::<R>(FIRST_RAISE_RETRY).await;
+        }
     }
 
     /// Raises the format level as far as all servers and the upgrade allow.
