@@ -96,7 +96,7 @@ fn late(
     };
     let received = refreshed
         .iter()
-        .map(|sign| sign.over)
+        .map(|sign| sign.last_arrival)
         .max()
         .unwrap_or(0)
         .max(life.at);

@@ -121,6 +121,8 @@ pub struct KeyRefresh {
     pub invoked: Nanos,
     /// When it completed or timed out.
     pub over: Nanos,
+    /// Until when an attempt of it may have reached the leader. A cut link delays it beyond `over`.
+    pub last_arrival: Nanos,
     /// [`Outcome::Failed`] if the key is absent or has no TTL.
     pub outcome: Outcome,
 }

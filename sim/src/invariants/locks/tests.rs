@@ -312,6 +312,7 @@ fn brief(at: Nanos, value: Option<&str>, outcome: Outcome) -> KeyRefresh {
         value: value.map(str::to_owned),
         invoked: at * SECOND,
         over: at * SECOND + SECOND / 2,
+        last_arrival: at * SECOND + SECOND / 2,
         outcome,
     }
 }
@@ -386,6 +387,25 @@ fn a_key_that_stays_after_its_time_is_seen_unless_there_was_an_election() {
     seen.applied.truncate(1);
     seen.end = 21 * SECOND;
     assert_eq!(ids(&seen), ["L7-key-not-late"]);
+}
+
+#[test]
+fn a_refresh_that_a_cut_link_delayed_restarts_the_ttl_when_it_arrives() {
+    let checked = |expires_at| {
+        let delayed = KeyRefresh {
+            last_arrival: 15 * SECOND,
+            ..brief(12, None, Outcome::Ok(()))
+        };
+        ids(&LockObservations {
+            signs: vec![brief(10, Some("v"), Outcome::Ok(())), delayed],
+            applied: lapsing(expires_at),
+            end: expires_at * SECOND,
+            ..LockObservations::default()
+        })
+    };
+
+    assert_eq!(checked(20), [""; 0]);
+    assert_eq!(checked(21), ["L7-key-not-late"]);
 }
 
 #[test]

@@ -152,6 +152,7 @@ impl Beacon {
             value,
             invoked,
             over: now(),
+            last_arrival: now(),
             outcome,
         });
         outcome

@@ -63,6 +63,9 @@ pub async fn locks(plan: Arc<Plan>) -> Findings {
     for renewal in &mut seen.renewals {
         renewal.over = availability.last_arrival(&(renewal.invoked..renewal.over));
     }
+    for sign in &mut seen.signs {
+        sign.last_arrival = availability.last_arrival(&(sign.invoked..sign.over));
+    }
 
     seen.roles.clone_from(&record.roles);
     seen.applied.clone_from(&record.applied);
