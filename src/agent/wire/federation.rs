@@ -66,11 +66,11 @@ impl FederationRequest {
 /// The result of a prepared query's failover.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct FailoverResult {
-    /// The instances of the first datacenter that had any.
+    /// The instances of the first datacenter that had any, which may be the query's own.
     pub instances: InstanceList,
-    /// The last datacenter that answered.
+    /// The last other datacenter that answered.
     pub datacenter: Option<String>,
-    /// How many datacenters were tried.
+    /// How many other datacenters were tried.
     pub asked: u32,
     /// How many of those did not answer.
     pub silent: u32,

@@ -140,6 +140,37 @@ fn one_join_lets_every_agent_use_the_other_datacenter() {
 }
 
 #[test]
+fn a_query_that_is_replaced_before_its_failover_finds_local_instances() {
+    const SERVFAIL: (u8, u16) = (2, 0);
+    const NXDOMAIN: (u8, u16) = (3, 0);
+
+    let site = Site::new("wan-replaced-query");
+    let home = server(&site, 1, "dc1", &[]);
+    let client = led(site.agent(2, &["-retry-join", &home.address]).started());
+    let query = |service| json!({"Name": "q", "Service": {"Service": service, "Failover": {"NearestN": 1}}});
+    let resolved = || answers(&resolve(&client, "q.query.consul"));
+
+    done(&home, "PUT", "/v1/catalog/register", web("passing"));
+    let created = done(&home, "POST", "/v1/query", query("absent"));
+    let path = format!("/v1/query/{}", created["ID"].as_str().unwrap());
+    assert_eq!(resolved(), NXDOMAIN);
+
+    // After a timeout the client agent starts from its cached, empty result, and only the failover reaches a server.
+    home.signal(Signal::STOP);
+    resolved();
+    home.signal(Signal::CONT);
+    done(&home, "PUT", &path, query("web"));
+
+    let mut answer = SERVFAIL;
+    let is_answered = || {
+        answer = resolved();
+        answer != SERVFAIL
+    };
+    eventually("a server responds", LONG, is_answered, || client.said());
+    assert_eq!(answer, (0, 1));
+}
+
+#[test]
 fn a_query_fails_over_past_a_frozen_datacenter_and_a_dead_one_comes_back() {
     let site = Site::new("wan-failover");
     let [home, second, mut third] =

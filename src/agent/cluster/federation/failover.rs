@@ -86,6 +86,20 @@ impl<R: Runtime> Federation<'_, R> {
                 .map_or_else(|| requester.clone(), Requester::Token),
             ..own
         };
+
+        // The caller found no local instance, but the query may have been replaced since.
+        let at_home = Query::ExecuteForOther {
+            query: Box::new(resolved.spec.service.clone()),
+            execution: execution.clone(),
+        };
+        let answered = self.router.read(&at_home, &options, None).await?;
+        if let Rows::Executed(Ok(here)) = answered.answer.rows.into_rows()
+            && !here.instances.is_empty()
+        {
+            found.instances = here.instances;
+            return Ok(found);
+        }
+
         // `near` has no meaning in another datacenter. The limit applies after ACL filtering.
         let mut service = ServiceQuery {
             near: String::new(),

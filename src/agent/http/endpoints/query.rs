@@ -226,7 +226,7 @@ async fn execute<R: Runtime, B: Backend>(
 
         // The failover looks the query up again. If it has been deleted meanwhile, no datacenter was asked, and an
         // empty result would be false.
-        if elsewhere.asked == 0 {
+        if elsewhere.asked == 0 && elsewhere.instances.is_empty() {
             answered = call.read(asked, options).await?;
             found = executed(&mut answered)?;
         } else {
