@@ -15,6 +15,8 @@ use crate::world;
 use crate::world::runtime::{JoinHandle, KernelWait};
 use muster::api::identity::NewJoinToken;
 use muster::model::NodeRole;
+use muster::state::Command;
+use muster::state::identity::IdentityCommand;
 use serde_json::{Value, json};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -49,6 +51,8 @@ struct Inventory {
     turned_away: BTreeSet<HostId>,
     /// The revocations in progress. Such an agent is admitted again only afterwards.
     revoking: Vec<HostId>,
+    /// The hosts whose revocation has begun, until they have a join token for their return.
+    revoked: BTreeSet<HostId>,
 }
 
 fn installation(host: HostId) -> Installation {
@@ -167,6 +171,7 @@ pub(super) fn begin_revocation(host: HostId) {
     let installation = installation(host);
     INVENTORY.with_borrow_mut(|inventory| {
         inventory.revoking.push(host);
+        inventory.revoked.insert(host);
         inventory.started.remove(&installation);
     });
     set_revoked(host, true);
@@ -177,6 +182,44 @@ pub(super) fn end_revocation(host: HostId) {
         let place = inventory.revoking.iter().position(|it| *it == host);
         inventory.revoking.remove(place.expect("it has begun"));
     });
+}
+
+/// Whether a revoked agent is back without asking for a join token, because its configuration had an unused one.
+fn has_enrolled_again(host: HostId) -> bool {
+    let installation = installation(host);
+    let has_restarted = INVENTORY.with_borrow(|inventory| {
+        inventory.revoked.contains(&host) && inventory.started.contains(&installation)
+    });
+    if !has_restarted {
+        return false;
+    }
+
+    let seen = world::with(|w| w.seen.clone());
+    seen.with(|record| {
+        let entries = record.applied.iter();
+        let changes = entries.filter_map(|entry| {
+            let is_enrolled = enrollment_after(entry.whole.as_deref()?, &installation.2)?;
+            Some((entry.index, is_enrolled))
+        });
+        changes.max().is_some_and(|(_, is_enrolled)| is_enrolled)
+    })
+}
+
+/// Whether the node `name` is enrolled after `command`; `None` if that neither enrolls nor revokes it.
+fn enrollment_after(command: &Command, name: &str) -> Option<bool> {
+    let Command::Identity(command) = command else {
+        return None;
+    };
+    match &**command {
+        IdentityCommand::Enroll { node, .. } if node.name.as_str() == name => Some(true),
+        IdentityCommand::RevokeNode(node) if node.as_str() == name => Some(false),
+        _ => None,
+    }
+}
+
+fn note_readmission(host: HostId) {
+    INVENTORY.with_borrow_mut(|inventory| inventory.revoked.remove(&host));
+    set_revoked(host, false);
 }
 
 pub(super) fn set_revoked(host: HostId, is_revoked: bool) {
@@ -245,7 +288,9 @@ impl Operator {
         } else if is_turned_away {
             self.give_join_token(host).await?;
             INVENTORY.with_borrow_mut(|inventory| inventory.turned_away.remove(&host));
-            set_revoked(host, false);
+            note_readmission(host);
+        } else if has_enrolled_again(host) {
+            note_readmission(host);
         } else if lacks_credentials(host) {
             if self.plan.has(Feature::Secure) {
                 self.give_join_token(host).await?;
