@@ -87,8 +87,11 @@ fn missed_at_server(run: &ApiRun, call: &ApiCall) -> Option<Violation> {
 /// Whether the request or its response may be waiting for a retransmission at `time`. TCP's backoff delays what was
 /// sent during an outage by up to the length of that outage.
 fn may_be_in_transit(run: &ApiRun, call: &ApiCall, time: &Range<Nanos>) -> bool {
-    let loses_segments =
-        |what| what == Impairment::Unreachable(call.agent) || what == Impairment::Lossy;
+    // A host without power does not refuse a connection, so its next process gets the retransmitted SYN.
+    let loses_segments = |what| match what {
+        Impairment::Unreachable(host) | Impairment::Down(host) => host == call.agent,
+        _ => what == Impairment::Lossy,
+    };
 
     run.availability.times_of(loses_segments).any(|outage| {
         let backoff = (outage.end - outage.start).saturating_add(SECOND);
