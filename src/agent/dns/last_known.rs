@@ -7,31 +7,17 @@ use crate::logic::query::{Answer, Query};
 use crate::model::Instant;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 /// Beyond this the oldest answer is evicted.
 const MAX_ENTRIES: usize = 1_024;
 
-/// How long after a failure the servers are tried again. Cached answers are served at once meanwhile (RFC 8767, section
-/// 5, with a shorter timer).
-const RECHECK: Duration = Duration::from_secs(2);
-
-/// How to serve a query that has a cached answer.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum HeldAction {
-    /// Ask a server first: the last attempt succeeded.
-    Ask,
-    /// Serve the cached answer: the last attempt failed.
-    Give,
-    /// Serve the cached answer, and retry the servers in the background.
-    Recheck,
-}
-
 /// The cached answers with their times.
 #[derive(Debug, Default)]
 pub(super) struct LastAnswer {
-    /// When the last attempt failed, unless one has succeeded since.
-    missed: Option<Instant>,
+    /// Whether a lookup has failed, and no server has responded since.
+    is_outage: bool,
+    /// Whether a task is retrying the servers.
+    is_probing: bool,
     answers: BTreeMap<Query, (Instant, Arc<Answer>)>,
     by_age: BTreeSet<(Instant, Query)>,
     /// The permissions that the answers were filtered by.
@@ -53,7 +39,8 @@ impl LastAnswer {
         {
             *self = LastAnswer {
                 rights: Some(rights.clone()),
-                missed: self.missed,
+                is_outage: self.is_outage,
+                is_probing: self.is_probing,
                 ..LastAnswer::default()
             };
         }
@@ -66,26 +53,31 @@ impl LastAnswer {
         }
     }
 
-    /// Records that no server answered.
-    pub(super) fn miss(&mut self, now: Instant) {
-        self.missed = Some(now);
+    /// Whether cached answers are served at once, without asking a server (RFC 8767, section 5).
+    pub(super) fn is_outage(&self) -> bool {
+        self.is_outage
     }
 
-    /// Decides how to serve a query now. Only one query per interval triggers a retry.
-    pub(super) fn turn(&mut self, now: Instant) -> HeldAction {
-        match self.missed {
-            None => HeldAction::Ask,
-            Some(missed) if now.since(missed) < RECHECK => HeldAction::Give,
-            Some(_) => {
-                self.missed = Some(now);
-                HeldAction::Recheck
-            }
-        }
+    /// Records that no server answered. Returns whether the caller must start the task that retries them.
+    pub(super) fn miss(&mut self) -> bool {
+        self.is_outage = true;
+        !std::mem::replace(&mut self.is_probing, true)
+    }
+
+    /// Whether that task must try again. Otherwise it ends.
+    pub(super) fn keeps_probing(&mut self) -> bool {
+        self.is_probing = self.is_outage;
+        self.is_probing
+    }
+
+    /// Records that a server has responded.
+    pub(super) fn end_outage(&mut self) {
+        self.is_outage = false;
     }
 
     /// Stores a server's answer.
     pub(super) fn learn(&mut self, now: Instant, query: &Query, answer: &Arc<Answer>) {
-        self.missed = None;
+        self.end_outage();
         if let Some((learned, _)) = self.answers.insert(query.clone(), (now, answer.clone())) {
             self.by_age.remove(&(learned, query.clone()));
         }
@@ -99,7 +91,7 @@ impl LastAnswer {
 
     /// Drops the answer of a query that a server has denied.
     pub(super) fn forget(&mut self, query: &Query) {
-        self.missed = None;
+        self.end_outage();
         if let Some((learned, _)) = self.answers.remove(query) {
             self.by_age.remove(&(learned, query.clone()));
         }
@@ -113,7 +105,7 @@ impl LastAnswer {
 
 #[cfg(test)]
 mod tests {
-    use super::{HeldAction, LastAnswer, MAX_ENTRIES, RECHECK};
+    use super::{LastAnswer, MAX_ENTRIES};
     use crate::logic::query::{Answer, Query, RowFilter, Rows};
     use crate::model::Instant;
     use crate::state::IndexMarks;
@@ -132,37 +124,31 @@ mod tests {
     }
 
     #[test]
-    fn servers_that_were_missed_are_asked_again_after_a_while() {
-        let (mut held, start) = (LastAnswer::default(), Instant::ZERO);
-        assert_eq!(held.turn(start), HeldAction::Ask);
-        held.miss(start);
-        assert_eq!(held.turn(start), HeldAction::Give);
-        assert_eq!(
-            [held.turn(start + RECHECK), held.turn(start + RECHECK)],
-            [HeldAction::Recheck, HeldAction::Give]
-        );
-        assert_eq!(
-            held.turn(start + RECHECK * 2),
-            HeldAction::Recheck,
-            "for as long as none answers"
-        );
-        held.learn(start + RECHECK * 2, &query(1), &answer(1));
-        assert_eq!(
-            held.turn(start + RECHECK * 2),
-            HeldAction::Ask,
-            "one answered"
-        );
+    fn one_task_retries_the_servers_until_one_responds() {
+        let mut held = LastAnswer::default();
+        assert!(!held.is_outage());
+
+        assert_eq!([held.miss(), held.miss()], [true, false]);
+        assert!(held.is_outage() && held.keeps_probing());
+
+        held.learn(Instant::ZERO, &query(1), &answer(1));
+        assert!(!held.is_outage());
+        assert!(!held.miss(), "the task has not ended yet");
+
+        held.end_outage();
+        assert!(!held.keeps_probing());
+        assert!(held.miss(), "the next outage needs a new task");
     }
 
     #[test]
     fn a_denial_drops_the_answer_and_shows_that_servers_answer() {
         let mut held = LastAnswer::default();
         held.learn(Instant::ZERO, &query(1), &answer(1));
-        held.miss(Instant::ZERO);
+        held.miss();
 
         held.forget(&query(1));
         assert!(held.recall(&query(1)).is_none() && held.by_age.is_empty());
-        assert_eq!(held.turn(Instant::ZERO), HeldAction::Ask);
+        assert!(!held.is_outage());
     }
 
     #[test]

@@ -1,13 +1,13 @@
 //! Catalog lookups for DNS: local data first, then a server, then the last known answer.
 
 use super::Dns;
-use super::last_known::HeldAction;
 use super::settings::Freshness;
 use crate::agent::node::subscriptions::LocalAnswer;
 use crate::agent::wire::Refusal;
 use crate::logic::local::OwnVerdicts;
 use crate::logic::query::{Answer, Execution, Query, ReadOptions};
 use crate::model::Requester;
+use crate::model::simulation::if_planted;
 use crate::runtime::panics::contain;
 use crate::runtime::{Runtime, timeout};
 use std::sync::Arc;
@@ -15,6 +15,8 @@ use std::time::Duration;
 
 /// How long a query that has a last known answer waits for the servers. Clients time out after a few seconds.
 const FRESH_ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+/// The shortest interval between attempts to reach a server during an outage.
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long a query without one waits. It outlasts an election, and SERVFAIL still arrives before the usual client
 /// timeout of 5 s.
@@ -119,28 +121,61 @@ impl<R: Runtime> Dns<R> {
             let asked = timeout::<R, _>(MAX_LOOKUP_TIME, self.ask(query, freshness)).await;
             return asked.ok()?.ok();
         };
-        let turn = self.shared.held().turn(R::boot_time());
-        match turn {
-            HeldAction::Ask => {
-                match timeout::<R, _>(FRESH_ANSWER_TIMEOUT, self.ask(query, freshness)).await {
-                    Ok(Ok(looked)) => Some(looked),
-                    Ok(Err(refusal)) if refusal.is_denial() => None,
-                    Ok(Err(_)) | Err(_) => {
-                        self.shared.held().miss(R::boot_time());
-                        Some(held)
-                    }
-                }
-            }
-            HeldAction::Give => Some(held),
-            HeldAction::Recheck => {
-                let (dns, query, freshness) = (self.clone(), query.clone(), *freshness);
-                drop(R::spawn(contain(async move {
-                    timeout::<R, _>(MAX_LOOKUP_TIME, dns.ask(&query, &freshness))
-                        .await
-                        .map(drop)
-                })));
+        if self.shared.held().is_outage() {
+            return Some(held);
+        }
+
+        match timeout::<R, _>(FRESH_ANSWER_TIMEOUT, self.ask(query, freshness)).await {
+            Ok(Ok(looked)) => Some(looked),
+            Ok(Err(refusal)) if refusal.is_denial() => None,
+            Ok(Err(_)) | Err(_) => {
+                self.begin_outage(freshness);
                 Some(held)
             }
+        }
+    }
+
+    /// Serves cached answers until a server responds. A task finds that out, because the next query may come hours
+    /// later, and must not get an answer that old from an agent that has long had its servers back.
+    fn begin_outage(&self, freshness: &Freshness) {
+        if !self.shared.held().miss() {
+            return;
+        }
+        if_planted!("lasting-dns-outage" => return);
+
+        let (dns, freshness) = (self.clone(), *freshness);
+        drop(R::spawn(contain(async move {
+            tokio::select! {
+                biased;
+                () = dns.subscriptions.router().stopping() => {}
+                () = dns.probe_servers(&freshness) => {}
+            }
+        })));
+    }
+
+    /// The probe is not the query that failed, which might go on failing for a reason of its own.
+    async fn probe_servers(&self, freshness: &Freshness) {
+        let router = self.subscriptions.router();
+
+        while self.shared.held().keeps_probing() {
+            let next = R::now() + PROBE_INTERVAL;
+            let options = ReadOptions {
+                requester: self.requester(),
+                cached: None,
+                ..freshness.options()
+            };
+
+            let probe = router.read(&Query::LastChange, &options, None);
+            let has_responded = match timeout::<R, _>(MAX_LOOKUP_TIME, probe).await {
+                Ok(Ok(_)) => true,
+                Ok(Err(refusal)) => refusal.is_denial(),
+                Err(_) => false,
+            };
+            if has_responded {
+                self.shared.held().end_outage();
+            }
+
+            R::sleep_until(next).await;
         }
     }
 
