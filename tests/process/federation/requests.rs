@@ -6,6 +6,7 @@ use crate::process::dns::{answers, ask_udp, question};
 use crate::process::{Agent, LONG, Site, eventually};
 use rustix::process::Signal;
 use serde_json::{Value, json};
+use std::time::Duration;
 
 fn web(status: &str) -> Value {
     let service = json!({"Service": "web", "Port": 80, "TaggedAddresses": {"wan": {"Address": "203.0.113.6", "Port": 8080}}});
@@ -141,7 +142,7 @@ fn one_join_lets_every_agent_use_the_other_datacenter() {
 
 #[test]
 fn a_query_that_is_replaced_before_its_failover_finds_local_instances() {
-    const SERVFAIL: (u8, u16) = (2, 0);
+    const FOUND: (u8, u16) = (0, 1);
     const NXDOMAIN: (u8, u16) = (3, 0);
 
     let site = Site::new("wan-replaced-query");
@@ -154,20 +155,25 @@ fn a_query_that_is_replaced_before_its_failover_finds_local_instances() {
     let created = done(&home, "POST", "/v1/query", query("absent"));
     let path = format!("/v1/query/{}", created["ID"].as_str().unwrap());
     assert_eq!(resolved(), NXDOMAIN);
-
-    // After a timeout the client agent starts from its cached, empty result, and only the failover reaches a server.
-    home.signal(Signal::STOP);
-    resolved();
-    home.signal(Signal::CONT);
     done(&home, "PUT", &path, query("web"));
 
-    let mut answer = SERVFAIL;
+    // After a second the client agent falls back to its cached, empty result, and only the failover gets a response.
+    home.signal(Signal::STOP);
+    let mut answer = std::thread::scope(|scope| {
+        let lookup = scope.spawn(resolved);
+        std::thread::sleep(Duration::from_millis(1_500));
+        home.signal(Signal::CONT);
+        lookup.join().unwrap()
+    });
+
     let is_answered = || {
-        answer = resolved();
-        answer != SERVFAIL
+        if answer != NXDOMAIN && answer != FOUND {
+            answer = resolved();
+        }
+        answer == NXDOMAIN || answer == FOUND
     };
     eventually("a server responds", LONG, is_answered, || client.said());
-    assert_eq!(answer, (0, 1));
+    assert_eq!(answer, FOUND);
 }
 
 #[test]
