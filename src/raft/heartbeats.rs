@@ -4,6 +4,7 @@
 use super::config;
 use super::handle::{Raft, RaftInner};
 use super::leadership::{Leadership, RaftRole, is_leader_of_nobody};
+use crate::model::simulation::if_planted;
 use crate::model::{Index, Instant};
 use crate::runtime::{Runtime, sleep, watch};
 use openraft::rt::watch::WatchReceiver as _;
@@ -27,6 +28,8 @@ const MAX_WHILE_REMOVED: u32 = 4;
 /// A leader transfers leadership after this many heartbeats in which a quorum follows it but cannot dial it. The status
 /// that the followers report lags behind an election.
 const MAX_WHILE_UNDIALABLE: u32 = 20;
+/// A leader transfers leadership once its own `fsync` has held up all commits for this long.
+const MAX_DISK_STALL: Duration = Duration::from_secs(4);
 /// How long a leader that could not replicate does not campaign. It has the longest log, and would win again.
 const ABSTENTION: Duration = Duration::from_secs(5);
 /// How often round trips are checked against the supported limit.
@@ -46,6 +49,8 @@ struct TermCounts {
     while_removed: u32,
     /// Consecutive heartbeats in which a quorum could not dial this server.
     while_undialable: u32,
+    /// The sum of the consecutive heartbeat intervals in which a commit waited only for this server's disk.
+    disk_stall: Duration,
     /// The commit index at the last heartbeat.
     committed: Option<Index>,
     round_trips_due: Option<Instant>,
@@ -137,9 +142,12 @@ impl<R: Runtime> Raft<R> {
         self.end_election_backoff(counts);
         self.transfer_if_undialable(counts);
 
+        let has_progressed = self.track_commit_index(counts);
+        self.transfer_if_disk_stalls(counts, has_progressed);
+
         self.step_down_if_removed(counts).await?;
         self.check_quorum(leadership, counts).await?;
-        self.step_down_if_stuck(leadership, counts).await
+        self.step_down_if_stuck(leadership, has_progressed).await
     }
 
     /// A winner hears no leader, which is what ends a follower's backoff. Its next election would wait ever longer.
@@ -172,6 +180,35 @@ impl<R: Runtime> Raft<R> {
         if counts.while_undialable >= MAX_WHILE_UNDIALABLE {
             self.offer_place("a quorum follows this leader but cannot connect to it: check the firewall of its RPC port");
         }
+    }
+
+    /// A leader that reaches only a bare quorum needs its own disk for every commit. Its followers may reach a server
+    /// that it does not, and could commit without it.
+    fn transfer_if_disk_stalls(&self, counts: &mut TermCounts, has_progressed: bool) {
+        if_planted!("stalled-leader-stays" => return);
+
+        if has_progressed || !self.awaits_only_own_disk(counts.committed) {
+            counts.disk_stall = Duration::ZERO;
+            return;
+        }
+
+        counts.disk_stall += self.0.tuning.heartbeat();
+        if counts.disk_stall >= MAX_DISK_STALL {
+            self.offer_place("its fsync does not return, and commits wait for it: check its disk");
+        }
+    }
+
+    /// Whether the entry after `committed` would be on a quorum's disks if it were on this leader's.
+    fn awaits_only_own_disk(&self, committed: Option<Index>) -> bool {
+        let voters = self.configuration().voter_sets;
+        let metrics = self.0.core.data_metrics();
+        let metrics = metrics.borrow_watched();
+
+        let has_next = |id| {
+            let matched = metrics.replication.as_ref().and_then(|all| *all.get(&id)?);
+            matched.map(|entry| entry.index()) > committed
+        };
+        !has_next(self.0.id) && voters.has_majority(|id| id == self.0.id || has_next(id))
     }
 
     /// Steps down when no quorum has answered for [`MAX_UNANSWERED`] heartbeats.
@@ -212,12 +249,7 @@ impl<R: Runtime> Raft<R> {
 
     /// Without this, a leader whose heartbeats get through but whose entries do not would never be
     /// replaced.
-    async fn step_down_if_stuck(
-        &self,
-        leadership: Leadership,
-        counts: &mut TermCounts,
-    ) -> Option<()> {
-        let has_progressed = self.track_commit_index(counts);
+    async fn step_down_if_stuck(&self, leadership: Leadership, has_progressed: bool) -> Option<()> {
         let voters = self.configuration().voter_sets;
 
         let is_stuck = {

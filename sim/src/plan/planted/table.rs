@@ -50,6 +50,10 @@ pub const ALL: &[Planted] = &[
         .about("a failed server keeps its vote for a minute although it has been replaced"),
     planted("no-deaths", "dead-holder", &["L8-dead-node-lets-go"], 10)
         .about("the leader never marks a member as failed, so a dead host keeps its sessions and locks"),
+    planted("stalled-leader-stays", "locks", &["R19-quorum-makes-progress"], 0)
+        .about("a leader whose disk holds up every commit does not transfer leadership"),
+    planted("lasting-dns-outage", "everything", &["Q1-answer-by-the-model"], 0)
+        .about("after one timeout, a client agent serves a cached DNS answer although its servers are back"),
     planted("single-first-raise", "chaos", &["E3-new-cluster-is-current"], 200)
         .about("the first leader does not retry raising the format level before it registers the servers"),
     planted("early-founders", "founding", &["J1-one-cluster"], 20)
