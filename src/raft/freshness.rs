@@ -6,7 +6,11 @@
 //! A message is dated by its arrival. That is wrong after a partition or a pause, when TCP delivers the whole backlog:
 //! its oldest messages ask for nothing that this server lacks. So while a backlog shows that entries are missing, this
 //! server is as stale as it was before the silence.
+//!
+//! Reads see the applied state. A server that is current applies an entry right after its commit, but one that catches
+//! up may hold minutes of entries that it has not applied. Only its applied entries count.
 
+use crate::model::simulation::is_planted;
 use crate::model::{Index, Instant};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -50,6 +54,18 @@ struct Backlog {
 }
 
 impl LogCurrency {
+    /// The index to pass to [`note`](Self::note), for a log that is held up to `held` and applied up to `applied`.
+    pub(super) fn counted(&self, now: Instant, held: Index, applied: Index) -> Index {
+        let as_of = self.as_of.load(Ordering::Relaxed);
+        let is_catching_up = as_of == 0 || now.since(Instant::from_nanos(as_of)) > MAX_SILENCE;
+
+        if is_catching_up && !is_planted("unapplied-is-current") {
+            held.min(applied)
+        } else {
+            held
+        }
+    }
+
     /// Records a message from the leader of `term` with the commit index `committed`, while this server holds that
     /// leader's log up to `held`.
     pub(super) fn note(&self, now: Instant, term: u64, held: Index, committed: Option<Index>) {
@@ -119,6 +135,17 @@ mod tests {
             currency(received),
             [9_000, 9_002, 9_002, 9_002, 9_003, 9_006]
         );
+    }
+
+    #[test]
+    fn a_server_that_catches_up_counts_only_what_it_has_applied() {
+        let at = |millis: u64| Instant::from_nanos(millis * 1_000_000);
+        let freshness = LogCurrency::default();
+        assert_eq!(freshness.counted(at(100), 9, 3), 3, "after a restart");
+
+        freshness.note(at(200), 1, 9, Some(9));
+        assert_eq!(freshness.counted(at(300), 12, 9), 12);
+        assert_eq!(freshness.counted(at(5_000), 90, 12), 12, "after a silence");
     }
 
     #[test]

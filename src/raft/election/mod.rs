@@ -96,10 +96,12 @@ impl<R: Runtime> Raft<R> {
             let held = self.0.election.lock().await.confirm(epoch, last);
             assert!(held >= last, "an accepted append is held");
 
+            let now = R::boot_time();
             let held_index = held.map_or(0, |id| id.index());
-            let term = vote.leader_id.term;
             let freshness = &self.0.freshness;
-            freshness.note(R::boot_time(), term, held_index, committed);
+            let counted = freshness.counted(now, held_index, self.view().log);
+            freshness.note(now, vote.leader_id.term, counted, committed);
+
             self.0.integrity.note_held(&vote, held, leader_commit);
         }
 
