@@ -56,6 +56,8 @@ pub const ALL: &[Planted] = &[
         .about("after one timeout, a client agent serves a cached DNS answer although its servers are back"),
     planted("unapplied-is-current", "everything", &["Q1-answer-by-the-model"], 0)
         .about("a restarted server serves stale reads as current before it has applied the entries that it has received"),
+    planted("back-from-detour", "catalog", &["C7-index-rises"], 0)
+        .about("a server answers a blocking query from its own older state after another server has answered for it"),
     planted("single-first-raise", "chaos", &["E3-new-cluster-is-current"], 200)
         .about("the first leader does not retry raising the format level before it registers the servers"),
     planted("early-founders", "founding", &["J1-one-cluster"], 20)

@@ -10,6 +10,7 @@
 
 use super::{AttemptEnd, Router};
 use crate::agent::wire::{self, AgentResponse};
+use crate::model::Index;
 use crate::model::simulation::reached;
 use crate::raft::Raft;
 use crate::rpc::ServerStatus;
@@ -17,6 +18,7 @@ use crate::runtime::{Runtime, sleep, timeout, watch};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::Notify;
 
@@ -30,6 +32,8 @@ pub(super) struct Detours {
     abandoned: watch::Sender<BTreeSet<SocketAddr>>,
     /// On a server without a leader: a server that has one.
     via: watch::Sender<Option<SocketAddr>>,
+    /// The highest index of a stale read that a detour answered for this server.
+    relayed: AtomicU64,
     /// Signals that an RPC to a server has failed.
     pub(super) search_due: Notify,
 }
@@ -39,12 +43,22 @@ impl Detours {
         Detours {
             abandoned: watch::channel(BTreeSet::new()).0,
             via: watch::channel(None).0,
+            relayed: AtomicU64::new(0),
             search_due: Notify::new(),
         }
     }
 
     pub(super) fn via(&self) -> Option<SocketAddr> {
         *self.via.borrow()
+    }
+
+    pub(super) fn note_relayed(&self, index: Index) {
+        self.relayed.fetch_max(index, Ordering::Relaxed);
+    }
+
+    /// Whether a client may have got `index` from this server by a detour.
+    pub(super) fn has_relayed(&self, index: Index) -> bool {
+        index <= self.relayed.load(Ordering::Relaxed)
     }
 
     /// Completes when the detour differs from `known`.

@@ -283,15 +283,22 @@ impl<R: Runtime> Router<R> {
         options: &ReadOptions,
         hold: &LeaderWait,
     ) -> AttemptEnd<Answered> {
-        tokio::select! {
+        let end = tokio::select! {
             biased;
             end = self.read_there(via, Relay::Client, query, options, hold) => end,
             () = self.detours.other_than(Some(via)) => AttemptEnd::Again,
+        };
+
+        if let AttemptEnd::Done(Ok(answered)) = &end
+            && let Some(index) = answered.raft_index()
+        {
+            self.detours.note_relayed(index);
         }
+        end
     }
 
     /// Completes when a blocking query must move to another server to see changes.
-    async fn must_move(&self, raft: &Raft<R>, proof: ViewProof) {
+    pub(super) async fn must_move(&self, raft: &Raft<R>, proof: ViewProof) {
         match proof {
             ViewProof::None => self.detours.other_than(None).await,
             ViewProof::OfFollower => {

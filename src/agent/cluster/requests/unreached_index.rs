@@ -10,6 +10,7 @@ use super::shared_answers::ReadPurpose;
 use crate::agent::wire::{Refusal, Relay};
 use crate::api::read::ReadOptions;
 use crate::logic::query::{Answer, Query};
+use crate::model::simulation::is_planted;
 use crate::model::{Index, Instant};
 use crate::raft::{Raft, View};
 use crate::runtime::{Runtime, sleep, timeout};
@@ -80,8 +81,14 @@ impl<R: Runtime> Router<R> {
             biased;
             found = timeout::<R, _>(until.since(R::now()), self.find_index(raft, options.min_index)) => found.ok(),
             () = self.stopping() => None,
+            () = self.must_move(raft, ViewProof::None) => return Err(Refusal::NotLeader(None)),
         };
+
+        // This server's own state would undo what it has told the client. The retry waits for it to catch up.
+        let would_go_back =
+            self.detours.has_relayed(options.min_index) && !is_planted("back-from-detour");
         match found {
+            None if would_go_back => Err(Refusal::NotLeader(None)),
             Some(IndexLookup::Here(view)) => {
                 self.answer_or_wait_until(raft, view, ViewProof::None, query, options, until)
                     .await
