@@ -1,6 +1,8 @@
 //! Hosts whose links can be cut: network namespaces, if the test may create them.
 
-use super::muster;
+use super::{Agent, muster};
+use std::ffi::OsStr;
+use std::fs::File;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
@@ -20,10 +22,25 @@ fn ip(line: &str) -> Result<(), String> {
     }
 }
 
+/// Starts `agent` through `wrapper`, which ends with the program and must become that process.
+pub(super) fn wrapped(mut agent: Agent, wrapper: &mut Command) -> Agent {
+    let log = File::create(&agent.log).expect("a log");
+    agent.process = Some(
+        wrapper
+            .arg("agent")
+            .args(&agent.flags)
+            .stdout(log.try_clone().expect("a handle"))
+            .stderr(log)
+            .spawn()
+            .expect("it runs"),
+    );
+    agent
+}
+
 /// A host. Dropping it removes the namespace and its end of the link.
 pub(super) struct Host {
     namespace: String,
-    /// The address at which the other host reaches it.
+    /// The address at which the other hosts reach it.
     pub(super) address: String,
 }
 
@@ -58,6 +75,50 @@ impl Host {
         Ok([one, other])
     }
 
+    /// Three hosts with a link between each two.
+    pub(super) fn triangle(test: &str) -> Result<[Host; 3], String> {
+        let hosts = [
+            Host::new(&format!("{test}-1"), 1)?,
+            Host::new(&format!("{test}-2"), 2)?,
+            Host::new(&format!("{test}-3"), 3)?,
+        ];
+
+        for (one, other) in [(0, 1), (0, 2), (1, 2)].map(|(a, b)| (&hosts[a], &hosts[b])) {
+            ip(&format!(
+                "link add {} netns {} type veth peer name {} netns {}",
+                other.device(),
+                one.namespace,
+                one.device(),
+                other.namespace
+            ))?;
+            for (here, there) in [(one, other), (other, one)] {
+                ip(&format!(
+                    "-n {} addr add {} peer {} dev {}",
+                    here.namespace,
+                    here.address,
+                    there.address,
+                    there.device()
+                ))?;
+                here.set_link(there, "up")?;
+            }
+        }
+        Ok(hosts)
+    }
+
+    /// The name of the device through which the other hosts of a triangle reach this one.
+    fn device(&self) -> String {
+        format!("to{}", self.address)
+    }
+
+    /// Sets the link to another host of a triangle `up` or `down`.
+    pub(super) fn set_link(&self, to: &Host, state: &str) -> Result<(), String> {
+        ip(&format!(
+            "-n {} link set {} {state}",
+            self.namespace,
+            to.device()
+        ))
+    }
+
     /// Takes the link down at this end: the other host keeps sending, and receives nothing.
     pub(super) fn cut(&self) {
         ip(&format!("-n {} link set wire down", self.namespace)).expect("its own wire");
@@ -68,14 +129,19 @@ impl Host {
         ip(&format!("-n {} link set wire up", self.namespace))
     }
 
-    /// A `muster` command that runs on this host.
-    pub(super) fn muster(&self) -> Command {
+    /// A command that runs `program` on this host.
+    pub(super) fn command(&self, program: impl AsRef<OsStr>) -> Command {
         let mut command = Command::new("ip");
         command
             .args(["netns", "exec", &self.namespace])
-            .arg(muster().get_program());
+            .arg(program);
         command.stdin(Stdio::null());
         command
+    }
+
+    /// A `muster` command that runs on this host.
+    pub(super) fn muster(&self) -> Command {
+        self.command(muster().get_program())
     }
 
     /// Runs a command against this host's agent.

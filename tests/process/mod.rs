@@ -7,6 +7,7 @@ mod certificates;
 mod cluster;
 mod containers;
 mod definitions;
+mod detour;
 mod diagnose;
 mod dns;
 mod dns_clients;

@@ -1,26 +1,11 @@
 //! Faults of a host: its clock, disk, ports and certificates.
 
 use super::{has_free_disk, lone, shows};
-use crate::process::hosts::Host;
-use crate::process::{Agent, Site, muster, text};
+use crate::process::hosts::{Host, wrapped};
+use crate::process::{Site, muster, text};
 use crate::skip::{has, has_namespaces, has_programs};
-use std::fs::{self, File};
+use std::fs;
 use std::process::Command;
-
-/// Starts `agent` through `wrapper`, which ends with the program and must become that process.
-fn wrapped(mut agent: Agent, wrapper: &mut Command) -> Agent {
-    let log = File::create(&agent.log).expect("a log");
-    agent.process = Some(
-        wrapper
-            .arg("agent")
-            .args(&agent.flags)
-            .stdout(log.try_clone().expect("a handle"))
-            .stderr(log)
-            .spawn()
-            .expect("it runs"),
-    );
-    agent
-}
 
 #[test]
 fn the_wrong_clock_is_named_whichever_agent_is_asked() {
