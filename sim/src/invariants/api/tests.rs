@@ -462,3 +462,61 @@ fn a_ttl_ends_on_time_and_not_while_the_leader_is_frozen() {
         ["Q11"]
     );
 }
+
+#[test]
+fn only_a_repeated_renewal_may_extend_a_ttl_when_the_link_is_back() {
+    let is_late = |duration: u64| {
+        let mut story = Story::new().write("PUT kv/a?ttl=60s", json!(1));
+        story.record.impairments.push(ImpairedSpan {
+            what: Impairment::cut(SERVER, HostId(11)),
+            time: story.now..story.now + 20 * SECOND,
+        });
+
+        let mut story = story.call("PUT kv/a?ttl-refresh", &Value::Null, (200, 0, json!(true)));
+        let renewal = story.calls.last_mut().unwrap();
+        renewal.time.end = renewal.time.start + duration;
+
+        let expiry = Expiry {
+            timer: Timer::Key("a".into()),
+            since: 1,
+        };
+        let story = story.pause(20 + 60).commit(Command::Expire(vec![expiry]));
+        story.violated().contains(&"Q11")
+    };
+
+    assert!(is_late(5 * MILLISECOND));
+    assert!(!is_late(2 * SECOND));
+}
+
+#[test]
+fn a_token_cannot_delete_itself() {
+    let ids = muster::state::acl::TokenIds {
+        accessor: muster::model::AclId::from_u128(9),
+        secret: muster::model::Secret::new("admin"),
+    };
+    let accessor = SECRET.replace('b', "a");
+    let policies = json!([{"Name": "global-management"}]);
+    let token = json!({"AccessorID": accessor, "SecretID": SECRET, "Policies": policies});
+    let story = Story {
+        has_acls: true,
+        ..Story::new()
+    };
+    let initialize = muster::state::acl::AclCommand::Initialize(Some(ids));
+    let story = story.commit(Command::Acl(initialize)).pause(1);
+    let story = story.write("PUT acl/token", token);
+
+    let by_admin = format!("DELETE acl/token/{accessor}");
+    let by_itself = format!("{by_admin}?token={SECRET}");
+    let done = |request| story.clone().write(request, Value::Null).violated();
+    let refused = |request| {
+        let story = story.clone();
+        story
+            .call(request, &Value::Null, (500, 0, Value::Null))
+            .violated()
+    };
+
+    assert_eq!(done(&by_admin), NONE);
+    assert_eq!(refused(&by_admin), ["Q5"]);
+    assert_eq!(done(&by_itself), ["Q6"]);
+    assert_eq!(refused(&by_itself), NONE);
+}

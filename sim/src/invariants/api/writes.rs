@@ -1,6 +1,6 @@
 //! Q5: a write is in the log at most once, as it was sent, and its response is that entry's result. One that is not in
 //! the log would have changed nothing, or has failed after a fault. Every other entry is the agents' own.
-//! Q6: a write is denied if and only if its token lacks a permission.
+//! Q6: a write is denied if and only if its token lacks a permission. No token deletes itself.
 
 use super::answers::txn_results;
 use super::authorization::allows;
@@ -221,13 +221,19 @@ fn violation(
             })
         })
     };
-    let is_rejected = || states().any(|(model, now)| model.rejects(command, now));
+    let is_own_deletion = |model: &StateModel| deletes_itself(run.secret_of(call), command, model);
+    let is_rejected =
+        || states().any(|(model, now)| model.rejects(command, now) || is_own_deletion(model));
+    let state_before = entry.map(|it| &run.datacenters[call.datacenter()].at(it.index - 1).model);
 
     let is_due = judges(BY_THE_LOG, !is_unknown(call) || run.must_succeed(call));
     judges(AUTHORIZED, run.tokens.is_some());
     match call.response.as_deref() {
         _ if (entry.is_some() || call.status() == Some(200)) && !may_be(true) => {
             Some(call.violates(AUTHORIZED, "the token lacks a permission"))
+        }
+        _ if state_before.is_some_and(is_own_deletion) && !is_unknown(call) => {
+            Some(call.violates(AUTHORIZED, "the token has deleted itself"))
         }
         Some(response) if is_denial(response) && may_be(false) => None,
         Some(response) if is_expired_early(run, call, response) => None,
@@ -252,6 +258,15 @@ fn violation(
             &format!("the log has no entry with this result for {command:?}"),
         )),
     }
+}
+
+/// Whether `command` deletes the token with this `secret`.
+fn deletes_itself(secret: Option<&str>, command: &Command, before: &StateModel) -> bool {
+    let Command::Acl(AclCommand::DeleteToken(target)) = command else {
+        return false;
+    };
+    let own = secret.and_then(|secret| before.acl.token_of(secret));
+    own.is_some_and(|(accessor, _)| accessor == target)
 }
 
 fn is_denial(response: &ApiResponse) -> bool {
