@@ -126,21 +126,25 @@ impl<R: Runtime> Raft<R> {
         );
         let (leading, leadership) = watch::channel(Leadership::UNKNOWN);
         let urgent = setup.peers.urgent();
-        let network = PeerNetwork::<R, P>(Arc::new(SharedByPeers {
+        let shared = Arc::new(SharedByPeers {
             bulk: setup.peers.clone(),
             urgent: urgent.clone(),
             disk: setup.disk,
             recent_proof: recent_proof.clone(),
             contacts: contacts.clone(),
             leadership: leadership.clone(),
+            metrics: Default::default(),
             heartbeat_interval: setup.tuning.heartbeat(),
             shared_entries: Default::default(),
             integrity: integrity.clone(),
             format: published.active_format(),
-        }));
+        });
+        let network = PeerNetwork::<R, P>(shared.clone());
         let core = OpenRaft::<R>::new(setup.id, Arc::new(openraft), network, setup.log, machine)
             .await
             .map_err(|e| refused(&e))?;
+        shared.metrics.get_or_init(|| core.data_metrics());
+
         let mut fence = VoteFence::until(R::now() + config::lease(&setup.tuning));
         if_planted!("no-vote-fence" => fence = VoteFence::none());
         let raft = Raft(Arc::new(RaftInner {

@@ -2,6 +2,7 @@
 //!
 //! openraft sends the next heartbeat only after the last is answered, so on a long link a follower would hear its
 //! leader only once per round trip. Duplicates fill the gaps. Their replies count as contact but renew no lease.
+//! Each has the current commit index, by which the follower measures its staleness.
 //!
 //! A large batch can overflow a short queue on the link. The heartbeats' connection then loses packets and, with so few
 //! in flight, may wait out several retransmission timeouts while the batch keeps moving. So during a large batch
@@ -9,14 +10,16 @@
 
 use super::append::Appended;
 use super::{Peer, PeerCalls};
+use crate::model::simulation::if_planted;
 use crate::raft::config::HEARTBEAT_TIMEOUT;
 use crate::raft::method;
-use crate::raft::types::Types;
+use crate::raft::types::{LogId, Types};
 use crate::raft::wire::{self, AppendReply};
 use crate::runtime::{Runtime, timeout};
 use bytes::Bytes;
 use openraft::errors::RPCError;
 use openraft::raft::AppendEntriesRequest;
+use openraft::rt::watch::WatchReceiver as _;
 use std::future::Future;
 use std::pin::pin;
 
@@ -37,7 +40,7 @@ impl<R: Runtime, P: PeerCalls> Peer<R, P> {
         let body = wire::empty_append(self.id, &request);
 
         // Only this reply reaches openraft, which dates the lease from the time it was sent.
-        let mut first = pin!(self.send_heartbeat(&self.shared.urgent, term, body.clone()));
+        let mut first = pin!(self.send_heartbeat(&self.shared.urgent, term, body));
 
         loop {
             // Batches to any follower count, because they may share this server's uplink.
@@ -66,8 +69,26 @@ impl<R: Runtime, P: PeerCalls> Peer<R, P> {
                 return Ok(reply.into_openraft().into_stream_result(prev, prev));
             }
 
-            self.send_duplicate(&self.shared.urgent, term, body.clone());
+            let duplicate = AppendEntriesRequest::<Types<R>> {
+                leader_commit: request.leader_commit.max(self.committed_in(term)),
+                entries: Vec::new(),
+                ..request
+            };
+            self.announce_commit_index(&duplicate);
+
+            let body = wire::empty_append(self.id, &duplicate);
+            self.send_duplicate(&self.shared.urgent, term, body);
         }
+    }
+
+    /// The last committed entry, if it is of `term`. Any other may come from a successor's log, and would make the
+    /// follower commit entries that this log has lost.
+    fn committed_in(&self, term: u64) -> Option<LogId<R>> {
+        if_planted!("repeated-commit-index" => return None);
+
+        let metrics = self.shared.metrics.get()?;
+        let committed = metrics.borrow_watched().cluster_committed;
+        committed.filter(|id| id.committed_leader_id().term == term)
     }
 
     /// Sends one heartbeat, and records its reply as contact.

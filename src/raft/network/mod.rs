@@ -27,8 +27,9 @@ use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
 use matching::Matching;
 use openraft::OptionalSend;
-use openraft::alias::{SnapshotOf, VoteOf};
+use openraft::alias::{SnapshotOf, VoteOf, WatchReceiverOf};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
+use openraft::metrics::RaftDataMetrics;
 use openraft::network::v2::RaftNetworkV2;
 use openraft::network::{RPCOption, RaftNetworkFactory};
 use openraft::raft::{
@@ -41,7 +42,7 @@ use std::fmt::Display;
 use std::future::Future;
 use std::net::SocketAddr;
 use std::pin::pin;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 /// Why an RPC to a server failed.
@@ -100,6 +101,8 @@ pub(super) struct SharedByPeers<R: Runtime, P> {
     pub(super) recent_proof: Arc<RecentProof>,
     pub(super) contacts: Arc<Contacts>,
     pub(super) leadership: watch::Receiver<Leadership>,
+    /// Set once openraft runs.
+    pub(super) metrics: OnceLock<WatchReceiverOf<Types<R>, RaftDataMetrics<Types<R>>>>,
     pub(super) heartbeat_interval: Duration,
     pub(super) format: ActiveFormat,
     pub(super) integrity: Arc<Integrity<R>>,

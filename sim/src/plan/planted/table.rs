@@ -58,6 +58,8 @@ pub const ALL: &[Planted] = &[
         .about("a restarted server serves stale reads as current before it has applied the entries that it has received"),
     planted("back-from-detour", "catalog", &["C7-index-rises"], 0)
         .about("a server answers a blocking query from its own older state after another server has answered for it"),
+    planted("repeated-commit-index", "chaos", &["K3-stale-honesty"], 0)
+        .about("duplicates of an unanswered heartbeat repeat its commit index, so a lagging follower seems current"),
     planted("single-first-raise", "chaos", &["E3-new-cluster-is-current"], 200)
         .about("the first leader does not retry raising the format level before it registers the servers"),
     planted("early-founders", "founding", &["J1-one-cluster"], 20)

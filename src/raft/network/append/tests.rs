@@ -112,6 +112,7 @@ impl Bench {
             recent_proof: Arc::default(),
             contacts: Arc::default(),
             leadership: crate::runtime::watch::channel(crate::raft::Leadership::UNKNOWN).1,
+            metrics: Default::default(),
             heartbeat_interval: Duration::from_millis(75),
             shared_entries: Mutex::default(),
             format: Default::default(),
