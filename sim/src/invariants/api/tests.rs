@@ -480,7 +480,10 @@ fn only_a_repeated_renewal_may_extend_a_ttl_when_the_link_is_back() {
             timer: Timer::Key("a".into()),
             since: 1,
         };
-        let story = story.pause(20 + 60).commit(Command::Expire(vec![expiry]));
+        // TCP may deliver up to 10 s after the link is back.
+        let story = story
+            .pause(20 + 10 + 60)
+            .commit(Command::Expire(vec![expiry]));
         story.violated().contains(&"Q11")
     };
 
