@@ -3,7 +3,7 @@
 
 use super::{
     api, commit_stays, completeness, durable_quorum, durable_vote, election, failed_sync,
-    monotonic, new_disk, one_log, one_vote, replicas, snapshot_equality, voter_changes,
+    finalized, monotonic, new_disk, one_log, one_vote, replicas, snapshot_equality, voter_changes,
 };
 use crate::record::judgements::judged;
 use crate::record::observation::OnDisk;
@@ -23,6 +23,7 @@ pub fn audit(audit: RaftAudit, queries: &[Query]) -> Vec<Violation> {
     for cluster in audit.into_clusters() {
         found.extend(violations(&cluster));
         found.extend(replicas::violations(&cluster));
+        found.extend(finalized::violation(&cluster));
         found.extend(api::missed_changes(&cluster, queries));
         count_observations(&cluster);
     }

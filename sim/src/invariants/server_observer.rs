@@ -2,6 +2,7 @@
 
 use super::altered_state::{self, Alteration};
 use super::false_alarm;
+use super::identity::IdentityAudit;
 use super::rows::Rows;
 use super::snapshot_equality::acl_rows;
 use super::state_model::has_unknown_tokens;
@@ -14,6 +15,7 @@ use crate::record::trace::digest;
 use crate::record::{HostId, Record, Records};
 use crate::world::runtime::Sim;
 use crate::world::{self, Archives, Topic};
+use muster::model::simulation::switches;
 use muster::model::{IncidentKind, Index, NodeId, codec};
 use muster::raft::{AppliedEntry, Observer, Raft, RaftRole};
 use muster::runtime::timeout;
@@ -34,6 +36,7 @@ pub struct ServerObserver {
     audited: Records,
     /// As of the last entry.
     rows: Arc<Mutex<Rows>>,
+    identities: Arc<Mutex<IdentityAudit>>,
     alteration: Arc<Mutex<Alteration>>,
 }
 
@@ -63,11 +66,12 @@ impl ServerObserver {
             disk: world::with(|w| w.host(host).disk),
             records: records.clone(),
             rows: Arc::default(),
+            identities: Arc::default(),
             alteration: Arc::default(),
         }
     }
 
-    /// Records the server's node ID.
+    /// Records the server's node ID and release.
     pub fn of_server(self, id: NodeId) -> ServerObserver {
         let known = self
             .records
@@ -83,6 +87,11 @@ impl ServerObserver {
         });
 
         self.record(|r| _ = r.identities.insert((self.host, self.disk), id));
+
+        let is_older = switches(|run| run.is_older_release).is_some_and(|is_older| is_older());
+        if !is_older {
+            self.audited.with(|r| _ = r.upgraded.insert(id, now()));
+        }
         self
     }
 
@@ -132,6 +141,13 @@ impl ServerObserver {
             }
         }
         *before = rows;
+    }
+
+    fn check_identities(&self, entry: &AppliedEntry<'_>, stamped: &Stamped) {
+        let mut audit = self.identities.lock().expect("no panic while held");
+        if let Some((id, message)) = audit.step(stamped, entry.reply, entry.state) {
+            world::try_with(|w| w.fail(id, format!("at index {} {message}", entry.index)));
+        }
     }
 
     fn note_change(&self, index: Index, voters: &[BTreeSet<NodeId>]) {
@@ -243,21 +259,17 @@ impl Observer for ServerObserver {
         let changes = entry
             .command
             .filter(|stamped| !matches!(stamped.command, Command::Nothing));
-        changes
-            .into_iter()
-            .for_each(|stamped| self.check_rows(entry.index, &stamped.command, entry.state));
-        if changes.is_some_and(|stamped| {
-            matches!(
-                stamped.command,
-                Command::Acl(_)
-                    | Command::Restore(_)
-                    | Command::Identity(_)
-                    | Command::Migration(_)
-            )
-        }) {
+
+        if let Some(stamped) = changes {
+            self.check_rows(entry.index, &stamped.command, entry.state);
+        }
+        if let Some(stamped) = changes.filter(|it| may_change_acls(&it.command)) {
+            self.check_identities(&entry, stamped);
+
             let rows = acl_rows(entry.state);
             self.record(|r| _ = r.acls.entry(entry.index).or_insert_with(|| rows.clone()));
         }
+
         let whole = changes.map(|stamped| Arc::new(stamped.command.clone()));
         let is_genuine = altered_state::follow(self.host, entry.state);
         let state = (is_genuine && entry.index.is_multiple_of(DIGEST_EVERY)).then(|| {
@@ -312,6 +324,7 @@ impl Observer for ServerObserver {
 
     fn installed(&self, term: u64, index: Index, state: &State) {
         *self.rows.lock().expect("no panic while held") = Rows::of(state);
+        *self.identities.lock().expect("no panic while held") = IdentityAudit::of(state);
         world::try_with(|w| {
             w.note(
                 Topic::Cluster,
@@ -366,6 +379,13 @@ impl Observer for ServerObserver {
             })
         });
     }
+}
+
+fn may_change_acls(command: &Command) -> bool {
+    matches!(
+        command,
+        Command::Acl(_) | Command::Restore(_) | Command::Identity(_) | Command::Migration(_)
+    )
 }
 
 fn tables(state: &State) -> Tables {

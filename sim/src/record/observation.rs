@@ -35,6 +35,8 @@ pub struct Record {
     pub wipes: Vec<(Nanos, HostId)>,
     /// The node ID of each server, by host and disk number.
     pub identities: BTreeMap<(HostId, u32), NodeId>,
+    /// When each server first ran this release, as opposed to the previous one.
+    pub upgraded: BTreeMap<NodeId, Nanos>,
     /// All faults of the run; `None` if a script injected them.
     pub injected: Option<Vec<InjectedFault>>,
     /// What did not work during those faults.

@@ -113,6 +113,9 @@ fn merge(cluster: &mut Record, process: Record) {
     cluster.gauges.extend(process.gauges);
     cluster.voters.extend(process.voters);
 
+    for (id, at) in process.upgraded {
+        cluster.upgraded.entry(id).or_insert(at);
+    }
     for (index, rows) in process.acls {
         cluster.acls.entry(index).or_insert(rows);
     }

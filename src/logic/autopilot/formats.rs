@@ -2,12 +2,15 @@
 
 use super::cluster_snapshot::{ClusterSnapshot, ObservedServer, PooledServer};
 use crate::gossip::MemberStatus;
+use crate::model::simulation::if_planted;
 use crate::model::{FormatLevel, NodeId};
 
 impl ObservedServer {
     /// The newest format level that the server supports. A failed server is assumed to return unchanged; one unknown to
     /// gossip counts as supporting nothing newer.
     fn format(&self) -> FormatLevel {
+        if_planted!("finalize-without-the-failed" => if !self.is_alive() { return FormatLevel::NEWEST });
+
         self.pooled
             .as_ref()
             .map_or(FormatLevel::FIRST, |pooled| pooled.format)

@@ -2,6 +2,7 @@
 
 use super::{EnrolledNode, IdentityCommand, IdentityRow, IdentityTable};
 use crate::acl::PolicyTemplate;
+use crate::model::simulation::if_planted;
 use crate::model::{NodeName, Table, Timestamp, Topic, Touched};
 use crate::state::acl::{AclCommand, AclLinks, AclToken, TemplatedPolicy, TokenSpec};
 use crate::state::nodes::fold;
@@ -139,6 +140,7 @@ pub(in crate::state) fn carry_over(
             .filter(has_token)
             .filter_map(|node| creation(node, None)),
     );
+    if_planted!("archived-agent-tokens" => changes.clear());
     change_acls(restored, at, &changes, touched);
 }
 

@@ -4,6 +4,7 @@ use super::{
     BuiltInCa, EnrolledNode, IdentityRow, IdentityTable, JoinTokenFields, NodeToken,
     StoredJoinToken,
 };
+use crate::model::simulation::if_planted;
 use crate::model::{
     AclId, CaRoot, FormatLevel, NodeName, NodeRole, PrivateScalar, SecretDigest, Timestamp,
     TrustBundle,
@@ -140,6 +141,7 @@ impl IdentityTable {
             IdentityCommand::FinishRotation(root) => {
                 if self.ca.as_mut().ok_or(NO_CA)?.finish_rotation(now, root) {
                     self.forget_exposures();
+                    if_planted!("rotation-readmits" => self.revoked.clear());
                 }
             }
             IdentityCommand::Renew {

@@ -9,6 +9,7 @@ use serde_json::Value;
 use std::time::Duration;
 
 const DAY_MILLIS: i64 = 86_400_000;
+const FINALIZE: &str = "PUT operator/upgrade/finalize";
 
 impl Operator {
     pub(super) async fn upgrade(&mut self) -> Result<(), Abandoned> {
@@ -39,6 +40,8 @@ impl Operator {
     }
 
     pub(super) async fn finalize(&mut self) -> Result<(), Abandoned> {
+        self.finalize_too_early().await;
+
         // Another operator may be rolling back.
         while self.plan.servers.iter().copied().any(releases::is_older) {
             self.upgrade().await?;
@@ -47,15 +50,30 @@ impl Operator {
 
         loop {
             let server = self.any_server();
-            let line = "PUT operator/upgrade/finalize";
-
-            let step = match self.ask(server, line, &Value::Null).await {
+            let step = match self.ask(server, FINALIZE, &Value::Null).await {
                 Ok(status) if status["Finalized"] == true => return Ok(()),
                 Ok(status) => status.to_string(),
                 Err(failure) => failure,
             };
             self.pause(RETRY_DELAY, step).await?;
             self.prune_members().await?;
+        }
+    }
+
+    /// The operator has overlooked an older server. E4 judges what the cluster makes of it.
+    async fn finalize_too_early(&mut self) {
+        let mut servers = self.plan.servers.iter().copied();
+        // A server that was removed does not count, and would be locked out.
+        if !servers.any(releases::was_never_upgraded) || self.plan.has_fault(Fault::removes_voter) {
+            return;
+        }
+
+        // The request may arrive late, when another operator has upgraded that server.
+        LOGBOOK.with_borrow_mut(|log| log.may_be_finalized = true);
+
+        let server = self.any_server();
+        if let Err(refusal) = self.ask(server, FINALIZE, &Value::Null).await {
+            note(format!("finalizing too early: {refusal}"));
         }
     }
 

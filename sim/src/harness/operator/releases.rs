@@ -27,6 +27,11 @@ pub(super) fn is_older(host: HostId) -> bool {
     installed.unwrap_or_else(|| current_plan().older.contains(&host))
 }
 
+/// Whether the host has only ever had the older release.
+pub(super) fn was_never_upgraded(host: HostId) -> bool {
+    is_older(host) && INSTALLED.with_borrow(|installed| !installed.contains_key(&host))
+}
+
 pub(super) fn install(host: HostId, is_older: bool) {
     INSTALLED.with_borrow_mut(|installed| installed.insert(host, is_older));
 }

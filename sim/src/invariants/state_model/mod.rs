@@ -67,7 +67,7 @@ fn store<K: Ord, T>(table: &mut BTreeMap<K, Versioned<T>>, key: K, spec: T, inde
 }
 
 /// The first row in which a server's table differs from the model's.
-fn differing<K: Ord + Debug, T: PartialEq + Debug>(
+pub(super) fn differing<K: Ord + Debug, T: PartialEq + Debug>(
     what: &str,
     model: &BTreeMap<K, T>,
     server: &BTreeMap<K, T>,

@@ -155,6 +155,12 @@ pub const ALL: &[Planted] = &[
         .about("a renewal resends an agent token that was deleted"),
     planted("server-keeps-gossip-key", "first-year", &["I6-returns-unaided"], 20)
         .about("a server that has missed a rotation does not take over the new gossip key"),
+    planted("rotation-readmits", "first-year", &["I8-identities-by-the-model"], 50)
+        .about("the end of a CA rotation forgets which names are revoked"),
+    planted("archived-agent-tokens", "changes", &["I9-agent-tokens-follow"], 0)
+        .about("a restore brings back the agent tokens of the archive, and drops newer ones"),
+    planted("finalize-without-the-failed", "rolling-upgrade", &["E4-finalize-waits"], 0)
+        .about("a failed server of the previous release does not hold up finalizing"),
     planted("container-without-check", "containers", &["D1-what-runs"], 300)
         .about("a container's service that reappears without its check is not repaired"),
     planted("unnoticed-port", "containers", &["D1-what-runs"], 100)
