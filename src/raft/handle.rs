@@ -61,6 +61,8 @@ pub(super) struct RaftInner<R: Runtime> {
     pub(super) compaction: ArcSwap<RaftTuning>,
     pub(super) published: Arc<PublishedViews>,
     pub(super) proposals: Arc<Semaphore>,
+    /// How many leadership transfers are holding back new proposals.
+    pub(super) proposal_pauses: AtomicU64,
     pub(super) default_reads: Arc<Rounds>,
     pub(super) consistent_reads: Arc<Rounds>,
     pub(super) recent_proof: Arc<RecentProof>,

@@ -61,6 +61,7 @@ pub use setup::{LogSetup, OnFatal, PROPOSALS, WAITERS};
 pub use snapshot::SnapshotFile;
 pub use state_machine::StateMachine;
 pub use stats::{Configuration, ConfiguredServer, PeerProgress, RaftStats};
+pub(crate) use transfer::MAX_LOG_DRAIN;
 pub use types::{
     LogEntry, LogId, Membership, Payload, ProposalResponder, Server, SnapshotMeta,
     StoredMembership, Types, Vote,

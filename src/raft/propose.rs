@@ -71,6 +71,9 @@ impl<R: Runtime> Raft<R> {
         {
             return Err(ProposeError::Unsettled);
         }
+        if self.0.proposal_pauses.load(Ordering::Acquire) > 0 && self.leadership().is_us() {
+            return Err(ProposeError::Unsettled);
+        }
         // The reply would come from the wrong state. A checkpoint is how the quarantine ends.
         if self.is_quarantined()
             && self.leadership().is_us()
@@ -151,15 +154,22 @@ impl<R: Runtime> Raft<R> {
             } else {
                 progress
             };
-            bytes = (self.0.under_way.load(Ordering::Acquire) as usize)
-                .max(self.0.contacts.bytes_in_transit())
-                .clamp(bytes, FRAME_BYTES);
-            let has_quorum = self.leadership().is_us() && !*self.0.cut_off.borrow();
-            if !has_quorum || now.since(progress.1) >= MAX_STALL + transfer_time(bytes) {
+            bytes = self.bytes_in_flight().clamp(bytes, FRAME_BYTES);
+            if !self.leads_quorum() || now.since(progress.1) >= MAX_STALL + transfer_time(bytes) {
                 return Err(Elapsed);
             }
             wait = MAX_STALL / 7;
         }
+    }
+
+    /// The size of the pending proposals, or of the entries that are being sent if that is more.
+    pub(super) fn bytes_in_flight(&self) -> usize {
+        let proposed = self.0.under_way.load(Ordering::Acquire) as usize;
+        proposed.max(self.0.contacts.bytes_in_transit())
+    }
+
+    pub(super) fn leads_quorum(&self) -> bool {
+        self.leadership().is_us() && !*self.0.cut_off.borrow()
     }
 
     /// Refuses a command that an older server could not apply.

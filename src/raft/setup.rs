@@ -155,6 +155,7 @@ impl<R: Runtime> Raft<R> {
             tuning: setup.tuning,
             published,
             proposals: Arc::new(Semaphore::new(PROPOSALS)),
+            proposal_pauses: AtomicU64::new(0),
             default_reads: Arc::default(),
             consistent_reads: Arc::default(),
             recent_proof,

@@ -1,16 +1,26 @@
 //! Leadership transfer.
+//!
+//! Once openraft has announced a transfer, the successor waits only an election timeout for the entries that it lacks.
+//! A large one takes longer on a narrow link, so the transfer would fail and the next leader would discard that write.
+//! A planned transfer therefore drains the log first, in two phases:
+//!
+//! 1. It waits for the present entries and accepts new proposals, so that no write spends its hold timeout meanwhile.
+//! 2. It refuses proposals and waits for those that came since, so that it also ends under constant load.
 
 use super::config;
 use super::errors::TransferError;
 use super::handle::Raft;
 use super::leadership::Leadership;
+use super::setup::PROPOSALS;
 use super::types::{Types, Vote};
 use super::wire::VoteRequest;
-use crate::model::{Instant, NodeId};
-use crate::runtime::{Elapsed, Runtime, timeout};
+use crate::model::simulation::if_planted;
+use crate::model::{Index, Instant, NodeId};
+use crate::rpc::transfer_time;
+use crate::runtime::{Elapsed, Runtime, sleep, timeout};
 
 use openraft::rt::watch::WatchReceiver as _;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 /// The minimum interval between automatic transfers, because the successor may have the same problem.
@@ -18,21 +28,115 @@ const OFFER_PAUSE: Duration = Duration::from_secs(10);
 /// Caps the measured delay, because one sample may have hit a stalled disk.
 const MAX_SLOWNESS: Duration = Duration::from_secs(6);
 
+/// The limit of a drain's first phase.
+const MAX_CATCH_UP: Duration = Duration::from_secs(7);
+/// The limit of its second phase: enough for the largest value at 1 Mbit/s, and below the default `rpc_hold_timeout`.
+const MAX_WRITE_PAUSE: Duration = Duration::from_secs(5);
+/// The longest that a transfer waits for the writes in flight.
+pub(crate) const MAX_LOG_DRAIN: Duration = MAX_CATCH_UP.saturating_add(MAX_WRITE_PAUSE);
+const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(2);
+
+/// Proposals are refused while one exists.
+struct ProposalPause<'a>(&'a AtomicU64);
+
+impl ProposalPause<'_> {
+    fn begin(pauses: &AtomicU64) -> ProposalPause<'_> {
+        pauses.fetch_add(1, Ordering::AcqRel);
+        ProposalPause(pauses)
+    }
+}
+
+impl Drop for ProposalPause<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::AcqRel);
+    }
+}
+
 impl<R: Runtime> Raft<R> {
     /// Transfers leadership to `target`, or to the most up-to-date voter. Returns the new leader.
     ///
-    /// This server refuses proposals from then on. openraft never cancels a failed transfer, so after twice the longest
-    /// election timeout (more with slow links or disks) this server steps down, and all voters hold an election. That
-    /// happens even if the caller has given up.
+    /// This server first waits for the writes in flight, and refuses proposals from then on. openraft never cancels a
+    /// failed transfer, so after twice the longest election timeout (more with slow links or disks) this server steps
+    /// down, and all voters hold an election. That happens even if the caller has given up.
     pub async fn transfer_leadership(
         &self,
         target: Option<NodeId>,
     ) -> Result<NodeId, TransferError> {
         let raft = self.clone();
-        let handing_over = R::spawn(async move { raft.hand_over(target).await });
+        let handing_over = R::spawn(async move {
+            let _pause = raft.drain_log(target).await;
+            raft.hand_over(target).await
+        });
         handing_over
             .await
             .unwrap_or_else(|e| Err(TransferError::Stopped(e.to_string())))
+    }
+
+    /// Waits until the log is committed and the successor has all of it. It stays so while the result lives.
+    async fn drain_log(&self, target: Option<NodeId>) -> Option<ProposalPause<'_>> {
+        if_planted!("undrained-transfer" => return None);
+        self.successor(target)?;
+
+        let backlog = self.last_log_index();
+        self.drain_until(MAX_CATCH_UP, || self.is_replicated(backlog, target))
+            .await;
+
+        let pause = ProposalPause::begin(&self.0.proposal_pauses);
+        let is_drained = || {
+            // A proposal that is still in openraft's queue has no index yet.
+            let is_idle = self.0.proposals.available_permits() == PROPOSALS;
+            is_idle && self.is_replicated(self.last_log_index(), target)
+        };
+        self.drain_until(MAX_WRITE_PAUSE, is_drained).await;
+        Some(pause)
+    }
+
+    /// Gives up when this leader loses its quorum, or when the entries in flight are overdue.
+    async fn drain_until(&self, max: Duration, is_done: impl Fn() -> bool) {
+        let began = R::now();
+        let mut bytes = 0;
+
+        while !is_done() && self.leads_quorum() {
+            bytes = self.bytes_in_flight().max(bytes);
+            let allowed = self.transfer_timeout() + transfer_time(bytes);
+            if R::now().since(began) >= allowed.min(max) {
+                return;
+            }
+            sleep::<R>(DRAIN_POLL_INTERVAL).await;
+        }
+    }
+
+    fn last_log_index(&self) -> Option<Index> {
+        let last = self.0.core.data_metrics().borrow_watched().last_log;
+        last.map(|id| id.index())
+    }
+
+    /// Whether `index` is committed, and the successor has it. Waiting for a silent successor would not help.
+    fn is_replicated(&self, index: Option<Index>, target: Option<NodeId>) -> bool {
+        let committed = self
+            .0
+            .core
+            .data_metrics()
+            .borrow_watched()
+            .cluster_committed;
+        if committed.map(|id| id.index()) < index {
+            return false;
+        }
+
+        let Some(successor) = self
+            .successor(target)
+            .and_then(|id| self.peers().remove(&id))
+        else {
+            return true;
+        };
+        let is_silent = successor
+            .last_contact
+            .is_none_or(|silence| silence > self.transfer_timeout());
+        is_silent || successor.matched >= index
+    }
+
+    fn transfer_timeout(&self) -> Duration {
+        config::lease(&self.0.tuning) * 2 + self.slowness()
     }
 
     async fn hand_over(&self, target: Option<NodeId>) -> Result<NodeId, TransferError> {
@@ -44,7 +148,7 @@ impl<R: Runtime> Raft<R> {
         }
         let target = self.successor(target).ok_or(TransferError::NoCandidate)?;
         let stopped = |e: &dyn std::fmt::Display| TransferError::Stopped(e.to_string());
-        let time = config::lease(&self.0.tuning) * 2 + self.slowness();
+        let time = self.transfer_timeout();
         self.0
             .core
             .trigger()
@@ -129,7 +233,7 @@ impl<R: Runtime> Raft<R> {
         others.into_iter().rev().max_by_key(fitness)
     }
 
-    /// Transfers leadership in the background, because this server has a problem.
+    /// Transfers leadership in the background, because this server has a problem. That may keep its log from draining.
     pub(super) fn offer_place(&self, reason: &'static str) {
         let now = R::now();
         let last = self.0.offered.load(Ordering::Relaxed);
@@ -145,7 +249,7 @@ impl<R: Runtime> Raft<R> {
         {
             let raft = self.clone();
             drop(R::spawn(async move {
-                match raft.transfer_leadership(None).await {
+                match raft.hand_over(None).await {
                     Ok(to) => {
                         tracing::warn!(%to, "transferred leadership because {reason}")
                     }

@@ -10,17 +10,18 @@ use crate::config::JoinEntry;
 use crate::gossip::MemberStatus;
 use crate::model::Backoff;
 use crate::model::simulation::if_planted;
+use crate::raft::MAX_LOG_DRAIN;
 use crate::runtime::{Runtime, UdpSocket, sleep, timeout};
 use futures_util::future::{OptionFuture, join_all};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// How long a leaving server tries to transfer leadership and leave the Raft configuration.
-const LEAVE_TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a leaving server tries to leave the Raft configuration.
+const SELF_REMOVAL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The same for a server that only stops. On a LAN a failed transfer is abandoned within a second.
-const STOP_TRANSFER_TIMEOUT: Duration = Duration::from_secs(8);
+/// How long a server that stops or leaves tries to transfer leadership. On a LAN it gives up much sooner.
+const STOP_TRANSFER_TIMEOUT: Duration = MAX_LOG_DRAIN.saturating_add(Duration::from_secs(8));
 
 /// Backoff after the first failed join. It doubles up to `retry_interval`.
 const FIRST_RETRY: Duration = Duration::from_secs(1);
@@ -428,8 +429,10 @@ impl<R: Runtime> Agent<R> {
 
     /// Transfers leadership, leaves the Raft configuration, then announces the leave by gossip.
     pub(crate) async fn leave_cluster(&self) {
+        self.hand_over().await;
+
         if self.raft().is_some()
-            && timeout::<R, _>(LEAVE_TRANSFER_TIMEOUT, self.give_up_seat())
+            && timeout::<R, _>(SELF_REMOVAL_TIMEOUT, self.give_up_seat())
                 .await
                 .is_err()
         {
@@ -485,11 +488,6 @@ impl<R: Runtime> Agent<R> {
         let Some(raft) = self.raft() else { return };
         if raft.configuration().voters() < 2 {
             return; // Taking the only voter out would end the cluster: it stays, and comes back when started again.
-        }
-        if raft.leadership().is_us()
-            && let Err(e) = raft.transfer_leadership(None).await
-        {
-            tracing::warn!(error = %e, "leadership transfer failed");
         }
         match self
             .router()

@@ -56,6 +56,8 @@ struct Wires {
     black_holes: BTreeSet<SocketAddr>,
     /// Servers whose large messages and urgent connections are stalled.
     congested: BTreeSet<SocketAddr>,
+    /// How long a message that is larger than a packet takes.
+    large_delay: Option<Duration>,
 }
 
 /// An in-memory network. RPCs over a cut link fail at once, as to an unreachable address.
@@ -95,6 +97,11 @@ impl Network {
         self.wires().congested.insert(addr(n));
     }
 
+    /// Delays every message that is larger than a packet, as a narrow link does.
+    pub(super) fn delay_large_messages(&self, delay: Duration) {
+        self.wires().large_delay = Some(delay);
+    }
+
     /// Removes all faults.
     pub(super) fn heal(&self) {
         let mut wires = self.wires();
@@ -102,6 +109,7 @@ impl Network {
         wires.allowance.clear();
         wires.black_holes.clear();
         wires.congested.clear();
+        wires.large_delay = None;
     }
 
     /// Delivers `calls` more RPCs of `method`, then drops them.
@@ -147,6 +155,14 @@ impl PeerCalls for Wire {
         {
             sleep::<Tokio>(Duration::from_millis(10)).await;
         }
+
+        let large_delay = self.network.wires().large_delay;
+        if let Some(delay) = large_delay
+            && body.len() > 1_500
+        {
+            sleep::<Tokio>(delay).await;
+        }
+
         let target = {
             let mut wires = self.network.wires();
             if wires.cut.contains(&(self.from, to)) {

@@ -14,3 +14,4 @@ mod restart;
 mod snapshots;
 mod storage;
 pub(in crate::raft) mod suite;
+mod transfer;

@@ -60,6 +60,8 @@ pub const ALL: &[Planted] = &[
         .about("a server answers a blocking query from its own older state after another server has answered for it"),
     planted("repeated-commit-index", "chaos", &["K3-stale-honesty"], 0)
         .about("duplicates of an unanswered heartbeat repeat its commit index, so a lagging follower seems current"),
+    planted("undrained-transfer", "networks", &["N1-available"], 0)
+        .about("a leader that shuts down transfers leadership while a large entry is in transit, and that write fails"),
     planted("single-first-raise", "chaos", &["E3-new-cluster-is-current"], 200)
         .about("the first leader does not retry raising the format level before it registers the servers"),
     planted("early-founders", "founding", &["J1-one-cluster"], 20)

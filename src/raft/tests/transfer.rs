@@ -1,0 +1,76 @@
+//! Leadership transfers while writes are in flight.
+
+use super::cluster::{Cluster, tuning, write};
+use crate::config::RaftTuning;
+use crate::model::NodeId;
+use crate::raft::{MAX_LOG_DRAIN, ProposeError, method};
+use crate::runtime::tokio::{Tokio, virtual_time};
+use crate::runtime::{Runtime, sleep};
+use std::time::Duration;
+
+/// Far longer than a successor waits for its log.
+const TRANSIT: Duration = Duration::from_secs(4);
+
+/// Three servers whose large messages take `transit`.
+async fn on_narrow_links(transit: Duration) -> Cluster {
+    let tuning = RaftTuning {
+        multiplier: 1,
+        ..tuning()
+    };
+    let cluster = Cluster::tuned(3, tuning).await;
+    cluster.settle().await;
+    cluster.network.delay_large_messages(transit);
+    cluster
+}
+
+async fn after<F: Future>(millis: u64, action: F) -> F::Output {
+    sleep::<Tokio>(Duration::from_millis(millis)).await;
+    action.await
+}
+
+#[test]
+fn a_transfer_waits_for_every_write_that_it_has_accepted() {
+    virtual_time::block_on(async {
+        let cluster = on_narrow_links(TRANSIT).await;
+        let raft = cluster.raft(cluster.leader().await);
+        let successor = NodeId::from(cluster.follower().await);
+        let large = "x".repeat(400_000);
+
+        let (before, transfer, in_first_phase, in_second_phase) = tokio::join!(
+            biased;
+            write(raft, "a", &large),
+            after(100, raft.transfer_leadership(Some(successor))),
+            after(2_000, write(raft, "b", &large)),
+            after(6_000, write(raft, "c", "1")),
+        );
+
+        before.unwrap();
+        in_first_phase.unwrap();
+        assert_eq!(in_second_phase, Err(ProposeError::Unsettled));
+        assert_eq!(transfer, Ok(successor));
+
+        // The pause has ended with the transfer.
+        let leader = cluster.raft(cluster.leader().await);
+        leader.transfer_leadership(Some(raft.id())).await.unwrap();
+        after(500, write(raft, "c", "1")).await.unwrap();
+    });
+}
+
+#[test]
+fn a_transfer_goes_ahead_when_the_log_does_not_drain() {
+    virtual_time::block_on(async {
+        let cluster = on_narrow_links(Duration::from_secs(3_600)).await;
+        let raft = cluster.raft(cluster.leader().await);
+        let large = "x".repeat(400_000);
+
+        let transfer = async {
+            let began = Tokio::now();
+            let _ = raft.transfer_leadership(None).await;
+            Tokio::now().since(began)
+        };
+        let (_, took) = tokio::join!(biased; write(raft, "a", &large), after(100, transfer));
+
+        assert!(cluster.network.count(method::TRANSFER) > 0);
+        assert!(took < MAX_LOG_DRAIN + Duration::from_secs(2), "{took:?}");
+    });
+}
