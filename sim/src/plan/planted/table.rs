@@ -62,6 +62,8 @@ pub const ALL: &[Planted] = &[
         .about("duplicates of an unanswered heartbeat repeat its commit index, so a lagging follower seems current"),
     planted("undrained-transfer", "networks", &["N1-available"], 0)
         .about("a leader that shuts down transfers leadership while a large entry is in transit, and that write fails"),
+    planted("unhedged-enrollment", "everything", &["Q1-answer-by-the-model"], 0)
+        .about("an agent with an expired certificate waits for a server that lost power during its renewal"),
     planted("single-first-raise", "chaos", &["E3-new-cluster-is-current"], 200)
         .about("the first leader does not retry raising the format level before it registers the servers"),
     planted("early-founders", "founding", &["J1-one-cluster"], 20)

@@ -1,5 +1,6 @@
 //! Asks the servers for a certificate.
 
+use super::hedging::first_decision;
 use crate::agent::assembly::discover::hosts_of;
 use crate::agent::assembly::membership::addresses_of;
 use crate::agent::gossip::PoolEncryption;
@@ -18,6 +19,7 @@ use crate::runtime::{Runtime, RuntimeRng};
 use crate::tls::{AgentTls, CertificateSubject, EnrollmentTrust};
 use rand::seq::SliceRandom;
 use std::net::{IpAddr, SocketAddr};
+use std::ops::ControlFlow;
 use std::time::Duration;
 
 /// Limits one round of attempts. The next round picks others.
@@ -112,6 +114,29 @@ struct RoundFailures {
     foreign: usize,
 }
 
+impl RoundFailures {
+    /// Breaks if `response` issues or refuses a certificate.
+    fn record(
+        &mut self,
+        server: SocketAddr,
+        response: Result<Enrollment, EnrollmentError>,
+    ) -> ControlFlow<Result<Enrollment, EnrollmentError>> {
+        let is_foreign = matches!(response, Err(Foreign(_)));
+        let reason = match response {
+            Err(Unavailable(reason)) => format!("server {server}: {reason}"),
+            Err(Foreign(reason)) => format!("server {server} {reason}"),
+            decided => return ControlFlow::Break(decided),
+        };
+
+        // A hedged request may have gone to the same server.
+        if !self.reasons.contains(&reason) {
+            self.reasons.push(reason);
+            self.foreign += usize::from(is_foreign);
+        }
+        ControlFlow::Continue(())
+    }
+}
+
 impl EnrollmentClient<'_> {
     /// Tries the live servers in random order, and then the configured and the remembered ones.
     pub async fn run<R: Runtime>(
@@ -184,18 +209,11 @@ impl EnrollmentClient<'_> {
         failures: &mut RoundFailures,
     ) -> Option<Result<Enrollment, EnrollmentError>> {
         servers.shuffle(&mut RuntimeRng::<R>::new());
+        servers.truncate(MAX_SERVERS_TRIED);
 
-        for server in servers.into_iter().take(MAX_SERVERS_TRIED) {
-            match self.ask::<R>(server, attempt, request).await {
-                Err(Unavailable(why)) => failures.reasons.push(format!("server {server}: {why}")),
-                Err(Foreign(why)) => {
-                    failures.foreign += 1;
-                    failures.reasons.push(format!("server {server} {why}"));
-                }
-                decided => return Some(decided),
-            }
-        }
-        None
+        let send = |server| async move { (server, self.ask::<R>(server, attempt, request).await) };
+        let decide = |(server, response)| failures.record(server, response);
+        first_decision::<R, _, _>(&servers, send, decide).await
     }
 
     /// The RPC addresses of the configured and the remembered servers, without this agent's own.

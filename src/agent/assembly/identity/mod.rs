@@ -4,6 +4,7 @@ mod credentials;
 mod enroll;
 mod founders;
 mod founding;
+mod hedging;
 mod intro;
 mod issuer;
 mod join_record;
