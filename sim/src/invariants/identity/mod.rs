@@ -1,7 +1,7 @@
 //! The laws of the built-in CA. They judge each step of one server, so they also hold after a migration or a recovery
 //! by `peers.json`.
 //!
-//! I8: the root, revocations, enrolled nodes and join tokens change only as [`IdentityModel`] does. A restore keeps them.
+//! I8: the root, revocations, enrollments and join tokens follow [`IdentityModel`]. A restore keeps them.
 //! I9: an agent token lasts as long as its enrollment, unless an ACL command deletes it, and never comes back.
 
 mod model;
