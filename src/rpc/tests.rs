@@ -51,12 +51,17 @@ laws! {
     a_connection_that_says_nothing_is_closed
     connections_of_an_address_are_bounded
     expired_work_is_dropped_without_being_told
-    a_small_call_passes_large_ones
     a_request_on_its_way_is_answered_with_signs_of_life
     a_living_peer_gets_overtime
     a_short_silence_fails_only_calls_that_can_go_elsewhere
     a_server_tells_when_it_is_cut_off
     a_stopping_server_tells_which_calls_it_began
+}
+
+/// On one thread, because a caller that the kernel has preempted would find both replies ready.
+#[tokio::test]
+async fn a_small_call_passes_large_ones() {
+    suite::a_small_call_passes_large_ones::<Tokio>(HOST).await;
 }
 
 fn hello() -> Hello {

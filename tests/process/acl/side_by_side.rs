@@ -448,6 +448,10 @@ fn a_move_lists_the_locks_and_can_be_cancelled() {
     old.until("the host is there", || {
         old.has("/v1/health/node/n3", "serfHealth")
     });
+    // The server may have registered the host before the host has finished its join.
+    host.until("it knows its server", || {
+        host.has("/v1/health/node/n3", "serfHealth")
+    });
     lock(&host, ROOT, NOTHING);
     pair.start(&old.http);
 
