@@ -26,7 +26,7 @@ use muster::state::autopilot::AutopilotSettings;
 use muster::state::queries::QuerySpec;
 use muster::state::sessions::SessionSpec;
 use muster::state::timers::{Expiry, Span, Timer};
-use muster::state::{Command, Reply, RestoreCommand};
+use muster::state::{Command, Reply, RestoreCommand, State};
 use restore::Restores;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
@@ -204,14 +204,24 @@ pub fn replay_log(
             Some(_) | None => model.rest(),
         };
 
-        if let Some(state) = &entry.after
-            && entry.whole.as_deref().is_some_and(has_unknown_tokens)
+        if entry.whole.as_deref().is_some_and(has_unknown_tokens)
             && (model.has_built_in_ca || model.replaced.is_none())
+            && let Some(state) = state_after(entry, applied)
         {
             model.acl = Arc::new(AclModel::of(state.acl()));
         }
         look(entry, &model, expected);
     }
+}
+
+/// The state after `entry`. A server whose state was altered records none, so it may be another server's.
+fn state_after<'a>(entry: &'a Applied, applied: &'a [Applied]) -> Option<&'a State> {
+    let replicas = applied
+        .iter()
+        .filter(|it| it.index == entry.index && it.command == entry.command);
+    std::iter::once(entry)
+        .chain(replicas)
+        .find_map(|it| it.after.as_ref())
 }
 
 /// Whether the model takes the ACL tables after this command from a server. It knows neither the built-in CA, whose
