@@ -181,8 +181,11 @@ fn only_those_with_a_key_come_in_and_the_others_are_told_why() {
             .unwrap()
         };
         let (a, b) = (with_key("a", 1).await, with_key("b", 1).await);
+        let mut at_a = a.events();
         assert_eq!(b.join(&[a.local_addr()]).await, Ok(1));
+        heard(&mut at_a, EventKind::Joined, "b").await;
         assert_eq!(status(&a, "b"), MemberStatus::Alive);
+
         let reason = async |pool: &GossipPool<Tokio>, to: &GossipPool<Tokio>| {
             pool.join(&[to.local_addr()]).await.unwrap_err().to_string()
         };
@@ -233,6 +236,7 @@ fn a_member_that_vanishes_is_failed_and_can_be_forced_out_and_forgotten() {
         let (a, b) = (pool("a").await, pool("b").await);
         let mut at_a = a.events();
         b.join(&[a.local_addr()]).await.unwrap();
+        heard(&mut at_a, EventKind::Joined, "b").await;
         b.shutdown().await;
         heard(&mut at_a, EventKind::Failed, "b").await;
         assert_eq!(status(&a, "b"), MemberStatus::Failed);
@@ -251,6 +255,7 @@ fn a_leaving_member_is_left_not_failed_and_new_tags_reach_everybody() {
         let (a, b) = (pool("a").await, pool("b").await);
         let mut at_a = a.events();
         b.join(&[a.local_addr()]).await.unwrap();
+        heard(&mut at_a, EventKind::Joined, "b").await;
         b.set_tags(tags(&[("dc", "dc1"), ("role", "consul")])).await;
         heard(&mut at_a, EventKind::Updated, "b").await;
         assert_eq!(a.members()[1].tag("role"), Some("consul"));
@@ -402,7 +407,10 @@ fn what_comes_back_to_a_query_ends_with_the_tally() {
         })
         .await
         .unwrap();
+        let mut at_a = a.events();
         b.join(&[a.local_addr()]).await.unwrap();
+        heard(&mut at_a, EventKind::Joined, "b").await;
+
         let ask = QuestionSpec {
             name: "load".to_owned(),
             payload: Default::default(),
