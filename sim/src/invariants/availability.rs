@@ -45,6 +45,7 @@ const MAX_SERVERS: usize = 9;
 /// The impairments of a run, as they concern one cluster.
 pub struct Availability {
     spans: Vec<ImpairedSpan>,
+    held_rpcs: Vec<Range<Nanos>>,
     servers: BTreeSet<HostId>,
     /// They cover the run without gaps.
     stretches: Vec<Stretch>,
@@ -86,6 +87,7 @@ impl Availability {
         Availability {
             stretches: stretches(record, &servers, &raft_changes),
             spans: record.impairments.clone(),
+            held_rpcs: record.held_rpcs.clone(),
             servers,
             raft_changes,
             paths: RefCell::default(),
@@ -166,7 +168,7 @@ impl Availability {
 
     /// Until when an attempt of a request that lasted `time` may arrive. An agent repeats a request that a cut link
     /// holds up, after a second or as soon as there is a new leader. TCP still delivers the first attempt once the
-    /// link is back.
+    /// link is back and its backoff is over.
     pub(crate) fn last_arrival(&self, time: &Range<Nanos>) -> Nanos {
         let has_new_leader = self.raft_changes.iter().any(|at| time.contains(at));
         let was_repeated = has_new_leader || time.end - time.start >= SECOND;
@@ -174,10 +176,12 @@ impl Availability {
             return time.end;
         }
 
+        let held = self.held_rpcs.iter().filter(|its| overlap(its, time));
         let holds_traffic = |what| matches!(what, Impairment::Cut(..) | Impairment::Clogged);
         self.times_of(holds_traffic)
             .filter(|its| overlap(its, time))
             .map(|its| with_recovery(its.clone()).end)
+            .chain(held.map(|its| its.end))
             .fold(time.end, Nanos::max)
     }
 
@@ -462,6 +466,17 @@ mod tests {
 
         world.raft_changes.push(request.start + 1);
         assert_eq!(world.last_arrival(&request), 70 * SECOND);
+    }
+
+    #[test]
+    fn an_attempt_after_a_fault_arrives_late_only_if_tcp_held_it_back() {
+        let mut world = world(&[Impairment::cut(HostId(1), CLIENT)]);
+        let request = 62 * SECOND..64 * SECOND;
+        world.held_rpcs.push(20 * SECOND..61 * SECOND);
+        assert_eq!(world.last_arrival(&request), request.end);
+
+        world.held_rpcs.push(request.start..71 * SECOND);
+        assert_eq!(world.last_arrival(&request), 71 * SECOND);
     }
 
     #[test]

@@ -41,6 +41,8 @@ pub struct Record {
     pub injected: Option<Vec<InjectedFault>>,
     /// What did not work during those faults.
     pub impairments: Vec<ImpairedSpan>,
+    /// The times in which TCP held back RPC data that it delivered in the end. Its backoff outlasts a fault.
+    pub held_rpcs: Vec<Range<Nanos>>,
     /// The writes through quorums that were healed alone.
     pub quorum_trials: Vec<QuorumTrial>,
     /// The agents and time spans of blocking queries on a key that is never written.

@@ -35,6 +35,7 @@ impl World {
     pub(crate) fn take_record(&mut self) -> Record {
         Record {
             impairments: self.impairments.clone(),
+            held_rpcs: self.held_rpcs.clone(),
             ..self.seen.take()
         }
     }

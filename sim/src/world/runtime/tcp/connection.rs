@@ -83,6 +83,8 @@ pub struct Side {
     pub unacknowledged: usize,
     /// Undelivered segments, to be retransmitted in order.
     pub stalled: VecDeque<Segment>,
+    /// When the oldest data among them was sent.
+    pub held_since: Option<u64>,
     /// The present retransmission timeout; `None` when everything gets through.
     pub backoff: Option<Duration>,
     /// Latest arrival of anything sent: a stream stays in order.
@@ -106,6 +108,7 @@ impl Side {
             outstanding: 0,
             unacknowledged: 0,
             stalled: VecDeque::new(),
+            held_since: None,
             backoff: None,
             latest_arrival: 0,
             congestion: Congestion::default(),

@@ -10,8 +10,9 @@ use std::time::Duration;
 
 /// Longest retransmission timeout, as Linux's TCP_RTO_MAX.
 const MAX_BACKOFF: Duration = Duration::from_secs(120);
+const RPC_PORT: u16 = 8300;
 /// RPC and gossip. HTTP and DNS have no checksums of their own, so a corrupted message there would be no bug.
-const PORTS_BETWEEN_AGENTS: [u16; 3] = [8300, 8301, 8302];
+const PORTS_BETWEEN_AGENTS: [u16; 3] = [RPC_PORT, 8301, 8302];
 
 /// Sends `segment` from one side. If it does not get through, [`retransmit`] resends it.
 pub(super) fn send(w: &mut World, id: ConnectionId, from: SideOf, segment: Segment) {
@@ -19,10 +20,8 @@ pub(super) fn send(w: &mut World, id: ConnectionId, from: SideOf, segment: Segme
         return;
     };
     let (me, peer) = connection.way(from);
-    let side = connection.side(from);
-    if side.backoff.is_some() {
-        side.stalled.push_back(segment);
-    } else if gets_through(w, id, me, peer)
+    if connection.side(from).backoff.is_none()
+        && gets_through(w, id, me, peer)
         && !w.network.drops_size(me, peer, entry(id, &segment).len)
     {
         fly(w, id, from, segment);
@@ -98,11 +97,17 @@ pub(crate) fn widen(w: &mut World, id: ConnectionId, side: SideOf, bytes: usize)
 }
 
 fn stall(w: &mut World, id: ConnectionId, from: SideOf, segment: Segment) {
+    let now = w.now();
     let Some(connection) = w.connections.find(id) else {
         return;
     };
+
     let side = connection.side(from);
+    if matches!(segment, Segment::Content(..)) {
+        side.held_since.get_or_insert(now);
+    }
     side.stalled.push_back(segment);
+
     if side.backoff.is_none() {
         side.backoff = Some(FIRST_RETRANSMISSION);
         w.schedule_after(
@@ -130,6 +135,7 @@ pub(crate) fn retransmit(w: &mut World, id: ConnectionId, from: SideOf) {
     let Some(connection) = w.connections.find(id) else {
         return;
     };
+    let is_to_server = connection.side(from.other()).addr.port() == RPC_PORT;
     let side = connection.side(from);
     if !open {
         let longer = (backoff * 2).min(MAX_BACKOFF);
@@ -141,6 +147,14 @@ pub(crate) fn retransmit(w: &mut World, id: ConnectionId, from: SideOf) {
     let stalled = std::mem::take(&mut side.stalled);
     side.outstanding -= std::mem::take(&mut side.unacknowledged);
     let writer = side.writer.take();
+
+    if let Some(since) = side.held_since.take()
+        && is_to_server
+    {
+        let now = w.now();
+        w.held_rpcs.push(since..now);
+    }
+
     w.wake_any(writer);
     for segment in stalled {
         send(w, id, from, segment);
