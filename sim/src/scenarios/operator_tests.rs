@@ -115,6 +115,19 @@ fn servers_go_back_to_the_previous_release_only_until_the_upgrade_is_finalized()
 }
 
 #[test]
+fn the_operator_tries_to_finalize_before_the_last_server_is_upgraded() {
+    let journal = journal_of(
+        "older n2
+         storm 20s
+         fault 5s for 14s runbook finalize",
+    );
+
+    let refused = journal.find("finalizing too early").expect(&journal);
+    let upgraded = journal.find("n2 gets the new release").expect(&journal);
+    assert!(refused < upgraded, "{journal}");
+}
+
+#[test]
 fn a_plan_of_a_former_script_gets_its_nodes_from_its_seed() {
     let text = "scenario new-keys\nseed 4200\nprotection acls\nset raft_trailing_logs 8";
     let plan = Plan::parse(text, lookup).unwrap();
