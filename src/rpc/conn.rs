@@ -151,6 +151,8 @@ struct ConnectionDriver<'a, R: Runtime, S> {
     has_given_up: bool,
     /// Whether calls are held back until the peer responds.
     is_probing: bool,
+    /// The peer's last frame reported that it is cut off, perhaps because it receives nothing at all.
+    may_be_deaf: bool,
     /// The cluster in the credentials that were sent last.
     announced: Option<ClusterMark>,
     heard: Instant,
@@ -174,6 +176,7 @@ impl<'a, R: Runtime, S: AsyncRead + AsyncWrite + Unpin> ConnectionDriver<'a, R, 
             owed_since: None,
             has_given_up: false,
             is_probing: false,
+            may_be_deaf: false,
             announced: None,
             heard: used,
             pinged: None,
@@ -230,7 +233,7 @@ impl<'a, R: Runtime, S: AsyncRead + AsyncWrite + Unpin> ConnectionDriver<'a, R, 
             return Ok(false);
         }
         if self.side.hello.role == PeerRole::Client
-            && now.since(self.heard) > self.side.limits.unprobed
+            && (self.may_be_deaf || now.since(self.heard) > self.side.limits.unprobed)
             && self.queue.has_unsent_patient_call()
         {
             // A ping: every release answers a cancel with a keepalive, and no call has ID 0.
@@ -283,11 +286,18 @@ impl<'a, R: Runtime, S: AsyncRead + AsyncWrite + Unpin> ConnectionDriver<'a, R, 
             // Before the replies, whose callers may call again at once.
             self.queue.note(|peer| peer.is_unresponsive = false);
         }
-        if let Some(sent) = self.pinged.take() {
-            self.side.note_round_trip(self.peer, self.used.since(sent));
-        }
         loop {
-            match self.wire.next() {
+            let next = self.wire.next();
+
+            // A status report answers no call, so it measures no round trip.
+            let is_report = matches!(&next, Ok(Some(frame)) if frame.kind == FrameKind::CutOff);
+            if let Some(sent) = self.pinged.take()
+                && !is_report
+            {
+                self.side.note_round_trip(self.peer, self.used.since(sent));
+            }
+
+            match next {
                 Ok(Some(frame)) => self.receive_frame(frame)?,
                 Ok(None) => break,
                 Err(e) => {
@@ -306,6 +316,8 @@ impl<'a, R: Runtime, S: AsyncRead + AsyncWrite + Unpin> ConnectionDriver<'a, R, 
     }
 
     fn receive_frame(&mut self, frame: Frame) -> Result<(), Cause> {
+        self.may_be_deaf = frame.kind == FrameKind::CutOff;
+
         match frame.kind {
             FrameKind::Reply => self.queue.answer(frame.id, Ok(frame.body)),
             FrameKind::Refusal => self

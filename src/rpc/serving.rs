@@ -8,16 +8,17 @@ use super::serve::AgentFrames;
 use super::{Method, RpcLimits, ServerStatus};
 use crate::model::Instant;
 use crate::model::simulation::is_at_bound;
-use crate::runtime::{Runtime, watch};
+use crate::runtime::{Runtime, timeout, watch};
 use bytes::Bytes;
 use futures_util::future::{AbortHandle, Abortable};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::collections::BTreeMap;
 use std::future::{Future, poll_fn};
+use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 
@@ -169,25 +170,51 @@ where
     }
 
     /// Sends the finished replies, then lists the other calls that were started. The caller sets the timeout.
-    async fn go_away(&mut self) -> std::io::Result<()> {
+    async fn go_away(&mut self) -> io::Result<()> {
         self.running.clear();
-        self.wire.set_reading(false);
+
+        // Without the list, a write that was never started has an unknown outcome. So it must not wait behind a large
+        // reply that outlasts the shutdown.
+        if self.has_large_replies() {
+            let grace = self.limits.silence / 2;
+            let sending = poll_fn(|cx| self.poll_large_replies(cx));
+            timeout::<R, _>(grace, sending).await.unwrap_or(Ok(()))?;
+        }
+        let unfinished: Vec<u64> = self.wire.large_out().unfinished().collect();
+        for &id in &unfinished {
+            self.wire.withdraw(id);
+        }
+
         self.wire.flush().await?;
         if self.wire.is_upgraded() {
+            let started = self.in_flight.keys().chain(&unfinished);
+            let list = started.flat_map(|id| id.to_le_bytes()).collect();
             self.wire
-                .send(&Frame::plain(
-                    FrameKind::GoAway,
-                    0,
-                    self.in_flight
-                        .keys()
-                        .flat_map(|id| id.to_le_bytes())
-                        .collect(),
-                ))
+                .send(&Frame::plain(FrameKind::GoAway, 0, list))
                 .await?;
         }
+
         self.wire.shutdown().await;
         self.wire.linger().await;
         Ok(())
+    }
+
+    fn has_large_replies(&self) -> bool {
+        self.wire.large_out().unfinished().next().is_some()
+    }
+
+    /// Sends the large replies as fast as the peer acknowledges them, and discards its requests.
+    fn poll_large_replies(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.wire.set_reading(true);
+        loop {
+            while self.wire.next().map_err(io::Error::other)?.is_some() {}
+
+            ready!(self.wire.poll_write(cx))?;
+            if !self.has_large_replies() {
+                return Poll::Ready(Ok(()));
+            }
+            ready!(self.wire.poll_read(cx))?;
+        }
     }
 
     /// Ready with the reason why the connection ended.
@@ -496,9 +523,7 @@ where
 
     /// Whether the client is waiting for this side. A request that is still arriving counts.
     fn is_at_work(&self) -> bool {
-        !self.in_flight.is_empty()
-            || self.wire.is_receiving()
-            || self.wire.large_out().unfinished().next().is_some()
+        !self.in_flight.is_empty() || self.wire.is_receiving() || self.has_large_replies()
     }
 
     fn due(&self) -> Instant {

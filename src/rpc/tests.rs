@@ -3,7 +3,8 @@
 use super::frame::{Frame, FrameKind};
 use super::wire::FrameStream;
 use super::{
-    CallError, Caller, Counters, Handler, Hello, Method, PeerRole, RpcLimits, RpcPool, serve, suite,
+    CallError, CallTimeout, Caller, Cause, Counters, Handler, Hello, Method, PeerRole, RpcLimits,
+    RpcPool, serve, suite,
 };
 use crate::config::{TlsFiles, TlsSettings};
 use crate::model::{Datacenter, NodeName};
@@ -56,6 +57,46 @@ laws! {
     a_short_silence_fails_only_calls_that_can_go_elsewhere
     a_server_tells_when_it_is_cut_off
     a_stopping_server_tells_which_calls_it_began
+    a_stopping_server_gives_up_a_slow_reply
+}
+
+#[tokio::test]
+async fn a_write_is_not_sent_to_a_server_that_reports_being_cut_off_and_receives_nothing() {
+    let listener = Tokio::tcp_listen(SocketAddr::new(HOST, 0)).await.unwrap();
+    let addr = TcpListener::local_addr(&listener).unwrap();
+    let hello_as = |role| Hello {
+        role,
+        datacenter: Datacenter::parse("dc1").unwrap(),
+        node: NodeName::parse("a").unwrap(),
+    };
+
+    let pool = RpcPool::<Tokio>::new(
+        hello_as(PeerRole::Client),
+        RpcLimits::default(),
+        Arc::default(),
+    );
+    let mut statuses = pool.watch_statuses();
+    pool.connect(addr);
+
+    let (stream, _) = TcpListener::accept(&listener).await.unwrap();
+    let mut wire = FrameStream::new(stream, 1 << 10);
+    wire.push(&Frame::plain(
+        FrameKind::Hello,
+        0,
+        hello_as(PeerRole::Server).encode(),
+    ));
+    wire.flush().await.unwrap();
+    while !pool.is_connected(addr) {
+        tokio::task::yield_now().await;
+    }
+    wire.send(&Frame::plain(FrameKind::CutOff, 0, Bytes::new()))
+        .await
+        .unwrap();
+    statuses.changed().await.unwrap();
+
+    let limit = CallTimeout::WhileAlive(Duration::from_secs(9));
+    let outcome = pool.call_with(addr, Method(1), Bytes::new(), limit).await;
+    assert_eq!(outcome, Err(CallError::NotSent(Cause::Silent)));
 }
 
 /// On one thread, because a caller that the kernel has preempted would find both replies ready.

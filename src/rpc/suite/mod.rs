@@ -28,7 +28,8 @@ pub use hostile::{
 pub use progress::{
     a_living_peer_gets_overtime, a_request_on_its_way_is_answered_with_signs_of_life,
     a_server_tells_when_it_is_cut_off, a_short_silence_fails_only_calls_that_can_go_elsewhere,
-    a_small_call_passes_large_ones, a_stopping_server_tells_which_calls_it_began,
+    a_small_call_passes_large_ones, a_stopping_server_gives_up_a_slow_reply,
+    a_stopping_server_tells_which_calls_it_began,
 };
 
 use super::frame::{Frame, FrameKind};
@@ -79,6 +80,7 @@ pub async fn every_law<R: Runtime>(host: IpAddr) {
     a_short_silence_fails_only_calls_that_can_go_elsewhere::<R>(host).await;
     a_server_tells_when_it_is_cut_off::<R>(host).await;
     a_stopping_server_tells_which_calls_it_began::<R>(host).await;
+    a_stopping_server_gives_up_a_slow_reply::<R>(host).await;
 }
 
 /// Replies with the body.

@@ -7,6 +7,7 @@ use super::{
 use crate::rpc::{CallError, CallTimeout, Cause, RpcLimits, ServerStatus};
 use crate::runtime::{Runtime, TcpListener, sleep};
 use bytes::Bytes;
+use std::future::poll_fn;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
@@ -209,4 +210,48 @@ pub async fn a_stopping_server_tells_which_calls_it_began<R: Runtime>(host: IpAd
     soon::<R, _>("the server's end", server.task)
         .await
         .expect("it did not panic");
+}
+
+/// At a graceful shutdown a large reply is finished if its client keeps up. Otherwise its call is listed as started.
+pub async fn a_stopping_server_gives_up_a_slow_reply<R: Runtime>(host: IpAddr) {
+    for keeps_up in [true, false] {
+        let limits = RpcLimits {
+            silence: Duration::from_secs(6),
+            ..RpcLimits::default()
+        };
+        let server = Server::<R>::start(host, limits).await;
+        let mut wire = met::<R>(server.addr).await;
+
+        let request = Frame {
+            kind: FrameKind::Request,
+            method: SWELL,
+            id: 7,
+            patience: 9_000,
+            body: vec![0; 100].into(),
+        };
+        wire.send(&request).await.expect("the server reads");
+        let handled = server.handler.until(|c| c.begun == 1 && c.running == 0);
+        soon::<R, _>("the reply built", handled).await;
+        server.handler.0.status.send(ServerStatus::Closing);
+
+        let mut has_reply = false;
+        let started = loop {
+            match wire.next().expect("the frames are well-formed") {
+                Some(frame) if frame.kind == FrameKind::GoAway => break frame.body,
+                Some(frame) => has_reply |= frame.kind == FrameKind::Reply,
+                None => {
+                    if keeps_up {
+                        wire.flush()
+                            .await
+                            .expect("the server reads acknowledgements");
+                    }
+                    let read = soon::<R, _>("more bytes", poll_fn(|cx| wire.poll_read(cx)));
+                    read.await.expect("the list comes before the end");
+                }
+            }
+        };
+
+        assert_eq!(has_reply, keeps_up);
+        assert_eq!(started[..] == request.id.to_le_bytes(), !keeps_up);
+    }
 }
