@@ -19,6 +19,7 @@ const MAX_FAILING_ATTEMPT: Duration = Duration::from_secs(3);
 pub(crate) struct LeaderWait {
     until: Instant,
     backoff: Backoff,
+    has_restarted: bool,
 }
 
 impl LeaderWait {
@@ -26,6 +27,7 @@ impl LeaderWait {
         LeaderWait {
             until: R::now() + time_limit,
             backoff: Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF),
+            has_restarted: false,
         }
     }
 
@@ -37,8 +39,27 @@ impl LeaderWait {
     /// change or a transfer, not for a leader, so its hold timeout restarts.
     pub fn restart_if_parked<R: Runtime>(&mut self, sent: Instant, timeout: Duration) {
         if R::now().since(sent) > MAX_FAILING_ATTEMPT {
-            *self = LeaderWait::new::<R>(timeout);
+            self.restart::<R>(timeout);
         }
+    }
+
+    /// The same for a request without a wait time, which nothing else would end.
+    pub fn restart_once_if_parked<R: Runtime>(&mut self, sent: Instant, timeout: Duration) {
+        if !self.has_restarted {
+            self.restart_if_parked::<R>(sent, timeout);
+        }
+    }
+
+    /// Restarts the hold timeout, unless that has happened before.
+    pub fn restart_once<R: Runtime>(&mut self, timeout: Duration) {
+        if !self.has_restarted {
+            self.restart::<R>(timeout);
+        }
+    }
+
+    fn restart<R: Runtime>(&mut self, timeout: Duration) {
+        *self = LeaderWait::new::<R>(timeout);
+        self.has_restarted = true;
     }
 
     /// Backs off with jitter, or until `update` reports a leadership change. Returns whether there is time for another
@@ -63,8 +84,8 @@ impl LeaderWait {
 #[cfg(test)]
 mod tests {
     use super::{Backoff, LeaderWait};
-    use crate::runtime::Runtime;
-    use crate::runtime::tokio::Tokio;
+    use crate::runtime::tokio::{Tokio, virtual_time};
+    use crate::runtime::{Runtime, sleep};
     use std::future::{pending, ready};
     use std::time::Duration;
 
@@ -81,6 +102,24 @@ mod tests {
                 Tokio::now().since(before) < Duration::from_secs(60),
                 "it does not sit the pause out"
             );
+        });
+    }
+
+    #[test]
+    fn only_the_first_parked_attempt_restarts_the_timeout() {
+        virtual_time::block_on(async {
+            let timeout = Duration::from_secs(7);
+            let mut hold = LeaderWait::new::<Tokio>(timeout);
+
+            for (took, left) in [(1, 6.0), (5, 7.0), (5, 2.0)] {
+                let sent = Tokio::now();
+                sleep::<Tokio>(Duration::from_secs(took)).await;
+                hold.restart_once_if_parked::<Tokio>(sent, timeout);
+                assert_eq!(hold.left::<Tokio>().as_secs_f64().round(), left);
+            }
+
+            hold.restart_once::<Tokio>(timeout);
+            assert!(hold.left::<Tokio>() < timeout / 2);
         });
     }
 

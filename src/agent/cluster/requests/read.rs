@@ -77,8 +77,7 @@ impl<R: Runtime> Router<R> {
         }
         let mut hold = LeaderWait::new::<R>(self.config().rpc_hold_timeout);
         let (first, began, mut resumed) = (options, R::now(), None::<Box<ReadOptions>>);
-        let (mut is_first_attempt, mut may_follow) =
-            (true, relay != Some(Relay::Server) && !query.is_for_leader());
+        let mut may_follow = relay != Some(Relay::Server) && !query.is_for_leader();
         loop {
             let (options, sent) = (resumed.as_deref().unwrap_or(first), R::now());
             // Decided per attempt, because an election may have changed the leader.
@@ -133,15 +132,17 @@ impl<R: Runtime> Router<R> {
             if options.min_index > 0 {
                 let wait = self.plain_wait(first).saturating_sub(R::now().since(began));
                 if options.wait != Some(MIN_WAIT) {
+                    // Until its first failure it waited for a change, however briefly.
+                    hold.restart_once::<R>(self.config().rpc_hold_timeout);
                     hold.restart_if_parked::<R>(sent, self.config().rpc_hold_timeout);
                 }
                 resumed = Some(Box::new(ReadOptions {
                     wait: Some(wait.max(MIN_WAIT)),
                     ..first.clone()
                 }));
-            } else if self.raft().is_none() && std::mem::take(&mut is_first_attempt) {
-                // A large response may have been in transit for long when its server failed.
-                hold.restart_if_parked::<R>(sent, self.config().rpc_hold_timeout);
+            } else if self.raft().is_none() {
+                // Its server may have failed after a long wait for the leader, or during a large response.
+                hold.restart_once_if_parked::<R>(sent, self.config().rpc_hold_timeout);
             }
             Box::pin(self.hold(&mut hold, relay)).await?;
         }

@@ -23,17 +23,22 @@ impl<R: Runtime> Router<R> {
     ) -> Result<RenewalResult, Refusal> {
         let mut hold = LeaderWait::new::<R>(self.config().rpc_hold_timeout);
         loop {
+            let sent = R::now();
             let step = match self.route_to_leader(relay)? {
-                RouteTarget::Here(raft) => self.renew_here(requester, raft, timer, &hold).await,
+                RouteTarget::Here(raft) => self.renew_here(requester, raft, timer, &mut hold).await,
                 RouteTarget::There { addr, relay } => {
                     Box::pin(self.renew_there(requester, addr, relay, timer, &hold)).await
                 }
                 RouteTarget::Nobody => AttemptEnd::Again,
             };
-            match step {
-                AttemptEnd::Done(done) => return done,
-                AttemptEnd::Again => self.hold(&mut hold, relay).await?,
+            if let AttemptEnd::Done(done) = step {
+                return done;
             }
+
+            if self.raft().is_none() {
+                hold.restart_once_if_parked::<R>(sent, self.config().rpc_hold_timeout);
+            }
+            self.hold(&mut hold, relay).await?;
         }
     }
 
@@ -76,7 +81,7 @@ impl<R: Runtime> Router<R> {
         requester: &Requester,
         raft: &Raft<R>,
         timer: &Timer,
-        hold: &LeaderWait,
+        hold: &mut LeaderWait,
     ) -> AttemptEnd<RenewalResult> {
         let term = raft.leadership().term;
         match raft
@@ -87,6 +92,9 @@ impl<R: Runtime> Router<R> {
                 self.forward_renewal(requester, timer, hold).await
             }
             Ok(Ok(view)) => {
+                // A new leader starts its timers only after its first commit, which may have used up the hold.
+                hold.restart_once::<R>(self.config().rpc_hold_timeout);
+
                 if let Err(refusal) = self.cluster_acl().look_up(requester).await {
                     return AttemptEnd::refused(refusal);
                 }
