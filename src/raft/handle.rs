@@ -81,6 +81,8 @@ pub(super) struct RaftInner<R: Runtime> {
     pub(super) contacts: Arc<Contacts>,
     /// See [`Raft::watch_cut_off`].
     pub(super) cut_off: watch::Sender<bool>,
+    /// This server follows a leader that has lost its quorum.
+    pub(super) follows_minority: AtomicBool,
     /// See [`Raft::is_lagging`].
     pub(super) lagging: watch::Sender<bool>,
     pub(super) freshness: LogCurrency,

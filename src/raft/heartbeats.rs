@@ -4,6 +4,7 @@
 use super::config;
 use super::handle::{Raft, RaftInner};
 use super::leadership::{Leadership, RaftRole, is_leader_of_nobody};
+use super::network::PeerCalls;
 use crate::model::simulation::if_planted;
 use crate::model::{Index, Instant};
 use crate::runtime::{Runtime, sleep, watch};
@@ -57,11 +58,44 @@ struct TermCounts {
     has_ended_backoff: bool,
 }
 
+/// What a follower knows of its leader's quorum.
+///
+/// A leader in a minority sends heartbeats until it steps down, which may take longer than a request is held. Its
+/// followers would seem healthy meanwhile, and keep their client agents from the majority.
+#[derive(Default)]
+struct LeaderQuorum {
+    /// The term whose leader reports that it is cut off, and since when.
+    lost: Option<(u64, Instant)>,
+}
+
+impl LeaderQuorum {
+    fn is_lost(&mut self, leadership: Leadership, peers: &impl PeerCalls, now: Instant) -> bool {
+        if_planted!("content-in-minority" => return false);
+
+        let leader = leadership.leader.filter(|_| !leadership.is_us());
+        let is_reported = leader.is_some_and(|it| peers.is_leader_cut_off(it.id, it.addr));
+        self.lost = self
+            .lost
+            .filter(|(term, _)| is_reported && *term == leadership.term);
+        if !is_reported {
+            return false;
+        }
+
+        // A new leader's first heartbeat may overtake the report that it is no longer cut off.
+        let (_, since) = *self.lost.get_or_insert((leadership.term, now));
+        now.since(since) >= FOLLOWER_INTERVAL
+    }
+}
+
 /// Runs until Raft stops.
-pub(super) async fn keep_in_contact<R: Runtime>(inner: Weak<RaftInner<R>>) -> Option<()> {
+pub(super) async fn keep_in_contact<R: Runtime>(
+    inner: Weak<RaftInner<R>>,
+    peers: impl PeerCalls,
+) -> Option<()> {
     let mut changes = inner.upgrade()?.leadership.clone();
     let mut metrics = inner.upgrade()?.core.server_metrics();
     let mut counts = TermCounts::default();
+    let mut leader_quorum = LeaderQuorum::default();
 
     loop {
         let raft = Raft(inner.upgrade()?);
@@ -69,6 +103,11 @@ pub(super) async fn keep_in_contact<R: Runtime>(inner: Weak<RaftInner<R>>) -> Op
 
         // A leader without followers needs no timer until the configuration changes.
         let is_idle = leadership.is_us() && is_leader_of_nobody::<R>(&metrics.borrow_and_update());
+
+        let follows_minority = leader_quorum.is_lost(leadership, &peers, R::now());
+        raft.0
+            .follows_minority
+            .store(follows_minority, Ordering::Relaxed);
 
         let is_cut_off = raft.publish_leader_contact();
         if leadership.role == RaftRole::Stopped {
@@ -122,7 +161,9 @@ impl<R: Runtime> Raft<R> {
         let silence = self.leader_silence();
         let staleness = self.last_contact();
 
-        let is_cut_off = is_older(silence, CUT_OFF_AFTER) || is_older(staleness, STALLED_AFTER);
+        let is_cut_off = is_older(silence, CUT_OFF_AFTER)
+            || is_older(staleness, STALLED_AFTER)
+            || self.0.follows_minority.load(Ordering::Relaxed);
         publish(&self.0.cut_off, is_cut_off);
 
         let max_staleness = silence.unwrap_or_default() + LAGGING_AFTER;
@@ -265,11 +306,7 @@ impl<R: Runtime> Raft<R> {
                 term = leadership.term,
                 "heartbeats reach a quorum but entries do not: stepping down. Check the MTU of this server's links"
             );
-            self.0
-                .election
-                .lock()
-                .await
-                .abstain(R::boot_time() + ABSTENTION);
+            self.abstain_for(ABSTENTION).await;
             self.step_down(leadership, successor).await.ok()?;
         }
 

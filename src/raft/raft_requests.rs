@@ -161,7 +161,15 @@ impl<R: Runtime> Raft<R> {
         if self.0.fence.stands() {
             return Err("this server has just started and votes for nobody yet".to_owned());
         }
-        self.cast_pre_vote(request).await.map_err(text)
+
+        let reply = self.cast_pre_vote(request).await.map_err(text)?;
+
+        // A refusal that shows the requested term makes the sender campaign in it, which would split the vote.
+        let has_voted_in_term = reply.vote.leader_id.term == request.vote.leader_id.term;
+        if has_voted_in_term && self.0.election.lock().await.is_voting(R::boot_time()) {
+            return Err("an election for that term is in progress".to_owned());
+        }
+        Ok(reply)
     }
 
     async fn follow_transfer(

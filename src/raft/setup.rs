@@ -169,6 +169,7 @@ impl<R: Runtime> Raft<R> {
             leadership,
             contacts,
             cut_off: watch::channel(true).0,
+            follows_minority: false.into(),
             lagging: watch::channel(true).0,
             freshness: Default::default(),
             leader_seen: AtomicU64::new(0),

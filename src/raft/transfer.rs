@@ -157,7 +157,14 @@ impl<R: Runtime> Raft<R> {
             .map_err(|e| stopped(&e))?;
         let moved = |now: &Leadership| now.term > before.term && now.leader.is_some();
         let mut leadership = self.watch_leadership();
-        match timeout::<R, _>(time, leadership.wait_for(moved)).await {
+
+        // On a long link the successor dials for longer than an election timeout. This server is already connected
+        // to every voter, and would win its leadership back.
+        self.abstain_for(time).await;
+        let outcome = timeout::<R, _>(time, leadership.wait_for(moved)).await;
+        self.abstain_for(Duration::ZERO).await;
+
+        match outcome {
             Ok(Ok(Leadership {
                 leader: Some(leader),
                 ..
@@ -178,6 +185,11 @@ impl<R: Runtime> Raft<R> {
                 Err(TransferError::TimedOut { target })
             }
         }
+    }
+
+    /// Does not campaign for `time`, whatever was set before.
+    pub(super) async fn abstain_for(&self, time: Duration) {
+        self.0.election.lock().await.abstain(R::boot_time() + time);
     }
 
     /// How much longer than on a LAN an election round or a commit may take, by this leader's measurements.

@@ -40,11 +40,12 @@ pub(super) async fn start<R: Runtime, P: PeerCalls>(
     drop(R::spawn(election::campaign_when_due(
         Arc::downgrade(&raft.0),
         bulk,
+        urgent.clone(),
+    )));
+    drop(R::spawn(heartbeats::keep_in_contact(
+        Arc::downgrade(&raft.0),
         urgent,
     )));
-    drop(R::spawn(heartbeats::keep_in_contact(Arc::downgrade(
-        &raft.0,
-    ))));
     drop(R::spawn(compaction::keep_log_short(Arc::downgrade(
         &raft.0,
     ))));

@@ -174,13 +174,18 @@ impl<R: Runtime> ElectionTimer<R> {
         self.postpone(self.voting_until);
     }
 
+    /// Whether the last election in which this server voted may still produce a leader.
+    pub(in crate::raft) fn is_voting(&self, now: Instant) -> bool {
+        now < self.voting_until
+    }
+
     /// Whether to grant a pre-vote to a candidate with a sufficient log and term.
     ///
     /// On a long link several servers time out before they hear of each other, and would split the
     /// vote. So when two requests cross, the lower-ranked server yields. Both rules expire soon,
     /// because the other server may be unable to win.
     pub(super) fn grants_pre_vote(&mut self, now: Instant, outranks_candidate: bool) -> bool {
-        if self.has_promised(now) || now < self.voting_until {
+        if self.has_promised(now) || self.is_voting(now) {
             return false;
         }
 

@@ -85,6 +85,11 @@ pub trait PeerCalls: Clone + Send + Sync + 'static {
     fn is_cut_off(&self, _id: NodeId, _known: SocketAddr) -> bool {
         false
     }
+
+    /// Whether this follower's leader has reported that it is cut off from a quorum. Default: never.
+    fn is_leader_cut_off(&self, _id: NodeId, _known: SocketAddr) -> bool {
+        false
+    }
 }
 
 /// openraft's network factory.

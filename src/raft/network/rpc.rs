@@ -18,6 +18,8 @@ pub type AddressBook = Arc<dyn Fn(NodeId) -> Option<SocketAddr> + Send + Sync>;
 /// still has the old ones, and can be corrected only after an election.
 pub struct RpcPeers<R: Runtime> {
     pool: RpcPool<R>,
+    /// The pool that forwards requests. Raft itself gives a follower no reason to connect to its leader.
+    forwarding: RpcPool<R>,
     address_book: AddressBook,
 }
 
@@ -26,6 +28,7 @@ impl<R: Runtime> RpcPeers<R> {
     pub fn new(pool: RpcPool<R>, address_book: AddressBook) -> RpcPeers<R> {
         RpcPeers {
             pool: pool.sibling(),
+            forwarding: pool,
             address_book,
         }
     }
@@ -39,6 +42,7 @@ impl<R: Runtime> Clone for RpcPeers<R> {
     fn clone(&self) -> RpcPeers<R> {
         RpcPeers {
             pool: self.pool.clone(),
+            forwarding: self.forwarding.clone(),
             address_book: self.address_book.clone(),
         }
     }
@@ -71,7 +75,11 @@ impl<R: Runtime> PeerCalls for RpcPeers<R> {
         self.pool.is_cut_off(self.current_addr(id, known))
     }
 
+    fn is_leader_cut_off(&self, id: NodeId, known: SocketAddr) -> bool {
+        self.forwarding.is_cut_off(self.current_addr(id, known))
+    }
+
     fn urgent(&self) -> RpcPeers<R> {
-        RpcPeers::new(self.pool.clone(), self.address_book.clone())
+        RpcPeers::new(self.forwarding.clone(), self.address_book.clone())
     }
 }

@@ -58,6 +58,8 @@ struct Wires {
     congested: BTreeSet<SocketAddr>,
     /// How long a message that is larger than a packet takes.
     large_delay: Option<Duration>,
+    /// How long every RPC takes.
+    round_trip: Option<Duration>,
 }
 
 /// An in-memory network. RPCs over a cut link fail at once, as to an unreachable address.
@@ -80,10 +82,16 @@ impl Network {
 
     /// Partitions server `n` from all others, in both directions.
     pub(super) fn isolate(&self, n: u64) {
-        for other in (1..10).filter(|other| *other != n) {
-            self.wires()
-                .cut
-                .extend([(addr(n), addr(other)), (addr(other), addr(n))]);
+        self.split(&[n]);
+    }
+
+    /// Partitions the servers of `side` from all others, in both directions.
+    pub(super) fn split(&self, side: &[u64]) {
+        for other in (1..10).filter(|other| !side.contains(other)) {
+            for &n in side {
+                let links = [(addr(n), addr(other)), (addr(other), addr(n))];
+                self.wires().cut.extend(links);
+            }
         }
     }
 
@@ -102,6 +110,11 @@ impl Network {
         self.wires().large_delay = Some(delay);
     }
 
+    /// Delays every RPC, as a long link does.
+    pub(super) fn set_round_trip(&self, round_trip: Duration) {
+        self.wires().round_trip = Some(round_trip);
+    }
+
     /// Removes all faults.
     pub(super) fn heal(&self) {
         let mut wires = self.wires();
@@ -110,6 +123,7 @@ impl Network {
         wires.black_holes.clear();
         wires.congested.clear();
         wires.large_delay = None;
+        wires.round_trip = None;
     }
 
     /// Delivers `calls` more RPCs of `method`, then drops them.
@@ -142,6 +156,13 @@ impl PeerCalls for Wire {
         }
     }
 
+    fn is_leader_cut_off(&self, _: NodeId, leader: SocketAddr) -> bool {
+        let wires = self.network.wires();
+        let is_linked = !wires.cut.contains(&(leader, self.from));
+        let raft = wires.servers.get(&leader);
+        is_linked && raft.is_some_and(|raft| *raft.watch_cut_off().borrow())
+    }
+
     async fn call(
         &self,
         _: NodeId,
@@ -154,6 +175,11 @@ impl PeerCalls for Wire {
             && self.network.wires().congested.contains(&self.from)
         {
             sleep::<Tokio>(Duration::from_millis(10)).await;
+        }
+
+        let round_trip = self.network.wires().round_trip;
+        if let Some(round_trip) = round_trip {
+            sleep::<Tokio>(round_trip).await;
         }
 
         let large_delay = self.network.wires().large_delay;

@@ -132,6 +132,31 @@ fn a_follower_says_who_leads() {
 }
 
 #[test]
+fn a_follower_is_cut_off_while_its_leader_has_no_quorum() {
+    virtual_time::block_on(async {
+        let cluster = Cluster::of(5).await;
+        cluster.settle().await;
+        let leader = cluster.leader().await;
+        let follower = cluster.follower().await;
+
+        let mut cut_off = cluster.raft(follower).watch_cut_off();
+        let mut becomes = async |wanted: bool| {
+            let change = timeout::<Tokio, _>(SOON, cut_off.wait_for(|it| *it == wanted));
+            change.await.unwrap().unwrap();
+        };
+        becomes(false).await;
+
+        cluster.network.split(&[leader, follower]);
+        becomes(true).await;
+        assert!(cluster.raft(leader).leadership().is_us());
+        assert!(cluster.raft(follower).is_lagging());
+
+        cluster.network.heal();
+        becomes(false).await;
+    });
+}
+
+#[test]
 fn a_leader_cut_off_answers_no_read_and_takes_no_proposal_once_its_lease_is_over() {
     virtual_time::block_on(async {
         let cluster = Cluster::of(3).await;

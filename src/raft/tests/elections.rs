@@ -43,6 +43,35 @@ fn a_restarted_server_votes_for_nobody_while_it_may_have_promised() {
 }
 
 #[test]
+fn a_voter_invites_no_second_candidate_until_its_election_has_timed_out() {
+    virtual_time::block_on(async {
+        let cluster = Cluster::of(3).await;
+        let follower = cluster.follower().await;
+        cluster.settle().await;
+        cluster.network.isolate(follower);
+        let election = tuning().election_timeout().1 * 2;
+        sleep::<Tokio>(election).await;
+
+        let raft = cluster.raft(follower);
+        let send = async |method, offset: u64| {
+            let mut request = ask(99, (follower + offset) % 3 + 1);
+            request.last_log_id = Some(LogId::<Tokio>::new_term_index(98, 1_000));
+            raft.handle_rpc(method, wire::request(raft.id(), &request))
+                .await
+        };
+
+        send(method::VOTE, 0).await.unwrap();
+        let refusal = send(method::PRE_VOTE, 1).await.unwrap_err();
+        assert!(refusal.contains("in progress"), "{refusal}");
+
+        sleep::<Tokio>(election).await;
+        let reply = send(method::PRE_VOTE, 1).await.unwrap();
+        let reply: VoteReply<Tokio> = wire::open_reply("pre-vote", &reply).unwrap();
+        assert_eq!(reply.vote.leader_id.term, 99);
+    });
+}
+
+#[test]
 fn without_the_fence_a_restarted_server_votes_at_once() {
     virtual_time::block_on(async {
         let mut cluster = Cluster::of(3).await;

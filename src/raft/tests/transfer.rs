@@ -71,6 +71,51 @@ fn a_transfer_goes_ahead_when_the_log_does_not_drain() {
         let (_, took) = tokio::join!(biased; write(raft, "a", &large), after(100, transfer));
 
         assert!(cluster.network.count(method::TRANSFER) > 0);
+        assert!(took > TRANSIT, "{took:?}");
         assert!(took < MAX_LOG_DRAIN + Duration::from_secs(2), "{took:?}");
+    });
+}
+
+#[test]
+fn a_transfer_does_not_wait_for_the_log_of_a_silent_successor() {
+    virtual_time::block_on(async {
+        let cluster = on_narrow_links(TRANSIT).await;
+        let raft = cluster.raft(cluster.leader().await);
+        let successor = cluster.follower().await;
+
+        cluster.network.isolate(successor);
+        after(5_000, write(raft, "a", "1")).await.unwrap();
+
+        let (_, announcements) = tokio::join!(
+            biased;
+            raft.transfer_leadership(Some(NodeId::from(successor))),
+            after(100, async { cluster.network.count(method::TRANSFER) }),
+        );
+        assert!(announcements > 0);
+    });
+}
+
+#[test]
+fn the_old_leader_does_not_campaign_while_its_successor_is_dialing() {
+    virtual_time::block_on(async {
+        let cluster = on_narrow_links(Duration::ZERO).await;
+        let network = &cluster.network;
+        let leader = cluster.leader().await;
+        let raft = cluster.raft(leader);
+
+        network.set_round_trip(Duration::from_millis(300));
+        for follower in (1..=3).filter(|n| *n != leader) {
+            network.congest(follower);
+        }
+        let before = after(2_000, async { network.count(method::PRE_VOTE) }).await;
+
+        let meanwhile = async {
+            assert!(!raft.leadership().is_us());
+            assert_eq!(network.count(method::PRE_VOTE), before);
+        };
+        let _ = tokio::join!(biased; raft.transfer_leadership(None), after(1_800, meanwhile));
+
+        // The transfer has failed, and no other server can campaign.
+        assert_eq!(cluster.leader().await, leader);
     });
 }

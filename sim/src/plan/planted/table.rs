@@ -56,6 +56,8 @@ pub const ALL: &[Planted] = &[
         .about("after one timeout, a client agent serves a cached DNS answer although its servers are back"),
     planted("unapplied-is-current", "everything", &["Q1-answer-by-the-model"], 0)
         .about("a restarted server serves stale reads as current before it has applied the entries that it has received"),
+    planted("content-in-minority", "networks", &["N1-available"], 0)
+        .about("a follower whose leader has lost its quorum keeps its client agents until that leader steps down"),
     planted("back-from-detour", "catalog", &["C7-index-rises"], 0)
         .about("a server answers a blocking query from its own older state after another server has answered for it"),
     planted("repeated-commit-index", "chaos", &["K3-stale-honesty"], 0)

@@ -3,7 +3,7 @@
 //! Such a server announces this on its connections ([`ServerStatus`]). A client agent then finds a server with a
 //! leader, switches to it, and moves its blocking queries there. The isolated server searches too, and forwards
 //! requests through the one it finds (the *detour*), because a client agent may reach no other. While no server has a
-//! leader, nothing moves.
+//! leader, nothing moves. A leader that has lost its quorum counts as none, also for its remaining followers.
 //!
 //! A server that hears its leader but cannot connect to it, as behind a one-way firewall, does the same. A leader that
 //! gets this status from a quorum transfers leadership.

@@ -44,9 +44,10 @@ impl<R: Runtime> Router<R> {
         let leader = self.known_leader(raft);
         let leader = leader.map(|it| self.address_of(it.id).unwrap_or(it.addr));
 
+        let is_usable = |addr| self.rpc_pool.is_connected(addr) && !self.rpc_pool.is_cut_off(addr);
         let (addr, relay) = match (leader, self.detours.via()) {
             (Some(leader), None) => (leader, Relay::Server),
-            (Some(leader), _) if self.rpc_pool.is_connected(leader) => (leader, Relay::Server),
+            (Some(leader), _) if is_usable(leader) => (leader, Relay::Server),
             (_, Some(via)) => (via, Relay::Client),
             (None, None) => return Ok(RouteTarget::Nobody),
         };
