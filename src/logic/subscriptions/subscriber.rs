@@ -15,6 +15,9 @@
 //!
 //! `seen` never goes back for readers: a server that has applied less than 58 must catch up before it responds, or the
 //! agent moves to another.
+//!
+//! After an outage, a new subscription may need several requests to name the views, and several batches to update
+//! them. The cache keeps its age until that *resync* is over, because a view that is still waiting is as old as before.
 
 use super::delta::{Delta, HeldRows};
 use super::interface::{LastContact, SubscriberInput, SubscriberOutput, SubscriptionTuning};
@@ -37,6 +40,9 @@ use std::time::Duration;
 const WARM: Duration = Duration::from_secs(60);
 /// Delay before a view that a server rejected is requested again.
 const REFUSED: Duration = Duration::from_secs(60);
+
+/// A cache that is at most this far behind, as after rebalancing, needs no resync to count as current.
+const MAX_SEAMLESS_GAP: Duration = Duration::from_secs(1);
 
 /// Between subscriptions that fail.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
@@ -61,6 +67,8 @@ pub struct SubscribedViews {
     changing: bool,
     backoff: Backoff,
     contact: LastContact,
+    /// How many more batches the resync can take. Each updates at least one view, in turn.
+    resync_batches: usize,
     /// No view expires before this time.
     sweep: Option<Instant>,
     outputs: VecDeque<SubscriberOutput>,
@@ -114,6 +122,7 @@ impl SubscribedViews {
                 at: now,
                 ..LastContact::default()
             },
+            resync_batches: 0,
             sweep: None,
             outputs: VecDeque::new(),
         }
@@ -137,8 +146,8 @@ impl SubscribedViews {
     /// Time since a server last confirmed the cached data; zero while a subscription is live.
     pub fn age(&self, now: Instant) -> Duration {
         match self.link {
-            SubscriptionLink::Asking { id: Some(_) } => Duration::ZERO,
-            SubscriptionLink::Asking { id: None }
+            SubscriptionLink::Asking { id: Some(_) } if self.resync_batches == 0 => Duration::ZERO,
+            SubscriptionLink::Asking { .. }
             | SubscriptionLink::Resting { .. }
             | SubscriptionLink::Idle => now.since(self.contact.at),
         }
@@ -355,6 +364,12 @@ impl SubscribedViews {
             // A confirmed leader reports a rebuilt cluster. Only then may the index go back.
             HistoryMatch::Anew => self.seen = batch.index,
         }
+
+        if id.is_none() {
+            self.begin_resync(now);
+        }
+        let is_full = batch.is_full();
+
         for ViewUpdate { number, verdict } in batch.news {
             // Skip views that were dropped meanwhile.
             let Some(query) = self.queries.get(&number) else {
@@ -386,16 +401,48 @@ impl SubscribedViews {
                 }
             }
         }
-        self.contact = LastContact {
-            at: now,
-            known_leader: batch.known_leader,
-            last_contact: batch.last_contact,
-        };
+
+        self.advance_resync(is_full);
+        if self.resync_batches == 0 {
+            self.contact = LastContact {
+                at: now,
+                known_leader: batch.known_leader,
+                last_contact: batch.last_contact,
+            };
+        }
         Ok(batch.subscription)
+    }
+
+    fn begin_resync(&mut self, now: Instant) {
+        let gap = now
+            .since(self.contact.at)
+            .saturating_add(self.contact.last_contact);
+        let has_answers = self.views.values().any(|view| view.answer.is_some());
+
+        self.resync_batches = if has_answers && gap > MAX_SEAMLESS_GAP {
+            self.views.len()
+        } else {
+            0
+        };
+    }
+
+    /// Counts a batch. One that is not full leaves no update behind, of the views that the server knows.
+    fn advance_resync(&mut self, is_full: bool) {
+        let has_named_all = self.unknown.is_empty() && !self.changing;
+
+        self.resync_batches = if has_named_all && !is_full {
+            0
+        } else {
+            self.resync_batches.saturating_sub(1)
+        };
     }
 
     /// Notes that the subscription was live until `now`. What its server has missed keeps growing without a leader.
     fn note_live_until(&mut self, now: Instant) {
+        if self.resync_batches > 0 {
+            return;
+        }
+
         if !self.contact.known_leader {
             self.contact.last_contact += now.since(self.contact.at);
         }

@@ -2,6 +2,7 @@
 
 mod world;
 
+use super::wire::ViewUpdate;
 use crate::acl::{Denial, Grant, Rights};
 use crate::config::DefaultPolicy;
 use crate::logic::access::{AccessContext, Unprotected};
@@ -12,6 +13,7 @@ use crate::logic::subscriptions::{
     SubscriptionChanges, SubscriptionReply, SubscriptionRequest, SubscriptionTuning, UpdateBatch,
     ViewState, WantedView,
 };
+use crate::model::simulation::switches;
 use crate::model::{AclId, CheckStatus, Instant, Machine, Secret};
 use crate::state::State;
 use proptest::prelude::{Strategy, any, prop_oneof, proptest};
@@ -388,6 +390,64 @@ fn a_choice_is_made_from_the_wide_view_as_a_server_makes_it() {
         counts.push(rows.len());
     }
     assert_eq!(counts, [6, 5, 1, 1, 3]);
+}
+
+#[test]
+fn after_an_outage_the_cache_keeps_its_age_until_every_view_is_updated() {
+    // With either limit, a batch updates one view.
+    for limit in ["view-batch", "view-names"] {
+        switches(|run| run.rare = [limit].into());
+
+        let mut views = SubscribedViews::new(Instant::ZERO, SubscriptionTuning::default(), 1);
+        let mut feed = |second, input| {
+            let now = Instant::ZERO + Duration::from_secs(second);
+            views.handle_timeout(now);
+            while views.poll_output().is_some() {}
+            views.handle(now, input);
+            while views.poll_output().is_some() {}
+            views.age(now).as_secs()
+        };
+
+        for service in ["a", "b", "c"] {
+            feed(0, SubscriberInput::Want(health(service)));
+        }
+        assert_eq!(feed(10, first_update_of(1)), 0, "nothing was cached");
+
+        feed(10, SubscriberInput::Failed);
+        assert_eq!(feed(40, first_update_of(2)), 30, "{limit}");
+        assert_eq!(feed(41, SubscriberInput::Failed), 31, "{limit}");
+
+        assert_eq!(feed(50, first_update_of(3)), 40, "{limit}");
+        feed(50, SubscriberInput::Changed);
+        assert_eq!(feed(51, batch_of(Vec::new())), 0, "{limit}");
+    }
+}
+
+fn first_update_of(number: u64) -> SubscriberInput {
+    let (state, index) = state_of(1, "a");
+    let mut publisher = Publisher::default();
+    publisher.change(SubscriptionChanges {
+        add: vec![wanted(number, health("a"))],
+        remove: vec![],
+    });
+
+    let found =
+        publisher
+            .touch_all()
+            .look(&mut AnswerCache::default(), index, &state, &Unprotected);
+    assert_eq!(found.news.len(), 1);
+    batch_of(found.news)
+}
+
+fn batch_of(news: Vec<ViewUpdate>) -> SubscriberInput {
+    SubscriberInput::Reply(SubscriptionReply::Batch(UpdateBatch {
+        subscription: 7,
+        index: 3,
+        history: HistoryMatch::Same,
+        known_leader: true,
+        last_contact: Duration::ZERO,
+        news,
+    }))
 }
 
 #[test]

@@ -1,7 +1,9 @@
 //! The RPC messages of subscriptions.
 
+use super::BATCH_BYTES;
 use super::HeldRows;
 use crate::logic::query::Query;
+use crate::model::simulation::bound;
 use crate::model::{Index, octets};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -73,6 +75,17 @@ pub struct UpdateBatch {
     pub last_contact: Duration,
     /// At most one for each view.
     pub news: Vec<ViewUpdate>,
+}
+
+impl UpdateBatch {
+    /// Whether it has reached the size at which a server leaves further updates for the next.
+    pub(super) fn is_full(&self) -> bool {
+        let size = |update: &ViewUpdate| match &update.verdict {
+            ViewState::Changed(delta) | ViewState::Filtered(delta) => delta.len(),
+            ViewState::Refused => 0,
+        };
+        self.news.iter().map(size).sum::<usize>() >= bound("view-batch", BATCH_BYTES, 1)
+    }
 }
 
 /// Whether a server's history is the one an agent has seen.
