@@ -33,9 +33,10 @@ const NAMES: [(&str, u16); 11] = [
     ("13.0.0.10.in-addr.arpa", dns::PTR),
 ];
 const ROUNDS: u64 = 4;
-/// So many crashes within that time are a finding.
-const CRASH_LOOP: u32 = 3;
-const CRASH_MEMORY: Duration = Duration::from_secs(600);
+const FLAP_ELECTIONS: usize = 4;
+/// So many crashes or isolations within that time are a finding.
+const FLAP_FAILURES: u32 = 3;
+const FLAP_WINDOW: Duration = Duration::from_secs(600);
 
 /// Injects one fault at a time.
 pub async fn diagnosis() -> Findings {
@@ -80,15 +81,15 @@ async fn simulate() -> Result<u64, String> {
         &json!({"Name": "web", "Service": {"Service": "web"}}),
     )
     .await?;
-    let mut crashes = 0;
+    let mut failures = 0;
     for _ in 0..ROUNDS {
         finds("cluster", None).await?;
-        strike_host(&cluster, &mut rng, &mut crashes).await?;
+        strike_host(&cluster, &mut rng, &mut failures).await?;
 
-        // One server may have been struck by all of them, which is a crash loop.
-        if crashes == CRASH_LOOP {
-            KernelWait::after(CRASH_MEMORY).await;
-            crashes = 0;
+        // One host may have been struck by all of them, which is a crash loop or a flapping node.
+        if failures == FLAP_FAILURES {
+            KernelWait::after(FLAP_WINDOW).await;
+            failures = 0;
         }
         finds("cluster", None).await?;
         strike_instance(&mut rng).await?;
@@ -119,7 +120,10 @@ async fn finds(subject: &str, expected: Option<(&str, &str)>) -> Result<(), Stri
         let diagnosis = explained(subject).await?;
         let findings = diagnosis["Findings"].as_array().into_iter().flatten();
         let mut problems = findings.filter(|one| {
-            one["Severity"] != "ok" && OPEN_PORTS.iter().all(|code| one["Code"] != *code)
+            let is_of_earlier_faults = one["Code"] == "leader-flapping" && has_flapped();
+            one["Severity"] != "ok"
+                && !is_of_earlier_faults
+                && OPEN_PORTS.iter().all(|code| one["Code"] != *code)
         });
         let is_right = match expected {
             Some((code, text)) => {
@@ -136,6 +140,11 @@ async fn finds(subject: &str, expected: Option<(&str, &str)>) -> Result<(), Stri
         }
     })
     .await
+}
+
+/// Whether the faults so far have caused enough elections for a finding, which outlasts them.
+fn has_flapped() -> bool {
+    crate::world::with(|w| w.seen.with(|record| record.roles.len() >= FLAP_ELECTIONS))
 }
 
 /// Checks whether a page of the web UI has `text`. Its reads are linearizable, so there is no retry.
@@ -164,7 +173,7 @@ async fn page_has(page: &str, text: &str, expected: bool) -> Result<(), String> 
 async fn strike_host(
     cluster: &Cluster<RealAgent>,
     rng: &mut Prng,
-    crashes: &mut u32,
+    failures: &mut u32,
 ) -> Result<(), String> {
     let one = *rng.pick(&SERVERS);
     let (other, at, slow) = (
@@ -225,7 +234,10 @@ async fn strike_host(
         cluster.nodes.step_wall(WORKER, -HOUR_NANOS);
         return Ok(());
     };
-    *crashes += u32::from(matches!(fault, Fault::Crash(..) | Fault::Blackout(_)));
+    *failures += u32::from(matches!(
+        fault,
+        Fault::Crash(..) | Fault::Blackout(_) | Fault::Isolate(_)
+    ));
     let active = cluster.faults.inject(fault, cluster.leader());
     finds("cluster", Some((code, text))).await?;
     match *code {
