@@ -10,7 +10,6 @@
 
 use super::append::Appended;
 use super::{Peer, PeerCalls};
-use crate::model::simulation::if_planted;
 use crate::raft::config::HEARTBEAT_TIMEOUT;
 use crate::raft::method;
 use crate::raft::types::{LogId, Types};
@@ -84,8 +83,6 @@ impl<R: Runtime, P: PeerCalls> Peer<R, P> {
     /// The last committed entry, if it is of `term`. Any other may come from a successor's log, and would make the
     /// follower commit entries that this log has lost.
     fn committed_in(&self, term: u64) -> Option<LogId<R>> {
-        if_planted!("repeated-commit-index" => return None);
-
         let metrics = self.shared.metrics.get()?;
         let committed = metrics.borrow_watched().cluster_committed;
         committed.filter(|id| id.committed_leader_id().term == term)

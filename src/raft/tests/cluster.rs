@@ -56,6 +56,8 @@ struct Wires {
     black_holes: BTreeSet<SocketAddr>,
     /// Servers whose large messages and urgent connections are stalled.
     congested: BTreeSet<SocketAddr>,
+    /// Servers whose replies are stalled.
+    muted: BTreeSet<SocketAddr>,
     /// How long a message that is larger than a packet takes.
     large_delay: Option<Duration>,
     /// How long every RPC takes.
@@ -110,6 +112,11 @@ impl Network {
         self.wires().large_delay = Some(delay);
     }
 
+    /// Holds back server `n`'s replies.
+    pub(super) fn mute(&self, n: u64) {
+        self.wires().muted.insert(addr(n));
+    }
+
     /// Delays every RPC, as a long link does.
     pub(super) fn set_round_trip(&self, round_trip: Duration) {
         self.wires().round_trip = Some(round_trip);
@@ -122,6 +129,7 @@ impl Network {
         wires.allowance.clear();
         wires.black_holes.clear();
         wires.congested.clear();
+        wires.muted.clear();
         wires.large_delay = None;
         wires.round_trip = None;
     }
@@ -211,6 +219,10 @@ impl PeerCalls for Wire {
         let handling = Tokio::spawn(async move {
             timeout::<Tokio, _>(time_limit, target.handle_rpc(method, body)).await
         });
+        while self.network.wires().muted.contains(&to) {
+            sleep::<Tokio>(Duration::from_millis(10)).await;
+        }
+
         match handling.await.expect("no handler panics") {
             Ok(Ok(reply)) if !self.network.wires().cut.contains(&(to, self.from)) => Ok(reply),
             Ok(Ok(_)) => Err(PeerError::Silent("the reply was lost".to_owned())),

@@ -4,8 +4,8 @@ use super::cluster::{Cluster, SOON, put, tuning, value, write};
 use crate::model::simulation::switches;
 use crate::model::{Key, NodeId, Topic};
 use crate::raft::{Consistency, DiskSpace, ProposeError, RaftRole, ReadError, Retry, method};
-use crate::runtime::timeout;
 use crate::runtime::tokio::{Tokio, virtual_time};
+use crate::runtime::{sleep, timeout};
 use std::time::Duration;
 
 #[test]
@@ -32,7 +32,7 @@ fn a_leader_that_is_cut_off_says_for_how_long_it_has_not_heard_a_quorum() {
         cluster.network.isolate(leader);
         let grows = async {
             while !(raft.leadership().is_us() && raft.last_contact() > Some(Duration::ZERO)) {
-                crate::runtime::sleep::<Tokio>(Duration::from_millis(20)).await;
+                sleep::<Tokio>(Duration::from_millis(20)).await;
             }
         };
         timeout::<Tokio, _>(SOON, grows)
@@ -128,6 +128,30 @@ fn a_follower_says_who_leads() {
             .await
             .unwrap_err();
         assert_eq!(refused, ReadError::NotLeader { leader: Some(hint) });
+    });
+}
+
+#[test]
+fn a_follower_whose_replies_are_delayed_learns_that_it_lags() {
+    virtual_time::block_on(async {
+        let cluster = Cluster::of(3).await;
+        cluster.settle().await;
+        let leader = cluster.raft(cluster.leader().await);
+        let muted = cluster.follower().await;
+        let follower = cluster.raft(muted);
+
+        // Every later heartbeat is a duplicate of one that was sent before the writes.
+        cluster.network.mute(muted);
+        for value in ["1", "2"] {
+            sleep::<Tokio>(Duration::from_millis(400)).await;
+            write(leader, "a", value).await.unwrap();
+        }
+        sleep::<Tokio>(Duration::from_millis(1_500)).await;
+
+        let second = Some(Duration::from_secs(1));
+        assert_ne!(value(follower, "a").as_deref(), Some("2"));
+        assert!(follower.leader_silence() < second);
+        assert!(follower.last_contact() > second);
     });
 }
 

@@ -60,8 +60,6 @@ pub const ALL: &[Planted] = &[
         .about("a follower whose leader has lost its quorum keeps its client agents until that leader steps down"),
     planted("back-from-detour", "catalog", &["C7-index-rises"], 0)
         .about("a server answers a blocking query from its own older state after another server has answered for it"),
-    planted("repeated-commit-index", "chaos", &["K3-stale-honesty"], 0)
-        .about("duplicates of an unanswered heartbeat repeat its commit index, so a lagging follower seems current"),
     planted("undrained-transfer", "networks", &["N1-available"], 0)
         .about("a leader that shuts down transfers leadership while a large entry is in transit, and that write fails"),
     planted("unhedged-enrollment", "everything", &["Q1-answer-by-the-model"], 0)
