@@ -175,7 +175,23 @@ fn three_crashes_are_a_crash_loop_until_a_graceful_shutdown() {
     let site = Site::new("explain-crash-loop");
     let mut agent = lone(&site, &[]);
 
+    let data_dir = agent
+        .flags
+        .iter()
+        .find_map(|flag| flag.strip_prefix("-data-dir="));
+    let starts = format!("{}/starts", data_dir.unwrap());
+    let mut recorded = None;
+
     for _ in 0..3 {
+        // A start is recorded in the background, so that a stalled disk does not delay it.
+        crate::process::eventually(
+            "the start is recorded",
+            crate::process::LONG,
+            || std::fs::read(&starts).ok() != recorded,
+            || agent.said(),
+        );
+        recorded = std::fs::read(&starts).ok();
+
         agent.kill();
         agent.start();
         agent.says("explain service consul", &["1 is served"]);
