@@ -32,6 +32,7 @@ impl AntiEntropy {
         self.due.node = !self.beliefs.node.is(&self.node);
         self.compare_services();
         self.compare_checks();
+        self.compare_removed_checks();
         self.keep_busy_rows_due(was_node_due);
     }
 
@@ -146,29 +147,24 @@ impl AntiEntropy {
                     .add_check(&id, service_of(&check.definition.service_id));
             }
         }
-        let gone = |(id, belief): &(&Arc<str>, &Belief<CheckSpec>)| {
-            let known = self.view.checks.contains_key(*id)
-                || ***id == *SERF_HEALTH
-                || id.starts_with(CATALOG_MAINTENANCE);
-            // The check is removed together with its service.
-            let goes = belief.row().is_some_and(|row| {
-                self.due.services.contains_key(row.service_id.as_str())
-                    && self.is_gone(&row.service_id)
-            });
-            !known && !goes
-        };
-        let gone: Vec<Arc<str>> = self
-            .beliefs
-            .checks
-            .iter()
-            .filter(gone)
-            .map(|(id, _)| id.clone())
-            .collect();
-        self.due.checks.extend(gone);
     }
 
-    fn is_gone(&self, service: &str) -> bool {
-        !service.is_empty() && !self.view.services.contains_key(service)
+    /// Marks the checks as due that are in the catalog but not registered locally.
+    fn compare_removed_checks(&mut self) {
+        for (id, belief) in &self.beliefs.checks {
+            let stays = self.view.checks.contains_key(id)
+                || **id == *SERF_HEALTH
+                || id.starts_with(CATALOG_MAINTENANCE);
+            if stays {
+                continue;
+            }
+
+            let service = belief.row().and_then(|row| service_of(&row.service_id));
+            let removed_with = service.filter(|it| {
+                self.due.services.contains_key(it) && !self.view.services.contains_key(it)
+            });
+            self.due.add_check(id, removed_with);
+        }
     }
 }
 

@@ -9,7 +9,7 @@ pub(super) struct DueWrites {
     pub node: bool,
     /// Services with their due checks. A service listed only for its checks may itself be in sync.
     pub services: BTreeMap<Arc<str>, BTreeSet<Arc<str>>>,
-    /// Node checks and removed checks.
+    /// Node checks, and removed checks that no removal of a service covers.
     pub checks: BTreeSet<Arc<str>>,
 }
 
@@ -18,7 +18,7 @@ impl DueWrites {
         self.services.entry(id.clone()).or_default();
     }
 
-    /// Adds a check; `service` is its service, if it is registered and belongs to one.
+    /// Adds a check; `service` is the service with which it is written or removed, if any.
     pub fn add_check(&mut self, id: &Arc<str>, service: Option<Arc<str>>) {
         // One write carries a service and its checks, so that no reader sees a new instance without them.
         match service {

@@ -206,9 +206,12 @@ impl AntiEntropy {
     fn service_touched(&mut self, now: Instant, id: Arc<str>) {
         let belief = self.beliefs.service(&id);
         let fresh = matches!(belief, Belief::Is { since, .. } if now.since(*since) < CONFIRMED);
+        // A write in flight is about to replace the believed row.
+        let is_stable = fresh && !self.is_busy(&WriteSubject::Service(id.clone()));
+
         match self.view.services.get(&id) {
             // Many clients re-register unchanged services every few seconds. That must not cost a write.
-            Some(service) if fresh && belief.is(&service.spec) => {
+            Some(service) if is_stable && belief.is(&service.spec) => {
                 return self.own_tags.stored(&service.spec);
             }
             Some(service) if service.spec.tag_authority == TagAuthority::Catalog => {
@@ -260,9 +263,12 @@ impl AntiEntropy {
                 let service = service_of(service);
                 self.due.add_check(&id, service);
             }
-            // The check is removed together with its service.
+            // The check is removed together with its service, unless that is registered again before it is written.
             (Some(service), None)
-                if !service.is_empty() && !self.view.services.contains_key(service) => {}
+                if !service.is_empty() && !self.view.services.contains_key(service) =>
+            {
+                self.due.add_check(&id, service_of(service));
+            }
             (_, None) => self.due.add_check(&id, None),
         }
     }

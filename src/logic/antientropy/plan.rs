@@ -67,6 +67,8 @@ impl AntiEntropy {
                 || service.is_none() && !self.is_quiet(&id);
             if !waits {
                 let checks = self.due.services.remove(&id).unwrap_or_default();
+                self.remove_orphaned_checks(&id, &checks);
+
                 let plan = match service {
                     Some(service) => self.plan_registration(&id, &service, checks),
                     None => self.plan_removal(&id),
@@ -84,6 +86,26 @@ impl AntiEntropy {
                 .map(|(id, _)| id.clone());
         }
         None
+    }
+
+    /// Gives a write of its own to each deregistered check that the next write of `service` would leave in the catalog.
+    ///
+    /// The others must not get one: an instance that loses its critical check first would be passing for a moment.
+    fn remove_orphaned_checks(&mut self, service: &str, checks: &BTreeSet<Arc<str>>) {
+        let is_service_kept = self.view.services.contains_key(service);
+
+        for id in checks {
+            if self.view.checks.contains_key(id) {
+                continue;
+            }
+
+            let row = self.beliefs.check(id).row();
+            let may_have_other_owner = row.is_some_and(|row| *row.service_id != *service)
+                || self.is_busy(&WriteSubject::Check(id.clone()));
+            if is_service_kept || may_have_other_owner {
+                self.due.add_check(id, None);
+            }
+        }
     }
 
     fn plan_registration(

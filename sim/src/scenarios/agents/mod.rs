@@ -4,6 +4,7 @@
 mod definitions;
 mod observe;
 mod operations;
+mod redeploy;
 mod targets;
 
 use crate::harness::real_agent::TOKEN;
@@ -111,6 +112,7 @@ async fn simulate() -> Result<u64, String> {
     configure(AGENTS[1], "check_update_interval", json!("2s"));
     operator.persist_token(AGENTS[1]).await?;
     operator.restart(AGENTS[1]).await?;
+    operator.redeploy(AGENTS[2]).await?;
     observe::outputs(AGENTS[1]).await.map(|()| ROUNDS)
 }
 

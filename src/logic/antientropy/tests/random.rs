@@ -74,6 +74,18 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
+/// Local changes and successful writes only.
+fn faultless_step() -> impl Strategy<Value = Step> {
+    prop_oneof![
+        3 => (0..2usize, 0..2u8).prop_map(|(service, tag)| Step::Register(service, tag)),
+        2 => (0..2usize).prop_map(Step::Deregister),
+        3 => (proptest::option::of(0..2usize), 0..3u8).prop_map(|(service, check)| Step::Check(service, check)),
+        1 => (0..3u8).prop_map(Step::RemoveCheck),
+        1 => (0..3u8, 0..2u8).prop_map(|(check, output)| Step::Turn(check, CheckStatus::Passing, output)),
+        4 => Just(WRITTEN),
+    ]
+}
+
 /// A world whose requests hang until a step answers them.
 struct Hanging {
     world: World,
@@ -82,6 +94,16 @@ struct Hanging {
 }
 
 impl Hanging {
+    fn from_now(mut world: World) -> Hanging {
+        world.heard.clear();
+        world.servers = Servers::Hang;
+        Hanging {
+            world,
+            answered: 0,
+            late: Vec::new(),
+        }
+    }
+
     fn answer(&mut self, fate: Fate) {
         let Some((_, output)) = self.world.heard.get(self.answered).cloned() else {
             return;
@@ -179,17 +201,95 @@ impl Hanging {
         }
     }
 
-    /// Ends the faults and checks convergence.
-    fn quieten(&mut self) {
+    fn answer_all(&mut self) {
         while self.answered < self.world.heard.len() {
             self.answer(Fate::Works);
         }
+    }
+
+    /// Ends the faults and checks convergence.
+    fn quieten(&mut self) {
+        self.answer_all();
         self.world.servers = Servers::Answer;
         self.world.run_for(FULL_INTERVAL * 2);
     }
 }
 
+/// Takes the steps with slow servers. No time passes, so no full sync repairs anything.
+fn assert_synced_by_writes_alone(steps: &[Step]) {
+    let mut world = World::with_update_interval(secs(0));
+    world.run_for(secs(0));
+
+    let mut hanging = Hanging::from_now(world);
+    for step in steps {
+        hanging.step(step.clone());
+    }
+    hanging.answer_all();
+
+    assert!(hanging.world.fetches().is_empty());
+    assert_eq!(hanging.world.catalog, hanging.world.wanted());
+}
+
+const WRITTEN: Step = Step::Answer(Fate::Works);
+
+#[test]
+fn a_service_registered_again_before_its_removal_is_sent_loses_its_old_checks() {
+    assert_synced_by_writes_alone(&[
+        Step::Register(0, 0),
+        WRITTEN,
+        Step::Check(Some(0), 0),
+        Step::Deregister(0),
+        Step::Register(0, 1),
+    ]);
+}
+
+#[test]
+fn a_registration_that_undoes_a_write_in_flight_is_written() {
+    for change in [Step::Deregister(0), Step::Register(0, 1)] {
+        assert_synced_by_writes_alone(&[
+            Step::Register(0, 0),
+            WRITTEN,
+            change,
+            Step::Register(0, 0),
+        ]);
+    }
+}
+
+#[test]
+fn a_check_that_moves_to_a_service_and_is_removed_with_it_leaves_its_old_owner() {
+    assert_synced_by_writes_alone(&[
+        Step::Check(None, 0),
+        WRITTEN,
+        Step::Register(0, 0),
+        Step::Check(Some(0), 0),
+        Step::Deregister(0),
+    ]);
+}
+
+#[test]
+fn a_full_sync_between_a_removal_and_a_registration_keeps_the_old_checks_due() {
+    let mut world = World::settled();
+    world.register_with("web", &["old"]);
+    let mut hanging = Hanging::from_now(world);
+
+    // The removal waits behind the update, and the full sync overtakes both.
+    hanging.step(Step::Register(0, 1));
+    hanging.step(Step::Deregister(0));
+    hanging.world.servers = Servers::Answer;
+    hanging.world.run_for(FULL_INTERVAL * 2);
+    assert!(!hanging.world.fetches().is_empty());
+
+    hanging.step(Step::Register(0, 2));
+    hanging.step(WRITTEN);
+    assert_eq!(hanging.world.catalog, hanging.world.wanted());
+}
+
 proptest! {
+    #[test]
+    fn without_faults_no_change_waits_for_a_full_sync(steps in vec(faultless_step(), 1..80)) {
+        assert_synced_by_writes_alone(&steps);
+    }
+
     #[test]
     fn a_quiet_catalog_holds_what_is_registered_here(seed in any::<u64>(), steps in vec(step(), 1..80)) {
         let mut world = World::seeded(secs(60), seed);
