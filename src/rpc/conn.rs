@@ -6,12 +6,14 @@ use super::frame::{Frame, FrameKind};
 use super::guard::{ClusterGuard, ClusterMark, PeerCredentials};
 use super::hello::{self, Hello};
 use super::queue::{Queue, TakenCall};
+use super::serve::AgentFrames;
+use super::tls_record::PartialRecord;
 use super::wire::FrameStream;
 use super::{CallError, Cause, PeerRole, RpcLimits};
 use crate::model::Instant;
 use crate::model::simulation::is_at_bound;
 use crate::runtime::{Runtime, os_text, timeout, watch};
-use crate::tls::{AgentTls, MaybeTls, handshake_text, is_of_tls};
+use crate::tls::{AgentTls, PeekedStream, handshake_text, is_of_tls};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -92,7 +94,7 @@ pub(super) async fn run<R: Runtime>(queue: Arc<Queue>, side: Arc<PoolSide>, peer
 async fn open<R: Runtime>(
     side: &PoolSide,
     peer: SocketAddr,
-) -> Result<FrameStream<MaybeTls<R::TcpStream>>, Cause> {
+) -> Result<AgentFrames<R::TcpStream>, Cause> {
     let began = R::now();
     let stream = side
         .source
@@ -102,7 +104,11 @@ async fn open<R: Runtime>(
     side.note_round_trip(peer, R::now().since(began));
     let stream = side
         .tls
-        .call(stream, peer.ip(), side.hello.datacenter.as_str())
+        .call(
+            PeekedStream::new(stream),
+            peer.ip(),
+            side.hello.datacenter.as_str(),
+        )
         .await
         .map_err(Cause::Tls)?;
     let mut wire = FrameStream::new(stream, hello::MAX_HELLO_BYTES);
@@ -143,7 +149,8 @@ struct ConnectionDriver<'a, R: Runtime, S> {
     queue: &'a Queue,
     side: &'a PoolSide,
     peer: SocketAddr,
-    wire: FrameStream<S>,
+    wire: AgentFrames<S>,
+    partial_record: PartialRecord,
     /// Since when the peer has owed us a frame. Cancelling a call does not reset it, because the peer answers a cancel
     /// too.
     owed_since: Option<Instant>,
@@ -165,13 +172,14 @@ struct ConnectionDriver<'a, R: Runtime, S> {
 }
 
 impl<'a, R: Runtime, S: AsyncRead + AsyncWrite + Unpin> ConnectionDriver<'a, R, S> {
-    fn new(queue: &'a Queue, side: &'a PoolSide, peer: SocketAddr, wire: FrameStream<S>) -> Self {
+    fn new(queue: &'a Queue, side: &'a PoolSide, peer: SocketAddr, wire: AgentFrames<S>) -> Self {
         let (used, armed) = (R::now(), R::now() + side.limits.silence);
         let clock = Box::pin(R::sleep_until(armed));
         ConnectionDriver {
             queue,
             side,
             peer,
+            partial_record: PartialRecord::none(wire.stream().ciphertext_bytes()),
             wire,
             owed_since: None,
             has_given_up: false,
@@ -208,8 +216,20 @@ impl<'a, R: Runtime, S: AsyncRead + AsyncWrite + Unpin> ConnectionDriver<'a, R, 
                     }
                 }
                 Poll::Ready(Err(e)) => return Poll::Ready(Cause::Lost(os_text(&e))),
-                Poll::Pending => return self.poll_clock(cx),
+                Poll::Pending => {
+                    self.note_partial_record();
+                    return self.poll_clock(cx);
+                }
             }
+        }
+    }
+
+    /// Only the start of a record ends a silence. If its length is corrupt, it swallows all later frames.
+    fn note_partial_record(&mut self) {
+        let received = self.wire.stream().ciphertext_bytes();
+        let has_begun = self.partial_record.note_pending(received, R::now);
+        if has_begun && self.owed_since.is_some() {
+            self.owed_since = self.partial_record.since();
         }
     }
 
@@ -225,7 +245,7 @@ impl<'a, R: Runtime, S: AsyncRead + AsyncWrite + Unpin> ConnectionDriver<'a, R, 
 
     /// Moves queued calls to the stream while it has space. Returns whether there were any.
     fn take_calls(&mut self, cx: &mut Context<'_>) -> Result<bool, Cause> {
-        let is_full = |wire: &FrameStream<S>| {
+        let is_full = |wire: &AgentFrames<S>| {
             is_at_bound("call-buffer", wire.unwritten(), AHEAD, 64) || wire.is_backlogged()
         };
         let now = R::now();
@@ -282,6 +302,7 @@ impl<'a, R: Runtime, S: AsyncRead + AsyncWrite + Unpin> ConnectionDriver<'a, R, 
     fn hear(&mut self) -> Result<(), Cause> {
         self.used = R::now();
         (self.heard, self.is_probing) = (self.used, false);
+        self.partial_record = PartialRecord::none(self.wire.stream().ciphertext_bytes());
         if self.has_given_up {
             // Before the replies, whose callers may call again at once.
             self.queue.note(|peer| peer.is_unresponsive = false);

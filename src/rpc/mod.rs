@@ -28,6 +28,7 @@ mod source;
 pub mod suite;
 #[cfg(test)]
 mod tests;
+mod tls_record;
 mod wire;
 
 pub(crate) use backpressure::room_for_reply;

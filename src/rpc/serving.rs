@@ -5,6 +5,7 @@ use super::counters::{Counters, count};
 use super::frame::{Frame, FrameKind};
 use super::guard::{ClusterGuard, PeerCredentials};
 use super::serve::AgentFrames;
+use super::tls_record::PartialRecord;
 use super::{Method, RpcLimits, ServerStatus};
 use crate::model::Instant;
 use crate::model::simulation::is_at_bound;
@@ -73,9 +74,7 @@ pub(super) struct Serving<'a, R: Runtime, S, B, F> {
     spoke: Instant,
     heard: Instant,
     swept: Instant,
-    /// The bytes of TLS records when the last plaintext was read, and since when there have been more.
-    decrypted: u64,
-    mid_record: Option<Instant>,
+    partial_record: PartialRecord,
     /// Since when the stream has accepted none of the queued bytes.
     blocked: Option<Instant>,
     clock: Pin<Box<R::Sleep>>,
@@ -116,8 +115,7 @@ where
         let now = R::now();
         let armed = now + limits.idle * 2;
         Serving {
-            decrypted: wire.stream().ciphertext_bytes(),
-            mid_record: None,
+            partial_record: PartialRecord::none(wire.stream().ciphertext_bytes()),
             wire,
             begin,
             limits,
@@ -337,15 +335,13 @@ where
         match polled {
             Poll::Ready(Ok(())) => {
                 self.heard = R::now();
-                (self.decrypted, self.mid_record) = (received, None);
+                self.partial_record = PartialRecord::none(received);
                 self.begin_requests()?;
                 Ok(true)
             }
             Poll::Ready(Err(e)) => Err(e.to_string()),
             Poll::Pending => {
-                if received > self.decrypted {
-                    self.mid_record.get_or_insert_with(R::now);
-                }
+                self.partial_record.note_pending(received, R::now);
                 Ok(false)
             }
         }
@@ -510,7 +506,7 @@ where
             self.wire.check_rate(now)?;
 
             let is_overdue = |since| now.since(since) >= RECORD_TIMEOUT;
-            if self.mid_record.is_some_and(is_overdue) {
+            if self.partial_record.since().is_some_and(is_overdue) {
                 return Err(format!(
                     "a TLS record is incomplete after {RECORD_TIMEOUT:?}"
                 ));
@@ -523,7 +519,11 @@ where
 
     /// Whether the client is waiting for this side. A request that is still arriving counts.
     fn is_at_work(&self) -> bool {
-        !self.in_flight.is_empty() || self.wire.is_receiving() || self.has_large_replies()
+        !self.in_flight.is_empty() || self.is_receiving() || self.has_large_replies()
+    }
+
+    fn is_receiving(&self) -> bool {
+        self.wire.is_receiving() || self.partial_record.since().is_some()
     }
 
     fn due(&self) -> Instant {
@@ -538,9 +538,8 @@ where
         let timeout = self.limits.unresponsive.min(self.limits.silence);
 
         // The first frame after a request is the client's measure of the round trip.
-        let is_idle = self.waits == self.in_flight.len()
-            && self.heard < self.spoke
-            && !self.wire.is_receiving();
+        let is_idle =
+            self.waits == self.in_flight.len() && self.heard < self.spoke && !self.is_receiving();
         if is_idle {
             idle_keepalive_due(self.spoke, timeout)
         } else {

@@ -332,12 +332,14 @@ fn tls_of_a_server() -> Arc<AgentTls> {
     Arc::new(AgentTls::new(setup))
 }
 
-#[tokio::test]
-async fn a_tls_record_that_stays_incomplete_ends_the_keepalives_and_the_connection() {
+type TlsFrames = FrameStream<MaybeTls<tokio::net::TcpStream>>;
+
+/// A server that never replies, and a connection to it after the hellos.
+async fn idle_tls_connection() -> (impl Sized, TlsFrames) {
     let listener = Tokio::tcp_listen(SocketAddr::new(HOST, 0)).await.unwrap();
     let addr = TcpListener::local_addr(&listener).unwrap();
     let tls = tls_of_a_server();
-    let _server = Tokio::spawn(serve::<Tokio, _>(
+    let server = Tokio::spawn(serve::<Tokio, _>(
         listener,
         hello(),
         Waiting,
@@ -350,7 +352,32 @@ async fn a_tls_record_that_stays_incomplete_ends_the_keepalives_and_the_connecti
     let mut wire = FrameStream::new(stream, 1 << 20);
     let greeting = Frame::plain(FrameKind::Hello, 0, hello().encode());
     wire.send(&greeting).await.unwrap();
+    assert_eq!(wire.receive().await.unwrap().kind, FrameKind::Hello);
 
+    (server, wire)
+}
+
+/// Sends the first bytes of 8 KiB of application data.
+fn send_partial_record(wire: &TlsFrames) {
+    let MaybeTls::Tls(stream) = wire.stream() else {
+        panic!("the connection has no TLS");
+    };
+    let record = [0x17, 0x03, 0x03, 0x20, 0x02, 0xaa, 0xbb];
+    assert_eq!(stream.get_ref().0.try_write(&record).unwrap(), record.len());
+}
+
+#[tokio::test]
+async fn a_partial_tls_record_on_an_idle_connection_gets_a_keepalive() {
+    let (_server, mut wire) = idle_tls_connection().await;
+    send_partial_record(&wire);
+
+    let next = crate::runtime::timeout::<Tokio, _>(Duration::from_secs(60), wire.receive()).await;
+    assert_eq!(next.expect("a frame").unwrap().kind, FrameKind::Alive);
+}
+
+#[tokio::test]
+async fn a_tls_record_that_stays_incomplete_ends_the_keepalives_and_the_connection() {
+    let (_server, mut wire) = idle_tls_connection().await;
     let request = Frame {
         method: Method(1),
         patience: 600_000,
@@ -359,12 +386,7 @@ async fn a_tls_record_that_stays_incomplete_ends_the_keepalives_and_the_connecti
     wire.send(&request).await.unwrap();
     while wire.receive().await.unwrap().kind != FrameKind::Alive {}
 
-    // A record of application data, whose length has gained a bit.
-    let MaybeTls::Tls(stream) = wire.stream() else {
-        panic!("the connection has no TLS");
-    };
-    let record = [0x17, 0x03, 0x03, 0x20, 0x02, 0xaa, 0xbb];
-    assert_eq!(stream.get_ref().0.try_write(&record).unwrap(), record.len());
+    send_partial_record(&wire);
 
     let closed = async { while wire.receive().await.is_ok() {} };
     crate::runtime::timeout::<Tokio, _>(Duration::from_secs(60), closed)
