@@ -148,17 +148,15 @@ impl Contacts {
 }
 
 impl TermContacts {
-    /// Whether a quorum of followers has answered within `max_silence`, and reports being cut off.
-    pub(super) fn is_undialable(
+    /// Whether `follower` reports being cut off, or `None` unless it has answered within `max_silence`.
+    pub(super) fn is_cut_off(
         &self,
-        voters: &VoterSets,
+        follower: NodeId,
         now: Instant,
         max_silence: Duration,
-    ) -> bool {
-        voters.has_majority(|id| {
-            let contact = self.followers.get(&id);
-            contact.is_some_and(|contact| contact.is_cut_off && now.since(contact.at) < max_silence)
-        })
+    ) -> Option<bool> {
+        let contact = self.followers.get(&follower)?;
+        (now.since(contact.at) < max_silence).then_some(contact.is_cut_off)
     }
 
     /// Called after a commit, which proves that entries get through.

@@ -63,6 +63,8 @@ pub(super) struct RaftInner<R: Runtime> {
     pub(super) proposals: Arc<Semaphore>,
     /// How many leadership transfers are holding back new proposals.
     pub(super) proposal_pauses: AtomicU64,
+    /// How many are keeping this server from campaigning.
+    pub(super) campaign_pauses: AtomicU64,
     pub(super) default_reads: Arc<Rounds>,
     pub(super) consistent_reads: Arc<Rounds>,
     pub(super) recent_proof: Arc<RecentProof>,

@@ -1,14 +1,16 @@
 //! The task that sends a leader's heartbeats, steps down without a quorum (CheckQuorum), and reports whether this
 //! server is cut off from the leader.
 
-use super::config;
 use super::handle::{Raft, RaftInner};
 use super::leadership::{Leadership, RaftRole, is_leader_of_nobody};
 use super::network::PeerCalls;
+use super::undialable::{FollowerStatus, Undialable};
+use super::{PeerProgress, config};
 use crate::model::simulation::if_planted;
-use crate::model::{Index, Instant};
+use crate::model::{Index, Instant, NodeId, VoterSets};
 use crate::runtime::{Runtime, sleep, watch};
 use openraft::rt::watch::WatchReceiver as _;
+use std::collections::BTreeMap;
 use std::sync::Weak;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -26,9 +28,11 @@ const FOLLOWER_INTERVAL: Duration = Duration::from_millis(250);
 const MAX_UNANSWERED: u32 = 40;
 /// A leader whose removal is committed stays for this many heartbeats, while openraft transfers leadership.
 const MAX_WHILE_REMOVED: u32 = 4;
-/// A leader transfers leadership after this many heartbeats in which a quorum follows it but cannot dial it. The status
-/// that the followers report lags behind an election.
+/// A leader transfers leadership after this many heartbeats in which its followers cannot dial it. The status that they
+/// report lags behind an election.
 const MAX_WHILE_UNDIALABLE: u32 = 20;
+/// The minimum interval between transfers that need the votes of silent servers. Each failure costs an election.
+const UNCERTAIN_TRANSFER_PAUSE: Duration = Duration::from_secs(60);
 /// A leader transfers leadership once its own `fsync` has held up all commits for this long.
 const MAX_DISK_STALL: Duration = Duration::from_secs(4);
 /// How long a leader that could not replicate does not campaign. It has the longest log, and would win again.
@@ -48,7 +52,7 @@ struct TermCounts {
     unanswered: u32,
     /// Heartbeats since this server's removal was committed.
     while_removed: u32,
-    /// Consecutive heartbeats in which a quorum could not dial this server.
+    /// Consecutive heartbeats in which the followers could not dial this server.
     while_undialable: u32,
     /// The sum of the consecutive heartbeat intervals in which a commit waited only for this server's disk.
     disk_stall: Duration,
@@ -202,25 +206,52 @@ impl<R: Runtime> Raft<R> {
         }
     }
 
-    /// Behind a one-way firewall a leader keeps its quorum by its own connections, but gets no forwarded write.
     fn transfer_if_undialable(&self, counts: &mut TermCounts) {
-        let now = R::boot_time();
         let voters = self.configuration().voter_sets;
-        let max_silence = config::lease(&self.0.tuning);
-        let is_undialable =
-            self.0
-                .contacts
-                .of(counts.term, now)
-                .is_undialable(&voters, now, max_silence);
+        let followers = self.follower_statuses(&voters, counts);
 
-        counts.while_undialable = if is_undialable {
-            counts.while_undialable + 1
-        } else {
-            0
+        // Without a quorum the followers only echo this leader's own status.
+        let evidence =
+            Undialable::from_reports(&voters, &followers).filter(|_| self.hears_quorum());
+        let Some(evidence) = evidence else {
+            counts.while_undialable = 0;
+            return;
         };
-        if counts.while_undialable >= MAX_WHILE_UNDIALABLE {
-            self.offer_place("a quorum follows this leader but cannot connect to it: check the firewall of its RPC port");
+
+        counts.while_undialable += 1;
+        let may_try =
+            evidence == Undialable::ByQuorum || !self.has_offered_within(UNCERTAIN_TRANSFER_PAUSE);
+        if counts.while_undialable >= MAX_WHILE_UNDIALABLE && may_try {
+            self.offer_place(
+                "its followers cannot connect to it: check the firewall of its RPC port",
+            );
         }
+    }
+
+    fn follower_statuses(
+        &self,
+        voters: &VoterSets,
+        counts: &TermCounts,
+    ) -> BTreeMap<NodeId, FollowerStatus> {
+        let now = R::boot_time();
+        let max_silence = config::lease(&self.0.tuning);
+        let voters = voters.everyone();
+        let mut peers = self.peers();
+        peers.retain(|id, _| voters.contains(id));
+
+        let contacts = self.0.contacts.of(counts.term, now);
+        let status = |id, peer: &PeerProgress| match contacts.is_cut_off(id, now, max_silence) {
+            None => FollowerStatus::Silent,
+            Some(false) => FollowerStatus::Serving,
+            Some(true) if peer.is_impaired || peer.matched < counts.committed => {
+                FollowerStatus::Lagging
+            }
+            Some(true) => FollowerStatus::CutOff,
+        };
+        peers
+            .iter()
+            .map(|(id, peer)| (*id, status(*id, peer)))
+            .collect()
     }
 
     /// A leader that reaches only a bare quorum needs its own disk for every commit. Its followers may reach a server
@@ -306,7 +337,8 @@ impl<R: Runtime> Raft<R> {
                 term = leadership.term,
                 "heartbeats reach a quorum but entries do not: stepping down. Check the MTU of this server's links"
             );
-            self.abstain_for(ABSTENTION).await;
+            let until = R::boot_time() + ABSTENTION;
+            self.0.election.lock().await.abstain(until);
             self.step_down(leadership, successor).await.ok()?;
         }
 

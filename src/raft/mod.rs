@@ -37,6 +37,7 @@ mod stats;
 mod tests;
 mod transfer;
 mod types;
+mod undialable;
 mod upkeep;
 mod view;
 pub mod wal;

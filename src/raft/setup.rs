@@ -156,6 +156,7 @@ impl<R: Runtime> Raft<R> {
             published,
             proposals: Arc::new(Semaphore::new(PROPOSALS)),
             proposal_pauses: AtomicU64::new(0),
+            campaign_pauses: AtomicU64::new(0),
             default_reads: Arc::default(),
             consistent_reads: Arc::default(),
             recent_proof,

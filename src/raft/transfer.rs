@@ -36,17 +36,17 @@ const MAX_WRITE_PAUSE: Duration = Duration::from_secs(5);
 pub(crate) const MAX_LOG_DRAIN: Duration = MAX_CATCH_UP.saturating_add(MAX_WRITE_PAUSE);
 const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
-/// Proposals are refused while one exists.
-struct ProposalPause<'a>(&'a AtomicU64);
+/// Suspends proposals or campaigns while it exists. Pauses are counted, because transfers may overlap.
+struct Pause<'a>(&'a AtomicU64);
 
-impl ProposalPause<'_> {
-    fn begin(pauses: &AtomicU64) -> ProposalPause<'_> {
+impl Pause<'_> {
+    fn begin(pauses: &AtomicU64) -> Pause<'_> {
         pauses.fetch_add(1, Ordering::AcqRel);
-        ProposalPause(pauses)
+        Pause(pauses)
     }
 }
 
-impl Drop for ProposalPause<'_> {
+impl Drop for Pause<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::AcqRel);
     }
@@ -73,7 +73,7 @@ impl<R: Runtime> Raft<R> {
     }
 
     /// Waits until the log is committed and the successor has all of it. It stays so while the result lives.
-    async fn drain_log(&self, target: Option<NodeId>) -> Option<ProposalPause<'_>> {
+    async fn drain_log(&self, target: Option<NodeId>) -> Option<Pause<'_>> {
         if_planted!("undrained-transfer" => return None);
         self.successor(target)?;
 
@@ -81,7 +81,7 @@ impl<R: Runtime> Raft<R> {
         self.drain_until(MAX_CATCH_UP, || self.is_replicated(backlog, target))
             .await;
 
-        let pause = ProposalPause::begin(&self.0.proposal_pauses);
+        let pause = Pause::begin(&self.0.proposal_pauses);
         let is_drained = || {
             // A proposal that is still in openraft's queue has no index yet.
             let is_idle = self.0.proposals.available_permits() == PROPOSALS;
@@ -160,9 +160,9 @@ impl<R: Runtime> Raft<R> {
 
         // On a long link the successor dials for longer than an election timeout. This server is already connected
         // to every voter, and would win its leadership back.
-        self.abstain_for(time).await;
+        let abstention = Pause::begin(&self.0.campaign_pauses);
         let outcome = timeout::<R, _>(time, leadership.wait_for(moved)).await;
-        self.abstain_for(Duration::ZERO).await;
+        drop(abstention);
 
         match outcome {
             Ok(Ok(Leadership {
@@ -185,11 +185,6 @@ impl<R: Runtime> Raft<R> {
                 Err(TransferError::TimedOut { target })
             }
         }
-    }
-
-    /// Does not campaign for `time`, whatever was set before.
-    pub(super) async fn abstain_for(&self, time: Duration) {
-        self.0.election.lock().await.abstain(R::boot_time() + time);
     }
 
     /// How much longer than on a LAN an election round or a commit may take, by this leader's measurements.
@@ -240,17 +235,27 @@ impl<R: Runtime> Raft<R> {
         }
 
         let peers = self.peers();
-        let fitness = |id: &NodeId| peers.get(id).map(|peer| (!peer.is_impaired, peer.matched));
+        let max_silence = config::lease(&self.0.tuning);
+        let fitness = |id: &NodeId| {
+            let peer = peers.get(id)?;
+            let is_heard = peer.last_contact.is_some_and(|it| it < max_silence);
+            Some((!peer.is_impaired, peer.matched, is_heard))
+        };
         // On a tie, the first.
         others.into_iter().rev().max_by_key(fitness)
+    }
+
+    /// Whether this server has begun an automatic transfer within `time`.
+    pub(super) fn has_offered_within(&self, time: Duration) -> bool {
+        let last = self.0.offered.load(Ordering::Relaxed);
+        last != 0 && R::now().since(Instant::from_nanos(last)) < time
     }
 
     /// Transfers leadership in the background, because this server has a problem. That may keep its log from draining.
     pub(super) fn offer_place(&self, reason: &'static str) {
         let now = R::now();
         let last = self.0.offered.load(Ordering::Relaxed);
-        let too_soon = last != 0 && now.since(Instant::from_nanos(last)) < OFFER_PAUSE;
-        if too_soon || !self.leadership().is_us() {
+        if self.has_offered_within(OFFER_PAUSE) || !self.leadership().is_us() {
             return;
         }
         if self

@@ -16,6 +16,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use openraft::errors::Fatal;
 use std::net::SocketAddr;
 use std::sync::Weak;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// How long a pre-vote response counts. Rounds overlap, so this may be much longer than an election
@@ -89,6 +90,7 @@ impl<R: Runtime> Raft<R> {
         let may_campaign = own.may_campaign
             && !own.is_leader
             && !self.0.fence.stands()
+            && self.0.campaign_pauses.load(Ordering::Acquire) == 0
             && self.0.integrity.may_campaign();
 
         let mut timer = self.0.election.lock().await;

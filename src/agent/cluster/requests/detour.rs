@@ -6,7 +6,7 @@
 //! leader, nothing moves. A leader that has lost its quorum counts as none, also for its remaining followers.
 //!
 //! A server that hears its leader but cannot connect to it, as behind a one-way firewall, does the same. A leader that
-//! gets this status from a quorum transfers leadership.
+//! gets this status from its followers transfers leadership.
 
 use super::{AttemptEnd, Router};
 use crate::agent::wire::{self, AgentResponse};
