@@ -254,7 +254,11 @@ impl AntiEntropy {
                 self.owned.entry(is.into()).or_default().insert(id.clone());
             }
         }
-        if matches!(self.beliefs.check(&id), Belief::Is { since, .. } if now.since(*since) >= CONFIRMED)
+
+        // A check that has left its service is written anyway, and its removal needs to know where it was.
+        if let Belief::Is { row, since } = self.beliefs.check(&id)
+            && now.since(*since) >= CONFIRMED
+            && is == Some(row.service_id.as_str())
         {
             self.beliefs.checks.insert(id.clone(), Belief::Unknown);
         }

@@ -1,7 +1,7 @@
 //! The catalog converges to the local registrations despite lost, late and duplicate writes and manual removals.
 
 use super::world::{Catalog, Servers, World, local_check, secs, tagged};
-use crate::logic::antientropy::{FULL_INTERVAL, SyncInput, SyncOutput, WriteOutcome};
+use crate::logic::antientropy::{CONFIRMED, FULL_INTERVAL, SyncInput, SyncOutput, WriteOutcome};
 use crate::logic::local::TouchedRegistration;
 use crate::model::{CheckStatus, TagAuthority};
 use crate::state::{CatalogCommand, WriteOrder};
@@ -215,7 +215,7 @@ impl Hanging {
     }
 }
 
-/// Takes the steps with slow servers. No time passes, so no full sync repairs anything.
+/// Takes the steps with slow servers, and without a full sync that could repair anything.
 fn assert_synced_by_writes_alone(steps: &[Step]) {
     let mut world = World::with_update_interval(secs(0));
     world.run_for(secs(0));
@@ -260,6 +260,7 @@ fn a_check_that_moves_to_a_service_and_is_removed_with_it_leaves_its_old_owner()
     assert_synced_by_writes_alone(&[
         Step::Check(None, 0),
         WRITTEN,
+        Step::Wait(CONFIRMED.as_secs()),
         Step::Register(0, 0),
         Step::Check(Some(0), 0),
         Step::Deregister(0),
