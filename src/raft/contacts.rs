@@ -17,6 +17,8 @@ const MAX_REPLY_AGE: Duration = Duration::from_secs(2);
 const RECENT_REPLY: Duration = Duration::from_secs(1);
 /// This many consecutive lost batches indicate a broken link.
 const MAX_LOST_BATCHES: u32 = 2;
+/// So do batches that cannot be sent for this long. One failed dial may only have begun before the follower returned.
+const MAX_UNSENT: Duration = Duration::from_secs(2);
 
 /// Times are those of [`boot_time`](crate::runtime::Runtime::boot_time).
 #[derive(Debug, Default)]
@@ -57,6 +59,8 @@ pub(super) struct Contact {
     pub(super) round_trip: Duration,
     /// Consecutive batches without a reply, while heartbeats were answered.
     lost_batches: u32,
+    /// Since when no batch could be sent, while heartbeats were answered.
+    unsent_since: Option<Instant>,
     /// Whether it reported at the last heartbeat that it cannot forward requests to its leader.
     is_cut_off: bool,
 }
@@ -113,6 +117,7 @@ impl Contacts {
                 min_round_trip: None,
                 round_trip,
                 lost_batches: 0,
+                unsent_since: None,
                 is_cut_off: false,
             });
             let min_round_trip = Some(
@@ -145,9 +150,34 @@ impl Contacts {
             };
         }
     }
+
+    /// Records a batch for which there was no connection. The heartbeats' own connection may outlive a firewall change.
+    pub(super) fn unsent_batch(&self, follower: NodeId, now: Instant) {
+        let mut contacts = self.term.lock().expect("no panic while held");
+        let Some(contact) = contacts.followers.get_mut(&follower) else {
+            return;
+        };
+        if now.since(contact.at) >= RECENT_REPLY {
+            contact.unsent_since = None;
+            return;
+        }
+
+        let since = *contact.unsent_since.get_or_insert(now);
+        if now.since(since) >= MAX_UNSENT {
+            contact.lost_batches = MAX_LOST_BATCHES;
+        }
+    }
 }
 
 impl TermContacts {
+    /// Records that entries or a snapshot have reached `follower`.
+    pub(super) fn delivered(&mut self, follower: NodeId) {
+        self.catch_ups.succeeded(follower);
+        if let Some(contact) = self.followers.get_mut(&follower) {
+            contact.unsent_since = None;
+        }
+    }
+
     /// Whether `follower` reports being cut off, or `None` unless it has answered within `max_silence`.
     pub(super) fn is_cut_off(
         &self,
@@ -203,6 +233,32 @@ impl TermContacts {
 #[cfg(test)]
 mod tests {
     use super::{Contacts, Instant, NodeId, VoterSets};
+
+    /// Whether the leader of two servers is stuck after batches that were not sent. Each is given as the times, in
+    /// milliseconds, of the last heartbeat reply and of the failure.
+    fn is_stuck_after(unsent: &[(u64, u64)]) -> bool {
+        let at = |millis: u64| Instant::from_nanos(millis * 1_000_000);
+        let follower = NodeId::from(2);
+        let voters = VoterSets::uniform([NodeId::from(1), follower].into());
+
+        let contacts = Contacts::default();
+        for &(replied, failed) in unsent {
+            contacts.answered(1, follower, at(replied), at(replied));
+            contacts.unsent_batch(follower, at(failed));
+        }
+        contacts.of(1, at(9_000)).cannot_replicate(&voters)
+    }
+
+    #[test]
+    fn failed_dials_count_only_while_heartbeats_are_answered() {
+        assert!(is_stuck_after(&[(0, 50), (2_600, 2_650)]));
+
+        let crash = [(0, 10), (0, 500), (0, 900), (0, 3_000)];
+        assert!(!is_stuck_after(&crash));
+
+        let restart = [(0, 10), (0, 2_600), (5_150, 5_200)];
+        assert!(!is_stuck_after(&restart));
+    }
 
     #[test]
     fn a_quorum_was_heard_when_its_slowest_member_answered_in_this_term() {

@@ -335,7 +335,7 @@ impl<R: Runtime> Raft<R> {
         if is_stuck && let Some(successor) = self.successor(None) {
             tracing::warn!(
                 term = leadership.term,
-                "heartbeats reach a quorum but entries do not: stepping down. Check the MTU of this server's links"
+                "heartbeats reach a quorum but entries do not: stepping down. Check the MTU and the firewalls of this server's links"
             );
             let until = R::boot_time() + ABSTENTION;
             self.0.election.lock().await.abstain(until);

@@ -163,9 +163,7 @@ impl<R: Runtime, P: PeerCalls> Peer<R, P> {
 
         async move {
             let response = transport.call(id, addr, method, body, timeout).await;
-            let body = response.map_err(rpc_error)?;
-
-            wire::open_reply("raft reply", &body).map_err(|error| Unreachable::new(&error).into())
+            decode_reply(response)
         }
     }
 
@@ -181,17 +179,25 @@ impl<R: Runtime, P: PeerCalls> Peer<R, P> {
         let sent = R::now();
 
         let in_transit = self.shared.contacts.send(bytes);
-        let reply = self.call(&self.shared.bulk, method, body, timeout).await;
+        let response = self
+            .shared
+            .bulk
+            .call(self.id, self.addr, method, body, timeout)
+            .await;
         drop(in_transit);
 
+        let contacts = &self.shared.contacts;
+        match &response {
+            Err(PeerError::Silent(_)) => contacts.lost_batch(self.id, R::boot_time()),
+            Err(PeerError::Unreachable(_)) => contacts.unsent_batch(self.id, R::boot_time()),
+            Ok(_) | Err(PeerError::Refused(_)) => {}
+        }
+
+        let reply = decode_reply(response);
         match &reply {
             Ok(_) => self.batch.succeeded(bytes, R::now().since(sent)),
             Err(_) => self.batch.failed(),
         }
-        if matches!(reply, Err(RPCError::Network(_))) {
-            self.shared.contacts.lost_batch(self.id, R::boot_time());
-        }
-
         reply
     }
 
@@ -220,10 +226,10 @@ impl<R: Runtime, P: PeerCalls> Peer<R, P> {
     /// Notes whether entries or a snapshot of `term` have reached the follower.
     fn note_outcome(&self, term: u64, outcome: Result<(), &dyn Display>) {
         let now = R::boot_time();
-        let catch_ups = &mut self.shared.contacts.of(term, now).catch_ups;
+        let mut contacts = self.shared.contacts.of(term, now);
         match outcome {
-            Ok(()) => catch_ups.succeeded(self.id),
-            Err(error) => _ = catch_ups.failed(self.id, now, error),
+            Ok(()) => contacts.delivered(self.id),
+            Err(error) => _ = contacts.catch_ups.failed(self.id, now, error),
         }
     }
 
@@ -233,6 +239,13 @@ impl<R: Runtime, P: PeerCalls> Peer<R, P> {
         let committed = append.leader_commit.map(|id| id.index());
         self.shared.recent_proof.announce(committed);
     }
+}
+
+fn decode_reply<R: Runtime, A: RaftMessage>(
+    response: Result<Bytes, PeerError>,
+) -> Result<A, RPCError<Types<R>>> {
+    let body = response.map_err(rpc_error)?;
+    wire::open_reply("raft reply", &body).map_err(|error| Unreachable::new(&error).into())
 }
 
 /// openraft backs off from an unreachable server, and retries a timeout at once, a few times.

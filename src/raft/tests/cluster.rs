@@ -56,6 +56,8 @@ struct Wires {
     black_holes: BTreeSet<SocketAddr>,
     /// Servers whose large messages and urgent connections are stalled.
     congested: BTreeSet<SocketAddr>,
+    /// Servers that have only their urgent connections, and cannot dial.
+    firewalled: BTreeSet<SocketAddr>,
     /// Servers whose replies are stalled.
     muted: BTreeSet<SocketAddr>,
     /// How long a message that is larger than a packet takes.
@@ -112,6 +114,11 @@ impl Network {
         self.wires().large_delay = Some(delay);
     }
 
+    /// Leaves server `n` only its urgent connections.
+    pub(super) fn block_dials(&self, n: u64) {
+        self.wires().firewalled.insert(addr(n));
+    }
+
     /// Holds back server `n`'s replies.
     pub(super) fn mute(&self, n: u64) {
         self.wires().muted.insert(addr(n));
@@ -129,6 +136,7 @@ impl Network {
         wires.allowance.clear();
         wires.black_holes.clear();
         wires.congested.clear();
+        wires.firewalled.clear();
         wires.muted.clear();
         wires.large_delay = None;
         wires.round_trip = None;
@@ -199,7 +207,8 @@ impl PeerCalls for Wire {
 
         let target = {
             let mut wires = self.network.wires();
-            if wires.cut.contains(&(self.from, to)) {
+            let is_blocked = !self.is_urgent && wires.firewalled.contains(&self.from);
+            if is_blocked || wires.cut.contains(&(self.from, to)) {
                 return Err(PeerError::Unreachable("cut".to_owned()));
             }
             if wires.black_holes.contains(&self.from) && body.len() > 1_500 {

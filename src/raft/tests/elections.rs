@@ -122,6 +122,23 @@ fn a_leader_whose_entries_are_lost_gives_way_although_its_heartbeats_arrive() {
 }
 
 #[test]
+fn a_leader_that_has_only_its_heartbeat_connections_steps_down() {
+    virtual_time::block_on(async {
+        let cluster = Cluster::of(3).await;
+        let old = cluster.leader().await;
+        cluster.settle().await;
+
+        cluster.network.block_dials(old);
+        let outcome = timeout::<Tokio, _>(SOON, write(cluster.raft(old), "a", "1")).await;
+        assert!(outcome.expect("it steps down").is_err());
+
+        let others = (1..=3).filter(|n| *n != old).collect();
+        let new = cluster.leader_among(others).await;
+        write(cluster.raft(new), "a", "1").await.unwrap();
+    });
+}
+
+#[test]
 fn a_large_write_that_stalls_the_heartbeat_connections_causes_no_election() {
     virtual_time::block_on(async {
         let cluster = Cluster::of(3).await;
