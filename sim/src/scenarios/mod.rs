@@ -35,6 +35,8 @@ pub mod voters;
 #[cfg(test)]
 mod cluster_tests;
 #[cfg(test)]
+mod detour_tests;
+#[cfg(test)]
 mod operator_tests;
 #[cfg(test)]
 mod plan_tests;

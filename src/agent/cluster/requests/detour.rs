@@ -67,6 +67,38 @@ impl Detours {
     }
 }
 
+/// Starts a search if a call is cancelled while its server is out of reach.
+///
+/// A client whose timeout is shorter than a dial's never sees an RPC fail, so no search would begin for it.
+pub(super) struct SearchOnCancel<'a, R: Runtime> {
+    router: &'a Router<R>,
+    server: Option<SocketAddr>,
+}
+
+impl<'a, R: Runtime> SearchOnCancel<'a, R> {
+    pub(super) fn arm(router: &'a Router<R>, server: SocketAddr) -> Self {
+        SearchOnCancel {
+            router,
+            server: Some(server),
+        }
+    }
+
+    pub(super) fn disarm(mut self) {
+        self.server = None;
+    }
+}
+
+impl<R: Runtime> Drop for SearchOnCancel<'_, R> {
+    fn drop(&mut self) {
+        let pool = &self.router.rpc_pool;
+        if let Some(server) = self.server
+            && (!pool.is_connected(server) || pool.is_unresponsive(server))
+        {
+            self.router.detours.search_due.notify_one();
+        }
+    }
+}
+
 fn publish<T: PartialEq>(watched: &watch::Sender<T>, value: T) {
     watched.send_if_modified(|known| *known != value && std::mem::replace(known, value) != *known);
 }

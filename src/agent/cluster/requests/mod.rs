@@ -247,12 +247,15 @@ impl<R: Runtime> Router<R> {
         } else {
             CallTimeout::WhileAlive(timeout)
         };
-        match self
-            .rpc_pool
-            .call_with(to, method, body, limit)
-            .await
-            .inspect_err(|_| self.meters.count(AgentCount::CallFailed))
-        {
+
+        let on_cancel = detour::SearchOnCancel::arm(self, to);
+        let outcome = self.rpc_pool.call_with(to, method, body, limit).await;
+        on_cancel.disarm();
+
+        if outcome.is_err() {
+            self.meters.count(AgentCount::CallFailed);
+        }
+        match outcome {
             Ok(body) => match wire::decode_response(&body) {
                 Ok(AgentResponse::Refused(Refusal::NotLeader(None))) => {
                     // It is shutting down or has no leader. Another server may do better.
