@@ -5,7 +5,7 @@ use super::{
     api, commit_stays, completeness, durable_quorum, durable_vote, election, failed_sync,
     finalized, monotonic, new_disk, one_log, one_vote, replicas, snapshot_equality, voter_changes,
 };
-use crate::record::judgements::judged;
+use crate::record::judgements::{excuse_all, judged};
 use crate::record::observation::OnDisk;
 use crate::record::{RaftAudit, Record, Violation};
 use muster::logic::query::Query;
@@ -26,6 +26,14 @@ pub fn audit(audit: RaftAudit, queries: &[Query]) -> Vec<Violation> {
         found.extend(finalized::violation(&cluster));
         found.extend(api::missed_changes(&cluster, queries));
         count_observations(&cluster);
+    }
+
+    // The counts have no times, so they err towards excused.
+    for id in broken
+        .iter()
+        .flat_map(|(assumption, _)| assumption.needed_by())
+    {
+        excuse_all(id);
     }
 
     found.retain(|violation| !is_excused(violation));
@@ -65,7 +73,7 @@ pub(super) fn violations(record: &Record) -> Vec<Violation> {
     found
 }
 
-/// These invariants excuse nothing, so each judges all observations of its kind.
+/// While its assumptions hold, each of these invariants judges all observations of its kind.
 fn count_observations(record: &Record) {
     let on_disks = |is_counted: fn(&OnDisk) -> bool| {
         record

@@ -37,6 +37,14 @@ pub(crate) fn judges(id: &'static str, applies: bool) -> bool {
     applies
 }
 
+/// Counts everything that the invariant `id` has judged so far as excused.
+pub(crate) fn excuse_all(id: &'static str) {
+    COUNTS.with_borrow_mut(|counts| {
+        let count = counts.entry(id).or_default();
+        count.excused += std::mem::take(&mut count.judged);
+    });
+}
+
 /// Takes the counts of this thread's run.
 pub(crate) fn take() -> Judgements {
     COUNTS.take()
