@@ -247,6 +247,15 @@ impl FaultKind {
         FaultKind::Upgrade,
         FaultKind::Downtime,
     ];
+    /// Those, and the recovery from lost servers.
+    pub(crate) const MAINTENANCE_AND_RECOVERY: &[FaultKind] = &[
+        FaultKind::ServerReplacement,
+        FaultKind::PeersRecovery,
+        FaultKind::KeyRotation,
+        FaultKind::CaRotation,
+        FaultKind::Upgrade,
+        FaultKind::Downtime,
+    ];
 
     /// Generates a fault of this kind on the hosts of `plan`, starting at `at`.
     pub fn generate(self, plan: &Plan, at: Duration, rng: &mut Prng) -> Vec<ScheduledFault> {

@@ -1,9 +1,9 @@
 //! The features of a run. A seed draws them like its faults, so that each meets the others.
 
 use super::outsiders::is_remote;
-use super::{FaultKind, Op, Plan};
+use super::{FaultKind, Job, Op, Plan};
 use crate::record::syntax::words;
-use crate::record::{Fault, Prng, Runbook};
+use crate::record::{Fault, HostId, Prng, Runbook};
 use serde_json::json;
 
 /// The `backup.dir` of generated plans, as a path on a simulated disk.
@@ -241,10 +241,22 @@ impl Plan {
         }
     }
 
+    /// The catalog's invariants assume that the agent of an instance keeps its disk.
+    fn has_instance_at(&self, hosts: &[HostId]) -> bool {
+        let mut jobs = self.programs.iter().map(|program| &program.job);
+        jobs.any(|job| matches!(job, Job::Instance(_, _, agent, _) if hosts.contains(agent)))
+    }
+
     /// Checks that the plan has what `runbook` works on.
     pub(super) fn check_runbook(&self, runbook: Runbook) -> Result<(), String> {
         let has_spare_servers = self.servers.len() >= 3;
         let (is_possible, needs) = match runbook {
+            Runbook::ReplaceServer(host) if self.has_instance_at(&[host]) => {
+                (false, "a server without an instance")
+            }
+            Runbook::RecoverByPeers if self.has_instance_at(&self.servers) => {
+                (false, "servers without instances")
+            }
             Runbook::ReplaceServer(host) => (
                 has_spare_servers && self.servers.contains(&host),
                 "one of three or more servers",

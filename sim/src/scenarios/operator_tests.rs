@@ -50,6 +50,19 @@ fn generated_plans_have_every_feature_and_runbook_and_the_manual_too() {
 }
 
 #[test]
+fn locks_streams_and_the_catalog_meet_the_recovery_from_lost_servers() {
+    for name in ["locks", "changes", "catalog"] {
+        let scenario = Scenario::find(name).unwrap();
+
+        for word in ["replace-server", "recover-by-peers"] {
+            let is_it = |fault: &Fault| matches!(fault, Fault::Runbook(it) if it.word() == word);
+            let is_drawn = (0..1_500).any(|seed| scenario.plan(seed).has_fault(is_it));
+            assert!(is_drawn, "no plan of {name} has {word}");
+        }
+    }
+}
+
+#[test]
 fn the_former_name_of_features_is_still_read() {
     let plan = parse("protection tls,acls\nstorm 1s").unwrap();
     assert_eq!(plan.features, [Feature::Tls, Feature::Acls]);

@@ -130,7 +130,7 @@ fn fail(id: &'static str, message: String) {
 }
 
 /// The name that the agent of `host` starts with.
-fn node_name(host: HostId) -> String {
+pub(crate) fn node_name(host: HostId) -> String {
     let configured = world::with(|w| {
         let name = w.settings.get(&host)?.get("node_name")?;
         Some(name.as_str()?.to_owned())

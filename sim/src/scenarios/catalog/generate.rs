@@ -18,7 +18,7 @@ pub const PROFILE: FaultProfile = FaultProfile {
     pause: 2_000..14_000,
     kinds: &[FaultKind::COMMON, FaultKind::SELDOM, FaultKind::AIMED],
     features: Feature::OF_AGENTS,
-    runbooks: FaultKind::MAINTENANCE,
+    runbooks: FaultKind::MAINTENANCE_AND_RECOVERY,
     runbook_ppm: 100_000,
     jobs: &["instance", "meddler", "watcher", "resolver"],
     prefix: "",

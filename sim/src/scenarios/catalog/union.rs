@@ -3,6 +3,7 @@
 use super::TIMEOUT;
 use super::plan::CatalogPlan;
 use super::recorder::{CatalogRecorder, now};
+use crate::harness::operator::node_name;
 use crate::harness::real_agent::leader_state;
 use crate::harness::{Cluster, RealAgent};
 use crate::invariants::catalog::observed::{InstanceOp, InstanceRequest, Union};
@@ -66,7 +67,7 @@ pub fn differences(cluster: &Cluster<RealAgent>, plan: &Plan) -> Vec<String> {
 }
 
 fn of_agent(host: HostId, server: bool, local: &LocalView, state: &State) -> Vec<String> {
-    let Some(node) = whole(state, &host.to_string()) else {
+    let Some(node) = whole(state, &node_name(host)) else {
         return vec![format!("{host} is not in the catalog")];
     };
     let mut found = Vec::new();

@@ -15,7 +15,7 @@ pub const PROFILE: FaultProfile = FaultProfile {
     pause: 1_000..9_000,
     kinds: &[FaultKind::COMMON, FaultKind::SELDOM, FaultKind::AIMED],
     features: Feature::OF_AGENTS,
-    runbooks: FaultKind::MAINTENANCE,
+    runbooks: FaultKind::MAINTENANCE_AND_RECOVERY,
     runbook_ppm: 100_000,
     jobs: &["contender", "tuple", "beacon"],
     prefix: PREFIX,
