@@ -5,6 +5,8 @@
 //! A planned transfer therefore drains the log first, in two phases:
 //!
 //! 1. It waits for the present entries and accepts new proposals, so that no write spends its hold timeout meanwhile.
+//!    They must also reach a quorum without this server, which usually stops next. Otherwise nothing would commit until
+//!    the successor had sent them again.
 //! 2. It refuses proposals and waits for those that came since, so that it also ends under constant load.
 
 use super::config;
@@ -20,6 +22,7 @@ use crate::rpc::transfer_time;
 use crate::runtime::{Elapsed, Runtime, sleep, timeout};
 
 use openraft::rt::watch::WatchReceiver as _;
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -78,8 +81,9 @@ impl<R: Runtime> Raft<R> {
         self.successor(target)?;
 
         let backlog = self.last_log_index();
-        self.drain_until(MAX_CATCH_UP, || self.is_replicated(backlog, target))
-            .await;
+        let is_caught_up =
+            || self.is_replicated(backlog, target) && self.is_on_quorum_of_others(backlog);
+        self.drain_until(MAX_CATCH_UP, is_caught_up).await;
 
         let pause = Pause::begin(&self.0.proposal_pauses);
         let is_drained = || {
@@ -111,7 +115,7 @@ impl<R: Runtime> Raft<R> {
         last.map(|id| id.index())
     }
 
-    /// Whether `index` is committed, and the successor has it. Waiting for a silent successor would not help.
+    /// Whether `index` is committed, and the successor has it.
     fn is_replicated(&self, index: Option<Index>, target: Option<NodeId>) -> bool {
         let committed = self
             .0
@@ -123,16 +127,27 @@ impl<R: Runtime> Raft<R> {
             return false;
         }
 
-        let Some(successor) = self
-            .successor(target)
-            .and_then(|id| self.peers().remove(&id))
-        else {
-            return true;
-        };
-        let is_silent = successor
-            .last_contact
-            .is_none_or(|silence| silence > self.transfer_timeout());
-        is_silent || successor.matched >= index
+        self.successor(target)
+            .is_none_or(|id| !self.catching_up_to(index).contains(&id))
+    }
+
+    /// Whether a quorum of the other voters has `index`, or all of them that can get it.
+    fn is_on_quorum_of_others(&self, index: Option<Index>) -> bool {
+        let voters = self.configuration().voter_sets;
+        let peers = self.peers();
+
+        voters.has_majority(|id| peers.get(&id).is_some_and(|peer| peer.matched >= index))
+            || voters.everyone().is_disjoint(&self.catching_up_to(index))
+    }
+
+    /// The followers that lack `index`, except the silent ones. Waiting for those would not help.
+    fn catching_up_to(&self, index: Option<Index>) -> BTreeSet<NodeId> {
+        let max_silence = self.transfer_timeout();
+        let mut peers = self.peers();
+        peers.retain(|_, peer| {
+            peer.matched < index && peer.last_contact.is_some_and(|it| it <= max_silence)
+        });
+        peers.into_keys().collect()
     }
 
     fn transfer_timeout(&self) -> Duration {

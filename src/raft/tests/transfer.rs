@@ -1,6 +1,6 @@
 //! Leadership transfers while writes are in flight.
 
-use super::cluster::{Cluster, tuning, write};
+use super::cluster::{Cluster, tuning, value, write};
 use crate::config::RaftTuning;
 use crate::model::NodeId;
 use crate::raft::{MAX_LOG_DRAIN, ProposeError, method};
@@ -53,6 +53,26 @@ fn a_transfer_waits_for_every_write_that_it_has_accepted() {
         let leader = cluster.raft(cluster.leader().await);
         leader.transfer_leadership(Some(raft.id())).await.unwrap();
         after(500, write(raft, "c", "1")).await.unwrap();
+    });
+}
+
+#[test]
+fn a_transfer_waits_for_the_follower_that_the_next_quorum_needs() {
+    virtual_time::block_on(async {
+        let cluster = on_narrow_links(TRANSIT).await;
+        let raft = cluster.raft(cluster.leader().await);
+        let returning = cluster.follower().await;
+
+        cluster.network.isolate(returning);
+        write(raft, "a", &"x".repeat(400_000)).await.unwrap();
+        after(1_000, async { cluster.network.heal() }).await;
+        cluster.network.delay_large_messages(TRANSIT);
+
+        let has_value = || value(cluster.raft(returning), "a").is_some();
+        assert!(!after(1_000, async { has_value() }).await);
+
+        raft.transfer_leadership(None).await.unwrap();
+        assert!(after(300, async { has_value() }).await);
     });
 }
 
