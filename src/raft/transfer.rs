@@ -40,16 +40,16 @@ pub(crate) const MAX_LOG_DRAIN: Duration = MAX_CATCH_UP.saturating_add(MAX_WRITE
 const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Suspends proposals or campaigns while it exists. Pauses are counted, because transfers may overlap.
-struct Pause<'a>(&'a AtomicU64);
+struct TransferPause<'a>(&'a AtomicU64);
 
-impl Pause<'_> {
-    fn begin(pauses: &AtomicU64) -> Pause<'_> {
+impl TransferPause<'_> {
+    fn begin(pauses: &AtomicU64) -> TransferPause<'_> {
         pauses.fetch_add(1, Ordering::AcqRel);
-        Pause(pauses)
+        TransferPause(pauses)
     }
 }
 
-impl Drop for Pause<'_> {
+impl Drop for TransferPause<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::AcqRel);
     }
@@ -76,7 +76,7 @@ impl<R: Runtime> Raft<R> {
     }
 
     /// Waits until the log is committed and the successor has all of it. It stays so while the result lives.
-    async fn drain_log(&self, target: Option<NodeId>) -> Option<Pause<'_>> {
+    async fn drain_log(&self, target: Option<NodeId>) -> Option<TransferPause<'_>> {
         if_planted!("undrained-transfer" => return None);
         self.successor(target)?;
 
@@ -85,7 +85,7 @@ impl<R: Runtime> Raft<R> {
             || self.is_replicated(backlog, target) && self.is_on_quorum_of_others(backlog);
         self.drain_until(MAX_CATCH_UP, is_caught_up).await;
 
-        let pause = Pause::begin(&self.0.proposal_pauses);
+        let pause = TransferPause::begin(&self.0.proposal_pauses);
         let is_drained = || {
             // A proposal that is still in openraft's queue has no index yet.
             let is_idle = self.0.proposals.available_permits() == PROPOSALS;
@@ -175,7 +175,7 @@ impl<R: Runtime> Raft<R> {
 
         // On a long link the successor dials for longer than an election timeout. This server is already connected
         // to every voter, and would win its leadership back.
-        let abstention = Pause::begin(&self.0.campaign_pauses);
+        let abstention = TransferPause::begin(&self.0.campaign_pauses);
         let outcome = timeout::<R, _>(time, leadership.wait_for(moved)).await;
         drop(abstention);
 
