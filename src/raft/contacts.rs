@@ -17,7 +17,7 @@ const MAX_REPLY_AGE: Duration = Duration::from_secs(2);
 const RECENT_REPLY: Duration = Duration::from_secs(1);
 /// This many consecutive lost batches indicate a broken link.
 const MAX_LOST_BATCHES: u32 = 2;
-/// So do batches that cannot be sent for this long. One failed dial may only have begun before the follower returned.
+/// So do batches that cannot be sent for this long. A single failed dial may predate the follower's restart.
 const MAX_UNSENT: Duration = Duration::from_secs(2);
 
 /// Times are those of [`boot_time`](crate::runtime::Runtime::boot_time).
@@ -178,7 +178,7 @@ impl TermContacts {
         }
     }
 
-    /// Whether `follower` reports being cut off, or `None` unless it has answered within `max_silence`.
+    /// Whether `follower` reports being cut off. `None` if it has been silent for `max_silence`.
     pub(super) fn is_cut_off(
         &self,
         follower: NodeId,

@@ -115,7 +115,7 @@ impl<R: Runtime> Raft<R> {
         last.map(|id| id.index())
     }
 
-    /// Whether `index` is committed, and the successor has it.
+    /// Whether `index` is committed, and the successor has it or is silent.
     fn is_replicated(&self, index: Option<Index>, target: Option<NodeId>) -> bool {
         let committed = self
             .0
