@@ -73,6 +73,9 @@ impl CacheControl {
 }
 
 impl ReadOptions {
+    /// The shortest blocking timeout. Zero would mean the default.
+    pub(crate) const MIN_WAIT: Duration = Duration::from_millis(1);
+
     /// Reads `index`, `wait`, `stale`, `consistent`, `leader`, `max_stale`, `cached` and the datacenter. The age limits
     /// for `cached` come from a header ([`CacheControl::parse`]).
     pub fn parse(params: &Params<'_>) -> Result<ReadOptions, ApiError> {

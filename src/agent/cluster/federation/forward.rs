@@ -185,7 +185,7 @@ impl<R: Runtime> Federation<'_, R> {
         loop {
             let request = &move |format| {
                 // A blocking query that moves to another server keeps its deadline.
-                let wait = Some(wait_ends.since(R::now()).max(Duration::from_millis(1)));
+                let wait = Some(wait_ends.since(R::now()).max(ReadOptions::MIN_WAIT));
                 let (query, options) = (
                     query.readable_at(|| format),
                     ReadOptions {

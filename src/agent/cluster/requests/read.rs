@@ -23,9 +23,6 @@ use std::time::Duration;
 /// at the end.
 const SLACK: Duration = Duration::from_secs(1);
 
-/// The wait of a blocking query that is retried after its deadline. Zero would mean the default.
-const MIN_WAIT: Duration = Duration::from_millis(1);
-
 /// How fresh a view is known to be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ViewProof {
@@ -131,13 +128,13 @@ impl<R: Runtime> Router<R> {
             }
             if options.min_index > 0 {
                 let wait = self.plain_wait(first).saturating_sub(R::now().since(began));
-                if options.wait != Some(MIN_WAIT) {
+                if options.wait != Some(ReadOptions::MIN_WAIT) {
                     // Until its first failure it waited for a change, however briefly.
                     hold.restart_once::<R>(self.config().rpc_hold_timeout);
                     hold.restart_if_parked::<R>(sent, self.config().rpc_hold_timeout);
                 }
                 resumed = Some(Box::new(ReadOptions {
-                    wait: Some(wait.max(MIN_WAIT)),
+                    wait: Some(wait.max(ReadOptions::MIN_WAIT)),
                     ..first.clone()
                 }));
             } else if self.raft().is_none() {

@@ -48,7 +48,7 @@ use crate::api::ApiError;
 use crate::api::json::Layout;
 use crate::api::limit::BodyLimit;
 use crate::api::params::Params;
-use crate::api::read::{CacheControl, check_namespace, check_partition};
+use crate::api::read::{CacheControl, ReadMode, check_namespace, check_partition};
 use crate::logic::audit::ChangeNotes;
 use crate::logic::query::{Query, ReadOptions};
 use crate::model::{CheckStatus, Datacenter, Index, Requester};
@@ -291,17 +291,34 @@ impl<B: Backend> RequestContext<'_, B> {
         };
         match answered {
             Some(answered) => answered,
-            None => {
-                Box::pin(self.backend.read(
-                    query,
-                    ReadOptions {
-                        min_index: 0,
-                        ..options
-                    },
-                ))
-                .await
-            }
+            None => Box::pin(self.read_at_drain(query, options)).await,
         }
+    }
+
+    /// The current result of a blocking query whose connection is about to close.
+    async fn read_at_drain(
+        &self,
+        query: Query,
+        options: ReadOptions,
+    ) -> Result<QueryAnswer, RequestError> {
+        let immediate = ReadOptions {
+            min_index: 0,
+            ..options.clone()
+        };
+        let current = self.backend.read(query.clone(), immediate).await?;
+
+        let is_stale = matches!(current.mode, ReadMode::Stale { .. });
+        if !is_stale || current.answer.marks.index >= options.min_index {
+            return Ok(current);
+        }
+
+        // An isolated server forwards only blocking queries, so its own state may be older than its last response.
+        // If it has lost that route too, the drain timeout closes the connection, as for a read that needs a leader.
+        let brief = ReadOptions {
+            wait: Some(ReadOptions::MIN_WAIT),
+            ..options
+        };
+        self.backend.read(query, brief).await
     }
 
     fn note(&self, add: impl FnOnce(&mut ChangeNotes)) {

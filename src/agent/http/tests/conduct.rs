@@ -86,6 +86,22 @@ fn draining_ends_blocking_queries_with_what_there_is_and_closes() {
 }
 
 #[test]
+fn draining_does_not_wait_for_an_index_that_the_cluster_never_reached() {
+    serve(settings(), async |served| {
+        served.put("/v1/kv/a", b"1").await;
+        let mut client = served.connect().await;
+        client
+            .send(b"GET /v1/kv/a?stale&index=5000&wait=5m HTTP/1.1\r\nHost: l\r\n\r\n")
+            .await;
+        served.backend.until_waiting(1).await;
+
+        served.http.drain(Duration::from_secs(60)).await;
+        let reply = client.reply("GET").await;
+        assert_eq!((reply.status, reply.index()), (200, 10));
+    });
+}
+
+#[test]
 fn a_request_that_does_not_finish_in_time_is_cut_off() {
     serve(settings(), async |served| {
         let mut client = served.connect().await;
