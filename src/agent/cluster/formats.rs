@@ -43,6 +43,18 @@ impl<R: Runtime> Router<R> {
         })
     }
 
+    /// Whether nothing shows yet if the server at `to` reads `request`.
+    ///
+    /// A restarted server may hear its leader before it joins gossip. Its directory then lists only its own level.
+    pub(crate) fn lacks_format_of(&self, to: SocketAddr, request: &AgentRequest) -> bool {
+        let needed = request.needs();
+
+        needed > FormatLevel::FIRST
+            && needed > self.format_in_force()
+            && needed > self.rpc_pool().layout_of(to)
+            && self.directory().format_at(to).is_none()
+    }
+
     /// Refuses to send what an older server would not understand.
     fn is_read_by_servers(&self, request: &AgentRequest) -> Result<(), Refusal> {
         let needed = request.needs();

@@ -229,6 +229,7 @@ impl<R: Runtime> Router<R> {
         timeout: Duration,
     ) -> AttemptEnd<AgentResponse> {
         match self.call_for(to, requester, request) {
+            Ok(_) if self.lacks_format_of(to, request) => AttemptEnd::Again,
             Ok(call) => self.ask_encoded(to, call, repeat, timeout).await,
             Err(refusal) => AttemptEnd::refused(refusal),
         }
