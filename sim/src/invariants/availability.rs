@@ -12,6 +12,7 @@
 use super::state_model;
 use crate::checker::Nanos;
 use crate::record::impairment::overlap;
+use crate::record::observation::HeldRpc;
 use crate::record::{HostId, ImpairedSpan, Impairment, Record};
 use muster::model::NodeId;
 use std::cell::RefCell;
@@ -45,7 +46,7 @@ const MAX_SERVERS: usize = 9;
 /// The impairments of a run, as they concern one cluster.
 pub struct Availability {
     spans: Vec<ImpairedSpan>,
-    held_rpcs: Vec<Range<Nanos>>,
+    held_rpcs: Vec<HeldRpc>,
     servers: BTreeSet<HostId>,
     /// They cover the run without gaps.
     stretches: Vec<Stretch>,
@@ -166,22 +167,27 @@ impl Availability {
             .collect()
     }
 
-    /// Until when an attempt of a request that lasted `time` may arrive. An agent repeats a request that a cut link
-    /// holds up, after a second or as soon as there is a new leader. TCP still delivers the first attempt once the
-    /// link is back and its backoff is over.
-    pub(crate) fn last_arrival(&self, time: &Range<Nanos>) -> Nanos {
+    /// Until when an attempt of a request that lasted `time` at `agent` may arrive.
+    ///
+    /// An agent repeats a request that a cut link holds up: after a second, as soon as there is a new leader, or when
+    /// it leaves that server. TCP still delivers the first attempt once the link is back and its backoff is over.
+    pub(crate) fn last_arrival(&self, agent: HostId, time: &Range<Nanos>) -> Nanos {
+        let held = self.held_rpcs.iter().filter(|it| overlap(&it.time, time));
+
         let has_new_leader = self.raft_changes.iter().any(|at| time.contains(at));
-        let was_repeated = has_new_leader || time.end - time.start >= SECOND;
+        let may_fail_over = held
+            .clone()
+            .any(|it| it.from == agent && since(FAILOVER, time).contains(&it.time.start));
+        let was_repeated = has_new_leader || may_fail_over || time.end - time.start >= SECOND;
         if !was_repeated {
             return time.end;
         }
 
-        let held = self.held_rpcs.iter().filter(|its| overlap(its, time));
         let holds_traffic = |what| matches!(what, Impairment::Cut(..) | Impairment::Clogged);
         self.times_of(holds_traffic)
             .filter(|its| overlap(its, time))
             .map(|its| with_recovery(its.clone()).end)
-            .chain(held.map(|its| its.end))
+            .chain(held.map(|it| it.time.end))
             .fold(time.end, Nanos::max)
     }
 
@@ -423,7 +429,9 @@ pub(crate) fn since(before: Nanos, time: &Range<Nanos>) -> Range<Nanos> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Availability, HostId, ImpairedSpan, Impairment, Record, SECOND};
+    use super::{
+        Availability, HeldRpc, HostId, ImpairedSpan, Impairment, Nanos, Range, Record, SECOND,
+    };
     use crate::record::observation::RoleChange;
 
     const CLIENT: HostId = HostId(11);
@@ -462,21 +470,38 @@ mod tests {
     fn only_a_repeated_request_may_arrive_after_its_response() {
         let mut world = world(&[Impairment::cut(HostId(1), CLIENT)]);
         let request = 30 * SECOND..30 * SECOND + SECOND / 2;
-        assert_eq!(world.last_arrival(&request), request.end);
+        assert_eq!(world.last_arrival(CLIENT, &request), request.end);
 
         world.raft_changes.push(request.start + 1);
-        assert_eq!(world.last_arrival(&request), 70 * SECOND);
+        assert_eq!(world.last_arrival(CLIENT, &request), 70 * SECOND);
+    }
+
+    fn held(time: Range<Nanos>) -> HeldRpc {
+        HeldRpc { from: CLIENT, time }
+    }
+
+    #[test]
+    fn a_quick_request_may_arrive_late_only_while_its_own_agent_fails_over() {
+        let mut world = world(&[]);
+        world.held_rpcs.push(held(29 * SECOND..50 * SECOND));
+
+        let early = 30 * SECOND..30 * SECOND + SECOND / 4;
+        assert_eq!(world.last_arrival(CLIENT, &early), 50 * SECOND);
+        assert_eq!(world.last_arrival(HostId(2), &early), early.end);
+
+        let late = 33 * SECOND..33 * SECOND + SECOND / 4;
+        assert_eq!(world.last_arrival(CLIENT, &late), late.end);
     }
 
     #[test]
     fn an_attempt_after_a_fault_arrives_late_only_if_tcp_held_it_back() {
         let mut world = world(&[Impairment::cut(HostId(1), CLIENT)]);
         let request = 62 * SECOND..64 * SECOND;
-        world.held_rpcs.push(20 * SECOND..61 * SECOND);
-        assert_eq!(world.last_arrival(&request), request.end);
+        world.held_rpcs.push(held(20 * SECOND..61 * SECOND));
+        assert_eq!(world.last_arrival(CLIENT, &request), request.end);
 
-        world.held_rpcs.push(request.start..71 * SECOND);
-        assert_eq!(world.last_arrival(&request), 71 * SECOND);
+        world.held_rpcs.push(held(request.start..71 * SECOND));
+        assert_eq!(world.last_arrival(CLIENT, &request), 71 * SECOND);
     }
 
     #[test]

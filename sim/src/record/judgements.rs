@@ -49,3 +49,22 @@ pub(crate) fn excuse_all(id: &'static str) {
 pub(crate) fn take() -> Judgements {
     COUNTS.take()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::{excuse_all, judged, judges, take};
+
+    #[test]
+    fn excusing_an_invariant_moves_its_counts_and_no_others() {
+        judged("exempt", 2);
+        judges("exempt", false);
+        judged("other", 5);
+
+        excuse_all("exempt");
+
+        let counts = take();
+        let of = |id: &str| (counts[id].judged, counts[id].excused);
+        assert_eq!(of("exempt"), (0, 3));
+        assert_eq!(of("other"), (5, 0));
+    }
+}

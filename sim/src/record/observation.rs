@@ -41,8 +41,8 @@ pub struct Record {
     pub injected: Option<Vec<InjectedFault>>,
     /// What did not work during those faults.
     pub impairments: Vec<ImpairedSpan>,
-    /// The times in which TCP held back RPC data that it delivered in the end. Its backoff outlasts a fault.
-    pub held_rpcs: Vec<Range<Nanos>>,
+    /// RPC data that arrived late.
+    pub held_rpcs: Vec<HeldRpc>,
     /// The writes through quorums that were healed alone.
     pub quorum_trials: Vec<QuorumTrial>,
     /// The agents and time spans of blocking queries on a key that is never written.
@@ -61,6 +61,15 @@ pub struct Record {
     pub operator_removals: Vec<(Nanos, String)>,
     /// The recovery phase; `None` if the run ended before it.
     pub recovery: Option<Recovery>,
+}
+
+/// RPC data for a server that TCP held back, and delivered in the end. Its backoff outlasts a fault.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct HeldRpc {
+    /// The agent that sent it.
+    pub from: HostId,
+    /// From the first lost segment to the retransmission that got through.
+    pub time: Range<Nanos>,
 }
 
 impl Record {

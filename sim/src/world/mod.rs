@@ -73,7 +73,7 @@ pub struct World {
     /// What those faults have done to hosts and links.
     pub impairments: Vec<ImpairedSpan>,
     /// See [`Record::held_rpcs`](crate::record::Record::held_rpcs).
-    pub(crate) held_rpcs: Vec<std::ops::Range<u64>>,
+    pub(crate) held_rpcs: Vec<crate::record::observation::HeldRpc>,
     /// What those faults have done to files and states.
     pub damage: damage::DamageLedger,
     /// The human-readable event log.

@@ -174,7 +174,7 @@ impl TimerRun<'_> {
         let renewed = self
             .renewals()
             .filter(|call| call.time.start < end)
-            .map(|call| self.run.availability.last_arrival(&call.time))
+            .map(|call| self.run.availability.last_arrival(call.agent, &call.time))
             .fold(self.set.at, Nanos::max);
         let start = end
             .checked_sub(at_most(self.life()) + LAG)

@@ -2,8 +2,8 @@
 
 use crate::checker::Nanos;
 use crate::invariants::FinalState;
-use crate::record::Outcome;
 use crate::record::observation::{Applied, Malformed, RoleChange};
+use crate::record::{HostId, Outcome};
 use muster::model::{Index, Key, LockToken, SessionId};
 use std::time::Duration;
 
@@ -52,6 +52,8 @@ pub struct Created {
 /// An attempt to renew a session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Renewal {
+    /// The agent that got the request.
+    pub agent: HostId,
     /// The session that was renewed.
     pub session: SessionId,
     /// When the request was sent.
@@ -111,6 +113,8 @@ pub struct Tuple {
 /// A write or refresh of a key with a TTL.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeyRefresh {
+    /// The agent that got the request.
+    pub agent: HostId,
     /// Only one client writes this key.
     pub key: Key,
     /// The requested TTL.

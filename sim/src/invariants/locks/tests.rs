@@ -245,6 +245,7 @@ fn a_session_that_expires_before_its_time_is_seen_and_a_renewal_moves_that() {
     seen.sessions = vec![created];
     assert_eq!(check(&seen), []);
     seen.renewals = vec![Renewal {
+        agent: HostId(1),
         session: session(1),
         invoked: 12 * SECOND,
         over: 12 * SECOND,
@@ -269,6 +270,7 @@ fn a_session_that_nobody_renews_has_to_end() {
         invoked: 10 * SECOND,
     }];
     seen.renewals = vec![Renewal {
+        agent: HostId(1),
         session: session(1),
         invoked: 12 * SECOND,
         over: 13 * SECOND,
@@ -307,6 +309,7 @@ fn half_of_a_transaction_is_seen() {
 fn brief(at: Nanos, value: Option<&str>, outcome: Outcome) -> KeyRefresh {
     let ttl = Duration::from_secs(4);
     KeyRefresh {
+        agent: HostId(1),
         key: key("b"),
         ttl,
         value: value.map(str::to_owned),
@@ -435,6 +438,7 @@ fn whoever_has_a_keys_time_begin_again_is_reported_the_truth() {
 fn a_session_that_is_renewed_after_its_end_is_seen() {
     let mut seen = seen(expiring(18));
     seen.renewals = vec![Renewal {
+        agent: HostId(1),
         session: session(1),
         invoked: 19 * SECOND,
         over: 19 * SECOND,

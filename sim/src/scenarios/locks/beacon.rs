@@ -119,6 +119,7 @@ impl Beacon {
     }
 
     async fn sign(&mut self, query: &str, value: Option<String>) -> Outcome {
+        let agent = self.connection.to();
         let invoked = now();
         let (path, body) = (
             format!("/v1/kv/{}?{query}", self.key),
@@ -147,6 +148,7 @@ impl Beacon {
             self.connection = Connection::new(*self.rng.pick(&self.plan.agents()));
         }
         self.recorder.sign(KeyRefresh {
+            agent,
             key: Key::from(self.key.as_str()),
             ttl: self.ttl,
             value,

@@ -258,6 +258,8 @@ impl Contender {
         if now() < due {
             return true;
         }
+
+        let agent = self.connection.to();
         let invoked = now();
         let answered = self
             .put(&format!("/v1/session/renew/{}", mine.id), Bytes::new())
@@ -273,6 +275,7 @@ impl Contender {
             }
         };
         self.recorder.renewal(Renewal {
+            agent,
             session: mine.id,
             invoked,
             over: now(),

@@ -61,10 +61,10 @@ pub async fn locks(plan: Arc<Plan>) -> Findings {
     let availability = Availability::of(&record);
     seen.delayed_commits = availability.delayed_commits();
     for renewal in &mut seen.renewals {
-        renewal.over = availability.last_arrival(&(renewal.invoked..renewal.over));
+        renewal.over = availability.last_arrival(renewal.agent, &(renewal.invoked..renewal.over));
     }
     for sign in &mut seen.signs {
-        sign.last_arrival = availability.last_arrival(&(sign.invoked..sign.over));
+        sign.last_arrival = availability.last_arrival(sign.agent, &(sign.invoked..sign.over));
     }
 
     seen.roles.clone_from(&record.roles);

@@ -2,6 +2,7 @@
 
 use super::connection::{ConnectionId, Holder, Segment, SideOf, TcpConnection};
 use crate::record::fault::Traffic;
+use crate::record::observation::HeldRpc;
 use crate::record::{Entry, HostId};
 use crate::world::{Event, FIRST_RETRANSMISSION, Host, Power, World};
 use std::collections::VecDeque;
@@ -152,7 +153,10 @@ pub(crate) fn retransmit(w: &mut World, id: ConnectionId, from: SideOf) {
         && is_to_server
     {
         let now = w.now();
-        w.held_rpcs.push(since..now);
+        w.held_rpcs.push(HeldRpc {
+            from: me,
+            time: since..now,
+        });
     }
 
     w.wake_any(writer);
