@@ -209,7 +209,7 @@ impl AntiEntropy {
                         .add_check(&id, Some(check.definition.service_id.as_str().into()));
                 }
                 // A removal is a command of its own. With checks collected already, it waits for the next call.
-                None if checks.is_empty() => {
+                None if checks.is_empty() && !self.awaits_replacement(&id) => {
                     self.due.checks.remove(&id);
                     if *self.beliefs.check(&id) != Belief::Absent {
                         let command = CatalogCommand::DeregisterCheck {
@@ -227,6 +227,36 @@ impl AntiEntropy {
             }
         }
         (!checks.is_empty()).then(|| self.registration(token.unwrap_or_default(), None, checks))
+    }
+
+    /// Whether the service of a deregistered check has a new check that is still on its way to the catalog.
+    ///
+    /// Concurrent writes are applied in any order, and an instance with neither check would be passing. A replacement
+    /// that the servers refuse is not waited for: the old check would stay indefinitely, with a frozen status.
+    fn awaits_replacement(&self, removed: &str) -> bool {
+        let is_new = |check: &str, service: &str| {
+            let row = self.beliefs.check(check).row();
+            row.is_none_or(|row| row.service_id != service)
+        };
+
+        let owner = match self.beliefs.check(removed) {
+            Belief::Is { row, .. } => Some(row.service_id.as_str()),
+            // It may belong to any service.
+            Belief::Unknown => None,
+            Belief::Absent => return false,
+        };
+
+        let is_in_flight = self.under_way.values().flatten().any(|sent| {
+            let WritePart::Check(id, Some(spec)) = sent else {
+                return false;
+            };
+            owner.is_none_or(|owner| spec.service_id == owner) && is_new(id, &spec.service_id)
+        });
+        let is_due = owner.is_some_and(|owner| {
+            let mut siblings = self.owned.get(owner).into_iter().flatten();
+            self.due.services.contains_key(owner) && siblings.any(|id| is_new(id, owner))
+        });
+        is_in_flight || is_due
     }
 
     fn add_if_other(&self, id: &Arc<str>, check: &LocalCheck, checks: &mut Vec<WritePart>) {

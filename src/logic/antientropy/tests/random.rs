@@ -244,6 +244,40 @@ fn a_service_registered_again_before_its_removal_is_sent_loses_its_old_checks() 
 }
 
 #[test]
+fn the_removal_of_a_check_waits_for_the_write_of_its_replacement() {
+    let preludes = [
+        vec![],
+        // The replacement waits behind an update of the service.
+        vec![Step::Register(0, 1)],
+        // The replacement is a node check so far.
+        vec![Step::Check(None, 1), WRITTEN],
+        // The old check's row is unknown.
+        vec![
+            Step::Turn(0, CheckStatus::Warning, 0),
+            Step::Answer(Fate::Refused),
+            WRITTEN,
+        ],
+    ];
+    for prelude in preludes {
+        let mut world = World::settled();
+        world.register_with(SERVICES[0], &["c0"]);
+        let mut hanging = Hanging::from_now(world);
+
+        for step in prelude {
+            hanging.step(step);
+        }
+        hanging.step(Step::Check(Some(0), 1));
+        hanging.step(Step::RemoveCheck(0));
+        let writes = hanging.world.writes();
+        let is_removal = |it: &CatalogCommand| matches!(it, CatalogCommand::DeregisterCheck { .. });
+        assert!(!writes.iter().any(is_removal), "{writes:?}");
+
+        hanging.answer_all();
+        assert_eq!(hanging.world.catalog, hanging.world.wanted());
+    }
+}
+
+#[test]
 fn a_registration_that_undoes_a_write_in_flight_is_written() {
     for change in [Step::Deregister(0), Step::Register(0, 1)] {
         assert_synced_by_writes_alone(&[
