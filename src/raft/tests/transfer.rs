@@ -139,3 +139,19 @@ fn the_old_leader_does_not_campaign_while_its_successor_is_dialing() {
         assert_eq!(cluster.leader().await, leader);
     });
 }
+
+#[test]
+fn of_two_followers_with_equal_logs_the_one_that_answers_takes_over() {
+    for offset in [0, 1] {
+        virtual_time::block_on(async {
+            let cluster = on_narrow_links(Duration::ZERO).await;
+            let leader = cluster.leader().await;
+            let silent = (leader + offset) % 3 + 1;
+            let heard = (leader + 1 - offset) % 3 + 1;
+
+            after(1_000, async { cluster.network.isolate(silent) }).await;
+            let successor = after(2_000, async { cluster.raft(leader).successor(None) }).await;
+            assert_eq!(successor, Some(NodeId::from(heard)));
+        });
+    }
+}
