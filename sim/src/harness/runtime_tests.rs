@@ -321,6 +321,32 @@ fn a_frozen_node_does_nothing_while_its_kernel_accepts_and_receives() {
 }
 
 #[test]
+fn a_segment_is_lost_again_only_as_long_as_the_loss_lasts() {
+    on_two(|nodes| async move {
+        let reading = nodes.spawn(B, async {
+            let listener = Sim::tcp_listen(B.addr(PORT)).await.unwrap();
+            let (mut stream, _) = listener.accept().await.unwrap();
+            stream.read_u8().await.unwrap();
+            world_time()
+        });
+        let writing = nodes.spawn(A, async {
+            let mut stream = Sim::tcp_connect(B.addr(PORT)).await.unwrap();
+            change(|c| c.loss = 1_000_000);
+            stream.write_u8(1).await.unwrap();
+            world_time()
+        });
+        let sent = writing.await.unwrap();
+
+        KernelWait::after(secs(5)).await;
+        change(|c| c.loss = 0);
+
+        // Retransmissions follow after 0.2, 0.6, 1.4, 3.0 and 6.2 s.
+        let took = reading.await.unwrap() - sent;
+        assert_eq!(took.as_millis() / 100, 62);
+    });
+}
+
+#[test]
 fn a_stream_through_a_partition_resumes_where_it_was_after_its_retransmission() {
     on_two(|nodes| async move {
         let (tx, rx) = tokio::sync::oneshot::channel();

@@ -59,6 +59,11 @@ const MAX_QUEUE: u64 = 200_000_000;
 /// Shortest retransmission timeout of TCP, as Linux has it.
 pub const FIRST_RETRANSMISSION: Duration = Duration::from_millis(200);
 
+/// The nanoseconds until a segment is sent for the last time, after that many `losses`.
+pub(crate) fn retransmission_delay(losses: usize) -> u64 {
+    FIRST_RETRANSMISSION.as_nanos() as u64 * ((1 << losses) - 1)
+}
+
 /// The delivery outcome of one datagram.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Flight {
@@ -223,11 +228,21 @@ impl Network {
     /// Latency of a TCP segment: one that is lost is sent again, 15 times at most.
     pub fn segment_latency(&mut self, from: HostId, to: HostId) -> u64 {
         let latency = self.latency(from, to);
+        latency + retransmission_delay(self.segment_losses(from, to))
+    }
+
+    /// How often in a row a TCP segment is lost, if the loss rate stays as it is.
+    pub(crate) fn segment_losses(&mut self, from: HostId, to: HostId) -> usize {
         let (way, config) = self.way(from, to);
-        let lost = (0..15)
+        (0..15)
             .take_while(|_| from != to && way.segments.chance(config.loss))
-            .count();
-        latency + FIRST_RETRANSMISSION.as_nanos() as u64 * ((1 << lost) - 1)
+            .count()
+    }
+
+    /// Whether this directed link loses any packets at random.
+    pub(crate) fn is_lossy(&self, from: HostId, to: HostId) -> bool {
+        let config = self.wan_configs.get(&(from, to)).unwrap_or(&self.config);
+        config.loss > 0
     }
 
     /// A random one-way latency for TCP.

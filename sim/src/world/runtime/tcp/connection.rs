@@ -87,6 +87,8 @@ pub struct Side {
     pub held_since: Option<u64>,
     /// The present retransmission timeout; `None` when everything gets through.
     pub backoff: Option<Duration>,
+    /// How many more retransmissions are lost, unless the link stops losing packets.
+    pub losses_left: usize,
     /// Latest arrival of anything sent: a stream stays in order.
     pub latest_arrival: u64,
     /// The congestion window, which limits the bytes in flight over a link.
@@ -110,6 +112,7 @@ impl Side {
             stalled: VecDeque::new(),
             held_since: None,
             backoff: None,
+            losses_left: 0,
             latest_arrival: 0,
             congestion: Congestion::default(),
         }

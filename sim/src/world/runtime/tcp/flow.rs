@@ -4,6 +4,7 @@ use super::connection::{ConnectionId, Holder, Segment, SideOf, TcpConnection};
 use crate::record::fault::Traffic;
 use crate::record::observation::HeldRpc;
 use crate::record::{Entry, HostId};
+use crate::world::network::retransmission_delay;
 use crate::world::{Event, FIRST_RETRANSMISSION, Host, Power, World};
 use std::collections::VecDeque;
 use std::io;
@@ -11,6 +12,9 @@ use std::time::Duration;
 
 /// Longest retransmission timeout, as Linux's TCP_RTO_MAX.
 const MAX_BACKOFF: Duration = Duration::from_secs(120);
+/// Up to this many losses of a segment are simply added to its latency. A longer series goes through [`retransmit`], so
+/// that it ends with the fault.
+const MAX_FORESEEN_LOSSES: usize = 3;
 const RPC_PORT: u16 = 8300;
 /// RPC and gossip. HTTP and DNS have no checksums of their own, so a corrupted message there would be no bug.
 const PORTS_BETWEEN_AGENTS: [u16; 3] = [RPC_PORT, 8301, 8302];
@@ -46,12 +50,21 @@ fn fly(w: &mut World, id: ConnectionId, from: SideOf, mut segment: Segment) {
         return;
     };
     let now = w.network.departure(now, me, peer, entry(id, &segment).len);
-    let latency = w.network_now().segment_latency(me, peer);
+    let latency = w.network_now().latency(me, peer);
+    let losses = w.network.segment_losses(me, peer);
     let Some(connection) = w.connections.find(id) else {
         return;
     };
+
     let side = connection.side(from);
-    side.latest_arrival = (now + latency).max(side.latest_arrival + 1);
+    // A reset may come from a kernel that has forgotten the connection, and so has no timer for it.
+    if losses > MAX_FORESEEN_LOSSES && !matches!(segment, Segment::Reset) {
+        side.losses_left = losses - 1;
+        return stall(w, id, from, segment);
+    }
+
+    let arrival = now + latency + retransmission_delay(losses);
+    side.latest_arrival = arrival.max(side.latest_arrival + 1);
     let (at, port) = (
         side.latest_arrival,
         connection.side(SideOf::Acceptor).addr.port(),
@@ -129,7 +142,11 @@ pub(crate) fn retransmit(w: &mut World, id: ConnectionId, from: SideOf) {
         return;
     };
     let first_bytes = side.stalled.front().map_or(0, |first| entry(id, first).len);
-    let open = gets_through(w, id, me, peer)
+    let is_lost = side.losses_left > 0 && w.network.is_lossy(me, peer);
+    side.losses_left = if is_lost { side.losses_left - 1 } else { 0 };
+
+    let open = !is_lost
+        && gets_through(w, id, me, peer)
         && gets_through(w, id, peer, me)
         && !w.network.drops_size(me, peer, first_bytes);
     w.record(me, Entry::plain("tcp.retransmit", id, u64::from(open)));
