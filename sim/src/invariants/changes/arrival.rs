@@ -52,6 +52,8 @@ pub(super) fn late(
     availability: &Availability,
 ) -> Option<Violation> {
     let (agent, prefix) = (followed.asked, &followed.prefix);
+    let replayed = paged_replay(followed, past);
+
     let is_late = |&(position, at): &(Index, Nanos)| {
         let since = at.saturating_sub(PROMPTLY);
         if followed.is_slow || since < followed.opened {
@@ -61,7 +63,8 @@ pub(super) fn late(
         // A subscriber sends nothing, and so does not notice that its connection is dead.
         let may_be_dead = availability.had(&(followed.opened..at), |what| what.affects(agent));
         let is_timed = !may_be_dead && availability.is_prompt(agent, &(since..at));
-        judges(ID, is_timed) && past.last_before(prefix, since) > Some(position)
+        let is_replaying = replayed.iter().any(|it| (since..at).contains(it));
+        judges(ID, is_timed && !is_replaying) && past.last_before(prefix, since) > Some(position)
     };
 
     // Each position lasts until the next event.
@@ -77,4 +80,18 @@ pub(super) fn late(
         ),
         at,
     })
+}
+
+/// When a stream with small pages got the changes from before it was opened.
+///
+/// Each page costs a round trip to the leader, so the time limit applies to each, and not to the whole backlog.
+fn paged_replay(followed: &FollowedStream, past: &ChangeHistory) -> Vec<Nanos> {
+    if !followed.has_small_pages {
+        return Vec::new();
+    }
+
+    let backlog = past.last_before(&followed.prefix, followed.opened);
+    let events = followed.events.iter();
+    let replayed = events.take_while(|(_, event)| Some(event.position()) <= backlog);
+    replayed.map(|(at, _)| *at).collect()
 }

@@ -50,6 +50,8 @@ pub struct FollowedStream {
     pub opened: Nanos,
     /// Whether the subscriber pauses between its reads.
     pub is_slow: bool,
+    /// Whether the buggify point `stream-batch` shrinks the agent's pages of changes from 1,000 to two.
+    pub has_small_pages: bool,
     /// The events with their arrival times.
     pub events: Vec<(Nanos, FeedEvent)>,
     /// When the stream went idle, if the subscriber gave up because of that.

@@ -148,6 +148,7 @@ fn followed(from: Index, events: Vec<(Nanos, FeedEvent)>) -> FollowedStream {
         from,
         opened: 0,
         is_slow: false,
+        has_small_pages: false,
         events,
         silent: None,
         until: 9 * SECOND,
@@ -660,6 +661,21 @@ fn the_log_of_these_tests_is_what_the_product_makes_of_it() {
     assert_eq!(log.state.last_change(), 8);
 }
 
+/// A world in which n1 leads from the start.
+fn with_leader(impairments: Vec<ImpairedSpan>) -> Record {
+    let elected = RoleChange {
+        at: 0,
+        server: HostId(1),
+        term: 1,
+        last: (0, 0),
+    };
+    Record {
+        roles: vec![elected],
+        impairments,
+        ..Record::default()
+    }
+}
+
 #[test]
 fn an_open_stream_must_have_a_change_within_a_second_unless_its_agent_is_impaired() {
     let checked = |events, impairments| {
@@ -671,18 +687,7 @@ fn an_open_stream_must_have_a_change_within_a_second_unless_its_agent_is_impaire
             applied: story().applied,
             ..ChangeObservations::default()
         };
-        let elected = RoleChange {
-            at: 0,
-            server: HostId(1),
-            term: 1,
-            last: (0, 0),
-        };
-        let world = Record {
-            roles: vec![elected],
-            impairments,
-            ..Record::default()
-        };
-        ids_in(&seen, &world)
+        ids_in(&seen, &with_leader(impairments))
     };
     let freeze = ImpairedSpan {
         what: Impairment::Paused(HostId(1)),
@@ -692,4 +697,28 @@ fn an_open_stream_must_have_a_change_within_a_second_unless_its_agent_is_impaire
     assert_eq!(checked(vec![first(), second(), third()], vec![]), [""; 0]);
     assert_eq!(checked(vec![first(), second()], vec![]), ["W4-arrival"]);
     assert_eq!(checked(vec![first(), second()], vec![freeze]), [""; 0]);
+}
+
+#[test]
+fn a_backlog_in_small_pages_has_a_second_for_each() {
+    let checked = |has_small_pages, interval: Nanos| {
+        let opened = 10 * SECOND;
+        let arrivals = (1..).map(|page| opened + page * interval);
+        let events = arrivals.zip([first().1, second().1, third().1]).collect();
+        let seen = ChangeObservations {
+            streams: vec![FollowedStream {
+                opened,
+                has_small_pages,
+                until: 20 * SECOND,
+                ..followed(1, events)
+            }],
+            applied: story().applied,
+            ..ChangeObservations::default()
+        };
+        ids_in(&seen, &with_leader(Vec::new()))
+    };
+
+    assert_eq!(checked(true, SECOND / 2), [""; 0]);
+    assert_eq!(checked(false, SECOND / 2), ["W4-arrival"]);
+    assert_eq!(checked(true, 2 * SECOND), ["W4-arrival"]);
 }

@@ -142,6 +142,7 @@ impl Follower {
             from,
             opened: now(),
             is_slow: false,
+            has_small_pages: self.plan.rare.contains(&"stream-batch"),
             events: Vec::new(),
             silent: None,
             until: 0,
