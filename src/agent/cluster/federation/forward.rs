@@ -45,7 +45,6 @@ impl<R: Runtime> Federation<'_, R> {
                     .ask_through_server(datacenter, requester, &request, delivery, timeout + SLACK)
                     .await;
 
-                // Only this server knows that the datacenter is unreachable. Another would wait for it first.
                 if matches!(
                     response,
                     Err(Refusal::Full(_)) | Ok(AgentResponse::Refused(Refusal::Full(_)))

@@ -245,6 +245,16 @@ impl<R: Runtime> Router<R> {
                     .await
                 }
             };
+
+            if matches!(asked, AttemptEnd::Done(Err(Refusal::Full(_))))
+                && self
+                    .federation()
+                    .other_datacenter(options.dc.as_deref())
+                    .is_some()
+            {
+                self.postpone_rebalancing();
+            }
+
             let fetching = match asked {
                 AttemptEnd::Done(Ok(AgentResponse::Offered(offer))) if takes_offer => {
                     let request = AgentRequest::OfferedRows(offer.number);

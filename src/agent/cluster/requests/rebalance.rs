@@ -36,7 +36,9 @@ impl<R: Runtime> Router<R> {
         }
     }
 
-    /// Keeps the agent at its current server for a period.
+    /// Keeps the agent at its current server for a period, after a request to another datacenter has failed.
+    ///
+    /// Only that server may know that the datacenter is unreachable. Another would wait for it first.
     pub(crate) fn postpone_rebalancing(&self) {
         *self.stays_until.lock().expect("no panic while held") = R::now() + MIN_PERIOD;
     }
