@@ -22,6 +22,11 @@ use std::time::Duration;
 const MIN_QUARANTINE: Duration = Duration::from_secs(3);
 /// Between attempts, until a comparison agrees.
 const BACKOFF: Backoff = Backoff::new(Duration::from_secs(3), Duration::from_hours(1));
+/// How long after a transfer a quarantined server keeps a leadership that comes back to it.
+///
+/// A new leader learns who is quarantined only from its first comparison. Without time for that, two quarantined
+/// servers would pass leadership back and forth, and neither quarantine would ever end.
+const TRANSFER_PAUSE: Duration = Duration::from_secs(10);
 /// The bytes of log that are replayed at once.
 const REPLAY_BYTES: usize = 1 << 20;
 
@@ -32,6 +37,7 @@ pub(super) struct RepairProgress {
     /// `None` before the first attempt.
     backoff: Option<Backoff>,
     next_attempt: Instant,
+    next_transfer: Instant,
     quarantined_at: Instant,
 }
 
@@ -105,10 +111,14 @@ impl<R: Runtime> Raft<R> {
             return self.end_quarantine();
         }
 
-        if self.leadership().is_us()
-            && let Err(error) = self.transfer_leadership(None).await
-        {
-            tracing::warn!(%error, "cannot give up leadership, although this server's state differs");
+        let next_transfer = integrity.notes().repair.next_transfer;
+        if self.leadership().is_us() && R::now() >= next_transfer {
+            match self.transfer_leadership(None).await {
+                Ok(_) => integrity.notes().repair.next_transfer = R::now() + TRANSFER_PAUSE,
+                Err(error) => {
+                    tracing::warn!(%error, "cannot give up leadership, although this server's state differs");
+                }
+            }
         }
 
         let Some(donor) = integrity.notes().repair.donor else {
