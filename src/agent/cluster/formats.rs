@@ -43,7 +43,7 @@ impl<R: Runtime> Router<R> {
         })
     }
 
-    /// Whether nothing shows yet if the server at `to` reads `request`.
+    /// Whether it is still unknown if the server at `to` can decode `request`.
     ///
     /// A restarted server may hear its leader before it joins gossip. Its directory then lists only its own level.
     pub(crate) fn lacks_format_of(&self, to: SocketAddr, request: &AgentRequest) -> bool {
