@@ -18,6 +18,15 @@ impl<R: Runtime> Router<R> {
         )
     }
 
+    /// The highest format level for a request to the server at `to`, which may forward it.
+    pub(crate) fn format_read_via(&self, to: SocketAddr) -> FormatLevel {
+        // A server that has just started may not have applied the level yet, though all have announced it.
+        let announced = self.directory().format_including(to);
+        let applied = self.raft().map(|raft| raft.view().state.format());
+
+        announced.max(applied.unwrap_or(FormatLevel::FIRST))
+    }
+
     /// Encodes `request` for the server at `to`. A release without ACLs gets no token, which it would ignore.
     pub(crate) fn call_for(
         &self,
@@ -25,7 +34,7 @@ impl<R: Runtime> Router<R> {
         requester: &Requester,
         request: &AgentRequest,
     ) -> Result<(Method, Bytes), Refusal> {
-        self.is_read_by_servers(request)?;
+        self.is_read_by_servers(to, request)?;
 
         let layout = self.rpc_pool().layout_of(to);
         let reads_tokens = || {
@@ -56,13 +65,12 @@ impl<R: Runtime> Router<R> {
     }
 
     /// Refuses to send what an older server would not understand.
-    fn is_read_by_servers(&self, request: &AgentRequest) -> Result<(), Refusal> {
+    fn is_read_by_servers(&self, to: SocketAddr, request: &AgentRequest) -> Result<(), Refusal> {
         let needed = request.needs();
         if needed == FormatLevel::FIRST {
             return Ok(());
         }
-        // A server that has just started may not have applied the level yet, though all have announced it.
-        let in_force = self.format_in_force().max(self.directory().format());
+        let in_force = self.format_read_via(to);
         if needed <= in_force {
             return Ok(());
         }

@@ -214,6 +214,12 @@ impl Directory {
             .unwrap_or(FormatLevel::FIRST)
     }
 
+    /// Like [`format`](Self::format), but the server at `addr` counts even if it has left gossip: it may still lead.
+    pub(crate) fn format_including(&self, addr: SocketAddr) -> FormatLevel {
+        let common = self.format();
+        self.format_at(addr).map_or(common, |own| own.min(common))
+    }
+
     /// The strictest default policy among the servers that have ACLs enabled.
     pub fn acl_policy(&self) -> Option<DefaultPolicy> {
         let servers = self.servers.load();
@@ -376,6 +382,22 @@ mod tests {
         let directory = Directory::new(0);
         directory.learn(Arc::new(MemberList::of(members.to_vec())), &dc());
         directory
+    }
+
+    #[test]
+    fn the_format_of_a_server_that_left_counts_only_for_requests_to_it() {
+        let directory = directory(&[
+            member(1, MemberStatus::Alive, &[("format", "5")]),
+            member(2, MemberStatus::Left, &[("format", "4")]),
+        ]);
+        let level_for = |addr: &str| {
+            directory
+                .format_including(addr.parse().unwrap())
+                .to_string()
+        };
+
+        assert_eq!(level_for("10.0.0.1:8300"), "5");
+        assert_eq!(level_for("10.0.0.2:8300"), "4");
     }
 
     #[test]

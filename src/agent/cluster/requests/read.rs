@@ -204,7 +204,7 @@ impl<R: Runtime> Router<R> {
             && self.format_in_force() >= FormatLevel::SHARED_ANSWERS;
         let mut min_index = options.min_index;
         loop {
-            let query = query.readable_at(|| self.format_in_force().max(self.directory().format()));
+            let query = query.readable_at(|| self.format_read_via(addr));
             let request = Box::new(
                 match (
                     query,
