@@ -31,6 +31,8 @@ const MAX_WHILE_REMOVED: u32 = 4;
 /// A leader transfers leadership after this many heartbeats in which its followers cannot dial it. The status that they
 /// report lags behind an election.
 const MAX_WHILE_UNDIALABLE: u32 = 20;
+/// After this many it asks them whether a quarantine is the reason.
+const POLL_WHILE_UNDIALABLE: u32 = MAX_WHILE_UNDIALABLE / 2;
 /// The minimum interval between transfers that need the votes of silent servers. Each failure costs an election.
 const UNCERTAIN_TRANSFER_PAUSE: Duration = Duration::from_secs(60);
 /// A leader transfers leadership once its own `fsync` has held up all commits for this long.
@@ -210,15 +212,20 @@ impl<R: Runtime> Raft<R> {
         let voters = self.configuration().voter_sets;
         let followers = self.follower_statuses(&voters, counts);
 
-        // Without a quorum the followers only echo this leader's own status.
-        let evidence =
-            Undialable::from_reports(&voters, &followers).filter(|_| self.hears_quorum());
+        // If this leader is cut off itself, the followers only echo its status.
+        let evidence = Undialable::from_reports(&voters, &followers)
+            .filter(|_| self.hears_quorum() && !self.is_quarantined());
         let Some(evidence) = evidence else {
             counts.while_undialable = 0;
             return;
         };
 
         counts.while_undialable += 1;
+        if counts.while_undialable == POLL_WHILE_UNDIALABLE {
+            let raft = self.clone();
+            drop(R::spawn(async move { raft.poll_quarantines().await }));
+        }
+
         let may_try =
             evidence == Undialable::ByQuorum || !self.has_offered_within(UNCERTAIN_TRANSFER_PAUSE);
         if counts.while_undialable >= MAX_WHILE_UNDIALABLE && may_try {
@@ -243,9 +250,8 @@ impl<R: Runtime> Raft<R> {
         let status = |id, peer: &PeerProgress| match contacts.is_cut_off(id, now, max_silence) {
             None => FollowerStatus::Silent,
             Some(false) => FollowerStatus::Serving,
-            Some(true) if peer.is_impaired || peer.matched < counts.committed => {
-                FollowerStatus::Lagging
-            }
+            Some(true) if peer.is_impaired => FollowerStatus::Impaired,
+            Some(true) if peer.matched < counts.committed => FollowerStatus::Lagging,
             Some(true) => FollowerStatus::CutOff,
         };
         peers

@@ -27,7 +27,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 /// The minimum interval between automatic transfers, because the successor may have the same problem.
-const OFFER_PAUSE: Duration = Duration::from_secs(10);
+pub(super) const OFFER_PAUSE: Duration = Duration::from_secs(10);
 /// Caps the measured delay, because one sample may have hit a stalled disk.
 const MAX_SLOWNESS: Duration = Duration::from_secs(6);
 
@@ -150,7 +150,7 @@ impl<R: Runtime> Raft<R> {
         peers.into_keys().collect()
     }
 
-    fn transfer_timeout(&self) -> Duration {
+    pub(super) fn transfer_timeout(&self) -> Duration {
         config::lease(&self.0.tuning) * 2 + self.slowness()
     }
 
@@ -248,7 +248,11 @@ impl<R: Runtime> Raft<R> {
         if let Some(wanted) = wanted {
             return others.contains(&wanted).then_some(wanted);
         }
+        self.fittest_of(&others)
+    }
 
+    /// The follower among `candidates` that could lead soonest.
+    pub(super) fn fittest_of(&self, candidates: &BTreeSet<NodeId>) -> Option<NodeId> {
         let peers = self.peers();
         let max_silence = config::lease(&self.0.tuning);
         let fitness = |id: &NodeId| {
@@ -257,7 +261,7 @@ impl<R: Runtime> Raft<R> {
             Some((!peer.is_impaired, peer.matched, is_heard))
         };
         // On a tie, the first.
-        others.into_iter().rev().max_by_key(fitness)
+        candidates.iter().copied().rev().max_by_key(fitness)
     }
 
     /// Whether this server has begun an automatic transfer within `time`.

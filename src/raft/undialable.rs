@@ -12,8 +12,10 @@ pub(super) enum FollowerStatus {
     Serving,
     /// It reports being cut off, although it has all committed entries.
     CutOff,
-    /// It reports being cut off, which its log or a quarantine may explain.
+    /// It reports being cut off, which its log may explain.
     Lagging,
+    /// It is quarantined or has lost entries. It would report being cut off from any leader, and is no successor.
+    Impaired,
     Silent,
 }
 
@@ -31,26 +33,27 @@ impl Undialable {
         voters: &VoterSets,
         followers: &BTreeMap<NodeId, FollowerStatus>,
     ) -> Option<Undialable> {
-        use FollowerStatus::{CutOff, Lagging, Serving, Silent};
+        use FollowerStatus::{CutOff, Impaired, Lagging, Serving, Silent};
 
         let is_any = |status| followers.values().any(|it| *it == status);
-        let are_quorum = |statuses: [FollowerStatus; 2]| {
+        let are_quorum = |statuses: &[FollowerStatus]| {
             voters.has_majority(|id| followers.get(&id).is_some_and(|it| statuses.contains(it)))
         };
 
-        if are_quorum([CutOff, Lagging]) {
+        let has_successor = is_any(CutOff) && are_quorum(&[CutOff, Lagging, Impaired]);
+        if has_successor || are_quorum(&[CutOff, Lagging]) {
             return Some(Undialable::ByQuorum);
         }
 
         // One serving follower is a detour for the others.
         let is_unanimous = is_any(CutOff) && !is_any(Serving);
-        (is_unanimous && are_quorum([CutOff, Silent])).then_some(Undialable::ByAllThatAnswer)
+        (is_unanimous && are_quorum(&[CutOff, Silent])).then_some(Undialable::ByAllThatAnswer)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::FollowerStatus::{CutOff, Lagging, Serving, Silent};
+    use super::FollowerStatus::{CutOff, Impaired, Lagging, Serving, Silent};
     use super::{FollowerStatus, NodeId, Undialable, VoterSets};
     use std::collections::BTreeMap;
 
@@ -66,6 +69,7 @@ mod tests {
     fn a_quorum_of_reports_is_enough() {
         let expected = Some(Undialable::ByQuorum);
         assert_eq!(verdict(&[CutOff, Lagging]), expected);
+        assert_eq!(verdict(&[CutOff, Impaired]), expected);
         assert_eq!(verdict(&[CutOff, CutOff, CutOff, Serving]), expected);
     }
 
@@ -80,6 +84,8 @@ mod tests {
     fn a_leader_stays_where_a_transfer_would_not_help() {
         assert_eq!(verdict(&[CutOff, Serving, Silent, Silent]), None);
         assert_eq!(verdict(&[Lagging, Silent]), None);
+        assert_eq!(verdict(&[Impaired, Impaired]), None);
+        assert_eq!(verdict(&[Impaired, Lagging]), None);
         assert_eq!(verdict(&[Silent, Silent]), None);
         assert_eq!(verdict(&[CutOff]), None, "it would have to dial for a vote");
     }

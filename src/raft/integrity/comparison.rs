@@ -33,7 +33,7 @@ const CHECKPOINT_LIFE: Duration = Duration::from_secs(20);
 /// An unchanged state is hashed again at this many bytes per second, because memory rots too.
 const IDLE_HASH_RATE: u64 = 256 << 10;
 /// How often a server that is not in good standing looks at what it can do.
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 type HashReplies = BTreeMap<NodeId, Result<HashReply, PeerError>>;
 

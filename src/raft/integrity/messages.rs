@@ -36,6 +36,8 @@ pub(super) enum IntegrityRequest {
     },
     /// The damage that a scrub finds, as texts.
     Scrub,
+    /// Whether the receiver is quarantined.
+    IsQuarantined,
 }
 
 /// What a server holds.

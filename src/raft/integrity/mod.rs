@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | a follower lost acknowledged entries | its leader | `reversion`: no vote until it has them again |
 //! | the leader lacks committed entries | a server that has them | `reversion`: that server stops replicating |
-//! | a state differs | `comparison` | `state_repair` |
+//! | a state differs | `comparison` | `succession`, `state_repair` |
 //! | a file of a running server rots | `scrub`, or a read | `scrub` |
 //! | the files do not open | startup | `rebuild` |
 
@@ -20,6 +20,7 @@ mod scrub;
 mod serve;
 mod standing;
 mod state_repair;
+mod succession;
 
 pub(super) use outline::{LogOutline, LogPoint};
 pub(super) use peers::PeerClient;
@@ -69,6 +70,7 @@ pub(super) struct Integrity<R: Runtime> {
     damage: tokio::sync::Mutex<scrub::FileDamage>,
     /// Wakes the task that acts on the notes.
     noted: Notify,
+    divergence_found: Notify,
     pub(super) scrub_due: Notify,
 }
 
@@ -87,7 +89,7 @@ struct IntegrityNotes {
     is_comparison_wanted: bool,
     /// On the leader: how often each follower was found to have lost entries, and up to which.
     reverted: BTreeMap<NodeId, (u64, LogPoint)>,
-    /// On the leader: the servers whose state was not in use at the last comparison.
+    /// On the leader: the servers whose state was not in use when they were last asked.
     quarantined: BTreeSet<NodeId>,
 }
 
@@ -110,6 +112,7 @@ impl<R: Runtime> Integrity<R> {
             comparing: Default::default(),
             damage: Default::default(),
             noted: Notify::new(),
+            divergence_found: Notify::new(),
             scrub_due: Notify::new(),
         };
         integrity.change_standing(|own| *own = standing);
@@ -137,6 +140,7 @@ impl<R: Runtime> Integrity<R> {
 pub(super) fn start<R: Runtime>(inner: &Arc<RaftInner<R>>, on_fatal: OnFatal) {
     let mut leadership = inner.leadership.clone();
     let states = comparison::watch_states(Arc::downgrade(inner)).boxed();
+    let transfers = succession::transfer_while_diverged(Arc::downgrade(inner)).boxed();
     let files = scrub::scrub_periodically(Arc::downgrade(inner)).boxed();
     let entries = scrub::fetch_unreadable_entries(Arc::downgrade(inner), on_fatal).boxed();
 
@@ -144,7 +148,7 @@ pub(super) fn start<R: Runtime>(inner: &Arc<RaftInner<R>>, on_fatal: OnFatal) {
         tokio::select! {
             biased;
             _ = leadership.wait_for(|now| now.role == RaftRole::Stopped) => {}
-            _ = futures_util::future::join3(states, files, entries) => {}
+            _ = futures_util::future::join4(states, transfers, files, entries) => {}
         }
     }));
 }

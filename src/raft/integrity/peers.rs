@@ -62,6 +62,7 @@ impl PeerClient {
             IntegrityRequest::Report
             | IntegrityRequest::LostEntries(_)
             | IntegrityRequest::Compare
+            | IntegrityRequest::IsQuarantined
             | IntegrityRequest::Agrees(_)
             | IntegrityRequest::Differs { .. } => QUICK_TIMEOUT,
         };

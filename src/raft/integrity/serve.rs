@@ -88,6 +88,7 @@ impl<R: Runtime> Raft<R> {
                 return Ok(reply(&self.hash_reply(index, may_reuse).await?));
             }
             IntegrityRequest::Scrub => return Ok(reply(&self.scrub_on_request().await?)),
+            IntegrityRequest::IsQuarantined => return Ok(reply(&self.is_quarantined())),
             IntegrityRequest::LostEntries(last) => self.accept_loss(last).await?,
             IntegrityRequest::Compare => {
                 integrity.notes().is_comparison_wanted = true;

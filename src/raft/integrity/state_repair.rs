@@ -22,11 +22,6 @@ use std::time::Duration;
 const MIN_QUARANTINE: Duration = Duration::from_secs(3);
 /// Between attempts, until a comparison agrees.
 const BACKOFF: Backoff = Backoff::new(Duration::from_secs(3), Duration::from_hours(1));
-/// How long after a transfer a quarantined server keeps a leadership that comes back to it.
-///
-/// A new leader learns who is quarantined only from its first comparison. Without time for that, two quarantined
-/// servers would pass leadership back and forth, and neither quarantine would ever end.
-const TRANSFER_PAUSE: Duration = Duration::from_secs(10);
 /// The bytes of log that are replayed at once.
 const REPLAY_BYTES: usize = 1 << 20;
 
@@ -37,7 +32,6 @@ pub(super) struct RepairProgress {
     /// `None` before the first attempt.
     backoff: Option<Backoff>,
     next_attempt: Instant,
-    next_transfer: Instant,
     quarantined_at: Instant,
 }
 
@@ -81,6 +75,7 @@ impl<R: Runtime> Raft<R> {
             .integrity
             .change_standing(|standing| standing.diverged = Some(hash.index));
         self.publish_leader_contact();
+        self.0.integrity.divergence_found.notify_one();
     }
 
     pub(super) fn accept_agreement(&self, hash: StateHash) {
@@ -99,7 +94,7 @@ impl<R: Runtime> Raft<R> {
             .change_standing(|standing| standing.diverged = None);
     }
 
-    /// If the state differs: gives up leadership, and repairs when it is this server's turn.
+    /// If the state differs: repairs it when it is this server's turn.
     pub(super) async fn act_on_divergence(&self) {
         let integrity = &self.0.integrity;
         if integrity.standing().diverged.is_none() {
@@ -109,16 +104,6 @@ impl<R: Runtime> Raft<R> {
         let has_own_history = integrity.standing().contradicted.is_some();
         if has_own_history || self.repair_readiness() == RepairReadiness::Disabled {
             return self.end_quarantine();
-        }
-
-        let next_transfer = integrity.notes().repair.next_transfer;
-        if self.leadership().is_us() && R::now() >= next_transfer {
-            match self.transfer_leadership(None).await {
-                Ok(_) => integrity.notes().repair.next_transfer = R::now() + TRANSFER_PAUSE,
-                Err(error) => {
-                    tracing::warn!(%error, "cannot give up leadership, although this server's state differs");
-                }
-            }
         }
 
         let Some(donor) = integrity.notes().repair.donor else {

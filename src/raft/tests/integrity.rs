@@ -77,6 +77,11 @@ impl PeerCalls for Transport {
             .unwrap()
             .map_err(PeerError::Refused)
     }
+
+    fn is_cut_off(&self, _: NodeId, server: SocketAddr) -> bool {
+        let links = self.0.lock().unwrap();
+        matches!(links.processes.get(&server), Some(ServerPhase::Running(raft)) if raft.is_quarantined())
+    }
 }
 
 fn find(bytes: &[u8], mark: &[u8]) -> Option<usize> {
@@ -293,6 +298,27 @@ impl Servers {
         });
         altering.await.unwrap();
     }
+
+    /// Quarantines server 1 and then the leader, and waits until both are repaired and server 2 leads.
+    async fn quarantine_two(&self) {
+        for n in [1, 0] {
+            self.alter_state(n).await;
+            self.raft(0).verify_cluster().await;
+            self.sees(n, IncidentKind::StateRepaired).await;
+        }
+
+        until("server 2 leads", || self.leader() == Some(2)).await;
+        assert!(self.raft(0).is_quarantined() && self.raft(1).is_quarantined());
+    }
+
+    /// Waits for the end of both quarantines. Returns how many terms have begun meanwhile.
+    async fn elections_during_quarantines(&self) -> u64 {
+        let term = self.raft(0).leadership().term;
+        let are_over = || (0..2).all(|n| !self.raft(n).is_quarantined());
+        until("the quarantines end", are_over).await;
+
+        self.raft(0).leadership().term - term
+    }
 }
 
 #[test]
@@ -458,6 +484,69 @@ fn a_leader_whose_state_differs_steps_down_and_is_repaired_for_good() {
         servers.stop(&[0]).await;
         servers.start(&[0]).await;
         assert_eq!(value(&servers.raft(0), "0"), Some(marked(0)));
+    });
+}
+
+#[test]
+fn a_new_leader_does_not_mistake_quarantines_for_a_firewall() {
+    block_on(async {
+        let servers = Servers::new().await;
+        servers.quarantine_two().await;
+
+        // Its first comparison is a second away.
+        sleep::<Tokio>(Duration::from_secs(2)).await;
+        assert!(servers.raft(2).peers().values().all(|it| it.is_impaired));
+        assert_eq!(servers.elections_during_quarantines().await, 0);
+    });
+}
+
+#[test]
+fn a_quarantined_leader_stays_if_no_healthy_voter_answers() {
+    block_on(async {
+        let servers = Servers::new().await;
+        servers.quarantine_two().await;
+        servers.stop(&[2]).await;
+
+        assert_eq!(servers.elections_during_quarantines().await, 1);
+        servers.write(1..2).await;
+    });
+}
+
+#[test]
+fn a_quarantined_leader_transfers_straight_to_the_healthy_voter() {
+    block_on(async {
+        let servers = Servers::new().await;
+        servers.quarantine_two().await;
+
+        let healthy = servers.raft(2);
+        let term = healthy.leadership().term;
+        let quarantined = Some(NodeId::from(1));
+        healthy.transfer_leadership(quarantined).await.unwrap();
+        servers.elections_during_quarantines().await;
+
+        assert_eq!(servers.leader(), Some(2));
+        assert_eq!(healthy.leadership().term, term + 2);
+    });
+}
+
+#[test]
+fn a_server_that_is_elected_during_its_repair_transfers_leadership() {
+    block_on(async {
+        let servers = Servers::new().await;
+        let repairing = servers.raft(1);
+        let _stalled_download = repairing.0.incoming.lock().await;
+        servers.alter_state(1).await;
+        servers.sees(1, IncidentKind::StateDiverged).await;
+
+        let target = Some(NodeId::from(2));
+        servers.raft(0).transfer_leadership(target).await.unwrap();
+        until("a healthy leader", || {
+            matches!(servers.leader(), Some(0 | 2))
+        })
+        .await;
+
+        assert!(!servers.has_seen(1, IncidentKind::StateRepaired));
+        servers.write(1..2).await;
     });
 }
 
