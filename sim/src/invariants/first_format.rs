@@ -11,7 +11,7 @@ const ID: &str = "E3-new-cluster-is-current";
 
 pub(super) fn violation(record: &Record) -> Option<Violation> {
     let injected = record.injected.as_ref()?;
-    let raise = record.applied.iter().find(|entry| raises_format(entry))?;
+    let raise = record.applied.iter().find(|entry| entry.raises_format())?;
 
     // A fault may outlast the leader's retries, and an upgrade raises the level of a cluster that is in use.
     if !judges(ID, injected.iter().all(|fault| fault.from > raise.at)) {
@@ -29,10 +29,6 @@ pub(super) fn violation(record: &Record) -> Option<Violation> {
         message,
         at: early.at,
     })
-}
-
-fn raises_format(entry: &Applied) -> bool {
-    matches!(entry.whole.as_deref(), Some(Command::RaiseFormat(_)))
 }
 
 fn registers_server(entry: &Applied) -> bool {

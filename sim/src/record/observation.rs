@@ -171,6 +171,10 @@ pub struct Tables {
 }
 
 impl Applied {
+    pub(crate) fn raises_format(&self) -> bool {
+        matches!(self.whole.as_deref(), Some(Command::RaiseFormat(_)))
+    }
+
     /// The catalog command, if the entry holds one that was not rejected.
     pub fn catalog(&self) -> Option<&CatalogCommand> {
         if matches!(

@@ -9,8 +9,8 @@ use crate::harness::run::current_plan;
 use crate::harness::script::{configure, note, until};
 use crate::plan::outsiders::is_remote;
 use crate::plan::{Feature, Plan};
-use crate::record::HostId;
 use crate::record::judgements::judged;
+use crate::record::{Crash, Fault, FaultTarget, HostId};
 use crate::world;
 use crate::world::runtime::{JoinHandle, KernelWait};
 use muster::api::identity::NewJoinToken;
@@ -43,6 +43,10 @@ struct Inventory {
     agent_tokens: BTreeMap<HostId, String>,
     /// The unused join tokens that the first server has printed.
     invitations: Vec<NewJoinToken>,
+    /// The host and the disk of the server that has printed them.
+    inviter: Option<(HostId, u32)>,
+    /// The hosts that were given one of them, until their agents have started.
+    invited: BTreeSet<HostId>,
     /// Whether the first server of a `-secure` cluster has created the CA.
     is_founded: bool,
     /// The hosts whose node name is still enrolled for a machine that is gone.
@@ -118,17 +122,26 @@ pub(crate) async fn await_credentials(host: HostId) {
 /// Takes note of an agent's start, and of the join tokens that it has printed.
 pub(crate) fn note_start(host: HostId, invitations: &[NewJoinToken]) {
     let installation = installation(host);
+    let disk = installation.1;
     let has_founded = is_founder(host);
 
     INVENTORY.with_borrow_mut(|inventory| {
         inventory.is_founded |= has_founded;
         inventory.provisioned.insert(installation.clone());
         inventory.started.insert(installation);
+        inventory.invited.remove(&host);
 
         if !invitations.is_empty() {
             inventory.invitations = invitations.to_vec();
+            inventory.inviter = Some((host, disk));
         }
     });
+}
+
+/// Whether `host` waits with a printed join token whose only record may have been on a disk that is gone.
+fn has_orphaned_token(host: HostId) -> bool {
+    let inviter = INVENTORY.with_borrow(|it| it.inviter.filter(|_| it.invited.contains(&host)));
+    inviter.is_some_and(|(server, disk)| world::with(|w| w.host(server).disk) != disk)
 }
 
 /// Reads the error with which an agent has refused to start.
@@ -298,6 +311,22 @@ impl Operator {
                 self.give_node_token(host, &installation.2).await?;
             }
             INVENTORY.with_borrow_mut(|inventory| inventory.provisioned.insert(installation));
+        } else if has_orphaned_token(host) {
+            self.replace_orphaned_token(host).await?;
+        }
+        Ok(())
+    }
+
+    /// The agent logs "create another token" and keeps retrying, so it needs a restart to read the new one.
+    async fn replace_orphaned_token(&mut self, host: HostId) -> Result<(), Abandoned> {
+        INVENTORY.with_borrow_mut(|inventory| inventory.invitations.clear());
+        self.give_join_token(host).await?;
+
+        let is_waiting = INVENTORY.with_borrow_mut(|inventory| inventory.invited.remove(&host));
+        if is_waiting {
+            let stop = Fault::Crash(FaultTarget::At(host), Crash::Process);
+            let stopped = self.faults.inject(&stop, None);
+            self.faults.heal(stopped);
         }
         Ok(())
     }
@@ -314,6 +343,7 @@ impl Operator {
                 .invitations
                 .iter()
                 .position(|it| it.role == role)?;
+            inventory.invited.insert(host);
             Some(inventory.invitations.remove(place))
         });
         let token = match printed {

@@ -6,7 +6,7 @@
 use super::{Abandoned, LOGBOOK, Operator, has_started, items, node_name};
 use crate::harness::fault::{ActiveFault, damage};
 use crate::harness::script::{configure, note};
-use crate::record::observation::Installed;
+use crate::record::observation::{Applied, Installed};
 use crate::record::{Crash, Fault, FaultTarget, HostId, Records};
 use crate::world;
 use crate::world::runtime::KernelWait;
@@ -64,7 +64,7 @@ impl Operator {
         self.prune_members().await.map(drop)
     }
 
-    /// Whether every server votes with its present disk, and a new one could be given the right gossip key.
+    /// Whether every server votes with its present disk, and a new one could be given the right gossip key and release.
     pub(super) fn may_destroy_disks(&self) -> bool {
         let present: Option<BTreeSet<NodeId>> =
             self.plan.servers.iter().copied().map(node_id).collect();
@@ -75,7 +75,13 @@ impl Operator {
                 pending < Some(index) && sets.len() == 1 && sets.first() == present.as_ref()
             })
         });
-        are_voters && !LOGBOOK.with_borrow(|log| log.has_open_key_rotation || log.absent.is_some())
+        let knows_key =
+            !LOGBOOK.with_borrow(|log| log.has_open_key_rotation || log.absent.is_some());
+
+        // A new cluster that loses its older servers starts at the newest level, and locks that release out.
+        let knows_release = self.plan.older.is_empty() || has_format_level();
+
+        are_voters && knows_key && knows_release
     }
 
     /// The running servers whose logs end with the last entry that was applied anywhere.
@@ -171,6 +177,10 @@ fn seen() -> Records {
 fn node_id(host: HostId) -> Option<NodeId> {
     let disk = world::with(|w| w.host(host).disk);
     seen().with(|record| record.identities.get(&(host, disk)).copied())
+}
+
+fn has_format_level() -> bool {
+    seen().with(|record| record.applied.iter().any(Applied::raises_format))
 }
 
 fn last_applied() -> (u64, Index) {
