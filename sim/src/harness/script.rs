@@ -44,12 +44,21 @@ pub fn configure(host: HostId, key: &str, value: Value) {
 
 /// Polls until `condition` holds. Returns false on timeout.
 pub async fn until(timeout: Duration, condition: impl Fn() -> bool) -> bool {
+    poll_until(POLL_INTERVAL, timeout, condition).await
+}
+
+/// Like [`until`], at another interval.
+pub(crate) async fn poll_until(
+    interval: Duration,
+    timeout: Duration,
+    condition: impl Fn() -> bool,
+) -> bool {
     let end = now() + timeout.as_nanos() as u64;
     while !condition() {
         if now() > end {
             return false;
         }
-        KernelWait::after(POLL_INTERVAL).await;
+        KernelWait::after(interval).await;
     }
     true
 }

@@ -18,10 +18,12 @@ use crate::record::{Crash, Fault, FaultTarget, HostId, Prng, Violation};
 use crate::world::runtime::{KernelWait, Sim};
 use crate::world::{self, now};
 use bytes::Bytes;
+use futures_util::future::join_all;
 use muster::agent::ShutdownMode;
 use muster::runtime::sleep;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -34,7 +36,7 @@ const USER: HostId = HostId(101);
 const TIMEOUT: Duration = Duration::from_secs(180);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// For each old server: enough to last until the fence is set.
+/// For each direct writer: enough to last until the fence is set.
 const DIRECT_WRITES: u32 = 300;
 const OLD_DISK_DELAY: Duration = Duration::from_millis(60);
 /// Longer than all steps between the fence and the snapshot.
@@ -81,6 +83,7 @@ pub async fn migrate() -> Findings {
         seed: plan.seed,
         has_acls,
         recorder: HistoryRecorder::new(),
+        are_users_paused: Arc::default(),
     };
     let failed = run.operate().await.err();
     let history = run.recorder.take().history;
@@ -124,6 +127,7 @@ struct MigrationRun {
     seed: u64,
     has_acls: bool,
     recorder: HistoryRecorder,
+    are_users_paused: Arc<AtomicBool>,
 }
 
 impl MigrationRun {
@@ -166,6 +170,7 @@ impl MigrationRun {
                         client,
                         servers,
                         self.recorder.clone(),
+                        self.are_users_paused.clone(),
                         Arc::downgrade(&running),
                     ),
                 )
@@ -261,6 +266,9 @@ impl MigrationRun {
             while self.must(NEW, &rival, json!({})).await? != true {
                 judged("V2-lock-stays", 1);
                 KernelWait::after(POLL_INTERVAL).await;
+                while self.are_users_paused.load(Ordering::Relaxed) {
+                    KernelWait::after(POLL_INTERVAL).await;
+                }
             }
             Err(violation(
                 "V2-lock-stays",
@@ -304,25 +312,22 @@ impl MigrationRun {
 
     /// Keeps writes in flight at the old cluster while the fence is set. Each has its own key, so none can hide a loss.
     async fn switch_under_load(&self, switch: &str) -> Result<(), Violation> {
-        let write = async |server| {
-            let mut acknowledged = Vec::new();
-            for key in (0..if self.has_acls { DIRECT_WRITES } else { 0 })
-                .map(|number| format!("direct/{server}/{number}"))
-            {
-                match self
-                    .send(server, &format!("PUT kv/{key}"), Bytes::new())
-                    .await
-                {
-                    Some((200, _)) => acknowledged.push(json!(key)),
-                    Some((403, _)) => {
-                        self.stall_old_disks().await;
-                        break;
-                    }
-                    _ => break,
-                }
-            }
-            acknowledged
+        // The switch waits for forwarded writes, and so by chance for the direct ones that precede them in the log.
+        let is_direct_only = self.has_acls && self.seed % 5 >= 3;
+        self.are_users_paused
+            .store(is_direct_only, Ordering::Relaxed);
+
+        // Writers without a delay fall into step with the log's batches, and leave no write behind the fence.
+        let delays: &[u64] = if is_direct_only {
+            &[0, 13, 29, 47]
+        } else {
+            &[0]
         };
+        let writers = delays
+            .iter()
+            .flat_map(|&millis| OLD.map(|server| self.write_directly(server, millis)));
+        let writers = join_all(writers);
+
         let slowed = OLD.map(|host| {
             self.cluster.faults.inject(
                 &Fault::SlowDisk(FaultTarget::At(host), OLD_DISK_DELAY),
@@ -332,14 +337,15 @@ impl MigrationRun {
         let switched = self.insist(NEW, switch, json!({}), |status| {
             status["Phase"] == "switched"
         });
-        let (switched, first, second, third) =
-            tokio::join!(biased; switched, write(OLD[0]), write(OLD[1]), write(OLD[2]));
+        let (switched, acknowledged) = tokio::join!(biased; switched, writers);
+
+        self.are_users_paused.store(false, Ordering::Relaxed);
         slowed
             .into_iter()
             .for_each(|fault| self.cluster.faults.heal(fault));
         switched?;
         let kept = self.must(NEW, "GET kv/?keys", json!({})).await?;
-        let acknowledged = [first, second, third].concat();
+        let acknowledged = acknowledged.concat();
 
         judged("V4-fence-loses-nothing", acknowledged.len());
         match acknowledged
@@ -352,6 +358,35 @@ impl MigrationRun {
             )),
             None => Ok(()),
         }
+    }
+
+    /// Writes to an old server until the fence stops it. Returns the keys that were acknowledged.
+    async fn write_directly(&self, server: HostId, delay_millis: u64) -> Vec<Value> {
+        let mut acknowledged = Vec::new();
+        if !self.has_acls {
+            return acknowledged;
+        }
+
+        for number in 0..DIRECT_WRITES {
+            let mut key = format!("direct/{server}/{number}");
+            if delay_millis > 0 {
+                key = format!("{key}/{delay_millis}");
+                KernelWait::after(Duration::from_millis(delay_millis)).await;
+            }
+
+            match self
+                .send(server, &format!("PUT kv/{key}"), Bytes::new())
+                .await
+            {
+                Some((200, _)) => acknowledged.push(json!(key)),
+                Some((403, _)) => {
+                    self.stall_old_disks().await;
+                    break;
+                }
+                _ => break,
+            }
+        }
+        acknowledged
     }
 
     /// Keeps the writes that were authorized before the fence from committing for a while.
@@ -576,6 +611,7 @@ async fn count(
     client: u32,
     mut servers: [HostId; 3],
     recorder: HistoryRecorder,
+    is_paused: Arc<AtomicBool>,
     running: Weak<()>,
 ) {
     let (key, is_direct) = ("counter".into(), servers == OLD);
@@ -616,5 +652,8 @@ async fn count(
             user.connection.turn_to(servers[0]);
         }
         sleep::<Sim>(POLL_INTERVAL * client / 2).await;
+        while is_paused.load(Ordering::Relaxed) {
+            sleep::<Sim>(POLL_INTERVAL).await;
+        }
     }
 }

@@ -178,7 +178,7 @@ impl Follower {
 
     /// Reads events until its time is up or the stream ends.
     async fn read_stream(&mut self, mut feed: ResponseStream, followed: &mut FollowedStream) {
-        let enough = if self.is_late() {
+        let mut enough = if self.is_late() {
             super::plan::end(&self.plan)
         } else {
             Duration::from_millis(self.rng.within(200..self.longest()))
@@ -196,7 +196,11 @@ impl Follower {
             }
             let bytes = match feed.more(timeout.min(SILENCE)).await {
                 NextChunk::Bytes(bytes) => bytes,
-                NextChunk::Nothing if is_planted("patient-follower") => continue,
+                NextChunk::Nothing if timeout > SILENCE && is_planted("patient-follower") => {
+                    // Its planned hang-up would act as an idle timeout.
+                    enough = super::plan::end(&self.plan);
+                    continue;
+                }
                 NextChunk::Nothing if timeout > SILENCE => return followed.silent = Some(spoke),
                 NextChunk::Nothing | NextChunk::Over => return,
             };

@@ -5,7 +5,7 @@
 //! quorum, and neither has the writes.
 
 use super::plan;
-use crate::harness::script::{insist, note, request, until};
+use crate::harness::script::{insist, note, poll_until, request, until};
 use crate::harness::{Agent, Cluster, Findings, RealAgent};
 use crate::record::{Crash, HostId, Prng};
 use crate::scenarios::joining::is_one_cluster;
@@ -18,6 +18,8 @@ use std::time::Duration;
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// Time for the leader to notice, and for an election.
 const PAUSE: Duration = Duration::from_secs(4);
+/// A leader without the writes soon trips an assertion of openraft, which would end the run before F14 is judged.
+const ELECTION_POLL: Duration = Duration::from_millis(1);
 /// The values take more than ten seconds over a narrow link.
 const KEYS: usize = 30;
 const VALUE_BYTES: usize = 50_000;
@@ -75,7 +77,7 @@ async fn simulate() -> Result<u64, String> {
         cluster.nodes.crash(reverted, Crash::Power);
         cluster.nodes.restart(reverted);
     }
-    if until(2 * PAUSE, || cluster.leader().is_some()).await {
+    if poll_until(ELECTION_POLL, 2 * PAUSE, || cluster.leader().is_some()).await {
         return Err(format!(
             "{reverted} and {lagging} elected a leader that lacks acknowledged writes"
         ));
