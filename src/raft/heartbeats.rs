@@ -31,7 +31,7 @@ const MAX_WHILE_REMOVED: u32 = 4;
 /// A leader transfers leadership after this many heartbeats in which its followers cannot dial it. The status that they
 /// report lags behind an election.
 const MAX_WHILE_UNDIALABLE: u32 = 20;
-/// After this many it asks them whether a quarantine is the reason.
+/// After this many such heartbeats, a leader asks its followers whether they are quarantined.
 const POLL_WHILE_UNDIALABLE: u32 = MAX_WHILE_UNDIALABLE / 2;
 /// The minimum interval between transfers that need the votes of silent servers. Each failure costs an election.
 const UNCERTAIN_TRANSFER_PAUSE: Duration = Duration::from_secs(60);

@@ -89,7 +89,7 @@ struct IntegrityNotes {
     is_comparison_wanted: bool,
     /// On the leader: how often each follower was found to have lost entries, and up to which.
     reverted: BTreeMap<NodeId, (u64, LogPoint)>,
-    /// On the leader: the servers whose state was not in use when they were last asked.
+    /// On the leader: the servers that were quarantined at the last comparison, or have reported it since.
     quarantined: BTreeSet<NodeId>,
 }
 

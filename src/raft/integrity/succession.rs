@@ -49,7 +49,7 @@ impl<R: Runtime> Raft<R> {
 
         let is_quarantined = match reply.ok()? {
             Ok(is_quarantined) => is_quarantined,
-            // Older releases have no quarantine. A server that rebuilds its log refuses too, but takes no entries.
+            // An older release refuses, and has no quarantine. Replicated entries show that it is running Raft.
             Err(PeerError::Refused(_)) if self.peers().get(&follower)?.matched.is_some() => false,
             Err(_) => return None,
         };
