@@ -13,7 +13,7 @@ use std::time::Duration;
 /// How long a task waits at a point where a fault is about to strike.
 pub(crate) const TRAP_PAUSE: Duration = Duration::from_micros(1);
 
-/// The format level of the previous release.
+/// The level before the newest, which a simulated older release reads.
 const OLDER_LEVEL: FormatLevel = FormatLevel::new(4);
 
 /// The switches of a run, and their counters.

@@ -196,14 +196,17 @@ fn a_cluster_is_upgraded_one_server_at_a_time_in_every_order() {
     let Some(old) = old_binary() else { return };
     for order in ORDERS {
         let mut cluster = Cluster::formed_by("upgrade", |agent| agent.program = old.clone());
+        let has_new_level = format_of(&cluster.servers[0]) < FormatLevel::NEWEST;
         let load = Load::on(cluster.everyone());
 
         for server in order {
             restart(&mut cluster, server, Some(this_release()), &load);
         }
 
-        cluster.servers[0].await_level(4);
-        assert!(!is_newest_in_force(&cluster.said()), "{}", cluster.said());
+        if has_new_level {
+            cluster.servers[0].await_level(4);
+            assert!(!is_newest_in_force(&cluster.said()), "{}", cluster.said());
+        }
 
         cluster.servers[order[0]].says("operator upgrade finalize", &["exit 0"]);
         for server in &cluster.servers {
@@ -232,9 +235,11 @@ fn an_upgrade_is_rolled_back_and_repeated_under_load() {
     });
 
     // Levels up to 4 come into force at once, so there is no way back to the releases before 0.3.0.
-    if format_of(&cluster.servers[0]) < FormatLevel::new(4) {
+    let old_level = format_of(&cluster.servers[0]);
+    if old_level < FormatLevel::new(4) {
         return;
     }
+    let has_new_level = old_level < FormatLevel::NEWEST;
 
     // `client` stays on the old release.
     cluster.other.kill();
@@ -273,12 +278,14 @@ fn an_upgrade_is_rolled_back_and_repeated_under_load() {
 
     register_and_read(&cluster, "old");
     install(&mut cluster, this_release(), &[0, 1]);
-    for agent in [&cluster.servers[0], &cluster.other] {
-        agent.says("operator upgrade finalize", &["upgrade n3 first", "exit 1"]);
+    if has_new_level {
+        for agent in [&cluster.servers[0], &cluster.other] {
+            agent.says("operator upgrade finalize", &["upgrade n3 first", "exit 1"]);
+        }
+        cluster
+            .other
+            .says("doctor", &["waits for the upgrade of n3"]);
     }
-    cluster
-        .other
-        .says("doctor", &["waits for the upgrade of n3"]);
 
     install(&mut cluster, this_release(), &[2]);
     register_and_read(&cluster, "forward");
@@ -287,9 +294,20 @@ fn an_upgrade_is_rolled_back_and_repeated_under_load() {
     register_and_read(&cluster, "back");
 
     install(&mut cluster, this_release(), &[2, 0, 1]);
-    assert!(!is_newest_in_force(&cluster.said()), "{}", cluster.said());
+    assert_eq!(
+        is_newest_in_force(&cluster.said()),
+        !has_new_level,
+        "{}",
+        cluster.said()
+    );
     cluster.other.says("operator upgrade finalize", &["exit 0"]);
     register_and_read(&cluster, "final");
+
+    // Without a new level, finalizing leaves the way back open.
+    if !has_new_level {
+        install(&mut cluster, &old, &[0]);
+        return check(cluster, load);
+    }
 
     // The old release now refuses the data, and leaves it as it is.
     cluster.servers[0].kill();

@@ -1,4 +1,4 @@
-//! This release reads the data of every earlier one: data directories, archives and an export,
+//! This release reads the data of every earlier one: data directories, archives, a backup and an export,
 //! compared with the responses that the earlier release gave. `tests/released/` has both.
 
 use super::{Agent, LONG, Site, eventually, text};
@@ -10,6 +10,7 @@ use std::process::Command;
 pub(super) const V0_1_0: &str = "fbae89b";
 const V0_2_0: &str = "5d270ed";
 pub(super) const V0_3_0: &str = "56b40a3";
+const V0_4_0: &str = "017b93f";
 
 // The secrets in the stored data were made up for it, and protect nothing.
 const MANAGEMENT_TOKEN: &str = "sample-root-secret";
@@ -271,6 +272,26 @@ fn secure_cluster_opens_whole(stored: &Stored) {
     stored.compare(&client, token, "secure", None);
 }
 
+/// A continuous backup, up to the index before a prefix was deleted.
+fn backup_recovers_whole(stored: &Stored) {
+    let recorded = &stored.record["backup"];
+    let archive = stored.path("recovered.snap");
+
+    let mut recover = Command::new(env!("CARGO_BIN_EXE_muster"));
+    recover
+        .args(["backup", "recover"])
+        .arg(format!("-index={}", recorded["index"]))
+        .args([&stored.path("backups"), &archive]);
+    let recovered = recover.output().expect("the command runs");
+    assert!(recovered.status.success(), "{}", text(&recovered.stderr));
+
+    let fresh = stored.start(8, "s1", "recovered", &SERVER, "");
+    restore(&fresh, "", &archive);
+
+    let keys = fresh.json("/v1/kv/app/?recurse").expect("the keys");
+    assert!(holds(&recorded["keys"], &keys), "{keys}");
+}
+
 #[test]
 fn what_0_1_0_stored_opens_whole() {
     open_cluster_opens_whole(&Stored::unpack(V0_1_0));
@@ -291,4 +312,14 @@ fn what_0_3_0_stored_opens_whole() {
     open_cluster_opens_whole(&stored);
     closed_cluster_opens_whole(&stored);
     secure_cluster_opens_whole(&stored);
+}
+
+#[test]
+fn what_0_4_0_stored_opens_whole() {
+    let stored = Stored::unpack(V0_4_0);
+
+    open_cluster_opens_whole(&stored);
+    closed_cluster_opens_whole(&stored);
+    secure_cluster_opens_whole(&stored);
+    backup_recovers_whole(&stored);
 }
