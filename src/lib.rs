@@ -3,64 +3,37 @@
 //! Use [`cli::run`] for the whole program, or [`agent`], [`config`], [`runtime`] and the types of
 //! [`model`] to embed an agent.
 //!
-//! Further modules are public for the simulator, the benchmarks and the fuzz targets, and are hidden
-//! here. `ARCHITECTURE.md` describes them.
+//! Each module is a crate of its own. Depend on this crate and not on those: only its paths stay
+//! the same between releases. Further modules are public for the benchmarks and the fuzz targets,
+//! and are hidden here. `ARCHITECTURE.md` describes them.
+
+pub use muster_model::{CONSUL_VERSION, VERSION};
+#[cfg(feature = "contract-suite")]
+pub use muster_runtime::runtime_suite;
+
+#[doc(inline)]
+pub use {
+    muster_agent as agent, muster_config as config, muster_model as model,
+    muster_runtime as runtime,
+};
 
 #[cfg_attr(all(doc, not(document_internals)), doc(hidden))]
-#[cfg(not(target_os = "linux"))]
-compile_error!(
-    "Muster runs only on Linux. Use its image: `docker build -t muster .`, see docs/docker.md"
-);
+pub use {
+    muster_acl as acl, muster_api as api, muster_dns as dns, muster_filter as filter,
+    muster_gossip as gossip, muster_health as health, muster_logic as logic, muster_raft as raft,
+    muster_rpc as rpc, muster_state as state, muster_tls as tls, muster_watch as watch,
+};
 
-pub mod acl;
-pub mod agent;
-#[cfg_attr(all(doc, not(document_internals)), doc(hidden))]
-pub mod api;
-pub mod cli;
-pub mod config;
-#[cfg_attr(all(doc, not(document_internals)), doc(hidden))]
-pub mod dns;
-#[cfg_attr(all(doc, not(document_internals)), doc(hidden))]
-pub mod filter;
-#[cfg_attr(all(doc, not(document_internals)), doc(hidden))]
-pub mod gossip;
-#[cfg_attr(all(doc, not(document_internals)), doc(hidden))]
-pub mod health;
-#[cfg_attr(all(doc, not(document_internals)), doc(hidden))]
-pub mod logic;
-pub mod model;
-#[cfg_attr(all(doc, not(document_internals)), doc(hidden))]
-pub mod raft;
-#[cfg_attr(all(doc, not(document_internals)), doc(hidden))]
-pub mod rpc;
-pub mod runtime;
-#[cfg_attr(all(doc, not(document_internals)), doc(hidden))]
-pub mod state;
-#[cfg_attr(all(doc, not(document_internals)), doc(hidden))]
-pub mod tls;
-mod ui;
-#[cfg_attr(all(doc, not(document_internals)), doc(hidden))]
-pub mod watch;
+/// The command line.
+pub mod cli {
+    pub use muster_cli::{AgentTransport, HttpRequest, HttpResponse, LockContender};
 
-#[cfg(test)]
-#[path = "../tests/support/skip.rs"]
-mod skip;
+    use std::process::ExitCode;
 
-/// Muster's release number.
-pub const VERSION: &str = env!("CARGO_PKG_VERSION");
-
-/// The Consul version whose API Muster implements. Clients use it for feature detection.
-pub const CONSUL_VERSION: &str = "1.10.11";
-
-/// Keeps the released name of a public constant as a deprecated alias.
-macro_rules! renamed_constant {
-    ($old:ident: $type:ty = $new:ident) => {
-        #[doc = concat!("Renamed to [`", stringify!($new), "`].")]
-        #[deprecated(
-            since = "0.3.0",
-            note = "renamed: its documentation links to the new name"
-        )]
-        pub const $old: $type = $new;
-    };
+    /// Runs the command that `args` name. `args` excludes the program name.
+    // The agent is generic, so this call compiles it for tokio. Inlining would do that again in each caller.
+    #[inline(never)]
+    pub fn run(args: &[String]) -> ExitCode {
+        muster_cli::run(args)
+    }
 }
-pub(crate) use renamed_constant;

@@ -2,8 +2,7 @@
 //! skipped.
 #![allow(clippy::disallowed_methods, reason = "a test of real processes")]
 
-#[path = "support/skip.rs"]
-mod skip;
+use test_support::skip;
 
 use skip::{has, has_programs, skip};
 use std::fs::{self, File};

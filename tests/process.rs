@@ -8,8 +8,5 @@
 #[path = "conformance/http.rs"]
 mod http;
 
-#[path = "support/skip.rs"]
-mod skip;
-
 #[path = "process/mod.rs"]
 mod process;

@@ -43,50 +43,19 @@
 //! on the host of the calling task, and panic outside a simulation. `docs/simulation-library.md` in the repository
 //! has the setup, the faults, the environment variables and the rules of determinism.
 
-#[cfg(not(any(madsim, doc)))]
-compile_error!(
-    r#"--cfg madsim is missing. In a crate that depends on this one, add these two lines to .cargo/config.toml:
-
-    [build]
-    rustflags = ["--cfg", "madsim"]
-
-To install, add to `cargo install`: --config 'build.rustflags=["--cfg","madsim"]'
-RUSTFLAGS, or a [target.*] rustflags line, replaces both: unset it, or add --cfg madsim there."#
-);
-
-// Without the flag, hundreds of unresolved imports would bury the message above. The hidden modules serve the
-// simulator's own commands, and may change in any release.
-#[cfg(any(madsim, doc))]
+// The hidden modules serve the simulator's own commands, and may change in any release.
 #[doc(hidden)]
 pub mod cli;
-#[cfg(any(madsim, doc))]
 #[doc(hidden)]
 pub mod harness;
-#[cfg(any(madsim, doc))]
-#[doc(hidden)]
-pub mod invariants;
-#[cfg(any(madsim, doc))]
 mod library;
-#[cfg(any(madsim, doc))]
 #[doc(hidden)]
 pub mod live;
-#[cfg(any(madsim, doc))]
-#[doc(hidden)]
-pub mod plan;
-#[cfg(any(madsim, doc))]
-#[doc(hidden)]
-pub mod record;
-#[cfg(any(madsim, doc))]
 #[doc(hidden)]
 pub mod scenarios;
-#[cfg(any(madsim, doc))]
 #[doc(hidden)]
 pub mod tools;
-#[cfg(any(madsim, doc))]
-#[doc(hidden)]
-pub mod world;
 
-#[cfg(any(madsim, doc))]
 #[doc(inline)]
 pub use {
     library::program::{
@@ -94,13 +63,16 @@ pub use {
         use_agent,
     },
     library::{FailedRun, Simulation, dns, fs, http, net, time},
-    plan::FaultKind,
+    sim_plan::FaultKind,
 };
 
-#[doc(hidden)]
-pub use muster_checker as checker;
 #[doc(no_inline)]
 pub use serde_json::{Value, json};
+#[doc(hidden)]
+pub use {
+    muster_checker as checker, sim_invariants as invariants, sim_plan as plan,
+    sim_record as record, sim_world as world,
+};
 
 /// Compiles the manual's examples.
 #[cfg(doctest)]

@@ -11,7 +11,7 @@ pub fn main() -> ExitCode {
     let arguments = std::env::args_os().skip(1).map(|word| word.into_string());
 
     match arguments.collect() {
-        Ok(arguments) => sim::cli::main(arguments, sim_agent::run),
+        Ok(arguments) => sim::cli::main(arguments, muster::cli::run),
         Err(word) => {
             eprintln!("the argument {word:?} must be UTF-8");
             sim::cli::Exit::Usage.into()

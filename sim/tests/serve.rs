@@ -4,8 +4,7 @@
     reason = "a test of real processes lives on the real clock"
 )]
 
-#[path = "../../tests/support/skip.rs"]
-mod skip;
+use test_support::skip;
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};

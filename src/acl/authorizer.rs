@@ -2,7 +2,7 @@
 
 use super::permission::{Access, Permission, Resource};
 use super::rules::{Disposition, Rule, RuleScope};
-use crate::config::DefaultPolicy;
+use muster_config::DefaultPolicy;
 use std::collections::BTreeMap;
 
 /// Authorizes against a set of rules. An exact rule beats a prefix, and a longer prefix beats a shorter one.

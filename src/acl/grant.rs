@@ -3,7 +3,7 @@
 use super::authorizer::{implied, lower_case};
 use super::permission::Resource;
 use super::rules::{Disposition, Rule, RulesError, UnknownWords, parse_rules};
-use crate::model::{AclId, Index, Timestamp};
+use muster_model::{AclId, Index, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::sync::Arc;

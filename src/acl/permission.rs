@@ -1,6 +1,6 @@
 //! Permissions: an access level on a resource, written as `key:write`.
 
-use crate::model::quote;
+use muster_model::quote;
 use std::fmt;
 
 /// The kinds of resource that rules protect.

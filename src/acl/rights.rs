@@ -5,8 +5,8 @@ use super::authorizer::Authorizer;
 use super::grant::Grant;
 use super::permission::{Access, Permission, Resource};
 use super::rules::{Disposition, Rule, RuleScope};
-use crate::config::DefaultPolicy;
-use crate::model::{AclId, ErrorKind, Index, NodeName, Timestamp, quote};
+use muster_config::DefaultPolicy;
+use muster_model::{AclId, ErrorKind, Index, NodeName, Timestamp, quote};
 use std::sync::Arc;
 
 /// Clients of Consul compare the whole message.
@@ -65,7 +65,8 @@ impl Denial {
     }
 
     /// The denial that Consul or a release up to 0.3.0 means by this message.
-    pub(crate) fn from_older_text(text: &str) -> Option<Denial> {
+    #[doc(hidden)]
+    pub fn from_older_text(text: &str) -> Option<Denial> {
         if let Some(reason) = text.strip_prefix(FORBIDDEN_PREFIX) {
             return Some(Denial::Forbidden(reason.to_owned()));
         }
@@ -79,12 +80,14 @@ impl Denial {
     }
 
     /// The [`Denial::Forbidden`] that displays as `message`.
-    pub(crate) fn forbidden_with(message: &str) -> Denial {
+    #[doc(hidden)]
+    pub fn forbidden_with(message: &str) -> Denial {
         let reason = message.strip_prefix(FORBIDDEN_PREFIX).unwrap_or(message);
         Denial::Forbidden(reason.to_owned())
     }
 
-    pub(crate) fn kind(&self) -> ErrorKind {
+    #[doc(hidden)]
+    pub fn kind(&self) -> ErrorKind {
         match self {
             Denial::NotFound => ErrorKind::TokenNotFound,
             Denial::Expired { .. } | Denial::Invalid(_) => ErrorKind::TokenInvalid,

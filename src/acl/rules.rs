@@ -1,8 +1,8 @@
 //! The rules of a policy, read from HCL 1 or JSON.
 
 use super::permission::{Access, Resource};
-use crate::config::{ConfigTree, nearest, parse_hcl_or_json, place_of_words};
-use crate::model::quote;
+use muster_config::{ConfigTree, nearest, parse_hcl_or_json, place_of_words};
+use muster_model::quote;
 use std::fmt;
 
 /// The effect of a rule. Among rules for the same names the precedence is deny, write, list, read.

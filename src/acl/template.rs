@@ -1,6 +1,6 @@
 //! Templated policies, which tokens and roles link by name. Service and node identities are two of them.
 
-use crate::model::quote;
+use muster_model::quote;
 use serde::{Deserialize, Serialize};
 
 /// The placeholder for the variable in a template's text.

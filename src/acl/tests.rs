@@ -2,8 +2,8 @@ use super::{
     Access, Authorizer, Disposition, Grant, GrantedPolicy, Permission, PolicyTemplate, Resource,
     Rights, Rule, RuleScope, UnknownWords, parse_rules,
 };
-use crate::config::DefaultPolicy;
-use crate::model::{AclId, Timestamp};
+use muster_config::DefaultPolicy;
+use muster_model::{AclId, Timestamp};
 use proptest::prelude::{Strategy, proptest};
 use proptest::{collection::vec, sample::select};
 use std::sync::Arc;
@@ -274,7 +274,7 @@ fn letter_case_gets_past_no_rule_where_lookups_ignore_it() {
     }];
     let grant = super::Grant {
         policies,
-        ..super::Grant::empty(crate::model::AclId::from_u128(9))
+        ..super::Grant::empty(muster_model::AclId::from_u128(9))
     };
     let rights = super::Rights::of(grant.clone().into(), DefaultPolicy::Deny);
     let writes = |resource: Resource, name| rights.allows(resource.write(), name);

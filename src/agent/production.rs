@@ -12,21 +12,21 @@ mod syslog;
 mod systemd;
 
 pub use light_agent::LightAgent;
-pub(crate) use log_outputs::LogOutputs;
+pub use log_outputs::LogOutputs;
 
-use crate::agent::assembly::certificates::read_certificates;
-use crate::agent::assembly::handle::{Agent, ShutdownMode};
-use crate::agent::assembly::start::start_supervised;
-use crate::agent::support::hooks::{AgentHooks, AgentNotice};
-use crate::agent::support::host_stats::{host_stats, resource_usage};
-use crate::agent::support::logging;
-use crate::agent::support::start_error::StartError;
-use crate::config::Config;
-use crate::runtime::panics::Supervisor;
-use crate::runtime::tokio::Tokio;
-use crate::runtime::{Runtime, shell};
+use crate::assembly::certificates::read_certificates;
+use crate::assembly::handle::{Agent, ShutdownMode};
+use crate::assembly::start::start_supervised;
+use crate::support::hooks::{AgentHooks, AgentNotice};
+use crate::support::host_stats::{host_stats, resource_usage};
+use crate::support::logging;
+use crate::support::start_error::StartError;
 use auto_reload::{FileStamps, reload_on_change};
 use exit::AgentExit;
+use muster_config::Config;
+use muster_runtime::panics::Supervisor;
+use muster_runtime::tokio::Tokio;
+use muster_runtime::{Runtime, shell};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -49,7 +49,7 @@ pub fn run_production(
 }
 
 /// [`run_production`], for a caller that prints to `outputs` too.
-pub(crate) fn run_with_outputs(
+pub fn run_with_outputs(
     config: Config,
     outputs: &LogOutputs,
     reread: impl Fn() -> Result<Config, String> + Send + Sync + 'static,

@@ -1,7 +1,7 @@
 //! Responses of `/v1/agent/`: the agent itself, its host and the members it knows.
 
 use super::coordinate::CoordinateShape;
-use crate::filter::{Field, FieldType, FieldValue, Filterable};
+use muster_filter::{Field, FieldType, FieldValue, Filterable};
 use serde::Serialize;
 use std::collections::BTreeMap;
 
@@ -249,7 +249,7 @@ pub struct DiskUsage {
 #[cfg(test)]
 mod tests {
     use super::{MemberShape, MemberStatusCode, Version};
-    use crate::api::json::{Layout, to_vec};
+    use crate::json::{Layout, to_vec};
     use std::collections::BTreeMap;
 
     #[test]

@@ -2,9 +2,9 @@
 
 use super::document::Document;
 use super::json::{Layout, to_vec};
-use crate::model::{CatalogFields, Datacenter, Mesh, TagAuthority};
-use crate::state::nodes::Node;
-use crate::state::services::{Service, TaggedAddress};
+use muster_model::{CatalogFields, Datacenter, Mesh, TagAuthority};
+use muster_state::nodes::Node;
+use muster_state::services::{Service, TaggedAddress};
 use serde::Serialize;
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
 //! `/v1/health/history/`, a Muster extension.
 
 use super::date::rfc3339;
-use crate::state::checks::{Check, StatusChange};
+use muster_state::checks::{Check, StatusChange};
 use serde::{Deserialize, Serialize};
 
 /// A check with its last changes.

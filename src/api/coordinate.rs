@@ -2,8 +2,8 @@
 
 use super::ApiError;
 use super::limit::BodyLimit;
-use crate::model::{Coordinate, NodeName};
-use crate::state::coordinates::Located;
+use muster_model::{Coordinate, NodeName};
+use muster_state::coordinates::Located;
 use serde::{Deserialize, Serialize};
 
 /// Maximum size of an update's body.
@@ -115,12 +115,12 @@ pub fn parse_update(body: &[u8]) -> Result<Located, ApiError> {
     Ok(Located { node, coordinate })
 }
 
-crate::renamed_constant!(LONGEST: BodyLimit = MAX_BODY);
+muster_model::renamed_constant!(LONGEST: BodyLimit = MAX_BODY);
 
 #[cfg(test)]
 mod tests {
     use super::{LocatedShape, datacenter_maps, parse_update};
-    use crate::api::json::{Layout, to_vec};
+    use crate::json::{Layout, to_vec};
 
     const BODY: &str = r#"{"Node":"n1","Segment":"","Coord":{"Vec":[0.1,0.2,0.3,0,0,0,0,0],"Error":1.5,"Adjustment":0,"Height":0.00001}}"#;
 
@@ -170,8 +170,8 @@ mod tests {
 
     #[test]
     fn servers_are_grouped_by_datacenter() {
-        let one = |node: &str| crate::state::coordinates::Located {
-            node: crate::model::NodeName::parse(node).unwrap(),
+        let one = |node: &str| muster_state::coordinates::Located {
+            node: muster_model::NodeName::parse(node).unwrap(),
             ..parse_update(BODY.as_bytes()).unwrap()
         };
         let servers = [

@@ -2,7 +2,7 @@
 //! would dominate the cost.
 
 use super::json::Layout;
-use crate::model::{NodeId, Pairs};
+use muster_model::{NodeId, Pairs};
 use std::collections::BTreeMap;
 
 /// A document under construction. What is written is compact; [`Document::finish`] lays it out.
@@ -251,7 +251,7 @@ fn copy_text(bytes: &mut impl Iterator<Item = u8>, out: &mut Vec<u8>) {
 #[cfg(test)]
 mod tests {
     use super::Document;
-    use crate::api::json::{Layout, to_vec};
+    use crate::json::{Layout, to_vec};
     use proptest::prelude::{any, proptest};
     use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
 //! HTTP API errors.
 
-use crate::acl::Denial;
-use crate::model::ErrorKind;
+use muster_acl::Denial;
+use muster_model::ErrorKind;
 use std::borrow::Cow;
 
 /// A client agent's RPC rate limit was hit. Consul responds with 429 and no body.
@@ -28,7 +28,8 @@ impl From<Denial> for ApiError {
 
 impl ApiError {
     /// The error with Consul's status for `kind`: 500, except for ACLs and rate limiting.
-    pub(crate) fn of_kind(kind: ErrorKind, text: impl Into<Cow<'static, str>>) -> ApiError {
+    #[doc(hidden)]
+    pub fn of_kind(kind: ErrorKind, text: impl Into<Cow<'static, str>>) -> ApiError {
         let (status, text) = match kind {
             ErrorKind::RateLimited => (429, Cow::Borrowed("")),
             ErrorKind::Overloaded => (503, text.into()),
@@ -52,7 +53,8 @@ impl ApiError {
     }
 
     /// A server's request limit was reached.
-    pub(crate) fn over_limit(status: u16, text: String) -> ApiError {
+    #[doc(hidden)]
+    pub fn over_limit(status: u16, text: String) -> ApiError {
         ApiError {
             status,
             text: text.into(),
@@ -61,7 +63,8 @@ impl ApiError {
     }
 
     /// 500: the state machine rejected a command.
-    pub(crate) fn rejected(text: String) -> ApiError {
+    #[doc(hidden)]
+    pub fn rejected(text: String) -> ApiError {
         ApiError::of_kind(ErrorKind::Rejected, text)
     }
 

@@ -4,9 +4,9 @@ use super::ApiError;
 use super::json::base64;
 use super::limit::BodyLimit;
 use super::params::Params;
-use crate::gossip::{MAX_SAID, QuestionReply, QuestionSpec, Scope, UserEvent};
-use crate::model::{MemberTags, NodeId, NodeName, TagSelector, duration};
 use bytes::Bytes;
+use muster_gossip::{MAX_SAID, QuestionReply, QuestionSpec, Scope, UserEvent};
+use muster_model::{MemberTags, NodeId, NodeName, TagSelector, duration};
 use serde::ser::Serializer;
 use serde::{Deserialize, Deserializer, Serialize};
 use std::collections::BTreeMap;
@@ -269,15 +269,15 @@ impl<'a> From<&'a GossipAnswers> for AnswersShape<'a> {
     }
 }
 
-crate::renamed_constant!(LONGEST: BodyLimit = MAX_BODY);
+muster_model::renamed_constant!(LONGEST: BodyLimit = MAX_BODY);
 
 #[cfg(test)]
 mod tests {
     use super::{AnswersShape, EventShape, GossipAnswers, event, question};
-    use crate::api::json::{Layout, to_vec};
-    use crate::api::params::Params;
-    use crate::gossip::QuestionReply;
-    use crate::model::{NodeId, NodeName};
+    use crate::json::{Layout, to_vec};
+    use crate::params::Params;
+    use muster_gossip::QuestionReply;
+    use muster_model::{NodeId, NodeName};
     use std::time::Duration;
 
     const ID: &str = "b5fa5ba0-94bb-4ee8-b3d3-7e4a4ab2c411";
@@ -286,7 +286,7 @@ mod tests {
         name: &str,
         query: &str,
         body: &[u8],
-    ) -> Result<crate::gossip::UserEvent, crate::api::ApiError> {
+    ) -> Result<muster_gossip::UserEvent, crate::ApiError> {
         event(
             name,
             &Params::parse(query),

@@ -1,5 +1,7 @@
 //! `/v1/explain/`: a verdict, its evidence, and what to do next.
 
+use super::date;
+use muster_model::Timestamp;
 use serde::{Deserialize, Serialize};
 
 /// What to explain.
@@ -168,4 +170,30 @@ pub struct LoadCounters {
     pub dns_queries: u64,
     /// Blocking queries that are waiting now.
     pub blocking_queries: u64,
+}
+
+impl Finding {
+    /// Sets what to do next.
+    #[doc(hidden)]
+    pub fn advise(&mut self, next_step: impl Into<String>) -> &mut Finding {
+        self.next_step = next_step.into();
+        self
+    }
+
+    /// `service_id` is empty for the node itself.
+    #[doc(hidden)]
+    pub fn about(&mut self, node: &str, service_id: &str) -> &mut Finding {
+        (self.node, self.service_id) = (
+            Some(node.to_owned()),
+            Some(service_id.to_owned()).filter(|id| !id.is_empty()),
+        );
+        self
+    }
+
+    /// Sets since when it holds.
+    #[doc(hidden)]
+    pub fn began(&mut self, at: Option<Timestamp>) -> &mut Finding {
+        self.since = at.map(|at| date::rfc3339(at.as_unix_nanos() / 1_000_000_000));
+        self
+    }
 }

@@ -4,10 +4,10 @@ use super::ApiError;
 use super::catalog::{EmptyList, write_indexes, write_node, write_service, write_tags};
 use super::document::Document;
 use super::params::Params;
-use crate::model::Datacenter;
-use crate::state::checks::Check;
-use crate::state::nodes::Node;
-use crate::state::services::Service;
+use muster_model::Datacenter;
+use muster_state::checks::Check;
+use muster_state::nodes::Node;
+use muster_state::services::Service;
 use std::sync::Arc;
 
 /// Writes a check, as every endpoint under `/v1/health/` shows it.

@@ -4,8 +4,8 @@ use super::json::{Layout, to_vec};
 use super::kv::EntryShape;
 use super::params::Params;
 use super::{ApiError, number};
-use crate::model::{Index, Timestamp};
-use crate::state::kv::{Change, HistoryWindow};
+use muster_model::{Index, Timestamp};
+use muster_state::kv::{Change, HistoryWindow};
 use serde::{Serialize, Serializer};
 use std::sync::Arc;
 
@@ -212,10 +212,10 @@ pub fn event(out: &mut Vec<u8>, kind: &str, id: Index, document: &[u8]) {
 #[cfg(test)]
 mod tests {
     use super::{HistoryRequest, alive, document, events, gap, outside, waiting};
-    use crate::api::json::Layout;
-    use crate::api::params::Params;
-    use crate::model::{Key, Timestamp};
-    use crate::state::kv::{Change, Entry, HistoryWindow};
+    use crate::json::Layout;
+    use crate::params::Params;
+    use muster_model::{Key, Timestamp};
+    use muster_state::kv::{Change, Entry, HistoryWindow};
     use std::sync::Arc;
 
     fn change(index: u64, key: &str, value: Option<&[u8]>) -> Arc<Change> {

@@ -1,12 +1,12 @@
 //! Requests and JSON of the built-in CA: its roots, join tokens, rotation and revocation.
 
 use super::ApiError;
-use crate::config::{Config, IdentityMode};
-use crate::model::{
+use muster_config::{Config, IdentityMode};
+use muster_model::{
     CaRoot, FormatLevel, Index, JoinToken, NodeName, NodeRole, Secret, Timestamp, TrustBundle,
     duration, short_id,
 };
-use crate::state::identity::{EnrolledNode, JoinTokenFields, StoredJoinToken};
+use muster_state::identity::{EnrolledNode, JoinTokenFields, StoredJoinToken};
 use sec1::der::pem::{LineEnding, encode_string};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -14,7 +14,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 /// Marks the one task after a compromise that only the first revocation reports.
-pub(crate) const LAUNCH_TEMPLATE: &str = "launch template";
+#[doc(hidden)]
+pub const LAUNCH_TEMPLATE: &str = "launch template";
 
 /// How long a join token lasts by default.
 pub const JOIN_TOKEN_TTL: Duration = Duration::from_secs(3600);
@@ -120,7 +121,7 @@ impl JoinTokenBody {
             if !(1..=MAX_PATTERN_BYTES).contains(&pattern.len()) || !pattern.chars().all(is_plain) {
                 return Err(format!(
                     "NamePattern {} must have 1 to {MAX_PATTERN_BYTES} letters, digits, '-', '_', '.' or '*', such as web-*",
-                    crate::model::quote(pattern)
+                    muster_model::quote(pattern)
                 ));
             }
         }
@@ -147,7 +148,8 @@ impl IdentityOperation {
     }
 
     /// The format level required to decode it.
-    pub(crate) const fn needs(&self) -> FormatLevel {
+    #[doc(hidden)]
+    pub const fn needs(&self) -> FormatLevel {
         match self {
             IdentityOperation::CreateJoinToken(..)
             | IdentityOperation::ListJoinTokens
@@ -239,7 +241,8 @@ impl NewJoinToken {
     }
 
     /// Adds the gossip addresses of further servers, so that the command depends on none.
-    pub(crate) fn add_servers(&mut self, servers: &[SocketAddr]) {
+    #[doc(hidden)]
+    pub fn add_servers(&mut self, servers: &[SocketAddr]) {
         let first = self
             .flags
             .iter()
@@ -297,7 +300,8 @@ impl ListedJoinToken {
         }
     }
 
-    pub(crate) fn to_json(&self) -> Value {
+    #[doc(hidden)]
+    pub fn to_json(&self) -> Value {
         let used = self.fields.used.max(u32::from(self.node.is_some()));
         json!({
             "ID": self.id, "Role": self.role, "ExpirationTime": self.expiration_time, "Status": self.status,
@@ -310,19 +314,25 @@ impl ListedJoinToken {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct ListedIdentity {
-    pub(crate) node: NodeName,
-    pub(crate) role: NodeRole,
+    #[doc(hidden)]
+    pub node: NodeName,
+    #[doc(hidden)]
+    pub role: NodeRole,
     /// In gossip: `alive`, `failed` or `left`; `absent` if it is no member.
-    pub(crate) status: String,
+    #[doc(hidden)]
+    pub status: String,
     /// RFC 3339. `None` before its first renewal at format level 5.
-    pub(crate) last_renewal: Option<String>,
+    #[doc(hidden)]
+    pub last_renewal: Option<String>,
     /// The reusable join token that admitted it.
     #[serde(rename = "JoinTokenID")]
-    pub(crate) join_token: Option<String>,
+    #[doc(hidden)]
+    pub join_token: Option<String>,
 }
 
 impl ListedIdentity {
-    pub(crate) fn of(node: &EnrolledNode, status: &str) -> ListedIdentity {
+    #[doc(hidden)]
+    pub fn of(node: &EnrolledNode, status: &str) -> ListedIdentity {
         ListedIdentity {
             node: node.name.clone(),
             role: node.role,

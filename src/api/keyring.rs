@@ -2,8 +2,8 @@
 
 use super::error::ApiError;
 use super::params::Params;
-use crate::gossip::KeyringChange;
-use crate::model::{ErrorKind, GossipKey, GossipKeyError, NodeName};
+use muster_gossip::KeyringChange;
+use muster_model::{ErrorKind, GossipKey, GossipKeyError, NodeName};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -55,7 +55,8 @@ pub struct RingReport {
 
 impl RingReport {
     /// Decodes the report of another datacenter.
-    pub(crate) fn decode(json: &[u8]) -> Option<RingReport> {
+    #[doc(hidden)]
+    pub fn decode(json: &[u8]) -> Option<RingReport> {
         let mut report: RingReport = serde_json::from_slice(json).ok()?;
 
         if report.unreached.is_none() {
@@ -112,7 +113,8 @@ pub fn complaint(rings: &[RingReport]) -> Option<String> {
 }
 
 /// The response to a request that failed on any member.
-pub(crate) fn failure(rings: &[RingReport]) -> Option<ApiError> {
+#[doc(hidden)]
+pub fn failure(rings: &[RingReport]) -> Option<ApiError> {
     let text = complaint(rings)?;
     let has_unreached = |ring: &RingReport| !ring.silent.is_empty() || ring.unreached > Some(0);
 
@@ -242,9 +244,9 @@ impl<'a> From<&'a RingReport> for RingShape<'a> {
 #[cfg(test)]
 mod tests {
     use super::{KeyringRequest, RingReport, complaint, parse};
-    use crate::api::params::Params;
-    use crate::gossip::KeyringChange;
-    use crate::model::{GossipKey, NodeName};
+    use crate::params::Params;
+    use muster_gossip::KeyringChange;
+    use muster_model::{GossipKey, NodeName};
 
     const KEY: &str = "pUqJrVyVRj5jsiYEkM/tFQYfWyJIv4s3XkvDwy7Cu5s=";
 

@@ -3,9 +3,9 @@
 use super::params::Params;
 use super::session::parse_holder;
 use super::{ApiError, json, number};
-use crate::model::{Key, LockToken, SessionId, duration};
-use crate::state::Condition;
-use crate::state::kv::Entry;
+use muster_model::{Key, LockToken, SessionId, duration};
+use muster_state::Condition;
+use muster_state::kv::Entry;
 use serde::{Serialize, Serializer};
 use std::time::Duration;
 
@@ -36,7 +36,8 @@ pub enum EntryForm {
 }
 
 /// The key to which Consul redirects a request for `key`, if that is another: without empty, `.` and `..` segments.
-pub(crate) fn cleaned_key(key: &[u8]) -> Option<Vec<u8>> {
+#[doc(hidden)]
+pub fn cleaned_key(key: &[u8]) -> Option<Vec<u8>> {
     let mut segments = Vec::new();
     for segment in key.split(|byte| *byte == b'/') {
         match segment {
@@ -155,7 +156,7 @@ fn ttl(text: &str) -> Result<Duration, ApiError> {
         );
         ApiError::bad_request(format!(
             "Invalid ttl {}: {why}must be between {least} and {max}",
-            crate::model::quote(text)
+            muster_model::quote(text)
         ))
     };
     let length = duration::parse(text).map_err(|error| broken(&format!("{error}; ")))?;
@@ -249,9 +250,10 @@ pub struct EntryShape<'a> {
 
 impl<'a> EntryShape<'a> {
     /// With its TTL, which a client needs to write it again.
-    pub(crate) fn with_ttl(entry: &'a Entry) -> EntryShape<'a> {
+    #[doc(hidden)]
+    pub fn with_ttl(entry: &'a Entry) -> EntryShape<'a> {
         EntryShape {
-            ttl: entry.ttl().map(crate::model::duration::format),
+            ttl: entry.ttl().map(muster_model::duration::format),
             ..EntryShape::from(entry)
         }
     }
@@ -304,16 +306,16 @@ fn display<S: Serializer>(session: &Option<SessionId>, to: S) -> Result<S::Ok, S
     }
 }
 
-crate::renamed_constant!(SHORTEST_TTL: Duration = MIN_TTL);
+muster_model::renamed_constant!(SHORTEST_TTL: Duration = MIN_TTL);
 
 #[cfg(test)]
 mod tests {
     use super::{Delete, EntryForm, EntryShape, KvRead, Put, delete, fence, lookup, put};
-    use crate::api::json::{Layout, to_vec};
-    use crate::api::params::Params;
-    use crate::model::{Key, SessionId};
-    use crate::state::Condition;
-    use crate::state::kv::{Entry, LockAndTtl};
+    use crate::json::{Layout, to_vec};
+    use crate::params::Params;
+    use muster_model::{Key, SessionId};
+    use muster_state::Condition;
+    use muster_state::kv::{Entry, LockAndTtl};
     use std::time::Duration;
 
     #[test]

@@ -1,8 +1,8 @@
 //! JSON encoding of the agent's local services and their health.
 
 use super::ApiError;
-use crate::model::{CheckStatus, Datacenter, NamedPort, RegionAndZone, ServiceSpec, quote};
-use crate::state::checks::Check;
+use muster_model::{CheckStatus, Datacenter, NamedPort, RegionAndZone, ServiceSpec, quote};
+use muster_state::checks::Check;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -63,7 +63,7 @@ impl<'a> ServiceShape<'a> {
     /// The shape of a service of an agent in `datacenter`.
     pub fn new(spec: &'a ServiceSpec, datacenter: &'a Datacenter) -> ServiceShape<'a> {
         let mesh = spec.mesh.as_deref();
-        let address = |(name, at): (&'a String, &'a crate::model::ServiceAddress)| {
+        let address = |(name, at): (&'a String, &'a muster_model::ServiceAddress)| {
             (
                 name.as_str(),
                 AddressShape {
@@ -89,8 +89,8 @@ impl<'a> ServiceShape<'a> {
                 warning: spec.weights.warning,
             },
             enable_tag_override: match spec.tag_authority {
-                crate::model::TagAuthority::Agent => false,
-                crate::model::TagAuthority::Catalog => true,
+                muster_model::TagAuthority::Agent => false,
+                muster_model::TagAuthority::Catalog => true,
             },
             content_hash: None,
             proxy: mesh
@@ -244,12 +244,12 @@ pub fn parse_heartbeat(body: &[u8]) -> Result<HeartbeatBody, ApiError> {
 #[cfg(test)]
 mod tests {
     use super::{HealthCheckShape, HeartbeatBody, ServiceShape, parse_heartbeat};
-    use crate::api::json::{Layout, to_vec};
-    use crate::model::{
+    use crate::json::{Layout, to_vec};
+    use muster_model::{
         CheckStatus, Datacenter, Mesh, NodeName, ServiceAddress, ServiceSpec, TagAuthority,
     };
-    use crate::state::checks::{Check, CheckSpec};
-    use crate::state::services::Service;
+    use muster_state::checks::{Check, CheckSpec};
+    use muster_state::services::Service;
 
     fn json(spec: &ServiceSpec, hash: Option<&str>) -> String {
         let datacenter = Datacenter::parse("dc1").unwrap();

@@ -1,7 +1,7 @@
 //! `/v1/lock/verify`, a Muster extension: checks that the lock behind a fencing token is still held.
 
 use super::ApiError;
-use crate::model::LockToken;
+use muster_model::LockToken;
 use serde::Serialize;
 
 /// The response header that carries the fencing token of a newly acquired lock.

@@ -1,7 +1,7 @@
 //! `/v1/operator/migration`: a live migration from Consul.
 
-use crate::model::{FormatLevel, NodeName};
-use crate::state::migration::{MigrationPhase, MigrationSource};
+use muster_model::{FormatLevel, NodeName};
+use muster_state::migration::{MigrationPhase, MigrationSource};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -48,7 +48,8 @@ pub struct SwitchOptions {
 }
 
 impl MigrationOperation {
-    pub(crate) fn needs(&self) -> FormatLevel {
+    #[doc(hidden)]
+    pub fn needs(&self) -> FormatLevel {
         match self {
             MigrationOperation::Status
             | MigrationOperation::Start(_)
@@ -63,7 +64,8 @@ impl MigrationOperation {
     }
 
     /// A switch, in the form that older servers read if that can express it.
-    pub(crate) fn switch(options: SwitchOptions) -> MigrationOperation {
+    #[doc(hidden)]
+    pub fn switch(options: SwitchOptions) -> MigrationOperation {
         if options.drop_set_aside || options.max_pause.is_some() {
             MigrationOperation::SwitchWith(options)
         } else {
@@ -132,9 +134,10 @@ pub struct MigrationStatus {
 }
 
 /// The layout of a [`MigrationStatus`] between agents, where its newer fields are optional.
-pub(crate) mod status_layout {
+#[doc(hidden)]
+pub mod status_layout {
     use super::{MigrationHost, MigrationPhase, MigrationStatus};
-    use crate::model::codec::optional_fields;
+    use muster_model::codec::optional_fields;
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
     optional_fields! {
@@ -158,7 +161,7 @@ pub(crate) mod status_layout {
         optional: StatusFields,
     }
 
-    pub(crate) fn serialize<S: Serializer>(
+    pub fn serialize<S: Serializer>(
         status: &MigrationStatus,
         serializer: S,
     ) -> Result<S::Ok, S::Error> {
@@ -181,7 +184,7 @@ pub(crate) mod status_layout {
         layout.serialize(serializer)
     }
 
-    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(
+    pub fn deserialize<'de, D: Deserializer<'de>>(
         deserializer: D,
     ) -> Result<Box<MigrationStatus>, D::Error> {
         let layout = StatusLayout::deserialize(deserializer)?;

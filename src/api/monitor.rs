@@ -2,7 +2,7 @@
 
 use super::params::Params;
 use super::{ApiError, date};
-use crate::model::{Timestamp, quote};
+use muster_model::{Timestamp, quote};
 use serde::{Deserialize, Serialize, Serializer};
 use std::collections::BTreeMap;
 
@@ -218,8 +218,8 @@ fn cut(text: &str) -> &str {
 #[cfg(test)]
 mod tests {
     use super::{Level, LineFormat, LogLine, Monitor, monitor};
-    use crate::api::params::Params;
-    use crate::model::Timestamp;
+    use crate::params::Params;
+    use muster_model::Timestamp;
 
     fn line(level: Level, message: &str, fields: &[(&str, &str)]) -> LogLine {
         LogLine {

@@ -5,7 +5,7 @@ pub fn parse_u64(text: &str) -> Result<u64, String> {
     let refused = |why: &str| {
         Err(format!(
             "strconv.ParseUint: parsing {}: {why}",
-            crate::model::quote(text)
+            muster_model::quote(text)
         ))
     };
     if text.is_empty() || !text.bytes().all(|b| b.is_ascii_digit()) {

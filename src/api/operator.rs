@@ -1,8 +1,8 @@
 //! `/v1/operator/`: the Raft configuration and autopilot.
 
 use super::{ApiError, params::Params};
-use crate::model::duration;
-use crate::state::autopilot::{AutopilotRow, AutopilotSettings};
+use muster_model::duration;
+use muster_state::autopilot::{AutopilotRow, AutopilotSettings};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -200,7 +200,7 @@ fn set(
         "upgradeversiontag" => settings.upgrade_version_tag = typed(name, value)?,
         // Clients send back what they read.
         "createindex" | "modifyindex" => {}
-        _ => return Err(format!("json: unknown field {}", crate::model::quote(name))),
+        _ => return Err(format!("json: unknown field {}", muster_model::quote(name))),
     }
     Ok(())
 }

@@ -2,7 +2,7 @@
 
 use super::ApiError;
 use super::params::Params;
-use crate::model::{Timestamp, quote};
+use muster_model::{Timestamp, quote};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -219,8 +219,8 @@ pub fn empty_trace(why: &str) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use super::{cpu_profile, field, profile_length};
-    use crate::api::params::Params;
-    use crate::model::Timestamp;
+    use crate::params::Params;
+    use muster_model::Timestamp;
     use std::time::Duration;
 
     fn number(bytes: &mut &[u8]) -> u64 {

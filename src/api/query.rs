@@ -2,16 +2,16 @@
 
 use super::ApiError;
 use super::document::Document;
-use crate::config::definition::{
+use muster_config::definition::{
     self as bodies, DefinitionError, DefinitionValue, Dialect, FieldSpec, Fields, ObjectShape,
     field,
 };
-use crate::model::{EmptyFields, Index, duration, quote};
-use crate::state::queries::{QuerySpec, ServiceQuery, TemplateSpec};
+use muster_model::{EmptyFields, Index, duration, quote};
+use muster_state::queries::{QuerySpec, ServiceQuery, TemplateSpec};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Placeholder for a redacted token. It is never stored.
-const HIDDEN: &str = crate::model::Secret::HIDDEN;
+const HIDDEN: &str = muster_model::Secret::HIDDEN;
 
 const OTHERS: &[FieldSpec] = &[
     field("CreateIndex", ""),

@@ -2,7 +2,7 @@
 
 use super::params::Params;
 use super::{ApiError, number};
-use crate::model::{Index, Requester, duration};
+use muster_model::{Index, Requester, duration};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -74,7 +74,8 @@ impl CacheControl {
 
 impl ReadOptions {
     /// The shortest blocking timeout. Zero would mean the default.
-    pub(crate) const MIN_WAIT: Duration = Duration::from_millis(1);
+    #[doc(hidden)]
+    pub const MIN_WAIT: Duration = Duration::from_millis(1);
 
     /// Reads `index`, `wait`, `stale`, `consistent`, `leader`, `max_stale`, `cached` and the datacenter. The age limits
     /// for `cached` come from a header ([`CacheControl::parse`]).
@@ -105,7 +106,7 @@ fn mode(params: &Params<'_>) -> Result<ReadMode, ApiError> {
         None | Some(Err(duration::DurationError::Negative(_))) => None,
         Some(Ok(age)) => Some(age).filter(|age| !age.is_zero()),
         Some(Err(_)) => {
-            let value = crate::model::quote(params.value("max_stale").unwrap_or_default());
+            let value = muster_model::quote(params.value("max_stale").unwrap_or_default());
             return Err(ApiError::bad_request(format!(
                 "Invalid max_stale value {value}"
             )));
@@ -137,7 +138,7 @@ pub fn datacenter(params: &Params<'_>) -> Option<String> {
 /// wrongly. `header` is `X-Consul-Partition`.
 pub fn check_partition(params: &Params<'_>, header: Option<&str>) -> Result<(), ApiError> {
     let refused = |place: &str, value: &str, feature: &str| {
-        let value = crate::model::quote(value);
+        let value = muster_model::quote(value);
         Err(ApiError::bad_request(format!(
             "Bad request: Invalid {place} with value {value} - {feature} not supported"
         )))
@@ -189,8 +190,8 @@ pub fn check_namespace(params: &Params<'_>, header: Option<&str>) -> Result<(), 
 #[cfg(test)]
 mod tests {
     use super::{CacheControl, ReadMode, ReadOptions, check_namespace, check_partition};
-    use crate::api::ApiError;
-    use crate::api::params::Params;
+    use crate::ApiError;
+    use crate::params::Params;
     use std::time::Duration;
 
     fn parse(query: &str) -> Result<ReadOptions, ApiError> {

@@ -5,17 +5,17 @@ mod definition;
 
 use super::ApiError;
 use super::limit::BodyLimit;
-use crate::config::definition::{
+use muster_config::definition::{
     self as bodies, DefinitionError, DefinitionValue, Dialect, FieldSpec, Fields, ObjectShape,
     field,
 };
-use crate::model::{
+use muster_model::{
     CatalogStatus, Mesh, NodeId, NodeName, ServiceAddress, ServiceSpec, TagAuthority, Weights,
     quote,
 };
-use crate::state::checks::CheckSpec;
-use crate::state::nodes::NodeSpec;
-use crate::state::{CatalogCommand, NodeUpdate};
+use muster_state::checks::CheckSpec;
+use muster_state::nodes::NodeSpec;
+use muster_state::{CatalogCommand, NodeUpdate};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
@@ -451,7 +451,8 @@ pub(super) fn check(value: &DefinitionValue) -> Result<SentCheck, ApiError> {
 }
 
 /// The stored form of a check's `Definition`.
-pub(crate) fn stored_definition(json: &[u8]) -> Result<String, ApiError> {
+#[doc(hidden)]
+pub fn stored_definition(json: &[u8]) -> Result<String, ApiError> {
     Ok(definition::read(&bodies::parse(json).map_err(unread)?)?.json)
 }
 
@@ -482,4 +483,4 @@ pub fn parse_deregistration(body: &[u8]) -> Result<CatalogWrite, ApiError> {
 #[cfg(test)]
 mod tests;
 
-crate::renamed_constant!(LONGEST: BodyLimit = MAX_BODY);
+muster_model::renamed_constant!(LONGEST: BodyLimit = MAX_BODY);

@@ -1,7 +1,7 @@
 //! The result of `PUT /v1/agent/reload`. Consul's response has no body, so the key lists are sent as headers, and as
 //! JSON only on request.
 
-use crate::config::ChangedKeys;
+use muster_config::ChangedKeys;
 use serde::{Deserialize, Serialize};
 
 /// The body of a request that wants a [`ReloadReport`]. Consul and older releases ignore it.

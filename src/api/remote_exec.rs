@@ -2,7 +2,7 @@
 //! through keys that the session holds.
 
 use super::base64::from_base64;
-use crate::model::{Key, NodeName, SessionId};
+use muster_model::{Key, NodeName, SessionId};
 use serde::Deserialize;
 use std::time::Duration;
 
@@ -136,7 +136,7 @@ pub fn interpreter(script: &[u8]) -> Option<Vec<String>> {
 #[cfg(test)]
 mod tests {
     use super::{JobPlace, JobProgram, RemoteJob, interpreter};
-    use crate::model::{Key, NodeName};
+    use muster_model::{Key, NodeName};
 
     #[test]
     fn keys_lie_below_prefix_and_session() {

@@ -2,13 +2,13 @@
 
 use super::ApiError;
 /// Maximum TTL of a session or key.
-pub use crate::config::MAX_SESSION_TTL as MAX_TTL;
-use crate::config::definition::{
+pub use muster_config::MAX_SESSION_TTL as MAX_TTL;
+use muster_config::definition::{
     self as bodies, DefinitionError, DefinitionValue, Dialect, Fields, ObjectShape, field,
 };
-use crate::model::{NodeName, SessionId, duration};
-use crate::state::checks::SERF_HEALTH;
-use crate::state::sessions::{Behavior, ServiceCheck, Session, SessionSpec, SessionTtl};
+use muster_model::{NodeName, SessionId, duration};
+use muster_state::checks::SERF_HEALTH;
+use muster_state::sessions::{Behavior, ServiceCheck, Session, SessionSpec, SessionTtl};
 use serde::Serialize;
 use std::time::Duration;
 
@@ -175,7 +175,7 @@ pub fn check_ttl(ttl: Option<&SessionTtl>, least: Duration) -> Result<(), String
 pub(super) fn parse_holder(text: &str) -> Result<SessionId, String> {
     let why = match text.len() {
         0 => "missing session".to_owned(),
-        36 => format!("invalid session {}", crate::model::quote(text)),
+        36 => format!("invalid session {}", muster_model::quote(text)),
         _ => "failed session lookup: index error: UUID must be 36 characters".to_owned(),
     };
     SessionId::parse(text).map_err(|_| why)
@@ -283,4 +283,4 @@ impl<'a> From<&'a Session> for SessionShape<'a> {
 #[cfg(test)]
 mod tests;
 
-crate::renamed_constant!(LONGEST_TTL: Duration = MAX_TTL);
+muster_model::renamed_constant!(LONGEST_TTL: Duration = MAX_TTL);

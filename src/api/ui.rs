@@ -3,10 +3,10 @@
 use super::catalog::{EmptyList, write_node_addresses, write_node_meta, write_service};
 use super::document::Document;
 use super::health::write_check;
-use crate::model::{CatalogStatus, CheckStatus, Datacenter};
-use crate::state::checks::Check;
-use crate::state::nodes::Node;
-use crate::state::services::Service;
+use muster_model::{CatalogStatus, CheckStatus, Datacenter};
+use muster_state::checks::Check;
+use muster_state::nodes::Node;
+use muster_state::services::Service;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -18,7 +18,8 @@ const EXTERNAL_SOURCE: &str = "external-source";
 pub struct Overview<'a> {
     services: BTreeMap<&'a str, Summary<'a>>,
     /// Whether it also writes `InstancesPassing`, which Consul lacks.
-    pub(crate) counts_passing: bool,
+    #[doc(hidden)]
+    pub counts_passing: bool,
 }
 
 #[derive(Debug, Default)]

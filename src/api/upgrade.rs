@@ -1,6 +1,6 @@
 //! `/v1/operator/upgrade`: whether an upgrade is finalized, and what it waits for.
 
-use crate::model::FormatLevel;
+use muster_model::FormatLevel;
 use serde::{Deserialize, Serialize};
 
 /// A request to the leader.

@@ -1,6 +1,6 @@
 //! The counts of `/v1/operator/usage`.
 
-use crate::state::State;
+use muster_state::State;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,6 +1,6 @@
 //! `/v1/operator/raft/verify`: whether the servers' files are intact and their states equal.
 
-use crate::model::{Index, StateAgreement, Verification, VerifiedServer};
+use muster_model::{Index, StateAgreement, Verification, VerifiedServer};
 use serde::{Deserialize, Serialize};
 
 /// The result of verifying a datacenter's servers. It serializes as the route's JSON.
@@ -8,14 +8,18 @@ use serde::{Deserialize, Serialize};
 #[serde(rename_all = "PascalCase")]
 pub struct VerificationReport {
     /// Whether every server was checked, and nothing was found.
-    pub(crate) verified: bool,
-    pub(crate) index: Index,
-    pub(crate) servers: Vec<VerifiedServerShape>,
+    #[doc(hidden)]
+    pub verified: bool,
+    #[doc(hidden)]
+    pub index: Index,
+    #[doc(hidden)]
+    pub servers: Vec<VerifiedServerShape>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct VerifiedServerShape {
+#[doc(hidden)]
+pub struct VerifiedServerShape {
     #[serde(rename = "ID")]
     pub id: String,
     pub node: String,
@@ -28,7 +32,8 @@ pub(crate) struct VerifiedServerShape {
 }
 
 impl VerificationReport {
-    pub(crate) fn of(Verification { index, mut servers }: Verification) -> VerificationReport {
+    #[doc(hidden)]
+    pub fn of(Verification { index, mut servers }: Verification) -> VerificationReport {
         let is_sound = |server: &VerifiedServer| {
             server.state == StateAgreement::Agrees
                 && server.damage.is_empty()
@@ -68,7 +73,7 @@ impl VerifiedServerShape {
 #[cfg(test)]
 mod tests {
     use super::{StateAgreement, Verification, VerificationReport, VerifiedServer};
-    use crate::model::NodeId;
+    use muster_model::NodeId;
 
     #[test]
     fn any_doubt_about_one_server_fails_the_verification() {

@@ -2,8 +2,8 @@
 //!
 //! Parsed here because the common argument crates read `-data-dir` as seven one-letter flags.
 
-use crate::config::nearest_by_words;
-use crate::model::duration;
+use muster_config::nearest_by_words;
+use muster_model::duration;
 use std::time::Duration;
 
 /// Whether a flag takes a value.

@@ -5,11 +5,11 @@ use super::call::{Action, CliCommand, Invocation};
 use super::report::{CommandResult, FORMAT, OutputFormat, Report};
 use super::snapshot::save::write_archive;
 use super::table::{header, table};
-use crate::model::{Timestamp, duration};
-use crate::runtime::Runtime;
-use crate::runtime::tokio::Tokio;
-use crate::state::archive::Meta;
-use crate::state::backup::{
+use muster_model::{Timestamp, duration};
+use muster_runtime::Runtime;
+use muster_runtime::tokio::Tokio;
+use muster_state::archive::Meta;
+use muster_state::backup::{
     BackupFile, RecoveredState, RecoveryTarget, RecoveryWindow, recover, recovery_windows,
 };
 use serde_json::json;

@@ -4,7 +4,7 @@ use super::args::{Args, FlagSpec};
 use super::client::{Client, CommandEnvironment};
 use super::program::ProgramName;
 use super::report::CommandResult;
-use crate::runtime::shell;
+use muster_runtime::shell;
 
 pub(super) struct CliCommand {
     /// The full name, such as `kv get`.

@@ -5,7 +5,7 @@ use super::call::Invocation;
 use super::client::{QueryParams, path};
 use super::report::{CommandResult, FORMAT, OutputFormat, Report};
 use super::table::{header, table};
-use crate::model::visible;
+use muster_model::visible;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 

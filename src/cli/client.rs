@@ -7,7 +7,7 @@ use super::https::{self, Https};
 use super::program::ProgramName;
 use super::remote::RemoteAgent;
 use super::upload::FileBody;
-use crate::model::decode_text;
+use muster_model::decode_text;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::DeserializeOwned;
 use std::io;
@@ -425,7 +425,7 @@ fn endpoint(address: &str) -> Result<GivenAddress, String> {
     let refused = |why: &str| {
         format!(
             "-http-addr {:?} {why}",
-            crate::model::without_credentials(address)
+            muster_model::without_credentials(address)
         )
     };
     let (rest, default_port, scheme) = match address.split_once("://") {

@@ -5,8 +5,8 @@ use super::call::{Action, CliCommand, Invocation};
 use super::client::{CLIENT_FLAGS, DATACENTER, QueryParams, decoded, path, unexpected};
 use super::report::{CommandResult, FORMAT, OutputFormat, Report};
 use super::table::{header, table};
-use crate::api::explain::{Diagnosis, ServerSummary, Severity};
-use crate::model::visible;
+use muster_api::explain::{Diagnosis, ServerSummary, Severity};
+use muster_model::visible;
 
 pub(super) const DOCTOR: &str = "doctor";
 pub(super) const NO_ROUTE: &str =

@@ -6,7 +6,7 @@ use super::client::CLIENT_FLAGS;
 use super::command::{GROUPS, children, commands, public_commands, summaries};
 use super::program::ProgramName;
 use super::report::{Report, UNKNOWN_COMMAND};
-use crate::config::nearest;
+use muster_config::nearest;
 
 /// The program's one-line description.
 pub(super) const ABOUT: &str =

@@ -2,16 +2,16 @@
 
 use super::https::Https;
 use super::upload::FileBody;
-use crate::api::lock::TOKEN_HEADER;
-use crate::model::ErrorKind;
-use crate::runtime::tokio::Tokio;
-use crate::runtime::{Runtime, os_text, timeout};
-use crate::tls::{handshake_text, is_of_tls};
 use bytes::Bytes;
 use futures_util::future;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Body;
 use hyper_util::rt::TokioIo;
+use muster_api::lock::TOKEN_HEADER;
+use muster_model::ErrorKind;
+use muster_runtime::tokio::Tokio;
+use muster_runtime::{Runtime, os_text, timeout};
+use muster_tls::{handshake_text, is_of_tls};
 use std::fmt;
 use std::io;
 use std::net::SocketAddr;
@@ -341,9 +341,9 @@ fn cause(ended: hyper::Error) -> io::Error {
 #[cfg(test)]
 mod tests {
     use super::{HttpAddress, HttpRequest, HttpResponse, RESPONSE_TIMEOUT, round_trip};
-    use crate::runtime::tokio::Tokio;
-    use crate::runtime::{Runtime, TcpListener};
     use futures_util::future;
+    use muster_runtime::tokio::Tokio;
+    use muster_runtime::{Runtime, TcpListener};
     use std::io;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 

@@ -2,11 +2,11 @@
 
 use super::args::Args;
 use super::client::CommandEnvironment;
-use crate::agent::read_certificates;
-use crate::config::TlsFiles;
-use crate::runtime::Runtime;
-use crate::runtime::tokio::Tokio;
-use crate::tls::{MaybeTls, ServerTrust, handshake_text, https_client};
+use muster_agent::read_certificates;
+use muster_config::TlsFiles;
+use muster_runtime::Runtime;
+use muster_runtime::tokio::Tokio;
+use muster_tls::{MaybeTls, ServerTrust, handshake_text, https_client};
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use std::fmt;

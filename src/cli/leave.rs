@@ -4,7 +4,7 @@ use super::args::{FlagSpec, switch};
 use super::call::Invocation;
 use super::client::{QueryParams, decoded, path};
 use super::report::{CommandResult, Report};
-use crate::api::identity::NodeRevocation;
+use muster_api::identity::NodeRevocation;
 
 pub(super) const FORCE_FLAGS: &[FlagSpec] = &[
     switch(

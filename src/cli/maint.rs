@@ -4,7 +4,7 @@ use super::args::{FlagSpec, switch, value};
 use super::call::Invocation;
 use super::client::{QueryParams, path};
 use super::report::{CommandResult, FORMAT, OutputFormat, Report};
-use crate::model::visible;
+use muster_model::visible;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

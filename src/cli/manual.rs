@@ -7,7 +7,7 @@ use super::help::{ABOUT, example_of_group};
 use super::program::ProgramName::Muster;
 use super::report::{CommandResult, Report};
 use super::version::VERSION;
-use crate::runtime::os_text;
+use muster_runtime::os_text;
 use std::fs;
 use std::path::Path;
 

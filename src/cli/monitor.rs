@@ -6,8 +6,8 @@ use super::client::{QueryParams, unanswered, unexpected};
 use super::http::SinkError;
 use super::report::{CommandResult, Report};
 use super::supervise::interruption;
-use crate::runtime::Runtime;
-use crate::runtime::tokio::Tokio;
+use muster_runtime::Runtime;
+use muster_runtime::tokio::Tokio;
 use std::io::{self, Write};
 
 pub(super) const FLAGS: &[FlagSpec] = &[

@@ -3,7 +3,7 @@
 use super::call::Invocation;
 use super::client::{QueryParams, unexpected};
 use super::report::{CommandResult, Report};
-use crate::api::reload::{REPORT_REQUEST, ReloadReport};
+use muster_api::reload::{REPORT_REQUEST, ReloadReport};
 
 pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
     call.args.no_words()?;

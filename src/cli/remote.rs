@@ -2,9 +2,9 @@
 
 use super::client::{QueryParams, unanswered, unexpected};
 use super::http::{HttpAddress, HttpRequest, HttpResponse, round_trip, stream};
-use crate::model::ErrorKind;
-use crate::runtime::Runtime;
-use crate::runtime::tokio::Tokio;
+use muster_model::ErrorKind;
+use muster_runtime::Runtime;
+use muster_runtime::tokio::Tokio;
 use std::io;
 use std::time::Duration;
 
@@ -158,7 +158,7 @@ pub(super) fn took_effect(response: &HttpResponse) -> bool {
 #[cfg(test)]
 mod tests {
     use super::{RemoteError, classify};
-    use crate::cli::http::HttpResponse;
+    use crate::http::HttpResponse;
 
     #[test]
     fn a_named_kind_overrules_the_message() {

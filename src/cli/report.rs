@@ -1,7 +1,7 @@
 //! A command's output: standard output, standard error and an exit code.
 
 use super::args::{Args, FlagSpec, value};
-use crate::runtime::os_text;
+use muster_runtime::os_text;
 use serde::Serialize;
 use std::io;
 

@@ -4,7 +4,7 @@ use super::args::{FlagSpec, switch};
 use super::call::Invocation;
 use super::client::{Client, QueryParams};
 use super::report::{CommandResult, Report};
-use crate::model::Coordinate;
+use muster_model::Coordinate;
 use serde::Deserialize;
 
 pub(super) const FLAGS: &[FlagSpec] = &[switch(

@@ -1,6 +1,6 @@
 //! Tables as Consul prints them: columns padded and two spaces apart, no borders, nothing after the last column.
 
-use crate::model::visible;
+use muster_model::visible;
 use std::borrow::Cow;
 
 /// Renders rows, the header first. Control characters are escaped, so each row is one line.

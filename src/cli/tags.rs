@@ -4,7 +4,7 @@ use super::args::{FlagSpec, value};
 use super::call::Invocation;
 use super::client::{QueryParams, decoded};
 use super::report::{CommandResult, FORMAT, OutputFormat, Report};
-use crate::model::TagEdit;
+use muster_model::TagEdit;
 use std::collections::BTreeMap;
 
 pub(super) const FLAGS: &[FlagSpec] = &[

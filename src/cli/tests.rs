@@ -111,9 +111,9 @@ impl CommandEnvironment for Fake {
         request: HttpRequest,
         file: FileBody,
     ) -> io::Result<HttpResponse> {
-        use crate::runtime::Runtime;
         use http_body_util::BodyExt;
-        let body = crate::runtime::tokio::Tokio::block_on(file.collect())?
+        use muster_runtime::Runtime;
+        let body = muster_runtime::tokio::Tokio::block_on(file.collect())?
             .to_bytes()
             .to_vec();
         self.send(to, HttpRequest { body, ..request })
@@ -240,7 +240,7 @@ fn https_is_spoken_if_address_or_environment_ask_for_it() {
     let authority = concat!(
         "-ca-file=",
         env!("CARGO_MANIFEST_DIR"),
-        "/tests/tls/agents/authority.pem"
+        "/../../tests/tls/agents/authority.pem"
     );
     let mut fake = Fake::answering(&[("PUT /v1/agent/leave", 200, "")]);
     for (address, ssl, secured) in [

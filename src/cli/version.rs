@@ -4,7 +4,7 @@ use super::args::FlagSpec;
 use super::call::Invocation;
 use super::program::ProgramName;
 use super::report::{CommandResult, FORMAT, OutputFormat, Report};
-use crate::CONSUL_VERSION;
+use muster_model::CONSUL_VERSION;
 use serde_json::json;
 
 /// The release, as `Cargo.toml` has it.

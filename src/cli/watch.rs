@@ -4,11 +4,11 @@ use super::args::{FlagArity, FlagSpec, switch, value};
 use super::call::Invocation;
 use super::client::{Client, QueryParams, path, unexpected};
 use super::report::{CommandResult, Report};
-use crate::api::watch::{LastEvent, key, keys};
-use crate::config::WatchTarget;
-use crate::model::Backoff;
-use crate::runtime::Runtime;
-use crate::runtime::tokio::Tokio;
+use muster_api::watch::{LastEvent, key, keys};
+use muster_config::WatchTarget;
+use muster_model::Backoff;
+use muster_runtime::Runtime;
+use muster_runtime::tokio::Tokio;
 use std::time::Duration;
 
 pub(super) const FLAGS: &[FlagSpec] = &[

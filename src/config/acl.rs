@@ -3,7 +3,7 @@
 use super::error::Problem;
 use super::identity::{self, IdentityMode};
 use super::reader::SettingsReader;
-use crate::model::Secret;
+use muster_model::Secret;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -15,7 +15,7 @@ use super::{
     Config, DefaultPolicy, Listen, TlsSettings, cluster, dns, docker, gossip, nearest, telemetry,
     tls, tuning,
 };
-use crate::model::{Datacenter, MemberTags, NodeId, NodeName, RegionAndZone};
+use muster_model::{Datacenter, MemberTags, NodeId, NodeName, RegionAndZone};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -364,7 +364,7 @@ fn reconnect_timeout(reader: &mut SettingsReader<'_>) -> Duration {
     let hour = Duration::from_secs(3600);
     let timeout = reader.span("reconnect_timeout", hour * 72, Duration::from_secs(1));
     if timeout < hour * 8 {
-        let given = crate::model::duration::format(timeout);
+        let given = muster_model::duration::format(timeout);
         reader.warnings.push(format!("reconnect_timeout {given} is below 8h0m0s: members that are only cut off for a night are forgotten"));
     }
     timeout

@@ -5,7 +5,7 @@ use super::log::LogFileSettings;
 use super::reader::SettingsReader;
 use super::settings::SettingValue;
 use super::tree::{ConfigTree, Object};
-use crate::model::duration;
+use muster_model::duration;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -158,7 +158,7 @@ fn sink(name: &str, fields: &Object) -> Result<AuditSinkSettings, Problem> {
 
 #[cfg(test)]
 mod tests {
-    use crate::config::tests::parse;
+    use crate::tests::parse;
 
     fn audit(sink: &str) -> String {
         format!(r#"audit {{ enabled = true sink "My sink" {{ {sink} }} }}"#)

@@ -71,7 +71,7 @@ pub(super) fn read(reader: &mut SettingsReader<'_>, is_server: bool) -> Option<B
 
 #[cfg(test)]
 mod tests {
-    use crate::config::tests::parse;
+    use crate::tests::parse;
 
     #[test]
     fn a_directory_is_enough_and_nothing_works_without_one() {

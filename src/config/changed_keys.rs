@@ -51,7 +51,7 @@ impl MergedSettings {
 #[cfg(test)]
 mod tests {
     use super::{ChangedKeys, MergedSettings};
-    use crate::config::{Config, DefaultsProfile, Host, Sources, load};
+    use crate::{Config, DefaultsProfile, Host, Sources, load};
 
     fn of(text: &str) -> Config {
         let sources = Sources {

@@ -385,8 +385,8 @@ fn mesh(settings: &Settings, services: Vec<(String, bool)>, keys: Vec<String>) -
 mod tests {
     use super::DifferenceImpact::{self, Changed, Harmless, Lost, Refused, Unprotected};
     use super::{MESH_KEYS, MISSING, consul_differences};
-    use crate::config::keys::{self, KeyEffect};
-    use crate::config::{ConfigSource, SourceFormat, Sources};
+    use crate::keys::{self, KeyEffect};
+    use crate::{ConfigSource, SourceFormat, Sources};
 
     fn check(text: &str, expected: &[(DifferenceImpact, &str)]) {
         let files = vec![ConfigSource {

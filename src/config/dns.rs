@@ -4,7 +4,7 @@ use super::error::Problem;
 use super::reader::SettingsReader;
 use super::template;
 use super::{DnsTuning, RecursorStrategy, SoaTuning};
-use crate::model::duration;
+use muster_model::duration;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -191,9 +191,7 @@ fn service_ttl(reader: &mut SettingsReader<'_>) -> BTreeMap<String, Duration> {
 #[cfg(test)]
 mod tests {
     use super::{MAX_STALE, address};
-    use crate::config::{
-        Config, DefaultsProfile, Host, HostAddress, RecursorStrategy, Sources, load,
-    };
+    use crate::{Config, DefaultsProfile, Host, HostAddress, RecursorStrategy, Sources, load};
     use std::time::Duration;
 
     fn parse(text: &str) -> Result<Config, String> {

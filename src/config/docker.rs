@@ -130,7 +130,7 @@ fn socket_path(reader: &mut SettingsReader<'_>, text: &str) -> Option<PathBuf> {
 #[cfg(test)]
 mod tests {
     use super::{ContainerRules, DeregisterMode, DockerTuning};
-    use crate::config::{ConfigSource, Host, SourceFormat, Sources, load};
+    use crate::{ConfigSource, Host, SourceFormat, Sources, load};
     use std::time::Duration;
 
     fn docker(block: &str) -> Result<DockerTuning, String> {

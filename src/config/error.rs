@@ -1,6 +1,6 @@
 //! Configuration errors. All problems are reported at once, each with its key, value and rule.
 
-use crate::model::{Secret, without_credentials};
+use muster_model::{Secret, without_credentials};
 use std::fmt;
 
 /// One thing wrong with a configuration.

@@ -3,7 +3,7 @@
 use super::cluster::join_addresses;
 use super::reader::SettingsReader;
 use super::{Config, Problem};
-use crate::model::Datacenter;
+use muster_model::Datacenter;
 use std::time::Duration;
 
 /// How this datacenter joins others, and which is the primary.

@@ -3,7 +3,7 @@
 use super::error::Problem;
 use super::network::Network;
 use super::reader::SettingsReader;
-use crate::model::GossipKey;
+use muster_model::GossipKey;
 use std::time::Duration;
 
 /// How a node's pools are encrypted.

@@ -44,7 +44,7 @@ fn is_json(text: &str) -> bool {
 }
 
 /// Parses HCL, which takes JSON, too.
-pub(crate) fn parse_hcl_or_json(text: &str) -> Result<Object, String> {
+pub fn parse_hcl_or_json(text: &str) -> Result<Object, String> {
     if is_json(text) {
         parse_json(text)
     } else {
@@ -64,7 +64,7 @@ pub(super) fn parse_leniently(text: &str) -> Result<(Object, Vec<String>), Strin
 
 /// Line and column of the last of `words`, for an error about a text that parses. The words are a path in its tree,
 /// such as `key`, `app`, `policy`; each is searched for after the previous one.
-pub(crate) fn place_of_words(text: &str, words: &[&str]) -> String {
+pub fn place_of_words(text: &str, words: &[&str]) -> String {
     // With `=` for `:`, JSON has the tokens of HCL in the same places.
     let text = text.replace(':', "=");
     let mut lexer = Lexer::new(&text);

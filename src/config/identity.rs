@@ -4,7 +4,7 @@ use super::error::Problem;
 use super::reader::SettingsReader;
 use super::settings::SettingValue;
 use super::{AclSettings, Config, ConfigTree, DefaultPolicy, DownPolicy, cluster};
-use crate::model::{BootstrapSecret, JoinToken, Secret, duration};
+use muster_model::{BootstrapSecret, JoinToken, Secret, duration};
 use serde_json::json;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;

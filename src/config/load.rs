@@ -8,7 +8,7 @@ use super::registration::unknown_statuses;
 use super::settings::{Settings, negative_durations};
 use super::tree::{ConfigTree, Object};
 use super::{Config, hcl};
-use crate::model::ServiceDefinition;
+use muster_model::ServiceDefinition;
 use std::path::PathBuf;
 
 /// The format of a source.
@@ -77,7 +77,8 @@ impl ConfigSource {
 
     /// Whether this is another program's file: it has keys, but none of ours. Vault's shares some, such as `ui`, and is
     /// known by its blocks.
-    pub(crate) fn is_foreign(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_foreign(&self) -> bool {
         let Ok((tree, _)) = self.tree() else {
             return false;
         };
@@ -127,7 +128,7 @@ pub enum DefaultsProfile {
 }
 
 /// How a message of [`Sources::skipped`] begins if names or subdirectories are the reason.
-pub(crate) const UNREAD_FILES: &str = "not read in";
+pub const UNREAD_FILES: &str = "not read in";
 
 /// All sources of an agent's configuration.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

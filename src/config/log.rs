@@ -116,7 +116,7 @@ fn facility(name: &str) -> Option<u8> {
 
 #[cfg(test)]
 mod tests {
-    use crate::config::tests::parse;
+    use crate::tests::parse;
 
     #[test]
     fn numbers_of_rotation_mean_what_they_mean_to_consul() {

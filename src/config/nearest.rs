@@ -23,7 +23,7 @@ const DISTINCT: [[&str; 2]; 6] = [
 
 /// Like [`nearest`], for names of several words, such as keys and flags. Each word must be a misspelling of its
 /// counterpart, so that `retry_join_ec2` and `retry_join_lan` do not lead to `retry_join_wan`.
-pub(crate) fn nearest_by_words<'a>(
+pub fn nearest_by_words<'a>(
     given: &str,
     known: impl IntoIterator<Item = &'a str>,
 ) -> Option<&'a str> {

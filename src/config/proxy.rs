@@ -5,7 +5,7 @@ use super::definition::{
 };
 use super::reader::SettingsReader;
 use super::{ConfigTree, Problem};
-use crate::model::{Secret, duration, quote};
+use muster_model::{Secret, duration, quote};
 use std::fmt;
 use std::net::SocketAddr;
 use std::path::PathBuf;

@@ -117,16 +117,16 @@ impl SettingsReader<'_> {
             Some(d) if d >= min => d,
             Some(d) if !has_minimum(path) => {
                 let used = if d.is_zero() { default } else { min };
-                let [given, min, shown] = [d, min, used].map(crate::model::duration::format);
+                let [given, min, shown] = [d, min, used].map(muster_model::duration::format);
                 self.warnings
                     .push(format!("{path} {given} is below {min}: using {shown}"));
                 used
             }
             Some(d) => {
-                let rule = format!("must be at least {}", crate::model::duration::format(min));
+                let rule = format!("must be at least {}", muster_model::duration::format(min));
                 self.problems.push(Problem::value(
                     path,
-                    crate::model::duration::format(d),
+                    muster_model::duration::format(d),
                     rule,
                 ));
                 default
@@ -146,7 +146,7 @@ impl SettingsReader<'_> {
         if given <= max {
             return given;
         }
-        let [shown, min, max] = [given, min, max].map(crate::model::duration::format);
+        let [shown, min, max] = [given, min, max].map(muster_model::duration::format);
         self.problems.push(Problem::value(
             path,
             shown,

@@ -4,8 +4,8 @@ use super::Config;
 use super::reader::SettingsReader;
 use super::source_location::{Placed, SourceLocation, SourceLocations};
 use super::tree::{ConfigTree, Object, children};
-use crate::model::CheckStatus;
-use crate::model::{CheckDefinition, Probe, ProbeTree, ServiceDefinition, VerdictSource};
+use muster_model::CheckStatus;
+use muster_model::{CheckDefinition, Probe, ProbeTree, ServiceDefinition, VerdictSource};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -222,7 +222,7 @@ fn tree_runs_programs(tree: &ProbeTree) -> bool {
 #[cfg(test)]
 mod tests {
     use super::{CheckTuning, ScriptChecks, SourceLocation};
-    use crate::config::{Config, ConfigError, ConfigSource, Host, SourceFormat, Sources, load};
+    use crate::{Config, ConfigError, ConfigSource, Host, SourceFormat, Sources, load};
     use std::time::Duration;
 
     fn of_files(files: &[(&str, &str)]) -> Result<Config, ConfigError> {

@@ -7,7 +7,7 @@ use super::keys::{self, ConfigKey, KeyEffect, KeyLookup, ValueType};
 use super::source_location::{Placed, SourceLocation};
 use super::tree::{ConfigTree, Object};
 use super::watch::{WatchConfig, watch_from_file};
-use crate::model::{CheckDefinition, ServiceDefinition, duration};
+use muster_model::{CheckDefinition, ServiceDefinition, duration};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

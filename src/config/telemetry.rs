@@ -129,7 +129,7 @@ fn filter(reader: &mut SettingsReader<'_>) -> MetricFilter {
 #[cfg(test)]
 mod tests {
     use super::StatsdAddress;
-    use crate::config::tests::parse;
+    use crate::tests::parse;
 
     #[test]
     fn the_longest_rule_decides_and_of_two_equal_ones_the_one_that_blocks() {

@@ -1,6 +1,6 @@
 //! Untyped configuration: JSON and HCL both parse to a [`ConfigTree`].
 
-use crate::model::json_fault;
+use muster_model::json_fault;
 use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use std::collections::BTreeMap;
 use std::fmt;

@@ -114,8 +114,8 @@ fn gossip(reader: &mut SettingsReader<'_>, base: GossipTuning, keys: [&str; 6]) 
     };
     if tuning.probe_timeout > tuning.probe_interval {
         let (timeout, interval) = (
-            crate::model::duration::format(tuning.probe_timeout),
-            crate::model::duration::format(tuning.probe_interval),
+            muster_model::duration::format(tuning.probe_timeout),
+            muster_model::duration::format(tuning.probe_interval),
         );
         reader.warnings.push(format!(
             "{probe_timeout} {timeout} is longer than {probe_interval} {interval} and is cut to it"

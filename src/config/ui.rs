@@ -62,7 +62,7 @@ pub(super) fn ui(reader: &mut SettingsReader<'_>, profile: DefaultsProfile) -> O
 
 #[cfg(test)]
 mod tests {
-    use crate::config::tests::parse;
+    use crate::tests::parse;
 
     #[test]
     fn both_spellings_work_and_unusable_values_are_warnings() {

@@ -4,7 +4,7 @@ use super::definition::{
     DefinitionError, DefinitionValue, Dialect, FieldSpec, Fields, ObjectShape, field,
 };
 use super::tree::ConfigTree;
-use crate::model::{CertificateTrust, Datacenter, HttpProbe, Redirects, Secret, TlsProbe};
+use muster_model::{CertificateTrust, Datacenter, HttpProbe, Redirects, Secret, TlsProbe};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -350,7 +350,7 @@ fn http(fields: &Fields<'_>) -> Result<WatchHandler, DefinitionError> {
             "Path",
             format!(
                 "{:?} must be an address: http://host:port/path",
-                crate::model::without_credentials(&url)
+                muster_model::without_credentials(&url)
             ),
         ));
     }
@@ -388,7 +388,7 @@ fn http(fields: &Fields<'_>) -> Result<WatchHandler, DefinitionError> {
 #[cfg(test)]
 mod tests {
     use super::{HandlerInput, HandlerProgram, WatchConfig, WatchHandler, WatchTarget};
-    use crate::config::{Config, DefaultsProfile, Host, Sources, load};
+    use crate::{Config, DefaultsProfile, Host, Sources, load};
     use std::time::Duration;
 
     fn config(text: &str) -> Result<Config, String> {

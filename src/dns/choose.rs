@@ -4,10 +4,10 @@ use super::context::{InstanceOrder, LookupResult, QuestionContext};
 use super::grammar::NameMeaning;
 use super::plan::QuestionPlan;
 use super::service::{is_called, is_wanted};
-use crate::logic::query::{Instance, InstanceList, RowPosition, Rows};
-use crate::model::CheckStatus;
 use foldhash::fast::FixedState;
 use indexmap::IndexSet;
+use muster_logic::query::{Instance, InstanceList, RowPosition, Rows};
+use muster_model::CheckStatus;
 use rand::{Rng, RngExt};
 use std::hash::Hash;
 use std::net::IpAddr;
@@ -47,7 +47,7 @@ pub(super) fn address_of(instance: &Instance) -> &str {
 
 /// The worst status among an instance's checks. An unknown status is neither passing nor critical, as in Consul.
 pub(super) fn worst(instance: &Instance) -> CheckStatus {
-    crate::logic::proxy::worst_status(instance.checks.iter().map(|check| check.status()))
+    muster_logic::proxy::worst_status(instance.checks.iter().map(|check| check.status()))
 }
 
 impl<'a> QuestionContext<'a> {

@@ -110,7 +110,7 @@ impl CookieSecret {
 #[cfg(test)]
 mod tests {
     use super::{CookieSecret, CookieStatus};
-    use crate::dns::edns::Cookie;
+    use crate::edns::Cookie;
     use std::net::IpAddr;
 
     /// RFC 9018 appendix A.1.

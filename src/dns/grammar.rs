@@ -2,7 +2,7 @@
 
 use super::name::Name;
 use super::plan::NoSuchName;
-use crate::model::Datacenter;
+use muster_model::Datacenter;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 /// What a name means.

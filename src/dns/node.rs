@@ -6,7 +6,7 @@ use super::kind::RecordType;
 use super::service::{is_wanted, takes_alias};
 use super::writer::{MessageSection, NameTarget, RecordContent};
 
-use crate::state::nodes::Node;
+use muster_state::nodes::Node;
 
 /// Answers with a node's address and its meta.
 pub(super) fn answer(response: &mut ResponseBuilder<'_, '_>, node: &Node) {

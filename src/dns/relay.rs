@@ -40,7 +40,7 @@ pub fn cut_short(message: &mut Vec<u8>) {
 }
 
 /// SERVFAIL for `query`, made from nothing but its header and question. `None` if it is not a query.
-pub(crate) fn server_failure(query: &[u8]) -> Option<Vec<u8>> {
+pub fn server_failure(query: &[u8]) -> Option<Vec<u8>> {
     if query.len() < HEADER || query[2] & 0x80 != 0 {
         return None;
     }
@@ -91,7 +91,7 @@ fn count(message: &mut [u8], at: usize, by: i32) {
 #[cfg(test)]
 mod tests {
     use super::{cut_short, relay};
-    use crate::dns::{DnsRequest, Transport};
+    use crate::{DnsRequest, Transport};
 
     const QUERY: &[u8] = b"\xab\xcd\x01\x00\0\x01\0\0\0\0\0\0\x03www\x07example\0\0\x01\0\x01";
     const OPT: &[u8] = b"\0\0\x29\x04\xd0\0\0\x80\0\0\0";

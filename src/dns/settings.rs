@@ -1,7 +1,7 @@
 //! The settings of the DNS interface.
 
 use super::name::{Name, OwnedName};
-use crate::model::Datacenter;
+use muster_model::Datacenter;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -209,7 +209,7 @@ impl DnsSettings {
 #[cfg(test)]
 mod tests {
     use super::{DnsSettings, DnsTtl, Domain, OwnedName, ServiceTtls};
-    use crate::model::Datacenter;
+    use muster_model::Datacenter;
     use std::time::Duration;
 
     #[test]

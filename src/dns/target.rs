@@ -2,12 +2,13 @@
 
 use super::grammar::NameMeaning;
 use super::{DnsSettings, KnownAnswer, Name, NoSuchName, QuestionPlan, RecordType};
-use crate::api::explain::Severity;
-use crate::config::nearest;
-use crate::logic::explain::DnsTarget;
-use crate::logic::query::Instance;
+use muster_api::explain::Severity;
+use muster_config::nearest;
+use muster_logic::explain::DnsTarget;
+use muster_logic::query::Instance;
 
-pub(crate) fn target_of(name: Name<'_>, settings: &DnsSettings) -> DnsTarget {
+#[doc(hidden)]
+pub fn target_of(name: Name<'_>, settings: &DnsSettings) -> DnsTarget {
     let domain = settings
         .domain
         .name()
@@ -77,6 +78,6 @@ pub(crate) fn target_of(name: Name<'_>, settings: &DnsSettings) -> DnsTarget {
 }
 
 /// Whether DNS-SD names `instance` by this lower-case label.
-pub(crate) fn has_label(instance: &Instance, label: &str) -> bool {
+pub fn has_label(instance: &Instance, label: &str) -> bool {
     super::service::is_called(instance, label)
 }

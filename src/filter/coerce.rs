@@ -1,6 +1,6 @@
 //! Parses literals as Go's `strconv` does.
 
-use crate::model::quote;
+use muster_model::quote;
 
 /// Strips a literal's quotes or backticks and resolves its escapes; `None` for an escape that Go does not have. Invalid
 /// UTF-8 becomes U+FFFD.

@@ -1,7 +1,7 @@
 //! Errors in filter expressions.
 
 use super::{MAX_DEPTH, MAX_EXPRESSION_BYTES, MAX_REGEXES};
-use crate::model::quote;
+use muster_model::quote;
 
 /// An invalid expression, with Consul's error messages.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

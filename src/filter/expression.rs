@@ -1,7 +1,7 @@
 //! The syntax tree of filter expressions.
 
 use super::{FilterError, grammar};
-use crate::model::quote;
+use muster_model::quote;
 use std::fmt::{self, Display, Formatter};
 
 /// A parsed expression, not yet bound to a record type.

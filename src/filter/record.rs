@@ -1,6 +1,6 @@
 //! The borrowed view of records that filters evaluate.
 
-use crate::model::Pairs;
+use muster_model::Pairs;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -1,6 +1,6 @@
 //! Lifeguard's local health awareness (section IV-A): a node that seems degraded is slower to suspect others.
 
-use crate::model::simulation::if_planted;
+use muster_model::simulation::if_planted;
 use std::time::Duration;
 
 /// Health score, where 0 is healthy. Local timeouts are multiplied by score + 1.

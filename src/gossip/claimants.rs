@@ -12,7 +12,7 @@ use super::member::Profile;
 use super::packet::{Alive, ClaimKind, Rumor};
 use super::sync::StreamPurpose;
 use super::table::{Liveness, SlotId};
-use crate::model::{Instant, NodeName};
+use muster_model::{Instant, NodeName};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;

@@ -8,7 +8,7 @@ use super::frame::SyncFrame;
 use super::machine::Gossip;
 use super::member::{IdentityConflict, Profile};
 use super::sync::StreamPurpose;
-use crate::model::Instant;
+use muster_model::Instant;
 use std::net::SocketAddr;
 use std::time::Duration;
 

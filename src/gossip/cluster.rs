@@ -15,30 +15,33 @@ use super::packet::{Claim, ClaimKind, Rumor};
 use super::recent::RecentEvents;
 use super::table::{LeaveIntent, Liveness, SlotId};
 use super::wan::CLUSTER_TAG;
-use crate::model::Instant;
-use crate::model::simulation::if_planted;
+use muster_model::Instant;
+use muster_model::simulation::if_planted;
 use std::fmt::Display;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 /// The tag in which a server names its epoch, after a recovery by `peers.json`.
-pub(crate) const EPOCH_TAG: &str = "dc_epoch";
+pub const EPOCH_TAG: &str = "dc_epoch";
 
 /// How many members are told that this agent leaves for another cluster. They spread it.
 const LEAVE_WITNESSES: usize = 5;
 
 impl Profile {
     /// The cluster whose log this server holds.
-    pub(crate) fn cluster(&self) -> Option<u64> {
+    #[doc(hidden)]
+    pub fn cluster(&self) -> Option<u64> {
         u64::from_str_radix(self.tags.get(CLUSTER_TAG)?, 16).ok()
     }
 
-    pub(crate) fn is_server(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_server(&self) -> bool {
         self.tags.get("role") == Some("consul")
     }
 
     /// Whether this is a server that holds a log, or one of an older release, which does not say.
-    pub(crate) fn may_hold_log(&self) -> bool {
+    #[doc(hidden)]
+    pub fn may_hold_log(&self) -> bool {
         self.is_server() && (self.cluster().is_some() || !self.versions.reads_labels())
     }
 }
@@ -56,7 +59,8 @@ impl SyncOpening {
 
 impl Gossip {
     /// The cluster of this LAN pool, once it is known.
-    pub(crate) fn cluster(&self) -> Option<u64> {
+    #[doc(hidden)]
+    pub fn cluster(&self) -> Option<u64> {
         self.cluster
     }
 

@@ -10,13 +10,13 @@ use super::frame::LastingCondition;
 use super::machine::{Gossip, GossipOutput};
 use super::packet::ProbeMessage;
 use super::question::{Question, QuestionSpec};
-use crate::model::{Instant, NodeName};
+use muster_model::{Instant, NodeName};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// So many members are asked at once, every [`BURST_INTERVAL`].
-pub(crate) const DIRECT_BURST: usize = 32;
+pub const DIRECT_BURST: usize = 32;
 const BURST_INTERVAL: Duration = Duration::from_millis(10);
 /// How often the query is sent to a member that says nothing.
 const ROUNDS: u8 = 3;
@@ -24,7 +24,7 @@ const ROUNDS: u8 = 3;
 const MAX_REMEMBERED: usize = 256;
 
 /// How long it takes to send a query to so many members.
-pub(crate) fn time_to_ask(members: usize) -> Duration {
+pub fn time_to_ask(members: usize) -> Duration {
     BURST_INTERVAL * (members / DIRECT_BURST) as u32
 }
 

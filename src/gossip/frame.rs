@@ -6,7 +6,7 @@ use super::member::{Profile, Versions};
 use super::order::EventMark;
 use super::packet::{DecodeError, check_incarnation, read};
 use super::user_event::UserEvent;
-use crate::model::{NodeName, codec};
+use muster_model::{NodeName, codec};
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -208,12 +208,14 @@ pub fn decode(bytes: &[u8]) -> Result<SyncFrame, DecodeError> {
 }
 
 /// Encodes `frame` for a peer that reads labels.
-pub(crate) fn encode_labelled(cluster: Option<u64>, frame: &SyncFrame) -> Vec<u8> {
+#[doc(hidden)]
+pub fn encode_labelled(cluster: Option<u64>, frame: &SyncFrame) -> Vec<u8> {
     envelope::add_label(cluster, &encode(frame))
 }
 
 /// The cluster that an encoded frame's label names.
-pub(crate) fn cluster_of(bytes: &[u8]) -> Option<u64> {
+#[doc(hidden)]
+pub fn cluster_of(bytes: &[u8]) -> Option<u64> {
     let (label, _) = envelope::take_label(bytes).ok()?;
     label?.cluster
 }

@@ -1,6 +1,6 @@
 //! Leave and prune intents for members that are not in the table, kept because messages can be reordered.
 
-use crate::model::{Instant, NodeName};
+use muster_model::{Instant, NodeName};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -76,7 +76,7 @@ impl Intents {
 #[cfg(test)]
 mod tests {
     use super::{Intents, MAX_INTENTS, MEMORY, RecentIntent};
-    use crate::model::{Instant, NodeName};
+    use muster_model::{Instant, NodeName};
     use std::time::Duration;
 
     fn name(n: usize) -> NodeName {

@@ -3,9 +3,9 @@
 use super::member::{IdentityConflict, MemberEvent, Tags};
 use super::question::{Question, QuestionReply, QuestionResult, QuestionSpec};
 use super::user_event::UserEvent;
-use crate::config::GossipTuning;
-use crate::model::{Datacenter, NodeName};
 use bytes::Bytes;
+use muster_config::GossipTuning;
+use muster_model::{Datacenter, NodeName};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;

@@ -12,10 +12,10 @@
 //! remove     [new]        [new, old]   new / new
 //! ```
 
-use crate::model::{GossipKey, GossipKeyError};
 use aes_gcm::aead::consts::U12;
 use aes_gcm::aes::Aes192;
 use aes_gcm::{AeadInOut, Aes128Gcm, Aes256Gcm, AesGcm, KeyInit, Nonce};
+use muster_model::{GossipKey, GossipKeyError};
 use std::fmt;
 use std::sync::Arc;
 
@@ -45,7 +45,8 @@ pub enum KeyringChange {
 
 impl KeyringChange {
     /// Whether applying this change after `other` takes back what `other` did.
-    pub(crate) fn undoes(&self, other: &KeyringChange) -> bool {
+    #[doc(hidden)]
+    pub fn undoes(&self, other: &KeyringChange) -> bool {
         use KeyringChange::{Install, Remove, Use};
 
         match (self, other) {
@@ -259,7 +260,7 @@ pub fn is_sealed(bytes: &[u8]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::{Keyring, KeyringError, MAX_KEYS, UnopenedError, is_sealed};
-    use crate::model::GossipKey;
+    use muster_model::GossipKey;
     use proptest::prelude::{any, prop_assert_eq, proptest};
 
     fn key(n: u8, length: usize) -> GossipKey {

@@ -5,7 +5,7 @@ use super::machine::{Gossip, GossipOutput};
 use super::member::EventKind;
 use super::packet::{Claim, ClaimKind};
 use super::table::{LeaveIntent, Liveness, SlotId};
-use crate::model::Instant;
+use muster_model::Instant;
 use std::time::Duration;
 
 /// Time limit for the retransmissions of each leave message (Serf's broadcast timeout).

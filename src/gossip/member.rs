@@ -1,6 +1,6 @@
 //! Pool members, as exposed to the rest of the agent.
 
-use crate::model::{Datacenter, NodeId, NodeName};
+use muster_model::{Datacenter, NodeId, NodeName};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -86,7 +86,8 @@ impl Versions {
     /// The first version that reads labels: the sender's cluster and a checksum, on datagrams and frames.
     pub(crate) const LABELS: u8 = 5;
 
-    pub(crate) fn reads_labels(self) -> bool {
+    #[doc(hidden)]
+    pub fn reads_labels(self) -> bool {
         self.max >= Versions::LABELS
     }
 
@@ -399,7 +400,7 @@ pub enum JoinRefusal {
 #[cfg(test)]
 mod tests {
     use super::{IdentityConflict, MemberStatus, Versions};
-    use crate::model::{NodeId, NodeName};
+    use muster_model::{NodeId, NodeName};
 
     #[test]
     fn a_name_that_is_taken_is_told_from_other_refusals() {

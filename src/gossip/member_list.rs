@@ -5,14 +5,15 @@
 
 use super::machine::Gossip;
 use super::member::{Member, MemberStatus};
-use crate::model::{NodeId, NodeName};
 use imbl::ordmap::DiffItem;
 use imbl::{OrdMap, OrdSet};
+use muster_model::{NodeId, NodeName};
 use std::sync::{Arc, OnceLock};
 
 /// All members of a pool at one moment, including the local node.
 #[derive(Debug, Default)]
-pub(crate) struct MemberList {
+#[doc(hidden)]
+pub struct MemberList {
     by_name: OrdMap<NodeName, Member>,
     /// A dead member may share its ID with its successor. `None` sorts first, and serves as the start of a range.
     by_id: OrdSet<(NodeId, Option<NodeName>)>,
@@ -22,7 +23,7 @@ pub(crate) struct MemberList {
 }
 
 impl MemberList {
-    pub(crate) fn of(members: impl IntoIterator<Item = Member>) -> MemberList {
+    pub fn of(members: impl IntoIterator<Item = Member>) -> MemberList {
         let mut list = MemberList::default();
         for member in members {
             list.put(member);
@@ -59,11 +60,11 @@ impl MemberList {
         }
     }
 
-    pub(crate) fn get(&self, name: &NodeName) -> Option<&Member> {
+    pub fn get(&self, name: &NodeName) -> Option<&Member> {
         self.by_name.get(name)
     }
 
-    pub(crate) fn with_id(&self, id: NodeId) -> impl Iterator<Item = &Member> {
+    pub fn with_id(&self, id: NodeId) -> impl Iterator<Item = &Member> {
         let from_id = self.by_id.range((id, None)..);
         from_id
             .take_while(move |(found, _)| *found == id)
@@ -71,33 +72,33 @@ impl MemberList {
     }
 
     /// The failed member with this ID.
-    pub(crate) fn failed(&self, id: NodeId) -> Option<&Member> {
+    pub fn failed(&self, id: NodeId) -> Option<&Member> {
         self.with_id(id)
             .find(|member| member.status == MemberStatus::Failed)
     }
 
     /// The servers in any status, sorted by name.
-    pub(crate) fn servers(&self) -> &[Member] {
+    pub fn servers(&self) -> &[Member] {
         &self.servers
     }
 
     /// The number of members in any status.
-    pub(crate) fn count(&self) -> usize {
+    pub fn count(&self) -> usize {
         self.by_name.len()
     }
 
-    pub(crate) fn alive_count(&self) -> usize {
+    pub fn alive_count(&self) -> usize {
         self.alive
     }
 
     /// All members, sorted by name. The first call on each version copies them.
-    pub(crate) fn sorted(&self) -> Arc<Vec<Member>> {
+    pub fn sorted(&self) -> Arc<Vec<Member>> {
         let copy = || Arc::new(self.by_name.values().cloned().collect());
         self.sorted.get_or_init(copy).clone()
     }
 
     /// The members that differ from `earlier`, with `None` for those that are gone. It skips what the two share.
-    pub(crate) fn changes_since<'a>(
+    pub fn changes_since<'a>(
         &'a self,
         earlier: &'a MemberList,
     ) -> impl Iterator<Item = (&'a NodeName, Option<&'a Member>)> {
@@ -114,7 +115,8 @@ impl MemberList {
 
 impl Gossip {
     /// The current members. `previous` must be the result of the last call, and is ignored by the first.
-    pub(crate) fn member_list(&mut self, previous: &MemberList) -> MemberList {
+    #[doc(hidden)]
+    pub fn member_list(&mut self, previous: &MemberList) -> MemberList {
         let Some(changed) = self.table.take_changed() else {
             return MemberList::of(self.members());
         };

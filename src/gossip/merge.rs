@@ -24,8 +24,8 @@ use super::member::{EventKind, IdentityConflict, JoinRefusal, MemberEvent, Profi
 use super::packet::{Alive, Claim, ClaimKind, Rumor};
 use super::suspicion::{Confirmation, Suspicion, shortest};
 use super::table::{AdmissionError, LeaveIntent, Liveness, SlotId};
-use crate::model::simulation::{if_planted, is_planted};
-use crate::model::{Instant, NodeName};
+use muster_model::simulation::{if_planted, is_planted};
+use muster_model::{Instant, NodeName};
 use rand::RngExt;
 use std::net::SocketAddr;
 use std::sync::Arc;

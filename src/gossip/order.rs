@@ -9,7 +9,7 @@ use super::recent::EventTime;
 use super::sync::StreamPurpose;
 use super::table::SlotId;
 use super::user_event::UserEvent;
-use crate::model::Instant;
+use muster_model::Instant;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::ops::Bound;

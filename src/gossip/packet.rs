@@ -5,7 +5,7 @@ use super::member::{Profile, Versions};
 use super::position::CompactCoordinate;
 use super::question::{Question, RelayedReply};
 use super::user_event::UserEvent;
-use crate::model::{NodeName, codec};
+use muster_model::{NodeName, codec};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;

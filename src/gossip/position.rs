@@ -2,7 +2,7 @@
 
 use super::machine::Gossip;
 use super::table::{SlotId, name_hash};
-use crate::model::{Coordinate, DIMENSIONS, NodeName};
+use muster_model::{Coordinate, DIMENSIONS, NodeName};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -103,7 +103,7 @@ impl Gossip {
 #[cfg(test)]
 mod tests {
     use super::CompactCoordinate;
-    use crate::model::Coordinate;
+    use muster_model::Coordinate;
 
     #[test]
     fn a_coordinate_survives_the_wire_to_a_nanosecond() {

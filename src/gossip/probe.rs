@@ -5,7 +5,7 @@ use super::machine::{Gossip, StreamId};
 use super::packet::{ClaimKind, ProbeMessage};
 use super::position::CompactCoordinate;
 use super::table::SlotId;
-use crate::model::Instant;
+use muster_model::Instant;
 use rand::seq::SliceRandom;
 use std::net::SocketAddr;
 

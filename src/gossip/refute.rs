@@ -5,8 +5,8 @@ use super::machine::{Gossip, GossipOutput, Prune};
 use super::member::{EventKind, IdentityConflict, JoinRefusal, Profile, Tags};
 use super::packet::{Alive, Claim, ClaimKind, MAX_INCARNATION};
 use super::table::SlotId;
-use crate::model::simulation::if_planted;
-use crate::model::{Instant, NodeName};
+use muster_model::simulation::if_planted;
+use muster_model::{Instant, NodeName};
 use std::net::SocketAddr;
 use std::sync::Arc;
 

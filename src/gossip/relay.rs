@@ -3,7 +3,7 @@
 
 use super::machine::Gossip;
 use super::packet::ProbeMessage;
-use crate::model::{Instant, NodeName};
+use muster_model::{Instant, NodeName};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 

@@ -1,6 +1,6 @@
 //! The suspicion timeout: long at first, and shorter with each independent confirmation (Lifeguard section IV-B).
 
-use crate::model::{Instant, NodeName};
+use muster_model::{Instant, NodeName};
 use std::time::Duration;
 
 /// A running suspicion.
@@ -104,7 +104,7 @@ pub(super) fn shortest(mult: u32, members: usize, probe_interval: Duration) -> D
 #[cfg(test)]
 mod tests {
     use super::{Confirmation, Suspicion, shortest};
-    use crate::model::{Instant, NodeName};
+    use muster_model::{Instant, NodeName};
     use std::time::Duration;
 
     fn name(n: usize) -> NodeName {

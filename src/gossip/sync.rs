@@ -26,7 +26,7 @@ use super::member::{IdentityConflict, JoinRefusal, MAX_TAG_BYTES, Profile, Versi
 use super::merge::Announcement;
 use super::probe::AckPath;
 use super::table::{BUCKETS, MAX_MEMBERS, SlotId};
-use crate::model::{Instant, NodeName};
+use muster_model::{Instant, NodeName};
 use rand::RngExt;
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;

@@ -7,7 +7,7 @@ use super::member::{EventKind, JoinRefusal};
 use super::merge::Announcement;
 use super::packet::{Alive, Claim, ClaimKind};
 use super::table::{Liveness, SlotId};
-use crate::model::{Instant, NodeName};
+use muster_model::{Instant, NodeName};
 use std::time::Duration;
 
 /// A frame with more rows is a bulk transfer, as to an agent that joins. Broadcasting them would tell a large pool what

@@ -4,7 +4,7 @@ use super::frame::{Digest, LastingCondition, MemberRow};
 use super::hash::{fingerprint, mix};
 use super::member::{Doubt, Member, MemberStatus, Profile, Versions};
 use super::suspicion::Suspicion;
-use crate::model::{Instant, NodeId, NodeName, codec};
+use muster_model::{Instant, NodeId, NodeName, codec};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;

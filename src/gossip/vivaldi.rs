@@ -1,7 +1,7 @@
 //! Vivaldi network coordinates (Dabek et al. 2004), computed from probe round-trip times. Includes height (section
 //! 5.4), an adjustment term and gravity (Ledlie et al. 2007), with Consul's parameters.
 
-use crate::model::{Coordinate, DIMENSIONS};
+use muster_model::{Coordinate, DIMENSIONS};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use std::collections::{BTreeMap, VecDeque};
@@ -168,7 +168,7 @@ fn origin() -> Coordinate {
 #[cfg(test)]
 mod tests {
     use super::{Vivaldi, origin};
-    use crate::model::Coordinate;
+    use muster_model::Coordinate;
     use proptest::prelude::{any, prop_assert, proptest};
     use std::time::Duration;
 

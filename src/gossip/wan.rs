@@ -3,8 +3,8 @@
 use super::frame::LastingCondition;
 use super::member::{IdentityConflict, JoinRefusal};
 use super::{Gossip, Profile};
-use crate::config::Network;
-use crate::model::NodeName;
+use muster_config::Network;
+use muster_model::NodeName;
 use std::collections::BTreeMap;
 
 /// The tag in which a server names its cluster, in both pools. It has none until that cluster has had a leader.
@@ -22,7 +22,8 @@ fn datacenter_in(name: &NodeName) -> Option<&str> {
 
 impl Profile {
     /// Whether this is a server's profile in the WAN pool, and not in its LAN pool.
-    pub(crate) fn is_of_wan(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_of_wan(&self) -> bool {
         let has_port = self
             .tags
             .get("wan_join_port")

@@ -7,7 +7,7 @@ use super::machine::MIN_DEREGISTER_AFTER;
 use super::output::expired;
 use super::timers::TimerKind;
 use super::tree::{TreeShape, spoken};
-use crate::model::{CheckDefinition, CheckStatus, Instant, VerdictSource};
+use muster_model::{CheckDefinition, CheckStatus, Instant, VerdictSource};
 use std::sync::Arc;
 use std::time::Duration;
 

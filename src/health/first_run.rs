@@ -1,6 +1,6 @@
 //! Schedules the first run of a new check: immediately, unless many are registered at once, as at startup.
 
-use crate::model::Instant;
+use muster_model::Instant;
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! The inputs and outputs of the health state machine.
 
-use crate::model::{CheckDefinition, CheckStatus, Probe};
+use muster_model::{CheckDefinition, CheckStatus, Probe};
 use std::sync::Arc;
 use std::time::Duration;
 

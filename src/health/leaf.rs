@@ -4,7 +4,7 @@ use super::first_run::FirstRun;
 use super::interface::{CheckResult, HealthSetup, RunNumber};
 use super::machine::STALL;
 use super::streak::Streak;
-use crate::model::{CheckDefinition, CheckStatus, Instant, Probe, Thresholds};
+use muster_model::{CheckDefinition, CheckStatus, Instant, Probe, Thresholds};
 use std::sync::Arc;
 use std::time::Duration;
 

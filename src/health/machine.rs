@@ -6,7 +6,7 @@ use super::interface::{CheckId, CheckResult, HealthInput, HealthOutput, HealthSe
 use super::leaf::{Leaf, LeafPhase, ResultEffect, RunSpec};
 use super::output::capped;
 use super::timers::{CheckNumber, CheckTimers, TimerKind};
-use crate::model::{
+use muster_model::{
     CheckDefinition, CheckStatus, Deadline, Instant, Machine, Probe, VerdictSource,
 };
 use rand::{RngExt, SeedableRng};

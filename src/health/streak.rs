@@ -1,6 +1,6 @@
 //! Thresholds of consecutive results.
 
-use crate::model::{CheckStatus, Thresholds};
+use muster_model::{CheckStatus, Thresholds};
 
 /// Consecutive results of one kind. A new check has none, so the thresholds apply to its first results too.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -61,8 +61,8 @@ impl Streak {
 #[cfg(test)]
 mod tests {
     use super::Streak;
-    use crate::model::CheckStatus::{self, Critical, Passing, Warning};
-    use crate::model::Thresholds;
+    use muster_model::CheckStatus::{self, Critical, Passing, Warning};
+    use muster_model::Thresholds;
 
     fn reported(found: &[CheckStatus], thresholds: Thresholds) -> Vec<Option<CheckStatus>> {
         let mut streak = Streak::default();

@@ -1,6 +1,6 @@
 //! An ordered queue of check timers.
 
-use crate::model::Instant;
+use muster_model::Instant;
 use std::collections::BTreeSet;
 
 /// A check's number in the state machine. Numbers increase and are never reused.

@@ -1,7 +1,7 @@
 //! Check trees: several probes combined into one status.
 
 use super::interface::CheckResult;
-use crate::model::{CheckDefinition, CheckStatus, Probe, ProbeTree, VerdictSource};
+use muster_model::{CheckDefinition, CheckStatus, Probe, ProbeTree, VerdictSource};
 
 /// Maximum number of leaves in a check tree.
 pub const MAX_TREE_LEAVES: usize = 64;
@@ -124,9 +124,9 @@ pub(super) fn spoken(leaf: &str, verdict: &CheckResult) -> CheckResult {
 #[cfg(test)]
 mod tests {
     use super::{MAX_TREE_DEPTH, MAX_TREE_LEAVES, TreeFault, TreeShape, examine};
-    use crate::health::tests::world::tcp;
-    use crate::model::CheckStatus::{self, Critical, Passing, Warning};
-    use crate::model::{Probe, ProbeTree};
+    use crate::tests::world::tcp;
+    use muster_model::CheckStatus::{self, Critical, Passing, Warning};
+    use muster_model::{Probe, ProbeTree};
     use std::time::Duration;
 
     fn leaf() -> ProbeTree {

@@ -9,8 +9,8 @@
 //! - Within a lane the sources share the bytes equally (self-clocked fair queueing). When the queue is full, the source
 //!   that is furthest ahead loses its newest write.
 
-use crate::model::{Instant, codec};
-use crate::state::{CatalogCommand, Command, KvCommand, TxnOp};
+use muster_model::{Instant, codec};
+use muster_state::{CatalogCommand, Command, KvCommand, TxnOp};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
@@ -24,12 +24,12 @@ const MAX_WINDOW_BYTES: u64 = 8 << 20;
 const MAX_SMALL_BYTES: u64 = 16 << 10;
 
 /// The writes and the bytes that may wait in one lane, besides one of any size.
-pub(crate) const MAX_QUEUED_WRITES: usize = 8_192;
-pub(crate) const MAX_QUEUED_BYTES: u64 = 32 << 20;
+pub const MAX_QUEUED_WRITES: usize = 8_192;
+pub const MAX_QUEUED_BYTES: u64 = 32 << 20;
 
 /// The lane of a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum WriteClass {
+pub enum WriteClass {
     /// What agents report about their own nodes, services and checks.
     Health,
     /// Sessions, locks and deletes: what keeps coordination working, and what an operator needs to clean up.
@@ -39,7 +39,7 @@ pub(crate) enum WriteClass {
 }
 
 impl WriteClass {
-    pub(crate) const ALL: [WriteClass; 4] = [
+    pub const ALL: [WriteClass; 4] = [
         WriteClass::Health,
         WriteClass::Control,
         WriteClass::Small,
@@ -47,7 +47,7 @@ impl WriteClass {
     ];
 
     /// The class of `command`, and its size in bytes.
-    pub(crate) fn of(command: &Command) -> (WriteClass, u64) {
+    pub fn of(command: &Command) -> (WriteClass, u64) {
         let bytes = codec::encoded_length(command);
         let class = match command {
             _ if bytes > MAX_SMALL_BYTES => WriteClass::Large,
@@ -59,7 +59,7 @@ impl WriteClass {
     }
 
     /// The writes that may be in flight. All lanes together leave room for the leader's own proposals.
-    pub(crate) const fn max_in_flight(self) -> usize {
+    pub const fn max_in_flight(self) -> usize {
         match self {
             WriteClass::Health => 1_024,
             WriteClass::Control => 768,
@@ -90,7 +90,7 @@ fn is_control(command: &Command) -> bool {
 
 /// Who has sent a write to this agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum WriteSource {
+pub enum WriteSource {
     /// This agent itself.
     Own,
     /// An HTTP client.
@@ -101,7 +101,7 @@ pub(crate) enum WriteSource {
 
 /// A write's place in its lane. Lower ones go first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct QueuePlace {
+pub struct QueuePlace {
     /// The bytes that its source will have been served with it, on the lane's virtual clock.
     finish: u64,
     serial: u64,
@@ -116,7 +116,7 @@ struct QueuedWrite<W> {
 
 /// One class of writes. `W` stands for a write that waits.
 #[derive(Debug)]
-pub(crate) struct WriteLane<W> {
+pub struct WriteLane<W> {
     max_in_flight: usize,
     in_flight: usize,
     in_flight_bytes: u64,
@@ -134,7 +134,7 @@ pub(crate) struct WriteLane<W> {
 }
 
 impl<W> WriteLane<W> {
-    pub(crate) fn new(class: WriteClass) -> WriteLane<W> {
+    pub fn new(class: WriteClass) -> WriteLane<W> {
         WriteLane {
             max_in_flight: class.max_in_flight(),
             in_flight: 0,
@@ -151,7 +151,7 @@ impl<W> WriteLane<W> {
     }
 
     /// Admits a write if none waits and it fits. It must then be [released](Self::release).
-    pub(crate) fn try_admit(&mut self, now: Instant, bytes: u64) -> bool {
+    pub fn try_admit(&mut self, now: Instant, bytes: u64) -> bool {
         let is_admitted = self.queue.is_empty() && self.fits(now, bytes);
         if is_admitted {
             self.in_flight += 1;
@@ -161,7 +161,7 @@ impl<W> WriteLane<W> {
     }
 
     /// Queues a write, and drops the waiters for which there is no room any more, perhaps this one.
-    pub(crate) fn enqueue(&mut self, source: WriteSource, bytes: u64, waiter: W) -> QueuePlace {
+    pub fn enqueue(&mut self, source: WriteSource, bytes: u64, waiter: W) -> QueuePlace {
         let (finish, count) = self.sources.entry(source).or_insert((self.clock, 0));
         *finish = self.clock.max(*finish) + bytes;
         *count += 1;
@@ -189,7 +189,7 @@ impl<W> WriteLane<W> {
     }
 
     /// Takes a write out of the queue, unless it has left it.
-    pub(crate) fn withdraw(&mut self, place: QueuePlace) -> Option<W> {
+    pub fn withdraw(&mut self, place: QueuePlace) -> Option<W> {
         let write = self.queue.remove(&place)?;
         self.queued_bytes -= write.bytes;
 
@@ -204,7 +204,7 @@ impl<W> WriteLane<W> {
     }
 
     /// Admits the first queued write if it fits, and returns it with its bytes. It must then be released.
-    pub(crate) fn admit_next(&mut self, now: Instant) -> Option<(W, u64)> {
+    pub fn admit_next(&mut self, now: Instant) -> Option<(W, u64)> {
         let (&place, first) = self.queue.first_key_value()?;
         let bytes = first.bytes;
         if !self.fits(now, bytes) {
@@ -218,7 +218,7 @@ impl<W> WriteLane<W> {
     }
 
     /// Ends an admitted write. Only one that `is_committed` shows how fast the log is.
-    pub(crate) fn release(&mut self, now: Instant, bytes: u64, is_committed: bool) {
+    pub fn release(&mut self, now: Instant, bytes: u64, is_committed: bool) {
         self.in_flight -= 1;
         self.in_flight_bytes -= bytes;
 
@@ -256,8 +256,8 @@ impl<W> WriteLane<W> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::Key;
-    use crate::state::Condition;
+    use muster_model::Key;
+    use muster_state::Condition;
 
     const NOISY: WriteSource = WriteSource::Client(IpAddr::V4(std::net::Ipv4Addr::LOCALHOST));
     const LARGE: u64 = 400_000;

@@ -1,9 +1,9 @@
 //! Names the objects that a request changes, for the audit log. A name is `KIND:NAME`, such as `key:app/url`.
 
-use crate::logic::local::LocalChange;
-use crate::model::Index;
-use crate::state::acl::{AclCommand, AclRow, AclWrite, AuthCommand, AuthRow};
-use crate::state::{
+use crate::local::LocalChange;
+use muster_model::Index;
+use muster_state::acl::{AclCommand, AclRow, AclWrite, AuthCommand, AuthRow};
+use muster_state::{
     CatalogCommand, CatalogOp, Command, KvCommand, QueryCommand, Reply, SessionCommand, TxnOp,
     TxnReply,
 };
@@ -15,7 +15,7 @@ const MAX_NAME_BYTES: usize = 512;
 
 /// What the endpoint has learnt about its request.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct ChangeNotes {
+pub struct ChangeNotes {
     pub objects: Vec<String>,
     pub deletes_tree: bool,
     /// The index of the change, once it is committed.
@@ -41,7 +41,7 @@ impl ChangeNotes {
         }
     }
 
-    pub(crate) fn note_command(&mut self, command: &Command) {
+    pub fn note_command(&mut self, command: &Command) {
         match command {
             Command::Kv(write)
             | Command::Fenced { then: write, .. }
@@ -66,7 +66,7 @@ impl ChangeNotes {
         }
     }
 
-    pub(crate) fn note_reply(&mut self, index: Index, reply: &Reply) {
+    pub fn note_reply(&mut self, index: Index, reply: &Reply) {
         self.index = Some(index);
 
         match reply {
@@ -84,14 +84,14 @@ impl ChangeNotes {
         }
     }
 
-    pub(crate) fn note_txn_reply(&mut self, reply: &TxnReply) {
+    pub fn note_txn_reply(&mut self, reply: &TxnReply) {
         if let TxnReply::Failed(errors) = reply {
             let mut texts = errors.iter().map(|error| &error.what);
-            self.is_denied = texts.any(|text| crate::acl::Denial::is_text_of(text));
+            self.is_denied = texts.any(|text| muster_acl::Denial::is_text_of(text));
         }
     }
 
-    pub(crate) fn note_local(&mut self, change: &LocalChange) {
+    pub fn note_local(&mut self, change: &LocalChange) {
         match change {
             LocalChange::RegisterService { definition, .. } => {
                 self.add("service", &definition.spec.id)

@@ -3,9 +3,9 @@
 //! Only the leader decides, before it proposes. `apply` never refuses for lack of room, so servers with different
 //! limits stay equal, and stored data of any size opens.
 
-use crate::model::{Key, codec};
-use crate::state::acl::{AclCommand, AuthCommand};
-use crate::state::{
+use muster_model::{Key, codec};
+use muster_state::acl::{AclCommand, AuthCommand};
+use muster_state::{
     CatalogCommand, CatalogOp, Command, KvCommand, QueryCommand, ROW_OVERHEAD, SessionCommand,
     State, TxnOp,
 };
@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 
 /// The default budget is the smallest voter's memory limit divided by this. A follower that installs a snapshot holds
 /// two states, a restore three, and the process needs some memory besides.
-pub(crate) const MEMORY_SHARE: u64 = 4;
+pub const MEMORY_SHARE: u64 = 4;
 /// The room beyond the budget that only [reserved](StateGrowth::is_reserved) writes may use, as a share of it.
 const RESERVE_SHARE: u64 = 10;
 const WARN_PERCENT: u64 = 70;
@@ -27,7 +27,7 @@ const MAX_PREFIXES: usize = 20;
 
 /// What a command adds to the state at most.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct StateGrowth {
+pub struct StateGrowth {
     pub bytes: u64,
     /// Whether it is a session, a small lock, a registration or a login, without which services stop working.
     pub is_reserved: bool,
@@ -39,7 +39,7 @@ impl StateGrowth {
         is_reserved: true,
     };
 
-    pub(crate) fn of(command: &Command, state: &State) -> StateGrowth {
+    pub fn of(command: &Command, state: &State) -> StateGrowth {
         let new_row = |is_reserved| StateGrowth {
             bytes: codec::encoded_length(command) + ROW_OVERHEAD,
             is_reserved,
@@ -85,7 +85,7 @@ impl StateGrowth {
     }
 
     /// Whether a state of `used` bytes may grow by this much.
-    pub(crate) fn fits(self, used: u64, budget: u64) -> bool {
+    pub fn fits(self, used: u64, budget: u64) -> bool {
         let reserve = if self.is_reserved {
             budget / RESERVE_SHARE
         } else {
@@ -139,7 +139,7 @@ fn of_catalog(change: &CatalogCommand, state: &State) -> StateGrowth {
     let is_new_service = service.as_ref().is_some_and(|service| {
         state
             .services()
-            .at(&crate::state::nodes::fold(name), &service.id)
+            .at(&muster_state::nodes::fold(name), &service.id)
             .is_none()
     });
     let new_checks = checks
@@ -181,7 +181,7 @@ fn of_operation(operation: &TxnOp, state: &State) -> StateGrowth {
 /// The state's size and its budget. The names of the fields are those of the JSON.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct BudgetStatus {
+pub struct BudgetStatus {
     pub used_bytes: u64,
     /// `None` if there is no limit, or none is known.
     pub max_bytes: Option<u64>,
@@ -190,11 +190,11 @@ pub(crate) struct BudgetStatus {
 }
 
 impl BudgetStatus {
-    pub(crate) fn percent(&self) -> Option<u64> {
+    pub fn percent(&self) -> Option<u64> {
         Some(self.used_bytes.saturating_mul(100) / self.max_bytes?.max(1))
     }
 
-    pub(crate) fn is_tight(&self) -> bool {
+    pub fn is_tight(&self) -> bool {
         self.percent() >= Some(WARN_PERCENT)
     }
 }
@@ -202,7 +202,7 @@ impl BudgetStatus {
 /// A table, or the keys below a prefix.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct UsageRow {
+pub struct UsageRow {
     pub name: String,
     pub rows: u64,
     pub bytes: u64,
@@ -212,13 +212,13 @@ pub(crate) struct UsageRow {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct StateUsage {
-    pub(crate) budget: BudgetStatus,
-    pub(crate) tables: Vec<UsageRow>,
-    pub(crate) prefixes: Vec<UsageRow>,
+    pub budget: BudgetStatus,
+    pub tables: Vec<UsageRow>,
+    pub prefixes: Vec<UsageRow>,
 }
 
 /// The largest prefixes of one and of two path segments. A key without a slash counts as a prefix of its own.
-pub(crate) fn largest_prefixes(state: &State) -> Vec<UsageRow> {
+pub fn largest_prefixes(state: &State) -> Vec<UsageRow> {
     // By bytes and name, so that the smallest is dropped first.
     let mut largest: BTreeMap<(u64, &[u8]), u64> = BTreeMap::new();
     let everything = Key::default();
@@ -265,8 +265,8 @@ fn prefix_of(key: &[u8], depth: usize) -> Option<&[u8]> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::{SessionId, Timestamp};
-    use crate::state::{Condition, Stamped};
+    use muster_model::{SessionId, Timestamp};
+    use muster_state::{Condition, Stamped};
 
     fn put(key: &str, bytes: usize) -> Command {
         Command::Kv(KvCommand::Put {

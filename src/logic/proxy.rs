@@ -1,7 +1,7 @@
 //! The proxy's load balancing and PROXY protocol headers.
 
-use crate::config::{ListenAddress, ProxyProtocol, ProxySettings};
-use crate::model::{CatalogStatus, CheckStatus, Weights};
+use muster_config::{ListenAddress, ProxyProtocol, ProxySettings};
+use muster_model::{CatalogStatus, CheckStatus, Weights};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -217,9 +217,9 @@ pub fn protocol_header(version: ProxyProtocol, ends: Option<[SocketAddr; 2]>) ->
 #[cfg(test)]
 mod tests {
     use super::{ProxiedInstance, UpstreamLoad, choose, protocol_header, upstreams};
-    use crate::config::{ProxyProtocol, ProxySettings};
-    use crate::model::CheckStatus::{self, Critical, Passing, Warning};
-    use crate::model::Weights;
+    use muster_config::{ProxyProtocol, ProxySettings};
+    use muster_model::CheckStatus::{self, Critical, Passing, Warning};
+    use muster_model::Weights;
 
     /// How many of 12 chances go to each instance, given as status, weight, open connections and whether it has failed.
     fn shares<const N: usize>(

@@ -1,6 +1,6 @@
 //! Rate limiting.
 
-use crate::model::Instant;
+use muster_model::Instant;
 use std::time::Duration;
 
 /// Allows a burst, then one event per interval (the generic cell rate algorithm, ITU-T I.371).
@@ -47,7 +47,7 @@ impl RateLimit {
 #[cfg(test)]
 mod tests {
     use super::RateLimit;
-    use crate::model::Instant;
+    use muster_model::Instant;
     use std::time::Duration;
 
     #[test]

@@ -12,11 +12,11 @@ mod row;
 pub use pool_view::{DeathDoubt, PoolView, SETTLING, WITNESSED};
 pub use row::{SERF_PROTOCOL, SERVERS, WAN_ADDR_TAG};
 
-use crate::gossip::{EventKind, Member, MemberEvent, MemberList, MemberStatus};
-use crate::model::{Datacenter, Instant, NodeId, NodeName};
-use crate::state::checks::{CheckSpec, SERF_HEALTH};
-use crate::state::nodes::{Node, NodeSpec, fold};
-use crate::state::{CatalogCommand, Command, NodeUpdate, State};
+use muster_gossip::{EventKind, Member, MemberEvent, MemberList, MemberStatus};
+use muster_model::{Datacenter, Instant, NodeId, NodeName};
+use muster_state::checks::{CheckSpec, SERF_HEALTH};
+use muster_state::nodes::{Node, NodeSpec, fold};
+use muster_state::{CatalogCommand, Command, NodeUpdate, State};
 use pool_view::{MajoritySince, settling};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -85,12 +85,14 @@ impl Reconciler {
     }
 
     /// Sets the nodes that count as alive, whatever gossip says.
-    pub(crate) fn set_reachable(&mut self, nodes: BTreeSet<NodeId>) {
+    #[doc(hidden)]
+    pub fn set_reachable(&mut self, nodes: BTreeSet<NodeId>) {
         self.reachable = nodes;
     }
 
     /// The failed members that the other servers should be asked about.
-    pub(crate) fn to_confirm(&self, now: Instant) -> BTreeSet<NodeId> {
+    #[doc(hidden)]
+    pub fn to_confirm(&self, now: Instant) -> BTreeSet<NodeId> {
         let is_due = self
             .majority
             .lasts(CONFIRM_AFTER)
@@ -103,12 +105,14 @@ impl Reconciler {
     }
 
     /// Makes the next pass trust the failures of these nodes.
-    pub(crate) fn set_confirmed(&mut self, nodes: BTreeSet<NodeId>) {
+    #[doc(hidden)]
+    pub fn set_confirmed(&mut self, nodes: BTreeSet<NodeId>) {
         self.confirmed = nodes;
     }
 
     /// Whether a decision depends on heartbeats that may stop, or on a confirmation.
-    pub(crate) fn awaits_evidence(&self) -> bool {
+    #[doc(hidden)]
+    pub fn awaits_evidence(&self) -> bool {
         !self.reachable.is_empty() || !self.unconfirmed.is_empty()
     }
 
@@ -155,7 +159,8 @@ impl Reconciler {
     }
 
     /// The same, in a time that does not depend on the size of the pool.
-    pub(crate) fn events_in<'a>(
+    #[doc(hidden)]
+    pub fn events_in<'a>(
         &mut self,
         now: Instant,
         events: impl IntoIterator<Item = &'a MemberEvent>,

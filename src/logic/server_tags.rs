@@ -1,7 +1,7 @@
 //! Encodes and parses a server's gossip tags. The names are Consul's, except for the format level.
 
-use crate::gossip::Member;
-use crate::model::{Datacenter, FormatLevel};
+use muster_gossip::Member;
+use muster_model::{Datacenter, FormatLevel};
 use std::collections::BTreeMap;
 
 /// The tags that only servers have.
@@ -59,8 +59,8 @@ impl ServerTags {
 #[cfg(test)]
 mod tests {
     use super::ServerTags;
-    use crate::gossip::{Doubt, Member, MemberStatus, Profile, Tags, Versions};
-    use crate::model::{Datacenter, FormatLevel, NodeName};
+    use muster_gossip::{Doubt, Member, MemberStatus, Profile, Tags, Versions};
+    use muster_model::{Datacenter, FormatLevel, NodeName};
     use std::collections::BTreeMap;
 
     fn member(tags: BTreeMap<String, String>) -> Member {

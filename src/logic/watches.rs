@@ -1,14 +1,14 @@
 //! Watches on the replicated state: the query of each, and the document that its handler receives.
 
 use super::query::{HealthFilter, Query, RowFilter, RowShape, Rows};
-use crate::api::catalog::{EmptyList, write_node};
-use crate::api::document::Document;
-use crate::api::health::{write_check, write_instance};
-use crate::api::json::{Layout, to_vec};
-use crate::api::kv::EntryShape;
-use crate::api::watch;
-use crate::config::{Config, WatchConfig, WatchTarget};
-use crate::model::{Datacenter, Key};
+use muster_api::catalog::{EmptyList, write_node};
+use muster_api::document::Document;
+use muster_api::health::{write_check, write_instance};
+use muster_api::json::{Layout, to_vec};
+use muster_api::kv::EntryShape;
+use muster_api::watch;
+use muster_config::{Config, WatchConfig, WatchTarget};
+use muster_model::{Datacenter, Key};
 
 /// The watch's query; `None` for gossip events and queries, which are not in the state.
 pub fn query(target: &WatchTarget) -> Option<Query> {
@@ -147,9 +147,9 @@ pub fn document(target: &WatchTarget, rows: &Rows, datacenter: &Datacenter) -> O
 #[cfg(test)]
 mod tests {
     use super::{document, query};
-    use crate::config::WatchTarget;
-    use crate::model::{Datacenter, Key, Timestamp};
-    use crate::state::{Command, Condition, KvCommand, Stamped, State};
+    use muster_config::WatchTarget;
+    use muster_model::{Datacenter, Key, Timestamp};
+    use muster_state::{Command, Condition, KvCommand, Stamped, State};
 
     #[test]
     fn each_target_has_a_query_whose_answer_makes_its_document() {

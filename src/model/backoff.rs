@@ -5,7 +5,8 @@ use std::time::Duration;
 /// The delays between attempts. Each is drawn from the upper half of a ceiling that doubles, so that agents which
 /// failed together do not retry together.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Backoff {
+#[doc(hidden)]
+pub struct Backoff {
     initial: Duration,
     max: Duration,
     failures: u32,
@@ -13,7 +14,7 @@ pub(crate) struct Backoff {
 
 impl Backoff {
     /// The ceiling starts at `initial`, and never exceeds `max`.
-    pub(crate) const fn new(initial: Duration, max: Duration) -> Backoff {
+    pub const fn new(initial: Duration, max: Duration) -> Backoff {
         Backoff {
             initial,
             max,
@@ -22,7 +23,7 @@ impl Backoff {
     }
 
     /// Counts a failure, and returns the delay before the next attempt. `random` is any 64 random bits.
-    pub(crate) fn next_delay(&mut self, random: u64) -> Duration {
+    pub fn next_delay(&mut self, random: u64) -> Duration {
         let half = self.ceiling() / 2;
         self.failures = self.failures.saturating_add(1);
 
@@ -31,17 +32,17 @@ impl Backoff {
     }
 
     /// The bound on the next delay.
-    pub(crate) fn ceiling(&self) -> Duration {
+    pub fn ceiling(&self) -> Duration {
         let factor = 1 << self.failures.min(u32::BITS - 1);
         self.initial.saturating_mul(factor).min(self.max)
     }
 
     /// The failures since the last reset.
-    pub(crate) fn failures(&self) -> u32 {
+    pub fn failures(&self) -> u32 {
         self.failures
     }
 
-    pub(crate) fn reset(&mut self) {
+    pub fn reset(&mut self) {
         self.failures = 0;
     }
 }

@@ -7,7 +7,8 @@ use ring::hmac;
 const MIN_LENGTH: usize = 32;
 
 /// An HMAC-SHA-256.
-pub(crate) type BootstrapMac = [u8; 32];
+#[doc(hidden)]
+pub type BootstrapMac = [u8; 32];
 
 /// `bootstrap_secret`. It only keys MACs: it never crosses the network, and no key is derived from it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -15,7 +16,8 @@ pub struct BootstrapSecret(Secret);
 
 impl BootstrapSecret {
     /// The error is the broken rule, and never quotes the text.
-    pub(crate) fn parse(text: &str) -> Result<BootstrapSecret, String> {
+    #[doc(hidden)]
+    pub fn parse(text: &str) -> Result<BootstrapSecret, String> {
         let text = text.trim();
         if text.len() < MIN_LENGTH {
             return Err(format!(
@@ -25,13 +27,15 @@ impl BootstrapSecret {
         Ok(BootstrapSecret(Secret::new(text)))
     }
 
-    pub(crate) fn sign(&self, message: &[u8]) -> BootstrapMac {
+    #[doc(hidden)]
+    pub fn sign(&self, message: &[u8]) -> BootstrapMac {
         let tag = hmac::sign(&self.key(), message);
         tag.as_ref().try_into().expect("SHA-256 has 32 bytes")
     }
 
     /// Compares in constant time.
-    pub(crate) fn verifies(&self, message: &[u8], mac: &BootstrapMac) -> bool {
+    #[doc(hidden)]
+    pub fn verifies(&self, message: &[u8], mac: &BootstrapMac) -> bool {
         hmac::verify(&self.key(), message, mac).is_ok()
     }
 

@@ -18,11 +18,14 @@ optional_fields! {
     pub struct CatalogFields {
         1 => locality: Option<Box<OwnedLocality>>,
         /// A service's `Ports`.
-        2 => pub(crate) ports: Box<[NamedPort]>,
+        #[doc(hidden)]
+        2 => pub ports: Box<[NamedPort]>,
         /// Whether `Meta` was registered as `{}`, which reads back differently from an omitted one.
-        3 => pub(crate) has_empty_meta: bool,
+        #[doc(hidden)]
+        3 => pub has_empty_meta: bool,
         /// The same for a node's `TaggedAddresses`.
-        4 => pub(crate) has_empty_addresses: bool,
+        #[doc(hidden)]
+        4 => pub has_empty_addresses: bool,
     }
 }
 
@@ -59,12 +62,14 @@ impl CatalogFields {
     }
 
     /// Whether the layout that is being encoded needs [reserved keys](Self::reserved_pairs).
-    pub(crate) fn needs_reserved_keys(&self) -> bool {
+    #[doc(hidden)]
+    pub fn needs_reserved_keys(&self) -> bool {
         !has_optional_fields() && *self != CatalogFields::default()
     }
 
     /// The fields as metadata.
-    pub(crate) fn reserved_pairs(&self) -> MetaMap {
+    #[doc(hidden)]
+    pub fn reserved_pairs(&self) -> MetaMap {
         // A field that older releases do not know gets no key: bind it to `_`.
         let CatalogFields {
             locality: _,
@@ -95,7 +100,8 @@ impl CatalogFields {
     /// A value that [`reserved_pairs`](Self::reserved_pairs) would not write again stays where it
     /// is. A row thus encodes as the bytes that it came from, and is the same on servers of every
     /// release.
-    pub(crate) fn take_reserved_keys(&mut self, meta: &mut MetaMap) {
+    #[doc(hidden)]
+    pub fn take_reserved_keys(&mut self, meta: &mut MetaMap) {
         if !has_reserved_keys(meta) {
             return;
         }
@@ -122,7 +128,7 @@ impl CatalogFields {
 }
 
 /// Whether older releases would hide this key from `Meta`.
-pub(crate) fn is_reserved_key(key: &str) -> bool {
+pub fn is_reserved_key(key: &str) -> bool {
     key.starts_with(super::stored_meta::PREFIX)
 }
 
@@ -148,7 +154,8 @@ fn parse_ports(json: &str) -> Option<Box<[NamedPort]>> {
 }
 
 /// A registration that has metadata and [`CatalogFields`].
-pub(crate) trait WithCatalogFields: Clone {
+#[doc(hidden)]
+pub trait WithCatalogFields: Clone {
     fn parts(&self) -> (&MetaMap, &CatalogFields);
 
     fn parts_mut(&mut self) -> (&mut MetaMap, &mut CatalogFields);
@@ -188,8 +195,8 @@ pub(crate) trait WithCatalogFields: Clone {
 #[cfg(test)]
 mod tests {
     use super::WithCatalogFields;
-    use crate::model::codec::{decode, encode};
-    use crate::model::{FormatLevel, NamedPort, ServiceSpec, field_key};
+    use crate::codec::{decode, encode};
+    use crate::{FormatLevel, NamedPort, ServiceSpec, field_key};
     use proptest::prelude::{prop_assert_eq, proptest};
     use proptest::sample::select;
 
@@ -229,7 +236,7 @@ mod tests {
     #[test]
     fn the_fields_keep_their_tags() {
         let mut bytes = Vec::new();
-        crate::model::codec::encode_compact_into(&mut bytes, LEVEL_5, &with_all_fields().optional);
+        crate::codec::encode_compact_into(&mut bytes, LEVEL_5, &with_all_fields().optional);
 
         let golden: [&[u8]; 5] = [
             b"\x06\x04",

@@ -4,7 +4,9 @@
 
 mod optional_fields;
 
-pub(crate) use optional_fields::{TaggedFields, has_optional_fields, optional_fields};
+pub(crate) use optional_fields::has_optional_fields;
+#[doc(hidden)]
+pub use optional_fields::{TaggedFields, optional_fields};
 
 use super::FormatLevel;
 use super::simulation::{is_older_release, newest_readable};
@@ -45,7 +47,8 @@ pub enum CodecError {
 }
 
 /// About the length of a value's encoding, without making it. Optional fields may not be counted.
-pub(crate) fn encoded_length<T: Serialize + ?Sized>(value: &T) -> u64 {
+#[doc(hidden)]
+pub fn encoded_length<T: Serialize + ?Sized>(value: &T) -> u64 {
     options()
         .serialized_size(value)
         .expect("every value can be encoded")
@@ -80,16 +83,14 @@ pub fn encode_compact_into<T: Serialize + ?Sized>(out: &mut Vec<u8>, version: u8
 
 /// Like [`encode_into`], but in the version of level 5 if `value` has an optional field set. Data
 /// without any stays readable by older releases.
-pub(crate) fn encode_whole_into<T: Serialize + ?Sized>(out: &mut Vec<u8>, version: u8, value: &T) {
+#[doc(hidden)]
+pub fn encode_whole_into<T: Serialize + ?Sized>(out: &mut Vec<u8>, version: u8, value: &T) {
     encode_whole_with(options(), out, version, value);
 }
 
 /// [`encode_whole_into`] with varints.
-pub(crate) fn encode_compact_whole_into<T: Serialize + ?Sized>(
-    out: &mut Vec<u8>,
-    version: u8,
-    value: &T,
-) {
+#[doc(hidden)]
+pub fn encode_compact_whole_into<T: Serialize + ?Sized>(out: &mut Vec<u8>, version: u8, value: &T) {
     encode_whole_with(bincode::DefaultOptions::new(), out, version, value);
 }
 
@@ -109,7 +110,8 @@ fn encode_whole_with<T: Serialize + ?Sized>(
 }
 
 /// `value` as a reader of `level` decodes it: without the optional fields that its layout has no room for.
-pub(crate) fn as_read_at<T: Serialize + DeserializeOwned>(level: FormatLevel, value: T) -> T {
+#[doc(hidden)]
+pub fn as_read_at<T: Serialize + DeserializeOwned>(level: FormatLevel, value: T) -> T {
     let mut bytes = Vec::new();
     let has_omitted = encode_with(options(), &mut bytes, level.version(), &value);
     if !has_omitted {
@@ -137,7 +139,8 @@ fn encode_with<T: Serialize + ?Sized>(
 }
 
 /// The format level of encoded data, by its version byte.
-pub(crate) fn level_of(bytes: &[u8]) -> FormatLevel {
+#[doc(hidden)]
+pub fn level_of(bytes: &[u8]) -> FormatLevel {
     bytes.first().map_or(FormatLevel::FIRST, |version| {
         FormatLevel::of_version(*version)
     })
@@ -184,8 +187,9 @@ fn decode_with<T: DeserializeOwned>(
     })
 }
 
-#[cfg(test)]
-pub(crate) mod samples;
+#[cfg(any(test, feature = "testing"))]
+#[doc(hidden)]
+pub mod samples;
 
 #[cfg(test)]
 mod tests {

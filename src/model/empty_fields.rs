@@ -15,11 +15,13 @@ optional_fields! {
 
 impl EmptyFields {
     /// Records the field with this name in the HTTP API.
-    pub(crate) fn insert(&mut self, name: &str) {
+    #[doc(hidden)]
+    pub fn insert(&mut self, name: &str) {
         self.names.insert(name.to_owned());
     }
 
-    pub(crate) fn contains(&self, name: &str) -> bool {
+    #[doc(hidden)]
+    pub fn contains(&self, name: &str) -> bool {
         self.names.contains(name)
     }
 }

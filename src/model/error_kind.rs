@@ -6,7 +6,6 @@
 /// The numbers are sent between agents. An agent that does not know one falls back to the
 /// request's outcome, so a kind can be added without a format level.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ErrorKind {
     /// The request had no effect, and a retry may succeed: there was no leader, or a limit was
     /// reached.
@@ -38,7 +37,8 @@ pub enum ErrorKind {
 
 /// What became of a request that failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum RequestOutcome {
+#[doc(hidden)]
+pub enum RequestOutcome {
     /// It is safe to retry, and that may succeed.
     NoEffect,
     /// It may still take effect.
@@ -49,7 +49,8 @@ pub(crate) enum RequestOutcome {
 
 impl ErrorKind {
     /// The response header that [names](ErrorKind::name) the kind.
-    pub(crate) const HEADER: &str = "x-muster-error";
+    #[doc(hidden)]
+    pub const HEADER: &str = "x-muster-error";
 
     const ALL: [ErrorKind; 12] = [
         ErrorKind::Unavailable,
@@ -66,17 +67,20 @@ impl ErrorKind {
         ErrorKind::Overloaded,
     ];
 
-    pub(crate) fn code(self) -> u16 {
+    #[doc(hidden)]
+    pub fn code(self) -> u16 {
         self as u16
     }
 
     /// `None` for the kind of a newer release.
-    pub(crate) fn of_code(code: u16) -> Option<ErrorKind> {
+    #[doc(hidden)]
+    pub fn of_code(code: u16) -> Option<ErrorKind> {
         ErrorKind::ALL.into_iter().find(|kind| kind.code() == code)
     }
 
     /// The kind's name over HTTP.
-    pub(crate) fn name(self) -> &'static str {
+    #[doc(hidden)]
+    pub fn name(self) -> &'static str {
         match self {
             ErrorKind::Unavailable => "unavailable",
             ErrorKind::UnknownOutcome => "unknown-outcome",
@@ -94,12 +98,14 @@ impl ErrorKind {
     }
 
     /// `None` for the kind of a newer release.
-    pub(crate) fn of_name(name: &str) -> Option<ErrorKind> {
+    #[doc(hidden)]
+    pub fn of_name(name: &str) -> Option<ErrorKind> {
         ErrorKind::ALL.into_iter().find(|kind| kind.name() == name)
     }
 
     /// The kinds that Consul and releases up to 0.3.0 tell from other failures only by the message.
-    pub(crate) fn of_older_text(message: &str) -> Option<ErrorKind> {
+    #[doc(hidden)]
+    pub fn of_older_text(message: &str) -> Option<ErrorKind> {
         if message.contains("invalid session") {
             return Some(ErrorKind::SessionNotFound);
         }
@@ -109,7 +115,8 @@ impl ErrorKind {
         None
     }
 
-    pub(crate) fn outcome(self) -> RequestOutcome {
+    #[doc(hidden)]
+    pub fn outcome(self) -> RequestOutcome {
         match self {
             ErrorKind::Unavailable | ErrorKind::RateLimited | ErrorKind::Overloaded => {
                 RequestOutcome::NoEffect
@@ -127,14 +134,15 @@ impl ErrorKind {
     }
 
     /// Whether the request's token is at fault, and not its permissions.
-    pub(crate) fn is_of_the_token(self) -> bool {
+    #[doc(hidden)]
+    pub fn is_of_the_token(self) -> bool {
         matches!(self, ErrorKind::TokenNotFound | ErrorKind::TokenInvalid)
     }
 }
 
 impl RequestOutcome {
     /// The value of the header `X-Muster-Outcome`.
-    pub(crate) fn as_str(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             RequestOutcome::NoEffect => "no-effect",
             RequestOutcome::Unknown => "unknown",

@@ -39,22 +39,30 @@ impl FormatLevel {
     /// Required for linearizable reads at followers.
     pub const FOLLOWER_READS: FormatLevel = FormatLevel(4);
     /// Required for the layout with optional fields.
-    pub(crate) const OPTIONAL_FIELDS: FormatLevel = FormatLevel(5);
+    #[doc(hidden)]
+    pub const OPTIONAL_FIELDS: FormatLevel = FormatLevel(5);
     /// Required for a restore to take the current locks into account.
-    pub(crate) const FENCED_RESTORES: FormatLevel = FormatLevel(5);
+    #[doc(hidden)]
+    pub const FENCED_RESTORES: FormatLevel = FormatLevel(5);
     /// Required for the RPCs that show and finalize an upgrade, and that verify the servers.
-    pub(crate) const UPGRADES: FormatLevel = FormatLevel(5);
+    #[doc(hidden)]
+    pub const UPGRADES: FormatLevel = FormatLevel(5);
     /// Required to record renewals, to replace agent tokens, and for reusable join tokens.
-    pub(crate) const RENEWALS: FormatLevel = FormatLevel(5);
+    #[doc(hidden)]
+    pub const RENEWALS: FormatLevel = FormatLevel(5);
     /// Required to rehearse a migration, to fence Consul before the pause, and to take over from a backup.
-    pub(crate) const STAGED_SWITCH: FormatLevel = FormatLevel(5);
+    #[doc(hidden)]
+    pub const STAGED_SWITCH: FormatLevel = FormatLevel(5);
     /// Required to share the web UI's logins between agents, and to list deleted keys.
-    pub(crate) const WEB_LOGINS: FormatLevel = FormatLevel(5);
+    #[doc(hidden)]
+    pub const WEB_LOGINS: FormatLevel = FormatLevel(5);
     /// Required for the journal, and for the authors of changes.
-    pub(crate) const JOURNAL: FormatLevel = FormatLevel(5);
+    #[doc(hidden)]
+    pub const JOURNAL: FormatLevel = FormatLevel(5);
     /// The newest level that comes into force as soon as all servers read it. In an upgraded cluster a
     /// later one waits until the upgrade is finalized.
-    pub(crate) const LAST_IMMEDIATE: FormatLevel = FormatLevel(4);
+    #[doc(hidden)]
+    pub const LAST_IMMEDIATE: FormatLevel = FormatLevel(4);
     /// The newest level that this release reads.
     pub const NEWEST: FormatLevel = FormatLevel(5);
     /// The gossip tag in which a server advertises its newest level. Without it, level 0 is assumed.
@@ -83,7 +91,8 @@ impl FormatLevel {
 
     /// The oldest release that reads this level. For a level beyond [`FormatLevel::NEWEST`] only a lower
     /// bound is known.
-    pub(crate) const fn oldest_release(self) -> &'static str {
+    #[doc(hidden)]
+    pub const fn oldest_release(self) -> &'static str {
         match self.0 {
             0 => "0.1.0",
             1..=3 => "0.2.0",
@@ -93,7 +102,8 @@ impl FormatLevel {
     }
 
     /// The level to encode for a reader of this one: it has optional fields if the reader knows them.
-    pub(crate) fn layout(self) -> FormatLevel {
+    #[doc(hidden)]
+    pub fn layout(self) -> FormatLevel {
         if self >= FormatLevel::OPTIONAL_FIELDS {
             FormatLevel::OPTIONAL_FIELDS
         } else {

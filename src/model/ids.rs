@@ -191,6 +191,14 @@ impl NodeId {
 /// The position of an entry in the replicated log. Clients see it as `X-Consul-Index` and `ModifyIndex`.
 pub type Index = u64;
 
+/// openraft's storage tests create node IDs from numbers.
+#[cfg(feature = "testing")]
+impl From<u64> for NodeId {
+    fn from(number: u64) -> NodeId {
+        NodeId::from_u128(number.into())
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::{Datacenter, NodeId, NodeName};

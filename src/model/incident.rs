@@ -12,7 +12,8 @@ macro_rules! incident_kinds {
         }
 
         impl IncidentKind {
-            pub(crate) const ALL: &[IncidentKind] = &[$(IncidentKind::$name,)*];
+            #[doc(hidden)]
+            pub const ALL: &[IncidentKind] = &[$(IncidentKind::$name,)*];
 
             /// Its name in logs, in metrics and in the findings of `doctor`.
             pub const fn code(self) -> &'static str {
@@ -22,14 +23,16 @@ macro_rules! incident_kinds {
             }
 
             /// What happened, as a phrase that follows the agent's name.
-            pub(crate) const fn summary(self) -> &'static str {
+            #[doc(hidden)]
+            pub const fn summary(self) -> &'static str {
                 match self {
                     $(IncidentKind::$name => $summary,)*
                 }
             }
 
             /// What the operator should do.
-            pub(crate) const fn advice(self) -> &'static str {
+            #[doc(hidden)]
+            pub const fn advice(self) -> &'static str {
                 match self {
                     $(IncidentKind::$name => $advice,)*
                 }
@@ -101,7 +104,8 @@ incident_kinds! {
 /// The incidents of one kind since an agent started. It travels as JSON.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct IncidentReport {
+#[doc(hidden)]
+pub struct IncidentReport {
     /// See [`IncidentKind::code`]. A later release may know more kinds.
     pub code: String,
     pub count: u64,

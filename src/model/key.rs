@@ -95,7 +95,7 @@ impl Visitor<'_> for BytesVisitor {
 #[cfg(test)]
 mod tests {
     use super::Key;
-    use crate::model::codec::{decode, encode};
+    use crate::codec::{decode, encode};
     use std::collections::BTreeMap;
 
     #[test]

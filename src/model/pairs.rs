@@ -91,7 +91,7 @@ impl<'de> Visitor<'de> for PairsVisitor {
 #[cfg(test)]
 mod tests {
     use super::Pairs;
-    use crate::model::codec::{decode, encode};
+    use crate::codec::{decode, encode};
     use std::collections::BTreeMap;
 
     #[test]

@@ -11,7 +11,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// How long a task waits at a point where a fault is about to strike.
-pub(crate) const TRAP_PAUSE: Duration = Duration::from_micros(1);
+#[doc(hidden)]
+pub const TRAP_PAUSE: Duration = Duration::from_micros(1);
 
 /// The level before the newest, which a simulated older release reads.
 const OLDER_LEVEL: FormatLevel = FormatLevel::new(4);
@@ -81,14 +82,17 @@ pub fn is_planted(name: &'static str) -> bool {
 }
 
 /// Runs `$bug` if the fault is planted. The code around the statement is the correct code, so a reader can skip it.
+#[doc(hidden)]
+#[macro_export]
 macro_rules! if_planted {
     ($name:literal => $bug:expr) => {
-        if $crate::model::simulation::is_planted($name) {
+        if $crate::simulation::is_planted($name) {
             $bug;
         }
     };
 }
-pub(crate) use if_planted;
+#[doc(hidden)]
+pub use if_planted;
 
 /// [`is_planted`], but only at one call in `every`.
 #[inline]
@@ -98,7 +102,8 @@ pub fn is_planted_every(name: &'static str, every: u64) -> bool {
 
 /// Why a check of this kind cannot be executed in this run. Always `None` for a real agent.
 #[inline]
-pub(crate) fn refusal_of_probe(probe: &Probe) -> Option<String> {
+#[doc(hidden)]
+pub fn refusal_of_probe(probe: &Probe) -> Option<String> {
     switches(|run| run.refusal_of_probe).and_then(|refusal_of| refusal_of(probe))
 }
 
@@ -140,7 +145,8 @@ pub fn reached(name: &'static str, is_so: bool) -> bool {
 /// Like [`reached`], for a window that would close before the task waits. If it returns true, the caller sleeps for
 /// [`TRAP_PAUSE`], so that the fault strikes first.
 #[inline]
-pub(crate) fn springs_trap(name: &'static str) -> bool {
+#[doc(hidden)]
+pub fn springs_trap(name: &'static str) -> bool {
     let trap = switches(|run| {
         *run.reached.entry(name).or_default() += 1;
         run.trap
@@ -151,13 +157,15 @@ pub(crate) fn springs_trap(name: &'static str) -> bool {
 /// Whether this agent stands in for the previous release. It then announces and reads only the format level and the
 /// RPC protocol of that release.
 #[inline]
-pub(crate) fn is_older_release() -> bool {
+#[doc(hidden)]
+pub fn is_older_release() -> bool {
     switches(|run| run.is_older_release).is_some_and(|is_older| is_older())
 }
 
 /// The format level that this server announces.
 #[inline]
-pub(crate) fn announced_format() -> FormatLevel {
+#[doc(hidden)]
+pub fn announced_format() -> FormatLevel {
     if is_older_release() {
         OLDER_LEVEL
     } else {

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 /// A point on one node's monotonic clock, in nanoseconds from an arbitrary origin.
 ///
-/// There are two such clocks, [`now`](crate::runtime::Runtime::now) and
-/// [`boot_time`](crate::runtime::Runtime::boot_time); their instants are not comparable.
+/// There are two such clocks, `Runtime::now` and
+/// `Runtime::boot_time`; their instants are not comparable.
 ///
 /// Not `std::time::Instant`: that one can only be read from the operating system, and a simulated node has a clock of
 /// its own whose rate drifts.

@@ -69,7 +69,7 @@ impl fmt::Display for LockToken {
 #[cfg(test)]
 mod tests {
     use super::LockToken;
-    use crate::model::{Key, SessionId};
+    use crate::{Key, SessionId};
     use proptest::prelude::{any, proptest};
 
     #[test]

@@ -10,7 +10,7 @@ pub enum Topic {
     Key(Key),
     /// Every key with this prefix.
     KeyPrefix(Key),
-    /// A node's row and its instances, by its name in lower case ([`crate::state`] compares names without case).
+    /// A node's row and its instances, by its name in lower case (the state compares names without case).
     Node(Arc<str>),
     /// The checks of a node and of its instances, by its name in lower case.
     NodeChecks(Arc<str>),

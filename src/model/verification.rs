@@ -5,7 +5,8 @@ use serde::{Deserialize, Serialize};
 
 /// What each server of the Raft configuration found.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Verification {
+#[doc(hidden)]
+pub struct Verification {
     /// The log index at which the states were compared.
     pub index: Index,
     pub servers: Vec<VerifiedServer>,
@@ -13,7 +14,8 @@ pub(crate) struct Verification {
 
 /// One server's part of a [`Verification`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct VerifiedServer {
+#[doc(hidden)]
+pub struct VerifiedServer {
     pub id: NodeId,
     pub name: String,
     pub is_voter: bool,
@@ -28,7 +30,8 @@ pub(crate) struct VerifiedServer {
 
 /// How a server's state compares with the others'.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum StateAgreement {
+#[doc(hidden)]
+pub enum StateAgreement {
     /// A majority of the voters has this state.
     Agrees,
     /// A majority of the voters runs the same release and has another state.

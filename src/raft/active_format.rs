@@ -1,6 +1,6 @@
 //! The active format level, for the parts that encode entries.
 
-use crate::model::FormatLevel;
+use muster_model::FormatLevel;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 

@@ -3,9 +3,9 @@
 //! openraft spawns tasks, reads the clock, gets randomness and selects only through this, so in the simulator its
 //! behaviour is a function of the seed. `openraft_rt::testing::Suite` passes on both runtimes.
 
-use crate::model;
-use crate::runtime::watch::{self, Closed};
-use crate::runtime::{Elapsed, Runtime, RuntimeRng, absorb_own_wakes, sleep};
+use muster_model as model;
+use muster_runtime::watch::{self, Closed};
+use muster_runtime::{Elapsed, Runtime, RuntimeRng, absorb_own_wakes, sleep};
 use openraft::rt::watch::{RecvError, SendError, WatchReceiver, WatchSender};
 use openraft::rt::{AsyncRuntime, OptionalSend, OptionalSync};
 use openraft_rt_tokio::{TokioMpsc, TokioMutex, TokioOneshot};
@@ -218,7 +218,7 @@ impl<R: Runtime> AsyncRuntime for RaftRuntime<R> {
     }
 }
 
-/// openraft's watch channel, implemented by [`crate::runtime::watch`].
+/// openraft's watch channel, implemented by [`muster_runtime::watch`].
 pub struct RaftWatch;
 
 impl openraft::rt::watch::Watch for RaftWatch {
@@ -272,8 +272,8 @@ impl<T: OptionalSend + OptionalSync> WatchReceiver<RaftWatch, T> for watch::Rece
 #[cfg(test)]
 mod tests {
     use super::RaftRuntime;
-    use crate::runtime::tokio::Tokio;
-    use crate::runtime::{Runtime, own_wakes_let_others_run};
+    use muster_runtime::tokio::Tokio;
+    use muster_runtime::{Runtime, own_wakes_let_others_run};
     use openraft::rt::AsyncRuntime;
     use std::time::Duration;
 

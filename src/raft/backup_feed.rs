@@ -4,10 +4,10 @@
 //! behind, the feed drops what it has, and starts again from the current state. That leaves a gap.
 
 use super::peers_file::epoch_of;
-use crate::model::simulation::{bound, reached};
-use crate::model::{Index, Timestamp};
-use crate::state::State;
-use crate::state::backup::{BackupStep, append_step};
+use muster_model::simulation::{bound, reached};
+use muster_model::{Index, Timestamp};
+use muster_state::State;
+use muster_state::backup::{BackupStep, append_step};
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard};
 use tokio::sync::Notify;
@@ -19,7 +19,8 @@ const WAKE_DIVISOR: usize = 8;
 const MAX_STRETCHES: usize = 4;
 
 /// Consecutive entries of one epoch.
-pub(crate) struct LogStretch {
+#[doc(hidden)]
+pub struct LogStretch {
     pub term: u64,
     pub after: Index,
     pub through: Index,
@@ -31,7 +32,8 @@ pub(crate) struct LogStretch {
     pub until: Option<Timestamp>,
 }
 
-pub(crate) struct StretchStart {
+#[doc(hidden)]
+pub struct StretchStart {
     pub state: State,
     /// A time at which it was the newest state, once one is known.
     pub time: Option<Timestamp>,
@@ -40,7 +42,7 @@ pub(crate) struct StretchStart {
 }
 
 impl LogStretch {
-    pub(crate) fn epoch(&self) -> u64 {
+    pub fn epoch(&self) -> u64 {
         epoch_of(self.term)
     }
 
@@ -72,7 +74,8 @@ impl LogStretch {
 
 /// The entries that the backup has not taken yet.
 #[derive(Default)]
-pub(crate) struct BackupFeed {
+#[doc(hidden)]
+pub struct BackupFeed {
     /// Once the state machine has started, it is never empty. Entries go to the last one.
     stretches: Mutex<VecDeque<LogStretch>>,
     wake: Notify,
@@ -155,19 +158,19 @@ impl BackupFeed {
     }
 
     /// Completes when entries should be taken before their time.
-    pub(crate) async fn urgent(&self) {
+    pub async fn urgent(&self) {
         self.wake.notified().await;
     }
 
     /// The term of the last entry.
-    pub(crate) fn term(&self) -> u64 {
+    pub fn term(&self) -> u64 {
         self.stretches().back().map_or(0, |last| last.term)
     }
 
     /// Takes the entries so far. The server had applied all that was committed at `current_at`, if that is given.
     ///
     /// Every stretch that is returned has its times. One without any waits for them if it is the last.
-    pub(crate) fn take(&self, current_at: Option<Timestamp>) -> Vec<LogStretch> {
+    pub fn take(&self, current_at: Option<Timestamp>) -> Vec<LogStretch> {
         let mut stretches = self.stretches();
         let Some(mut last) = stretches.pop_back() else {
             return Vec::new();
@@ -194,7 +197,7 @@ impl BackupFeed {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::state::{Command, Condition, KvCommand};
+    use muster_state::{Command, Condition, KvCommand};
     use std::borrow::Cow;
 
     fn push(feed: &BackupFeed, index: Index, bytes: usize) {

@@ -1,7 +1,7 @@
 //! What a leader notes about followers that are not up to date: which log they still need, and why they do not get it.
 
-use crate::model::simulation::reached;
-use crate::model::{Index, Instant, NodeId};
+use muster_model::simulation::reached;
+use muster_model::{Index, Instant, NodeId};
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::time::Duration;

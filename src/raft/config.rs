@@ -1,7 +1,7 @@
 //! Raft's timing constants and openraft's configuration.
 
-use crate::config::RaftTuning;
-use crate::model::simulation::{bound, if_planted};
+use muster_config::RaftTuning;
+use muster_model::simulation::{bound, if_planted};
 use std::time::Duration;
 
 /// Entries per append. `wire` limits its bytes.

@@ -5,7 +5,7 @@
 //! depend on this module.
 
 use super::catch_up::CatchUps;
-use crate::model::{Instant, NodeId, VoterSets};
+use muster_model::{Instant, NodeId, VoterSets};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -20,7 +20,7 @@ const MAX_LOST_BATCHES: u32 = 2;
 /// So do batches that cannot be sent for this long. A single failed dial may predate the follower's restart.
 const MAX_UNSENT: Duration = Duration::from_secs(2);
 
-/// Times are those of [`boot_time`](crate::runtime::Runtime::boot_time).
+/// Times are those of [`boot_time`](muster_runtime::Runtime::boot_time).
 #[derive(Debug, Default)]
 pub(super) struct Contacts {
     term: Mutex<TermContacts>,

@@ -5,9 +5,9 @@
 
 use super::types::{LogEntry, Payload};
 use super::wire::layout::CHECKED_COMMAND_TAG;
-use crate::model::{FormatLevel, codec};
-use crate::runtime::Runtime;
-use crate::state::Stamped;
+use muster_model::{FormatLevel, codec};
+use muster_runtime::Runtime;
+use muster_state::Stamped;
 use std::cell::RefCell;
 
 /// A larger buffer is freed after use.

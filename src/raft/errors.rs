@@ -1,6 +1,6 @@
 //! Errors of proposals, reads and membership changes, classified by whether the caller may retry.
 
-use crate::model::{FormatLevel, Index, NodeId};
+use muster_model::{FormatLevel, Index, NodeId};
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 

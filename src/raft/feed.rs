@@ -2,8 +2,8 @@
 //! that it touched.
 
 use super::view::{PublishedViews, View};
-use crate::model::{Index, Topic};
-use crate::watch::WaiterId;
+use muster_model::{Index, Topic};
+use muster_watch::WaiterId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use tokio::sync::Notify;
@@ -97,7 +97,7 @@ impl Drop for TopicFeed {
 #[cfg(test)]
 mod tests {
     use super::{Arc, PublishedViews, Topic, TopicFeed, View};
-    use crate::model::Touched;
+    use muster_model::Touched;
 
     #[test]
     fn a_change_names_what_it_touched_for_as_long_as_that_is_followed() {

@@ -5,8 +5,8 @@
 //! after it starts. A leader that transfers leadership releases its voters itself. The fence uses the monotonic clock,
 //! which stops during a suspend, so it may last longer than the promise but never less.
 
-use crate::model::Instant;
-use crate::runtime::Runtime;
+use muster_model::Instant;
+use muster_runtime::Runtime;
 use std::marker::PhantomData;
 use std::sync::atomic::{AtomicBool, Ordering};
 

@@ -10,8 +10,8 @@
 //! Reads see the applied state. A server that is current applies an entry right after its commit, but one that catches
 //! up may hold minutes of entries that it has not applied. Only its applied entries count.
 
-use crate::model::simulation::is_planted;
-use crate::model::{Index, Instant};
+use muster_model::simulation::is_planted;
+use muster_model::{Index, Instant};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -21,7 +21,7 @@ const MAX_SILENCE: Duration = Duration::from_millis(1_500);
 /// How long a backlog takes to arrive.
 const BACKLOG_WINDOW: Duration = Duration::from_secs(1);
 
-/// Times are those of [`boot_time`](crate::runtime::Runtime::boot_time).
+/// Times are those of [`boot_time`](muster_runtime::Runtime::boot_time).
 #[derive(Debug, Default)]
 pub(super) struct LogCurrency {
     /// The arrival of the last message that counts, in nanoseconds; 0 is never.

@@ -18,12 +18,12 @@ use super::snapshot::{IncomingSnapshot, SnapshotStore};
 use super::state_machine::StateMachine;
 use super::types::Types;
 use super::view::{PublishedViews, TooManyWaiters, View};
-use crate::config::RaftTuning;
-use crate::model::simulation::{if_planted, reached};
-use crate::model::{Index, NodeId, Topic};
-use crate::runtime::{Elapsed, Runtime, watch};
 use arc_swap::ArcSwap;
 use futures_util::FutureExt;
+use muster_config::RaftTuning;
+use muster_model::simulation::{if_planted, reached};
+use muster_model::{Index, NodeId, Topic};
+use muster_runtime::{Elapsed, Runtime, watch};
 use openraft::LinearizerOption;
 use openraft::errors::{ForwardReason, ForwardToLeader, LinearizableReadError, RaftError};
 use std::sync::Arc;
@@ -262,7 +262,8 @@ impl<R: Runtime> Raft<R> {
     }
 
     /// The applied entries, if this server has a continuous backup.
-    pub(crate) fn backup_feed(&self) -> Option<&Arc<super::BackupFeed>> {
+    #[doc(hidden)]
+    pub fn backup_feed(&self) -> Option<&Arc<super::BackupFeed>> {
         self.0.backup.as_ref()
     }
 

@@ -5,8 +5,8 @@ use super::errors::LeaderHint;
 use super::handle::Raft;
 use super::meters::RaftMeters;
 use super::types::{StoredMembership, Types};
-use crate::model::{Instant, NodeId, Timestamp};
-use crate::runtime::{Runtime, watch};
+use muster_model::{Instant, NodeId, Timestamp};
+use muster_runtime::{Runtime, watch};
 use openraft::ServerState;
 use openraft::metrics::RaftServerMetrics;
 use openraft::rt::watch::WatchReceiver as _;
@@ -84,7 +84,8 @@ impl<R: Runtime> Raft<R> {
     }
 
     /// When this server became the leader, if it is.
-    pub(crate) fn leader_since(&self) -> Option<Timestamp> {
+    #[doc(hidden)]
+    pub fn leader_since(&self) -> Option<Timestamp> {
         self.leadership()
             .is_us()
             .then(|| Timestamp::from_unix_nanos(self.0.meters.elected_at.load(Ordering::Relaxed)))
@@ -227,9 +228,9 @@ pub(super) fn is_leader_of_nobody<R: Runtime>(metrics: &RaftServerMetrics<Types<
 #[cfg(test)]
 mod tests {
     use super::is_leader_of_nobody;
-    use crate::model::NodeId;
-    use crate::raft::types::{LogId, Membership, Server, StoredMembership, Vote};
-    use crate::runtime::tokio::Tokio;
+    use crate::types::{LogId, Membership, Server, StoredMembership, Vote};
+    use muster_model::NodeId;
+    use muster_runtime::tokio::Tokio;
     use openraft::ServerState;
     use openraft::metrics::RaftServerMetrics;
     use std::collections::{BTreeMap, BTreeSet};

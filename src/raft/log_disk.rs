@@ -2,7 +2,7 @@
 
 use super::active_format::ActiveFormat;
 use super::meters::SharedMeter;
-use crate::model::Index;
+use muster_model::Index;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use tokio::sync::Notify;

@@ -9,9 +9,9 @@ use super::errors::{BootstrapError, ChangeError};
 use super::handle::{Raft, hint};
 use super::stats::PeerProgress;
 use super::types::{Server, Types};
-use crate::model::simulation::{is_planted, reached};
-use crate::model::{Index, NodeId, VoterSets};
-use crate::runtime::{Runtime, timeout, watch};
+use muster_model::simulation::{is_planted, reached};
+use muster_model::{Index, NodeId, VoterSets};
+use muster_runtime::{Runtime, timeout, watch};
 use openraft::ChangeMembers;
 use openraft::errors::{
     ChangeMembershipError, ClientWriteError, ForwardReason, InitializeError, RaftError,
@@ -293,11 +293,11 @@ fn settle<R: Runtime>(written: ClientWriteResult<R>) -> Result<Index, ChangeErro
 #[cfg(test)]
 mod tests {
     use super::told;
-    use crate::model::{Index, NodeId};
-    use crate::raft::types::{LogId, Membership, StoredMembership, Types, Vote};
-    use crate::runtime::tokio::Tokio;
-    use crate::runtime::{Runtime, watch};
+    use crate::types::{LogId, Membership, StoredMembership, Types, Vote};
     use futures_util::poll;
+    use muster_model::{Index, NodeId};
+    use muster_runtime::tokio::Tokio;
+    use muster_runtime::{Runtime, watch};
     use openraft::ServerState;
     use openraft::metrics::RaftServerMetrics;
     use std::pin::pin;

@@ -2,11 +2,11 @@
 
 use super::handle::Raft;
 use super::leadership::{Leadership, RaftRole};
-use crate::api::metrics::{Meter, Metric};
-use crate::model::Instant;
-use crate::runtime::Runtime;
-use crate::state::timers::Timer;
-use crate::state::{CatalogCommand, Command, KvCommand};
+use muster_model::Instant;
+use muster_model::metrics::{Meter, Metric};
+use muster_runtime::Runtime;
+use muster_state::timers::Timer;
+use muster_state::{CatalogCommand, Command, KvCommand};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -138,7 +138,8 @@ impl RaftMeters {
 
 impl<R: Runtime> Raft<R> {
     /// For how long the log's current `fsync` has been running.
-    pub(crate) fn pending_fsync(&self) -> Option<Duration> {
+    #[doc(hidden)]
+    pub fn pending_fsync(&self) -> Option<Duration> {
         self.0
             .space
             .syncs()?
@@ -204,8 +205,8 @@ impl<R: Runtime> Raft<R> {
 #[cfg(test)]
 mod tests {
     use super::RaftMeters;
-    use crate::raft::Leadership;
-    use crate::raft::RaftRole::{Candidate, Follower, Leader};
+    use crate::Leadership;
+    use crate::RaftRole::{Candidate, Follower, Leader};
     use std::sync::atomic::Ordering;
 
     #[test]

@@ -1,6 +1,6 @@
 //! The method numbers of Raft's RPCs. Those of other modules start at 100.
 
-use crate::rpc::Method;
+use muster_rpc::Method;
 
 /// AppendEntries, also used for heartbeats (Raft, section 5.3).
 pub const APPEND: Method = Method(1);
@@ -14,4 +14,5 @@ pub const SNAPSHOT: Method = Method(4);
 pub const TRANSFER: Method = Method(5);
 
 /// State hashes, scrubs, and the repair of damaged files from other servers.
-pub(crate) const INTEGRITY: Method = Method(6);
+#[doc(hidden)]
+pub const INTEGRITY: Method = Method(6);

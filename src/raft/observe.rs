@@ -1,7 +1,7 @@
 //! A hook through which the simulator's invariants observe a server's log. Production has no observer.
 
-use crate::model::{Index, NodeId};
-use crate::state::{Reply, Stamped, State};
+use muster_model::{Index, NodeId};
+use muster_state::{Reply, Stamped, State};
 use std::collections::BTreeSet;
 
 /// An entry that was applied.
@@ -39,7 +39,7 @@ pub trait Observer: Send + Sync {
 
     /// The agent has recorded an incident.
     #[doc(hidden)]
-    fn incident(&self, _kind: crate::model::IncidentKind) {}
+    fn incident(&self, _kind: muster_model::IncidentKind) {}
 
     /// This server is about to grant its vote to `candidate` in `term`.
     fn voted(&self, term: u64, candidate: NodeId);

@@ -7,13 +7,12 @@ use super::log_disk::DiskSpace;
 use super::meters::MeteredCommand;
 use super::setup::PROPOSALS;
 use super::types::{ProposalResponder, Types};
-use crate::logic::admission::WriteClass;
-use crate::model::simulation::{is_planted, takes_rare_turn};
-use crate::model::{AclId, FormatLevel, Index, codec};
-use crate::rpc::{FRAME_BYTES, transfer_time};
-use crate::runtime::{Elapsed, Runtime, timeout};
-use crate::state::acl::AclCommand;
-use crate::state::{Command, Condition, KvCommand, Reply, Stamped, TxnOp};
+use muster_model::simulation::{is_planted, takes_rare_turn};
+use muster_model::{AclId, FormatLevel, Index, codec};
+use muster_rpc::{FRAME_BYTES, transfer_time};
+use muster_runtime::{Elapsed, Runtime, timeout};
+use muster_state::acl::AclCommand;
+use muster_state::{Command, Condition, KvCommand, Reply, Stamped, TxnOp};
 use openraft::errors::{ClientWriteError, ForwardReason};
 use openraft::raft::ClientWriteResult;
 use std::pin::pin;
@@ -27,18 +26,6 @@ const TIMEOUT: Duration = Duration::from_secs(15);
 /// How long a leader with a quorum may commit nothing, besides the transfer time of the entries in flight.
 const MAX_STALL: Duration = Duration::from_secs(7);
 
-const _: () = {
-    let [health, control, small, large] = WriteClass::ALL;
-    let admitted = health.max_in_flight()
-        + control.max_in_flight()
-        + small.max_in_flight()
-        + large.max_in_flight();
-    assert!(
-        admitted + 128 <= PROPOSALS,
-        "clients leave room for the leader's own proposals"
-    );
-};
-
 impl<R: Runtime> Raft<R> {
     /// Proposes a command, stamped with this server's wall clock, and waits until it is applied here. Returns its index
     /// and the state machine's reply. At most [`PROPOSALS`] are in flight.
@@ -49,7 +36,8 @@ impl<R: Runtime> Raft<R> {
     }
 
     /// The same, and keeps `reservation` until the entry is applied or discarded, even if the future is dropped.
-    pub(crate) async fn propose_holding(
+    #[doc(hidden)]
+    pub async fn propose_holding(
         &self,
         command: Command,
         author: Option<AclId>,

@@ -11,12 +11,12 @@ use super::wire::{
     self, AppendReply, PartReply, RaftMessage, SnapshotPart, TransferReply, TransferRequest,
     VoteReply, VoteRequest,
 };
-use crate::model::IncidentKind;
-use crate::model::simulation::{TRAP_PAUSE, springs_trap};
-use crate::rpc::Method;
-use crate::runtime::panics::ChangeInProgress;
-use crate::runtime::{Runtime, is_no_room, sleep};
 use bytes::Bytes;
+use muster_model::IncidentKind;
+use muster_model::simulation::{TRAP_PAUSE, springs_trap};
+use muster_rpc::Method;
+use muster_runtime::panics::ChangeInProgress;
+use muster_runtime::{Runtime, is_no_room, sleep};
 use openraft::alias::SnapshotOf;
 use openraft::raft::AppendEntriesRequest;
 use openraft::rt::watch::WatchReceiver as _;

@@ -4,9 +4,9 @@
 //! share the next: at most one is running and one waiting, however many readers there are.
 
 use super::errors::ReadError;
-use crate::model::Index;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared};
+use muster_model::Index;
 use std::sync::{Arc, Mutex};
 
 /// The read index, or why there is none.

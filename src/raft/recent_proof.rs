@@ -5,12 +5,12 @@
 //! During a lease another server can be elected only if this one transfers leadership or votes for it. Both revoke the
 //! proof before any other server learns of them.
 
-use crate::model::simulation::if_planted;
-use crate::model::{Index, Instant};
+use muster_model::simulation::if_planted;
+use muster_model::{Index, Instant};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard};
 
-/// The newest proof for default reads. Times are those of [`boot_time`](crate::runtime::Runtime::boot_time).
+/// The newest proof for default reads. Times are those of [`boot_time`](muster_runtime::Runtime::boot_time).
 #[derive(Debug, Default)]
 pub(super) struct RecentProof {
     /// In nanoseconds; 0 while there is none.
@@ -72,7 +72,7 @@ impl RecentProof {
 #[cfg(test)]
 mod tests {
     use super::RecentProof;
-    use crate::model::Instant;
+    use muster_model::Instant;
 
     #[test]
     fn a_proof_holds_until_its_time_or_a_revocation_even_one_that_overtook_it() {

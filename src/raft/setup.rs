@@ -15,13 +15,13 @@ use super::snapshot::{SnapshotRecovery, SnapshotStore};
 use super::state_machine::StateMachine;
 use super::types::{LogId, SnapshotMeta, Types};
 use super::{config, peers_file, upkeep};
-use crate::config::RaftTuning;
-use crate::model::NodeId;
-use crate::model::simulation::if_planted;
-use crate::runtime::Incidents;
-use crate::runtime::{Runtime, watch};
-use crate::state::State;
 use arc_swap::ArcSwap;
+use muster_config::RaftTuning;
+use muster_model::NodeId;
+use muster_model::simulation::if_planted;
+use muster_runtime::Incidents;
+use muster_runtime::{Runtime, watch};
+use muster_state::State;
 use openraft::RaftLogReader;
 use openraft::storage::{LogState, RaftLogStorage};
 use std::io;
@@ -85,7 +85,8 @@ impl<R: Runtime> Raft<R> {
     }
 
     /// [`open`](Raft::open), as an agent does it.
-    pub(crate) async fn open_guarded<L, P>(
+    #[doc(hidden)]
+    pub async fn open_guarded<L, P>(
         mut setup: LogSetup<R, L, P>,
         safeguards: Safeguards<R>,
     ) -> Result<Raft<R>, OpenError>

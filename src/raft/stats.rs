@@ -5,8 +5,8 @@ use super::handle::Raft;
 use super::integrity::LogPoint;
 use super::leadership::RaftRole;
 use super::types::{LogId, Server};
-use crate::model::{Index, Instant, NodeId, Suffrage, VoterSets};
-use crate::runtime::Runtime;
+use muster_model::{Index, Instant, NodeId, Suffrage, VoterSets};
+use muster_runtime::Runtime;
 use openraft::rt::watch::WatchReceiver as _;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -184,7 +184,7 @@ impl<R: Runtime> Raft<R> {
 #[cfg(test)]
 mod tests {
     use super::{Duration, Instant, NodeId, silence};
-    use crate::raft::contacts::Contacts;
+    use crate::contacts::Contacts;
 
     #[test]
     fn last_contact_allows_for_the_round_trip_up_to_two_heartbeats() {

@@ -16,10 +16,10 @@ use super::leadership::Leadership;
 use super::setup::PROPOSALS;
 use super::types::{Types, Vote};
 use super::wire::VoteRequest;
-use crate::model::simulation::if_planted;
-use crate::model::{Index, Instant, NodeId};
-use crate::rpc::transfer_time;
-use crate::runtime::{Elapsed, Runtime, sleep, timeout};
+use muster_model::simulation::if_planted;
+use muster_model::{Index, Instant, NodeId};
+use muster_rpc::transfer_time;
+use muster_runtime::{Elapsed, Runtime, sleep, timeout};
 
 use openraft::rt::watch::WatchReceiver as _;
 use std::collections::BTreeSet;
@@ -36,7 +36,7 @@ const MAX_CATCH_UP: Duration = Duration::from_secs(7);
 /// The limit of its second phase: enough for the largest value at 1 Mbit/s, and below the default `rpc_hold_timeout`.
 const MAX_WRITE_PAUSE: Duration = Duration::from_secs(5);
 /// The longest that a transfer waits for the writes in flight.
-pub(crate) const MAX_LOG_DRAIN: Duration = MAX_CATCH_UP.saturating_add(MAX_WRITE_PAUSE);
+pub const MAX_LOG_DRAIN: Duration = MAX_CATCH_UP.saturating_add(MAX_WRITE_PAUSE);
 const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Suspends proposals or campaigns while it exists. Pauses are counted, because transfers may overlap.

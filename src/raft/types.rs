@@ -1,8 +1,8 @@
 //! openraft's type configuration.
 
 use super::async_runtime::RaftRuntime;
-use crate::model::{FormatLevel, NodeId, NodeName};
-use crate::state::{Reply, Stamped};
+use muster_model::{FormatLevel, NodeId, NodeName};
+use muster_state::{Reply, Stamped};
 use openraft::alias;
 use openraft::raft::responder::Responder;
 use serde::{Deserialize, Serialize};
@@ -31,7 +31,7 @@ impl fmt::Display for Server {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Types<R>(PhantomData<R>);
 
-impl<R: crate::runtime::Runtime> openraft::RaftTypeConfig for Types<R> {
+impl<R: muster_runtime::Runtime> openraft::RaftTypeConfig for Types<R> {
     type D = Stamped;
     type R = Reply;
     type NodeId = NodeId;
@@ -77,7 +77,7 @@ impl<T> ProposalResponder<T> {
     }
 }
 
-impl<R: crate::runtime::Runtime, T: Send + 'static> Responder<Types<R>, T>
+impl<R: muster_runtime::Runtime, T: Send + 'static> Responder<Types<R>, T>
     for ProposalResponder<T>
 {
     fn on_complete(self, outcome: T) {
@@ -90,7 +90,7 @@ pub type LogEntry<R> = alias::EntryOf<Types<R>>;
 /// What a log entry holds.
 pub type Payload<R> = alias::PayloadOf<Types<R>>;
 /// The format level needed to read an entry.
-pub(super) fn needs<R: crate::runtime::Runtime>(payload: &Payload<R>) -> FormatLevel {
+pub(super) fn needs<R: muster_runtime::Runtime>(payload: &Payload<R>) -> FormatLevel {
     match payload {
         Payload::<R>::Blank | Payload::<R>::Membership(_) => FormatLevel::FIRST,
         Payload::<R>::Normal(stamped) if stamped.checksum.is_some() => {
@@ -110,10 +110,3 @@ pub type Membership = openraft::Membership<NodeId, Server>;
 pub type StoredMembership<R> = alias::StoredMembershipOf<Types<R>>;
 /// A snapshot's last entry and membership.
 pub type SnapshotMeta<R> = alias::SnapshotMetaOf<Types<R>>;
-
-impl fmt::Display for Stamped {
-    /// Omits the values, which may be secret or large.
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "command stamped {}", self.at.as_unix_nanos())
-    }
-}

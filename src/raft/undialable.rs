@@ -3,7 +3,7 @@
 //! Behind a one-way firewall a leader keeps its quorum by the connections that it has, but gets no forwarded write. Its
 //! followers report that they are cut off, and refuse to vote for another server while its heartbeats arrive.
 
-use crate::model::{NodeId, VoterSets};
+use muster_model::{NodeId, VoterSets};
 use std::collections::BTreeMap;
 
 /// What a leader knows of another voter.

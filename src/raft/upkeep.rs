@@ -6,7 +6,7 @@ use super::network::PeerCalls;
 use super::setup::OnFatal;
 use super::types::Types;
 use super::{compaction, election, heartbeats};
-use crate::runtime::{Runtime, watch};
+use muster_runtime::{Runtime, watch};
 use openraft::errors::Fatal;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -2,12 +2,12 @@
 
 use super::active_format::ActiveFormat;
 use super::feed::TouchedNumbers;
-use crate::model::simulation::is_planted;
-use crate::model::{Index, Topic, Touched};
-use crate::runtime::watch;
-use crate::state::State;
-use crate::watch::{TooManyWatchers, WaiterId, Watches};
 use arc_swap::ArcSwap;
+use muster_model::simulation::is_planted;
+use muster_model::{Index, Topic, Touched};
+use muster_runtime::watch;
+use muster_state::State;
+use muster_watch::{TooManyWatchers, WaiterId, Watches};
 use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
@@ -60,7 +60,7 @@ impl PublishedViews {
         self.format.clone()
     }
 
-    pub(super) fn format(&self) -> crate::model::FormatLevel {
+    pub(super) fn format(&self) -> muster_model::FormatLevel {
         self.view.load().state.format()
     }
 
@@ -168,8 +168,8 @@ impl Drop for WaiterSlot<'_> {
 #[cfg(test)]
 mod tests {
     use super::{PublishedViews, View};
-    use crate::model::{Table, Topic, Touched};
-    use crate::state::State;
+    use muster_model::{Table, Topic, Touched};
+    use muster_state::State;
     use std::future::Future;
     use std::pin::pin;
     use std::task::{Context, Poll, Waker};

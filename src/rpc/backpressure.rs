@@ -45,7 +45,7 @@ impl ReplyGate {
 /// In an RPC's handler, waits until its caller has read enough of the earlier replies. Elsewhere it does nothing.
 ///
 /// The handler must hold no lock or permit that others need.
-pub(crate) fn room_for_reply() -> impl Future<Output = ()> {
+pub fn room_for_reply() -> impl Future<Output = ()> {
     poll_fn(|cx| {
         let polled = CURRENT.try_with(|gate| {
             if !gate.is_closed.load(Ordering::Relaxed) {

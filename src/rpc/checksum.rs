@@ -6,8 +6,8 @@
 //! its checksum is in header fields that they ignore.
 
 use super::frame::{self, Frame, FrameError, FrameKind, HEADER};
-use crate::model::simulation::{if_planted, is_older_release};
 use bytes::{Buf, Bytes, BytesMut};
+use muster_model::simulation::{if_planted, is_older_release};
 
 /// The size of a frame's checksums.
 pub(super) const CHECKSUMS: usize = 8;

@@ -5,10 +5,10 @@ use super::frame::{Frame, FrameKind};
 use super::source::SourceAddress;
 use super::wire::FrameStream;
 use super::{Handler, transfer_time};
-use crate::model::PrivateScalar;
-use crate::runtime::{Runtime, os_text, timeout};
-use crate::tls::{AgentTls, EnrollmentTrust, MaybeTls, PublicPoint, handshake_text};
 use bytes::Bytes;
+use muster_model::PrivateScalar;
+use muster_runtime::{Runtime, os_text, timeout};
+use muster_tls::{AgentTls, EnrollmentTrust, MaybeTls, PublicPoint, handshake_text};
 use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -42,7 +42,7 @@ pub async fn enroll<R: Runtime>(
 }
 
 /// Like [`enroll`], dialing from `source`.
-pub(crate) async fn enroll_from<R: Runtime>(
+pub async fn enroll_from<R: Runtime>(
     source: SourceAddress,
     tls: &AgentTls,
     to: SocketAddr,

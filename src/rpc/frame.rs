@@ -224,7 +224,7 @@ fn claimed_length(input: &[u8], limit: usize) -> Result<Option<usize>, FrameErro
 #[cfg(test)]
 mod tests {
     use super::{Frame, FrameError, FrameKind, HEADER, millis, read_frame};
-    use crate::rpc::Method;
+    use crate::Method;
     use bytes::{Bytes, BytesMut};
     use proptest::prelude::*;
     use std::time::Duration;

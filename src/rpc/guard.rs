@@ -6,9 +6,9 @@
 
 use super::Method;
 use super::frame::{Frame, FrameError, FrameKind};
-use crate::model::{IncidentKind, NodeId, NodeName, codec};
-use crate::runtime::{Incidents, watch};
 use arc_swap::ArcSwap;
+use muster_model::{IncidentKind, NodeId, NodeName, codec};
+use muster_runtime::{Incidents, watch};
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 use std::ops::Range;
@@ -23,7 +23,8 @@ const LEADER_METHODS: Range<Method> = Method(1)..Method(6);
 
 /// The cluster that an agent belongs to.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ClusterMark {
+#[doc(hidden)]
+pub struct ClusterMark {
     /// `None` until it is known. A server knows it once it is committed.
     pub id: Option<u64>,
     /// The number of recoveries by `peers.json` that a server's log has been through.
@@ -32,7 +33,8 @@ pub(crate) struct ClusterMark {
 
 /// The node that an agent claims to be.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct NodeClaim {
+#[doc(hidden)]
+pub struct NodeClaim {
     pub id: NodeId,
     pub name: NodeName,
     /// Its address in the LAN pool.
@@ -89,7 +91,8 @@ pub(super) enum GuardRefusal {
 type RivalLookup = Box<dyn Fn(&NodeClaim) -> Option<SocketAddr> + Send + Sync>;
 
 /// An agent's credentials and its checks of others, shared by its pools and its listener.
-pub(crate) struct ClusterGuard {
+#[doc(hidden)]
+pub struct ClusterGuard {
     /// `None` sends no credentials and checks none.
     node: Option<NodeClaim>,
     cluster: ArcSwap<ClusterMark>,
@@ -270,7 +273,7 @@ mod tests {
         let guard = ClusterGuard::new(
             own.node,
             Box::new(|_| None),
-            Incidents::new::<crate::runtime::tokio::Tokio>(),
+            Incidents::new::<muster_runtime::tokio::Tokio>(),
         );
         guard.set_cluster(own.cluster);
         guard

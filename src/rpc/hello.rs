@@ -1,8 +1,8 @@
 //! The hello: the first frame from each side of a connection.
 
 use super::frame::{NEWEST_PROTOCOL, PROTOCOL};
-use crate::model::{Datacenter, NodeName, codec};
 use bytes::Bytes;
+use muster_model::{Datacenter, NodeName, codec};
 use serde::{Deserialize, Serialize};
 
 /// The version of the hello's own encoding. It outlives protocol versions, so that incompatible releases can still
@@ -103,7 +103,7 @@ impl Hello {
 #[cfg(test)]
 mod tests {
     use super::{Hello, HelloBody, PeerRole};
-    use crate::model::{Datacenter, NodeName, codec};
+    use muster_model::{Datacenter, NodeName, codec};
 
     fn hello(datacenter: &str, node: &str) -> Hello {
         Hello {
@@ -168,6 +168,6 @@ mod tests {
 
     #[test]
     fn every_value_that_is_written_reads_back() {
-        crate::model::codec::samples::every_value_comes_back::<HelloBody>("rpc hello");
+        muster_model::codec::samples::every_value_comes_back::<HelloBody>("rpc hello");
     }
 }

@@ -6,9 +6,9 @@
 //! acknowledgements also serve as keepalives.
 
 use super::frame::{Frame, FrameError, FrameKind};
-use crate::model::Instant;
-use crate::model::simulation::reached;
 use bytes::{Bytes, BytesMut};
+use muster_model::Instant;
+use muster_model::simulation::reached;
 use std::collections::VecDeque;
 use std::time::Duration;
 

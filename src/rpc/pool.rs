@@ -6,11 +6,11 @@ use super::guard::ClusterGuard;
 use super::queue::{Call, PeerCondition, Queue};
 use super::source::SourceAddress;
 use super::{CallError, Cause, Hello, Method, PeerRole, RpcLimits};
-use crate::model::Datacenter;
-use crate::runtime::Incidents;
-use crate::runtime::{Runtime, timeout, watch};
-use crate::tls::AgentTls;
 use bytes::Bytes;
+use muster_model::Datacenter;
+use muster_runtime::Incidents;
+use muster_runtime::{Runtime, timeout, watch};
+use muster_tls::AgentTls;
 use std::collections::{BTreeMap, BTreeSet};
 use std::marker::PhantomData;
 use std::net::SocketAddr;
@@ -70,7 +70,8 @@ impl<R: Runtime> RpcPool<R> {
     }
 
     /// The same, dialing from `source`.
-    pub(crate) fn anonymous(
+    #[doc(hidden)]
+    pub fn anonymous(
         hello: Hello,
         limits: RpcLimits,
         tls: Arc<AgentTls>,
@@ -81,7 +82,8 @@ impl<R: Runtime> RpcPool<R> {
     }
 
     /// The same, with the credentials of `guard`.
-    pub(crate) fn guarded(
+    #[doc(hidden)]
+    pub fn guarded(
         hello: Hello,
         limits: RpcLimits,
         tls: Arc<AgentTls>,
@@ -101,7 +103,8 @@ impl<R: Runtime> RpcPool<R> {
         }))
     }
 
-    pub(crate) fn guard(&self) -> &Arc<ClusterGuard> {
+    #[doc(hidden)]
+    pub fn guard(&self) -> &Arc<ClusterGuard> {
         &self.shared.side.guard
     }
 
@@ -263,7 +266,8 @@ impl<R: Runtime> RpcPool<R> {
     }
 
     /// All peers for which [`is_cut_off`](RpcPool::is_cut_off) holds.
-    pub(crate) fn cut_off_peers(&self) -> BTreeSet<SocketAddr> {
+    #[doc(hidden)]
+    pub fn cut_off_peers(&self) -> BTreeSet<SocketAddr> {
         let connections = self.shared.connections.lock().expect("no panic while held");
         let cut_off = connections
             .iter()
@@ -298,7 +302,8 @@ impl<R: Runtime> RpcPool<R> {
 
     /// The format level whose layout `peer` reads. Only an open connection is evidence of that,
     /// because the peer may restart with an older release.
-    pub(crate) fn layout_of(&self, peer: SocketAddr) -> crate::model::FormatLevel {
+    #[doc(hidden)]
+    pub fn layout_of(&self, peer: SocketAddr) -> muster_model::FormatLevel {
         self.condition(peer).layout
     }
 

@@ -2,8 +2,8 @@
 
 use super::frame::{Frame, FrameKind, millis};
 use super::{CallError, CallTimeout, Cause, Method, RpcLimits};
-use crate::model::Instant;
 use bytes::Bytes;
+use muster_model::Instant;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Waker};
@@ -40,7 +40,7 @@ pub(super) struct PeerCondition {
     /// It speaks protocol 2, and so keeps handling a call beyond its timeout.
     pub(super) is_upgraded: bool,
     /// The format level whose layout it reads.
-    pub(super) layout: crate::model::FormatLevel,
+    pub(super) layout: muster_model::FormatLevel,
     /// It owes a reply, and has been silent for [`RpcLimits::unresponsive`].
     pub(super) is_unresponsive: bool,
     /// It has reported that it has no leader.

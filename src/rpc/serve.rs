@@ -9,13 +9,13 @@ use super::hello::{self, Hello};
 use super::serving::Serving;
 use super::wire::FrameStream;
 use super::{Caller, Handler, ListenerLimits, PeerRole, ServerStatus};
-use crate::runtime::Incidents;
-use crate::runtime::panics::{RequestPanic, contain};
-use crate::runtime::{
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use muster_runtime::Incidents;
+use muster_runtime::panics::{RequestPanic, contain};
+use muster_runtime::{
     OpenFiles, Runtime, TcpListener, TcpStream, absorb_own_wakes, sleep, timeout,
 };
-use crate::tls::{AgentTls, MaybeTls, PeekedStream, PeerAdmission};
-use futures_util::stream::{FuturesUnordered, StreamExt};
+use muster_tls::{AgentTls, MaybeTls, PeekedStream, PeerAdmission};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::pin;
@@ -74,7 +74,7 @@ pub async fn serve<R: Runtime, H: Handler>(
 }
 
 /// [`serve`], for the requests that `guard` admits.
-pub(crate) async fn serve_guarded<R: Runtime, H: Handler>(
+pub async fn serve_guarded<R: Runtime, H: Handler>(
     listener: R::TcpListener,
     hello: Hello,
     handler: H,

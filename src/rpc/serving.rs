@@ -7,12 +7,12 @@ use super::guard::{ClusterGuard, PeerCredentials};
 use super::serve::AgentFrames;
 use super::tls_record::PartialRecord;
 use super::{Method, RpcLimits, ServerStatus};
-use crate::model::Instant;
-use crate::model::simulation::is_at_bound;
-use crate::runtime::{Runtime, timeout, watch};
 use bytes::Bytes;
 use futures_util::future::{AbortHandle, Abortable};
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use muster_model::Instant;
+use muster_model::simulation::is_at_bound;
+use muster_runtime::{Runtime, timeout, watch};
 use std::collections::BTreeMap;
 use std::future::{Future, poll_fn};
 use std::io;
@@ -586,7 +586,7 @@ fn idle_keepalive_due(spoke: Instant, timeout: Duration) -> Instant {
 #[cfg(test)]
 mod tests {
     use super::idle_keepalive_due;
-    use crate::model::Instant;
+    use muster_model::Instant;
     use std::collections::BTreeSet;
     use std::time::Duration;
 

@@ -1,13 +1,14 @@
 //! The local address of outgoing RPC connections.
 
-use crate::config::Listen;
-use crate::runtime::Runtime;
+use muster_config::Listen;
+use muster_runtime::Runtime;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 
 /// The addresses that an agent dials from. On a host with several, a firewall may admit only those that it binds.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct SourceAddress {
+#[doc(hidden)]
+pub struct SourceAddress {
     /// `None` leaves the choice to the routing table.
     local: Option<IpAddr>,
     /// For other datacenters.
@@ -15,7 +16,7 @@ pub(crate) struct SourceAddress {
 }
 
 impl SourceAddress {
-    pub(crate) fn of(listen: &Listen) -> SourceAddress {
+    pub fn of(listen: &Listen) -> SourceAddress {
         let specified = |addr: SocketAddr| Some(addr.ip()).filter(|ip| !ip.is_unspecified());
 
         SourceAddress {

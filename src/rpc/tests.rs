@@ -6,12 +6,12 @@ use super::{
     CallError, CallTimeout, Caller, Cause, Counters, Handler, Hello, Method, PeerRole, RpcLimits,
     RpcPool, serve, suite,
 };
-use crate::config::{TlsFiles, TlsSettings};
-use crate::model::{Datacenter, NodeName};
-use crate::runtime::tokio::Tokio;
-use crate::runtime::{Runtime, TcpListener, own_wakes_let_others_run};
-use crate::tls::{AgentTls, MaybeTls, ReadFiles, TlsSetup};
 use bytes::Bytes;
+use muster_config::{TlsFiles, TlsSettings};
+use muster_model::{Datacenter, NodeName};
+use muster_runtime::tokio::Tokio;
+use muster_runtime::{Runtime, TcpListener, own_wakes_let_others_run};
+use muster_tls::{AgentTls, MaybeTls, ReadFiles, TlsSetup};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::sync::Arc;
@@ -163,7 +163,7 @@ async fn a_peer_that_reads_nothing_costs_a_bounded_amount_of_replies_and_then_it
             .is_ok()
         {}
     };
-    crate::runtime::timeout::<Tokio, _>(Duration::from_secs(9), refused)
+    muster_runtime::timeout::<Tokio, _>(Duration::from_secs(9), refused)
         .await
         .expect("the server closes");
     let made = handler.0.load(Ordering::Relaxed);
@@ -174,7 +174,7 @@ async fn a_peer_that_reads_nothing_costs_a_bounded_amount_of_replies_and_then_it
 #[derive(Clone)]
 struct TakingTurns {
     permit: Arc<tokio::sync::Semaphore>,
-    waiting: crate::runtime::watch::Sender<usize>,
+    waiting: muster_runtime::watch::Sender<usize>,
 }
 
 impl Handler for TakingTurns {
@@ -197,7 +197,7 @@ async fn the_handlers_of_a_peer_that_reads_nothing_keep_no_permit_from_others() 
     let listener = Tokio::tcp_listen(SocketAddr::new(HOST, 0)).await.unwrap();
     let addr = TcpListener::local_addr(&listener).unwrap();
     let permit = Arc::new(tokio::sync::Semaphore::new(0));
-    let (waiting, mut counted) = crate::runtime::watch::channel(0);
+    let (waiting, mut counted) = muster_runtime::watch::channel(0);
     let handler = TakingTurns {
         permit: permit.clone(),
         waiting,
@@ -315,7 +315,7 @@ impl Handler for Waiting {
 }
 
 fn tls_of_a_server() -> Arc<AgentTls> {
-    let agents = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/tls/agents");
+    let agents = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/tls/agents");
     let rpc = TlsFiles {
         ca_file: Some(agents.join("authority.pem")),
         identity: Some((agents.join("server.pem"), agents.join("server.pem"))),
@@ -371,7 +371,7 @@ async fn a_partial_tls_record_on_an_idle_connection_gets_a_keepalive() {
     let (_server, mut wire) = idle_tls_connection().await;
     send_partial_record(&wire);
 
-    let next = crate::runtime::timeout::<Tokio, _>(Duration::from_secs(60), wire.receive()).await;
+    let next = muster_runtime::timeout::<Tokio, _>(Duration::from_secs(60), wire.receive()).await;
     assert_eq!(next.expect("a frame").unwrap().kind, FrameKind::Alive);
 }
 
@@ -389,7 +389,7 @@ async fn a_tls_record_that_stays_incomplete_ends_the_keepalives_and_the_connecti
     send_partial_record(&wire);
 
     let closed = async { while wire.receive().await.is_ok() {} };
-    crate::runtime::timeout::<Tokio, _>(Duration::from_secs(60), closed)
+    muster_runtime::timeout::<Tokio, _>(Duration::from_secs(60), closed)
         .await
         .expect("the server closes");
 }

@@ -3,7 +3,7 @@
 //! TLS yields no plaintext until a record is complete. The largest record exceeds TCP's initial congestion window, so
 //! it takes an extra round trip on a connection that was idle. Neither side may take that time for silence.
 
-use crate::model::Instant;
+use muster_model::Instant;
 
 /// Its methods take the total bytes of ciphertext that the stream has read.
 pub(super) struct PartialRecord {

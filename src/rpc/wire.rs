@@ -6,9 +6,9 @@ use super::frame::{self, Frame, FrameError, FrameKind, HEADER};
 use super::frame::{CHUNKS_PROTOCOL, OPTIONAL_FIELDS_PROTOCOL};
 use super::limits::MIN_RATE;
 use super::parts::{self, PartReceiver, PartSender};
-use crate::model::{FormatLevel, Instant};
-use crate::tls::MaybeTls;
 use bytes::{Buf, Bytes, BytesMut};
+use muster_model::{FormatLevel, Instant};
+use muster_tls::MaybeTls;
 use std::collections::VecDeque;
 use std::future::Future;
 use std::io::{self, IoSlice};
@@ -81,7 +81,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> FrameStream<S> {
             self.upgrade(clock);
         }
         if newest >= OPTIONAL_FIELDS_PROTOCOL
-            && !crate::model::simulation::takes_rare_turn("older-peer", 2)
+            && !muster_model::simulation::takes_rare_turn("older-peer", 2)
         {
             self.peer_layout = FormatLevel::OPTIONAL_FIELDS;
         }
@@ -276,7 +276,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> FrameStream<MaybeTls<S>> {
     /// Adapts to the peer's verified hello, once ours is written.
     pub(super) fn adapt_to_hello(&mut self, body: &[u8], is_checked: bool, clock: fn() -> Instant) {
         let newest = Hello::newest_protocol(body);
-        if !is_checked || crate::model::simulation::is_older_release() {
+        if !is_checked || muster_model::simulation::is_older_release() {
             // Every hello of a later protocol has a checksum.
             return self.adapt_to(newest.min(CHUNKS_PROTOCOL), clock);
         }

@@ -1,7 +1,7 @@
 //! Small files with one value and its checksum.
 
 use super::{Disk, replace_file};
-use crate::model::codec;
+use muster_model::codec;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::io;
@@ -9,10 +9,7 @@ use std::io;
 const VERSION: u8 = 1;
 
 /// The value in the file, or the default if the file is missing or damaged. For values that can be learned again.
-pub(crate) fn read_or_default<T: DeserializeOwned + Default>(
-    disk: &impl Disk,
-    name: &'static str,
-) -> T {
+pub fn read_or_default<T: DeserializeOwned + Default>(disk: &impl Disk, name: &'static str) -> T {
     match disk.read(name).and_then(|bytes| parse(name, &bytes)) {
         Ok(value) => value,
         Err(error) => {
@@ -34,7 +31,7 @@ fn parse<T: DeserializeOwned>(name: &'static str, bytes: &[u8]) -> io::Result<T>
 }
 
 /// Replaces the file atomically and durably.
-pub(crate) async fn write(disk: &impl Disk, name: &str, value: &impl Serialize) -> io::Result<()> {
+pub async fn write(disk: &impl Disk, name: &str, value: &impl Serialize) -> io::Result<()> {
     let mut bytes = codec::encode(VERSION, value);
     bytes.extend(crc32fast::hash(&bytes).to_le_bytes());
     replace_file(disk, name, &bytes).await

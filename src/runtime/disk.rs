@@ -94,7 +94,7 @@ pub fn is_no_room(error: &io::Error) -> bool {
 }
 
 /// Whether a read failed because of the medium, as at a bad sector, and not for lack of a permission or a resource.
-pub(crate) fn is_media_error(error: &io::Error) -> bool {
+pub fn is_media_error(error: &io::Error) -> bool {
     use rustix::io::Errno;
 
     match Errno::from_io_error(error) {

@@ -5,7 +5,8 @@ use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::sync::Arc;
 
 /// A file, or a value that owns one.
-pub(crate) trait FileHolder {
+#[doc(hidden)]
+pub trait FileHolder {
     type File: DiskFile;
 
     fn file(&self) -> &Self::File;
@@ -20,13 +21,14 @@ impl<F: DiskFile> FileHolder for F {
 }
 
 /// A position in a file.
-pub(crate) struct FileCursor<H> {
+#[doc(hidden)]
+pub struct FileCursor<H> {
     holder: Arc<H>,
     offset: u64,
 }
 
 impl<H> FileCursor<H> {
-    pub(crate) fn start(holder: Arc<H>) -> FileCursor<H> {
+    pub fn start(holder: Arc<H>) -> FileCursor<H> {
         FileCursor { holder, offset: 0 }
     }
 }

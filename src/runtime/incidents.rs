@@ -1,7 +1,7 @@
 //! An agent's record of integrity incidents. One call makes a log line, a metric and a finding of `doctor`.
 
 use super::Runtime;
-use crate::model::{IncidentKind, IncidentReport, Instant};
+use muster_model::{IncidentKind, IncidentReport, Instant};
 use std::collections::BTreeMap;
 use std::fmt::{self, Display};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
@@ -13,7 +13,8 @@ const MAX_DETAIL_BYTES: usize = 600;
 
 /// The incidents since the agent started, by kind. Clones share them.
 #[derive(Clone)]
-pub(crate) struct Incidents(Arc<IncidentTable>);
+#[doc(hidden)]
+pub struct Incidents(Arc<IncidentTable>);
 
 struct IncidentTable {
     now: fn() -> Instant,
@@ -31,7 +32,7 @@ struct IncidentRow {
 }
 
 impl Incidents {
-    pub(crate) fn new<R: Runtime>() -> Incidents {
+    pub fn new<R: Runtime>() -> Incidents {
         Incidents(Arc::new(IncidentTable {
             now: R::now,
             rows: Mutex::default(),
@@ -40,12 +41,12 @@ impl Incidents {
     }
 
     /// Calls `listener` for each later incident. Only the first listener is kept.
-    pub(crate) fn listen(&self, listener: impl Fn(IncidentKind) + Send + Sync + 'static) {
+    pub fn listen(&self, listener: impl Fn(IncidentKind) + Send + Sync + 'static) {
         self.0.listener.get_or_init(|| Box::new(listener));
     }
 
     /// Records an incident that is over.
-    pub(crate) fn record(&self, kind: IncidentKind, detail: impl Display) {
+    pub fn record(&self, kind: IncidentKind, detail: impl Display) {
         let now = (self.0.now)();
         let detail = bounded(detail);
 
@@ -74,7 +75,7 @@ impl Incidents {
     }
 
     /// Records an incident that lasts until it is closed. While it lasts, only its detail is updated.
-    pub(crate) fn open(&self, kind: IncidentKind, detail: impl Display) {
+    pub fn open(&self, kind: IncidentKind, detail: impl Display) {
         let detail = bounded(detail);
 
         let mut rows = self.rows();
@@ -90,7 +91,7 @@ impl Incidents {
     }
 
     /// Ends an incident. Returns whether one was open.
-    pub(crate) fn close(&self, kind: IncidentKind) -> bool {
+    pub fn close(&self, kind: IncidentKind) -> bool {
         let mut rows = self.rows();
         let Some(row) = rows.get_mut(&kind).filter(|row| row.is_open) else {
             return false;
@@ -101,7 +102,7 @@ impl Incidents {
     }
 
     /// The kinds that have occurred: open ones first, then the newest.
-    pub(crate) fn reports(&self) -> Vec<IncidentReport> {
+    pub fn reports(&self) -> Vec<IncidentReport> {
         let now = (self.0.now)();
         let report = |(kind, row): (&IncidentKind, &IncidentRow)| IncidentReport {
             code: kind.code().to_owned(),

@@ -97,7 +97,7 @@ impl<F: Future, Y: Fn() -> bool> Future for Repolled<F, Y> {
 
 /// Wakes its own task as often as is absorbed, and returns whether another task ran meanwhile. It needs a
 /// single-threaded runtime.
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 pub async fn own_wakes_let_others_run() -> bool {
     let other = <super::tokio::Tokio as super::Runtime>::spawn(async {});
     for _ in 1..ROUNDS {

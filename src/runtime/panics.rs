@@ -11,7 +11,7 @@
 //! Only the production runtime passes the supervisor on to new tasks. Elsewhere nothing is caught.
 
 use super::tokio::is_unwinding;
-use crate::model::Index;
+use muster_model::Index;
 use std::any::Any;
 use std::cell::{Cell, RefCell};
 use std::future::Future;
@@ -38,7 +38,7 @@ thread_local! {
 
 /// Receives the panics of one agent's tasks. Clones refer to the same one.
 #[derive(Clone)]
-pub(crate) struct Supervisor(Arc<SupervisorState>);
+pub struct Supervisor(Arc<SupervisorState>);
 
 struct SupervisorState {
     on_fatal: Box<dyn Fn(&str) + Send + Sync>,
@@ -48,7 +48,7 @@ struct SupervisorState {
 
 impl Supervisor {
     /// `on_fatal` gets the message of the first fatal panic. Later ones are usually its consequences.
-    pub(crate) fn new(on_fatal: impl Fn(&str) + Send + Sync + 'static) -> Supervisor {
+    pub fn new(on_fatal: impl Fn(&str) + Send + Sync + 'static) -> Supervisor {
         Supervisor(Arc::new(SupervisorState {
             on_fatal: Box::new(on_fatal),
             has_failed: AtomicBool::new(false),
@@ -61,7 +61,7 @@ impl Supervisor {
     }
 
     /// Supervises the tasks that `future` spawns. Its own panic goes to whoever awaits it.
-    pub(crate) fn scope<F: Future + Unpin>(&self, future: F) -> Supervised<F> {
+    pub fn scope<F: Future + Unpin>(&self, future: F) -> Supervised<F> {
         Supervised {
             future,
             supervisor: Some(self.clone()),
@@ -70,7 +70,7 @@ impl Supervisor {
     }
 
     /// The number of panics that failed only a request.
-    pub(crate) fn contained(&self) -> u64 {
+    pub fn contained(&self) -> u64 {
         self.0.contained.load(Ordering::Relaxed)
     }
 
@@ -113,7 +113,7 @@ fn run_catching(is_in_request: bool, work: &mut dyn FnMut()) -> Result<(), Panic
 }
 
 /// A future that is polled under a supervisor.
-pub(crate) struct Supervised<F> {
+pub struct Supervised<F> {
     future: F,
     supervisor: Option<Supervisor>,
     /// Whether its panic is reported.
@@ -172,15 +172,15 @@ pub(super) fn supervise_blocking<T>(work: impl FnOnce() -> T) -> impl FnOnce() -
 /// A request's handler panicked. The message is only logged, because it may quote what the client must not see.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("internal error: the request's handler panicked; see the agent's log")]
-pub(crate) struct RequestPanic;
+pub struct RequestPanic;
 
 /// Runs a request's handler, so that its panic fails only that request.
-pub(crate) fn contain<F: Future>(future: F) -> Contained<F> {
+pub fn contain<F: Future>(future: F) -> Contained<F> {
     Contained { future }
 }
 
 /// [`contain`], for a handler that does not wait.
-pub(crate) fn contain_now<T>(work: impl FnOnce() -> T) -> Result<T, RequestPanic> {
+pub fn contain_now<T>(work: impl FnOnce() -> T) -> Result<T, RequestPanic> {
     if SUPERVISOR.with_borrow(Option::is_none) {
         return Ok(work());
     }
@@ -199,7 +199,7 @@ pub(crate) fn contain_now<T>(work: impl FnOnce() -> T) -> Result<T, RequestPanic
 
 pin_project_lite::pin_project! {
     /// The future of [`contain`].
-    pub(crate) struct Contained<F> {
+    pub struct Contained<F> {
         #[pin]
         future: F,
     }
@@ -218,7 +218,7 @@ impl<F: Future> Future for Contained<F> {
 
 /// While a request holds this, its panic is fatal, because it may leave shared state half changed.
 #[must_use]
-pub(crate) struct ChangeInProgress;
+pub struct ChangeInProgress;
 
 impl Drop for ChangeInProgress {
     fn drop(&mut self) {
@@ -229,7 +229,7 @@ impl Drop for ChangeInProgress {
 }
 
 /// Runs `apply`, so that the report of its panic names the log entry.
-pub(crate) fn applying<T>(index: Index, apply: impl FnOnce() -> T) -> T {
+pub fn applying<T>(index: Index, apply: impl FnOnce() -> T) -> T {
     APPLYING.set(Some(index));
     let outcome = catch_unwind(AssertUnwindSafe(apply)).map_err(|payload| describe(&*payload));
     APPLYING.set(None);
@@ -238,12 +238,12 @@ pub(crate) fn applying<T>(index: Index, apply: impl FnOnce() -> T) -> T {
 }
 
 /// For a panic hook: whether [`contain`] will deal with the panic that is beginning on this thread.
-pub(crate) fn is_contained(payload: &(dyn Any + Send)) -> bool {
+pub fn is_contained(payload: &(dyn Any + Send)) -> bool {
     IS_IN_REQUEST.get() && !is_poisoning(payload)
 }
 
 /// A panic's message, with the log entry that this thread is applying.
-pub(crate) fn describe(payload: &(dyn Any + Send)) -> String {
+pub fn describe(payload: &(dyn Any + Send)) -> String {
     let message = message_of(payload);
 
     match APPLYING.get() {
@@ -269,8 +269,8 @@ fn message_of(payload: &(dyn Any + Send)) -> &str {
 #[cfg(test)]
 mod tests {
     use super::{ChangeInProgress, RequestPanic, Supervisor, contain};
-    use crate::runtime::Runtime;
-    use crate::runtime::tokio::Tokio;
+    use crate::Runtime;
+    use crate::tokio::Tokio;
     use std::sync::{Arc, Mutex};
 
     fn bug() {

@@ -78,7 +78,7 @@ macro_rules! runtime_suite {
         $(
             #[test]
             fn $case() {
-                $play(|place| Box::pin($crate::runtime::suite::$case::<$runtime>(place)));
+                $play(|place| Box::pin($crate::suite::$case::<$runtime>(place)));
             }
         )*
     };
@@ -664,8 +664,8 @@ pub async fn nobody_listens_at_a_unix_socket_that_is_not_there<R: Runtime>(place
 #[cfg(test)]
 mod on_tokio {
     use super::Place;
-    use crate::runtime::Runtime;
-    use crate::runtime::tokio::Tokio;
+    use crate::Runtime;
+    use crate::tokio::Tokio;
     use std::pin::Pin;
     use std::sync::atomic::{AtomicU32, Ordering};
 

@@ -10,19 +10,20 @@ mod profile;
 mod sync_thread;
 mod udp;
 mod unix;
-#[cfg(test)]
-pub(crate) mod virtual_time;
+#[cfg(any(test, feature = "testing"))]
+#[doc(hidden)]
+pub mod virtual_time;
 
 use super::panics::{supervise_blocking, supervise_task};
 use super::{
     CpuSamples, Disk, DiskFile, FileSyncer, OpenFiles, ProgramEnd, ProgramOutcome, ProgramSpec,
     Runtime, TcpListener, TcpStream, UnixConnections,
 };
-use crate::config::SocketAccess;
-use crate::model::{Instant, Timestamp};
 use blocking::may_block;
 use descriptors::opened;
 use futures_util::future::{BoxFuture, LocalBoxFuture};
+use muster_config::SocketAccess;
+use muster_model::{Instant, Timestamp};
 use rustix::fs::{FallocateFlags, FlockOperation};
 use std::fs::{File, OpenOptions, Permissions};
 use std::future::Future;
@@ -57,7 +58,7 @@ mod clock {
     }
 
     pub fn now() -> Instant {
-        #[cfg(test)]
+        #[cfg(any(test, feature = "testing"))]
         if super::virtual_time::is_on() {
             let elapsed = tokio::time::Instant::now().into_std() - start();
             return Instant::from_nanos(elapsed.as_nanos() as u64);
@@ -68,7 +69,7 @@ mod clock {
 
     /// Counted from the host's boot, so it is the same in all its processes.
     pub fn boot_time() -> Instant {
-        #[cfg(test)]
+        #[cfg(any(test, feature = "testing"))]
         if super::virtual_time::is_on() {
             return now();
         }
@@ -364,7 +365,8 @@ pub struct TokioDisk {
 }
 
 /// The file whose `flock` marks the directory as in use.
-pub(crate) const LOCK_FILE: &str = ".lock";
+#[doc(hidden)]
+pub const LOCK_FILE: &str = ".lock";
 
 impl Disk for TokioDisk {
     type File = Arc<File>;
@@ -544,7 +546,7 @@ impl Drop for DirectoryLock {
 #[cfg(test)]
 mod tests {
     use super::Tokio;
-    use crate::runtime::{Disk, Runtime};
+    use crate::{Disk, Runtime};
 
     #[test]
     fn a_directory_is_unlocked_although_a_child_still_has_its_descriptor() {

@@ -5,7 +5,7 @@
 //! it waits; a cancelled one removes it.
 //!
 //! ```
-//! use muster::runtime::watch;
+//! use muster_runtime::watch;
 //! let (tx, rx) = watch::channel(1);
 //! tx.send(2);
 //! assert_eq!(*rx.borrow(), 2);

@@ -8,7 +8,7 @@ use super::nodes::NodeSpec;
 use super::queries::{NAME_PREFIX_MATCH, QuerySpec, ServiceQuery, TemplateSpec};
 use super::web_logins::WebLoginCommand;
 use super::{CatalogCommand, Command, Condition, KvCommand, NodeUpdate, QueryCommand, WriteOrder};
-use crate::model::{
+use muster_model::{
     AclId, CatalogStatus, CheckStatus, Coordinate, Key, NodeId, NodeName, Secret, ServiceAddress,
     ServiceSpec, Weights,
 };
@@ -94,7 +94,7 @@ fn some_checks() -> impl Strategy<Value = Vec<CheckSpec>> {
     })
 }
 
-pub(crate) fn a_catalog_command() -> impl Strategy<Value = CatalogCommand> {
+pub fn a_catalog_command() -> impl Strategy<Value = CatalogCommand> {
     let update = prop_oneof![3 => Just(NodeUpdate::Apply), 1 => Just(NodeUpdate::Skip)];
     let register = (a_node(), update, of(a_service()), some_checks()).prop_map(
         |(node, update, service, checks)| CatalogCommand::Register {
@@ -234,7 +234,7 @@ fn an_order() -> impl Strategy<Value = WriteOrder> {
     })
 }
 
-pub(crate) fn a_command() -> impl Strategy<Value = Command> {
+pub fn a_command() -> impl Strategy<Value = Command> {
     let key = || "[ab]{0,2}".prop_map(|key| Key::from(key.as_str()));
     let settings = (0u32..3).prop_map(|min_quorum| AutopilotSettings {
         min_quorum,

@@ -1,7 +1,7 @@
 //! Autopilot's configuration: one replicated row, so that it survives leader changes.
 
 use super::{Condition, Reply};
-use crate::model::{Index, Table, Topic, Touched};
+use muster_model::{Index, Table, Topic, Touched};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 

@@ -7,12 +7,12 @@ use super::node_key::{NodeKey, fold};
 use super::nodes::{self, NameTaken, NodeChange, NodeSlot};
 use super::services::{CheckOwner, Service};
 use super::{AppliedAt, CatalogCommand, NodeUpdate, Reply, State, WriteOrder, sessions};
-use crate::model::simulation::{is_planted, reached};
-use crate::model::{
+use crate::nodes::NodeSpec;
+use muster_model::simulation::{is_planted, reached};
+use muster_model::{
     CheckStatus, FormatLevel, Index, NodeId, NodeName, ServiceSpec, Table, Topic, Touched,
     WithCatalogFields,
 };
-use crate::state::nodes::NodeSpec;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

@@ -14,12 +14,12 @@ use super::sessions::SessionCommand;
 use super::timers::Expiry;
 use super::txn::{TxnOp, TxnReply};
 use super::web_logins::WebLoginCommand;
-use crate::model::codec::optional_fields;
-use crate::model::{
+use bytes::Bytes;
+use muster_model::codec::optional_fields;
+use muster_model::{
     AclId, FormatLevel, Index, Key, LockToken, NodeId, NodeName, ServiceSpec, SessionId, Timestamp,
     octets,
 };
-use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -41,7 +41,8 @@ optional_fields! {
     /// The optional fields of a stamped command.
     pub struct StampedFields {
         /// The accessor of the token that has asked for a change of keys.
-        1 => pub(crate) author: Option<AclId>,
+        #[doc(hidden)]
+        1 => pub author: Option<AclId>,
     }
 }
 
@@ -146,7 +147,8 @@ optional_fields! {
     /// The optional fields of an agent's write.
     pub struct WriteOrderFields {
         /// Why it removes an instance, if it does.
-        1 => pub(crate) cause: RemovalCause,
+        #[doc(hidden)]
+        1 => pub cause: RemovalCause,
     }
 }
 
@@ -331,7 +333,7 @@ pub enum Reply {
     Auth(AuthRow),
     /// Rejected because of a token. The leader turns it into the request's error, so it is never sent.
     #[serde(skip)]
-    Denied(crate::acl::Denial),
+    Denied(muster_acl::Denial),
 }
 
 impl Reply {
@@ -352,5 +354,12 @@ impl Reply {
             )),
             Reply::Txn(_) => Err("answer of another kind".to_owned()),
         }
+    }
+}
+
+impl std::fmt::Display for Stamped {
+    /// Omits the values, which may be secret or large.
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "command stamped {}", self.at.as_unix_nanos())
     }
 }

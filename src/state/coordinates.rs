@@ -2,8 +2,8 @@
 
 use super::nodes::fold;
 use super::{IndexMarks, State};
-use crate::model::{Coordinate, Index, NodeName, Table, Topic, Touched};
 use imbl::OrdMap;
+use muster_model::{Coordinate, Index, NodeName, Table, Topic, Touched};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -79,9 +79,9 @@ pub(super) fn set(state: &mut State, index: Index, text: &[Located], touched: &m
 #[cfg(test)]
 mod tests {
     use super::Located;
-    use crate::model::{Coordinate, NodeName, Table, Timestamp, Topic};
-    use crate::state::nodes::NodeSpec;
-    use crate::state::{CatalogCommand, Command, NodeUpdate, Stamped, State};
+    use crate::nodes::NodeSpec;
+    use crate::{CatalogCommand, Command, NodeUpdate, Stamped, State};
+    use muster_model::{Coordinate, NodeName, Table, Timestamp, Topic};
 
     fn at(x: f64) -> Coordinate {
         Coordinate::parse(&[x, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0], 1.5, 0.0, 0.0).unwrap()

@@ -5,7 +5,7 @@ use super::restore::RestoreCommand;
 use super::timers::{Expiry, Timer};
 use super::txn::{CatalogOp, TxnRead};
 use super::{CatalogCommand, Command, KvCommand, QueryCommand, SessionCommand, State, TxnOp};
-use crate::model::FormatLevel;
+use muster_model::FormatLevel;
 
 const FIRST: FormatLevel = FormatLevel::FIRST;
 
@@ -140,8 +140,8 @@ impl TxnRead {
 
 #[cfg(test)]
 mod tests {
-    use crate::model::{FormatLevel, Timestamp};
-    use crate::state::{Command, Stamped, State};
+    use crate::{Command, Stamped, State};
+    use muster_model::{FormatLevel, Timestamp};
 
     fn raised(levels: &[u8]) -> State {
         let mut state = State::default();

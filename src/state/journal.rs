@@ -4,8 +4,8 @@
 //! describes the cluster and not its data: archives omit it, and a restore keeps it.
 
 use super::{AppliedAt, Command, KvCommand, State, TxnOp};
-use crate::model::{FormatLevel, Index, Key, NodeName, Timestamp};
 use imbl::Vector;
+use muster_model::{FormatLevel, Index, Key, NodeName, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -52,7 +52,7 @@ pub enum JournalEvent {
     Incident {
         /// The server.
         node: NodeName,
-        /// See [`crate::model::IncidentKind::code`].
+        /// See [`muster_model::IncidentKind::code`].
         code: Arc<str>,
     },
     /// A server was added to the Raft configuration.
@@ -113,7 +113,8 @@ pub enum RemovalCause {
 
 /// An event with the command that caused or recorded it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct JournalEntry {
+#[doc(hidden)]
+pub struct JournalEntry {
     pub index: Index,
     pub at: Timestamp,
     pub event: JournalEvent,
@@ -165,16 +166,17 @@ impl JournalClass {
 
 /// The entries by class, oldest first. Behind one pointer, because the state is cloned for every batch.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(crate) struct ClusterJournal(Arc<[Vector<Arc<JournalEntry>>; JournalClass::ALL.len()]>);
+#[doc(hidden)]
+pub struct ClusterJournal(Arc<[Vector<Arc<JournalEntry>>; JournalClass::ALL.len()]>);
 
 impl ClusterJournal {
     /// All entries, class by class.
-    pub(crate) fn entries(&self) -> impl Iterator<Item = &Arc<JournalEntry>> {
+    pub fn entries(&self) -> impl Iterator<Item = &Arc<JournalEntry>> {
         self.0.iter().flatten()
     }
 
     /// The time before which entries may have been dropped to make room.
-    pub(crate) fn complete_since(&self) -> Option<Timestamp> {
+    pub fn complete_since(&self) -> Option<Timestamp> {
         let classes = JournalClass::ALL.into_iter().zip(self.0.iter());
         let full = classes.filter(|(class, entries)| entries.len() == class.max_entries());
         full.filter_map(|(_, entries)| Some(entries.front()?.at))
@@ -210,7 +212,8 @@ pub(super) fn bounded_text(text: &str) -> Arc<str> {
 
 impl State {
     /// What has happened to the cluster.
-    pub(crate) fn journal(&self) -> &ClusterJournal {
+    #[doc(hidden)]
+    pub fn journal(&self) -> &ClusterJournal {
         &self.journal
     }
 
@@ -280,10 +283,10 @@ impl State {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::ServiceSpec;
-    use crate::state::checks::CheckSpec;
-    use crate::state::nodes::NodeSpec;
-    use crate::state::{CatalogCommand, Condition, NodeUpdate, Stamped};
+    use crate::checks::CheckSpec;
+    use crate::nodes::NodeSpec;
+    use crate::{CatalogCommand, Condition, NodeUpdate, Stamped};
+    use muster_model::ServiceSpec;
 
     fn node() -> NodeName {
         NodeName::parse("n1").unwrap()

@@ -9,8 +9,8 @@ use super::restore::ReplacementKind;
 use super::{
     AppliedAt, CatalogCommand, Command, QueryCommand, State, TxnOp, catalog, queries, sessions,
 };
-use crate::model::codec::optional_fields;
-use crate::model::{FormatLevel, Index, NodeName, Secret, Table, Topic, Touched};
+use muster_model::codec::optional_fields;
+use muster_model::{FormatLevel, Index, NodeName, Secret, Table, Topic, Touched};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -119,7 +119,8 @@ impl Migration {
     }
 
     /// The stage of the running switch.
-    pub(crate) fn stage(&self) -> Option<SwitchStage> {
+    #[doc(hidden)]
+    pub fn stage(&self) -> Option<SwitchStage> {
         (self.phase == MigrationPhase::Switching).then_some(self.optional.stage)
     }
 }
@@ -247,7 +248,8 @@ impl State {
     }
 
     /// Whether the next restore takes the place of a Consul cluster that is lost.
-    pub(crate) fn awaits_backup(&self) -> bool {
+    #[doc(hidden)]
+    pub fn awaits_backup(&self) -> bool {
         let stage = self.migration.as_ref().and_then(|it| it.stage());
         stage == Some(SwitchStage::AwaitingBackup)
     }
@@ -389,7 +391,8 @@ impl State {
     }
 
     /// Fails unless a migration can be started, or its source replaced.
-    pub(crate) fn check_migration_start(&self) -> Result<(), String> {
+    #[doc(hidden)]
+    pub fn check_migration_start(&self) -> Result<(), String> {
         let (keys, sessions, queries) = (
             self.kv.len(),
             self.sessions.len(),

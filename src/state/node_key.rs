@@ -1,6 +1,6 @@
 //! Case folding of node and service names.
 
-use crate::model::NodeName;
+use muster_model::NodeName;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::sync::Arc;

@@ -9,11 +9,11 @@ use super::node_key::NodeKey;
 pub use super::node_key::{fold, folded};
 use super::removed_names::RemovedNames;
 use super::{IndexMarks, State};
-use crate::model::simulation::if_planted;
-use crate::model::{
+use imbl::OrdMap;
+use muster_model::simulation::if_planted;
+use muster_model::{
     CatalogFields, CheckStatus, Index, NodeId, NodeName, Table, Topic, Touched, WithCatalogFields,
 };
-use imbl::OrdMap;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::collections::BTreeMap;
 use std::net::IpAddr;

@@ -1,8 +1,8 @@
 //! Recent changes of the catalog and of each large service, so that long lists can be updated without a scan.
 
 use super::State;
-use crate::model::simulation::bound;
-use crate::model::{Index, Topic, Touched};
+use muster_model::simulation::bound;
+use muster_model::{Index, Topic, Touched};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
 //! Tombstones for catalog names, which give blocking queries on a missing name an index.
 
-use crate::model::Index;
 use imbl::{OrdMap, OrdSet};
+use muster_model::Index;
 use std::sync::Arc;
 
 /// Number of removed names tracked. Of older ones only the highest index is kept.

@@ -9,10 +9,10 @@ mod locks;
 use super::journal::JournalEvent;
 use super::snapshot::{Loader, SnapshotOrigin};
 use super::{AppliedAt, Reply, State, identity};
-use crate::model::codec::optional_fields;
-use crate::model::{FormatLevel, Index, Timestamp, Touched, octets};
 use bytes::Bytes;
 use imbl::Vector;
+use muster_model::codec::optional_fields;
+use muster_model::{FormatLevel, Index, Timestamp, Touched, octets};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -138,7 +138,8 @@ impl State {
     }
 
     /// Whether the default of `limits.state_max_bytes` is enforced. An upgrade must not start to refuse writes.
-    pub(crate) fn has_default_budget(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_default_budget(&self) -> bool {
         self.lineage.optional.has_default_budget
     }
 

@@ -9,7 +9,7 @@ use super::kv::Entry;
 use super::nodes::{NodeSpec, fold};
 use super::queries::PreparedQuery;
 use super::sessions::Session;
-use crate::model::{Index, ServiceSpec};
+use muster_model::{Index, ServiceSpec};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
 //! Sequential keys: the name ends with the command's index as 20 digits, so that keys sort by age.
 
 use super::{AppliedAt, KvCommand, Reply, State, Touched};
-use crate::model::{Key, LockToken, quote};
+use muster_model::{Key, LockToken, quote};
 
 impl State {
     pub(super) fn apply_in_sequence(

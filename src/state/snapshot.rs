@@ -26,11 +26,11 @@ use super::nodes::fold;
 use super::queries::section::{self as queries, QuerySection};
 use super::restore::{Lineage, RestoreInProgress};
 use super::web_logins::WebLogin;
-use crate::model::codec::{self, CodecError};
-use crate::model::simulation::is_at_bound;
-use crate::model::{FormatLevel, Index, Key, Timestamp, octets};
 use bytes::Bytes;
 use catalog::CatalogSection;
+use muster_model::codec::{self, CodecError};
+use muster_model::simulation::is_at_bound;
+use muster_model::{FormatLevel, Index, Key, Timestamp, octets};
 use serde::{Deserialize, Serialize};
 use sessions::SessionSection;
 use std::sync::Arc;
@@ -280,7 +280,8 @@ impl State {
     }
 
     /// The same from consecutive chunks, so that the whole encoding is never in memory beside the state.
-    pub(crate) fn decode_chunks<E: From<CodecError>>(
+    #[doc(hidden)]
+    pub fn decode_chunks<E: From<CodecError>>(
         chunks: impl Iterator<Item = Result<Vec<u8>, E>>,
     ) -> Result<State, E> {
         let mut loader = Loader::new(SnapshotOrigin::Own);
@@ -442,7 +443,7 @@ fn frame(active: FormatLevel, section: &SnapshotSection) -> Vec<u8> {
 }
 
 /// The format level that a framed section needs: its version byte follows its length.
-pub(crate) fn needs(section: &[u8]) -> FormatLevel {
+pub fn needs(section: &[u8]) -> FormatLevel {
     section.get(4).map_or(FormatLevel::FIRST, |version| {
         FormatLevel::of_version(*version)
     })
@@ -464,7 +465,7 @@ fn in_order(holds: bool) -> Result<(), CodecError> {
 }
 
 /// Groups rows into batches of about [`SECTION_BYTES`].
-pub(crate) fn batches<T>(
+pub fn batches<T>(
     rows: impl Iterator<Item = T>,
     bytes: impl Fn(&T) -> usize,
 ) -> impl Iterator<Item = Vec<T>> {
@@ -486,8 +487,8 @@ pub(crate) fn batches<T>(
 #[cfg(test)]
 mod tests {
     use super::{SECTION_BYTES, SnapshotSection, frame};
-    use crate::model::{Key, Timestamp};
-    use crate::state::{Command, Condition, KvCommand, Stamped, State};
+    use crate::{Command, Condition, KvCommand, Stamped, State};
+    use muster_model::{Key, Timestamp};
 
     fn state(keys: u64, value: usize) -> State {
         let mut state = State::default();
@@ -555,7 +556,7 @@ mod tests {
     #[test]
     fn a_newer_snapshot_is_refused_by_its_version() {
         let mut bytes = frame(
-            crate::model::FormatLevel::FIRST,
+            muster_model::FormatLevel::FIRST,
             &SnapshotSection::End { sections: 0 },
         );
         bytes[4] = super::VERSION + 1;
@@ -566,8 +567,8 @@ mod tests {
                 .contains("newer")
         );
         let mut bytes = frame(
-            crate::model::FormatLevel::FIRST,
-            &SnapshotSection::Format(crate::model::FormatLevel::of_version(super::VERSION + 1)),
+            muster_model::FormatLevel::FIRST,
+            &SnapshotSection::Format(muster_model::FormatLevel::of_version(super::VERSION + 1)),
         );
         bytes[4] = super::VERSION;
         assert!(
@@ -580,6 +581,6 @@ mod tests {
 
     #[test]
     fn every_value_that_is_written_reads_back() {
-        crate::model::codec::samples::every_value_comes_back::<SnapshotSection>("state snapshot");
+        muster_model::codec::samples::every_value_comes_back::<SnapshotSection>("state snapshot");
     }
 }

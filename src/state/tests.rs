@@ -2,9 +2,9 @@ use super::arbitrary::a_command;
 use super::checks::{CheckSpec, SERF_HEALTH};
 use super::nodes::NodeSpec;
 use super::{CatalogCommand, Command, Condition, NodeUpdate, Reply, Stamped, State};
-use crate::model::CheckStatus;
-use crate::model::{Index, NodeId, NodeName, Table, Timestamp, Topic};
-use crate::state::autopilot::AutopilotSettings;
+use crate::autopilot::AutopilotSettings;
+use muster_model::CheckStatus;
+use muster_model::{Index, NodeId, NodeName, Table, Timestamp, Topic};
 use proptest::prelude::proptest;
 use std::collections::BTreeMap;
 

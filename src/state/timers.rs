@@ -1,8 +1,8 @@
 //! Timers of sessions, key TTLs and lock-delays. The state stores only durations. The leader measures elapsed time on a
 //! monotonic clock and commits a [`super::Command::Expire`].
 
-use crate::model::{Index, Key, SessionId, Table, Topic, Touched};
 use imbl::OrdMap;
+use muster_model::{Index, Key, SessionId, Table, Topic, Touched};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 

@@ -10,7 +10,7 @@ use super::kv::Entry;
 use super::nodes::{Node, NodeSpec};
 use super::services::Service;
 use super::{AppliedAt, Condition, KvCommand, Reply, State};
-use crate::model::{Index, Key, LockToken, NodeId, NodeName, ServiceSpec, SessionId, Touched};
+use muster_model::{Index, Key, LockToken, NodeId, NodeName, ServiceSpec, SessionId, Touched};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 

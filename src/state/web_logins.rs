@@ -4,22 +4,26 @@
 //! ID is the only permission needed to read, renew or end a login. Nothing waits for this table, and it has no index.
 
 use super::Reply;
-use crate::model::{AclId, Timestamp, octets};
 use bytes::Bytes;
 use imbl::OrdMap;
+use muster_model::{AclId, Timestamp, octets};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
 
 /// No login lasts longer.
-pub(crate) const MAX_LOGIN_AGE: Duration = Duration::from_secs(8 * 60 * 60);
+#[doc(hidden)]
+pub const MAX_LOGIN_AGE: Duration = Duration::from_secs(8 * 60 * 60);
 /// A login ends unless it is renewed within this time.
-pub(crate) const LOGIN_LEASE: Duration = Duration::from_secs(35 * 60);
+#[doc(hidden)]
+pub const LOGIN_LEASE: Duration = Duration::from_secs(35 * 60);
 /// Beyond it, the token's oldest login ends.
-pub(crate) const MAX_LOGINS_PER_TOKEN: usize = 64;
+#[doc(hidden)]
+pub const MAX_LOGINS_PER_TOKEN: usize = 64;
 /// Beyond it, only a token that already has a row gets another, in its place.
 const MAX_ROWS: usize = 4_096;
-pub(crate) const MAX_SEALED_BYTES: usize = 1_024;
+#[doc(hidden)]
+pub const MAX_SEALED_BYTES: usize = 1_024;
 
 /// A hash of a login's cookie.
 pub type WebLoginId = [u8; 32];
@@ -48,31 +52,37 @@ pub enum WebLoginCommand {
 /// A login, or the tombstone that keeps a late [`WebLoginCommand::Begin`] from reviving it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WebLogin {
-    pub(crate) id: WebLoginId,
+    #[doc(hidden)]
+    pub id: WebLoginId,
     /// `None` in the tombstone of a login that was never stored. Those share the quota of one token.
     pub(crate) owner: Option<AclId>,
     /// Empty in a tombstone.
     #[serde(with = "octets")]
-    pub(crate) sealed: Bytes,
+    #[doc(hidden)]
+    pub sealed: Bytes,
     /// The end of its lease; at most `deadline`.
-    pub(crate) expires: Timestamp,
+    #[doc(hidden)]
+    pub expires: Timestamp,
     /// When it ends however often it is renewed.
-    pub(crate) deadline: Timestamp,
+    #[doc(hidden)]
+    pub deadline: Timestamp,
 }
 
 impl WebLogin {
-    pub(crate) fn is_live(&self, now: Timestamp) -> bool {
+    #[doc(hidden)]
+    pub fn is_live(&self, now: Timestamp) -> bool {
         !self.sealed.is_empty() && now < self.expires
     }
 }
 
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(crate) struct WebLoginTable {
+#[doc(hidden)]
+pub struct WebLoginTable {
     pub(super) rows: OrdMap<WebLoginId, Arc<WebLogin>>,
 }
 
 impl WebLoginTable {
-    pub(crate) fn find(&self, id: &WebLoginId) -> Option<&Arc<WebLogin>> {
+    pub fn find(&self, id: &WebLoginId) -> Option<&Arc<WebLogin>> {
         self.rows.get(id)
     }
 
@@ -183,13 +193,13 @@ impl WebLoginTable {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::FormatLevel;
-    use crate::state::{Command, Stamped, State};
+    use crate::{Command, Stamped, State};
+    use muster_model::FormatLevel;
 
     const START: Timestamp = Timestamp::from_unix_nanos(0);
 
     fn id(number: usize) -> WebLoginId {
-        crate::model::sha256(&number.to_le_bytes())
+        muster_model::sha256(&number.to_le_bytes())
     }
 
     fn begin(number: usize, owner: usize) -> WebLoginCommand {

@@ -5,8 +5,8 @@
 
 use super::removed_names::REMEMBERED;
 use super::{Reply, State, WriteOrder};
-use crate::model::{Index, NodeId};
 use imbl::{OrdMap, OrdSet};
+use muster_model::{Index, NodeId};
 use serde::{Deserialize, Serialize};
 use std::cmp::Ordering;
 use std::sync::Arc;

@@ -2,11 +2,11 @@
 //!
 //! Keys come from the runtime's random numbers and signatures need none (RFC 6979), so simulated runs repeat exactly.
 
-use crate::model::{
+use muster_model::BuiltInCa;
+use muster_model::{
     CaRoot, NodeName, NodeRole, PrivateScalar, Timestamp, TrustBundle, sha256, short_id,
 };
-use crate::runtime::Runtime;
-use crate::state::identity::BuiltInCa;
+use muster_runtime::Runtime;
 use p256::ecdsa::signature::Signer as _;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
@@ -221,7 +221,7 @@ pub fn generate_root<R: Runtime>(
 }
 
 /// Whether `root` must be replaced: two thirds of its life are over, or it is from a clock that was ahead.
-pub(crate) fn is_root_due(root: &CaRoot, now: Timestamp) -> bool {
+pub fn is_root_due(root: &CaRoot, now: Timestamp) -> bool {
     root.not_after.since(now) < ROOT_TTL / 3 || now < root.not_before
 }
 

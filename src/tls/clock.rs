@@ -1,6 +1,6 @@
 //! The clock for checking certificate validity.
 
-use crate::runtime::Runtime;
+use muster_runtime::Runtime;
 use rustls::pki_types::UnixTime;
 use rustls::time_provider::TimeProvider;
 use std::fmt;

@@ -1,7 +1,7 @@
 //! The ECDSA that Go has and ring lacks: SHA-512 on every curve, and the curve P-521. RustCrypto's crates verify and
 //! sign; this file only adapts them to rustls.
 
-use crate::runtime::Runtime;
+use muster_runtime::Runtime;
 use p521::ecdsa::signature::hazmat::PrehashVerifier;
 use ring::digest::{self, SHA256, SHA384, SHA512};
 use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms};

@@ -5,7 +5,7 @@
 
 use super::builtin_ca::self_signed;
 use super::{AcceptAny, AgentTls, Authorities, CertificateNames, MaybeTls, handshake_text};
-use crate::model::PrivateScalar;
+use muster_model::PrivateScalar;
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, UnixTime};

@@ -4,7 +4,7 @@ use super::certificate::{self, CertificateHash, CertificateLimits, TlsRole};
 use super::files::TlsFileError;
 use super::handshake_error::{AUTHORITY, certificate_text};
 use super::verifier::Authorities;
-use crate::model::sha256;
+use muster_model::sha256;
 use rustls::CertificateError;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use std::path::{Path, PathBuf};

@@ -2,8 +2,8 @@
 
 use super::certificate::{self, CertificateLimits};
 use super::keys::{KeyFault, signing_key};
-use crate::config::TlsFiles;
-use crate::model::decode_text;
+use muster_config::TlsFiles;
+use muster_model::decode_text;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};

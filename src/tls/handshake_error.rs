@@ -1,6 +1,6 @@
 //! TLS handshake errors, in the words of Go's `crypto/tls` and `crypto/x509` where they have them.
 
-use crate::runtime::os_text;
+use muster_runtime::os_text;
 use rustls::{AlertDescription, CertificateError, PeerIncompatible};
 use std::fmt;
 use std::io;

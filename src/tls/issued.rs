@@ -2,8 +2,8 @@
 
 use super::builtin_ca::{IssuedPeer, LeafCertificate, with_key};
 use super::{AgentTls, MaybeTls, TlsSetup};
-use crate::model::{NodeRole, PrivateScalar, Timestamp, TrustBundle};
-use crate::runtime::watch;
+use muster_model::{NodeRole, PrivateScalar, Timestamp, TrustBundle};
+use muster_runtime::watch;
 use rustls::sign::CertifiedKey;
 use std::fmt;
 use std::sync::Arc;

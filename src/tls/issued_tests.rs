@@ -4,12 +4,12 @@ use super::{
     AgentTls, CertificateSubject, EnrollmentTrust, LeafCertificate, PeerAdmission, PublicPoint,
     TlsSetup, generate_key, generate_root,
 };
-use crate::config::{TlsFiles, TlsSettings};
-use crate::model::{Datacenter, NodeName, NodeRole, TrustBundle};
-use crate::runtime::Runtime;
-use crate::runtime::tokio::Tokio;
-use crate::state::identity::BuiltInCa;
 use futures_util::FutureExt;
+use muster_config::{TlsFiles, TlsSettings};
+use muster_model::BuiltInCa;
+use muster_model::{Datacenter, NodeName, NodeRole, TrustBundle};
+use muster_runtime::Runtime;
+use muster_runtime::tokio::Tokio;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::Duration;

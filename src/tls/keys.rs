@@ -11,10 +11,14 @@ use sec1::der::asn1::OctetStringRef;
 use sec1::der::{self, Decode, Encode};
 use std::sync::Arc;
 
-pub(crate) const ELLIPTIC: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.10045.2.1");
-pub(crate) const P256: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.10045.3.1.7");
-pub(crate) const P384: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.132.0.34");
-pub(crate) const RSA: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.1.1");
+#[doc(hidden)]
+pub const ELLIPTIC: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.10045.2.1");
+#[doc(hidden)]
+pub const P256: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.10045.3.1.7");
+#[doc(hidden)]
+pub const P384: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.132.0.34");
+#[doc(hidden)]
+pub const RSA: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.1.1");
 const P521: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.132.0.35");
 
 /// Why a private key cannot sign for a certificate.
@@ -68,7 +72,7 @@ pub(super) fn signing_key(
 }
 
 /// Converts a key to the one form that `ring` reads. `None` if its type differs from the public key's.
-pub(crate) fn whole_pkcs8(
+pub fn whole_pkcs8(
     key: &PrivateKeyDer<'_>,
     public: &SubjectPublicKeyInfoRef<'_>,
 ) -> der::Result<Option<Vec<u8>>> {

@@ -34,7 +34,8 @@ impl<S> MaybeTls<S> {
 
 impl<S> MaybeTls<PeekedStream<S>> {
     /// The bytes of TLS records that have been read so far, including those of an incomplete one.
-    pub(crate) fn ciphertext_bytes(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn ciphertext_bytes(&self) -> u64 {
         match self {
             MaybeTls::Plain(_) => 0,
             MaybeTls::Tls(stream) => stream.get_ref().0.received,
@@ -206,8 +207,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for MaybeTls<S> {
 #[cfg(test)]
 mod tests {
     use super::PeekedStream;
-    use crate::runtime::Runtime;
-    use crate::runtime::tokio::Tokio;
+    use muster_runtime::Runtime;
+    use muster_runtime::tokio::Tokio;
     use tokio::io::AsyncReadExt;
 
     #[test]

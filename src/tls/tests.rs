@@ -1,9 +1,9 @@
 //! In-memory handshakes between agents with certificates from one CA.
 
 use super::{AgentTls, MaybeTls, NotSecured, PeerAdmission, ReadFiles, TlsSetup};
-use crate::config::{TlsFiles, TlsSettings, TlsVersion};
-use crate::runtime::Runtime;
-use crate::runtime::tokio::Tokio;
+use muster_config::{TlsFiles, TlsSettings, TlsVersion};
+use muster_runtime::Runtime;
+use muster_runtime::tokio::Tokio;
 use std::io;
 use std::path::{Path, PathBuf};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

@@ -5,7 +5,7 @@
 //! certificate can issue others.
 
 use super::certificate::{CertificateHash, CertificateLimits, TlsRole};
-use crate::model::sha256;
+use muster_model::sha256;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::verify_server_name;
 use rustls::crypto::{

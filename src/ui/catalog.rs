@@ -6,13 +6,13 @@ use super::widgets::{
     self, link, list_end, number, section, selected, status, table, tags, text, time, toolbar,
 };
 use super::{Diversion, Screen, Shown, explain};
-use crate::acl::Resource;
-use crate::logic::query::browse::{
+use maud::{Markup, html};
+use muster_acl::Resource;
+use muster_logic::query::browse::{
     Browse, BrowseSubject, BrowsedPage, GradeCounts, HealthGrade, ListedCheck, ListedEntity,
     MAX_PAGE_ROWS,
 };
-use crate::model::visible;
-use maud::{Markup, html};
+use muster_model::visible;
 
 /// An instance is visible with both.
 pub(super) const OF_INSTANCES: &[Resource] = &[Resource::Service, Resource::Node];

@@ -8,15 +8,15 @@ use super::widgets::{
     time, whole,
 };
 use super::{Diversion, Screen, Shown, explain, maintenance};
-use crate::acl::Resource;
-use crate::logic::query::browse::{
+use maud::{Markup, html};
+use muster_acl::Resource;
+use muster_logic::query::browse::{
     Browse, BrowseSubject, BrowsedPage, HealthGrade, ListedCheck, ListedEntity,
 };
-use crate::logic::query::{Query, Rows};
-use crate::model::{CatalogFields, CatalogStatus, TagAuthority, quote};
-use crate::state::checks::StatusChange;
-use crate::state::services::Service;
-use maud::{Markup, html};
+use muster_logic::query::{Query, Rows};
+use muster_model::{CatalogFields, CatalogStatus, TagAuthority, quote};
+use muster_state::checks::StatusChange;
+use muster_state::services::Service;
 use std::time::Duration;
 
 const PAGE_CHECKS: u32 = 20;

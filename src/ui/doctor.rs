@@ -3,10 +3,10 @@
 use super::visit::{UiCall, UiSource, Visit, items, string};
 use super::widgets::{self, mark, notice, prose, section, time};
 use super::{Diversion, Screen, Shown, explain};
-use crate::acl::Resource;
-use crate::api::ApiError;
-use crate::model::Timestamp;
 use maud::{Markup, html};
+use muster_acl::Resource;
+use muster_api::ApiError;
+use muster_model::Timestamp;
 
 /// A report asks every agent, so an open page repeats it only this often, in milliseconds.
 const REPORT_POLL: u64 = 60_000;

@@ -2,8 +2,8 @@
 
 use super::visit::{UiCall, UiSource, Visit, items, settled, string};
 use super::widgets::{button, mark, prose, section};
-use crate::logic::query::browse::{Browse, BrowseSubject, BrowsedPage, ListedEntity};
 use maud::{Markup, html};
+use muster_logic::query::browse::{Browse, BrowseSubject, BrowsedPage, ListedEntity};
 use serde_json::Value;
 
 /// An explanation reads every instance of the service, which beyond this is too costly to repeat.

@@ -3,10 +3,10 @@
 use super::visit::{UiCall, Visit};
 use super::widgets::{button, denial, notice, prose, text};
 use super::{Screen, Shown, redirect};
-use crate::acl::Permission;
-use crate::api::ApiError;
-use crate::model::RequestOutcome;
 use maud::{Markup, html};
+use muster_acl::Permission;
+use muster_api::ApiError;
+use muster_model::RequestOutcome;
 use serde_json::Value;
 use std::collections::BTreeSet;
 

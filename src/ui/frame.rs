@@ -4,14 +4,14 @@ use super::routes::SECTIONS;
 use super::visit::{UiCall, UiSource, Visit, items, settled, string};
 use super::widgets::{notice, prose, text, time};
 use super::{Diversion, Screen, Shown, UiResponse, forms, login};
-use crate::api::ApiError;
-use crate::model::visible;
 use maud::{DOCTYPE, Markup, html};
+use muster_api::ApiError;
+use muster_model::visible;
 use serde_json::Value;
 use std::sync::LazyLock;
 
 /// The name, type and content of each static file. No datacenter's name has an `@`.
-pub(crate) static ASSETS: [(&str, &str, &str); 4] = [
+pub static ASSETS: [(&str, &str, &str); 4] = [
     (
         "@style.css",
         "text/css; charset=utf-8",
@@ -35,7 +35,7 @@ pub(crate) static ASSETS: [(&str, &str, &str); 4] = [
 ];
 
 /// The query in the URLs of the assets. It changes with them, so that browsers may cache them for ever.
-pub(crate) fn assets_version() -> &'static str {
+pub fn assets_version() -> &'static str {
     static VERSION: LazyLock<String> = LazyLock::new(|| {
         format!(
             "{:08x}",
@@ -101,7 +101,7 @@ pub(super) fn document(visit: &Visit<'_>, status: u16, screen: &Screen) -> UiRes
                     } }
                     .agent {
                         span #live data-keep {}
-                        span { "Agent " (text(&visit.site.node)) " · " (crate::VERSION) }
+                        span { "Agent " (text(&visit.site.node)) " · " (muster_model::VERSION) }
                         @if visit.request.has_acls {
                             (login::link(visit, "", if visit.request.is_logged_in { "Your token" } else { "Log in" }))
                         }
@@ -167,7 +167,7 @@ pub(super) fn failure(visit: &Visit<'_>, error: &ApiError) -> UiResponse {
     let body = html! {
         .empty {
             p #reason { (prose(&error.text)) }
-            @if error.kind.is_some_and(crate::model::ErrorKind::is_of_the_token) { p { "The token was deleted or has expired." } }
+            @if error.kind.is_some_and(muster_model::ErrorKind::is_of_the_token) { p { "The token was deleted or has expired." } }
             @if status == 503 && visit.form.is_none() {
                 p { "The state is unknown, not empty. The page fills in as soon as it can be read." }
             }

@@ -1,7 +1,7 @@
 //! URLs. All are relative, so that a reverse proxy may serve the pages under any path.
 
 use super::visit::Visit;
-use crate::state::checks::Check;
+use muster_state::checks::Check;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode};
 
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');

@@ -4,8 +4,8 @@ use super::forms::{FormBuilder, FormControl, FormFault};
 use super::visit::{LoginLapse, UiSource, Visit, settled};
 use super::widgets::{all_tags, facts, notice, time};
 use super::{Diversion, Screen, Shown, UiResponse, objects};
-use crate::model::Secret;
 use maud::{Markup, html};
+use muster_model::Secret;
 
 /// A link to this page. After a form was posted it opens a new tab, so that what was typed stays.
 pub(super) fn link(visit: &Visit<'_>, class: &str, label: &str) -> Markup {
@@ -63,7 +63,7 @@ pub(super) fn page(visit: &Visit<'_>) -> Shown {
         Some(None) => Some(FormFault::new("token", "Enter the secret of a token.")),
         Some(secret) => match settled(visit.ask(UiSource::Rights(secret.clone()), 0, true))? {
             Ok(_) => return Err(Diversion::Respond(UiResponse::Login(secret, next))),
-            Err(error) if error.kind == Some(crate::model::ErrorKind::TokenNotFound) => Some(
+            Err(error) if error.kind == Some(muster_model::ErrorKind::TokenNotFound) => Some(
                 FormFault::new("token", "No token has this secret. Is it an AccessorID?"),
             ),
             Err(error) => Some(FormFault::new("token", &error.text)),

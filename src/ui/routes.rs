@@ -6,8 +6,8 @@ use super::{
     Diversion, Screen, Shown, catalog, checks, doctor, frame, keys, login, objects, overview,
     redirect, servers,
 };
-use crate::config::nearest;
 use maud::html;
+use muster_config::nearest;
 
 /// The path and title of each section.
 pub(super) const SECTIONS: [(&str, &str); 11] = [

@@ -5,9 +5,9 @@ use super::widgets::{
     self, button, counted, link, mark, notice, prose, section, table, text, time,
 };
 use super::{Diversion, Screen, Shown, explain, forms};
-use crate::acl::Resource;
-use crate::model::{Timestamp, majority};
 use maud::{Markup, html};
+use muster_acl::Resource;
+use muster_model::{Timestamp, majority};
 use serde_json::Value;
 
 /// No topic tells that a server has gone silent, so an open page asks this often, in milliseconds.

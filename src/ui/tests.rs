@@ -3,12 +3,12 @@
 use super::keys::edit::{decoded, encoded};
 use super::visit::Visit;
 use super::{UiRequest, UiResponse, UiSite, UiSource, UiValue, UiValues, catalog, keys, render};
-use crate::acl::Rights;
-use crate::api::ApiError;
-use crate::config::UiSettings;
-use crate::model::Timestamp;
-use crate::state::arbitrary::a_command;
-use crate::state::{Stamped, State};
+use muster_acl::Rights;
+use muster_api::ApiError;
+use muster_config::UiSettings;
+use muster_model::Timestamp;
+use muster_state::arbitrary::a_command;
+use muster_state::{Stamped, State};
 use proptest::prelude::{Strategy, any, prop_oneof};
 use proptest::{collection::vec, proptest};
 use std::sync::Arc;
@@ -70,7 +70,7 @@ proptest! {
             UiSource::Rights(_) => UiValue::Rights(Rights::UNRESTRICTED),
             UiSource::Query(query) => UiValue::Rows(query.answer(&state).rows),
             _ if answers => UiValue::Json(false.into()),
-            _ => UiValue::Failed(ApiError::of_kind(crate::model::ErrorKind::UnknownOutcome, "<x>")),
+            _ => UiValue::Failed(ApiError::of_kind(muster_model::ErrorKind::UnknownOutcome, "<x>")),
         };
         for target in targets {
             let (request, mut values) = (UiRequest { target, form: form.clone(), has_acls: true, ..UiRequest::default() }, UiValues::new());

@@ -1,13 +1,13 @@
 //! What a page can ask for, and the answers so far.
 
 use super::{Diversion, Shown, links};
-use crate::acl::Rights;
-use crate::api::ApiError;
-use crate::api::params::Params;
-use crate::config::{Config, UiSettings};
-use crate::logic::query::browse::{Browse, BrowseSubject, BrowsedPage};
-use crate::logic::query::{Query, Rows, SharedRows};
-use crate::model::{Secret, Timestamp};
+use muster_acl::Rights;
+use muster_api::ApiError;
+use muster_api::params::Params;
+use muster_config::{Config, UiSettings};
+use muster_logic::query::browse::{Browse, BrowseSubject, BrowsedPage};
+use muster_logic::query::{Query, Rows, SharedRows};
+use muster_model::{Secret, Timestamp};
 use serde_json::Value;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -18,15 +18,18 @@ use std::time::Duration;
 /// What the web UI needs of an agent's configuration.
 #[derive(Debug, Clone)]
 pub struct UiSite {
-    pub(crate) settings: UiSettings,
+    #[doc(hidden)]
+    pub settings: UiSettings,
     pub(crate) node: String,
-    pub(crate) datacenter: String,
+    #[doc(hidden)]
+    pub datacenter: String,
     pub(crate) dns: Option<SocketAddr>,
     pub(crate) domain: String,
     pub(crate) only_passing: bool,
     pub(crate) allow_unprintable: bool,
     /// How long the leader may take to respond before pages show an outage.
-    pub(crate) leader_timeout: Duration,
+    #[doc(hidden)]
+    pub leader_timeout: Duration,
 }
 
 impl UiSite {
@@ -54,7 +57,8 @@ impl UiSite {
 
 /// A browser's request for a page.
 #[derive(Clone, Default)]
-pub(crate) struct UiRequest {
+#[doc(hidden)]
+pub struct UiRequest {
     /// The path below `content_path` and the query, still escaped.
     pub target: String,
     /// The body of a POST.
@@ -68,7 +72,8 @@ pub(crate) struct UiRequest {
 
 /// Why a browser with a login's cookie is not logged in.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum LoginLapse {
+#[doc(hidden)]
+pub enum LoginLapse {
     /// It has expired, or was revoked.
     Ended,
     /// This agent does not know it, and no leader can tell.
@@ -77,7 +82,8 @@ pub(crate) enum LoginLapse {
 
 /// A value that a page asks for.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct UiNeed {
+#[doc(hidden)]
+pub struct UiNeed {
     pub dc: String,
     pub source: UiSource,
     /// The same source is fetched again for each number.
@@ -85,7 +91,8 @@ pub(crate) struct UiNeed {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum UiSource {
+#[doc(hidden)]
+pub enum UiSource {
     /// Whether a leader responds.
     Leader,
     /// The permissions of this token, or else of the visitor.
@@ -101,7 +108,8 @@ pub(crate) enum UiSource {
 
 /// A request to the HTTP API, with the visitor's token and address.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct UiCall {
+#[doc(hidden)]
+pub struct UiCall {
     pub method: &'static str,
     /// Not escaped.
     pub path: Vec<u8>,
@@ -112,13 +120,15 @@ pub(crate) struct UiCall {
 }
 
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct LeaderOutage {
+#[doc(hidden)]
+pub struct LeaderOutage {
     pub since: Timestamp,
     /// Whether some server still answers stale reads.
     pub has_server: bool,
 }
 
-pub(crate) enum UiValue {
+#[doc(hidden)]
+pub enum UiValue {
     Leader(Option<LeaderOutage>),
     Rights(Rights),
     Rows(SharedRows),
@@ -128,7 +138,8 @@ pub(crate) enum UiValue {
     Remembered(Timestamp, Arc<UiValue>),
 }
 
-pub(crate) type UiValues = BTreeMap<UiNeed, Arc<UiValue>>;
+#[doc(hidden)]
+pub type UiValues = BTreeMap<UiNeed, Arc<UiValue>>;
 
 impl UiCall {
     /// `path` is below `/v1/`.
@@ -213,7 +224,7 @@ impl UiSource {
 
 impl UiValue {
     /// Interprets a response of the API.
-    pub fn of_response(status: u16, kind: Option<crate::model::ErrorKind>, body: &[u8]) -> UiValue {
+    pub fn of_response(status: u16, kind: Option<muster_model::ErrorKind>, body: &[u8]) -> UiValue {
         let json: Value = serde_json::from_slice(body).unwrap_or_default();
         match json["Errors"][0]["What"].as_str() {
             Some(what) => UiValue::Failed(ApiError::new(status, what.to_owned())),
@@ -274,7 +285,7 @@ impl<'a> Visit<'a> {
         let parts = links::segments(path);
         let named = parts
             .first()
-            .and_then(|name| crate::model::Datacenter::parse(str::from_utf8(name).ok()?).ok());
+            .and_then(|name| muster_model::Datacenter::parse(str::from_utf8(name).ok()?).ok());
         let dc = named.map_or_else(|| site.datacenter.clone(), |name| name.to_string());
         let form = request.form.as_deref().map(Params::parse);
         Visit {

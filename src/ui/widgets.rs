@@ -3,11 +3,11 @@
 use super::links::LIST_PARAMS;
 use super::visit::Visit;
 use super::{Diversion, Screen, Shown};
-use crate::acl::{GrantedPolicy, Permission, Resource};
-use crate::api::ApiError;
-use crate::logic::query::browse::{Browse, BrowseSubject, GradeCounts, HealthGrade};
-use crate::model::{Timestamp, quote, visible};
 use maud::{Markup, PreEscaped, html};
+use muster_acl::{GrantedPolicy, Permission, Resource};
+use muster_api::ApiError;
+use muster_logic::query::browse::{Browse, BrowseSubject, GradeCounts, HealthGrade};
+use muster_model::{Timestamp, quote, visible};
 
 /// The rows of a table's page.
 pub(super) const PAGE_ROWS: u32 = 50;

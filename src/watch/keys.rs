@@ -1,7 +1,7 @@
 //! An index of watched prefixes, searched by changed keys.
 
 use super::{Tickets, WaiterId, remove_from};
-use crate::model::Key;
+use muster_model::Key;
 use std::collections::BTreeMap;
 
 /// Prefixes with their waiters, and the number of prefixes of each length. A changed key costs one lookup per length,

@@ -1,5 +1,5 @@
 use super::{TooManyWatchers, WaiterId, Watches};
-use crate::model::{Key, Table, Topic, Touched};
+use muster_model::{Key, Table, Topic, Touched};
 use proptest::prelude::{Just, Strategy, any, prop_oneof, proptest};
 use std::collections::BTreeMap;
 

@@ -187,7 +187,7 @@ fn tls_is_turned_on_in_a_running_cluster_without_a_failed_request() {
 
 #[test]
 fn clients_are_served_over_https_and_show_certificates_where_they_have_to() {
-    if !crate::skip::has_programs(&["curl"]) {
+    if !test_support::skip::has_programs(&["curl"]) {
         return;
     }
     let site = Site::new("https");

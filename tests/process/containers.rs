@@ -3,13 +3,13 @@
 
 use super::engines::{has_docker, install};
 use super::{Agent, LONG, Site, eventually, text};
-use crate::skip::program;
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::{Duration, Instant};
+use test_support::skip::program;
 
 /// How long engines and containers may take.
 const SLOW: Duration = Duration::from_secs(120);

@@ -2,7 +2,7 @@
 
 use super::hosts::{Host, wrapped};
 use super::{Agent, LONG, Site, eventually, text};
-use crate::skip::{has_namespaces, has_programs};
+use test_support::skip::{has_namespaces, has_programs};
 
 /// The index and body of the response to a stale read of the key `a`. An error has index 0.
 fn read_stale(host: &Host, parameters: &str) -> (u64, String) {

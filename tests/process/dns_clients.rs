@@ -2,13 +2,13 @@
 
 use super::dns::{register, serving};
 use super::{Agent, LONG, Site, eventually, text};
-use crate::skip::{has_programs, program};
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::thread;
 use std::time::Duration;
+use test_support::skip::{has_programs, program};
 
 /// A program that runs beside the agent. Dropping it kills it.
 struct Beside(Child);

@@ -5,12 +5,12 @@ mod page;
 
 use super::engines::{Engine, Engines, has_docker, ran};
 use super::{LONG, SOON, Site, eventually, text};
-use crate::skip::{has_namespaces, has_programs};
 use std::fs::{self, File};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
 use std::process::{Child, Command};
 use std::time::Instant;
+use test_support::skip::{has_namespaces, has_programs};
 
 /// The engines, or `None` if the test is skipped.
 fn engines(test: &str, count: usize) -> Option<Engines> {

@@ -2,7 +2,6 @@
 //! this host's programs.
 
 use super::{eventually, text};
-use crate::skip::{has_namespaces, has_programs};
 use rustix::process::{Pid, Signal, kill_process};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use std::fs::{self, File};
@@ -13,6 +12,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::thread;
 use std::time::Duration;
+use test_support::skip::{has_namespaces, has_programs};
 
 /// How long an engine may take to start, and to stop its containers.
 const TIMEOUT: Duration = Duration::from_secs(40);

@@ -5,10 +5,10 @@
 use super::cluster::Cluster;
 use super::load::Load;
 use super::{Agent, LONG, Site, eventually, text};
-use crate::skip::skip;
 use muster::model::FormatLevel;
 use serde_json::json;
 use std::path::{Path, PathBuf};
+use test_support::skip::skip;
 
 /// Writes to wait for between two steps.
 const ENOUGH: u32 = 20;

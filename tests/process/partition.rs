@@ -2,11 +2,11 @@
 
 use super::hosts::Host;
 use super::{LONG, Site, eventually, text};
-use crate::skip::has_namespaces;
 use std::fs::{self, File};
 use std::path::PathBuf;
 use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
+use test_support::skip::has_namespaces;
 
 /// TTL of the locks in these tests.
 const TTL: Duration = Duration::from_secs(9);

@@ -4,7 +4,6 @@
 
 use super::{Agent, LONG, Site, eventually, text};
 use crate::http::{self, Request};
-use crate::skip::{has, has_programs, skip};
 use rustix::process::{Pid, Signal, getuid, kill_process};
 use serde_json::Value;
 use std::fs::{self, File};
@@ -15,6 +14,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
+use test_support::skip::{has, has_programs, skip};
 
 /// Patroni's `ttl`: how long the leader key outlives the primary's last renewal. Patroni requests sessions of half of
 /// it, because a session expires after twice its TTL. `session_ttl_multiplier` must not shorten that: the old primary

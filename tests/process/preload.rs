@@ -1,9 +1,9 @@
 //! Faults that no input causes, injected by replacing functions of the C library.
 
 use super::{Agent, Site, text};
-use crate::skip::has_programs;
 use std::fs;
 use std::process::Command;
+use test_support::skip::has_programs;
 
 const INCLUDES: &str = "
 #define _GNU_SOURCE

@@ -1,10 +1,10 @@
 //! `muster run`: a service that is in the catalog as long as it runs.
 
 use super::{Agent, LONG, Site, eventually, muster, text};
-use crate::skip::has_programs;
 use rustix::process::{Pid, Signal, kill_process};
 use std::process::{Child, Stdio};
 use std::time::Duration;
+use test_support::skip::has_programs;
 
 fn run(agent: &Agent, flags: &[&str], line: &str) -> Child {
     let mut command = muster();

@@ -1,8 +1,8 @@
 //! A skipped test is reported, and fails where skips are forbidden.
 
 use super::text;
-use crate::skip::{NO_SKIP, WITHOUT};
 use std::process::{Command, Output};
+use test_support::skip::{NO_SKIP, WITHOUT};
 
 const NEEDS_DIG: &str = "process::dns_clients::dig_reads_every_kind_of_answer_without_a_warning";
 

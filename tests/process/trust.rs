@@ -31,7 +31,7 @@ struct Pki(PathBuf);
 
 impl Pki {
     fn new(site: &Site) -> Option<Pki> {
-        crate::skip::has_programs(&["openssl"]).then(|| Pki(site.folder.to_path_buf()))
+        test_support::skip::has_programs(&["openssl"]).then(|| Pki(site.folder.to_path_buf()))
     }
 
     fn run(&self, script: &str) {

@@ -1,7 +1,6 @@
-//! The only way for a test to pass without running. Each test binary includes this file by its path.
+//! The only way for a test to pass without running.
 //!
 //! Skip for a missing program or privilege only. Once those are there, a set-up that fails is a failure.
-#![allow(dead_code, reason = "no test binary needs all of it")]
 
 use std::io::Write;
 use std::path::{Path, PathBuf};

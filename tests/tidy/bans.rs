@@ -1,7 +1,7 @@
 //! Paths that are banned, and where: clocks, randomness, sockets, locks and unordered maps.
 
 use super::Breach;
-use super::layers::is_sans_io;
+use super::crates::ASYNC_LAYERS;
 use super::paths::mentions;
 use super::source::Source;
 use proc_macro2::TokenTree;
@@ -26,7 +26,7 @@ const SHARED_WITH_TOKIO: [&str; 7] = [
 ];
 
 /// Paths banned outside the production runtime, with the reason.
-const AMBIENT: [(&str, &str); 25] = [
+const AMBIENT: [(&str, &str); 23] = [
     ("std::time::Instant", "ask Runtime::now"),
     ("std::time::SystemTime", "ask Runtime::wall"),
     ("std::thread", "spawn through the Runtime"),
@@ -65,13 +65,10 @@ const AMBIENT: [(&str, &str); 25] = [
         "futures_util::select",
         "polls in random order: use tokio::select! { biased; .. }",
     ),
-    ("madsim", "the product never imports the simulator"),
-    ("sim", "the product never imports the simulator"),
 ];
 
-/// Paths banned in the sans-IO layers.
-const WORLDLY: [(&str, &str); 8] = [
-    ("tokio", "nothing below the runtime waits"),
+/// Paths banned in the sans-IO layers. A manifest cannot withhold the standard library.
+const WORLDLY: [(&str, &str); 7] = [
     ("std::fs", "nothing below the runtime touches the disk"),
     ("std::process", "nothing below the runtime starts processes"),
     (
@@ -89,7 +86,9 @@ pub fn breaches(source: &Source) -> Vec<Breach> {
     if source.path.starts_with(DOOR) {
         return Vec::new();
     }
-    let waits = !is_sans_io(source.top_module());
+    let waits = source
+        .layer()
+        .is_none_or(|layer| ASYNC_LAYERS.contains(&layer));
     let mut found = Vec::new();
     for mention in mentions(source) {
         let on_tokio = waits && mention.in_tests;

@@ -27,30 +27,29 @@ fn assert_clean(rule: Rule, path: &str, text: &str) {
 }
 
 #[test]
-fn an_import_of_a_higher_floor_is_caught_however_it_is_written() {
+fn an_import_of_a_higher_layer_is_caught_however_it_is_written() {
     for text in [
-        "use crate::agent::Agent;",
-        "use crate::{model::Instant, agent::{self, http}};",
-        "use muster::agent as floor;",
-        "use crate as house; use house::agent::Agent;",
-        "use crate::{self as house}; fn f() { house::agent::run() }",
-        "extern crate self as house; fn f() { house::agent::run() }",
-        "use super::super::agent::Agent;",
-        "mod inner { use super::super::super::agent::Agent; }",
-        "use super::super as up; fn f(a: up::agent::Agent) {}",
-        "fn f() { crate::agent::run() }",
-        "fn f() { use crate::agent::run; run() }",
-        "fn f() -> Vec<crate::agent::Agent> { vec![] }",
-        "fn f() { assert!(crate::agent::is_up()); }",
-        "macro_rules! up { () => { $crate::agent::run() } }",
-        "#[derive(Serialize)] struct A { #[serde(with = \"crate::agent::shape\")] a: u8 }",
-        "pub use crate::r#agent::Agent;",
+        "use crate::assembly::Agent;",
+        "use crate::{wire::Refusal, assembly::{self, http}};",
+        "use crate as house; use house::assembly::Agent;",
+        "use crate::{self as house}; fn f() { house::assembly::run() }",
+        "extern crate self as house; fn f() { house::assembly::run() }",
+        "use super::super::assembly::Agent;",
+        "mod inner { use super::super::super::assembly::Agent; }",
+        "use super::super as up; fn f(a: up::assembly::Agent) {}",
+        "fn f() { crate::assembly::run() }",
+        "fn f() { use crate::assembly::run; run() }",
+        "fn f() -> Vec<crate::assembly::Agent> { vec![] }",
+        "fn f() { assert!(crate::assembly::is_up()); }",
+        "macro_rules! up { () => { $crate::assembly::run() } }",
+        "#[derive(Serialize)] struct A { #[serde(with = \"crate::assembly::shape\")] a: u8 }",
+        "pub use crate::r#assembly::Agent;",
     ] {
         assert_caught(
             layers::breaches,
-            "src/gossip/probe.rs",
+            "src/agent/gossip/probe.rs",
             text,
-            "`gossip` must not import `agent`",
+            "`gossip` must not import `assembly`",
         );
     }
 }
@@ -59,43 +58,9 @@ fn an_import_of_a_higher_floor_is_caught_however_it_is_written() {
 fn modules_of_one_layer_do_not_import_each_other() {
     assert_caught(
         layers::breaches,
-        "src/gossip/mod.rs",
-        "use crate::state::State;",
-        "`gossip` must not import `state`",
-    );
-    assert_caught(
-        layers::breaches,
-        "src/watch/mod.rs",
-        "use super::state::State;",
-        "`watch` must not import `state`",
-    );
-    assert_caught(
-        layers::breaches,
-        "src/runtime/mod.rs",
-        "use crate::raft::Raft;",
-        "`runtime` must not import `raft`",
-    );
-    assert_caught(
-        layers::breaches,
-        "src/rpc/mod.rs",
-        "use crate::raft::Raft;",
-        "`rpc` must not import `raft`",
-    );
-    assert_clean(
-        layers::breaches,
-        "src/raft/mod.rs",
-        "use crate::{rpc::Pool, runtime::Runtime, state::State, model};",
-    );
-    assert_clean(
-        layers::breaches,
-        "src/config/mod.rs",
-        "use crate::model::NodeName;",
-    );
-    assert_caught(
-        layers::breaches,
-        "src/model/mod.rs",
-        "use crate::config::Config;",
-        "`model` must not import `config`",
+        "src/agent/dns/mod.rs",
+        "use super::http::Backend;",
+        "`dns` must not import `http`",
     );
 }
 
@@ -103,13 +68,13 @@ fn modules_of_one_layer_do_not_import_each_other() {
 fn a_submodule_may_have_the_name_of_a_top_module() {
     assert_clean(
         layers::breaches,
-        "src/gossip/mod.rs",
-        "mod state; use state::Table; use self::state::Row; fn f() { state::x() }",
+        "src/agent/gossip/mod.rs",
+        "mod http; use http::Table; use self::http::Row; fn f() { http::x() }",
     );
     assert_clean(
         layers::breaches,
-        "src/gossip/probe.rs",
-        "use super::state::Table;",
+        "src/agent/gossip/probe.rs",
+        "use super::http::Table;",
     );
 }
 
@@ -122,33 +87,33 @@ fn the_layers_inside_the_agent_and_the_simulator_are_enforced() {
     assert_caught(
         layers::breaches,
         low,
-        "use crate::agent::http::Backend;",
+        "use crate::http::Backend;",
         "`cluster` must not import `http`",
     );
     assert_caught(
         layers::breaches,
         low,
-        "use crate::agent::Agent;",
+        "use crate::Agent;",
         "`cluster` must not import `Agent`",
     );
     assert_clean(
         layers::breaches,
         high,
-        "use crate::agent::{cluster::requests::Router, http::Backend}; use super::handle::Agent;",
+        "use crate::{cluster::requests::Router, http::Backend}; use super::handle::Agent;",
     );
     assert_caught(
         layers::breaches,
-        "sim/src/world/mod.rs",
-        "use crate::plan::Plan;",
-        "`world` must not import `plan`",
+        "sim/src/harness/mod.rs",
+        "use crate::tools::search;",
+        "`harness` must not import `tools`",
     );
     assert_clean(
         layers::breaches,
-        "sim/src/plan/mod.rs",
-        "use crate::world::World; use muster::cli::run;",
+        "sim/src/tools/mod.rs",
+        "use crate::harness::Cluster; use muster::cli::run;",
     );
     assert_eq!(
-        layers::unknown_modules(&Source::new("src/agent/mod.rs", "mod wire; mod attic;")).len(),
+        layers::unknown_modules(&Source::new("src/agent/lib.rs", "mod wire; mod attic;")).len(),
         1
     );
 }
@@ -157,26 +122,26 @@ fn the_layers_inside_the_agent_and_the_simulator_are_enforced() {
 fn a_glob_of_the_root_is_caught() {
     assert_caught(
         layers::breaches,
-        "src/gossip/mod.rs",
+        "src/agent/gossip/mod.rs",
         "use crate::*;",
         "hides which modules",
     );
     assert_caught(
         layers::breaches,
-        "src/gossip/mod.rs",
+        "src/agent/gossip/mod.rs",
         "use super::*;",
         "hides which modules",
     );
     assert_clean(
         layers::breaches,
-        "src/gossip/mod.rs",
+        "src/agent/gossip/mod.rs",
         "mod tests { use super::*; }",
     );
 }
 
 #[test]
 fn a_module_without_a_layer_is_caught() {
-    let root = Source::new("src/lib.rs", "pub mod model; pub mod attic;");
+    let root = Source::new("sim/src/lib.rs", "pub mod harness; pub mod attic;");
     assert_eq!(layers::unknown_modules(&root).len(), 1);
 }
 
@@ -210,7 +175,6 @@ fn the_ambient_world_is_caught_in_every_layer() {
         ("fn f() { tokio::time::sleep(d); }", "tokio::time"),
         ("use std::net::{IpAddr, UdpSocket};", "std::net::UdpSocket"),
         ("use rand::rng;", "rand::rng"),
-        ("use sim::World;", "never imports the simulator"),
         (
             "async fn f() { tokio::select! { a = x => {} } }",
             "unbiased",
@@ -220,32 +184,32 @@ fn the_ambient_world_is_caught_in_every_layer() {
             "unbiased",
         ),
     ] {
-        assert_caught(bans::breaches, "src/agent/mod.rs", text, expected);
+        assert_caught(bans::breaches, "src/agent/lib.rs", text, expected);
     }
     assert_clean(
         bans::breaches,
-        "src/agent/mod.rs",
+        "src/agent/lib.rs",
         "async fn f() { tokio::select! { biased; a = x => { a.await } } }",
     );
     assert_clean(
         bans::breaches,
-        "src/agent/mod.rs",
+        "src/agent/lib.rs",
         "use tokio::sync::{mpsc, oneshot, Mutex}; use std::sync::Mutex as M;",
     );
     assert_clean(
         bans::breaches,
-        "src/rpc/mod.rs",
+        "src/rpc/lib.rs",
         "mod tests { fn f() { tokio::spawn(g()); } }",
     );
     assert_caught(
         bans::breaches,
-        "src/state/mod.rs",
+        "src/state/lib.rs",
         "mod tests { fn f() { tokio::spawn(g()); } }",
         "tokio::spawn",
     );
     assert_caught(
         bans::breaches,
-        "src/rpc/mod.rs",
+        "src/rpc/lib.rs",
         "mod tests { use std::time::Instant; }",
         "std::time::Instant",
     );
@@ -264,14 +228,13 @@ fn waiting_and_locking_below_the_runtime_is_caught() {
         ("fn f() { let g = async || 1; }", "`async`"),
         ("fn f() { run!(x.await); }", "`await`"),
         ("use std::sync::{Arc, Mutex};", "std::sync::Mutex"),
-        ("use tokio::sync::mpsc;", "`tokio`"),
         ("use std::{fs, io};", "std::fs"),
     ] {
-        assert_caught(bans::breaches, "src/logic/mod.rs", text, expected);
+        assert_caught(bans::breaches, "src/logic/lib.rs", text, expected);
     }
     assert_clean(
         bans::breaches,
-        "src/logic/mod.rs",
+        "src/logic/lib.rs",
         "use std::sync::Arc; use std::net::SocketAddr; use std::time::Duration;",
     );
 }
@@ -381,12 +344,12 @@ fn names_that_say_nothing_are_caught() {
     );
     assert_clean(
         names::breaches,
-        "src/cli/mod.rs",
+        "src/cli/lib.rs",
         "mod info; enum DataDirError {} fn lock_data_dir() {} #[test] fn info_is_shown() {}",
     );
     assert_caught(
         names::breaches,
-        "src/cli/mod.rs",
+        "src/cli/lib.rs",
         "fn data_of_dir() {}",
         "data",
     );
@@ -414,16 +377,16 @@ fn a_read_without_a_test_of_all_values_is_caught() {
 fn a_type_name_in_two_files_is_caught_and_tests_are_free() {
     let files = |other: &str, text: &str| {
         [
-            Source::new("src/gossip/mod.rs", "pub struct Row;"),
+            Source::new("src/gossip/lib.rs", "pub struct Row;"),
             Source::new(other, text),
         ]
     };
-    let found = unique::breaches(&files("src/state/mod.rs", "mod inner { type Row = u8; }"));
+    let found = unique::breaches(&files("src/state/lib.rs", "mod inner { type Row = u8; }"));
     assert_eq!(found.len(), 2, "both places are told");
     for (other, text) in [
-        ("src/state/mod.rs", "struct Rows; mod tests { struct Row; }"),
+        ("src/state/lib.rs", "struct Rows; mod tests { struct Row; }"),
         ("src/state/tests.rs", "struct Row;"),
-        ("src/gossip/mod.rs", "enum Row {}"),
+        ("src/gossip/lib.rs", "enum Row {}"),
     ] {
         assert!(
             unique::breaches(&files(other, text)).is_empty(),

@@ -21,7 +21,7 @@ pub fn breaches(files: &[(String, String)]) -> Vec<Breach> {
         {
             if !tested.contains(&what) {
                 let what = format!(
-                    "\"{what}\" is read here: call `model::codec::samples::every_value_comes_back` with its type and this name"
+                    "\"{what}\" is read here: call `muster_model::codec::samples::every_value_comes_back` with its type and this name"
                 );
                 found.push(Breach {
                     place: path.clone(),

@@ -1,45 +1,21 @@
-//! Which module may import which.
+//! Which module of a large crate may import which. Between crates, cargo enforces that.
 
 use super::Breach;
 use super::paths::mentions;
 use super::source::Source;
 
-/// The modules below one root, lowest layer first. A module imports only from earlier layers; modules that share a
+/// The modules of one crate, lowest layer first. A module imports only from earlier layers; modules that share a
 /// layer do not import each other.
 struct Layering {
-    /// The directory of the root's sources.
+    /// The directory of the crate's sources.
     directory: &'static str,
-    /// The root's path, without `crate`.
-    root: &'static [&'static str],
     /// One string per layer, with its modules separated by spaces.
     layers: &'static [&'static str],
 }
 
-const LAYERINGS: [Layering; 3] = [
-    Layering {
-        directory: "src/",
-        root: &[],
-        layers: &[
-            "model",
-            "config",
-            "acl",
-            "filter gossip health state watch",
-            "api",
-            "logic",
-            "dns ui",
-            "runtime",
-            "tls",
-            "rpc",
-            "raft",
-            "agent",
-            "cli",
-            "main",
-            "lib",
-        ],
-    },
+const LAYERINGS: [Layering; 2] = [
     Layering {
         directory: "src/agent/",
-        root: &["agent"],
         layers: &[
             "wire",
             "support",
@@ -55,12 +31,7 @@ const LAYERINGS: [Layering; 3] = [
     },
     Layering {
         directory: "sim/src/",
-        root: &[],
         layers: &[
-            "record",
-            "world",
-            "plan",
-            "invariants",
             "harness",
             "scenarios",
             "tools",
@@ -87,8 +58,8 @@ impl Layering {
         };
         let is_allowed = match self.layer_of(to) {
             Some(layer) => from == to || self.layer_of(from).is_some_and(|own| layer < own),
-            // An item of the root itself. Below the crate's root it is a re-export, which would hide its layer.
-            None => self.root.is_empty(),
+            // A re-export of the root, which would hide its layer.
+            None => false,
         };
         (!is_allowed).then(|| format!("`{from}` must not import `{to}`: {}", path.join("::")))
     }
@@ -101,17 +72,16 @@ pub fn breaches(source: &Source) -> Vec<Breach> {
         .iter()
         .filter(|layering| source.path.starts_with(layering.directory))
     {
-        let Some(from) = source.module.get(layering.root.len()) else {
+        let Some(from) = source.module.first() else {
             continue;
         };
-        let root = [&["crate"], layering.root].concat();
         for mention in mentions(source) {
-            let Some((start, path)) = mention.path.split_at_checked(root.len()) else {
+            let Some((start, path)) = mention.path.split_first() else {
                 continue;
             };
             let objection = layering
                 .objection(from, path, mention.glob)
-                .filter(|_| *start == *root);
+                .filter(|_| start == "crate");
             found.extend(objection.map(|what| Breach::at(source, mention.line, what)));
         }
     }
@@ -121,7 +91,7 @@ pub fn breaches(source: &Source) -> Vec<Breach> {
 /// Modules that a root declares and that belong to no layer.
 pub fn unknown_modules(source: &Source) -> Vec<Breach> {
     let is_root = |layering: &&Layering| {
-        source.path.starts_with(layering.directory) && source.module == layering.root
+        source.path.starts_with(layering.directory) && source.module.is_empty()
     };
     let Some(layering) = LAYERINGS.iter().find(is_root) else {
         return Vec::new();
@@ -145,11 +115,4 @@ pub fn unknown_modules(source: &Source) -> Vec<Breach> {
             )
         })
         .collect()
-}
-
-/// Whether `module` of `src/` lies below the runtime, where code does no I/O.
-pub fn is_sans_io(module: &str) -> bool {
-    LAYERINGS[0]
-        .layer_of(module)
-        .is_some_and(|layer| Some(layer) < LAYERINGS[0].layer_of("runtime"))
 }

@@ -3,6 +3,7 @@
 mod bans;
 mod codecs;
 mod comments;
+mod crates;
 mod layers;
 mod names;
 mod paths;
@@ -56,15 +57,28 @@ fn assert_none(mut breaches: Vec<Breach>) {
     );
 }
 
+/// One test for all rules that need syntax trees, because parsing takes most of the time.
 #[test]
-fn a_layer_imports_only_lower_ones() {
-    assert_none(
-        ["src", "sim/src"]
-            .iter()
-            .flat_map(|f| source::below(f))
-            .flat_map(|s| layers::breaches(&s))
-            .collect(),
-    );
+fn layers_bans_names_and_sizes_hold() {
+    let product = source::below("src");
+    let mut simulator = source::below("sim");
+    let others = ["tests", "benches", "fuzz"].map(source::below);
+    let mut found: Vec<Breach> = product.iter().flat_map(bans::breaches).collect();
+
+    for source in product.iter().chain(&simulator) {
+        found.extend(layers::breaches(source));
+        found.extend(layers::unknown_modules(source));
+        found.extend(names::breaches(source));
+        found.extend(sizes::breaches(source));
+    }
+    found.extend(others.iter().flatten().flat_map(sizes::breaches));
+
+    // The checker is a library with a vocabulary of its own.
+    simulator.retain(|it| it.path.contains("/src/") && !it.path.starts_with("sim/checker/"));
+    found.extend(unique::breaches(&product));
+    found.extend(unique::breaches(&simulator));
+
+    assert_none(found);
 }
 
 #[test]
@@ -75,57 +89,10 @@ fn whatever_is_read_from_disk_or_wire_is_tried_with_all_its_values() {
         .collect();
     assert_none(codecs::breaches(&files));
 
-    for release in ["fbae89b", "5d270ed", "56b40a3"] {
+    for release in ["fbae89b", "5d270ed", "56b40a3", "017b93f"] {
         let samples = source::text(&format!("tests/released/{release}.samples"));
         assert_none(codecs::unread_samples(&files, &samples));
     }
-}
-
-#[test]
-fn every_module_belongs_to_a_layer() {
-    assert_none(
-        ["src", "sim/src"]
-            .iter()
-            .flat_map(|f| source::below(f))
-            .flat_map(|s| layers::unknown_modules(&s))
-            .collect(),
-    );
-}
-
-#[test]
-fn the_world_is_entered_through_the_runtime_only() {
-    assert_none(
-        source::below("src")
-            .iter()
-            .flat_map(bans::breaches)
-            .collect(),
-    );
-}
-
-#[test]
-fn the_product_does_not_depend_on_the_simulator() {
-    let manifest = source::text("Cargo.toml");
-    let dependencies = manifest
-        .split("\n[dependencies]")
-        .nth(1)
-        .and_then(|rest| rest.split("\n[").next())
-        .expect("dependencies");
-    let named: Vec<&str> = dependencies
-        .lines()
-        .filter(|l| l.starts_with("madsim") || l.split([' ', '.', '-', '=']).next() == Some("sim"))
-        .collect();
-    assert!(named.is_empty(), "{named:?}");
-}
-
-#[test]
-fn no_file_and_no_function_is_too_long() {
-    let dirs = ["src", "sim", "tests", "benches", "fuzz"];
-    assert_none(
-        dirs.iter()
-            .flat_map(|f| source::below(f))
-            .flat_map(|s| sizes::breaches(&s))
-            .collect(),
-    );
 }
 
 #[test]
@@ -135,27 +102,6 @@ fn comments_end_at_column_120() {
         dirs.iter()
             .flat_map(|f| source::below(f))
             .flat_map(|s| comments::breaches(&s))
-            .collect(),
-    );
-}
-
-#[test]
-fn names_say_what_a_thing_is() {
-    assert_none(
-        ["src", "sim"]
-            .iter()
-            .flat_map(|f| source::below(f))
-            .flat_map(|s| names::breaches(&s))
-            .collect(),
-    );
-}
-
-#[test]
-fn one_name_means_one_thing() {
-    assert_none(
-        ["src", "sim/src"]
-            .iter()
-            .flat_map(|f| unique::breaches(&source::below(f)))
             .collect(),
     );
 }

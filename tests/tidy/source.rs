@@ -37,15 +37,22 @@ impl Source {
         })
     }
 
-    /// The first module below the root, or the root file itself.
-    pub fn top_module(&self) -> &str {
-        self.module.first().map_or("lib", String::as_str)
+    /// The folder of its crate below `src/`, if it has one.
+    pub fn layer(&self) -> Option<&str> {
+        Some(in_layer(&self.path)?.0)
     }
 }
 
-/// The module a file is, below the root of its crate: `src/agent/http/mod.rs` is `agent::http`.
+/// Splits `src/agent/http/mod.rs` into `agent` and `http/mod.rs`.
+fn in_layer(path: &str) -> Option<(&str, &str)> {
+    path.strip_prefix("src/")?.split_once('/')
+}
+
+/// The module a file is, below the root of its crate: `src/agent/http/mod.rs` is `http`.
 fn module_of(path: &str) -> Vec<String> {
-    let inner = path.split_once("src/").map_or(path, |(_, inner)| inner);
+    let inner = in_layer(path)
+        .or(path.split_once("src/"))
+        .map_or(path, |(_, inner)| inner);
     let mut parts: Vec<String> = inner
         .trim_end_matches(".rs")
         .split('/')

@@ -1,4 +1,4 @@
-//! One name means one thing: no two files of a crate declare a type of the same name.
+//! One name means one thing: no two files of the product, or of the simulator, declare a type of the same name.
 
 use super::Breach;
 use super::source::Source;

@@ -1,13 +1,21 @@
-//! The agent on tokio, which `muster-sim agent` and `check live --start` run.
+//! The agent, compiled for the simulated runtime.
 //!
-//! No simulation runs this code, and it is about half of what `muster` compiles to. With the feature `simulation`,
-//! `muster::cli::run` is compiled in the crate that calls it. That is this crate, which the profile `sim` leaves
-//! unoptimised.
+//! Generic code is compiled in the crate that instantiates it. This crate does that once for the whole simulator, so an
+//! edit of an invariant or a scenario does not compile the agent again.
+//!
+//! It may use the product and `sim-world`, and nothing that judges or drives a run.
 
-use std::process::ExitCode;
+use futures_util::future::LocalBoxFuture;
+use muster_agent::{Agent, AgentHooks, StartError};
+use muster_config::Config;
+use sim_world::runtime::Sim;
 
-/// Runs Muster's command line.
+/// Starts an agent on the calling task's host.
+// The body of an `async fn` would be compiled in the crate that polls it.
 #[inline(never)]
-pub fn run(args: &[String]) -> ExitCode {
-    muster::cli::run(args)
+pub fn start(
+    config: Config,
+    hooks: AgentHooks,
+) -> LocalBoxFuture<'static, Result<Agent<Sim>, StartError>> {
+    Box::pin(muster_agent::start(config, hooks))
 }

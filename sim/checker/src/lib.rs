@@ -38,9 +38,6 @@ pub mod rounds;
 mod search;
 mod seen;
 mod shrink;
-#[cfg(test)]
-#[path = "../../../tests/support/skip.rs"]
-mod skip;
 mod stale;
 mod store;
 #[cfg(test)]

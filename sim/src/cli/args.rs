@@ -1,6 +1,6 @@
 //! Flags: `--name value`, `--name=value` or `--name`, with one dash or two.
 
-use crate::record::PlanSyntax;
+use sim_record::PlanSyntax;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::str::FromStr;
@@ -181,7 +181,7 @@ pub fn quoted(word: &str) -> String {
 }
 
 fn nearest(name: &str, flags: &[Flag]) -> String {
-    muster::config::nearest(name, flags.iter().map(|flag| flag.name))
+    muster_config::nearest(name, flags.iter().map(|flag| flag.name))
         .map_or_else(String::new, |best| format!("; did you mean --{best}?"))
 }
 

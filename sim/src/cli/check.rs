@@ -1,9 +1,9 @@
 //! `check` and `check history`: check recorded histories.
 
 use super::{Args, Exit, Failure, json_of, terminal};
-use crate::checker::page::Page;
-use crate::checker::rounds::Budget;
-use crate::checker::{FailedCas, InitialValues, Recording, Report, Staleness, Verdict, counted};
+use muster_checker::page::Page;
+use muster_checker::rounds::Budget;
+use muster_checker::{FailedCas, InitialValues, Recording, Report, Staleness, Verdict, counted};
 use serde_json::json;
 use std::path::Path;
 

@@ -3,9 +3,9 @@
 use super::Failure;
 use super::args::Args;
 use crate::harness::report::DEFAULT_SCENARIO;
-use crate::plan::planted::Planted;
-use crate::plan::{FaultKind, Plan};
 use crate::scenarios::{self, Scenario, lookup};
+use sim_plan::planted::Planted;
+use sim_plan::{FaultKind, Plan};
 use std::path::{Path, PathBuf};
 
 /// The scenarios of `--scenario`, with `--plant`, `--only` and `--without`. At least one.

@@ -1,13 +1,13 @@
 //! `cargo sim determinism`: checks that runs are reproducible.
 
 use super::{Args, Exit, Failure, in_turn, scenarios_of, terminal};
-use crate::checker::counted;
 use crate::harness::Report;
 use crate::harness::report::DEFAULT_SCENARIO;
 use crate::harness::run::ViewOptions;
-use crate::plan::Plan;
 use crate::scenarios::{Scenario, lookup, simulate};
 use crate::tools::parallel;
+use muster_checker::counted;
+use sim_plan::Plan;
 use std::collections::BTreeMap;
 use std::io::Write;
 use std::ops::Range;
@@ -118,7 +118,7 @@ fn compare(name: &str, scenarios: &[Scenario], seeds: &Range<u64>) -> Result<boo
         }
     }
     // One number to compare with another build or host.
-    let all = crate::record::trace::digest(format!("{first:?}").as_bytes());
+    let all = sim_record::trace::digest(format!("{first:?}").as_bytes());
     let events: u64 = first.values().map(|(_, events)| events).sum();
     terminal::print(format!(
         "{name}: {}, {events} events each time, hash of all {all:032x}",

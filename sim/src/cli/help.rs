@@ -2,8 +2,8 @@
 
 use super::commands::{COMMANDS, Command};
 use crate::harness::report::invocation;
-use crate::plan::{FaultKind, planted};
 use crate::scenarios;
+use sim_plan::{FaultKind, planted};
 
 const WIDTH: usize = 100;
 

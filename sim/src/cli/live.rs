@@ -3,15 +3,15 @@
 use super::check::HistoryChecker;
 use super::choice::planted_of;
 use super::{Args, Exit, Failure, terminal};
-use crate::checker::{Outcome, Recording, counted};
 use crate::live::{
     self, Access, Api, Endpoint, GivenServer, Launch, LiveFault, Settings, StatusLine, Target,
     Workload,
 };
-use muster::config::TlsFiles;
-use muster::runtime::Runtime;
-use muster::runtime::tokio::Tokio;
-use muster::tls::{ServerTrust, https_client};
+use muster_checker::{Outcome, Recording, counted};
+use muster_config::TlsFiles;
+use muster_runtime::Runtime;
+use muster_runtime::tokio::Tokio;
+use muster_tls::{ServerTrust, https_client};
 use std::fs::File;
 use std::io::{BufWriter, Write};
 use std::ops::RangeInclusive;
@@ -216,7 +216,7 @@ fn settings(
         Tokio::block_on(https_client::<Tokio>(
             &files,
             ServerTrust::Verified,
-            &muster::agent::read_certificates,
+            &muster_agent::read_certificates,
         ))
     };
     let tls = endpoints

@@ -23,12 +23,12 @@ mod tally;
 mod terminal;
 mod what_if;
 
-use crate::plan::planted::Planted;
 use crate::tools::serve::{SUPERVISE, supervise};
 use args::Args;
 use choice::{in_turn, jobs_of, json_of, scenarios_of};
 use commands::{COMMANDS, Command};
 use help::{usage, usage_of};
+use sim_plan::planted::Planted;
 use std::process::ExitCode;
 
 /// The exit status of a command.
@@ -173,7 +173,7 @@ fn agent(mut rest: &[String], muster: fn(&[String]) -> ExitCode) -> ExitCode {
     {
         match Planted::find_unless_retired(name) {
             Ok(None) => {}
-            Ok(Some(planted)) => muster::model::simulation::plant_everywhere(planted.switch),
+            Ok(Some(planted)) => muster_model::simulation::plant_everywhere(planted.switch),
             Err(rule) => {
                 terminal::complain(format!("agent: {rule}"));
                 return Exit::Usage.into();

@@ -5,11 +5,11 @@ use super::choice::{jobs_of, json_of, out_of, planted_of};
 use super::run::keep_if_failed;
 use super::{Exit, Failure, terminal};
 use crate::harness::Report;
-use crate::plan::planted::{ALL, Planted};
-use crate::record::PlanSyntax;
 use crate::scenarios::Scenario;
 use crate::tools::parallel;
 use serde_json::json;
+use sim_plan::planted::{ALL, Planted};
+use sim_record::PlanSyntax;
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/planted.md");
 const HEAD: &str = "# Planted faults

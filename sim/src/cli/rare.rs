@@ -5,10 +5,10 @@ use super::choice::{in_turn, jobs_of, json_of, out_of};
 use super::run::keep_if_failed;
 use super::{Exit, Failure, terminal};
 use crate::harness::Report;
-use crate::plan::rare::{BUGGIFY_POINTS, PLACES, RUNS};
 use crate::scenarios::Scenario;
 use crate::tools::parallel;
 use serde_json::json;
+use sim_plan::rare::{BUGGIFY_POINTS, PLACES, RUNS};
 use std::collections::BTreeMap;
 
 /// Runs the fixed seeds until each path was reached, and prints by which seed.

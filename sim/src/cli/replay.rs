@@ -6,10 +6,10 @@ use super::choice::{json_of, plan_of};
 use super::{Exit, Failure, terminal};
 use crate::harness::Report;
 use crate::harness::run::ViewOptions;
-use crate::plan::Plan;
-use crate::record::{HostId, PlanSyntax};
 use crate::scenarios::simulate;
-use crate::world::log::Capture;
+use sim_plan::Plan;
+use sim_record::{HostId, PlanSyntax};
+use sim_world::log::Capture;
 use std::io::{BufWriter, Write, stderr, stdout};
 use tracing::Level;
 
@@ -62,7 +62,7 @@ pub fn replay(args: &Args) -> Result<Exit, Failure> {
         let text = report
             .main_violation()
             .map_or_else(|| report.line(), ToString::to_string);
-        crate::world::timeline::page(
+        sim_world::timeline::page(
             report.footprint.timeline.as_ref(),
             &report.footprint.injected,
             title,

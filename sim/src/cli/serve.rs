@@ -4,16 +4,16 @@ use super::args::quoted;
 use super::check::write_page;
 use super::tally::escape;
 use super::{Args, Exit, Failure, terminal, what_if};
-use crate::checker::page::Page;
-use crate::plan::FaultKind;
-use crate::record::HostId;
 use crate::tools::parallel;
 use crate::tools::serve::{
     DNS_PORT_OFFSET, Misuse, MisuseNote, SERVED_FAULTS, ServeEvent, ServeSpec, ServeVerdict,
     ServedRun, run_seed,
 };
 use crate::tools::what_if::WhatIf;
+use muster_checker::page::Page;
 use serde_json::json;
+use sim_plan::FaultKind;
+use sim_record::HostId;
 use std::fmt::Write;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};

@@ -4,11 +4,11 @@ use super::args::Args;
 use super::choice::{jobs_of, json_of, out_of, plan_of};
 use super::{Exit, Failure, terminal};
 use crate::harness::run::ViewOptions;
-use crate::plan::Plan;
 use crate::scenarios::simulate;
 use crate::tools::explain::explain;
 use crate::tools::shrink::shrink_run;
 use serde_json::json;
+use sim_plan::Plan;
 use std::time::Duration;
 
 /// Leaves time for the runs in progress, so that it ends within a minute.

@@ -1,8 +1,8 @@
 //! `cargo sim speed`.
 
 use super::{Args, Exit, Failure, in_turn, json_of, scenarios_of};
-use crate::world::runtime::meter::cpu_seconds;
 use serde_json::json;
+use sim_world::runtime::meter::cpu_seconds;
 
 const DEFAULT_SEEDS: std::ops::Range<u64> = 0..10;
 

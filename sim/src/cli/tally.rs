@@ -1,9 +1,9 @@
 //! Totals over runs, as text and as JUnit XML.
 
 use crate::harness::Report;
-use crate::invariants::table::{INVARIANTS, Invariant};
-use crate::plan::rare::{BUGGIFY_POINTS, PLACES};
-use crate::record::judgements::Judgements;
+use sim_invariants::table::{INVARIANTS, Invariant};
+use sim_plan::rare::{BUGGIFY_POINTS, PLACES};
+use sim_record::judgements::Judgements;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -3,9 +3,9 @@
 use super::check::{page_path, write_page};
 use super::choice::{jobs_of, json_of};
 use super::{Args, Exit, Failure, terminal};
-use crate::checker::page::Page;
 use crate::tools::parallel;
 use crate::tools::what_if::{self, SHIPPED, WhatIf, WhatIfStats};
+use muster_checker::page::Page;
 use std::path::Path;
 use std::sync::Arc;
 

@@ -2,10 +2,10 @@
 
 use super::script::until;
 use super::{Cluster, RealAgent};
-use crate::invariants::backups;
-use crate::plan::Plan;
-use crate::record::judgements::judged;
-use crate::world;
+use sim_invariants::backups;
+use sim_plan::Plan;
+use sim_record::judgements::judged;
+use sim_world as world;
 use std::time::Duration;
 
 /// Several rounds of the longest `log_interval`: one may fail, and an archive follows its log.

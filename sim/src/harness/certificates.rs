@@ -1,9 +1,9 @@
 //! Fixed certificates of simulated agents: a CA and two leaves with Ed25519 keys, whose signatures are deterministic. A
 //! reload switches to a second set; agents trust both. A third CA has signed those of the other datacenters.
 
-use crate::invariants::api::datacenter_of;
-use crate::record::HostId;
-use crate::world;
+use sim_invariants::api::datacenter_of;
+use sim_record::HostId;
+use sim_world as world;
 use std::io;
 use std::path::{Path, PathBuf};
 

@@ -4,13 +4,13 @@ use crate::harness::Nodes;
 use crate::harness::fault::{Faults, damage, outsiders};
 use crate::harness::operator::{self, provisioning};
 use crate::harness::run::current_plan;
-use crate::invariants::leftovers;
-use crate::plan::Plan;
-use crate::record::{HostId, PlanSyntax};
-use crate::world::runtime::Sim;
-use crate::world::{self, NetworkConfig, Topic};
-use muster::agent::ShutdownMode;
-use muster::runtime::Runtime;
+use muster_agent::ShutdownMode;
+use muster_runtime::Runtime;
+use sim_invariants::leftovers;
+use sim_plan::Plan;
+use sim_record::{HostId, PlanSyntax};
+use sim_world::runtime::Sim;
+use sim_world::{self as world, NetworkConfig, Topic};
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::future::Future;
@@ -44,7 +44,7 @@ pub struct Member {
 impl Member {
     /// Ends the agent's process, as `exit` would.
     pub fn exit(&self, why: &str) {
-        world::record(crate::record::trace::Entry::with(
+        world::record(sim_record::trace::Entry::with(
             "agent",
             0,
             0,

@@ -2,13 +2,13 @@
 
 use crate::harness::Nodes;
 use crate::harness::run::simulate;
-use crate::invariants::leftovers;
-use crate::record::{HostId, SUPERVISOR};
-use crate::world;
-use crate::world::runtime::{FakeProgram, Sim, packet_size};
-use muster::raft::RaftRuntime;
-use muster::runtime::Runtime;
-use muster::runtime::suite::{self, Place};
+use muster_raft::RaftRuntime;
+use muster_runtime::Runtime;
+use muster_runtime::suite::{self, Place};
+use sim_invariants::leftovers;
+use sim_record::{HostId, SUPERVISOR};
+use sim_world as world;
+use sim_world::runtime::{FakeProgram, Sim, packet_size};
 use std::collections::BTreeMap;
 use std::pin::Pin;
 
@@ -47,7 +47,7 @@ fn on_a_node(
     assert_eq!(simulated.footprint.failures, []);
 }
 
-muster::runtime_suite!(Sim, on_a_node);
+muster_runtime::runtime_suite!(Sim, on_a_node);
 
 #[test]
 fn openrafts_own_suite_passes() {
@@ -64,7 +64,7 @@ fn a_large_datagram_in_plaintext_and_a_socket_that_outlives_its_agent_are_notice
     let simulated = simulate(1, None, || async {
         world::with(|w| w.encrypted = true);
         let socket = Sim::udp_bind(SUPERVISOR.addr(8301)).await.unwrap();
-        muster::runtime::UdpSocket::send_to(&socket, &[0; 1_401], SUPERVISOR.addr(8301))
+        muster_runtime::UdpSocket::send_to(&socket, &[0; 1_401], SUPERVISOR.addr(8301))
             .await
             .unwrap();
         leftovers::check(SUPERVISOR).await;

@@ -1,9 +1,9 @@
 //! A DNS client over UDP or TCP. It has its own parser, so that bugs in the agent's encoder show.
 
-use crate::record::Prng;
-use crate::world;
-use crate::world::runtime::Sim;
-use muster::runtime::{self, Runtime, UdpSocket};
+use muster_runtime::{self as runtime, Runtime, UdpSocket};
+use sim_record::Prng;
+use sim_world as world;
+use sim_world::runtime::Sim;
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;

@@ -1,8 +1,8 @@
 //! The result of a scenario.
 
-use crate::record::Violation;
-use crate::record::judgements::judged;
-use crate::world::now;
+use sim_record::Violation;
+use sim_record::judgements::judged;
+use sim_world::now;
 use std::collections::BTreeMap;
 
 /// Violations and counters. The `Debug` text is hashed into the trace, so renaming a field changes every hash.

@@ -3,12 +3,12 @@
 use crate::harness::certificates;
 use crate::harness::operator::provisioning;
 use crate::harness::real_agent::TOKEN;
-use crate::plan::outsiders::is_remote;
-use crate::plan::{Feature, Plan};
-use crate::record::HostId;
 use serde_json::{Value, json};
+use sim_plan::outsiders::is_remote;
+use sim_plan::{Feature, Plan};
+use sim_record::HostId;
 
-pub(crate) use crate::invariants::api::AGENT_TOKEN_DESCRIPTION;
+pub(crate) use sim_invariants::api::AGENT_TOKEN_DESCRIPTION;
 
 /// The key of the issuer of JWTs.
 pub(crate) const ISSUER_KEY: &str = "-----BEGIN PUBLIC KEY-----\nMCowBQYDK2VwAyEAVgdAcqjfN/sHvKiZaHTiccWOVw7UWCzTr3QtgD8vc/Q=\n-----END PUBLIC KEY-----";

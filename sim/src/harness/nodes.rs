@@ -1,14 +1,14 @@
 //! The lifecycle of hosts and their processes.
 
-use crate::checker::page::Shade;
 use crate::harness::fault::{DEATHS, is_under};
 use crate::harness::run::current_plan;
-use crate::record::{Crash, Entry, Fault, HostId};
-use crate::world::runtime::{JoinHandle, KernelWait, tcp};
-use crate::world::{self, Power, Topic};
 use madsim::runtime::Handle;
 use madsim::task::NodeId;
-use muster::agent::ShutdownMode;
+use muster_agent::ShutdownMode;
+use muster_checker::page::Shade;
+use sim_record::{Crash, Entry, Fault, HostId};
+use sim_world::runtime::{JoinHandle, KernelWait, tcp};
+use sim_world::{self as world, Power, Topic};
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::Mutex;

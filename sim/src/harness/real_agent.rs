@@ -5,22 +5,22 @@ use crate::harness::operator::{provisioning, releases};
 use crate::harness::recovery::RaftStatus;
 use crate::harness::run::current_plan;
 use crate::harness::{Agent, Cluster, Inspected, certificates, identities};
-use crate::invariants::state_model::StateModel;
-use crate::invariants::{FinalState, ServerObserver};
-use crate::plan::agent_config::load;
-use crate::record::HostId;
-use crate::record::observation::Liveness;
-use crate::record::trace::digest;
-use crate::world;
-use crate::world::runtime::Sim;
-use muster::agent::{AgentHooks, LogStream, ShutdownMode, StartError};
-use muster::api::agent::{HostFacts, HostShape as HostReport, MemoryShape};
-use muster::config::{self, Config, ConfigError};
-use muster::gossip::MemberStatus;
-use muster::raft::Observer;
-use muster::runtime::Runtime;
-use muster::state::State;
+use muster_agent::{AgentHooks, LogStream, ShutdownMode, StartError};
+use muster_api::agent::{HostFacts, HostShape as HostReport, MemoryShape};
+use muster_config::{self as config, Config, ConfigError};
+use muster_gossip::MemberStatus;
+use muster_raft::Observer;
+use muster_runtime::Runtime;
+use muster_state::State;
 use serde_json::json;
+use sim_invariants::state_model::StateModel;
+use sim_invariants::{FinalState, ServerObserver};
+use sim_plan::agent_config::load;
+use sim_record::HostId;
+use sim_record::observation::Liveness;
+use sim_record::trace::digest;
+use sim_world as world;
+use sim_world::runtime::Sim;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -40,9 +40,9 @@ pub fn user_request() -> hyper::http::request::Builder {
     }
 }
 
-/// [`muster::agent::Agent`] in a run.
+/// [`muster_agent::Agent`] in a run.
 #[derive(Clone)]
-pub struct RealAgent(pub muster::agent::Agent<Sim>);
+pub struct RealAgent(pub muster_agent::Agent<Sim>);
 
 /// Why an agent did not start.
 #[derive(Debug, thiserror::Error)]
@@ -71,7 +71,7 @@ impl Agent for RealAgent {
         let mut env = AgentHooks {
             on_fatal: Arc::new(move |why| fatal(&dying, why)),
             host: Arc::new(unknown_host),
-            process: muster::agent::ResourceUsage::default,
+            process: muster_agent::ResourceUsage::default,
             certificates: Arc::new(certificates::read),
             reread: Arc::new(move || configure(&reloading).map_err(|e| e.to_string())),
             notify: Arc::new(|_| ()),
@@ -87,7 +87,7 @@ impl Agent for RealAgent {
             world::with(|w| w.logs.insert(host, env.log.clone()));
         }
 
-        let agent = muster::agent::start::<Sim>(configure(&member)?, env)
+        let agent = sim_agent::start(configure(&member)?, env)
             .await
             .inspect_err(|error| provisioning::note_refusal(host, &error.to_string()))?;
 
@@ -213,7 +213,7 @@ impl Inspected for RealAgent {
         let members = self.0.lan().members();
         let seen = members.iter().filter_map(|member| {
             Some((
-                HostId::behind(member.addr().ip(), crate::record::SUPERVISOR)?,
+                HostId::behind(member.addr().ip(), sim_record::SUPERVISOR)?,
                 liveness(member.status),
             ))
         });

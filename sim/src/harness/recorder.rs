@@ -1,7 +1,7 @@
 //! A shared recording of what the clients of a run observe.
 
-use crate::checker::Nanos;
-use crate::world::now;
+use muster_checker::Nanos;
+use sim_world::now;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 

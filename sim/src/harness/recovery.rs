@@ -1,11 +1,11 @@
 //! The recovery phase: after the last fault the cluster must converge and serve requests.
 
 use crate::harness::{Agent, Cluster};
-use crate::plan::Plan;
-use crate::record::HostId;
-use crate::record::observation::{Liveness, LivenessProbe, Recovery};
-use crate::world::now;
-use crate::world::runtime::KernelWait;
+use sim_plan::Plan;
+use sim_record::HostId;
+use sim_record::observation::{Liveness, LivenessProbe, Recovery};
+use sim_world::now;
+use sim_world::runtime::KernelWait;
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::time::Duration;

@@ -2,10 +2,10 @@
 
 use crate::harness::Findings;
 use crate::harness::run::{FinishedRun, Footprint};
-use crate::plan::Plan;
-use crate::plan::planted::Planted;
-use crate::record::Violation;
 use serde_json::json;
+use sim_plan::Plan;
+use sim_plan::planted::Planted;
+use sim_record::Violation;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 

@@ -1,17 +1,17 @@
 //! Runs one simulation in a fresh thread with a fresh world.
 
-use crate::plan::Plan;
-use crate::record::judgements::{self, Judgements, judged};
-use crate::record::trace::Trace;
-use crate::record::{InjectedFault, Violation};
-use crate::world::log::Capture;
-use crate::world::timeline::Timeline;
-use crate::world::{self, JournalEntry, World};
 use madsim::runtime::{Handle, Runtime};
 use madsim::task::NodeId;
-use muster::logic::query::Query;
-use muster::model::codec;
-use muster::model::simulation::switches;
+use muster_logic::query::Query;
+use muster_model::codec;
+use muster_model::simulation::switches;
+use sim_plan::Plan;
+use sim_record::judgements::{self, Judgements, judged};
+use sim_record::trace::Trace;
+use sim_record::{InjectedFault, Violation};
+use sim_world::log::Capture;
+use sim_world::timeline::Timeline;
+use sim_world::{self as world, JournalEntry, World};
 use std::any::Any;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -256,7 +256,7 @@ fn audit() {
     judged("M1-no-panic", audit.processes.len());
     judged("M2-no-errors", audit.processes.len());
 
-    let violations = crate::invariants::raft::audit(audit, &evaluated_queries());
+    let violations = sim_invariants::raft::audit(audit, &evaluated_queries());
     world::with(|w| w.failures.extend(violations));
 }
 
@@ -300,8 +300,8 @@ fn footprint(world: &World) -> Footprint {
 mod tests {
     use super::simulate;
     use crate::harness::Nodes;
-    use crate::record::HostId;
-    use crate::world;
+    use sim_record::HostId;
+    use sim_world as world;
     use std::sync::Arc;
     use tokio::sync::Notify;
 
@@ -318,7 +318,7 @@ mod tests {
                 bell.notified().await;
                 drop((bell, theirs));
             }));
-            muster::runtime::sleep::<crate::world::runtime::Sim>(std::time::Duration::from_secs(1))
+            muster_runtime::sleep::<sim_world::runtime::Sim>(std::time::Duration::from_secs(1))
                 .await;
         });
         assert!(simulated.value.is_ok(), "{:?}", simulated.value);
@@ -338,7 +338,7 @@ mod tests {
 
         if std::env::var_os(IS_CHILD).is_some() {
             simulate(41, None, || async {
-                super::set_plan(Arc::new(crate::plan::Plan::empty("chaos", 41)));
+                super::set_plan(Arc::new(sim_plan::Plan::empty("chaos", 41)));
                 let _guard = PanicsOnDrop;
                 panic!("the first");
             });

@@ -2,10 +2,10 @@
 
 use crate::harness::Nodes;
 use crate::harness::run::simulate;
-use crate::record::{Crash, HostId};
-use crate::world::runtime::{KernelWait, Sim};
-use crate::world::{self, NetworkConfig, Power};
-use muster::runtime::{Disk, DiskFile, Runtime, TcpListener, UdpSocket, sleep, timeout};
+use muster_runtime::{Disk, DiskFile, Runtime, TcpListener, UdpSocket, sleep, timeout};
+use sim_record::{Crash, HostId};
+use sim_world::runtime::{KernelWait, Sim};
+use sim_world::{self as world, NetworkConfig, Power};
 use std::io::{self, ErrorKind};
 use std::path::Path;
 use std::sync::Arc;

@@ -2,13 +2,13 @@
 
 use crate::harness::run::current_plan;
 use crate::harness::workload::Connection;
-use crate::plan::Plan;
-use crate::record::{HostId, PlanSyntax};
-use crate::world::runtime::{KernelWait, Sim};
-use crate::world::{self, Topic, now};
 use hyper::Method;
-use muster::runtime::Runtime;
+use muster_runtime::Runtime;
 use serde_json::Value;
+use sim_plan::Plan;
+use sim_record::{HostId, PlanSyntax};
+use sim_world::runtime::{KernelWait, Sim};
+use sim_world::{self as world, Topic, now};
 use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 
@@ -99,7 +99,7 @@ pub fn note(text: String) {
 }
 
 /// Declares that the script breaks `assumption` from now on, which excuses the invariants that need it.
-pub fn break_assumption(assumption: crate::record::RaftAssumption) {
+pub fn break_assumption(assumption: sim_record::RaftAssumption) {
     note(format!(
         "the script breaks Raft's assumption {assumption:?}"
     ));
@@ -186,7 +186,7 @@ pub fn respond_once(
     missing: usize,
     body: impl FnOnce(&str) -> Value + Send + 'static,
 ) {
-    drop(Sim::spawn(muster::runtime::timeout::<Sim, _>(
+    drop(Sim::spawn(muster_runtime::timeout::<Sim, _>(
         Duration::from_secs(180),
         async move {
             let (mut stream, mut request) = (BufReader::new(stream), String::new());

@@ -2,8 +2,8 @@
 
 use super::program::Result;
 use crate::harness::run::{caught_panic, current_plan};
-use crate::record::{HostId, PlanSyntax, Violation};
-use crate::world;
+use sim_record::{HostId, PlanSyntax, Violation};
+use sim_world as world;
 use std::any::{Any, TypeId};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

@@ -5,7 +5,7 @@
 
 use super::{context, time};
 use crate::harness::dns::{self, DNS, DnsResponse, DnsTransport};
-use crate::world::{self, Topic};
+use sim_world::{self as world, Topic};
 use std::io;
 use std::net::IpAddr;
 use std::time::Duration;

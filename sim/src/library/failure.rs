@@ -1,10 +1,10 @@
 //! A run in the user's words: its report, its events and its page.
 
-use crate::checker::Nanos;
-use crate::checker::page::{Bar, Lane, Shade};
 use crate::harness::Report;
-use crate::record::{HostId, PlanSyntax};
-use crate::world::{JournalEntry, Topic, timeline};
+use muster_checker::Nanos;
+use muster_checker::page::{Bar, Lane, Shade};
+use sim_record::{HostId, PlanSyntax};
+use sim_world::{JournalEntry, Topic, timeline};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io::{self, Write};

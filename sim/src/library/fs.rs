@@ -15,9 +15,9 @@
 //! ```
 
 use super::context;
-use crate::world::runtime::KernelWait;
-use crate::world::runtime::disk::SimDisk;
-use muster::runtime::{Disk, DiskFile};
+use muster_runtime::{Disk, DiskFile};
+use sim_world::runtime::KernelWait;
+use sim_world::runtime::disk::SimDisk;
 use std::io;
 use std::path::Path;
 use std::time::Duration;

@@ -15,10 +15,10 @@ pub mod time;
 
 pub use failure::FailedRun;
 
-use crate::plan::FaultKind;
 use environment::Environment;
 use program::Result;
 use serde_json::Value;
+use sim_plan::FaultKind;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::pin::Pin;

@@ -1,8 +1,8 @@
 //! TCP between programs, for a protocol of your own. Streams have tokio's `AsyncRead` and `AsyncWrite`.
 
 use super::{context, time};
-use crate::world::runtime::{Sim, tcp};
-use muster::runtime::{Runtime, TcpListener as _};
+use muster_runtime::{Runtime, TcpListener as _};
+use sim_world::runtime::{Sim, tcp};
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::pin::Pin;

@@ -1,8 +1,8 @@
 //! The plans of a simulation: its rules, its hosts, and the faults of a seed.
 
 use super::Simulation;
-use crate::plan::{FaultKind, FaultProfile, Plan, ScenarioOverrides, agent_config};
-use crate::record::{Fault, HostId, PlanSyntax};
+use sim_plan::{FaultKind, FaultProfile, Plan, ScenarioOverrides, agent_config};
+use sim_record::{Fault, HostId, PlanSyntax};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::path::Path;
@@ -243,7 +243,7 @@ pub fn of_hosts(kinds: &[FaultKind]) -> &'static [FaultKind] {
 #[cfg(test)]
 mod tests {
     use super::{HostId, PROFILE, Plan, SCENARIO, Simulation};
-    use crate::plan::FaultKind;
+    use sim_plan::FaultKind;
     use std::collections::BTreeSet;
 
     fn three_hosts() -> Simulation {

@@ -2,10 +2,10 @@
 
 use super::context::{self, guarded};
 use crate::harness::run::current_plan;
-use crate::record::{Entry, HostId};
-use crate::world::runtime::{JoinHandle, Sim};
-use crate::world::{self, Topic};
-use muster::runtime::Runtime;
+use muster_runtime::Runtime;
+use sim_record::{Entry, HostId};
+use sim_world::runtime::{JoinHandle, Sim};
+use sim_world::{self as world, Topic};
 use std::any::{TypeId, type_name};
 use std::cell::RefCell;
 use std::fmt::Display;

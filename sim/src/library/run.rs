@@ -8,10 +8,10 @@ use crate::harness::recovery::sees_everyone;
 use crate::harness::run::{ViewOptions, current_plan, set_plan, simulate_with};
 use crate::harness::script::until;
 use crate::harness::{Cluster, Findings, RealAgent, Report};
-use crate::plan::Plan;
-use crate::record::{Crash, Entry, HostId};
-use crate::world::runtime::{JoinHandle, KernelWait};
-use crate::world::{self, Topic};
+use sim_plan::Plan;
+use sim_record::{Crash, Entry, HostId};
+use sim_world::runtime::{JoinHandle, KernelWait};
+use sim_world::{self as world, Topic};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
@@ -121,7 +121,7 @@ fn simulate(simulation: Simulation, plan: Plan, options: ViewOptions, pulse: Arc
     finished
         .footprint
         .failures
-        .retain(|violation| crate::invariants::raft::holds_for_any_workload(violation.id));
+        .retain(|violation| sim_invariants::raft::holds_for_any_workload(violation.id));
     Report::new(plan, finished)
 }
 

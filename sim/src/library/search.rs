@@ -6,11 +6,11 @@ use super::failure::{self, FailedRun, Printer};
 use super::run::watched;
 use crate::harness::Report;
 use crate::harness::run::ViewOptions;
-use crate::plan::Plan;
-use crate::record::Violation;
 use crate::tools::parallel;
 use crate::tools::shrink::{Failing, Shrinker};
-use crate::world::log::Capture;
+use sim_plan::Plan;
+use sim_record::Violation;
+use sim_world::log::Capture;
 use std::path::PathBuf;
 use std::time::Duration;
 

@@ -1,9 +1,9 @@
 //! The clocks of a host. They drift, stop and jump as the faults decide, and waiting takes no real time.
 
 use super::context;
-use crate::world;
-use crate::world::runtime::Sim;
-use muster::runtime::{self, Runtime};
+use muster_runtime::{self as runtime, Runtime};
+use sim_world as world;
+use sim_world::runtime::Sim;
 use std::time::{Duration, SystemTime};
 
 /// No run lasts so long, and a deadline this far ahead does not overflow.

@@ -1,9 +1,9 @@
 //! The workloads. Each client stays with one agent, so that a partitioned agent keeps receiving requests.
 
 use super::{Api, LiveRun};
-use crate::checker::{Action, Clause, Found, Mode, Operation, Outcome, SessionRules, Verb};
-use crate::record::Prng;
-use crate::record::syntax::words;
+use muster_checker::{Action, Clause, Found, Mode, Operation, Outcome, SessionRules, Verb};
+use sim_record::Prng;
+use sim_record::syntax::words;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

@@ -2,11 +2,11 @@
 
 use super::http::{LiveConnection, in_short};
 use super::{LiveResponse, RequestError};
-use crate::checker::{Action, Clause, Found, Headers, Mode, Verb};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use hyper::{Method, Response};
+use muster_checker::{Action, Clause, Found, Headers, Mode, Verb};
 use serde_json::{Value, json};
 use std::sync::Arc;
 

@@ -2,10 +2,10 @@
 
 use super::http::{LiveConnection, in_short};
 use super::{LiveResponse, RequestError};
-use crate::checker::{Action, Clause, Found, Headers, Mode, Verb};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use hyper::Method;
+use muster_checker::{Action, Clause, Found, Headers, Mode, Verb};
 use serde_json::{Value, json};
 
 /// Sends one request.

@@ -7,7 +7,7 @@ use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper::header::HeaderValue;
 use hyper::{Method, Request, Response, Uri};
 use hyper_util::rt::TokioIo;
-use muster::tls::MaybeTls;
+use muster_tls::MaybeTls;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use std::sync::Arc;
@@ -164,7 +164,7 @@ impl LiveConnection {
                 let secured = TlsConnector::from(config).connect(name, stream).await;
                 MaybeTls::Tls(Box::new(
                     secured
-                        .map_err(|e| RequestError::failed(muster::tls::handshake_text(&e)))?
+                        .map_err(|e| RequestError::failed(muster_tls::handshake_text(&e)))?
                         .into(),
                 ))
             }

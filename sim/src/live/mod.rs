@@ -20,9 +20,9 @@ pub use nemesis::{GivenServer, LiveFault};
 pub use network::enter_own_network;
 pub use servers::Launch;
 
-use crate::checker::{Action, FaultSpan, Mode, Nanos, Operation, Outcome, Recording, Verb};
 use futures_util::future::join_all;
 use http::LiveConnection;
+use muster_checker::{Action, FaultSpan, Mode, Nanos, Operation, Outcome, Recording, Verb};
 use nemesis::Victims;
 use servers::Servers;
 use std::cell::{Cell, RefCell};
@@ -61,7 +61,7 @@ enum LiveResponse {
     /// Whether a write or a transaction took effect.
     Took(bool),
     /// The entry and headers that a read returned.
-    Found(Option<crate::checker::Found>, crate::checker::Headers),
+    Found(Option<muster_checker::Found>, muster_checker::Headers),
 }
 
 #[derive(Debug)]

@@ -2,14 +2,14 @@
 
 use super::servers::Servers;
 use super::{Api, LiveRun, consul, etcd};
-use crate::record::Prng;
-use crate::record::syntax::words;
 use futures_util::future::join_all;
 use rustix::fd::OwnedFd;
 use rustix::io::Errno;
 use rustix::process::{
     Pid, PidfdFlags, Signal, getpid, pidfd_open, pidfd_send_signal, test_kill_process,
 };
+use sim_record::Prng;
+use sim_record::syntax::words;
 use std::ops::Range;
 use std::time::Duration;
 

@@ -1,22 +1,23 @@
 //! The default scenario: a KV workload under random faults, then a recovery phase, then all checks.
 
-use crate::checker::{Action, Mode, Operation, Outcome, Verdict};
 use crate::harness::backups::recover_from_backups;
 use crate::harness::recovery::settle;
 use crate::harness::script::until;
 use crate::harness::workload::{self, HistoryRecorder};
 use crate::harness::{Cluster, Findings, Nodes, RealAgent, operator};
-use crate::invariants::{self, CheckResult};
-use crate::plan::{FaultKind, FaultProfile, Feature, Plan};
-use crate::record::judgements::judged;
-use crate::record::observation::LivenessProbe;
-use crate::record::{Prng, Violation};
 use crate::scenarios::integrity;
 use crate::scenarios::joining::is_one_cluster;
-use crate::world;
-use crate::world::runtime::disk::FsyncMode;
-use muster::logic::autopilot::DEAD_GRACE;
-use muster::model::simulation::is_planted;
+use muster_checker::{Action, Mode, Operation, Outcome, Verdict};
+use muster_logic::autopilot::DEAD_GRACE;
+use muster_model::simulation::is_planted;
+use sim_invariants::history_violation;
+use sim_invariants::{self as invariants, CheckResult};
+use sim_plan::{FaultKind, FaultProfile, Feature, Plan};
+use sim_record::judgements::judged;
+use sim_record::observation::LivenessProbe;
+use sim_record::{Prng, Violation};
+use sim_world as world;
+use sim_world::runtime::disk::FsyncMode;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -180,7 +181,7 @@ pub(super) async fn await_returns(cluster: &Cluster<RealAgent>, plan: &Plan) {
         return;
     }
     // An operator's last request may still be waiting for a leader.
-    crate::world::runtime::KernelWait::after(Duration::from_secs(8)).await;
+    sim_world::runtime::KernelWait::after(Duration::from_secs(8)).await;
 
     judged("J4-everyone-comes-back", 1);
     if !until(SEATED_WITHIN, || {
@@ -203,7 +204,7 @@ pub(super) fn violations(checked: &CheckResult) -> Vec<Violation> {
         .violations
         .iter()
         .cloned()
-        .chain(Violation::of_history(&checked.report).filter(|_| counts))
+        .chain(history_violation(&checked.report).filter(|_| counts))
         .collect()
 }
 
@@ -243,10 +244,9 @@ fn is_stale(operation: &Operation) -> bool {
 #[cfg(test)]
 mod tests {
     use super::violations;
-    use crate::checker::Report;
     use crate::harness::run::simulate;
-    use crate::invariants::CheckResult;
-    use crate::record::Violation;
+    use muster_checker::Report;
+    use sim_invariants::CheckResult;
 
     #[test]
     fn a_search_that_gives_up_counts_only_where_the_log_was_not_verified() {
@@ -259,7 +259,7 @@ mod tests {
                 counterexample: None,
                 undecided: vec!["w/0".into()],
             };
-            let alone = Violation::of_history(&report).map(|violation| violation.id);
+            let alone = sim_invariants::history_violation(&report).map(|violation| violation.id);
             (
                 alone,
                 violations(&CheckResult {

@@ -4,11 +4,11 @@ use crate::harness::cluster::Member;
 use crate::harness::nodes::Condition;
 use crate::harness::run::simulate;
 use crate::harness::{Agent, Cluster};
-use crate::plan::{FaultKind, Plan, ScenarioOverrides};
-use crate::record::{Crash, HostId};
-use crate::world;
-use crate::world::runtime::{KernelWait, Sim, tcp};
-use muster::runtime::{Runtime, sleep};
+use muster_runtime::{Runtime, sleep};
+use sim_plan::{FaultKind, Plan, ScenarioOverrides};
+use sim_record::{Crash, HostId};
+use sim_world as world;
+use sim_world::runtime::{KernelWait, Sim, tcp};
 use std::time::Duration;
 
 /// A stub agent that listens on a port. On host 2 it exits after ten seconds.
@@ -36,7 +36,7 @@ impl Agent for Toy {
         }
     }
 
-    async fn stop(&self, _: muster::agent::ShutdownMode) {}
+    async fn stop(&self, _: muster_agent::ShutdownMode) {}
 
     fn leads(&self) -> Option<u64> {
         (self.host == HostId(1)).then_some(1)

@@ -1,8 +1,8 @@
 //! A server must route around a leader that it cannot dial, whatever its clients' timeouts.
 
 use crate::harness::run::ViewOptions;
-use crate::plan::Plan;
 use crate::scenarios::{lookup, simulate};
+use sim_plan::Plan;
 
 /// n2 loses the connection by which it forwards to the leader. Each request is cancelled before its dial fails, which
 /// the continuous probes of R19 never are.

@@ -4,10 +4,10 @@ use crate::harness::dns::{self, DNS, DnsTransport};
 use crate::harness::script::{configure, eventually, insist, plan, request};
 use crate::harness::workload::Connection;
 use crate::harness::{Cluster, Findings, RealAgent};
-use crate::record::{Crash, Fault, FaultTarget, HostId, Prng};
-use crate::world::runtime::KernelWait;
 use hyper::Method;
 use serde_json::{Value, json};
+use sim_record::{Crash, Fault, FaultTarget, HostId, Prng};
+use sim_world::runtime::KernelWait;
 use std::time::Duration;
 
 const SERVERS: [HostId; 3] = [HostId(1), HostId(2), HostId(3)];
@@ -46,7 +46,7 @@ pub async fn diagnosis() -> Findings {
 async fn simulate() -> Result<u64, String> {
     let plan = plan(&SERVERS, &[ASKED, WORKER], &[]);
     // A client agent explains an outage only to a token that fits into its cache.
-    muster::model::simulation::switches(|run| run.rare.remove("view-count"));
+    muster_model::simulation::switches(|run| run.rare.remove("view-count"));
     // A removed server is another fault than an unreachable one.
     SERVERS
         .into_iter()
@@ -94,7 +94,7 @@ async fn simulate() -> Result<u64, String> {
         finds("cluster", None).await?;
         strike_instance(&mut rng).await?;
     }
-    if crate::world::with(|w| w.with_acls) {
+    if sim_world::with(|w| w.with_acls) {
         strike_token().await?;
     }
     strike_lock().await.map(|()| 2 * ROUNDS + 1)
@@ -144,7 +144,7 @@ async fn finds(subject: &str, expected: Option<(&str, &str)>) -> Result<(), Stri
 
 /// Whether the faults so far have caused enough elections for a finding, which outlasts them.
 fn has_flapped() -> bool {
-    crate::world::with(|w| w.seen.with(|record| record.roles.len() >= FLAP_ELECTIONS))
+    sim_world::with(|w| w.seen.with(|record| record.roles.len() >= FLAP_ELECTIONS))
 }
 
 /// Checks whether a page of the web UI has `text`. Its reads are linearizable, so there is no retry.

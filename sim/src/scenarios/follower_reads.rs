@@ -4,15 +4,15 @@
 //! and ask the next before that has heard of it, and a read index is outdated by the time it arrives.
 
 use super::promise::{KEY, READER, WRITER, kv_client, on_three, settled_leader};
-use crate::checker::{Action, History, Mode, Nanos};
 use crate::harness::script::{cut, heal};
 use crate::harness::workload::HistoryRecorder;
 use crate::harness::{Cluster, RealAgent};
-use crate::plan::rare::LATE_APPLY;
-use crate::record::{HostId, Prng};
-use crate::world::runtime::KernelWait;
-use crate::world::{LinkConfig, now};
-use muster::model::simulation::switches;
+use muster_checker::{Action, History, Mode, Nanos};
+use muster_model::simulation::switches;
+use sim_plan::rare::LATE_APPLY;
+use sim_record::{HostId, Prng};
+use sim_world::runtime::KernelWait;
+use sim_world::{LinkConfig, now};
 use std::time::Duration;
 
 /// The length of each phase: healthy, with one server cut off, and healed.

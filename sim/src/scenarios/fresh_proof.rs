@@ -6,11 +6,11 @@
 use super::promise::{READER, on_three, settled_leader};
 use crate::harness::workload::{Connection, HistoryRecorder};
 use crate::harness::{Cluster, Findings, RealAgent};
-use crate::record::judgements::judged;
-use crate::record::{HostId, Prng, Violation};
-use crate::world::runtime::KernelWait;
-use crate::world::{LinkConfig, now};
 use hyper::Method;
+use sim_record::judgements::judged;
+use sim_record::{HostId, Prng, Violation};
+use sim_world::runtime::KernelWait;
+use sim_world::{LinkConfig, now};
 use std::time::Duration;
 
 const ROUND_TRIP: Duration = Duration::from_millis(100);

@@ -1,15 +1,15 @@
 //! A minimal agent that answers every HTTP request with its number. It tests the determinism of the `Runtime` alone.
 
 use crate::harness::Nodes;
-use crate::record::{Crash, HostId};
-use crate::world;
-use crate::world::runtime::{Sim, tcp};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
 use hyper::service::service_fn;
 use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
-use muster::runtime::{Disk, DiskFile, Runtime, TcpListener, UdpSocket, sleep, timeout};
+use muster_runtime::{Disk, DiskFile, Runtime, TcpListener, UdpSocket, sleep, timeout};
+use sim_record::{Crash, HostId};
+use sim_world as world;
+use sim_world::runtime::{Sim, tcp};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;

@@ -5,17 +5,17 @@
 //! Then blocking queries, a leadership transfer and replication are each interrupted once.
 
 use super::promise::{READER, WRITER, kv_client, on_three};
-use crate::checker::{Action, Nanos};
 use crate::harness::script::{cut, heal, insist, request, until};
 use crate::harness::workload::HistoryRecorder;
 use crate::harness::{Cluster, Findings, RealAgent};
-use crate::plan::Plan;
-use crate::record::{Crash, Fault, FaultTarget, HostId, Prng};
-use crate::world::runtime::KernelWait;
-use crate::world::{self, now};
 use futures_util::future::{TryFutureExt, join_all, try_join_all};
 use hyper::Method;
+use muster_checker::{Action, Nanos};
 use serde_json::{Value, json};
+use sim_plan::Plan;
+use sim_record::{Crash, Fault, FaultTarget, HostId, Prng};
+use sim_world::runtime::KernelWait;
+use sim_world::{self as world, now};
 use std::time::Duration;
 
 const ROUNDS: u32 = 6;
@@ -78,7 +78,7 @@ pub async fn in_doubt() -> Findings {
     }
     let mut record = world::with(|w| w.seen.take());
     let history = recorder.take().into_record(&mut record);
-    let violations = super::chaos::violations(&crate::invariants::check(&record, &history));
+    let violations = super::chaos::violations(&sim_invariants::check(&record, &history));
     Findings {
         violations,
         counts: [("requests", history.operations.len() as u64)].into(),

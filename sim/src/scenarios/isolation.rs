@@ -10,13 +10,13 @@ use crate::harness::dns::{self, DNS, DnsTransport};
 use crate::harness::script::{eventually, insist, note, plan, request, until};
 use crate::harness::workload::Connection;
 use crate::harness::{Cluster, Findings, RealAgent};
-use crate::record::fault::Traffic;
-use crate::record::{Crash, HostId, Prng};
-use crate::world;
-use crate::world::runtime::KernelWait;
 use bytes::Bytes;
 use hyper::Method;
 use serde_json::{Value, json};
+use sim_record::fault::Traffic;
+use sim_record::{Crash, HostId, Prng};
+use sim_world as world;
+use sim_world::runtime::KernelWait;
 use std::time::Duration;
 
 const SERVERS: [HostId; 3] = [HostId(1), HostId(2), HostId(3)];

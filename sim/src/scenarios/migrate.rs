@@ -7,21 +7,22 @@
 //! a rate limit, and in some the users abandon more watches than it has connections for.
 
 use super::secure::{pause, violation};
-use crate::checker::rounds::Budget;
-use crate::checker::{self, Action, Mode};
 use crate::harness::operator::aged_archive;
 use crate::harness::script::{configure, cut, heal, note, plan, until};
 use crate::harness::workload::{Connection, HistoryRecorder, KvClient, RequestResult};
 use crate::harness::{Cluster, Findings, RealAgent};
-use crate::record::judgements::{judged, judges};
-use crate::record::{Crash, Fault, FaultTarget, HostId, Prng, Violation};
-use crate::world::runtime::{KernelWait, Sim};
-use crate::world::{self, now};
 use bytes::Bytes;
 use futures_util::future::join_all;
-use muster::agent::ShutdownMode;
-use muster::runtime::sleep;
+use muster_agent::ShutdownMode;
+use muster_checker::rounds::Budget;
+use muster_checker::{self as checker, Action, Mode};
+use muster_runtime::sleep;
 use serde_json::{Value, json};
+use sim_invariants::history_violation;
+use sim_record::judgements::{judged, judges};
+use sim_record::{Crash, Fault, FaultTarget, HostId, Prng, Violation};
+use sim_world::runtime::{KernelWait, Sim};
+use sim_world::{self as world, now};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
@@ -91,7 +92,7 @@ pub async fn migrate() -> Findings {
     world::timeline::history(&history, &report);
     // After a failed step, writes that are still in flight are missing from the history.
     let violations = failed.map_or_else(
-        || Violation::of_history(&report).into_iter().collect(),
+        || history_violation(&report).into_iter().collect(),
         |failed| vec![failed],
     );
     Findings {

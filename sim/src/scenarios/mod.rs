@@ -1,6 +1,7 @@
 //! All scenarios, and their registry.
 
 use crate::harness::run::set_plan;
+use sim_invariants::history_violation;
 pub mod agents;
 pub mod catalog;
 pub mod changes;
@@ -41,19 +42,19 @@ mod operator_tests;
 #[cfg(test)]
 mod plan_tests;
 
-use crate::checker::rounds::Budget;
-use crate::checker::{self, Action, History, Operation};
 use crate::harness::run::{ViewOptions, simulate_with};
 use crate::harness::{Findings, RealAgent, Report};
-use crate::plan::planted::Planted;
-use crate::plan::{FaultKind, FaultProfile, Feature, Job, Logs, Plan, ScenarioOverrides};
-use crate::record::{Entry, Violation};
 use crate::scenarios::federation::{WanFault, federation};
 use crate::scenarios::promise::forgotten_promise;
 use crate::scenarios::suspended::suspended_leader;
-use crate::world;
-use crate::world::runtime::KernelWait;
-use muster::model::simulation::switches;
+use muster_checker::rounds::Budget;
+use muster_checker::{self as checker, Action, History, Operation};
+use muster_model::simulation::switches;
+use sim_plan::planted::Planted;
+use sim_plan::{FaultKind, FaultProfile, Feature, Job, Logs, Plan, ScenarioOverrides};
+use sim_record::{Entry, Violation};
+use sim_world as world;
+use sim_world::runtime::KernelWait;
 use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -389,7 +390,7 @@ pub fn simulate(plan: Plan, options: ViewOptions) -> Report {
 fn prepare_world(plan: &Arc<Plan>) {
     world::with(|w| [w.encrypted, w.in_tls, w.with_acls] = Feature::BASIC.map(|it| plan.has(it)));
     if plan.has(Feature::Ipv6) {
-        crate::record::use_ipv6();
+        sim_record::use_ipv6();
     }
     set_plan(plan.clone());
 }
@@ -409,8 +410,8 @@ async fn suspended() -> Findings {
 /// Checks the history of a run in which a deposed leader overlapped with its successor.
 fn second_leaders(history: &History) -> Findings {
     let report = checker::check(history, None, Budget::default());
-    crate::world::timeline::history(history, &report);
-    let violations = Violation::of_history(&report).into_iter().collect();
+    sim_world::timeline::history(history, &report);
+    let violations = history_violation(&report).into_iter().collect();
     let after = |o: &&Operation| {
         matches!(&o.action, Action::Put { value } if value.starts_with("after"))
             && o.returned().is_some()
@@ -441,7 +442,7 @@ async fn greetings() -> Findings {
     let few = (answered < hello::REQUESTS / 2).then(|| Violation {
         id: "R12-liveness",
         message,
-        at: crate::world::now(),
+        at: sim_world::now(),
     });
     Findings {
         violations: few.into_iter().collect(),
@@ -449,7 +450,7 @@ async fn greetings() -> Findings {
     }
 }
 
-/// The [`FindScenario`](crate::plan::FindScenario) of all scenarios.
+/// The [`FindScenario`](sim_plan::FindScenario) of all scenarios.
 pub fn lookup(name: &str) -> Result<(&'static str, Option<&'static FaultProfile>), String> {
     Scenario::find(name).map(|scenario| (scenario.name, scenario.profile))
 }

@@ -1,9 +1,9 @@
 //! Features and runbooks must take effect, and generated plans must draw each of them.
 
 use crate::harness::run::ViewOptions;
-use crate::plan::{Feature, Plan};
-use crate::record::{Fault, Runbook};
 use crate::scenarios::{Scenario, lookup, simulate};
+use sim_plan::{Feature, Plan};
+use sim_record::{Fault, Runbook};
 use std::collections::BTreeSet;
 
 const HEAD: &str = "scenario chaos\nservers n1,n2,n3\nclients n11\nusers n101\n";

@@ -6,12 +6,12 @@ use crate::harness::dns::{self, DNS, DnsTransport};
 use crate::harness::script::{configure, plan};
 use crate::harness::workload::{Connection, NextChunk, ResponseStream};
 use crate::harness::{Cluster, Findings, RealAgent};
-use crate::record::judgements::judged;
-use crate::record::{Crash, HostId, Prng, Violation};
-use crate::world::now;
-use crate::world::runtime::KernelWait;
 use hyper::Method;
 use serde_json::json;
+use sim_record::judgements::judged;
+use sim_record::{Crash, HostId, Prng, Violation};
+use sim_world::now;
+use sim_world::runtime::KernelWait;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -1,8 +1,8 @@
 use crate::harness::run::ViewOptions;
-use crate::plan::{FaultKind, Feature, Job, Op, Plan, ScenarioOverrides};
-use crate::record::{Fault, PlanSyntax};
 use crate::scenarios::{self, Scenario, lookup, simulate};
 use proptest::prelude::{any, proptest};
+use sim_plan::{FaultKind, Feature, Job, Op, Plan, ScenarioOverrides};
+use sim_record::{Fault, PlanSyntax};
 use std::collections::BTreeSet;
 
 const SMALL: &str = "# Why it is kept.
@@ -219,7 +219,7 @@ proptest! {
 #[test]
 fn every_planted_fault_names_a_scenario() {
     assert!(
-        crate::plan::planted::ALL
+        sim_plan::planted::ALL
             .iter()
             .all(|planted| Scenario::find(planted.scenario).is_ok())
     );
@@ -233,7 +233,7 @@ fn a_planted_fault_leaves_acls_on_for_the_requests_that_need_them() {
         .find(|plan| plan.features.contains(&Feature::Acls))
         .unwrap();
 
-    let planting = scenario.planting(&crate::plan::planted::ALL[0]);
+    let planting = scenario.planting(&sim_plan::planted::ALL[0]);
     assert!(planting.plan(plan.seed).has(Feature::Acls));
 }
 

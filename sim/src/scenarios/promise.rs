@@ -6,15 +6,15 @@
 //! which accepts writes while the first still serves older reads. The same happens without a restart if the leader
 //! overestimates the promise.
 
-use crate::checker::{Action, History, Mode, Nanos};
 use crate::harness::script::{configure, cut, heal};
 use crate::harness::workload::{Connection, HistoryRecorder, KvClient, RequestResult};
 use crate::harness::{Agent, Cluster};
-use crate::plan::Plan;
-use crate::record::{Crash, HostId};
-use crate::world::now;
-use crate::world::runtime::{KernelWait, Sim};
-use muster::runtime::sleep;
+use muster_checker::{Action, History, Mode, Nanos};
+use muster_runtime::sleep;
+use sim_plan::Plan;
+use sim_record::{Crash, HostId};
+use sim_world::now;
+use sim_world::runtime::{KernelWait, Sim};
 use std::time::Duration;
 
 const ROUNDS: u32 = 6;

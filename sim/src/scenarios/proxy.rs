@@ -5,12 +5,12 @@
 
 use crate::harness::script::{configure, cut, heal, insist, plan};
 use crate::harness::{Cluster, Findings, RealAgent};
-use crate::record::{HostId, Prng};
-use crate::world::now;
-use crate::world::runtime::{KernelWait, Sim};
 use hyper::Method;
-use muster::runtime::{Runtime, TcpListener, timeout};
+use muster_runtime::{Runtime, TcpListener, timeout};
 use serde_json::json;
+use sim_record::{HostId, Prng};
+use sim_world::now;
+use sim_world::runtime::{KernelWait, Sim};
 use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;

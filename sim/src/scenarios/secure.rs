@@ -5,17 +5,17 @@
 
 use crate::harness::script::{configure, cut, heal, note, plan, until};
 use crate::harness::{Cluster, Findings, RealAgent};
-use crate::record::judgements::judged;
-use crate::record::{Crash, HostId, Prng, Violation};
-use crate::world::now;
-use crate::world::runtime::KernelWait;
-use muster::agent::http::Backend;
-use muster::api::identity::{IdentityOperation, IdentityOutcome, NewJoinToken};
-use muster::logic::query::{Query, ReadOptions};
-use muster::model::{AclId, Key, NodeName, Requester, Secret};
-use muster::state::acl::{AclCommand, TokenIds};
-use muster::state::{Command, Reply};
+use muster_agent::http::Backend;
+use muster_api::identity::{IdentityOperation, IdentityOutcome, NewJoinToken};
+use muster_logic::query::{Query, ReadOptions};
+use muster_model::{AclId, Key, NodeName, Requester, Secret};
+use muster_state::acl::{AclCommand, TokenIds};
+use muster_state::{Command, Reply};
 use serde_json::json;
+use sim_record::judgements::judged;
+use sim_record::{Crash, HostId, Prng, Violation};
+use sim_world::now;
+use sim_world::runtime::KernelWait;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -37,7 +37,7 @@ const FAULTS_PER_PHASE: usize = 6;
 /// Runs the operator's steps under faults, and checks the invariants throughout.
 pub async fn secure() -> Findings {
     // The agents must protect themselves, so the harness hands out no key, certificate or token.
-    crate::world::with(|w| (w.encrypted, w.in_tls, w.with_acls) = (false, false, false));
+    sim_world::with(|w| (w.encrypted, w.in_tls, w.with_acls) = (false, false, false));
     let plan = plan(&SERVERS, &HOSTS[SERVERS.len()..], &[]);
     for host in HOSTS {
         configure(host, "secure", json!(true));

@@ -2,20 +2,20 @@
 //! each step, Raft's configuration and autopilot's report must converge to what runs, and every server has every key.
 //! At the end all servers fail, and some recover the cluster by `peers.json`.
 
-use crate::checker::History;
 use crate::harness::fault::ActiveFault;
 use crate::harness::script::{configure, eventually, insist, note, plan, request, until};
 use crate::harness::workload::Connection;
 use crate::harness::{Cluster, Findings, Inspected, RealAgent};
-use crate::invariants::agent_model::{Expectation, Observable, list};
-use crate::record::{Crash, Fault, FaultTarget, HostId, Prng};
-use crate::world::runtime::{KernelWait, Sim};
-use crate::world::{self, now};
 use hyper::Method;
-use muster::gossip::MemberStatus;
-use muster::model::Suffrage;
-use muster::runtime::{Runtime, timeout};
+use muster_checker::History;
+use muster_gossip::MemberStatus;
+use muster_model::Suffrage;
+use muster_runtime::{Runtime, timeout};
 use serde_json::{Value, json};
+use sim_invariants::agent_model::{Expectation, Observable, list};
+use sim_record::{Crash, Fault, FaultTarget, HostId, Prng};
+use sim_world::runtime::{KernelWait, Sim};
+use sim_world::{self as world, now};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -86,12 +86,12 @@ async fn simulate() -> Result<u64, String> {
     }
     // The recovery rewrites the log that these checks replay.
     for violation in
-        crate::invariants::check(&world::with(|w| w.seen.take()), &History::default()).violations
+        sim_invariants::check(&world::with(|w| w.seen.take()), &History::default()).violations
     {
         world::with(|w| w.fail(violation.id, violation.message));
     }
 
-    crate::harness::script::break_assumption(crate::record::RaftAssumption::NoForcedRecovery);
+    crate::harness::script::break_assumption(sim_record::RaftAssumption::NoForcedRecovery);
     operator.recover()?;
     operator.converge().await.map(|()| STEPS)
 }
@@ -140,7 +140,7 @@ impl ServerOperator {
         let servers = leader
             .and_then(|agent| Some(agent.0.raft()?.configuration().servers.clone()))
             .unwrap_or_default();
-        let host = |ip| HostId::behind(ip, crate::record::SUPERVISOR);
+        let host = |ip| HostId::behind(ip, sim_record::SUPERVISOR);
         servers
             .values()
             .filter_map(|it| Some((host(it.server.addr.ip())?, it.suffrage == Suffrage::Voter)))

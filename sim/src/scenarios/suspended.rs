@@ -5,12 +5,12 @@
 //! the agent heard from a quorum milliseconds ago, so its lease would look valid and it would serve a stale read.
 
 use super::promise::{READER, WRITER, on_three, read, settled_leader, write};
-use crate::checker::History;
 use crate::harness::workload::HistoryRecorder;
 use crate::harness::{Agent, Cluster};
-use crate::record::{Fault, FaultTarget, HostId, Prng};
-use crate::world::runtime::KernelWait;
-use crate::world::{self, now};
+use muster_checker::History;
+use sim_record::{Fault, FaultTarget, HostId, Prng};
+use sim_world::runtime::KernelWait;
+use sim_world::{self as world, now};
 use std::time::Duration;
 
 const ROUNDS: u32 = 6;

@@ -4,17 +4,17 @@
 //! voters count forever. In the second a server fails and is replaced, and half a minute later another fails: unless
 //! the first has lost its vote by then, only two of four are left.
 
-use crate::checker::Action;
 use crate::harness::workload::{Connection, HistoryRecorder, KvClient, RequestResult};
 use crate::harness::{Cluster, Findings, Inspected, RealAgent};
-use crate::record::judgements::judged;
-use crate::record::observation::Liveness;
-use crate::record::{Crash, HostId, Violation};
-use crate::world::runtime::{KernelWait, Sim};
-use crate::world::{self, now};
-use muster::model::NodeId;
-use muster::raft::ChangeError;
-use muster::runtime::sleep;
+use muster_checker::Action;
+use muster_model::NodeId;
+use muster_raft::ChangeError;
+use muster_runtime::sleep;
+use sim_record::judgements::judged;
+use sim_record::observation::Liveness;
+use sim_record::{Crash, HostId, Violation};
+use sim_world::runtime::{KernelWait, Sim};
+use sim_world::{self as world, now};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -251,8 +251,7 @@ impl VoterTest {
     fn end(self) -> Findings {
         let mut violations = self.violations;
         violations.extend(
-            crate::invariants::check(&world::with(|w| w.seen.take()), &Default::default())
-                .violations,
+            sim_invariants::check(&world::with(|w| w.seen.take()), &Default::default()).violations,
         );
         Findings {
             violations,
@@ -263,8 +262,8 @@ impl VoterTest {
 
 #[cfg(test)]
 mod tests {
-    use crate::plan::planted::Planted;
     use crate::scenarios::Scenario;
+    use sim_plan::planted::Planted;
 
     /// A run passes, and with the planted fault it violates the expected invariant.
     fn is_noticed(planted: &str) {

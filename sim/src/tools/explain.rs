@@ -1,10 +1,10 @@
 //! The first violation of a run and the events before it, on one screen.
 
 use crate::harness::Report;
-use crate::plan::Plan;
-use crate::plan::planted::Planted;
-use crate::record::{PlanSyntax, Violation};
-use crate::world::{JournalEntry, Topic};
+use sim_plan::Plan;
+use sim_plan::planted::Planted;
+use sim_record::{PlanSyntax, Violation};
+use sim_world::{JournalEntry, Topic};
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;

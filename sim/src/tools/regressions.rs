@@ -2,8 +2,8 @@
 
 use crate::harness::Report;
 use crate::harness::run::ViewOptions;
-use crate::plan::Plan;
 use crate::scenarios::{lookup, simulate};
+use sim_plan::Plan;
 use std::path::{Path, PathBuf};
 
 /// The directory of the regression plans.

@@ -5,10 +5,10 @@
 
 use crate::harness::Report;
 use crate::harness::run::ViewOptions;
-use crate::plan::{Plan, Step};
-use crate::record::{Fault, HostId, PlanSyntax};
 use crate::scenarios::{Scenario, lookup, simulate};
 use crate::tools::parallel;
+use sim_plan::{Plan, Step};
+use sim_record::{Fault, HostId, PlanSyntax};
 use std::ops::Range;
 use std::time::Duration;
 
@@ -420,8 +420,8 @@ fn advance(plan: &mut Plan, from: Duration, by: Duration) {
 #[cfg(test)]
 mod tests {
     use super::{Failing, SECOND, Shrinker};
-    use crate::plan::{FaultKind, Op, Plan, ScenarioOverrides};
-    use crate::record::Fault;
+    use sim_plan::{FaultKind, Op, Plan, ScenarioOverrides};
+    use sim_record::Fault;
 
     /// A bug that needs a put, a freeze and a get, in this order.
     fn fails(plan: Plan) -> Option<Failing> {

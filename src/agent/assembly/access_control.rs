@@ -1,10 +1,10 @@
 //! Starts and reconfigures the ACL tasks.
 
-use crate::agent::assembly::handle::Agent;
-use crate::agent::support::directory::{ACL_POLICY_TAG, SECURE_TAG};
-use crate::config::{AclSettings, Config, DefaultPolicy, IdentityMode};
-use crate::gossip::Tags;
-use crate::runtime::Runtime;
+use crate::assembly::handle::Agent;
+use crate::support::directory::{ACL_POLICY_TAG, SECURE_TAG};
+use muster_config::{AclSettings, Config, DefaultPolicy, IdentityMode};
+use muster_gossip::Tags;
+use muster_runtime::Runtime;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 

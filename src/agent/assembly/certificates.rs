@@ -1,16 +1,16 @@
 //! Loads the agent's TLS certificates at startup and on reload.
 
-use crate::agent::assembly::handle::Agent;
-use crate::agent::assembly::start::{hello_of, rpc_limits};
-use crate::agent::support::hooks::AgentHooks;
-use crate::agent::wire::{self};
-use crate::config::Config;
-use crate::gossip::MemberStatus;
-use crate::rpc::{CallError, Cause, RpcPool, SourceAddress};
-use crate::runtime::{Runtime, sleep};
-use crate::tls::{AgentTls, TlsFileError, TlsSetup};
+use crate::assembly::handle::Agent;
+use crate::assembly::start::{hello_of, rpc_limits};
+use crate::support::hooks::AgentHooks;
+use crate::wire::{self};
 use futures_util::FutureExt;
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use muster_config::Config;
+use muster_gossip::MemberStatus;
+use muster_rpc::{CallError, Cause, RpcPool, SourceAddress};
+use muster_runtime::{Runtime, sleep};
+use muster_tls::{AgentTls, TlsFileError, TlsSetup};
 use ring::digest::{Context, SHA256};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -206,7 +206,7 @@ fn read_file(path: &Path) -> io::Result<Vec<u8>> {
             format!(
                 "open {}: {}",
                 path.display(),
-                crate::runtime::os_text(&error)
+                muster_runtime::os_text(&error)
             ),
         )
     };

@@ -1,15 +1,15 @@
 //! Startup checks that need no running agent.
 
-use crate::agent::assembly::identity::IntroVerifier;
-use crate::agent::assembly::start::wan_name;
-use crate::agent::dns;
-use crate::agent::http::HttpSettings;
-use crate::agent::support::start_error::{DefinitionRefused, StartError, check_scripts};
-use crate::config::Config;
-use crate::logic::local::{Local, LocalSettings};
-use crate::logic::watches::check_filters;
-use crate::model::Timestamp;
-use crate::runtime::Runtime;
+use crate::assembly::identity::IntroVerifier;
+use crate::assembly::start::wan_name;
+use crate::dns;
+use crate::http::HttpSettings;
+use crate::support::start_error::{DefinitionRefused, StartError, check_scripts};
+use muster_config::Config;
+use muster_logic::local::{Local, LocalSettings};
+use muster_logic::watches::check_filters;
+use muster_model::Timestamp;
+use muster_runtime::Runtime;
 
 /// Rejects a configuration that could not start an agent, whatever the state of the host and the data directory.
 ///

@@ -5,15 +5,15 @@
 //! - an operator asked for that join, or has changed the join addresses; or
 //! - all of the agent's servers are dead. They may only be unreachable, so it returns when they have a leader.
 
-use crate::agent::assembly::handle::Agent;
-use crate::agent::gossip::IdentifiedAgent;
-use crate::agent::wire::{self, AgentResponse};
-use crate::config::Config;
-use crate::gossip::{Doubt, Member, MemberStatus};
-use crate::model::IncidentKind;
-use crate::runtime::panics::ChangeInProgress;
-use crate::runtime::{Disk, Runtime, checked_file, sleep};
+use crate::assembly::handle::Agent;
+use crate::gossip::IdentifiedAgent;
+use crate::wire::{self, AgentResponse};
 use futures_util::{StreamExt, stream};
+use muster_config::Config;
+use muster_gossip::{Doubt, Member, MemberStatus};
+use muster_model::IncidentKind;
+use muster_runtime::panics::ChangeInProgress;
+use muster_runtime::{Disk, Runtime, checked_file, sleep};
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 use std::sync::{Mutex, MutexGuard};
@@ -434,8 +434,8 @@ impl<R: Runtime> Agent<R> {
 #[cfg(test)]
 mod tests {
     use super::{Doubt, IdentifiedAgent, Member, MemberStatus, are_servers_dead};
-    use crate::gossip::{CLUSTER_TAG, Profile, Tags, Versions};
-    use crate::model::NodeName;
+    use muster_gossip::{CLUSTER_TAG, Profile, Tags, Versions};
+    use muster_model::NodeName;
 
     fn server(host: u8, status: MemberStatus, doubt: Doubt) -> Member {
         let tags = [("role", "consul"), (CLUSTER_TAG, "a")]
@@ -476,7 +476,7 @@ mod tests {
 
     #[test]
     fn every_value_that_is_written_reads_back() {
-        crate::model::codec::samples::every_value_comes_back::<super::ClusterHistory>(
+        muster_model::codec::samples::every_value_comes_back::<super::ClusterHistory>(
             "cluster history",
         );
     }

@@ -1,19 +1,19 @@
 //! Keeps a server's cluster ID and epoch current in its RPC credentials, in gossip and on disk.
 
-use crate::agent::assembly::handle::Agent;
-use crate::agent::support::directory::Directory;
-use crate::config::Config;
-use crate::gossip::{CLUSTER_TAG, EPOCH_TAG, Tags};
-use crate::model::NodeId;
-use crate::raft::Raft;
-use crate::raft::peers_file::epoch_of;
-use crate::rpc::{ClusterGuard, ClusterMark, NodeClaim};
-use crate::runtime::{Disk, Incidents, Runtime, checked_file, sleep};
+use crate::assembly::handle::Agent;
+use crate::support::directory::Directory;
+use muster_config::Config;
+use muster_gossip::{CLUSTER_TAG, EPOCH_TAG, Tags};
+use muster_model::NodeId;
+use muster_raft::Raft;
+use muster_raft::peers_file::epoch_of;
+use muster_rpc::{ClusterGuard, ClusterMark, NodeClaim};
+use muster_runtime::{Disk, Incidents, Runtime, checked_file, sleep};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// [`CLUSTER_FILE`](crate::raft::peers_file::CLUSTER_FILE), from the data directory.
+/// [`CLUSTER_FILE`](muster_raft::peers_file::CLUSTER_FILE), from the data directory.
 const FILE: &str = "raft/cluster";
 
 /// How often a server looks whether its log has reached the epoch of its leader.

@@ -1,9 +1,9 @@
 //! Remembers the starts that no graceful shutdown followed. Gossip never notices an agent that is restarted within
 //! seconds of each crash.
 
-use crate::model::Timestamp;
-use crate::model::simulation::if_planted;
-use crate::runtime::{Disk, Runtime, checked_file};
+use muster_model::Timestamp;
+use muster_model::simulation::if_planted;
+use muster_runtime::{Disk, Runtime, checked_file};
 use std::time::Duration;
 
 const FILE: &str = "starts";

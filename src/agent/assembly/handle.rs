@@ -1,42 +1,42 @@
 //! The running agent: its parts and its shutdown.
 
-use crate::agent::assembly::certificates::CertificatesDigest;
-use crate::agent::assembly::cluster_choice::ClusterChoice;
-use crate::agent::assembly::identity::AgentIdentity;
-use crate::agent::assembly::member_tags::MemberTagState;
-use crate::agent::assembly::wan_pool::WanMemory;
-use crate::agent::cluster::archives::SnapshotArchives;
-use crate::agent::cluster::backup::ContinuousBackup;
-use crate::agent::cluster::bootstrap::Bootstrap;
-use crate::agent::cluster::identity_admin::ROOT_TAG;
-use crate::agent::cluster::requests::Router;
-use crate::agent::dns;
-use crate::agent::gossip::GossipPool;
-use crate::agent::http::{Http, LiveHttpSettings};
-use crate::agent::node::events::UserEventStore;
-use crate::agent::node::local::LocalAgent;
-use crate::agent::node::subscriptions::Subscriptions;
-use crate::agent::node::watches::ConfiguredWatches;
-use crate::agent::proxy::ConfiguredProxies;
-use crate::agent::support::changes_under_way::ChangesUnderWay;
-use crate::agent::support::hooks::AgentHooks;
-use crate::agent::support::lifecycle::{AgentPhase, Lifecycle};
-use crate::agent::support::start_error::StartError;
-use crate::config::Config;
-use crate::gossip::Tags;
-use crate::logic::reconcile::WAN_ADDR_TAG;
-use crate::logic::server_tags::ServerTags;
-use crate::model::simulation::announced_format;
-use crate::model::{Instant, NodeId};
-use crate::raft::Raft;
-use crate::rpc;
-use crate::rpc::ServerStatus;
-use crate::runtime::Incidents;
-use crate::runtime::panics::Supervisor;
-use crate::runtime::{Runtime, watch};
-use crate::tls::AgentTls;
+use crate::assembly::certificates::CertificatesDigest;
+use crate::assembly::cluster_choice::ClusterChoice;
+use crate::assembly::identity::AgentIdentity;
+use crate::assembly::member_tags::MemberTagState;
+use crate::assembly::wan_pool::WanMemory;
+use crate::cluster::archives::SnapshotArchives;
+use crate::cluster::backup::ContinuousBackup;
+use crate::cluster::bootstrap::Bootstrap;
+use crate::cluster::identity_admin::ROOT_TAG;
+use crate::cluster::requests::Router;
+use crate::dns;
+use crate::gossip::GossipPool;
+use crate::http::{Http, LiveHttpSettings};
+use crate::node::events::UserEventStore;
+use crate::node::local::LocalAgent;
+use crate::node::subscriptions::Subscriptions;
+use crate::node::watches::ConfiguredWatches;
+use crate::proxy::ConfiguredProxies;
+use crate::support::changes_under_way::ChangesUnderWay;
+use crate::support::hooks::AgentHooks;
+use crate::support::lifecycle::{AgentPhase, Lifecycle};
+use crate::support::start_error::StartError;
 use arc_swap::ArcSwap;
 use futures_util::future::OptionFuture;
+use muster_config::Config;
+use muster_gossip::Tags;
+use muster_logic::reconcile::WAN_ADDR_TAG;
+use muster_logic::server_tags::ServerTags;
+use muster_model::simulation::announced_format;
+use muster_model::{Instant, NodeId};
+use muster_raft::Raft;
+use muster_rpc as rpc;
+use muster_rpc::ServerStatus;
+use muster_runtime::Incidents;
+use muster_runtime::panics::Supervisor;
+use muster_runtime::{Runtime, watch};
+use muster_tls::AgentTls;
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::atomic::AtomicBool;
@@ -263,7 +263,7 @@ impl<R: Runtime> Agent<R> {
         tag("id", node_id.to_string());
         tag(
             "build",
-            format!("{}:{}", crate::CONSUL_VERSION, crate::VERSION),
+            format!("{}:{}", muster_model::CONSUL_VERSION, muster_model::VERSION),
         );
         tag("vsn", "2".to_owned());
         tag("vsn_min", "2".to_owned());

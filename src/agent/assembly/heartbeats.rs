@@ -4,13 +4,13 @@
 //! this node, and their replies tell the agent not to believe one of that server. While gossip works there are none.
 
 use super::handle::Agent;
-use crate::agent::cluster::requests::RouteTarget;
-use crate::agent::wire::liveness::{self, AgentHeartbeat};
-use crate::gossip::{Doubt, MemberStatus};
-use crate::model::{Instant, NodeId};
-use crate::rpc::{CallError, CallTimeout};
-use crate::runtime::Runtime;
+use crate::cluster::requests::RouteTarget;
+use crate::wire::liveness::{self, AgentHeartbeat};
 use bytes::Bytes;
+use muster_gossip::{Doubt, MemberStatus};
+use muster_model::{Instant, NodeId};
+use muster_rpc::{CallError, CallTimeout};
+use muster_runtime::Runtime;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;

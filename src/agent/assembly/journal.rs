@@ -1,12 +1,12 @@
 //! Writes the journal's entries that follow from no command: elections, changes of the servers, and incidents.
 
 use super::handle::Agent;
-use crate::agent::cluster::leader::LeaderTerms;
-use crate::model::{FormatLevel, NodeId, NodeName};
-use crate::raft::Raft;
-use crate::runtime::{Runtime, sleep, timeout};
-use crate::state::Command;
-use crate::state::journal::JournalEvent;
+use crate::cluster::leader::LeaderTerms;
+use muster_model::{FormatLevel, NodeId, NodeName};
+use muster_raft::Raft;
+use muster_runtime::{Runtime, sleep, timeout};
+use muster_state::Command;
+use muster_state::journal::JournalEvent;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

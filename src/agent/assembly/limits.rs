@@ -1,15 +1,15 @@
 //! Measures the limits on members, subscriptions and connections, for the metrics, the log and `doctor`.
 
 use super::handle::Agent;
-use crate::agent::dns;
-use crate::agent::node::subscriptions::MAX_SUBSCRIPTIONS;
-use crate::agent::support::meters::AgentCount;
-use crate::api::metrics::Metric;
-use crate::config::{RequestLimitMode, RequestLimits, RequestRate};
-use crate::gossip::{MAX_ACCEPTED, MAX_MEMBERS};
-use crate::logic::explain::{FleetLimit, LimitUse};
-use crate::model::Instant;
-use crate::runtime::{Runtime, sleep};
+use crate::dns;
+use crate::node::subscriptions::MAX_SUBSCRIPTIONS;
+use crate::support::meters::AgentCount;
+use muster_api::metrics::Metric;
+use muster_config::{RequestLimitMode, RequestLimits, RequestRate};
+use muster_gossip::{MAX_ACCEPTED, MAX_MEMBERS};
+use muster_logic::explain::{FleetLimit, LimitUse};
+use muster_model::Instant;
+use muster_runtime::{Runtime, sleep};
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::time::Duration;

@@ -1,10 +1,10 @@
 //! Binds the ports and sockets that an agent serves.
 
-use crate::agent::dns::DnsSockets;
-use crate::agent::proxy::{ConfiguredProxies, ProxyListener};
-use crate::agent::support::start_error::StartError;
-use crate::config::{Config, ProxySettings};
-use crate::runtime::{Runtime, UnixConnections};
+use crate::dns::DnsSockets;
+use crate::proxy::{ConfiguredProxies, ProxyListener};
+use crate::support::start_error::StartError;
+use muster_config::{Config, ProxySettings};
+use muster_runtime::{Runtime, UnixConnections};
 use std::net::SocketAddr;
 
 pub(super) struct Listeners<R: Runtime> {

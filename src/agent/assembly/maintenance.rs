@@ -1,10 +1,10 @@
 //! The leader tells an agent at once when maintenance is requested of it through the catalog.
 
 use super::handle::Agent;
-use crate::logic::local::CATALOG_MAINTENANCE;
-use crate::model::NodeName;
-use crate::runtime::Runtime;
-use crate::state::{CatalogOp, Command, Reply, TxnOp, TxnReply};
+use muster_logic::local::CATALOG_MAINTENANCE;
+use muster_model::NodeName;
+use muster_runtime::Runtime;
+use muster_state::{CatalogOp, Command, Reply, TxnOp, TxnReply};
 
 /// The node whose agent `command` asks to start or end maintenance, as the web UI does.
 pub(super) fn addressee(command: &Command) -> Option<NodeName> {

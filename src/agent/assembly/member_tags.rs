@@ -1,12 +1,12 @@
 //! Changes this agent's member tags at run time.
 
-use crate::agent::assembly::access_control::with_acl_tags;
-use crate::agent::assembly::cluster_mark::with_cluster_tags;
-use crate::agent::assembly::handle::Agent;
-use crate::agent::cluster::identity_admin::ROOT_TAG;
-use crate::config::{AclSettings, Config};
-use crate::model::{MemberTags, TagEdit};
-use crate::runtime::Runtime;
+use crate::assembly::access_control::with_acl_tags;
+use crate::assembly::cluster_mark::with_cluster_tags;
+use crate::assembly::handle::Agent;
+use crate::cluster::identity_admin::ROOT_TAG;
+use muster_config::{AclSettings, Config};
+use muster_model::{MemberTags, TagEdit};
+use muster_runtime::Runtime;
 
 /// The member tags set by the operator.
 pub(crate) struct MemberTagState {

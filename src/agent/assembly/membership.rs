@@ -1,18 +1,18 @@
 //! Join, leave and force-leave.
 
-use crate::agent::assembly::cluster_choice::JoinOrigin;
-use crate::agent::assembly::discover::hosts_of;
-use crate::agent::assembly::handle::Agent;
-use crate::agent::gossip::GossipPool;
-use crate::agent::wire::{Operation, PoolKind};
-use crate::api::operator::PeerSelector;
-use crate::config::JoinEntry;
-use crate::gossip::MemberStatus;
-use crate::model::Backoff;
-use crate::model::simulation::if_planted;
-use crate::raft::MAX_LOG_DRAIN;
-use crate::runtime::{Runtime, UdpSocket, sleep, timeout};
+use crate::assembly::cluster_choice::JoinOrigin;
+use crate::assembly::discover::hosts_of;
+use crate::assembly::handle::Agent;
+use crate::gossip::GossipPool;
+use crate::wire::{Operation, PoolKind};
 use futures_util::future::{OptionFuture, join_all};
+use muster_api::operator::PeerSelector;
+use muster_config::JoinEntry;
+use muster_gossip::MemberStatus;
+use muster_model::Backoff;
+use muster_model::simulation::if_planted;
+use muster_raft::MAX_LOG_DRAIN;
+use muster_runtime::{Runtime, UdpSocket, sleep, timeout};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::Ordering;
 use std::time::Duration;

@@ -1,19 +1,19 @@
 //! Handles RPCs from other agents.
 
-use crate::agent::assembly::handle::Agent;
-use crate::agent::assembly::maintenance;
-use crate::agent::support::meters::AgentCount;
-use crate::agent::wire::{self, AgentRequest, AgentResponse, CallAccess, Refusal, liveness};
-use crate::logic::admission::WriteSource;
-use crate::logic::query::ReadOptions;
-use crate::model::{FormatLevel, Requester};
-use crate::raft::method;
-use crate::rpc::{Caller, Handler, Method, PeerRole, ServerStatus, room_for_reply};
-use crate::runtime::panics::{RequestPanic, contain};
-use crate::runtime::{Runtime, watch};
-use crate::tls::PublicPoint;
+use crate::assembly::handle::Agent;
+use crate::assembly::maintenance;
+use crate::support::meters::AgentCount;
+use crate::wire::{self, AgentRequest, AgentResponse, CallAccess, Refusal, liveness};
 use bytes::Bytes;
 use futures_util::TryFutureExt;
+use muster_logic::admission::WriteSource;
+use muster_logic::query::ReadOptions;
+use muster_model::{FormatLevel, Requester};
+use muster_raft::method;
+use muster_rpc::{Caller, Handler, Method, PeerRole, ServerStatus, room_for_reply};
+use muster_runtime::panics::{RequestPanic, contain};
+use muster_runtime::{Runtime, watch};
+use muster_tls::PublicPoint;
 use std::net::SocketAddr;
 
 /// The error for a client agent that sends a Raft RPC.
@@ -162,7 +162,7 @@ async fn encode_for<R: Runtime>(
     mut response: AgentResponse,
 ) -> Result<Bytes, String> {
     if caller.layout < FormatLevel::OPTIONAL_FIELDS && response.holds_optional_fields() {
-        crate::model::simulation::reached("converted-rows", true);
+        muster_model::simulation::reached("converted-rows", true);
 
         // The rows may be many, and this task serves all of the caller's RPCs.
         let converting = Box::pin(R::spawn_blocking(move || {

@@ -4,23 +4,23 @@ use super::discover::hosts_of;
 use super::listeners::{Listeners, listen_for_rpc};
 use super::membership::addresses_of;
 use super::start::{LAN_MEMBERS, hello_of, rpc_limits};
-use crate::agent::cluster::bootstrap::CLAIM_NAME;
-use crate::agent::gossip::remembered_members;
-use crate::agent::support::directory::Directory;
-use crate::agent::support::hooks::AgentHooks;
-use crate::agent::support::start_error::StartError;
-use crate::agent::wire::{self, AgentResponse, Refusal};
-use crate::config::{Config, JoinEntry};
-use crate::model::{IncidentKind, NodeId};
-use crate::raft::wal::{OpenWalError, Options, Wal, WalStorage};
-use crate::raft::{
-    self, LogRebuild, Observer, OpenError, Raft, RebuildError, RpcPeers, Safeguards,
-};
-use crate::rpc::{self, Caller, Handler, Method, PeerRole, ServerStatus};
-use crate::runtime::{Disk, Incidents, Runtime, watch};
-use crate::tls::AgentTls;
+use crate::cluster::bootstrap::CLAIM_NAME;
+use crate::gossip::remembered_members;
+use crate::support::directory::Directory;
+use crate::support::hooks::AgentHooks;
+use crate::support::start_error::StartError;
+use crate::wire::{self, AgentResponse, Refusal};
 use bytes::Bytes;
 use futures_util::FutureExt;
+use muster_config::{Config, JoinEntry};
+use muster_model::{IncidentKind, NodeId};
+use muster_raft::wal::{OpenWalError, Options, Wal, WalStorage};
+use muster_raft::{
+    self as raft, LogRebuild, Observer, OpenError, Raft, RebuildError, RpcPeers, Safeguards,
+};
+use muster_rpc::{self as rpc, Caller, Handler, Method, PeerRole, ServerStatus};
+use muster_runtime::{Disk, Incidents, Runtime, watch};
+use muster_tls::AgentTls;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;

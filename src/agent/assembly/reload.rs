@@ -1,23 +1,23 @@
 //! Configuration reload: what takes effect at once, and what needs a restart.
 
-use crate::agent::assembly::certificates::load_certificates;
-use crate::agent::assembly::handle::Agent;
-use crate::agent::assembly::start::rpc_limits;
-use crate::agent::http::LiveHttpSettings;
-use crate::agent::support::definition_warnings::advice;
-use crate::agent::support::hooks::AgentNotice;
-use crate::agent::support::logging::configured_level;
-use crate::agent::support::meters::AgentCount;
-use crate::agent::support::start_error::{
+use crate::assembly::certificates::load_certificates;
+use crate::assembly::handle::Agent;
+use crate::assembly::start::rpc_limits;
+use crate::http::LiveHttpSettings;
+use crate::support::definition_warnings::advice;
+use crate::support::hooks::AgentNotice;
+use crate::support::logging::configured_level;
+use crate::support::meters::AgentCount;
+use crate::support::start_error::{
     DefinitionRefused, HeaderRefused, ScriptsRefused, check_scripts,
 };
-use crate::api::monitor::Level;
-use crate::api::reload::CERTIFICATES;
-use crate::config::{ChangedKeys, Config};
-use crate::logic::watches::check_filters;
-use crate::model::quote;
-use crate::runtime::Runtime;
-use crate::tls::TlsFileError;
+use muster_api::monitor::Level;
+use muster_api::reload::CERTIFICATES;
+use muster_config::{ChangedKeys, Config};
+use muster_logic::watches::check_filters;
+use muster_model::quote;
+use muster_runtime::Runtime;
+use muster_tls::TlsFileError;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -105,7 +105,7 @@ impl<R: Runtime> Agent<R> {
         );
         if config.server && config.federation.primary != self.config().federation.primary {
             return Err(ReloadError::Unreadable(
-                crate::agent::cluster::federation::primary_changed(
+                crate::cluster::federation::primary_changed(
                     &quote(self.config().primary_datacenter().as_str()),
                     &config,
                 ),

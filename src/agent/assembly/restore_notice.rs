@@ -4,10 +4,10 @@
 //! full sync, with jitter, when a server's tags change. Unlike an event, a tag also reaches an
 //! agent that was cut off at the time.
 
-use crate::agent::assembly::handle::Agent;
-use crate::gossip::Tags;
-use crate::model::{Table, Topic};
-use crate::runtime::{Runtime, sleep};
+use crate::assembly::handle::Agent;
+use muster_gossip::Tags;
+use muster_model::{Table, Topic};
+use muster_runtime::{Runtime, sleep};
 use std::time::Duration;
 
 const RESTORE_TAG: &str = "restore";

@@ -1,55 +1,55 @@
 //! Agent startup: identity, sockets and the Raft log, then the background tasks.
 
-use crate::agent::assembly::access_control::with_acl_tags;
-use crate::agent::assembly::certificates::{CertificatesDigest, load_certificates};
-use crate::agent::assembly::cluster_choice::ClusterChoice;
-use crate::agent::assembly::cluster_mark::{open_guard, settle_guard, with_cluster_tags};
-use crate::agent::assembly::crashes::CrashLog;
-use crate::agent::assembly::handle::{Agent, AgentInner, ShutdownMode};
-use crate::agent::assembly::identity::AgentIdentity;
-use crate::agent::assembly::listeners::Listeners;
-use crate::agent::assembly::member_tags::MemberTagState;
-use crate::agent::assembly::raft_start::RaftStart;
-use crate::agent::assembly::reload::log_warnings;
-use crate::agent::assembly::wan_pool::WanMemory;
-use crate::agent::checks::ProbeSetting;
-use crate::agent::cluster::access::AccessControl;
-use crate::agent::cluster::archives::{SnapshotArchives, TemporaryFiles};
-use crate::agent::cluster::backup::{ContinuousBackup, check_backup_dir};
-use crate::agent::cluster::bootstrap::{Bootstrap, check_claim};
-use crate::agent::cluster::coordinates::send_coordinates;
-use crate::agent::cluster::leader::{LeaderDuties, LeaderState};
-use crate::agent::cluster::requests::Router;
-use crate::agent::containers::{ContainerRegistrar, LocalRegistry};
-use crate::agent::dns::{self, ContainerDns, Dns};
-use crate::agent::docker::USUAL_SOCKET;
-use crate::agent::gossip::{self, PoolEncryption, RejoinAfterLeave};
-use crate::agent::http::{Http, HttpSettings};
-use crate::agent::node::events::{EventReceiver, RemoteJobs, UserEventStore};
-use crate::agent::node::local::{LocalAgent, RegistrationDriver};
-use crate::agent::node::subscriptions::Subscriptions;
-use crate::agent::node::watches::ConfiguredWatches;
-use crate::agent::proxy::ConfiguredProxies;
-use crate::agent::support::changes_under_way::ChangesUnderWay;
-use crate::agent::support::data_dir::{self, DataDir, DataDirError};
-use crate::agent::support::directory::Directory;
-use crate::agent::support::hooks::AgentHooks;
-use crate::agent::support::lifecycle::Lifecycle;
-use crate::agent::support::start_error::{StartError, check_scripts};
-use crate::agent::wire::PoolKind;
-use crate::config::{AgentTokenKind, Config, IdentityMode, ScriptChecks};
-use crate::gossip::Tags;
-use crate::logic::registrar::{HostScripts, RegistrarOptions};
-use crate::logic::watches::check_filters;
-use crate::model::simulation::if_planted;
-use crate::model::{NodeId, NodeName};
-use crate::raft::{Consistency, Raft};
-use crate::rpc;
-use crate::runtime::panics::Supervisor;
-use crate::runtime::{Incidents, Runtime};
-use crate::tls::AgentTls;
+use crate::assembly::access_control::with_acl_tags;
+use crate::assembly::certificates::{CertificatesDigest, load_certificates};
+use crate::assembly::cluster_choice::ClusterChoice;
+use crate::assembly::cluster_mark::{open_guard, settle_guard, with_cluster_tags};
+use crate::assembly::crashes::CrashLog;
+use crate::assembly::handle::{Agent, AgentInner, ShutdownMode};
+use crate::assembly::identity::AgentIdentity;
+use crate::assembly::listeners::Listeners;
+use crate::assembly::member_tags::MemberTagState;
+use crate::assembly::raft_start::RaftStart;
+use crate::assembly::reload::log_warnings;
+use crate::assembly::wan_pool::WanMemory;
+use crate::checks::ProbeSetting;
+use crate::cluster::access::AccessControl;
+use crate::cluster::archives::{SnapshotArchives, TemporaryFiles};
+use crate::cluster::backup::{ContinuousBackup, check_backup_dir};
+use crate::cluster::bootstrap::{Bootstrap, check_claim};
+use crate::cluster::coordinates::send_coordinates;
+use crate::cluster::leader::{LeaderDuties, LeaderState};
+use crate::cluster::requests::Router;
+use crate::containers::{ContainerRegistrar, LocalRegistry};
+use crate::dns::{self, ContainerDns, Dns};
+use crate::docker::USUAL_SOCKET;
+use crate::gossip::{self, PoolEncryption, RejoinAfterLeave};
+use crate::http::{Http, HttpSettings};
+use crate::node::events::{EventReceiver, RemoteJobs, UserEventStore};
+use crate::node::local::{LocalAgent, RegistrationDriver};
+use crate::node::subscriptions::Subscriptions;
+use crate::node::watches::ConfiguredWatches;
+use crate::proxy::ConfiguredProxies;
+use crate::support::changes_under_way::ChangesUnderWay;
+use crate::support::data_dir::{self, DataDir, DataDirError};
+use crate::support::directory::Directory;
+use crate::support::hooks::AgentHooks;
+use crate::support::lifecycle::Lifecycle;
+use crate::support::start_error::{StartError, check_scripts};
+use crate::wire::PoolKind;
 use arc_swap::ArcSwap;
 use futures_util::TryFutureExt;
+use muster_config::{AgentTokenKind, Config, IdentityMode, ScriptChecks};
+use muster_gossip::Tags;
+use muster_logic::registrar::{HostScripts, RegistrarOptions};
+use muster_logic::watches::check_filters;
+use muster_model::simulation::if_planted;
+use muster_model::{NodeId, NodeName};
+use muster_raft::{Consistency, Raft};
+use muster_rpc as rpc;
+use muster_runtime::panics::Supervisor;
+use muster_runtime::{Incidents, Runtime};
+use muster_tls::AgentTls;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;
@@ -102,7 +102,7 @@ async fn open_agent<R: Runtime>(
             source,
         })?;
     }
-    crate::agent::cluster::federation::check_primary(&config, &disk).await?;
+    crate::cluster::federation::check_primary(&config, &disk).await?;
     check_filters(&config).map_err(StartError::Watch)?;
     check_scripts(&config, config.check_tuning.scripts)?;
     let identity = Box::pin(AgentIdentity::open(&mut config, &disk, &hooks))
@@ -242,7 +242,7 @@ async fn assemble<R: Runtime>(
         incidents,
         rpc_served: Arc::default(),
         changes: ChangesUnderWay::default(),
-        status: crate::runtime::watch::channel(rpc::ServerStatus::CutOff).0,
+        status: muster_runtime::watch::channel(rpc::ServerStatus::CutOff).0,
         rpc_server: Mutex::default(),
         tls,
         identity: identity.map(Arc::new),

@@ -1,11 +1,11 @@
 //! A future is allocated per connection or blocking query, so its size limits how many an agent can hold.
 
 use super::handle::Agent;
-use crate::agent::cluster::requests::Router;
-use crate::agent::http::SharedHttp;
-use crate::agent::http::request::answer;
-use crate::agent::node::subscriptions::Subscriptions;
-use crate::runtime::tokio::Tokio;
+use crate::cluster::requests::Router;
+use crate::http::SharedHttp;
+use crate::http::request::answer;
+use crate::node::subscriptions::Subscriptions;
+use muster_runtime::tokio::Tokio;
 use std::net::Ipv4Addr;
 
 /// The size of the future that `make` returns. It is never called.

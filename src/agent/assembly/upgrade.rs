@@ -1,11 +1,11 @@
 //! The task that counts down `upgrade.finalize_delay` on every server.
 
-use crate::agent::assembly::handle::Agent;
-use crate::logic::autopilot::UpgradeTimer;
-use crate::model::FormatLevel;
-use crate::model::simulation::bound;
+use crate::assembly::handle::Agent;
+use muster_logic::autopilot::UpgradeTimer;
+use muster_model::FormatLevel;
+use muster_model::simulation::bound;
 
-use crate::runtime::{Disk, Runtime, replace_file, sleep};
+use muster_runtime::{Disk, Runtime, replace_file, sleep};
 use std::time::Duration;
 
 /// Holds the count while an upgrade waits. Older releases ignore it.
@@ -57,7 +57,7 @@ impl<R: Runtime> Agent<R> {
             let is_waiting = is_upgrade && are_all_upgraded && raft.leadership().is_us();
             if is_waiting && !was_waiting {
                 tracing::info!(
-                    finalizes_in = %crate::model::duration::format(Duration::from_secs(left.as_secs())),
+                    finalizes_in = %muster_model::duration::format(Duration::from_secs(left.as_secs())),
                     "all servers are upgraded; a rollback is possible until 'muster operator upgrade finalize' or upgrade.finalize_delay"
                 );
             }

@@ -1,12 +1,12 @@
 //! Network coordinates of the servers in the WAN pool.
 
-use crate::agent::assembly::handle::Agent;
-use crate::agent::cluster::requests::{AttemptEnd, Repeat, RouteTarget};
-use crate::agent::wire::{AgentRequest, AgentResponse, Refusal};
-use crate::gossip::MemberStatus;
-use crate::model::NodeName;
-use crate::runtime::Runtime;
-use crate::state::coordinates::Located;
+use crate::assembly::handle::Agent;
+use crate::cluster::requests::{AttemptEnd, Repeat, RouteTarget};
+use crate::wire::{AgentRequest, AgentResponse, Refusal};
+use muster_gossip::MemberStatus;
+use muster_model::NodeName;
+use muster_runtime::Runtime;
+use muster_state::coordinates::Located;
 use std::time::Duration;
 
 const RPC_TIMEOUT: Duration = Duration::from_secs(2);

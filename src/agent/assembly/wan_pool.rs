@@ -1,24 +1,24 @@
 //! A server's tasks in the WAN pool: flood join, reconnecting to missing servers, and updating the routes.
 
-use crate::agent::assembly::handle::Agent;
-use crate::agent::assembly::membership::{JoinRefused, addresses_of};
-use crate::agent::gossip::{GossipPool, KEYRING_QUERY, PoolNotice, PublicPool};
-use crate::agent::node::keyring;
-use crate::agent::support::start_error::StartError;
-use crate::agent::wire::PoolKind;
-use crate::config::{Config, JoinEntry};
-use crate::gossip::{
-    CLUSTER_TAG, Member, MemberStatus, Prune, QuestionReply, Scope, Tags, UserEvent,
-};
-use crate::logic::federation::{KnownServers, SECONDARY_TAG, WanServer};
-use crate::logic::reconcile::WAN_ADDR_TAG;
-use crate::model::simulation::if_planted;
-use crate::model::{Backoff, NodeName};
-use crate::runtime::panics::ChangeInProgress;
-use crate::runtime::{Disk, Runtime, replace_file, timeout};
+use crate::assembly::handle::Agent;
+use crate::assembly::membership::{JoinRefused, addresses_of};
+use crate::gossip::{GossipPool, KEYRING_QUERY, PoolNotice, PublicPool};
+use crate::node::keyring;
+use crate::support::start_error::StartError;
+use crate::wire::PoolKind;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use muster_config::{Config, JoinEntry};
+use muster_gossip::{
+    CLUSTER_TAG, Member, MemberStatus, Prune, QuestionReply, Scope, Tags, UserEvent,
+};
+use muster_logic::federation::{KnownServers, SECONDARY_TAG, WanServer};
+use muster_logic::reconcile::WAN_ADDR_TAG;
+use muster_model::simulation::if_planted;
+use muster_model::{Backoff, NodeName};
+use muster_runtime::panics::ChangeInProgress;
+use muster_runtime::{Disk, Runtime, replace_file, timeout};
 use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -188,7 +188,7 @@ impl<R: Runtime> Agent<R> {
             .ok_or_else(|| JoinRefused::new(self.why_no_wan().to_owned()))?;
         let _ = timeout::<R, _>(CLUSTER_TIMEOUT, self.name_cluster(wan)).await;
         let (reached, others) =
-            crate::agent::assembly::membership::join::<R>(wan, hosts, wan.local_addr().port())
+            crate::assembly::membership::join::<R>(wan, hosts, wan.local_addr().port())
                 .await
                 .map_err(with_hint)?;
         // One address may be the only route to a datacenter.

@@ -1,17 +1,17 @@
 //! Handles the RPCs that exist only for federation.
 
-use crate::acl::Resource;
-use crate::agent::assembly::handle::Agent;
-use crate::agent::gossip::GossipPool;
-use crate::agent::node::events::ask_for;
-use crate::agent::node::keyring::{ask_ring, in_words, parse};
-use crate::agent::wire::{AgentResponse, FederationRequest, FederationResponse, Refusal};
-use crate::api::keyring::{KeyringCall, KeyringRequest, RingReport};
-use crate::gossip::{MAX_SAID, Scope, UserEvent};
-use crate::logic::federation::KnownDatacenter;
-use crate::model::{RequestOutcome, Requester};
-use crate::runtime::Runtime;
+use crate::assembly::handle::Agent;
+use crate::gossip::GossipPool;
+use crate::node::events::ask_for;
+use crate::node::keyring::{ask_ring, in_words, parse};
+use crate::wire::{AgentResponse, FederationRequest, FederationResponse, Refusal};
 use futures_util::future::{join, join_all};
+use muster_acl::Resource;
+use muster_api::keyring::{KeyringCall, KeyringRequest, RingReport};
+use muster_gossip::{MAX_SAID, Scope, UserEvent};
+use muster_logic::federation::KnownDatacenter;
+use muster_model::{RequestOutcome, Requester};
+use muster_runtime::Runtime;
 
 impl<R: Runtime> Agent<R> {
     pub(crate) async fn respond_for_federation(

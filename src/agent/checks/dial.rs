@@ -1,7 +1,7 @@
 //! Connecting to `host:port`, with the error texts of Go's `net`, which operators know from Consul.
 
-pub use crate::runtime::os_text;
-use crate::runtime::{Runtime, sleep};
+pub use muster_runtime::os_text;
+use muster_runtime::{Runtime, sleep};
 use std::fmt;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};

@@ -2,10 +2,10 @@
 
 use super::script::{captured, status_of};
 use super::{ProbeSetting, RunLimits, critical};
-use crate::agent::docker::{Exec, execute};
-use crate::health::CheckResult;
-use crate::model::duration;
-use crate::runtime::{OutputTail, Runtime, timeout};
+use crate::docker::{Exec, execute};
+use muster_health::CheckResult;
+use muster_model::duration;
+use muster_runtime::{OutputTail, Runtime, timeout};
 
 /// Runs a command in a container. After a timeout it keeps running there, because an exec cannot be stopped.
 pub async fn run<R: Runtime>(
@@ -36,9 +36,9 @@ pub async fn run<R: Runtime>(
 mod tests {
     use super::super::tests::seconds;
     use super::super::{ProbeSetting, run};
-    use crate::health::CheckResult;
-    use crate::model::{CheckStatus, Probe};
-    use crate::runtime::{Runtime, tokio::Tokio};
+    use muster_health::CheckResult;
+    use muster_model::{CheckStatus, Probe};
+    use muster_runtime::{Runtime, tokio::Tokio};
     use std::path::PathBuf;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::UnixListener;

@@ -4,13 +4,13 @@
 use super::h2::{Http2Connection, Http2Error};
 use super::tls::{self, ApplicationProtocol, TlsError};
 use super::{ProbeSetting, RunLimits, critical, passing};
-use crate::health::CheckResult;
-use crate::model::TlsProbe;
-use crate::runtime::{Runtime, timeout};
 use bytes::Bytes;
 use h2::RecvStream;
 use h2::client::SendRequest;
 use http::{HeaderMap, Request, Version};
+use muster_health::CheckResult;
+use muster_model::TlsProbe;
+use muster_runtime::{Runtime, timeout};
 use percent_encoding::percent_decode;
 use std::fmt;
 use std::time::Duration;
@@ -282,10 +282,10 @@ mod tests {
     use super::super::tests::servers::{SERVER, acceptor, found, verified};
     use super::super::tests::{on_tokio, seconds};
     use super::{message, status_in};
-    use crate::health::CheckResult;
-    use crate::model::{CheckStatus, Probe, TlsProbe};
     use bytes::Bytes;
     use http::{HeaderMap, HeaderValue, Response};
+    use muster_health::CheckResult;
+    use muster_model::{CheckStatus, Probe, TlsProbe};
     use tokio::io::{AsyncRead, AsyncWrite};
 
     /// A health service that reports `status` for the service `web`.

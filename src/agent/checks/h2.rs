@@ -2,12 +2,12 @@
 
 use super::tls::{self, ApplicationProtocol, MaybeTls, TlsError};
 use super::{ProbeSetting, RunLimits, critical, passing};
-use crate::health::CheckResult;
-use crate::model::TlsProbe;
-use crate::runtime::{Runtime, timeout};
 use bytes::Bytes;
 use h2::client::{Builder, Connection, SendRequest};
 use h2::{Ping, PingPong};
+use muster_health::CheckResult;
+use muster_model::TlsProbe;
+use muster_runtime::{Runtime, timeout};
 use std::fmt;
 use std::future::Future;
 use std::pin::pin;
@@ -128,7 +128,7 @@ impl fmt::Display for Http2Error<'_> {
 mod tests {
     use super::super::tests::seconds;
     use super::super::tests::servers::{SERVER, acceptor, found, unverified, verified};
-    use crate::model::{CheckStatus, Probe, TlsProbe};
+    use muster_model::{CheckStatus, Probe, TlsProbe};
     use std::net::SocketAddr;
     use std::time::Duration;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};

@@ -20,10 +20,10 @@ pub(crate) use native::query_dns;
 
 pub use setting::ProbeSetting;
 
-use crate::agent::docker::Exec;
-use crate::health::{CheckResult, capped};
-use crate::model::{CheckStatus, Probe};
-use crate::runtime::Runtime;
+use crate::docker::Exec;
+use muster_health::{CheckResult, capped};
+use muster_model::{CheckStatus, Probe};
+use muster_runtime::Runtime;
 use std::time::Duration;
 
 /// The limits of one run.

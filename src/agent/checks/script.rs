@@ -2,10 +2,10 @@
 //! convention; its 3 (unknown) is critical, as in Consul.
 
 use super::{RunLimits, critical};
-use crate::health::CheckResult;
-use crate::model::{CheckStatus, duration};
-use crate::runtime::{OutputTail, ProgramEnd, ProgramOutcome, ProgramSpec, Runtime};
 use bytes::Bytes;
+use muster_health::CheckResult;
+use muster_model::{CheckStatus, duration};
+use muster_runtime::{OutputTail, ProgramEnd, ProgramOutcome, ProgramSpec, Runtime};
 use std::io;
 
 pub async fn run<R: Runtime>(args: &[String], bounds: RunLimits) -> CheckResult {
@@ -74,7 +74,7 @@ fn not_started(args: &[String], cause: &io::Error) -> String {
 #[cfg(test)]
 mod tests {
     use super::super::tests::{limit, on_tokio, seconds};
-    use crate::model::{CheckStatus, Probe};
+    use muster_model::{CheckStatus, Probe};
 
     fn script(line: &str) -> Probe {
         Probe::Script {

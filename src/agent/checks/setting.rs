@@ -2,8 +2,8 @@
 
 use super::http::Patterns;
 use super::tls::TlsClients;
-use crate::agent::docker::USUAL_SOCKET;
-use crate::tls::AgentTls;
+use crate::docker::USUAL_SOCKET;
+use muster_tls::AgentTls;
 use std::path::PathBuf;
 use std::sync::Arc;
 

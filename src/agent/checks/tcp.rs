@@ -2,9 +2,9 @@
 
 use super::tls::{self, ApplicationProtocol};
 use super::{ProbeSetting, RunLimits, critical, passing};
-use crate::health::CheckResult;
-use crate::model::TlsProbe;
-use crate::runtime::{Runtime, timeout};
+use muster_health::CheckResult;
+use muster_model::TlsProbe;
+use muster_runtime::{Runtime, timeout};
 
 pub async fn run<R: Runtime>(
     addr: &str,
@@ -23,7 +23,7 @@ pub async fn run<R: Runtime>(
 #[cfg(test)]
 mod tests {
     use super::super::tests::{limit, on_tokio, refusing, seconds};
-    use crate::model::{CheckStatus, Probe};
+    use muster_model::{CheckStatus, Probe};
     use std::time::Duration;
 
     fn tcp(addr: &str) -> Probe {

@@ -1,10 +1,10 @@
 //! TLS 1.2 and 1.3 for checks: rustls with ring, on the runtime's streams, clock and root CAs.
 
 use super::dial::{self, DialError};
-use crate::model::{CertificateTrust, TlsProbe};
-use crate::runtime::Runtime;
-pub use crate::tls::MaybeTls;
-use crate::tls::{
+use muster_model::{CertificateTrust, TlsProbe};
+use muster_runtime::Runtime;
+pub use muster_tls::MaybeTls;
+use muster_tls::{
     AcceptAny, AgentTls, Authorities, CertificateNames, CheckCredentials, WallClock,
     crypto_provider, handshake_text,
 };
@@ -210,9 +210,9 @@ mod tests {
         AUTHORITY, EXPIRED, SELF_SIGNED, SERVER, acceptor, acceptor_with_any, found, unverified,
         verified,
     };
-    use crate::health::CheckResult;
-    use crate::model::{CheckStatus, Probe, TlsProbe};
-    use crate::runtime::tokio::Tokio;
+    use muster_health::CheckResult;
+    use muster_model::{CheckStatus, Probe, TlsProbe};
+    use muster_runtime::tokio::Tokio;
     use tokio::io::AsyncWriteExt;
 
     fn agreed(certificate: &'static [u8], tls: TlsProbe) -> CheckResult {
@@ -295,7 +295,7 @@ mod tests {
                     tls: Some(verified("")),
                 };
                 let setting = super::super::ProbeSetting::default();
-                super::super::run::<crate::runtime::tokio::Tokio>(
+                super::super::run::<muster_runtime::tokio::Tokio>(
                     &probe,
                     seconds(10),
                     4096,

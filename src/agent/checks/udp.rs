@@ -2,8 +2,8 @@
 //! "port unreachable" is critical.
 
 use super::{RunLimits, critical, dial, passing};
-use crate::health::CheckResult;
-use crate::runtime::{Runtime, UdpSocket, timeout};
+use muster_health::CheckResult;
+use muster_runtime::{Runtime, UdpSocket, timeout};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
@@ -38,7 +38,7 @@ async fn ask<R: Runtime>(to: SocketAddr) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::super::tests::{limit, on_tokio, seconds};
-    use crate::model::{CheckStatus, Probe};
+    use muster_model::{CheckStatus, Probe};
     use std::net::UdpSocket;
     use std::time::Duration;
 

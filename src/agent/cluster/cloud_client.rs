@@ -1,18 +1,18 @@
 //! The HTTP client for the APIs of cloud and identity providers: TLS, proxies, retries and paging. It follows no
 //! redirects, since requests carry credentials.
 
-use crate::agent::checks::dial;
-use crate::config::TlsFiles;
-use crate::logic::discover::{CloudList, CloudRequest, proxy_for};
-use crate::model::Backoff;
-use crate::runtime::{Runtime, os_text, sleep, timeout};
-use crate::tls::{MaybeTls, ReadFiles, ServerTrust, handshake_text, https_client};
+use crate::checks::dial;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use http::{Request, Response, Uri};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper_util::rt::TokioIo;
+use muster_config::TlsFiles;
+use muster_logic::discover::{CloudList, CloudRequest, proxy_for};
+use muster_model::Backoff;
+use muster_runtime::{Runtime, os_text, sleep, timeout};
+use muster_tls::{MaybeTls, ReadFiles, ServerTrust, handshake_text, https_client};
 use percent_encoding::percent_decode_str;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
@@ -205,7 +205,7 @@ impl<R: Runtime> CloudClient<R> {
                 "host",
                 uri.authority().map_or("", |authority| authority.as_str()),
             )
-            .header("user-agent", format!("muster/{}", crate::VERSION));
+            .header("user-agent", format!("muster/{}", muster_model::VERSION));
         if request.method != http::Method::GET {
             head = head.header("content-length", content.len());
         }
@@ -330,7 +330,7 @@ pub(crate) fn setting<R: Runtime>(value: Option<&str>, variables: &[&str]) -> Op
 
 /// A request's URL for errors, without its query.
 fn place(request: &CloudRequest) -> String {
-    crate::model::without_credentials(request.url.split('?').next().unwrap_or_default())
+    muster_model::without_credentials(request.url.split('?').next().unwrap_or_default())
 }
 
 /// Connects to `address` through an HTTP proxy (RFC 9110, section 9.3.6).

@@ -1,12 +1,12 @@
 //! Network coordinate updates: each agent sends its coordinate periodically, and the leader commits them in batches.
 
-use crate::agent::cluster::requests::Router;
-use crate::agent::gossip::GossipPool;
-use crate::agent::wire::{Operation, Refusal};
-use crate::model::{NodeName, Requester};
-use crate::runtime::{Runtime, sleep};
-use crate::state::Command;
-use crate::state::coordinates::Located;
+use crate::cluster::requests::Router;
+use crate::gossip::GossipPool;
+use crate::wire::{Operation, Refusal};
+use muster_model::{NodeName, Requester};
+use muster_runtime::{Runtime, sleep};
+use muster_state::Command;
+use muster_state::coordinates::Located;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -86,8 +86,8 @@ pub(crate) async fn send_coordinates<R: Runtime>(lan: GossipPool<R>, router: Arc
 #[cfg(test)]
 mod tests {
     use super::{BATCH, BATCHES, GatheredCoordinates, Located};
-    use crate::model::{Coordinate, NodeName};
-    use crate::state::Command;
+    use muster_model::{Coordinate, NodeName};
+    use muster_state::Command;
 
     fn located(n: usize, height: f64) -> Located {
         let coordinate = Coordinate {

@@ -1,11 +1,11 @@
 //! Keeps this agent from sending servers a format that they cannot read.
 
-use crate::agent::cluster::requests::Router;
-use crate::agent::wire::{self, AgentRequest, Refusal};
-use crate::model::{FormatLevel, Requester};
-use crate::rpc::Method;
-use crate::runtime::Runtime;
+use crate::cluster::requests::Router;
+use crate::wire::{self, AgentRequest, Refusal};
 use bytes::Bytes;
+use muster_model::{FormatLevel, Requester};
+use muster_rpc::Method;
+use muster_runtime::Runtime;
 use std::net::SocketAddr;
 
 impl<R: Runtime> Router<R> {

@@ -1,28 +1,28 @@
 //! The leader's side of `join-token`, `tls rotate-ca` and `node`.
 
-use crate::agent::cluster::raft_admin::{remove, transfer};
-use crate::agent::cluster::requests::{AttemptEnd, Router};
-use crate::agent::support::directory::ServerEntry;
-use crate::agent::wire::{AgentResponse, Refusal};
-use crate::api::identity::{
+use crate::cluster::raft_admin::{remove, transfer};
+use crate::cluster::requests::{AttemptEnd, Router};
+use crate::support::directory::ServerEntry;
+use crate::wire::{AgentResponse, Refusal};
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use muster_api::identity::{
     CaRotation, IdentityOperation, IdentityOutcome, LAUNCH_TEMPLATE, ListedIdentity,
     ListedJoinToken, NewJoinToken, NodeRevocation,
 };
-use crate::config::{Config, IdentityMode};
-use crate::gossip::{Member, MemberStatus};
-use crate::model::{
+use muster_config::{Config, IdentityMode};
+use muster_gossip::{Member, MemberStatus};
+use muster_model::{
     JoinToken, NodeId, NodeName, NodeRole, Requester, Timestamp, TrustBundle, sha256, short_id,
 };
-use crate::raft::Raft;
-use crate::runtime::Runtime;
-use crate::state::Command;
-use crate::state::identity::{
+use muster_raft::Raft;
+use muster_runtime::Runtime;
+use muster_state::Command;
+use muster_state::identity::{
     BuiltInCa, IdentityCommand, IdentityTable, JoinTokenFields, StoredJoinToken,
 };
-use crate::state::nodes::fold;
-use crate::tls::secret_bytes;
-use futures_util::FutureExt;
-use futures_util::future::BoxFuture;
+use muster_state::nodes::fold;
+use muster_tls::secret_bytes;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;

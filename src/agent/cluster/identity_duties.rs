@@ -1,19 +1,19 @@
 //! What the leader does for the built-in CA by itself: it renews the root, finishes rotations and expires identities.
 
 use super::identity_admin::{ROOT_TAG, ca_of, seat_of};
-use crate::agent::cluster::leader::{LeaderTerm, LeaderTerms};
-use crate::agent::cluster::requests::Router;
-use crate::agent::wire::Refusal;
-use crate::gossip::{Member, MemberStatus};
-use crate::logic::explain::IdentityVitals;
-use crate::model::simulation::reached;
-use crate::model::{FormatLevel, NodeName, NodeRole, TrustBundle};
-use crate::raft::Raft;
-use crate::runtime::{Runtime, timeout};
-use crate::state::checks::SERF_HEALTH;
-use crate::state::identity::{BuiltInCa, EnrolledNode, IdentityCommand, IdentityTable};
-use crate::state::nodes::fold;
-use crate::tls::{generate_root, is_root_due};
+use crate::cluster::leader::{LeaderTerm, LeaderTerms};
+use crate::cluster::requests::Router;
+use crate::wire::Refusal;
+use muster_gossip::{Member, MemberStatus};
+use muster_logic::explain::IdentityVitals;
+use muster_model::simulation::reached;
+use muster_model::{FormatLevel, NodeName, NodeRole, TrustBundle};
+use muster_raft::Raft;
+use muster_runtime::{Runtime, timeout};
+use muster_state::checks::SERF_HEALTH;
+use muster_state::identity::{BuiltInCa, EnrolledNode, IdentityCommand, IdentityTable};
+use muster_state::nodes::fold;
+use muster_tls::{generate_root, is_root_due};
 use std::collections::BTreeSet;
 use std::time::Duration;
 

@@ -1,17 +1,15 @@
 //! Operator requests that only the leader can serve.
 
-use crate::acl::Resource;
-use crate::agent::cluster::requests::{
-    AttemptEnd, Repeat, RouteTarget, Router, unexpected_response,
-};
-use crate::agent::support::leader_wait::LeaderWait;
-use crate::agent::wire::{
+use crate::cluster::requests::{AttemptEnd, Repeat, RouteTarget, Router, unexpected_response};
+use crate::support::leader_wait::LeaderWait;
+use crate::wire::{
     AgentRequest, AgentResponse, FederationResponse, Operation, RaftPeers, Refusal, Relay,
 };
-use crate::api::operator::{PeerSelector, RaftConfiguration, RaftServer};
-use crate::model::{FormatLevel, NodeId, Requester, Suffrage, Verification};
-use crate::raft::{ChangeError, Raft, TransferError};
-use crate::runtime::{Runtime, sleep, timeout};
+use muster_acl::Resource;
+use muster_api::operator::{PeerSelector, RaftConfiguration, RaftServer};
+use muster_model::{FormatLevel, NodeId, Requester, Suffrage, Verification};
+use muster_raft::{ChangeError, Raft, TransferError};
+use muster_runtime::{Runtime, sleep, timeout};
 use std::time::Duration;
 
 /// How long a removal waits for the other voters to respond to the leader.

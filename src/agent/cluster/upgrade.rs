@@ -1,12 +1,12 @@
 //! Shows and finalizes an upgrade. The leader's loop raises the level (`leader/formats.rs`).
 
-use crate::agent::cluster::requests::{AttemptEnd, Router};
-use crate::agent::wire::{AgentResponse, Operation, Refusal};
-use crate::api::upgrade::{UpgradeOperation, UpgradeStatus};
-use crate::gossip::MemberStatus;
-use crate::model::{FormatLevel, Requester};
-use crate::raft::{Consistency, Raft};
-use crate::runtime::{Runtime, sleep};
+use crate::cluster::requests::{AttemptEnd, Router};
+use crate::wire::{AgentResponse, Operation, Refusal};
+use muster_api::upgrade::{UpgradeOperation, UpgradeStatus};
+use muster_gossip::MemberStatus;
+use muster_model::{FormatLevel, Requester};
+use muster_raft::{Consistency, Raft};
+use muster_runtime::{Runtime, sleep};
 use std::collections::BTreeSet;
 use std::time::Duration;
 

@@ -1,10 +1,10 @@
 //! The connection to the Docker engine: its event stream, and reconnects.
 
-use crate::agent::docker::{DockerClient, DockerError, DockerEvents};
-use crate::logic::registrar::RegistrarInput;
-use crate::model::{Backoff, Instant};
-use crate::runtime::{Runtime, sleep};
+use crate::docker::{DockerClient, DockerError, DockerEvents};
 use futures_util::future::{BoxFuture, FutureExt};
+use muster_logic::registrar::RegistrarInput;
+use muster_model::{Backoff, Instant};
+use muster_runtime::{Runtime, sleep};
 use std::path::PathBuf;
 use std::time::Duration;
 

@@ -1,14 +1,14 @@
 //! Registers containers with this agent.
 
 use super::ServiceRegistry;
-use crate::agent::node::local::LocalAgent;
-use crate::health::CheckResult;
-use crate::logic::registrar::{RegisteredServices, RegistrationChange};
-use crate::runtime::Runtime;
+use crate::node::local::LocalAgent;
+use muster_health::CheckResult;
+use muster_logic::registrar::{RegisteredServices, RegistrationChange};
+use muster_runtime::Runtime;
 
-pub(in crate::agent) struct LocalRegistry<R: Runtime> {
+pub(crate) struct LocalRegistry<R: Runtime> {
     pub local: LocalAgent<R>,
-    /// See [`crate::logic::registrar::RegistrarOptions::registrar`].
+    /// See [`muster_logic::registrar::RegistrarOptions::registrar`].
     pub registrar: String,
 }
 

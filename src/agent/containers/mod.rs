@@ -5,18 +5,18 @@ mod local;
 #[cfg(test)]
 mod tests;
 
-use crate::agent::docker::DockerClient;
-use crate::logic::registrar::{
-    ListedContainer, PROBLEM_KEY, RegisteredServices, Registrar, RegistrarInput, RegistrarOptions,
-    RegistrarOutput, RegistrationChange,
-};
-use crate::model::simulation::audit;
-use crate::model::{Instant, Machine};
-use crate::runtime::Runtime;
+use crate::docker::DockerClient;
 use futures_util::StreamExt;
 use futures_util::future::{BoxFuture, FutureExt};
 use futures_util::stream::FuturesUnordered;
 use link::DockerLink;
+use muster_logic::registrar::{
+    ListedContainer, PROBLEM_KEY, RegisteredServices, Registrar, RegistrarInput, RegistrarOptions,
+    RegistrarOutput, RegistrationChange,
+};
+use muster_model::simulation::audit;
+use muster_model::{Instant, Machine};
+use muster_runtime::Runtime;
 use std::collections::VecDeque;
 use std::future::Future;
 use std::path::PathBuf;

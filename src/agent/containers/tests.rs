@@ -1,12 +1,12 @@
 //! The driver between a mock engine on a real socket and a mock agent.
 
 use super::{ContainerRegistrar, ServiceRegistry};
-use crate::config::ContainerRules;
-use crate::logic::registrar::{
+use muster_config::ContainerRules;
+use muster_logic::registrar::{
     HostScripts, RegisteredServices, RegistrarOptions, RegistrationChange,
 };
-use crate::model::ServiceDefinition;
-use crate::runtime::{Runtime, sleep, timeout, tokio::Tokio};
+use muster_model::ServiceDefinition;
+use muster_runtime::{Runtime, sleep, timeout, tokio::Tokio};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};

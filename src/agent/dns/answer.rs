@@ -6,14 +6,14 @@ use super::lookup::{AnswerOrigin, CatalogAnswer};
 use super::prepared::PreparedOutcome;
 use super::recursor::LongAnswer;
 use super::settings::ConfiguredDns;
-use crate::dns::{
+use muster_dns::{
     Composer, CookieStatus, DnsRequest, FollowedTarget, InstanceOrder, LookedUpRecord,
     LookupResult, MAX_HOPS, Name, NamesBelow, OwnedName, PLAIN_UDP, QuestionContext, QuestionPlan,
     Rcode, RecordType, Recursion, Transport, found_nothing, read_records, relay, server_failure,
     upstream_question,
 };
-use crate::runtime::panics::{contain, contain_now};
-use crate::runtime::{Runtime, RuntimeRng};
+use muster_runtime::panics::{contain, contain_now};
+use muster_runtime::{Runtime, RuntimeRng};
 use std::net::IpAddr;
 use std::time::Duration;
 

@@ -1,8 +1,8 @@
 //! DNS for containers: the agent also listens on the gateway addresses of Docker's bridge networks.
 
 use super::{Dns, DnsSockets};
-use crate::agent::docker::{ContainerNetwork, DockerClient, DockerError};
-use crate::runtime::{Runtime, sleep};
+use crate::docker::{ContainerNetwork, DockerClient, DockerError};
+use muster_runtime::{Runtime, sleep};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -16,11 +16,11 @@ const PORT: u16 = 53;
 
 /// Where to listen for containers.
 #[derive(Debug, Clone)]
-pub(in crate::agent) struct ContainerDns {
+pub(crate) struct ContainerDns {
     /// The Docker socket.
-    pub(in crate::agent) engine: PathBuf,
+    pub(crate) engine: PathBuf,
     /// Addresses on which DNS already listens.
-    pub(in crate::agent) elsewhere: Vec<SocketAddr>,
+    pub(crate) elsewhere: Vec<SocketAddr>,
 }
 
 /// The tasks that serve one address. They are aborted on drop.

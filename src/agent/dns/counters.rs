@@ -1,11 +1,11 @@
 //! Counts DNS queries and their outcomes, for metrics.
 
-use crate::api::metrics::Metric;
-use crate::dns::RefusalReason;
+use muster_api::metrics::Metric;
+use muster_dns::RefusalReason;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::agent) enum CountedEvent {
+pub(crate) enum CountedEvent {
     /// A query in our domain was answered.
     DomainQuery,
     /// A reverse lookup was answered.
@@ -67,7 +67,7 @@ const REASONS: [RefusalReason; 10] = [
 /// One task's counters, on their own cache lines to avoid false sharing.
 #[derive(Debug, Default)]
 #[repr(align(128))]
-pub(in crate::agent) struct DnsCounters {
+pub(crate) struct DnsCounters {
     events: [AtomicU64; EVENTS.len()],
     refused: [AtomicU64; REASONS.len()],
 }
@@ -123,8 +123,8 @@ pub(super) fn metrics<'a>(counters: impl Iterator<Item = &'a DnsCounters> + Clon
 #[cfg(test)]
 mod tests {
     use super::{CountedEvent, DnsCounters, EVENTS, REASONS, metrics};
-    use crate::api::metrics::Reading;
-    use crate::dns::RefusalReason;
+    use muster_api::metrics::Reading;
+    use muster_dns::RefusalReason;
 
     #[test]
     fn every_event_and_reason_has_its_own_place() {

@@ -1,10 +1,10 @@
 //! A client agent's serve-stale cache for queries without a subscription (nodes, addresses, prepared queries). It is
 //! used when no server is reachable.
 
-use crate::acl::Rights;
-use crate::agent::wire::Refusal;
-use crate::logic::query::{Answer, Query};
-use crate::model::Instant;
+use crate::wire::Refusal;
+use muster_acl::Rights;
+use muster_logic::query::{Answer, Query};
+use muster_model::Instant;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -106,9 +106,9 @@ impl LastAnswer {
 #[cfg(test)]
 mod tests {
     use super::{LastAnswer, MAX_ENTRIES};
-    use crate::logic::query::{Answer, Query, RowFilter, Rows};
-    use crate::model::Instant;
-    use crate::state::IndexMarks;
+    use muster_logic::query::{Answer, Query, RowFilter, Rows};
+    use muster_model::Instant;
+    use muster_state::IndexMarks;
     use std::sync::Arc;
     use std::time::Duration;
 

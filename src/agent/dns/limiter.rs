@@ -3,7 +3,7 @@
 //! After Vixie and Schryver, "DNS Response Rate Limiting" (2012): every second response over the limit is truncated
 //! (TC), so that a real client retries over TCP, where addresses cannot be spoofed. The others are dropped.
 
-use crate::model::Instant;
+use muster_model::Instant;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
@@ -65,7 +65,7 @@ fn network_of(address: IpAddr) -> u128 {
 #[cfg(test)]
 mod tests {
     use super::{Limiter, MAX_NETWORKS, RateDecision, WINDOW};
-    use crate::model::Instant;
+    use muster_model::Instant;
     use std::net::{IpAddr, Ipv4Addr};
 
     fn ip(text: &str) -> IpAddr {

@@ -2,14 +2,14 @@
 
 use super::Dns;
 use super::settings::Freshness;
-use crate::agent::node::subscriptions::LocalAnswer;
-use crate::agent::wire::Refusal;
-use crate::logic::local::OwnVerdicts;
-use crate::logic::query::{Answer, Execution, Query, ReadOptions};
-use crate::model::Requester;
-use crate::model::simulation::if_planted;
-use crate::runtime::panics::contain;
-use crate::runtime::{Runtime, timeout};
+use crate::node::subscriptions::LocalAnswer;
+use crate::wire::Refusal;
+use muster_logic::local::OwnVerdicts;
+use muster_logic::query::{Answer, Execution, Query, ReadOptions};
+use muster_model::Requester;
+use muster_model::simulation::if_planted;
+use muster_runtime::panics::contain;
+use muster_runtime::{Runtime, timeout};
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The DNS server's sockets and tasks. [`crate::dns`] builds the responses from local data: the replicated state on a
+//! The DNS server's sockets and tasks. [`muster_dns`] builds the responses from local data: the replicated state on a
 //! server, the subscribed views on a client agent.
 
 mod answer;
@@ -14,19 +14,19 @@ mod settings;
 mod tcp;
 mod udp;
 
-use crate::agent::node::subscriptions::Subscriptions;
-use crate::agent::support::connections::{ConnectionLimits, ConnectionSignal, Connections};
-use crate::api::metrics::Metric;
-use crate::config::Config;
-use crate::dns::{CookieSecret, DomainError};
-use crate::model::Datacenter;
-use crate::runtime::Runtime;
+use crate::node::subscriptions::Subscriptions;
+use crate::support::connections::{ConnectionLimits, ConnectionSignal, Connections};
 use answer::AwaitedSource;
 use arc_swap::ArcSwap;
 pub(super) use bridges::ContainerDns;
 use counters::DnsCounters;
 use last_known::LastAnswer;
 use limiter::Limiter;
+use muster_api::metrics::Metric;
+use muster_config::Config;
+use muster_dns::{CookieSecret, DomainError};
+use muster_model::Datacenter;
+use muster_runtime::Runtime;
 use settings::ConfiguredDns;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -89,7 +89,7 @@ impl SharedDns {
     }
 
     /// The settings in force.
-    pub(super) fn settings(&self) -> crate::dns::DnsSettings {
+    pub(super) fn settings(&self) -> muster_dns::DnsSettings {
         self.current.load().answers.clone()
     }
 

@@ -3,10 +3,10 @@
 use super::Dns;
 use super::lookup::{AnswerOrigin, CatalogAnswer};
 use super::settings::Freshness;
-use crate::dns::{DnsTtl, InstanceOrder, LookupResult};
-use crate::logic::query::{Execution, Query, Rows};
-use crate::model::duration;
-use crate::runtime::Runtime;
+use muster_dns::{DnsTtl, InstanceOrder, LookupResult};
+use muster_logic::query::{Execution, Query, Rows};
+use muster_model::duration;
+use muster_runtime::Runtime;
 use std::net::IpAddr;
 
 #[derive(Debug)]

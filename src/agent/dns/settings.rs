@@ -1,10 +1,10 @@
 //! The DNS settings. All but the domains are reloadable.
 
 use super::recursor::Recursors;
-use crate::config::Config;
-use crate::dns::{DnsSettings, DnsTtl, Domain, DomainError, Recursion, Soa};
-use crate::logic::query::{CacheControl, ReadMode, ReadOptions};
-use crate::model::simulation::if_planted;
+use muster_config::Config;
+use muster_dns::{DnsSettings, DnsTtl, Domain, DomainError, Recursion, Soa};
+use muster_logic::query::{CacheControl, ReadMode, ReadOptions};
+use muster_model::simulation::if_planted;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
@@ -144,8 +144,8 @@ fn is_ours(config: &Config, addr: SocketAddr) -> bool {
 #[cfg(test)]
 mod tests {
     use super::{ConfiguredDns, Freshness, is_ours};
-    use crate::config::{Config, DefaultsProfile, Host, Sources, load};
-    use crate::logic::query::{CacheControl, ReadMode};
+    use muster_config::{Config, DefaultsProfile, Host, Sources, load};
+    use muster_logic::query::{CacheControl, ReadMode};
     use std::time::Duration;
 
     fn config(text: &str) -> Config {

@@ -4,12 +4,12 @@
 use super::Dns;
 use super::answer::{AwaitedSource, MessageAction, ResponseBuffer, ResponseContext};
 use super::counters::{CountedEvent, DnsCounters};
-use crate::agent::support::connections::{
+use crate::support::connections::{
     Admission, AdmittedConnection, ConnectionPhase, ConnectionSignal,
 };
-use crate::dns::Transport;
-use crate::runtime::panics::contain;
-use crate::runtime::{Runtime, TcpListener, TcpStream, sleep};
+use muster_dns::Transport;
+use muster_runtime::panics::contain;
+use muster_runtime::{Runtime, TcpListener, TcpStream, sleep};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::pin;

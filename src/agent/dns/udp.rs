@@ -5,8 +5,8 @@ use super::answer::{AwaitedSource, MessageAction, ResponseBuffer, ResponseContex
 use super::counters::{CountedEvent, DnsCounters};
 use super::limiter::RateDecision;
 use super::{Dns, MAX_WAIT_LIST};
-use crate::dns::{CookieStatus, Transport, cut_short};
-use crate::runtime::{Runtime, UdpSocket, sleep};
+use muster_dns::{CookieStatus, Transport, cut_short};
+use muster_runtime::{Runtime, UdpSocket, sleep};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;

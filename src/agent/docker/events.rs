@@ -2,7 +2,7 @@
 
 use super::DockerError;
 use super::exchange::{EngineResponse, Exchange};
-use crate::runtime::Runtime;
+use muster_runtime::Runtime;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use std::collections::VecDeque;

@@ -1,16 +1,16 @@
 //! One HTTP request to the Docker engine, on its own connection.
 
 use super::ApiVersion;
-use crate::agent::support::response_error::{MAX_HEAD_BYTES, ResponseError};
-use crate::model::duration;
-use crate::runtime::Runtime;
-use crate::runtime::os_text;
+use crate::support::response_error::{MAX_HEAD_BYTES, ResponseError};
 use bytes::Bytes;
 use futures_util::future::{Fuse, FutureExt, poll_fn};
 use http_body_util::BodyExt;
 use hyper::header::{CONNECTION, CONTENT_TYPE, HOST, USER_AGENT};
 use hyper::{Request, body::Incoming, client::conn::http1};
 use hyper_util::rt::TokioIo;
+use muster_model::duration;
+use muster_runtime::Runtime;
+use muster_runtime::os_text;
 use serde::Deserialize;
 use std::fmt;
 use std::io;

@@ -2,7 +2,7 @@
 
 use super::DockerError;
 use super::exchange::{Exchange, send};
-use crate::runtime::{OutputTail, Runtime};
+use muster_runtime::{OutputTail, Runtime};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -130,7 +130,7 @@ impl Streams {
 #[cfg(test)]
 mod tests {
     use super::Streams;
-    use crate::runtime::OutputTail;
+    use muster_runtime::OutputTail;
 
     #[test]
     fn frames_are_taken_apart_however_they_are_cut() {

@@ -15,9 +15,9 @@ pub use exec::Exec;
 pub use rows::{ContainerNetwork, NetworkGateway};
 pub use version::ApiVersion;
 
-use crate::logic::registrar::{Container, ListedContainer};
-use crate::runtime::{OutputTail, Runtime, timeout};
 use exchange::{Exchange, send};
+use muster_logic::registrar::{Container, ListedContainer};
+use muster_runtime::{OutputTail, Runtime, timeout};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::DeserializeOwned;
 use std::marker::PhantomData;

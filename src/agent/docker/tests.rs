@@ -1,7 +1,7 @@
 //! The client against mock engines.
 
 use super::{ContainerNews, DockerClient, DockerError, USUAL_SOCKET};
-use crate::runtime::{Runtime, tokio::Tokio};
+use muster_runtime::{Runtime, tokio::Tokio};
 use std::path::{Path, PathBuf};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixListener;

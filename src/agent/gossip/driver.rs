@@ -5,15 +5,15 @@ use super::pool::{JoinError, PoolCommand, PublicPool, PublishedPool, UnknownMemb
 use super::query_replies::ReplySender;
 use super::streams::{OUTGOING, SlowPeer, StreamContext, StreamNotice, StreamWriter, dial};
 use super::wire::send_datagram;
-use crate::gossip::IdentityConflict;
-use crate::gossip::{
+use bytes::Bytes;
+use muster_gossip::IdentityConflict;
+use muster_gossip::{
     EventKind, Gossip, GossipInput, GossipOutput, MemberEvent, Stats, StreamEvent, StreamId,
 };
-use crate::model::IncidentKind;
-use crate::model::simulation::audit;
-use crate::model::{Instant, Machine};
-use crate::runtime::Runtime;
-use bytes::Bytes;
+use muster_model::IncidentKind;
+use muster_model::simulation::audit;
+use muster_model::{Instant, Machine};
+use muster_runtime::Runtime;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;

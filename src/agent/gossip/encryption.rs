@@ -1,13 +1,13 @@
 //! Gossip encryption: a pool's keyring, its file, and logging of messages that cannot be decrypted.
 
-use crate::agent::support::file_sum;
-use crate::config::GossipEncryption;
-use crate::gossip::{Keyring, KeyringChange, KeyringError, SealNonce, UnopenedError, is_sealed};
-use crate::model::simulation::is_planted;
-use crate::model::{GossipKey, Instant};
-use crate::runtime::{Disk, Runtime, replace_file};
+use crate::support::file_sum;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
+use muster_config::GossipEncryption;
+use muster_gossip::{Keyring, KeyringChange, KeyringError, SealNonce, UnopenedError, is_sealed};
+use muster_model::simulation::is_planted;
+use muster_model::{GossipKey, Instant};
+use muster_runtime::{Disk, Runtime, replace_file};
 use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::fmt;
@@ -321,12 +321,12 @@ fn named(error: &io::Error, name: &str) -> io::Error {
 #[cfg(test)]
 mod tests {
     use super::{PoolEncryption, parse_ring};
-    use crate::config::GossipEncryption;
-    use crate::gossip::KeyringChange;
-    use crate::model::GossipKey;
-    use crate::runtime::tokio::Tokio;
-    use crate::runtime::{Disk, Runtime};
     use bytes::Bytes;
+    use muster_config::GossipEncryption;
+    use muster_gossip::KeyringChange;
+    use muster_model::GossipKey;
+    use muster_runtime::tokio::Tokio;
+    use muster_runtime::{Disk, Runtime};
 
     fn key(n: u8) -> GossipKey {
         GossipKey::of(&[n; 32]).unwrap()

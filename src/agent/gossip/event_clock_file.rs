@@ -4,10 +4,10 @@
 //! The file has two checksummed slots, written alternately and without fsync. That survives a killed process. A power
 //! loss may drop the last writes, and their events may then be delivered again.
 
-use crate::gossip::Clocks;
-use crate::model::codec;
-use crate::model::simulation::is_planted;
-use crate::runtime::{Disk, DiskFile, is_media_error};
+use muster_gossip::Clocks;
+use muster_model::codec;
+use muster_model::simulation::is_planted;
+use muster_runtime::{Disk, DiskFile, is_media_error};
 use std::io;
 
 /// The version of the slot format.
@@ -106,9 +106,9 @@ fn read(place: Option<&[u8]>) -> Option<Clocks> {
 #[cfg(test)]
 mod tests {
     use super::{ClockFile, PLACE};
-    use crate::agent::gossip::tests::TempDirectory;
-    use crate::gossip::Clocks;
-    use crate::runtime::{Disk, DiskFile, Runtime, tokio::Tokio};
+    use crate::gossip::tests::TempDirectory;
+    use muster_gossip::Clocks;
+    use muster_runtime::{Disk, DiskFile, Runtime, tokio::Tokio};
 
     const NAME: &str = "clocks";
 
@@ -172,6 +172,6 @@ mod tests {
 
     #[test]
     fn every_value_that_is_written_reads_back() {
-        crate::model::codec::samples::every_value_comes_back::<(u64, u64)>("gossip clocks");
+        muster_model::codec::samples::every_value_comes_back::<(u64, u64)>("gossip clocks");
     }
 }

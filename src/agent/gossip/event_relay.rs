@@ -4,8 +4,8 @@
 use super::encryption::KEYRING_QUERY;
 use super::event_clock_file::{ClockFile, later};
 use super::pool::PublicPool;
-use crate::gossip::Clocks;
-use crate::runtime::{Runtime, timeout};
+use muster_gossip::Clocks;
+use muster_runtime::{Runtime, timeout};
 use std::time::Duration;
 use tokio::sync::mpsc;
 
@@ -70,10 +70,10 @@ fn time_of(what: &PublicPool) -> Clocks {
 #[cfg(test)]
 mod tests {
     use super::{ClockFile, relay_events};
-    use crate::agent::gossip::PublicPool;
-    use crate::agent::gossip::tests::TempDirectory;
-    use crate::gossip::{Clocks, Scope, UserEvent};
-    use crate::runtime::{Runtime, tokio::Tokio};
+    use crate::gossip::PublicPool;
+    use crate::gossip::tests::TempDirectory;
+    use muster_gossip::{Clocks, Scope, UserEvent};
+    use muster_runtime::{Runtime, tokio::Tokio};
     use tokio::sync::mpsc;
 
     fn event(at: u64) -> PublicPool {

@@ -1,7 +1,7 @@
 //! Fans member events out to readers with bounded queues. A reader that falls behind is told to reconcile, so it never
 //! acts on a gap.
 
-use crate::gossip::MemberEvent;
+use muster_gossip::MemberEvent;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use tokio::sync::mpsc;
@@ -93,9 +93,9 @@ impl Subscribers {
 #[cfg(test)]
 mod tests {
     use super::{EVENT_QUEUE, PoolNotice, Subscribers};
-    use crate::gossip::{Doubt, EventKind, Member, MemberEvent, MemberStatus, Profile, Versions};
-    use crate::model::NodeName;
-    use crate::runtime::{Runtime, tokio::Tokio};
+    use muster_gossip::{Doubt, EventKind, Member, MemberEvent, MemberStatus, Profile, Versions};
+    use muster_model::NodeName;
+    use muster_runtime::{Runtime, tokio::Tokio};
 
     fn event(incarnation: u64) -> MemberEvent {
         let name = NodeName::parse("n1").unwrap();

@@ -2,10 +2,10 @@
 
 use super::pool::GossipPool;
 use super::wire::{take_frame, write_frame};
-use crate::gossip::Profile;
-use crate::gossip::frame::{self, SyncFrame};
-use crate::runtime::{Runtime, timeout};
 use bytes::BytesMut;
+use muster_gossip::Profile;
+use muster_gossip::frame::{self, SyncFrame};
+use muster_runtime::{Runtime, timeout};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;

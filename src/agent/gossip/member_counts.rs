@@ -1,8 +1,8 @@
 //! Counts member events, for metrics.
 
-use crate::api::metrics::Metric;
-use crate::gossip::EventKind;
-use crate::model::{Instant, NodeName};
+use muster_api::metrics::Metric;
+use muster_gossip::EventKind;
+use muster_model::{Instant, NodeName};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -44,8 +44,8 @@ impl MemberCounts {
 #[cfg(test)]
 mod tests {
     use super::{FLAP, MemberCounts};
-    use crate::gossip::EventKind::{Failed, Joined, Reaped};
-    use crate::model::{Instant, NodeName};
+    use muster_gossip::EventKind::{Failed, Joined, Reaped};
+    use muster_model::{Instant, NodeName};
 
     #[test]
     fn only_a_member_that_is_back_soon_has_flapped() {

@@ -3,11 +3,11 @@
 
 use super::member_memory::{self, MemberFile, MemberFileLine};
 use super::pool::PublishedPool;
-use crate::gossip::{Member, MemberList, MemberStatus};
-use crate::logic::consul::is_member_file;
-use crate::model::NodeName;
-use crate::model::simulation::is_planted;
-use crate::runtime::{Disk, DiskFile, Runtime, is_media_error, replace_file, sleep};
+use muster_gossip::{Member, MemberList, MemberStatus};
+use muster_logic::consul::is_member_file;
+use muster_model::NodeName;
+use muster_model::simulation::is_planted;
+use muster_runtime::{Disk, DiskFile, Runtime, is_media_error, replace_file, sleep};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::SocketAddr;
@@ -230,7 +230,7 @@ pub(crate) fn remembered_members(disk: &impl Disk, name: &str) -> Vec<SocketAddr
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::gossip::{Doubt, Profile, Versions};
+    use muster_gossip::{Doubt, Profile, Versions};
 
     fn member(number: u16, port: u16, status: MemberStatus) -> Member {
         let profile = Profile {

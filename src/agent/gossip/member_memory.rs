@@ -4,7 +4,7 @@
 //! The file is a list of records, each with length and checksum. Only its tail can be torn, and everything after a bad
 //! record is ignored. Losing the last few members is harmless, because any member leads to the rest.
 
-use crate::model::{NodeName, codec};
+use muster_model::{NodeName, codec};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -116,7 +116,7 @@ fn take(bytes: &[u8]) -> Option<(MemberFileLine, &[u8])> {
 #[cfg(test)]
 mod tests {
     use super::{LeftInOrder, MemberFile, MemberFileLine, write};
-    use crate::model::NodeName;
+    use muster_model::NodeName;
 
     fn member(n: u16) -> MemberFileLine {
         MemberFileLine::Member {
@@ -167,7 +167,7 @@ mod tests {
 
     #[test]
     fn every_value_that_is_written_reads_back() {
-        crate::model::codec::samples::every_value_comes_back::<MemberFileLine>(
+        muster_model::codec::samples::every_value_comes_back::<MemberFileLine>(
             "gossip snapshot record",
         );
     }

@@ -1,4 +1,4 @@
-//! Runs a [`Gossip`](crate::gossip::Gossip) state machine on sockets, and publishes its members and events.
+//! Runs a [`Gossip`](muster_gossip::Gossip) state machine on sockets, and publishes its members and events.
 
 mod driver;
 mod encryption;

@@ -4,14 +4,14 @@ use super::encryption::PoolEncryption;
 use super::events::{EventReader, Subscribers};
 use super::member_counts::MemberCounts;
 use super::query_replies::{QueryReplies, ReplySender, asker};
-use crate::api::metrics::Metric;
-use crate::gossip::{
+use arc_swap::ArcSwap;
+use muster_api::metrics::Metric;
+use muster_gossip::{
     ClustersByServer, Member, MemberList, Question, QuestionReply, QuestionSpec, Stats, Tags,
     UserEvent,
 };
-use crate::model::{Coordinate, NodeName};
-use crate::runtime::{Incidents, Runtime, watch};
-use arc_swap::ArcSwap;
+use muster_model::{Coordinate, NodeName};
+use muster_runtime::{Incidents, Runtime, watch};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -85,7 +85,7 @@ pub enum PublicPool {
     Question(Arc<Question>),
 }
 
-pub use crate::gossip::Prune;
+pub use muster_gossip::Prune;
 
 /// A join reached no member. As in Consul, the message lists every address with its error.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -293,12 +293,12 @@ impl<R: Runtime> GossipPool<R> {
         let _moot_if_stopped = self.ask(|reply| PoolCommand::StopDelivery { reply }).await;
     }
 
-    /// Fires a user event of at most [`crate::gossip::MAX_SAID`] bytes. It is queued for broadcast when this returns.
+    /// Fires a user event of at most [`muster_gossip::MAX_SAID`] bytes. It is queued for broadcast when this returns.
     pub async fn fire(&self, event: UserEvent) {
         let _moot_if_stopped = self.ask(|reply| PoolCommand::Fire { event, reply }).await;
     }
 
-    /// Sends a query of at most [`crate::gossip::MAX_SAID`] bytes to all members. Each sends at most an ack and a
+    /// Sends a query of at most [`muster_gossip::MAX_SAID`] bytes to all members. Each sends at most an ack and a
     /// response, and the stream ends with [`super::QueryReply::End`].
     pub async fn question(&self, ask: QuestionSpec) -> QueryReplies {
         self.query_members(ask, None).await
@@ -320,7 +320,7 @@ impl<R: Runtime> GossipPool<R> {
         replies
     }
 
-    /// Sends this agent's ack or response to a query. A response has at most [`crate::gossip::MAX_SAID`] bytes.
+    /// Sends this agent's ack or response to a query. A response has at most [`muster_gossip::MAX_SAID`] bytes.
     pub async fn say(&self, question: Arc<Question>, word: QuestionReply) {
         let _moot_if_stopped = self
             .commands

@@ -1,7 +1,7 @@
 //! The channel for query responses, from the driver to the caller.
 
-use crate::gossip::{QuestionReply, QuestionResult};
-use crate::model::NodeName;
+use muster_gossip::{QuestionReply, QuestionResult};
+use muster_model::NodeName;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::{mpsc, oneshot};
@@ -93,9 +93,9 @@ impl ReplySender {
 #[cfg(test)]
 mod tests {
     use super::{QueryReply, WORDS, asker};
-    use crate::gossip::{QuestionReply, QuestionResult};
-    use crate::model::NodeName;
-    use crate::runtime::{Runtime, tokio::Tokio};
+    use muster_gossip::{QuestionReply, QuestionResult};
+    use muster_model::NodeName;
+    use muster_runtime::{Runtime, tokio::Tokio};
     use std::sync::atomic::{AtomicU64, Ordering};
 
     fn name(n: usize) -> NodeName {

@@ -1,7 +1,7 @@
 //! Filters datagrams by source address: `serf_lan_allowed_cidrs` and `serf_wan_allowed_cidrs`.
 
-use crate::config::Network;
-use crate::model::Instant;
+use muster_config::Network;
+use muster_model::Instant;
 use std::net::SocketAddr;
 use std::time::Duration;
 

@@ -10,13 +10,13 @@ use super::pool::{COMMAND_QUEUE, GossipPool, PublicPool, PublishedPool};
 use super::sources::AllowedSources;
 use super::streams::{StreamContext, accept};
 use super::wire::{MAX_DATAGRAM, receive_datagram};
-use crate::config::GossipTuning;
-use crate::gossip::{self, Clocks, Gossip, GossipInput, MemberList, RejoinKind, Tags};
-use crate::model::{Datacenter, Machine, NodeName};
-use crate::runtime::{Incidents, watch};
-use crate::runtime::{Runtime, TcpListener, sleep};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
+use muster_config::GossipTuning;
+use muster_gossip::{self as gossip, Clocks, Gossip, GossipInput, MemberList, RejoinKind, Tags};
+use muster_model::{Datacenter, Machine, NodeName};
+use muster_runtime::{Incidents, watch};
+use muster_runtime::{Runtime, TcpListener, sleep};
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
@@ -335,7 +335,7 @@ async fn listen<R: Runtime>(
 #[cfg(test)]
 mod tests {
     use super::{LeftInOrder, MemberFile, RejoinAfterLeave, sought};
-    use crate::model::NodeName;
+    use muster_model::NodeName;
 
     #[test]
     fn who_left_seeks_nobody_unless_told_to_but_keeps_its_incarnation() {

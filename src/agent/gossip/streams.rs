@@ -2,10 +2,10 @@
 
 use super::encryption::PoolEncryption;
 use super::wire::{take_frame, write_frame};
-use crate::gossip::frame::{SyncFrame, encode};
-use crate::gossip::{MAX_ACCEPTED, MAX_FRAMES_AT_ONCE, StreamEvent, StreamId};
-use crate::runtime::{Runtime, TcpListener, TcpStream, sleep, timeout};
 use bytes::{Bytes, BytesMut};
+use muster_gossip::frame::{SyncFrame, encode};
+use muster_gossip::{MAX_ACCEPTED, MAX_FRAMES_AT_ONCE, StreamEvent, StreamId};
+use muster_runtime::{Runtime, TcpListener, TcpStream, sleep, timeout};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -8,14 +8,14 @@ use super::{
     EventReader, GossipPool, JoinError, PoolEncryption, PoolNotice, PoolSetup, Prune, PublicPool,
     QueryReply, RejoinAfterLeave, start,
 };
-use crate::config::{GossipEncryption, GossipTuning};
-use crate::gossip::frame::{self, EventSummary, SyncFrame, SyncOpening};
-use crate::gossip::{
+use muster_config::{GossipEncryption, GossipTuning};
+use muster_gossip::frame::{self, EventSummary, SyncFrame, SyncOpening};
+use muster_gossip::{
     Clocks, EventKind, Gossip, GossipInput, MemberStatus, QuestionReply, QuestionResult,
     QuestionSpec, Scope, StreamEvent, StreamId, Tags, UserEvent, Versions,
 };
-use crate::model::{Datacenter, GossipKey, NodeName};
-use crate::runtime::{Runtime, timeout, tokio::Tokio};
+use muster_model::{Datacenter, GossipKey, NodeName};
+use muster_runtime::{Runtime, timeout, tokio::Tokio};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;

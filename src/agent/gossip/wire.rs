@@ -1,9 +1,9 @@
 //! The framing of gossip datagrams and streams. In an encrypted pool the contents pass through
 //! [`PoolEncryption`](super::PoolEncryption).
 
-use crate::gossip::frame::MAX_FRAME;
-use crate::runtime::UdpSocket;
 use bytes::{Buf, Bytes, BytesMut};
+use muster_gossip::frame::MAX_FRAME;
+use muster_runtime::UdpSocket;
 use std::io;
 use std::net::SocketAddr;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
@@ -65,7 +65,7 @@ pub(super) fn take_frame(arrived: &mut BytesMut) -> Result<Option<Bytes>, String
 #[cfg(test)]
 mod tests {
     use super::{BytesMut, MAX_FRAME_BYTES, take_frame, write_frame};
-    use crate::runtime::{Runtime, tokio::Tokio};
+    use muster_runtime::{Runtime, tokio::Tokio};
 
     #[test]
     fn a_frame_is_taken_when_all_of_it_is_there() {

@@ -1,10 +1,10 @@
 //! Response bodies: complete, or streamed.
 
-use crate::agent::support::connections::{ConnectionActivity, ConnectionPhase, ConnectionSignal};
-use crate::model::Instant;
+use crate::support::connections::{ConnectionActivity, ConnectionPhase, ConnectionSignal};
 use bytes::Bytes;
 use http_body_util::Full;
 use hyper::body::{Body, Frame, SizeHint};
+use muster_model::Instant;
 use std::convert::Infallible;
 use std::future::Future;
 use std::pin::Pin;

@@ -3,11 +3,11 @@
 use super::backend::Backend;
 use super::endpoints::RequestContext;
 use super::routes::{ROUTES, Verb};
-use crate::acl::Permission;
-use crate::api::ApiError;
-use crate::api::params::Params;
 use hyper::HeaderMap;
 use hyper::header::{AUTHORIZATION, HeaderName};
+use muster_acl::Permission;
+use muster_api::ApiError;
+use muster_api::params::Params;
 
 /// Which permission a route needs, and where that is checked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -18,7 +18,7 @@ pub(super) enum Guard {
     First(Permission),
     /// This permission on the name in the path. Checked before the endpoint runs.
     OnPath(Permission),
-    /// This permission on each row that is read or written. [`crate::logic::access`] checks it where the rows are: on a
+    /// This permission on each row that is read or written. [`muster_logic::access`] checks it where the rows are: on a
     /// server, or in the endpoint for the agent's own rows.
     PerRow(Permission),
 }
@@ -102,8 +102,8 @@ fn is_checked_elsewhere<B: Backend>(call: &RequestContext<'_, B>) -> bool {
 #[cfg(test)]
 mod tests {
     use super::token;
-    use crate::api::params::Params;
     use hyper::HeaderMap;
+    use muster_api::params::Params;
 
     #[test]
     fn the_parameter_goes_before_the_header_and_that_before_the_bearer() {

@@ -1,12 +1,12 @@
 //! Reads request bodies, up to a size limit.
 
-use crate::api::ApiError;
-use crate::api::limit::BodyLimit;
-use crate::runtime::{Runtime, timeout};
 use http_body_util::BodyExt;
 use hyper::HeaderMap;
 use hyper::body::{Body, Incoming};
 use hyper::header::EXPECT;
+use muster_api::ApiError;
+use muster_api::limit::BodyLimit;
+use muster_runtime::{Runtime, timeout};
 use std::time::Duration;
 
 /// The body of a request from a client, or of one that the web UI makes within the process.

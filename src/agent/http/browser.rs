@@ -4,10 +4,10 @@
 //! `X-Forwarded-Host` only after a preflight, which passes only for allowed origins.
 
 use super::settings::LiveHttpSettings;
-use crate::api::ApiError;
-use crate::model::quote;
 use hyper::HeaderMap;
 use hyper::header::ACCESS_CONTROL_ALLOW_ORIGIN;
+use muster_api::ApiError;
+use muster_model::quote;
 use std::net::IpAddr;
 
 /// Rejects a cross-origin request that changes state (CSRF).

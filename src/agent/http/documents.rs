@@ -1,13 +1,13 @@
 //! Caches the JSON of large lists, so that it is encoded and compressed once for all clients with the same rows.
 
 use super::finish::gzip;
-use crate::agent::support::shared_work::{SharedWork, SideThreads};
-use crate::api::ApiError;
-use crate::api::json::Layout;
-use crate::logic::query::{Rows, RowsIdentity, SharedRows, is_long};
-use crate::model::{Index, Requester};
-use crate::runtime::Runtime;
+use crate::support::shared_work::{SharedWork, SideThreads};
 use bytes::Bytes;
+use muster_api::ApiError;
+use muster_api::json::Layout;
+use muster_logic::query::{Rows, RowsIdentity, SharedRows, is_long};
+use muster_model::{Index, Requester};
+use muster_runtime::Runtime;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// The part of the cache key besides the rows.

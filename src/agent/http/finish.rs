@@ -3,10 +3,6 @@
 use super::answer::AnswerBody;
 use super::reply::HttpReply;
 use super::settings::HttpSettings;
-use crate::api::date::http_date;
-use crate::config::DefaultPolicy;
-use crate::model::Timestamp;
-use crate::runtime::Runtime;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use flate2::Compression;
@@ -16,6 +12,10 @@ use hyper::body::Body;
 use hyper::header::{
     ACCEPT_ENCODING, CONTENT_ENCODING, DATE, HeaderMap, HeaderName, HeaderValue, VARY,
 };
+use muster_api::date::http_date;
+use muster_config::DefaultPolicy;
+use muster_model::Timestamp;
+use muster_runtime::Runtime;
 use std::io::Write;
 use std::sync::Arc;
 
@@ -130,8 +130,8 @@ pub(super) fn gzip(plain: &[u8]) -> Bytes {
 #[cfg(test)]
 mod tests {
     use super::{DateHeader, takes_gzip};
-    use crate::model::Timestamp;
     use hyper::HeaderMap;
+    use muster_model::Timestamp;
 
     fn takes(values: &[&'static str]) -> bool {
         let mut headers = HeaderMap::new();

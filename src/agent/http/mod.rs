@@ -22,25 +22,18 @@ mod telemetry;
 mod turn_away;
 mod web;
 
-pub use crate::agent::support::start_error::HeaderRefused;
-pub use crate::agent::wire::{CacheStatus, PoolKind, QueryAnswer, QueryBackend, RequestError};
-pub use crate::ui::UiSite;
+pub use crate::support::start_error::HeaderRefused;
+pub use crate::wire::{CacheStatus, PoolKind, QueryAnswer, QueryBackend, RequestError};
 pub use authorize::route_permissions;
 pub use backend::{AnswerSource, Backend, LeaveTrace};
+pub use muster_ui::UiSite;
 pub use settings::{HttpSettings, LiveHttpSettings};
 
-use crate::acl::Rights;
-use crate::agent::support::connections::{
+use crate::support::connections::{
     Admission, AdmittedConnection, ConnectionActivity, ConnectionLimits, ConnectionSignal,
     Connections,
 };
-use crate::agent::support::log_stream::AuditSink;
-use crate::api::metrics::Metric;
-use crate::runtime::panics::contain;
-use crate::runtime::{
-    Runtime, TcpListener, TcpStream, UnixConnections, absorb_own_wakes, sleep, timeout,
-};
-use crate::tls::{AgentTls, MaybeTls, PeekedStream};
+use crate::support::log_stream::AuditSink;
 use endpoints::MetricSources;
 use finish::DateHeader;
 use futures_util::StreamExt;
@@ -50,6 +43,13 @@ use hyper::body::{Body, Incoming};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
+use muster_acl::Rights;
+use muster_api::metrics::Metric;
+use muster_runtime::panics::contain;
+use muster_runtime::{
+    Runtime, TcpListener, TcpStream, UnixConnections, absorb_own_wakes, sleep, timeout,
+};
+use muster_tls::{AgentTls, MaybeTls, PeekedStream};
 use parking::{Driven, MAX_BUFFERED_IDLE, ParkingSlot, may_wait, park_idle, stand_in};
 use reply::HttpReply;
 use std::convert::Infallible;

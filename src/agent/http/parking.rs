@@ -24,12 +24,12 @@
 use super::answer::AnswerBody;
 use super::reply::HttpReply;
 use super::stream::WatchedStream;
-use crate::agent::support::connections::{ConnectionActivity, ConnectionPhase, ConnectionSignal};
-use crate::runtime::Runtime;
+use crate::support::connections::{ConnectionActivity, ConnectionPhase, ConnectionSignal};
 use bytes::Bytes;
 use hyper::body::{Body, Incoming};
 use hyper::header::CONNECTION;
 use hyper::{Method, Request, Version};
+use muster_runtime::Runtime;
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -222,17 +222,17 @@ pub(super) async fn park_idle<R: Runtime>(
 #[cfg(test)]
 mod tests {
     use super::{Driven, ParkedRequest, ParkingSlot};
-    use crate::agent::http::stream::WatchedStream;
-    use crate::agent::http::{plaintext, reply};
-    use crate::agent::support::connections::{
+    use crate::http::stream::WatchedStream;
+    use crate::http::{plaintext, reply};
+    use crate::support::connections::{
         Admission, ConnectionActivity, ConnectionLimits, ConnectionPhase, ConnectionSignal,
         Connections, WriteProgress,
     };
-    use crate::model::Instant;
-    use crate::runtime::tokio::Tokio;
-    use crate::runtime::{Runtime, TcpListener};
     use bytes::Bytes;
     use hyper::StatusCode;
+    use muster_model::Instant;
+    use muster_runtime::tokio::Tokio;
+    use muster_runtime::{Runtime, TcpListener};
     use std::future::{Future, pending};
     use std::net::{IpAddr, Ipv4Addr, SocketAddr};
     use std::pin::pin;

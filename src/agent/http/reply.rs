@@ -2,17 +2,17 @@
 
 use super::answer::{AnswerBody, Stream};
 use super::{CacheStatus, QueryAnswer, QueryBackend};
-use crate::api::ApiError;
-use crate::api::json::{Layout, to_vec};
-use crate::api::read::ReadMode;
-use crate::model::ErrorKind;
-use crate::runtime::panics::RequestPanic;
 use bytes::Bytes;
 use http_body_util::Full;
 use hyper::header::{
     AGE, CONNECTION, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, RETRY_AFTER,
 };
 use hyper::{Response, StatusCode};
+use muster_api::ApiError;
+use muster_api::json::{Layout, to_vec};
+use muster_api::read::ReadMode;
+use muster_model::ErrorKind;
+use muster_runtime::panics::RequestPanic;
 use serde::Serialize;
 
 pub(super) type HttpReply = Response<AnswerBody>;

@@ -1,7 +1,7 @@
 //! The route table: path, methods, required permission and endpoint.
 
 use super::authorize::Guard;
-use crate::acl::Resource;
+use muster_acl::Resource;
 
 /// The HTTP methods that any route serves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -989,10 +989,10 @@ pub(super) fn find(path: &[u8]) -> RoutePattern {
 #[cfg(test)]
 mod tests {
     use super::{Endpoint, ROUTES, Route, RoutePattern, Verb, find};
-    use crate::api::kv;
-    use crate::api::params::Params;
-    use crate::api::path::{begins_with, cleaned, is_printable, unescape};
-    use crate::api::read::ReadOptions;
+    use muster_api::kv;
+    use muster_api::params::Params;
+    use muster_api::path::{begins_with, cleaned, is_printable, unescape};
+    use muster_api::read::ReadOptions;
 
     #[test]
     fn the_table_is_sorted() {

@@ -1,11 +1,11 @@
 //! The HTTP server's settings.
 
-use crate::agent::support::start_error::HeaderRefused;
-use crate::api::json::Layout;
-use crate::config::{Config, MetricFilter, TelemetryTuning};
-use crate::ui::UiSite;
+use crate::support::start_error::HeaderRefused;
 use arc_swap::ArcSwap;
 use hyper::header::{HeaderName, HeaderValue};
+use muster_api::json::Layout;
+use muster_config::{Config, MetricFilter, TelemetryTuning};
+use muster_ui::UiSite;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,10 +1,10 @@
 //! A client's byte stream, with activity tracking.
 
-use crate::agent::support::connections::{ConnectionActivity, ConnectionPhase, WriteProgress};
-use crate::runtime::Runtime;
-use crate::tls::{MaybeTls, PeekedStream};
+use crate::support::connections::{ConnectionActivity, ConnectionPhase, WriteProgress};
 use bytes::{Buf, Bytes};
 use futures_util::future::BoxFuture;
+use muster_runtime::Runtime;
+use muster_tls::{MaybeTls, PeekedStream};
 use std::future::poll_fn;
 use std::io;
 use std::pin::Pin;

@@ -1,9 +1,9 @@
 //! Request counts and latencies per route.
 
 use super::routes::{Catalog, Endpoint, ROUTES, Verb};
-use crate::api::metrics::Metric;
-use crate::model::Instant;
-use crate::raft::SharedMeter;
+use muster_api::metrics::Metric;
+use muster_model::Instant;
+use muster_raft::SharedMeter;
 
 /// One meter for each route and verb.
 #[derive(Debug)]
@@ -77,9 +77,9 @@ impl Telemetry {
 #[cfg(test)]
 mod tests {
     use super::Telemetry;
-    use crate::agent::http::routes::{RoutePattern, Verb, find};
-    use crate::api::metrics::{INTERVAL, Reading};
-    use crate::model::Instant;
+    use crate::http::routes::{RoutePattern, Verb, find};
+    use muster_api::metrics::{INTERVAL, Reading};
+    use muster_model::Instant;
     use std::time::Duration;
 
     #[test]

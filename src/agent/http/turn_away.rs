@@ -1,7 +1,7 @@
 //! Rejects connections with an HTTP error.
 
 use super::stream::ClientStream;
-use crate::runtime::{OpenFiles, Runtime, timeout};
+use muster_runtime::{OpenFiles, Runtime, timeout};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;

@@ -3,14 +3,14 @@
 //! The query and its responses are encrypted with a key of the pool, even while `encrypt_verify_outgoing` is off. That
 //! proves that the sender has one.
 
-use crate::agent::gossip::{GossipPool, KEYRING_QUERY};
-use crate::agent::node::events::ask_everybody;
-use crate::api::keyring::{KeyringCall, KeyringRequest, RingReport};
-use crate::gossip::{
+use crate::gossip::{GossipPool, KEYRING_QUERY};
+use crate::node::events::ask_everybody;
+use muster_api::keyring::{KeyringCall, KeyringRequest, RingReport};
+use muster_gossip::{
     Keyring, KeyringChange, MemberStatus, Question, QuestionReply, QuestionSpec, Scope,
 };
-use crate::model::GossipKey;
-use crate::runtime::Runtime;
+use muster_model::GossipKey;
+use muster_runtime::Runtime;
 use std::sync::Arc;
 
 /// The first line of a successful response.
@@ -153,16 +153,16 @@ pub(crate) fn parse(text: &str) -> Option<KeyringRequest> {
 
 /// The largest response lists every key of a full keyring.
 const _: () = assert!(
-    3 + crate::gossip::MAX_KEYS * 45 + 64 <= crate::gossip::MAX_SAID,
+    3 + muster_gossip::MAX_KEYS * 45 + 64 <= muster_gossip::MAX_SAID,
     "an answer lists a full keyring"
 );
 
 #[cfg(test)]
 mod tests {
     use super::{in_words, parse};
-    use crate::api::keyring::KeyringRequest;
-    use crate::gossip::KeyringChange;
-    use crate::model::GossipKey;
+    use muster_api::keyring::KeyringRequest;
+    use muster_gossip::KeyringChange;
+    use muster_model::GossipKey;
 
     #[test]
     fn what_is_asked_reads_back() {

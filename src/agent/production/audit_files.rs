@@ -2,9 +2,9 @@
 
 use super::log_file::RotatingFile;
 use super::log_queue::{LogQueue, QueuedLog};
-use crate::config::AuditSinkSettings;
-use crate::runtime::Runtime;
-use crate::runtime::tokio::Tokio;
+use muster_config::AuditSinkSettings;
+use muster_runtime::Runtime;
+use muster_runtime::tokio::Tokio;
 use serde_json::json;
 use std::fs::File;
 use std::io::{self, Write};
@@ -86,7 +86,7 @@ fn open(sink: &AuditSinkSettings) -> io::Result<WriteLines> {
 
     let mut file = RotatingFile::new(sink.file.clone()).with_mode(sink.mode);
     match file.write(b"", Tokio::wall()) {
-        Err(error) if !crate::runtime::is_no_room(&error) => Err(error),
+        Err(error) if !muster_runtime::is_no_room(&error) => Err(error),
         _ => Ok(Box::new(move |lines| file.write(lines, Tokio::wall()))),
     }
 }

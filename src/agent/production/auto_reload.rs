@@ -3,10 +3,10 @@
 //! It polls, because stat(2) follows every symlink and works on every file system. inotify would have to watch each
 //! link on the way, and Kubernetes swaps one in the middle of the path.
 
-use crate::agent::assembly::handle::Agent;
-use crate::config::{SourceFormat, TlsSettings};
-use crate::runtime::tokio::Tokio;
-use crate::runtime::{Runtime, sleep};
+use crate::assembly::handle::Agent;
+use muster_config::{SourceFormat, TlsSettings};
+use muster_runtime::tokio::Tokio;
+use muster_runtime::{Runtime, sleep};
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};

@@ -1,8 +1,8 @@
 //! The ends of the agent's process. Each reports its reason, and flushes the log unless that is stuck.
 
 use super::LogOutputs;
-use crate::agent::support::start_error::StartError;
-use crate::runtime::panics;
+use crate::support::start_error::StartError;
+use muster_runtime::panics;
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::panic::PanicHookInfo;
 use std::process::ExitCode;

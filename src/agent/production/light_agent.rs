@@ -3,25 +3,25 @@
 //! Everything that a server sees of a client agent is the real code: RPC, failover, rebalancing, anti-entropy and the
 //! subscription. What gossip would tell it, the caller does.
 
-use crate::agent::assembly::start::{hello_of, rpc_limits};
-use crate::agent::checks::ProbeSetting;
-use crate::agent::cluster::access::AccessControl;
-use crate::agent::cluster::requests::Router;
-use crate::agent::node::local::{LocalAgent, RegistrationDriver};
-use crate::agent::node::subscriptions::Subscriptions;
-use crate::agent::support::data_dir::{self, DataDir};
-use crate::agent::support::directory::Directory;
-use crate::agent::support::lifecycle::Lifecycle;
-use crate::agent::support::start_error::StartError;
-use crate::agent::wire::Refusal;
-use crate::config::Config;
-use crate::gossip::{Member, MemberList};
-use crate::logic::antientropy::{SyncInput, SyncStatus};
-use crate::logic::query::{Answer, CacheControl, Query, ReadOptions};
-use crate::model::Index;
-use crate::rpc::{RpcPool, SourceAddress};
-use crate::runtime::Runtime;
-use crate::runtime::tokio::Tokio;
+use crate::assembly::start::{hello_of, rpc_limits};
+use crate::checks::ProbeSetting;
+use crate::cluster::access::AccessControl;
+use crate::cluster::requests::Router;
+use crate::node::local::{LocalAgent, RegistrationDriver};
+use crate::node::subscriptions::Subscriptions;
+use crate::support::data_dir::{self, DataDir};
+use crate::support::directory::Directory;
+use crate::support::lifecycle::Lifecycle;
+use crate::support::start_error::StartError;
+use crate::wire::Refusal;
+use muster_config::Config;
+use muster_gossip::{Member, MemberList};
+use muster_logic::antientropy::{SyncInput, SyncStatus};
+use muster_logic::query::{Answer, CacheControl, Query, ReadOptions};
+use muster_model::Index;
+use muster_rpc::{RpcPool, SourceAddress};
+use muster_runtime::Runtime;
+use muster_runtime::tokio::Tokio;
 use std::sync::Arc;
 
 /// A client agent that only speaks RPC. Its tasks run as long as the runtime.

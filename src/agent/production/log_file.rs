@@ -3,8 +3,8 @@
 //! As in Consul 1.10, `/var/log/muster.log` yields files such as `/var/log/muster-1700000000000000000.log`, which are
 //! never renamed. The configured name is a symlink to the newest.
 
-use crate::config::LogFileSettings;
-use crate::model::Timestamp;
+use muster_config::LogFileSettings;
+use muster_model::Timestamp;
 use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -161,8 +161,8 @@ impl RotatingFile {
 #[cfg(test)]
 mod tests {
     use super::RotatingFile;
-    use crate::config::LogFileSettings;
-    use crate::model::Timestamp;
+    use muster_config::LogFileSettings;
+    use muster_model::Timestamp;
     use std::fs;
     use std::path::{Path, PathBuf};
     use std::time::Duration;

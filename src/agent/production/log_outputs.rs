@@ -7,12 +7,12 @@ use super::audit_files;
 use super::log_file::RotatingFile;
 use super::log_queue::{LogQueue, QueuedLog};
 use super::syslog::SyslogSender;
-use crate::agent::support::log_stream::{AuditSink, DroppedLines};
-use crate::agent::support::logging::json_line;
-use crate::config::Config;
-use crate::model::Instant;
-use crate::runtime::Runtime;
-use crate::runtime::tokio::Tokio;
+use crate::support::log_stream::{AuditSink, DroppedLines};
+use crate::support::logging::json_line;
+use muster_config::Config;
+use muster_model::Instant;
+use muster_runtime::Runtime;
+use muster_runtime::tokio::Tokio;
 use std::io::{self, Write};
 use std::os::fd::AsFd;
 use std::sync::Arc;
@@ -29,7 +29,8 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The queues of the process's outputs. Clones share them.
 #[derive(Clone)]
-pub(crate) struct LogOutputs {
+#[doc(hidden)]
+pub struct LogOutputs {
     stderr: Arc<LogQueue>,
     /// `None` if it is the same file as stderr. One queue then keeps the banner and the log in order.
     stdout: Option<Arc<LogQueue>>,
@@ -44,7 +45,7 @@ pub(crate) struct LogOutputs {
 
 impl LogOutputs {
     /// Starts the threads of stdout and stderr.
-    pub(crate) fn console(is_json: bool) -> LogOutputs {
+    pub fn console(is_json: bool) -> LogOutputs {
         let mut outputs = LogOutputs {
             stderr: Arc::default(),
             stdout: None,
@@ -69,7 +70,7 @@ impl LogOutputs {
     }
 
     /// Starts the threads of all outputs.
-    pub(crate) fn start(config: &Config) -> LogOutputs {
+    pub fn start(config: &Config) -> LogOutputs {
         let mut outputs = LogOutputs::console(config.log_json);
 
         if let Some(settings) = config.log_outputs.file.clone() {
@@ -199,13 +200,13 @@ impl LogOutputs {
     }
 
     /// Writes a banner to stdout.
-    pub(crate) fn print(&self, text: &str) {
+    pub fn print(&self, text: &str) {
         let queue = self.stdout.as_ref().unwrap_or(&self.stderr);
         queue.force(text.as_bytes().into(), Level::INFO);
     }
 
     /// Writes the reason for an exit to stderr.
-    pub(crate) fn print_error(&self, text: &str) {
+    pub fn print_error(&self, text: &str) {
         self.stderr.force(text.as_bytes().into(), Level::ERROR);
     }
 
@@ -233,7 +234,7 @@ impl LogOutputs {
     }
 
     /// Waits until the outputs have written their queues, but not for one that is stuck.
-    pub(crate) fn flush(&self) {
+    pub fn flush(&self) {
         let deadline = Tokio::now() + FLUSH_TIMEOUT;
 
         for (_, queue) in self.queues() {
@@ -350,7 +351,7 @@ impl LogOutput {
 }
 
 /// Takes one whole line per write, as `tracing_subscriber` delivers them.
-pub(crate) struct LogLineWriter<'a>(&'a LogOutputs, Level);
+pub struct LogLineWriter<'a>(&'a LogOutputs, Level);
 
 impl Write for LogLineWriter<'_> {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
@@ -382,7 +383,7 @@ impl<'a> MakeWriter<'a> for LogOutputs {
 #[cfg(test)]
 mod tests {
     use super::{LogOutput, PAUSE};
-    use crate::model::Instant;
+    use muster_model::Instant;
     use std::io;
     use tracing::Level;
 

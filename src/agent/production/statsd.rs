@@ -1,11 +1,11 @@
 //! Sends the agent's metrics to statsd and DogStatsD.
 
-use crate::agent::assembly::handle::Agent;
-use crate::agent::http::Http;
-use crate::api::metrics::{Metric, Names, StatsdDialect, StatsdWriter};
-use crate::config::{StatsdAddress, TelemetryTuning};
-use crate::runtime::tokio::Tokio;
-use crate::runtime::{Runtime, sleep, timeout};
+use crate::assembly::handle::Agent;
+use crate::http::Http;
+use muster_api::metrics::{Metric, Names, StatsdDialect, StatsdWriter};
+use muster_config::{StatsdAddress, TelemetryTuning};
+use muster_runtime::tokio::Tokio;
+use muster_runtime::{Runtime, sleep, timeout};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::unix::net::UnixDatagram;

@@ -1,6 +1,6 @@
 //! `enable_syslog`: sends the log to the local syslog daemon, like syslog(3).
 
-use crate::config::SyslogSettings;
+use muster_config::SyslogSettings;
 use rustix::io::Errno;
 use rustix::net::sockopt::{Timeout, set_socket_timeout};
 use rustix::net::{
@@ -96,7 +96,7 @@ fn send_whole(socket: &OwnedFd, message: &str) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::SyslogSender;
-    use crate::config::SyslogSettings;
+    use muster_config::SyslogSettings;
     use std::io::Read;
     use std::os::unix::net::{UnixDatagram, UnixListener};
     use tracing::Level;

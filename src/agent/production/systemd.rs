@@ -1,9 +1,9 @@
 //! sd_notify(3) for units with `Type=notify`, which HashiCorp's Consul packages use. systemd kills such a service after
 //! 90 s if it does not report readiness.
 
-use crate::agent::support::hooks::AgentNotice;
-use crate::runtime::sleep;
-use crate::runtime::tokio::Tokio;
+use crate::support::hooks::AgentNotice;
+use muster_runtime::sleep;
+use muster_runtime::tokio::Tokio;
 use rustix::time::{ClockId, clock_gettime};
 use std::io;
 use std::os::linux::net::SocketAddrExt;
@@ -83,8 +83,8 @@ fn monotonic_micros() -> i64 {
 #[cfg(test)]
 mod tests {
     use super::{SystemdSocket, Tokio, monotonic_micros};
-    use crate::agent::support::hooks::AgentNotice;
-    use crate::runtime::Runtime;
+    use crate::support::hooks::AgentNotice;
+    use muster_runtime::Runtime;
     use std::os::linux::net::SocketAddrExt;
     use std::os::unix::net::{SocketAddr, UnixDatagram};
     use std::time::Duration;

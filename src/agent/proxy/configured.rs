@@ -1,15 +1,15 @@
 //! An agent's proxies: the configured ones, and the status that external ones report.
 
 use super::{InstanceSource, ProxyListener, ProxyPhase, ServiceProxy};
-use crate::agent::node::subscriptions::Subscriptions;
-use crate::api::proxy::ProxyStatus;
-use crate::config::ProxySettings;
-use crate::logic::proxy::{ProxiedInstance, Upstream, upstreams, worst_status};
-use crate::logic::query::{
+use crate::node::subscriptions::Subscriptions;
+use muster_api::proxy::ProxyStatus;
+use muster_config::ProxySettings;
+use muster_logic::proxy::{ProxiedInstance, Upstream, upstreams, worst_status};
+use muster_logic::query::{
     CacheControl, Instance, Query, ReadMode, ReadOptions, RowFilter, Rows, sort_by_distance,
 };
-use crate::model::{Index, Instant, quote};
-use crate::runtime::{Runtime, timeout};
+use muster_model::{Index, Instant, quote};
+use muster_runtime::{Runtime, timeout};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;

@@ -4,12 +4,12 @@ use super::listener::ProxyClient;
 use super::relay::ByteFlow;
 use super::socket::{ByteStream, ProxySocket, TcpSide, UnixSide};
 use super::{AGAIN, ProxyPhase, ServiceProxy, TrafficCounts, UpstreamList, UpstreamRecord};
-use crate::config::{ListenAddress, ProxySettings};
-use crate::logic::proxy::{
+use muster_config::{ListenAddress, ProxySettings};
+use muster_logic::proxy::{
     UpstreamAddress, UpstreamLoad, choose, leads_to_itself, protocol_header,
 };
-use crate::model::Instant;
-use crate::runtime::{Runtime, TcpStream, timeout};
+use muster_model::Instant;
+use muster_runtime::{Runtime, TcpStream, timeout};
 use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;

@@ -1,10 +1,10 @@
 //! A proxy's TCP or Unix listener.
 
 use super::socket::{ProxySocket, TcpSide, UnixSide};
-use crate::config::ListenAddress;
-use crate::runtime::{Runtime, TcpListener, TcpStream};
 use futures_util::stream::{BoxStream, unfold};
 use futures_util::{StreamExt, TryStreamExt};
+use muster_config::ListenAddress;
+use muster_runtime::{Runtime, TcpListener, TcpStream};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
 //! A TCP proxy from a fixed local port to the instances of a service. It runs in an agent, or in `muster proxy` and
-//! `muster run`, which read the instances over HTTP. [`crate::logic::proxy`] does the load balancing.
+//! `muster run`, which read the instances over HTTP. [`muster_logic::proxy`] does the load balancing.
 
 mod configured;
 mod connection;
@@ -10,13 +10,13 @@ mod socket;
 pub(super) use configured::ConfiguredProxies;
 pub use listener::ProxyListener;
 
-use crate::api::proxy::{ProxyStatus, ProxyTraffic, UpstreamStatus};
-use crate::config::ProxySettings;
-use crate::logic::proxy::Upstream;
-use crate::model::simulation::is_planted;
-use crate::model::{CheckStatus, Index, Instant};
-use crate::runtime::{OpenFiles, Runtime, sleep, watch};
 use futures_util::StreamExt;
+use muster_api::proxy::{ProxyStatus, ProxyTraffic, UpstreamStatus};
+use muster_config::ProxySettings;
+use muster_logic::proxy::Upstream;
+use muster_model::simulation::is_planted;
+use muster_model::{CheckStatus, Index, Instant};
+use muster_runtime::{OpenFiles, Runtime, sleep, watch};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};

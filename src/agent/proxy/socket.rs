@@ -1,6 +1,6 @@
 //! A proxy's stream to a client or an upstream, over TCP or a Unix socket.
 
-use crate::runtime::TcpStream;
+use muster_runtime::TcpStream;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 pub(super) trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}

@@ -1,7 +1,7 @@
 //! Counts in-flight writes from other agents. A graceful shutdown finishes them first, because their outcome would
 //! otherwise be unknown.
 
-use crate::runtime::{Runtime, sleep, timeout};
+use muster_runtime::{Runtime, sleep, timeout};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -64,8 +64,8 @@ impl Drop for ChangeUnderWay {
 #[cfg(test)]
 mod tests {
     use super::ChangesUnderWay;
-    use crate::runtime::Runtime;
-    use crate::runtime::tokio::Tokio;
+    use muster_runtime::Runtime;
+    use muster_runtime::tokio::Tokio;
     use std::time::Duration;
 
     #[test]

@@ -1,6 +1,6 @@
 //! Tracks a server's connections: limits, activity and timeouts.
 
-use crate::model::Instant;
+use muster_model::Instant;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::pin::pin;
@@ -316,7 +316,7 @@ mod tests {
         Admission, AdmittedConnection, ConnectionLimits, ConnectionPhase, ConnectionSignal,
         Connections,
     };
-    use crate::model::Instant;
+    use muster_model::Instant;
     use std::net::IpAddr;
     use std::time::Duration;
 

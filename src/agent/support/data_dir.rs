@@ -1,10 +1,10 @@
 //! The data directory: its lock, its layout version and the node ID.
 
 use super::file_sum;
-use crate::config::Config;
-use crate::logic::consul::is_member_file;
-use crate::model::NodeId;
-use crate::runtime::{Disk, Runtime, replace_file};
+use muster_config::Config;
+use muster_logic::consul::is_member_file;
+use muster_model::NodeId;
+use muster_runtime::{Disk, Runtime, replace_file};
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -180,7 +180,7 @@ fn is_shared_with_consul<D: Disk>(disk: &D) -> bool {
 
 /// Refuses a directory with a Consul server's log. The empty cluster that would form there has none of Consul's
 /// tokens, so its first caller could bootstrap the ACLs.
-pub(crate) fn refuse_consul_server<D: Disk>(disk: &D, path: &Path) -> Result<(), DataDirError> {
+pub fn refuse_consul_server<D: Disk>(disk: &D, path: &Path) -> Result<(), DataDirError> {
     let list = |dir| {
         disk.list(dir).map_err(|source| DataDirError::Io {
             path: path.to_owned(),

@@ -1,7 +1,7 @@
 //! Warnings about definitions that are valid but probably not what the operator wants.
 
-use crate::logic::local::lint;
-use crate::model::{CheckDefinition, ServiceDefinition, is_dns_label};
+use muster_logic::local::lint;
+use muster_model::{CheckDefinition, ServiceDefinition, is_dns_label};
 
 /// One warning for each of `services` whose checks prove little, or whose name DNS cannot serve. `checks` are those
 /// defined outside the services.
@@ -42,7 +42,7 @@ fn limit_in_dns(name: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::advice;
-    use crate::api::definition::{check_from_json, service_from_json};
+    use muster_api::definition::{check_from_json, service_from_json};
 
     #[test]
     fn checks_beside_a_service_count_for_it() {

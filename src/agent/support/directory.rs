@@ -1,12 +1,12 @@
 //! The servers of this datacenter, according to gossip and to heartbeats.
 
-use crate::config::DefaultPolicy;
-use crate::gossip::{Member, MemberList, MemberStatus};
-use crate::logic::server_tags::ServerTags;
-use crate::model::{Datacenter, FormatLevel, NodeId, NodeName};
-use crate::rpc::NodeClaim;
-use crate::state::{CatalogCommand, Command, Reply};
 use arc_swap::{ArcSwap, ArcSwapOption};
+use muster_config::DefaultPolicy;
+use muster_gossip::{Member, MemberList, MemberStatus};
+use muster_logic::server_tags::ServerTags;
+use muster_model::{Datacenter, FormatLevel, NodeId, NodeName};
+use muster_rpc::NodeClaim;
+use muster_state::{CatalogCommand, Command, Reply};
 use siphasher::sip::SipHasher13;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -331,10 +331,10 @@ impl Directory {
 #[cfg(test)]
 mod tests {
     use super::{Directory, ServerEntry};
-    use crate::gossip::{Doubt, Member, MemberList, MemberStatus, Profile, Tags, Versions};
-    use crate::model::{Datacenter, FormatLevel, NodeId, NodeName};
-    use crate::state::nodes::NodeSpec;
-    use crate::state::{CatalogCommand, Command, NodeUpdate, WriteOrder};
+    use muster_gossip::{Doubt, Member, MemberList, MemberStatus, Profile, Tags, Versions};
+    use muster_model::{Datacenter, FormatLevel, NodeId, NodeName};
+    use muster_state::nodes::NodeSpec;
+    use muster_state::{CatalogCommand, Command, NodeUpdate, WriteOrder};
     use std::collections::BTreeMap;
     use std::sync::Arc;
 

@@ -4,7 +4,7 @@
 //! proves nothing. A file counts as damaged only if it is one bit away from what was written. Wider damage hardly ever
 //! leaves valid text.
 
-use crate::runtime::{Disk, replace_file};
+use muster_runtime::{Disk, replace_file};
 use std::io;
 
 /// The search for the bit takes quadratic time, so larger files go unchecked.

@@ -1,11 +1,11 @@
 //! What an agent needs from its environment.
 
-use crate::agent::support::log_stream::LogStream;
-use crate::api::agent::HostShape;
-use crate::config::Config;
-use crate::model::NodeId;
-use crate::raft::{Observer, OnFatal};
-use crate::tls::ReadFiles;
+use crate::support::log_stream::LogStream;
+use muster_api::agent::HostShape;
+use muster_config::Config;
+use muster_model::NodeId;
+use muster_raft::{Observer, OnFatal};
+use muster_tls::ReadFiles;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use std::time::Duration;
 #[derive(Clone)]
 pub struct AgentHooks {
     /// Called after a fatal error, with its reason. The agent must stop. It is either a disk error in a server's Raft
-    /// log or, on [`Tokio`](crate::runtime::tokio::Tokio), a panic that is not confined to one request. The error's
+    /// log or, on [`Tokio`](muster_runtime::tokio::Tokio), a panic that is not confined to one request. The error's
     /// consequences may be reported too, in any order.
     pub on_fatal: OnFatal,
     /// Collects host statistics for `/v1/agent/host`.

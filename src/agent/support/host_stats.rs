@@ -1,9 +1,9 @@
 //! Host statistics for `/v1/agent/host`, from `/proc` (proc(5)) and system calls.
 
-use crate::agent::support::hooks::ResourceUsage;
-use crate::api::agent::{Cpu, DiskUsage, HostFacts, HostShape, MemoryShape};
-use crate::runtime::Runtime;
-use crate::runtime::tokio::{Tokio, cpu_time};
+use crate::support::hooks::ResourceUsage;
+use muster_api::agent::{Cpu, DiskUsage, HostFacts, HostShape, MemoryShape};
+use muster_runtime::Runtime;
+use muster_runtime::tokio::{Tokio, cpu_time};
 use std::path::Path;
 use std::time::Duration;
 
@@ -135,7 +135,7 @@ fn percent(part: u64, whole: u64) -> f64 {
 #[cfg(test)]
 mod tests {
     use super::{cores, footprint, host_stats, memory, resource_usage};
-    use crate::agent::support::hooks::ResourceUsage;
+    use crate::support::hooks::ResourceUsage;
 
     #[test]
     fn memory_is_told_in_bytes() {

@@ -1,8 +1,8 @@
 //! Holds a request while the cluster has no leader, so that clients do not notice a short election.
 
-use crate::model::simulation::if_planted;
-use crate::model::{Backoff, Instant};
-use crate::runtime::{Runtime, sleep};
+use muster_model::simulation::if_planted;
+use muster_model::{Backoff, Instant};
+use muster_runtime::{Runtime, sleep};
 use std::future::Future;
 use std::time::Duration;
 
@@ -84,8 +84,8 @@ impl LeaderWait {
 #[cfg(test)]
 mod tests {
     use super::{Backoff, LeaderWait};
-    use crate::runtime::tokio::{Tokio, virtual_time};
-    use crate::runtime::{Runtime, sleep};
+    use muster_runtime::tokio::{Tokio, virtual_time};
+    use muster_runtime::{Runtime, sleep};
     use std::future::{pending, ready};
     use std::time::Duration;
 

@@ -1,6 +1,6 @@
 //! An agent's lifecycle phase. Long-running tasks watch it to know when to stop.
 
-use crate::runtime::watch;
+use muster_runtime::watch;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum AgentPhase {

@@ -4,11 +4,11 @@
 //! the next line. So logging never waits for a reader.
 
 use super::recent_warnings::RecentWarnings;
-use crate::api::metrics::Metric;
-use crate::api::monitor::{Level, LogLine, Monitor};
-use crate::logic::explain::LoggedProblem;
-use crate::model::Timestamp;
 use bytes::Bytes;
+use muster_api::metrics::Metric;
+use muster_api::monitor::{Level, LogLine, Monitor};
+use muster_logic::explain::LoggedProblem;
+use muster_model::Timestamp;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::task::{Context, Poll};
@@ -272,8 +272,8 @@ impl Drop for LogLines {
 #[cfg(test)]
 mod tests {
     use super::{LogLines, LogStream, LogWriter, MAX_READERS, QUEUE};
-    use crate::api::monitor::{Level, LineFormat, LogLine, Monitor};
-    use crate::model::Timestamp;
+    use muster_api::monitor::{Level, LineFormat, LogLine, Monitor};
+    use muster_model::Timestamp;
     use std::sync::{Arc, Mutex};
 
     const TEXT: Monitor = Monitor {

@@ -1,10 +1,10 @@
 //! Sets up logging: text, or JSON with `log_json`, and the stream for `/v1/agent/monitor`.
 
-use crate::agent::support::log_stream::{LogStream, LogWriter};
-use crate::api::monitor::{Level, LogLine};
-use crate::config::Config;
-use crate::runtime::Runtime;
-use crate::runtime::tokio::Tokio;
+use crate::support::log_stream::{LogStream, LogWriter};
+use muster_api::monitor::{Level, LogLine};
+use muster_config::Config;
+use muster_runtime::Runtime;
+use muster_runtime::tokio::Tokio;
 use serde_json::{Map, Value, json};
 use std::fmt;
 use tracing::field::{Field, Visit};
@@ -85,7 +85,7 @@ pub(crate) fn json_line(level: tracing::Level, target: &str, fields: Map<String,
         "timestamp": time,
         "level": level.as_str(),
         "fields": fields,
-        "target": target,
+        "target": public_target(target),
     });
     format!("{line}\n")
 }
@@ -245,11 +245,21 @@ impl<S: Subscriber> Layer<S> for LogStreamLayer {
     }
 }
 
-/// The logger name of a tracing target: `muster::agent::http::request` is `agent.http`, `openraft::core` is
+/// A tracing target as logs show it: `muster_raft::wal` is `muster::raft::wal`, its path in the crate `muster`.
+pub fn public_target(target: &str) -> String {
+    match target.strip_prefix("muster_") {
+        Some(path) => format!("muster::{path}"),
+        None => target.to_owned(),
+    }
+}
+
+/// The logger name of a tracing target: `muster_agent::http::request` is `agent.http`, `openraft::core` is
 /// `agent.openraft`. Operators filter by it, so it leaves out the directories that only group modules.
 fn module_of(target: &str) -> String {
     const GROUPS: [&str; 6] = ["muster", "agent", "support", "cluster", "node", "assembly"];
-    match target.split("::").find(|segment| !GROUPS.contains(segment)) {
+
+    let path = target.strip_prefix("muster_").unwrap_or(target);
+    match path.split("::").find(|segment| !GROUPS.contains(segment)) {
         None | Some("") => "agent".to_owned(),
         Some(module) => format!("agent.{module}"),
     }
@@ -283,20 +293,31 @@ impl Visit for EventText {
 
 #[cfg(test)]
 mod tests {
-    use super::{LogStreamLayer, module_of};
-    use crate::agent::support::log_stream::LogStream;
-    use crate::api::monitor::{Level, LineFormat, Monitor};
+    use super::{LogStreamLayer, module_of, public_target};
+    use crate::support::log_stream::LogStream;
+    use muster_api::monitor::{Level, LineFormat, Monitor};
     use std::future::poll_fn;
     use tracing_subscriber::layer::SubscriberExt;
+
+    #[test]
+    fn targets_are_paths_in_the_crate_muster() {
+        assert_eq!(
+            public_target(module_path!()),
+            "muster::agent::support::logging::tests"
+        );
+        assert_eq!(public_target("openraft::core"), "openraft::core");
+    }
 
     #[test]
     fn the_logger_name_is_the_first_module_of_the_target() {
         for (target, module) in [
             ("muster", "agent"),
-            ("muster::agent", "agent"),
-            ("muster::agent::http::request", "agent.http"),
-            ("muster::agent::cluster::leader::duties", "agent.leader"),
-            ("muster::gossip::probe", "agent.gossip"),
+            (module_path!(), "agent.logging"),
+            (std::any::type_name::<muster_raft::RaftRole>(), "agent.raft"),
+            ("muster_agent", "agent"),
+            ("muster_agent::http::request", "agent.http"),
+            ("muster_agent::cluster::leader::duties", "agent.leader"),
+            ("muster_gossip::probe", "agent.gossip"),
             ("openraft::core", "agent.openraft"),
         ] {
             assert_eq!(module_of(target), module);
@@ -315,7 +336,7 @@ mod tests {
         tracing::subscriber::with_default(
             tracing_subscriber::registry().with(LogStreamLayer(journal.clone())),
             || {
-                tracing::info!(target: "muster::gossip", node = "n1", count = 7, why = %"two words", "joined");
+                tracing::info!(target: "muster_gossip", node = "n1", count = 7, why = %"two words", "joined");
             },
         );
         let line = poll_fn(|cx| lines.poll_next(cx)).await.unwrap();

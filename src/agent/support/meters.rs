@@ -1,10 +1,10 @@
 //! The agent's own counters and timers.
 
-use crate::agent::wire::{CacheStatus, QueryAnswer};
-use crate::api::metrics::Metric;
-use crate::logic::query::Query;
-use crate::model::Instant;
-use crate::raft::SharedMeter;
+use crate::wire::{CacheStatus, QueryAnswer};
+use muster_api::metrics::Metric;
+use muster_logic::query::Query;
+use muster_model::Instant;
+use muster_raft::SharedMeter;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
@@ -181,7 +181,7 @@ impl ServiceQueryCounts {
 #[cfg(test)]
 mod tests {
     use super::{MAX_NAME_LEN, MAX_SERVICES, OTHER_SERVICES, ServiceQueryCounts};
-    use crate::api::metrics::Metric;
+    use muster_api::metrics::Metric;
 
     #[test]
     fn services_beyond_the_bounds_are_counted_together() {

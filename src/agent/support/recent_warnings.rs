@@ -3,9 +3,9 @@
 //! No finding exists for most causes of failure, but the log names them. A single warning is normal, for example at
 //! startup, so only errors and repeated warnings count.
 
-use crate::api::monitor::{Level, LogLine};
-use crate::logic::explain::LoggedProblem;
-use crate::model::Timestamp;
+use muster_api::monitor::{Level, LogLine};
+use muster_logic::explain::LoggedProblem;
+use muster_model::Timestamp;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! Deduplicates concurrent work (single flight), and moves long work off the request threads.
 
-use crate::model::Instant;
-use crate::runtime::{Runtime, sleep};
+use muster_model::Instant;
+use muster_runtime::{Runtime, sleep};
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
@@ -189,8 +189,8 @@ impl SideThreads {
 #[cfg(test)]
 mod tests {
     use super::{MAX_BYTES, SharedWork, SideThreads};
-    use crate::runtime::{Runtime, tokio::Tokio};
     use futures_util::FutureExt;
+    use muster_runtime::{Runtime, tokio::Tokio};
     use std::future::{pending, ready};
 
     #[test]

@@ -1,13 +1,13 @@
 //! Why an agent refuses to start, or refuses part of a configuration.
 
-use crate::agent::support::data_dir::DataDirError;
-use crate::config::{Config, ScriptChecks, SourceLocation};
-use crate::dns::DomainError;
-use crate::logic::local::LocalError;
-use crate::model::IdError;
-use crate::raft;
-use crate::raft::wal::OpenWalError;
-use crate::tls::TlsFileError;
+use crate::support::data_dir::DataDirError;
+use muster_config::{Config, ScriptChecks, SourceLocation};
+use muster_dns::DomainError;
+use muster_logic::local::LocalError;
+use muster_model::IdError;
+use muster_raft as raft;
+use muster_raft::wal::OpenWalError;
+use muster_tls::TlsFileError;
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;

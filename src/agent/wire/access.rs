@@ -1,11 +1,11 @@
 //! The authorization of RPCs between agents. The matches are exhaustive, so a new RPC must be listed here.
 
-use crate::acl::{Permission, Resource};
-use crate::agent::wire::{AgentRequest, Operation};
-use crate::api::identity::IdentityOperation;
-use crate::api::migration::MigrationOperation;
-use crate::api::upgrade::UpgradeOperation;
-use crate::state::Command;
+use crate::wire::{AgentRequest, Operation};
+use muster_acl::{Permission, Resource};
+use muster_api::identity::IdentityOperation;
+use muster_api::migration::MigrationOperation;
+use muster_api::upgrade::UpgradeOperation;
+use muster_state::Command;
 
 /// Who may send an RPC.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,10 +1,10 @@
 //! The result of a request, as every part of the agent passes it on.
 
-use crate::acl::Denial;
-use crate::agent::wire::Refusal;
-use crate::api::{ApiError, RPC_RATE_EXCEEDED};
-use crate::logic::query::{Answer, ReadMode};
-use crate::model::{ErrorKind, Index};
+use crate::wire::Refusal;
+use muster_acl::Denial;
+use muster_api::{ApiError, RPC_RATE_EXCEEDED};
+use muster_logic::query::{Answer, ReadMode};
+use muster_model::{ErrorKind, Index};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 

@@ -1,11 +1,11 @@
 //! The messages by which an agent gets or renews its certificate.
 
-use crate::config::{DefaultPolicy, DownPolicy};
-use crate::model::codec::{self, CodecError};
-use crate::model::{BootstrapMac, Datacenter, PrivateScalar, Secret, Timestamp, TrustBundle};
-use crate::state::identity::IdentityRow;
-use crate::tls::{CertificateSubject, LeafCertificate};
 use bytes::Bytes;
+use muster_config::{DefaultPolicy, DownPolicy};
+use muster_model::codec::{self, CodecError};
+use muster_model::{BootstrapMac, Datacenter, PrivateScalar, Secret, Timestamp, TrustBundle};
+use muster_state::identity::IdentityRow;
+use muster_tls::{CertificateSubject, LeafCertificate};
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -150,10 +150,10 @@ impl From<super::Refusal> for EnrollmentError {
 mod tests {
     #[test]
     fn every_value_that_is_written_reads_back() {
-        crate::model::codec::samples::every_value_comes_back::<super::EnrollmentRequest>(
+        muster_model::codec::samples::every_value_comes_back::<super::EnrollmentRequest>(
             "enrollment request",
         );
-        crate::model::codec::samples::every_value_comes_back::<super::EnrollmentResponse>(
+        muster_model::codec::samples::every_value_comes_back::<super::EnrollmentResponse>(
             "enrollment response",
         );
     }

@@ -1,13 +1,13 @@
 //! RPCs between datacenters.
 
-use crate::acl::Resource;
-use crate::agent::wire::{AgentRequest, CallAccess};
-use crate::api::acl::ReplicationShape;
-use crate::api::event::GossipAnswers;
-use crate::gossip::{QuestionSpec, UserEvent};
-use crate::logic::federation::KnownDatacenter;
-use crate::logic::query::{Execution, InstanceList, ReadMode};
-use crate::state::acl::{AclChanges, ReplicationPosition};
+use crate::wire::{AgentRequest, CallAccess};
+use muster_acl::Resource;
+use muster_api::acl::ReplicationShape;
+use muster_api::event::GossipAnswers;
+use muster_gossip::{QuestionSpec, UserEvent};
+use muster_logic::federation::KnownDatacenter;
+use muster_logic::query::{Execution, InstanceList, ReadMode};
+use muster_state::acl::{AclChanges, ReplicationPosition};
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, Serialize, Deserialize)]

@@ -1,9 +1,9 @@
 //! The RPCs by which direct evidence corrects gossip. Releases up to 0.3.0 refuse both.
 
-use crate::model::codec::{self, CodecError};
-use crate::model::{NodeId, NodeName};
-use crate::rpc::Method;
 use bytes::Bytes;
+use muster_model::codec::{self, CodecError};
+use muster_model::{NodeId, NodeName};
+use muster_rpc::Method;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -35,7 +35,7 @@ pub(crate) fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, CodecError> 
 mod tests {
     #[test]
     fn every_value_that_is_written_reads_back() {
-        crate::model::codec::samples::every_value_comes_back::<super::AgentHeartbeat>(
+        muster_model::codec::samples::every_value_comes_back::<super::AgentHeartbeat>(
             "liveness message",
         );
     }

@@ -18,25 +18,25 @@ pub(crate) use read_index::{AclEnforcement, ReadIndexRequest};
 pub(crate) use refusal::OF_DATACENTER;
 pub use refusal::Refusal;
 
-use crate::api::identity::{IdentityOperation, IdentityOutcome};
-use crate::api::migration::{MigrationOperation, MigrationStatus, status_layout};
-use crate::api::operator::{AutopilotState, PeerSelector, RaftConfiguration, ServersHealth};
-use crate::api::read::{ReadMode, ReadOptions};
-use crate::api::upgrade::{UpgradeOperation, UpgradeStatus};
-use crate::config::MAX_VALUE_BYTES;
-use crate::logic::budget::StateUsage;
-use crate::logic::expiry::RenewalResult;
-use crate::logic::query::{Answer, Query, SharedRows};
-use crate::logic::subscriptions::{self, Delta, SubscriptionReply, SubscriptionRequest, ViewState};
-use crate::model::codec::optional_fields;
-use crate::model::codec::{self, CodecError};
-use crate::model::{FormatLevel, Index, NodeId, Requester, Verification, octets};
-use crate::raft::{LeaderHint, Server};
-use crate::rpc::{FRAME_BYTES, Method};
-use crate::state::coordinates::Located;
-use crate::state::timers::Timer;
-use crate::state::{Command, Reply};
 use bytes::Bytes;
+use muster_api::identity::{IdentityOperation, IdentityOutcome};
+use muster_api::migration::{MigrationOperation, MigrationStatus, status_layout};
+use muster_api::operator::{AutopilotState, PeerSelector, RaftConfiguration, ServersHealth};
+use muster_api::read::{ReadMode, ReadOptions};
+use muster_api::upgrade::{UpgradeOperation, UpgradeStatus};
+use muster_config::MAX_VALUE_BYTES;
+use muster_logic::budget::StateUsage;
+use muster_logic::expiry::RenewalResult;
+use muster_logic::query::{Answer, Query, SharedRows};
+use muster_logic::subscriptions::{self, Delta, SubscriptionReply, SubscriptionRequest, ViewState};
+use muster_model::codec::optional_fields;
+use muster_model::codec::{self, CodecError};
+use muster_model::{FormatLevel, Index, NodeId, Requester, Verification, octets};
+use muster_raft::{LeaderHint, Server};
+use muster_rpc::{FRAME_BYTES, Method};
+use muster_state::coordinates::Located;
+use muster_state::timers::Timer;
+use muster_state::{Command, Reply};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -483,20 +483,20 @@ mod tests {
         AgentRequest, AgentResponse, Answered, Operation, RaftPeers, Refusal, Relay, VERSION,
         decode_request, decode_response, encode_request, encode_response,
     };
-    use crate::api::operator::PeerSelector;
-    use crate::api::read::{ReadMode, ReadOptions};
-    use crate::logic::expiry::RenewalResult;
-    use crate::logic::query::{Answer, Query, RowFilter};
-    use crate::logic::subscriptions::{
+    use muster_api::operator::PeerSelector;
+    use muster_api::read::{ReadMode, ReadOptions};
+    use muster_logic::expiry::RenewalResult;
+    use muster_logic::query::{Answer, Query, RowFilter};
+    use muster_logic::subscriptions::{
         HistoryMatch, SubscriptionChanges, SubscriptionReply, SubscriptionRequest, UpdateBatch,
         ViewState, ViewUpdate, WantedView,
     };
-    use crate::model::codec::CodecError;
-    use crate::model::{FormatLevel, SessionId};
-    use crate::model::{Key, NodeId, NodeName};
-    use crate::raft::{LeaderHint, Server};
-    use crate::state::timers::Timer;
-    use crate::state::{Command, Reply, State};
+    use muster_model::codec::CodecError;
+    use muster_model::{FormatLevel, SessionId};
+    use muster_model::{Key, NodeId, NodeName};
+    use muster_raft::{LeaderHint, Server};
+    use muster_state::timers::Timer;
+    use muster_state::{Command, Reply, State};
     use std::time::Duration;
 
     fn query() -> Query {
@@ -687,9 +687,9 @@ mod tests {
 
     #[test]
     fn shared_rows_are_converted_for_an_older_caller() {
-        let mut spec = crate::model::ServiceSpec::new("web", "web");
+        let mut spec = muster_model::ServiceSpec::new("web", "web");
         spec.optional.set_locality("eu", "eu-1");
-        let node = crate::state::nodes::NodeSpec {
+        let node = muster_state::nodes::NodeSpec {
             id: None,
             name: NodeName::parse("n1").unwrap(),
             address: String::new(),
@@ -697,9 +697,9 @@ mod tests {
             meta: Default::default(),
             optional: Default::default(),
         };
-        let register = crate::state::CatalogCommand::Register {
+        let register = muster_state::CatalogCommand::Register {
             node,
-            update: crate::state::NodeUpdate::Apply,
+            update: muster_state::NodeUpdate::Apply,
             service: Some(spec),
             checks: Vec::new(),
         };
@@ -707,7 +707,7 @@ mod tests {
         let mut state = State::default();
         state.apply(
             1,
-            &crate::state::Stamped {
+            &muster_state::Stamped {
                 optional: Default::default(),
                 checksum: None,
                 at: Default::default(),
@@ -778,16 +778,16 @@ mod tests {
 
     #[test]
     fn every_value_that_is_written_reads_back() {
-        crate::model::codec::samples::every_value_comes_back::<AgentRequest>("agent request");
-        crate::model::codec::samples::every_value_comes_back::<(
-            crate::model::Requester,
+        muster_model::codec::samples::every_value_comes_back::<AgentRequest>("agent request");
+        muster_model::codec::samples::every_value_comes_back::<(
+            muster_model::Requester,
             AgentRequest,
         )>("request with a token");
-        crate::model::codec::samples::every_value_comes_back::<AgentResponse>("agent response");
-        crate::model::codec::samples::every_value_comes_back::<super::SharedRows>("offered rows");
-        crate::model::codec::samples::every_value_comes_back::<(
+        muster_model::codec::samples::every_value_comes_back::<AgentResponse>("agent response");
+        muster_model::codec::samples::every_value_comes_back::<super::SharedRows>("offered rows");
+        muster_model::codec::samples::every_value_comes_back::<(
             String,
-            crate::model::Requester,
+            muster_model::Requester,
             AgentRequest,
         )>("request for a datacenter");
     }

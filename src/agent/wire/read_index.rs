@@ -1,8 +1,8 @@
 //! A follower's request for a read index.
 
-use crate::config::{AclSettings, DefaultPolicy};
-use crate::model::{NodeId, Timestamp};
-use crate::raft::Consistency;
+use muster_config::{AclSettings, DefaultPolicy};
+use muster_model::{NodeId, Timestamp};
+use muster_raft::Consistency;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 

@@ -1,10 +1,10 @@
 //! Why a request to a server failed, in memory and in a response.
 
-use crate::acl::Denial;
-use crate::api::{RPC_RATE_EXCEEDED, acl};
-use crate::model::codec::optional_fields;
-use crate::model::{ErrorKind, RequestOutcome};
-use crate::raft::LeaderHint;
+use muster_acl::Denial;
+use muster_api::{RPC_RATE_EXCEEDED, acl};
+use muster_model::codec::optional_fields;
+use muster_model::{ErrorKind, RequestOutcome};
+use muster_raft::LeaderHint;
 use serde::{Deserialize, Serialize};
 
 /// Stands between a server's address and its datacenter in the error of an RPC across the WAN. Older
@@ -249,8 +249,8 @@ impl From<RefusalLayout> for Refusal {
 #[cfg(test)]
 mod tests {
     use super::{BaseRefusal, Denial, Refusal, RefusalFields, RefusalLayout};
-    use crate::model::FormatLevel;
-    use crate::model::codec::{decode, encode};
+    use muster_model::FormatLevel;
+    use muster_model::codec::{decode, encode};
     use serde::Serialize;
 
     fn received(layout: FormatLevel, sent: &impl Serialize) -> Refusal {

@@ -2,11 +2,11 @@
 
 use super::AclShape;
 use super::bodies::{BodyFault, OF_ROWS, TENANCY, VARIABLES, decode, open, open_row, ttl};
-use crate::api::ApiError;
-use crate::config::definition::{DefinitionValue, ObjectShape, field};
-use crate::config::{AclSettings, DownPolicy};
-use crate::model::{Secret, duration, quote};
-use crate::state::acl::{AclRow, AuthMethodSpec, AuthRow, BindType, BindingRuleSpec, LoginRequest};
+use crate::ApiError;
+use muster_config::definition::{DefinitionValue, ObjectShape, field};
+use muster_config::{AclSettings, DownPolicy};
+use muster_model::{Secret, duration, quote};
+use muster_state::acl::{AclRow, AuthMethodSpec, AuthRow, BindType, BindingRuleSpec, LoginRequest};
 use serde::ser::SerializeMap;
 use serde::{Serialize, Serializer};
 use serde_json::{Value, json};

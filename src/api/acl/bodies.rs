@@ -1,13 +1,13 @@
 //! ACL request bodies. Clients often send back what they read, so fields such as `Hash` are accepted and ignored.
 
-use crate::acl::{Permission, PolicyTemplate};
-use crate::api::ApiError;
-use crate::config::definition::{
+use crate::ApiError;
+use muster_acl::{Permission, PolicyTemplate};
+use muster_config::definition::{
     self as bodies, DefinitionError, DefinitionValue, Dialect, FieldSpec, Fields, ObjectShape,
     field,
 };
-use crate::model::{AclId, EmptyFields, Secret, Timestamp, duration, quote};
-use crate::state::acl::{
+use muster_model::{AclId, EmptyFields, Secret, Timestamp, duration, quote};
+use muster_state::acl::{
     AclLink, AclLinks, PolicySpec, RoleSpec, TemplatedPolicy, TokenSpec, TokenSpelling,
 };
 use serde::Serialize;

@@ -1,10 +1,10 @@
 //! JSON responses, in Consul's field order. Empty lists are left out.
 
-use crate::acl::{Grant, Permission, PolicyTemplate, Rights, RulesError};
-use crate::config::DefaultPolicy;
-use crate::model::Timestamp;
-use crate::state::acl::{AclLink, AclLinks, AclRow, TemplatedPolicy};
 use base64::prelude::{BASE64_STANDARD, Engine};
+use muster_acl::{Grant, Permission, PolicyTemplate, Rights, RulesError};
+use muster_config::DefaultPolicy;
+use muster_model::Timestamp;
+use muster_state::acl::{AclLink, AclLinks, AclRow, TemplatedPolicy};
 use serde::ser::SerializeMap;
 use serde::{Deserialize, Serialize, Serializer};
 use serde_json::json;
@@ -305,7 +305,7 @@ impl Explanation {
                 default.as_str()
             ),
         };
-        let explained = |of: &crate::acl::GrantedPolicy, rule| ExplainedPolicy {
+        let explained = |of: &muster_acl::GrantedPolicy, rule| ExplainedPolicy {
             policy: of.name.clone(),
             role: of.role.clone(),
             rule,

@@ -1,13 +1,13 @@
 use super::{EmptyList, write_catalog_service, write_node, write_service};
-use crate::api::document::Document;
-use crate::api::health::{write_check, write_instance};
-use crate::api::json::Layout;
-use crate::model::{
+use crate::document::Document;
+use crate::health::{write_check, write_instance};
+use crate::json::Layout;
+use muster_model::{
     CheckStatus, Datacenter, Mesh, NodeId, NodeName, ServiceAddress, ServiceSpec, TagAuthority,
 };
-use crate::state::checks::{Check, CheckSpec};
-use crate::state::nodes::{Node, NodeSpec};
-use crate::state::services::Service;
+use muster_state::checks::{Check, CheckSpec};
+use muster_state::nodes::{Node, NodeSpec};
+use muster_state::services::Service;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

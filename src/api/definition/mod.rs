@@ -1,13 +1,13 @@
 //! The bodies of `/v1/agent/service/register` and `/v1/agent/check/register`. Fields, rules and defaults are in
-//! [`crate::config`], which reads the same definitions from files.
+//! [`muster_config`], which reads the same definitions from files.
 
 mod write;
 
 pub use write::service_to_json;
 
 use super::ApiError;
-use crate::config::definition::{self, DefinitionError, MistakeKind};
-use crate::model::{CheckDefinition, ServiceDefinition};
+use muster_config::definition::{self, DefinitionError, MistakeKind};
+use muster_model::{CheckDefinition, ServiceDefinition};
 
 /// Reads the body of a service's registration. `Token` in it is ignored, as in Consul: the request's own counts.
 ///

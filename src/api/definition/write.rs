@@ -1,6 +1,6 @@
 //! Serializes a definition as a registration body: the inverse of [`service_from_json`](super::service_from_json).
 
-use crate::model::{
+use muster_model::{
     CertificateTrust, CheckDefinition, HttpProbe, NativeProbe, Probe, ProbeTree, Protocol,
     Redirects, ServiceDefinition, ServiceSpec, TagAuthority, TlsProbe, duration,
 };
@@ -25,7 +25,7 @@ pub fn service_to_json(definition: &ServiceDefinition) -> Value {
         mesh,
         optional,
     } = &definition.spec;
-    let tagged = |(tag, at): (&String, &crate::model::ServiceAddress)| {
+    let tagged = |(tag, at): (&String, &muster_model::ServiceAddress)| {
         (tag.clone(), json!({"Address": at.address, "Port": at.port}))
     };
     let mut fields = FieldList::new();
@@ -267,7 +267,7 @@ fn branch(tree: &ProbeTree) -> Value {
 #[cfg(test)]
 mod tests {
     use super::service_to_json;
-    use crate::api::definition::service_from_json;
+    use crate::definition::service_from_json;
 
     #[test]
     fn a_written_definition_reads_as_the_same() {

@@ -3,8 +3,8 @@
 //! The agent aggregates and sends deltas, so no request waits on a socket. Durations are kept only as histograms, so
 //! they are sent as representative values with a sample rate that restores the true count.
 
-use super::meter::value_at;
 use super::{Metric, Names, Reading};
+use muster_model::metrics::value_at;
 use std::collections::BTreeMap;
 
 /// Maximum size of a multi-line datagram: fits an Ethernet frame, also with IPv6.
@@ -166,8 +166,8 @@ fn durations(before: &[u64], now: &[u64]) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::{DATAGRAM, StatsdDialect, StatsdWriter};
-    use crate::api::metrics::{Meter, Metric, Names};
-    use crate::model::Instant;
+    use crate::metrics::{Meter, Metric, Names};
+    use muster_model::Instant;
     use std::time::Duration;
 
     const NAMES: Names<'_> = Names {

@@ -2,9 +2,9 @@ use super::{
     AutopilotShape, PeerSelector, RaftConfiguration, RaftConfigurationShape, RaftServer,
     parse_autopilot,
 };
-use crate::api::json::{Layout, to_vec};
-use crate::api::params::Params;
-use crate::state::autopilot::AutopilotRow;
+use crate::json::{Layout, to_vec};
+use crate::params::Params;
+use muster_state::autopilot::AutopilotRow;
 use std::time::Duration;
 
 fn json<T: serde::Serialize>(value: &T) -> String {

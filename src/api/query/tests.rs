@@ -1,6 +1,6 @@
 use super::{QueryPath, check, parse, write_query};
-use crate::api::document::Document;
-use crate::api::json::Layout;
+use crate::document::Document;
+use crate::json::Layout;
 use proptest::prelude::proptest;
 
 fn refusal(body: &str) -> (u16, String) {

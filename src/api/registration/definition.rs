@@ -1,13 +1,13 @@
 //! The `Definition` of a catalog check, for external runners. Stored as JSON text in the form that Consul returns.
 
 use super::unread;
-use crate::api::ApiError;
-use crate::api::document::Document;
-use crate::api::json::Layout;
-use crate::config::definition::{
+use crate::ApiError;
+use crate::document::Document;
+use crate::json::Layout;
+use muster_config::definition::{
     DefinitionError, DefinitionValue, Dialect, FieldSpec, Fields, ObjectShape, field,
 };
-use crate::model::duration;
+use muster_model::duration;
 use std::time::Duration;
 
 /// A `Definition` object.

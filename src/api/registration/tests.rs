@@ -1,8 +1,8 @@
 use super::{CatalogWrite, parse_deregistration, parse_registration};
-use crate::model::{CheckStatus, ServiceSpec, TagAuthority, Weights};
-use crate::state::checks::CheckSpec;
-use crate::state::nodes::NodeSpec;
-use crate::state::{CatalogCommand, NodeUpdate};
+use muster_model::{CheckStatus, ServiceSpec, TagAuthority, Weights};
+use muster_state::checks::CheckSpec;
+use muster_state::nodes::NodeSpec;
+use muster_state::{CatalogCommand, NodeUpdate};
 
 fn registered(body: &str) -> (NodeSpec, NodeUpdate, Option<ServiceSpec>, Vec<CheckSpec>) {
     match parse_registration(body.as_bytes())

@@ -1,8 +1,8 @@
 use super::{SessionShape, check_ttl, parse_create, parse_id};
-use crate::api::ApiError;
-use crate::api::json::{Layout, to_vec};
-use crate::model::{NodeName, SessionId};
-use crate::state::sessions::{Behavior, Session, SessionSpec};
+use crate::ApiError;
+use crate::json::{Layout, to_vec};
+use muster_model::{NodeName, SessionId};
+use muster_state::sessions::{Behavior, Session, SessionSpec};
 use std::time::Duration;
 
 fn create(body: &str) -> Result<SessionSpec, ApiError> {

@@ -1,12 +1,12 @@
 //! Parses transaction operations on nodes, services and checks.
 
 use super::{OTHERS, OperationError, of_row, open, open_spaced, text, unsigned};
-use crate::api::registration::{self, RowKind};
-use crate::config::definition::{DefinitionValue, ObjectShape, catalog_meta, field, node_fields};
-use crate::model::{NodeName, quote};
-use crate::state::nodes::NodeSpec;
-use crate::state::txn::NodeRef;
-use crate::state::{CatalogOp, Condition, TxnOp, TxnRead};
+use crate::registration::{self, RowKind};
+use muster_config::definition::{DefinitionValue, ObjectShape, catalog_meta, field, node_fields};
+use muster_model::{NodeName, quote};
+use muster_state::nodes::NodeSpec;
+use muster_state::txn::NodeRef;
+use muster_state::{CatalogOp, Condition, TxnOp, TxnRead};
 
 static NODE_OP: ObjectShape = ObjectShape {
     name: "TxnNodeOp",

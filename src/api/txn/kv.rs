@@ -1,12 +1,12 @@
 //! Parses KV transaction operations.
 
 use super::{OTHERS, OperationError, failed_to_parse, open_spaced, text, unsigned};
-use crate::api::session::parse_holder;
-use crate::api::{ApiError, from_base64};
-use crate::config::definition::{DefinitionValue, Fields, ObjectShape, field};
-use crate::model::{Key, LockToken, SessionId, quote};
-use crate::state::{Condition, KvCommand, TxnOp, TxnRead};
+use crate::session::parse_holder;
+use crate::{ApiError, from_base64};
 use bytes::Bytes;
+use muster_config::definition::{DefinitionValue, Fields, ObjectShape, field};
+use muster_model::{Key, LockToken, SessionId, quote};
+use muster_state::{Condition, KvCommand, TxnOp, TxnRead};
 
 static KV: ObjectShape = ObjectShape {
     name: "TxnKVOp",

@@ -9,13 +9,13 @@ mod write;
 pub use write::{TxnFreshness, write_reply};
 
 use super::ApiError;
-use crate::config::definition::{
+use muster_config::definition::{
     self as bodies, DefinitionError, DefinitionValue, Dialect, FieldSpec, Fields, ObjectShape,
     field,
 };
-use crate::model::SessionId;
-use crate::state::txn::TxnError;
-use crate::state::{TxnOp, TxnRead};
+use muster_model::SessionId;
+use muster_state::txn::TxnError;
+use muster_state::{TxnOp, TxnRead};
 
 /// The limits of a transaction.
 #[derive(Debug, Clone, Copy)]
@@ -208,7 +208,7 @@ fn session(value: &DefinitionValue) -> Result<TxnOp, OperationError> {
     if verb != "delete" {
         return Err(OperationError::Change(format!(
             "unknown Session verb {}",
-            crate::model::quote(&verb)
+            muster_model::quote(&verb)
         )));
     }
     let id = match fields.given("Session") {

@@ -1,10 +1,10 @@
 use super::{Txn, TxnLimits, parse, write_reply};
-use crate::api::ApiError;
-use crate::api::document::Document;
-use crate::api::json::Layout;
-use crate::model::{Datacenter, Timestamp};
-use crate::state::txn::{TxnError, TxnReply};
-use crate::state::{
+use crate::ApiError;
+use crate::document::Document;
+use crate::json::Layout;
+use muster_model::{Datacenter, Timestamp};
+use muster_state::txn::{TxnError, TxnReply};
+use muster_state::{
     CatalogOp, Command, Condition, KvCommand, Reply, Stamped, State, TxnOp, TxnRead,
 };
 

@@ -1,14 +1,14 @@
 //! Encodes the response of a transaction.
 
-use crate::api::catalog::{EmptyList, write_node, write_service};
-use crate::api::document::Document;
-use crate::api::health::write_check;
-use crate::api::json::{Layout, to_vec};
-use crate::api::kv::EntryShape;
-use crate::model::{Datacenter, Index};
-use crate::state::TxnReply;
-use crate::state::kv::Entry;
-use crate::state::txn::{TxnError, TxnRow};
+use crate::catalog::{EmptyList, write_node, write_service};
+use crate::document::Document;
+use crate::health::write_check;
+use crate::json::{Layout, to_vec};
+use crate::kv::EntryShape;
+use muster_model::{Datacenter, Index};
+use muster_state::TxnReply;
+use muster_state::kv::Entry;
+use muster_state::txn::{TxnError, TxnRow};
 use std::time::Duration;
 
 /// The query metadata of a read-only transaction.

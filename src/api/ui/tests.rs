@@ -1,10 +1,10 @@
 use super::{Overview, write_whole_node};
-use crate::api::document::Document;
-use crate::api::json::Layout;
-use crate::model::{CatalogStatus, CheckStatus, Datacenter, NodeName, ServiceSpec};
-use crate::state::checks::{Check, CheckSpec};
-use crate::state::nodes::{Node, NodeSpec};
-use crate::state::services::Service;
+use crate::document::Document;
+use crate::json::Layout;
+use muster_model::{CatalogStatus, CheckStatus, Datacenter, NodeName, ServiceSpec};
+use muster_state::checks::{Check, CheckSpec};
+use muster_state::nodes::{Node, NodeSpec};
+use muster_state::services::Service;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -1,11 +1,11 @@
 //! Requests to `/v1/acl/`, and resolving ID prefixes and names to objects.
 
-use crate::acl::ANONYMOUS_TOKEN;
-use crate::cli::args::Args;
-use crate::cli::call::Invocation;
-use crate::cli::client::{Client, QueryParams, decoded, unexpected};
-use crate::cli::report::OutputFormat;
-use crate::model::decode_text;
+use crate::args::Args;
+use crate::call::Invocation;
+use crate::client::{Client, QueryParams, decoded, unexpected};
+use crate::report::OutputFormat;
+use muster_acl::ANONYMOUS_TOKEN;
+use muster_model::decode_text;
 use serde_json::Value;
 
 const ID_LENGTH: usize = 36;
@@ -87,7 +87,7 @@ impl<'a> AclApi<'a> {
             );
         let response = self.client.send(
             method,
-            &format!("/v1/acl/{}", crate::cli::client::path(path)),
+            &format!("/v1/acl/{}", crate::client::path(path)),
             query,
             body,
         )?;
@@ -107,7 +107,7 @@ impl<'a> AclApi<'a> {
         match (kind, beginning) {
             (AclKind::Token, "anonymous") => return Ok(ANONYMOUS_TOKEN.to_string()),
             (AclKind::Policy, "global-management") => {
-                return Ok(crate::acl::GLOBAL_MANAGEMENT.to_string());
+                return Ok(muster_acl::GLOBAL_MANAGEMENT.to_string());
             }
             _ if beginning.len() == ID_LENGTH => return Ok(beginning.to_owned()),
             _ => {}
@@ -166,7 +166,7 @@ pub(super) fn items(value: &Value) -> &[Value] {
 
 /// Resolves an argument: `@FILE` reads a file, `-` reads standard input, anything else is literal.
 pub(super) fn content(call: &Invocation<'_>, argument: &str) -> Result<String, String> {
-    let bytes = crate::cli::kv::content(call, argument)
+    let bytes = crate::kv::content(call, argument)
         .map_err(|error| error.trim_start_matches("Error! ").to_owned())?;
     decode_text(bytes).map_err(|error| error.to_string())
 }

@@ -1,9 +1,9 @@
 //! `login` and `logout`, and the flags that only auth methods and binding rules have.
 
 use super::api::{AclApi, AclKind, content, text};
-use crate::cli::call::Invocation;
-use crate::cli::report::{CommandResult, Report};
-use crate::runtime::{Runtime, tokio::Tokio};
+use crate::call::Invocation;
+use crate::report::{CommandResult, Report};
+use muster_runtime::{Runtime, tokio::Tokio};
 use serde_json::{Map, Value, json};
 use std::fs::{self, File};
 use std::io::{self, Write};

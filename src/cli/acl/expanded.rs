@@ -2,8 +2,8 @@
 
 use super::api::{items, text};
 use super::print::datacenters;
-use crate::acl::PolicyTemplate;
-use crate::model::visible;
+use muster_acl::PolicyTemplate;
+use muster_model::visible;
 use serde_json::Value;
 
 /// The lines that follow the token's own fields.

@@ -1,7 +1,7 @@
 //! The flags of the commands below `acl`.
 
-use crate::cli::args::{FlagSpec, switch, value};
-use crate::cli::report::FORMAT;
+use crate::args::{FlagSpec, switch, value};
+use crate::report::FORMAT;
 
 pub(super) const ID: FlagSpec = value("id", "id", "ID, or a unique prefix of it.");
 pub(super) const NAME: FlagSpec = value("name", "string", "Name of the object.");

@@ -1,9 +1,9 @@
 //! The flags that give a token or role its policies, roles and identities.
 
 use super::api::{AclApi, AclKind, items, text};
-use crate::config::definition::DefinitionValue;
-use crate::config::{ConfigTree, parse_hcl_or_json};
-use crate::model::decode_text;
+use muster_config::definition::DefinitionValue;
+use muster_config::{ConfigTree, parse_hcl_or_json};
+use muster_model::decode_text;
 use serde_json::{Value, json};
 
 /// For each list of a token or role: its field, the flags that fill it, and its `-merge-*` flag.

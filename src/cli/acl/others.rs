@@ -2,11 +2,11 @@
 
 use super::api::{AclApi, AclKind, content, text};
 use super::{grants, print};
-use crate::acl::{UnknownWords, translate_legacy_rules};
-use crate::cli::args::too_many;
-use crate::cli::call::Invocation;
-use crate::cli::client::QueryParams;
-use crate::cli::report::{CommandResult, OutputFormat, Report};
+use crate::args::too_many;
+use crate::call::Invocation;
+use crate::client::QueryParams;
+use crate::report::{CommandResult, OutputFormat, Report};
+use muster_acl::{UnknownWords, translate_legacy_rules};
 use serde_json::{Value, json};
 
 pub(super) fn bootstrap(call: &Invocation<'_>) -> CommandResult {

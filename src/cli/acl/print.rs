@@ -1,10 +1,10 @@
 //! Prints ACL objects in Consul's layout, which scripts parse.
 
 use super::api::{AclApi, AclKind, items, text};
-use crate::api::from_base64;
-use crate::api::json::{Layout, to_vec};
-use crate::cli::report::{OutputFormat, Report};
-use crate::model::visible;
+use crate::report::{OutputFormat, Report};
+use muster_api::from_base64;
+use muster_api::json::{Layout, to_vec};
+use muster_model::visible;
 use serde::{Serialize, Serializer};
 use serde_json::Value;
 

@@ -2,8 +2,8 @@
 
 use super::api::{AclApi, AclKind, content, text};
 use super::{auth, grants, print};
-use crate::cli::call::Invocation;
-use crate::cli::report::{CommandResult, Report};
+use crate::call::Invocation;
+use crate::report::{CommandResult, Report};
 use serde_json::{Value, json};
 
 /// Rejects positional arguments: these commands take none, and flags after one would be silently ignored.

@@ -1,12 +1,12 @@
 //! `acl why`: whether a token has a permission, and which rule decides.
 
 use super::api::{AclApi, AclKind};
-use crate::api::acl::{ExplainedPolicy, Explanation};
-use crate::cli::args::{FlagSpec, value};
-use crate::cli::call::Invocation;
-use crate::cli::client::QueryParams;
-use crate::cli::report::{CommandResult, FORMAT, OutputFormat, Report};
-use crate::model::quote;
+use crate::args::{FlagSpec, value};
+use crate::call::Invocation;
+use crate::client::QueryParams;
+use crate::report::{CommandResult, FORMAT, OutputFormat, Report};
+use muster_api::acl::{ExplainedPolicy, Explanation};
+use muster_model::quote;
 
 pub(super) const FLAGS: &[FlagSpec] = &[
     value(

@@ -1,12 +1,12 @@
 //! The banner that `agent` prints once it is serving.
 
 use super::super::version::VERSION;
-use crate::config::Config;
-use crate::model::NodeId;
+use muster_config::Config;
+use muster_model::NodeId;
 use std::net::SocketAddr;
 
 /// The agent's identity and addresses.
-pub(in crate::cli) fn banner(config: &Config, id: NodeId) -> String {
+pub(crate) fn banner(config: &Config, id: NodeId) -> String {
     let addresses = |list: &[SocketAddr]| {
         let ips: std::collections::BTreeSet<_> =
             list.iter().map(|addr| addr.ip().to_string()).collect();
@@ -92,8 +92,8 @@ fn encrypted(config: &Config) -> String {
 #[cfg(test)]
 mod tests {
     use super::banner;
-    use crate::config::{DefaultsProfile, Host, Sources, load};
-    use crate::model::NodeId;
+    use muster_config::{DefaultsProfile, Host, Sources, load};
+    use muster_model::NodeId;
 
     #[test]
     fn the_banner_says_who_serves_where() {

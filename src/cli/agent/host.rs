@@ -1,8 +1,8 @@
 //! Reads the host facts that the configuration depends on: hostname, addresses and default route.
 
-use crate::cli::docker::of_host;
-use crate::config::{Host, HostAddress};
+use crate::docker::of_host;
 use if_addrs::IfAddr;
+use muster_config::{Host, HostAddress};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, ToSocketAddrs};
@@ -12,7 +12,7 @@ const OPEN_FILES: u64 = 65_536;
 
 /// Raises the soft limit of open files. Shells and service managers leave it at 1,024 for programs that use select(2),
 /// but each blocking query holds a socket.
-pub(in crate::cli) fn raise_open_files() {
+pub(crate) fn raise_open_files() {
     let now = getrlimit(Resource::Nofile);
     let wanted = now.maximum.map_or(OPEN_FILES, |hard| hard.min(OPEN_FILES));
     if now.current.is_some_and(|soft| soft < wanted) {
@@ -80,16 +80,16 @@ fn flags_of(interface: &str) -> Option<u32> {
 
 /// The IPv4 default route.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::cli) struct DefaultRoute {
-    pub(in crate::cli) interface: String,
+pub(crate) struct DefaultRoute {
+    pub(crate) interface: String,
     /// The next hop; unspecified for a directly connected route.
-    pub(in crate::cli) gateway: Ipv4Addr,
+    pub(crate) gateway: Ipv4Addr,
 }
 
 /// The default route in Linux's table of IPv4 routes (proc(5): name, destination, gateway, flags, two counters, metric,
 /// mask). Addresses are hexadecimal, in memory byte order. Of several routes, the system uses the one with the lowest
 /// metric.
-pub(in crate::cli) fn default_route(table: &str) -> Option<DefaultRoute> {
+pub(crate) fn default_route(table: &str) -> Option<DefaultRoute> {
     let routes = table.lines().skip(1).filter_map(|line| {
         match line.split_whitespace().collect::<Vec<_>>().as_slice() {
             [

@@ -9,7 +9,7 @@ pub(super) use host::{DefaultRoute, default_route, raise_open_files};
 pub(super) use sources::{read as read_sources, read_argument};
 
 use super::args::{Args, FlagSpec, NO_EFFECT, switch, value};
-use crate::config::{Config, Flag, load};
+use muster_config::{Config, Flag, load};
 use sources::SOURCE_FLAGS;
 
 /// The flags that name configuration sources, and the flags that set keys.
@@ -36,8 +36,8 @@ pub(super) fn configuration(args: &Args) -> Result<Config, String> {
     if !args.words.is_empty() {
         // Redact a stray gossip key, as left by `-encrypt= KEY`.
         let shown = args.words.iter().map(|word| {
-            if crate::model::GossipKey::parse(word).is_ok() {
-                crate::model::Secret::HIDDEN
+            if muster_model::GossipKey::parse(word).is_ok() {
+                muster_model::Secret::HIDDEN
             } else {
                 word
             }
@@ -64,6 +64,6 @@ pub(super) fn configuration(args: &Args) -> Result<Config, String> {
 }
 
 /// Loads configuration files as an agent would, for `validate`.
-pub(super) fn check(sources: &crate::config::Sources) -> Result<Config, String> {
+pub(super) fn check(sources: &muster_config::Sources) -> Result<Config, String> {
     load(sources, &host::ask()).map_err(|e| e.to_string())
 }

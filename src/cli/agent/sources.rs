@@ -1,8 +1,8 @@
 //! Reads the configuration files and fragments named on the command line, in order.
 
 use super::super::args::{Args, FlagSpec, switch, value};
-use crate::config::{ConfigSource, DefaultsProfile, Flag, SourceFormat, Sources, UNREAD_FILES};
-use crate::model::decode_text;
+use muster_config::{ConfigSource, DefaultsProfile, Flag, SourceFormat, Sources, UNREAD_FILES};
+use muster_model::decode_text;
 use std::ffi::OsString;
 use std::fs;
 use std::io::Read;
@@ -51,7 +51,7 @@ pub(super) const SOURCE_FLAGS: &[FlagSpec] = &[
 ];
 
 /// Reads everything `args` names.
-pub(in crate::cli) fn read(args: &Args) -> Result<Sources, String> {
+pub(crate) fn read(args: &Args) -> Result<Sources, String> {
     let mut sources = Sources {
         profile: if args.is_on("dev") {
             DefaultsProfile::Dev
@@ -101,7 +101,7 @@ fn read_variable(name: &str, value: Option<OsString>) -> Result<Option<ConfigSou
 
 /// Adds the source that an argument names: a file or directory, or `-` for standard input, parsed as HCL (which
 /// includes JSON). `@FILE` is accepted too, as in other commands.
-pub(in crate::cli) fn read_argument(
+pub(crate) fn read_argument(
     argument: &str,
     format: Option<SourceFormat>,
     sources: &mut Sources,
@@ -216,7 +216,7 @@ fn read_file(path: &Path, format: SourceFormat) -> Result<ConfigSource, String> 
 
 #[cfg(test)]
 mod tests {
-    use crate::config::{ConfigSource, SourceFormat, Sources};
+    use muster_config::{ConfigSource, SourceFormat, Sources};
     use std::fs;
     use std::path::{Path, PathBuf};
 

@@ -1,8 +1,8 @@
 //! A keep-alive HTTP connection that allocates nothing for a request. The load generator often shares its CPUs with
 //! the agent, so its own work would lower the result.
 
-use crate::cli::client::{unanswered, unexpected};
-use crate::cli::http::{AgentStream, HttpAddress, HttpRequest, HttpResponse, connect};
+use crate::client::{unanswered, unexpected};
+use crate::http::{AgentStream, HttpAddress, HttpRequest, HttpResponse, connect};
 use httparse::Status;
 use std::io::{self, Write};
 use std::sync::Arc;

@@ -5,11 +5,11 @@
 //! requests that a stall displaced are added afterwards, at the client's mean interval.
 
 use super::workload::LoadClient;
-use crate::model::Instant;
-use crate::runtime::tokio::Tokio;
-use crate::runtime::{Runtime, sleep};
 use futures_util::future::join_all;
 use hdrhistogram::Histogram;
+use muster_model::Instant;
+use muster_runtime::tokio::Tokio;
+use muster_runtime::{Runtime, sleep};
 use serde::Serialize;
 use std::io::{self, IsTerminal, Write};
 use std::sync::atomic::{AtomicBool, Ordering};

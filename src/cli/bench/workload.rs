@@ -2,15 +2,15 @@
 
 use super::bounded;
 use super::connection::{LoadConnection, LoadTarget};
-use crate::cli::args::Args;
-use crate::cli::client::{Client, QueryParams};
-use crate::cli::http::HttpAddress;
-use crate::dns::{OwnedName, PLAIN_UDP, RecordType, question};
-use crate::model::is_dns_label;
-use crate::runtime::tokio::Tokio;
-use crate::runtime::{Runtime, UdpSocket, os_text, sleep, timeout};
+use crate::args::Args;
+use crate::client::{Client, QueryParams};
+use crate::http::HttpAddress;
 use futures_util::FutureExt;
 use futures_util::future::join_all;
+use muster_dns::{OwnedName, PLAIN_UDP, RecordType, question};
+use muster_model::is_dns_label;
+use muster_runtime::tokio::Tokio;
+use muster_runtime::{Runtime, UdpSocket, os_text, sleep, timeout};
 use serde_json::json;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;

@@ -1,10 +1,10 @@
 //! Packs a directory as a `.tar.gz` (POSIX ustar).
 
 use super::unix_seconds;
-use crate::cli::files::UnfinishedPath;
-use crate::state::archive::ustar::{self, BLOCK};
+use crate::files::UnfinishedPath;
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use muster_state::archive::ustar::{self, BLOCK};
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Write};
 use std::os::unix::ffi::OsStrExt;

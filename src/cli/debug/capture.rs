@@ -2,12 +2,12 @@
 //! capture.
 
 use super::{DebugPlan, MEMBERS, unix_seconds};
-use crate::cli::client::{QueryParams, unanswered, unexpected};
-use crate::cli::http::SinkError;
-use crate::cli::remote::RemoteAgent;
-use crate::runtime::tokio::Tokio;
-use crate::runtime::{Runtime, sleep};
+use crate::client::{QueryParams, unanswered, unexpected};
+use crate::http::SinkError;
+use crate::remote::RemoteAgent;
 use futures_util::future::try_join_all;
+use muster_runtime::tokio::Tokio;
+use muster_runtime::{Runtime, sleep};
 use serde_json::Value;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -115,7 +115,7 @@ impl<'a> DebugCapture<'a> {
                 first + at.as_secs(),
                 self.plan.interval.min(self.plan.duration - at),
             );
-            crate::cli::say(&format!("==> Beginning capture interval {second}\n"));
+            crate::say(&format!("==> Beginning capture interval {second}\n"));
             let dir = self.dir.join(second.to_string());
             fs::create_dir(&dir)?;
             if self.plan.wants("logs") {

@@ -1,8 +1,8 @@
 //! The user that an agent runs as in a container, and the permissions it needs.
 
 use super::volumes::STATE_FILES;
-use crate::cli::client::CommandEnvironment;
-use crate::cli::supervise::say;
+use crate::client::CommandEnvironment;
+use crate::supervise::say;
 use rustix::fs::{Access, access};
 use rustix::process::{Gid, Uid, geteuid, getgroups};
 use rustix::thread::{

@@ -2,8 +2,8 @@
 
 use super::launch::config_files;
 use super::volumes::{self, Volumes};
-use crate::cli::files::read_file;
-use crate::model::decode_text;
+use crate::files::read_file;
+use muster_model::decode_text;
 use serde_json::{Value, json};
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,6 +1,6 @@
 //! Finds the Docker bridge address, at which containers reach the host.
 
-use crate::cli::agent::{DefaultRoute, default_route};
+use crate::agent::{DefaultRoute, default_route};
 use if_addrs::get_if_addrs;
 use std::net::IpAddr;
 use std::path::Path;

@@ -4,14 +4,14 @@
 
 use super::bridge;
 use super::resolvers::{self, DAEMON_FILE, InheritedDns};
-use crate::cli::args::{FlagSpec, value};
-use crate::cli::call::Invocation;
-use crate::cli::report::{CommandResult, Report};
-use crate::dns::Domain;
+use crate::args::{FlagSpec, value};
+use crate::call::Invocation;
+use crate::report::{CommandResult, Report};
+use muster_dns::Domain;
 use serde_json::json;
 use std::net::IpAddr;
 
-pub(in crate::cli) const FLAGS: &[FlagSpec] = &[
+pub(crate) const FLAGS: &[FlagSpec] = &[
     value(
         "bridge",
         "ip",
@@ -37,7 +37,7 @@ const NO_RESOLVER: &str = "Warning: this host has no DNS server that containers 
     options they resolve no names outside of the cluster, and Docker no longer falls back to public servers. Give -resolver=ADDRESS, \
     or run the agent on the host with docker { dns = true }\n";
 
-pub(in crate::cli) fn run(call: &Invocation<'_>) -> CommandResult {
+pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
     call.args.no_words()?;
     let address = |flag, text: &str| {
         text.parse()

@@ -3,20 +3,20 @@
 use super::account::{self, ContainerPaths};
 use super::launch::{self, AgentForm};
 use super::{bitnami, init, run_line, variables};
-use crate::cli::args::FlagSpec;
-use crate::cli::call::Invocation;
-use crate::cli::client::CommandEnvironment;
-use crate::cli::help::{self, HelpTopic};
-use crate::cli::program::ProgramName;
-use crate::cli::registrator;
-use crate::cli::report::{CommandResult, Report};
-use crate::runtime::Runtime;
-use crate::runtime::tokio::Tokio;
+use crate::args::FlagSpec;
+use crate::call::Invocation;
+use crate::client::CommandEnvironment;
+use crate::help::{self, HelpTopic};
+use crate::program::ProgramName;
+use crate::registrator;
+use crate::report::{CommandResult, Report};
+use muster_runtime::Runtime;
+use muster_runtime::tokio::Tokio;
 use std::io::ErrorKind;
 use std::path::Path;
 use std::process::Command;
 
-pub(in crate::cli) const FLAGS: &[FlagSpec] = &[];
+pub(crate) const FLAGS: &[FlagSpec] = &[];
 
 /// The name of the start script in Consul's image. Here it is a link to this program.
 const SCRIPT: &str = "docker-entrypoint.sh";
@@ -74,7 +74,7 @@ fn is_command(word: &str) -> bool {
 }
 
 /// The command line that `args` stand for: this command's, if the program was started as Consul's start script.
-pub(in crate::cli) fn arguments(args: &[String]) -> Vec<String> {
+pub(crate) fn arguments(args: &[String]) -> Vec<String> {
     let is_script = std::env::args_os()
         .next()
         .is_some_and(|own| Path::new(&own).ends_with(SCRIPT));
@@ -85,7 +85,7 @@ pub(in crate::cli) fn arguments(args: &[String]) -> Vec<String> {
     prefix.chain(args.iter().cloned()).collect()
 }
 
-pub(in crate::cli) fn run(call: &Invocation<'_>) -> CommandResult {
+pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
     let command = match ContainerTask::of(&call.args.words) {
         ContainerTask::PrintRunLine(words) => return Ok(run_line::report(&words, None, call.env)),
         ContainerTask::Agent(form, args) => {

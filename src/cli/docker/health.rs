@@ -3,11 +3,11 @@
 //! Docker runs it without the container's arguments. So an agent leaves a note of where it listens, however it was
 //! started, and `registrator` one of where its agent does.
 
-use crate::cli::args::FlagSpec;
-use crate::cli::call::Invocation;
-use crate::cli::http::{HttpAddress, HttpRequest};
-use crate::cli::report::{CommandResult, Report};
-use crate::config::Config;
+use crate::args::FlagSpec;
+use crate::call::Invocation;
+use crate::http::{HttpAddress, HttpRequest};
+use crate::report::{CommandResult, Report};
+use muster_config::Config;
 use serde::{Deserialize, Serialize};
 use std::fs;
 use std::io::{ErrorKind, Write};
@@ -15,7 +15,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
-pub(in crate::cli) const FLAGS: &[FlagSpec] = &[];
+pub(crate) const FLAGS: &[FlagSpec] = &[];
 
 /// Names the directory of the note. Only the image sets it.
 const DIRECTORY: &str = "MUSTER_HEALTH_DIR";
@@ -73,12 +73,12 @@ fn note() -> Option<PathBuf> {
 }
 
 /// In the image, makes the container's health that of the agent with this configuration.
-pub(in crate::cli) fn watch(config: &Config) {
+pub(crate) fn watch(config: &Config) {
     HealthTarget::of(config).write();
 }
 
 /// In the image, makes the container's health that of another agent.
-pub(in crate::cli) fn watch_agent_at(address: &HttpAddress) {
+pub(crate) fn watch_agent_at(address: &HttpAddress) {
     match address.clone() {
         HttpAddress::Tcp {
             host,
@@ -95,7 +95,7 @@ pub(in crate::cli) fn watch_agent_at(address: &HttpAddress) {
     .write();
 }
 
-pub(in crate::cli) fn run(call: &Invocation<'_>) -> CommandResult {
+pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
     call.args.no_words()?;
     let text = match note().map_or(Err(ErrorKind::NotFound.into()), fs::read) {
         Err(error) if error.kind() == ErrorKind::NotFound => {
@@ -136,7 +136,7 @@ pub(in crate::cli) fn run(call: &Invocation<'_>) -> CommandResult {
 #[cfg(test)]
 mod tests {
     use super::HealthTarget;
-    use crate::config::{DefaultsProfile, Host, Sources, load};
+    use muster_config::{DefaultsProfile, Host, Sources, load};
 
     #[test]
     fn the_agent_is_asked_where_it_listens() {

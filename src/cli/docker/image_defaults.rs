@@ -1,9 +1,9 @@
 //! The default configuration of an agent in Muster's image. Files, variables and flags override it.
 
-use crate::cli::supervise::say;
-use crate::config::{Config, Listen};
-use crate::runtime::Runtime;
-use crate::runtime::tokio::Tokio;
+use crate::supervise::say;
+use muster_config::{Config, Listen};
+use muster_runtime::Runtime;
+use muster_runtime::tokio::Tokio;
 use serde_json::{Value, json};
 use std::net::{IpAddr, SocketAddr};
 
@@ -85,7 +85,7 @@ async fn try_bind(address: SocketAddr) -> std::io::Result<()> {
 }
 
 /// Adds the second DNS port, if the image's entrypoint has named one.
-pub(in crate::cli) fn with_second_dns_port(mut config: Config) -> Config {
+pub(crate) fn with_second_dns_port(mut config: Config) -> Config {
     let port = std::env::var(SECOND_DNS_PORT)
         .ok()
         .and_then(|port| port.parse().ok());
@@ -110,7 +110,7 @@ pub(in crate::cli) fn with_second_dns_port(mut config: Config) -> Config {
 #[cfg(test)]
 mod tests {
     use super::ImageDefaults;
-    use crate::config::{ConfigSource, DefaultsProfile, Host, SourceFormat, Sources, load};
+    use muster_config::{ConfigSource, DefaultsProfile, Host, SourceFormat, Sources, load};
 
     #[test]
     fn an_agent_takes_them() {

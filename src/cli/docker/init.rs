@@ -2,8 +2,8 @@
 //!
 //! The agent cannot do this itself: reaping all children would steal the exit codes of script checks.
 
-use crate::cli::program::ProgramName;
-use crate::cli::supervise::{ChildExit, Notices, RemainingChildren, SignalNotice, reap};
+use crate::program::ProgramName;
+use crate::supervise::{ChildExit, Notices, RemainingChildren, SignalNotice, reap};
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use rustix::termios::tcsetpgrp;
 use std::io::{self, IsTerminal};

@@ -9,7 +9,7 @@ fn is_plain(letter: char) -> bool {
 }
 
 /// Quotes a word; `None` if it contains a tab or newline, which no quoting preserves.
-pub(in crate::cli) fn for_eval(word: &str) -> Option<String> {
+pub(crate) fn for_eval(word: &str) -> Option<String> {
     if word.chars().any(char::is_control) {
         return None;
     }

@@ -35,7 +35,7 @@ pub(super) fn for_agent() -> Vec<IpAddr> {
 }
 
 /// The resolvers that local programs use.
-pub(in crate::cli) fn of_host() -> Vec<IpAddr> {
+pub(crate) fn of_host() -> Vec<IpAddr> {
     named(&std::fs::read_to_string(FILES[0]).unwrap_or_default())
 }
 

@@ -4,13 +4,13 @@
 
 use super::placement::Placement;
 use super::{bridge, quote};
-use crate::cli::args::{FlagSpec, value};
-use crate::cli::call::Invocation;
-use crate::cli::client::CommandEnvironment;
-use crate::cli::report::{CommandResult, Report};
+use crate::args::{FlagSpec, value};
+use crate::call::Invocation;
+use crate::client::CommandEnvironment;
+use crate::report::{CommandResult, Report};
 use std::net::IpAddr;
 
-pub(in crate::cli) const FLAGS: &[FlagSpec] = &[value(
+pub(crate) const FLAGS: &[FlagSpec] = &[value(
     "bridge",
     "ip",
     "Docker bridge address, to which containers send DNS queries.",
@@ -35,7 +35,7 @@ const PORTS: [&str; 7] = [
 ];
 const LEGACY_PORT: &str = "8400:8400";
 
-pub(in crate::cli) fn run(call: &Invocation<'_>) -> CommandResult {
+pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
     let bridge = match call
         .args
         .value("bridge")

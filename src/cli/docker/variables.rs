@@ -1,7 +1,7 @@
 //! The environment variables of Consul's image.
 
 use super::bridge;
-use crate::cli::client::CommandEnvironment;
+use crate::client::CommandEnvironment;
 use std::net::IpAddr;
 use std::path::PathBuf;
 

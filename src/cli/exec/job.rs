@@ -2,12 +2,12 @@
 
 use super::results::JobResults;
 use super::{ExecFailure, ExecPlan};
-use crate::cli::client::{QueryParams, decoded, path, unexpected};
-use crate::cli::http::HttpResponse;
-use crate::cli::remote::{AgentTransport, RemoteAgent, RemoteError, took_effect};
-use crate::cli::report::CommandResult;
-use crate::model::duration;
-use crate::runtime::{Runtime, sleep};
+use crate::client::{QueryParams, decoded, path, unexpected};
+use crate::http::HttpResponse;
+use crate::remote::{AgentTransport, RemoteAgent, RemoteError, took_effect};
+use crate::report::CommandResult;
+use muster_model::duration;
+use muster_runtime::{Runtime, sleep};
 use serde_json::{Value, json};
 use std::io::Write;
 use std::time::Duration;

@@ -1,8 +1,8 @@
 //! Parses and prints the results that agents write under a job's prefix.
 
 use super::ExecFailure;
-use crate::cli::report::Report;
-use crate::model::visible;
+use crate::report::Report;
+use muster_model::visible;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::io::Write;

@@ -1,15 +1,15 @@
 //! Runs jobs against a fake agent that yields results per read, so that no test depends on time.
 
 use super::{ExecPlan, FLAGS, job};
-use crate::cli::args::Args;
-use crate::cli::call::Invocation;
-use crate::cli::client::SERVER_FLAGS;
-use crate::cli::http::{HttpRequest, HttpResponse};
-use crate::cli::remote::{AgentTransport, RemoteAgent};
-use crate::cli::report::Report;
-use crate::cli::tests::Fake;
-use crate::runtime::Runtime;
-use crate::runtime::tokio::Tokio;
+use crate::args::Args;
+use crate::call::Invocation;
+use crate::client::SERVER_FLAGS;
+use crate::http::{HttpRequest, HttpResponse};
+use crate::remote::{AgentTransport, RemoteAgent};
+use crate::report::Report;
+use crate::tests::Fake;
+use muster_runtime::Runtime;
+use muster_runtime::tokio::Tokio;
 use serde_json::{Value, json};
 use std::cell::{Cell, RefCell};
 use std::io::{self, Write};

@@ -1,16 +1,16 @@
 //! `join-token`, and the commands that the first server of a secure cluster prints.
 
 use super::in_datacenter;
-use crate::agent::{CA_FILE, MANAGEMENT_TOKEN_FILE};
-use crate::api::identity::NewJoinToken;
-use crate::cli::args::{FlagSpec, switch, value};
-use crate::cli::call::Invocation;
-use crate::cli::client::{CommandEnvironment, decoded, path};
-use crate::cli::docker::for_eval;
-use crate::cli::report::{CommandResult, OutputFormat, Report};
-use crate::cli::table::{header, table};
-use crate::config::Config;
-use crate::model::{JoinToken, NodeRole, short_id};
+use crate::args::{FlagSpec, switch, value};
+use crate::call::Invocation;
+use crate::client::{CommandEnvironment, decoded, path};
+use crate::docker::for_eval;
+use crate::report::{CommandResult, OutputFormat, Report};
+use crate::table::{header, table};
+use muster_agent::{CA_FILE, MANAGEMENT_TOKEN_FILE};
+use muster_api::identity::NewJoinToken;
+use muster_config::Config;
+use muster_model::{JoinToken, NodeRole, short_id};
 use serde_json::{Value, json};
 
 pub(super) const CREATE_FLAGS: &[FlagSpec] = &[
@@ -195,7 +195,7 @@ fn command(token: &NewJoinToken, env: &dyn CommandEnvironment) -> String {
 }
 
 /// What the first server tells its operator; empty on any other agent.
-pub(in crate::cli) fn founding_notice(
+pub(crate) fn founding_notice(
     config: &Config,
     tokens: &[NewJoinToken],
     env: &dyn CommandEnvironment,

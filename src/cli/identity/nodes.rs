@@ -1,10 +1,10 @@
 //! `node list`.
 
 use super::in_datacenter;
-use crate::api::identity::ListedIdentity;
-use crate::cli::call::Invocation;
-use crate::cli::report::{CommandResult, OutputFormat, Report};
-use crate::cli::table::{header, table};
+use crate::call::Invocation;
+use crate::report::{CommandResult, OutputFormat, Report};
+use crate::table::{header, table};
+use muster_api::identity::ListedIdentity;
 
 pub(super) fn list(call: &Invocation<'_>) -> CommandResult {
     call.args.no_words()?;

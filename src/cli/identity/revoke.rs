@@ -1,12 +1,12 @@
 //! `node revoke`.
 
 use super::rotate;
-use crate::api::identity::{LAUNCH_TEMPLATE, NodeRevocation};
-use crate::cli::args::{FlagSpec, switch, value};
-use crate::cli::call::Invocation;
-use crate::cli::client::{QueryParams, decoded, path};
-use crate::cli::keyring;
-use crate::cli::report::{CommandResult, Report};
+use crate::args::{FlagSpec, switch, value};
+use crate::call::Invocation;
+use crate::client::{QueryParams, decoded, path};
+use crate::keyring;
+use crate::report::{CommandResult, Report};
+use muster_api::identity::{LAUNCH_TEMPLATE, NodeRevocation};
 use serde_json::Value;
 use std::fmt::Write;
 use std::io;

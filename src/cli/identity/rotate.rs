@@ -1,14 +1,14 @@
 //! `tls rotate-ca`. The leader finishes a rotation by itself, so the command only starts one and waits.
 
 use super::in_datacenter;
-use crate::api::identity::CaRotation;
-use crate::cli::args::{FlagSpec, value};
-use crate::cli::call::Invocation;
-use crate::cli::client::decoded;
-use crate::cli::report::{CommandResult, OutputFormat, Report};
-use crate::model::{NodeName, visible};
-use crate::runtime::Runtime;
-use crate::runtime::tokio::Tokio;
+use crate::args::{FlagSpec, value};
+use crate::call::Invocation;
+use crate::client::decoded;
+use crate::report::{CommandResult, OutputFormat, Report};
+use muster_api::identity::CaRotation;
+use muster_model::{NodeName, visible};
+use muster_runtime::Runtime;
+use muster_runtime::tokio::Tokio;
 use std::time::Duration;
 
 pub(super) const FLAGS: &[FlagSpec] =

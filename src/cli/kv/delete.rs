@@ -1,10 +1,10 @@
 //! `kv delete`.
 
 use super::{path, took_effect, without_slash};
-use crate::cli::args::{FlagSpec, switch, too_many, value};
-use crate::cli::call::Invocation;
-use crate::cli::client::QueryParams;
-use crate::cli::report::{CommandResult, Report};
+use crate::args::{FlagSpec, switch, too_many, value};
+use crate::call::Invocation;
+use crate::client::QueryParams;
+use crate::report::{CommandResult, Report};
 
 pub(crate) const FLAGS: &[FlagSpec] = &[
     switch(

@@ -1,10 +1,10 @@
 //! `kv export`.
 
 use super::{pairs, without_slash};
-use crate::cli::args::too_many;
-use crate::cli::call::Invocation;
-use crate::cli::client::QueryParams;
-use crate::cli::report::{CommandResult, Report};
+use crate::args::too_many;
+use crate::call::Invocation;
+use crate::client::QueryParams;
+use crate::report::{CommandResult, Report};
 use serde::Serialize;
 
 /// One exported key; `value` is base64.

@@ -1,12 +1,12 @@
 //! `kv get`.
 
 use super::{KvPair, STANDARD, decoded, pairs, path, unexpected, without_slash};
-use crate::cli::args::{Args, FlagSpec, switch, too_many, value};
-use crate::cli::call::Invocation;
-use crate::cli::client::{Client, QueryParams};
-use crate::cli::report::{CommandResult, FORMAT, OutputFormat, Report};
-use crate::model::visible;
+use crate::args::{Args, FlagSpec, switch, too_many, value};
+use crate::call::Invocation;
+use crate::client::{Client, QueryParams};
+use crate::report::{CommandResult, FORMAT, OutputFormat, Report};
 use base64::Engine;
+use muster_model::visible;
 
 pub(crate) const FLAGS: &[FlagSpec] = &[
     switch("base64", "Print values in base64."),

@@ -1,12 +1,12 @@
 //! `kv history`.
 
 use super::{STANDARD, path, without_slash};
-use crate::cli::args::FlagSpec;
-use crate::cli::call::Invocation;
-use crate::cli::client::{Client, QueryParams, decoded, unexpected};
-use crate::cli::report::{CommandResult, FORMAT, OutputFormat, Report};
-use crate::model::visible;
+use crate::args::FlagSpec;
+use crate::call::Invocation;
+use crate::client::{Client, QueryParams, decoded, unexpected};
+use crate::report::{CommandResult, FORMAT, OutputFormat, Report};
 use base64::Engine;
+use muster_model::visible;
 use serde::{Deserialize, Serialize};
 
 pub(crate) const FLAGS: &[FlagSpec] = &[FORMAT];

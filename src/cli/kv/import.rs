@@ -1,13 +1,13 @@
 //! `kv import`.
 
 use super::{content, path, without_slash};
-use crate::api::from_base64;
-use crate::cli::args::{FlagSpec, too_many, value};
-use crate::cli::call::Invocation;
-use crate::cli::client::QueryParams;
-use crate::cli::report::{CommandResult, Report};
-use crate::config::definition::DefinitionValue;
-use crate::model::{decode_text, json_fault, visible};
+use crate::args::{FlagSpec, too_many, value};
+use crate::call::Invocation;
+use crate::client::QueryParams;
+use crate::report::{CommandResult, Report};
+use muster_api::from_base64;
+use muster_config::definition::DefinitionValue;
+use muster_model::{decode_text, json_fault, visible};
 use serde::de::{Deserialize, Deserializer, Error};
 use std::path::Path;
 

@@ -16,8 +16,8 @@ use super::client::{
     CLIENT_FLAGS, Client, DATACENTER, QueryParams, SERVER_FLAGS, decoded, path, unexpected,
 };
 use super::files::{MAX_INPUT_BYTES, read_file};
-use crate::api::from_base64;
 use base64::engine::general_purpose::STANDARD;
+use muster_api::from_base64;
 use serde::{Deserialize, Serialize};
 
 pub(super) const COMMANDS: &[CliCommand] = &[
@@ -116,7 +116,7 @@ impl KvPair {
     }
 
     fn ttl(&self) -> Option<std::time::Duration> {
-        crate::model::duration::parse(self.ttl.as_deref()?).ok()
+        muster_model::duration::parse(self.ttl.as_deref()?).ok()
     }
 
     fn value(&self) -> Result<Vec<u8>, String> {

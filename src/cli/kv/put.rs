@@ -1,12 +1,12 @@
 //! `kv put`.
 
 use super::{content, path, took_effect, without_slash};
-use crate::api::from_base64;
-use crate::cli::args::{FlagSpec, switch, too_many, value};
-use crate::cli::call::Invocation;
-use crate::cli::client::QueryParams;
-use crate::cli::report::{CommandResult, Report};
-use crate::model::decode_text;
+use crate::args::{FlagSpec, switch, too_many, value};
+use crate::call::Invocation;
+use crate::client::QueryParams;
+use crate::report::{CommandResult, Report};
+use muster_api::from_base64;
+use muster_model::decode_text;
 
 pub(crate) const FLAGS: &[FlagSpec] = &[
     switch("acquire", "Acquire the lock on the key for -session."),

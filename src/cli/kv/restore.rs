@@ -4,15 +4,15 @@
 //! left alone, and a second run writes only what the first has not.
 
 use super::{KvPair, STANDARD, pairs, path, took_effect, visible_pairs, without_slash};
-use crate::cli::args::{FlagSpec, switch, value};
-use crate::cli::backup::{recover_from, warnings};
-use crate::cli::call::Invocation;
-use crate::cli::client::{Client, QueryParams, unexpected};
-use crate::cli::report::{CommandResult, Report};
-use crate::cli::snapshot;
-use crate::model::{Key, duration, visible};
-use crate::state::kv::Entry;
+use crate::args::{FlagSpec, switch, value};
+use crate::backup::{recover_from, warnings};
+use crate::call::Invocation;
+use crate::client::{Client, QueryParams, unexpected};
+use crate::report::{CommandResult, Report};
+use crate::snapshot;
 use base64::Engine;
+use muster_model::{Key, duration, visible};
+use muster_state::kv::Entry;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fmt::Write;

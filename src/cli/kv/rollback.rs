@@ -1,10 +1,10 @@
 //! `kv rollback`.
 
 use super::{KvPair, decoded, path, unexpected, without_slash};
-use crate::cli::args::{FlagSpec, value};
-use crate::cli::call::Invocation;
-use crate::cli::client::{Client, QueryParams};
-use crate::cli::report::{CommandResult, Report};
+use crate::args::{FlagSpec, value};
+use crate::call::Invocation;
+use crate::client::{Client, QueryParams};
+use crate::report::{CommandResult, Report};
 
 pub(crate) const FLAGS: &[FlagSpec] = &[value(
     "index",

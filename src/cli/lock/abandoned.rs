@@ -3,11 +3,11 @@
 
 use super::LockPlan;
 use super::claim::LockClaim;
-use crate::cli::args::Args;
-use crate::cli::client::{CLIENT_FLAGS, Client, CommandEnvironment, DATACENTER};
-use crate::cli::remote::{AgentTransport, RemoteAgent, RemoteError};
-use crate::runtime::Runtime;
-use crate::runtime::tokio::Tokio;
+use crate::args::Args;
+use crate::client::{CLIENT_FLAGS, Client, CommandEnvironment, DATACENTER};
+use crate::remote::{AgentTransport, RemoteAgent, RemoteError};
+use muster_runtime::Runtime;
+use muster_runtime::tokio::Tokio;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ const TIMEOUT: Duration = Duration::from_secs(15);
 /// Everything a guard needs to release a lock. It contains the ACL token, so it is sent over the guard's socket, never
 /// on a command line.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::cli) struct LockHandoff {
+pub(crate) struct LockHandoff {
     agent_flags: Vec<String>,
     prefix: String,
     limit: u64,
@@ -46,7 +46,7 @@ impl LockHandoff {
     }
 
     /// Releases the lock. All of the command's processes must have exited.
-    pub(in crate::cli) fn release(&self, env: &dyn CommandEnvironment) -> Result<(), String> {
+    pub(crate) fn release(&self, env: &dyn CommandEnvironment) -> Result<(), String> {
         let failed = |why: String| {
             format!(
                 "muster: the lock {:?} was not released, it is free once its session is over: {why}",

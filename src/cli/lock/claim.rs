@@ -3,11 +3,11 @@
 use super::hold::RETRY;
 use super::place::{AcquireResult, HeldPlace, LockPlace};
 use super::roster::{ContenderRole, LockRoster};
-use crate::cli::client::{QueryParams, path};
-use crate::cli::http::HttpAddress;
-use crate::cli::remote::{AgentTransport, RemoteAgent, RemoteError};
-use crate::model::Instant;
-use crate::runtime::{Runtime, sleep};
+use crate::client::{QueryParams, path};
+use crate::http::HttpAddress;
+use crate::remote::{AgentTransport, RemoteAgent, RemoteError};
+use muster_model::Instant;
+use muster_runtime::{Runtime, sleep};
 use std::time::Duration;
 
 /// The wait time of blocking queries.

@@ -6,11 +6,11 @@ use super::claim::{LockClaim, SessionWaitEnd};
 use super::hold::RETRY;
 use super::place::HeldPlace;
 use super::session::{EndBehavior, LockSession, node_and_address};
-use crate::cli::remote::RemoteError;
-use crate::cli::supervise::{BoottimeTimer, GuardedCommand, Notices, SignalNotice, now, pause};
-use crate::model::Instant;
-use crate::runtime::tokio::Tokio;
-use crate::runtime::{sleep, timeout};
+use crate::remote::RemoteError;
+use crate::supervise::{BoottimeTimer, GuardedCommand, Notices, SignalNotice, now, pause};
+use muster_model::Instant;
+use muster_runtime::tokio::Tokio;
+use muster_runtime::{sleep, timeout};
 use rustix::process::Signal;
 use std::time::Duration;
 

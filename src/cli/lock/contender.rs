@@ -5,8 +5,8 @@ use super::hold::HoldTerms;
 use super::roster::ContenderRole;
 use super::session::{EndBehavior, LockSession};
 use super::{MONITOR_RETRY, abandoned};
-use crate::cli::remote::{AgentTransport, RemoteAgent};
-use crate::runtime::Runtime;
+use crate::remote::{AgentTransport, RemoteAgent};
+use muster_runtime::Runtime;
 use std::time::Duration;
 
 /// A session that competes for a lock. It is not renewed.

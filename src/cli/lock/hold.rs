@@ -9,8 +9,8 @@
 //! A session bound to its node's health may end sooner, when gossip declares the node failed. The lock-delay then
 //! separates the holders, so a session is bound only if the lock-delay is at least the TTL.
 
-use crate::cli::supervise::GRACE;
-use crate::model::Instant;
+use crate::supervise::GRACE;
+use muster_model::Instant;
 use rustix::process::Signal;
 use std::time::Duration;
 

@@ -7,16 +7,16 @@ use super::hold::{EndCause, HolderAction, HolderEvent, LockHold};
 use super::place::LockPlace;
 use super::roster::ContenderRole;
 use super::session::LockSession;
-use crate::cli::remote::RemoteError;
-use crate::cli::report::{CommandResult, Report};
-use crate::cli::supervise::{
+use crate::remote::RemoteError;
+use crate::report::{CommandResult, Report};
+use crate::supervise::{
     BoottimeTimer, ChildExit, CommandEvent, GuardedCommand, Notices, SignalNotice, finished, now,
     pause, say,
 };
-use crate::model::Instant;
-use crate::runtime::Runtime;
-use crate::runtime::tokio::Tokio;
 use futures_util::future::{LocalBoxFuture, join};
+use muster_model::Instant;
+use muster_runtime::Runtime;
+use muster_runtime::tokio::Tokio;
 use rustix::process::Signal;
 use std::io;
 use std::time::Duration;

@@ -25,11 +25,11 @@ use super::call::Invocation;
 use super::remote::RemoteAgent;
 use super::report::{CommandResult, Report};
 use super::supervise::{GuardedCommand, Notices, our_stdin};
-use crate::runtime::Runtime;
-use crate::runtime::tokio::Tokio;
 use compete::{WaitEnd, compete};
 use hold::HoldTerms;
 use keep::keep;
+use muster_runtime::Runtime;
+use muster_runtime::tokio::Tokio;
 use std::time::Duration;
 
 pub(super) const FLAGS: &[FlagSpec] = &[

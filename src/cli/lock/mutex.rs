@@ -2,9 +2,9 @@
 //! ours exclude each other.
 
 use super::place::{AcquireResult, HeldPlace, LockObservation, conflict, rows, wait_query};
-use crate::cli::client::{QueryParams, path};
-use crate::cli::http::HttpResponse;
-use crate::cli::remote::{AgentTransport, RemoteAgent, RemoteError, took_effect};
+use crate::client::{QueryParams, path};
+use crate::http::HttpResponse;
+use crate::remote::{AgentTransport, RemoteAgent, RemoteError, took_effect};
 use std::time::Duration;
 
 /// The KV flags that mark a key as a lock.

@@ -2,9 +2,9 @@
 
 use super::mutex::Mutex;
 use super::semaphore::Semaphore;
-use crate::cli::client::{QueryParams, decoded};
-use crate::cli::http::{HttpAddress, HttpResponse};
-use crate::cli::remote::{AgentTransport, RemoteAgent, RemoteError};
+use crate::client::{QueryParams, decoded};
+use crate::http::{HttpAddress, HttpResponse};
+use crate::remote::{AgentTransport, RemoteAgent, RemoteError};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::Deserialize;

@@ -4,9 +4,9 @@
 //! gets the lock, so clients that do not know them compete as before.
 
 use super::place::rows;
-use crate::cli::client::{QueryParams, path};
-use crate::cli::remote::{AgentTransport, RemoteAgent, RemoteError};
-use crate::model::Timestamp;
+use crate::client::{QueryParams, path};
+use crate::remote::{AgentTransport, RemoteAgent, RemoteError};
+use muster_model::Timestamp;
 use serde::{Deserialize, Serialize};
 
 /// The KV flags that mark a key as a roster entry.
@@ -52,7 +52,7 @@ impl<T: AgentTransport> LockRoster<T> {
         role: ContenderRole,
         since: Timestamp,
     ) -> Result<(), RemoteError> {
-        let since = crate::api::date::rfc3339(since.as_unix_nanos() / 1_000_000_000);
+        let since = muster_api::date::rfc3339(since.as_unix_nanos() / 1_000_000_000);
         let body = serde_json::to_vec(&RosterEntry {
             role,
             since,

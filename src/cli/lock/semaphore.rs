@@ -3,9 +3,9 @@
 
 use super::place::{AcquireResult, HeldPlace, KeyRow, LockObservation, conflict, rows, wait_query};
 use super::{mutex, roster};
-use crate::cli::client::{QueryParams, path};
-use crate::cli::http::HttpResponse;
-use crate::cli::remote::{AgentTransport, RemoteAgent, RemoteError, took_effect};
+use crate::client::{QueryParams, path};
+use crate::http::HttpResponse;
+use crate::remote::{AgentTransport, RemoteAgent, RemoteError, took_effect};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
@@ -252,8 +252,8 @@ impl<T: AgentTransport> Semaphore<T> {
 #[cfg(test)]
 mod tests {
     use super::{FLAGS, SemaphoreRecord, SemaphoreState};
-    use crate::cli::lock::{mutex, place::KeyRow};
-    use crate::cli::remote::RemoteError;
+    use crate::lock::{mutex, place::KeyRow};
+    use crate::remote::RemoteError;
     use base64::Engine;
 
     fn row(key: &str, session: Option<&str>, value: &str) -> KeyRow {

@@ -1,11 +1,11 @@
 //! The session that a lock is held with.
 
 use super::hold::HoldTerms;
-use crate::cli::client::{QueryParams, decoded, path, unexpected};
-use crate::cli::http::HttpAddress;
-use crate::cli::remote::{AgentTransport, RemoteAgent, RemoteError};
-use crate::model::{Instant, duration};
-use crate::runtime::Runtime;
+use crate::client::{QueryParams, decoded, path, unexpected};
+use crate::http::HttpAddress;
+use crate::remote::{AgentTransport, RemoteAgent, RemoteError};
+use muster_model::{Instant, duration};
+use muster_runtime::Runtime;
 use serde::Deserialize;
 use serde_json::json;
 use std::cell::Cell;

@@ -1,15 +1,15 @@
 //! `migrate check`: a rehearsal that changes nothing.
 
 use super::{request_step, source};
-use crate::agent::{ConsulClient, Rehearsal};
-use crate::cli::call::Invocation;
-use crate::cli::report::{CommandResult, OutputFormat, Report};
-use crate::cli::snapshot::inspect::import_table;
-use crate::logic::consul::ImportAction;
-use crate::model::{duration, visible};
-use crate::runtime::Runtime;
-use crate::runtime::tokio::Tokio;
-use crate::state::migration::MigrationSource;
+use crate::call::Invocation;
+use crate::report::{CommandResult, OutputFormat, Report};
+use crate::snapshot::inspect::import_table;
+use muster_agent::{ConsulClient, Rehearsal};
+use muster_logic::consul::ImportAction;
+use muster_model::{duration, visible};
+use muster_runtime::Runtime;
+use muster_runtime::tokio::Tokio;
+use muster_state::migration::MigrationSource;
 use serde_json::json;
 
 /// What speaks against a migration.

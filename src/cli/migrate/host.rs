@@ -1,13 +1,13 @@
 //! `migrate host`: all that can be done for a host's move while its old agent still runs.
 
 use super::step;
-use crate::api::migration::HostPlace;
-use crate::cli::args::{FlagSpec, switch, value};
-use crate::cli::call::Invocation;
-use crate::cli::client::{QueryParams, decoded, path, unexpected};
-use crate::cli::report::{CommandResult, OutputFormat, Report};
-use crate::logic::local::RecordFolder;
-use crate::model::visible;
+use crate::args::{FlagSpec, switch, value};
+use crate::call::Invocation;
+use crate::client::{QueryParams, decoded, path, unexpected};
+use crate::report::{CommandResult, OutputFormat, Report};
+use muster_api::migration::HostPlace;
+use muster_logic::local::RecordFolder;
+use muster_model::visible;
 use rustix::fs::{Access, access};
 use serde_json::{Value, json};
 use std::io;

@@ -1,16 +1,16 @@
 //! `migrate takeover`: the way out when Consul is lost before the switch.
 
 use super::{await_step, request_step, show};
-use crate::cli::call::Invocation;
-use crate::cli::client::QueryParams;
-use crate::cli::report::{CommandResult, OutputFormat, Report};
-use crate::cli::upload::FileBody;
-use crate::logic::consul::{ConsulSnapshot, ImportAction, import_archive};
-use crate::model::{Timestamp, duration, visible};
-use crate::runtime::Runtime;
-use crate::runtime::tokio::Tokio;
-use crate::state::archive::{ArchiveReader, Meta, write_encoded};
-use crate::state::migration::MigrationPhase;
+use crate::call::Invocation;
+use crate::client::QueryParams;
+use crate::report::{CommandResult, OutputFormat, Report};
+use crate::upload::FileBody;
+use muster_logic::consul::{ConsulSnapshot, ImportAction, import_archive};
+use muster_model::{Timestamp, duration, visible};
+use muster_runtime::Runtime;
+use muster_runtime::tokio::Tokio;
+use muster_state::archive::{ArchiveReader, Meta, write_encoded};
+use muster_state::migration::MigrationPhase;
 use rustix::fs::{MemfdFlags, memfd_create};
 use serde_json::Value;
 use std::fs::File;

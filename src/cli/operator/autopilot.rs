@@ -1,10 +1,10 @@
 //! `operator autopilot`: autopilot's configuration and the servers' health.
 
-use crate::cli::args::{Args, FlagArity, FlagSpec, NO_EFFECT, switch, value};
-use crate::cli::call::Invocation;
-use crate::cli::client::{QueryParams, decoded};
-use crate::cli::report::{CommandResult, OutputFormat, Report};
-use crate::model::duration;
+use crate::args::{Args, FlagArity, FlagSpec, NO_EFFECT, switch, value};
+use crate::call::Invocation;
+use crate::client::{QueryParams, decoded};
+use crate::report::{CommandResult, OutputFormat, Report};
+use muster_model::duration;
 use serde_json::{Map, Value};
 
 pub(crate) const CONFIG_FLAGS: &[FlagSpec] = &[

@@ -1,10 +1,10 @@
 //! `operator raft`: Raft peers and leadership.
 
-use crate::cli::args::{FlagSpec, value};
-use crate::cli::call::Invocation;
-use crate::cli::client::QueryParams;
-use crate::cli::report::{CommandResult, OutputFormat, Report};
-use crate::cli::table::{header, table};
+use crate::args::{FlagSpec, value};
+use crate::call::Invocation;
+use crate::client::QueryParams;
+use crate::report::{CommandResult, OutputFormat, Report};
+use crate::table::{header, table};
 use serde::{Deserialize, Serialize};
 
 pub(crate) const REMOVE_FLAGS: &[FlagSpec] = &[

@@ -1,14 +1,14 @@
 //! `operator raft salvage`: an archive from the data directories of stopped servers.
 
-use crate::cli::args::{FlagSpec, switch, value};
-use crate::cli::call::Invocation;
-use crate::cli::report::{CommandResult, FORMAT, OutputFormat, Report};
-use crate::cli::snapshot::save::write_archive;
-use crate::model::{Index, NodeId, Timestamp};
-use crate::raft::salvage::{EntryRange, GapPolicy, SalvageAccount, ServerRemains, salvage};
-use crate::runtime::tokio::{LOCK_FILE, Tokio};
-use crate::runtime::{Runtime, os_text};
-use crate::state::archive::Meta;
+use crate::args::{FlagSpec, switch, value};
+use crate::call::Invocation;
+use crate::report::{CommandResult, FORMAT, OutputFormat, Report};
+use crate::snapshot::save::write_archive;
+use muster_model::{Index, NodeId, Timestamp};
+use muster_raft::salvage::{EntryRange, GapPolicy, SalvageAccount, ServerRemains, salvage};
+use muster_runtime::tokio::{LOCK_FILE, Tokio};
+use muster_runtime::{Runtime, os_text};
+use muster_state::archive::Meta;
 use rustix::fs::{FlockOperation, flock};
 use serde::Serialize;
 use std::fs::{self, File};

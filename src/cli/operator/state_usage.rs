@@ -1,11 +1,11 @@
 //! `operator usage state`: what takes up the servers' memory.
 
-use crate::cli::call::Invocation;
-use crate::cli::client::QueryParams;
-use crate::cli::report::{CommandResult, OutputFormat, Report};
-use crate::cli::table::{header, table};
-use crate::logic::budget::{BudgetStatus, StateUsage, UsageRow};
-use crate::model::visible;
+use crate::call::Invocation;
+use crate::client::QueryParams;
+use crate::report::{CommandResult, OutputFormat, Report};
+use crate::table::{header, table};
+use muster_logic::budget::{BudgetStatus, StateUsage, UsageRow};
+use muster_model::visible;
 
 pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
     call.args.no_words()?;

@@ -1,10 +1,10 @@
 //! `operator upgrade`: the last step of an upgrade.
 
-use crate::api::upgrade::UpgradeStatus;
-use crate::cli::call::Invocation;
-use crate::cli::client::{QueryParams, decoded};
-use crate::cli::report::{CommandResult, OutputFormat, Report};
-use crate::model::duration;
+use crate::call::Invocation;
+use crate::client::{QueryParams, decoded};
+use crate::report::{CommandResult, OutputFormat, Report};
+use muster_api::upgrade::UpgradeStatus;
+use muster_model::duration;
 use std::time::Duration;
 
 pub(super) fn status(call: &Invocation<'_>) -> CommandResult {
@@ -49,7 +49,7 @@ fn request(
         _ => {
             return Err(format!(
                 "{failure}: {}",
-                crate::cli::client::unexpected(&response)
+                crate::client::unexpected(&response)
             ));
         }
     };

@@ -1,11 +1,11 @@
 //! `operator usage instances`: the size of the catalog.
 
-use crate::api::usage::{CatalogUsage, UsageReport};
-use crate::cli::args::{FlagSpec, switch};
-use crate::cli::call::Invocation;
-use crate::cli::client::QueryParams;
-use crate::cli::report::{CommandResult, OutputFormat, Report};
-use crate::cli::table::{header, table};
+use crate::args::{FlagSpec, switch};
+use crate::call::Invocation;
+use crate::client::QueryParams;
+use crate::report::{CommandResult, OutputFormat, Report};
+use crate::table::{header, table};
+use muster_api::usage::{CatalogUsage, UsageReport};
 
 pub(super) const FLAGS: &[FlagSpec] = &[
     switch("all-datacenters", "Count in every federated datacenter."),

@@ -1,10 +1,10 @@
 //! `operator raft verify`: checks the files and states of running servers.
 
-use crate::api::verification::VerificationReport;
-use crate::cli::call::Invocation;
-use crate::cli::client::{QueryParams, decoded, unexpected};
-use crate::cli::report::{CommandResult, OutputFormat, Report};
-use crate::cli::table::{header, table};
+use crate::call::Invocation;
+use crate::client::{QueryParams, decoded, unexpected};
+use crate::report::{CommandResult, OutputFormat, Report};
+use crate::table::{header, table};
+use muster_api::verification::VerificationReport;
 
 /// The exit code if a server is damaged, differs or could not be checked.
 const NOT_VERIFIED: u8 = 2;

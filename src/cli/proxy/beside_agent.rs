@@ -1,14 +1,14 @@
 //! A standalone proxy in a command's process. It gets the instances from an agent and reports its status back.
 
-use crate::agent::proxy::{InstanceSource, ProxyListener, ServiceProxy};
-use crate::cli::HttpResponse;
-use crate::cli::client::{QueryParams, decoded, path, unexpected};
-use crate::cli::remote::{RemoteAgent, RemoteError};
-use crate::config::{ListenAddress, ProxySettings};
-use crate::logic::proxy::{ProxiedInstance, Upstream, upstreams, worst_status};
-use crate::model::{CatalogStatus, Index, Weights};
-use crate::runtime::tokio::Tokio;
-use crate::runtime::{OpenFiles, Runtime, sleep, timeout};
+use crate::HttpResponse;
+use crate::client::{QueryParams, decoded, path, unexpected};
+use crate::remote::{RemoteAgent, RemoteError};
+use muster_agent::proxy::{InstanceSource, ProxyListener, ServiceProxy};
+use muster_config::{ListenAddress, ProxySettings};
+use muster_logic::proxy::{ProxiedInstance, Upstream, upstreams, worst_status};
+use muster_model::{CatalogStatus, Index, Weights};
+use muster_runtime::tokio::Tokio;
+use muster_runtime::{OpenFiles, Runtime, sleep, timeout};
 use serde_json::Value;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -25,7 +25,7 @@ const MAX_REPORTED: usize = 500;
 
 /// Starts a proxy that runs until the process exits, and returns its listen address. `flag` names the flag that set the
 /// address.
-pub(in crate::cli) async fn start(
+pub(crate) async fn start(
     agent: &RemoteAgent,
     settings: ProxySettings,
     flag: &str,

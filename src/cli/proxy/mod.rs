@@ -10,11 +10,11 @@ use super::client::QueryParams;
 use super::report::{CommandResult, FORMAT, OutputFormat, Report};
 use super::supervise::Notices;
 use super::table::{header, table};
-use crate::agent::log_to_stderr;
-use crate::api::proxy::{ProxyStatus, ProxyTraffic};
-use crate::config::ProxySettings;
-use crate::runtime::Runtime;
-use crate::runtime::tokio::Tokio;
+use muster_agent::log_to_stderr;
+use muster_api::proxy::{ProxyStatus, ProxyTraffic};
+use muster_config::ProxySettings;
+use muster_runtime::Runtime;
+use muster_runtime::tokio::Tokio;
 
 pub(super) const FLAGS: &[FlagSpec] = &[
     value(

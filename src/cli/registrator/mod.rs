@@ -8,13 +8,13 @@ use super::client::CommandEnvironment;
 use super::remote::RemoteAgent;
 use super::report::{CommandResult, Report};
 use super::supervise::{Notices, say};
-use crate::agent::containers::ContainerRegistrar;
-use crate::agent::docker::USUAL_SOCKET;
-use crate::agent::log_to_stderr;
-use crate::config::{ContainerRules, DeregisterMode};
-use crate::logic::registrar::{HostScripts, RegistrarOptions};
-use crate::runtime::tokio::Tokio;
-use crate::runtime::{Runtime, sleep};
+use muster_agent::containers::ContainerRegistrar;
+use muster_agent::docker::USUAL_SOCKET;
+use muster_agent::log_to_stderr;
+use muster_config::{ContainerRules, DeregisterMode};
+use muster_logic::registrar::{HostScripts, RegistrarOptions};
+use muster_runtime::tokio::Tokio;
+use muster_runtime::{Runtime, sleep};
 use registry::HttpRegistry;
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -273,8 +273,8 @@ async fn agent_address(
 #[cfg(test)]
 mod tests {
     use super::{address, rules};
-    use crate::cli::args::Args;
-    use crate::config::{ContainerRules, DeregisterMode};
+    use crate::args::Args;
+    use muster_config::{ContainerRules, DeregisterMode};
     use std::time::Duration;
 
     #[test]

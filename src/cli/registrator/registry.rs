@@ -1,13 +1,13 @@
 //! Registers containers with an agent over HTTP.
 
-use crate::agent::containers::ServiceRegistry;
-use crate::api::definition::service_to_json;
-use crate::cli::client::{QueryParams, path};
-use crate::cli::remote::{RemoteAgent, RemoteError};
-use crate::health::CheckResult;
-use crate::logic::registrar::{RegisteredServices, RegistrationChange, docker_check_id};
-use crate::model::CheckStatus;
+use crate::client::{QueryParams, path};
+use crate::remote::{RemoteAgent, RemoteError};
 use futures_util::stream::{self, StreamExt};
+use muster_agent::containers::ServiceRegistry;
+use muster_api::definition::service_to_json;
+use muster_health::CheckResult;
+use muster_logic::registrar::{RegisteredServices, RegistrationChange, docker_check_id};
+use muster_model::CheckStatus;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
@@ -20,7 +20,7 @@ const MAX_BATCH_SIZE: usize = 8;
 #[derive(Clone)]
 pub(super) struct HttpRegistry {
     pub agent: RemoteAgent,
-    /// See [`crate::logic::registrar::RegistrarOptions::registrar`].
+    /// See [`muster_logic::registrar::RegistrarOptions::registrar`].
     pub registrar: String,
 }
 
@@ -187,9 +187,9 @@ fn in_stages(changes: Vec<RegistrationChange>) -> Vec<Vec<Vec<RegistrationChange
 #[cfg(test)]
 mod tests {
     use super::in_stages;
-    use crate::health::CheckResult;
-    use crate::logic::registrar::RegistrationChange;
-    use crate::model::{CheckStatus, ServiceDefinition, ServiceSpec};
+    use muster_health::CheckResult;
+    use muster_logic::registrar::RegistrationChange;
+    use muster_model::{CheckStatus, ServiceDefinition, ServiceSpec};
 
     #[test]
     fn removals_do_not_overlap_with_registrations_and_reports_follow_theirs() {

@@ -1,8 +1,8 @@
 //! `-connect db=5432`: a proxy for as long as the program runs, and its address in `DB_ADDR`.
 
-use crate::cli::args::Args;
-use crate::cli::remote::RemoteAgent;
-use crate::config::ProxySettings;
+use crate::args::Args;
+use crate::remote::RemoteAgent;
+use muster_config::ProxySettings;
 use std::collections::BTreeMap;
 
 /// The requested proxies, by environment variable name.
@@ -46,12 +46,12 @@ pub(super) async fn open<'a>(
 ) -> Result<Vec<(&'a str, String)>, String> {
     let mut variables = Vec::new();
     if !wanted.is_empty() {
-        crate::agent::log_to_stderr();
+        muster_agent::log_to_stderr();
     }
     for (variable, settings) in wanted {
         variables.push((
             variable.as_str(),
-            crate::cli::proxy::start(agent, settings.clone(), "-connect")
+            crate::proxy::start(agent, settings.clone(), "-connect")
                 .await?
                 .to_string(),
         ));

@@ -4,12 +4,12 @@
 //! a container), and a wrong guess must not hide a working service. For the same reason, only behavior that was once
 //! observed is required later.
 
-use crate::cli::client::{QueryParams, decoded};
-use crate::cli::remote::{RemoteAgent, RemoteError};
-use crate::cli::supervise::say;
-use crate::model::duration;
-use crate::runtime::tokio::Tokio;
-use crate::runtime::{Runtime, timeout};
+use crate::client::{QueryParams, decoded};
+use crate::remote::{RemoteAgent, RemoteError};
+use crate::supervise::say;
+use muster_model::duration;
+use muster_runtime::tokio::Tokio;
+use muster_runtime::{Runtime, timeout};
 use serde_json::{Value, json};
 use std::cell::{Cell, OnceCell};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -28,7 +28,7 @@ const HTTP_OUTPUT: &str = "muster run: HTTP GET";
 const TCP_OUTPUT: &str = "muster run: TCP connect";
 
 /// The kind of probe behind a TTL check with this output, if it is one of ours.
-pub(in crate::cli) fn detected_kind(output: &str) -> Option<&'static str> {
+pub(crate) fn detected_kind(output: &str) -> Option<&'static str> {
     [(HTTP_OUTPUT, "http"), (TCP_OUTPUT, "tcp")]
         .into_iter()
         .find_map(|(start, kind)| output.starts_with(start).then_some(kind))

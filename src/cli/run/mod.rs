@@ -16,9 +16,9 @@ use super::call::Invocation;
 use super::remote::RemoteAgent;
 use super::report::CommandResult;
 use super::supervise::Notices;
-use crate::model::duration;
-use crate::runtime::Runtime;
-use crate::runtime::tokio::Tokio;
+use muster_model::duration;
+use muster_runtime::Runtime;
+use muster_runtime::tokio::Tokio;
 use registration::{Registration, registration};
 use std::time::Duration;
 

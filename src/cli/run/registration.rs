@@ -2,10 +2,10 @@
 
 use super::detect::CheckDetector;
 use super::{DEFAULT_CHECK_INTERVAL, time};
-use crate::api::definition::service_to_json;
-use crate::cli::args::Args;
-use crate::cli::services::register::of_flags;
-use crate::model::duration;
+use crate::args::Args;
+use crate::services::register::of_flags;
+use muster_api::definition::service_to_json;
+use muster_model::duration;
 use serde_json::{Map, Value, json};
 use std::time::Duration;
 
@@ -180,8 +180,8 @@ fn heartbeat_plan(
 #[cfg(test)]
 mod tests {
     use super::{HeartbeatMethod, registration};
-    use crate::cli::args::Args;
-    use crate::cli::run::FLAGS;
+    use crate::args::Args;
+    use crate::run::FLAGS;
     use serde_json::{Value, json};
     use std::time::Duration;
 

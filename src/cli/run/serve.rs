@@ -3,18 +3,18 @@
 use super::RunPlan;
 use super::detect::announce;
 use super::registration::{HeartbeatMethod, Registration};
-use crate::cli::client::{QueryParams, path, unexpected};
-use crate::cli::remote::{RemoteAgent, RemoteError};
-use crate::cli::report::{CommandResult, Report};
-use crate::cli::supervise::{
+use crate::client::{QueryParams, path, unexpected};
+use crate::remote::{RemoteAgent, RemoteError};
+use crate::report::{CommandResult, Report};
+use crate::supervise::{
     BoottimeTimer, ChildExit, CommandEvent, GRACE, GuardedCommand, Notices, SignalNotice, finished,
     now, our_stdin, pause, say,
 };
-use crate::model::{Instant, duration};
-use crate::runtime::tokio::Tokio;
-use crate::runtime::{ProgramEnd, ProgramSpec, Runtime, timeout};
 use bytes::Bytes;
 use futures_util::FutureExt;
+use muster_model::{Instant, duration};
+use muster_runtime::tokio::Tokio;
+use muster_runtime::{ProgramEnd, ProgramSpec, Runtime, timeout};
 use rustix::process::Signal;
 use serde_json::json;
 use std::io;
@@ -68,7 +68,7 @@ pub(super) async fn serve(
             }
         };
     // For the connections of `-connect`. Raised only now, so that the program inherits the original limit.
-    crate::cli::agent::raise_open_files();
+    crate::agent::raise_open_files();
     if registration.is_some_and(|registration| registration.is_unchecked) {
         announce("heartbeats only, as there is no -port; a frozen process still passes");
     }
@@ -316,7 +316,7 @@ async fn register(agent: &RemoteAgent, registration: &Registration) -> Result<()
     )
 }
 
-fn taken(response: crate::cli::http::HttpResponse) -> Result<(), RemoteError> {
+fn taken(response: crate::http::HttpResponse) -> Result<(), RemoteError> {
     if response.status == 200 {
         Ok(())
     } else {

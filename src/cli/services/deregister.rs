@@ -1,10 +1,10 @@
 //! `services deregister`.
 
 use super::defined_in;
-use crate::cli::args::{FlagSpec, value};
-use crate::cli::call::Invocation;
-use crate::cli::client::{QueryParams, path};
-use crate::cli::report::{CommandResult, Report};
+use crate::args::{FlagSpec, value};
+use crate::call::Invocation;
+use crate::client::{QueryParams, path};
+use crate::report::{CommandResult, Report};
 
 pub(crate) const FLAGS: &[FlagSpec] = &[value(
     "id",

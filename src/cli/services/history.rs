@@ -1,10 +1,10 @@
 //! `services history`: the status changes of a service's checks, with their output.
 
-use crate::api::check_history::CheckHistoryShape;
-use crate::cli::call::Invocation;
-use crate::cli::client::{QueryParams, path};
-use crate::cli::report::{CommandResult, OutputFormat, Report};
-use crate::cli::table::{header, table};
+use crate::call::Invocation;
+use crate::client::{QueryParams, path};
+use crate::report::{CommandResult, OutputFormat, Report};
+use crate::table::{header, table};
+use muster_api::check_history::CheckHistoryShape;
 
 pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
     let (service, format) = (

@@ -1,14 +1,14 @@
 //! `services lint`: finds services whose checks say little about their health.
 
 use super::defined_in;
-use crate::cli::args::FlagSpec;
-use crate::cli::call::Invocation;
-use crate::cli::client::QueryParams;
-use crate::cli::report::{CommandResult, FORMAT, OutputFormat, Report};
-use crate::cli::run::detected_kind;
-use crate::cli::table::{header, table};
-use crate::logic::local::{lint, lint_kinds};
-use crate::logic::registrar::{PROBLEM_KEY, docker_check_id};
+use crate::args::FlagSpec;
+use crate::call::Invocation;
+use crate::client::QueryParams;
+use crate::report::{CommandResult, FORMAT, OutputFormat, Report};
+use crate::run::detected_kind;
+use crate::table::{header, table};
+use muster_logic::local::{lint, lint_kinds};
+use muster_logic::registrar::{PROBLEM_KEY, docker_check_id};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

@@ -9,8 +9,8 @@ use super::agent::read_argument;
 use super::call::{Action, CliCommand};
 use super::client::{CLIENT_FLAGS, SERVER_FLAGS};
 use super::report::FORMAT;
-use crate::config::Sources;
-use crate::model::ServiceDefinition;
+use muster_config::Sources;
+use muster_model::ServiceDefinition;
 
 pub(super) const COMMANDS: &[CliCommand] = &[
     CliCommand {

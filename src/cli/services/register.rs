@@ -1,12 +1,12 @@
 //! `services register`.
 
 use super::defined_in;
-use crate::api::definition::service_to_json;
-use crate::cli::args::{Args, FlagSpec, value};
-use crate::cli::call::Invocation;
-use crate::cli::client::QueryParams;
-use crate::cli::report::{CommandResult, Report};
-use crate::model::{Mesh, ServiceAddress, ServiceDefinition, ServiceSpec};
+use crate::args::{Args, FlagSpec, value};
+use crate::call::Invocation;
+use crate::client::QueryParams;
+use crate::report::{CommandResult, Report};
+use muster_api::definition::service_to_json;
+use muster_model::{Mesh, ServiceAddress, ServiceDefinition, ServiceSpec};
 
 pub(crate) const FLAGS: &[FlagSpec] = &[
     value("address", "address", "Address of the service.").or("the node's"),

@@ -1,9 +1,9 @@
 //! `snapshot decode`.
 
 use super::load;
-use crate::cli::call::Invocation;
-use crate::cli::report::{CommandResult, Report};
-use crate::logic::consul::json_lines;
+use crate::call::Invocation;
+use crate::report::{CommandResult, Report};
+use muster_logic::consul::json_lines;
 use serde_json::json;
 use std::io::{self, BufWriter, Write};
 

@@ -1,14 +1,14 @@
 //! `snapshot inspect`.
 
 use super::{check, open};
-use crate::cli::args::{FlagSpec, switch, value};
-use crate::cli::call::Invocation;
-use crate::cli::report::{CommandResult, FORMAT, OutputFormat, Report};
-use crate::cli::table::{header, table};
-use crate::logic::consul::{ImportAction, ImportReport};
-use crate::model::visible;
-use crate::state::archive::{Meta, TableSize};
-use crate::state::kv::Entry;
+use crate::args::{FlagSpec, switch, value};
+use crate::call::Invocation;
+use crate::report::{CommandResult, FORMAT, OutputFormat, Report};
+use crate::table::{header, table};
+use muster_logic::consul::{ImportAction, ImportReport};
+use muster_model::visible;
+use muster_state::archive::{Meta, TableSize};
+use muster_state::kv::Entry;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -90,7 +90,7 @@ pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
 }
 
 /// What an import would do with each kind of row. Empty for an empty report.
-pub(in crate::cli) fn import_table(report: &ImportReport) -> String {
+pub(crate) fn import_table(report: &ImportReport) -> String {
     let lines = report.0.iter().map(|line| {
         let action = match line.action {
             ImportAction::Taken => "taken",

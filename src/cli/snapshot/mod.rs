@@ -7,10 +7,10 @@ pub(super) mod save;
 
 use super::call::{Action, CliCommand};
 use super::client::{CLIENT_FLAGS, SERVER_FLAGS};
-use crate::logic::consul::{ConsulSnapshot, ImportAction, ImportReport, import_archive};
-use crate::state::StateRows;
-use crate::state::archive::{ArchiveError, ArchiveReader, Meta, TableSize, Tally};
-use crate::state::kv::Entry;
+use muster_logic::consul::{ConsulSnapshot, ImportAction, ImportReport, import_archive};
+use muster_state::StateRows;
+use muster_state::archive::{ArchiveError, ArchiveReader, Meta, TableSize, Tally};
+use muster_state::kv::Entry;
 use std::fs::File;
 use std::io::{BufReader, ErrorKind, Read};
 

@@ -1,12 +1,12 @@
 //! `snapshot restore`.
 
 use super::{check, open};
-use crate::cli::call::Invocation;
-use crate::cli::client::QueryParams;
-use crate::cli::report::{CommandResult, Report};
-use crate::cli::upload::FileBody;
-use crate::logic::consul::ImportAction;
-use crate::model::{ErrorKind, visible};
+use crate::call::Invocation;
+use crate::client::QueryParams;
+use crate::report::{CommandResult, Report};
+use crate::upload::FileBody;
+use muster_logic::consul::ImportAction;
+use muster_model::{ErrorKind, visible};
 use rustix::fs::{MemfdFlags, memfd_create};
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom, Write};

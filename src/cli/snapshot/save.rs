@@ -1,14 +1,14 @@
 //! `snapshot save`.
 
 use super::{check, open};
-use crate::cli::args::{FlagSpec, value};
-use crate::cli::call::Invocation;
-use crate::cli::client::{Client, QueryParams, unexpected};
-use crate::cli::report::{CommandResult, Report};
-use crate::logic::consul::{export, only_in_muster};
+use crate::args::{FlagSpec, value};
+use crate::call::Invocation;
+use crate::client::{Client, QueryParams, unexpected};
+use crate::report::{CommandResult, Report};
+use muster_logic::consul::{export, only_in_muster};
 
-use crate::state::archive::{ArchiveReader, Meta, write_encoded};
-use crate::state::{State, StateRows};
+use muster_state::archive::{ArchiveReader, Meta, write_encoded};
+use muster_state::{State, StateRows};
 use serde_json::Value;
 use std::fs::{self, File};
 use std::io;

@@ -2,9 +2,9 @@
 //!
 //! The runtime's clock stops while the host is suspended, but a session's TTL on the server keeps running.
 
-use crate::model::Instant;
-use crate::runtime::Runtime;
-use crate::runtime::tokio::Tokio;
+use muster_model::Instant;
+use muster_runtime::Runtime;
+use muster_runtime::tokio::Tokio;
 use rustix::time::{
     Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create,
     timerfd_settime,
@@ -18,12 +18,12 @@ use tokio::io::unix::AsyncFd;
 const SECOND: u64 = 1_000_000_000;
 
 /// The time since boot, which all processes of the host share.
-pub(in crate::cli) fn now() -> Instant {
+pub(crate) fn now() -> Instant {
     Tokio::boot_time()
 }
 
 /// A resettable timer.
-pub(in crate::cli) struct BoottimeTimer(AsyncFd<OwnedFd>);
+pub(crate) struct BoottimeTimer(AsyncFd<OwnedFd>);
 
 impl BoottimeTimer {
     /// Creates a disarmed timer.
@@ -31,7 +31,7 @@ impl BoottimeTimer {
         deprecated,
         reason = "sound for a descriptor that is owned; the constructor that replaces it is unsafe to call"
     )]
-    pub(in crate::cli) fn new() -> io::Result<BoottimeTimer> {
+    pub(crate) fn new() -> io::Result<BoottimeTimer> {
         let timer = timerfd_create(
             TimerfdClockId::Boottime,
             TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC,
@@ -43,7 +43,7 @@ impl BoottimeTimer {
     }
 
     /// Waits until [`now`] reaches `deadline`.
-    pub(in crate::cli) async fn at(&self, deadline: Instant) -> io::Result<()> {
+    pub(crate) async fn at(&self, deadline: Instant) -> io::Result<()> {
         // Arming clears earlier expirations. A deadline of zero would disarm the timer.
         let nanos = deadline.as_nanos().max(1);
         let clipped = |number: u64| number.try_into().unwrap_or(i64::MAX);
@@ -70,7 +70,7 @@ impl BoottimeTimer {
     }
 
     /// Waits for `duration`, like [`BoottimeTimer::at`].
-    pub(in crate::cli) async fn after(&self, duration: Duration) -> io::Result<()> {
+    pub(crate) async fn after(&self, duration: Duration) -> io::Result<()> {
         self.at(now() + duration).await
     }
 }
@@ -78,8 +78,8 @@ impl BoottimeTimer {
 #[cfg(test)]
 mod tests {
     use super::{BoottimeTimer, now};
-    use crate::runtime::Runtime;
-    use crate::runtime::tokio::Tokio;
+    use muster_runtime::Runtime;
+    use muster_runtime::tokio::Tokio;
     use std::time::Duration;
 
     #[test]

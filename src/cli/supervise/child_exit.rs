@@ -5,7 +5,7 @@ use std::io::{self, Write};
 
 /// How a process ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::cli) enum ChildExit {
+pub(crate) enum ChildExit {
     /// Exited with this code.
     Code(i32),
     /// Killed by this signal.
@@ -14,7 +14,7 @@ pub(in crate::cli) enum ChildExit {
 
 impl ChildExit {
     /// The exit code as a shell reports it: 128 plus the signal number if the process was killed.
-    pub(in crate::cli) fn exit_code(self) -> u8 {
+    pub(crate) fn exit_code(self) -> u8 {
         let code = match self {
             ChildExit::Code(code) => code,
             ChildExit::Signal(signal) => signal.saturating_add(128),
@@ -23,7 +23,7 @@ impl ChildExit {
     }
 
     /// Whether the exit was not caused by a signal. A shell whose command was killed exits with a code above 128.
-    pub(in crate::cli) fn is_voluntary(self) -> bool {
+    pub(crate) fn is_voluntary(self) -> bool {
         self.exit_code() <= 128
     }
 }
@@ -38,7 +38,7 @@ impl std::fmt::Display for ChildExit {
 }
 
 /// Prints to standard error, ignoring errors.
-pub(in crate::cli) fn say(text: impl std::fmt::Display) {
+pub(crate) fn say(text: impl std::fmt::Display) {
     let _ = io::stderr()
         .lock()
         .write_all(format!("{text}\n").as_bytes());

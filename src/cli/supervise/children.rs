@@ -5,7 +5,7 @@
 //! command's processes are gone.
 
 use super::{BoottimeTimer, ChildExit, now};
-use crate::runtime::tokio::descendants::descendants;
+use muster_runtime::tokio::descendants::descendants;
 use rustix::io::Errno;
 use rustix::process::{
     Pid, Signal, WaitOptions, getpid, kill_process, kill_process_group, set_child_subreaper, wait,
@@ -40,15 +40,15 @@ pub(super) fn signal_all(command: Option<Pid>, signal: Signal) {
 
 /// A child that has ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::cli) struct ReapedChild {
+pub(crate) struct ReapedChild {
     /// Its PID, which may be reused from now on.
-    pub(in crate::cli) id: Pid,
-    pub(in crate::cli) end: ChildExit,
+    pub(crate) id: Pid,
+    pub(crate) end: ChildExit,
 }
 
 /// The result of trying to reap a child.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::cli) enum RemainingChildren {
+pub(crate) enum RemainingChildren {
     /// A child exited and was reaped; there may be others.
     Ended(ReapedChild),
     /// All children are still running.
@@ -58,7 +58,7 @@ pub(in crate::cli) enum RemainingChildren {
 }
 
 /// Reaps a child that has ended.
-pub(in crate::cli) fn reap() -> io::Result<RemainingChildren> {
+pub(crate) fn reap() -> io::Result<RemainingChildren> {
     loop {
         return match wait(WaitOptions::NOHANG) {
             Ok(Some((id, status))) => match (status.exit_status(), status.terminating_signal()) {
@@ -82,7 +82,7 @@ pub(in crate::cli) fn reap() -> io::Result<RemainingChildren> {
 
 /// Waits until all descendants have exited. Those still running at `killed_at` get SIGKILL.
 pub(super) async fn ended(
-    killed_at: crate::model::Instant,
+    killed_at: muster_model::Instant,
     alarm: &BoottimeTimer,
 ) -> io::Result<()> {
     loop {

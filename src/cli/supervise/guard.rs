@@ -16,13 +16,13 @@ use super::children::{self, RemainingChildren};
 use super::guard_channel::{GuardChannel, GuardOrder, GuardReport, take_over};
 use super::parent_death::{self, ReadyCommand};
 use super::{BoottimeTimer, now, say};
-use crate::cli::args::{FlagSpec, value};
-use crate::cli::call::Invocation;
-use crate::cli::lock::LockHandoff;
-use crate::cli::report::{CommandResult, Report};
-use crate::model::Instant;
-use crate::runtime::Runtime;
-use crate::runtime::tokio::Tokio;
+use crate::args::{FlagSpec, value};
+use crate::call::Invocation;
+use crate::lock::LockHandoff;
+use crate::report::{CommandResult, Report};
+use muster_model::Instant;
+use muster_runtime::Runtime;
+use muster_runtime::tokio::Tokio;
 use rustix::process::{Pid, Signal, kill_process_group};
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
@@ -32,16 +32,16 @@ use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 
 /// The name under which `muster` starts itself as a guard.
-pub(in crate::cli) const NAME: &str = "guard";
+pub(crate) const NAME: &str = "guard";
 
-pub(in crate::cli) const FLAGS: &[FlagSpec] = &[value(
+pub(crate) const FLAGS: &[FlagSpec] = &[value(
     "grace-millis",
     "n",
     "Grace period between SIGTERM and SIGKILL.",
 )];
 
 /// The entry point of `guard`. Standard input is a socket to the holder.
-pub(in crate::cli) fn run(call: &Invocation<'_>) -> CommandResult {
+pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
     call.args.no_words()?;
     let grace = call
         .args

@@ -1,10 +1,10 @@
 //! The protocol between a holder and its guard: JSON lines over a socket that is the guard's standard input.
 
 use super::ChildExit;
-use crate::cli::lock::LockHandoff;
-use crate::model::Instant;
-use crate::runtime::Runtime;
-use crate::runtime::tokio::Tokio;
+use crate::lock::LockHandoff;
+use muster_model::Instant;
+use muster_runtime::Runtime;
+use muster_runtime::tokio::Tokio;
 use rustix::cmsg_space;
 use rustix::net::{
     RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer,
@@ -151,9 +151,9 @@ pub(super) fn take_over(socket: &impl AsFd) -> io::Result<OwnedFd> {
 #[cfg(test)]
 mod tests {
     use super::{GuardChannel, GuardOrder, GuardReport, hand_over, take_over};
-    use crate::cli::supervise::ChildExit;
-    use crate::runtime::Runtime;
-    use crate::runtime::tokio::Tokio;
+    use crate::supervise::ChildExit;
+    use muster_runtime::Runtime;
+    use muster_runtime::tokio::Tokio;
     use std::fs::File;
     use std::io::{Read, Write};
     use std::os::fd::AsFd;

@@ -3,8 +3,8 @@
 use super::guard::NAME;
 use super::guard_channel::{GuardChannel, GuardOrder, GuardReport, hand_over};
 use super::{ChildExit, GRACE, children, now, parent_death};
-use crate::cli::lock::LockHandoff;
-use crate::model::Instant;
+use crate::lock::LockHandoff;
+use muster_model::Instant;
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs::File;
 use std::io::{self, IsTerminal};
@@ -15,7 +15,7 @@ use std::process::{Child, Command};
 use std::time::Duration;
 
 /// A command and its guard. On drop, the guard terminates the command.
-pub(in crate::cli) struct GuardedCommand {
+pub(crate) struct GuardedCommand {
     guard: Child,
     line: GuardChannel,
     grace: Duration,
@@ -25,7 +25,7 @@ pub(in crate::cli) struct GuardedCommand {
 
 /// An event of the command, as the holder sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::cli) enum CommandEvent {
+pub(crate) enum CommandEvent {
     /// It could not be started.
     Failed(String),
     /// It has exited. Its descendants may still be running.
@@ -40,7 +40,7 @@ impl GuardedCommand {
     ///
     /// # Errors
     /// The program does not exist, or a process cannot be spawned.
-    pub(in crate::cli) fn start(
+    pub(crate) fn start(
         command: &[String],
         stdin: Option<OwnedFd>,
         grace: Duration,
@@ -70,7 +70,7 @@ impl GuardedCommand {
     }
 
     /// Starts the command with these additional environment variables. Fails if the guard is gone.
-    pub(in crate::cli) fn run(&mut self, variables: &[(&str, String)]) -> io::Result<()> {
+    pub(crate) fn run(&mut self, variables: &[(&str, String)]) -> io::Result<()> {
         let variables = variables
             .iter()
             .map(|(name, value)| ((*name).to_owned(), value.clone()))
@@ -79,17 +79,17 @@ impl GuardedCommand {
     }
 
     /// Extends the lease to `lapse`. Fails if the guard is gone.
-    pub(in crate::cli) fn extend(&mut self, lapse: Instant) -> io::Result<()> {
+    pub(crate) fn extend(&mut self, lapse: Instant) -> io::Result<()> {
         self.line.send(&GuardOrder::until(lapse))
     }
 
     /// Sets the lock that the guard releases if we are killed, once the command's processes are gone.
-    pub(in crate::cli) fn entrust(&mut self, lock: Option<LockHandoff>) {
+    pub(crate) fn entrust(&mut self, lock: Option<LockHandoff>) {
         self.order(&GuardOrder::Entrust { lock });
     }
 
     /// Passes a signal on to the command's process group.
-    pub(in crate::cli) fn pass(&mut self, signal: Signal) {
+    pub(crate) fn pass(&mut self, signal: Signal) {
         if [Signal::HUP, Signal::QUIT].contains(&signal) {
             self.passed = Some(now());
         }
@@ -99,19 +99,19 @@ impl GuardedCommand {
     }
 
     /// Whether a command that just exited did so on its own. One that handles a signal may exit with any code.
-    pub(in crate::cli) fn is_clean_exit(&self, end: ChildExit) -> bool {
+    pub(crate) fn is_clean_exit(&self, end: ChildExit) -> bool {
         end.is_voluntary() && self.passed.is_none_or(|at| now().since(at) > GRACE)
     }
 
     /// Sends a termination signal to the command and its descendants.
-    pub(in crate::cli) fn end(&mut self, signal: Signal) {
+    pub(crate) fn end(&mut self, signal: Signal) {
         self.order(&GuardOrder::End {
             signal: signal.as_raw(),
         });
     }
 
     /// Terminates the descendants of an exited command; [`CommandEvent::Gone`] signals completion.
-    pub(in crate::cli) fn finish(&mut self) {
+    pub(crate) fn finish(&mut self) {
         self.order(&GuardOrder::Finish);
     }
 
@@ -124,7 +124,7 @@ impl GuardedCommand {
     }
 
     /// The next event. Cancel-safe.
-    pub(in crate::cli) async fn next(&mut self) -> CommandEvent {
+    pub(crate) async fn next(&mut self) -> CommandEvent {
         match self.line.next().await {
             Some(GuardReport::Failed { why }) => CommandEvent::Failed(why),
             Some(GuardReport::Ended { end }) => CommandEvent::Ended(end),
@@ -133,21 +133,21 @@ impl GuardedCommand {
     }
 
     /// Kills only the guard, leaving the command's descendants running.
-    pub(in crate::cli) fn dismiss(mut self) {
+    pub(crate) fn dismiss(mut self) {
         // It may have gone already.
         let _ = self.guard.kill();
         let _ = self.guard.wait();
     }
 
     /// Terminates the remaining processes after the guard was killed, which made them our children.
-    pub(in crate::cli) async fn end_without_guard(&self) -> io::Result<()> {
+    pub(crate) async fn end_without_guard(&self) -> io::Result<()> {
         children::end_all(self.grace).await
     }
 }
 
 /// Our standard input, for a command. A background process group is stopped when it reads a terminal, so we read on its
 /// behalf.
-pub(in crate::cli) fn our_stdin() -> io::Result<OwnedFd> {
+pub(crate) fn our_stdin() -> io::Result<OwnedFd> {
     let stdin = io::stdin();
     if !stdin.is_terminal() {
         return stdin.as_fd().try_clone_to_owned();
@@ -160,7 +160,7 @@ pub(in crate::cli) fn our_stdin() -> io::Result<OwnedFd> {
 }
 
 /// Runs a command to completion with `input` on its standard input. It is terminated if we are.
-pub(in crate::cli) async fn run_to_end(
+pub(crate) async fn run_to_end(
     command: &[String],
     variables: &[(&str, String)],
     input: &[u8],

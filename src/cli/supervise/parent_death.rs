@@ -4,9 +4,9 @@
 //! Setting it between fork and exec would need unsafe code, so this program is started instead, sets it, and execs the
 //! command. The command's descendants are not covered; its [`guard`](super::guard) handles them.
 
-use crate::cli::args::{FlagSpec, switch, value};
-use crate::cli::call::Invocation;
-use crate::cli::report::{CommandResult, Report};
+use crate::args::{FlagSpec, switch, value};
+use crate::call::Invocation;
+use crate::report::{CommandResult, Report};
 use rustix::fs::{Access, access};
 use rustix::io::Errno;
 use rustix::process::{Signal, getpid, getppid, set_parent_process_death_signal};
@@ -16,9 +16,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 /// The subcommand that sets the parent-death signal and execs a command.
-pub(in crate::cli) const NAME: &str = "tethered";
+pub(crate) const NAME: &str = "tethered";
 
-pub(in crate::cli) const FLAGS: &[FlagSpec] = &[
+pub(crate) const FLAGS: &[FlagSpec] = &[
     value("parent", "pid", "Kill the command when this process exits."),
     switch(
         "poised",
@@ -138,7 +138,7 @@ fn find(program: &str, path: &str) -> io::Result<PathBuf> {
 }
 
 /// Sets the parent-death signal and execs the command.
-pub(in crate::cli) fn run(call: &Invocation<'_>) -> CommandResult {
+pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
     let parent = call
         .args
         .number("parent")?

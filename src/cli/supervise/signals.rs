@@ -5,7 +5,7 @@ use std::io;
 use tokio::signal::unix::{self, SignalKind, signal};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::cli) enum SignalNotice {
+pub(crate) enum SignalNotice {
     /// Terminate: SIGTERM or SIGINT.
     End(Signal),
     /// Suspend, as after ^Z.
@@ -15,7 +15,7 @@ pub(in crate::cli) enum SignalNotice {
 }
 
 /// The installed signal handlers.
-pub(in crate::cli) struct Notices {
+pub(crate) struct Notices {
     end: [(unix::Signal, Signal); 2],
     pause: unix::Signal,
     forward: Vec<(unix::Signal, Signal)>,
@@ -23,7 +23,7 @@ pub(in crate::cli) struct Notices {
 
 impl Notices {
     /// Completes on a termination signal.
-    pub(in crate::cli) async fn until_end(&mut self) {
+    pub(crate) async fn until_end(&mut self) {
         loop {
             match self.next().await {
                 SignalNotice::End(_) => return,
@@ -34,7 +34,7 @@ impl Notices {
     }
 
     /// Installs the signal handlers.
-    pub(in crate::cli) fn take() -> io::Result<Notices> {
+    pub(crate) fn take() -> io::Result<Notices> {
         let named = |kind: SignalKind, name: Signal| signal(kind).map(|stream| (stream, name));
         let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
         let hangup = match ignores(&status, Signal::HUP) {
@@ -58,7 +58,7 @@ impl Notices {
         })
     }
 
-    pub(in crate::cli) async fn next(&mut self) -> SignalNotice {
+    pub(crate) async fn next(&mut self) -> SignalNotice {
         let Notices {
             end,
             pause,
@@ -74,12 +74,12 @@ impl Notices {
 }
 
 /// Installs handlers for SIGTERM and SIGINT, and completes on the first. For commands that supervise nothing.
-pub(in crate::cli) fn interruption() -> Result<impl Future<Output = ()> + Send + 'static, String> {
+pub(crate) fn interruption() -> Result<impl Future<Output = ()> + Send + 'static, String> {
     first_of(vec![Signal::TERM, Signal::INT])
 }
 
 /// Like [`interruption`], and also for SIGQUIT and a hangup. For commands that must clean up.
-pub(in crate::cli) fn termination() -> Result<impl Future<Output = ()> + Send + 'static, String> {
+pub(crate) fn termination() -> Result<impl Future<Output = ()> + Send + 'static, String> {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let names = [Signal::TERM, Signal::INT, Signal::QUIT]
         .into_iter()
@@ -118,7 +118,7 @@ async fn any(streams: &mut [(unix::Signal, Signal)]) -> Signal {
 }
 
 /// Stops this process until it is continued.
-pub(in crate::cli) fn pause() {
+pub(crate) fn pause() {
     // Signaling our own process cannot fail.
     let _ = kill_process(getpid(), Signal::STOP);
 }

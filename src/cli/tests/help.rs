@@ -1,9 +1,9 @@
 //! Everything derived from the command table: help, completion, man pages, and the program's two names.
 
 use super::{Fake, out};
-use crate::cli::args::{Args, FlagArity, NO_EFFECT};
-use crate::cli::command::{GROUPS, INTERNAL, children, commands, public_commands};
-use crate::cli::program::ProgramName;
+use crate::args::{Args, FlagArity, NO_EFFECT};
+use crate::command::{GROUPS, INTERNAL, children, commands, public_commands};
+use crate::program::ProgramName;
 
 /// Splits a line as a shell would. Only single quotes are supported.
 fn words(line: &str) -> Vec<String> {
@@ -115,7 +115,7 @@ fn flags_show_their_type_their_default_and_whether_they_have_an_effect() {
         help.contains(&format!("  -ui-dir=<string>\n      {NO_EFFECT}\n")),
         "{help}"
     );
-    for flag in crate::config::Flag::all() {
+    for flag in muster_config::Flag::all() {
         assert_eq!(
             help.split_whitespace()
                 .collect::<Vec<_>>()

@@ -1,7 +1,7 @@
 //! Lists: filtered, and as JSON.
 
 use super::{AUTOPILOT, Fake, MEMBERS, PAIR, PAIRS, out, refusal};
-use crate::cli::command::commands;
+use crate::command::commands;
 use serde_json::{Value, json};
 
 #[test]

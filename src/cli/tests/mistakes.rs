@@ -1,15 +1,15 @@
 //! Usage errors, and that their messages match Consul's.
 
 use super::{Fake, out, refusal};
-use crate::cli::args::FlagArity;
-use crate::cli::command::commands;
+use crate::args::FlagArity;
+use crate::command::commands;
 
 #[test]
 fn every_command_refuses_a_wrong_flag_and_a_missing_argument() {
     let fake = Fake::default();
     for command in commands() {
         let name = command.name;
-        let refusal = |report: &crate::cli::report::Report| {
+        let refusal = |report: &crate::report::Report| {
             assert!(
                 report.code == if name == "doctor" { 3 } else { 1 } && report.out.is_empty(),
                 "{name}: {report:?}"

@@ -1,11 +1,11 @@
 //! KV history and snapshots.
 
 use super::{Fake, out, refusal};
-use crate::state::State;
-use crate::state::archive::{self, Meta};
 use flate2::Compression;
 use flate2::read::MultiGzDecoder;
 use flate2::write::GzEncoder;
+use muster_state::State;
+use muster_state::archive::{self, Meta};
 use std::fs;
 use std::io::{Read, Write};
 use std::path::PathBuf;

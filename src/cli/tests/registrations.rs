@@ -1,7 +1,7 @@
 //! Services, maintenance, the catalog and the log.
 
 use super::{Fake, out, refusal};
-use crate::cli::report::Report;
+use crate::report::Report;
 use std::fs;
 use std::path::PathBuf;
 

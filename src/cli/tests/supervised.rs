@@ -1,8 +1,8 @@
 //! Invalid `lock` and `run` command lines, which fail before any request or process, and fenced writes.
 
 use super::{Fake, out, refusal};
-use crate::cli::ThisProcess;
-use crate::cli::client::CommandEnvironment;
+use crate::ThisProcess;
+use crate::client::CommandEnvironment;
 use std::time::Duration;
 
 #[test]

@@ -1,7 +1,7 @@
 //! CAs: creating one, and loading those written by Muster, Consul and openssl.
 
 use super::{keys, pem};
-use crate::model::Timestamp;
+use muster_model::Timestamp;
 use rcgen::string::Ia5String;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, GeneralSubtree, IsCa, KeyPair,

@@ -2,7 +2,7 @@
 
 use super::ca::{Ca, CaCertificate, KeyedCertificate, ascii, draft, seconds};
 use super::{keys, pem};
-use crate::model::Timestamp;
+use muster_model::Timestamp;
 use rcgen::{
     CertificateParams, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyIdMethod, KeyUsagePurpose,
     SanType, SigningKey,

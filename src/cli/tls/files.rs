@@ -1,7 +1,7 @@
 //! Writes a certificate and its key atomically, never overwriting an existing file.
 
 use super::ca::KeyedCertificate;
-use crate::runtime::{Runtime, tokio::Tokio};
+use muster_runtime::{Runtime, tokio::Tokio};
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use rustix::io::Errno;
 use std::fs::{self, File};
@@ -100,7 +100,7 @@ fn link(from: &Path, to: &Path) -> io::Result<bool> {
 #[cfg(test)]
 mod tests {
     use super::{KeyedCertificate, UnplacedFiles, link, rename};
-    use crate::cli::tls::tests::TestDir;
+    use crate::tls::tests::TestDir;
     use std::fs;
 
     #[test]

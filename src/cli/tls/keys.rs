@@ -1,7 +1,7 @@
 //! Private keys: generates them in Go's format, and reads CA keys in every format that Consul and openssl write.
 
 use super::pem;
-use crate::tls::{ELLIPTIC, P256, P384, RSA, whole_pkcs8};
+use muster_tls::{ELLIPTIC, P256, P384, RSA, whole_pkcs8};
 use pkcs8::spki::SubjectPublicKeyInfoRef;
 use pkcs8::{ObjectIdentifier, PrivateKeyInfoRef};
 use rcgen::{

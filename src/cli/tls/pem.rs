@@ -1,6 +1,6 @@
 //! Tolerant PEM reading: accepts a byte-order mark, CRLF and surrounding text.
 
-use crate::model::decode_text;
+use muster_model::decode_text;
 use rustls::pki_types::pem::{Error, PemObject};
 use sec1::der::pem::{LineEnding, encode_string};
 

@@ -4,16 +4,16 @@ mod foreign_ca;
 
 use super::ca::seconds;
 use super::{CA_FLAGS, CERTIFICATE_FLAGS, ca_in, certificate_in};
-use crate::cli::args::Args;
-use crate::cli::report::CommandResult;
-use crate::model::Timestamp;
-use crate::skip::has_programs;
+use crate::args::Args;
+use crate::report::CommandResult;
+use muster_model::Timestamp;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::process::Command;
+use test_support::skip::has_programs;
 use x509_parser::extensions::{GeneralName, ParsedExtension};
 use x509_parser::prelude::{FromDer, X509Certificate};
 

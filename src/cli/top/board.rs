@@ -1,10 +1,10 @@
 //! What `top` knows, and its text. After an error the last known rows stay, marked as such.
 
-use crate::api::date::rfc3339;
-use crate::api::explain::{Diagnosis, LoadCounters, Severity};
-use crate::cli::explain::server_table;
-use crate::cli::table::{header, table};
-use crate::model::{Timestamp, visible};
+use crate::explain::server_table;
+use crate::table::{header, table};
+use muster_api::date::rfc3339;
+use muster_api::explain::{Diagnosis, LoadCounters, Severity};
+use muster_model::{Timestamp, visible};
 use serde::Deserialize;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -388,7 +388,7 @@ impl StatusList {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::explain::ServerSummary;
+    use muster_api::explain::ServerSummary;
 
     fn sample(counters: [(u64, u64); 2]) -> Diagnosis {
         let server = |(id, (clock_millis, reads)): (usize, _)| ServerSummary {

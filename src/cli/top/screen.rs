@@ -1,8 +1,8 @@
 //! Draws the frames of `top` on the terminal.
 
 use super::board::{Panel, TopFrame};
-use crate::api::explain::Severity;
-use crate::cli::explain::presentation;
+use crate::explain::presentation;
+use muster_api::explain::Severity;
 use ratatui::layout::{Constraint, Layout, Rect};
 use ratatui::style::{Color, Style};
 use ratatui::text::Line;

@@ -6,7 +6,7 @@ use super::fields::{Dialect, Fields, ObjectShape};
 use super::native;
 use super::probe::{self, CheckPosition, ProbeFields, Timing, is_given};
 use super::value::DefinitionValue;
-use crate::model::{CheckDefinition, CheckStatus, Probe, ProbeTree, Thresholds};
+use muster_model::{CheckDefinition, CheckStatus, Probe, ProbeTree, Thresholds};
 use std::time::Duration;
 
 /// Maximum nesting depth of a check tree.

@@ -34,7 +34,7 @@ impl DefinitionError {
     }
 
     /// Prefixes the field with `path`.
-    pub(in crate::config) fn below(self, path: &str) -> DefinitionError {
+    pub(crate) fn below(self, path: &str) -> DefinitionError {
         let dot = if self.field.is_empty() { "" } else { "." };
         DefinitionError {
             field: format!("{path}{dot}{}", self.field),

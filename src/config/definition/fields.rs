@@ -2,8 +2,8 @@
 
 use super::error::{DefinitionError, MistakeKind};
 use super::value::DefinitionValue;
-use crate::config::nearest;
-use crate::model::{EmptyFields, duration};
+use crate::nearest;
+use muster_model::{EmptyFields, duration};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -33,7 +33,8 @@ const REPLACED: [(&str, &str); 2] = [("Script", "ScriptArgs"), ("Tag", "Tags")];
 
 /// A field and how it may be spelt.
 #[derive(Debug)]
-pub(crate) struct FieldSpec {
+#[doc(hidden)]
+pub struct FieldSpec {
     /// Go's name, which is the field's name here.
     pub(crate) name: &'static str,
     /// In files, where it may also be written without the underscores.
@@ -43,7 +44,7 @@ pub(crate) struct FieldSpec {
 }
 
 /// A field whose file spelling is not accepted in requests.
-pub(crate) const fn field(name: &'static str, file: &'static str) -> FieldSpec {
+pub const fn field(name: &'static str, file: &'static str) -> FieldSpec {
     FieldSpec {
         name,
         file,
@@ -83,16 +84,17 @@ impl FieldSpec {
 
 /// The fields an object may have.
 #[derive(Debug)]
-pub(crate) struct ObjectShape {
+#[doc(hidden)]
+pub struct ObjectShape {
     /// What Go calls it, for errors.
-    pub(crate) name: &'static str,
+    pub name: &'static str,
     /// Its fields, in groups that shapes share.
-    pub(crate) fields: &'static [&'static [FieldSpec]],
+    pub fields: &'static [&'static [FieldSpec]],
 }
 
 impl ObjectShape {
     /// Drops the fields that this shape does not have, for the few bodies in which Consul ignores unknown fields.
-    pub(crate) fn overlook_unknown(&self, value: &DefinitionValue) -> DefinitionValue {
+    pub fn overlook_unknown(&self, value: &DefinitionValue) -> DefinitionValue {
         let is_known = |name: &str| {
             self.fields
                 .iter()
@@ -115,7 +117,8 @@ impl ObjectShape {
 
 /// The fields of one object.
 #[derive(Debug)]
-pub(crate) struct Fields<'a> {
+#[doc(hidden)]
+pub struct Fields<'a> {
     pub(crate) dialect: Dialect,
     /// The object's own path, empty at the root.
     pub(crate) path: String,
@@ -125,7 +128,7 @@ pub(crate) struct Fields<'a> {
 
 impl<'a> Fields<'a> {
     /// Indexes an object's fields. Null has none; an unknown field is an error.
-    pub(crate) fn open(
+    pub fn open(
         value: &'a DefinitionValue,
         shape: &'static ObjectShape,
         dialect: Dialect,
@@ -203,7 +206,7 @@ impl<'a> Fields<'a> {
                     .unwrap_or_default();
                 DefinitionError::unreadable(
                     field,
-                    format!("json: unknown field {}{hint}", crate::model::quote(name)),
+                    format!("json: unknown field {}{hint}", muster_model::quote(name)),
                 )
             }
             Dialect::File => {
@@ -272,7 +275,7 @@ impl<'a> Fields<'a> {
     }
 
     /// Adds those of the lists and maps `names` that are given, but empty.
-    pub(crate) fn note_empty(&self, names: &[&'static str], empty: &mut EmptyFields) {
+    pub fn note_empty(&self, names: &[&'static str], empty: &mut EmptyFields) {
         for name in names {
             if self.given(name).is_some_and(DefinitionValue::is_blank) {
                 empty.insert(name);
@@ -281,7 +284,7 @@ impl<'a> Fields<'a> {
     }
 
     /// A field's value, if it is given and not null.
-    pub(crate) fn given(&self, field: &'static str) -> Option<&'a DefinitionValue> {
+    pub fn given(&self, field: &'static str) -> Option<&'a DefinitionValue> {
         debug_assert!(
             self.shape
                 .fields
@@ -298,14 +301,14 @@ impl<'a> Fields<'a> {
     }
 
     /// Whether a field is explicitly null. Most fields treat that as absent.
-    pub(crate) fn is_null(&self, field: &'static str) -> bool {
+    pub fn is_null(&self, field: &'static str) -> bool {
         self.found
             .get(field)
             .is_some_and(|value| **value == DefinitionValue::Null)
     }
 
     /// A validation error for a field.
-    pub(crate) fn broken(&self, field: &'static str, text: impl Into<String>) -> DefinitionError {
+    pub fn broken(&self, field: &'static str, text: impl Into<String>) -> DefinitionError {
         DefinitionError::rule(self.path_of(field), text)
     }
 
@@ -339,7 +342,7 @@ impl<'a> Fields<'a> {
     }
 
     /// A string; empty if absent.
-    pub(crate) fn text(&self, field: &'static str) -> Result<String, DefinitionError> {
+    pub fn text(&self, field: &'static str) -> Result<String, DefinitionError> {
         match self.given(field) {
             None => Ok(String::new()),
             Some(DefinitionValue::Text(text)) => Ok(text.clone()),
@@ -348,7 +351,7 @@ impl<'a> Fields<'a> {
     }
 
     /// A boolean.
-    pub(crate) fn switch(&self, field: &'static str) -> Result<Option<bool>, DefinitionError> {
+    pub fn switch(&self, field: &'static str) -> Result<Option<bool>, DefinitionError> {
         match self.given(field) {
             None => Ok(None),
             Some(DefinitionValue::Bool(on)) => Ok(Some(*on)),
@@ -357,7 +360,7 @@ impl<'a> Fields<'a> {
     }
 
     /// An integer.
-    pub(crate) fn int(&self, field: &'static str) -> Result<Option<i64>, DefinitionError> {
+    pub fn int(&self, field: &'static str) -> Result<Option<i64>, DefinitionError> {
         match self.given(field) {
             None => Ok(None),
             Some(value) => match value.whole_number().and_then(|n| i64::try_from(n).ok()) {
@@ -368,7 +371,7 @@ impl<'a> Fields<'a> {
     }
 
     /// An unsigned 64-bit integer.
-    pub(crate) fn unsigned(&self, field: &'static str) -> Result<Option<u64>, DefinitionError> {
+    pub fn unsigned(&self, field: &'static str) -> Result<Option<u64>, DefinitionError> {
         match self.given(field) {
             None => Ok(None),
             Some(value) => match value.whole_number().and_then(|n| u64::try_from(n).ok()) {
@@ -389,7 +392,7 @@ impl<'a> Fields<'a> {
     }
 
     /// A duration; zero if absent or negative.
-    pub(crate) fn span(&self, field: &'static str) -> Result<Duration, DefinitionError> {
+    pub fn span(&self, field: &'static str) -> Result<Duration, DefinitionError> {
         let nanos = |nanos: f64| Duration::from_nanos(nanos as u64);
         match (self.given(field), self.dialect) {
             (None, _) => Ok(Duration::ZERO),
@@ -416,7 +419,7 @@ impl<'a> Fields<'a> {
     }
 
     /// A list of strings.
-    pub(crate) fn texts(&self, field: &'static str) -> Result<Vec<String>, DefinitionError> {
+    pub fn texts(&self, field: &'static str) -> Result<Vec<String>, DefinitionError> {
         match self.given(field) {
             None => Ok(Vec::new()),
             Some(value) => self.texts_in(field, value),
@@ -441,7 +444,7 @@ impl<'a> Fields<'a> {
     }
 
     /// The pairs of a map; a repeated key's last value wins.
-    pub(crate) fn pairs(
+    pub fn pairs(
         &self,
         field: &'static str,
     ) -> Result<Vec<(&'a String, &'a DefinitionValue)>, DefinitionError> {
@@ -465,7 +468,7 @@ impl<'a> Fields<'a> {
     }
 
     /// A map of strings.
-    pub(crate) fn text_map(
+    pub fn text_map(
         &self,
         field: &'static str,
     ) -> Result<BTreeMap<String, String>, DefinitionError> {
@@ -482,7 +485,7 @@ impl<'a> Fields<'a> {
     }
 
     /// A map of string lists.
-    pub(crate) fn texts_map(
+    pub fn texts_map(
         &self,
         field: &'static str,
     ) -> Result<BTreeMap<String, Vec<String>>, DefinitionError> {
@@ -494,7 +497,7 @@ impl<'a> Fields<'a> {
     }
 
     /// The items of a list of objects with their paths. In a file one object may stand for a list of one.
-    pub(crate) fn objects(
+    pub fn objects(
         &self,
         field: &'static str,
     ) -> Result<Vec<(&'a DefinitionValue, String)>, DefinitionError> {

@@ -9,7 +9,7 @@ const RESERVED_BUT_ALLOWED: [&str; 2] = ["consul-network-segment", "consul-versi
 
 /// The owner of the metadata.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::config) enum MetaOwner {
+pub(crate) enum MetaOwner {
     /// A node's.
     Node,
     /// A service's. Its keys may be dotted names and paths as well, `spring.boot.version` and `/actuator:port`, which
@@ -26,10 +26,7 @@ impl MetaOwner {
 }
 
 /// Every rule that `meta` breaks, in Consul's words.
-pub(in crate::config) fn broken_rules(
-    owner: MetaOwner,
-    meta: &BTreeMap<String, String>,
-) -> Vec<String> {
+pub(crate) fn broken_rules(owner: MetaOwner, meta: &BTreeMap<String, String>) -> Vec<String> {
     let mut broken = Vec::new();
     if meta.len() > MAX_PAIRS {
         broken.push(format!(

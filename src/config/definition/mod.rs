@@ -21,14 +21,17 @@ mod tests;
 
 pub use error::{DefinitionError, MistakeKind};
 pub use fields::Dialect;
-pub(crate) use fields::{FieldSpec, Fields, ObjectShape, field};
+#[doc(hidden)]
+pub use fields::{FieldSpec, Fields, ObjectShape, field};
 pub use meta::fault_of_pair;
-pub(crate) use stored_fields::{catalog_meta, node_fields, service_fields, service_port};
-pub(crate) use value::DefinitionValue;
+#[doc(hidden)]
+pub use stored_fields::{catalog_meta, node_fields, service_fields, service_port};
+#[doc(hidden)]
+pub use value::DefinitionValue;
 pub(super) use value::written_number;
 
 use super::tree::ConfigTree;
-use crate::model::{CheckDefinition, ServiceDefinition, decode_text, json_fault};
+use muster_model::{CheckDefinition, ServiceDefinition, decode_text, json_fault};
 use std::borrow::Cow;
 
 /// Reads the body of a service's registration.
@@ -67,7 +70,8 @@ pub(super) fn check_from_file(block: &ConfigTree) -> Result<CheckDefinition, Def
 }
 
 /// Invalid UTF-8 becomes U+FFFD, as in Go's decoder; Windows encodings are accepted. The parser limits nesting.
-pub(crate) fn parse(body: &[u8]) -> Result<DefinitionValue, DefinitionError> {
+#[doc(hidden)]
+pub fn parse(body: &[u8]) -> Result<DefinitionValue, DefinitionError> {
     let text = match body {
         [0xef, 0xbb, 0xbf, ..] | [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => Cow::Owned(
             decode_text(body.to_vec())
@@ -83,7 +87,8 @@ pub(crate) fn parse(body: &[u8]) -> Result<DefinitionValue, DefinitionError> {
 }
 
 /// Rejects any namespace or partition but the default.
-pub(crate) fn refuse_enterprise(fields: &Fields<'_>) -> Result<(), DefinitionError> {
+#[doc(hidden)]
+pub fn refuse_enterprise(fields: &Fields<'_>) -> Result<(), DefinitionError> {
     for field in ["Namespace", "Partition"] {
         let name = fields.text(field)?;
         if !name.is_empty() && name != "default" {

@@ -4,7 +4,7 @@ use super::error::DefinitionError;
 use super::field_names;
 use super::fields::{Fields, ObjectShape};
 use super::value::DefinitionValue;
-use crate::model::{NativeProbe, Probe, Protocol};
+use muster_model::{NativeProbe, Probe, Protocol};
 use std::collections::BTreeMap;
 
 /// The protocol that a field names.
@@ -36,7 +36,7 @@ pub(super) fn read(
         )?,
     };
     if !is_address(&addr) {
-        let shown = crate::model::quote(&crate::model::without_credentials(&addr));
+        let shown = muster_model::quote(&muster_model::without_credentials(&addr));
         return Err(fields.broken(
             field,
             format!("{field} must be an address, host or host:port, not {shown}"),

@@ -2,7 +2,7 @@
 
 use super::error::DefinitionError;
 use super::fields::Fields;
-use crate::model::{CertificateTrust, HttpExpectation, HttpProbe, Probe, Redirects, TlsProbe};
+use muster_model::{CertificateTrust, HttpExpectation, HttpProbe, Probe, Redirects, TlsProbe};
 use std::time::Duration;
 
 /// Largest compiled regular expression of `HTTPBody`, in bytes.

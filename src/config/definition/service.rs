@@ -8,7 +8,7 @@ use super::meta::{self, MetaOwner};
 use super::probe::CheckPosition;
 use super::stored_fields::{service_fields, service_port};
 use super::value::DefinitionValue;
-use crate::model::{
+use muster_model::{
     CatalogFields, CheckDefinition, Mesh, Probe, ServiceAddress, ServiceDefinition, ServiceSpec,
     TagAuthority, Weights,
 };

@@ -3,13 +3,13 @@
 use super::error::DefinitionError;
 use super::field_names;
 use super::fields::Fields;
-use crate::model::{CatalogFields, NamedPort, is_reserved_key, quote};
+use muster_model::{CatalogFields, NamedPort, is_reserved_key, quote};
 use std::collections::BTreeMap;
 
 const MAX_PORTS: usize = 256;
 
 /// The port at which a service is published: `Port`, or else the default one of `Ports`.
-pub(crate) fn service_port(fields: &Fields<'_>) -> Result<i64, DefinitionError> {
+pub fn service_port(fields: &Fields<'_>) -> Result<i64, DefinitionError> {
     let (port, named) = (fields.int("Port")?.unwrap_or(0), named_ports(fields)?);
     let defaults: Vec<i64> = named
         .iter()
@@ -54,7 +54,7 @@ fn named_ports(fields: &Fields<'_>) -> Result<Vec<NamedPort>, DefinitionError> {
 
 /// The metadata of a catalog row, from the field `name`. Unlike an agent, the catalog accepts any
 /// pair that can be stored.
-pub(crate) fn catalog_meta(
+pub fn catalog_meta(
     fields: &Fields<'_>,
     name: &'static str,
 ) -> Result<BTreeMap<String, String>, DefinitionError> {
@@ -72,14 +72,14 @@ pub(crate) fn catalog_meta(
 }
 
 /// The optional fields of a service.
-pub(crate) fn service_fields(fields: &Fields<'_>) -> Result<CatalogFields, DefinitionError> {
+pub fn service_fields(fields: &Fields<'_>) -> Result<CatalogFields, DefinitionError> {
     let mut optional = shared_fields(fields, "Meta")?;
     optional.ports = named_ports(fields)?.into();
     Ok(optional)
 }
 
 /// The optional fields of a node, whose metadata is in the field `meta`.
-pub(crate) fn node_fields(
+pub fn node_fields(
     fields: &Fields<'_>,
     meta: &'static str,
 ) -> Result<CatalogFields, DefinitionError> {

@@ -4,9 +4,9 @@ use super::{
     DefinitionError, MistakeKind, check_from_file, check_from_json, names_ports, service_from_file,
     service_from_json,
 };
-use crate::config::hcl;
-use crate::config::tree::ConfigTree;
-use crate::model::{
+use crate::hcl;
+use crate::tree::ConfigTree;
+use muster_model::{
     CertificateTrust, CheckDefinition, CheckStatus, HttpExpectation, Mesh, NativeProbe, Probe,
     Protocol, Redirects, ServiceAddress, ServiceDefinition, TagAuthority, TlsProbe, Weights,
 };
@@ -48,7 +48,7 @@ fn a_service_needs_no_more_than_a_name() {
     assert_eq!(
         web,
         ServiceDefinition {
-            spec: crate::model::ServiceSpec::new("web", "web"),
+            spec: muster_model::ServiceSpec::new("web", "web"),
             checks: Vec::new(),
             token: String::new()
         }
@@ -743,7 +743,7 @@ fn a_protocol_is_one_word_or_a_block() {
 
 #[test]
 fn a_tree_joins_checks_that_have_its_timing_unless_their_own() {
-    use crate::model::ProbeTree;
+    use muster_model::ProbeTree;
     let check = check_of_web(
         r#""Interval":"5s","Timeout":"2s","All":[{"TCP":"x:1"},{"Any":[{"Redis":"a"},{"Name":"b","Redis":"b","Interval":"1s","Timeout":"1s"}]}]"#,
     );

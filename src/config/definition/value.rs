@@ -2,14 +2,15 @@
 //!
 //! Unlike [`ConfigTree`] it preserves field order, because Go's decoder takes the last of two spellings of a field.
 
-use crate::config::tree::ConfigTree;
+use crate::tree::ConfigTree;
 use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use serde::ser::{Serialize, SerializeMap, Serializer};
 use std::fmt;
 
 /// A value without a schema.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) enum DefinitionValue {
+#[doc(hidden)]
+pub enum DefinitionValue {
     Null,
     Bool(bool),
     Int(i64),
@@ -25,7 +26,7 @@ pub(crate) enum DefinitionValue {
 
 impl DefinitionValue {
     /// Whether it is null, false, zero or empty.
-    pub(crate) fn is_blank(&self) -> bool {
+    pub fn is_blank(&self) -> bool {
         match self {
             DefinitionValue::Null => true,
             DefinitionValue::Bool(on) => !on,
@@ -39,7 +40,7 @@ impl DefinitionValue {
     }
 
     /// The value as an integer: `8080`, `8080.0` from languages without integers, or `"8080"` from templates.
-    pub(crate) fn whole_number(&self) -> Option<i128> {
+    pub fn whole_number(&self) -> Option<i128> {
         match self {
             DefinitionValue::Int(n) => Some((*n).into()),
             DefinitionValue::Big(n) => Some((*n).into()),
@@ -55,7 +56,7 @@ impl DefinitionValue {
     }
 
     /// The type's name in Go's decoder errors.
-    pub(crate) fn json_kind(&self) -> &'static str {
+    pub fn json_kind(&self) -> &'static str {
         match self {
             DefinitionValue::Null => "null",
             DefinitionValue::Bool(_) => "bool",
@@ -98,7 +99,7 @@ impl DefinitionValue {
 }
 
 /// Parses a string that contains only an integer.
-pub(in crate::config) fn written_number(text: &str) -> Option<i128> {
+pub(crate) fn written_number(text: &str) -> Option<i128> {
     let digits = text.strip_prefix('-').unwrap_or(text);
     let is_number =
         (1..=20).contains(&digits.len()) && digits.bytes().all(|digit| digit.is_ascii_digit());

@@ -2,7 +2,7 @@
 
 use super::JoinEntry;
 use super::pairs::is_name;
-use crate::config::nearest_by_words;
+use crate::nearest_by_words;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -131,7 +131,7 @@ impl CloudQuery {
     }
 
     /// Values that are replaced by a default, as in Consul.
-    pub(in crate::config) fn fallbacks(&self) -> Vec<String> {
+    pub(crate) fn fallbacks(&self) -> Vec<String> {
         let unknown = |(key, known): &(&str, &[&str])| {
             let given = self.value(key).filter(|given| !known.contains(given))?;
             Some(format!(

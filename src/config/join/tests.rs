@@ -1,7 +1,7 @@
 //! The syntax of entries, and their errors.
 
 use super::JoinEntry;
-use crate::config::tests::parse;
+use crate::tests::parse;
 
 fn value(entry: &str, key: &str) -> Option<String> {
     match JoinEntry::parse(entry) {

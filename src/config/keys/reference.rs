@@ -1,7 +1,7 @@
 //! The table of keys as a part of `docs/configuration.md`.
 
 use super::{ConfigKey, KeyEffect, ValueType, all};
-use crate::config::Flag;
+use crate::Flag;
 use std::fmt::Write;
 
 /// The line width of the documentation.
@@ -74,8 +74,8 @@ fn type_name(kind: ValueType) -> &'static str {
 #[cfg(test)]
 mod tests {
     use super::{KeyEffect, ValueType, all};
-    use crate::config::tests::parse;
-    use crate::config::{Config, MergedSettings};
+    use crate::tests::parse;
+    use crate::{Config, MergedSettings};
 
     /// Enables the features that some keys depend on.
     const BASE: &str =

@@ -1,6 +1,6 @@
 //! Address arithmetic for `math`, and address attributes.
 
-use crate::config::host::HostAddress;
+use crate::host::HostAddress;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 /// The attributes that `attr`, `join` and `unique` know.
@@ -205,7 +205,7 @@ fn signed(value: &str) -> Result<u128, String> {
 #[cfg(test)]
 mod tests {
     use super::{ATTRIBUTES, AddressMath, attribute};
-    use crate::config::host::tests::host;
+    use crate::host::tests::host;
 
     #[test]
     fn every_attribute_has_its_value() {

@@ -1,6 +1,6 @@
 //! The networks that RFCs set apart, for `include "rfc" "1918"`.
 
-use crate::config::network::Network;
+use crate::network::Network;
 
 /// Each RFC by its number, with its networks.
 const NETWORKS: &[(u16, &str)] = &[

@@ -1,8 +1,8 @@
 //! What `include` keeps and `exclude` drops.
 
 use super::{pattern, rfc};
-use crate::config::host::{HostAddress, is_forwardable, is_link_local};
-use crate::config::network::Network;
+use crate::host::{HostAddress, is_forwardable, is_link_local};
+use crate::network::Network;
 use regex::Regex;
 use std::net::IpAddr;
 

@@ -1,7 +1,7 @@
 //! Expansion of templates, and its errors.
 
 use super::expand;
-use crate::config::host::tests::host;
+use crate::host::tests::host;
 use proptest::prelude::*;
 
 const HOST: &[(&str, &str, &str)] = &[

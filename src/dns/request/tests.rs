@@ -1,5 +1,5 @@
 use super::{DnsRequest, MAX_UDP_BYTES, RefusalReason, Refused, Transport};
-use crate::dns::RecordType;
+use crate::RecordType;
 
 /// `www.consul`, A, with RD.
 const ASKED: &[u8] = b"\x12\x34\x01\x00\0\x01\0\0\0\0\0\0\x03wWw\x06consul\0\0\x01\0\x01";

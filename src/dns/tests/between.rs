@@ -2,8 +2,8 @@
 
 use super::SOA;
 use super::world::{EDNS, QueryOptions, World, web};
-use crate::dns::RecordType;
-use crate::model::ServiceSpec;
+use crate::RecordType;
+use muster_model::ServiceSpec;
 
 fn world() -> World {
     let mut world = World::new();
@@ -103,7 +103,7 @@ fn names_that_begin_with_an_underscore_are_names_all_the_same() {
             );
         }
     }
-    world.settings.datacenter = crate::model::Datacenter::parse("_dc").unwrap();
+    world.settings.datacenter = muster_model::Datacenter::parse("_dc").unwrap();
     assert_eq!(
         world
             .ask("web.service._dc.consul", RecordType::A)

@@ -1,8 +1,8 @@
 //! Extensions beyond Consul: SVCB and HTTPS, extended errors, DNS-SD, client subnets and cookies.
 
 use super::world::{EDNS, PLAIN, QueryOptions, Received, World, pairs, web};
-use crate::dns::{CookieSecret, DnsRequest, Name, RecordType, Transport};
-use crate::model::ServiceSpec;
+use crate::{CookieSecret, DnsRequest, Name, RecordType, Transport};
+use muster_model::ServiceSpec;
 use std::time::Duration;
 
 fn world() -> World {
@@ -236,15 +236,15 @@ fn a_cookie_that_was_made_is_sent() {
     let full = secret.make(cookie.client, "10.0.0.9".parse().unwrap(), 1);
     request.cookie = Some(full);
     let world = World::new();
-    let plan = crate::dns::QuestionPlan::of(request.name, request.kind, &world.settings);
-    let query = crate::dns::QuestionContext {
+    let plan = crate::QuestionPlan::of(request.name, request.kind, &world.settings);
+    let query = crate::QuestionContext {
         settings: &world.settings,
         request: &request,
         plan: &plan,
-        found: crate::dns::LookupResult::Unknown,
+        found: crate::LookupResult::Unknown,
     };
-    let mut composer = crate::dns::Composer::default();
-    composer.compose(&query, &[], crate::model::Timestamp::default());
+    let mut composer = crate::Composer::default();
+    composer.compose(&query, &[], muster_model::Timestamp::default());
     assert!(
         composer
             .message()

@@ -1,9 +1,9 @@
 //! What names mean, beyond what answers show.
 
 use super::world::name;
-use crate::dns::grammar::{NameMeaning, reversed, subject};
-use crate::dns::{Name, NoSuchName, OwnedName};
-use crate::model::Datacenter;
+use crate::grammar::{NameMeaning, reversed, subject};
+use crate::{Name, NoSuchName, OwnedName};
+use muster_model::Datacenter;
 
 fn means(text: &str) -> NameMeaning {
     of(&name(text))

@@ -2,7 +2,7 @@
 
 use super::SOA;
 use super::world::{PLAIN, World, name};
-use crate::dns::{DnsTtl, RecordType};
+use crate::{DnsTtl, RecordType};
 
 fn world() -> World {
     let mut world = World::new();

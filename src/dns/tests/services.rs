@@ -2,8 +2,8 @@
 
 use super::SOA;
 use super::world::{EDNS, PLAIN, QueryOptions, TCP, World, name, web};
-use crate::dns::{DnsTtl, FollowedTarget, LookedUpRecord, RecordType, ServiceTtls};
-use crate::model::{CheckStatus, ServiceSpec, Weights};
+use crate::{DnsTtl, FollowedTarget, LookedUpRecord, RecordType, ServiceTtls};
+use muster_model::{CheckStatus, ServiceSpec, Weights};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! Response sizes and truncation.
 
 use super::world::{EDNS, PLAIN, QueryOptions, TCP, World};
-use crate::dns::{MAX_UDP_BYTES, RecordType, Truncation};
+use crate::{MAX_UDP_BYTES, RecordType, Truncation};
 use std::collections::BTreeSet;
 
 fn fleet(count: usize) -> World {

@@ -1,13 +1,13 @@
 //! Recursors' messages.
 
 use super::world::{World, name, web};
-use crate::dns::{
+use crate::{
     DnsRequest, DnsSettings, FollowedTarget, InstanceOrder, LookupResult, QuestionContext,
     QuestionPlan, RecordType, RecursorReply, Transport, judge, question, read_records,
     upstream_question, with_id, without_opt,
 };
-use crate::model::ServiceSpec;
 use hickory_proto::op::Message;
+use muster_model::ServiceSpec;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::SeedableRng;
 use std::time::Duration;

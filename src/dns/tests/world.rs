@@ -1,19 +1,19 @@
 //! A test catalog, and a client that decodes responses with hickory-proto.
 
-use crate::dns::{
+use crate::{
     ComposedAnswer, Composer, DnsRequest, DnsSettings, Domain, InstanceOrder, LookedUpRecord,
     LookupResult, Name, NamesBelow, OwnedName, QuestionContext, QuestionPlan, RecordType,
     Transport, question,
 };
-use crate::model::{
-    CatalogStatus, CheckStatus, Datacenter, NodeId, NodeName, ServiceSpec, Timestamp,
-};
-use crate::state::checks::CheckSpec;
-use crate::state::nodes::NodeSpec;
-use crate::state::queries::{QueryCommand, QuerySpec, ServiceQuery};
-use crate::state::{CatalogCommand, Command, NodeUpdate, Stamped, State};
 use hickory_proto::op::Message;
 use hickory_proto::rr::Record as ReadRecord;
+use muster_model::{
+    CatalogStatus, CheckStatus, Datacenter, NodeId, NodeName, ServiceSpec, Timestamp,
+};
+use muster_state::checks::CheckSpec;
+use muster_state::nodes::NodeSpec;
+use muster_state::queries::{QueryCommand, QuerySpec, ServiceQuery};
+use muster_state::{CatalogCommand, Command, NodeUpdate, Stamped, State};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::SeedableRng;
 use std::collections::BTreeMap;

@@ -1,10 +1,10 @@
 //! Encodes record data (RDATA).
 
 use super::{Compression, MessageSection, MessageWriter, NameTarget};
-use crate::dns::kind::RecordType;
-use crate::dns::settings::Soa;
-use crate::dns::svcb;
-use crate::model::Pairs;
+use crate::kind::RecordType;
+use crate::settings::Soa;
+use crate::svcb;
+use muster_model::Pairs;
 use std::net::IpAddr;
 
 /// Maximum length of a TXT string, in bytes.
@@ -12,7 +12,7 @@ const MAX_STRING_LEN: usize = 255;
 
 /// The data of a record.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::dns) enum RecordContent<'a> {
+pub(crate) enum RecordContent<'a> {
     Address(IpAddr),
     Cname(NameTarget<'a>),
     Ns(NameTarget<'a>),

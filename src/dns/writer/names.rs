@@ -1,14 +1,14 @@
 //! Encodes names, compressing the suffixes of those in our own zone.
 
 use super::{MAX_POINTER, MessageSection, MessageWriter};
-use crate::dns::name::{MAX_NAME_LEN, Name, push_label, push_text};
-use crate::dns::request::HEADER;
-use crate::dns::settings::Domain;
+use crate::name::{MAX_NAME_LEN, Name, push_label, push_text};
+use crate::request::HEADER;
+use crate::settings::Domain;
 use std::net::IpAddr;
 
 /// A name to be written.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::dns) enum NameTarget<'a> {
+pub(crate) enum NameTarget<'a> {
     /// The queried name, in its original case.
     Question,
     /// The queried zone.
@@ -33,18 +33,18 @@ pub(in crate::dns) enum NameTarget<'a> {
 
 /// The zone and options for encoding names.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::dns) struct NameWriter<'a> {
+pub(crate) struct NameWriter<'a> {
     /// The queried domain, or else the primary one. Generated names lie in it.
-    pub(in crate::dns) zone: &'a Domain,
+    pub(crate) zone: &'a Domain,
     /// Its offset in the queried name.
-    pub(in crate::dns) zone_offset: Option<usize>,
-    pub(in crate::dns) datacenter: &'a str,
-    pub(in crate::dns) compression: Compression,
+    pub(crate) zone_offset: Option<usize>,
+    pub(crate) datacenter: &'a str,
+    pub(crate) compression: Compression,
 }
 
 /// Whether name compression is used (RFC 1035 section 4.1.4).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::dns) enum Compression {
+pub(crate) enum Compression {
     On,
     Off,
 }

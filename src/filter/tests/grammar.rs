@@ -1,6 +1,6 @@
 //! Parse results and syntax errors.
 
-use crate::filter::{Expression, FilterError, MAX_DEPTH, Match, Operator};
+use crate::{Expression, FilterError, MAX_DEPTH, Match, Operator};
 use proptest::prelude::{Just, Strategy, any, prop_oneof, proptest};
 
 pub(super) fn one(selector: &[&str], operator: Operator, value: &str) -> Expression {

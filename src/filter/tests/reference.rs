@@ -2,7 +2,7 @@
 
 use super::grammar::expressions;
 use super::sample::{Address, Check, FIELDS, Sample};
-use crate::filter::{Expression, Filter, Match, Operator};
+use crate::{Expression, Filter, Match, Operator};
 use proptest::prelude::{Just, Strategy, any, prop_oneof, proptest};
 use serde_json::Value;
 

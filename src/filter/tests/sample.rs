@@ -1,6 +1,6 @@
 //! A record with a field of every kind.
 
-use crate::filter::{Field, FieldType, FieldValue, Filterable, TextList};
+use crate::{Field, FieldType, FieldValue, Filterable, TextList};
 use serde::Serialize;
 use std::collections::BTreeMap;
 

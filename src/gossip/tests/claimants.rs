@@ -1,9 +1,7 @@
 //! Nodes that join with a name that is already taken.
 
 use super::net::{Net, addr, name, setup, start};
-use crate::gossip::{
-    Gossip, GossipInput, GossipOutput, GossipSetup, IdentityConflict, MemberStatus,
-};
+use crate::{Gossip, GossipInput, GossipOutput, GossipSetup, IdentityConflict, MemberStatus};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -219,7 +217,7 @@ fn a_pod_may_come_back_at_its_old_address() {
         setup(15)
             .tags
             .get("id")
-            .and_then(|id| crate::model::NodeId::parse(id).ok())
+            .and_then(|id| muster_model::NodeId::parse(id).ok())
     );
 }
 

@@ -1,9 +1,9 @@
 //! Two clusters with one datacenter name.
 
 use super::net::{Net, addr, profile, setup, tell};
-use crate::gossip::frame::{self, SyncFrame};
-use crate::gossip::packet::{Alive, Rumor};
-use crate::gossip::{
+use crate::frame::{self, SyncFrame};
+use crate::packet::{Alive, Rumor};
+use crate::{
     CLUSTER_TAG, Gossip, GossipInput, GossipOutput, GossipSetup, MemberStatus, Profile, Tags,
 };
 use std::time::Duration;

@@ -1,9 +1,9 @@
 //! User events reach every member once, in Lamport order, also after a partition. New members get no earlier events.
 
 use super::net::{Net, addr, claim, drain, machine_among, packets, pass, start, tell};
-use crate::gossip::packet::{ClaimKind, Rumor};
-use crate::gossip::{Gossip, GossipInput, GossipOutput, MAX_SAID, Scope, UserEvent};
-use crate::model::Machine;
+use crate::packet::{ClaimKind, Rumor};
+use crate::{Gossip, GossipInput, GossipOutput, MAX_SAID, Scope, UserEvent};
+use muster_model::Machine;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -273,7 +273,7 @@ fn events_leave_the_room_to_news_of_members() {
         start(),
         2,
         vec![super::net::claim(
-            crate::gossip::packet::ClaimKind::Suspect,
+            crate::packet::ClaimKind::Suspect,
             4,
             0,
             2,

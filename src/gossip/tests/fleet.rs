@@ -3,13 +3,13 @@
 use super::net::{
     Net, addr, drain, events, machine_among, name, packets, pass, profile, say, setup, start, tell,
 };
-use crate::gossip::frame::{LastingCondition, MemberRow};
-use crate::gossip::packet::{Alive, ClaimKind, ProbeMessage, Rumor};
-use crate::gossip::{
+use crate::frame::{LastingCondition, MemberRow};
+use crate::packet::{Alive, ClaimKind, ProbeMessage, Rumor};
+use crate::{
     DIRECT_BURST, EventKind, Gossip, GossipInput, GossipOutput, JoinRefusal, MAX_MEMBERS,
     MemberList, Profile, QuestionReply, QuestionSpec, Scope, Tags, Versions,
 };
-use crate::model::Machine;
+use muster_model::Machine;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -188,7 +188,7 @@ fn a_direct_query_is_paced_and_not_repeated_to_those_that_respond() {
     assert_eq!(recipients(&pass(&mut machine, soon)), 100 - DIRECT_BURST);
 
     for number in 3..102 {
-        let saying = crate::gossip::RelayedReply {
+        let saying = crate::RelayedReply {
             question: 7,
             by: name(number),
             word: QuestionReply::Nothing,

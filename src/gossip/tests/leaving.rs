@@ -1,11 +1,9 @@
 use super::net::{
     Net, addr, alive, claim, drain, events, machine_among, name, pass, setup, start, status, tell,
 };
-use crate::gossip::packet::ClaimKind;
-use crate::gossip::{
-    EventKind, Gossip, GossipInput, GossipOutput, GossipSetup, MemberStatus, Prune,
-};
-use crate::model::Machine;
+use crate::packet::ClaimKind;
+use crate::{EventKind, Gossip, GossipInput, GossipOutput, GossipSetup, MemberStatus, Prune};
+use muster_model::Machine;
 use std::time::Duration;
 
 const HOUR: Duration = Duration::from_secs(3600);

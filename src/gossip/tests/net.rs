@@ -1,14 +1,14 @@
 //! A few members on a deterministic network with 1 ms latency. Links can be cut separately for UDP and TCP.
 
-use crate::config::GossipTuning;
-use crate::gossip::frame::{self, SyncFrame};
-use crate::gossip::packet::{self, Alive, Claim, ClaimKind, Packet, ProbeMessage, Rumor};
-use crate::gossip::{
+use crate::frame::{self, SyncFrame};
+use crate::packet::{self, Alive, Claim, ClaimKind, Packet, ProbeMessage, Rumor};
+use crate::{
     Clocks, Gossip, GossipInput, GossipOutput, GossipSetup, MemberEvent, MemberStatus, Profile,
     RejoinKind, StreamEvent, StreamId, Tags, Versions,
 };
-use crate::model::{Datacenter, Instant, Machine, NodeName};
 use bytes::Bytes;
+use muster_config::GossipTuning;
+use muster_model::{Datacenter, Instant, Machine, NodeName};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;

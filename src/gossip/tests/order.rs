@@ -1,12 +1,12 @@
 //! Causal delivery: a missing dependency is fetched, and awaited for a bounded time.
 
 use super::net::{Net, addr, drain, machine_among, name, pass, setup, start, tell};
-use crate::gossip::packet::Rumor;
-use crate::gossip::{
+use crate::packet::Rumor;
+use crate::{
     Clocks, EventMark, Gossip, GossipInput, GossipOutput, GossipSetup, MAX_AFTER, RejoinKind,
     Scope, UserEvent,
 };
-use crate::model::{Instant, Machine};
+use muster_model::{Instant, Machine};
 use proptest::prelude::{Just, Strategy, any, prop_assert, prop_assert_eq, proptest};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

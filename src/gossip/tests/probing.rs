@@ -2,9 +2,9 @@ use super::net::{
     LATENCY, Net, addr, alive, claim, drain, events, machine_among, name, packets, pass, say,
     start, status, tell,
 };
-use crate::gossip::packet::{ClaimKind, ProbeMessage, Rumor};
-use crate::gossip::{Doubt, EventKind, Gossip, GossipOutput, MemberStatus};
-use crate::model::{Instant, Machine};
+use crate::packet::{ClaimKind, ProbeMessage, Rumor};
+use crate::{Doubt, EventKind, Gossip, GossipOutput, MemberStatus};
+use muster_model::{Instant, Machine};
 use std::time::Duration;
 
 /// Steps the machine to its next direct ping; returns when, to whom and what else was in the packet.

@@ -1,8 +1,8 @@
 //! Queries reach every member once, responses return directly, and the query ends when all have responded.
 
 use super::net::{Net, addr, machine_among, name, packets, say, start};
-use crate::gossip::packet::{ProbeMessage, Rumor};
-use crate::gossip::{
+use crate::packet::{ProbeMessage, Rumor};
+use crate::{
     GossipInput, GossipOutput, Prune, Question, QuestionReply, QuestionResult, QuestionSpec,
     RelayedReply, Scope,
 };
@@ -204,7 +204,7 @@ fn an_answer_that_is_lost_on_its_way_comes_through_others() {
 fn a_word_is_told_once_however_often_it_comes_and_only_a_members() {
     let mut machine = machine_among(1, &[2, 3]);
     super::net::drain(&mut machine);
-    crate::model::Machine::handle(
+    muster_model::Machine::handle(
         &mut machine,
         start(),
         GossipInput::Ask {

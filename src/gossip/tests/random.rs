@@ -1,8 +1,8 @@
 //! Members converge on the same state for random messages in any order.
 
 use super::net::{alive, claim, machine_among, name, start, tell};
-use crate::gossip::Gossip;
-use crate::gossip::packet::{ClaimKind, Rumor};
+use crate::Gossip;
+use crate::packet::{ClaimKind, Rumor};
 use proptest::prelude::{Just, Strategy, any, prop_assert, prop_assert_eq, prop_oneof, proptest};
 use proptest::sample::select;
 

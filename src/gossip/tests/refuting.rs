@@ -2,12 +2,12 @@ use super::net::{
     Net, addr, alive, claim, drain, events, id, machine_among, name, packets, pass, profile, setup,
     start, status, tags, tell,
 };
-use crate::gossip::packet::{Alive, ClaimKind, Rumor};
-use crate::gossip::{
+use crate::packet::{Alive, ClaimKind, Rumor};
+use crate::{
     Doubt, EventKind, Gossip, GossipInput, GossipOutput, IdentityConflict, MemberStatus, Profile,
     Tags, Versions,
 };
-use crate::model::Machine;
+use muster_model::Machine;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -458,7 +458,7 @@ fn a_second_name_with_a_living_members_node_id_is_not_let_in_but_a_renamed_node_
     let renamed = || stranger(9, |profile| profile.tags = tags(2));
     let text = tell(&mut machine, start(), 9, vec![renamed()]);
     let conflict = IdentityConflict::Id {
-        id: crate::model::NodeId::parse(&id(2)).unwrap(),
+        id: muster_model::NodeId::parse(&id(2)).unwrap(),
         holder: name(2),
         claimant: name(9),
     };

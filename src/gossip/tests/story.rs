@@ -1,7 +1,7 @@
 //! A full trace: three nodes join, and one is partitioned, declared failed, reconnects and refutes.
 
 use super::net::{Net, addr};
-use crate::gossip::GossipInput;
+use crate::GossipInput;
 use std::time::Duration;
 
 #[test]

@@ -1,12 +1,12 @@
 use super::net::{Net, addr, alive, claim, drain, name, pass, profile, setup, start, tags, tell};
-use crate::config::GossipTuning;
-use crate::gossip::frame::{self, SyncFrame};
-use crate::gossip::packet::ClaimKind;
-use crate::gossip::{
+use crate::frame::{self, SyncFrame};
+use crate::packet::ClaimKind;
+use crate::{
     EventKind, Gossip, GossipInput, GossipOutput, GossipSetup, MemberStatus, StreamEvent, StreamId,
     Tags,
 };
-use crate::model::{Datacenter, Machine, NodeName};
+use muster_config::GossipTuning;
+use muster_model::{Datacenter, Machine, NodeName};
 use std::time::Duration;
 
 fn joined(net: &Net, n: usize) -> Option<(usize, Vec<String>)> {
@@ -120,7 +120,7 @@ fn joins_beyond_the_bounds_are_answered_at_once() {
 #[test]
 fn a_joiner_of_another_datacenter_is_told_why() {
     let mut net = Net::strangers(1);
-    let other = crate::gossip::Tags::parse([("dc".to_owned(), "dc2".to_owned())].into()).unwrap();
+    let other = crate::Tags::parse([("dc".to_owned(), "dc2".to_owned())].into()).unwrap();
     let stranger = GossipSetup {
         tags: other,
         datacenter: Datacenter::parse("dc2").ok(),
@@ -224,7 +224,7 @@ fn equal_tables_cost_two_small_frames() {
     );
     let quiet = SyncFrame::Open(frame::SyncOpening {
         from: name(1),
-        versions: crate::gossip::Versions::OURS,
+        versions: crate::Versions::OURS,
         own: None,
         root: u64::MAX,
         lore: Default::default(),
@@ -318,7 +318,7 @@ fn a_sync_tells_of_a_death_as_a_suspicion_only() {
 fn a_pool_of_thousands_is_sent_in_several_frames() {
     let mut net = Net::strangers(2);
     let many = (10..3000).map(|n| {
-        let mut profile = crate::gossip::Profile::clone(&profile(3));
+        let mut profile = crate::Profile::clone(&profile(3));
         profile.name = name(n);
         profile.tags = tags(n);
         (profile.into(), 0)
@@ -389,7 +389,7 @@ fn syncs_beyond_those_answered_at_once_wait_their_turn() {
     let mut machine = Gossip::new(start(), setup(1));
     let open = SyncFrame::Open(frame::SyncOpening {
         from: name(2),
-        versions: crate::gossip::Versions::OURS,
+        versions: crate::Versions::OURS,
         own: None,
         root: 0,
         lore: Default::default(),

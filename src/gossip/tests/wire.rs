@@ -1,16 +1,16 @@
 use super::net::{addr, alive, claim, machine_among, name, profile, say, start, tell};
-use crate::gossip::frame::{
+use crate::frame::{
     self, BucketDigests, Digest, EventSummary, LastingCondition, MemberRow, MissingEvents,
     SyncFrame, SyncOpening,
 };
-use crate::gossip::packet::{
+use crate::packet::{
     self, Alive, ClaimKind, DecodeError, MAX_INCARNATION, Packet, ProbeMessage, Rumor,
 };
-use crate::gossip::{
+use crate::{
     CompactCoordinate, Gossip, GossipOutput, MAX_TAG_BYTES, Profile, Question, QuestionReply,
     RelayedReply, Scope, Tags, UserEvent, Versions,
 };
-use crate::model::Coordinate;
+use muster_model::Coordinate;
 use proptest::prelude::{Strategy, any, prop_assert_eq, proptest};
 use proptest::sample::Index;
 use std::sync::Arc;
@@ -364,8 +364,8 @@ fn tags_have_a_bound_that_also_holds_on_the_wire() {
     );
     let mut out = Vec::new();
     let pairs = std::collections::BTreeMap::from([("k".to_owned(), "v".repeat(MAX_TAG_BYTES))]);
-    crate::model::codec::encode_compact_into(&mut out, 1, &pairs);
-    assert!(crate::model::codec::decode_compact::<Tags>("tags", 1, &out).is_err());
+    muster_model::codec::encode_compact_into(&mut out, 1, &pairs);
+    assert!(muster_model::codec::decode_compact::<Tags>("tags", 1, &out).is_err());
 }
 
 fn damaged(originals: Vec<Vec<u8>>) -> impl Strategy<Value = Vec<u8>> {
@@ -402,6 +402,6 @@ proptest! {
 
 #[test]
 fn every_value_that_is_written_reads_back() {
-    crate::model::codec::samples::every_value_comes_back::<Packet>("gossip packet");
-    crate::model::codec::samples::every_value_comes_back::<SyncFrame>("gossip frame");
+    muster_model::codec::samples::every_value_comes_back::<Packet>("gossip packet");
+    muster_model::codec::samples::every_value_comes_back::<SyncFrame>("gossip frame");
 }

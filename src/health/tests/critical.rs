@@ -1,9 +1,9 @@
 //! Services that stay critical.
 
 use super::world::{World, says, secs, tcp};
-use crate::health::HealthInput;
-use crate::model::CheckDefinition;
-use crate::model::CheckStatus::{Critical, Passing, Warning};
+use crate::HealthInput;
+use muster_model::CheckDefinition;
+use muster_model::CheckStatus::{Critical, Passing, Warning};
 
 fn giving_up(after: u64) -> CheckDefinition {
     CheckDefinition {

@@ -7,4 +7,4 @@ mod runs;
 mod story;
 mod trees;
 mod ttl;
-pub(in crate::health) mod world;
+pub(crate) mod world;

@@ -1,9 +1,9 @@
 //! Stalls of the agent must not be blamed on services.
 
 use super::world::{World, millis, says, secs, tcp, ttl};
-use crate::health::{GRACE, STALL};
-use crate::model::CheckDefinition;
-use crate::model::CheckStatus::{Critical, Passing};
+use crate::{GRACE, STALL};
+use muster_model::CheckDefinition;
+use muster_model::CheckStatus::{Critical, Passing};
 
 #[test]
 fn runs_that_fell_due_meanwhile_are_spread_out() {

@@ -1,9 +1,9 @@
 //! Random histories, compared with a naive reference.
 
 use super::world::{World, millis, says, secs, tcp, ttl};
-use crate::health::{CheckResult, HealthInput, HealthOutput, RunNumber};
-use crate::model::CheckStatus::{self, Critical, Passing, Warning};
-use crate::model::Instant;
+use crate::{CheckResult, HealthInput, HealthOutput, RunNumber};
+use muster_model::CheckStatus::{self, Critical, Passing, Warning};
+use muster_model::Instant;
 use proptest::collection::vec;
 use proptest::prelude::{Strategy, prop_assert, prop_assert_eq, prop_oneof, proptest};
 use proptest::sample::select;

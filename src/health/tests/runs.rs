@@ -1,9 +1,9 @@
 //! Scheduling of runs, and the effect of their results.
 
 use super::world::{World, millis, says, secs, tcp, unheard};
-use crate::health::{FIRST_RUN_GAP, HealthInput, HealthOutput, RunNumber};
-use crate::model::CheckStatus::{Critical, Passing, Warning};
-use crate::model::{CheckDefinition, Probe, Thresholds};
+use crate::{FIRST_RUN_GAP, HealthInput, HealthOutput, RunNumber};
+use muster_model::CheckStatus::{Critical, Passing, Warning};
+use muster_model::{CheckDefinition, Probe, Thresholds};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

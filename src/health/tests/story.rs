@@ -1,10 +1,10 @@
 //! One complete scenario: a probe, a TTL check, a stall, and the deregistration of a critical service.
 
 use super::world::{World, says, secs, tcp, ttl};
-use crate::health::{HealthInput, HealthOutput};
-use crate::model::CheckDefinition;
-use crate::model::CheckStatus::{Critical, Passing};
-use crate::model::Instant;
+use crate::{HealthInput, HealthOutput};
+use muster_model::CheckDefinition;
+use muster_model::CheckStatus::{Critical, Passing};
+use muster_model::Instant;
 
 fn told(begin: Instant, (at, output): &(Instant, HealthOutput)) -> String {
     let what = match output {

@@ -1,9 +1,9 @@
 //! Check trees.
 
 use super::world::{World, says, secs, tcp};
-use crate::health::{CheckResult, HealthInput, HealthOutput, RunNumber};
-use crate::model::CheckStatus::{Critical, Passing};
-use crate::model::{CheckDefinition, Machine, Probe, ProbeTree};
+use crate::{CheckResult, HealthInput, HealthOutput, RunNumber};
+use muster_model::CheckStatus::{Critical, Passing};
+use muster_model::{CheckDefinition, Machine, Probe, ProbeTree};
 
 fn leaf(name: &str) -> ProbeTree {
     let probe = Probe::Tcp {

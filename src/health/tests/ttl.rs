@@ -1,9 +1,9 @@
 //! TTL checks.
 
 use super::world::{World, millis, says, secs, ttl, unheard};
-use crate::health::HealthInput;
-use crate::model::CheckStatus::{Critical, Passing, Warning};
-use crate::model::Machine;
+use crate::HealthInput;
+use muster_model::CheckStatus::{Critical, Passing, Warning};
+use muster_model::Machine;
 
 #[test]
 fn a_silent_check_turns_critical_at_exactly_its_ttl() {

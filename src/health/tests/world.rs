@@ -1,7 +1,7 @@
 //! A test harness with a punctual driver and a manual clock.
 
-use crate::health::{CheckResult, Checks, HealthInput, HealthOutput, HealthSetup, RunNumber};
-use crate::model::{CheckDefinition, CheckStatus, Instant, Machine, Probe, Thresholds};
+use crate::{CheckResult, Checks, HealthInput, HealthOutput, HealthSetup, RunNumber};
+use muster_model::{CheckDefinition, CheckStatus, Instant, Machine, Probe, Thresholds};
 use std::sync::Arc;
 use std::time::Duration;
 

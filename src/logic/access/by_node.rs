@@ -4,13 +4,13 @@
 //! the instances of its node; the other nodes' contributions are cached.
 
 use super::filter::filter_rows;
-use crate::acl::{Resource, Rights};
-use crate::logic::query::{Answer, NodeScan, ROW_BYTES, RowFilter, RowShape, Rows, SharedRows};
-use crate::model::simulation::reached;
-use crate::state::State;
-use crate::state::nodes::Node;
-use crate::state::recent_changes::ChangeCursor;
+use crate::query::{Answer, NodeScan, ROW_BYTES, RowFilter, RowShape, Rows, SharedRows};
 use imbl::{OrdMap, OrdSet};
+use muster_acl::{Resource, Rights};
+use muster_model::simulation::reached;
+use muster_state::State;
+use muster_state::nodes::Node;
+use muster_state::recent_changes::ChangeCursor;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

@@ -1,10 +1,10 @@
 //! ACL checks for catalog writes, which need permission on both the new row and the row that it replaces.
 
-use crate::acl::{Denial, Resource, Rights};
-use crate::model::{NodeName, ServiceSpec};
-use crate::state::checks::CheckSpec;
-use crate::state::nodes::{NodeSpec, fold};
-use crate::state::{CatalogCommand, CatalogOp, NodeUpdate, State, WriteOrder};
+use muster_acl::{Denial, Resource, Rights};
+use muster_model::{NodeName, ServiceSpec};
+use muster_state::checks::CheckSpec;
+use muster_state::nodes::{NodeSpec, fold};
+use muster_state::{CatalogCommand, CatalogOp, NodeUpdate, State, WriteOrder};
 
 /// Authorizes one command, or the operations of one transaction in order.
 pub(super) struct CatalogAccess<'a> {

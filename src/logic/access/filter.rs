@@ -1,15 +1,15 @@
 //! ACL filtering: removes the rows that a token may not read.
 
-use crate::acl::{Resource, Rights};
-use crate::logic::login::hide_credentials;
-use crate::logic::query::{Instance, Rows, VisibleRows, WholeNode};
-use crate::model::Secret;
-use crate::state::TxnReply;
-use crate::state::acl::{AclRow, AuthRow};
-use crate::state::checks::Check;
-use crate::state::nodes::Node;
-use crate::state::services::Service;
-use crate::state::txn::TxnRow;
+use crate::login::hide_credentials;
+use crate::query::{Instance, Rows, VisibleRows, WholeNode};
+use muster_acl::{Resource, Rights};
+use muster_model::Secret;
+use muster_state::TxnReply;
+use muster_state::acl::{AclRow, AuthRow};
+use muster_state::checks::Check;
+use muster_state::nodes::Node;
+use muster_state::services::Service;
+use muster_state::txn::TxnRow;
 use std::cell::RefCell;
 use std::sync::Arc;
 

@@ -2,13 +2,13 @@
 
 use super::tests::rights;
 use super::{AnswerByNode, Unprotected, answer_for};
-use crate::acl::{Resource, Rights};
-use crate::logic::query::browse::{Browse, BrowseSubject};
-use crate::logic::query::{Execution, HealthFilter, Query, RowFilter, Rows, ServiceView};
-use crate::model::{Key, NodeId, NodeName, Secret, SessionId, Timestamp};
-use crate::state::arbitrary::a_command;
-use crate::state::queries::ServiceQuery;
-use crate::state::{
+use crate::query::browse::{Browse, BrowseSubject};
+use crate::query::{Execution, HealthFilter, Query, RowFilter, Rows, ServiceView};
+use muster_acl::{Resource, Rights};
+use muster_model::{Key, NodeId, NodeName, Secret, SessionId, Timestamp};
+use muster_state::arbitrary::a_command;
+use muster_state::queries::ServiceQuery;
+use muster_state::{
     CatalogCommand, Command, Condition, KvCommand, Stamped, State, TxnRead, txn::NodeRef,
 };
 use proptest::{collection::vec, prop_assert_eq, proptest};
@@ -307,7 +307,7 @@ fn seen(query: &Query, state: &State, rights: &Rights) -> Result<(Rows, Option<R
 proptest! {
     #[test]
     fn hidden_rows_change_no_answer(commands in vec(a_command(), 10..60), rules in vec(0..3_usize, 7)) {
-        crate::model::simulation::switches(|run| run.rare.insert("shared-answer"));
+        muster_model::simulation::switches(|run| run.rare.insert("shared-answer"));
         let mut state = State::default();
         commands.into_iter().for_each(|command| apply(&mut state, command));
         let names = ["node:a", "node:b", "service:s", "service:S", "service:t", "key_prefix:a", "key_prefix:b"];

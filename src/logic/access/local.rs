@@ -1,13 +1,13 @@
 //! ACL checks for the agent's local registrations. A check needs the permission of its service, or of the node.
 
-use crate::acl::{Denial, Resource, Rights};
-use crate::gossip::Scope;
-use crate::logic::local::{
+use crate::local::{
     AliasTarget, LocalChange, LocalCheck, LocalError, LocalService, LocalView, NODE_MAINTENANCE,
     SERVICE_MAINTENANCE, alias_target,
 };
-use crate::model::{CheckDefinition, NodeName, quote};
-use crate::state::checks::SERF_HEALTH;
+use muster_acl::{Denial, Resource, Rights};
+use muster_gossip::Scope;
+use muster_model::{CheckDefinition, NodeName, quote};
+use muster_state::checks::SERF_HEALTH;
 
 /// Bounds the work for a very long ID.
 const MAX_NAME_IN_ID: usize = 256;

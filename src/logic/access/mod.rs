@@ -23,7 +23,8 @@ pub use local::{
     authorize_local, authorize_scope, local_service, sees_local_check, unknown_target,
 };
 pub use outage::rights_in_outage;
-pub(crate) use read::KEY_LIST;
+#[doc(hidden)]
+pub use read::KEY_LIST;
 pub use read::{AccessContext, Unprotected, answer_for};
 pub use resolver::RightsCache;
 pub use txn_reads::hide_txn_reads;

@@ -1,9 +1,9 @@
 //! The ACL down policy: a token's permissions while the leader cannot resolve it.
 
-use crate::acl::{Denial, Rights};
-use crate::config::{AclSettings, DefaultPolicy, DownPolicy};
-use crate::logic::query::ReaderRole;
-use crate::model::Secret;
+use crate::query::ReaderRole;
+use muster_acl::{Denial, Rights};
+use muster_config::{AclSettings, DefaultPolicy, DownPolicy};
+use muster_model::Secret;
 use std::time::Duration;
 
 /// Applies the down policy. `known` is the cached resolution and its age. Returns `None` if the permissions cannot be

@@ -3,19 +3,19 @@
 use super::filter::{Visibility, filter_rows};
 use super::txn_reads::hide_txn_reads;
 use super::write::{authorize_txn_read, txn_errors};
-use crate::acl::{Access, Denial, Permission, Resource, Rights};
-use crate::logic::query::browse::{Browse, BrowseSubject};
-use crate::logic::query::{
+use crate::query::browse::{Browse, BrowseSubject};
+use crate::query::{
     AclQuery, Answer, AuthQuery, Execution, Query, RowFilter, Rows, VisibleRows, kv,
 };
-use crate::model::simulation::if_planted;
-use crate::model::{Key, Secret};
-use crate::state::queries::{PreparedQuery, QuerySpec, Resolved};
-use crate::state::{IndexMarks, State, TxnReply};
+use muster_acl::{Access, Denial, Permission, Resource, Rights};
+use muster_model::simulation::if_planted;
+use muster_model::{Key, Secret};
+use muster_state::queries::{PreparedQuery, QuerySpec, Resolved};
+use muster_state::{IndexMarks, State, TxnReply};
 use std::sync::Arc;
 
 /// What listing a prefix needs with `enable_key_list_policy`.
-pub(crate) const KEY_LIST: Permission = Permission {
+pub const KEY_LIST: Permission = Permission {
     resource: Resource::Key,
     access: Access::List,
 };
@@ -50,7 +50,7 @@ pub fn answer_for(
     rights: &Rights,
     context: &dyn AccessContext,
 ) -> Result<Answer, Denial> {
-    crate::model::simulation::evaluated(query);
+    muster_model::simulation::evaluated(query);
     if rights.is_unrestricted() {
         return Ok(query.answer(state));
     }

@@ -1,9 +1,9 @@
 //! Token resolution on a server.
 
-use crate::acl::{Denial, Rights};
-use crate::config::DefaultPolicy;
-use crate::model::{Datacenter, Index, Secret, SecretDigest};
-use crate::state::State;
+use muster_acl::{Denial, Rights};
+use muster_config::DefaultPolicy;
+use muster_model::{Datacenter, Index, Secret, SecretDigest};
+use muster_state::State;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -1,18 +1,18 @@
 use super::{
     AnswerByNode, Unprotected, answer_for, answer_from, authorize_write, rights_in_outage,
 };
-use crate::acl::{Grant, GrantedPolicy, Resource, Rights};
-use crate::api::{registration, txn};
-use crate::config::{AclSettings, DefaultPolicy, DownPolicy};
-use crate::logic::query::{
+use crate::query::{
     Answer, BlockingDecision, Execution, HealthFilter, ListPlan, Query, ReaderRole, RowFilter,
     Rows, Selection, ServiceList, Wait,
 };
-use crate::model::{AclId, Key, Secret, Timestamp};
-use crate::state::acl::AclCommand;
-use crate::state::arbitrary::{a_catalog_command, a_command};
-use crate::state::queries::{QuerySpec, ServiceQuery};
-use crate::state::{Command, Condition, KvCommand, QueryCommand, RestoreCommand, Stamped, State};
+use muster_acl::{Grant, GrantedPolicy, Resource, Rights};
+use muster_api::{registration, txn};
+use muster_config::{AclSettings, DefaultPolicy, DownPolicy};
+use muster_model::{AclId, Key, Secret, Timestamp};
+use muster_state::acl::AclCommand;
+use muster_state::arbitrary::{a_catalog_command, a_command};
+use muster_state::queries::{QuerySpec, ServiceQuery};
+use muster_state::{Command, Condition, KvCommand, QueryCommand, RestoreCommand, Stamped, State};
 use proptest::{collection::vec, prop_oneof, proptest, strategy::Strategy};
 use std::sync::Arc;
 use std::time::Duration;
@@ -157,10 +157,10 @@ fn a_write_to_the_catalog_needs_the_right_on_all_that_it_replaces() {
 
 #[test]
 fn no_client_can_issue_the_token_of_a_login() {
-    use crate::state::acl::{AuthCommand, TokenIds, VerifiedLogin};
+    use muster_state::acl::{AuthCommand, TokenIds, VerifiedLogin};
     let ids = TokenIds {
         accessor: Default::default(),
-        secret: crate::model::Secret::new("s"),
+        secret: muster_model::Secret::new("s"),
     };
     let login = VerifiedLogin {
         ids,
@@ -394,7 +394,7 @@ proptest! {
         commands in vec(prop_oneof![6 => a_catalog_command().prop_map(Command::Catalog), 1 => a_command()], 1..80),
         steps in vec(-2..6_isize, 60),
     ) {
-        crate::model::simulation::switches(|run| run.rare.insert("shared-answer"));
+        muster_model::simulation::switches(|run| run.rare.insert("shared-answer"));
         let mut states = vec![State::default()];
         for (command, index) in commands.into_iter().zip(1..) {
             let mut state = states[states.len() - 1].clone();
@@ -422,7 +422,7 @@ proptest! {
         let without_a = rights("service:s:read node_prefix::read node:a:deny");
         let like = |grant: Grant| Rights::of(Arc::new(grant), DefaultPolicy::Deny);
         let grant = || Grant::clone(without_a.grant().unwrap());
-        let others = [like(Grant { accessor: crate::acl::ANONYMOUS_TOKEN, ..grant() }), like(Grant { changed: 30, ..grant() })];
+        let others = [like(Grant { accessor: muster_acl::ANONYMOUS_TOKEN, ..grant() }), like(Grant { changed: 30, ..grant() })];
         for rights in [Rights::UNRESTRICTED, without_a.clone()].into_iter().chain(others) {
             for query in queries.iter().flatten() {
                 let (mut follower, mut at) = (ListFollower::default(), 0_usize);
@@ -571,10 +571,10 @@ fn hidden_nodes_take_little_memory_and_are_told_of_until_the_last_is_gone() {
         .cloned()
         .collect();
     for name in hidden {
-        let node = crate::model::NodeName::parse(&name).unwrap();
+        let node = muster_model::NodeName::parse(&name).unwrap();
         apply(
             &mut state,
-            Command::Catalog(crate::state::CatalogCommand::DeregisterNode {
+            Command::Catalog(muster_state::CatalogCommand::DeregisterNode {
                 node,
                 only_id: None,
             }),
@@ -646,7 +646,7 @@ fn a_list_from_before_a_restore_is_not_updated() {
 
 #[test]
 fn a_token_begins_only_its_own_web_logins() {
-    use crate::state::web_logins::WebLoginCommand;
+    use muster_state::web_logins::WebLoginCommand;
 
     let grant = Grant::empty(AclId::from_u128(7));
     let rights = Rights::of(grant.into(), DefaultPolicy::Allow);

@@ -2,11 +2,11 @@
 //! hidden row exists.
 
 use super::filter::Visibility;
-use crate::acl::{Resource, Rights};
-use crate::logic::query::VisibleRows;
-use crate::model::Key;
-use crate::state::nodes::fold;
-use crate::state::{State, TxnRead, TxnReply, txn};
+use crate::query::VisibleRows;
+use muster_acl::{Resource, Rights};
+use muster_model::Key;
+use muster_state::nodes::fold;
+use muster_state::{State, TxnRead, TxnReply, txn};
 
 /// Replaces the reads whose outcome would depend on hidden rows. Returns whether any named something unreadable.
 ///

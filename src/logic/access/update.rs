@@ -1,8 +1,8 @@
 //! Answers a query about a large service from its full instance list, checking only the rows that changed.
 
 use super::filter::Visibility;
-use crate::acl::Rights;
-use crate::logic::query::{Answer, RowFilter, RowVerdict, Rows, Selection, ServiceList};
+use crate::query::{Answer, RowFilter, RowVerdict, Rows, Selection, ServiceList};
+use muster_acl::Rights;
 
 /// Returns the same result as [`answer_for`](super::answer_for) for the state of `list`, and the selection for the next
 /// call. `before` must come from the same `choice` and `rights`.

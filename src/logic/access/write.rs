@@ -1,14 +1,14 @@
 //! ACL checks for commands, run by the leader before it proposes them.
 
 use super::catalog::CatalogAccess;
-use crate::acl::{Denial, Resource, Rights};
-use crate::model::SessionId;
-use crate::state::acl::{AclCommand, AuthCommand};
-use crate::state::queries::QuerySpec;
-use crate::state::timers::Timer;
-use crate::state::txn::TxnError;
-use crate::state::web_logins::{MAX_SEALED_BYTES, WebLoginCommand};
-use crate::state::{Command, KvCommand, QueryCommand, SessionCommand, State, TxnOp, TxnRead};
+use muster_acl::{Denial, Resource, Rights};
+use muster_model::SessionId;
+use muster_state::acl::{AclCommand, AuthCommand};
+use muster_state::queries::QuerySpec;
+use muster_state::timers::Timer;
+use muster_state::txn::TxnError;
+use muster_state::web_logins::{MAX_SEALED_BYTES, WebLoginCommand};
+use muster_state::{Command, KvCommand, QueryCommand, SessionCommand, State, TxnOp, TxnRead};
 
 /// Why a command was denied.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,8 +1,8 @@
 //! The agent's belief about what the catalog holds for its node.
 
-use crate::model::{Instant, ServiceSpec};
-use crate::state::checks::CheckSpec;
-use crate::state::nodes::NodeSpec;
+use muster_model::{Instant, ServiceSpec};
+use muster_state::checks::CheckSpec;
+use muster_state::nodes::NodeSpec;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -5,11 +5,11 @@ use super::belief::{Belief, Beliefs, CatalogRead};
 use super::due::DueWrites;
 use super::interface::{SyncOutput, WriteSubject};
 use super::machine::AntiEntropy;
-use crate::logic::local::CATALOG_MAINTENANCE;
-use crate::logic::query::WholeNode;
-use crate::model::{Instant, TagAuthority};
-use crate::state::checks::{CheckSpec, SERF_HEALTH};
-use crate::state::nodes::Node;
+use crate::local::CATALOG_MAINTENANCE;
+use crate::query::WholeNode;
+use muster_model::{Instant, TagAuthority};
+use muster_state::checks::{CheckSpec, SERF_HEALTH};
+use muster_state::nodes::Node;
 use std::sync::Arc;
 
 impl AntiEntropy {

@@ -1,6 +1,6 @@
 //! Checks whose output-only changes are deferred, with their deadlines.
 
-use crate::model::Instant;
+use muster_model::Instant;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

@@ -1,10 +1,10 @@
 //! Inputs and outputs of the anti-entropy state machine.
 
-use crate::logic::local::{LocalView, TouchedRegistration};
-use crate::logic::query::WholeNode;
-use crate::model::NodeId;
-use crate::state::nodes::NodeSpec;
-use crate::state::{CatalogCommand, WriteOrder};
+use crate::local::{LocalView, TouchedRegistration};
+use crate::query::WholeNode;
+use muster_model::NodeId;
+use muster_state::nodes::NodeSpec;
+use muster_state::{CatalogCommand, WriteOrder};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -75,7 +75,7 @@ pub enum WriteOutcome {
     Refused(String),
     /// Denied by ACLs. That may change soon: operators often start agents before setting their tokens.
     Denied(String),
-    /// Not applied: writes of this `life` are fenced off ([`crate::state::Reply::Superseded`]). The change is written
+    /// Not applied: writes of this `life` are fenced off ([`muster_state::Reply::Superseded`]). The change is written
     /// again.
     Superseded {
         /// The restart counter that is fenced off.
@@ -92,7 +92,7 @@ pub enum WriteOutcome {
     reason = "nearly all outputs are writes, at most a handful at once"
 )]
 pub enum SyncOutput {
-    /// Read all of the node's rows ([`crate::logic::query::Query::WholeNode`], not stale), and report
+    /// Read all of the node's rows ([`crate::query::Query::WholeNode`], not stale), and report
     /// [`SyncInput::Fetched`] or [`SyncInput::FetchFailed`].
     Fetch(FetchId),
     /// Send a write, and report [`SyncInput::Written`]. At most [`super::MAX_UNDER_WAY`] and a barrier are in flight,
@@ -107,7 +107,7 @@ pub enum SyncOutput {
         /// The ACL token; if empty, the agent's.
         token: String,
     },
-    /// Adopt the catalog's tags for a service with tag override ([`crate::logic::local::Local::take_tags`]).
+    /// Adopt the catalog's tags for a service with tag override ([`crate::local::Local::take_tags`]).
     TakeTags {
         /// The service's ID.
         service: Arc<str>,

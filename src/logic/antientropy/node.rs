@@ -1,7 +1,7 @@
 //! The agent's node as the catalog should have it.
 
-use crate::model::{NodeId, NodeName};
-use crate::state::nodes::NodeSpec;
+use muster_model::{NodeId, NodeName};
+use muster_state::nodes::NodeSpec;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
@@ -12,7 +12,7 @@ pub fn node_meta(mut pairs: BTreeMap<String, String>) -> BTreeMap<String, String
         .or_default();
     pairs
         .entry("consul-version".to_owned())
-        .or_insert_with(|| crate::CONSUL_VERSION.to_owned());
+        .or_insert_with(|| muster_model::CONSUL_VERSION.to_owned());
     pairs
 }
 
@@ -49,7 +49,7 @@ pub fn node_spec(
 #[cfg(test)]
 mod tests {
     use super::node_spec;
-    use crate::model::{NodeId, NodeName};
+    use muster_model::{NodeId, NodeName};
     use std::collections::BTreeMap;
 
     #[test]
@@ -87,7 +87,7 @@ mod tests {
             meta,
             [
                 ("consul-network-segment", ""),
-                ("consul-version", crate::CONSUL_VERSION),
+                ("consul-version", muster_model::CONSUL_VERSION),
                 ("rack", "r7")
             ]
         );

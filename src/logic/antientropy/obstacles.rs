@@ -12,7 +12,8 @@ const MAX_REASON_BYTES: usize = 200;
 
 /// Why a write has not been applied, worst first.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) enum SyncObstacle {
+#[doc(hidden)]
+pub enum SyncObstacle {
     Denied,
     Rejected(String),
     Unanswered,
@@ -21,7 +22,8 @@ pub(crate) enum SyncObstacle {
 
 impl AntiEntropy {
     /// The worst obstacle of each instance and its checks, by ID. The node and its checks have the empty ID.
-    pub(crate) fn obstacles(&self) -> BTreeMap<Arc<str>, SyncObstacle> {
+    #[doc(hidden)]
+    pub fn obstacles(&self) -> BTreeMap<Arc<str>, SyncObstacle> {
         let owner = |subject: &WriteSubject| match subject {
             WriteSubject::Node => Arc::default(),
             WriteSubject::Service(id) => id.clone(),

@@ -4,8 +4,8 @@
 //! (a barrier) precedes each full sync, so that no late write can invalidate the read.
 
 use super::interface::{FetchId, WriteId};
-use crate::model::NodeId;
-use crate::state::{MAX_LIFE_STEP, WriteOrder};
+use muster_model::NodeId;
+use muster_state::{MAX_LIFE_STEP, WriteOrder};
 
 #[derive(Debug)]
 pub(super) struct WriteNumbers {
@@ -95,8 +95,8 @@ impl WriteNumbers {
 #[cfg(test)]
 mod tests {
     use super::{NodeId, WriteNumbers};
-    use crate::model::{NodeName, Timestamp};
-    use crate::state::{CatalogCommand, Command, Reply, Stamped, State};
+    use muster_model::{NodeName, Timestamp};
+    use muster_state::{CatalogCommand, Command, Reply, Stamped, State};
 
     /// Writes until one is accepted, and returns the number rejected. A leader of an older release does not check.
     fn refusals(state: &mut State, life: u64, is_checked: bool) -> usize {

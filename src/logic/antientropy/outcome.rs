@@ -14,8 +14,8 @@ use super::due::DueWrites;
 use super::interface::{SyncOutput, WriteId, WriteOutcome, WriteSubject};
 use super::machine::AntiEntropy;
 use super::plan::WritePart;
-use crate::model::Instant;
-use crate::state::checks::CheckSpec;
+use muster_model::Instant;
+use muster_state::checks::CheckSpec;
 
 /// Why the servers rejected a row.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,8 +1,8 @@
 //! With `enable_tag_override` the catalog owns a service's tags, until the service is re-registered with different
 //! ones. Example: Patroni sets that flag, and registers `primary` instead of `replica` after a failover.
 
-use crate::logic::local::LocalView;
-use crate::model::{ServiceSpec, TagAuthority};
+use crate::local::LocalView;
+use muster_model::{ServiceSpec, TagAuthority};
 use std::collections::BTreeMap;
 
 /// By service ID: the tags of the last registration, and whether they still have to be written.

@@ -1,7 +1,7 @@
 //! Scheduling of full syncs.
 
 use super::interface::FetchId;
-use crate::model::{Backoff, Instant};
+use muster_model::{Backoff, Instant};
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use std::time::Duration;

@@ -3,11 +3,11 @@
 use super::belief::Belief;
 use super::interface::WriteSubject;
 use super::machine::AntiEntropy;
-use crate::logic::local::{LocalCheck, LocalService};
-use crate::model::{ServiceSpec, TagAuthority};
-use crate::state::checks::CheckSpec;
-use crate::state::nodes::NodeSpec;
-use crate::state::{CatalogCommand, MAX_OPEN_WRITES, NodeUpdate};
+use crate::local::{LocalCheck, LocalService};
+use muster_model::{ServiceSpec, TagAuthority};
+use muster_state::checks::CheckSpec;
+use muster_state::nodes::NodeSpec;
+use muster_state::{CatalogCommand, MAX_OPEN_WRITES, NodeUpdate};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

@@ -1,8 +1,8 @@
 //! The leader's view of the servers: gossip membership and Raft state, joined by node ID.
 
-use crate::gossip::{Member, MemberStatus};
-use crate::logic::server_tags::ServerTags;
-use crate::model::{Datacenter, FormatLevel, Index, NodeId, NodeName, Suffrage, VoterSets};
+use crate::server_tags::ServerTags;
+use muster_gossip::{Member, MemberStatus};
+use muster_model::{Datacenter, FormatLevel, Index, NodeId, NodeName, Suffrage, VoterSets};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;

@@ -1,9 +1,9 @@
 //! Format levels: the active level rises once all servers support a newer one, and servers below it are not added.
 
 use super::cluster_snapshot::{ClusterSnapshot, ObservedServer, PooledServer};
-use crate::gossip::MemberStatus;
-use crate::model::simulation::if_planted;
-use crate::model::{FormatLevel, NodeId};
+use muster_gossip::MemberStatus;
+use muster_model::simulation::if_planted;
+use muster_model::{FormatLevel, NodeId};
 
 impl ObservedServer {
     /// The newest format level that the server supports. A failed server is assumed to return unchanged; one unknown to
@@ -43,13 +43,15 @@ impl ClusterSnapshot {
     }
 
     /// Whether a server of an older release is known, alive or not.
-    pub(crate) fn has_older_release(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_older_release(&self) -> bool {
         self.known_formats()
             .any(|format| format < FormatLevel::NEWEST)
     }
 
     /// Whether a server is known that reads only the first level, alive or not.
-    pub(crate) fn has_first_release(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_first_release(&self) -> bool {
         self.known_formats()
             .any(|format| format == FormatLevel::FIRST)
     }
@@ -60,7 +62,8 @@ impl ClusterSnapshot {
     }
 
     /// Whether all servers in the Raft configuration are alive.
-    pub(crate) fn are_all_alive(&self) -> bool {
+    #[doc(hidden)]
+    pub fn are_all_alive(&self) -> bool {
         let mut configured = self
             .servers
             .values()

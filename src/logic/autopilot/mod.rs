@@ -14,12 +14,13 @@ mod voters;
 
 pub use cluster_snapshot::{ClusterSnapshot, ObservedServer, PooledServer, RaftMember};
 pub use report::{AutopilotReport, ServerReport};
-pub(crate) use upgrade_timer::UpgradeTimer;
+#[doc(hidden)]
+pub use upgrade_timer::UpgradeTimer;
 pub use voters::{CONFIRMATION, FailedVotes};
 
-use crate::gossip::MemberStatus;
-use crate::model::{Instant, NodeId, NodeName, Suffrage};
-use crate::state::autopilot::AutopilotSettings;
+use muster_gossip::MemberStatus;
+use muster_model::{Instant, NodeId, NodeName, Suffrage};
+use muster_state::autopilot::AutopilotSettings;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;

@@ -1,11 +1,11 @@
 //! Autopilot's health reports for operators.
 
 use super::{Autopilot, ClusterSnapshot, ServerCondition};
-use crate::api::date;
-use crate::api::operator::{AutopilotServer, AutopilotState, ServerHealth, ServersHealth};
-use crate::gossip::MemberStatus;
-use crate::model::duration;
-use crate::model::{Index, Instant, NodeId, Suffrage, Timestamp};
+use muster_api::date;
+use muster_api::operator::{AutopilotServer, AutopilotState, ServerHealth, ServersHealth};
+use muster_gossip::MemberStatus;
+use muster_model::duration;
+use muster_model::{Index, Instant, NodeId, Suffrage, Timestamp};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;

@@ -6,11 +6,11 @@ use super::{
     Autopilot, ClusterSnapshot, ConfigurationStep, DEAD_GRACE, FailedVotes, ObservedServer,
     PooledServer, RaftMember, RemovalReason, ServerCondition, UNKNOWN_GRACE, can_spare,
 };
-use crate::gossip::{Doubt, Member, MemberStatus, Profile, Tags, Versions};
-use crate::model::{
+use muster_gossip::{Doubt, Member, MemberStatus, Profile, Tags, Versions};
+use muster_model::{
     Datacenter, FormatLevel, Instant, NodeId, NodeName, Suffrage, Timestamp, VoterSets, majority,
 };
-use crate::state::autopilot::AutopilotSettings;
+use muster_state::autopilot::AutopilotSettings;
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 use std::sync::Arc;

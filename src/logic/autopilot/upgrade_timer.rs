@@ -5,7 +5,7 @@
 //! the time counts that a server has seen pass on its monotonic clock: neither a jump of the wall
 //! clock nor a day with all servers stopped ends the way back.
 
-use crate::model::{FormatLevel, Instant};
+use muster_model::{FormatLevel, Instant};
 use std::time::Duration;
 
 /// A longer gap between two observations was a freeze, in which anything may have happened.
@@ -13,7 +13,8 @@ const MAX_STEP: Duration = Duration::from_secs(5);
 
 /// The time for which all servers have read [`FormatLevel::NEWEST`].
 #[derive(Debug, Default)]
-pub(crate) struct UpgradeTimer {
+#[doc(hidden)]
+pub struct UpgradeTimer {
     elapsed: Duration,
     /// The last observation, if all servers were upgraded then.
     observed_at: Option<Instant>,
@@ -24,7 +25,7 @@ impl UpgradeTimer {
     ///
     /// Every release counts its starts as lives. If one is missing, an older release may have run
     /// on this data directory in between, and the time starts again.
-    pub(crate) fn resume(saved: &[u8], life: u64) -> UpgradeTimer {
+    pub fn resume(saved: &[u8], life: u64) -> UpgradeTimer {
         let expected = format!("{} {} ", FormatLevel::NEWEST, life.wrapping_sub(1));
 
         let text = str::from_utf8(saved).unwrap_or_default();
@@ -39,7 +40,7 @@ impl UpgradeTimer {
     }
 
     /// The level, the life and the milliseconds, as a line of text.
-    pub(crate) fn save(&self, life: u64) -> String {
+    pub fn save(&self, life: u64) -> String {
         format!(
             "{} {life} {}\n",
             FormatLevel::NEWEST,
@@ -48,7 +49,7 @@ impl UpgradeTimer {
     }
 
     /// Records whether all servers are upgraded now.
-    pub(crate) fn observe(&mut self, now: Instant, are_all_upgraded: bool) {
+    pub fn observe(&mut self, now: Instant, are_all_upgraded: bool) {
         if !are_all_upgraded {
             *self = UpgradeTimer::default();
             return;
@@ -60,7 +61,7 @@ impl UpgradeTimer {
         self.observed_at = Some(now);
     }
 
-    pub(crate) fn elapsed(&self) -> Duration {
+    pub fn elapsed(&self) -> Duration {
         self.elapsed
     }
 }

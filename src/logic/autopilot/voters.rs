@@ -8,8 +8,8 @@ use super::{
     Autopilot, ClusterSnapshot, ConfigurationStep, DEAD_GRACE, ObservedServer, RemovalReason,
     ServerCondition, UNKNOWN_GRACE, answers,
 };
-use crate::model::{Instant, NodeId, Suffrage, VoterSets, majority};
-use crate::state::autopilot::AutopilotSettings;
+use muster_model::{Instant, NodeId, Suffrage, VoterSets, majority};
+use muster_state::autopilot::AutopilotSettings;
 use std::collections::BTreeSet;
 use std::time::Duration;
 

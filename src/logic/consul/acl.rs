@@ -1,13 +1,13 @@
 //! ACL rows in Consul's form. What cannot be read is an error, since leaving it out could drop a `deny`.
 
 use super::record::{ConsulRow, compact, merged};
-use crate::acl::{
+use muster_acl::{
     GLOBAL_MANAGEMENT, PolicyTemplate, UnknownWords, parse_rules, translate_legacy_rules,
 };
-use crate::api::from_base64;
-use crate::config::parse_hcl_or_json;
-use crate::model::{AclId, Secret, Timestamp, duration, quote, sha256};
-use crate::state::acl::{
+use muster_api::from_base64;
+use muster_config::parse_hcl_or_json;
+use muster_model::{AclId, Secret, Timestamp, duration, quote, sha256};
+use muster_state::acl::{
     AclLink, AclLinks, AclPolicy, AclRole, AclRow, AclToken, AclVersion, AuthEntry, AuthMethodSpec,
     AuthRow, BindType, BindingRuleSpec, PolicySpec, RoleSpec, TemplatedPolicy, TokenSpec,
 };
@@ -116,7 +116,7 @@ pub(crate) fn links_json(links: &AclLinks) -> Value {
 
 /// Maps a legacy token's accessor to the ID of the policy with its rules, and back. The two must differ, because the
 /// anonymous token has the ID of a built-in policy.
-pub(crate) fn legacy_twin(id: AclId) -> AclId {
+pub fn legacy_twin(id: AclId) -> AclId {
     AclId::from_u128(!id.as_u128())
 }
 

@@ -2,12 +2,12 @@
 
 use super::catalog::{drop_rejected_meta, is_proxy, read_service, service_json};
 use super::record::{ConsulRow, compact, merged, nanos};
-use crate::config::definition::check_from_json;
-use crate::logic::local::{CheckState, Embedding, RecordFolder, StoredRecord, is_maintenance};
-use crate::model::{
+use crate::local::{CheckState, Embedding, RecordFolder, StoredRecord, is_maintenance};
+use md5::{Digest, Md5};
+use muster_config::definition::check_from_json;
+use muster_model::{
     CertificateTrust, CheckDefinition, CheckStatus, Probe, Redirects, Timestamp, TlsProbe, quote,
 };
-use md5::{Digest, Md5};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -130,7 +130,8 @@ const LATER_FIELDS: &str =
     "DisableRedirects TCPUseTLS UDP H2PING H2PingUseTLS TLSServerName FailuresBeforeWarning";
 
 /// Writes Muster's records for the Consul agent that has used a directory.
-pub(crate) struct AgentFileWriter {
+#[doc(hidden)]
+pub struct AgentFileWriter {
     /// The [`LATER_FIELDS`] that no file of that agent has. It writes all fields that it knows, even empty ones.
     unknown_fields: BTreeSet<&'static str>,
     /// By service ID. In Muster a check without a token uses its service's.

@@ -1,14 +1,14 @@
 //! Nodes, services and checks in Consul's form.
 
 use super::record::{ConsulRow, compact};
-use crate::api::registration::stored_definition;
-use crate::model::{
+use muster_api::registration::stored_definition;
+use muster_model::{
     CatalogFields, CatalogStatus, Mesh, NamedPort, NodeId, NodeName, ServiceAddress, ServiceSpec,
     TagAuthority, Weights,
 };
-use crate::state::NodeRows;
-use crate::state::checks::CheckSpec;
-use crate::state::nodes::NodeSpec;
+use muster_state::NodeRows;
+use muster_state::checks::CheckSpec;
+use muster_state::nodes::NodeSpec;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 

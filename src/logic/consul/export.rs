@@ -4,14 +4,14 @@ use super::import::{BOOTSTRAP_KEY, describe, kind, kind_of};
 use super::msgpack::{pack, time_bytes};
 use super::record::{ConsulRow, merged, nanos};
 use super::{acl, catalog, sessions};
-use crate::acl::PolicyTemplate;
-use crate::logic::reconcile::SERVERS;
-use crate::model::Index;
-use crate::state::acl::{AclRow, AuthRow};
-use crate::state::autopilot::AutopilotRow;
-use crate::state::{NodeRows, State, StateRows};
+use crate::reconcile::SERVERS;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use muster_acl::PolicyTemplate;
+use muster_model::Index;
+use muster_state::acl::{AclRow, AuthRow};
+use muster_state::autopilot::AutopilotRow;
+use muster_state::{NodeRows, State, StateRows};
 use serde_json::{Value, json};
 
 fn indexed(row: Value, [created, modified]: [Index; 2]) -> Value {
@@ -34,7 +34,7 @@ pub fn export(mut rows: StateRows, datacenter: &str) -> impl Iterator<Item = Vec
 }
 
 /// The same records for people and scripts, each as a line `{"Type": .., "Data": ..}`.
-pub(crate) fn json_lines(rows: StateRows) -> impl Iterator<Item = Vec<u8>> {
+pub fn json_lines(rows: StateRows) -> impl Iterator<Item = Vec<u8>> {
     records(rows, "", RecordForm::JsonLine)
 }
 
@@ -79,7 +79,7 @@ fn records(rows: StateRows, datacenter: &str, form: RecordForm) -> impl Iterator
         let mut key =
             json!({"Flags": row.flags, "LockIndex": row.lock_index(), "Session": session});
         if let Some(ttl) = row.ttl().filter(|_| form == RecordForm::JsonLine) {
-            key["TTL"] = crate::model::duration::format(ttl).into();
+            key["TTL"] = muster_model::duration::format(ttl).into();
         }
 
         let binary = [("Key", &row.key[..]), ("Value", &row.value)];

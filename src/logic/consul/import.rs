@@ -4,16 +4,16 @@ use super::msgpack::PackedRecord;
 use super::record::{ConsulRow, check_tenancy};
 use super::report::{ImportAction, ImportReport};
 use super::{acl, catalog, sessions};
-use crate::logic::reconcile::SERVERS;
-use crate::model::{Coordinate, Index, Key, NodeName, SessionId, quote};
-use crate::state::acl::{AclRow, AuthRow};
-use crate::state::archive::{ArchiveError, ArchiveReader, TableSize};
-use crate::state::autopilot::{AutopilotRow, AutopilotSettings};
-use crate::state::coordinates::Located;
-use crate::state::kv::Entry;
-use crate::state::nodes::fold;
-use crate::state::sessions::Behavior;
-use crate::state::{NodeRows, StateRows};
+use crate::reconcile::SERVERS;
+use muster_model::{Coordinate, Index, Key, NodeName, SessionId, quote};
+use muster_state::acl::{AclRow, AuthRow};
+use muster_state::archive::{ArchiveError, ArchiveReader, TableSize};
+use muster_state::autopilot::{AutopilotRow, AutopilotSettings};
+use muster_state::coordinates::Located;
+use muster_state::kv::Entry;
+use muster_state::nodes::fold;
+use muster_state::sessions::Behavior;
+use muster_state::{NodeRows, StateRows};
 use rmp_serde::decode::Error as PackError;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
@@ -546,7 +546,8 @@ impl ConsulSnapshot {
     }
 
     /// The number of instances that need the service mesh.
-    pub(crate) fn mesh_instances(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn mesh_instances(&self) -> u64 {
         let proxies = self.report.0.iter().filter(|line| line.rows == PROXIES);
         let services = self
             .rows
@@ -558,7 +559,8 @@ impl ConsulSnapshot {
         proxies.map(|line| line.count).sum::<u64>() + native.count() as u64
     }
 
-    pub(crate) fn check_datacenter(&self, datacenter: &str) -> Result<(), String> {
+    #[doc(hidden)]
+    pub fn check_datacenter(&self, datacenter: &str) -> Result<(), String> {
         // Policies and identities that name a datacenter would grant and deny something else.
         if let Some(saved) = self
             .datacenter

@@ -3,21 +3,25 @@
 //! A row has nearly the same fields in a snapshot as in Consul's HTTP API. So `msgpack` converts between snapshot
 //! records and JSON, and one set of parsers and writers serves both snapshots and the live migration.
 
-pub(crate) mod acl;
+#[doc(hidden)]
+pub mod acl;
 mod agent_files;
 pub(crate) mod catalog;
 mod export;
 mod import;
 mod msgpack;
-pub(crate) mod record;
+#[doc(hidden)]
+pub mod record;
 mod report;
 pub(crate) mod sessions;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use agent_files::AgentFileWriter;
+#[doc(hidden)]
+pub use agent_files::AgentFileWriter;
 pub use agent_files::{ConsulFile, is_member_file, read_agent_file};
-pub(crate) use export::json_lines;
+#[doc(hidden)]
+pub use export::json_lines;
 pub use export::{export, only_in_muster};
 pub use import::{ConsulSnapshot, import_archive, import_state};
 pub use report::{ImportAction, ImportLine, ImportReport};

@@ -2,9 +2,9 @@
 //!
 //! Consul writes strings, bytes and times as the same type, so a field's name decides what it is.
 
-use crate::model::Timestamp;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use muster_model::Timestamp;
 use rmp::encode::{self, ByteBuf};
 use serde::Deserialize;
 use serde::de::{Deserializer, Error, MapAccess, SeqAccess, Visitor};

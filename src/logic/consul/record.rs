@@ -1,6 +1,6 @@
 //! Typed access to the fields of one of Consul's rows.
 
-use crate::model::{IdError, Index, Timestamp, duration, quote};
+use muster_model::{IdError, Index, Timestamp, duration, quote};
 use serde::Deserialize;
 use serde_json::Value;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use std::time::Duration;
 /// A row in JSON. Releases differ in their fields, so unknown ones are ignored and missing ones are empty. A field of
 /// the wrong type is an error.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct ConsulRow<'a>(pub &'a Value);
+pub struct ConsulRow<'a>(pub &'a Value);
 
 impl<'a> ConsulRow<'a> {
     pub fn field<T: Deserialize<'a> + Default>(self, name: &str) -> Result<T, String> {
@@ -90,7 +90,7 @@ pub(super) fn check_tenancy(namespace: &str, partition: &str) -> Result<(), Stri
 }
 
 /// Drops the empty fields of an object. A release rejects a field that it does not know, even an empty one.
-pub(crate) fn compact(mut object: Value) -> Value {
+pub fn compact(mut object: Value) -> Value {
     if let Some(fields) = object.as_object_mut() {
         fields.retain(|_, value| {
             !(value.is_null()
@@ -104,7 +104,7 @@ pub(crate) fn compact(mut object: Value) -> Value {
 }
 
 /// The fields of both objects. Those of `more` win.
-pub(crate) fn merged(mut object: Value, more: Value) -> Value {
+pub fn merged(mut object: Value, more: Value) -> Value {
     if let (Some(fields), Value::Object(more)) = (object.as_object_mut(), more) {
         fields.extend(more);
     }

@@ -36,7 +36,8 @@ pub struct ImportLine {
 pub struct ImportReport(pub Vec<ImportLine>);
 
 impl ImportReport {
-    pub(crate) fn add(&mut self, action: ImportAction, rows: &str, count: usize, reason: &str) {
+    #[doc(hidden)]
+    pub fn add(&mut self, action: ImportAction, rows: &str, count: usize, reason: &str) {
         let reason = if self.0.len() >= MAX_LINES && action == ImportAction::Refused {
             "further reasons"
         } else {

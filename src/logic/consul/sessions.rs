@@ -1,10 +1,10 @@
 //! Sessions and what depends on them, in Consul's form: locks and prepared queries.
 
 use super::record::{ConsulRow, compact, nanos};
-use crate::model::{NodeName, SessionId, quote};
-use crate::state::kv::LockAndTtl;
-use crate::state::queries::{PreparedQuery, QuerySpec, ServiceQuery, TemplateSpec, check_template};
-use crate::state::sessions::{Behavior, ServiceCheck, Session, SessionSpec, SessionTtl};
+use muster_model::{NodeName, SessionId, quote};
+use muster_state::kv::LockAndTtl;
+use muster_state::queries::{PreparedQuery, QuerySpec, ServiceQuery, TemplateSpec, check_template};
+use muster_state::sessions::{Behavior, ServiceCheck, Session, SessionSpec, SessionTtl};
 use serde_json::{Value, json};
 
 pub(crate) fn read_lock(lock_index: u64, session: &str) -> Result<Option<Box<LockAndTtl>>, String> {

@@ -2,12 +2,12 @@
 
 use super::msgpack::pack;
 use super::{ConsulSnapshot, ImportAction, export, import_archive, import_state, read_agent_file};
-use crate::acl::{Resource, Rights};
-use crate::config::DefaultPolicy;
-use crate::logic::local::{RecordFolder, StoredRecord};
-use crate::model::{Datacenter, Probe, Secret, Timestamp};
-use crate::state::State;
-use crate::state::archive::ArchiveReader;
+use crate::local::{RecordFolder, StoredRecord};
+use muster_acl::{Resource, Rights};
+use muster_config::DefaultPolicy;
+use muster_model::{Datacenter, Probe, Secret, Timestamp};
+use muster_state::State;
+use muster_state::archive::ArchiveReader;
 use serde_json::{Value, json};
 
 const SAMPLE: &[u8] = include_bytes!("../../../tests/consul/sample.snap");

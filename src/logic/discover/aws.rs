@@ -4,8 +4,8 @@ use super::{
     AwsCredentials, CloudList, CloudPage, CloudRequest, PageCursor, RequestBody, elements, json,
     owned, required, text, xml,
 };
-use crate::config::CloudQuery;
 use http::Method;
+use muster_config::CloudQuery;
 use serde_json::{Value, json};
 
 /// The maximum number of tasks in one `DescribeTasks`.

@@ -1,8 +1,8 @@
 //! Azure Resource Manager's network interfaces, and tokens from Microsoft Entra ID or a managed identity.
 
 use super::{CloudList, CloudPage, CloudRequest, PageCursor, elements, escape, owned};
-use crate::config::CloudQuery;
 use http::Method;
+use muster_config::CloudQuery;
 use serde_json::Value;
 
 /// The URLs of the Resource Manager and of the login service in the cloud called `name`.

@@ -3,11 +3,11 @@
 use super::{
     CloudList, CloudPage, CloudRequest, PageCursor, elements, escape, owned, required, text,
 };
-use crate::config::CloudQuery;
-use crate::model::Timestamp;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use http::Method;
+use muster_config::CloudQuery;
+use muster_model::Timestamp;
 use regex::Regex;
 use ring::signature::{RSA_PKCS1_SHA256, RsaKeyPair};
 use rustls::pki_types::PrivateKeyDer;

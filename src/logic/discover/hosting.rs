@@ -1,7 +1,7 @@
 //! DigitalOcean (API v2), Linode (v4) and Hetzner Cloud (v1): JSON with a bearer token and numbered pages.
 
 use super::{CloudList, CloudPage, CloudRequest, PageCursor, elements, escape, owned, text};
-use crate::config::CloudQuery;
+use muster_config::CloudQuery;
 use serde_json::Value;
 use std::net::Ipv6Addr;
 

@@ -1,8 +1,8 @@
 //! The pods of a Kubernetes namespace (core API v1).
 
 use super::{CloudList, CloudPage, CloudRequest, PageCursor, elements, escape, owned, text};
-use crate::config::CloudQuery;
 use http::Method;
+use muster_config::CloudQuery;
 use serde_json::Value;
 use std::net::{IpAddr, SocketAddr};
 

@@ -1,9 +1,9 @@
 //! An HTTP request to a provider, and what its failure means.
 
 use super::{json, text, xml};
-use crate::config::Network;
-use crate::model::Secret;
 use http::{Method, Uri};
+use muster_config::Network;
+use muster_model::Secret;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 use std::net::IpAddr;

@@ -1,7 +1,7 @@
 //! AWS Signature Version 4.
 
 use super::CloudRequest;
-use crate::model::Timestamp;
+use muster_model::Timestamp;
 use ring::{digest, hmac};
 
 /// An AWS access key. It is not `Debug`, because it is a secret.

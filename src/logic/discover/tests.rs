@@ -6,11 +6,11 @@ use super::{
     AwsCredentials, CloudList, CloudRequest, aws, aws_profile, azure, google, hosting, kubernetes,
     proxy_for, srv,
 };
-use crate::config::{CloudQuery, JoinEntry};
-use crate::model::Timestamp;
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use http::Method;
+use muster_config::{CloudQuery, JoinEntry};
+use muster_model::Timestamp;
 use ring::signature::{RSA_PKCS1_2048_8192_SHA256, RsaKeyPair, UnparsedPublicKey};
 use serde_json::{Value, json};
 

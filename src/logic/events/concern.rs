@@ -1,8 +1,8 @@
 //! Event filters: unanchored regular expressions over node, service and tag names.
 
-use crate::gossip::{Scope, Tags};
-use crate::logic::local::LocalView;
-use crate::model::{MemberTags, TagSelector};
+use crate::local::LocalView;
+use muster_gossip::{Scope, Tags};
+use muster_model::{MemberTags, TagSelector};
 use regex::{Regex, RegexBuilder};
 
 /// Size limit of a compiled expression, in bytes: any member can send one.
@@ -55,7 +55,8 @@ impl Concern {
     }
 
     /// The filter on node names, if there is one.
-    pub(crate) fn node_filter(&self) -> Option<&Regex> {
+    #[doc(hidden)]
+    pub fn node_filter(&self) -> Option<&Regex> {
         self.node.as_ref()
     }
 
@@ -102,9 +103,9 @@ fn expression(which: &'static str, text: &str) -> Result<Option<Regex>, ScopeErr
 #[cfg(test)]
 mod tests {
     use super::{Concern, ScopeError};
-    use crate::gossip::{Scope, Tags};
-    use crate::logic::local::{LocalService, LocalView, RegistrationOrigin};
-    use crate::model::ServiceSpec;
+    use crate::local::{LocalService, LocalView, RegistrationOrigin};
+    use muster_gossip::{Scope, Tags};
+    use muster_model::ServiceSpec;
     use std::sync::Arc;
 
     fn scope(node: &str, service: &str, tag: &str) -> Scope {

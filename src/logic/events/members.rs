@@ -1,9 +1,9 @@
 //! Membership changes for event handlers. They are diffs against what the handler last saw, so a handler that lost
 //! events still converges.
 
-use crate::config::MemberTransition;
-use crate::gossip::{EventKind, Member, MemberEvent, MemberStatus};
-use crate::model::{MemberTags, NodeName, visible};
+use muster_config::MemberTransition;
+use muster_gossip::{EventKind, Member, MemberEvent, MemberStatus};
+use muster_model::{MemberTags, NodeName, visible};
 use std::collections::BTreeMap;
 
 /// The members as one handler knows them.
@@ -79,9 +79,9 @@ pub fn serf_line(member: &Member) -> String {
 #[cfg(test)]
 mod tests {
     use super::{KnownMembers, serf_line};
-    use crate::gossip::MemberStatus::{self, Alive, Failed, Leaving, Left};
-    use crate::gossip::{Doubt, Member, Profile, Tags, Versions};
-    use crate::model::NodeName;
+    use muster_gossip::MemberStatus::{self, Alive, Failed, Leaving, Left};
+    use muster_gossip::{Doubt, Member, Profile, Tags, Versions};
+    use muster_model::NodeName;
 
     fn member(status: MemberStatus, role: &str) -> Member {
         let tags = Tags::parse(

@@ -1,8 +1,8 @@
 //! Ring buffer of the recent events that matched this agent, in delivery order. A late event is still appended: a
 //! client that reads from a known event onwards would never see one inserted earlier.
 
-use crate::gossip::UserEvent;
-use crate::model::NodeId;
+use muster_gossip::UserEvent;
+use muster_model::NodeId;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -82,7 +82,7 @@ pub fn event_id(random: [u8; 16]) -> NodeId {
 #[cfg(test)]
 mod tests {
     use super::{EventRing, REMEMBERED, event_id, index_of};
-    use crate::gossip::{Scope, UserEvent};
+    use muster_gossip::{Scope, UserEvent};
     use proptest::prelude::*;
 
     fn event(id: u128, name: &str) -> std::sync::Arc<UserEvent> {

@@ -1,6 +1,6 @@
 //! A clock that excludes the time during which this process was stalled.
 
-use crate::model::Instant;
+use muster_model::Instant;
 use std::time::Duration;
 
 /// Tick interval while any timer runs, so that a stall is detected.

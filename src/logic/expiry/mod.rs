@@ -9,13 +9,13 @@ mod clock;
 #[cfg(test)]
 mod tests;
 
-use crate::model::simulation::{is_at_bound, is_planted, is_planted_every};
-use crate::model::{Deadline, Index, Instant, Machine};
-use crate::state::sessions::Session;
-use crate::state::timers::{Expiry, Span, Timer, since};
 use clock::{ClockWatch, RunningClock};
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
+use muster_model::simulation::{is_at_bound, is_planted, is_planted_every};
+use muster_model::{Deadline, Index, Instant, Machine};
+use muster_state::sessions::Session;
+use muster_state::timers::{Expiry, Span, Timer, since};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -36,9 +36,9 @@ pub type TimerRows = OrdMap<Timer, Span>;
 pub struct TimerSnapshot {
     /// The view's index (`raft::View::index`).
     pub as_of: Index,
-    /// [`crate::state::timers::Timers::rows`].
+    /// [`muster_state::timers::Timers::rows`].
     pub rows: TimerRows,
-    /// [`crate::state::State::restored_at`]: all timers restart when it changes.
+    /// [`muster_state::State::restored_at`]: all timers restart when it changes.
     pub restored_at: Index,
 }
 

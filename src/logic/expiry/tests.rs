@@ -2,8 +2,8 @@ use super::{
     ExpiryInput, ExpiryOutput, ExpiryTimers, LeaderProof, Lifetimes, ProposalResult, Renewal,
     TimerRows, TimerSnapshot,
 };
-use crate::model::{Instant, Key, Machine, SessionId};
-use crate::state::timers::{Expiry, Span, Timer};
+use muster_model::{Instant, Key, Machine, SessionId};
+use muster_state::timers::{Expiry, Span, Timer};
 use std::time::Duration;
 
 /// A leader's timers, the state it watches, and a clock that only the test moves.

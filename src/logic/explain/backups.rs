@@ -2,7 +2,7 @@
 
 use super::words::{counted, excerpt, rfc3339, span};
 use super::{BackupVitals, Inquiry, ServerEvidence};
-use crate::api::explain::Severity;
+use muster_api::explain::Severity;
 use std::time::Duration;
 
 /// A backup is late after this many of its intervals, and the time for a large archive.

@@ -2,11 +2,11 @@
 
 use super::Inquiry;
 use super::words::{argument, excerpt, since};
-use crate::api::explain::{Finding, Severity};
-use crate::logic::local::{CATALOG_MAINTENANCE, NODE_MAINTENANCE, is_maintenance};
-use crate::logic::query::browse::HealthGrade;
-use crate::model::Timestamp;
-use crate::state::checks::{Check, SERF_HEALTH};
+use crate::local::{CATALOG_MAINTENANCE, NODE_MAINTENANCE, is_maintenance};
+use crate::query::browse::HealthGrade;
+use muster_api::explain::{Finding, Severity};
+use muster_model::Timestamp;
+use muster_state::checks::{Check, SERF_HEALTH};
 
 impl Inquiry {
     pub(super) fn is_hidden_by(&self, check: &Check) -> bool {

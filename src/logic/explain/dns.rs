@@ -2,16 +2,16 @@
 
 use super::words::{argument, counted, listed, suggestion};
 use super::{Inquiry, ServiceEvidence};
-use crate::acl::{Resource, Rights};
-use crate::api::explain::Severity;
-use crate::logic::query::{Instance, NotExecuted, PreparedResult};
-use crate::state::nodes::Node;
+use crate::query::{Instance, NotExecuted, PreparedResult};
+use muster_acl::{Resource, Rights};
+use muster_api::explain::Severity;
+use muster_state::nodes::Node;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 /// What a DNS name stands for.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum DnsTarget {
+pub enum DnsTarget {
     /// A service, a tag, and the DNS-SD label of one instance.
     Service(String, Option<String>, Option<String>),
     Node(String),

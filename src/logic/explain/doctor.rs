@@ -6,15 +6,15 @@ use super::words::{argument, counted, excerpt, listed, span};
 use super::{
     AgentEvidence, Exposure, Inquiry, OUTAGES, ServerEvidence, UnsyncedRow, impact_rank, release_of,
 };
-use crate::acl::Resource;
-use crate::api::explain::{Finding, Severity};
-use crate::gossip::MemberStatus;
-use crate::logic::antientropy::SyncObstacle;
-use crate::logic::budget::BudgetStatus;
-use crate::logic::query::WholeNode;
-use crate::model::IncidentKind;
-use crate::model::Timestamp;
-use crate::state::checks::SERF_HEALTH;
+use crate::antientropy::SyncObstacle;
+use crate::budget::BudgetStatus;
+use crate::query::WholeNode;
+use muster_acl::Resource;
+use muster_api::explain::{Finding, Severity};
+use muster_gossip::MemberStatus;
+use muster_model::IncidentKind;
+use muster_model::Timestamp;
+use muster_state::checks::SERF_HEALTH;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -592,7 +592,7 @@ impl Inquiry {
         self.report_weak_checks(weak.into_iter(), Severity::Warning);
         for (name, (hidden, all)) in services
             .iter()
-            .filter(|(name, (hidden, _))| *hidden > 0 && **name != crate::logic::reconcile::SERVERS)
+            .filter(|(name, (hidden, _))| *hidden > 0 && **name != crate::reconcile::SERVERS)
         {
             // Single instances come and go with every deployment.
             let (severity, code) = if hidden == all {
@@ -631,8 +631,8 @@ fn differences<'a>(values: impl Iterator<Item = (&'a str, &'a str)>) -> Option<S
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::acl::Rights;
-    use crate::logic::explain::AgentVitals;
+    use crate::explain::AgentVitals;
+    use muster_acl::Rights;
 
     fn at(seconds: u64) -> Timestamp {
         Timestamp::from_unix_nanos(seconds * 1_000_000_000)

@@ -2,9 +2,9 @@
 
 use super::words::span;
 use super::{AgentEvidence, Inquiry, ServerEvidence};
-use crate::acl::Resource;
-use crate::api::explain::Severity;
-use crate::model::{IncidentKind, IncidentReport};
+use muster_acl::Resource;
+use muster_api::explain::Severity;
+use muster_model::{IncidentKind, IncidentReport};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -2,14 +2,14 @@
 
 use super::words::{argument, counted, listed, rfc3339, since, span};
 use super::{Inquiry, ServerVitals};
-use crate::api::explain::{ServerSummary, Severity};
-use crate::gossip::MemberStatus;
-use crate::model::{Index, NodeId, majority};
+use muster_api::explain::{ServerSummary, Severity};
+use muster_gossip::MemberStatus;
+use muster_model::{Index, NodeId, majority};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-pub(crate) const SLOW_LINK: Duration = Duration::from_millis(100);
+pub const SLOW_LINK: Duration = Duration::from_millis(100);
 const SLOW_DISK: Duration = Duration::from_millis(100);
 /// Twice the longest supported round trip.
 const MAX_BEHIND: Duration = Duration::from_secs(2);
@@ -18,7 +18,7 @@ const MERGE_CLUSTERS: &str = "Save a snapshot of both. Restart the servers of on
 
 /// A server that gossip or a Raft configuration lists.
 #[derive(Debug, Clone)]
-pub(crate) struct ServerEvidence {
+pub struct ServerEvidence {
     pub id: NodeId,
     pub name: String,
     pub address: SocketAddr,
@@ -33,7 +33,7 @@ pub(crate) struct ServerEvidence {
 
 /// The leader and the voters, as one server knows them.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct RaftOpinion {
+pub struct RaftOpinion {
     pub leader: Option<NodeId>,
     pub voters: BTreeSet<NodeId>,
     /// The index of the configuration.
@@ -411,7 +411,7 @@ impl Inquiry {
             .advise("Upgrade it.");
         } else if server.leader().is_none() && (leader.is_some() || vitals.behind.is_some()) {
             let began = vitals.behind.map(|age| {
-                crate::model::Timestamp::from_unix_nanos(
+                muster_model::Timestamp::from_unix_nanos(
                     self.now
                         .as_unix_nanos()
                         .saturating_sub(age.as_nanos() as u64),
@@ -575,8 +575,8 @@ fn summary(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::acl::Rights;
-    use crate::model::Timestamp;
+    use muster_acl::Rights;
+    use muster_model::Timestamp;
 
     fn server(number: u8, leader: Option<u128>, voters: &[u128]) -> ServerEvidence {
         let (leader, voters) = (

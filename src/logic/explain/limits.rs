@@ -2,7 +2,7 @@
 
 use super::words::listed;
 use super::{AgentEvidence, Inquiry};
-use crate::api::explain::Severity;
+use muster_api::explain::Severity;
 use serde::{Deserialize, Serialize};
 
 /// From this share of a limit on, `doctor` warns.
@@ -10,7 +10,7 @@ const NEAR_PERCENT: u64 = 80;
 
 /// Something of which an agent accepts only so many.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) enum FleetLimit {
+pub enum FleetLimit {
     Members,
     Subscriptions,
     OpenFiles,
@@ -29,7 +29,7 @@ pub(crate) enum FleetLimit {
 
 impl FleetLimit {
     /// Its name in metrics and logs, what it counts, and the remedy.
-    pub(crate) const fn texts(self) -> (&'static str, &'static str, &'static str) {
+    pub const fn texts(self) -> (&'static str, &'static str, &'static str) {
         match self {
             FleetLimit::Members => (
                 "members",
@@ -97,7 +97,7 @@ impl FleetLimit {
 
 /// How much of a limit an agent uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct LimitUse {
+pub struct LimitUse {
     pub limit: FleetLimit,
     pub max: u64,
     /// `None` for a rate, and for a limit that applies to each address.
@@ -108,7 +108,7 @@ pub(crate) struct LimitUse {
 }
 
 impl LimitUse {
-    pub(crate) fn is_alarming(&self) -> bool {
+    pub fn is_alarming(&self) -> bool {
         let is_near = |used: u64| used * 100 >= self.max * NEAR_PERCENT;
         self.refused > 0 || self.used.is_some_and(is_near)
     }

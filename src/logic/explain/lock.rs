@@ -2,16 +2,16 @@
 
 use super::words::{counted, excerpt, listed, since, span, suggestion};
 use super::{Inquiry, LockTimers};
-use crate::acl::Resource;
-use crate::api::explain::Severity;
-use crate::model::{SessionId, Timestamp};
-use crate::state::kv::{Change, Entry};
-use crate::state::sessions::{Session, SessionSpec};
+use muster_acl::Resource;
+use muster_api::explain::Severity;
+use muster_model::{SessionId, Timestamp};
+use muster_state::kv::{Change, Entry};
+use muster_state::sessions::{Session, SessionSpec};
 use std::sync::Arc;
 use std::time::Duration;
 
 #[derive(Default)]
-pub(crate) struct LockEvidence {
+pub struct LockEvidence {
     pub key: String,
     pub entry: Option<Arc<Entry>>,
     /// The sessions of the holders, as far as the token may read them.
@@ -24,7 +24,7 @@ pub(crate) struct LockEvidence {
 }
 
 /// The limit and the listed holders, if `entry` is the coordination key of a semaphore.
-pub(crate) fn semaphore_of(entry: &Entry) -> Option<(u64, Vec<SessionId>)> {
+pub fn semaphore_of(entry: &Entry) -> Option<(u64, Vec<SessionId>)> {
     let record: serde_json::Value = serde_json::from_slice(&entry.value).ok()?;
     let holders = record["Holders"]
         .as_object()?

@@ -2,15 +2,15 @@
 
 use super::words::{argument, counted, listed, span};
 use super::{AgentEvidence, Inquiry};
-use crate::acl::Resource;
-use crate::api::explain::Severity;
-use crate::model::Timestamp;
+use muster_acl::Resource;
+use muster_api::explain::Severity;
+use muster_model::Timestamp;
 
 const MAX_SHOWN: usize = 5;
 
 /// An error, or a warning that repeats.
 #[derive(Debug, Clone)]
-pub(crate) struct LoggedProblem {
+pub struct LoggedProblem {
     pub count: u64,
     pub last: Timestamp,
     /// Of the last line.

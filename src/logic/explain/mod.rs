@@ -21,27 +21,40 @@ mod timeline;
 mod vitals;
 mod words;
 
-pub(crate) use dns::DnsTarget;
-pub(crate) use leader::{RaftOpinion, SLOW_LINK, ServerEvidence};
-pub(crate) use limits::{FleetLimit, LimitUse};
-pub(crate) use lock::{LockEvidence, semaphore_of};
-pub(crate) use log::LoggedProblem;
-pub(crate) use own_faults::OwnFault;
-pub(crate) use ports::{PortFailure, PortFailures, instance_address};
-pub(crate) use reach::{DialledAgent, DnsProbe};
-pub(crate) use service::ServiceEvidence;
-pub(crate) use timeline::{FLAP_WINDOW, JournalExcerpt, JournalRequest, MEMORY};
-pub(crate) use vitals::{
-    AgentEvidence, AgentVitals, BackupVitals, Exposure, IdentityVitals, LockTimers, ServerVitals,
-    UnsyncedRow,
+#[doc(hidden)]
+pub use dns::DnsTarget;
+#[doc(hidden)]
+pub use leader::{RaftOpinion, SLOW_LINK, ServerEvidence};
+#[doc(hidden)]
+pub use limits::{FleetLimit, LimitUse};
+#[doc(hidden)]
+pub use lock::{LockEvidence, semaphore_of};
+#[doc(hidden)]
+pub use log::LoggedProblem;
+#[doc(hidden)]
+pub use own_faults::OwnFault;
+#[doc(hidden)]
+pub use ports::{PortFailure, PortFailures, instance_address};
+#[doc(hidden)]
+pub use reach::{DialledAgent, DnsProbe};
+#[doc(hidden)]
+pub use service::ServiceEvidence;
+pub(crate) use timeline::JournalExcerpt;
+#[doc(hidden)]
+pub use timeline::{FLAP_WINDOW, JournalRequest, MEMORY};
+pub(crate) use vitals::Exposure;
+#[doc(hidden)]
+pub use vitals::{
+    AgentEvidence, AgentVitals, BackupVitals, IdentityVitals, LockTimers, ServerVitals, UnsyncedRow,
 };
-pub(crate) use words::{listed, suggestion};
+#[doc(hidden)]
+pub use words::{listed, suggestion};
 
-use crate::acl::{Resource, Rights};
-use crate::api::explain::{Diagnosis, Finding, Severity};
-use crate::gossip::{Member, MemberStatus};
-use crate::model::Timestamp;
-use crate::state::nodes::fold;
+use muster_acl::{Resource, Rights};
+use muster_api::explain::{Diagnosis, Finding, Severity};
+use muster_gossip::{Member, MemberStatus};
+use muster_model::Timestamp;
+use muster_state::nodes::fold;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -78,7 +91,7 @@ fn impact_rank(finding: &Finding) -> usize {
 }
 
 /// A diagnosis in the making, with the evidence that all subjects share.
-pub(crate) struct Inquiry {
+pub struct Inquiry {
     pub now: Timestamp,
     pub rights: Rights,
     /// The gossip members that the token may read, by folded name.
@@ -230,29 +243,8 @@ impl Inquiry {
     }
 }
 
-impl Finding {
-    fn advise(&mut self, next_step: impl Into<String>) -> &mut Finding {
-        self.next_step = next_step.into();
-        self
-    }
-
-    /// `service_id` is empty for the node itself.
-    fn about(&mut self, node: &str, service_id: &str) -> &mut Finding {
-        (self.node, self.service_id) = (
-            Some(node.to_owned()),
-            Some(service_id.to_owned()).filter(|id| !id.is_empty()),
-        );
-        self
-    }
-
-    fn began(&mut self, at: Option<Timestamp>) -> &mut Finding {
-        self.since = at.map(words::rfc3339);
-        self
-    }
-}
-
 /// Muster's release, from a member's tag `build`.
-pub(crate) fn release_of(member: &Member) -> &str {
+pub fn release_of(member: &Member) -> &str {
     member
         .tag("build")
         .and_then(|build| build.rsplit(':').next())

@@ -3,14 +3,14 @@
 use super::checks::revive;
 use super::words::{counted, span, suggestion};
 use super::{AgentEvidence, Inquiry};
-use crate::acl::Resource;
-use crate::api::explain::Severity;
-use crate::gossip::MemberStatus;
-use crate::logic::local::{CATALOG_MAINTENANCE, NODE_MAINTENANCE};
-use crate::logic::query::WholeNode;
-use crate::model::Timestamp;
-use crate::state::checks::SERF_HEALTH;
-use crate::state::nodes::fold;
+use crate::local::{CATALOG_MAINTENANCE, NODE_MAINTENANCE};
+use crate::query::WholeNode;
+use muster_acl::Resource;
+use muster_api::explain::Severity;
+use muster_gossip::MemberStatus;
+use muster_model::Timestamp;
+use muster_state::checks::SERF_HEALTH;
+use muster_state::nodes::fold;
 use std::collections::{BTreeMap, BTreeSet};
 
 impl Inquiry {

@@ -3,9 +3,9 @@
 use super::reach::{CHECK_RECURSORS, OPEN_DNS_PORT};
 use super::words::listed;
 use super::{AgentEvidence, Inquiry};
-use crate::acl::Resource;
-use crate::api::explain::Severity;
-use crate::logic::server_tags::ServerTags;
+use crate::server_tags::ServerTags;
+use muster_acl::Resource;
+use muster_api::explain::Severity;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -17,7 +17,7 @@ pub(super) const CHECK_WAN_JOIN: &str = "Check retry_join_wan, the gossip key an
 
 /// A result of an agent's self-test.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) enum OwnFault {
+pub enum OwnFault {
     /// The servers do not know its agent token.
     AgentToken,
     DnsToken,

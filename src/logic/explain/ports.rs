@@ -1,25 +1,25 @@
 //! Whether a served instance accepts connections where clients are sent. Its checks may test something else.
 
 use super::Inquiry;
-use crate::api::explain::Severity;
-use crate::logic::query::Instance;
-use crate::state::checks::Check;
+use crate::query::Instance;
+use muster_api::explain::Severity;
+use muster_state::checks::Check;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 /// The addresses of instances to which this agent could not connect.
-pub(crate) type PortFailures = BTreeMap<SocketAddr, PortFailure>;
+pub type PortFailures = BTreeMap<SocketAddr, PortFailure>;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum PortFailure {
+pub enum PortFailure {
     Refused,
     /// A timeout, or no route.
     Unreachable,
 }
 
 /// Where clients connect, if that is an IP address with a port.
-pub(crate) fn instance_address(instance: &Instance) -> Option<SocketAddr> {
+pub fn instance_address(instance: &Instance) -> Option<SocketAddr> {
     let own = Some(instance.service.address()).filter(|it| !it.is_empty());
     let ip = own.unwrap_or(&instance.node.spec.address).parse().ok()?;
     let port = u16::try_from(instance.service.port()).ok()?;

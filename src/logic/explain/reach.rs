@@ -2,7 +2,7 @@
 
 use super::words::{excerpt, listed};
 use super::{AgentEvidence, Inquiry};
-use crate::api::explain::Severity;
+use muster_api::explain::Severity;
 use std::net::{IpAddr, SocketAddr};
 
 const NO_ERROR: u8 = 0;
@@ -89,7 +89,7 @@ const JOIN_CAUSES: [(&str, &str, &str); 13] = [
 
 /// A live member whose gossip address was dialled.
 #[derive(Debug, Clone)]
-pub(crate) struct DialledAgent {
+pub struct DialledAgent {
     pub node: String,
     pub address: SocketAddr,
     /// Whether it has not answered the gossip query, which travels over UDP.
@@ -102,7 +102,7 @@ pub(crate) struct DialledAgent {
 
 /// What this agent's own DNS port has answered.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum DnsProbe {
+pub enum DnsProbe {
     Answered { code: u8, has_records: bool },
     Silent(String),
 }

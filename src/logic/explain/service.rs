@@ -3,15 +3,15 @@
 use super::reach::address_fault;
 use super::words::{argument, counted, excerpt, listed, suggestion};
 use super::{AgentEvidence, Inquiry, PortFailures, UnsyncedRow};
-use crate::acl::{Resource, Rights};
-use crate::api::explain::{Finding, Severity};
-use crate::gossip::MemberStatus;
-use crate::logic::antientropy::SyncObstacle;
-use crate::logic::local::{Lint, lint_kinds};
-use crate::logic::query::{CheckHistory, Instance};
-use crate::logic::reconcile::SERVERS;
-use crate::state::checks::{Check, SERF_HEALTH, StatusChange};
-use crate::state::nodes::fold;
+use crate::antientropy::SyncObstacle;
+use crate::local::{Lint, lint_kinds};
+use crate::query::{CheckHistory, Instance};
+use crate::reconcile::SERVERS;
+use muster_acl::{Resource, Rights};
+use muster_api::explain::{Finding, Severity};
+use muster_gossip::MemberStatus;
+use muster_state::checks::{Check, SERF_HEALTH, StatusChange};
+use muster_state::nodes::fold;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use std::time::Duration;
 const FLAP_CHANGES: usize = 6;
 const FLAP_WINDOW: Duration = Duration::from_secs(600);
 
-pub(crate) struct ServiceEvidence {
+pub struct ServiceEvidence {
     pub name: String,
     pub tags: Vec<String>,
     /// All instances, whatever their tags and health.

@@ -2,13 +2,13 @@
 
 use super::Inquiry;
 use super::words::{argument, counted, listed, rfc3339, span};
-use crate::acl::{Resource, Rights};
-use crate::api::explain::{Severity, TimelineEvent};
-use crate::model::{FormatLevel, IncidentKind, Index, Timestamp};
-use crate::state::State;
-use crate::state::checks::SERF_HEALTH;
-use crate::state::journal::{JournalEntry, JournalEvent, RemovalCause, SessionEnd};
-use crate::state::nodes::fold;
+use muster_acl::{Resource, Rights};
+use muster_api::explain::{Severity, TimelineEvent};
+use muster_model::{FormatLevel, IncidentKind, Index, Timestamp};
+use muster_state::State;
+use muster_state::checks::SERF_HEALTH;
+use muster_state::journal::{JournalEntry, JournalEvent, RemovalCause, SessionEnd};
+use muster_state::nodes::fold;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,9 +17,9 @@ use std::time::Duration;
 /// can take three elections.
 const FLAP_ELECTIONS: usize = 4;
 const FLAP_FAILURES: usize = 3;
-pub(crate) const FLAP_WINDOW: Duration = Duration::from_secs(600);
+pub const FLAP_WINDOW: Duration = Duration::from_secs(600);
 /// How far back an explanation of a service or a node looks.
-pub(crate) const MEMORY: Duration = Duration::from_hours(24);
+pub const MEMORY: Duration = Duration::from_hours(24);
 const MAX_REMOVALS: usize = 5;
 
 const ELECTION: &str = "election";
@@ -32,7 +32,7 @@ const RESTORE: &str = "restore";
 /// Which entries of the journal a caller wants.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct JournalRequest {
+pub struct JournalRequest {
     pub since: Duration,
     /// Only those about this service's instances.
     pub service: Option<String>,
@@ -47,7 +47,7 @@ pub(crate) struct JournalRequest {
 /// A server's answer.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct JournalExcerpt {
+pub struct JournalExcerpt {
     /// Oldest first.
     pub events: Vec<TimelineEvent>,
     /// Whether the format level allows a journal.

@@ -1,10 +1,10 @@
 //! What agents and servers report about themselves. It travels as JSON, so that a release can add fields.
 
-use crate::api::explain::LoadCounters;
-use crate::config::{AclSettings, Config, DefaultPolicy};
-use crate::logic::antientropy::SyncObstacle;
-use crate::model::IncidentReport;
-use crate::model::{Timestamp, duration};
+use crate::antientropy::SyncObstacle;
+use muster_api::explain::LoadCounters;
+use muster_config::{AclSettings, Config, DefaultPolicy};
+use muster_model::IncidentReport;
+use muster_model::{Timestamp, duration};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -13,7 +13,7 @@ use std::time::Duration;
 /// An agent's response to the gossip query.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct AgentVitals {
+pub struct AgentVitals {
     pub clock: Timestamp,
     /// The values of the configuration keys that should be the same on all agents that have them.
     pub settings: BTreeMap<String, String>,
@@ -61,7 +61,7 @@ fn is_zero(count: &usize) -> bool {
 
 /// A registration that differs from its row in the catalog.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct UnsyncedRow {
+pub struct UnsyncedRow {
     pub obstacle: SyncObstacle,
     /// Filled in by the receiver.
     #[serde(skip)]
@@ -74,7 +74,7 @@ pub(crate) struct UnsyncedRow {
 
 /// A listener beyond loopback that lacks a protection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Exposure {
+pub enum Exposure {
     Scripts,
     Api,
     Http,
@@ -95,7 +95,7 @@ impl AgentVitals {
             is_open(&listen.http) || is_open(&listen.https) && !config.tls.https.verify_incoming;
         let has_open_api =
             admits_anyone && !(acl.enabled && acl.default_policy == DefaultPolicy::Deny);
-        let runs_programs = config.check_tuning.scripts == crate::config::ScriptChecks::All
+        let runs_programs = config.check_tuning.scripts == muster_config::ScriptChecks::All
             || !config.disable_remote_exec;
         let exposures = [
             (Exposure::Scripts, has_open_api && runs_programs),
@@ -153,7 +153,7 @@ impl AgentVitals {
 
 /// An agent's response, with the asker's clock before and after it.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct AgentEvidence {
+pub struct AgentEvidence {
     pub node: String,
     pub vitals: AgentVitals,
     pub between: [Timestamp; 2],
@@ -162,7 +162,7 @@ pub(crate) struct AgentEvidence {
 /// A server's response to the RPC. Only the fields that were asked for are filled.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct ServerVitals {
+pub struct ServerVitals {
     pub leader_since: Option<Timestamp>,
     /// How long ago it last had everything that a leader had committed.
     pub behind: Option<Duration>,
@@ -173,12 +173,12 @@ pub(crate) struct ServerVitals {
     /// Whether its log's disk is so full that it rejects writes.
     pub lacks_space: bool,
     /// On the leader.
-    pub budget: Option<crate::logic::budget::BudgetStatus>,
+    pub budget: Option<crate::budget::BudgetStatus>,
     /// On the leader: the servers that have just answered a heartbeat.
     pub in_contact: Vec<String>,
     /// The servers whose release cannot read the format in force.
     pub too_old: Vec<String>,
-    pub upgrade: Option<crate::api::upgrade::UpgradeStatus>,
+    pub upgrade: Option<muster_api::upgrade::UpgradeStatus>,
     /// The round trip to each other server by name, or why it does not respond.
     pub links: BTreeMap<String, Result<Duration, String>>,
     /// What to do about a round trip beyond the supported one.
@@ -199,7 +199,7 @@ pub(crate) struct ServerVitals {
 /// The state of a server's continuous backup.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct BackupVitals {
+pub struct BackupVitals {
     pub has_backup: bool,
     /// Of the last time that can be recovered, or else of the process.
     pub age: Duration,
@@ -215,7 +215,7 @@ pub(crate) struct BackupVitals {
 /// What the leader knows of the built-in CA.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct IdentityVitals {
+pub struct IdentityVitals {
     /// The revoked servers that have the active root's key.
     pub root_holders: Vec<String>,
     /// The enrolled servers that are neither alive nor in the Raft configuration.
@@ -225,7 +225,7 @@ pub(crate) struct IdentityVitals {
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(crate) struct LockTimers {
+pub struct LockTimers {
     pub is_delayed: bool,
     /// The rest of the lock-delay, or of the holder's TTL. Only the leader knows it.
     pub left: Option<Duration>,

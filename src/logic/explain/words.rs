@@ -1,8 +1,8 @@
 //! Counts, lists, times and users' text within a sentence.
 
-use crate::api::date;
-use crate::config::nearest;
-use crate::model::Timestamp;
+use muster_api::date;
+use muster_config::nearest;
+use muster_model::Timestamp;
 use std::time::Duration;
 
 const MAX_LISTED: usize = 5;
@@ -14,7 +14,7 @@ pub(super) fn counted(count: usize, noun: &str) -> String {
 }
 
 /// `a, b, c, d, e and 7 more`.
-pub(crate) fn listed<T: AsRef<str>>(names: impl IntoIterator<Item = T>) -> String {
+pub fn listed<T: AsRef<str>>(names: impl IntoIterator<Item = T>) -> String {
     let mut names = names.into_iter();
     let first = names
         .by_ref()
@@ -69,7 +69,7 @@ pub(super) fn excerpt(text: &str) -> String {
 }
 
 /// ` Did you mean web?`, if a known name is close.
-pub(crate) fn suggestion<T: AsRef<str>>(given: &str, known: &[T]) -> String {
+pub fn suggestion<T: AsRef<str>>(given: &str, known: &[T]) -> String {
     let others = known.iter().map(T::as_ref).filter(|name| *name != given);
     nearest(given, others)
         .map(|name| format!(" Did you mean {name}?"))

@@ -1,9 +1,9 @@
 //! Persistent record of the WAN servers that have not left. Gossip reaps a failed member after 72 hours, but a link may
 //! be down for longer.
 
-use crate::gossip::{CLUSTER_TAG, ClustersByServer, Member, MemberStatus};
-use crate::logic::server_tags::ServerTags;
-use crate::model::{Datacenter, FormatLevel, NodeId, NodeName, Timestamp};
+use crate::server_tags::ServerTags;
+use muster_gossip::{CLUSTER_TAG, ClustersByServer, Member, MemberStatus};
+use muster_model::{Datacenter, FormatLevel, NodeId, NodeName, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

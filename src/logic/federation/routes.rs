@@ -8,9 +8,9 @@
 //! a ping succeeds.
 
 use super::WanServer;
-use crate::model::simulation::is_planted;
-use crate::model::{Datacenter, FormatLevel, Instant, Timestamp};
-use crate::state::queries::ServiceQuery;
+use muster_model::simulation::is_planted;
+use muster_model::{Datacenter, FormatLevel, Instant, Timestamp};
+use muster_state::queries::ServiceQuery;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;

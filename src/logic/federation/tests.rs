@@ -1,6 +1,6 @@
 use super::{DatacenterRoutes, NoRoute, ServerStanding, WanServer, failover_order};
-use crate::model::{Datacenter, FormatLevel, Instant, NodeId, Timestamp};
-use crate::state::queries::ServiceQuery;
+use muster_model::{Datacenter, FormatLevel, Instant, NodeId, Timestamp};
+use muster_state::queries::ServiceQuery;
 use std::net::SocketAddr;
 use std::time::Duration;
 

@@ -1,8 +1,8 @@
 //! `translate_wan_addrs`: rewrites results from another datacenter to use WAN addresses.
 
-use crate::logic::query::{Instance, Rows};
-use crate::state::nodes::Node;
-use crate::state::services::Service;
+use crate::query::{Instance, Rows};
+use muster_state::nodes::Node;
+use muster_state::services::Service;
 use std::sync::Arc;
 
 const WAN: &str = "wan";

@@ -3,11 +3,11 @@
 use super::effects::Effects;
 use super::registry::Local;
 use super::view::{Embedding, LocalCheck, RegistrationOrigin};
-use crate::acl::{Resource, Rights};
-use crate::health::{self, CheckResult};
-use crate::model::{CheckDefinition, CheckStatus, NodeName, Probe, Secret};
-use crate::state::checks::Check;
 use imbl::OrdMap;
+use muster_acl::{Resource, Rights};
+use muster_health::{self as health, CheckResult};
+use muster_model::{CheckDefinition, CheckStatus, NodeName, Probe, Secret};
+use muster_state::checks::Check;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

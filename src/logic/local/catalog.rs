@@ -1,9 +1,9 @@
 //! Conversion of local checks to their catalog form.
 
 use super::view::{Embedding, LocalCheck};
-use crate::model::duration;
-use crate::model::{CheckDefinition, Probe, Protocol};
-use crate::state::checks::CheckSpec;
+use muster_model::duration;
+use muster_model::{CheckDefinition, Probe, Protocol};
+use muster_state::checks::CheckSpec;
 
 /// The check type as shown to clients.
 pub const fn kind(probe: &Probe) -> &'static str {
@@ -76,9 +76,9 @@ impl LocalCheck {
 
 #[cfg(test)]
 mod tests {
-    use crate::logic::local::tests::world::{check_of, held};
-    use crate::logic::local::{Embedding, LocalCheck};
-    use crate::model::{CheckStatus, Probe};
+    use crate::local::tests::world::{check_of, held};
+    use crate::local::{Embedding, LocalCheck};
+    use muster_model::{CheckStatus, Probe};
     use std::time::Duration;
 
     #[test]

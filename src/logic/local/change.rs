@@ -1,7 +1,7 @@
 //! Requests to change the agent's local registrations.
 
-use crate::health::TreeFault;
-use crate::model::{CheckDefinition, CheckStatus, Secret, ServiceDefinition};
+use muster_health::TreeFault;
+use muster_model::{CheckDefinition, CheckStatus, Secret, ServiceDefinition};
 
 /// One change to the agent's registrations.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -6,7 +6,7 @@
 use super::change::LocalError;
 use super::registry::Local;
 use super::view::{Embedding, LocalCheck, RegistrationOrigin};
-use crate::model::{CheckDefinition, Probe, ServiceDefinition};
+use muster_model::{CheckDefinition, Probe, ServiceDefinition};
 use std::collections::BTreeMap;
 
 /// The owner of a check ID.

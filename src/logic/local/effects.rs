@@ -1,7 +1,7 @@
 //! The side effects of a registration change, for the driver to carry out.
 
 use super::record::StoredRecord;
-use crate::health;
+use muster_health as health;
 use std::sync::Arc;
 
 /// Side effects, to be applied in field order: persist, update the check runner, then sync the catalog.

@@ -1,7 +1,7 @@
 //! Stable fingerprints: 128-bit FNV-1a (Fowler, Noll, Vo). Not collision-resistant against chosen inputs.
 
-use crate::model::codec::encode;
-use crate::model::{ServiceDefinition, ServiceSpec};
+use muster_model::codec::encode;
+use muster_model::{ServiceDefinition, ServiceSpec};
 use serde::Serialize;
 
 const BASIS: u128 = 0x6c62_272e_07bb_0142_62b8_2175_6295_c58d;
@@ -37,7 +37,7 @@ fn hash_of<T: Serialize>(value: &T) -> String {
 #[cfg(test)]
 mod tests {
     use super::{content_hash, file_name, fingerprint};
-    use crate::model::ServiceSpec;
+    use muster_model::ServiceSpec;
 
     #[test]
     fn the_fingerprint_is_fnv_1a_with_128_bits() {

@@ -1,6 +1,6 @@
 //! Warnings about weak health checks.
 
-use crate::model::{CheckDefinition, Probe, ProbeTree};
+use muster_model::{CheckDefinition, Probe, ProbeTree};
 use std::fmt;
 
 /// Why a service's checks say little about its health.

@@ -1,7 +1,7 @@
 //! Maintenance mode, implemented as a check that is always critical.
 
 use super::change::Maintenance;
-use crate::model::{CheckDefinition, CheckStatus, Probe, Secret, Thresholds};
+use muster_model::{CheckDefinition, CheckStatus, Probe, Secret, Thresholds};
 use std::time::Duration;
 
 /// ID of the node's maintenance check.

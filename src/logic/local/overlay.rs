@@ -3,10 +3,10 @@
 use super::maintenance::is_maintenance;
 use super::rows::check_row;
 use super::view::{LocalCheck, LocalView};
-use crate::logic::antientropy::CONSUL_SERVICE;
-use crate::logic::query::{Answer, Instance, Query, Rows};
-use crate::model::NodeName;
-use crate::state::checks::Check;
+use crate::antientropy::CONSUL_SERVICE;
+use crate::query::{Answer, Instance, Query, Rows};
+use muster_model::NodeName;
+use muster_state::checks::Check;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -28,7 +28,7 @@ impl OwnVerdicts {
         for check in view
             .checks
             .values()
-            .filter(|check| check.status != crate::model::CheckStatus::Passing)
+            .filter(|check| check.status != muster_model::CheckStatus::Passing)
         {
             failing
                 .entry(check.definition.service_id.clone())

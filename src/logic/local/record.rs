@@ -1,10 +1,10 @@
-//! On-disk format of registrations, one per file: a version byte and bincode ([`crate::model::codec`]), then a CRC-32
+//! On-disk format of registrations, one per file: a version byte and bincode ([`muster_model::codec`]), then a CRC-32
 //! of both.
 
 use super::effects::{FileChange, RecordFile, RecordFolder};
 use super::view::Embedding;
-use crate::model::codec::{self, CodecError};
-use crate::model::{CheckDefinition, CheckStatus, ServiceSpec, Timestamp};
+use muster_model::codec::{self, CodecError};
+use muster_model::{CheckDefinition, CheckStatus, ServiceSpec, Timestamp};
 use serde::{Deserialize, Serialize};
 
 /// The newest version written and read here.
@@ -134,8 +134,8 @@ impl StoredRecord {
 #[cfg(test)]
 mod tests {
     use super::{CheckState, LifeSign, RecordError, SignOfLife, StoredRecord};
-    use crate::logic::local::effects::{RecordFile, RecordFolder};
-    use crate::model::{CheckStatus, Timestamp};
+    use crate::local::effects::{RecordFile, RecordFolder};
+    use muster_model::{CheckStatus, Timestamp};
     use proptest::prelude::{any, proptest};
 
     fn state() -> StoredRecord {
@@ -199,6 +199,6 @@ mod tests {
 
     #[test]
     fn every_value_that_is_written_reads_back() {
-        crate::model::codec::samples::every_value_comes_back::<StoredRecord>("registration");
+        muster_model::codec::samples::every_value_comes_back::<StoredRecord>("registration");
     }
 }

@@ -6,13 +6,13 @@ use super::effects::{Effects, RecordFolder, TouchedRegistration};
 use super::maintenance::{MaintenanceTarget, is_maintenance};
 use super::record::{CheckState, SignOfLife, StoredRecord};
 use super::view::{Embedding, LocalCheck, LocalService, LocalView, RegistrationOrigin};
-use crate::acl::Rights;
-use crate::health::{self, CheckResult, examine};
-use crate::model::{
+use imbl::{OrdMap, OrdSet};
+use muster_acl::Rights;
+use muster_health::{self as health, CheckResult, examine};
+use muster_model::{
     CheckDefinition, CheckStatus, NodeName, Probe, Secret, ServiceDefinition, ServiceSpec,
     Timestamp, WithCatalogFields,
 };
-use imbl::{OrdMap, OrdSet};
 use std::sync::Arc;
 
 /// Maximum services per agent; more are rejected with [`LocalError::Full`].
@@ -195,7 +195,7 @@ impl Local {
         effects
     }
 
-    /// Adopts the catalog's tags for a service with tag override ([`crate::model::TagAuthority::Catalog`]).
+    /// Adopts the catalog's tags for a service with tag override ([`muster_model::TagAuthority::Catalog`]).
     pub fn take_tags(&mut self, service: &str, tags: Vec<String>) {
         if let Some(known) = self
             .view

@@ -5,7 +5,7 @@ use super::check_ids::{IdHolder, IdRequest, StoredIds};
 use super::effects::Effects;
 use super::registry::{CheckOrigin, InitialStatus, Local};
 use super::view::{Embedding, RegistrationOrigin};
-use crate::model::{CheckDefinition, ServiceDefinition, Timestamp};
+use muster_model::{CheckDefinition, ServiceDefinition, Timestamp};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

@@ -6,7 +6,7 @@ use super::effects::{Effects, FileChange, RecordFile, RecordFolder};
 use super::record::StoredRecord;
 use super::registry::{CheckOrigin, InitialStatus, Local, LocalSettings};
 use super::view::{Embedding, RegistrationOrigin};
-use crate::model::{CheckDefinition, Probe, ServiceDefinition, Timestamp};
+use muster_model::{CheckDefinition, Probe, ServiceDefinition, Timestamp};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

@@ -1,9 +1,9 @@
 //! The agent's registrations as rows of the catalog.
 
 use super::{LocalCheck, LocalService, LocalView};
-use crate::model::NodeName;
-use crate::state::checks::Check;
-use crate::state::services::Service;
+use muster_model::NodeName;
+use muster_state::checks::Check;
+use muster_state::services::Service;
 
 /// A service as a row of `node`'s. Local rows have no indexes.
 pub fn service_row(node: &NodeName, service: &LocalService) -> Service {

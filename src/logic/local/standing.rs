@@ -2,7 +2,7 @@
 
 use super::LocalCheck;
 use super::maintenance::is_maintenance;
-use crate::model::CheckStatus;
+use muster_model::CheckStatus;
 
 /// The aggregated status of a service and its node, from best to worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -4,8 +4,8 @@ use super::change::LocalError;
 use super::effects::{Effects, FileChange, RecordFolder};
 use super::record::{CheckState, LifeSign, SignOfLife, StoredRecord};
 use super::registry::Local;
-use crate::health::{self, CheckResult};
-use crate::model::{CheckDefinition, Probe, Timestamp};
+use muster_health::{self as health, CheckResult};
+use muster_model::{CheckDefinition, Probe, Timestamp};
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! An immutable snapshot of the agent's registrations, readable without blocking.
 
-use crate::model::{CheckDefinition, CheckStatus, ServiceSpec};
 use imbl::OrdMap;
+use muster_model::{CheckDefinition, CheckStatus, ServiceSpec};
 use std::sync::Arc;
 
 /// All registrations at one moment. Cloning is cheap.

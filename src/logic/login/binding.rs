@@ -1,9 +1,9 @@
 //! Binding rules: from a verified identity to the links of its token.
 
 use super::{LoginIdentity, MethodConfig};
-use crate::acl::PolicyTemplate;
-use crate::model::quote;
-use crate::state::acl::{
+use muster_acl::PolicyTemplate;
+use muster_model::quote;
+use muster_state::acl::{
     AclLink, AclLinks, BindType, BindingRuleSpec, TemplatedPolicy, is_plain_name,
 };
 use std::collections::BTreeMap;

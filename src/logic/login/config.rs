@@ -2,13 +2,13 @@
 
 use super::keys::{ALGORITHMS, JwtKeys};
 use super::{KubernetesConfig, LoginIdentity, MappedClaims, ServiceAccount};
-use crate::config::definition::{
+use crate::discover::{CloudRequest, base_url};
+use jsonwebtoken::Algorithm;
+use muster_config::definition::{
     self, DefinitionError, DefinitionValue, Dialect, Fields, ObjectShape, field,
 };
-use crate::logic::discover::{CloudRequest, base_url};
-use crate::model::{Secret, quote, without_credentials};
-use crate::state::acl::AuthMethodSpec;
-use jsonwebtoken::Algorithm;
+use muster_model::{Secret, quote, without_credentials};
+use muster_state::acl::AuthMethodSpec;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use serde_json::{Map, Value};

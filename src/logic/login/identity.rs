@@ -1,8 +1,8 @@
 //! What a verified bearer token says of its holder, as selectors and `${…}` see it.
 
 use super::ServiceAccount;
-use crate::filter::{Field, FieldType, FieldValue, Filter, FilterError, Filterable};
-use crate::model::quote;
+use muster_filter::{Field, FieldType, FieldValue, Filter, FilterError, Filterable};
+use muster_model::quote;
 use std::collections::{BTreeMap, BTreeSet};
 
 const OF_JWT: &[Field] = &[

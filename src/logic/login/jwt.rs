@@ -2,7 +2,7 @@
 //! claim violates, but not its value.
 
 use super::{JwtConfig, JwtKeys, KeySource, LoginError, MappedClaims};
-use crate::model::{Timestamp, quote};
+use muster_model::{Timestamp, quote};
 use serde_json::Value;
 
 /// Maximum size of a bearer token.

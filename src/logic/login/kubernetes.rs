@@ -2,9 +2,9 @@
 
 use super::keys::document;
 use super::{LoginError, MAX_BEARER_BYTES};
-use crate::logic::discover::{CloudRequest, RequestBody};
-use crate::model::{Secret, quote};
+use crate::discover::{CloudRequest, RequestBody};
 use http::Method;
+use muster_model::{Secret, quote};
 use serde_json::{Map, Value, json};
 
 /// The annotation of a service account that replaces its name.
@@ -85,7 +85,7 @@ impl ServiceAccount {
         // Both become segments of a URL.
         let is_name = |name: &str| {
             name.split('.')
-                .all(|label| !label.is_empty() && crate::state::acl::is_plain_name(label))
+                .all(|label| !label.is_empty() && muster_state::acl::is_plain_name(label))
         };
         match user
             .strip_prefix("system:serviceaccount:")

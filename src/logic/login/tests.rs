@@ -2,9 +2,9 @@ use super::keys::ALGORITHMS;
 use super::{
     JwtConfig, JwtKeys, LoginError, LoginIdentity, MethodConfig, ServiceAccount, bind, check_rule,
 };
-use crate::model::Timestamp;
-use crate::state::acl::{BindType, BindingRuleSpec};
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
+use muster_model::Timestamp;
+use muster_state::acl::{BindType, BindingRuleSpec};
 use serde_json::{Value, json};
 
 const NOW: Timestamp = Timestamp::from_unix_nanos(10_000_000_000_000);

@@ -6,13 +6,13 @@
 //! timers, and starts them again.
 
 use super::mirror::{CONSUL, MUSTER, MirrorSide, STAND_IN, copy_of, register};
-use crate::logic::consul::catalog::drop_orphaned_checks;
-use crate::model::simulation::if_planted;
-use crate::model::{Instant, NodeName, StoredMeta, Timestamp};
-use crate::state::checks::{CheckSpec, SERF_HEALTH};
-use crate::state::migration::ORIGIN_KEY;
-use crate::state::nodes::NodeSpec;
-use crate::state::{CatalogCommand, CatalogRows, NodeRows, State};
+use crate::consul::catalog::drop_orphaned_checks;
+use muster_model::simulation::if_planted;
+use muster_model::{Instant, NodeName, StoredMeta, Timestamp};
+use muster_state::checks::{CheckSpec, SERF_HEALTH};
+use muster_state::migration::ORIGIN_KEY;
+use muster_state::nodes::NodeSpec;
+use muster_state::{CatalogCommand, CatalogRows, NodeRows, State};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,7 +33,7 @@ const SYNC_TIME: Duration = Duration::from_secs(10);
 const EMPTY_SYNC_TIME: Duration = Duration::from_secs(60);
 
 /// The command that begins or extends the bridge of a host; `None` if that is where it should go.
-pub(crate) fn announce(
+pub fn announce(
     state: &State,
     host: &NodeName,
     back: bool,
@@ -79,7 +79,7 @@ pub(crate) fn announce(
 }
 
 /// The command that makes the bridge of a host expire.
-pub(crate) fn cancel(state: &State, host: &NodeName) -> Result<CatalogCommand, String> {
+pub fn cancel(state: &State, host: &NodeName) -> Result<CatalogCommand, String> {
     let bridge = state.nodes().get(&format!("{host}{BRIDGE_SUFFIX}"));
     let bridge = bridge.filter(|node| node.spec.origin() == Some(BRIDGE));
     let mut node = bridge

@@ -1,18 +1,18 @@
 //! Parses the rows of which Muster keeps copies. A row that cannot be read is *set aside*, and holds up no other.
 
 use super::reads::AclParser;
-use crate::logic::consul::acl::{denying_policy, denying_role, read_policy, read_role, read_token};
-use crate::logic::consul::record::ConsulRow;
-use crate::logic::consul::sessions::read_query;
-use crate::model::quote;
-use crate::state::acl::{AclRow, AclRowId, AuthRow};
-use crate::state::queries::QuerySpec;
+use crate::consul::acl::{denying_policy, denying_role, read_policy, read_role, read_token};
+use crate::consul::record::ConsulRow;
+use crate::consul::sessions::read_query;
+use muster_model::quote;
+use muster_state::acl::{AclRow, AclRowId, AuthRow};
+use muster_state::queries::QuerySpec;
 use serde_json::Value;
 use std::collections::BTreeMap;
 
 /// The copies of some ACL rows.
 #[derive(Debug, Default)]
-pub(crate) struct AclCopies {
+pub struct AclCopies {
     /// Each comes after those that it links. For a policy or role that is set aside, one that denies everything.
     pub rows: Vec<AclRow>,
     pub set_aside: BTreeMap<AclRowId, String>,
@@ -47,7 +47,7 @@ impl AclCopies {
 
 /// The copies of all prepared queries.
 #[derive(Debug, Default)]
-pub(crate) struct QueryCopies {
+pub struct QueryCopies {
     /// By ID, and without sessions: those are in Consul, which deletes a query with its session.
     pub specs: BTreeMap<String, QuerySpec>,
     pub set_aside: Vec<String>,

@@ -1,8 +1,8 @@
 //! Requests to Consul's HTTP API, and its responses.
 
-use crate::acl::Denial;
-use crate::model::{ErrorKind, Index};
 use bytes::Bytes;
+use muster_acl::Denial;
+use muster_model::{ErrorKind, Index};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 use serde_json::Value;
 use std::fmt::{self, Display};
@@ -15,13 +15,13 @@ const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
 const MAX_ERROR_BYTES: usize = 1_024;
 
 /// Escapes a user's text for a path or query.
-pub(crate) fn escaped(text: impl AsRef<[u8]>) -> String {
+pub fn escaped(text: impl AsRef<[u8]>) -> String {
     percent_encode(text.as_ref(), ESCAPED).to_string()
 }
 
 /// A position in Consul's log. It says nothing about this cluster's, which is usually far shorter.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, serde::Deserialize)]
-pub(crate) struct ConsulIndex(u64);
+pub struct ConsulIndex(u64);
 
 impl ConsulIndex {
     /// The index of a forwarded blocking query, which its client got from an earlier one.
@@ -46,7 +46,7 @@ impl Display for ConsulIndex {
 }
 
 #[derive(Clone)]
-pub(crate) struct ConsulRequest {
+pub struct ConsulRequest {
     pub method: &'static str,
     /// The path and query after `/v1/`.
     pub target: String,
@@ -88,7 +88,7 @@ impl ConsulRequest {
 }
 
 #[derive(Clone, Default)]
-pub(crate) struct ConsulResponse {
+pub struct ConsulResponse {
     pub status: u16,
     /// `X-Consul-Index`.
     pub index: Option<ConsulIndex>,

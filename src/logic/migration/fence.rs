@@ -3,18 +3,18 @@
 //! A fenced row is marked in its description, and Muster's copy of it has the original rights. So any leader can lift
 //! the fence, even from a row that a delayed request of an earlier leader has fenced.
 
-use crate::acl::{
+use crate::consul::acl::{legacy_twin, links_json};
+use crate::consul::record::merged;
+use muster_acl::{
     Access, Disposition, GLOBAL_MANAGEMENT, Resource, UnknownWords, parse_rules, write_rules,
 };
-use crate::logic::consul::acl::{legacy_twin, links_json};
-use crate::logic::consul::record::merged;
-use crate::model::AclId;
-use crate::state::acl::{AclLink, AclLinks, AclRow, AclRowId, AclTables, AuthRow};
+use muster_model::AclId;
+use muster_state::acl::{AclLink, AclLinks, AclRow, AclRowId, AclTables, AuthRow};
 use serde_json::{Value, json};
 
 const MARK: &str = " [fenced by muster migrate]";
 /// Replaces the management policy, whose rules cannot change, so that its holders can still read.
-pub(crate) const FENCE_POLICY: &str = "muster-migrate-fence";
+pub const FENCE_POLICY: &str = "muster-migrate-fence";
 
 fn description(row: &AclRow) -> &str {
     match row {
@@ -32,7 +32,7 @@ fn links(row: &AclRow) -> Option<&AclLinks> {
     }
 }
 
-pub(crate) fn path(id: AclRowId) -> String {
+pub fn path(id: AclRowId) -> String {
     match id {
         AclRowId::Token(id) => format!("acl/token/{id}"),
         AclRowId::Policy(id) => format!("acl/policy/{id}"),
@@ -60,7 +60,7 @@ fn read_only(rules: &str) -> Option<String> {
 }
 
 /// The body that creates [`FENCE_POLICY`].
-pub(crate) fn fence_policy(own: &AclTables) -> Value {
+pub fn fence_policy(own: &AclTables) -> Value {
     let rules = own
         .policies()
         .find(&GLOBAL_MANAGEMENT.into())
@@ -68,12 +68,12 @@ pub(crate) fn fence_policy(own: &AclTables) -> Value {
     json!({"Name": FENCE_POLICY, "Description": MARK, "Rules": rules})
 }
 
-pub(crate) fn is_fence_policy(row: &AclRow) -> bool {
+pub fn is_fence_policy(row: &AclRow) -> bool {
     matches!(row, AclRow::Policy(policy) if policy.spec.name == FENCE_POLICY && policy.spec.description == MARK)
 }
 
 /// The fields that fence `row`; `None` if it needs no change. `own` tells which links are alive.
-pub(crate) fn fenced_fields(row: &AclRow, mover: AclId, own: &AclTables) -> Option<Value> {
+pub fn fenced_fields(row: &AclRow, mover: AclId, own: &AclTables) -> Option<Value> {
     let fields = match row {
         AclRow::Token(token) if token.accessor == mover => return None,
         AclRow::Policy(policy) => {
@@ -105,13 +105,13 @@ pub(crate) fn fenced_fields(row: &AclRow, mover: AclId, own: &AclTables) -> Opti
 }
 
 /// The original of a fenced row.
-pub(crate) fn original(row: &AclRow, own: &AclTables) -> Option<AclRow> {
+pub fn original(row: &AclRow, own: &AclTables) -> Option<AclRow> {
     let before = description(row).strip_suffix(MARK)?;
     own.row(row.id()).filter(|copy| description(copy) == before)
 }
 
 /// The fields that give a row the rights of `original` again.
-pub(crate) fn lifted_fields(original: &AclRow, own: &AclTables) -> Value {
+pub fn lifted_fields(original: &AclRow, own: &AclTables) -> Value {
     let fields = match original {
         AclRow::Policy(policy) => json!({"Rules": *policy.spec.rules}),
         other => links(other)
@@ -122,7 +122,7 @@ pub(crate) fn lifted_fields(original: &AclRow, own: &AclTables) -> Value {
 }
 
 /// The same with the rules in canonical form. Newer releases of Consul apply some texts that they refuse to write.
-pub(crate) fn respelled_fields(original: &AclRow, own: &AclTables) -> Option<Value> {
+pub fn respelled_fields(original: &AclRow, own: &AclTables) -> Option<Value> {
     let AclRow::Policy(policy) = original else {
         return None;
     };
@@ -135,7 +135,7 @@ pub(crate) fn respelled_fields(original: &AclRow, own: &AclTables) -> Option<Val
 
 /// The legacy token whose rules are `row`, if they can write. Consul converts such a token when it is updated, so a
 /// fence on it could not be lifted.
-pub(crate) fn legacy_writer(row: &AclRow) -> Option<AclId> {
+pub fn legacy_writer(row: &AclRow) -> Option<AclId> {
     let AclRow::Policy(policy) = row else {
         return None;
     };
@@ -145,7 +145,7 @@ pub(crate) fn legacy_writer(row: &AclRow) -> Option<AclId> {
 }
 
 /// Gives the rows of a snapshot their original rights. Returns a row that the fence has missed, if there is one.
-pub(crate) fn unfence(rows: &mut Vec<AuthRow>, mover: AclId, own: &AclTables) -> Option<AclRowId> {
+pub fn unfence(rows: &mut Vec<AuthRow>, mover: AclId, own: &AclTables) -> Option<AclRowId> {
     let mut missed = None;
     rows.retain_mut(|row| {
         let AuthRow::Acl(row, _) = row else {

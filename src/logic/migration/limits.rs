@@ -1,8 +1,8 @@
 //! Consul's limits and settings: how Muster stays within them, and where its own differ.
 
-use crate::config::Config;
-use crate::logic::consul::record::ConsulRow;
-use crate::model::{duration, quote};
+use crate::consul::record::ConsulRow;
+use muster_config::Config;
+use muster_model::{duration, quote};
 use serde_json::Value;
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ const STEPS_TIME: Duration = Duration::from_millis(200);
 
 /// How the connections that Consul allows one address are divided.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct ConnectionShares {
+pub struct ConnectionShares {
     pub requests: usize,
     pub renewals: usize,
     pub polls: usize,
@@ -48,7 +48,7 @@ impl ConnectionShares {
 
 /// The settings of a Consul server. A release that does not report one has `None`.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(crate) struct ConsulLimits {
+pub struct ConsulLimits {
     connections: Option<usize>,
     value_bytes: Option<u64>,
     txn_bytes: Option<u64>,
@@ -171,7 +171,7 @@ fn plain_domain(domain: &str) -> String {
 }
 
 /// How long a switch holds requests, if fetching and converting Consul's snapshot took `read_time`.
-pub(crate) fn estimate_pause(read_time: Duration, bytes: u64) -> Duration {
+pub fn estimate_pause(read_time: Duration, bytes: u64) -> Duration {
     let pause =
         STEPS_TIME + read_time * 3 / 2 + Duration::from_secs_f64(bytes as f64 / STAGING_RATE);
     Duration::from_millis((pause.as_millis() as u64).next_multiple_of(100))

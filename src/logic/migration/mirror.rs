@@ -1,30 +1,30 @@
 //! Mirrors the two catalogs. A node belongs to the cluster that its agent is in, and the other has a marked copy.
 
 use super::bridge::{BRIDGE, BRIDGE_SUFFIX, HostBridges, TARGET_KEY};
-use crate::api::migration::{HostPlace, MigrationHost};
-use crate::logic::consul::catalog::{
+use crate::consul::catalog::{
     drop_orphaned_checks, drop_rejected_meta, is_proxy, read_check, read_node, read_service,
 };
-use crate::logic::consul::record::ConsulRow;
-use crate::logic::reconcile::SERVERS;
-use crate::model::{CatalogFields, Instant, NodeId, NodeName, StoredMeta, Timestamp, quote};
-use crate::state::checks::{CheckSpec, SERF_HEALTH};
-use crate::state::migration::ORIGIN_KEY;
-use crate::state::nodes::{NodeSpec, fold};
-use crate::state::sessions::SessionSpec;
-use crate::state::{CatalogCommand, CatalogRows, NodeRows, NodeUpdate, State};
+use crate::consul::record::ConsulRow;
+use crate::reconcile::SERVERS;
+use muster_api::migration::{HostPlace, MigrationHost};
+use muster_model::{CatalogFields, Instant, NodeId, NodeName, StoredMeta, Timestamp, quote};
+use muster_state::checks::{CheckSpec, SERF_HEALTH};
+use muster_state::migration::ORIGIN_KEY;
+use muster_state::nodes::{NodeSpec, fold};
+use muster_state::sessions::SessionSpec;
+use muster_state::{CatalogCommand, CatalogRows, NodeRows, NodeUpdate, State};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// A copy's `serfHealth`. Either leader would remove a node that has that check and no agent.
-pub(crate) const STAND_IN: &str = "migrate-agent";
+pub const STAND_IN: &str = "migrate-agent";
 const ID_KEY: &str = "migrate-node-id";
 pub(super) const CONSUL: &str = "consul";
 pub(super) const MUSTER: &str = "muster";
 
 /// One cluster. All keys are lowercase names.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct MirrorSide {
+pub struct MirrorSide {
     pub nodes: CatalogRows,
     /// Each gossip member's name, and whether it is alive or leaving.
     pub members: BTreeMap<Arc<str>, (NodeName, bool)>,
@@ -57,7 +57,7 @@ impl MirrorSide {
 
 /// The changes to one cluster, to be made in field order so that no instance is missing in between.
 #[derive(Debug, Default, PartialEq)]
-pub(crate) struct SideChanges {
+pub struct SideChanges {
     /// Members that have moved to the other cluster. Their rows block the copy.
     pub prunes: Vec<NodeName>,
     /// The registrations of each node, in order.
@@ -67,12 +67,12 @@ pub(crate) struct SideChanges {
 
 /// Plans the rounds of one leader.
 #[derive(Debug, Default)]
-pub(crate) struct CatalogMirror {
+pub struct CatalogMirror {
     bridges: HostBridges,
 }
 
 /// Parses Consul's dump of its catalog.
-pub(crate) fn read_catalog(body: ConsulRow<'_>) -> Result<MirrorSide, String> {
+pub fn read_catalog(body: ConsulRow<'_>) -> Result<MirrorSide, String> {
     let mut side = MirrorSide::default();
     for row in body.each(Ok)? {
         if !row.text("PeerName")?.is_empty() {
@@ -135,7 +135,7 @@ fn read_node_rows(row: ConsulRow<'_>, set_aside: &mut Vec<String>) -> Result<Nod
     Ok(rows)
 }
 
-pub(crate) fn rename_check(spec: &mut SessionSpec, from: &str, to: &str) {
+pub fn rename_check(spec: &mut SessionSpec, from: &str, to: &str) {
     spec.node_checks
         .iter_mut()
         .filter(|id| *id == from)
@@ -386,7 +386,7 @@ fn changes_to(
 }
 
 /// The hosts of both clusters. Without Consul's catalog, Muster's copies stand for its hosts.
-pub(crate) fn hosts(muster: &MirrorSide, consul: &MirrorSide) -> Vec<MigrationHost> {
+pub fn hosts(muster: &MirrorSide, consul: &MirrorSide) -> Vec<MigrationHost> {
     let names: BTreeSet<&Arc<str>> = muster.nodes.keys().chain(consul.nodes.keys()).collect();
     let host = |name: &Arc<str>| {
         let [new, old] = [muster, consul].map(|side| {
@@ -430,7 +430,7 @@ pub(crate) fn hosts(muster: &MirrorSide, consul: &MirrorSide) -> Vec<MigrationHo
 
 /// What becomes of Muster's copies after the switch. External nodes become its own. A host with services stays until an
 /// agent adopts it.
-pub(crate) fn release(state: &State) -> Vec<CatalogCommand> {
+pub fn release(state: &State) -> Vec<CatalogCommand> {
     let released = state.catalog_rows().into_values().filter_map(|rows| {
         let (mut node, has_agent) = (rows.node.0.clone(), rows.checks.contains_key(STAND_IN));
         if node.origin()? == BRIDGE || has_agent && rows.services.is_empty() {

@@ -1,12 +1,20 @@
 //! The decisions of a live migration from Consul: what is forwarded, mirrored and fenced.
 
-pub(crate) mod bridge;
-pub(crate) mod copies;
-pub(crate) mod exchange;
-pub(crate) mod fence;
-pub(crate) mod limits;
-pub(crate) mod mirror;
-pub(crate) mod reads;
+#[doc(hidden)]
+pub mod bridge;
+#[doc(hidden)]
+pub mod copies;
+#[doc(hidden)]
+pub mod exchange;
+#[doc(hidden)]
+pub mod fence;
+#[doc(hidden)]
+pub mod limits;
+#[doc(hidden)]
+pub mod mirror;
+#[doc(hidden)]
+pub mod reads;
 #[cfg(test)]
 mod tests;
-pub(crate) mod writes;
+#[doc(hidden)]
+pub mod writes;

@@ -3,17 +3,17 @@
 use super::exchange::{ConsulIndex, ConsulRequest, ConsulResponse, escaped};
 use super::mirror::{STAND_IN, rename_check};
 use super::writes::{ONLY_IN_MUSTER, txn_read};
-use crate::api::from_base64;
-use crate::logic::consul::record::ConsulRow;
-use crate::logic::consul::{acl, sessions};
-use crate::logic::query::{AclQuery, Answer, AuthQuery, Query, Rows};
-use crate::model::Key;
-use crate::state::acl::{AclLink, AuthRow};
-use crate::state::checks::SERF_HEALTH;
-use crate::state::kv::Entry;
-use crate::state::sessions::Session;
-use crate::state::txn::{TxnError, TxnRow};
-use crate::state::{IndexMarks, TxnRead, TxnReply};
+use crate::consul::record::ConsulRow;
+use crate::consul::{acl, sessions};
+use crate::query::{AclQuery, Answer, AuthQuery, Query, Rows};
+use muster_api::from_base64;
+use muster_model::Key;
+use muster_state::acl::{AclLink, AuthRow};
+use muster_state::checks::SERF_HEALTH;
+use muster_state::kv::Entry;
+use muster_state::sessions::Session;
+use muster_state::txn::{TxnError, TxnRow};
+use muster_state::{IndexMarks, TxnRead, TxnReply};
 use serde_json::Value;
 use std::sync::Arc;
 
@@ -28,7 +28,7 @@ pub(super) fn is_of_catalog(read: &TxnRead) -> bool {
 }
 
 /// The request for `query`, or why Consul cannot answer it. `None` if Muster answers it.
-pub(crate) fn request(query: &Query) -> Option<Result<ConsulRequest, String>> {
+pub fn request(query: &Query) -> Option<Result<ConsulRequest, String>> {
     let target = match query {
         Query::KvGet { key } => format!("kv/{}", escaped(&**key)),
         Query::KvList { prefix } => format!("kv/{}?recurse", escaped(&**prefix)),
@@ -91,7 +91,7 @@ fn acl_route(query: &AclQuery) -> Option<(String, AclParser)> {
 }
 
 /// The answer in Consul's response to [`request`].
-pub(crate) fn answer(query: &Query, response: &ConsulResponse) -> Result<Answer, String> {
+pub fn answer(query: &Query, response: &ConsulResponse) -> Result<Answer, String> {
     // Without an index, a 404 may be a proxy's, and is no evidence that a key is missing.
     let is_absent = response.status == 404
         && (response.index.is_some()
@@ -163,7 +163,7 @@ fn readable<'a, T>(
     Ok(rows.into_iter().flatten().collect())
 }
 
-pub(crate) fn read_session(row: ConsulRow<'_>) -> Result<Arc<Session>, String> {
+pub fn read_session(row: ConsulRow<'_>) -> Result<Arc<Session>, String> {
     let mut session = sessions::read_session(row)?;
     rename_check(&mut session.spec, STAND_IN, SERF_HEALTH);
     Ok(Arc::new(session))

@@ -6,15 +6,15 @@ use super::exchange::{ConsulIndex, ConsulResponse};
 use super::limits::ConsulLimits;
 use super::mirror::{CatalogMirror, MirrorSide, read_catalog};
 use super::reads;
-use crate::acl::{UnknownWords, parse_rules};
-use crate::logic::consul::acl::read_rule;
-use crate::logic::consul::record::ConsulRow;
-use crate::logic::query::Query;
-use crate::model::AclId;
-use crate::model::{FormatLevel, Instant, Key, NodeName, Timestamp};
-use crate::state::acl::{AclRow, AclRowId, AuthRow};
-use crate::state::migration::{MigrationCommand, MigrationSource, MigrationStep};
-use crate::state::{CatalogCommand, Command, Condition, KvCommand, RestoreCommand, Stamped, State};
+use crate::consul::acl::read_rule;
+use crate::consul::record::ConsulRow;
+use crate::query::Query;
+use muster_acl::{UnknownWords, parse_rules};
+use muster_model::AclId;
+use muster_model::{FormatLevel, Instant, Key, NodeName, Timestamp};
+use muster_state::acl::{AclRow, AclRowId, AuthRow};
+use muster_state::migration::{MigrationCommand, MigrationSource, MigrationStep};
+use muster_state::{CatalogCommand, Command, Condition, KvCommand, RestoreCommand, Stamped, State};
 use serde_json::{Value, json};
 
 fn apply(state: &mut State, command: Command) -> bool {

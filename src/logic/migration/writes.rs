@@ -3,25 +3,25 @@
 use super::exchange::{ConsulRequest, escaped};
 use super::mirror::{STAND_IN, rename_check, unmark};
 use super::reads::{AclParser, is_of_catalog, read_txn};
-use crate::logic::consul::record::{ConsulRow, compact, merged};
-use crate::logic::consul::{acl, catalog, sessions};
-use crate::model::{Key, Timestamp, duration};
-use crate::state::acl::{AclCommand, AclWrite, AuthCommand, AuthRow};
-use crate::state::checks::SERF_HEALTH;
-use crate::state::{
+use crate::consul::record::{ConsulRow, compact, merged};
+use crate::consul::{acl, catalog, sessions};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use muster_model::{Key, Timestamp, duration};
+use muster_state::acl::{AclCommand, AclWrite, AuthCommand, AuthRow};
+use muster_state::checks::SERF_HEALTH;
+use muster_state::{
     CatalogCommand, CatalogOp, Command, Condition, KvCommand, NodeUpdate, QueryCommand, Reply,
     SessionCommand, State, TxnOp, TxnRead,
 };
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
-pub(crate) const ONLY_IN_MUSTER: &str = "Consul has no key TTLs, fencing tokens, sequences, history or key streams: they work after 'muster migrate switch'";
-pub(crate) const NO_SNAPSHOTS: &str = "Consul holds the state until 'muster migrate switch': save and restore snapshots there. If Consul is lost, run 'muster migrate takeover BACKUP'";
+pub const ONLY_IN_MUSTER: &str = "Consul has no key TTLs, fencing tokens, sequences, history or key streams: they work after 'muster migrate switch'";
+pub const NO_SNAPSHOTS: &str = "Consul holds the state until 'muster migrate switch': save and restore snapshots there. If Consul is lost, run 'muster migrate takeover BACKUP'";
 const NO_OWNER: &str = "until 'muster migrate switch', a transaction may use either keys or the catalog of hosts that have moved";
 
 /// Whether the migration handles `command`. Nodes without an agent stay Consul's, so that an abort loses none.
-pub(crate) fn is_forwarded(command: &Command, state: &State) -> bool {
+pub fn is_forwarded(command: &Command, state: &State) -> bool {
     let is_local = |op: &TxnOp| match op {
         TxnOp::Read(read) => is_of_catalog(read),
         TxnOp::Catalog(CatalogOp::PutNode { node, .. }) => state.owns_node(node.name.as_str()),
@@ -44,7 +44,7 @@ pub(crate) fn is_forwarded(command: &Command, state: &State) -> bool {
 }
 
 /// The request for `command`, or why Consul cannot execute it.
-pub(crate) fn request(command: &Command, state: &State) -> Result<ConsulRequest, String> {
+pub fn request(command: &Command, state: &State) -> Result<ConsulRequest, String> {
     Ok(match command {
         Command::Kv(command) => key_request(command)?,
         Command::Txn(ops) => {
@@ -91,7 +91,7 @@ pub(crate) fn request(command: &Command, state: &State) -> Result<ConsulRequest,
 }
 
 /// The reply in the body of Consul's successful response to [`request`].
-pub(crate) fn reply(command: &Command, json: &Value) -> Result<Reply, String> {
+pub fn reply(command: &Command, json: &Value) -> Result<Reply, String> {
     let body = ConsulRow(json);
     let parse: AclParser = match command {
         Command::Kv(_) => {
@@ -245,7 +245,7 @@ pub(super) fn txn_read(read: &TxnRead) -> Result<Value, String> {
     })
 }
 
-pub(crate) fn catalog_request(change: &CatalogCommand) -> ConsulRequest {
+pub fn catalog_request(change: &CatalogCommand) -> ConsulRequest {
     let deregister = |more| {
         ConsulRequest::put(
             "catalog/deregister",

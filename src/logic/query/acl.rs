@@ -1,12 +1,12 @@
 //! Queries for tokens, policies and roles.
 
 use super::{Answer, AuthQuery, Rows};
-use crate::acl::{Denial, Grant};
-use crate::model::{AclId, Datacenter, Index, Secret, Table, Topic};
-use crate::state::acl::{
+use muster_acl::{Denial, Grant};
+use muster_model::{AclId, Datacenter, Index, Secret, Table, Topic};
+use muster_state::acl::{
     AclLink, AclPolicy, AclRole, AclRow, AclTables, AclToken, RoleSpec, TokenSpec,
 };
-use crate::state::{IndexMarks, State};
+use muster_state::{IndexMarks, State};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -98,7 +98,7 @@ pub fn topics_of_holder(secret: &Secret, state: &State) -> [Topic; 3] {
         state
             .acl()
             .token_of(secret)
-            .map_or(crate::acl::ANONYMOUS_TOKEN, |token| token.accessor),
+            .map_or(muster_acl::ANONYMOUS_TOKEN, |token| token.accessor),
     )
 }
 

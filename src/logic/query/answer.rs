@@ -3,20 +3,20 @@
 use super::prepared::{self, NotExecuted, PreparedResult, ResolvedQuery};
 use super::visible::{AllRows, VisibleRows};
 use super::{InstanceList, Query, SharedRows, catalog, health, kv, near, past};
-use crate::acl::Grant;
-use crate::api::usage::CatalogUsage;
-use crate::model::{FormatLevel, Index, Key, TrustBundle};
-use crate::state::acl::{AclRow, AuthRow};
-use crate::state::autopilot::AutopilotRow;
-use crate::state::checks::{Check, StatusChange};
-use crate::state::coordinates::Located;
-use crate::state::kv::{Change, Entry, HistoryWindow};
-use crate::state::nodes::Node;
-use crate::state::queries::PreparedQuery;
-use crate::state::services::Service;
-use crate::state::sessions::Session;
-use crate::state::web_logins::WebLogin;
-use crate::state::{IndexMarks, State, TxnReply, txn};
+use muster_acl::Grant;
+use muster_api::usage::CatalogUsage;
+use muster_model::{FormatLevel, Index, Key, TrustBundle};
+use muster_state::acl::{AclRow, AuthRow};
+use muster_state::autopilot::AutopilotRow;
+use muster_state::checks::{Check, StatusChange};
+use muster_state::coordinates::Located;
+use muster_state::kv::{Change, Entry, HistoryWindow};
+use muster_state::nodes::Node;
+use muster_state::queries::PreparedQuery;
+use muster_state::services::Service;
+use muster_state::sessions::Session;
+use muster_state::web_logins::WebLogin;
+use muster_state::{IndexMarks, State, TxnReply, txn};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -163,7 +163,7 @@ impl Query {
 
     /// Like `answer`, but rows that are not `visible` do not influence the result. Lists may still contain them.
     pub fn answer_among(&self, state: &State, visible: &dyn VisibleRows) -> Answer {
-        crate::model::simulation::evaluated(self);
+        muster_model::simulation::evaluated(self);
         let Answer { marks, rows, .. } = self.found(state, visible);
         Answer::new(marks.at_least(state.restored_at()), rows)
     }
@@ -198,7 +198,7 @@ impl Query {
                 IndexMarks::at(state.nodes().index().max(state.services().index())),
                 Rows::Usage(Box::new(CatalogUsage::of(state))),
             ),
-            Query::Browse(browse) => browse.answer(state, &crate::acl::Rights::UNRESTRICTED),
+            Query::Browse(browse) => browse.answer(state, &muster_acl::Rights::UNRESTRICTED),
             // There is no table yet, which says nothing about the login.
             Query::WebLogin(_) if state.format() < FormatLevel::WEB_LOGINS => {
                 Answer::new(IndexMarks::at(state.last_change()), Rows::Absent)

@@ -2,9 +2,9 @@
 
 use super::acl::role;
 use super::{AclQuery, Answer, Rows};
-use crate::model::{AclId, Secret, Table, Topic};
-use crate::state::acl::{AclLink, AclPolicy, AclRow, AclTables, AclToken, AuthRow};
-use crate::state::{IndexMarks, State};
+use muster_model::{AclId, Secret, Table, Topic};
+use muster_state::acl::{AclLink, AclPolicy, AclRow, AclTables, AclToken, AuthRow};
+use muster_state::{IndexMarks, State};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;

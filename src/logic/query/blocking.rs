@@ -2,7 +2,7 @@
 
 use super::fingerprint::Fingerprint;
 use super::{Answer, Query};
-use crate::model::Index;
+use muster_model::Index;
 use std::time::Duration;
 
 /// Jitter adds up to one part in this many, so that clients that started together do not return together.
@@ -70,7 +70,8 @@ impl Wait {
     }
 
     /// Like [`new`](Wait::new), with the rules of `query`.
-    pub(crate) fn of_query(query: &Query, min_index: Index) -> Wait {
+    #[doc(hidden)]
+    pub fn of_query(query: &Query, min_index: Index) -> Wait {
         Wait {
             follows_index: matches!(query, Query::CatalogServices { choice } if choice.takes_all()),
             ..Wait::new(min_index)

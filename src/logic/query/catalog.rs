@@ -1,11 +1,11 @@
 //! Catalog queries: nodes and instances, regardless of health.
 
 use super::{Answer, Instance, NodeServices, RowFilter, RowShape, Rows, VisibleRows, WholeNode};
-use crate::state::checks::Check;
-use crate::state::nodes::{Node, fold};
-use crate::state::recent_changes::ChangedPlace;
-use crate::state::services::Service;
-use crate::state::{IndexMarks, State};
+use muster_state::checks::Check;
+use muster_state::nodes::{Node, fold};
+use muster_state::recent_changes::ChangedPlace;
+use muster_state::services::Service;
+use muster_state::{IndexMarks, State};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;

@@ -1,12 +1,12 @@
 //! Row filters: health, tags, node metadata and `filter=` expressions.
 
 use super::Instance;
-use super::fields;
 use super::records::{FlatRecord, HealthRecord, NodeRecord};
-use crate::filter::{Field, Filter, FilterError, Filterable};
-use crate::state::checks::Check;
-use crate::state::nodes::Node;
-use crate::state::services::Service;
+use muster_filter::selectors;
+use muster_filter::{Field, Filter, FilterError, Filterable};
+use muster_state::checks::Check;
+use muster_state::nodes::Node;
+use muster_state::services::Service;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -53,11 +53,11 @@ pub enum RowShape {
 impl RowShape {
     const fn fields(self) -> &'static [Field] {
         match self {
-            RowShape::Nodes => fields::NODE,
-            RowShape::CatalogServices => fields::CATALOG_SERVICE,
-            RowShape::Services => fields::SERVICE,
-            RowShape::Instances => fields::INSTANCE,
-            RowShape::Checks => fields::CHECK,
+            RowShape::Nodes => selectors::NODE,
+            RowShape::CatalogServices => selectors::CATALOG_SERVICE,
+            RowShape::Services => selectors::SERVICE,
+            RowShape::Instances => selectors::INSTANCE,
+            RowShape::Checks => selectors::CHECK,
         }
     }
 
@@ -170,7 +170,7 @@ impl PreparedFilter<'_> {
         node.is_none_or(|node| self.has_meta(node)) && self.takes_record(check)
     }
 
-    /// Whether the expression matches a record outside the catalog: an agent's [`crate::model::ServiceSpec`] or a
+    /// Whether the expression matches a record outside the catalog: an agent's [`muster_model::ServiceSpec`] or a
     /// [`super::CheckRecord`].
     pub fn takes_record(&self, record: &dyn Filterable) -> bool {
         match &self.expression {

@@ -1,10 +1,10 @@
 //! Fingerprints, to compare two results of a query without keeping the first.
 
 use super::{Instance, Rows, WholeNode};
-use crate::state::acl::{AclRow, AuthRow};
-use crate::state::checks::Check;
-use crate::state::nodes::Node;
-use crate::state::services::Service;
+use muster_state::acl::{AclRow, AuthRow};
+use muster_state::checks::Check;
+use muster_state::nodes::Node;
+use muster_state::services::Service;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 /// A 128-bit hash of a result's rows. Each row contributes its key and modify index, which identify its content.
@@ -115,7 +115,7 @@ impl Fingerprint {
                 .iter()
                 .for_each(|query| digest.add((&query.id, query.modify_index, &query.spec.token))),
             // These rows have no index of their own.
-            Rows::Located(located) => digest.add(crate::model::codec::encode(1, located)),
+            Rows::Located(located) => digest.add(muster_model::codec::encode(1, located)),
             Rows::Nodes(nodes) => nodes.iter().for_each(|node| digest.node(node)),
             Rows::Checks(checks) => checks.iter().for_each(|check| digest.check(check)),
             Rows::CheckHistories(rows) => rows.iter().for_each(|row| {

@@ -1,8 +1,8 @@
 //! The format level that a query requires, since it may be sent to an older server.
 
 use super::{AclQuery, Query};
-use crate::model::FormatLevel;
-use crate::state::TxnRead;
+use muster_model::FormatLevel;
+use muster_state::TxnRead;
 
 impl Query {
     /// The query to send to servers that read `level`: an older equivalent if they cannot read this one.

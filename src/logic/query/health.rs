@@ -2,10 +2,10 @@
 
 use super::catalog::{PlacedInstance, seats};
 use super::{Answer, CheckHistory, LONG_FROM, RowFilter, RowShape, Rows, VisibleRows};
-use crate::model::CatalogStatus;
-use crate::state::checks::Check;
-use crate::state::nodes::fold;
-use crate::state::{IndexMarks, State};
+use muster_model::CatalogStatus;
+use muster_state::checks::Check;
+use muster_state::nodes::fold;
+use muster_state::{IndexMarks, State};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

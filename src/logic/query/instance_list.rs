@@ -5,7 +5,7 @@
 
 use super::Instance;
 use super::fingerprint::Fingerprint;
-use crate::model::simulation::bound;
+use muster_model::simulation::bound;
 use serde::ser::SerializeSeq;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::ops::Index;

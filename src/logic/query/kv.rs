@@ -1,8 +1,8 @@
 //! KV queries.
 
 use super::{Answer, Rows};
-use crate::model::Key;
-use crate::state::kv::{Entry, Kv};
+use muster_model::Key;
+use muster_state::kv::{Entry, Kv};
 use std::sync::Arc;
 
 /// The entry of `key`, if it exists.
@@ -11,7 +11,7 @@ pub(super) fn entry(kv: &Kv, key: &Key) -> Answer {
 }
 
 /// Every visible entry below a prefix.
-pub(in crate::logic) fn list(kv: &Kv, prefix: &Key, is_visible: impl Fn(&Key) -> bool) -> Answer {
+pub(crate) fn list(kv: &Kv, prefix: &Key, is_visible: impl Fn(&Key) -> bool) -> Answer {
     let mut filtered = false;
     let entries: Vec<Arc<Entry>> = visible(kv, prefix, &is_visible, &mut filtered)
         .cloned()
@@ -29,7 +29,7 @@ pub(in crate::logic) fn list(kv: &Kv, prefix: &Key, is_visible: impl Fn(&Key) ->
 }
 
 /// The visible keys under a prefix. A directory is listed if any key in it is visible.
-pub(in crate::logic) fn keys(
+pub(crate) fn keys(
     kv: &Kv,
     prefix: &Key,
     separator: &Key,

@@ -8,7 +8,6 @@ mod blocking;
 pub mod browse;
 mod catalog;
 mod choice;
-mod fields;
 mod fingerprint;
 mod format;
 mod health;
@@ -25,17 +24,17 @@ mod sharing;
 mod source;
 mod visible;
 
-pub use crate::api::read::{CacheControl, ReadMode, ReadOptions};
 pub use acl::{AclQuery, topics_of_holder};
 pub use answer::{Answer, CheckHistory, Instance, NodeServices, Rows, WholeNode};
 pub use auth::{AuthQuery, TokenDetail};
 pub use blocking::{BlockingDecision, Wait, judge, patience};
 pub use choice::{HealthFilter, PreparedFilter, RowFilter, RowShape};
 pub use instance_list::{InstanceList, ListBuilder, ListStretch, RowPosition};
+pub use muster_api::read::{CacheControl, ReadMode, ReadOptions};
+pub use muster_filter::CheckRecord;
 pub use near::sort_by_distance;
 pub use node_scan::NodeScan;
 pub use prepared::{Execution, NotExecuted, PreparedResult, ResolvedQuery};
-pub use records::CheckRecord;
 pub use selection::{ROW_BYTES, RowVerdict, Selection};
 pub use service_list::{ListPlan, ListSubject, ServiceList};
 pub use sharing::{LONG_FROM, ListExtent, RowsIdentity, SharedRows, is_long, is_worth_sharing};
@@ -45,11 +44,11 @@ pub use source::{
 };
 pub use visible::VisibleRows;
 
-use crate::model::{Index, Key, Secret, SessionId, Table, Topic};
-use crate::state::nodes::fold;
-use crate::state::queries::ServiceQuery;
-use crate::state::web_logins::WebLoginId;
-use crate::state::{State, TxnRead};
+use muster_model::{Index, Key, Secret, SessionId, Table, Topic};
+use muster_state::nodes::fold;
+use muster_state::queries::ServiceQuery;
+use muster_state::web_logins::WebLoginId;
+use muster_state::{State, TxnRead};
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 

@@ -1,10 +1,10 @@
 //! Network coordinate queries and sorting by distance (`near=`).
 
 use super::{Answer, Rows, VisibleRows};
-use crate::model::Coordinate;
-use crate::state::State;
-use crate::state::coordinates::Located;
-use crate::state::nodes::fold;
+use muster_model::Coordinate;
+use muster_state::State;
+use muster_state::coordinates::Located;
+use muster_state::nodes::fold;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -67,8 +67,8 @@ pub fn sort_by_distance<T>(
 #[cfg(test)]
 mod tests {
     use super::sort_by_distance;
-    use crate::model::{Coordinate, NodeName};
-    use crate::state::coordinates::Located;
+    use muster_model::{Coordinate, NodeName};
+    use muster_state::coordinates::Located;
     use std::sync::Arc;
 
     fn at(node: &str, x: f64) -> Arc<Located> {

@@ -2,9 +2,9 @@
 
 use super::catalog::{self, seats_at};
 use super::{Instance, PreparedFilter, Query, RowFilter, RowShape, Rows, health};
-use crate::model::CatalogStatus;
-use crate::state::recent_changes::{ChangeCursor, ChangedPlace, is_large};
-use crate::state::{IndexMarks, State};
+use muster_model::CatalogStatus;
+use muster_state::recent_changes::{ChangeCursor, ChangedPlace, is_large};
+use muster_state::{IndexMarks, State};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

@@ -1,10 +1,10 @@
 //! Point-in-time KV reads and change feeds, within this server's retained history.
 
 use super::{Answer, Rows};
-use crate::model::simulation::{bound, reached};
-use crate::model::{Index, Key};
-use crate::state::kv::{History, HistoryWindow};
-use crate::state::{IndexMarks, State};
+use muster_model::simulation::{bound, reached};
+use muster_model::{Index, Key};
+use muster_state::kv::{History, HistoryWindow};
+use muster_state::{IndexMarks, State};
 
 /// Changes per page. The changes of one command are never split.
 const MAX_CHANGES: usize = 1_000;

@@ -2,8 +2,8 @@
 
 use super::catalog::seats;
 use super::{Answer, Instance, InstanceList, Rows, VisibleRows, sort_by_distance};
-use crate::state::queries::{QuerySpec, Resolved, ServiceQuery, TemplateInput};
-use crate::state::{IndexMarks, State};
+use muster_state::queries::{QuerySpec, Resolved, ServiceQuery, TemplateInput};
+use muster_state::{IndexMarks, State};
 use rand::SeedableRng;
 use rand::seq::SliceRandom;
 use rand_chacha::ChaCha8Rng;

@@ -2,10 +2,10 @@
 
 use super::instance_list::chunk_rows;
 use super::{Instance, InstanceList, ListBuilder, Query, RowFilter, RowShape};
-use crate::model::simulation::reached;
-use crate::state::nodes::fold;
-use crate::state::recent_changes::{ChangeCursor, ChangedPlace, is_large};
-use crate::state::{IndexMarks, State};
+use muster_model::simulation::reached;
+use muster_state::nodes::fold;
+use muster_state::recent_changes::{ChangeCursor, ChangedPlace, is_large};
+use muster_state::{IndexMarks, State};
 use std::ops::Range;
 use std::sync::Arc;
 

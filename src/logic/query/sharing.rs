@@ -2,10 +2,10 @@
 
 use super::fingerprint::Fingerprint;
 use super::{Query, Rows};
-use crate::model::Index;
-use crate::model::simulation::is_at_bound;
-use crate::state::State;
-use crate::state::nodes::fold;
+use muster_model::Index;
+use muster_model::simulation::is_at_bound;
+use muster_state::State;
+use muster_state::nodes::fold;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::ops::{Deref, DerefMut};
 use std::sync::{Arc, OnceLock, Weak};

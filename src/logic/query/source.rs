@@ -15,7 +15,7 @@
 //! | `stale` and `index`, for the health of a service | its own state | its cache, kept current by a subscription |
 
 use super::{CacheControl, Query, ReadMode, ReadOptions};
-use crate::config::CacheTuning;
+use muster_config::CacheTuning;
 use std::time::Duration;
 
 /// The role of the agent that handles a read.
@@ -216,9 +216,9 @@ mod tests {
     use super::{
         CacheControl, CachePolicy, HeldFreshness, Query, ReadOptions, ReadSource, RefreshFailure,
     };
-    use crate::config::CacheTuning;
-    use crate::logic::query::RowFilter;
-    use crate::model::Key;
+    use crate::query::RowFilter;
+    use muster_config::CacheTuning;
+    use muster_model::Key;
     use std::time::Duration;
 
     const ANY_AGE: super::ReadMode = Stale { max_age: None };

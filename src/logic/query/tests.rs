@@ -3,12 +3,12 @@ use super::{
     Answer, BlockingDecision, HealthFilter, Instance, Query, RowFilter, RowShape, Rows, Wait,
     judge, patience,
 };
-use crate::model::codec::{decode, encode};
-use crate::model::{Index, Key, NodeName, Timestamp, Topic};
-use crate::state::arbitrary::a_command;
-use crate::state::checks::{Check, CheckSpec};
-use crate::state::nodes::NodeSpec;
-use crate::state::{
+use muster_model::codec::{decode, encode};
+use muster_model::{Index, Key, NodeName, Timestamp, Topic};
+use muster_state::arbitrary::a_command;
+use muster_state::checks::{Check, CheckSpec};
+use muster_state::nodes::NodeSpec;
+use muster_state::{
     CatalogCommand, Command, Condition, IndexMarks, KvCommand, NodeUpdate, Stamped, State,
 };
 use proptest::prelude::{Just, Strategy, any, prop_oneof, proptest};
@@ -309,8 +309,8 @@ proptest! {
     #[test]
     fn an_answer_changes_only_with_its_topics_and_is_sent_then(query in a_query(), commands in proptest::collection::vec(a_command(), 1..40)) {
         let mut state = State::default();
-        crate::model::simulation::switches(|run| run.rare.insert("shared-answer"));
-        let mut watches = crate::watch::Watches::new(1);
+        muster_model::simulation::switches(|run| run.rare.insert("shared-answer"));
+        let mut watches = muster_watch::Watches::new(1);
         let mut client = Client::new(query.clone(), &state);
         let mut before = query.answer(&state);
         for (index, command) in (2..).zip(commands) {

@@ -3,8 +3,8 @@
 //! Most results are lists, which are filtered afterwards. That is not enough for a query that aggregates, picks one row
 //! or sorts by one: a hidden row would leak into the result.
 
-use crate::state::nodes::Node;
-use crate::state::services::Service;
+use muster_state::nodes::Node;
+use muster_state::services::Service;
 
 /// Which nodes and services a reader may see. An instance needs both.
 pub trait VisibleRows {

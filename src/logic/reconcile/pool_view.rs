@@ -4,8 +4,8 @@
 //! that, and would then mark every instance in the datacenter critical. So failures count only once its view has
 //! included a quorum of voters for a while.
 
-use crate::gossip::{Member, MemberStatus};
-use crate::model::{Instant, NodeId, VoterSets};
+use muster_gossip::{Member, MemberStatus};
+use muster_model::{Instant, NodeId, VoterSets};
 use std::collections::BTreeSet;
 use std::time::Duration;
 

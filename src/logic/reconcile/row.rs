@@ -4,11 +4,11 @@
 //! missing row, so that the node exists before its agent has synced, and afterwards corrects only what gossip knows
 //! better: ID, name and address.
 
-use crate::gossip::Member;
-use crate::logic::antientropy::node_meta;
-use crate::logic::autopilot::PooledServer;
-use crate::model::{Datacenter, NodeId, ServiceSpec, Suffrage};
-use crate::state::nodes::NodeSpec;
+use crate::antientropy::node_meta;
+use crate::autopilot::PooledServer;
+use muster_gossip::Member;
+use muster_model::{Datacenter, NodeId, ServiceSpec, Suffrage};
+use muster_state::nodes::NodeSpec;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 

@@ -4,14 +4,14 @@ use super::{
     ABSENCE, DeathDoubt, LeaderNode, PASS_INTERVAL, PoolView, Reconciler, SERVERS, SETTLING,
     WITNESSED,
 };
-use crate::gossip::{Doubt, EventKind, Member, MemberEvent, MemberStatus, Profile, Tags, Versions};
-use crate::model::{
+use muster_gossip::{Doubt, EventKind, Member, MemberEvent, MemberStatus, Profile, Tags, Versions};
+use muster_model::{
     CatalogStatus, CheckStatus, Datacenter, Instant, NodeId, NodeName, ServiceSpec, Timestamp,
     VoterSets,
 };
-use crate::state::checks::SERF_HEALTH;
-use crate::state::nodes::NodeSpec;
-use crate::state::{CatalogCommand, Command, NodeUpdate, Reply, Stamped, State};
+use muster_state::checks::SERF_HEALTH;
+use muster_state::nodes::NodeSpec;
+use muster_state::{CatalogCommand, Command, NodeUpdate, Reply, Stamped, State};
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -2,8 +2,8 @@
 
 use super::variables::{ServiceVariable, ServiceVariables};
 use super::{Container, HostScripts};
-use crate::health::CheckResult;
-use crate::model::{
+use muster_health::CheckResult;
+use muster_model::{
     CertificateTrust, CheckDefinition, CheckStatus, HttpProbe, Probe, Redirects, ServiceSpec,
     Thresholds, TlsProbe, duration,
 };

@@ -1,6 +1,6 @@
 //! A container, as the engine describes it (`/containers/ID/json` and `/containers/json`).
 
-use crate::model::simulation::if_planted;
+use muster_model::simulation::if_planted;
 use serde::{Deserialize, Deserializer, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 

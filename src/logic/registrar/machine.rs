@@ -9,8 +9,8 @@ use super::{
     Container, ContainerRegistration, ContainerService, ListedContainer, RegisteredServices,
     RegistrarOptions, RegistrationChange, docker_check_id,
 };
-use crate::config::DeregisterMode;
-use crate::model::{Deadline, Instant, Machine};
+use muster_config::DeregisterMode;
+use muster_model::{Deadline, Instant, Machine};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::IpAddr;
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! Options for deriving services from containers.
 
-use crate::config::ContainerRules;
+use muster_config::ContainerRules;
 use std::net::IpAddr;
 
 /// Options for deriving services from containers.

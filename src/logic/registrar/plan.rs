@@ -2,9 +2,9 @@
 
 use super::services::{CONTAINER_KEY, REGISTRATION_KEY};
 use super::{ContainerService, RegistrarOptions, docker_check_id};
-use crate::health::CheckResult;
-use crate::model::simulation::if_planted;
-use crate::model::{CheckStatus, ServiceDefinition};
+use muster_health::CheckResult;
+use muster_model::simulation::if_planted;
+use muster_model::{CheckStatus, ServiceDefinition};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 

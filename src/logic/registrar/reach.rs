@@ -6,7 +6,7 @@
 use super::container::NetworkEndpoint;
 use super::variables::ServiceVariables;
 use super::{Container, PublishedAddress};
-use crate::config::ContainerRules;
+use muster_config::ContainerRules;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 

@@ -7,10 +7,10 @@ use super::reach::{ContainerPort, ContainerSite, joined};
 use super::tags::forced_tags;
 use super::variables::{ServiceVariables, split_tags};
 use super::{Container, RegistrarOptions};
-use crate::config::definition::fault_of_pair;
-use crate::health::CheckResult;
-use crate::logic::local::definition_hash;
-use crate::model::{ServiceDefinition, ServiceSpec};
+use crate::local::definition_hash;
+use muster_config::definition::fault_of_pair;
+use muster_health::CheckResult;
+use muster_model::{ServiceDefinition, ServiceSpec};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 

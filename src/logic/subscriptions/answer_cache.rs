@@ -1,12 +1,12 @@
 //! The server's cache of the latest result of every subscribed view.
 
 use super::delta::Delta;
-use crate::acl::Rights;
-use crate::logic::access::{AccessContext, AnswerByNode, answer_for, answer_from};
-use crate::logic::query::{Answer, ListPlan, ListSubject, Query, Selection, ServiceList};
-use crate::model::Index;
-use crate::state::State;
+use crate::access::{AccessContext, AnswerByNode, answer_for, answer_from};
+use crate::query::{Answer, ListPlan, ListSubject, Query, Selection, ServiceList};
 use bytes::Bytes;
+use muster_acl::Rights;
+use muster_model::Index;
+use muster_state::State;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 

@@ -2,12 +2,12 @@
 
 use super::edit::{self, Edit, EditScript, ServiceName};
 use super::{MalformedUpdate, VERSION};
-use crate::acl::Grant;
-use crate::logic::query::{Answer, Instance, InstanceList, Rows};
-use crate::model::FormatLevel;
-use crate::model::codec::{self, CodecError};
-use crate::state::IndexMarks;
+use crate::query::{Answer, Instance, InstanceList, Rows};
 use bytes::Bytes;
+use muster_acl::Grant;
+use muster_model::FormatLevel;
+use muster_model::codec::{self, CodecError};
+use muster_state::IndexMarks;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hasher};
@@ -224,7 +224,8 @@ impl Delta {
     }
 
     /// Converts an encoded delta for an agent that reads no optional fields.
-    pub(crate) fn without_optional_fields(bytes: &[u8]) -> Result<Bytes, CodecError> {
+    #[doc(hidden)]
+    pub fn without_optional_fields(bytes: &[u8]) -> Result<Bytes, CodecError> {
         let delta = Delta::decode(bytes)?;
 
         let mut out = Vec::new();
@@ -278,5 +279,5 @@ fn found<'a, T: edit::ViewRow + 'a>(
 
 #[test]
 fn every_value_that_is_written_reads_back() {
-    crate::model::codec::samples::every_value_comes_back::<Delta>("delta of a view");
+    muster_model::codec::samples::every_value_comes_back::<Delta>("delta of a view");
 }

@@ -1,10 +1,10 @@
 //! Edit scripts that turn one list of rows into another.
 
 use super::MalformedUpdate;
-use crate::logic::query::{Instance, InstanceList, ListBuilder};
-use crate::state::checks::Check;
-use crate::state::nodes::Node;
-use crate::state::services::Service;
+use crate::query::{Instance, InstanceList, ListBuilder};
+use muster_state::checks::Check;
+use muster_state::nodes::Node;
+use muster_state::services::Service;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::borrow::Borrow;

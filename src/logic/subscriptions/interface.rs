@@ -2,8 +2,8 @@
 
 use super::MAX_VIEWS;
 use super::wire::{SubscriptionReply, SubscriptionRequest};
-use crate::logic::query::{Answer, Query};
-use crate::model::{Index, Instant};
+use crate::query::{Answer, Query};
+use muster_model::{Index, Instant};
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -2,7 +2,7 @@
 //! served from memory.
 //!
 //! An agent has one subscription for all its views. [`SubscribedViews`] is the agent's side, a
-//! [`Machine`](crate::model::Machine) that handles contents, eviction and retries. [`Publisher`] is the server's side
+//! [`Machine`](muster_model::Machine) that handles contents, eviction and retries. [`Publisher`] is the server's side
 //! and tracks what was sent. [`AnswerCache`] holds the latest result of every subscribed view, so that a change is
 //! evaluated, diffed and encoded once for all subscribers.
 //!
@@ -79,6 +79,6 @@ const _: () = assert!(
 #[error("a delta does not fit: {0}")]
 pub struct MalformedUpdate(pub(super) &'static str);
 
-crate::renamed_constant!(LEAST_PAUSE: Duration = MIN_BATCH_INTERVAL);
-crate::renamed_constant!(MOST_DIGESTS: usize = MAX_DIGESTS);
-crate::renamed_constant!(MOST_VIEWS: usize = MAX_VIEWS);
+muster_model::renamed_constant!(LEAST_PAUSE: Duration = MIN_BATCH_INTERVAL);
+muster_model::renamed_constant!(MOST_DIGESTS: usize = MAX_DIGESTS);
+muster_model::renamed_constant!(MOST_VIEWS: usize = MAX_VIEWS);

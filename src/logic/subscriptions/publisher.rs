@@ -4,13 +4,13 @@ use super::answer_cache::{AnswerCache, AnswerVersion};
 use super::delta::{Delta, HeldRows};
 use super::wire::{SubscriptionChanges, ViewState, ViewUpdate, WantedView};
 use super::{BATCH_BYTES, MAX_VIEWS};
-use crate::acl::ANONYMOUS_TOKEN;
-use crate::logic::access::AccessContext;
-use crate::logic::query::Query;
-use crate::model::simulation::is_at_bound;
-use crate::model::{Index, Topic};
-use crate::state::State;
+use crate::access::AccessContext;
+use crate::query::Query;
 use bytes::Bytes;
+use muster_acl::ANONYMOUS_TOKEN;
+use muster_model::simulation::is_at_bound;
+use muster_model::{Index, Topic};
+use muster_state::State;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -82,7 +82,8 @@ impl Publisher {
     }
 
     /// Ends the subscription, and evicts the views that had no other subscriber.
-    pub(crate) fn close(self, answers: &mut AnswerCache) {
+    #[doc(hidden)]
+    pub fn close(self, answers: &mut AnswerCache) {
         for PublishedQuery { query, last } in self.views.into_values() {
             drop(last);
             answers.release(&query);

@@ -2,8 +2,8 @@
 //! agent would.
 
 use super::MAX_VIEWS;
-use crate::logic::query::Query;
-use crate::model::Instant;
+use crate::query::Query;
+use muster_model::Instant;
 use std::collections::BTreeMap;
 
 /// Whether a view was used recently.
@@ -49,8 +49,8 @@ impl RecentViews {
 #[cfg(test)]
 mod tests {
     use super::{MAX_VIEWS, RecentViews, ViewUse};
-    use crate::logic::query::{Query, RowFilter};
-    use crate::model::Instant;
+    use crate::query::{Query, RowFilter};
+    use muster_model::Instant;
     use std::time::Duration;
 
     fn view(name: &str) -> Query {

@@ -1,11 +1,11 @@
 //! Maps queries to the views that serve them.
 
-use crate::logic::query::{
+use crate::query::{
     AclQuery, Answer, InstanceList, PreparedFilter, Query, RowFilter, RowShape, RowVerdict, Rows,
     Selection, ServiceView,
 };
-use crate::model::{Requester, Secret};
-use crate::state::{IndexMarks, State};
+use muster_model::{Requester, Secret};
+use muster_state::{IndexMarks, State};
 
 /// How long a view of instances and their health is kept after its last use, as in Consul's streaming.
 const STREAMED: std::time::Duration = std::time::Duration::from_secs(20 * 60);

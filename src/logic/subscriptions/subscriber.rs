@@ -26,10 +26,10 @@ use super::wire::{
     ViewState, ViewUpdate, WantedView,
 };
 use super::{MAX_DIGESTS, MAX_NAME_LEN, NAMES_IN_REQUEST};
-use crate::logic::query::{Answer, Query};
-use crate::logic::rate_limit::RateLimit;
-use crate::model::simulation::{bound, is_at_bound};
-use crate::model::{Backoff, Deadline, Index, Instant, Machine, codec};
+use crate::query::{Answer, Query};
+use crate::rate_limit::RateLimit;
+use muster_model::simulation::{bound, is_at_bound};
+use muster_model::{Backoff, Deadline, Index, Instant, Machine, codec};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

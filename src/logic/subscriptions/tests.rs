@@ -3,24 +3,24 @@
 mod world;
 
 use super::wire::ViewUpdate;
-use crate::acl::{Denial, Grant, Rights};
-use crate::config::DefaultPolicy;
-use crate::logic::access::{AccessContext, Unprotected};
-use crate::logic::query::{HealthFilter, Query, RowFilter, Rows, Selection};
-use crate::logic::subscriptions::delta::{Delta, HeldRows};
-use crate::logic::subscriptions::{
+use crate::access::{AccessContext, Unprotected};
+use crate::query::{HealthFilter, Query, RowFilter, Rows, Selection};
+use crate::subscriptions::delta::{Delta, HeldRows};
+use crate::subscriptions::{
     AnswerCache, HistoryMatch, Publisher, SubscribedViews, SubscriberInput, SubscriberOutput,
     SubscriptionChanges, SubscriptionReply, SubscriptionRequest, SubscriptionTuning, UpdateBatch,
     ViewState, WantedView,
 };
-use crate::model::simulation::switches;
-use crate::model::{AclId, CheckStatus, Instant, Machine, Secret};
-use crate::state::State;
+use muster_acl::{Denial, Grant, Rights};
+use muster_config::DefaultPolicy;
+use muster_model::simulation::switches;
+use muster_model::{AclId, CheckStatus, Instant, Machine, Secret};
+use muster_state::State;
 use proptest::prelude::{Strategy, any, prop_oneof, proptest};
 use std::time::Duration;
 use world::{Change, Happening, World, health, state_of};
 
-fn delta_bytes(found: &crate::logic::subscriptions::PublishedChange, number: u64) -> Option<usize> {
+fn delta_bytes(found: &crate::subscriptions::PublishedChange, number: u64) -> Option<usize> {
     found
         .news
         .iter()
@@ -245,7 +245,7 @@ fn who_comes_from_elsewhere_is_sent_what_differs_and_nothing_else() {
         let base = if at_most == 100 { &now } else { &held };
         assert_eq!(delta.apply(Some(base)).unwrap(), now);
     }
-    let nothing = crate::logic::query::Answer::new(held.marks, Rows::Instances(vec![].into()));
+    let nothing = crate::query::Answer::new(held.marks, Rows::Instances(vec![].into()));
     assert_eq!(
         Delta::resumed(&HeldRows::of(3, &nothing), &now)
             .unwrap()

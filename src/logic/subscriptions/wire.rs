@@ -2,10 +2,10 @@
 
 use super::BATCH_BYTES;
 use super::HeldRows;
-use crate::logic::query::Query;
-use crate::model::simulation::bound;
-use crate::model::{Index, octets};
+use crate::query::Query;
 use bytes::Bytes;
+use muster_model::simulation::bound;
+use muster_model::{Index, octets};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 

@@ -13,7 +13,7 @@
 //! serde gives a `Serialize` impl no context, so the codec keeps the version in a thread-local
 //! while it runs. Outside the codec the older layout applies.
 
-use crate::model::FormatLevel;
+use crate::FormatLevel;
 use bincode::Options;
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -67,11 +67,12 @@ pub(crate) fn has_optional_fields() -> bool {
 
 /// The encoded fields that are set, by ascending tag.
 #[derive(Default)]
-pub(crate) struct TaggedFields(Vec<(u16, ByteBuf)>);
+#[doc(hidden)]
+pub struct TaggedFields(Vec<(u16, ByteBuf)>);
 
 impl TaggedFields {
     /// Adds a field, unless it has its default value.
-    pub(crate) fn put<T: Serialize + Default + PartialEq>(&mut self, tag: u16, value: &T) {
+    pub fn put<T: Serialize + Default + PartialEq>(&mut self, tag: u16, value: &T) {
         assert!(
             self.0.last().is_none_or(|(last, _)| *last < tag),
             "tags ascend"
@@ -87,7 +88,7 @@ impl TaggedFields {
     }
 
     /// The field with this tag, or its default value.
-    pub(crate) fn field<T, E>(&self, tag: u16) -> Result<T, E>
+    pub fn field<T, E>(&self, tag: u16) -> Result<T, E>
     where
         T: DeserializeOwned + Default,
         E: serde::de::Error,
@@ -137,6 +138,8 @@ impl<'de> Deserialize<'de> for TaggedFields {
 /// Declares a struct of optional fields, each as `TAG => name: Type`.
 ///
 /// Tags ascend. A released tag keeps its type for good, and is never used again.
+#[doc(hidden)]
+#[macro_export]
 macro_rules! optional_fields {
     (
         $(#[$attribute:meta])*
@@ -152,7 +155,7 @@ macro_rules! optional_fields {
 
         impl serde::Serialize for $name {
             fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-                let mut fields = $crate::model::codec::TaggedFields::default();
+                let mut fields = $crate::codec::TaggedFields::default();
                 $(fields.put($tag, &self.$field);)*
                 serde::Serialize::serialize(&fields, serializer)
             }
@@ -160,18 +163,19 @@ macro_rules! optional_fields {
 
         impl<'de> serde::Deserialize<'de> for $name {
             fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-                let fields: $crate::model::codec::TaggedFields = serde::Deserialize::deserialize(deserializer)?;
+                let fields: $crate::codec::TaggedFields = serde::Deserialize::deserialize(deserializer)?;
                 Ok($name { $($field: fields.field::<_, D::Error>($tag)?,)* })
             }
         }
     };
 }
-pub(crate) use optional_fields;
+#[doc(hidden)]
+pub use optional_fields;
 
 #[cfg(test)]
 mod tests {
-    use crate::model::FormatLevel;
-    use crate::model::codec::{CodecError, decode, encode, encode_compact_whole_into};
+    use crate::FormatLevel;
+    use crate::codec::{CodecError, decode, encode, encode_compact_whole_into};
     use serde::de::DeserializeOwned;
 
     optional_fields! {

@@ -6,7 +6,7 @@
 //! break in bincode because it has no field names.
 
 use super::{decode, encode};
-use crate::model::FormatLevel;
+use crate::FormatLevel;
 use serde::de::value::U32Deserializer;
 use serde::de::{
     DeserializeOwned, DeserializeSeed, Deserializer, EnumAccess, Error as _, IntoDeserializer,
@@ -16,7 +16,7 @@ use serde::{Serialize, forward_to_deserialize_any};
 use std::collections::BTreeMap;
 
 /// What each release wrote of each type: a line is the type's name and a sample in hexadecimal digits.
-const RELEASED: [(&str, &str); 3] = [
+const RELEASED: [(&str, &str); 4] = [
     (
         "0.1.0",
         include_str!("../../../tests/released/fbae89b.samples"),
@@ -28,6 +28,10 @@ const RELEASED: [(&str, &str); 3] = [
     (
         "0.3.0",
         include_str!("../../../tests/released/56b40a3.samples"),
+    ),
+    (
+        "0.4.0",
+        include_str!("../../../tests/released/017b93f.samples"),
     ),
 ];
 /// The depth from which optional parts stay empty, since some types are recursive.
@@ -46,7 +50,7 @@ const TEXTS: [&str; 4] = [
 /// still read as the same.
 ///
 /// The samples that this prints become the golden values of the next release.
-pub(crate) fn every_value_comes_back<T: Serialize + DeserializeOwned>(name: &'static str) {
+pub fn every_value_comes_back<T: Serialize + DeserializeOwned>(name: &'static str) {
     for value in samples::<T>(name) {
         let without_fields = encode(1, &value);
         let with_fields = encode(FormatLevel::OPTIONAL_FIELDS.version(), &value);

@@ -2,17 +2,17 @@
 //! them.
 
 use super::Candidacy;
-use crate::model::NodeId;
-use crate::raft::handle::{Raft, RaftInner};
-use crate::raft::leadership::RaftRole;
-use crate::raft::network::PeerCalls;
-use crate::raft::types::{Types, Vote};
-use crate::raft::wire::{self, VoteReply, VoteRequest};
-use crate::raft::{config, method};
-use crate::runtime::{Runtime, sleep};
+use crate::handle::{Raft, RaftInner};
+use crate::leadership::RaftRole;
+use crate::network::PeerCalls;
+use crate::types::{Types, Vote};
+use crate::wire::{self, VoteReply, VoteRequest};
+use crate::{config, method};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use muster_model::NodeId;
+use muster_runtime::{Runtime, sleep};
 use openraft::errors::Fatal;
 use std::net::SocketAddr;
 use std::sync::Weak;
@@ -34,7 +34,7 @@ struct PreVote {
 type PreVotes = FuturesUnordered<BoxFuture<'static, PreVote>>;
 
 /// Runs until Raft stops. `bulk` carries entries, and `urgent` votes.
-pub(in crate::raft) async fn campaign_when_due<R: Runtime, P: PeerCalls>(
+pub(crate) async fn campaign_when_due<R: Runtime, P: PeerCalls>(
     inner: Weak<RaftInner<R>>,
     bulk: P,
     urgent: P,

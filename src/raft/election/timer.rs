@@ -1,11 +1,11 @@
 //! A server's promise to its leader, and its election timeout. Times are those of
-//! [`boot_time`](crate::runtime::Runtime::boot_time).
+//! [`boot_time`](muster_runtime::Runtime::boot_time).
 
-use crate::config::RaftTuning;
-use crate::model::{Instant, NodeId};
-use crate::raft::config;
-use crate::raft::types::{LogId, Vote};
-use crate::runtime::Runtime;
+use crate::config;
+use crate::types::{LogId, Vote};
+use muster_config::RaftTuning;
+use muster_model::{Instant, NodeId};
+use muster_runtime::Runtime;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ const MAX_DOUBLINGS: u32 = 5;
 /// A slower `fsync` of a vote counts as an outlier, not as the disk's speed.
 const MAX_USUAL_FSYNC: Duration = Duration::from_secs(1);
 
-pub(in crate::raft) struct ElectionTimer<R: Runtime> {
+pub(crate) struct ElectionTimer<R: Runtime> {
     tuning: RaftTuning,
     /// Until when this server refuses to vote.
     promised_until: Instant,
@@ -47,7 +47,7 @@ struct PreVoteRound {
 }
 
 impl<R: Runtime> ElectionTimer<R> {
-    pub(in crate::raft) fn new(tuning: RaftTuning, now: Instant, random: u64) -> ElectionTimer<R> {
+    pub(crate) fn new(tuning: RaftTuning, now: Instant, random: u64) -> ElectionTimer<R> {
         let mut timer = ElectionTimer {
             tuning,
             promised_until: Instant::ZERO,
@@ -88,18 +88,18 @@ impl<R: Runtime> ElectionTimer<R> {
     }
 
     /// Resets the election timeout.
-    pub(in crate::raft) fn restart(&mut self, now: Instant) {
+    pub(crate) fn restart(&mut self, now: Instant) {
         let lease_end = now + config::lease(&self.tuning);
         self.postpone(lease_end.max(self.voting_until));
     }
 
     /// Does not campaign before `until`.
-    pub(in crate::raft) fn abstain(&mut self, until: Instant) {
+    pub(crate) fn abstain(&mut self, until: Instant) {
         self.abstains_until = until;
     }
 
     /// Expires the timeout at once, for a sole voter.
-    pub(in crate::raft) fn expire(&mut self, now: Instant) {
+    pub(crate) fn expire(&mut self, now: Instant) {
         self.deadline = now;
     }
 
@@ -119,7 +119,7 @@ impl<R: Runtime> ElectionTimer<R> {
     }
 
     /// Forgets earlier elections, because one has produced a working leader. That may be this server.
-    pub(in crate::raft) fn end_backoff(&mut self) {
+    pub(crate) fn end_backoff(&mut self) {
         self.voting_until = Instant::ZERO;
         self.elections = 0;
         self.has_yielded = false;
@@ -130,7 +130,7 @@ impl<R: Runtime> ElectionTimer<R> {
     }
 
     /// Called before openraft sees something that may change its vote.
-    pub(in crate::raft) fn forget_leader(&mut self) {
+    pub(crate) fn forget_leader(&mut self) {
         self.leader = None;
         self.confirmed = None;
         self.epoch += 1;
@@ -175,7 +175,7 @@ impl<R: Runtime> ElectionTimer<R> {
     }
 
     /// Whether the last election in which this server voted may still produce a leader.
-    pub(in crate::raft) fn is_voting(&self, now: Instant) -> bool {
+    pub(crate) fn is_voting(&self, now: Instant) -> bool {
         now < self.voting_until
     }
 
@@ -262,7 +262,7 @@ impl<R: Runtime> ElectionTimer<R> {
 #[cfg(test)]
 mod tests {
     use super::{ElectionTimer, Instant, LogId, NodeId, RaftTuning, Vote};
-    use crate::runtime::tokio::Tokio;
+    use muster_runtime::tokio::Tokio;
     use std::time::Duration;
 
     fn at(millis: u64) -> Instant {

@@ -6,15 +6,15 @@
 
 use super::Integrity;
 use super::messages::{HashReply, IntegrityRequest, RepairReadiness, StateHash};
-use crate::model::{
+use crate::handle::{Raft, RaftInner};
+use crate::network::PeerError;
+use futures_util::future::join_all;
+use muster_model::{
     IncidentKind, Index, Instant, NodeId, StateAgreement, Verification, VerifiedServer, VoterSets,
 };
-use crate::raft::handle::{Raft, RaftInner};
-use crate::raft::network::PeerError;
-use crate::runtime::panics::ChangeInProgress;
-use crate::runtime::{Runtime, sleep, timeout};
-use crate::state::{Command, State};
-use futures_util::future::join_all;
+use muster_runtime::panics::ChangeInProgress;
+use muster_runtime::{Runtime, sleep, timeout};
+use muster_state::{Command, State};
 use siphasher::sip128::{Hasher128, SipHasher13};
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::Hasher;
@@ -89,7 +89,7 @@ pub(super) async fn watch_states<R: Runtime>(inner: Weak<RaftInner<R>>) -> Optio
 
 impl<R: Runtime> Integrity<R> {
     /// Keeps the state at a checkpoint entry.
-    pub(in crate::raft) fn keep_checkpoint(&self, index: Index, state: &State) {
+    pub(crate) fn keep_checkpoint(&self, index: Index, state: &State) {
         let previous = self
             .notes()
             .checkpoint
@@ -98,7 +98,7 @@ impl<R: Runtime> Integrity<R> {
     }
 
     /// Records that the state was replaced, so that it is compared soon.
-    pub(in crate::raft) fn note_new_state(&self) {
+    pub(crate) fn note_new_state(&self) {
         let mut notes = self.notes();
         notes.last_hash = None;
         notes.checkpoint = None;
@@ -109,7 +109,8 @@ impl<R: Runtime> Integrity<R> {
 
 impl<R: Runtime> Raft<R> {
     /// On the leader: has every server scrub its files, and compares their states.
-    pub(crate) async fn verify_cluster(&self) -> Verification {
+    #[doc(hidden)]
+    pub async fn verify_cluster(&self) -> Verification {
         let servers = self.configuration().servers.into_keys();
         let scrubs =
             servers.map(|id| async move { (id, self.ask(id, IntegrityRequest::Scrub).await) });
@@ -310,7 +311,7 @@ impl<R: Runtime> Raft<R> {
         };
         Ok(HashReply {
             hash,
-            release: crate::VERSION.to_owned(),
+            release: muster_model::VERSION.to_owned(),
             is_quarantined: self.is_quarantined(),
             repair: self.repair_readiness(),
         })

@@ -1,10 +1,10 @@
 //! Saves how a wrong state differed from the repaired one, so that the cause can be found.
 
 use super::comparison::hash_of;
-use crate::model::Index;
-use crate::runtime::{Disk, Runtime, replace_file};
-use crate::state::State;
 use base64::prelude::{BASE64_STANDARD, Engine};
+use muster_model::Index;
+use muster_runtime::{Disk, Runtime, replace_file};
+use muster_state::State;
 use serde_json::{Value, json};
 use std::io;
 
@@ -25,7 +25,7 @@ pub(super) async fn save<R: Runtime>(
     let describing = R::spawn_blocking(move || {
         json!({
             "Index": index,
-            "Release": crate::VERSION,
+            "Release": muster_model::VERSION,
             "WrongHash": format!("{:032x}", hash_of(&wrong).0),
             "RepairedHash": format!("{:032x}", hash_of(&repaired).0),
             "Sections": differing_sections(&wrong, &repaired),

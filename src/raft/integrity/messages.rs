@@ -1,9 +1,9 @@
-//! The requests and replies of [`INTEGRITY`](crate::raft::method::INTEGRITY). Releases up to 0.3.0 refuse that method.
+//! The requests and replies of [`INTEGRITY`](crate::method::INTEGRITY). Releases up to 0.3.0 refuse that method.
 
 use super::outline::{LogOutline, LogPoint};
-use crate::model::{Index, NodeId, VoterSets, codec};
-use crate::raft::types::{Membership, Server};
+use crate::types::{Membership, Server};
 use bytes::Bytes;
+use muster_model::{Index, NodeId, VoterSets, codec};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -130,8 +130,8 @@ pub(super) fn open_reply<T: DeserializeOwned>(body: &[u8]) -> Result<T, codec::C
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::codec::samples::every_value_comes_back;
-    use crate::raft::integrity::ReplicaStanding;
+    use crate::integrity::ReplicaStanding;
+    use muster_model::codec::samples::every_value_comes_back;
 
     #[test]
     fn every_value_that_is_written_reads_back() {

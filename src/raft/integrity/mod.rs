@@ -24,7 +24,7 @@ mod succession;
 
 pub(super) use outline::{LogOutline, LogPoint};
 pub(super) use peers::PeerClient;
-pub(crate) use rebuild::{LogRebuild, RebuildError};
+pub use rebuild::{LogRebuild, RebuildError};
 pub(super) use standing::ReplicaStanding;
 
 use super::handle::{Raft, RaftInner};
@@ -32,17 +32,18 @@ use super::leadership::RaftRole;
 use super::observe::Observer;
 use super::setup::OnFatal;
 use super::wal::WalHandle;
-use crate::model::{Index, Instant, NodeId};
-use crate::runtime::{Incidents, Runtime};
-use crate::state::State;
 use futures_util::FutureExt;
+use muster_model::{Index, Instant, NodeId};
+use muster_runtime::{Incidents, Runtime};
+use muster_state::State;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 /// What the defences need besides a [`LogSetup`](super::LogSetup).
-pub(crate) struct Safeguards<R: Runtime> {
+#[doc(hidden)]
+pub struct Safeguards<R: Runtime> {
     pub observer: Option<Arc<dyn Observer>>,
     pub incidents: Incidents,
     /// Without it the log is not scrubbed, and a state that differs is not repaired.
@@ -155,7 +156,8 @@ pub(super) fn start<R: Runtime>(inner: &Arc<RaftInner<R>>, on_fatal: OnFatal) {
 
 impl<R: Runtime> Raft<R> {
     /// Whether this server's state is known to be wrong. Nothing may then be answered from its views.
-    pub(crate) fn is_quarantined(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_quarantined(&self) -> bool {
         self.0.integrity.is_quarantined()
     }
 }

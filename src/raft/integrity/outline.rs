@@ -1,22 +1,22 @@
 //! Which entry a log has at which index, without the entries.
 
-use crate::model::Index;
-use crate::raft::types::LogId;
-use crate::raft::wal::EntryId;
-use crate::runtime::Runtime;
+use crate::types::LogId;
+use crate::wal::EntryId;
+use muster_model::Index;
+use muster_runtime::Runtime;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
 
 /// An entry's identity. Points compare as the ends of logs do in an election: by term, then by index.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(in crate::raft) struct LogPoint {
+pub(crate) struct LogPoint {
     pub term: u64,
     pub index: Index,
 }
 
 impl LogPoint {
-    pub(in crate::raft) fn of<R: Runtime>(id: LogId<R>) -> LogPoint {
+    pub(crate) fn of<R: Runtime>(id: LogId<R>) -> LogPoint {
         LogPoint {
             term: id.committed_leader_id().term,
             index: id.index(),
@@ -49,7 +49,7 @@ impl fmt::Display for LogPoint {
 
 /// The first and the last known index of each term in a log. All entries between them are of that term.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::raft) struct LogOutline(BTreeMap<u64, (Index, Index)>);
+pub(crate) struct LogOutline(BTreeMap<u64, (Index, Index)>);
 
 impl LogOutline {
     pub(super) fn add(&mut self, LogPoint { term, index }: LogPoint) {

@@ -3,17 +3,17 @@
 use super::messages::{self, IntegrityRequest, LogReport};
 use super::outline::LogPoint;
 use super::serve::CHUNK_BYTES;
-use crate::model::{Index, NodeId};
-use crate::raft::network::{PeerCalls, PeerError};
-use crate::raft::snapshot::{IncomingSnapshot, PartOutcome, SnapshotFile, SnapshotOffer};
-use crate::raft::types::SnapshotMeta;
-use crate::raft::wal::{EntryId, StoredEntry, decode_entry};
-use crate::raft::{entry_checksum, method};
-use crate::rpc::{FRAME_BYTES, transfer_time};
-use crate::runtime::Runtime;
+use crate::network::{PeerCalls, PeerError};
+use crate::snapshot::{IncomingSnapshot, PartOutcome, SnapshotFile, SnapshotOffer};
+use crate::types::SnapshotMeta;
+use crate::wal::{EntryId, StoredEntry, decode_entry};
+use crate::{entry_checksum, method};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use muster_model::{Index, NodeId};
+use muster_rpc::{FRAME_BYTES, transfer_time};
+use muster_runtime::Runtime;
 use serde::de::DeserializeOwned;
 use serde_bytes::ByteBuf;
 use std::io;
@@ -31,12 +31,12 @@ pub(super) type PeerAddress = (NodeId, SocketAddr);
 type PeerResponse = BoxFuture<'static, Result<Bytes, PeerError>>;
 
 /// The client side of the integrity RPCs.
-pub(in crate::raft) struct PeerClient(
+pub(crate) struct PeerClient(
     Box<dyn Fn(PeerAddress, Bytes, Duration) -> PeerResponse + Send + Sync>,
 );
 
 impl PeerClient {
-    pub(in crate::raft) fn new(transport: impl PeerCalls) -> PeerClient {
+    pub(crate) fn new(transport: impl PeerCalls) -> PeerClient {
         PeerClient(Box::new(move |(id, addr), body, timeout| {
             let transport = transport.clone();
             async move {

@@ -10,15 +10,15 @@ use super::peers::PeerClient;
 use super::rebuild_plan::RebuildPlan;
 use super::serve::{chunk_reply, entries_reply, offer_reply};
 use super::standing::ReplicaStanding;
-use crate::model::{IncidentKind, Index, NodeId};
-use crate::raft::config::VOTE_TIMEOUT;
-use crate::raft::network::PeerCalls;
-use crate::raft::snapshot::SnapshotStore;
-use crate::raft::types::{Payload, Vote};
-use crate::raft::wal::{self, LogContents, LogSurvey, StoredEntry};
-use crate::runtime::{Incidents, Runtime, sleep};
+use crate::config::VOTE_TIMEOUT;
+use crate::network::PeerCalls;
+use crate::snapshot::SnapshotStore;
+use crate::types::{Payload, Vote};
+use crate::wal::{self, LogContents, LogSurvey, StoredEntry};
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
+use muster_model::{IncidentKind, Index, NodeId};
+use muster_runtime::{Incidents, Runtime, sleep};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::SocketAddr;
@@ -35,7 +35,8 @@ pub(super) const UNKNOWN_CANDIDATE: NodeId = NodeId::from_u128(0);
 
 /// Why a rebuild has ended without a log.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum RebuildError {
+#[doc(hidden)]
+pub enum RebuildError {
     #[error("no other server is known")]
     Alone,
     #[error(transparent)]
@@ -54,7 +55,8 @@ enum RebuildObstacle {
 }
 
 /// A server whose files do not open.
-pub(crate) struct LogRebuild<R: Runtime> {
+#[doc(hidden)]
+pub struct LogRebuild<R: Runtime> {
     id: NodeId,
     survey: LogSurvey,
     vote: Option<Vote<R>>,
@@ -79,7 +81,7 @@ struct PeerFindings {
 
 impl<R: Runtime> LogRebuild<R> {
     /// Reads what the Raft directory `disk` still holds.
-    pub(crate) async fn open(
+    pub async fn open(
         id: NodeId,
         disk: R::Disk,
         transport: impl PeerCalls,
@@ -120,8 +122,8 @@ impl<R: Runtime> LogRebuild<R> {
         })
     }
 
-    /// Handles an [`INTEGRITY`](crate::raft::method::INTEGRITY) RPC.
-    pub(crate) async fn handle_rpc(&self, body: &[u8]) -> Result<Bytes, String> {
+    /// Handles an [`INTEGRITY`](crate::method::INTEGRITY) RPC.
+    pub async fn handle_rpc(&self, body: &[u8]) -> Result<Bytes, String> {
         let replied = match messages::open_request(self.id, body)? {
             IntegrityRequest::Report if self.standing.contradicted.is_none() => {
                 let mut report = self.report();
@@ -150,7 +152,7 @@ impl<R: Runtime> LogRebuild<R> {
 
     /// Waits until other servers have supplied what is missing, and replaces the log. `guess` looks for more addresses,
     /// because those in the log may be lost or out of date.
-    pub(crate) async fn run<'a>(
+    pub async fn run<'a>(
         &self,
         guess: impl Fn() -> BoxFuture<'a, Vec<SocketAddr>>,
     ) -> Result<(), RebuildError> {

@@ -13,7 +13,7 @@
 
 use super::messages::LogReport;
 use super::outline::{LogOutline, LogPoint};
-use crate::model::{NodeId, VoterSets};
+use muster_model::{NodeId, VoterSets};
 
 /// What a damaged server has learned.
 pub(super) struct RebuildPlan<'a> {
@@ -106,7 +106,7 @@ impl RebuildPlan<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::raft::integrity::messages::ReportedConfiguration;
+    use crate::integrity::messages::ReportedConfiguration;
 
     /// One of three voters. `log` has a digit for each entry's term, or `?` for a hole.
     fn report(id: u64, log: &str) -> LogReport {

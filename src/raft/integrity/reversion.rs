@@ -15,13 +15,13 @@ use super::Integrity;
 use super::messages::{IntegrityRequest, LogReport};
 use super::outline::LogPoint;
 use super::rebuild::UNKNOWN_CANDIDATE;
-use crate::model::simulation::if_planted;
-use crate::model::{Index, NodeId};
-use crate::raft::handle::Raft;
-use crate::raft::network::PeerError;
-use crate::raft::types::{LogId, Vote};
-use crate::runtime::Runtime;
+use crate::handle::Raft;
+use crate::network::PeerError;
+use crate::types::{LogId, Vote};
 use futures_util::future::join_all;
+use muster_model::simulation::if_planted;
+use muster_model::{Index, NodeId};
+use muster_runtime::Runtime;
 use openraft::rt::watch::WatchReceiver as _;
 use std::collections::BTreeSet;
 use std::io;
@@ -30,7 +30,7 @@ use std::net::SocketAddr;
 impl<R: Runtime> Integrity<R> {
     /// On the leader: tells a follower that it has lost the log up to `last`. After an error the caller must not forget
     /// what the follower had acknowledged, so that the loss is found again.
-    pub(in crate::raft) async fn report_loss(
+    pub(crate) async fn report_loss(
         &self,
         follower: NodeId,
         addr: SocketAddr,
@@ -56,7 +56,7 @@ impl<R: Runtime> Integrity<R> {
     }
 
     /// On the leader: changes whenever `follower` is found to have lost entries.
-    pub(in crate::raft) fn reversions_of(&self, follower: NodeId) -> u64 {
+    pub(crate) fn reversions_of(&self, follower: NodeId) -> u64 {
         self.notes()
             .reverted
             .get(&follower)
@@ -64,7 +64,7 @@ impl<R: Runtime> Integrity<R> {
     }
 
     /// Records that this server durably holds the log of `leader` up to `held`.
-    pub(in crate::raft) fn note_held(
+    pub(crate) fn note_held(
         &self,
         leader: &Vote<R>,
         held: Option<LogId<R>>,
@@ -86,13 +86,13 @@ impl<R: Runtime> Integrity<R> {
     }
 
     /// Whether this server may ask for votes. One whose state differs may: it can have the only log that wins.
-    pub(in crate::raft) fn may_campaign(&self) -> bool {
+    pub(crate) fn may_campaign(&self) -> bool {
         let standing = self.standing();
         standing.lost.is_none() && standing.contradicted.is_none()
     }
 
     /// Refuses a vote for a candidate whose log ends at `last`, if this server has lost entries.
-    pub(in crate::raft) fn check_vote(&self, last: Option<LogId<R>>) -> Result<(), String> {
+    pub(crate) fn check_vote(&self, last: Option<LogId<R>>) -> Result<(), String> {
         let notes = self.notes();
         let Some(lost) = notes.standing.lost else {
             return Ok(());
@@ -109,7 +109,7 @@ impl<R: Runtime> Integrity<R> {
     }
 
     /// Refuses every RPC once a leader has contradicted this server's committed entries.
-    pub(in crate::raft) fn check_participation(&self) -> Result<(), String> {
+    pub(crate) fn check_participation(&self) -> Result<(), String> {
         match self.standing().contradicted {
             Some(last) => Err(format!(
                 "this server has committed {last}, which the leader lacks: run 'muster doctor'"
@@ -136,7 +136,7 @@ impl<R: Runtime> Raft<R> {
 
     /// The last entry committed here, if a log with the entries `shown` cannot hold it. openraft does not check that:
     /// it assumes that all logs match up to its commit index.
-    pub(in crate::raft) fn contradicted_by(
+    pub(crate) fn contradicted_by(
         &self,
         mut shown: impl Iterator<Item = LogId<R>>,
     ) -> Option<LogPoint> {
@@ -153,10 +153,7 @@ impl<R: Runtime> Raft<R> {
     }
 
     /// Stops replicating if this server has entries from another leader of `leader`'s term.
-    pub(in crate::raft) async fn leave_if_term_repeats(
-        &self,
-        leader: &Vote<R>,
-    ) -> Result<(), String> {
+    pub(crate) async fn leave_if_term_repeats(&self, leader: &Vote<R>) -> Result<(), String> {
         let leader = leader.leader_id;
         let is_for_rival = move |own: &Vote<R>| {
             own.leader_id.term == leader.term
@@ -180,7 +177,7 @@ impl<R: Runtime> Raft<R> {
     }
 
     /// Stops replicating, because `leader` lacks the entry `committed`. The error is the reply to it.
-    pub(in crate::raft) async fn leave_unless_deposed(
+    pub(crate) async fn leave_unless_deposed(
         &self,
         leader: &Vote<R>,
         committed: LogPoint,

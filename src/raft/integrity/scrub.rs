@@ -4,15 +4,15 @@
 //! writes beside a damaged record: it takes a new snapshot, and purges the damaged segments. Only an entry that is yet
 //! to be applied or replicated is fetched from another server.
 
-use crate::model::simulation::if_planted;
-use crate::model::{IncidentKind, Instant};
-use crate::raft::compaction;
-use crate::raft::handle::{Raft, RaftInner};
-use crate::raft::setup::OnFatal;
-use crate::raft::snapshot::SnapshotFile;
-use crate::raft::wal::{EntryId, Retirement, WalHandle};
-use crate::runtime::panics::ChangeInProgress;
-use crate::runtime::{Runtime, sleep, timeout};
+use crate::compaction;
+use crate::handle::{Raft, RaftInner};
+use crate::setup::OnFatal;
+use crate::snapshot::SnapshotFile;
+use crate::wal::{EntryId, Retirement, WalHandle};
+use muster_model::simulation::if_planted;
+use muster_model::{IncidentKind, Instant};
+use muster_runtime::panics::ChangeInProgress;
+use muster_runtime::{Runtime, sleep, timeout};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Weak;

@@ -3,15 +3,15 @@
 use super::messages::{self, IntegrityRequest, LogReport, ReportedConfiguration, reply};
 use super::outline::LogPoint;
 use super::peers::PeerAddress;
-use crate::model::{Index, NodeId};
-use crate::raft::handle::Raft;
-use crate::raft::network::PeerError;
-use crate::raft::snapshot::{SnapshotOffer, SnapshotStore, name_at};
-use crate::raft::wal::{StoredEntry, WalHandle};
-use crate::runtime::{Disk, DiskFile, Runtime};
+use crate::handle::Raft;
+use crate::network::PeerError;
+use crate::snapshot::{SnapshotOffer, SnapshotStore, name_at};
+use crate::wal::{StoredEntry, WalHandle};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use muster_model::{Index, NodeId};
+use muster_runtime::{Disk, DiskFile, Runtime};
 use serde::de::DeserializeOwned;
 use std::io;
 
@@ -19,7 +19,7 @@ use std::io;
 pub(super) const CHUNK_BYTES: usize = 256 << 10;
 
 impl<R: Runtime> Raft<R> {
-    pub(in crate::raft) async fn handle_integrity_rpc(&self, body: &[u8]) -> Result<Bytes, String> {
+    pub(crate) async fn handle_integrity_rpc(&self, body: &[u8]) -> Result<Bytes, String> {
         self.answer_in_task(messages::open_request(self.0.id, body)?)
             .await
     }

@@ -2,8 +2,8 @@
 
 use super::Integrity;
 use super::outline::LogPoint;
-use crate::model::{IncidentKind, Index, codec};
-use crate::runtime::{Disk, Runtime, is_media_error, replace_file};
+use muster_model::{IncidentKind, Index, codec};
+use muster_runtime::{Disk, Runtime, is_media_error, replace_file};
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::sync::atomic::Ordering;
@@ -14,7 +14,7 @@ const VERSION: u8 = 1;
 
 /// The default is a server in good standing.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::raft) struct ReplicaStanding {
+pub(crate) struct ReplicaStanding {
     /// It has lost acknowledged entries up to this one. An index of [`Index::MAX`] stands for an unknown one.
     pub(super) lost: Option<LogPoint>,
     /// It has committed this entry, and a later leader lacks it.
@@ -28,12 +28,12 @@ impl ReplicaStanding {
         self.contradicted.is_some() || self.diverged.is_some()
     }
 
-    pub(in crate::raft) fn has_diverged(&self) -> bool {
+    pub(crate) fn has_diverged(&self) -> bool {
         self.diverged.is_some()
     }
 
     /// Reads the standing of a server whose vote is of `term`.
-    pub(in crate::raft) fn load(disk: &impl Disk, term: u64) -> io::Result<ReplicaStanding> {
+    pub(crate) fn load(disk: &impl Disk, term: u64) -> io::Result<ReplicaStanding> {
         let bytes = match disk.read(FILE) {
             Ok(bytes) => bytes,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
@@ -60,7 +60,7 @@ impl ReplicaStanding {
         })
     }
 
-    pub(in crate::raft) async fn store(&self, disk: &impl Disk) -> io::Result<()> {
+    pub(crate) async fn store(&self, disk: &impl Disk) -> io::Result<()> {
         if *self == ReplicaStanding::default() {
             return match disk.remove(FILE) {
                 Ok(()) => disk.sync_dir("").await,

@@ -7,14 +7,14 @@
 
 use super::evidence;
 use super::messages::{RepairReadiness, StateHash};
-use crate::model::simulation::if_planted;
-use crate::model::{Backoff, IncidentKind, Index, Instant, NodeId};
-use crate::raft::handle::Raft;
-use crate::raft::types::Payload;
-use crate::raft::wal::{WalHandle, decode_entry};
-use crate::runtime::Runtime;
-use crate::runtime::panics;
-use crate::state::State;
+use crate::handle::Raft;
+use crate::types::Payload;
+use crate::wal::{WalHandle, decode_entry};
+use muster_model::simulation::if_planted;
+use muster_model::{Backoff, IncidentKind, Index, Instant, NodeId};
+use muster_runtime::Runtime;
+use muster_runtime::panics;
+use muster_state::State;
 use std::io;
 use std::time::Duration;
 

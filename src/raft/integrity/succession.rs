@@ -6,12 +6,12 @@
 
 use super::comparison::POLL_INTERVAL;
 use super::messages::IntegrityRequest;
-use crate::model::NodeId;
-use crate::raft::handle::{Raft, RaftInner};
-use crate::raft::network::PeerError;
-use crate::raft::transfer::OFFER_PAUSE;
-use crate::runtime::{Runtime, sleep, timeout};
+use crate::handle::{Raft, RaftInner};
+use crate::network::PeerError;
+use crate::transfer::OFFER_PAUSE;
 use futures_util::future::join_all;
+use muster_model::NodeId;
+use muster_runtime::{Runtime, sleep, timeout};
 use std::sync::Weak;
 use std::time::Duration;
 
@@ -37,7 +37,7 @@ pub(super) async fn transfer_while_diverged<R: Runtime>(inner: Weak<RaftInner<R>
 
 impl<R: Runtime> Raft<R> {
     /// On the leader: learns which followers are quarantined, without waiting for a comparison.
-    pub(in crate::raft) async fn poll_quarantines(&self) {
+    pub(crate) async fn poll_quarantines(&self) {
         let followers = self.peers().into_keys();
         join_all(followers.map(|id| self.poll_quarantine(id))).await;
     }

@@ -1,7 +1,7 @@
 //! Adapts the size of appends and snapshot chunks to the link.
 
-use crate::raft::wire::APPEND_BYTES;
-use crate::rpc::transfer_time;
+use crate::wire::APPEND_BYTES;
+use muster_rpc::transfer_time;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 

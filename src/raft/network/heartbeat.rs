@@ -10,12 +10,12 @@
 
 use super::append::Appended;
 use super::{Peer, PeerCalls};
-use crate::raft::config::HEARTBEAT_TIMEOUT;
-use crate::raft::method;
-use crate::raft::types::{LogId, Types};
-use crate::raft::wire::{self, AppendReply};
-use crate::runtime::{Runtime, timeout};
+use crate::config::HEARTBEAT_TIMEOUT;
+use crate::method;
+use crate::types::{LogId, Types};
+use crate::wire::{self, AppendReply};
 use bytes::Bytes;
+use muster_runtime::{Runtime, timeout};
 use openraft::errors::RPCError;
 use openraft::raft::AppendEntriesRequest;
 use openraft::rt::watch::WatchReceiver as _;

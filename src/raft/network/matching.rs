@@ -4,9 +4,9 @@
 //! a long or narrow link nothing would commit for many seconds. So the follower is first probed with an empty append at
 //! a likely entry, and bisection steps below its match are answered locally.
 
-use crate::raft::types::{LogId, Types};
-use crate::raft::wire::{VoteReply, VoteRequest};
-use crate::runtime::Runtime;
+use crate::types::{LogId, Types};
+use crate::wire::{VoteReply, VoteRequest};
+use muster_runtime::Runtime;
 use openraft::raft::AppendEntriesRequest;
 
 /// What one follower has confirmed in this term.

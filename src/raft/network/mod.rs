@@ -18,14 +18,14 @@ use super::snapshot::SnapshotFile;
 use super::types::{LogId, Server, Types};
 use super::wire::{self, RaftMessage, TransferReply, TransferRequest, VoteReply, VoteRequest};
 use super::{config, method};
-use crate::model::NodeId;
-use crate::rpc::Method;
-use crate::runtime::{Runtime, watch};
 use append::{AppendReplies, Appending};
 use batch::BatchSize;
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
 use matching::Matching;
+use muster_model::NodeId;
+use muster_rpc::Method;
+use muster_runtime::{Runtime, watch};
 use openraft::OptionalSend;
 use openraft::alias::{SnapshotOf, VoteOf, WatchReceiverOf};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
@@ -59,7 +59,7 @@ pub enum PeerError {
     Refused(String),
 }
 
-/// The transport to other servers. An agent uses [`crate::rpc::RpcPool`].
+/// The transport to other servers. An agent uses [`muster_rpc::RpcPool`].
 pub trait PeerCalls: Clone + Send + Sync + 'static {
     /// Sends an RPC to the server `to`, whose address in the Raft configuration is `known`, and waits for the reply
     /// until the timeout.

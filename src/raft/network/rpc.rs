@@ -1,10 +1,10 @@
-//! The Raft transport over [`crate::rpc`].
+//! The Raft transport over [`muster_rpc`].
 
 use super::{PeerCalls, PeerError};
-use crate::model::NodeId;
-use crate::rpc::{CallError, Method, RpcPool};
-use crate::runtime::Runtime;
 use bytes::Bytes;
+use muster_model::NodeId;
+use muster_rpc::{CallError, Method, RpcPool};
+use muster_runtime::Runtime;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;

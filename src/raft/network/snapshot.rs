@@ -1,12 +1,12 @@
 //! Sends a snapshot in chunks, and resumes at the receiver's offset.
 
 use super::{Peer, PeerCalls};
-use crate::model::simulation::{bound, reached};
-use crate::raft::method;
-use crate::raft::snapshot::{SnapshotFile, SnapshotOffer};
-use crate::raft::types::{Types, Vote};
-use crate::raft::wire::{self, PartReply, SnapshotPart};
-use crate::runtime::{Disk, DiskFile, Runtime};
+use crate::method;
+use crate::snapshot::{SnapshotFile, SnapshotOffer};
+use crate::types::{Types, Vote};
+use crate::wire::{self, PartReply, SnapshotPart};
+use muster_model::simulation::{bound, reached};
+use muster_runtime::{Disk, DiskFile, Runtime};
 use openraft::alias::SnapshotOf;
 use openraft::errors::{NetworkError, StreamingError};
 use openraft::errors::{RPCError, Unreachable};

@@ -1,7 +1,7 @@
 //! Parses `peers.json`, in Consul's format.
 
-use crate::model::{NodeId, decode_text};
-use crate::raft::types::{Membership, Server};
+use crate::types::{Membership, Server};
+use muster_model::{NodeId, decode_text};
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -20,13 +20,13 @@ mod tests;
 use super::errors::OpenError;
 use super::snapshot::SnapshotStore;
 use super::types::{LogId, Payload, SnapshotMeta, StoredMembership, Types, Vote};
-use crate::model::NodeId;
-use crate::rpc::ClusterMark;
-use crate::runtime::checked_file;
-use crate::runtime::panics::applying;
-use crate::runtime::{Disk, Runtime};
-use crate::state::State;
 use list::SurvivorList;
+use muster_model::NodeId;
+use muster_rpc::ClusterMark;
+use muster_runtime::checked_file;
+use muster_runtime::panics::applying;
+use muster_runtime::{Disk, Runtime};
+use muster_state::State;
 use openraft::RaftLogReader;
 use openraft::storage::RaftLogStorage;
 use std::io;
@@ -47,7 +47,7 @@ const TERMS_PER_EPOCH: u64 = 1_000_000_000;
 pub(crate) const CLUSTER_FILE: &str = "cluster";
 
 /// The epoch that `term` belongs to.
-pub(crate) fn epoch_of(term: u64) -> u64 {
+pub fn epoch_of(term: u64) -> u64 {
     term / TERMS_PER_EPOCH
 }
 

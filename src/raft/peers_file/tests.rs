@@ -1,9 +1,9 @@
 //! Parsing of the file, and the snapshot positions for different logs. Process tests cover whole recoveries.
 
 use super::{SurvivorList, epoch_of, recovered, recovered_term};
-use crate::model::{NodeId, NodeName, VoterSets};
-use crate::raft::types::{LogId, Membership, Server, SnapshotMeta, StoredMembership};
-use crate::runtime::tokio::Tokio;
+use crate::types::{LogId, Membership, Server, SnapshotMeta, StoredMembership};
+use muster_model::{NodeId, NodeName, VoterSets};
+use muster_runtime::tokio::Tokio;
 use std::collections::BTreeMap;
 
 fn entry(server: u64) -> String {

@@ -9,10 +9,10 @@
 //! - a later entry of the history has its term, since no leader replaces its own entries.
 
 use super::{SalvageError, ServerRemains};
-use crate::model::Index;
-use crate::raft::Payload;
-use crate::raft::wal::EntryId;
-use crate::runtime::Runtime;
+use crate::Payload;
+use crate::wal::EntryId;
+use muster_model::Index;
+use muster_runtime::Runtime;
 use std::collections::BTreeSet;
 
 /// The intact entries of the history from index `first` on, in order.

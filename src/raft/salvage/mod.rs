@@ -10,13 +10,14 @@ mod remains;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use remains::ServerRemains;
+#[doc(hidden)]
+pub use remains::ServerRemains;
 
-use crate::model::{Index, NodeId, Timestamp};
-use crate::raft::wal::EntryId;
-use crate::raft::{Membership, Payload};
-use crate::runtime::Runtime;
-use crate::state::State;
+use crate::wal::EntryId;
+use crate::{Membership, Payload};
+use muster_model::{Index, NodeId, Timestamp};
+use muster_runtime::Runtime;
+use muster_state::State;
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -24,7 +25,7 @@ use std::{fmt, io};
 
 /// What to do at an entry that no directory has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum GapPolicy {
+pub enum GapPolicy {
     /// The result is a state that the log led to.
     Stop,
     /// The result has more writes, and may be a state that never existed.
@@ -32,7 +33,7 @@ pub(crate) enum GapPolicy {
 }
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum SalvageError {
+pub enum SalvageError {
     #[error("{directory}: {source}")]
     Unreadable {
         directory: String,
@@ -57,7 +58,7 @@ pub(crate) enum SalvageError {
 /// Consecutive log indexes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct EntryRange {
+pub struct EntryRange {
     pub first: Index,
     pub last: Index,
 }
@@ -75,7 +76,7 @@ impl fmt::Display for EntryRange {
 /// What a salvaged state consists of. The names of the fields are those of the JSON.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct SalvageAccount {
+pub struct SalvageAccount {
     /// The last entry of the snapshot that is the base.
     pub snapshot_index: Option<Index>,
     pub applied: Vec<EntryRange>,
@@ -94,7 +95,7 @@ pub(crate) struct SalvageAccount {
 }
 
 #[derive(Default)]
-pub(crate) struct SalvagedState {
+pub struct SalvagedState {
     pub state: State,
     /// The last entry in the state. `None` if nothing could be used.
     pub last: Option<EntryId>,
@@ -104,7 +105,7 @@ pub(crate) struct SalvagedState {
 }
 
 /// Combines what the servers of one cluster have left, without the entries from `stop_before` on.
-pub(crate) fn salvage<R: Runtime>(
+pub fn salvage<R: Runtime>(
     servers: &[ServerRemains<R>],
     gaps: GapPolicy,
     stop_before: Option<Index>,

@@ -1,19 +1,19 @@
 //! Reads what one server's Raft directory still holds.
 
 use super::SalvageError;
-use crate::model::{Index, NodeId};
-use crate::raft::integrity::ReplicaStanding;
-use crate::raft::snapshot::{self, parse};
-use crate::raft::wal::{EntryId, decode_entry, survey};
-use crate::raft::{Membership, Payload};
-use crate::runtime::{Disk, Runtime, is_media_error};
-use crate::state::{Command, Stamped, State};
+use crate::integrity::ReplicaStanding;
+use crate::snapshot::{self, parse};
+use crate::wal::{EntryId, decode_entry, survey};
+use crate::{Membership, Payload};
+use muster_model::{Index, NodeId};
+use muster_runtime::{Disk, Runtime, is_media_error};
+use muster_state::{Command, Stamped, State};
 use std::collections::BTreeMap;
 use std::io;
 
 /// The intact parts of one directory.
 #[derive(Default)]
-pub(crate) struct ServerRemains<R: Runtime> {
+pub struct ServerRemains<R: Runtime> {
     /// Its name in messages.
     pub(super) directory: String,
     pub(super) id: Option<NodeId>,
@@ -40,7 +40,7 @@ pub(super) struct IntactSnapshot {
 impl<R: Runtime> ServerRemains<R> {
     /// Reads the Raft directory `disk` of the server `id`. Damage is no error, but a missing
     /// permission is.
-    pub(crate) fn read(
+    pub fn read(
         directory: &str,
         id: Option<NodeId>,
         disk: &impl Disk,

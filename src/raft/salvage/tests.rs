@@ -1,10 +1,10 @@
 use super::remains::IntactSnapshot;
 use super::{EntryRange, GapPolicy, SalvageError, SalvagedState, ServerRemains, salvage};
-use crate::model::{Index, Key, Timestamp};
-use crate::raft::Payload;
-use crate::raft::wal::EntryId;
-use crate::runtime::tokio::Tokio;
-use crate::state::{Command, Condition, KvCommand, Stamped};
+use crate::Payload;
+use crate::wal::EntryId;
+use muster_model::{Index, Key, Timestamp};
+use muster_runtime::tokio::Tokio;
+use muster_state::{Command, Condition, KvCommand, Stamped};
 
 /// A log with one character for each entry from index 1 on: its term, or `_` if it is lost. Each
 /// entry writes its term to a key of its own.

@@ -8,12 +8,12 @@
 //! checksum  u32       CRC-32 (IEEE) of everything before it
 //! ```
 
-use crate::model::codec::{self, CodecError};
-use crate::raft::types::Membership;
-use crate::raft::types::SnapshotMeta;
-use crate::raft::wire::layout::SnapshotHeaderLayout;
-use crate::runtime::{DiskFile, Runtime};
-use crate::state::State;
+use crate::types::Membership;
+use crate::types::SnapshotMeta;
+use crate::wire::layout::SnapshotHeaderLayout;
+use muster_model::codec::{self, CodecError};
+use muster_runtime::{DiskFile, Runtime};
+use muster_state::State;
 use std::io;
 use std::ops::Range;
 
@@ -26,7 +26,7 @@ const CHUNK_BYTES: u64 = 1 << 20;
 
 /// Why a snapshot file is unusable.
 #[derive(Debug, thiserror::Error)]
-pub(in crate::raft) enum SnapshotDamage {
+pub(crate) enum SnapshotDamage {
     /// It is truncated, or not a snapshot.
     #[error("it is not a snapshot file, or its end is missing")]
     NotASnapshot,
@@ -71,7 +71,7 @@ pub(super) fn write<R: Runtime>(
 }
 
 /// The size of a snapshot of `state`, without its short header.
-pub(in crate::raft) fn length_of(state: &State) -> u64 {
+pub(crate) fn length_of(state: &State) -> u64 {
     state.sections().map(|section| section.len() as u64).sum()
 }
 
@@ -90,24 +90,20 @@ impl<F: DiskFile> Appender<'_, F> {
     }
 }
 
-pub(in crate::raft) struct ParsedSnapshot<R: Runtime> {
-    pub(in crate::raft) meta: SnapshotMeta<R>,
-    pub(in crate::raft) state: State,
-    pub(in crate::raft) sum: u32,
+pub(crate) struct ParsedSnapshot<R: Runtime> {
+    pub(crate) meta: SnapshotMeta<R>,
+    pub(crate) state: State,
+    pub(crate) sum: u32,
 }
 
 /// Verifies and decodes the output of [`write`]. Only a chunk of it is in memory at a time.
-pub(in crate::raft) fn load<R: Runtime>(
-    file: &impl DiskFile,
-) -> Result<ParsedSnapshot<R>, SnapshotDamage> {
+pub(crate) fn load<R: Runtime>(file: &impl DiskFile) -> Result<ParsedSnapshot<R>, SnapshotDamage> {
     let size = file.size()?;
     parse_with(size, |offset, buffer| file.read_at(offset, buffer))
 }
 
 /// The same for a file that has been read whole.
-pub(in crate::raft) fn parse<R: Runtime>(
-    bytes: &[u8],
-) -> Result<ParsedSnapshot<R>, SnapshotDamage> {
+pub(crate) fn parse<R: Runtime>(bytes: &[u8]) -> Result<ParsedSnapshot<R>, SnapshotDamage> {
     parse_with(bytes.len() as u64, |offset, buffer| {
         buffer.copy_from_slice(&bytes[offset as usize..][..buffer.len()]);
         Ok(())
@@ -217,13 +213,13 @@ pub(super) fn unverified_membership<R: Runtime>(file: &impl DiskFile) -> Option<
 #[cfg(test)]
 mod tests {
     use super::{SnapshotDamage, parse, write};
-    use crate::model::{Index, Key, NodeId, Timestamp};
-    use crate::raft::tests::folder::TestDirectory;
-    use crate::raft::types::{LogId, Membership, Server, SnapshotMeta, StoredMembership};
-    use crate::runtime::tokio::Tokio;
-    use crate::runtime::{Disk, DiskFile};
-    use crate::state::{Command, Condition, KvCommand, Stamped, State};
+    use crate::tests::folder::TestDirectory;
+    use crate::types::{LogId, Membership, Server, SnapshotMeta, StoredMembership};
     use bytes::Bytes;
+    use muster_model::{Index, Key, NodeId, Timestamp};
+    use muster_runtime::tokio::Tokio;
+    use muster_runtime::{Disk, DiskFile};
+    use muster_state::{Command, Condition, KvCommand, Stamped, State};
     use proptest::prelude::{any, prop_assert, prop_assert_eq, proptest};
     use std::collections::{BTreeMap, BTreeSet};
 
@@ -314,7 +310,7 @@ mod tests {
 
     #[test]
     fn every_value_that_is_written_reads_back() {
-        crate::model::codec::samples::every_value_comes_back::<super::SnapshotHeaderLayout>(
+        muster_model::codec::samples::every_value_comes_back::<super::SnapshotHeaderLayout>(
             "snapshot header",
         );
     }

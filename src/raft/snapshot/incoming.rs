@@ -2,9 +2,9 @@
 
 use super::file::SnapshotDamage;
 use super::store::{self, DIRECTORY, SnapshotFile, name_of};
-use crate::raft::types::{LogId, SnapshotMeta};
-use crate::raft::wire::layout;
-use crate::runtime::{Disk, DiskFile, Runtime};
+use crate::types::{LogId, SnapshotMeta};
+use crate::wire::layout;
+use muster_runtime::{Disk, DiskFile, Runtime};
 use serde::{Deserialize, Serialize};
 use std::io;
 
@@ -14,17 +14,17 @@ const NAME: &str = "incoming.tmp";
 /// Identifies one snapshot of one server: equal offers have equal bytes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(bound = "")]
-pub(in crate::raft) struct SnapshotOffer<R: Runtime> {
+pub(crate) struct SnapshotOffer<R: Runtime> {
     /// The last entry that it covers.
     #[serde(with = "layout")]
-    pub(in crate::raft) last: Option<LogId<R>>,
-    pub(in crate::raft) bytes: u64,
+    pub(crate) last: Option<LogId<R>>,
+    pub(crate) bytes: u64,
     /// The checksum at its end.
-    pub(in crate::raft) sum: u32,
+    pub(crate) sum: u32,
 }
 
 /// A partially received snapshot.
-pub(in crate::raft) struct IncomingSnapshot<R: Runtime> {
+pub(crate) struct IncomingSnapshot<R: Runtime> {
     offer: SnapshotOffer<R>,
     file: <R::Disk as Disk>::File,
     have: u64,
@@ -32,7 +32,7 @@ pub(in crate::raft) struct IncomingSnapshot<R: Runtime> {
 
 /// The result of receiving a chunk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::raft) enum PartOutcome {
+pub(crate) enum PartOutcome {
     /// The chunk at this offset is needed next.
     Wants(u64),
     /// The snapshot is complete.
@@ -42,7 +42,7 @@ pub(in crate::raft) enum PartOutcome {
 impl<R: Runtime> IncomingSnapshot<R> {
     /// Starts a new transfer and discards any earlier one. Fails with `StorageFull` if the whole snapshot would not
     /// fit.
-    pub(in crate::raft) fn begin(
+    pub(crate) fn begin(
         disk: &R::Disk,
         offer: SnapshotOffer<R>,
     ) -> io::Result<IncomingSnapshot<R>> {
@@ -58,12 +58,12 @@ impl<R: Runtime> IncomingSnapshot<R> {
     }
 
     /// Whether `offer` is the snapshot being received.
-    pub(in crate::raft) fn is(&self, offer: &SnapshotOffer<R>) -> bool {
+    pub(crate) fn is(&self, offer: &SnapshotOffer<R>) -> bool {
         self.offer == *offer
     }
 
     /// Writes a chunk. Out-of-order chunks and bytes beyond the end are ignored.
-    pub(in crate::raft) fn take(&mut self, offset: u64, part: &[u8]) -> io::Result<PartOutcome> {
+    pub(crate) fn take(&mut self, offset: u64, part: &[u8]) -> io::Result<PartOutcome> {
         if offset == self.have && part.len() as u64 <= self.offer.bytes - self.have {
             self.file.write_at(offset, part)?;
             self.have += part.len() as u64;
@@ -76,7 +76,7 @@ impl<R: Runtime> IncomingSnapshot<R> {
     }
 
     /// Reads the file back and verifies it. The outer error is an I/O error, the inner one corruption.
-    pub(in crate::raft) async fn check(
+    pub(crate) async fn check(
         self,
         disk: &R::Disk,
     ) -> io::Result<Result<(SnapshotMeta<R>, SnapshotFile), SnapshotDamage>> {
@@ -105,6 +105,6 @@ impl<R: Runtime> IncomingSnapshot<R> {
 }
 
 /// The file name of a received snapshot.
-pub(in crate::raft) fn final_name<R: Runtime>(meta: &SnapshotMeta<R>) -> String {
+pub(crate) fn final_name<R: Runtime>(meta: &SnapshotMeta<R>) -> String {
     name_of::<R>(meta)
 }

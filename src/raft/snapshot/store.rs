@@ -1,20 +1,20 @@
 //! The snapshot directory. Files are written under a temporary name and renamed, and the newest two are kept.
 
 use super::file::{self, ParsedSnapshot, SnapshotDamage};
-use crate::model::IncidentKind;
-use crate::model::codec::CodecError;
-use crate::model::simulation::{is_planted, reached};
-use crate::raft::types::Membership;
-use crate::raft::types::{LogId, SnapshotMeta};
-use crate::runtime::{Disk, DiskFile, Runtime};
-use crate::runtime::{Incidents, is_media_error};
-use crate::state::State;
+use crate::types::Membership;
+use crate::types::{LogId, SnapshotMeta};
+use muster_model::IncidentKind;
+use muster_model::codec::CodecError;
+use muster_model::simulation::{is_planted, reached};
+use muster_runtime::{Disk, DiskFile, Runtime};
+use muster_runtime::{Incidents, is_media_error};
+use muster_state::State;
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Mutex;
 
 /// Relative to the Raft directory.
-pub(in crate::raft) const DIRECTORY: &str = "snapshots";
+pub(crate) const DIRECTORY: &str = "snapshots";
 const SUFFIX: &str = ".snapshot";
 const BESIDE: &str = ".tmp";
 /// The suffix of an unusable file, so that it is examined only once.
@@ -26,31 +26,31 @@ const KEPT: usize = 2;
 #[derive(Debug, Clone)]
 pub struct SnapshotFile {
     /// The name, relative to the Raft directory.
-    pub(in crate::raft) name: String,
+    pub(crate) name: String,
     /// Length in bytes.
-    pub(in crate::raft) bytes: u64,
+    pub(crate) bytes: u64,
     /// The file's CRC-32. With the last entry and the length it identifies the snapshot.
-    pub(in crate::raft) sum: u32,
+    pub(crate) sum: u32,
     /// The state, if it has just been read and verified. Boxed, because it is set only during an install.
-    pub(in crate::raft) state: Option<Box<State>>,
+    pub(crate) state: Option<Box<State>>,
 }
 
 /// The snapshots of one server.
-pub(in crate::raft) struct SnapshotStore<R: Runtime> {
+pub(crate) struct SnapshotStore<R: Runtime> {
     disk: R::Disk,
     current: Mutex<Option<(SnapshotMeta<R>, SnapshotFile)>>,
 }
 
 /// The contents of the directory at startup.
-pub(in crate::raft) struct SnapshotRecovery<R: Runtime> {
+pub(crate) struct SnapshotRecovery<R: Runtime> {
     /// The newest snapshot that could be read.
-    pub(in crate::raft) newest: Option<(SnapshotMeta<R>, State)>,
+    pub(crate) newest: Option<(SnapshotMeta<R>, State)>,
     /// The unreadable snapshots, with the reasons.
-    pub(in crate::raft) broken: Vec<(String, SnapshotDamage)>,
+    pub(crate) broken: Vec<(String, SnapshotDamage)>,
 }
 
 impl<R: Runtime> SnapshotRecovery<R> {
-    pub(in crate::raft) fn report(&self, incidents: &Incidents) {
+    pub(crate) fn report(&self, incidents: &Incidents) {
         for (name, damage) in &self.broken {
             incidents.record(
                 IncidentKind::SnapshotDamaged,
@@ -63,9 +63,7 @@ impl<R: Runtime> SnapshotRecovery<R> {
 impl<R: Runtime> SnapshotStore<R> {
     /// Opens the directory and reads the newest intact snapshot. Temporary files are removed, and corrupt ones are
     /// renamed and reported.
-    pub(in crate::raft) async fn open(
-        disk: R::Disk,
-    ) -> io::Result<(SnapshotStore<R>, SnapshotRecovery<R>)> {
+    pub(crate) async fn open(disk: R::Disk) -> io::Result<(SnapshotStore<R>, SnapshotRecovery<R>)> {
         disk.create_dir(DIRECTORY)?;
         disk.sync_dir("").await?;
         let mut recovery = SnapshotRecovery {
@@ -122,12 +120,12 @@ impl<R: Runtime> SnapshotStore<R> {
     }
 
     /// The newest snapshot.
-    pub(in crate::raft) fn current(&self) -> Option<(SnapshotMeta<R>, SnapshotFile)> {
+    pub(crate) fn current(&self) -> Option<(SnapshotMeta<R>, SnapshotFile)> {
         self.current.lock().expect("no panic while held").clone()
     }
 
     /// Writes `state` as of `meta` into a new file.
-    pub(in crate::raft) async fn save(
+    pub(crate) async fn save(
         &self,
         meta: SnapshotMeta<R>,
         state: State,
@@ -168,7 +166,7 @@ impl<R: Runtime> SnapshotStore<R> {
     }
 
     /// Moves the complete temporary file `beside` into the store.
-    pub(in crate::raft) async fn adopt(
+    pub(crate) async fn adopt(
         &self,
         beside: &str,
         file: &<R::Disk as Disk>::File,
@@ -193,7 +191,7 @@ impl<R: Runtime> SnapshotStore<R> {
     }
 
     /// Moves a verified download into the store.
-    pub(in crate::raft) async fn adopt_received(
+    pub(crate) async fn adopt_received(
         &self,
         meta: SnapshotMeta<R>,
         received: SnapshotFile,
@@ -208,7 +206,7 @@ impl<R: Runtime> SnapshotStore<R> {
     }
 
     /// Verifies all snapshots. Returns the bytes read, and the damaged files. It blocks.
-    pub(in crate::raft) fn scrub(&self) -> io::Result<(u64, Vec<(String, SnapshotDamage)>)> {
+    pub(crate) fn scrub(&self) -> io::Result<(u64, Vec<(String, SnapshotDamage)>)> {
         let mut names = self.names_with(SUFFIX)?;
         names.extend(self.current().map(|(_, file)| file.name));
 
@@ -231,7 +229,7 @@ impl<R: Runtime> SnapshotStore<R> {
     }
 
     /// The configuration in the newest file, even a damaged one. It is good only for finding other servers.
-    pub(in crate::raft) fn unverified_membership(&self) -> Option<Membership> {
+    pub(crate) fn unverified_membership(&self) -> Option<Membership> {
         let names = self.names_with("").unwrap_or_default();
         let mut files = names
             .iter()
@@ -241,7 +239,7 @@ impl<R: Runtime> SnapshotStore<R> {
     }
 
     /// Removes a file, unless it is the snapshot in use.
-    pub(in crate::raft) fn discard(&self, name: &str) -> io::Result<()> {
+    pub(crate) fn discard(&self, name: &str) -> io::Result<()> {
         if self.is_current(name) {
             return Ok(());
         }
@@ -265,19 +263,19 @@ impl<R: Runtime> SnapshotStore<R> {
     }
 
     /// The state in the file `name`.
-    pub(in crate::raft) async fn read(&self, name: &str) -> io::Result<State> {
+    pub(crate) async fn read(&self, name: &str) -> io::Result<State> {
         match check::<R>(&self.disk, name).await? {
             Ok(parsed) => Ok(parsed.state),
             Err(damage) => Err(unreadable(name, &damage)),
         }
     }
 
-    pub(in crate::raft) fn disk(&self) -> &R::Disk {
+    pub(crate) fn disk(&self) -> &R::Disk {
         &self.disk
     }
 
     /// Removes all but the newest.
-    pub(in crate::raft) fn drop_older(&self) -> io::Result<()> {
+    pub(crate) fn drop_older(&self) -> io::Result<()> {
         self.keep_newest(1)
     }
 
@@ -333,6 +331,6 @@ pub(super) fn name_of<R: Runtime>(meta: &SnapshotMeta<R>) -> String {
 }
 
 /// The name of the snapshot that ends at this entry.
-pub(in crate::raft) fn name_at(index: u64, term: u64) -> String {
+pub(crate) fn name_at(index: u64, term: u64) -> String {
     format!("{DIRECTORY}/{index:020}-{term:020}{SUFFIX}")
 }

@@ -2,16 +2,14 @@
 
 use super::folder::TestDirectory;
 use super::memory_log::MemoryLog;
-use crate::config::RaftTuning;
-use crate::model::{Index, Key, NodeId, NodeName};
-use crate::raft::{
-    Consistency, DiskSpace, LogSetup, PeerCalls, PeerError, ProposeError, Raft, Server,
-};
-use crate::rpc::Method;
-use crate::runtime::tokio::Tokio;
-use crate::runtime::{Elapsed, Runtime, sleep, timeout};
-use crate::state::{Command, Condition, KvCommand, Reply};
+use crate::{Consistency, DiskSpace, LogSetup, PeerCalls, PeerError, ProposeError, Raft, Server};
 use bytes::Bytes;
+use muster_config::RaftTuning;
+use muster_model::{Index, Key, NodeId, NodeName};
+use muster_rpc::Method;
+use muster_runtime::tokio::Tokio;
+use muster_runtime::{Elapsed, Runtime, sleep, timeout};
+use muster_state::{Command, Condition, KvCommand, Reply};
 use openraft::rt::watch::WatchReceiver as _;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -284,10 +282,7 @@ impl Cluster {
             // The first server may already have requested the others' votes.
             let formed = node.raft.bootstrap(servers.clone()).await;
             assert!(
-                matches!(
-                    formed,
-                    Ok(()) | Err(crate::raft::BootstrapError::AlreadyMember)
-                ),
+                matches!(formed, Ok(()) | Err(crate::BootstrapError::AlreadyMember)),
                 "{formed:?}"
             );
         }

@@ -1,11 +1,11 @@
 //! The guarantees of proposals and reads.
 
 use super::cluster::{Cluster, SOON, put, tuning, value, write};
-use crate::model::simulation::switches;
-use crate::model::{Key, NodeId, Topic};
-use crate::raft::{Consistency, DiskSpace, ProposeError, RaftRole, ReadError, Retry, method};
-use crate::runtime::tokio::{Tokio, virtual_time};
-use crate::runtime::{sleep, timeout};
+use crate::{Consistency, DiskSpace, ProposeError, RaftRole, ReadError, Retry, method};
+use muster_model::simulation::switches;
+use muster_model::{Key, NodeId, Topic};
+use muster_runtime::tokio::{Tokio, virtual_time};
+use muster_runtime::{sleep, timeout};
 use std::time::Duration;
 
 #[test]

@@ -1,14 +1,14 @@
 //! Elections, the vote fence and leadership transfer.
 
 use super::cluster::{Cluster, SOON, tuning, value, write};
-use crate::model::NodeId;
-use crate::model::simulation::switches;
-use crate::raft::types::LogId;
-use crate::raft::wire::{self, VoteReply, VoteRequest};
-use crate::raft::{Consistency, Raft, RaftRole, TransferError, Vote, method};
-use crate::runtime::tokio::{Tokio, virtual_time};
-use crate::runtime::{sleep, timeout};
+use crate::types::LogId;
+use crate::wire::{self, VoteReply, VoteRequest};
+use crate::{Consistency, Raft, RaftRole, TransferError, Vote, method};
 use futures_util::poll;
+use muster_model::NodeId;
+use muster_model::simulation::switches;
+use muster_runtime::tokio::{Tokio, virtual_time};
+use muster_runtime::{sleep, timeout};
 
 use std::pin::pin;
 
@@ -338,7 +338,7 @@ fn a_call_meant_for_another_server_is_refused() {
         assert!(garbage.is_err());
         let unknown = cluster
             .raft(1)
-            .handle_rpc(crate::rpc::Method(99), bytes::Bytes::new())
+            .handle_rpc(muster_rpc::Method(99), bytes::Bytes::new())
             .await
             .unwrap_err();
         assert!(unknown.contains("99"), "{unknown}");
@@ -364,7 +364,7 @@ fn a_leader_answers_no_read_once_it_has_offered_its_place() {
         assert!(poll!(&mut offer).is_pending());
         let sent = async {
             while cluster.network.count(method::TRANSFER) == 0 {
-                crate::runtime::sleep::<Tokio>(std::time::Duration::from_millis(1)).await;
+                muster_runtime::sleep::<Tokio>(std::time::Duration::from_millis(1)).await;
             }
         };
         timeout::<Tokio, _>(SOON, sent)

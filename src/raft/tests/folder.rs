@@ -1,14 +1,14 @@
 //! A temporary directory, removed on drop.
 
-use crate::runtime::Runtime;
-use crate::runtime::tokio::{Tokio, TokioDisk};
+use muster_runtime::Runtime;
+use muster_runtime::tokio::{Tokio, TokioDisk};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-pub(in crate::raft) struct TestDirectory(PathBuf);
+pub(crate) struct TestDirectory(PathBuf);
 
 impl TestDirectory {
-    pub(in crate::raft) fn new() -> TestDirectory {
+    pub(crate) fn new() -> TestDirectory {
         static NEXT: AtomicU64 = AtomicU64::new(0);
         let name = format!(
             "muster-raft-{}-{}",
@@ -18,11 +18,11 @@ impl TestDirectory {
         TestDirectory(std::env::temp_dir().join(name))
     }
 
-    pub(in crate::raft) fn disk(&self) -> TokioDisk {
+    pub(crate) fn disk(&self) -> TokioDisk {
         Tokio::disk(&self.0).unwrap()
     }
 
-    pub(in crate::raft) fn path(&self) -> &std::path::Path {
+    pub(crate) fn path(&self) -> &std::path::Path {
         &self.0
     }
 }

@@ -1,17 +1,17 @@
 //! How a server handles valid and invalid RPCs.
 
 use super::cluster::{Cluster, SOON, tuning, write};
-use crate::model::NodeId;
-use crate::raft::snapshot::SnapshotOffer;
-use crate::raft::types::{LogEntry, LogId, Payload};
-use crate::raft::wire::{
+use crate::snapshot::SnapshotOffer;
+use crate::types::{LogEntry, LogId, Payload};
+use crate::wire::{
     self, AppendRequest, PartReply, RaftMessage, SnapshotPart, TransferRequest, VoteRequest,
 };
-use crate::raft::{Raft, Types, Vote, method};
-use crate::rpc::Method;
-use crate::runtime::timeout;
-use crate::runtime::tokio::{Tokio, virtual_time};
+use crate::{Raft, Types, Vote, method};
 use bytes::Bytes;
+use muster_model::NodeId;
+use muster_rpc::Method;
+use muster_runtime::timeout;
+use muster_runtime::tokio::{Tokio, virtual_time};
 use openraft::raft::AppendEntriesRequest;
 use openraft::rt::watch::WatchReceiver as _;
 

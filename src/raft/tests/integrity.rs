@@ -2,18 +2,18 @@
 
 use super::cluster::{addr, put, server, tuning, value, write};
 use super::folder::TestDirectory;
-use crate::config::RaftTuning;
-use crate::model::{FormatLevel, IncidentKind, NodeId, StateAgreement, Timestamp};
-use crate::raft::wal::{HEADER, Options, RECORDS, Wal, WalStorage, claim};
-use crate::raft::{LogRebuild, LogSetup, PeerCalls, PeerError, Raft, Safeguards, method};
-use crate::rpc::Method;
-use crate::runtime::tokio::Tokio;
-use crate::runtime::tokio::virtual_time::block_on;
-use crate::runtime::{Incidents, Runtime, sleep};
-use crate::state::queries::QuerySpec;
-use crate::state::{Command, QueryCommand, Stamped};
+use crate::wal::{HEADER, Options, RECORDS, Wal, WalStorage, claim};
+use crate::{LogRebuild, LogSetup, PeerCalls, PeerError, Raft, Safeguards, method};
 use bytes::Bytes;
 use futures_util::FutureExt;
+use muster_config::RaftTuning;
+use muster_model::{FormatLevel, IncidentKind, NodeId, StateAgreement, Timestamp};
+use muster_rpc::Method;
+use muster_runtime::tokio::Tokio;
+use muster_runtime::tokio::virtual_time::block_on;
+use muster_runtime::{Incidents, Runtime, sleep};
+use muster_state::queries::QuerySpec;
+use muster_state::{Command, QueryCommand, Stamped};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::net::SocketAddr;
@@ -112,7 +112,7 @@ struct Servers {
 impl Servers {
     /// Server 0 leads.
     async fn new() -> Servers {
-        crate::model::simulation::switches(|run| run.rare.extend(["log-segment", "log-cache"]));
+        muster_model::simulation::switches(|run| run.rare.extend(["log-segment", "log-cache"]));
         let servers = Servers {
             transport: Transport::default(),
             folders: [(); 3].map(|()| TestDirectory::new()),
@@ -130,7 +130,7 @@ impl Servers {
     /// Starts the servers at once, as the agent does.
     async fn start(&self, some: &[usize]) {
         let starts = futures_util::future::join_all(some.iter().map(|n| self.start_one(*n)));
-        crate::runtime::timeout::<Tokio, _>(A_WHILE * 3, starts)
+        muster_runtime::timeout::<Tokio, _>(A_WHILE * 3, starts)
             .await
             .expect("the servers start");
     }

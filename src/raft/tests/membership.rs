@@ -1,12 +1,12 @@
 //! Membership changes.
 
 use super::cluster::{Cluster, SOON, server, tuning, value, write};
-use crate::model::{NodeId, Suffrage};
-use crate::raft::types::{Membership, Payload};
-use crate::raft::{BootstrapError, ChangeError, Raft, RaftRole, Server, method};
-use crate::runtime::tokio::{Tokio, virtual_time};
-use crate::runtime::{sleep, timeout};
+use crate::types::{Membership, Payload};
+use crate::{BootstrapError, ChangeError, Raft, RaftRole, Server, method};
 use futures_util::poll;
+use muster_model::{NodeId, Suffrage};
+use muster_runtime::tokio::{Tokio, virtual_time};
+use muster_runtime::{sleep, timeout};
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::task::Poll;

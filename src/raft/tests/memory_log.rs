@@ -1,7 +1,7 @@
 //! An in-memory log that survives its server's restart. Every write is durable at once.
 
-use crate::raft::types::{LogEntry, LogId, Types, Vote};
-use crate::runtime::tokio::Tokio;
+use crate::types::{LogEntry, LogId, Types, Vote};
+use muster_runtime::tokio::Tokio;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use openraft::{OptionalSend, RaftTypeConfig};
 use std::collections::BTreeMap;
@@ -13,20 +13,20 @@ use std::sync::{Arc, Mutex, MutexGuard};
 type C = Types<Tokio>;
 
 #[derive(Default)]
-pub(in crate::raft) struct Content {
-    pub(in crate::raft) vote: Option<Vote<Tokio>>,
-    pub(in crate::raft) entries: BTreeMap<u64, LogEntry<Tokio>>,
-    pub(in crate::raft) purged: Option<LogId<Tokio>>,
+pub(crate) struct Content {
+    pub(crate) vote: Option<Vote<Tokio>>,
+    pub(crate) entries: BTreeMap<u64, LogEntry<Tokio>>,
+    pub(crate) purged: Option<LogId<Tokio>>,
     /// The error for the next append.
-    pub(in crate::raft) fault: Option<io::ErrorKind>,
+    pub(crate) fault: Option<io::ErrorKind>,
 }
 
 /// The log. Clones share the disk.
 #[derive(Clone, Default)]
-pub(in crate::raft) struct MemoryLog(Arc<Mutex<Content>>);
+pub(crate) struct MemoryLog(Arc<Mutex<Content>>);
 
 impl MemoryLog {
-    pub(in crate::raft) fn content(&self) -> MutexGuard<'_, Content> {
+    pub(crate) fn content(&self) -> MutexGuard<'_, Content> {
         self.0.lock().unwrap()
     }
 }

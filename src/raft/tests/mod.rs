@@ -4,14 +4,14 @@
 mod cluster;
 mod consistency;
 mod elections;
-pub(in crate::raft) mod folder;
+pub(crate) mod folder;
 mod inbound;
 mod integrity;
 mod membership;
-pub(in crate::raft) mod memory_log;
+pub(crate) mod memory_log;
 mod over_rpc;
 mod restart;
 mod snapshots;
 mod storage;
-pub(in crate::raft) mod suite;
+pub(crate) mod suite;
 mod transfer;

@@ -2,13 +2,13 @@
 
 use super::cluster::{SOON, server, tuning, value, write};
 use super::folder::TestDirectory;
-use crate::model::{Datacenter, NodeId, NodeName};
-use crate::raft::wal::{Options, Wal, WalStorage};
-use crate::raft::{BootstrapError, Consistency, LogSetup, Raft, RpcPeers, Server};
-use crate::rpc::{self, Caller, Counters, Handler, Hello, Method, RpcLimits, RpcPool};
-use crate::runtime::tokio::Tokio;
-use crate::runtime::{Runtime, timeout};
+use crate::wal::{Options, Wal, WalStorage};
+use crate::{BootstrapError, Consistency, LogSetup, Raft, RpcPeers, Server};
 use bytes::Bytes;
+use muster_model::{Datacenter, NodeId, NodeName};
+use muster_rpc::{self as rpc, Caller, Counters, Handler, Hello, Method, RpcLimits, RpcPool};
+use muster_runtime::tokio::Tokio;
+use muster_runtime::{Runtime, timeout};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;

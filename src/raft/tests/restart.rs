@@ -2,14 +2,14 @@
 
 use super::cluster::{Network, server, tuning};
 use super::folder::TestDirectory;
-use crate::model::{Key, NodeId, Timestamp};
-use crate::raft::types::{LogEntry, LogId, Membership, Payload, Vote};
-use crate::raft::wal::{Options, Wal, WalStorage};
-use crate::raft::{LogSetup, Raft, RaftRuntime};
-use crate::runtime::Runtime;
-use crate::runtime::tokio::Tokio;
-use crate::state::{Command, Condition, KvCommand, Stamped};
+use crate::types::{LogEntry, LogId, Membership, Payload, Vote};
+use crate::wal::{Options, Wal, WalStorage};
+use crate::{LogSetup, Raft, RaftRuntime};
 use bytes::Bytes;
+use muster_model::{Key, NodeId, Timestamp};
+use muster_runtime::Runtime;
+use muster_runtime::tokio::Tokio;
+use muster_state::{Command, Condition, KvCommand, Stamped};
 use openraft::async_runtime::{AsyncRuntime, Oneshot};
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use std::collections::{BTreeMap, BTreeSet};

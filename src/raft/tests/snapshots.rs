@@ -1,11 +1,11 @@
 //! Snapshots: building, sending, resuming, restoring and quarantining.
 
 use super::cluster::{Cluster, SOON, server, tuning, value, write};
-use crate::config::RaftTuning;
-use crate::model::{Index, NodeId};
-use crate::raft::{Raft, method};
-use crate::runtime::tokio::{Tokio, virtual_time};
-use crate::runtime::{Disk, timeout};
+use crate::{Raft, method};
+use muster_config::RaftTuning;
+use muster_model::{Index, NodeId};
+use muster_runtime::tokio::{Tokio, virtual_time};
+use muster_runtime::{Disk, timeout};
 use openraft::rt::watch::WatchReceiver as _;
 
 /// Keeps no trailing log after a snapshot.
@@ -79,7 +79,7 @@ fn a_new_server_gets_the_snapshot_and_goes_on_where_it_stopped() {
             while cluster.network.count(method::SNAPSHOT) < 3
                 || cluster.raft(2).0.incoming.lock().await.is_none()
             {
-                crate::runtime::sleep::<Tokio>(std::time::Duration::from_millis(1)).await;
+                muster_runtime::sleep::<Tokio>(std::time::Duration::from_millis(1)).await;
             }
         };
         timeout::<Tokio, _>(SOON, have).await.unwrap();

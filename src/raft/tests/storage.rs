@@ -3,13 +3,13 @@
 use super::cluster::{Cluster, SOON, tuning, value, write};
 use super::folder::TestDirectory;
 use super::memory_log::MemoryLog;
-use crate::config::RaftTuning;
-use crate::model::{FormatLevel, NodeId};
-use crate::raft::types::{LogEntry, LogId, Payload};
-use crate::raft::{DiskSpace, LogSetup, OpenError, ProposeError, Raft};
-use crate::runtime::tokio::{Tokio, virtual_time};
-use crate::runtime::{Disk, DiskFile, timeout};
-use crate::state::Command;
+use crate::types::{LogEntry, LogId, Payload};
+use crate::{DiskSpace, LogSetup, OpenError, ProposeError, Raft};
+use muster_config::RaftTuning;
+use muster_model::{FormatLevel, NodeId};
+use muster_runtime::tokio::{Tokio, virtual_time};
+use muster_runtime::{Disk, DiskFile, timeout};
+use muster_state::Command;
 use std::sync::Arc;
 
 /// Flips one bit in the middle of a file.
@@ -236,7 +236,7 @@ fn a_disk_that_fails_stops_the_log_and_is_reported_once() {
             .unwrap();
         let reported = async {
             while cluster.nodes[&1].fatal.lock().unwrap().is_empty() {
-                crate::runtime::sleep::<Tokio>(std::time::Duration::from_millis(1)).await;
+                muster_runtime::sleep::<Tokio>(std::time::Duration::from_millis(1)).await;
             }
         };
         timeout::<Tokio, _>(SOON, reported).await.unwrap();

@@ -2,26 +2,19 @@
 
 use super::folder::TestDirectory;
 use super::memory_log::MemoryLog;
-use crate::model::{NodeId, NodeName};
-use crate::raft::snapshot::SnapshotStore;
-use crate::raft::state_machine::StateMachine;
-use crate::raft::types::{Server, Types};
-use crate::raft::wal::{Options, Wal, WalStorage};
-use crate::runtime::Runtime;
-use crate::runtime::tokio::Tokio;
+use crate::snapshot::SnapshotStore;
+use crate::state_machine::StateMachine;
+use crate::types::{Server, Types};
+use crate::wal::{Options, Wal, WalStorage};
+use muster_model::NodeName;
+use muster_runtime::Runtime;
+use muster_runtime::tokio::Tokio;
 use openraft::StorageError;
 use openraft::storage::RaftLogStorage;
 use openraft::testing::log::{StoreBuilder, Suite};
 use std::future::Future;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, Weak};
-
-/// The suite creates node IDs from numbers.
-impl From<u64> for NodeId {
-    fn from(number: u64) -> NodeId {
-        NodeId::from_u128(number.into())
-    }
-}
 
 impl Default for Server {
     fn default() -> Server {
@@ -34,7 +27,7 @@ impl Default for Server {
 
 /// Builds stores for the suite. Concurrent ones share the snapshot directory, because the suite passes one's file to
 /// the other.
-pub(in crate::raft) struct Stores<F> {
+pub(crate) struct Stores<F> {
     log: F,
     folder: Mutex<Weak<TestDirectory>>,
 }
@@ -63,7 +56,7 @@ where
 }
 
 /// Runs the suite on the logs that `log` makes.
-pub(in crate::raft) async fn run<L, F, Fut>(log: F)
+pub(crate) async fn run<L, F, Fut>(log: F)
 where
     L: RaftLogStorage<Types<Tokio>>,
     F: Fn(Arc<TestDirectory>) -> Fut + Send + Sync,

@@ -1,11 +1,11 @@
 //! Leadership transfers while writes are in flight.
 
 use super::cluster::{Cluster, tuning, value, write};
-use crate::config::RaftTuning;
-use crate::model::NodeId;
-use crate::raft::{MAX_LOG_DRAIN, ProposeError, method};
-use crate::runtime::tokio::{Tokio, virtual_time};
-use crate::runtime::{Runtime, sleep};
+use crate::{MAX_LOG_DRAIN, ProposeError, method};
+use muster_config::RaftTuning;
+use muster_model::NodeId;
+use muster_runtime::tokio::{Tokio, virtual_time};
+use muster_runtime::{Runtime, sleep};
 use std::time::Duration;
 
 /// Far longer than a successor waits for its log.

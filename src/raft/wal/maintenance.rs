@@ -6,9 +6,9 @@ use super::read::StoredEntry;
 use super::shared::{SharedLog, path};
 use super::storage::{WalReader, WalStorage};
 use super::write::Wal;
-use crate::raft::entry_checksum;
-use crate::raft::integrity::{LogOutline, LogPoint};
-use crate::runtime::{Disk, DiskFile, Runtime, is_media_error, sleep};
+use crate::entry_checksum;
+use crate::integrity::{LogOutline, LogPoint};
+use muster_runtime::{Disk, DiskFile, Runtime, is_media_error, sleep};
 use std::io;
 use std::ops::Range;
 use std::sync::atomic::Ordering;
@@ -17,14 +17,15 @@ use std::time::Duration;
 
 /// A handle that does not keep the log open.
 #[derive(Clone)]
-pub(crate) struct WalHandle<R: Runtime> {
+#[doc(hidden)]
+pub struct WalHandle<R: Runtime> {
     writer: Weak<tokio::sync::Mutex<Wal<R>>>,
     reader: WalReader<R>,
 }
 
 /// The result of a scrub.
 #[derive(Default)]
-pub(in crate::raft) struct ScrubbedLog {
+pub(crate) struct ScrubbedLog {
     pub bytes: u64,
     /// The last segment that may be damaged, and what is wrong.
     pub damage: Option<(u64, String)>,
@@ -33,7 +34,7 @@ pub(in crate::raft) struct ScrubbedLog {
 }
 
 /// How far the removal of segments has come.
-pub(in crate::raft) enum Retirement {
+pub(crate) enum Retirement {
     /// They hold the entries up to this index.
     NeedsPurge(u64),
     Pending,
@@ -41,7 +42,8 @@ pub(in crate::raft) enum Retirement {
 }
 
 impl<R: Runtime> WalStorage<R> {
-    pub(crate) fn handle(&self) -> WalHandle<R> {
+    #[doc(hidden)]
+    pub fn handle(&self) -> WalHandle<R> {
         WalHandle {
             writer: Arc::downgrade(&self.wal.0),
             reader: self.reader.clone(),
@@ -61,13 +63,13 @@ impl<R: Runtime> WalHandle<R> {
     }
 
     /// Waits until the background tasks of a log that nobody else holds have left its files alone.
-    pub(crate) async fn closed(self) {
+    pub async fn closed(self) {
         while Arc::strong_count(self.shared()) > 1 {
             sleep::<R>(Duration::from_millis(10)).await;
         }
     }
 
-    pub(in crate::raft) fn outline(&self) -> LogOutline {
+    pub(crate) fn outline(&self) -> LogOutline {
         let state = self.shared().state();
         let point = |index| {
             Some(LogPoint {
@@ -80,24 +82,20 @@ impl<R: Runtime> WalHandle<R> {
     }
 
     /// About `bound` bytes of entries from the start of `range`, as far as they can be read.
-    pub(in crate::raft) async fn intact_entries(
-        &self,
-        range: Range<u64>,
-        bound: usize,
-    ) -> Vec<StoredEntry> {
+    pub(crate) async fn intact_entries(&self, range: Range<u64>, bound: usize) -> Vec<StoredEntry> {
         match self.reader.reader.read(range.clone(), bound).await {
             Ok(entries) => entries,
             Err(_) => self.reader.read_around_damage(range, bound).await,
         }
     }
 
-    pub(in crate::raft) fn is_unreadable(&self, index: u64) -> bool {
+    pub(crate) fn is_unreadable(&self, index: u64) -> bool {
         self.reader.is_unreadable(index)
     }
 
     /// Waits until readers lack entries. From the first call on they wait for a [`patch`](Self::patch), and do not
     /// fail.
-    pub(in crate::raft) async fn unreadable_entries(&self) -> Vec<EntryId> {
+    pub(crate) async fn unreadable_entries(&self) -> Vec<EntryId> {
         let patches = &self.reader.patches;
         patches.is_served.store(true, Ordering::Release);
         loop {
@@ -116,7 +114,7 @@ impl<R: Runtime> WalHandle<R> {
     }
 
     /// Supplies copies of entries.
-    pub(in crate::raft) fn patch(&self, entries: Vec<StoredEntry>) {
+    pub(crate) fn patch(&self, entries: Vec<StoredEntry>) {
         let bodies = entries
             .into_iter()
             .map(|entry| (entry.id, Some(entry.body)));
@@ -131,7 +129,7 @@ impl<R: Runtime> WalHandle<R> {
     }
 
     /// Takes the next step to remove the segments up to `last`. They are deleted, never recycled.
-    pub(in crate::raft) async fn retire_through(&self, last: u64) -> io::Result<Retirement> {
+    pub(crate) async fn retire_through(&self, last: u64) -> io::Result<Retirement> {
         let writer = self.writer()?;
         let mut wal = writer.lock().await;
         self.shared().last_damaged.fetch_max(last, Ordering::AcqRel);
@@ -161,7 +159,7 @@ impl<R: Runtime> WalHandle<R> {
     }
 
     /// Verifies every durable record, as the next start would.
-    pub(in crate::raft) async fn scrub(&self) -> io::Result<ScrubbedLog> {
+    pub(crate) async fn scrub(&self) -> io::Result<ScrubbedLog> {
         // Read first, so that every record up to it lies before the writer's position.
         let durable = self.shared().durable.load(Ordering::Acquire);
         let writer = self.writer()?;

@@ -4,8 +4,8 @@
 use super::live::EntryId;
 use super::read::StoredEntry;
 use super::storage::{WalReader, encode_entry};
-use crate::runtime::{Disk, Runtime};
 use bytes::Bytes;
+use muster_runtime::{Disk, Runtime};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::atomic::AtomicBool;

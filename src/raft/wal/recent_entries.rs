@@ -1,6 +1,6 @@
 //! An in-memory cache of the newest entries, which serves almost every read.
 
-use crate::model::simulation::is_at_bound;
+use muster_model::simulation::is_at_bound;
 use std::collections::VecDeque;
 use std::ops::Range;
 

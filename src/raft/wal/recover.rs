@@ -21,7 +21,7 @@ use super::format::{
     HEADER, HeaderError, RECORDS, RecordHeader, RecordKind, SegmentSeal, claim, file_name,
 };
 use super::live::LiveLog;
-use crate::model::simulation::is_planted;
+use muster_model::simulation::is_planted;
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
 
@@ -102,7 +102,8 @@ pub enum LogDamage {
 
 impl LogDamage {
     /// Whether the log is intact, and only this release cannot read it.
-    pub(crate) fn is_of_newer_release(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_of_newer_release(&self) -> bool {
         matches!(
             self,
             LogDamage::Header {

@@ -10,11 +10,11 @@ use super::read::StoredEntry;
 use super::shared::{DIR, path};
 use super::spare::IN_THE_MAKING;
 use super::survey::LogSurvey;
-use crate::runtime::{Disk, DiskFile, Runtime};
+use muster_runtime::{Disk, DiskFile, Runtime};
 use std::io;
 
 /// A whole log.
-pub(in crate::raft) struct LogContents {
+pub(crate) struct LogContents {
     /// Empty if there is none.
     pub vote: Vec<u8>,
     pub purged: Option<EntryId>,
@@ -25,7 +25,7 @@ pub(in crate::raft) struct LogContents {
 }
 
 /// Replaces the log of which `old` is the survey.
-pub(in crate::raft) async fn rewrite<R: Runtime>(
+pub(crate) async fn rewrite<R: Runtime>(
     disk: &R::Disk,
     old: &LogSurvey,
     contents: LogContents,

@@ -3,9 +3,9 @@
 use super::errors::WalError;
 use super::format::{RECORDS, SegmentSeal};
 use super::live::LiveLog;
-use crate::raft::ActiveFormat;
-use crate::raft::SharedMeter;
-use crate::runtime::Disk;
+use crate::ActiveFormat;
+use crate::SharedMeter;
+use muster_runtime::Disk;
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

@@ -8,9 +8,9 @@
 
 use super::format::{SegmentSeal, file_name};
 use super::shared::{DIR, Segment, SharedLog, path};
-use crate::model::simulation::if_planted;
-use crate::raft::log_disk::kept_free;
-use crate::runtime::{Disk, DiskFile, Runtime, is_no_room, sleep};
+use crate::log_disk::kept_free;
+use muster_model::simulation::if_planted;
+use muster_runtime::{Disk, DiskFile, Runtime, is_no_room, sleep};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -6,16 +6,16 @@ use super::patches::LogPatches;
 use super::read::{LogReader, StoredEntry};
 use super::recent_entries::LogTail;
 use super::write::Wal;
-use crate::model::simulation::{bound, is_planted, reached};
-use crate::model::{FormatLevel, codec};
-use crate::raft::entry_checksum;
-use crate::raft::log_disk::LogDisk;
-use crate::raft::types::{LogEntry, LogId, Types, Vote, needs};
-use crate::raft::wire::layout::{HasLayout, PayloadLayout};
-use crate::runtime::sleep;
-use crate::runtime::{Disk, Runtime};
+use crate::entry_checksum;
+use crate::log_disk::LogDisk;
+use crate::types::{LogEntry, LogId, Types, Vote, needs};
+use crate::wire::layout::{HasLayout, PayloadLayout};
 use futures_util::stream::{iter, try_unfold};
 use futures_util::{Stream, TryStreamExt};
+use muster_model::simulation::{bound, is_planted, reached};
+use muster_model::{FormatLevel, codec};
+use muster_runtime::sleep;
+use muster_runtime::{Disk, Runtime};
 use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{OptionalSend, RaftLogReader};
@@ -132,7 +132,7 @@ impl<R: Runtime, D: Disk> WalReader<R, D> {
     }
 }
 
-pub(in crate::raft) fn decode<R: Runtime>(stored: StoredEntry) -> io::Result<LogEntry<R>> {
+pub(crate) fn decode<R: Runtime>(stored: StoredEntry) -> io::Result<LogEntry<R>> {
     let layout: PayloadLayout =
         codec::decode("log entry", FormatLevel::NEWEST.version(), &stored.body).map_err(invalid)?;
     let payload = layout.into_payload::<R>().map_err(invalid)?;
@@ -153,11 +153,11 @@ pub(super) fn encode_entry<R: Runtime>(
     codec::encode_into(out, version, &PayloadLayout::of::<R>(&entry.payload));
 }
 
-pub(in crate::raft) fn encode_vote<R: Runtime>(vote: &Vote<R>) -> Vec<u8> {
+pub(crate) fn encode_vote<R: Runtime>(vote: &Vote<R>) -> Vec<u8> {
     codec::encode(VERSION, &vote.to_layout())
 }
 
-pub(in crate::raft) fn decode_vote<R: Runtime>(bytes: &[u8]) -> io::Result<Vote<R>> {
+pub(crate) fn decode_vote<R: Runtime>(bytes: &[u8]) -> io::Result<Vote<R>> {
     let layout = codec::decode("vote", VERSION, bytes).map_err(invalid)?;
     Ok(Vote::<R>::from_layout(layout))
 }

@@ -11,8 +11,8 @@ use super::format::{
 use super::live::EntryId;
 use super::read::StoredEntry;
 use super::shared::{DIR, path};
-use crate::runtime::{Disk, DiskFile, is_media_error};
 use bytes::Bytes;
+use muster_runtime::{Disk, DiskFile, is_media_error};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Range;

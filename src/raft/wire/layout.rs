@@ -4,12 +4,10 @@
 //! log and in snapshots they are the structs below, which may not: they are released formats, and
 //! `tests/released/` has samples of each.
 
-use crate::model::NodeId;
-use crate::raft::types::{
-    LogEntry, LogId, Membership, Payload, Server, SnapshotMeta, StoredMembership,
-};
-use crate::runtime::Runtime;
-use crate::state::Stamped;
+use crate::types::{LogEntry, LogId, Membership, Payload, Server, SnapshotMeta, StoredMembership};
+use muster_model::NodeId;
+use muster_runtime::Runtime;
+use muster_state::Stamped;
 use openraft::errors::MembershipError;
 use openraft::vote::leader_id_std::{CommittedLeaderId, LeaderId};
 use serde::de::{DeserializeOwned, Error as _};
@@ -18,7 +16,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A value of openraft that is encoded as one of our structs.
-pub(in crate::raft) trait HasLayout: Sized {
+pub(crate) trait HasLayout: Sized {
     type Layout: Serialize + DeserializeOwned;
 
     fn to_layout(&self) -> Self::Layout;
@@ -27,7 +25,7 @@ pub(in crate::raft) trait HasLayout: Sized {
 }
 
 /// For `#[serde(with = "layout")]`.
-pub(in crate::raft) fn serialize<T: HasLayout, S: Serializer>(
+pub(crate) fn serialize<T: HasLayout, S: Serializer>(
     value: &T,
     serializer: S,
 ) -> Result<S::Ok, S::Error> {
@@ -35,7 +33,7 @@ pub(in crate::raft) fn serialize<T: HasLayout, S: Serializer>(
 }
 
 /// For `#[serde(with = "layout")]`.
-pub(in crate::raft) fn deserialize<'de, T: HasLayout, D: Deserializer<'de>>(
+pub(crate) fn deserialize<'de, T: HasLayout, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<T, D::Error> {
     T::Layout::deserialize(deserializer).map(T::from_layout)
@@ -54,7 +52,7 @@ impl<T: HasLayout> HasLayout for Option<T> {
 }
 
 #[derive(Serialize, Deserialize)]
-pub(in crate::raft) struct LogIdLayout {
+pub(crate) struct LogIdLayout {
     term: u64,
     index: u64,
 }
@@ -75,7 +73,7 @@ impl HasLayout for openraft::LogId<CommittedLeaderId<u64>> {
 }
 
 #[derive(Serialize, Deserialize)]
-pub(in crate::raft) struct VoteLayout {
+pub(crate) struct VoteLayout {
     term: u64,
     candidate: Candidate,
     /// Whether a quorum has granted it, which makes the candidate a leader.
@@ -121,10 +119,10 @@ impl HasLayout for openraft::impls::Vote<LeaderId<u64, NodeId>> {
 }
 
 /// A decoded configuration has an empty set of voters, or a voter without an address.
-pub(in crate::raft) type InvalidMembership = MembershipError<NodeId>;
+pub(crate) type InvalidMembership = MembershipError<NodeId>;
 
 #[derive(Serialize, Deserialize)]
-pub(in crate::raft) struct MembershipLayout {
+pub(crate) struct MembershipLayout {
     /// One set, or two during joint consensus.
     voter_sets: Vec<BTreeSet<NodeId>>,
     /// Voters and non-voters.
@@ -149,7 +147,7 @@ impl MembershipLayout {
 
 /// What a log entry holds. A command is borrowed for encoding, because it may be large.
 #[derive(Serialize, Deserialize)]
-pub(in crate::raft) enum PayloadLayout<'a> {
+pub(crate) enum PayloadLayout<'a> {
     /// A new leader's no-op.
     Blank,
     Command(Cow<'a, Stamped>),
@@ -159,10 +157,10 @@ pub(in crate::raft) enum PayloadLayout<'a> {
 }
 
 /// How an encoded [`PayloadLayout::CheckedCommand`] begins.
-pub(in crate::raft) const CHECKED_COMMAND_TAG: [u8; 4] = 3u32.to_le_bytes();
+pub(crate) const CHECKED_COMMAND_TAG: [u8; 4] = 3u32.to_le_bytes();
 
 impl<'a> PayloadLayout<'a> {
-    pub(in crate::raft) fn of<R: Runtime>(payload: &'a Payload<R>) -> PayloadLayout<'a> {
+    pub(crate) fn of<R: Runtime>(payload: &'a Payload<R>) -> PayloadLayout<'a> {
         match payload {
             Payload::<R>::Blank => PayloadLayout::Blank,
             Payload::<R>::Normal(stamped) => match stamped.checksum {
@@ -175,7 +173,7 @@ impl<'a> PayloadLayout<'a> {
         }
     }
 
-    pub(in crate::raft) fn into_payload<R: Runtime>(self) -> Result<Payload<R>, InvalidMembership> {
+    pub(crate) fn into_payload<R: Runtime>(self) -> Result<Payload<R>, InvalidMembership> {
         Ok(match self {
             PayloadLayout::Blank => Payload::<R>::Blank,
             PayloadLayout::Command(stamped) => Payload::<R>::Normal(stamped.into_owned()),
@@ -214,7 +212,7 @@ impl<'a> EntryLayout<'a> {
 
 /// The header of a snapshot file.
 #[derive(Serialize, Deserialize)]
-pub(in crate::raft) struct SnapshotHeaderLayout {
+pub(crate) struct SnapshotHeaderLayout {
     /// The last entry that the snapshot covers.
     last: Option<LogIdLayout>,
     /// The entry that set `membership`.
@@ -223,7 +221,7 @@ pub(in crate::raft) struct SnapshotHeaderLayout {
 }
 
 impl SnapshotHeaderLayout {
-    pub(in crate::raft) fn of<R: Runtime>(meta: &SnapshotMeta<R>) -> SnapshotHeaderLayout {
+    pub(crate) fn of<R: Runtime>(meta: &SnapshotMeta<R>) -> SnapshotHeaderLayout {
         SnapshotHeaderLayout {
             last: meta.last_log_id.to_layout(),
             membership_entry: meta.last_membership.log_id().to_layout(),
@@ -231,9 +229,7 @@ impl SnapshotHeaderLayout {
         }
     }
 
-    pub(in crate::raft) fn into_meta<R: Runtime>(
-        self,
-    ) -> Result<SnapshotMeta<R>, InvalidMembership> {
+    pub(crate) fn into_meta<R: Runtime>(self) -> Result<SnapshotMeta<R>, InvalidMembership> {
         let membership = self.membership.into_membership()?;
         let membership_entry = HasLayout::from_layout(self.membership_entry);
 

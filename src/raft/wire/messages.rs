@@ -3,10 +3,10 @@
 //! The order of fields and variants is the protocol between releases.
 
 use super::layout::{self, EntryLayout, InvalidMembership};
-use crate::model::NodeId;
-use crate::raft::snapshot::SnapshotOffer;
-use crate::raft::types::{LogId, Types, Vote};
-use crate::runtime::Runtime;
+use crate::snapshot::SnapshotOffer;
+use crate::types::{LogId, Types, Vote};
+use muster_model::NodeId;
+use muster_runtime::Runtime;
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, TransferLeaderError, TransferLeaderRequest,
     TransferLeaderResponse, VoteResponse,
@@ -15,7 +15,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 /// The body of an RPC. Only the types of this file are, so that none of openraft's is sent.
-pub(in crate::raft) trait RaftMessage: Serialize + DeserializeOwned {}
+pub(crate) trait RaftMessage: Serialize + DeserializeOwned {}
 
 impl<R: Runtime> RaftMessage for AppendRequest<'_, R> {}
 impl<R: Runtime> RaftMessage for AppendReply<R> {}
@@ -29,7 +29,7 @@ impl<R: Runtime> RaftMessage for TransferReply<R> {}
 /// AppendEntries. Without entries it is a heartbeat.
 #[derive(Serialize, Deserialize)]
 #[serde(bound = "")]
-pub(in crate::raft) struct AppendRequest<'a, R: Runtime> {
+pub(crate) struct AppendRequest<'a, R: Runtime> {
     #[serde(with = "layout")]
     vote: Vote<R>,
     #[serde(with = "layout")]
@@ -66,7 +66,7 @@ impl<R: Runtime> AppendRequest<'_, R> {
 /// The reply to an [`AppendRequest`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(bound = "")]
-pub(in crate::raft) enum AppendReply<R: Runtime> {
+pub(crate) enum AppendReply<R: Runtime> {
     /// The follower holds the request's entries and all before them.
     Success,
     /// It holds the entries up to this one.
@@ -89,7 +89,7 @@ impl<R: Runtime> From<AppendEntriesResponse<Types<R>>> for AppendReply<R> {
 }
 
 impl<R: Runtime> AppendReply<R> {
-    pub(in crate::raft) fn into_openraft(self) -> AppendEntriesResponse<Types<R>> {
+    pub(crate) fn into_openraft(self) -> AppendEntriesResponse<Types<R>> {
         match self {
             Self::Success => AppendEntriesResponse::Success,
             Self::PartialSuccess(last) => AppendEntriesResponse::PartialSuccess(last),
@@ -102,18 +102,18 @@ impl<R: Runtime> AppendReply<R> {
 /// RequestVote, or a pre-vote.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 #[serde(bound = "")]
-pub(in crate::raft) struct VoteRequest<R: Runtime> {
+pub(crate) struct VoteRequest<R: Runtime> {
     #[serde(with = "layout")]
-    pub(in crate::raft) vote: Vote<R>,
+    pub(crate) vote: Vote<R>,
     #[serde(with = "layout")]
-    pub(in crate::raft) last_log_id: Option<LogId<R>>,
+    pub(crate) last_log_id: Option<LogId<R>>,
     /// Whether the leader asked the candidate to campaign, which releases voters from their promise.
-    pub(in crate::raft) leadership_transfer: bool,
+    pub(crate) leadership_transfer: bool,
 }
 
 impl<R: Runtime> VoteRequest<R> {
     /// The request of an ordinary election.
-    pub(in crate::raft) fn new(vote: Vote<R>, last_log_id: Option<LogId<R>>) -> Self {
+    pub(crate) fn new(vote: Vote<R>, last_log_id: Option<LogId<R>>) -> Self {
         VoteRequest {
             vote,
             last_log_id,
@@ -123,7 +123,7 @@ impl<R: Runtime> VoteRequest<R> {
 
     /// The request for openraft, with its lease check disabled. That lease is far longer than the
     /// promise, which the caller checks instead.
-    pub(in crate::raft) fn into_openraft(self) -> openraft::raft::VoteRequest<Types<R>> {
+    pub(crate) fn into_openraft(self) -> openraft::raft::VoteRequest<Types<R>> {
         openraft::raft::VoteRequest {
             vote: self.vote,
             last_log_id: self.last_log_id,
@@ -145,14 +145,14 @@ impl<R: Runtime> From<openraft::raft::VoteRequest<Types<R>>> for VoteRequest<R> 
 /// The reply to a [`VoteRequest`].
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 #[serde(bound = "")]
-pub(in crate::raft) struct VoteReply<R: Runtime> {
+pub(crate) struct VoteReply<R: Runtime> {
     /// The voter's vote after the request.
     #[serde(with = "layout")]
-    pub(in crate::raft) vote: Vote<R>,
-    pub(in crate::raft) vote_granted: bool,
+    pub(crate) vote: Vote<R>,
+    pub(crate) vote_granted: bool,
     /// The voter's last entry.
     #[serde(with = "layout")]
-    pub(in crate::raft) last_log_id: Option<LogId<R>>,
+    pub(crate) last_log_id: Option<LogId<R>>,
 }
 
 impl<R: Runtime> From<VoteResponse<Types<R>>> for VoteReply<R> {
@@ -166,7 +166,7 @@ impl<R: Runtime> From<VoteResponse<Types<R>>> for VoteReply<R> {
 }
 
 impl<R: Runtime> VoteReply<R> {
-    pub(in crate::raft) fn into_openraft(self) -> VoteResponse<Types<R>> {
+    pub(crate) fn into_openraft(self) -> VoteResponse<Types<R>> {
         VoteResponse::new(self.vote, self.last_log_id, self.vote_granted)
     }
 }
@@ -174,24 +174,24 @@ impl<R: Runtime> VoteReply<R> {
 /// A snapshot chunk. An empty one asks for the offset to resume at.
 #[derive(Serialize, Deserialize)]
 #[serde(bound = "")]
-pub(in crate::raft) struct SnapshotPart<R: Runtime> {
+pub(crate) struct SnapshotPart<R: Runtime> {
     /// The sending leader.
     #[serde(with = "layout")]
-    pub(in crate::raft) vote: Vote<R>,
+    pub(crate) vote: Vote<R>,
     /// The snapshot that the chunk belongs to.
-    pub(in crate::raft) offer: SnapshotOffer<R>,
+    pub(crate) offer: SnapshotOffer<R>,
     /// The chunk's byte offset.
-    pub(in crate::raft) offset: u64,
+    pub(crate) offset: u64,
     /// The chunk's CRC-32.
-    pub(in crate::raft) sum: u32,
+    pub(crate) sum: u32,
     #[serde(with = "serde_bytes")]
-    pub(in crate::raft) bytes: Vec<u8>,
+    pub(crate) bytes: Vec<u8>,
 }
 
 /// The reply to a [`SnapshotPart`].
 #[derive(Serialize, Deserialize)]
 #[serde(bound = "")]
-pub(in crate::raft) enum PartReply<R: Runtime> {
+pub(crate) enum PartReply<R: Runtime> {
     /// Continue at this offset.
     Wants(u64),
     /// The snapshot is installed, or the receiver is past it, or follows a newer leader. Its vote
@@ -202,13 +202,13 @@ pub(in crate::raft) enum PartReply<R: Runtime> {
 /// Tells every voter that the leader gives way to `target`, which campaigns at once.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 #[serde(bound = "")]
-pub(in crate::raft) struct TransferRequest<R: Runtime> {
+pub(crate) struct TransferRequest<R: Runtime> {
     #[serde(with = "layout")]
-    pub(in crate::raft) leader: Vote<R>,
-    pub(in crate::raft) target: NodeId,
+    pub(crate) leader: Vote<R>,
+    pub(crate) target: NodeId,
     /// The leader's last entry, which the target needs to win.
     #[serde(with = "layout")]
-    pub(in crate::raft) last_log_id: Option<LogId<R>>,
+    pub(crate) last_log_id: Option<LogId<R>>,
 }
 
 impl<R: Runtime> From<TransferLeaderRequest<Types<R>>> for TransferRequest<R> {
@@ -222,7 +222,7 @@ impl<R: Runtime> From<TransferLeaderRequest<Types<R>>> for TransferRequest<R> {
 }
 
 impl<R: Runtime> TransferRequest<R> {
-    pub(in crate::raft) fn into_openraft(self) -> TransferLeaderRequest<Types<R>> {
+    pub(crate) fn into_openraft(self) -> TransferLeaderRequest<Types<R>> {
         TransferLeaderRequest::new(self.leader, self.target, self.last_log_id)
     }
 }
@@ -230,7 +230,7 @@ impl<R: Runtime> TransferRequest<R> {
 /// The reply to a [`TransferRequest`].
 #[derive(Serialize, Deserialize)]
 #[serde(bound = "")]
-pub(in crate::raft) enum TransferReply<R: Runtime> {
+pub(crate) enum TransferReply<R: Runtime> {
     Accepted,
     Declined(TransferObstacle<R>),
 }
@@ -238,7 +238,7 @@ pub(in crate::raft) enum TransferReply<R: Runtime> {
 /// Why the target of a transfer does not campaign.
 #[derive(Serialize, Deserialize)]
 #[serde(bound = "")]
-pub(in crate::raft) enum TransferObstacle<R: Runtime> {
+pub(crate) enum TransferObstacle<R: Runtime> {
     /// It no longer follows that leader.
     VoteChanged {
         #[serde(with = "layout")]
@@ -270,7 +270,7 @@ impl<R: Runtime> From<TransferLeaderResponse<Types<R>>> for TransferReply<R> {
 }
 
 impl<R: Runtime> TransferReply<R> {
-    pub(in crate::raft) fn into_openraft(self) -> TransferLeaderResponse<Types<R>> {
+    pub(crate) fn into_openraft(self) -> TransferLeaderResponse<Types<R>> {
         match self {
             Self::Accepted => Ok(()),
             Self::Declined(TransferObstacle::VoteChanged { expected, actual }) => {

@@ -11,10 +11,10 @@ pub(super) use messages::{
 };
 
 use super::types::{LogId, Types, needs};
-use crate::model::codec::{self, CodecError};
-use crate::model::{FormatLevel, NodeId};
-use crate::runtime::Runtime;
 use bytes::Bytes;
+use muster_model::codec::{self, CodecError};
+use muster_model::{FormatLevel, NodeId};
+use muster_runtime::Runtime;
 use openraft::raft::AppendEntriesRequest;
 use serde::{Deserialize, Serialize};
 
@@ -142,11 +142,11 @@ mod tests {
         APPEND_BYTES, Addressed, AppendReply, AppendRequest, PartReply, SnapshotPart,
         TransferReply, TransferRequest, VoteReply, VoteRequest, append, empty_append, open_append,
     };
-    use crate::model::{FormatLevel, Key, NodeId, Timestamp};
-    use crate::raft::types::{LogEntry, LogId, Membership, Payload, Server, Types, Vote};
-    use crate::runtime::tokio::Tokio;
-    use crate::state::{Command, Condition, KvCommand, Stamped};
+    use crate::types::{LogEntry, LogId, Membership, Payload, Server, Types, Vote};
     use bytes::Bytes;
+    use muster_model::{FormatLevel, Key, NodeId, Timestamp};
+    use muster_runtime::tokio::Tokio;
+    use muster_state::{Command, Condition, KvCommand, Stamped};
     use openraft::raft::AppendEntriesRequest;
     use proptest::prelude::{ProptestConfig, any, prop_assert, prop_assert_eq, proptest};
 
@@ -260,13 +260,13 @@ mod tests {
         );
         assert_eq!(
             empty_append(NodeId::from(2), &request),
-            crate::model::codec::encode(1, &released)
+            muster_model::codec::encode(1, &released)
         );
     }
 
     #[test]
     fn every_value_that_is_written_reads_back() {
-        use crate::model::codec::samples::every_value_comes_back;
+        use muster_model::codec::samples::every_value_comes_back;
         every_value_comes_back::<Addressed<AppendRequest<Tokio>>>("append");
         every_value_comes_back::<AppendReply<Tokio>>("append reply");
         every_value_comes_back::<Addressed<VoteRequest<Tokio>>>("vote request");

@@ -1,10 +1,10 @@
 //! RPCs between healthy peers.
 
 use super::{ECHO, GATED, LONG, REFUSE, SWELL, Server, pool, soon, spawn_call};
-use crate::rpc::{CallError, Cause, RpcLimits};
-use crate::runtime::Runtime;
+use crate::{CallError, Cause, RpcLimits};
 use bytes::Bytes;
 use futures_util::future::join_all;
+use muster_runtime::Runtime;
 use std::net::IpAddr;
 
 /// Concurrent callers share one dial and one connection, and each gets its own reply.

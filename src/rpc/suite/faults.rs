@@ -4,9 +4,9 @@ use super::{
     ECHO, Frame, FrameKind, FrameStream, GATED, LONG, Server, counted, hello, pool, soon,
     spawn_call,
 };
-use crate::rpc::{CallError, Cause, RpcLimits};
-use crate::runtime::{Runtime, TcpListener, sleep};
+use crate::{CallError, Cause, RpcLimits};
 use bytes::Bytes;
+use muster_runtime::{Runtime, TcpListener, sleep};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 

@@ -4,9 +4,9 @@ use super::{
     ECHO, Frame, FrameKind, FrameStream, GATED, LONG, Server, counted, hello, met, pool,
     read_to_end, soon,
 };
-use crate::rpc::{CallError, Cause, RpcLimits, RpcPool};
-use crate::runtime::Runtime;
+use crate::{CallError, Cause, RpcLimits, RpcPool};
 use bytes::Bytes;
+use muster_runtime::Runtime;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;

@@ -38,9 +38,9 @@ use super::{
     CallError, Caller, Counters, Handler, Hello, Method, PeerRole, RpcLimits, RpcPool,
     ServerStatus, serve,
 };
-use crate::model::{Datacenter, NodeName};
-use crate::runtime::{Runtime, TcpListener, sleep, timeout, watch};
 use bytes::Bytes;
+use muster_model::{Datacenter, NodeName};
+use muster_runtime::{Runtime, TcpListener, sleep, timeout, watch};
 use std::future::Future;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex};

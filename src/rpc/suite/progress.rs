@@ -4,9 +4,9 @@ use super::{
     ECHO, Frame, FrameKind, FrameStream, GATED, LONG, SWELL, Server, hello, met, pool, soon,
     spawn_call,
 };
-use crate::rpc::{CallError, CallTimeout, Cause, RpcLimits, ServerStatus};
-use crate::runtime::{Runtime, TcpListener, sleep};
+use crate::{CallError, CallTimeout, Cause, RpcLimits, ServerStatus};
 use bytes::Bytes;
+use muster_runtime::{Runtime, TcpListener, sleep};
 use std::future::poll_fn;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;

@@ -104,8 +104,8 @@ fn watched() -> MutexGuard<'static, WatchedOperation> {
 
 #[cfg(test)]
 mod tests {
-    use crate::runtime::tokio::Tokio;
-    use crate::runtime::{Disk, Runtime, sleep};
+    use crate::tokio::Tokio;
+    use crate::{Disk, Runtime, sleep};
     use rustix::fs::{CWD, Mode, mkfifoat};
     use std::time::Duration;
 

@@ -8,7 +8,7 @@
 //! orphaned are not found.
 
 use super::descendants::descendants;
-use crate::runtime::{OutputTail, ProgramEnd, ProgramOutcome, ProgramSpec, timeout};
+use crate::{OutputTail, ProgramEnd, ProgramOutcome, ProgramSpec, timeout};
 use bytes::Bytes;
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use std::io;

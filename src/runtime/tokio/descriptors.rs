@@ -1,6 +1,6 @@
 //! This process's limit on file descriptors, and a few spare ones for files that must be opened.
 
-use crate::runtime::OpenFiles;
+use crate::OpenFiles;
 use rustix::io::Errno;
 use rustix::process::{Resource, getrlimit};
 use std::fs::File;

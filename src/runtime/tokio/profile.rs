@@ -1,7 +1,7 @@
 //! A sampling CPU profiler: a timer signal interrupts the running thread and records its stack.
 
 use super::{Tokio, cpu_time};
-use crate::runtime::{CpuSamples, Runtime};
+use crate::{CpuSamples, Runtime};
 use std::collections::BTreeMap;
 use std::io;
 use std::pin::pin;

@@ -3,7 +3,7 @@
 //! It replies through a pipe, which wakes only the worker that polls sockets. A reply from tokio's blocking pool wakes
 //! two.
 
-use crate::runtime::{DiskFile, FileSyncer};
+use crate::{DiskFile, FileSyncer};
 use rustix::io::Errno;
 use std::fs::File;
 use std::io::{self, Write};
@@ -58,7 +58,7 @@ impl SyncThread {
 impl FileSyncer<Arc<File>> for ThreadSyncer {
     async fn sync(&mut self, file: &Arc<File>) -> io::Result<()> {
         // Virtual time waits for the blocking pool, but would run ahead of this thread.
-        #[cfg(test)]
+        #[cfg(any(test, feature = "testing"))]
         if super::virtual_time::is_on() {
             return file.sync().await;
         }
@@ -76,8 +76,8 @@ impl FileSyncer<Arc<File>> for ThreadSyncer {
 #[cfg(test)]
 mod tests {
     use super::{Errno, ThreadSyncer};
-    use crate::runtime::tokio::{Tokio, virtual_time};
-    use crate::runtime::{FileSyncer, Runtime, timeout};
+    use crate::tokio::{Tokio, virtual_time};
+    use crate::{FileSyncer, Runtime, timeout};
     use futures_util::FutureExt;
     use std::fs::File;
     use std::sync::Arc;

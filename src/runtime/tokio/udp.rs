@@ -1,6 +1,6 @@
 //! UDP sockets that share an address.
 
-use crate::runtime::UdpSocket;
+use crate::UdpSocket;
 use rustix::net::{AddressFamily, SocketFlags, SocketType};
 use std::collections::BTreeSet;
 use std::io;
@@ -90,7 +90,7 @@ impl UdpSocket for tokio::net::UdpSocket {
 #[cfg(test)]
 mod tests {
     use super::{addresses, bind_shared};
-    use crate::runtime::{Runtime, timeout, tokio::Tokio};
+    use crate::{Runtime, timeout, tokio::Tokio};
     use std::net::{IpAddr, Ipv4Addr, SocketAddr};
     use std::time::Duration;
 

@@ -1,8 +1,8 @@
 //! Listens on a Unix socket, whose file outlives a killed process.
 
-use crate::config::SocketAccess;
 use futures_util::StreamExt;
 use futures_util::stream::{BoxStream, unfold};
+use muster_config::SocketAccess;
 use std::fs::{self, Permissions};
 use std::io;
 use std::os::unix::fs::{FileTypeExt, PermissionsExt, chown};

@@ -5,7 +5,7 @@
 //! a socket or a thread of its own, because the clock would run ahead meanwhile.
 
 use super::Tokio;
-use crate::runtime::Runtime;
+use crate::Runtime;
 use std::cell::Cell;
 use std::future::Future;
 
@@ -19,7 +19,7 @@ pub(super) fn is_on() -> bool {
 }
 
 /// Runs `test` and all its tasks on this thread, on virtual time.
-pub(crate) fn block_on<F: Future>(test: F) -> F::Output {
+pub fn block_on<F: Future>(test: F) -> F::Output {
     // Fixes the clock's origin before the runtime pauses its own clock.
     Tokio::now();
 
@@ -50,7 +50,7 @@ fn the_clocks_follow_timers_and_not_the_host() {
         std::thread::sleep(Duration::from_millis(20));
         assert_eq!(Tokio::now(), began);
 
-        crate::runtime::sleep::<Tokio>(Duration::from_secs(3600)).await;
+        crate::sleep::<Tokio>(Duration::from_secs(3600)).await;
         assert_eq!(Tokio::now().since(began).as_secs(), 3600);
         assert_eq!(Tokio::boot_time().since(booted).as_secs(), 3600);
     });

@@ -3,10 +3,10 @@
 use super::command::AclEdit;
 use super::named::is_plain_name;
 use super::{AclLinks, AclRow, AclTables, AclWrite, TokenIds, TokenSpec};
-use crate::acl::Denial;
-use crate::model::{AclId, Index, Secret, Table, Topic, quote};
-use crate::state::Reply;
+use crate::Reply;
 use imbl::OrdMap;
+use muster_acl::Denial;
+use muster_model::{AclId, Index, Secret, Table, Topic, quote};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -250,7 +250,8 @@ impl AclTables {
     }
 
     /// The links of a login's token. A login that would have none is denied.
-    pub(crate) fn links_of_login(&self, login: &VerifiedLogin) -> Result<AclLinks, Denial> {
+    #[doc(hidden)]
+    pub fn links_of_login(&self, login: &VerifiedLogin) -> Result<AclLinks, Denial> {
         let links = self.current(&login.links);
         if links != AclLinks::default() {
             return Ok(links);
@@ -269,7 +270,8 @@ impl AclTables {
         Err(Denial::Forbidden(reason))
     }
 
-    pub(crate) fn has_room_for_login(&self) -> Result<(), String> {
+    #[doc(hidden)]
+    pub fn has_room_for_login(&self) -> Result<(), String> {
         if self.auth.logins.len() >= MAX_LOGINS {
             return Err(format!(
                 "logins have created {MAX_LOGINS} tokens, the limit: delete unused ones, and set MaxTokenTTL"

@@ -5,11 +5,11 @@ use super::rows::{
     TokenSpelling,
 };
 use super::{AclRowId, AclTables, AuthCommand, ReplicationPiece};
-use crate::acl::{ANONYMOUS_TOKEN, Denial, GLOBAL_MANAGEMENT, GLOBAL_READ_ONLY, PolicyTemplate};
-use crate::model::{
+use crate::{AppliedAt, Reply};
+use muster_acl::{ANONYMOUS_TOKEN, Denial, GLOBAL_MANAGEMENT, GLOBAL_READ_ONLY, PolicyTemplate};
+use muster_model::{
     AclId, FormatLevel, Index, Secret, Table, Timestamp, Topic, Touched, duration, quote,
 };
-use crate::state::{AppliedAt, Reply};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
@@ -96,7 +96,7 @@ pub enum AclCommand {
 }
 
 impl AclTables {
-    pub(in crate::state) fn apply(
+    pub(crate) fn apply(
         &mut self,
         at: AppliedAt,
         command: &AclCommand,

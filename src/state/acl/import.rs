@@ -3,9 +3,9 @@
 use super::{
     AclCommand, AclLink, AclPolicy, AclRow, AclRowId, AclSection, AclTables, AuthRow, PolicySpec,
 };
-use crate::acl::{ANONYMOUS_TOKEN, GLOBAL_MANAGEMENT, GLOBAL_READ_ONLY};
-use crate::model::{FormatLevel, Index, Table, Timestamp, Topic, Touched};
-use crate::state::AppliedAt;
+use crate::AppliedAt;
+use muster_acl::{ANONYMOUS_TOKEN, GLOBAL_MANAGEMENT, GLOBAL_READ_ONLY};
+use muster_model::{FormatLevel, Index, Table, Timestamp, Topic, Touched};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -48,7 +48,7 @@ impl AclTables {
         }
     }
 
-    pub(in crate::state) fn copy_rows(
+    pub(crate) fn copy_rows(
         &mut self,
         index: Index,
         rows: &[AclRow],
@@ -70,7 +70,7 @@ impl AclTables {
     }
 
     /// Adds the rows of `old` that were not `copied`, except where one would replace another.
-    pub(in crate::state) fn keep_own_rows(&mut self, old: &AclTables, copied: &BTreeSet<AclRowId>) {
+    pub(crate) fn keep_own_rows(&mut self, old: &AclTables, copied: &BTreeSet<AclRowId>) {
         if !self.is_initialized() {
             return old.clone_into(self);
         }
@@ -96,11 +96,11 @@ impl AclTables {
         }
     }
 
-    pub(in crate::state) fn bootstrap_index(&self) -> Index {
+    pub(crate) fn bootstrap_index(&self) -> Index {
         self.marks.bootstrap
     }
 
-    pub(in crate::state) fn from_rows(
+    pub(crate) fn from_rows(
         rows: Vec<AuthRow>,
         bootstrap: Index,
         index: Index,

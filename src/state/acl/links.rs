@@ -2,8 +2,8 @@
 
 use super::AclTables;
 use super::rows::{AclLinks, AclToken, TemplatedPolicy};
-use crate::acl::{Grant, GrantedPolicy, PolicyTemplate};
-use crate::model::{Datacenter, Index, quote};
+use muster_acl::{Grant, GrantedPolicy, PolicyTemplate};
+use muster_model::{Datacenter, Index, quote};
 
 /// Limit on the policies, roles and identities of one token or role. Each is compiled wherever the token is used.
 const MAX_LINKS: usize = 1_024;

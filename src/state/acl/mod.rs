@@ -16,7 +16,8 @@ pub use auth::{
     BindingRuleSpec, LoginRequest, VerifiedLogin,
 };
 pub use command::{AclCommand, AclWrite, TokenIds};
-pub(crate) use named::is_plain_name;
+#[doc(hidden)]
+pub use named::is_plain_name;
 pub use named::{NamedRow, NamedTable};
 pub(super) use replication::ReplicationSection;
 pub use replication::{AclChanges, AclRowId, ReplicationPiece, ReplicationPosition};
@@ -26,9 +27,9 @@ pub use rows::{
 };
 pub(super) use section::AclSection;
 
-use crate::acl::{ANONYMOUS_TOKEN, Denial, Grant};
-use crate::model::{AclId, Datacenter, Index, Secret, SecretDigest, Timestamp};
 use imbl::{OrdMap, OrdSet};
+use muster_acl::{ANONYMOUS_TOKEN, Denial, Grant};
+use muster_model::{AclId, Datacenter, Index, Secret, SecretDigest, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 

@@ -1,8 +1,8 @@
 //! A table of policies or roles, indexed by ID and by name.
 
 use super::rows::{AclLink, AclPolicy, AclRole};
-use crate::model::{AclId, Index, quote};
 use imbl::OrdMap;
+use muster_model::{AclId, Index, quote};
 use std::sync::Arc;
 
 /// A row of a [`NamedTable`].
@@ -181,7 +181,7 @@ impl<T: NamedRow> NamedTable<T> {
 }
 
 /// Whether `name` has only letters, digits, `-` and `_`.
-pub(crate) fn is_plain_name(name: &str) -> bool {
+pub fn is_plain_name(name: &str) -> bool {
     name.bytes()
         .all(|byte| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_')
 }

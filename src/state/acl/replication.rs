@@ -6,12 +6,12 @@
 
 use super::section::size;
 use super::{AclCommand, AclLink, AclPolicy, AclRole, AclRow, AclTables, AclToken, AclVersion};
-use crate::model::simulation::if_planted;
-use crate::model::simulation::is_at_bound;
-use crate::model::{AclId, Index, Table, Timestamp, Topic, Touched};
-use crate::state::snapshot::batches;
-use crate::state::{AppliedAt, Reply, State};
+use crate::snapshot::batches;
+use crate::{AppliedAt, Reply, State};
 use imbl::OrdSet;
+use muster_model::simulation::if_planted;
+use muster_model::simulation::is_at_bound;
+use muster_model::{AclId, Index, Table, Timestamp, Topic, Touched};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -74,7 +74,7 @@ pub(super) struct ReplicationLog {
 
 /// [`ReplicationLog`] in a snapshot.
 #[derive(Serialize, Deserialize)]
-pub(in crate::state) enum ReplicationSection {
+pub(crate) enum ReplicationSection {
     Deletions(Index, Vec<(Index, AclRowId)>),
     Position(ReplicationPosition, Timestamp),
     Staged(Arc<ReplicationPiece>),
@@ -365,9 +365,7 @@ impl AclTables {
         touched.add(topic);
     }
 
-    pub(in crate::state) fn replication_sections(
-        &self,
-    ) -> impl Iterator<Item = ReplicationSection> {
+    pub(crate) fn replication_sections(&self) -> impl Iterator<Item = ReplicationSection> {
         let log = &self.replication;
         let deletions = batches(log.deletions.iter().copied(), size)
             .map(|rows| ReplicationSection::Deletions(log.forgotten, rows));
@@ -380,7 +378,7 @@ impl AclTables {
     }
 
     /// Loads a snapshot section. Returns whether it is valid.
-    pub(in crate::state) fn add_replication(&mut self, section: ReplicationSection) -> bool {
+    pub(crate) fn add_replication(&mut self, section: ReplicationSection) -> bool {
         let log = &mut self.replication;
         match section {
             ReplicationSection::Deletions(forgotten, rows) => {

@@ -1,9 +1,9 @@
 //! Tokens, policies and roles as they are stored.
 
-use crate::acl::PolicyTemplate;
-use crate::model::{AclId, EmptyFields, Index, Secret, Timestamp};
 use blake2::digest::consts::U32;
 use blake2::{Blake2b, Digest};
+use muster_acl::PolicyTemplate;
+use muster_model::{AclId, EmptyFields, Index, Secret, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 

@@ -2,14 +2,14 @@
 
 use super::rows::{AclPolicy, AclRole, AclToken};
 use super::{AclMarks, AclTables, AuthMethod, BindingRule};
-use crate::model::{AclId, FormatLevel, Index, SecretDigest, Timestamp};
-use crate::state::snapshot::batches;
+use crate::snapshot::batches;
+use muster_model::{AclId, FormatLevel, Index, SecretDigest, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
 /// A batch of rows.
 #[derive(Serialize, Deserialize)]
-pub(in crate::state) enum AclSection {
+pub(crate) enum AclSection {
     Policies(Vec<Arc<AclPolicy>>),
     Roles(Vec<Arc<AclRole>>),
     Tokens(Vec<Arc<AclToken>>),
@@ -27,7 +27,7 @@ pub(in crate::state) enum AclSection {
 
 impl AclSection {
     /// The format level required to decode this section.
-    pub(in crate::state) const fn needs(&self) -> FormatLevel {
+    pub(crate) const fn needs(&self) -> FormatLevel {
         match self {
             Self::Policies(_)
             | Self::Roles(_)
@@ -41,7 +41,7 @@ impl AclSection {
     }
 
     /// The row kind and count, for `snapshot inspect`.
-    pub(in crate::state) fn tally(&self) -> (&'static str, usize) {
+    pub(crate) fn tally(&self) -> (&'static str, usize) {
         match self {
             AclSection::Policies(rows) => ("ACLPolicy", rows.len()),
             AclSection::Roles(rows) => ("ACLRole", rows.len()),
@@ -56,7 +56,7 @@ impl AclSection {
 }
 
 impl AclTables {
-    pub(in crate::state) fn sections(&self) -> impl Iterator<Item = AclSection> + '_ {
+    pub(crate) fn sections(&self) -> impl Iterator<Item = AclSection> + '_ {
         let policies = batches(self.policies.iter().cloned(), size).map(AclSection::Policies);
         let roles = batches(self.roles.iter().cloned(), size).map(AclSection::Roles);
         let tokens = batches(self.tokens().cloned(), size).map(AclSection::Tokens);
@@ -94,7 +94,7 @@ impl AclTables {
     }
 
     /// Loads a section. Returns `false` on a duplicate row.
-    pub(in crate::state) fn add(&mut self, section: AclSection) -> bool {
+    pub(crate) fn add(&mut self, section: AclSection) -> bool {
         match section {
             AclSection::Policies(rows) => rows.into_iter().all(|row| self.policies.put(row)),
             AclSection::Roles(rows) => rows.into_iter().all(|row| self.roles.put(row)),
@@ -127,7 +127,7 @@ impl AclTables {
     }
 
     /// Whether every non-empty table has its index, and no row lacks one that it depends on.
-    pub(in crate::state) fn is_whole(&self) -> bool {
+    pub(crate) fn is_whole(&self) -> bool {
         self.is_initialized() && self.auth_is_whole() || *self == AclTables::default()
     }
 }

@@ -3,9 +3,9 @@ use super::{
     AclCommand, AclLink, AclLinks, AclWrite, AuthCommand, AuthMethodSpec, BindType,
     BindingRuleSpec, PolicySpec, RoleSpec, TokenIds, TokenSpec, VerifiedLogin,
 };
-use crate::acl::{Denial, GLOBAL_MANAGEMENT, Grant};
-use crate::model::{AclId, Datacenter, FormatLevel, Secret, Timestamp};
-use crate::state::{Command, Stamped, State, snapshot};
+use crate::{Command, Stamped, State, snapshot};
+use muster_acl::{Denial, GLOBAL_MANAGEMENT, Grant};
+use muster_model::{AclId, Datacenter, FormatLevel, Secret, Timestamp};
 use std::time::Duration;
 
 const MINUTE: Duration = Duration::from_secs(60);

@@ -1,6 +1,6 @@
 //! The archive's `meta.json`.
 
-use crate::model::{FormatLevel, Index};
+use muster_model::{FormatLevel, Index};
 use serde::{Deserialize, Serialize};
 
 /// Archive version, in Consul's numbering.
@@ -44,7 +44,7 @@ impl Meta {
             term,
             size: 0,
             format: format_of(FormatLevel::FIRST),
-            product: format!("muster {}", crate::VERSION),
+            product: format!("muster {}", muster_model::VERSION),
         }
     }
 
@@ -64,7 +64,8 @@ impl Meta {
     }
 
     /// The oldest release of Muster that reads the archive. `None` for one in Consul's format.
-    pub(crate) fn oldest_release(&self) -> Option<&'static str> {
+    #[doc(hidden)]
+    pub fn oldest_release(&self) -> Option<&'static str> {
         (!self.is_consul()).then(|| self.needs().oldest_release())
     }
 
@@ -121,7 +122,7 @@ fn known(format: &str) -> Option<FormatLevel> {
 #[cfg(test)]
 mod tests {
     use super::Meta;
-    use crate::model::FormatLevel;
+    use muster_model::FormatLevel;
 
     #[test]
     fn an_archive_tells_which_level_its_state_needs_and_a_newer_one_is_refused() {

@@ -8,10 +8,12 @@
 mod meta;
 mod read;
 mod seal;
-pub(crate) mod ustar;
+#[doc(hidden)]
+pub mod ustar;
 mod write;
 
-pub(crate) use super::snapshot::needs as section_needs;
+#[doc(hidden)]
+pub use super::snapshot::needs as section_needs;
 pub use super::snapshot::tally::{TableSize, Tally};
 pub use meta::Meta;
 pub use read::{ArchiveError, ArchiveReader};
@@ -31,4 +33,4 @@ pub const MAX_STATE_BYTES: u64 = 64 << 30;
 #[cfg(test)]
 mod tests;
 
-crate::renamed_constant!(MOST_STATE: u64 = MAX_STATE_BYTES);
+muster_model::renamed_constant!(MOST_STATE: u64 = MAX_STATE_BYTES);

@@ -3,8 +3,8 @@
 use super::seal::Sealed;
 use super::write::hex;
 use super::{MAX_STATE_BYTES, META, Meta, STATE, SUMS, ustar};
-use crate::state::State;
-use crate::state::snapshot::{Loader, SnapshotOrigin};
+use crate::State;
+use crate::snapshot::{Loader, SnapshotOrigin};
 use flate2::read::MultiGzDecoder;
 use ring::digest::{Context, SHA256, digest};
 use std::io::{self, Read};

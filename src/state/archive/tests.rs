@@ -1,8 +1,8 @@
 use super::{ArchiveError, ArchiveReader, Meta, Tally, write};
-use crate::model::{Key, Timestamp};
-use crate::state::{Command, Condition, KvCommand, Stamped, State};
+use crate::{Command, Condition, KvCommand, Stamped, State};
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use muster_model::{Key, Timestamp};
 use proptest::prelude::{ProptestConfig, any, prop_assert, prop_assert_eq, proptest};
 use std::io::{Cursor, Read, Write};
 

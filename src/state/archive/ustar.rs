@@ -4,7 +4,7 @@
 //! control memory use.
 
 /// Tar's block size in bytes.
-pub(crate) const BLOCK: usize = 512;
+pub const BLOCK: usize = 512;
 
 /// Sizes from here on are written in base 256, as GNU tar does: octal digits end at 8 GiB.
 const OCTAL_END: u64 = 1 << 33;
@@ -22,12 +22,7 @@ pub(super) fn header(name: &str, size: u64) -> [u8; BLOCK] {
 }
 
 /// The header of a file, or of a directory if `size` is `None`. `prefix` must fit 155 bytes and `name` 100.
-pub(crate) fn entry_header(
-    prefix: &[u8],
-    name: &[u8],
-    size: Option<u64>,
-    mtime: u64,
-) -> [u8; BLOCK] {
+pub fn entry_header(prefix: &[u8], name: &[u8], size: Option<u64>, mtime: u64) -> [u8; BLOCK] {
     let (mode, kind, size) =
         size.map_or((b"0000700\0", b"5", 0), |size| (b"0000600\0", b"0", size));
     let mut block = [0; BLOCK];
@@ -87,7 +82,7 @@ pub(super) fn parse(block: &[u8; BLOCK]) -> Result<Option<Header>, &'static str>
 }
 
 /// Padding after a file of `size` bytes, up to the next block.
-pub(crate) fn padding(size: u64) -> usize {
+pub fn padding(size: u64) -> usize {
     (size.next_multiple_of(BLOCK as u64) - size) as usize
 }
 

@@ -2,8 +2,8 @@
 
 use super::seal::{self, SumWriter, seal};
 use super::{META, Meta, STATE, SUMS, ustar};
-use crate::state::State;
-use crate::state::snapshot::needs;
+use crate::State;
+use crate::snapshot::needs;
 use crc32fast::Hasher;
 use flate2::Compression;
 use flate2::write::GzEncoder;

@@ -1,7 +1,7 @@
 //! What a set of files can recover, and which of them retention removes. Both follow from the names alone.
 
 use super::{BackupFile, BackupFileKind, ChainName};
-use crate::model::{Index, Timestamp};
+use muster_model::{Index, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -78,7 +78,7 @@ pub fn recovery_windows(files: &[BackupFile]) -> Vec<RecoveryWindow> {
 
 /// How much of a backup is kept.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct BackupRetention {
+pub struct BackupRetention {
     pub age: Duration,
     pub bytes: u64,
 }
@@ -96,7 +96,7 @@ struct BackupGeneration {
 ///
 /// The newest generation of `own` always stays, and so do the files of other clusters. The newest generation of an
 /// earlier epoch or of another server goes only by age: it may be the only copy of its time.
-pub(crate) fn expired_files(
+pub fn expired_files(
     files: &[(BackupFile, u64)],
     own: ChainName,
     retention: BackupRetention,

@@ -19,10 +19,15 @@ mod segment;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use chain::{BackupRetention, expired_files};
+#[doc(hidden)]
+pub use chain::{BackupRetention, expired_files};
 pub use chain::{RecoveryWindow, recovery_windows};
 pub use names::BackupFile;
-pub(crate) use names::{BackupFileKind, ChainName};
+pub(crate) use names::BackupFileKind;
+#[doc(hidden)]
+pub use names::ChainName;
 pub use recover::{RecoveredState, RecoveryFailure, RecoveryTarget, recover};
-pub(crate) use replay::BackupStep;
-pub(crate) use segment::{append_step, encode_context, encode_segment};
+#[doc(hidden)]
+pub use replay::BackupStep;
+#[doc(hidden)]
+pub use segment::{append_step, encode_context, encode_segment};

@@ -1,7 +1,7 @@
 //! The names of a backup's files.
 
-use crate::model::{Index, Timestamp};
 use chrono::{DateTime, NaiveDateTime};
+use muster_model::{Index, Timestamp};
 use std::fmt;
 
 const TIME_FORMAT: &str = "%Y%m%dT%H%M%S%.3fZ";
@@ -9,7 +9,7 @@ const NANOS_PER_MILLI: u64 = 1_000_000;
 
 /// Whose files these are.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct ChainName {
+pub struct ChainName {
     pub cluster: u64,
     pub epoch: u64,
     /// The first digits of the server's node ID.
@@ -26,12 +26,12 @@ pub(crate) enum BackupFileKind {
 /// One file of a continuous backup, as its name describes it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct BackupFile {
-    pub(crate) chain: ChainName,
+    pub chain: ChainName,
     /// A log continues the state at this index. For the other kinds it equals `through`.
-    pub(crate) after: Index,
-    pub(crate) through: Index,
+    pub after: Index,
+    pub through: Index,
     /// In whole milliseconds: a time at which `through` was the cluster's newest index.
-    pub(crate) time: Timestamp,
+    pub time: Timestamp,
     pub(crate) kind: BackupFileKind,
 }
 
@@ -42,23 +42,18 @@ pub(super) fn whole_millis(time: Timestamp) -> Timestamp {
 
 impl BackupFile {
     /// The time in its name, which is also in an archive's ID.
-    pub(crate) fn unix_millis(self) -> u64 {
+    pub fn unix_millis(self) -> u64 {
         self.time.as_unix_nanos() / NANOS_PER_MILLI
     }
 
-    pub(crate) fn archive(chain: ChainName, index: Index, time: Timestamp) -> BackupFile {
+    pub fn archive(chain: ChainName, index: Index, time: Timestamp) -> BackupFile {
         BackupFile {
             kind: BackupFileKind::Archive,
             ..BackupFile::log(chain, index, index, time)
         }
     }
 
-    pub(crate) fn log(
-        chain: ChainName,
-        after: Index,
-        through: Index,
-        time: Timestamp,
-    ) -> BackupFile {
+    pub fn log(chain: ChainName, after: Index, through: Index, time: Timestamp) -> BackupFile {
         assert!(after <= through, "a log runs forward");
         BackupFile {
             chain,
@@ -70,14 +65,14 @@ impl BackupFile {
     }
 
     /// The context file of this archive.
-    pub(crate) fn context(self) -> BackupFile {
+    pub fn context(self) -> BackupFile {
         BackupFile {
             kind: BackupFileKind::Context,
             ..self
         }
     }
 
-    pub(crate) fn is_archive(&self) -> bool {
+    pub fn is_archive(&self) -> bool {
         self.kind == BackupFileKind::Archive
     }
 

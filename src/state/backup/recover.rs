@@ -3,9 +3,9 @@
 use super::names::whole_millis;
 use super::segment::{decode_records, decode_segment};
 use super::{BackupFile, BackupFileKind, RecoveryWindow, recovery_windows};
-use crate::model::{Index, Timestamp};
-use crate::state::State;
-use crate::state::archive::ArchiveReader;
+use crate::State;
+use crate::archive::ArchiveReader;
+use muster_model::{Index, Timestamp};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,11 +1,11 @@
 //! What a backup records of each command, so that it replays to the same archive without the secrets that archives
 //! leave out.
 
-use crate::model::simulation::is_planted;
-use crate::model::{Index, Timestamp, Touched};
-use crate::state::acl::AclCommand;
-use crate::state::migration::{MigrationCommand, MigrationSource, MigrationStep};
-use crate::state::{AppliedAt, Command, Stamped, State, identity};
+use crate::acl::AclCommand;
+use crate::migration::{MigrationCommand, MigrationSource, MigrationStep};
+use crate::{AppliedAt, Command, Stamped, State, identity};
+use muster_model::simulation::is_planted;
+use muster_model::{Index, Timestamp, Touched};
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use std::sync::Arc;
     clippy::large_enum_variant,
     reason = "one exists at a time, and nearly all are commands"
 )]
-pub(crate) enum BackupStep<'a> {
+pub enum BackupStep<'a> {
     Command(Cow<'a, Command>),
     /// A command for a table that archives omit, with what it did to the ACL tokens.
     Withheld(Vec<AclCommand>),
@@ -26,7 +26,7 @@ impl State {
     /// The record of `stamped`, which is about to be applied to this state.
     ///
     /// A command that replaces the whole state is withheld too. The backup continues with an archive of its result.
-    pub(crate) fn backup_step<'a>(&self, stamped: &'a Stamped) -> BackupStep<'a> {
+    pub fn backup_step<'a>(&self, stamped: &'a Stamped) -> BackupStep<'a> {
         let verbatim = BackupStep::Command(Cow::Borrowed(&stamped.command));
         let nothing = BackupStep::Withheld(Vec::new());
 

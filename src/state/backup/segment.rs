@@ -5,9 +5,9 @@
 //! `model::codec` frame.
 
 use super::{BackupFile, BackupStep};
-use crate::model::codec::{self, CodecError};
-use crate::model::{FormatLevel, Index, Timestamp};
-use crate::state::State;
+use crate::State;
+use muster_model::codec::{self, CodecError};
+use muster_model::{FormatLevel, Index, Timestamp};
 
 const MAGIC: &[u8] = b"muster-backup-1\n";
 const WHAT: &str = "backup log";
@@ -28,12 +28,7 @@ pub(super) enum SegmentDamage {
 }
 
 /// Appends the record of the command at `index` to the content of a log.
-pub(crate) fn append_step(
-    content: &mut Vec<u8>,
-    index: Index,
-    at: Timestamp,
-    step: &BackupStep<'_>,
-) {
+pub fn append_step(content: &mut Vec<u8>, index: Index, at: Timestamp, step: &BackupStep<'_>) {
     let start = content.len();
     content.extend_from_slice(&[0; 4]);
     codec::encode_compact_into(content, FormatLevel::NEWEST.version(), &(index, at, step));
@@ -43,12 +38,12 @@ pub(crate) fn append_step(
 }
 
 /// The bytes of the context file of `archive`, which holds `state`.
-pub(crate) fn encode_context(archive: &BackupFile, state: &State) -> Vec<u8> {
+pub fn encode_context(archive: &BackupFile, state: &State) -> Vec<u8> {
     encode_segment(&archive.context(), &state.replay_context())
 }
 
 /// The bytes of `file` with this content.
-pub(crate) fn encode_segment(file: &BackupFile, content: &[u8]) -> Vec<u8> {
+pub fn encode_segment(file: &BackupFile, content: &[u8]) -> Vec<u8> {
     let mut bytes = [MAGIC, &lz4_flex::compress_prepend_size(content)].concat();
     let sum = checksum(file, &bytes);
     bytes.extend_from_slice(&sum.to_le_bytes());

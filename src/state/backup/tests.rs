@@ -1,8 +1,8 @@
 use super::*;
-use crate::model::{Index, Key, Timestamp};
-use crate::state::arbitrary::a_command;
-use crate::state::archive::{self, Meta};
-use crate::state::{Command, Condition, KvCommand, Stamped, State};
+use crate::arbitrary::a_command;
+use crate::archive::{self, Meta};
+use crate::{Command, Condition, KvCommand, Stamped, State};
+use muster_model::{Index, Key, Timestamp};
 use proptest::prelude::{ProptestConfig, prop_assert_eq, proptest};
 use std::collections::BTreeMap;
 use std::io::{self, Cursor};
@@ -327,5 +327,5 @@ fn the_last_archive_of_an_earlier_epoch_goes_only_by_age() {
 
 #[test]
 fn every_value_that_is_written_reads_back() {
-    crate::model::codec::samples::every_value_comes_back::<BackupStep<'static>>("backup log");
+    muster_model::codec::samples::every_value_comes_back::<BackupStep<'static>>("backup log");
 }

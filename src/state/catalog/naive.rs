@@ -6,7 +6,7 @@ use super::super::checks::{Check, CheckSpec, SERF_HEALTH};
 use super::super::nodes::{Node, NodeSpec, fold};
 use super::super::services::Service;
 use super::super::{CatalogCommand, Command, NodeUpdate, Reply, Stamped, State};
-use crate::model::{CheckStatus, Index, ServiceSpec, Table, Timestamp, Topic};
+use muster_model::{CheckStatus, Index, ServiceSpec, Table, Timestamp, Topic};
 use proptest::prelude::proptest;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,9 +1,9 @@
-use crate::model::{
+use crate::checks::CheckSpec;
+use crate::nodes::NodeSpec;
+use crate::{CatalogCommand, Command, IndexMarks, NodeUpdate, Reply, Stamped, State};
+use muster_model::{
     CatalogStatus, CheckStatus, Index, NodeId, NodeName, ServiceSpec, Table, Timestamp, Topic,
 };
-use crate::state::checks::CheckSpec;
-use crate::state::nodes::NodeSpec;
-use crate::state::{CatalogCommand, Command, IndexMarks, NodeUpdate, Reply, Stamped, State};
 use std::sync::Arc;
 
 fn node(name: &str) -> NodeSpec {

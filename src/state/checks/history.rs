@@ -2,10 +2,10 @@
 //! health response and client cache would otherwise carry them.
 
 use super::{Check, CheckTable};
-use crate::model::{CatalogStatus, Timestamp};
-use crate::state::node_key::NodeKey;
-use crate::state::order::{Ordered, RowKey, RowOrder};
-use crate::state::snapshot::batches;
+use crate::node_key::NodeKey;
+use crate::order::{Ordered, RowKey, RowOrder};
+use crate::snapshot::batches;
+use muster_model::{CatalogStatus, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -26,7 +26,7 @@ pub struct StatusChange {
 }
 
 /// Snapshot form: lowercase node name, check ID, changes.
-pub(in crate::state) type StoredHistory = (Arc<str>, Arc<str>, Vec<StatusChange>);
+pub(crate) type StoredHistory = (Arc<str>, Arc<str>, Vec<StatusChange>);
 
 /// The histories of all checks that have one.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -65,7 +65,7 @@ impl CheckHistories {
     }
 
     /// Records that `new` replaces `old`.
-    pub(in crate::state) fn record(&mut self, at: Timestamp, old: Option<&Check>, new: &Check) {
+    pub(crate) fn record(&mut self, at: Timestamp, old: Option<&Check>, new: &Check) {
         // History from another instance must not leak to readers of this one.
         let old = old.filter(|old| old.service_id() == new.service_id());
         if old.is_some_and(|old| old.status() == new.status()) {
@@ -94,13 +94,13 @@ impl CheckHistories {
     }
 
     /// Moves a check's history after its node was renamed.
-    pub(in crate::state) fn move_to(&mut self, home: &Arc<NodeKey>, check: &Check) {
+    pub(crate) fn move_to(&mut self, home: &Arc<NodeKey>, check: &Check) {
         if let Some(row) = self.0.remove(key_of(check)) {
             self.put(home, check, row.changes.clone());
         }
     }
 
-    pub(in crate::state) fn forget(&mut self, check: &Check) {
+    pub(crate) fn forget(&mut self, check: &Check) {
         self.0.remove(key_of(check));
     }
 
@@ -112,7 +112,7 @@ impl CheckHistories {
         }));
     }
 
-    pub(in crate::state) fn sections(&self) -> impl Iterator<Item = Vec<StoredHistory>> {
+    pub(crate) fn sections(&self) -> impl Iterator<Item = Vec<StoredHistory>> {
         let rows = self.0.iter().map(|row| {
             (
                 row.home.folded.clone(),
@@ -129,7 +129,7 @@ impl CheckHistories {
     }
 
     /// Loads snapshot rows. Returns whether they are in order and match their checks.
-    pub(in crate::state) fn add(&mut self, checks: &CheckTable, rows: Vec<StoredHistory>) -> bool {
+    pub(crate) fn add(&mut self, checks: &CheckTable, rows: Vec<StoredHistory>) -> bool {
         let mut find = checks.rows.cursor();
         rows.into_iter().all(|(node, id, mut changes)| {
             let Some(check) = find((&node, &id, "")).filter(|check| fits(check, &changes)) else {
@@ -148,7 +148,7 @@ impl CheckHistories {
         })
     }
 
-    pub(in crate::state) fn check_invariants(&self, checks: &CheckTable) {
+    pub(crate) fn check_invariants(&self, checks: &CheckTable) {
         for row in self.0.iter() {
             let check = checks.at(&row.home.folded, &row.id);
             assert!(
@@ -173,9 +173,9 @@ fn fits(check: &Check, changes: &[StatusChange]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use crate::model::{FormatLevel, Timestamp};
-    use crate::state::arbitrary::a_command;
-    use crate::state::{Command, Stamped, State};
+    use crate::arbitrary::a_command;
+    use crate::{Command, Stamped, State};
+    use muster_model::{FormatLevel, Timestamp};
 
     proptest::proptest! {
         #[test]

@@ -14,7 +14,7 @@ pub use spec::{CheckSpec, SERF_HEALTH};
 
 use super::node_key::fold;
 use super::order::{Ordered, RowKey, RowOrder};
-use crate::model::{CatalogStatus, Index};
+use muster_model::{CatalogStatus, Index};
 use std::sync::Arc;
 
 /// The checks of the catalog.

@@ -1,18 +1,18 @@
 //! A health check as stored in the catalog. Fields common to many checks are interned.
 
 use super::CheckSpec;
-use crate::model::{CatalogStatus, Index, NodeName};
-use crate::state::interner::RowInterner;
-use crate::state::node_key::NodeKey;
-use crate::state::services::{InstanceLabel, Service};
+use crate::interner::RowInterner;
+use crate::node_key::NodeKey;
+use crate::services::{InstanceLabel, Service};
+use muster_model::{CatalogStatus, Index, NodeName};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
 /// A check in the catalog. Clones share all data.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Check {
-    pub(in crate::state) home: Arc<NodeKey>,
-    pub(in crate::state) id: Arc<str>,
+    pub(crate) home: Arc<NodeKey>,
+    pub(crate) id: Arc<str>,
     shape: Arc<CheckShape>,
     status: CatalogStatus,
     pub(super) output: Arc<str>,
@@ -59,7 +59,7 @@ impl Check {
         )
     }
 
-    pub(in crate::state) fn pooled(
+    pub(crate) fn pooled(
         pools: &mut RowInterner,
         home: Arc<NodeKey>,
         spec: &CheckSpec,
@@ -92,7 +92,7 @@ impl Check {
     }
 
     /// A copy for a renamed node.
-    pub(in crate::state) fn moved(&self, home: Arc<NodeKey>, index: Index) -> Check {
+    pub(crate) fn moved(&self, home: Arc<NodeKey>, index: Index) -> Check {
         Check {
             home,
             modify_index: index,
@@ -101,7 +101,7 @@ impl Check {
     }
 
     /// A copy with the instance's new name and tags.
-    pub(in crate::state) fn relabelled(&self, service: &Service, index: Index) -> Check {
+    pub(crate) fn relabelled(&self, service: &Service, index: Index) -> Check {
         let owner = Owner {
             id: service.id.clone(),
             label: service.shape.label.clone(),
@@ -114,7 +114,7 @@ impl Check {
     }
 
     /// Releases the parts interned by [`Check::pooled`].
-    pub(in crate::state) fn release(&self, pools: &mut RowInterner) {
+    pub(crate) fn release(&self, pools: &mut RowInterner) {
         pools.release_check(&self.shape);
         pools.release_text(&self.output);
     }
@@ -170,7 +170,7 @@ impl Check {
     }
 
     /// The case-folded service name.
-    pub(in crate::state) fn folded_service(&self) -> Arc<str> {
+    pub(crate) fn folded_service(&self) -> Arc<str> {
         self.owner
             .as_ref()
             .map_or_else(|| "".into(), |owner| owner.label.folded.clone())

@@ -1,6 +1,6 @@
 //! The registered fields of a check.
 
-use crate::model::{CatalogStatus, CheckStatus};
+use muster_model::{CatalogStatus, CheckStatus};
 use serde::{Deserialize, Serialize};
 
 /// ID of the check in which the leader records each member's gossip status.

@@ -1,17 +1,17 @@
 //! Keeps the ACL tokens of enrolled nodes in step with the identity table, within the same log entry.
 
 use super::{EnrolledNode, IdentityCommand, IdentityRow, IdentityTable};
-use crate::acl::PolicyTemplate;
-use crate::model::simulation::if_planted;
-use crate::model::{NodeName, Table, Timestamp, Topic, Touched};
-use crate::state::acl::{AclCommand, AclLinks, AclToken, TemplatedPolicy, TokenSpec};
-use crate::state::nodes::fold;
-use crate::state::{AppliedAt, Reply, State};
+use crate::acl::{AclCommand, AclLinks, AclToken, TemplatedPolicy, TokenSpec};
+use crate::nodes::fold;
+use crate::{AppliedAt, Reply, State};
+use muster_acl::PolicyTemplate;
+use muster_model::simulation::if_planted;
+use muster_model::{NodeName, Table, Timestamp, Topic, Touched};
 use std::sync::Arc;
 
 const DESCRIPTION: &str = "Agent token of the enrolled node ";
 
-pub(in crate::state) fn apply(
+pub(crate) fn apply(
     state: &mut State,
     at: AppliedAt,
     command: &IdentityCommand,
@@ -34,7 +34,7 @@ pub(in crate::state) fn apply(
 }
 
 /// The changes to ACL tokens that `command` would make, if it were applied to `state` at the time `now`.
-pub(in crate::state) fn token_changes_of(
+pub(crate) fn token_changes_of(
     state: &State,
     now: Timestamp,
     command: &IdentityCommand,
@@ -108,12 +108,7 @@ fn affected_nodes<'a>(
 
 /// Moves the identity table into a restored state. The archive may be older than a node's enrollment or revocation, or
 /// from another cluster, so its agent tokens are brought up to date.
-pub(in crate::state) fn carry_over(
-    old: &State,
-    restored: &mut State,
-    at: AppliedAt,
-    touched: &mut Touched,
-) {
+pub(crate) fn carry_over(old: &State, restored: &mut State, at: AppliedAt, touched: &mut Touched) {
     let table = &old.identity;
     restored.identity = table.clone();
     if table.ca.is_none() {

@@ -1,24 +1,19 @@
 //! The changes to the identity table.
 
 use super::{
-    BuiltInCa, EnrolledNode, IdentityRow, IdentityTable, JoinTokenFields, NodeToken,
-    StoredJoinToken,
+    EnrolledNode, IdentityRow, IdentityTable, JoinTokenFields, NodeToken, StoredJoinToken,
 };
-use crate::model::simulation::if_planted;
-use crate::model::{
+use crate::nodes::fold;
+use muster_model::simulation::if_planted;
+use muster_model::{
     AclId, CaRoot, FormatLevel, NodeName, NodeRole, PrivateScalar, SecretDigest, Timestamp,
-    TrustBundle,
 };
-use crate::state::nodes::fold;
 use serde::{Deserialize, Serialize};
-use std::sync::Arc;
 
 /// Applies to enrolled nodes, and to revoked names.
 const MAX_NODES: usize = 100_000;
 /// Every agent holds the revocation list.
 const MAX_REVOCATIONS: usize = 4_096;
-/// Each adds a cross-signed certificate to every chain, and webpki follows at most six.
-const MAX_PREVIOUS_ROOTS: usize = 4;
 
 /// The error for a revoked node.
 pub const REVOKED_NODE: &str =
@@ -73,7 +68,7 @@ pub enum IdentityCommand {
 
 impl IdentityCommand {
     /// The format level required to decode it.
-    pub(in crate::state) fn needs(&self) -> FormatLevel {
+    pub(crate) fn needs(&self) -> FormatLevel {
         match self {
             IdentityCommand::CreateJoinToken(token)
                 if token.fields != JoinTokenFields::default() =>
@@ -312,55 +307,5 @@ impl EnrolledNode {
             self.token = token.cloned();
             self.fields.has_exposed_token = false;
         }
-    }
-}
-
-impl BuiltInCa {
-    /// Returns whether the rotation has begun.
-    fn rotate(
-        &mut self,
-        now: Timestamp,
-        replaces: &str,
-        root: &CaRoot,
-        key: &PrivateScalar,
-    ) -> bool {
-        if self.trust.rotating_since.is_some() || self.trust.active.id != replaces {
-            return false;
-        }
-
-        self.key = key.clone();
-        let trust = self.next_version(now);
-        let previous = std::mem::replace(&mut trust.active, root.clone());
-        trust.previous.insert(0, previous);
-        trust.previous.truncate(MAX_PREVIOUS_ROOTS);
-        trust.rotating_since = Some(trust.version);
-        true
-    }
-
-    /// Returns whether the rotation to `root` was in progress.
-    fn finish_rotation(&mut self, now: Timestamp, root: &str) -> bool {
-        let Some(began) = self
-            .trust
-            .rotating_since
-            .filter(|_| self.trust.active.id == root)
-        else {
-            return false;
-        };
-
-        let trust = self.next_version(now);
-        trust.rotating_since = None;
-        // Certificates revoked before the rotation are all from roots that are no longer trusted.
-        trust.revoked.retain(|_, since| *since > began);
-        true
-    }
-
-    /// The version follows the clock, so that it also overtakes changes that a recovery from a lost majority dropped.
-    fn next_version(&mut self, now: Timestamp) -> &mut TrustBundle {
-        let trust = Arc::make_mut(&mut self.trust);
-        trust.version = trust
-            .version
-            .saturating_add(1)
-            .max(now.as_unix_nanos() / 1_000_000);
-        trust
     }
 }

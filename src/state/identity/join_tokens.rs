@@ -1,8 +1,8 @@
 //! The rules of join tokens.
 
 use super::{EnrolledNode, IdentityTable, StoredJoinToken};
-use crate::model::simulation::if_planted;
-use crate::model::{NodeName, SecretDigest, Timestamp, quote, short_id};
+use muster_model::simulation::if_planted;
+use muster_model::{NodeName, SecretDigest, Timestamp, quote, short_id};
 use std::time::Duration;
 
 const MAX_JOIN_TOKENS: usize = 10_000;
@@ -10,12 +10,14 @@ const MAX_JOIN_TOKENS: usize = 10_000;
 const EXPIRED_RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
 
 impl StoredJoinToken {
-    pub(crate) fn is_reusable(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_reusable(&self) -> bool {
         self.fields.uses > 1
     }
 
     /// Whether it still admits a node.
-    pub(crate) fn is_valid(&self, now: Timestamp) -> bool {
+    #[doc(hidden)]
+    pub fn is_valid(&self, now: Timestamp) -> bool {
         self.used_by.is_none() && !self.is_revoked && now < self.expires
     }
 
@@ -79,7 +81,8 @@ fn matches_pattern(pattern: &str, name: &str) -> bool {
 }
 
 impl IdentityTable {
-    pub(crate) fn join_token(&self, digest: &SecretDigest) -> Option<&StoredJoinToken> {
+    #[doc(hidden)]
+    pub fn join_token(&self, digest: &SecretDigest) -> Option<&StoredJoinToken> {
         self.join_tokens.get(digest)
     }
 
@@ -136,7 +139,8 @@ impl IdentityTable {
     }
 
     /// The token with this digest if it admits `node`, or else why not, as the end of a sentence.
-    pub(crate) fn admitting_token(
+    #[doc(hidden)]
+    pub fn admitting_token(
         &self,
         now: Timestamp,
         node: &EnrolledNode,

@@ -11,28 +11,15 @@ mod tests;
 
 pub(super) use agent_tokens::{apply, carry_over, token_changes_of};
 pub use command::{IdentityCommand, REVOKED_NODE};
+pub use muster_model::BuiltInCa;
 
 use super::acl::TokenIds;
 use super::nodes::fold;
-use crate::model::codec::optional_fields;
-use crate::model::{
-    Datacenter, FormatLevel, Index, NodeName, NodeRole, PrivateScalar, SecretDigest, Timestamp,
-    TrustBundle,
-};
 use imbl::{OrdMap, OrdSet};
+use muster_model::codec::optional_fields;
+use muster_model::{Datacenter, FormatLevel, Index, NodeName, NodeRole, SecretDigest, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
-
-/// The CA with the key of its active root.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct BuiltInCa {
-    /// Each datacenter has its own CA.
-    pub datacenter: Datacenter,
-    /// The public part.
-    pub trust: Arc<TrustBundle>,
-    /// Only servers have it.
-    pub key: PrivateScalar,
-}
 
 /// A join token, without its secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -55,11 +42,14 @@ optional_fields! {
     /// The optional fields of a join token.
     pub struct JoinTokenFields {
         /// How many nodes it admits; 0 for a single-use token.
-        1 => pub(crate) uses: u32,
+        #[doc(hidden)]
+        1 => pub uses: u32,
         /// How many a reusable token has admitted.
-        2 => pub(crate) used: u32,
+        #[doc(hidden)]
+        2 => pub used: u32,
         /// The names that it admits, with `*` for any text; empty for all.
-        3 => pub(crate) name_pattern: String,
+        #[doc(hidden)]
+        3 => pub name_pattern: String,
     }
 }
 
@@ -82,11 +72,14 @@ optional_fields! {
     /// The optional fields of an enrolled node.
     pub struct EnrolledNodeFields {
         /// When it last got a certificate.
-        1 => pub(crate) renewed: Option<Timestamp>,
+        #[doc(hidden)]
+        1 => pub renewed: Option<Timestamp>,
         /// The reusable join token that admitted it.
-        2 => pub(crate) reusable_token: Option<SecretDigest>,
+        #[doc(hidden)]
+        2 => pub reusable_token: Option<SecretDigest>,
         /// Whether a revoked server knows its agent token, which the rotation in progress therefore replaces.
-        3 => pub(crate) has_exposed_token: bool,
+        #[doc(hidden)]
+        3 => pub has_exposed_token: bool,
     }
 }
 
@@ -191,7 +184,8 @@ impl IdentityTable {
     }
 
     /// Whether this enrolled or revoked name is a server's, or may be.
-    pub(crate) fn may_be_server(&self, name: &NodeName) -> bool {
+    #[doc(hidden)]
+    pub fn may_be_server(&self, name: &NodeName) -> bool {
         match self.node(name) {
             Some(node) => node.role == NodeRole::Server,
             None => !self.revoked_clients.contains(&fold(name.as_str())) && self.enrolls_servers(),
@@ -199,7 +193,8 @@ impl IdentityTable {
     }
 
     /// The revoked servers that have the key of the active root.
-    pub(crate) fn root_holders(&self) -> Vec<&str> {
+    #[doc(hidden)]
+    pub fn root_holders(&self) -> Vec<&str> {
         let Some(ca) = &self.ca else {
             return Vec::new();
         };
@@ -242,7 +237,8 @@ impl IdentityTable {
     }
 
     /// Frees a name in the table of a server that has no quorum yet, where no node can be revoked.
-    pub(crate) fn forget(&mut self, name: &NodeName) {
+    #[doc(hidden)]
+    pub fn forget(&mut self, name: &NodeName) {
         self.nodes.remove(&fold(name.as_str()));
     }
 

@@ -4,12 +4,12 @@ use super::{
     BuiltInCa, EnrolledNode, EnrolledNodeFields, IdentityCommand, IdentityRow, JoinTokenFields,
     NodeToken, StoredJoinToken,
 };
-use crate::model::{
+use crate::acl::{AclCommand, TokenIds};
+use crate::{Command, RestoreCommand, Stamped, State};
+use muster_model::{
     AclId, CaRoot, Datacenter, FormatLevel, NodeName, NodeRole, PrivateScalar, Secret, Timestamp,
     TrustBundle, short_id,
 };
-use crate::state::acl::{AclCommand, TokenIds};
-use crate::state::{Command, RestoreCommand, Stamped, State};
 use std::sync::Arc;
 
 const NOW: Timestamp = Timestamp::from_unix_nanos(1_000);

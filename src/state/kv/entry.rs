@@ -1,6 +1,6 @@
 //! A KV entry, with its optional lock and TTL.
 
-use crate::model::{Index, Key, LockToken, SessionId};
+use muster_model::{Index, Key, LockToken, SessionId};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 

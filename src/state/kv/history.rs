@@ -6,10 +6,10 @@
 
 use super::Entry;
 use super::table::EntryTable;
-use crate::model::codec::optional_fields;
-use crate::model::simulation::is_at_bound;
-use crate::model::{AclId, Index, Key, Timestamp};
 use imbl::{OrdMap, OrdSet};
+use muster_model::codec::optional_fields;
+use muster_model::simulation::is_at_bound;
+use muster_model::{AclId, Index, Key, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -48,7 +48,8 @@ optional_fields! {
     /// The optional fields of a change.
     pub struct ChangeFields {
         /// The accessor of the token that has made it.
-        1 => pub(crate) author: Option<AclId>,
+        #[doc(hidden)]
+        1 => pub author: Option<AclId>,
     }
 }
 
@@ -102,12 +103,12 @@ impl History {
         self.since
     }
 
-    pub(in crate::state) fn now(&self) -> Timestamp {
+    pub(crate) fn now(&self) -> Timestamp {
         self.now
     }
 
     /// Clears the history, so that it starts at `index`.
-    pub(in crate::state) fn begin_at(&mut self, index: Index) {
+    pub(crate) fn begin_at(&mut self, index: Index) {
         *self = History {
             since: index,
             now: self.now,
@@ -116,7 +117,7 @@ impl History {
     }
 
     /// Sets the timestamp of the next command and drops expired changes.
-    pub(in crate::state) fn turn(&mut self, now: Timestamp) {
+    pub(crate) fn turn(&mut self, now: Timestamp) {
         self.now = now;
         while self
             .trees
@@ -136,7 +137,7 @@ impl History {
     }
 
     /// Sets the author of the next command.
-    pub(in crate::state) fn set_author(&mut self, author: Option<AclId>) {
+    pub(crate) fn set_author(&mut self, author: Option<AclId>) {
         self.author = author;
     }
 
@@ -158,7 +159,8 @@ impl History {
     }
 
     /// `change` with its author, if that is known.
-    pub(crate) fn with_author(&self, change: Arc<Change>) -> Arc<Change> {
+    #[doc(hidden)]
+    pub fn with_author(&self, change: Arc<Change>) -> Arc<Change> {
         let Some(author) = self.authors.get(&change.index).copied() else {
             return change;
         };
@@ -171,7 +173,7 @@ impl History {
     }
 
     /// Records that the current command deleted `rows`, which were all the rows under `prefix`.
-    pub(in crate::state) fn note_tree(&mut self, index: Index, prefix: &Key, rows: EntryTable) {
+    pub(crate) fn note_tree(&mut self, index: Index, prefix: &Key, rows: EntryTable) {
         // Once a transaction has overflowed the history, skip measuring its further prefixes.
         if rows.len() > MAX_CHANGES || self.since >= index {
             self.since = self.since.max(index);
@@ -241,7 +243,7 @@ impl History {
     }
 
     /// Records a change by the current command. Of several to one key, the last wins.
-    pub(in crate::state) fn note(
+    pub(crate) fn note(
         &mut self,
         index: Index,
         key: &Key,

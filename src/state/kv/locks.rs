@@ -4,10 +4,10 @@
 //! Consul resets the lock index to zero, which would make an old token valid again.
 
 use super::{Entry, KeyWrite, Kv, LinkedTables, LockAndTtl};
-use crate::model::simulation::is_planted;
-use crate::model::{Index, Key, LockToken, SessionId, Topic, Touched, quote};
-use crate::state::sessions::Sessions;
-use crate::state::timers::{Timer, Timers};
+use crate::sessions::Sessions;
+use crate::timers::{Timer, Timers};
+use muster_model::simulation::is_planted;
+use muster_model::{Index, Key, LockToken, SessionId, Topic, Touched, quote};
 use std::sync::Arc;
 
 /// Why a lock could not be acquired.
@@ -45,7 +45,7 @@ impl Kv {
     ///
     /// # Errors
     /// If it could not.
-    pub(in crate::state) fn may_lock(
+    pub(crate) fn may_lock(
         &self,
         key: &Key,
         session: SessionId,
@@ -129,7 +129,7 @@ impl Kv {
     }
 
     /// Gives the lock on `key` a token above all earlier ones, also those of `old`, which a restore replaces.
-    pub(in crate::state) fn renew_token(
+    pub(crate) fn renew_token(
         &mut self,
         key: &Key,
         old: &Kv,
@@ -147,7 +147,7 @@ impl Kv {
     }
 
     /// Raises each key's lock index to the one that it has in `old`, which a restore replaces.
-    pub(in crate::state) fn raise_lock_indexes(
+    pub(crate) fn raise_lock_indexes(
         &mut self,
         old: &Kv,
         index: Index,
@@ -188,7 +188,7 @@ impl Kv {
     }
 
     /// Releases the locks on these keys. Like any change, this restarts their TTLs.
-    pub(in crate::state) fn release_all<'a>(
+    pub(crate) fn release_all<'a>(
         &mut self,
         index: Index,
         keys: impl Iterator<Item = &'a Key>,

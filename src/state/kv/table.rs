@@ -3,9 +3,9 @@
 //! Rows are stored in shards of adjacent keys. Detaching a million keys moves four thousand shards and splits two.
 
 use super::Entry;
-use crate::model::Key;
-use crate::model::simulation::bound;
 use imbl::OrdMap;
+use muster_model::Key;
+use muster_model::simulation::bound;
 use std::sync::Arc;
 
 /// A larger shard is halved. Small shards are cheaper to split (up to 256 times per transaction), but more must be
@@ -16,7 +16,7 @@ pub(super) type Shard = OrdMap<Key, Arc<Entry>>;
 
 /// Entries by key. Cloning is cheap.
 #[derive(Debug, Clone, Default)]
-pub(in crate::state) struct EntryTable {
+pub(crate) struct EntryTable {
     /// Keyed by a lower bound that is greater than all keys of the previous shard. No shard is empty.
     shards: OrdMap<Key, Shard>,
     len: usize,

@@ -1,7 +1,7 @@
 use super::{REAP_STEP, TOMBSTONE_LIFE};
-use crate::model::{Index, Key, Timestamp, Topic};
-use crate::state::{Command, Condition, IndexMarks, KvCommand, Reply, Stamped, State};
+use crate::{Command, Condition, IndexMarks, KvCommand, Reply, Stamped, State};
 use bytes::Bytes;
+use muster_model::{Index, Key, Timestamp, Topic};
 use proptest::prelude::{Just, Strategy, any, prop_oneof, proptest};
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -5,10 +5,10 @@
 //! instead of missing a deletion.
 
 use super::Kv;
-use crate::model::simulation::is_at_bound;
-use crate::model::simulation::is_planted_every;
-use crate::model::{FormatLevel, Index, Key, Timestamp, Topic, Touched};
-use crate::state::AppliedAt;
+use crate::AppliedAt;
+use muster_model::simulation::is_at_bound;
+use muster_model::simulation::is_planted_every;
+use muster_model::{FormatLevel, Index, Key, Timestamp, Topic, Touched};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +23,7 @@ pub(super) const MAX_BYTES: usize = 8 << 20;
 const TOMBSTONE_BYTES: usize = 256;
 /// Limit on prefix tombstones, which every read of a prefix or a missing key scans.
 const MAX_TREES: usize = 64;
-/// Tombstones, and detached rows, that one [`crate::state::KvCommand::ReapTombstones`] clears.
+/// Tombstones, and detached rows, that one [`crate::KvCommand::ReapTombstones`] clears.
 pub(super) const REAP_SLICE: usize = 4_096;
 
 const _: () = assert!(
@@ -33,14 +33,14 @@ const _: () = assert!(
 
 /// The keys that one command deleted one by one.
 #[derive(Debug, Clone, PartialEq)]
-pub(in crate::state) struct TombstoneBatch {
+pub(crate) struct TombstoneBatch {
     pub at: Timestamp,
     pub keys: Arc<Vec<Key>>,
 }
 
 /// A tombstone for every key under a prefix, whether or not that key existed.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(in crate::state) struct TreeTombstone {
+pub(crate) struct TreeTombstone {
     pub prefix: Key,
     pub index: Index,
     at: Timestamp,
@@ -48,7 +48,7 @@ pub(in crate::state) struct TreeTombstone {
 
 impl Kv {
     /// Deletes existing keys and leaves tombstones. Their locks and timers must already be removed.
-    pub(in crate::state) fn tombstone_keys(
+    pub(crate) fn tombstone_keys(
         &mut self,
         at: AppliedAt,
         mut keys: Vec<Key>,
@@ -70,7 +70,7 @@ impl Kv {
         self.index = at.index;
     }
 
-    pub(in crate::state) fn add_tombstones(&mut self, index: Index, at: Timestamp, keys: Vec<Key>) {
+    pub(crate) fn add_tombstones(&mut self, index: Index, at: Timestamp, keys: Vec<Key>) {
         for key in &keys {
             self.tombstones.insert(key.clone(), index);
             self.tombstone_bytes += TOMBSTONE_BYTES + key.len();
@@ -111,7 +111,7 @@ impl Kv {
             .fold(self.reaped, Index::max)
     }
 
-    pub(in crate::state) fn reaping_is_due(&self, now: Timestamp, format: FormatLevel) -> bool {
+    pub(crate) fn reaping_is_due(&self, now: Timestamp, format: FormatLevel) -> bool {
         self.due_batch(now, format).is_some() || self.has_due_tree(now) || self.has_detached_rows()
     }
 

@@ -7,10 +7,10 @@
 
 use super::table::Shard;
 use super::{Entry, Kv, LinkedTables};
-use crate::model::simulation::{bound, reached};
-use crate::model::{FormatLevel, Key, Topic, Touched};
-use crate::state::AppliedAt;
-use crate::state::timers::Timer;
+use crate::AppliedAt;
+use crate::timers::Timer;
+use muster_model::simulation::{bound, reached};
+use muster_model::{FormatLevel, Key, Topic, Touched};
 use std::sync::Arc;
 
 /// Maximum keys that one command's prefix deletions remove individually, at about 3 µs each.
@@ -18,7 +18,7 @@ const MAX_ONE_BY_ONE: usize = 1_024;
 
 /// Rows that were deleted and are not yet cleared.
 #[derive(Debug, Clone, Default)]
-pub(in crate::state) struct DetachedRows(imbl::Vector<Shard>);
+pub(crate) struct DetachedRows(imbl::Vector<Shard>);
 
 /// Detached rows do not affect the equality of states.
 impl PartialEq for DetachedRows {
@@ -54,12 +54,12 @@ impl Kv {
         touched.add(Topic::KeyPrefix(prefix.clone()));
     }
 
-    pub(in crate::state) fn has_detached_rows(&self) -> bool {
+    pub(crate) fn has_detached_rows(&self) -> bool {
         !self.detached.0.is_empty()
     }
 
     /// Clears up to `most` detached rows.
-    pub(in crate::state) fn clear_detached(
+    pub(crate) fn clear_detached(
         &mut self,
         most: usize,
         bonds: &mut LinkedTables<'_>,

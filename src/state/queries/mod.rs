@@ -8,8 +8,8 @@ pub use spec::{NAME_PREFIX_MATCH, QuerySpec, ServiceQuery, TemplateSpec};
 pub use template::{TemplateError, TemplateInput, check as check_template};
 
 use super::{Reply, State};
-use crate::model::{Index, SessionId, Table, Topic, Touched};
 use imbl::{OrdMap, OrdSet};
+use muster_model::{Index, SessionId, Table, Topic, Touched};
 use regex::Regex;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;

@@ -1,15 +1,15 @@
 //! The prepared queries' part of a snapshot.
 
 use super::{PreparedQuery, Queries, template};
-use crate::model::Index;
-use crate::state::State;
-use crate::state::snapshot::batches;
+use crate::State;
+use crate::snapshot::batches;
+use muster_model::Index;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
 /// A batch of rows ordered by ID, or the table's index.
 #[derive(Serialize, Deserialize)]
-pub(in crate::state) enum QuerySection {
+pub(crate) enum QuerySection {
     Rows(Vec<Arc<PreparedQuery>>),
     /// Index of the last change.
     Mark(Index),
@@ -17,7 +17,7 @@ pub(in crate::state) enum QuerySection {
 
 impl QuerySection {
     /// Number of rows.
-    pub(in crate::state) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         match self {
             QuerySection::Rows(rows) => rows.len(),
             QuerySection::Mark(_) => 0,
@@ -26,13 +26,13 @@ impl QuerySection {
 }
 
 /// The table in sections; none if it was never used.
-pub(in crate::state) fn sections(queries: &Queries) -> impl Iterator<Item = QuerySection> + '_ {
+pub(crate) fn sections(queries: &Queries) -> impl Iterator<Item = QuerySection> + '_ {
     let rows = batches(queries.rows.values().cloned(), |row| bytes_of(row)).map(QuerySection::Rows);
     rows.chain((queries.index > 0).then_some(QuerySection::Mark(queries.index)))
 }
 
 /// Loads a section. Returns whether its rows are in order and free of conflicts.
-pub(in crate::state) fn add(queries: &mut Queries, section: QuerySection) -> bool {
+pub(crate) fn add(queries: &mut Queries, section: QuerySection) -> bool {
     match section {
         QuerySection::Rows(rows) => rows.into_iter().all(|row| {
             let ascends = queries
@@ -59,7 +59,7 @@ pub(in crate::state) fn add(queries: &mut Queries, section: QuerySection) -> boo
 }
 
 /// Whether every bound session exists.
-pub(in crate::state) fn is_whole(state: &State) -> bool {
+pub(crate) fn is_whole(state: &State) -> bool {
     state
         .queries
         .bound

@@ -1,7 +1,7 @@
 //! The definition of a prepared query.
 
-use crate::model::{EmptyFields, Secret};
-use crate::state::checks::Check;
+use crate::checks::Check;
+use muster_model::{EmptyFields, Secret};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -221,7 +221,7 @@ fn expression(text: &str) -> Result<TemplatePart, String> {
 #[cfg(test)]
 mod tests {
     use super::{TemplateError, TemplateInput, TemplatePart, check, parse, render};
-    use crate::state::queries::{NAME_PREFIX_MATCH, QuerySpec, ServiceQuery, TemplateSpec};
+    use crate::queries::{NAME_PREFIX_MATCH, QuerySpec, ServiceQuery, TemplateSpec};
     use proptest::prelude::{prop_assert_eq, proptest};
 
     fn template(name: &str, regexp: &str, service: &str, tags: &[&str]) -> QuerySpec {

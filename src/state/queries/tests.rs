@@ -1,6 +1,6 @@
 use super::{NAME_PREFIX_MATCH, QueryCommand, QuerySpec, Resolved, ServiceQuery, TemplateSpec};
-use crate::model::{NodeId, Table, Timestamp, Topic};
-use crate::state::{Command, Reply, Stamped, State};
+use crate::{Command, Reply, Stamped, State};
+use muster_model::{NodeId, Table, Timestamp, Topic};
 use proptest::prelude::{ProptestConfig, prop_assert_eq, proptest};
 
 fn id(number: u128) -> String {

@@ -12,12 +12,12 @@
 //!
 //! A new cluster knows only the archive, and keeps its locks and tokens.
 
-use crate::model::{Index, Key, SessionId, Touched};
-use crate::state::kv::{Entry, LinkedTables};
-use crate::state::nodes;
-use crate::state::sessions::{self, Behavior, LockDelays, MAX_LOCK_DELAY, SessionSpec};
-use crate::state::timers::Timer;
-use crate::state::{AppliedAt, State};
+use crate::kv::{Entry, LinkedTables};
+use crate::nodes;
+use crate::sessions::{self, Behavior, LockDelays, MAX_LOCK_DELAY, SessionSpec};
+use crate::timers::Timer;
+use crate::{AppliedAt, State};
+use muster_model::{Index, Key, SessionId, Touched};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

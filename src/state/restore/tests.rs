@@ -1,9 +1,9 @@
 use super::{RestoreCommand, STAGING_TIMEOUT};
-use crate::model::{Key, Timestamp};
-use crate::state::arbitrary::a_command;
-use crate::state::timers::{Expiry, Timer};
-use crate::state::{Command, Condition, KvCommand, Reply, Stamped, State};
+use crate::arbitrary::a_command;
+use crate::timers::{Expiry, Timer};
+use crate::{Command, Condition, KvCommand, Reply, Stamped, State};
 use bytes::Bytes;
+use muster_model::{Key, Timestamp};
 use proptest::prelude::{ProptestConfig, prop_assert_eq, proptest};
 use std::time::Duration;
 

@@ -1,20 +1,20 @@
 //! A service instance as stored in the catalog. Fields common to many instances are interned.
 
-use crate::model::{
+use crate::interner::RowInterner;
+use crate::node_key::{NodeKey, folded_shared};
+use muster_model::{
     CatalogFields, Index, Mesh, NodeName, Pairs, ServiceAddress, ServiceSpec, TagAuthority,
     Weights, WithCatalogFields, is_reserved_key,
 };
-use crate::state::interner::RowInterner;
-use crate::state::node_key::{NodeKey, folded_shared};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::sync::Arc;
 
 /// A service instance in the catalog. Clones share all data.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Service {
-    pub(in crate::state) home: Arc<NodeKey>,
-    pub(in crate::state) id: Arc<str>,
-    pub(in crate::state) shape: Arc<SharedService>,
+    pub(crate) home: Arc<NodeKey>,
+    pub(crate) id: Arc<str>,
+    pub(crate) shape: Arc<SharedService>,
     address: Arc<str>,
     tagged_addresses: Box<[TaggedAddress]>,
     port: i64,
@@ -26,11 +26,11 @@ pub struct Service {
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(from = "EncodedLabel")]
 pub(crate) struct InstanceLabel {
-    pub(in crate::state) name: Arc<str>,
-    pub(in crate::state) tags: Box<[Arc<str>]>,
+    pub(crate) name: Arc<str>,
+    pub(crate) tags: Box<[Arc<str>]>,
     /// The case-folded name.
     #[serde(skip_serializing)]
-    pub(in crate::state) folded: Arc<str>,
+    pub(crate) folded: Arc<str>,
 }
 
 /// The serialized form of a label.
@@ -54,7 +54,7 @@ impl From<EncodedLabel> for InstanceLabel {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub(crate) struct SharedService {
-    pub(in crate::state) label: Arc<InstanceLabel>,
+    pub(crate) label: Arc<InstanceLabel>,
     meta: Pairs,
     weights: Weights,
     tag_authority: TagAuthority,
@@ -124,7 +124,7 @@ impl Service {
         )
     }
 
-    pub(in crate::state) fn pooled(
+    pub(crate) fn pooled(
         pools: &mut RowInterner,
         home: Arc<NodeKey>,
         spec: &ServiceSpec,
@@ -170,7 +170,7 @@ impl Service {
     }
 
     /// A copy for a renamed node.
-    pub(in crate::state) fn moved(&self, home: Arc<NodeKey>, index: Index) -> Service {
+    pub(crate) fn moved(&self, home: Arc<NodeKey>, index: Index) -> Service {
         Service {
             home,
             modify_index: index,
@@ -189,7 +189,7 @@ impl Service {
     }
 
     /// Releases the parts interned by [`Service::pooled`].
-    pub(in crate::state) fn release(&self, pools: &mut RowInterner) {
+    pub(crate) fn release(&self, pools: &mut RowInterner) {
         pools.release_label(&self.shape.label);
         pools.release_service(&self.shape);
         for tagged in &self.tagged_addresses {

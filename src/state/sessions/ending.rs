@@ -1,14 +1,14 @@
 //! Session invalidation, and its effect on held keys.
 
 use super::{Behavior, LockDelays, MAX_LOCK_DELAY};
-use crate::model::simulation::is_planted;
-use crate::model::{SessionId, Touched};
-use crate::state::journal::SessionEnd;
-use crate::state::timers::Timer;
-use crate::state::{AppliedAt, State};
+use crate::journal::SessionEnd;
+use crate::timers::Timer;
+use crate::{AppliedAt, State};
+use muster_model::simulation::is_planted;
+use muster_model::{SessionId, Touched};
 
 /// Invalidates a session, if it exists: releases or deletes its keys, and starts the lock-delay on them.
-pub(in crate::state) fn end(
+pub(crate) fn end(
     state: &mut State,
     at: AppliedAt,
     id: SessionId,
@@ -71,7 +71,7 @@ pub(in crate::state) fn end(
 }
 
 /// Invalidates those of the sessions that exist.
-pub(in crate::state) fn end_all(
+pub(crate) fn end_all(
     state: &mut State,
     at: AppliedAt,
     ids: Vec<SessionId>,
@@ -83,7 +83,7 @@ pub(in crate::state) fn end_all(
 }
 
 /// Ends a session's lock-delay, so that its keys can be locked again.
-pub(in crate::state) fn end_lock_delay(state: &mut State, id: SessionId, touched: &mut Touched) {
+pub(crate) fn end_lock_delay(state: &mut State, id: SessionId, touched: &mut Touched) {
     state.sessions.end_delay(id);
     state.timers.clear(&Timer::LockDelay(id), touched);
 }

@@ -14,8 +14,8 @@ pub(super) use session_checks::update_checks;
 use super::nodes::fold;
 use super::timers::Timer;
 use super::{IndexMarks, Reply, State};
-use crate::model::{CheckStatus, Index, Key, NodeName, SessionId, Table, Topic, Touched};
 use imbl::{OrdMap, OrdSet};
+use muster_model::{CheckStatus, Index, Key, NodeName, SessionId, Table, Topic, Touched};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -443,4 +443,4 @@ pub(super) fn restore_delay(state: &mut State, id: SessionId, delay: LockDelays)
     ascends && free
 }
 
-crate::renamed_constant!(LONGEST_LOCK_DELAY: Duration = MAX_LOCK_DELAY);
+muster_model::renamed_constant!(LONGEST_LOCK_DELAY: Duration = MAX_LOCK_DELAY);

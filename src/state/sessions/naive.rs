@@ -2,16 +2,16 @@
 //! sequences.
 
 use super::{Behavior, MAX_LOCK_DELAY, SessionCommand, SessionSpec, SessionTtl};
-use crate::model::{CheckStatus, Index, Key, LockToken, NodeName, SessionId, Timestamp, Topic};
-use crate::state::checks::CheckSpec;
-use crate::state::kv::Entry;
-use crate::state::nodes::NodeSpec;
-use crate::state::timers::{Expiry, Timer};
-use crate::state::txn::{TxnError, TxnRow};
-use crate::state::{
+use crate::checks::CheckSpec;
+use crate::kv::Entry;
+use crate::nodes::NodeSpec;
+use crate::timers::{Expiry, Timer};
+use crate::txn::{TxnError, TxnRow};
+use crate::{
     CatalogCommand, Command, Condition, KvCommand, NodeUpdate, Reply, Stamped, State, TxnOp,
     TxnRead, TxnReply,
 };
+use muster_model::{CheckStatus, Index, Key, LockToken, NodeName, SessionId, Timestamp, Topic};
 use proptest::collection::vec;
 use proptest::option::of;
 use proptest::prelude::{Just, Strategy, any, prop_oneof, proptest};
@@ -625,14 +625,14 @@ impl Pair {
         }
         let woken = touched
             .topics()
-            .contains(&Topic::Table(crate::model::Table::Sessions));
+            .contains(&Topic::Table(muster_model::Table::Sessions));
         assert!(
             woken || before.sessions().iter().eq(self.state.sessions().iter()),
             "{stamped:?}"
         );
         let woken = touched
             .topics()
-            .contains(&Topic::Table(crate::model::Table::Timers));
+            .contains(&Topic::Table(muster_model::Table::Timers));
         assert!(
             woken || before.timers() == self.state.timers(),
             "{stamped:?}"

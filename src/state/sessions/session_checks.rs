@@ -1,10 +1,10 @@
 //! Checks of type `session`, which pass while their node has a session with the name in their definition.
 
-use crate::model::{CheckStatus, FormatLevel, Touched};
-use crate::state::catalog::CatalogEdit;
-use crate::state::checks::{Check, CheckSpec};
-use crate::state::nodes::fold;
-use crate::state::{AppliedAt, State};
+use crate::catalog::CatalogEdit;
+use crate::checks::{Check, CheckSpec};
+use crate::nodes::fold;
+use crate::{AppliedAt, State};
+use muster_model::{CheckStatus, FormatLevel, Touched};
 use serde_json::Value;
 
 /// Whether `check` follows the sessions named `name`. Below the format level none does, as on older servers.
@@ -19,7 +19,7 @@ pub(super) fn follows(check: &Check, name: &str, format: FormatLevel) -> bool {
 ///
 /// A check that turns critical invalidates the sessions on it, which may have checks of their own. Users decide how
 /// long that chain is, so this is a loop after the command and not a recursion within it.
-pub(in crate::state) fn update_checks(state: &mut State, at: AppliedAt, touched: &mut Touched) {
+pub(crate) fn update_checks(state: &mut State, at: AppliedAt, touched: &mut Touched) {
     while let Some((node, session)) = state.sessions.changed.pop() {
         let (folded, name) = (fold(node.as_str()), &session.spec.name);
         let checks: Vec<CheckSpec> = state

@@ -1,9 +1,9 @@
 use super::{Behavior, MAX_LOCK_DELAY, SessionCommand, SessionSpec, SessionTtl};
-use crate::model::{CheckStatus, Index, Key, NodeId, NodeName, SessionId, Timestamp};
-use crate::state::checks::CheckSpec;
-use crate::state::nodes::NodeSpec;
-use crate::state::timers::{Expiry, Timer};
-use crate::state::{CatalogCommand, Command, KvCommand, NodeUpdate, Reply, Stamped, State};
+use crate::checks::CheckSpec;
+use crate::nodes::NodeSpec;
+use crate::timers::{Expiry, Timer};
+use crate::{CatalogCommand, Command, KvCommand, NodeUpdate, Reply, Stamped, State};
+use muster_model::{CheckStatus, Index, Key, NodeId, NodeName, SessionId, Timestamp};
 use std::time::Duration;
 
 /// A state with a node `n` whose check `c` passes.
@@ -224,7 +224,7 @@ fn no_token_counts_again() {
         key: Key::from("k"),
         value: "x".into(),
         flags: 0,
-        condition: crate::state::Condition::Always,
+        condition: crate::Condition::Always,
     };
     world.apply(Command::Kv(put));
     assert_eq!(
@@ -238,14 +238,14 @@ fn no_token_counts_again() {
     world.lock("k", A, "1");
     let second = world.token("k").unwrap();
     assert_ne!(second, first, "the key was made anew");
-    let token = crate::model::LockToken::parse(&first).unwrap();
+    let token = muster_model::LockToken::parse(&first).unwrap();
     let then = KvCommand::DeleteTree {
         prefix: Key::default(),
     };
     assert!(
         matches!(world.apply(Command::Fenced { token, then: then.clone() }), Reply::LockLost(why) if why.contains("made anew"))
     );
-    let token = crate::model::LockToken::parse(&second).unwrap();
+    let token = muster_model::LockToken::parse(&second).unwrap();
     assert_eq!(
         world.apply(Command::Fenced { token, then }),
         Reply::Took(true)

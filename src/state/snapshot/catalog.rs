@@ -1,14 +1,14 @@
 //! The catalog's part of a snapshot.
 
 use super::{SnapshotOrigin, batches};
-use crate::model::{Index, NodeId, NodeName, ServiceSpec};
-use crate::state::State;
-use crate::state::checks::{Check, CheckSpec, OwnChecks};
-use crate::state::node_key::NodeKey;
-use crate::state::nodes::{Node, NodeSlot, NodeSpec, Nodes, folded};
-use crate::state::removed_names::RemovedNames;
-use crate::state::services::{NameSummary, Service};
-use crate::state::write_order::AcceptedWrites;
+use crate::State;
+use crate::checks::{Check, CheckSpec, OwnChecks};
+use crate::node_key::NodeKey;
+use crate::nodes::{Node, NodeSlot, NodeSpec, Nodes, folded};
+use crate::removed_names::RemovedNames;
+use crate::services::{NameSummary, Service};
+use crate::write_order::AcceptedWrites;
+use muster_model::{Index, NodeId, NodeName, ServiceSpec};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -314,22 +314,22 @@ fn bytes_of_check(spec: &CheckSpec) -> usize {
 mod tests {
     use super::super::{SECTION_BYTES, SnapshotSection, frame};
     use super::CatalogSection;
-    use crate::model::{NodeId, NodeName, ServiceSpec, Timestamp};
-    use crate::state::checks::{CheckSpec, SERF_HEALTH};
-    use crate::state::nodes::{Node, NodeSpec};
-    use crate::state::{CatalogCommand, Command, NodeUpdate, Stamped, State};
+    use crate::checks::{CheckSpec, SERF_HEALTH};
+    use crate::nodes::{Node, NodeSpec};
+    use crate::{CatalogCommand, Command, NodeUpdate, Stamped, State};
+    use muster_model::{NodeId, NodeName, ServiceSpec, Timestamp};
     use std::sync::Arc;
 
     fn bytes(sections: Vec<CatalogSection>) -> Vec<u8> {
         let end = frame(
-            crate::model::FormatLevel::FIRST,
+            muster_model::FormatLevel::FIRST,
             &SnapshotSection::End {
                 sections: sections.len() as u64,
             },
         );
         let sections = sections.into_iter().map(|section| {
             frame(
-                crate::model::FormatLevel::FIRST,
+                muster_model::FormatLevel::FIRST,
                 &SnapshotSection::Catalog(section),
             )
         });

@@ -3,19 +3,16 @@
 use super::catalog::CatalogSection;
 use super::sessions::{self, SessionSection};
 use super::{QuerySection, SnapshotOrigin, SnapshotSection, batches, framed};
-use crate::model::Index;
-use crate::state::acl::AclTables;
-use crate::state::nodes::{Node, fold};
-use crate::state::{CatalogRows, State, StateRows};
+use crate::acl::AclTables;
+use crate::nodes::{Node, fold};
+use crate::{CatalogRows, State, StateRows};
+use muster_model::Index;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The rows must be sorted. All but the keys are loaded first, as a server would load them, so that a restore cannot
 /// fail halfway.
-pub(in crate::state) fn encode_rows(
-    rows: StateRows,
-    acl: AclTables,
-) -> Result<Vec<Vec<u8>>, String> {
+pub(crate) fn encode_rows(rows: StateRows, acl: AclTables) -> Result<Vec<Vec<u8>>, String> {
     let StateRows {
         index,
         entries,
@@ -80,7 +77,7 @@ pub(in crate::state) fn encode_rows(
     })
     .map(SnapshotSection::Entries);
     Ok(framed(
-        crate::model::FormatLevel::FIRST,
+        muster_model::FormatLevel::FIRST,
         entries.chain(state.tables()),
     )
     .collect())

@@ -1,8 +1,8 @@
 //! Incremental snapshot decoder, fed with pieces of any size.
 
 use super::{SnapshotSection, VERSION, WHAT, malformed};
-use crate::model::codec::{self, CodecError};
-use crate::state::State;
+use crate::State;
+use muster_model::codec::{self, CodecError};
 use std::sync::Arc;
 
 /// A section that declares a larger size is rejected.
@@ -10,7 +10,7 @@ const MAX_SECTION_BYTES: usize = 256 << 20;
 
 /// The source of the bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::state) enum SnapshotOrigin {
+pub(crate) enum SnapshotOrigin {
     /// This cluster's own snapshot. Its instances are indexed by name at the end, which is fastest.
     Own,
     /// An archive, which may hold only tables and no cluster-specific state. It is indexed row by row, because a
@@ -20,7 +20,7 @@ pub(in crate::state) enum SnapshotOrigin {
 
 /// A partially loaded state.
 #[derive(Debug, Clone, PartialEq)]
-pub(in crate::state) struct Loader {
+pub(crate) struct Loader {
     origin: SnapshotOrigin,
     state: State,
     /// An incomplete section. Shared between clones, since views are taken during a load.
@@ -31,7 +31,7 @@ pub(in crate::state) struct Loader {
 
 impl Loader {
     /// An empty loader.
-    pub(in crate::state) fn new(origin: SnapshotOrigin) -> Loader {
+    pub(crate) fn new(origin: SnapshotOrigin) -> Loader {
         Loader {
             origin,
             state: State::default(),
@@ -42,7 +42,7 @@ impl Loader {
     }
 
     /// Feeds the next bytes, which may end anywhere.
-    pub(in crate::state) fn take(&mut self, bytes: &[u8]) -> Result<(), CodecError> {
+    pub(crate) fn take(&mut self, bytes: &[u8]) -> Result<(), CodecError> {
         if self.rest.is_empty() {
             let consumed = self.consume(bytes)?;
             self.rest = Arc::new(bytes[consumed..].to_vec());
@@ -58,7 +58,7 @@ impl Loader {
     }
 
     /// Loads the complete sections at the start of `bytes`, and returns their length.
-    pub(in crate::state) fn consume(&mut self, bytes: &[u8]) -> Result<usize, CodecError> {
+    pub(crate) fn consume(&mut self, bytes: &[u8]) -> Result<usize, CodecError> {
         let mut consumed = 0;
         while let Some(body) = body(&bytes[consumed..])? {
             if self.ended {
@@ -94,7 +94,7 @@ impl Loader {
     }
 
     /// Returns the state, or fails if it is incomplete.
-    pub(in crate::state) fn finish(self) -> Result<State, CodecError> {
+    pub(crate) fn finish(self) -> Result<State, CodecError> {
         let Loader {
             origin,
             mut state,
@@ -130,9 +130,9 @@ pub(super) fn body(bytes: &[u8]) -> Result<Option<&[u8]>, CodecError> {
 #[cfg(test)]
 mod tests {
     use super::{Loader, SnapshotOrigin};
-    use crate::model::Timestamp;
-    use crate::state::arbitrary::a_command;
-    use crate::state::{Stamped, State};
+    use crate::arbitrary::a_command;
+    use crate::{Stamped, State};
+    use muster_model::Timestamp;
     use proptest::prelude::{ProptestConfig, prop_assert, prop_assert_eq, proptest};
 
     proptest! {

@@ -1,12 +1,12 @@
 //! The sessions' part of a snapshot. Lock holders and timers are rebuilt from the rows.
 
 use super::batches;
-use crate::model::simulation::is_planted;
-use crate::model::{Index, Key, SessionId};
-use crate::state::State;
-use crate::state::kv::Entry;
-use crate::state::sessions::{self, LockDelays, Session};
-use crate::state::timers::Timer;
+use crate::State;
+use crate::kv::Entry;
+use crate::sessions::{self, LockDelays, Session};
+use crate::timers::Timer;
+use muster_model::simulation::is_planted;
+use muster_model::{Index, Key, SessionId};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;

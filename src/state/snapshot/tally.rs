@@ -4,9 +4,9 @@ use super::catalog::CatalogSection;
 use super::loader::body;
 use super::sessions::SessionSection;
 use super::{SnapshotSection, VERSION, WHAT, malformed};
-use crate::model::codec::{self, CodecError};
-use crate::state::kv::Entry;
-use crate::state::{ROW_OVERHEAD, State};
+use crate::kv::Entry;
+use crate::{ROW_OVERHEAD, State};
+use muster_model::codec::{self, CodecError};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -76,7 +76,8 @@ impl Tally {
 impl State {
     /// The memory that each table takes, largest first. It visits every row, and leaves out what only records a
     /// deletion, so that deleting makes room at once.
-    pub(crate) fn footprint(&self) -> Vec<TableSize> {
+    #[doc(hidden)]
+    pub fn footprint(&self) -> Vec<TableSize> {
         let mut tables: BTreeMap<&'static str, TableSize> = BTreeMap::new();
 
         for section in self.tables() {

@@ -1,12 +1,12 @@
 //! Operations on nodes, instances and checks.
 
 use super::{CatalogOp, NodeRef, TxnRow};
-use crate::model::{Index, NodeName, Touched, quote};
-use crate::state::catalog::CatalogEdit;
-use crate::state::checks::Check;
-use crate::state::nodes::{Node, fold};
-use crate::state::services::Service;
-use crate::state::{AppliedAt, Condition, State};
+use crate::catalog::CatalogEdit;
+use crate::checks::Check;
+use crate::nodes::{Node, fold};
+use crate::services::Service;
+use crate::{AppliedAt, Condition, State};
+use muster_model::{Index, NodeName, Touched, quote};
 use std::sync::Arc;
 
 /// How error messages refer to a row.

@@ -1,9 +1,9 @@
 //! Operations on keys.
 
 use super::TxnRow;
-use crate::model::{Key, Touched, quote};
-use crate::state::kv::{Entry, Kv, LinkedTables, LockRefused};
-use crate::state::{AppliedAt, KvCommand, Reply, State};
+use crate::kv::{Entry, Kv, LinkedTables, LockRefused};
+use crate::{AppliedAt, KvCommand, Reply, State};
+use muster_model::{Key, Touched, quote};
 use std::sync::Arc;
 
 /// Formats a key for error messages.

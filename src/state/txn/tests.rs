@@ -1,10 +1,10 @@
 use super::{CatalogOp, NodeRef, TxnError, TxnOp, TxnRead, TxnReply, TxnRow, read};
-use crate::model::{
+use crate::checks::CheckSpec;
+use crate::nodes::NodeSpec;
+use crate::{Command, Condition, KvCommand, Reply, Stamped, State};
+use muster_model::{
     CheckStatus, Index, Key, LockToken, NodeName, ServiceSpec, SessionId, Timestamp, Topic,
 };
-use crate::state::checks::CheckSpec;
-use crate::state::nodes::NodeSpec;
-use crate::state::{Command, Condition, KvCommand, Reply, Stamped, State};
 
 #[derive(Default)]
 struct World {
@@ -215,16 +215,16 @@ fn locks_are_told_why_they_are_refused_and_tokens_are_demanded() {
     world.rows(vec![node("n", Condition::Always)]);
     for id in [a, b] {
         world.index += 1;
-        let spec = crate::state::sessions::SessionSpec {
+        let spec = crate::sessions::SessionSpec {
             name: String::new(),
             node: name("n"),
             lock_delay: std::time::Duration::from_secs(1),
-            behavior: crate::state::sessions::Behavior::Release,
+            behavior: crate::sessions::Behavior::Release,
             ttl: None,
             node_checks: Vec::new(),
             service_checks: Vec::new(),
         };
-        let command = Command::Session(crate::state::SessionCommand::Create { id, spec });
+        let command = Command::Session(crate::SessionCommand::Create { id, spec });
         world.state.apply(
             world.index,
             &Stamped {

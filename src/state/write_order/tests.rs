@@ -1,8 +1,8 @@
 use super::{AcceptedByAgent, MAX_OPEN_WRITES, REMEMBERED};
-use crate::model::{NodeId, NodeName, ServiceSpec, Timestamp};
-use crate::state::checks::CheckSpec;
-use crate::state::nodes::NodeSpec;
-use crate::state::{CatalogCommand, Command, NodeUpdate, Reply, Stamped, State, WriteOrder};
+use crate::checks::CheckSpec;
+use crate::nodes::NodeSpec;
+use crate::{CatalogCommand, Command, NodeUpdate, Reply, Stamped, State, WriteOrder};
+use muster_model::{NodeId, NodeName, ServiceSpec, Timestamp};
 use proptest::collection::vec;
 use proptest::prelude::{Strategy, prop_assert, prop_assert_eq, prop_oneof, proptest};
 use std::collections::{BTreeMap, BTreeSet};

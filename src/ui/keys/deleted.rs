@@ -1,17 +1,17 @@
 //! The deletions below a folder that the history still has, and undoing one of them.
 
 use super::{attributes, lossy, put};
-use crate::acl::Resource;
-use crate::api::ApiError;
-use crate::logic::query::browse::{BrowseSubject, BrowsedPage};
-use crate::logic::query::{Query, Rows};
-use crate::model::{Index, Key, quote};
-use crate::state::kv::Entry;
-use crate::ui::forms::{self, FormBuilder, FormFault};
-use crate::ui::visit::{UiSource, Visit, settled, string, unexpected};
-use crate::ui::widgets::{self, PAGE_ROWS, button, counted, size, table, text, time};
-use crate::ui::{Diversion, Screen, Shown, redirect};
+use crate::forms::{self, FormBuilder, FormFault};
+use crate::visit::{UiSource, Visit, settled, string, unexpected};
+use crate::widgets::{self, PAGE_ROWS, button, counted, size, table, text, time};
+use crate::{Diversion, Screen, Shown, redirect};
 use maud::{Markup, html};
+use muster_acl::Resource;
+use muster_api::ApiError;
+use muster_logic::query::browse::{BrowseSubject, BrowsedPage};
+use muster_logic::query::{Query, Rows};
+use muster_model::{Index, Key, quote};
+use muster_state::kv::Entry;
 
 /// The keys that one form restores.
 const MAX_RESTORED: usize = 5_000;

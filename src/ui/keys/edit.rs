@@ -2,16 +2,16 @@
 
 use super::history::{bytes, difference, versions};
 use super::{attributes, cas_of, entry, lossy, put, value};
-use crate::acl::Resource;
-use crate::api::path::is_printable;
-use crate::model::{Key, json_fault, sha256};
-use crate::state::kv::Entry;
-use crate::ui::forms::{self, FormBuilder, FormControl, FormFault};
-use crate::ui::visit::{Visit, settled};
-use crate::ui::widgets::{link, notice};
-use crate::ui::{Screen, Shown, redirect};
+use crate::forms::{self, FormBuilder, FormControl, FormFault};
+use crate::visit::{Visit, settled};
+use crate::widgets::{link, notice};
+use crate::{Screen, Shown, redirect};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use maud::{Markup, html};
+use muster_acl::Resource;
+use muster_api::path::is_printable;
+use muster_model::{Key, json_fault, sha256};
+use muster_state::kv::Entry;
 use serde::de::IgnoredAny;
 use serde_json::Value;
 use yaml_rust2::parser::{Event, Parser};
@@ -39,7 +39,7 @@ enum FailedSave {
 }
 
 /// A format and a text from which [`decoded`] gets `value` back. Browsers change line ends and NUL in a text area.
-pub(in crate::ui) fn encoded(value: &[u8]) -> (&'static str, String) {
+pub(crate) fn encoded(value: &[u8]) -> (&'static str, String) {
     match str::from_utf8(value)
         .ok()
         .filter(|text| !text.contains('\0'))
@@ -58,7 +58,7 @@ pub(in crate::ui) fn encoded(value: &[u8]) -> (&'static str, String) {
     }
 }
 
-pub(in crate::ui) fn decoded(format: &str, posted: &str) -> Result<Vec<u8>, String> {
+pub(crate) fn decoded(format: &str, posted: &str) -> Result<Vec<u8>, String> {
     let text = posted.replace("\r\n", "\n");
     if format == "JSON" || format == "Automatic" && text.trim_start().starts_with(['{', '[']) {
         let fault = |error| {

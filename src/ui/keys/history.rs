@@ -1,16 +1,16 @@
 //! The versions of a key, their differences, and rollback.
 
 use super::{attributes, cas_of, entry, lossy, put};
-use crate::acl::Resource;
-use crate::api::ApiError;
-use crate::logic::query::{Query, Rows};
-use crate::model::{AclId, Index, Key, Timestamp};
-use crate::state::kv::Entry;
-use crate::ui::visit::{Visit, unexpected};
-use crate::ui::widgets::{self, PAGE_ROWS, button, readable, section, size, table, time};
-use crate::ui::{Diversion, Screen, Shown, forms};
+use crate::visit::{Visit, unexpected};
+use crate::widgets::{self, PAGE_ROWS, button, readable, section, size, table, time};
+use crate::{Diversion, Screen, Shown, forms};
 use imara_diff::{Algorithm, Diff, InternedInput};
 use maud::{Markup, html};
+use muster_acl::Resource;
+use muster_api::ApiError;
+use muster_logic::query::{Query, Rows};
+use muster_model::{AclId, Index, Key, Timestamp};
+use muster_state::kv::Entry;
 
 /// Myers' algorithm is quadratic at worst, so only this many lines from the first difference on are compared.
 const MAX_COMPARED_LINES: usize = 2_000;

@@ -12,15 +12,15 @@ use super::widgets::{
     toolbar,
 };
 use super::{Diversion, Screen, Shown, UiResponse, redirect};
-use crate::acl::{Resource, UnknownWords, parse_rules};
-use crate::api::ApiError;
-use crate::logic::access::KEY_LIST;
-use crate::logic::query::browse::{Browse, BrowseSubject, BrowsedPage, MAX_PAGE_ROWS};
-use crate::logic::query::{Query, Rows};
-use crate::model::{Key, SessionId, duration};
-use crate::state::kv::Entry;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use maud::{Markup, html};
+use muster_acl::{Resource, UnknownWords, parse_rules};
+use muster_api::ApiError;
+use muster_logic::access::KEY_LIST;
+use muster_logic::query::browse::{Browse, BrowseSubject, BrowsedPage, MAX_PAGE_ROWS};
+use muster_logic::query::{Query, Rows};
+use muster_model::{Key, SessionId, duration};
+use muster_state::kv::Entry;
 use serde_json::json;
 use std::collections::BTreeSet;
 
@@ -372,7 +372,7 @@ fn nearest_sibling(visit: &Visit<'_>, path: &[u8]) -> Shown<Markup> {
         )
     });
     Ok(
-        html! { @if let Some(near) = crate::config::nearest(&lossy(name), names) {
+        html! { @if let Some(near) = muster_config::nearest(&lossy(name), names) {
             p { "Did you mean " (link(&visit.key_href(&[parent, near.as_bytes()].concat()), near)) "?" }
         } },
     )

@@ -2,13 +2,13 @@
 
 use super::fields::{MemberType, ObjectField};
 use super::kinds::ObjectKind;
-use crate::acl::Resource;
-use crate::api::ApiError;
-use crate::ui::forms::{self, FormBuilder, FormFault};
-use crate::ui::visit::{UiCall, Visit, items, settled, string};
-use crate::ui::widgets::{button, copyable, notice};
-use crate::ui::{Screen, Shown, redirect};
+use crate::forms::{self, FormBuilder, FormFault};
+use crate::visit::{UiCall, Visit, items, settled, string};
+use crate::widgets::{button, copyable, notice};
+use crate::{Screen, Shown, redirect};
 use maud::{Markup, html};
+use muster_acl::Resource;
+use muster_api::ApiError;
 use serde_json::{Value, json};
 
 pub(super) fn page(visit: &Visit<'_>, kind: &ObjectKind, stored: Option<&Value>) -> Shown {

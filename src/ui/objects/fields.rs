@@ -1,10 +1,10 @@
 //! Converts between a member of an object's JSON and the text of its form field.
 
-use crate::model::{Timestamp, duration, json_fault};
-use crate::ui::forms::FormControl;
-use crate::ui::visit::{Visit, items, string};
-use crate::ui::widgets::{all_tags, block, link, prose, tags, text, time, whole};
+use crate::forms::FormControl;
+use crate::visit::{Visit, items, string};
+use crate::widgets::{all_tags, block, link, prose, tags, text, time, whole};
 use maud::{Markup, html};
+use muster_model::{Timestamp, duration, json_fault};
 use serde_json::{Value, json};
 use std::time::Duration;
 

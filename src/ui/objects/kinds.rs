@@ -5,7 +5,7 @@ use super::fields::MemberType::{
     ServiceIdentities, Span, Time,
 };
 use super::fields::{ObjectField, field};
-use crate::acl::Resource;
+use muster_acl::Resource;
 
 pub(super) struct ObjectKind {
     /// Its path in the UI.

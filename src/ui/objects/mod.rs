@@ -10,11 +10,11 @@ use super::links::api_segment;
 use super::visit::{UiCall, UiSource, Visit, items, settled, string};
 use super::widgets::{self, PAGE_ROWS, button, facts, link, notice, prose, section, table, whole};
 use super::{Diversion, Screen, Shown, keys};
-use crate::acl::Resource;
-use crate::logic::query::browse::BrowseSubject;
-use crate::model::SessionId;
 use kinds::{KINDS, ObjectKind};
 use maud::{Markup, html};
+use muster_acl::Resource;
+use muster_logic::query::browse::BrowseSubject;
+use muster_model::SessionId;
 use serde_json::Value;
 use std::collections::BTreeMap;
 
@@ -107,7 +107,7 @@ impl ObjectKind {
             }),
             Err(error)
                 if error.status == 404
-                    || (error.kind == Some(crate::model::ErrorKind::TokenNotFound)
+                    || (error.kind == Some(muster_model::ErrorKind::TokenNotFound)
                         && visit.rights().is_some()) =>
             {
                 Ok(None)

@@ -1,10 +1,10 @@
 //! Who uses a policy, a role or an auth method.
 
 use super::kinds::{KINDS, ObjectKind};
-use crate::ui::Shown;
-use crate::ui::links::escaped;
-use crate::ui::visit::{UiCall, Visit, items, settled, string};
-use crate::ui::widgets::{PAGE_ROWS, counted, facts, link, prose};
+use crate::Shown;
+use crate::links::escaped;
+use crate::visit::{UiCall, Visit, items, settled, string};
+use crate::widgets::{PAGE_ROWS, counted, facts, link, prose};
 use maud::{Markup, html};
 use serde_json::Value;
 

@@ -52,7 +52,7 @@ fn await_writes(agent: &Agent) {
 
 #[test]
 fn auto_encrypt_needs_node_write_and_the_certificate_outlives_a_restart() {
-    if !crate::skip::has_programs(&["curl"]) {
+    if !test_support::skip::has_programs(&["curl"]) {
         return;
     }
     let site = Site::new("auto-encrypt");

@@ -615,7 +615,7 @@ fn a_cluster_moves_without_downtime() {
 
 #[test]
 fn real_consul_moves_with_a_short_stop_and_back() {
-    let Some(consul) = crate::skip::program(&["consul"]) else {
+    let Some(consul) = test_support::skip::program(&["consul"]) else {
         return;
     };
     with_a_short_stop(&TwoClusters::start("migrate-consul-stop", consul));
@@ -623,7 +623,7 @@ fn real_consul_moves_with_a_short_stop_and_back() {
 
 #[test]
 fn real_consul_moves_without_downtime() {
-    let Some(consul) = crate::skip::program(&["consul"]) else {
+    let Some(consul) = test_support::skip::program(&["consul"]) else {
         return;
     };
     without_downtime(&TwoClusters::start("migrate-consul-live", consul));

@@ -94,7 +94,7 @@ fn serves_https(agent: &Agent, ca: &std::path::Path) -> bool {
 
 #[test]
 fn the_printed_commands_make_a_closed_cluster_that_survives_a_crash() {
-    if !crate::skip::has_programs(&["curl"]) {
+    if !test_support::skip::has_programs(&["curl"]) {
         return;
     }
     let site = Site::new("secure-cluster");
@@ -283,7 +283,7 @@ fn a_data_directory_changes_between_open_and_secure_in_neither_direction() {
 
 #[test]
 fn renewals_and_rotations_under_load_fail_no_request() {
-    if !crate::skip::has_programs(&["curl"]) {
+    if !test_support::skip::has_programs(&["curl"]) {
         return;
     }
     let site = Site::new("secure-rotation");

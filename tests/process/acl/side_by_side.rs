@@ -113,7 +113,7 @@ fn run_line(site: &Site, consul: &Path, agent: &Agent, line: &str) {
 }
 
 fn with_real_consul(test: impl FnOnce(&PathBuf)) {
-    if let Some(consul) = crate::skip::program(&["consul"]) {
+    if let Some(consul) = test_support::skip::program(&["consul"]) {
         test(&consul);
     }
 }

@@ -3,9 +3,9 @@
 use super::{has_free_disk, lone, shows};
 use crate::process::hosts::{Host, wrapped};
 use crate::process::{Site, muster, text};
-use crate::skip::{has, has_namespaces, has_programs};
 use std::fs;
 use std::process::Command;
+use test_support::skip::{has, has_namespaces, has_programs};
 
 #[test]
 fn the_wrong_clock_is_named_whichever_agent_is_asked() {

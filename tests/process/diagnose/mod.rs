@@ -10,9 +10,9 @@ mod services;
 mod terminal;
 
 use super::{Agent, LONG, Site, eventually};
-use crate::skip::skip;
 use serde_json::{Value, json};
 use std::cell::RefCell;
+use test_support::skip::skip;
 
 fn lone(site: &Site, flags: &[&str]) -> Agent {
     let server = site

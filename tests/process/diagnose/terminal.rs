@@ -2,9 +2,9 @@
 
 use super::{lone, shows};
 use crate::process::{Agent, Site, text};
-use crate::skip::has_programs;
 use serde_json::json;
 use std::process::Command;
+use test_support::skip::has_programs;
 
 /// A tmux server of the test's own, with a shell.
 struct Terminal(String);

@@ -3,10 +3,10 @@
 use super::pages::{Typed, section};
 use super::{MUSTER, shell, source};
 use crate::process::{LONG, Site, eventually, text};
-use crate::skip::has_programs;
 use rustix::process::{Pid, Signal, kill_process_group};
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command};
+use test_support::skip::has_programs;
 
 /// The reader's terminal. Its background jobs share one process group, which is killed on drop.
 struct Terminal {

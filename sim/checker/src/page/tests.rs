@@ -116,7 +116,7 @@ document.title = JSON.stringify(["all", "zoom-in", "jump"].map(look));
 
 /// The title of a page after a browser has run its scripts; `None` without a browser.
 fn title_in_browser(name: &str, html: String) -> Option<String> {
-    let chromium = crate::skip::program(&["chromium"])?;
+    let chromium = test_support::skip::program(&["chromium"])?;
     let folder = std::env::temp_dir().join(format!("muster-page-{name}-{}", std::process::id()));
     std::fs::create_dir_all(&folder).unwrap();
     std::fs::write(folder.join("page.html"), html).unwrap();

@@ -3,12 +3,12 @@
 use crate::harness::dns::{self, DNS, DnsTransport};
 use crate::harness::real_agent::{HTTP, TOKEN};
 use crate::harness::workload::Connection;
-use crate::record::fault::Crowd;
-use crate::record::{HostId, Prng};
-use crate::world::runtime::{KernelWait, Sim};
 use hyper::Method;
-use muster::runtime::Runtime;
+use muster_runtime::Runtime;
 use serde_json::json;
+use sim_record::fault::Crowd;
+use sim_record::{HostId, Prng};
+use sim_world::runtime::{KernelWait, Sim};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 

@@ -7,14 +7,14 @@
 use crate::harness::Nodes;
 use crate::harness::nodes::Condition;
 use crate::harness::run::current_plan;
-use crate::record::fault::RottingFile;
-use crate::record::observation::OnDisk;
-use crate::record::{HostId, Prng};
-use crate::world::damage::SpoiledFile;
-use crate::world::runtime::disk::Flaw;
-use crate::world::{self, Topic, World};
-use muster::model::Index;
-use muster::raft::wal::{HEADER, RECORDS, RecordKind, claim};
+use muster_model::Index;
+use muster_raft::wal::{HEADER, RECORDS, RecordKind, claim};
+use sim_record::fault::RottingFile;
+use sim_record::observation::OnDisk;
+use sim_record::{HostId, Prng};
+use sim_world::damage::SpoiledFile;
+use sim_world::runtime::disk::Flaw;
+use sim_world::{self as world, Topic, World};
 use std::collections::BTreeSet;
 use std::ops::{Range, RangeInclusive};
 

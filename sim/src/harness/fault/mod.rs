@@ -13,12 +13,12 @@ mod traps;
 use crate::harness::Nodes;
 use crate::harness::nodes::Condition;
 use crate::harness::run::current_plan;
-use crate::record::fault::{CloneEnd, Crowd};
-use crate::record::{Crash, Entry, Fault, HostId, Impairment, InjectedFault, PlanSyntax};
-use crate::world::runtime::disk::{DiskConfig, Flaw};
-use crate::world::runtime::{JoinHandle, KernelWait, tcp};
-use crate::world::{self, NetworkConfig, Topic, now};
-use muster::agent::ShutdownMode;
+use muster_agent::ShutdownMode;
+use sim_record::fault::{CloneEnd, Crowd};
+use sim_record::{Crash, Entry, Fault, HostId, Impairment, InjectedFault, PlanSyntax};
+use sim_world::runtime::disk::{DiskConfig, Flaw};
+use sim_world::runtime::{JoinHandle, KernelWait, tcp};
+use sim_world::{self as world, NetworkConfig, Topic, now};
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -1,11 +1,11 @@
 //! Operator actions as faults. Each request is sent once, and its response is ignored.
 
 use crate::harness::workload::Connection;
-use crate::record::{Fault, HostId, PlanSyntax};
-use crate::world;
-use crate::world::runtime::JoinHandle;
 use hyper::Method;
 use serde_json::json;
+use sim_record::{Fault, HostId, PlanSyntax};
+use sim_world as world;
+use sim_world::runtime::JoinHandle;
 use std::time::Duration;
 
 /// Short, so that an operator does not get through long after the faults are over.

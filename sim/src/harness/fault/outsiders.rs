@@ -5,17 +5,17 @@ use crate::harness::Nodes;
 use crate::harness::cluster::Role;
 use crate::harness::run::current_plan;
 use crate::harness::script::configure;
-use crate::plan::outsiders::{
+use muster_agent::ShutdownMode;
+use serde_json::json;
+use sim_plan::outsiders::{
     CLIENT_CLONE, FOREIGN_AGENTS, FOREIGN_CLIENT, FOREIGN_SERVERS, OLD_SERVER, SERVER_CLONE,
     WANDERER,
 };
-use crate::plan::{Feature, Plan};
-use crate::record::fault::{CloneEnd, Encounter};
-use crate::record::{Crash, Fault, HostId, Records};
-use crate::world;
-use crate::world::runtime::{JoinHandle, KernelWait};
-use muster::agent::ShutdownMode;
-use serde_json::json;
+use sim_plan::{Feature, Plan};
+use sim_record::fault::{CloneEnd, Encounter};
+use sim_record::{Crash, Fault, HostId, Records};
+use sim_world as world;
+use sim_world::runtime::{JoinHandle, KernelWait};
 use std::sync::Arc;
 use std::time::Duration;
 

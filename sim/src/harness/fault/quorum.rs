@@ -4,12 +4,12 @@
 //! while the faults of the other servers last, and it must serve writes.
 
 use crate::harness::workload::Connection;
-use crate::plan::{Feature, Plan};
-use crate::record::observation::QuorumTrial;
-use crate::record::{Fault, HostId, PlanSyntax, Prng};
-use crate::world::runtime::{JoinHandle, KernelWait};
-use crate::world::{self, Topic, now};
 use hyper::Method;
+use sim_plan::{Feature, Plan};
+use sim_record::observation::QuorumTrial;
+use sim_record::{Fault, HostId, PlanSyntax, Prng};
+use sim_world::runtime::{JoinHandle, KernelWait};
+use sim_world::{self as world, Topic, now};
 use std::time::Duration;
 
 /// For a healed server to start.

@@ -3,10 +3,10 @@
 use super::traps::{self, Sprung};
 use super::{ActiveFault, Faults, quorum};
 use crate::harness::operator;
-use crate::plan::{Plan, ScheduledFault};
-use crate::record::{Fault, HostId, PlanSyntax};
-use crate::world::runtime::KernelWait;
-use crate::world::{self, Topic};
+use sim_plan::{Plan, ScheduledFault};
+use sim_record::{Fault, HostId, PlanSyntax};
+use sim_world::runtime::KernelWait;
+use sim_world::{self as world, Topic};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::sync::mpsc;

@@ -3,10 +3,10 @@
 //! A node cannot be killed from within its own task. So the point only reports that it was reached, and the injector
 //! strikes at the same virtual instant, before any timer fires or any packet arrives.
 
-use crate::record::HostId;
-use crate::world;
 use madsim::task::NodeId;
-use muster::model::simulation::switches;
+use muster_model::simulation::switches;
+use sim_record::HostId;
+use sim_world as world;
 use std::cell::RefCell;
 use std::sync::Arc;
 use tokio::sync::mpsc;

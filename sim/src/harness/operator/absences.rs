@@ -10,10 +10,10 @@ use super::{
 use crate::harness::dns::{self, DNS, DnsTransport};
 use crate::harness::fault::ActiveFault;
 use crate::harness::script::note;
-use crate::record::judgements::judged;
-use crate::record::{Crash, Fault, FaultTarget, HostId};
-use crate::world;
 use serde_json::Value;
+use sim_record::judgements::judged;
+use sim_record::{Crash, Fault, FaultTarget, HostId};
+use sim_world as world;
 use std::time::Duration;
 
 const RETURNS_UNAIDED: &str = "I6-returns-unaided";

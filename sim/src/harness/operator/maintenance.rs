@@ -2,10 +2,10 @@
 
 use super::{Abandoned, LOGBOOK, Operator, RETRY_DELAY, has_started, releases};
 use crate::harness::script::note;
-use crate::plan::outsiders::is_remote;
-use crate::record::{Fault, FaultTarget, HostId};
-use crate::world::runtime::KernelWait;
 use serde_json::Value;
+use sim_plan::outsiders::is_remote;
+use sim_record::{Fault, FaultTarget, HostId};
+use sim_world::runtime::KernelWait;
 use std::time::Duration;
 
 const DAY_MILLIS: i64 = 86_400_000;

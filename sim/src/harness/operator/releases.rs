@@ -4,11 +4,11 @@
 //! cannot decode anything newer. E2 requires that it never has to.
 
 use crate::harness::run::current_plan;
-use crate::record::HostId;
-use crate::record::judgements::judged;
-use crate::world;
 use madsim::task::NodeId;
-use muster::model::simulation::switches;
+use muster_model::simulation::switches;
+use sim_record::HostId;
+use sim_record::judgements::judged;
+use sim_world as world;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 

@@ -4,13 +4,13 @@ use super::{
     Abandoned, FINISHES, LOGBOOK, Operator, RETRY_DELAY, fail, items, node_name, provisioning,
 };
 use crate::harness::script::configure;
-use crate::plan::Feature;
-use crate::record::HostId;
-use crate::record::judgements::judges;
-use crate::world::runtime::KernelWait;
-use crate::world::{self, now};
-use muster::model::GossipKey;
+use muster_model::GossipKey;
 use serde_json::{Value, json};
+use sim_plan::Feature;
+use sim_record::HostId;
+use sim_record::judgements::judges;
+use sim_world::runtime::KernelWait;
+use sim_world::{self as world, now};
 use std::collections::BTreeSet;
 use std::time::Duration;
 

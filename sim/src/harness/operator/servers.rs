@@ -6,12 +6,12 @@
 use super::{Abandoned, LOGBOOK, Operator, has_started, items, node_name};
 use crate::harness::fault::{ActiveFault, damage};
 use crate::harness::script::{configure, note};
-use crate::record::observation::{Applied, Installed};
-use crate::record::{Crash, Fault, FaultTarget, HostId, Records};
-use crate::world;
-use crate::world::runtime::KernelWait;
-use muster::model::{Index, NodeId};
+use muster_model::{Index, NodeId};
 use serde_json::{Value, json};
+use sim_record::observation::{Applied, Installed};
+use sim_record::{Crash, Fault, FaultTarget, HostId, Records};
+use sim_world as world;
+use sim_world::runtime::KernelWait;
 use std::collections::BTreeSet;
 
 const RAFT_DIRECTORY: &str = "data/raft";

@@ -4,12 +4,12 @@ use super::connection::{Connection, NoReply, Reply};
 use super::generate::PREFIX;
 use super::recording::HistoryRecorder;
 use super::response::{of_keys, of_list, of_read, of_write};
-use crate::checker::{Action, Found, Headers, Mode, Nanos, Operation, Outcome as Completion};
-use crate::record::Outcome;
-use crate::record::observation::{Listed, Malformed, Watched};
-use crate::world::now;
 use bytes::Bytes;
 use hyper::Method;
+use muster_checker::{Action, Found, Headers, Mode, Nanos, Operation, Outcome as Completion};
+use sim_record::Outcome;
+use sim_record::observation::{Listed, Malformed, Watched};
+use sim_world::now;
 use std::sync::Arc;
 use std::time::Duration;
 

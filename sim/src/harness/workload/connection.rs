@@ -1,16 +1,16 @@
 //! The simulator's HTTP client: one keep-alive connection to an agent.
 
 use crate::harness::real_agent::user_request;
-use crate::record::{Entry, HostId};
-use crate::world::runtime::Sim;
-use crate::world::{self, Topic, now};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper::{HeaderMap, Method};
 use hyper_util::rt::TokioIo;
-use muster::runtime::{self, Runtime};
+use muster_runtime::{self as runtime, Runtime};
+use sim_record::{Entry, HostId};
+use sim_world::runtime::Sim;
+use sim_world::{self as world, Topic, now};
 use std::time::Duration;
 
 /// The agents' HTTP port.
@@ -218,7 +218,7 @@ impl Connection {
                 preview(&body)
             );
             world::with(|w| {
-                crate::world::timeline::request_of(
+                sim_world::timeline::request_of(
                     w,
                     self.client,
                     (me, self.to),

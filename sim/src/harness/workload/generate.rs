@@ -1,7 +1,7 @@
 //! Generates the KV workload from a seed.
 
-use crate::plan::{Job, Op, Pacing, Plan};
-use crate::record::Prng;
+use sim_plan::{Job, Op, Pacing, Plan};
+use sim_record::Prng;
 use std::sync::Arc;
 use std::time::Duration;
 

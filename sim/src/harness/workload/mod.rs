@@ -20,8 +20,8 @@ pub use trial::trials;
 pub use user::action;
 
 use crate::harness::Nodes;
-use crate::plan::{Plan, Schedule};
-use crate::world::runtime::JoinHandle;
+use sim_plan::{Plan, Schedule};
+use sim_world::runtime::JoinHandle;
 use std::sync::Arc;
 
 /// Starts all users of `plan`. Each task ends when its last request completes or times out.

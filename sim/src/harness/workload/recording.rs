@@ -1,8 +1,8 @@
 //! The client history of a run.
 
-use crate::checker::{History, Operation};
-use crate::record::Record;
-use crate::record::observation::{Listed, Malformed, Watched};
+use muster_checker::{History, Operation};
+use sim_record::Record;
+use sim_record::observation::{Listed, Malformed, Watched};
 use std::sync::{Arc, Mutex};
 
 /// All requests and responses of the KV workload.

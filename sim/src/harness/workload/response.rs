@@ -1,11 +1,11 @@
 //! Parses KV responses as strictly as a Consul client does.
 
 use super::connection::Reply;
-use crate::checker::{Found, Headers};
-use crate::record::Outcome;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use muster_checker::{Found, Headers};
 use serde::Deserialize;
+use sim_record::Outcome;
 use std::sync::Arc;
 
 /// The error describes a response that does not have Consul's shape.

@@ -1,22 +1,22 @@
 use super::{HistoryRecorder, HistoryRecording, start, trials};
-use crate::checker::Verdict;
 use crate::harness::Nodes;
 use crate::harness::run::simulate;
-use crate::invariants::{CheckResult, check};
-use crate::plan::{Job, Plan};
-use crate::record::observation::Applied;
-use crate::record::{HostId, Record};
-use crate::world;
-use crate::world::runtime::Sim;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response};
 use hyper_util::rt::TokioIo;
-use muster::model::Index;
-use muster::runtime::{Runtime, TcpListener, sleep};
-use muster::state::{Command, Condition, KvCommand, Reply};
+use muster_checker::Verdict;
+use muster_model::Index;
+use muster_runtime::{Runtime, TcpListener, sleep};
+use muster_state::{Command, Condition, KvCommand, Reply};
+use sim_invariants::{CheckResult, check};
+use sim_plan::{Job, Plan};
+use sim_record::observation::Applied;
+use sim_record::{HostId, Record};
+use sim_world as world;
+use sim_world::runtime::Sim;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -57,7 +57,7 @@ impl Store {
         self.index += 1;
         let index = self.index + 10;
         let process = 0;
-        let at = crate::world::now();
+        let at = sim_world::now();
         let reply = Reply::Took(holds);
         self.applied.push(Applied {
             stamp: Default::default(),
@@ -223,10 +223,10 @@ async fn answer(store: Shared, flaw: Flaw, request: Request<Incoming>) -> Respon
         .map(|b| b.to_bytes())
         .unwrap_or_default();
     sleep::<Sim>(Duration::from_micros(200)).await;
-    let until = crate::world::now() + number(&query, "wait").unwrap_or(0) * 1_000_000;
+    let until = sim_world::now() + number(&query, "wait").unwrap_or(0) * 1_000_000;
     let after = number(&query, "index").unwrap_or(0);
     while method == Method::GET
-        && crate::world::now() < until
+        && sim_world::now() < until
         && store.lock().unwrap().read(&path, &query, Flaw::None).1 <= after
     {
         sleep::<Sim>(Duration::from_millis(5)).await;

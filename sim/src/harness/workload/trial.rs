@@ -3,12 +3,12 @@
 use super::client::{KvClient, RequestResult};
 use super::connection::Connection;
 use super::recording::HistoryRecorder;
-use crate::checker::{Action, Mode};
-use crate::record::HostId;
-use crate::record::observation::LivenessProbe;
-use crate::world::now;
-use crate::world::runtime::Sim;
-use muster::runtime::sleep;
+use muster_checker::{Action, Mode};
+use muster_runtime::sleep;
+use sim_record::HostId;
+use sim_record::observation::LivenessProbe;
+use sim_world::now;
+use sim_world::runtime::Sim;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -1,13 +1,13 @@
 //! Builds transactions and parses their responses.
 
 use super::connection::{Connection, NoReply, Reply};
-use crate::checker::Found;
-use crate::record::Outcome;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use hyper::Method;
-use muster::model::Index;
+use muster_checker::Found;
+use muster_model::Index;
 use serde_json::{Value, json};
+use sim_record::Outcome;
 use std::time::Duration;
 
 /// The keys that a transaction read, with `None` for an absent one. `Ok(None)` is a rollback because a condition

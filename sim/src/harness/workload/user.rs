@@ -2,9 +2,9 @@
 
 use super::client::{KvClient, Listing, RequestResult};
 use super::{Connection, HistoryRecorder};
-use crate::checker::{Action, Mode};
-use crate::plan::{Job, Op, Schedule};
-use muster::model::Index;
+use muster_checker::{Action, Mode};
+use muster_model::Index;
+use sim_plan::{Job, Op, Schedule};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

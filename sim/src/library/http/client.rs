@@ -4,10 +4,10 @@ use super::{HttpError, Response, header_list, header_map};
 use crate::harness::real_agent::HTTP;
 use crate::harness::workload::{Connection, NoReply};
 use crate::library::{context, program, time};
-use crate::record::HostId;
-use crate::world::{self, Topic};
 use hyper::{Method, Uri};
 use serde::Serialize;
+use sim_record::HostId;
+use sim_world::{self as world, Topic};
 use std::pin::Pin;
 use std::time::Duration;
 

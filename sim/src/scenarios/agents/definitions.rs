@@ -3,9 +3,9 @@
 use super::{AGENTS, SERVER};
 use crate::harness::real_agent::TOKEN;
 use crate::harness::script::{configure, note};
-use crate::invariants::agent_model::STATUSES;
-use crate::record::{HostId, Prng, SUPERVISOR};
 use serde_json::{Value, json};
+use sim_invariants::agent_model::STATUSES;
+use sim_record::{HostId, Prng, SUPERVISOR};
 
 /// The IDs of services. Only the last has alias checks and none follows it, so aliases form no cycle.
 pub(super) const SERVICES: [&str; 3] = ["s0", "s1", "s2"];

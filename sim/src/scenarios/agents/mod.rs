@@ -10,13 +10,13 @@ mod targets;
 use crate::harness::real_agent::TOKEN;
 use crate::harness::script::{configure, insist, plan, until};
 use crate::harness::{Cluster, Findings, Inspected, RealAgent};
-use crate::invariants::agent_model::{AgentModel, PoolModel};
-use crate::record::fault::Traffic;
-use crate::record::observation::Liveness;
-use crate::record::{Crash, Fault, FaultTarget, HostId, Prng};
-use crate::world;
 use hyper::Method;
 use serde_json::json;
+use sim_invariants::agent_model::{AgentModel, PoolModel};
+use sim_record::fault::Traffic;
+use sim_record::observation::Liveness;
+use sim_record::{Crash, Fault, FaultTarget, HostId, Prng};
+use sim_world as world;
 use std::time::Duration;
 
 const SERVER: HostId = HostId(1);
@@ -51,7 +51,7 @@ async fn simulate() -> Result<u64, String> {
     let plan = plan(&[SERVER], &[AGENTS[1], AGENTS[2], REMOTE], &[]);
     let (mut rng, mut model) = (Prng::new(plan.seed, "agents", 0), PoolModel::default());
     // The model has agents take registrations during an outage, for which their token must fit into the cache.
-    muster::model::simulation::switches(|run| run.rare.remove("view-count"));
+    muster_model::simulation::switches(|run| run.rare.remove("view-count"));
     world::with(|w| w.in_tls = false);
     super::everything::federate(&plan, &[REMOTE], TOKEN);
     configure(REMOTE, "translate_wan_addrs", json!(true));

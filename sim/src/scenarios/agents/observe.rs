@@ -3,12 +3,12 @@
 use super::{AGENTS, AgentOperator, PROMPTLY, REMOTE};
 use crate::harness::dns::{self, DnsTransport};
 use crate::harness::script::{eventually, request};
-use crate::invariants::agent_model::{Expectation, Observable, filters, list};
-use crate::record::HostId;
-use crate::record::judgements::judged;
-use crate::world;
 use hyper::Method;
 use serde_json::{Value, json};
+use sim_invariants::agent_model::{Expectation, Observable, filters, list};
+use sim_record::HostId;
+use sim_record::judgements::judged;
+use sim_world as world;
 use std::time::Duration;
 
 impl AgentOperator {

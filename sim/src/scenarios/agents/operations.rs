@@ -3,13 +3,13 @@
 use super::definitions::{self, SERVICES};
 use super::{AGENTS, AgentOperator, PROMPTLY, SERVER, WEB_TOKEN, targets};
 use crate::harness::script::{configure, insist, note, request};
-use crate::invariants::agent_model::{AgentModel, Expectation, Observable, STATUSES, list, text};
-use crate::invariants::api::REASON;
-use crate::record::{Fault, FaultTarget, HostId};
-use crate::world::runtime::KernelWait;
-use crate::world::{self, now};
 use hyper::Method;
 use serde_json::{Value, json};
+use sim_invariants::agent_model::{AgentModel, Expectation, Observable, STATUSES, list, text};
+use sim_invariants::api::REASON;
+use sim_record::{Fault, FaultTarget, HostId};
+use sim_world::runtime::KernelWait;
+use sim_world::{self as world, now};
 use std::time::Duration;
 
 /// Gossip has carried a message to three members by then.

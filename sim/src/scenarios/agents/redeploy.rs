@@ -3,11 +3,11 @@
 use super::definitions::{self, SERVICES};
 use super::{AgentOperator, PROMPTLY, SERVER};
 use crate::harness::script::request;
-use crate::record::{Fault, FaultTarget, HostId};
-use crate::world::runtime::KernelWait;
 use futures_util::future::{join, join_all};
 use hyper::Method;
 use serde_json::{Value, json};
+use sim_record::{Fault, FaultTarget, HostId};
+use sim_world::runtime::KernelWait;
 use std::time::Duration;
 
 /// Far longer than a request takes to reach its agent, so the model knows their order.

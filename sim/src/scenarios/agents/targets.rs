@@ -1,10 +1,10 @@
 //! What checks probe and watches run: programs on the agents' hosts, and an HTTP server with the same results.
 
 use super::{AGENTS, SERVER};
-use crate::record::SUPERVISOR;
-use crate::world;
-use crate::world::runtime::{FakeProgram, KernelWait, Sim};
-use muster::runtime::{Runtime, TcpListener};
+use muster_runtime::{Runtime, TcpListener};
+use sim_record::SUPERVISOR;
+use sim_world as world;
+use sim_world::runtime::{FakeProgram, KernelWait, Sim};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 

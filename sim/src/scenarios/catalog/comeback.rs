@@ -7,16 +7,16 @@
 
 use crate::harness::script::{cut, heal, plan, until};
 use crate::harness::{Cluster, Findings, Inspected, RealAgent};
-use crate::invariants::catalog::history::History;
-use crate::invariants::catalog::observed::CatalogWrite;
-use crate::invariants::catalog::reference::{Catalog, CatalogNode};
-use crate::plan::Plan;
-use crate::record::observation::Liveness;
-use crate::record::{Crash, HostId, Violation};
-use crate::world::runtime::KernelWait;
-use crate::world::{self, now};
-use muster::model::CheckStatus;
-use muster::state::checks::SERF_HEALTH;
+use muster_model::CheckStatus;
+use muster_state::checks::SERF_HEALTH;
+use sim_invariants::catalog::history::History;
+use sim_invariants::catalog::observed::CatalogWrite;
+use sim_invariants::catalog::reference::{Catalog, CatalogNode};
+use sim_plan::Plan;
+use sim_record::observation::Liveness;
+use sim_record::{Crash, HostId, Violation};
+use sim_world::runtime::KernelWait;
+use sim_world::{self as world, now};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -70,11 +70,7 @@ pub async fn comeback() -> Findings {
         KernelWait::after(HEALING).await;
     }
     let record = world::with(|w| w.seen.take());
-    let applied: Vec<CatalogWrite> = record
-        .applied
-        .iter()
-        .map(|applied| applied.to_catalog())
-        .collect();
+    let applied: Vec<CatalogWrite> = record.applied.iter().map(Into::into).collect();
     let violations = hidden(&History::of(&applied), &watched);
     let counts = BTreeMap::from([
         ("rounds", watched.len() as u64),

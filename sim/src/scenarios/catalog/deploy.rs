@@ -5,13 +5,13 @@ use super::plan::{CatalogBypass, CatalogPlan, SERVICES};
 use super::recorder::CatalogRecorder;
 use super::sidecar::port;
 use crate::harness::workload::Connection;
-use crate::invariants::catalog::observed::{Instance, InstanceOp};
-use crate::plan::catalog::Probe;
-use crate::world::runtime::Sim;
 use bytes::Bytes;
 use hyper::Method;
-use muster::runtime::sleep;
+use muster_runtime::sleep;
 use serde_json::json;
+use sim_invariants::catalog::observed::{Instance, InstanceOp};
+use sim_plan::catalog::Probe;
+use sim_world::runtime::Sim;
 use std::sync::Arc;
 use std::time::Duration;
 

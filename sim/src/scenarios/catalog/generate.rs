@@ -1,12 +1,12 @@
 //! Generates the workload of `catalog`: registrations, failures of endpoints and services, and watchers.
 
 use super::plan::SERVICES;
-use crate::plan::catalog::{EndpointBehavior, InstanceFilter, Probe, Staleness, Subject};
-use crate::plan::{
+use sim_plan::catalog::{EndpointBehavior, InstanceFilter, Probe, Staleness, Subject};
+use sim_plan::{
     FaultKind, FaultProfile, Feature, Job, Op, Pacing, Plan, ScenarioOverrides, ScheduledFault,
     Step,
 };
-use crate::record::{Fault, HostId, Prng};
+use sim_record::{Fault, HostId, Prng};
 use std::sync::Arc;
 use std::time::Duration;
 

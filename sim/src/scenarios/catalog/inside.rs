@@ -2,12 +2,12 @@
 
 use super::recorder::{CatalogRecorder, now};
 use crate::harness::{Cluster, RealAgent};
-use crate::invariants::catalog::observed::CheckTransition;
-use crate::record::HostId;
-use crate::world;
-use crate::world::runtime::KernelWait;
-use muster::agent::http::Backend;
-use muster::logic::local::LocalView;
+use muster_agent::http::Backend;
+use muster_logic::local::LocalView;
+use sim_invariants::catalog::observed::CheckTransition;
+use sim_record::HostId;
+use sim_world as world;
+use sim_world::runtime::KernelWait;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

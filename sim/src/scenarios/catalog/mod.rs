@@ -18,19 +18,20 @@ pub use generate::PROFILE;
 pub use plan::CatalogPlan;
 pub use union::differences;
 
-use crate::checker::History;
 use crate::harness::cluster::Sidecar;
 use crate::harness::{Cluster, Findings, RealAgent};
-use crate::invariants::Availability;
-use crate::invariants::catalog::observed::CatalogObservations;
-use crate::plan::{Job, Plan};
-use crate::record::{Entry, Violation};
-use crate::world::runtime::disk::FsyncMode;
-use crate::world::runtime::{JoinHandle, KernelWait, Sim};
-use crate::{invariants, world};
-use muster::model::simulation::is_planted;
-use muster::runtime::Runtime;
+use muster_checker::History;
+use muster_model::simulation::is_planted;
+use muster_runtime::Runtime;
 use recorder::CatalogRecorder;
+use sim_invariants as invariants;
+use sim_invariants::Availability;
+use sim_invariants::catalog::observed::CatalogObservations;
+use sim_plan::{Job, Plan};
+use sim_record::{Entry, Violation};
+use sim_world as world;
+use sim_world::runtime::disk::FsyncMode;
+use sim_world::runtime::{JoinHandle, KernelWait, Sim};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -67,11 +68,7 @@ pub async fn catalog(plan: Arc<Plan>) -> Findings {
     let mut seen = recorder.take();
     seen.injected = cluster.faults.injected();
     seen.boots.clone_from(&record.boots);
-    seen.applied = record
-        .applied
-        .iter()
-        .map(|applied| applied.to_catalog())
-        .collect();
+    seen.applied = record.applied.iter().map(Into::into).collect();
     seen.union = Some(union);
     seen.end = world::with(|w| w.now());
     let checked = invariants::check(&record, &History::default());

@@ -3,10 +3,10 @@
 use super::plan::{CatalogPlan, SERVICES};
 use super::recorder::{CatalogRecorder, now};
 use crate::harness::dns::{DNS, DnsTransport, SrvResponse, ask};
-use crate::invariants::catalog::observed::ObservedLookup;
-use crate::record::{HostId, Prng};
-use crate::world::runtime::Sim;
-use muster::runtime::sleep;
+use muster_runtime::sleep;
+use sim_invariants::catalog::observed::ObservedLookup;
+use sim_record::{HostId, Prng};
+use sim_world::runtime::Sim;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,9 +1,9 @@
 //! A plan, regrouped for the clients of the `catalog` scenario.
 
-use crate::invariants::catalog::observed::{Instance, InstanceOp};
-use crate::plan::catalog::{EndpointBehavior, Probe, Staleness, Subject};
-use crate::plan::{Job, Op, Plan, Program, Step};
-use crate::record::HostId;
+use sim_invariants::catalog::observed::{Instance, InstanceOp};
+use sim_plan::catalog::{EndpointBehavior, Probe, Staleness, Subject};
+use sim_plan::{Job, Op, Plan, Program, Step};
+use sim_record::HostId;
 use std::sync::Arc;
 use std::time::Duration;
 

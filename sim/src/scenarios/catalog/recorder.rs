@@ -1,19 +1,19 @@
 //! Records the observations of the `catalog` scenario.
 
 use super::plan::CatalogPlan;
-use crate::checker::Nanos;
 use crate::harness::recorder;
-use crate::invariants::catalog::observed::{
+use muster_checker::Nanos;
+use muster_model::CheckStatus;
+use sim_invariants::catalog::observed::{
     BehaviorChange, CatalogObservations, CheckTransition, Heartbeat, InstanceOp, InstanceRequest,
     ObservedLookup, ObservedRead, Wipe,
 };
-use crate::plan::catalog::EndpointBehavior;
-use crate::record::Outcome;
-use crate::record::observation::Malformed;
-use crate::world::trace_line;
-use muster::model::CheckStatus;
+use sim_plan::catalog::EndpointBehavior;
+use sim_record::Outcome;
+use sim_record::observation::Malformed;
+use sim_world::trace_line;
 
-pub use crate::world::now;
+pub use sim_world::now;
 
 /// A shared handle to the recording.
 pub type CatalogRecorder = recorder::Recorder<CatalogRecording>;

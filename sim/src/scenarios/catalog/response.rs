@@ -1,9 +1,9 @@
 //! Parses catalog responses as a Consul client does.
 
 use crate::harness::workload::Reply;
-use crate::invariants::catalog::reference::{health_line, instance_line, services_line};
-use crate::plan::catalog::Subject;
 use serde::Deserialize;
+use sim_invariants::catalog::reference::{health_line, instance_line, services_line};
+use sim_plan::catalog::Subject;
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Debug, Deserialize)]

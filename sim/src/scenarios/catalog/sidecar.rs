@@ -3,13 +3,13 @@
 use super::plan::{CatalogPlan, FIRST_PORT, SilentSpan};
 use super::recorder::{CatalogRecorder, now};
 use crate::harness::workload::{Connection, NoReply};
-use crate::plan::catalog::{EndpointBehavior, Probe};
-use crate::record::{HostId, Outcome};
-use crate::world::runtime::{Sim, tcp};
 use bytes::Bytes;
 use hyper::Method;
-use muster::model::CheckStatus;
-use muster::runtime::{Runtime, TcpListener, sleep};
+use muster_model::CheckStatus;
+use muster_runtime::{Runtime, TcpListener, sleep};
+use sim_plan::catalog::{EndpointBehavior, Probe};
+use sim_record::{HostId, Outcome};
+use sim_world::runtime::{Sim, tcp};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;

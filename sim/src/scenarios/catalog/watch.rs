@@ -4,13 +4,13 @@ use super::plan::{CatalogPlan, Watcher};
 use super::recorder::{CatalogRecorder, now};
 use super::response::read;
 use crate::harness::workload::Connection;
-use crate::invariants::catalog::observed::ObservedRead;
-use crate::plan::catalog::{InstanceFilter, Staleness, Subject};
-use crate::record::Prng;
-use crate::world::runtime::Sim;
 use bytes::Bytes;
 use hyper::Method;
-use muster::runtime::sleep;
+use muster_runtime::sleep;
+use sim_invariants::catalog::observed::ObservedRead;
+use sim_plan::catalog::{InstanceFilter, Staleness, Subject};
+use sim_record::Prng;
+use sim_world::runtime::Sim;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -4,19 +4,19 @@
 use super::plan::RARE;
 use super::recorder::{ChangesRecorder, now};
 use super::sse::{self, SseReader};
-use crate::checker::Nanos;
 use crate::harness::workload::{Connection, NextChunk, ResponseStream};
-use crate::invariants::changes::observed::{
-    FeedEvent, FollowedStream, Freshness, Reread, ResumeRequest, ResumeResult,
-};
-use crate::plan::{Plan, Schedule};
-use crate::record::{HostId, Prng};
-use crate::world::runtime::Sim;
 use bytes::Bytes;
 use hyper::Method;
-use muster::model::Index;
-use muster::model::simulation::is_planted;
-use muster::runtime::sleep;
+use muster_checker::Nanos;
+use muster_model::Index;
+use muster_model::simulation::is_planted;
+use muster_runtime::sleep;
+use sim_invariants::changes::observed::{
+    FeedEvent, FollowedStream, Freshness, Reread, ResumeRequest, ResumeResult,
+};
+use sim_plan::{Plan, Schedule};
+use sim_record::{HostId, Prng};
+use sim_world::runtime::Sim;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -2,18 +2,18 @@
 
 use super::plan::{BRIEF, PREFIX};
 use super::recorder::{Archive, ChangesRecorder, now};
-use crate::checker::{Action, Operation, Outcome as Completion};
 use crate::harness::workload::{Connection, HistoryRecorder, NoReply};
-use crate::invariants::changes::observed::{Freshness, Restored, Saved};
-use crate::invariants::state_model::StateModel;
-use crate::plan::{Op, Schedule};
-use crate::record::trace::digest;
-use crate::record::{HostId, Outcome, Prng};
 use bytes::Bytes;
 use hyper::Method;
-use muster::model::Index;
-use muster::state::State;
-use muster::state::archive::ArchiveReader;
+use muster_checker::{Action, Operation, Outcome as Completion};
+use muster_model::Index;
+use muster_state::State;
+use muster_state::archive::ArchiveReader;
+use sim_invariants::changes::observed::{Freshness, Restored, Saved};
+use sim_invariants::state_model::StateModel;
+use sim_plan::{Op, Schedule};
+use sim_record::trace::digest;
+use sim_record::{HostId, Outcome, Prng};
 use std::sync::Arc;
 use std::time::Duration;
 

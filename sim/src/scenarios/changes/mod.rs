@@ -11,18 +11,19 @@ mod writer;
 
 pub use plan::PROFILE;
 
-use crate::checker::rounds::Budget;
-use crate::checker::{self, Verdict};
 use crate::harness::real_agent::final_states;
 use crate::harness::workload::HistoryRecorder;
 use crate::harness::{Cluster, Findings, RealAgent};
-use crate::invariants;
-use crate::invariants::changes::observed::{ChangeObservations, FeedEvent, ResumeResult};
-use crate::plan::{Job, Op, Plan, Schedule};
-use crate::record::{Outcome, Violation};
-use crate::world::runtime::KernelWait;
-use crate::world::{self, Archives};
+use muster_checker::rounds::Budget;
+use muster_checker::{self as checker, Verdict};
 use recorder::ChangesRecorder;
+use sim_invariants as invariants;
+use sim_invariants::changes::observed::{ChangeObservations, FeedEvent, ResumeResult};
+use sim_invariants::history_violation;
+use sim_plan::{Job, Op, Plan, Schedule};
+use sim_record::{Outcome, Violation};
+use sim_world::runtime::KernelWait;
+use sim_world::{self as world, Archives};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -67,9 +68,9 @@ pub async fn changes(plan: Arc<Plan>) -> Findings {
         true => checker::check(&history, None, Budget::default()),
         false => checker::check_apart_from_indexes(&history, Budget::default()),
     };
-    crate::world::timeline::history(&history, &writes);
+    sim_world::timeline::history(&history, &writes);
     if writes.verdict() == Verdict::Illegal {
-        violations.extend(Violation::of_history(&writes).map(|found| Violation {
+        violations.extend(history_violation(&writes).map(|found| Violation {
             id: "K1-linearizable",
             ..found
         }));
@@ -95,7 +96,7 @@ fn start(
     plan: &Arc<Plan>,
     observations: &ChangesRecorder,
     recorder: &HistoryRecorder,
-) -> Vec<crate::world::runtime::JoinHandle<()>> {
+) -> Vec<sim_world::runtime::JoinHandle<()>> {
     let (nodes, keys) = (&cluster.nodes, plan.keys());
     let start = |schedule: Schedule| match (schedule.client(), schedule.program().job.clone()) {
         (client, Job::Follower(prefix)) => nodes.spawn_client(

@@ -1,7 +1,7 @@
 //! Generates the workload of `changes`.
 
-use crate::plan::{FaultKind, FaultProfile, Feature, Job, Op, Pacing, Plan, ScenarioOverrides};
-use crate::record::Prng;
+use sim_plan::{FaultKind, FaultProfile, Feature, Job, Op, Pacing, Plan, ScenarioOverrides};
+use sim_record::Prng;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -1,14 +1,14 @@
 //! Records the observations of the `changes` scenario, and holds its archives.
 
 use crate::harness::recorder;
-use crate::invariants::changes::observed::{
+use bytes::Bytes;
+use sim_invariants::changes::observed::{
     ChangeObservations, FollowedStream, Reread, Restored, ResumeRequest, Saved, TxnRead,
 };
-use crate::record::observation::Malformed;
-use crate::world::trace_line;
-use bytes::Bytes;
+use sim_record::observation::Malformed;
+use sim_world::trace_line;
 
-pub use crate::world::now;
+pub use sim_world::now;
 
 /// A shared handle to the recording.
 pub type ChangesRecorder = recorder::Recorder<ChangesRecording>;

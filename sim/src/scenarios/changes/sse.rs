@@ -1,10 +1,10 @@
 //! An incremental parser of server-sent events (WHATWG HTML, section 9.2) for change streams.
 
-use crate::invariants::changes::observed::{FeedEvent, KeyRow};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use muster::model::{Index, SessionId};
+use muster_model::{Index, SessionId};
 use serde::Deserialize;
+use sim_invariants::changes::observed::{FeedEvent, KeyRow};
 use std::collections::BTreeMap;
 
 /// Parses a stream that arrives in chunks.

@@ -2,12 +2,12 @@
 
 use super::plan::until;
 use crate::harness::workload::Connection;
-use crate::plan::Plan;
-use crate::record::HostId;
-use crate::world::runtime::KernelWait;
-use crate::world::{self, now};
 use bytes::Bytes;
 use hyper::Method;
+use sim_plan::Plan;
+use sim_record::HostId;
+use sim_world::runtime::KernelWait;
+use sim_world::{self as world, now};
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -2,16 +2,16 @@
 
 use super::plan::{BRIEF, PREFIX, RARE};
 use super::recorder::{ChangesRecorder, now};
-use crate::checker::{Action, Found, Mode, Nanos, Operation, Outcome as Completion};
 use crate::harness::workload::txn::{self, TxnResponse};
 use crate::harness::workload::{Connection, HistoryRecorder, KvClient, RequestResult, action};
-use crate::invariants::changes::observed::TxnRead;
-use crate::plan::{Op, Schedule};
-use crate::record::observation::Malformed;
-use crate::record::{Outcome, PlanSyntax, Prng};
 use bytes::Bytes;
 use hyper::Method;
-use muster::model::Index;
+use muster_checker::{Action, Found, Mode, Nanos, Operation, Outcome as Completion};
+use muster_model::Index;
+use sim_invariants::changes::observed::TxnRead;
+use sim_plan::{Op, Schedule};
+use sim_record::observation::Malformed;
+use sim_record::{Outcome, PlanSyntax, Prng};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,9 +1,9 @@
 //! A fake Docker engine. It is slow, loses and repeats events, drops its streams, and restarts with other API versions.
 
-use crate::record::{HostId, Prng};
-use crate::world::runtime::{KernelWait, Sim, UnixStream, unix};
-use muster::runtime::Runtime;
+use muster_runtime::Runtime;
 use serde_json::{Value, json};
+use sim_record::{HostId, Prng};
+use sim_world::runtime::{KernelWait, Sim, UnixStream, unix};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard};

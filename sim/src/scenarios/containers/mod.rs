@@ -7,18 +7,18 @@ use crate::harness::nodes::Condition;
 use crate::harness::script::{configure, note, plan};
 use crate::harness::workload::Connection;
 use crate::harness::{Cluster, Findings, RealAgent};
-use crate::record::judgements::judged;
-use crate::record::{Crash, HostId, Prng, Violation};
-use crate::world::runtime::KernelWait;
-use crate::world::{self, now};
 use bytes::Bytes;
 use engine::{Engine, SOCKET};
 use hyper::Method;
-use muster::config::ContainerRules;
-use muster::logic::registrar::{
+use muster_config::ContainerRules;
+use muster_logic::registrar::{
     Container, HostScripts, RegistrarOptions, docker_check_id, services_of,
 };
 use serde_json::{Value, json};
+use sim_record::judgements::judged;
+use sim_record::{Crash, HostId, Prng, Violation};
+use sim_world::runtime::KernelWait;
+use sim_world::{self as world, now};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

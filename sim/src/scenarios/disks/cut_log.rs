@@ -3,11 +3,11 @@
 
 use super::{ask, now, plan, until};
 use crate::harness::{Cluster, Findings, RealAgent};
-use crate::record::judgements::judges;
-use crate::record::{Crash, HostId, Prng, Violation};
-use crate::world;
-use crate::world::runtime::KernelWait;
 use hyper::Method;
+use sim_record::judgements::judges;
+use sim_record::{Crash, HostId, Prng, Violation};
+use sim_world as world;
+use sim_world::runtime::KernelWait;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -4,12 +4,12 @@
 
 use super::{USER, ask, now, plan, until};
 use crate::harness::{Cluster, Findings, RealAgent};
-use crate::record::judgements::judged;
-use crate::record::{Crash, HostId, Prng, Violation};
-use crate::world;
-use crate::world::runtime::KernelWait;
 use bytes::Bytes;
 use hyper::Method;
+use sim_record::judgements::judged;
+use sim_record::{Crash, HostId, Prng, Violation};
+use sim_world as world;
+use sim_world::runtime::KernelWait;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

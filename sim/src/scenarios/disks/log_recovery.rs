@@ -4,12 +4,12 @@
 //! The log runs alone, with small segments. In a cluster, the other servers' copies hide most of what one log loses.
 
 use crate::harness::{Findings, Nodes};
-use crate::record::{Crash, HostId, Prng};
-use crate::world;
-use crate::world::runtime::{KernelWait, Sim};
 use bytes::Bytes;
-use muster::raft::wal::{EntryId, Options, Wal, WalError};
-use muster::runtime::Runtime;
+use muster_raft::wal::{EntryId, Options, Wal, WalError};
+use muster_runtime::Runtime;
+use sim_record::{Crash, HostId, Prng};
+use sim_world as world;
+use sim_world::runtime::{KernelWait, Sim};
 use std::error::Error;
 use std::sync::{Arc, Mutex, MutexGuard};
 

@@ -15,11 +15,11 @@ pub use reverted_voter::reverted_voter;
 use crate::harness::script::until;
 use crate::harness::workload::{Connection, Reply};
 use crate::harness::{Cluster, RealAgent};
-use crate::plan::Plan;
-use crate::record::HostId;
-use crate::world::now;
 use bytes::Bytes;
 use hyper::Method;
+use sim_plan::Plan;
+use sim_record::HostId;
+use sim_world::now;
 use std::time::Duration;
 
 const USER: HostId = HostId(101);

@@ -4,11 +4,11 @@
 
 use super::{ask, now, plan, until};
 use crate::harness::{Cluster, Findings, Inspected, RealAgent};
-use crate::record::judgements::judged;
-use crate::record::{Crash, Fault, FaultTarget, HostId, Prng, Violation};
-use crate::world;
-use crate::world::runtime::KernelWait;
 use hyper::Method;
+use sim_record::judgements::judged;
+use sim_record::{Crash, Fault, FaultTarget, HostId, Prng, Violation};
+use sim_world as world;
+use sim_world::runtime::KernelWait;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -118,9 +118,9 @@ fn snapshots(host: HostId) -> Vec<String> {
         .collect()
 }
 
-fn put(key: &str) -> muster::state::Command {
-    use muster::state::{Command, Condition, KvCommand};
-    let key = muster::model::Key::new(key.as_bytes());
+fn put(key: &str) -> muster_state::Command {
+    use muster_state::{Command, Condition, KvCommand};
+    let key = muster_model::Key::new(key.as_bytes());
     Command::Kv(KvCommand::Put {
         key,
         value: "x".into(),

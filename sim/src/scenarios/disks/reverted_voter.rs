@@ -7,12 +7,12 @@
 use super::plan;
 use crate::harness::script::{insist, note, poll_until, request, until};
 use crate::harness::{Agent, Cluster, Findings, RealAgent};
-use crate::record::{Crash, HostId, Prng};
 use crate::scenarios::joining::is_one_cluster;
-use crate::world::runtime::KernelWait;
-use crate::world::{self, LinkConfig};
 use hyper::Method;
 use serde_json::{Value, json};
+use sim_record::{Crash, HostId, Prng};
+use sim_world::runtime::KernelWait;
+use sim_world::{self as world, LinkConfig};
 use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(30);

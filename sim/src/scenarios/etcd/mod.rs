@@ -5,8 +5,8 @@ mod record;
 
 pub use record::RECORD;
 
-use crate::plan::{FaultKind, Logs, ScenarioOverrides};
 use crate::scenarios::Scenario;
+use sim_plan::{FaultKind, Logs, ScenarioOverrides};
 
 /// A published bug of etcd.
 #[derive(Debug, Clone, Copy)]

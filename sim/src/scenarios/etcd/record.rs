@@ -1,8 +1,8 @@
 //! The correctness bugs of etcd 3, from its own reports, and two complaints about its leases.
 
 use super::{Bug, Counterpart, Runs, on_short_logs, under};
-use crate::plan::ScenarioOverrides;
-use crate::plan::fault_kind::FaultKind::{
+use sim_plan::ScenarioOverrides;
+use sim_plan::fault_kind::FaultKind::{
     Clock, Delay, DiskFull, Freeze, Loss, OneWay, Partition, PowerLoss, ProcessCrash,
 };
 

@@ -2,16 +2,16 @@
 
 use super::names::{RandomRequest, TOKENS, secret};
 use super::writes::HttpRequest;
-use crate::invariants::api::{BEAT, BEAT_TTL};
-use crate::plan::rare::LATE_APPLY;
-use crate::plan::{
+use serde_json::{Value, json};
+use sim_invariants::api::{BEAT, BEAT_TTL};
+use sim_plan::rare::LATE_APPLY;
+use sim_plan::{
     FaultKind, FaultProfile, Feature, Job, Op, Pacing, Plan, ScenarioOverrides, ScheduledFault,
     Step,
 };
-use crate::record::fault::Traffic;
-use crate::record::{Crash, Fault, FaultTarget, HostId, PlanSyntax, Prng};
-use crate::world::LinkConfig;
-use serde_json::{Value, json};
+use sim_record::fault::Traffic;
+use sim_record::{Crash, Fault, FaultTarget, HostId, PlanSyntax, Prng};
+use sim_world::LinkConfig;
 use std::time::Duration;
 
 /// The servers of dc2 and dc3.

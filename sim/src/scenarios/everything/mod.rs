@@ -1,5 +1,5 @@
 //! The `everything` scenario: clients send every kind of request, on so few names that they collide, to three
-//! datacenters under faults. The laws of [`crate::invariants::api`] check each response against the reference model.
+//! datacenters under faults. The laws of [`sim_invariants::api`] check each response against the reference model.
 //!
 //! Among a plan's `clients`, n21 and n31 are the only servers of dc2 and dc3.
 
@@ -17,23 +17,23 @@ mod writes;
 pub use generate::PROFILE;
 pub use round_trip::round_trip;
 
-use crate::checker::History;
 use crate::harness::real_agent::{TOKEN, leader_state};
 use crate::harness::recovery::settle;
 use crate::harness::script::{configure, insist};
 use crate::harness::workload::HistoryRecorder;
 use crate::harness::{Cluster, Findings, RealAgent};
-use crate::invariants::Availability;
-use crate::invariants::api::{
-    self, ApiCall, ApiRun, DNS, DefaultTokens, GUEST, ModelHistory, PRIMARY, datacenter_of,
-};
-use crate::plan::{Plan, Schedule};
-use crate::record::{HostId, Record, Records};
-use crate::world::runtime::KernelWait;
-use crate::world::{self, now};
 use client::{ApiClient, SharedLog};
 use hyper::Method;
+use muster_checker::History;
 use serde_json::{Value, json};
+use sim_invariants::Availability;
+use sim_invariants::api::{
+    self, ApiCall, ApiRun, DNS, DefaultTokens, GUEST, ModelHistory, PRIMARY, datacenter_of,
+};
+use sim_plan::{Plan, Schedule};
+use sim_record::{HostId, Record, Records};
+use sim_world::runtime::KernelWait;
+use sim_world::{self as world, now};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -51,8 +51,7 @@ struct Observed {
 /// Runs a plan.
 pub async fn everything(plan: Arc<Plan>) -> Findings {
     let Observed { run, records } = observe(plan).await;
-    let mut violations =
-        crate::invariants::check(&records[PRIMARY], &History::default()).violations;
+    let mut violations = sim_invariants::check(&records[PRIMARY], &History::default()).violations;
     violations.extend(api::check(&run));
     for (name, record) in &records {
         violations.extend(api::check_states(record, &run.datacenters[name]));

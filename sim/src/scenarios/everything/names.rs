@@ -1,6 +1,6 @@
 //! The few names that requests use, and the random choices from them.
 
-use crate::record::Prng;
+use sim_record::Prng;
 
 /// Some are prefixes of others.
 const KEYS: &[&str] = &["a/x", "a/y", "a/b/z", "ab", "b/x", "b/y"];

@@ -3,12 +3,12 @@
 //! The values come from a state of the servers, which saves a read before each write. They only choose the request. The
 //! model decides what its response must be.
 
-use crate::invariants::api::datacenter_of;
-use crate::record::Prng;
-use crate::world;
-use muster::model::{Key, LockToken, SessionId};
-use muster::state::State;
-use muster::state::acl::AclLink;
+use muster_model::{Key, LockToken, SessionId};
+use muster_state::State;
+use muster_state::acl::AclLink;
+use sim_invariants::api::datacenter_of;
+use sim_record::Prng;
+use sim_world as world;
 
 /// The ID of no row.
 const UNKNOWN: u128 = 0xdead << 112;

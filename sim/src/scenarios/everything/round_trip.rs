@@ -7,12 +7,12 @@ use super::writes::HttpRequest;
 use crate::harness::script::{configure, eventually, insist, plan, request};
 use crate::harness::workload::Connection;
 use crate::harness::{Cluster, Findings, RealAgent};
-use crate::record::{HostId, Prng};
-use crate::world;
 use hyper::Method;
-use muster::state::State;
-use muster::state::archive::{Meta, write_encoded};
+use muster_state::State;
+use muster_state::archive::{Meta, write_encoded};
 use serde_json::{Value, json};
+use sim_record::{HostId, Prng};
+use sim_world as world;
 use std::time::Duration;
 
 const OLD: HostId = HostId(1);
@@ -144,7 +144,7 @@ async fn move_back(state: &State, token: &str) -> Result<(), String> {
     };
     write_encoded(
         &mut archive,
-        muster::logic::consul::export(rows, "dc1"),
+        muster_logic::consul::export(rows, "dc1"),
         meta,
     )
     .map_err(|error| error.to_string())?;

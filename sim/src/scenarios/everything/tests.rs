@@ -2,15 +2,15 @@
 
 use super::observe;
 use crate::harness::run::simulate;
-use crate::plan::{Feature, Plan};
 use crate::scenarios::{Scenario, lookup};
-use muster::logic::query::{AclQuery, AuthQuery, Query};
-use muster::state::acl::{AclCommand, AuthCommand};
-use muster::state::{
+use muster_logic::query::{AclQuery, AuthQuery, Query};
+use muster_state::acl::{AclCommand, AuthCommand};
+use muster_state::{
     CatalogCommand, CatalogOp, Command, KvCommand, QueryCommand, RestoreCommand, SessionCommand,
     TxnOp, TxnRead,
 };
 use serde::de::DeserializeOwned;
+use sim_plan::{Feature, Plan};
 use std::any::type_name;
 use std::collections::BTreeSet;
 use std::fmt::Debug;
@@ -94,7 +94,7 @@ fn reached_by(plan: Plan) -> Vec<String> {
     let simulated = simulate(plan.seed, None, move || async move {
         let plan = Arc::new(plan);
         crate::scenarios::prepare_world(&plan);
-        muster::model::simulation::switches(|run| run.queries = Some(Default::default()));
+        muster_model::simulation::switches(|run| run.queries = Some(Default::default()));
         let observed = observe(plan).await;
         let commands = observed
             .records

@@ -1,11 +1,11 @@
 //! Generates requests that change something.
 
 use super::names::{RandomRequest, TOKENS, accessor, secret};
-use crate::invariants::api::{GUEST, REASON};
-use crate::record::HostId;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
+use sim_invariants::api::{GUEST, REASON};
+use sim_record::HostId;
 
 const FAR: &str = "far";
 

@@ -3,10 +3,10 @@
 use super::{DATACENTERS, SPARES, servers_of, ways};
 use crate::harness::script::note;
 use crate::harness::{Agent, Cluster, RealAgent};
-use crate::invariants::federation::{WanHistory, WanTrouble};
-use crate::record::{Crash, HostId, Prng};
-use crate::world::runtime::KernelWait;
-use crate::world::{self, now};
+use sim_invariants::federation::{WanHistory, WanTrouble};
+use sim_record::{Crash, HostId, Prng};
+use sim_world::runtime::KernelWait;
+use sim_world::{self as world, now};
 use std::sync::Mutex;
 use std::time::Duration;
 

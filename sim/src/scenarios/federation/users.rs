@@ -3,13 +3,13 @@
 use super::{DATACENTERS, client_of};
 use crate::harness::script::insist;
 use crate::harness::workload::Connection;
-use crate::invariants::federation::{WanCall, WanHistory, WanOp};
-use crate::record::{HostId, Prng};
-use crate::world::now;
-use crate::world::runtime::KernelWait;
 use futures_util::future::join_all;
 use hyper::Method;
 use serde_json::{Value, json};
+use sim_invariants::federation::{WanCall, WanHistory, WanOp};
+use sim_record::{HostId, Prng};
+use sim_world::now;
+use sim_world::runtime::KernelWait;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 

@@ -2,7 +2,7 @@
 
 use super::report::{GossipSample, GossipScenario, Verdict, percentile};
 use super::world::GossipWorld;
-use muster::model::Coordinate;
+use muster_model::Coordinate;
 use rand::RngExt;
 use std::time::Duration;
 

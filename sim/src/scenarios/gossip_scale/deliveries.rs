@@ -95,8 +95,8 @@ pub fn disorder(heard: &[Fired], sent_events: &[SentEvent]) -> (usize, usize) {
 #[cfg(test)]
 mod tests {
     use super::{Fired, SentEvent, disorder, missed, time_breaks, twice};
-    use muster::gossip::{Scope, UserEvent};
-    use muster::model::Instant;
+    use muster_gossip::{Scope, UserEvent};
+    use muster_model::Instant;
     use std::sync::Arc;
 
     fn heard(by: usize, id: u128, at: u64) -> Fired {

@@ -2,7 +2,7 @@
 
 use super::report::{GossipSample, GossipScenario, Verdict, percentile};
 use super::world::GossipWorld;
-use muster::gossip::EventKind;
+use muster_gossip::EventKind;
 use rand::RngExt;
 use std::time::Duration;
 
@@ -53,7 +53,7 @@ fn simulate(seed: u64, members: usize) -> GossipSample {
             .filter(|noticed| noticed.event.kind == EventKind::Failed)
             .map(|noticed| noticed.at)
     };
-    let seconds = |at: muster::model::Instant| at.since(died).as_secs_f64();
+    let seconds = |at: muster_model::Instant| at.since(died).as_secs_f64();
     let first = failures().min().map_or(f64::INFINITY, seconds);
     let all = if failures().count() == members - 1 {
         failures().max().map_or(f64::INFINITY, seconds)

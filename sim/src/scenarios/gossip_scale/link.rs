@@ -1,6 +1,6 @@
 //! The network between members: latency, loss and partitions.
 
-use muster::model::Instant;
+use muster_model::Instant;
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use std::time::Duration;

@@ -2,7 +2,7 @@
 
 use super::report::{GossipSample, GossipScenario, Verdict};
 use super::world::GossipWorld;
-use muster::gossip::EventKind;
+use muster_gossip::EventKind;
 use std::time::Duration;
 
 const MEMBERS: usize = 60;

@@ -2,7 +2,7 @@
 
 use super::report::{GossipSample, GossipScenario, Verdict, percentile};
 use super::world::{GossipWorld, addr_of};
-use muster::gossip::GossipInput;
+use muster_gossip::GossipInput;
 use std::time::Duration;
 
 const GIVE_UP: Duration = Duration::from_secs(300);

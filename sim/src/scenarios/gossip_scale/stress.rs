@@ -2,8 +2,8 @@
 
 use super::report::{GossipSample, GossipScenario, Verdict, percentile};
 use super::world::GossipWorld;
-use muster::gossip::EventKind;
-use muster::model::Instant;
+use muster_gossip::EventKind;
+use muster_model::Instant;
 use rand::RngExt;
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -2,7 +2,7 @@
 
 use super::world::{GossipWorld, name_of};
 use super::{run, scenarios};
-use muster::gossip::{GossipInput, MemberStatus};
+use muster_gossip::{GossipInput, MemberStatus};
 use std::ops::Range;
 use std::time::Duration;
 
@@ -82,6 +82,6 @@ fn a_leaver_is_left_to_all_and_failed_to_none() {
         world
             .noticed
             .iter()
-            .all(|noticed| noticed.event.kind != muster::gossip::EventKind::Failed)
+            .all(|noticed| noticed.event.kind != muster_gossip::EventKind::Failed)
     );
 }

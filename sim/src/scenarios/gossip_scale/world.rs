@@ -2,12 +2,12 @@
 
 use super::link::PoolNetwork;
 use bytes::Bytes;
-use muster::config::GossipTuning;
-use muster::gossip::{
+use muster_config::GossipTuning;
+use muster_gossip::{
     Clocks, Gossip, GossipInput, GossipOutput, GossipSetup, MemberEvent, Profile, RejoinKind,
     StreamEvent, StreamId, Tags, UserEvent,
 };
-use muster::model::{Instant, Machine, NodeName};
+use muster_model::{Instant, Machine, NodeName};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use std::cmp::Reverse;
@@ -569,7 +569,7 @@ fn setup(n: usize, tuning: &GossipTuning, seed: u64) -> GossipSetup {
         incarnation: 0,
         clocks: Clocks::default(),
         homecoming: RejoinKind::New,
-        datacenter: muster::model::Datacenter::parse("dc1").ok(),
+        datacenter: muster_model::Datacenter::parse("dc1").ok(),
         tuning: tuning.clone(),
         reconnect_timeout: Duration::from_secs(72 * 3600),
         tombstone_timeout: Duration::from_secs(24 * 3600),

@@ -2,18 +2,18 @@
 
 use crate::harness::script::{insist, until};
 use crate::harness::{Cluster, Inspected, RealAgent};
-use crate::plan::Plan;
-use crate::plan::outsiders::{
-    CLIENT_CLONE, FOREIGN_AGENTS, FOREIGN_CLIENT, FOREIGN_SERVERS, SERVER_CLONE, WANDERER,
-};
-use crate::record::judgements::judged;
-use crate::record::observation::Liveness;
-use crate::record::{Fault, HostId};
 use crate::scenarios::joining::is_one_cluster;
-use crate::world;
-use crate::world::runtime::KernelWait;
 use hyper::Method;
 use serde_json::{Value, json};
+use sim_plan::Plan;
+use sim_plan::outsiders::{
+    CLIENT_CLONE, FOREIGN_AGENTS, FOREIGN_CLIENT, FOREIGN_SERVERS, SERVER_CLONE, WANDERER,
+};
+use sim_record::judgements::judged;
+use sim_record::observation::Liveness;
+use sim_record::{Fault, HostId};
+use sim_world as world;
+use sim_world::runtime::KernelWait;
 use std::time::Duration;
 
 const APART: &str = "J6-clusters-stay-apart";

@@ -8,9 +8,9 @@ pub(super) use repairs::await_repairs;
 
 use super::chaos;
 use crate::harness::workload;
-use crate::plan::{FaultKind, FaultProfile};
-use crate::record::observation::OnDisk;
-use crate::world;
+use sim_plan::{FaultKind, FaultProfile};
+use sim_record::observation::OnDisk;
+use sim_world as world;
 use std::time::Duration;
 
 /// Each of these is in half of the plans.

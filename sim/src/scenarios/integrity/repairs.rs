@@ -3,15 +3,15 @@
 use crate::harness::recovery::sees_everyone;
 use crate::harness::script::eventually;
 use crate::harness::{Cluster, RealAgent};
-use crate::invariants::altered_state::is_altered;
-use crate::plan::Plan;
-use crate::record::fault::RottingFile;
-use crate::record::judgements::judged;
-use crate::record::{Crash, Fault, HostId};
 use crate::scenarios::joining::is_one_cluster;
-use crate::world;
-use crate::world::damage::SpoiledFile;
-use muster::model::Index;
+use muster_model::Index;
+use sim_invariants::altered_state::is_altered;
+use sim_plan::Plan;
+use sim_record::fault::RottingFile;
+use sim_record::judgements::judged;
+use sim_record::{Crash, Fault, HostId};
+use sim_world as world;
+use sim_world::damage::SpoiledFile;
 use std::collections::BTreeSet;
 use std::time::Duration;
 

@@ -5,10 +5,10 @@
 use super::is_one_cluster;
 use crate::harness::script::{configure, plan, respond_once, until};
 use crate::harness::{Cluster, Findings, RealAgent};
-use crate::record::{Crash, HostId, Prng, SUPERVISOR};
-use crate::world::runtime::{KernelWait, Sim};
-use muster::runtime::{Runtime, TcpListener};
+use muster_runtime::{Runtime, TcpListener};
 use serde_json::{Value, json};
+use sim_record::{Crash, HostId, Prng, SUPERVISOR};
+use sim_world::runtime::{KernelWait, Sim};
 use std::io;
 use std::time::Duration;
 
@@ -57,7 +57,7 @@ pub async fn auto_join() -> Findings {
             json!([format!("provider={entry} endpoint={url}")]),
         );
     }
-    crate::world::with(|w| {
+    sim_world::with(|w| {
         w.files
             .insert("/kubeconfig".into(), KUBECONFIG.replace("URL", &url).into())
     });

@@ -4,12 +4,12 @@
 use super::is_one_cluster;
 use crate::harness::script::{configure, cut, heal, plan, until};
 use crate::harness::{Cluster, Findings, RealAgent};
-use crate::invariants::check;
-use crate::record::judgements::judged;
-use crate::record::{Crash, HostId, Prng, Violation};
-use crate::world::runtime::KernelWait;
-use crate::world::{self, now};
 use serde_json::json;
+use sim_invariants::check;
+use sim_record::judgements::judged;
+use sim_record::{Crash, HostId, Prng, Violation};
+use sim_world::runtime::KernelWait;
+use sim_world::{self as world, now};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -11,7 +11,7 @@ pub use moves::moves;
 pub use replaced::replaced;
 
 use crate::harness::{Cluster, RealAgent};
-use crate::record::HostId;
+use sim_record::HostId;
 use std::collections::BTreeSet;
 
 /// Whether there is one leader, and all `servers` know it and are voters of one configuration.
@@ -34,7 +34,7 @@ pub fn is_one_cluster(cluster: &Cluster<RealAgent>, servers: &[HostId]) -> bool 
         && views.iter().flatten().any(|(_, _, voters)| *voters == all)
 }
 
-fn voter(configured: &muster::raft::ConfiguredServer) -> Option<HostId> {
-    let votes = configured.suffrage == muster::model::Suffrage::Voter;
-    HostId::behind(configured.server.addr.ip(), crate::record::SUPERVISOR).filter(|_| votes)
+fn voter(configured: &muster_raft::ConfiguredServer) -> Option<HostId> {
+    let votes = configured.suffrage == muster_model::Suffrage::Voter;
+    HostId::behind(configured.server.addr.ip(), sim_record::SUPERVISOR).filter(|_| votes)
 }

@@ -5,10 +5,10 @@ use super::is_one_cluster;
 use crate::harness::real_agent::leader_state;
 use crate::harness::script::{configure, cut, note, plan, until};
 use crate::harness::{Cluster, Findings, Inspected, RealAgent};
-use crate::record::{Crash, HostId, Prng};
-use crate::world;
-use crate::world::runtime::KernelWait;
 use serde_json::json;
+use sim_record::{Crash, HostId, Prng};
+use sim_world as world;
+use sim_world::runtime::KernelWait;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

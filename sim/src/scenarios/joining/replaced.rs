@@ -3,15 +3,15 @@
 use super::is_one_cluster;
 use crate::harness::script::{configure, cut, heal, insist, note, plan, until};
 use crate::harness::{Cluster, Findings, Inspected, RealAgent};
-use crate::record::judgements::judged;
-use crate::record::observation::Liveness;
-use crate::record::{Crash, HostId, Prng, Violation};
-use crate::world::runtime::KernelWait;
-use crate::world::{self, now};
 use hyper::Method;
-use muster::model::CheckStatus;
-use muster::state::checks::SERF_HEALTH;
+use muster_model::CheckStatus;
+use muster_state::checks::SERF_HEALTH;
 use serde_json::json;
+use sim_record::judgements::judged;
+use sim_record::observation::Liveness;
+use sim_record::{Crash, HostId, Prng, Violation};
+use sim_world::runtime::KernelWait;
+use sim_world::{self as world, now};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -3,14 +3,14 @@
 
 use super::recorder::{LocksRecorder, now};
 use crate::harness::workload::Connection;
-use crate::invariants::locks::observed::KeyRefresh;
-use crate::plan::{Plan, Schedule};
-use crate::record::{Outcome, PlanSyntax, Prng};
-use crate::world::runtime::Sim;
 use bytes::Bytes;
 use hyper::Method;
-use muster::model::Key;
-use muster::runtime::sleep;
+use muster_model::Key;
+use muster_runtime::sleep;
+use sim_invariants::locks::observed::KeyRefresh;
+use sim_plan::{Plan, Schedule};
+use sim_record::{Outcome, PlanSyntax, Prng};
+use sim_world::runtime::Sim;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -3,15 +3,15 @@
 
 use super::recorder::{LocksRecorder, now};
 use crate::harness::workload::{Connection, NoReply, Reply};
-use crate::invariants::locks::observed::{Created, Fenced, Renewal, Taken, Verified};
-use crate::plan::{Op, Schedule, SessionEnd};
-use crate::record::{Outcome, PlanSyntax, Prng};
-use crate::world::runtime::Sim;
 use bytes::Bytes;
 use hyper::Method;
-use muster::model::{Key, LockToken, SessionId};
-use muster::runtime::sleep;
+use muster_model::{Key, LockToken, SessionId};
+use muster_runtime::sleep;
 use serde_json::{Value, json};
+use sim_invariants::locks::observed::{Created, Fenced, Renewal, Taken, Verified};
+use sim_plan::{Op, Schedule, SessionEnd};
+use sim_record::{Outcome, PlanSyntax, Prng};
+use sim_world::runtime::Sim;
 use std::time::Duration;
 
 /// A write waits up to 7 s for a leader.

@@ -3,13 +3,13 @@
 
 use crate::harness::workload::{Connection, Reply};
 use crate::harness::{Cluster, Findings, RealAgent};
-use crate::record::judgements::judges;
-use crate::record::{Crash, HostId, Prng, Violation};
-use crate::world::now;
-use crate::world::runtime::{KernelWait, Sim};
 use hyper::Method;
-use muster::runtime::sleep;
+use muster_runtime::sleep;
 use serde_json::{Value, json};
+use sim_record::judgements::judges;
+use sim_record::{Crash, HostId, Prng, Violation};
+use sim_world::now;
+use sim_world::runtime::{KernelWait, Sim};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

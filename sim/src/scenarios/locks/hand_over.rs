@@ -4,13 +4,13 @@
 
 use crate::harness::workload::Connection;
 use crate::harness::{Cluster, Findings, RealAgent};
-use crate::plan::Plan;
-use crate::record::judgements::judged;
-use crate::record::{Crash, HostId, Prng, Violation};
-use crate::world::now;
-use crate::world::runtime::{KernelWait, Sim};
-use muster::cli::{AgentTransport, HttpRequest, HttpResponse, LockContender};
-use muster::runtime::sleep;
+use muster_cli::{AgentTransport, HttpRequest, HttpResponse, LockContender};
+use muster_runtime::sleep;
+use sim_plan::Plan;
+use sim_record::judgements::judged;
+use sim_record::{Crash, HostId, Prng, Violation};
+use sim_world::now;
+use sim_world::runtime::{KernelWait, Sim};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use std::{fmt, io};

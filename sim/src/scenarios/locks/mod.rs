@@ -13,18 +13,20 @@ pub use dead_holder::dead_holder;
 pub use hand_over::hand_over;
 pub use plan::PROFILE;
 
-use crate::checker::rounds::Budget;
-use crate::checker::{self, History, Verdict};
 use crate::harness::real_agent::final_states;
 use crate::harness::{Cluster, Findings, RealAgent};
-use crate::invariants::Availability;
-use crate::invariants::locks::observed::LockObservations;
-use crate::plan::{Job, Plan, Schedule};
-use crate::record::judgements::judged;
-use crate::record::{Outcome, Violation};
-use crate::world::runtime::KernelWait;
-use crate::{invariants, world};
+use muster_checker::rounds::Budget;
+use muster_checker::{self as checker, History, Verdict};
 use recorder::LocksRecorder;
+use sim_invariants as invariants;
+use sim_invariants::Availability;
+use sim_invariants::history_violation;
+use sim_invariants::locks::observed::LockObservations;
+use sim_plan::{Job, Plan, Schedule};
+use sim_record::judgements::judged;
+use sim_record::{Outcome, Violation};
+use sim_world as world;
+use sim_world::runtime::KernelWait;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -73,11 +75,11 @@ pub async fn locks(plan: Arc<Plan>) -> Findings {
     let mut violations = invariants::check(&record, &History::default()).violations;
     violations.extend(invariants::locks::check(&seen));
     let transactions = checker::check(&history, None, Budget::default());
-    crate::world::timeline::history(&history, &transactions);
+    sim_world::timeline::history(&history, &transactions);
     let undecided = u64::from(transactions.verdict() == Verdict::Unknown);
     judged("L6-transactions-linearizable", history.operations.len());
     if transactions.verdict() == Verdict::Illegal {
-        violations.extend(Violation::of_history(&transactions).map(|found| Violation {
+        violations.extend(history_violation(&transactions).map(|found| Violation {
             id: "L6-transactions-linearizable",
             ..found
         }));

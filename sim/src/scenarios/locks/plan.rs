@@ -1,10 +1,10 @@
 //! Generates the workload of `locks`.
 
 use super::tuple::PREFIX;
-use crate::plan::{
+use sim_plan::{
     FaultKind, FaultProfile, Feature, Job, Op, Pacing, Plan, ScenarioOverrides, SessionEnd,
 };
-use crate::record::Prng;
+use sim_record::Prng;
 use std::time::Duration;
 
 /// The parameters of generated `locks` plans.

@@ -1,15 +1,15 @@
 //! Records the observations of the `locks` scenario.
 
-use crate::checker::{History, Operation};
 use crate::harness::recorder;
-use crate::invariants::locks::observed::{
+use muster_checker::{History, Operation};
+use sim_invariants::locks::observed::{
     Created, Fenced, KeyRefresh, LockObservations, Renewal, Taken, Tuple, Verified,
 };
-use crate::record::Outcome;
-use crate::record::observation::Malformed;
-use crate::world::trace_line;
+use sim_record::Outcome;
+use sim_record::observation::Malformed;
+use sim_world::trace_line;
 
-pub use crate::world::now;
+pub use sim_world::now;
 
 /// A shared handle to the recording.
 pub type LocksRecorder = recorder::Recorder<LocksRecording>;

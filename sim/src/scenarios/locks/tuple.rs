@@ -4,13 +4,13 @@
 //! is checked as that register's, whichever of the keys a condition names.
 
 use super::recorder::{LocksRecorder, now};
-use crate::checker::{Action, Found, Headers, Operation, Outcome as Completion};
 use crate::harness::workload::txn::{self, TxnResponse};
 use crate::harness::workload::{Connection, action};
-use crate::invariants::locks::observed::Tuple;
-use crate::plan::Schedule;
-use crate::record::{Outcome, Prng};
+use muster_checker::{Action, Found, Headers, Operation, Outcome as Completion};
 use serde_json::Value;
+use sim_invariants::locks::observed::Tuple;
+use sim_plan::Schedule;
+use sim_record::{Outcome, Prng};
 use std::time::Duration;
 
 pub const PREFIX: &str = "tuple/";

@@ -1,13 +1,13 @@
 //! N1 to N3: requests succeed in time, blocking queries see changes, and followers catch up.
 
-use crate::checker::Nanos;
 use crate::harness::script::until;
 use crate::harness::{Cluster, Inspected, RealAgent};
-use crate::plan::Plan;
-use crate::record::judgements::judges;
-use crate::record::{HostId, Violation};
 use crate::scenarios::joining::is_one_cluster;
-use crate::world::now;
+use muster_checker::Nanos;
+use sim_plan::Plan;
+use sim_record::judgements::judges;
+use sim_record::{HostId, Violation};
+use sim_world::now;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::{Mutex, MutexGuard};

@@ -4,9 +4,9 @@ use super::check::RequestLog;
 use super::{CLIENTS, FAULTS_LAST};
 use crate::harness::script::note;
 use crate::harness::{Cluster, RealAgent};
-use crate::plan::Plan;
-use crate::record::{Crash, Fault, FaultTarget, HostId, PlanSyntax, Prng};
-use crate::world::runtime::KernelWait;
+use sim_plan::Plan;
+use sim_record::{Crash, Fault, FaultTarget, HostId, PlanSyntax, Prng};
+use sim_world::runtime::KernelWait;
 use std::time::Duration;
 
 /// The longest packet delay that must not fail a write.

@@ -8,20 +8,21 @@ mod check;
 mod faults;
 mod users;
 
-use crate::checker::rounds::Budget;
-use crate::checker::{self, Verdict};
 use crate::harness::script::{insist, note, plan, until};
 use crate::harness::workload::HistoryRecorder;
 use crate::harness::{Cluster, Findings, RealAgent};
-use crate::plan::Plan;
-use crate::record::judgements::judged;
-use crate::record::{HostId, Prng, Violation};
 use crate::scenarios::joining::is_one_cluster;
-use crate::world::runtime::KernelWait;
-use crate::world::{self, now};
 use check::RequestLog;
 use hyper::Method;
+use muster_checker::rounds::Budget;
+use muster_checker::{self as checker, Verdict};
 use serde_json::json;
+use sim_invariants::history_violation;
+use sim_plan::Plan;
+use sim_record::judgements::judged;
+use sim_record::{HostId, Prng, Violation};
+use sim_world::runtime::KernelWait;
+use sim_world::{self as world, now};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,7 +38,7 @@ const FORMS_WITHIN: Duration = Duration::from_secs(120);
 pub async fn networks() -> Findings {
     let (plan, fsync) = generate();
     // A snapshot would move 2 KiB in each round trip, which is slower than any supported link.
-    muster::model::simulation::switches(|run| run.rare.remove("snapshot-part"));
+    muster_model::simulation::switches(|run| run.rare.remove("snapshot-part"));
 
     let cluster = Cluster::<RealAgent>::start(&plan);
     let set_disks = || {
@@ -99,8 +100,8 @@ pub async fn networks() -> Findings {
 
     let history = recorder.take().history;
     let report = checker::check(&history, None, Budget::default());
-    crate::world::timeline::history(&history, &report);
-    let illegal = Violation::of_history(&report).filter(|_| report.verdict() == Verdict::Illegal);
+    sim_world::timeline::history(&history, &report);
+    let illegal = history_violation(&report).filter(|_| report.verdict() == Verdict::Illegal);
     Findings {
         violations: illegal.into_iter().chain(ledger.violations()).collect(),
         counts: ledger.counts(),

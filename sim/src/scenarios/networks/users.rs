@@ -2,16 +2,16 @@
 
 use super::check::{Purpose, RequestLog, Served};
 use super::{CLIENTS, USERS};
-use crate::checker::{Action, Mode};
 use crate::harness::Nodes;
 use crate::harness::script::insist;
 use crate::harness::workload::{Connection, HistoryRecorder, KvClient, Reply, RequestResult};
-use crate::record::{HostId, Prng};
-use crate::world::now;
-use crate::world::runtime::{JoinHandle, KernelWait};
 use bytes::Bytes;
 use hyper::Method;
+use muster_checker::{Action, Mode};
 use serde_json::json;
+use sim_record::{HostId, Prng};
+use sim_world::now;
+use sim_world::runtime::{JoinHandle, KernelWait};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;

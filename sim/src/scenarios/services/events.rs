@@ -4,9 +4,9 @@
 use super::{rng, wait};
 use crate::harness::script::{insist, plan};
 use crate::harness::{Cluster, Findings, RealAgent};
-use crate::record::{Crash, HostId};
 use hyper::Method;
 use serde_json::Value;
+use sim_record::{Crash, HostId};
 
 const SERVER: HostId = HostId(1);
 const CLIENTS: [HostId; 2] = [HostId(11), HostId(12)];

@@ -3,11 +3,11 @@
 use super::{rng, wait};
 use crate::harness::script::{insist, plan, request, respond_once};
 use crate::harness::{Cluster, Findings, RealAgent};
-use crate::record::{HostId, SUPERVISOR};
-use crate::world::{self, runtime::Sim};
 use hyper::Method;
-use muster::runtime::{Runtime, TcpListener};
+use muster_runtime::{Runtime, TcpListener};
 use serde_json::{Value, json};
+use sim_record::{HostId, SUPERVISOR};
+use sim_world::{self as world, runtime::Sim};
 use std::io;
 use std::sync::Mutex;
 

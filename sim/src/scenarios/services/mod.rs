@@ -12,12 +12,12 @@ pub use recursors::recursors;
 pub use stale_dns::stale_dns;
 pub use thresholds::thresholds;
 
-use crate::record::Prng;
-use crate::world::runtime::KernelWait;
+use sim_record::Prng;
+use sim_world::runtime::KernelWait;
 use std::time::Duration;
 
 fn rng() -> Prng {
-    Prng::new(crate::world::with(|w| w.seed), "script", 0)
+    Prng::new(sim_world::with(|w| w.seed), "script", 0)
 }
 
 async fn wait(seconds: u64) {

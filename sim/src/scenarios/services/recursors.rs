@@ -4,10 +4,10 @@ use super::{rng, wait};
 use crate::harness::dns::{self, DNS, DnsTransport, SrvResponse};
 use crate::harness::script::{configure, plan};
 use crate::harness::{Cluster, Findings, RealAgent};
-use crate::record::HostId;
-use crate::world::runtime::Sim;
-use muster::runtime::{Runtime, UdpSocket};
+use muster_runtime::{Runtime, UdpSocket};
 use serde_json::json;
+use sim_record::HostId;
+use sim_world::runtime::Sim;
 use std::time::Duration;
 
 const AGENT: HostId = HostId(1);
@@ -52,7 +52,7 @@ async fn simulate() -> Result<u64, String> {
             ));
         }
     }
-    let asked = crate::world::with(|w| {
+    let asked = sim_world::with(|w| {
         w.journal
             .iter()
             .filter(|happening| happening.text.starts_with("the recursor"))

@@ -6,10 +6,10 @@ use crate::harness::dns::{self, DNS, DnsTransport};
 use crate::harness::script::{configure, cut, insist, note, plan};
 use crate::harness::workload::Connection;
 use crate::harness::{Cluster, Findings, RealAgent};
-use crate::record::HostId;
 use hyper::Method;
 use hyper::header::{CACHE_CONTROL, HeaderValue};
 use serde_json::json;
+use sim_record::HostId;
 use std::time::Duration;
 
 const SERVERS: [HostId; 3] = [HostId(1), HostId(2), HostId(3)];

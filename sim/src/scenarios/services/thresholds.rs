@@ -4,14 +4,14 @@
 use super::{rng, wait};
 use crate::harness::script::{insist, plan, until};
 use crate::harness::{Cluster, Findings, RealAgent};
-use crate::record::judgements::judged;
-use crate::record::{HostId, SUPERVISOR};
-use crate::world::now;
-use crate::world::runtime::{KernelWait, Sim};
 use hyper::Method;
-use muster::agent::http::Backend;
-use muster::runtime::{Runtime, TcpListener, timeout};
+use muster_agent::http::Backend;
+use muster_runtime::{Runtime, TcpListener, timeout};
 use serde_json::json;
+use sim_record::judgements::judged;
+use sim_record::{HostId, SUPERVISOR};
+use sim_world::now;
+use sim_world::runtime::{KernelWait, Sim};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 

@@ -8,14 +8,14 @@ pub use stats::{Phase, RestartStats};
 use crate::harness::real_agent::leader_state;
 use crate::harness::workload::Connection;
 use crate::harness::{Agent, Cluster, RealAgent};
-use crate::plan::Plan;
-use crate::record::{Crash, HostId};
 use crate::scenarios::catalog::differences;
-use crate::world;
-use crate::world::runtime::{JoinHandle, KernelWait, meter};
 use bytes::Bytes;
 use hyper::Method;
 use serde_json::json;
+use sim_plan::Plan;
+use sim_record::{Crash, HostId};
+use sim_world as world;
+use sim_world::runtime::{JoinHandle, KernelWait, meter};
 use stats::Meter;
 use std::time::Duration;
 

@@ -2,11 +2,11 @@
 
 use super::Size;
 use crate::harness::{Cluster, RealAgent};
-use crate::plan::Plan;
-use crate::record::HostId;
-use crate::world;
-use crate::world::runtime::meter::{self, Cost};
 use serde_json::json;
+use sim_plan::Plan;
+use sim_record::HostId;
+use sim_world as world;
+use sim_world::runtime::meter::{self, Cost};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

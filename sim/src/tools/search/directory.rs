@@ -1,7 +1,7 @@
 //! The files of a search. `docs/simulator.md` describes them.
 
 use super::SearchProgress;
-use crate::plan::Plan;
+use sim_plan::Plan;
 use std::fs::{self, File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};

@@ -5,10 +5,10 @@ mod directory;
 pub(crate) use directory::SearchDirectory;
 
 use crate::harness::Report;
-use crate::plan::Plan;
-use crate::record::{Prng, Violation};
 use crate::scenarios::Scenario;
 use serde::{Deserialize, Serialize};
+use sim_plan::Plan;
+use sim_record::{Prng, Violation};
 use std::collections::BTreeMap;
 
 /// The length of the part of a cause that comes from a message.

@@ -3,9 +3,9 @@
 use super::gateway::AgentPorts;
 use super::supervisor::{SIGNALLED, Supervised, SupervisorOrder};
 use crate::harness::real_agent::TOKEN;
-use crate::record::HostId;
-use crate::world;
 use rustix::process::Signal;
+use sim_record::HostId;
+use sim_world as world;
 use std::collections::VecDeque;
 use std::fs::File;
 use std::io::{self, Write};

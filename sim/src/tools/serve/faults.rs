@@ -2,10 +2,10 @@
 
 use super::ServeSpec;
 use crate::harness::{Cluster, RealAgent};
-use crate::plan::{FaultKind, FaultProfile, Plan, ScenarioOverrides};
-use crate::record::Fault;
 use crate::tools::what_if;
-use crate::world::runtime::KernelWait;
+use sim_plan::{FaultKind, FaultProfile, Plan, ScenarioOverrides};
+use sim_record::Fault;
+use sim_world::runtime::KernelWait;
 use std::time::Duration;
 
 /// What a seed can draw. A long freeze strikes only client agents: the servers would be without a quorum most of the
@@ -84,7 +84,7 @@ fn generate(hosts: &Plan, kinds: &[FaultKind], duration: Duration) -> Plan {
 #[cfg(test)]
 mod tests {
     use super::{Duration, FaultKind, Plan, SERVED_FAULTS, generate};
-    use crate::record::HostId;
+    use sim_record::HostId;
 
     #[test]
     fn a_seed_repeats_its_faults_and_leaves_time_to_recover() {

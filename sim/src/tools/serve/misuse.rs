@@ -1,10 +1,10 @@
 //! Finds misuse of the API in a program's requests. All requests to one agent count as those of one client.
 
 use super::tap::{HttpExchange, MAX_BODY_BYTES};
-use crate::checker::Nanos;
-use crate::record::HostId;
+use muster_checker::Nanos;
 use serde::Serialize;
 use serde_json::Value;
+use sim_record::HostId;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 

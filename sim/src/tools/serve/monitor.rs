@@ -1,10 +1,10 @@
 //! Passes each agent's log to its readers of `/v1/agent/monitor`.
 
-use crate::world::{self, runtime::Sim};
 use madsim::runtime::Handle;
-use muster::agent::LogStream;
-use muster::api::monitor::{Level, LogLine};
-use muster::runtime::Runtime;
+use muster_agent::LogStream;
+use muster_api::monitor::{Level, LogLine};
+use muster_runtime::Runtime;
+use sim_world::{self as world, runtime::Sim};
 use std::fmt;
 use tracing::field::{Field, Visit};
 use tracing::subscriber::{DefaultGuard, Interest};
@@ -59,7 +59,7 @@ impl<S: Subscriber> Layer<S> for MonitorLayer {
         let mut line = LineVisitor(LogLine {
             time: Sim::wall(),
             level,
-            module: event.metadata().target().to_owned(),
+            module: muster_agent::public_target(event.metadata().target()),
             message: String::new(),
             fields: Vec::new(),
         });

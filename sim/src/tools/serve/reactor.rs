@@ -3,13 +3,13 @@
 //! Everything runs on the simulation's thread. Left alone, madsim would jump to the next event. The pacer instead
 //! blocks in `epoll` until real time has reached that event, or a socket is ready.
 
-use crate::checker::Nanos;
-use crate::world::runtime::KernelWait;
-use crate::world::{self, now};
 use mio::event::Source;
 use mio::net::TcpStream;
 use mio::{Events, Interest, Token};
+use muster_checker::Nanos;
 use rustix::time::{ClockId, clock_gettime};
+use sim_world::runtime::KernelWait;
+use sim_world::{self as world, now};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::future::poll_fn;

@@ -1,9 +1,9 @@
 //! Reads the HTTP messages that pass through a connection, without changing or delaying a byte.
 
-use crate::checker::Nanos;
-use crate::record::HostId;
-use crate::world;
+use muster_checker::Nanos;
 use percent_encoding::percent_decode_str;
+use sim_record::HostId;
+use sim_world as world;
 use std::collections::VecDeque;
 use std::io;
 use std::pin::Pin;

@@ -3,10 +3,10 @@
 use super::file::WhatIf;
 use crate::harness::fault::ActiveFault;
 use crate::harness::{Cluster, RealAgent};
-use crate::record::syntax::Line;
-use crate::record::{Crash, Fault, FaultTarget, HostId};
-use crate::world::runtime::KernelWait;
-use crate::world::{self, NetworkConfig, now, timeline};
+use sim_record::syntax::Line;
+use sim_record::{Crash, Fault, FaultTarget, HostId};
+use sim_world::runtime::KernelWait;
+use sim_world::{self as world, NetworkConfig, now, timeline};
 use std::ops::Range;
 use std::time::Duration;
 

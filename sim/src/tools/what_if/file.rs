@@ -3,9 +3,9 @@
 use super::faults::WhatIfEvent;
 use super::probes::Request;
 use super::tuning;
-use crate::record::{HostId, PlanSyntax};
-use muster::config::{Config, ConfigSource, SourceFormat};
+use muster_config::{Config, ConfigSource, SourceFormat};
 use serde::{Deserialize, Deserializer};
+use sim_record::{HostId, PlanSyntax};
 use std::collections::BTreeMap;
 use std::io::Read;
 use std::ops::Range;
@@ -183,7 +183,7 @@ pub fn read_text(path: &Path) -> Result<String, String> {
         Ok(length) if length as u64 > MAX_FILE_BYTES => {
             Err("must not be larger than 1 MiB".to_owned())
         }
-        Ok(_) => muster::model::decode_text(bytes).map_err(|e| e.to_string()),
+        Ok(_) => muster_model::decode_text(bytes).map_err(|e| e.to_string()),
     };
     text.map_err(|reason| format!("{}: {reason}", path.display()))
 }

@@ -2,8 +2,8 @@
 
 use super::file::WhatIf;
 use super::probes::{ProbeResult, Request, Sample, ZoneClient};
-use crate::checker::Nanos;
-use crate::record::{Fault, HostId, InjectedFault, Violation};
+use muster_checker::Nanos;
+use sim_record::{Fault, HostId, InjectedFault, Violation};
 use std::collections::BTreeMap;
 use std::ops::Range;
 

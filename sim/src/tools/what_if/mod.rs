@@ -15,9 +15,6 @@ pub(super) use faults::{inject, lay_links};
 pub use file::{WhatIf, read_text};
 pub use stats::WhatIfStats;
 
-use crate::checker::page::Page;
-use crate::checker::rounds::Budget;
-use crate::checker::{self, Nanos, Verdict};
 use crate::harness::cluster::Sidecar;
 use crate::harness::fault::is_under;
 use crate::harness::real_agent::leader_state;
@@ -25,14 +22,18 @@ use crate::harness::run::{ViewOptions, set_plan, simulate_with};
 use crate::harness::script::{configure, insist, until};
 use crate::harness::workload::HistoryRecorder;
 use crate::harness::{Cluster, RealAgent};
-use crate::plan::Plan;
-use crate::record::{HostId, Violation};
 use crate::scenarios::joining;
-use crate::world::runtime::KernelWait;
-use crate::world::{self, now, timeline};
 use hyper::Method;
 use measure::Measured;
+use muster_checker::page::Page;
+use muster_checker::rounds::Budget;
+use muster_checker::{self as checker, Nanos, Verdict};
 use serde_json::{Value, json};
+use sim_invariants::history_violation;
+use sim_plan::Plan;
+use sim_record::{HostId, Violation};
+use sim_world::runtime::KernelWait;
+use sim_world::{self as world, now, timeline};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -193,7 +194,7 @@ async fn run(story: Arc<WhatIf>, seed: u64) -> Result<Measured, String> {
     let history = recorder.take().history;
     let report = checker::check(&history, None, Budget::default());
     timeline::history(&history, &report);
-    let violation = Violation::of_history(&report).filter(|_| report.verdict() == Verdict::Illegal);
+    let violation = history_violation(&report).filter(|_| report.verdict() == Verdict::Illegal);
     let violations = violation
         .map(|it| Violation {
             message: stats::with_client_names(&story, &it.message),

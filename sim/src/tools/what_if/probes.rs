@@ -1,16 +1,16 @@
 //! The clients of each zone: one per kind of request, which polls an agent of its zone.
 
 use super::file::WhatIf;
-use crate::checker::{Action, Mode, Nanos};
 use crate::harness::Nodes;
 use crate::harness::dns::{self, DNS, DnsTransport};
 use crate::harness::workload::{Connection, HistoryRecorder, KvClient, RequestResult};
-use crate::record::{HostId, Prng};
-use crate::world::runtime::{JoinHandle, KernelWait};
-use crate::world::{self, now, timeline};
 use hyper::Method;
+use muster_checker::{Action, Mode, Nanos};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use sim_record::{HostId, Prng};
+use sim_world::runtime::{JoinHandle, KernelWait};
+use sim_world::{self as world, now, timeline};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;

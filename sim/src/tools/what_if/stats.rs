@@ -3,10 +3,10 @@
 use super::file::{InWords, WhatIf};
 use super::measure::{Measured, ServiceStats};
 use super::probes::{Request, clients};
-use crate::checker::counted;
-use crate::checker::page::{Lane, Page, Shade};
-use crate::record::PlanSyntax;
+use muster_checker::counted;
+use muster_checker::page::{Lane, Page, Shade};
 use serde_json::{Value, json};
+use sim_record::PlanSyntax;
 use std::fmt::Write;
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 use super::measure::{ServiceStats, measure};
 use super::probes::{ProbeResult, Request, Sample, ZoneClient};
 use super::{SHIPPED, WhatIf};
-use crate::record::{Crash, Fault, FaultTarget, HostId, InjectedFault};
+use sim_record::{Crash, Fault, FaultTarget, HostId, InjectedFault};
 use std::path::Path;
 
 fn probe(request: Request, samples: &[(u64, Option<ProbeResult>)]) -> ZoneClient {

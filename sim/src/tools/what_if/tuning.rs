@@ -1,10 +1,10 @@
 //! Loads the user's configuration files for simulated hosts. Their timing applies; their addresses and secrets do not.
 
 use super::file::read_text;
-use crate::plan::agent_config::host_of;
-use crate::record::HostId;
-use muster::config::{self, Config, ConfigSource, SourceFormat, Sources};
+use muster_config::{self as config, Config, ConfigSource, SourceFormat, Sources};
 use serde_json::json;
+use sim_plan::agent_config::host_of;
+use sim_record::HostId;
 use std::path::Path;
 
 /// A file, or the files of a directory in the order of their names, as `-config-dir` takes them.

@@ -1,14 +1,14 @@
 //! `/v1/agent/self`.
 
 use super::members::shown;
-use crate::agent::assembly::handle::Agent;
-use crate::agent::gossip::GossipPool;
-use crate::api::agent::{AgentSelf, SelfConfig};
-use crate::api::coordinate::CoordinateShape;
-use crate::logic::antientropy::node_meta;
-use crate::model::Probe;
-use crate::raft::RaftRole;
-use crate::runtime::Runtime;
+use crate::assembly::handle::Agent;
+use crate::gossip::GossipPool;
+use muster_api::agent::{AgentSelf, SelfConfig};
+use muster_api::coordinate::CoordinateShape;
+use muster_logic::antientropy::node_meta;
+use muster_model::Probe;
+use muster_raft::RaftRole;
+use muster_runtime::Runtime;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
@@ -29,7 +29,7 @@ impl<R: Runtime> Agent<R> {
                 text([
                     ("prerelease", ""),
                     ("revision", ""),
-                    ("version", crate::CONSUL_VERSION),
+                    ("version", muster_model::CONSUL_VERSION),
                 ]),
             ),
             ("consul".to_owned(), self.consul_stats()),
@@ -51,7 +51,7 @@ impl<R: Runtime> Agent<R> {
                 node_id: self.node_id().to_string(),
                 revision: String::new(),
                 server: config.server,
-                version: crate::CONSUL_VERSION.to_owned(),
+                version: muster_model::CONSUL_VERSION.to_owned(),
                 session_ttl_min: u64::try_from(config.sessions.ttl_min.as_nanos())
                     .unwrap_or(u64::MAX),
             },
@@ -108,7 +108,7 @@ impl<R: Runtime> Agent<R> {
             ("ServerMode", config.server.into()),
             (
                 "SessionTTLMin",
-                crate::model::duration::format(config.sessions.ttl_min).into(),
+                muster_model::duration::format(config.sessions.ttl_min).into(),
             ),
             ("ServerPort", port(config.listen.rpc.as_ref()).into()),
         ];
@@ -253,7 +253,7 @@ impl<R: Runtime> Agent<R> {
                 if age.is_zero() {
                     "0".to_owned()
                 } else {
-                    crate::model::duration::format(age)
+                    muster_model::duration::format(age)
                 }
             },
         );
@@ -289,8 +289,8 @@ fn serf_stats<R: Runtime>(pool: &GossipPool<R>) -> StatNumbers {
     let stats = pool.stats();
     numbers([
         ("members", members.len()),
-        ("failed", count(crate::gossip::MemberStatus::Failed)),
-        ("left", count(crate::gossip::MemberStatus::Left)),
+        ("failed", count(muster_gossip::MemberStatus::Failed)),
+        ("left", count(muster_gossip::MemberStatus::Left)),
         ("health_score", stats.health_score as usize),
     ])
     .into_iter()

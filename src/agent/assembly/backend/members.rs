@@ -1,15 +1,15 @@
 //! Gossip members, as the HTTP API shows them.
 
-use crate::agent::assembly::handle::{Agent, ShutdownMode};
-use crate::agent::http::LeaveTrace;
-use crate::agent::wire::PoolKind;
-use crate::api::agent::{MemberShape, MemberStatusCode};
-use crate::api::identity::IdentityOperation;
-use crate::config::IdentityMode;
-use crate::gossip::{self, Prune};
-use crate::logic::reconcile::SERF_PROTOCOL;
-use crate::model::{FormatLevel, NodeName};
-use crate::runtime::Runtime;
+use crate::assembly::handle::{Agent, ShutdownMode};
+use crate::http::LeaveTrace;
+use crate::wire::PoolKind;
+use muster_api::agent::{MemberShape, MemberStatusCode};
+use muster_api::identity::IdentityOperation;
+use muster_config::IdentityMode;
+use muster_gossip::{self as gossip, Prune};
+use muster_logic::reconcile::SERF_PROTOCOL;
+use muster_model::{FormatLevel, NodeName};
+use muster_runtime::Runtime;
 
 /// Serf's delegate protocol versions. Clients read them; our gossip has no such layer, so they are constants.
 const DELEGATE: (u8, u8, u8) = (2, 5, 4);

@@ -1,12 +1,12 @@
 //! Metrics of all parts of the agent except the HTTP server.
 
-use crate::agent::assembly::handle::Agent;
-use crate::api::metrics::{Metric, Reading};
-use crate::gossip::MemberStatus;
-use crate::model::IncidentKind;
-use crate::model::Timestamp;
-use crate::runtime::Runtime;
-use crate::state::State;
+use crate::assembly::handle::Agent;
+use muster_api::metrics::{Metric, Reading};
+use muster_gossip::MemberStatus;
+use muster_model::IncidentKind;
+use muster_model::Timestamp;
+use muster_runtime::Runtime;
+use muster_state::State;
 
 impl<R: Runtime> Agent<R> {
     pub(super) fn metrics_of_parts(&self) -> Vec<Metric> {
@@ -41,10 +41,10 @@ impl<R: Runtime> Agent<R> {
     fn own_metrics(&self) -> Vec<Metric> {
         let process = (self.0.hooks.process)();
         let version = Metric::gauge("version", 1.0)
-            .labelled("version", crate::CONSUL_VERSION)
+            .labelled("version", muster_model::CONSUL_VERSION)
             .labelled("pre_release", "");
         let mut metrics = vec![
-            version.labelled("muster", crate::VERSION),
+            version.labelled("muster", muster_model::VERSION),
             Metric::total("agent.request_panics", self.0.supervisor.contained()),
             Metric::gauge("runtime.alloc_bytes", process.resident as f64),
             Metric::gauge("runtime.sys_bytes", process.mapped as f64),

@@ -4,50 +4,50 @@ mod identity;
 mod members;
 mod metrics;
 
-use crate::acl::Rights;
-use crate::agent::assembly::handle::Agent;
-use crate::agent::cluster::archives::SavedSnapshot;
-use crate::agent::http::{AnswerSource, Backend, LeaveTrace};
-use crate::agent::node::events::ask_for;
-use crate::agent::support::log_stream::LogLines;
-use crate::agent::wire::{
+use crate::assembly::handle::Agent;
+use crate::cluster::archives::SavedSnapshot;
+use crate::http::{AnswerSource, Backend, LeaveTrace};
+use crate::node::events::ask_for;
+use crate::support::log_stream::LogLines;
+use crate::wire::{
     AgentRequest, AgentResponse, FailoverResult, FederationRequest, FederationResponse, Operation,
     PoolKind, QueryAnswer, RaftPeers, Refusal, Relay, RequestError,
 };
-use crate::api::acl::ReplicationShape;
-use crate::api::agent::{AgentSelf, HostShape, MemberShape, Version};
-use crate::api::coordinate::{DatacenterMap, datacenter_maps};
-use crate::api::event::GossipAnswers;
-use crate::api::explain::{Diagnosis, ExplainRequest};
-use crate::api::identity::{IdentityOperation, IdentityOutcome, NodeRevocation};
-use crate::api::keyring::{KeyringCall, RingReport};
-use crate::api::metrics::Metric;
-use crate::api::migration::{MigrationOperation, MigrationStatus};
-use crate::api::monitor::{Level, Monitor};
-use crate::api::operator::{
-    AutopilotState, PeerSelector, RaftConfiguration, RaftServer, ServersHealth,
-};
-use crate::api::proxy::ProxyStatus;
-use crate::api::read::{ReadMode, ReadOptions};
-use crate::api::upgrade::{UpgradeOperation, UpgradeStatus};
-use crate::api::verification::VerificationReport;
-use crate::config::{AclSettings, AgentTokenKind, ChangedKeys};
-use crate::gossip::{QuestionSpec, UserEvent};
-use crate::logic::admission::WriteSource;
-use crate::logic::budget::StateUsage;
-use crate::logic::events::EventRing;
-use crate::logic::expiry::RenewalResult;
-use crate::logic::local::{LocalChange, LocalError, LocalView};
-use crate::logic::query::{Execution, Query};
-use crate::model::{
-    Datacenter, FormatLevel, Index, MemberTags, NodeName, Requester, Secret, TagEdit,
-};
-use crate::runtime::{Runtime, watch};
-use crate::state::coordinates::Located;
-use crate::state::timers::Timer;
-use crate::state::{Command, Reply};
 use bytes::Bytes;
 use futures_util::Stream;
+use muster_acl::Rights;
+use muster_api::acl::ReplicationShape;
+use muster_api::agent::{AgentSelf, HostShape, MemberShape, Version};
+use muster_api::coordinate::{DatacenterMap, datacenter_maps};
+use muster_api::event::GossipAnswers;
+use muster_api::explain::{Diagnosis, ExplainRequest};
+use muster_api::identity::{IdentityOperation, IdentityOutcome, NodeRevocation};
+use muster_api::keyring::{KeyringCall, RingReport};
+use muster_api::metrics::Metric;
+use muster_api::migration::{MigrationOperation, MigrationStatus};
+use muster_api::monitor::{Level, Monitor};
+use muster_api::operator::{
+    AutopilotState, PeerSelector, RaftConfiguration, RaftServer, ServersHealth,
+};
+use muster_api::proxy::ProxyStatus;
+use muster_api::read::{ReadMode, ReadOptions};
+use muster_api::upgrade::{UpgradeOperation, UpgradeStatus};
+use muster_api::verification::VerificationReport;
+use muster_config::{AclSettings, AgentTokenKind, ChangedKeys};
+use muster_gossip::{QuestionSpec, UserEvent};
+use muster_logic::admission::WriteSource;
+use muster_logic::budget::StateUsage;
+use muster_logic::events::EventRing;
+use muster_logic::expiry::RenewalResult;
+use muster_logic::local::{LocalChange, LocalError, LocalView};
+use muster_logic::query::{Execution, Query};
+use muster_model::{
+    Datacenter, FormatLevel, Index, MemberTags, NodeName, Requester, Secret, TagEdit,
+};
+use muster_runtime::{Runtime, watch};
+use muster_state::coordinates::Located;
+use muster_state::timers::Timer;
+use muster_state::{Command, Reply};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
@@ -474,7 +474,7 @@ impl<R: Runtime> Backend for Agent<R> {
         {
             found
                 .instances
-                .change(|rows| crate::logic::federation::translate_instances(rows));
+                .change(|rows| muster_logic::federation::translate_instances(rows));
         }
         Ok(found)
     }
@@ -704,7 +704,7 @@ impl<R: Runtime> Backend for Agent<R> {
         Version {
             sha: String::new(),
             build_date: BUILD_DATE.to_owned(),
-            human_version: crate::CONSUL_VERSION.to_owned(),
+            human_version: muster_model::CONSUL_VERSION.to_owned(),
             fips: String::new(),
         }
     }

@@ -1,12 +1,12 @@
 //! `provider=aws`: the region, the SDKs' chain of credentials, and the lookups in EC2 and ECS.
 
 use super::{read, read_if_present, read_in_home, run_line, setting};
-use crate::agent::cluster::cloud_client::CloudClient;
-use crate::config::CloudQuery;
-use crate::logic::discover::aws_profile::{AwsProfile, profiles};
-use crate::logic::discover::{AwsCredentials, CloudRequest, aws, base_url};
-use crate::runtime::Runtime;
+use crate::cluster::cloud_client::CloudClient;
 use http::Method;
+use muster_config::CloudQuery;
+use muster_logic::discover::aws_profile::{AwsProfile, profiles};
+use muster_logic::discover::{AwsCredentials, CloudRequest, aws, base_url};
+use muster_runtime::Runtime;
 use std::collections::BTreeMap;
 use std::path::Path;
 

@@ -6,11 +6,11 @@ mod aws;
 mod providers;
 mod srv;
 
-use crate::agent::cluster::cloud_client::setting;
-use crate::config::{CloudProvider, JoinEntry};
-use crate::model::decode_text;
-use crate::runtime::{ProgramEnd, ProgramSpec, Runtime, os_text, timeout};
+use crate::cluster::cloud_client::setting;
 use bytes::Bytes;
+use muster_config::{CloudProvider, JoinEntry};
+use muster_model::decode_text;
+use muster_runtime::{ProgramEnd, ProgramSpec, Runtime, os_text, timeout};
 use std::io::ErrorKind;
 use std::path::Path;
 use std::time::Duration;

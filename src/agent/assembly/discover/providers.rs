@@ -1,13 +1,13 @@
 //! The providers that take a bearer token: where each finds its credentials, and which lists it reads.
 
 use super::{read, read_if_present, read_in_home, run, setting};
-use crate::agent::cluster::cloud_client::CloudClient;
-use crate::config::{CloudQuery, TlsFiles};
-use crate::logic::discover::azure::AzureProof;
-use crate::logic::discover::kubeconfig::{KubeAccess, KubeSource};
-use crate::logic::discover::{azure, base_url, google, hosting, json, kubernetes, required};
-use crate::runtime::Runtime;
-use crate::tls::ServerTrust;
+use crate::cluster::cloud_client::CloudClient;
+use muster_config::{CloudQuery, TlsFiles};
+use muster_logic::discover::azure::AzureProof;
+use muster_logic::discover::kubeconfig::{KubeAccess, KubeSource};
+use muster_logic::discover::{azure, base_url, google, hosting, json, kubernetes, required};
+use muster_runtime::Runtime;
+use muster_tls::ServerTrust;
 use std::path::{Path, PathBuf};
 
 /// Where Kubernetes mounts a pod's service account.

@@ -1,8 +1,8 @@
 //! Asks the system's nameservers for SRV records.
 
 use super::read_if_present;
-use crate::logic::discover::srv::{self, SrvResponse};
-use crate::runtime::{Runtime, UdpSocket, os_text, timeout};
+use muster_logic::discover::srv::{self, SrvResponse};
+use muster_runtime::{Runtime, UdpSocket, os_text, timeout};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;

@@ -1,22 +1,22 @@
 //! The gossip query for the vitals of agents. Client agents have no other port that an agent can ask.
 
 use super::self_test::SelfTestStep;
-use crate::agent::assembly::handle::Agent;
-use crate::agent::gossip::{QueryReplies, QueryReply};
-use crate::agent::node::events::VITALS_QUERY;
-use crate::gossip::{MAX_SAID, MemberStatus, QuestionReply, QuestionSpec, Scope, time_to_ask};
-use crate::logic::explain::{
+use crate::assembly::handle::Agent;
+use crate::gossip::{QueryReplies, QueryReply};
+use crate::node::events::VITALS_QUERY;
+use muster_gossip::{MAX_SAID, MemberStatus, QuestionReply, QuestionSpec, Scope, time_to_ask};
+use muster_logic::explain::{
     AgentEvidence, AgentVitals, FLAP_WINDOW, Inquiry, UnsyncedRow, listed,
 };
-use crate::model::NodeName;
-use crate::runtime::{Runtime, sleep, timeout};
-use crate::state::nodes::fold;
+use muster_model::NodeName;
+use muster_runtime::{Runtime, sleep, timeout};
+use muster_state::nodes::fold;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Surveys at once on one agent. They share gossip's queue with user events, and any reader can start them.
-pub(in crate::agent::assembly) const MAX_SURVEYS: usize = 2;
+pub(in crate::assembly) const MAX_SURVEYS: usize = 2;
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
 /// UDP may lose a response.
 const ATTEMPTS: usize = 2;
@@ -222,7 +222,7 @@ impl<R: Runtime> Agent<R> {
 
     /// Tells the agent on `node` to read the catalog's requests for maintenance. The query grants nothing, so it needs
     /// no token. If it is lost, the agent finds them at its next full sync.
-    pub(in crate::agent::assembly) async fn announce_maintenance_request(&self, node: &str) {
+    pub(in crate::assembly) async fn announce_maintenance_request(&self, node: &str) {
         let members = self.lan().members();
         let alive = members.iter().filter(|it| it.status == MemberStatus::Alive);
         let names = alive
@@ -245,7 +245,7 @@ impl<R: Runtime> Agent<R> {
         }
     }
 
-    pub(in crate::agent::assembly) fn answer_vitals_query(&self, payload: &[u8]) -> QuestionReply {
+    pub(in crate::assembly) fn answer_vitals_query(&self, payload: &[u8]) -> QuestionReply {
         let is_asked = |query: &VitalsQuery| {
             query
                 .node

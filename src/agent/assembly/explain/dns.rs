@@ -1,17 +1,17 @@
 //! The evidence about a DNS name.
 
 use super::{Collector, Conclusion, undecided};
-use crate::acl::{Resource, Rights};
-use crate::agent::http::Backend;
-use crate::agent::wire::Refusal;
-use crate::api::ApiError;
-use crate::api::explain::Severity;
-use crate::dns::{OwnedName, Transport, has_label, target_of};
-use crate::logic::explain::DnsTarget;
-use crate::logic::query::{Execution, Query, ReadOptions, RowFilter, Rows};
-use crate::model::{Datacenter, Requester, quote};
-use crate::runtime::Runtime;
+use crate::http::Backend;
+use crate::wire::Refusal;
 use futures_util::FutureExt;
+use muster_acl::{Resource, Rights};
+use muster_api::ApiError;
+use muster_api::explain::Severity;
+use muster_dns::{OwnedName, Transport, has_label, target_of};
+use muster_logic::explain::DnsTarget;
+use muster_logic::query::{Execution, Query, ReadOptions, RowFilter, Rows};
+use muster_model::{Datacenter, Requester, quote};
+use muster_runtime::Runtime;
 use std::collections::BTreeSet;
 
 const ADDRESS_TYPES: [&str; 2] = ["A", "AAAA"];

@@ -2,12 +2,12 @@
 
 use super::servers::ServerTopic;
 use super::{Collector, Conclusion, undecided};
-use crate::acl::Resource;
-use crate::api::ApiError;
-use crate::logic::explain::{JournalRequest, LockEvidence, MEMORY, semaphore_of};
-use crate::logic::query::{Query, Rows};
-use crate::model::Key;
-use crate::runtime::Runtime;
+use muster_acl::Resource;
+use muster_api::ApiError;
+use muster_logic::explain::{JournalRequest, LockEvidence, MEMORY, semaphore_of};
+use muster_logic::query::{Query, Rows};
+use muster_model::Key;
+use muster_runtime::Runtime;
 
 /// The number of parent prefixes that are searched for a similar key.
 const MAX_PARENTS: usize = 4;
@@ -120,7 +120,7 @@ impl<R: Runtime> Collector<'_, R> {
                             .trim_end_matches('/'),
                     )
                 });
-                return crate::config::nearest(segment, names)
+                return muster_config::nearest(segment, names)
                     .map(|name| format!("{parent}{name}{tail}"))
                     .into_iter()
                     .collect();

@@ -11,21 +11,21 @@ mod servers;
 pub(super) use agents::MAX_SURVEYS;
 pub(crate) use self_test::SelfTests;
 
-use crate::acl::{Resource, Rights};
-use crate::agent::assembly::handle::Agent;
-use crate::agent::wire::RequestError;
-use crate::api::ApiError;
-use crate::api::explain::{Diagnosis, ExplainRequest, ExplainSubject, Severity};
-use crate::logic::explain::{
-    AgentEvidence, FLAP_WINDOW, Inquiry, JournalRequest, MEMORY, PortFailures, ServiceEvidence,
-    listed, suggestion,
-};
-use crate::logic::query::{Query, ReadMode, ReadOptions, RowFilter, Rows};
-use crate::model::Requester;
-use crate::runtime::{Runtime, timeout};
+use crate::assembly::handle::Agent;
+use crate::wire::RequestError;
 use agents::VitalsQuery;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use muster_acl::{Resource, Rights};
+use muster_api::ApiError;
+use muster_api::explain::{Diagnosis, ExplainRequest, ExplainSubject, Severity};
+use muster_logic::explain::{
+    AgentEvidence, FLAP_WINDOW, Inquiry, JournalRequest, MEMORY, PortFailures, ServiceEvidence,
+    listed, suggestion,
+};
+use muster_logic::query::{Query, ReadMode, ReadOptions, RowFilter, Rows};
+use muster_model::Requester;
+use muster_runtime::{Runtime, timeout};
 use servers::ServerTopic;
 
 /// How long a leader has to answer before a stale state is used, in the longest supported round trips.
@@ -84,9 +84,7 @@ impl<R: Runtime> Agent<R> {
             .into());
         }
         if let Some(dc) = &dc {
-            let known = crate::agent::http::Backend::datacenters(self)
-                .boxed()
-                .await?;
+            let known = crate::http::Backend::datacenters(self).boxed().await?;
             if !known.contains(dc) {
                 let (hint, all) = (suggestion(dc, &known), listed(&known));
                 return Err(ApiError::bad_request(format!(
@@ -483,7 +481,7 @@ impl<R: Runtime> Collector<'_, R> {
         &mut self,
         source: &str,
         topic: ServerTopic,
-    ) -> crate::logic::explain::ServerVitals {
+    ) -> muster_logic::explain::ServerVitals {
         let asked = match &self.dc {
             Some(dc) => Err(format!("only an agent in {dc} can ask for it")),
             None => {
@@ -519,7 +517,7 @@ impl<R: Runtime> Collector<'_, R> {
     }
 
     /// Without a leader, asking would wait for the servers that are gone once more.
-    async fn remember_recent(&mut self, servers: &[crate::logic::explain::ServerEvidence]) {
+    async fn remember_recent(&mut self, servers: &[muster_logic::explain::ServerEvidence]) {
         if servers.iter().any(|it| it.leader() == Some(it.id)) {
             let request = JournalRequest {
                 since: FLAP_WINDOW,

@@ -1,15 +1,15 @@
 //! Evidence that must be probed for: a member's gossip port, an instance's port, and this agent's own DNS.
 
-use crate::agent::assembly::handle::Agent;
-use crate::agent::checks::query_dns;
-use crate::dns::Transport;
-use crate::logic::explain::{
+use crate::assembly::handle::Agent;
+use crate::checks::query_dns;
+use futures_util::future::join_all;
+use muster_dns::Transport;
+use muster_logic::explain::{
     AgentEvidence, DialledAgent, DnsProbe, Inquiry, PortFailure, PortFailures, instance_address,
 };
-use crate::logic::query::Instance;
-use crate::runtime::{Runtime, timeout};
-use crate::state::nodes::fold;
-use futures_util::future::join_all;
+use muster_logic::query::Instance;
+use muster_runtime::{Runtime, timeout};
+use muster_state::nodes::fold;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::io::ErrorKind;

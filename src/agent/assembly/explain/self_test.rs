@@ -4,17 +4,17 @@
 //! collect the result.
 
 use super::servers::ServerTopic;
-use crate::agent::assembly::handle::Agent;
-use crate::agent::wire;
-use crate::config::UNREAD_FILES;
-use crate::dns::Transport;
-use crate::logic::explain::{DnsProbe, OwnFault};
-use crate::logic::reconcile::SERVERS;
-use crate::model::{Instant, Requester};
-use crate::rpc::{CallError, transfer_time};
-use crate::runtime::{Runtime, timeout};
+use crate::assembly::handle::Agent;
+use crate::wire;
 use bytes::Bytes;
 use futures_util::future::join_all;
+use muster_config::UNREAD_FILES;
+use muster_dns::Transport;
+use muster_logic::explain::{DnsProbe, OwnFault};
+use muster_logic::reconcile::SERVERS;
+use muster_model::{Instant, Requester};
+use muster_rpc::{CallError, transfer_time};
+use muster_runtime::{Runtime, timeout};
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
@@ -97,7 +97,7 @@ fn found<const N: usize>(faults: [(OwnFault, bool); N]) -> impl Iterator<Item = 
 
 impl<R: Runtime> Agent<R> {
     /// Runs until the agent stops.
-    pub(in crate::agent::assembly) async fn run_self_tests(&self) {
+    pub(in crate::assembly) async fn run_self_tests(&self) {
         loop {
             self.0.self_tests.started.notified().await;
             let faults = Box::pin(self.test_itself()).await;

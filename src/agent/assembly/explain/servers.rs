@@ -1,25 +1,25 @@
 //! Asks every server directly, so that the answers do not depend on a leader.
 
-use crate::acl::Resource;
-use crate::agent::assembly::handle::Agent;
-use crate::agent::wire::{self, AgentResponse, RaftPeers};
-use crate::api::explain::LoadCounters;
-use crate::api::metrics::{Metric, Reading};
-use crate::gossip::MemberStatus;
-use crate::logic::explain::{
-    Inquiry, JournalRequest, LockTimers, RaftOpinion, SLOW_LINK, ServerEvidence, ServerVitals,
-    release_of,
-};
-use crate::logic::federation::NoRoute;
-use crate::model::{NodeId, Requester, Secret};
-use crate::raft::Raft;
-use crate::rpc::{CallError, Method};
-use crate::runtime::{Runtime, timeout};
-use crate::state::nodes::fold;
-use crate::state::timers::Timer;
+use crate::assembly::handle::Agent;
+use crate::wire::{self, AgentResponse, RaftPeers};
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use muster_acl::Resource;
+use muster_api::explain::LoadCounters;
+use muster_api::metrics::{Metric, Reading};
+use muster_gossip::MemberStatus;
+use muster_logic::explain::{
+    Inquiry, JournalRequest, LockTimers, RaftOpinion, SLOW_LINK, ServerEvidence, ServerVitals,
+    release_of,
+};
+use muster_logic::federation::NoRoute;
+use muster_model::{NodeId, Requester, Secret};
+use muster_raft::Raft;
+use muster_rpc::{CallError, Method};
+use muster_runtime::{Runtime, timeout};
+use muster_state::nodes::fold;
+use muster_state::timers::Timer;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -292,7 +292,7 @@ impl<R: Runtime> Agent<R> {
         }
     }
 
-    pub(in crate::agent::assembly) fn answer_vitals_rpc(
+    pub(in crate::assembly) fn answer_vitals_rpc(
         &self,
         body: Bytes,
     ) -> BoxFuture<'_, Result<Bytes, String>> {
@@ -471,7 +471,7 @@ impl<R: Runtime> Agent<R> {
             lost_datacenters: self.lost_datacenters(),
             load: self.load_counters(metrics),
             pending_fsync: raft.pending_fsync(),
-            lacks_space: raft.space() == crate::raft::DiskSpace::Short,
+            lacks_space: raft.space() == muster_raft::DiskSpace::Short,
             budget: self.router().budget_status(),
             incidents: self.0.incidents.reports(),
             upgrade: Some(self.router().upgrade_status(raft)),

@@ -1,12 +1,12 @@
 //! What an agent keeps in `identity/` of its data directory.
 
-use crate::agent::wire::enrollment::{ClusterSettings, Enrollment, FoundingRecord};
-use crate::api::identity::roots_pem;
-use crate::config::{AclSettings, AgentTokenKind, Config, DefaultPolicy, IdentityMode};
-use crate::model::{GossipKey, PrivateScalar, Secret, TrustBundle, codec, sha256};
-use crate::runtime::{Disk, replace_file};
-use crate::state::identity::BuiltInCa;
-use crate::tls::LeafCertificate;
+use crate::wire::enrollment::{ClusterSettings, Enrollment, FoundingRecord};
+use muster_api::identity::roots_pem;
+use muster_config::{AclSettings, AgentTokenKind, Config, DefaultPolicy, IdentityMode};
+use muster_model::{GossipKey, PrivateScalar, Secret, TrustBundle, codec, sha256};
+use muster_runtime::{Disk, replace_file};
+use muster_state::identity::BuiltInCa;
+use muster_tls::LeafCertificate;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::io;
@@ -330,7 +330,7 @@ fn unusable(name: &str, error: impl std::fmt::Display) -> String {
 mod tests {
     #[test]
     fn every_value_that_is_written_reads_back() {
-        crate::model::codec::samples::every_value_comes_back::<super::AgentCredentials>(
+        muster_model::codec::samples::every_value_comes_back::<super::AgentCredentials>(
             "agent credentials",
         );
     }

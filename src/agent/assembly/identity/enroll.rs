@@ -1,22 +1,22 @@
 //! Asks the servers for a certificate.
 
 use super::hedging::first_decision;
-use crate::agent::assembly::discover::hosts_of;
-use crate::agent::assembly::membership::addresses_of;
-use crate::agent::gossip::PoolEncryption;
-use crate::agent::wire::enrollment::EnrollmentError::{self, Foreign, Unavailable};
-use crate::agent::wire::enrollment::{
+use crate::assembly::discover::hosts_of;
+use crate::assembly::membership::addresses_of;
+use crate::gossip::PoolEncryption;
+use crate::wire::enrollment::EnrollmentError::{self, Foreign, Unavailable};
+use crate::wire::enrollment::{
     CertificateRequest, Enrollment, EnrollmentRequest, EnrollmentResponse,
 };
-use crate::config::{Config, IdentityMode, JoinEntry};
-use crate::gossip::KeyringChange;
-use crate::logic::login::MAX_BEARER_BYTES;
-use crate::model::{
+use muster_config::{Config, IdentityMode, JoinEntry};
+use muster_gossip::KeyringChange;
+use muster_logic::login::MAX_BEARER_BYTES;
+use muster_model::{
     BootstrapMac, GossipKey, JoinToken, NodeRole, PrivateScalar, Secret, decode_text, sha256,
 };
-use crate::rpc;
-use crate::runtime::{Runtime, RuntimeRng};
-use crate::tls::{AgentTls, CertificateSubject, EnrollmentTrust};
+use muster_rpc as rpc;
+use muster_runtime::{Runtime, RuntimeRng};
+use muster_tls::{AgentTls, CertificateSubject, EnrollmentTrust};
 use rand::seq::SliceRandom;
 use std::net::{IpAddr, SocketAddr};
 use std::ops::ControlFlow;

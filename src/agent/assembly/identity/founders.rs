@@ -11,18 +11,18 @@
 use super::AgentIdentity;
 use super::credentials::AgentCredentials;
 use super::enroll::{EnrollmentAttempt, EnrollmentClient, EnrollmentProof};
-use crate::agent::assembly::handle::Agent;
-use crate::agent::wire::enrollment::EnrollmentError::{self, Refused, Revoked, Unavailable};
-use crate::agent::wire::enrollment::{
+use crate::assembly::handle::Agent;
+use crate::wire::enrollment::EnrollmentError::{self, Refused, Revoked, Unavailable};
+use crate::wire::enrollment::{
     EnrollmentRequest, EnrollmentResponse, FoundingPhase, FoundingStatus,
 };
-use crate::config::Config;
-use crate::model::simulation::reached;
-use crate::model::{BootstrapMac, BootstrapSecret, NodeRole, PrivateScalar, codec, sha256};
-use crate::runtime::Runtime;
-use crate::state::identity::{EnrolledNode, IdentityRow, IdentityTable};
-use crate::tls::{EnrollmentTrust, PublicPoint, generate_key, secret_bytes};
 use futures_util::future::join_all;
+use muster_config::Config;
+use muster_model::simulation::reached;
+use muster_model::{BootstrapMac, BootstrapSecret, NodeRole, PrivateScalar, codec, sha256};
+use muster_runtime::Runtime;
+use muster_state::identity::{EnrolledNode, IdentityRow, IdentityTable};
+use muster_tls::{EnrollmentTrust, PublicPoint, generate_key, secret_bytes};
 use std::cmp::Reverse;
 use std::net::SocketAddr;
 use std::sync::Arc;

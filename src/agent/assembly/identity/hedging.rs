@@ -4,9 +4,9 @@
 //! certificate has expired serves nothing meanwhile. So it tries the next server without giving up on the first, which
 //! is safe because an enrollment with the same key is idempotent.
 
-use crate::model::simulation::if_planted;
-use crate::runtime::{Elapsed, Runtime, timeout};
 use futures_util::future::select_all;
+use muster_model::simulation::if_planted;
+use muster_runtime::{Elapsed, Runtime, timeout};
 use std::net::SocketAddr;
 use std::ops::ControlFlow;
 use std::time::Duration;
@@ -52,8 +52,8 @@ pub(super) async fn first_decision<R: Runtime, F: Future, T>(
 #[cfg(test)]
 mod tests {
     use super::first_decision;
-    use crate::runtime::tokio::{Tokio, virtual_time};
-    use crate::runtime::{Runtime, sleep};
+    use muster_runtime::tokio::{Tokio, virtual_time};
+    use muster_runtime::{Runtime, sleep};
     use std::cell::RefCell;
     use std::net::SocketAddr;
     use std::ops::ControlFlow::{self, Break, Continue};

@@ -1,11 +1,11 @@
 //! The JWTs by which `auto_config` admits client agents.
 
-use crate::acl::PolicyTemplate;
-use crate::agent::cluster::access::JwtValidator;
-use crate::config::Config;
-use crate::logic::login::{JwtConfig, LoginIdentity, MappedClaims};
-use crate::model::{NodeName, Secret};
-use crate::runtime::Runtime;
+use crate::cluster::access::JwtValidator;
+use muster_acl::PolicyTemplate;
+use muster_config::Config;
+use muster_logic::login::{JwtConfig, LoginIdentity, MappedClaims};
+use muster_model::{NodeName, Secret};
+use muster_runtime::Runtime;
 use std::sync::Arc;
 
 /// Verifies the JWTs of `auto_config`.

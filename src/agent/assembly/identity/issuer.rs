@@ -2,29 +2,29 @@
 
 use super::AgentIdentity;
 use super::intro::check_name;
-use crate::acl::Resource;
-use crate::agent::assembly::handle::Agent;
-use crate::agent::wire::enrollment::EnrollmentError::{self, Refused, Revoked, Unavailable};
-use crate::agent::wire::enrollment::{
+use crate::assembly::handle::Agent;
+use crate::wire::enrollment::EnrollmentError::{self, Refused, Revoked, Unavailable};
+use crate::wire::enrollment::{
     CertificateRequest, ClusterSettings, Enrollment, EnrollmentRequest, EnrollmentResponse,
     FoundingRecord,
 };
-use crate::config::{AclSettings, Config, IdentityMode, check_sans};
-use crate::gossip::MemberStatus;
-use crate::model::simulation::{if_planted, reached};
-use crate::model::{
+use bytes::Bytes;
+use muster_acl::Resource;
+use muster_config::{AclSettings, Config, IdentityMode, check_sans};
+use muster_gossip::MemberStatus;
+use muster_model::simulation::{if_planted, reached};
+use muster_model::{
     AclId, BootstrapMac, FormatLevel, GossipKey, JoinToken, NodeName, NodeRole, Requester, Secret,
     SecretDigest,
 };
-use crate::raft::Raft;
-use crate::runtime::{Runtime, timeout};
-use crate::state::acl::TokenIds;
-use crate::state::identity::{
+use muster_raft::Raft;
+use muster_runtime::{Runtime, timeout};
+use muster_state::acl::TokenIds;
+use muster_state::identity::{
     EnrolledNode, EnrolledNodeFields, IdentityCommand, IdentityRow, IdentityTable, NodeToken,
     REVOKED_NODE,
 };
-use crate::tls::{CertificateSubject, LeafCertificate, PublicPoint, secret_bytes};
-use bytes::Bytes;
+use muster_tls::{CertificateSubject, LeafCertificate, PublicPoint, secret_bytes};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;

@@ -3,10 +3,10 @@
 
 use super::AgentIdentity;
 use super::credentials::{read_checked, write_checked};
-use crate::config::{Config, IdentityMode};
-use crate::model::{JoinToken, NodeName, PrivateScalar, SecretDigest};
-use crate::runtime::{Disk, Runtime};
-use crate::tls::generate_key;
+use muster_config::{Config, IdentityMode};
+use muster_model::{JoinToken, NodeName, PrivateScalar, SecretDigest};
+use muster_runtime::{Disk, Runtime};
+use muster_tls::generate_key;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -72,6 +72,6 @@ impl<R: Runtime> AgentIdentity<R> {
 mod tests {
     #[test]
     fn every_value_that_is_written_reads_back() {
-        crate::model::codec::samples::every_value_comes_back::<super::JoinRecord>("join record");
+        muster_model::codec::samples::every_value_comes_back::<super::JoinRecord>("join record");
     }
 }

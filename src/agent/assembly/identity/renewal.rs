@@ -12,19 +12,19 @@ use super::enroll::{
 use super::founders::secret_of;
 use super::issuer::new_node;
 use super::upkeep::CUT_OFF_AFTER;
-use crate::agent::assembly::handle::{Agent, ShutdownMode};
-use crate::agent::wire::enrollment::EnrollmentError::{self, Refused, Revoked, Unavailable};
-use crate::agent::wire::enrollment::{CertificateRequest, ClusterSettings, Enrollment};
-use crate::config::{Config, IdentityMode};
-use crate::gossip::MemberStatus;
-use crate::model::simulation::{if_planted, reached};
-use crate::model::{
+use crate::assembly::handle::{Agent, ShutdownMode};
+use crate::wire::enrollment::EnrollmentError::{self, Refused, Revoked, Unavailable};
+use crate::wire::enrollment::{CertificateRequest, ClusterSettings, Enrollment};
+use muster_config::{Config, IdentityMode};
+use muster_gossip::MemberStatus;
+use muster_model::simulation::{if_planted, reached};
+use muster_model::{
     Backoff, FormatLevel, Instant, JoinToken, PrivateScalar, Secret, Timestamp, majority,
 };
-use crate::raft::Raft;
-use crate::runtime::{Runtime, sleep, timeout};
-use crate::state::identity::IdentityCommand;
-use crate::tls::{LeafCertificate, PublicPoint};
+use muster_raft::Raft;
+use muster_runtime::{Runtime, sleep, timeout};
+use muster_state::identity::IdentityCommand;
+use muster_tls::{LeafCertificate, PublicPoint};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -2,13 +2,13 @@
 
 use super::AgentIdentity;
 use super::credentials::AgentCredentials;
-use crate::agent::assembly::handle::Agent;
-use crate::agent::wire::Refusal;
-use crate::config::IdentityMode;
-use crate::logic::query::{Query, ReadOptions, Rows};
-use crate::model::{Table, Topic};
-use crate::raft::Raft;
-use crate::runtime::{Runtime, sleep, timeout};
+use crate::assembly::handle::Agent;
+use crate::wire::Refusal;
+use muster_config::IdentityMode;
+use muster_logic::query::{Query, ReadOptions, Rows};
+use muster_model::{Table, Topic};
+use muster_raft::Raft;
+use muster_runtime::{Runtime, sleep, timeout};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;

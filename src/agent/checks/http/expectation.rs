@@ -1,6 +1,6 @@
 //! Assertions on a response beyond its status (`http-body`, a Muster extension).
 
-use crate::model::HttpExpectation;
+use muster_model::HttpExpectation;
 use regex::bytes::Regex;
 use std::collections::BTreeMap;
 use std::sync::Mutex;

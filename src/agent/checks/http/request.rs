@@ -1,7 +1,7 @@
 //! The request of an HTTP check: HTTP/1.1 (RFC 9112), one request per connection.
 
 use super::url::Url;
-use crate::model::HttpProbe;
+use muster_model::HttpProbe;
 use std::fmt;
 
 /// Headers that the encoder sets itself, so that a definition cannot duplicate them.
@@ -154,7 +154,7 @@ mod tests {
     use super::super::tests::probe;
     use super::super::url::Url;
     use super::{CheckRequest, CheckRequestError};
-    use crate::model::HttpProbe;
+    use muster_model::HttpProbe;
 
     fn sent(probe: &HttpProbe, to: &str) -> Result<String, CheckRequestError> {
         let (origin, url) = (

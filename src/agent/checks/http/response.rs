@@ -4,7 +4,7 @@
 //! complete, so a server that sends it byte by byte costs no more than any other.
 
 use super::chunks::Chunks;
-pub use crate::agent::support::response_error::{MAX_HEAD_BYTES, ResponseError};
+pub use crate::support::response_error::{MAX_HEAD_BYTES, ResponseError};
 
 /// How much of a malformed response an error quotes.
 const MAX_QUOTE_BYTES: usize = 64;
@@ -322,5 +322,4 @@ fn take_header(head: &mut ResponseHead, name: &[u8], value: &[u8]) -> Result<(),
 }
 
 #[cfg(test)]
-#[path = "response_tests.rs"]
 mod tests;

@@ -1,10 +1,10 @@
 //! HTTP checks against scripted servers.
 
 use super::MAX_BODY_BYTES;
-use crate::agent::checks::{ProbeSetting, run};
-use crate::health::CheckResult;
-use crate::model::{CheckStatus, HttpExpectation, HttpProbe, Probe, Redirects, TlsProbe};
-use crate::runtime::{Runtime, tokio::Tokio};
+use crate::checks::{ProbeSetting, run};
+use muster_health::CheckResult;
+use muster_model::{CheckStatus, HttpExpectation, HttpProbe, Probe, Redirects, TlsProbe};
+use muster_runtime::{Runtime, tokio::Tokio};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -193,7 +193,7 @@ fn the_end_of_a_long_body_is_kept_and_an_endless_one_is_cut() {
 
 /// Checks a server that sends `answer` and then hangs without closing.
 fn never_ending(answer: &'static [u8], expect: Option<HttpExpectation>) -> CheckResult {
-    use crate::agent::checks::tests::servers::found;
+    use crate::checks::tests::servers::found;
     let serve = move |mut stream: tokio::net::TcpStream| async move {
         let _ = stream.read(&mut [0; 4096]).await;
         let _ = stream.write_all(answer).await;
@@ -282,7 +282,7 @@ fn a_body_that_breaks_off_leaves_the_status_in_force_and_is_told() {
 
 #[test]
 fn a_body_in_tls_that_ends_without_a_farewell_is_told_in_gos_words() {
-    use crate::agent::checks::tests::servers::{SERVER, acceptor, found, verified};
+    use crate::checks::tests::servers::{SERVER, acceptor, found, verified};
     let acceptor = acceptor(SERVER, &[b"http/1.1"]);
     let serve = move |stream| {
         let acceptor = acceptor.clone();
@@ -360,7 +360,7 @@ fn an_answer_must_be_as_expected() {
 
 #[test]
 fn https_is_spoken_with_a_server_that_can_be_trusted() {
-    use crate::agent::checks::tests::servers::{SERVER, acceptor, found, unverified, verified};
+    use crate::checks::tests::servers::{SERVER, acceptor, found, unverified, verified};
     for (tls, status) in [
         (verified("web.test"), CheckStatus::Passing),
         (verified("other.test"), CheckStatus::Critical),

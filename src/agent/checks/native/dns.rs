@@ -2,9 +2,9 @@
 
 use super::connection::ServerConnection;
 use super::{NativeError, NativeRequest};
-use crate::agent::checks::dial;
-use crate::dns::Transport;
-use crate::runtime::{Runtime, UdpSocket, timeout};
+use crate::checks::dial;
+use muster_dns::Transport;
+use muster_runtime::{Runtime, UdpSocket, timeout};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 

@@ -2,9 +2,9 @@
 
 use super::connection::{ServerConnection, quoted};
 use super::{NativeError, NativeRequest};
-use crate::agent::checks::tls::{self, ApplicationProtocol, MaybeTls};
-use crate::agent::checks::{ProbeSetting, dial};
-use crate::runtime::{Runtime, RuntimeRng, TcpStream};
+use crate::checks::tls::{self, ApplicationProtocol, MaybeTls};
+use crate::checks::{ProbeSetting, dial};
+use muster_runtime::{Runtime, RuntimeRng, TcpStream};
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha20Rng;
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, SHA256, digest};
@@ -433,7 +433,7 @@ fn first_value(row: &[u8]) -> String {
 #[cfg(test)]
 mod tests {
     use super::{complaint, encrypted, first_value, greeting};
-    use crate::runtime::tokio::Tokio;
+    use muster_runtime::tokio::Tokio;
     use rsa::PrivateKey;
     use rsa::pkcs8::{DecodePrivateKey, EncodePublicKey};
     use sha1::Sha1;

@@ -3,12 +3,12 @@
 use super::connection::{ServerConnection, quoted};
 use super::scram::Scram;
 use super::{NativeError, NativeRequest};
-use crate::agent::checks::tls::{self, ApplicationProtocol, MaybeTls};
-use crate::agent::checks::{ProbeSetting, dial};
-use crate::runtime::{Runtime, TcpStream};
+use crate::checks::tls::{self, ApplicationProtocol, MaybeTls};
+use crate::checks::{ProbeSetting, dial};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use md5::{Digest, Md5};
+use muster_runtime::{Runtime, TcpStream};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 const MAX_MESSAGE_BYTES: usize = 256 * 1024;

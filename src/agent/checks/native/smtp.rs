@@ -2,8 +2,8 @@
 
 use super::connection::ServerConnection;
 use super::{NativeError, NativeRequest};
-use crate::agent::checks::dial;
-use crate::runtime::Runtime;
+use crate::checks::dial;
+use muster_runtime::Runtime;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 /// Applies to one multiline reply.

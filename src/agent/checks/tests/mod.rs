@@ -4,9 +4,9 @@ mod plugins;
 pub mod servers;
 
 use super::{ProbeSetting, run};
-use crate::health::CheckResult;
-use crate::model::Probe;
-use crate::runtime::{Runtime, tokio::Tokio};
+use muster_health::CheckResult;
+use muster_model::Probe;
+use muster_runtime::{Runtime, tokio::Tokio};
 use rustix::net::{AddressFamily, SocketType};
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;

@@ -1,8 +1,8 @@
 //! Debian's Monitoring Plugins run unmodified as script checks.
 
 use super::{limit, on_tokio, seconds};
-use crate::model::{CheckStatus, Probe};
-use crate::skip::program;
+use muster_model::{CheckStatus, Probe};
+use test_support::skip::program;
 
 /// Where Debian's `monitoring-plugins-basic` installs them.
 const DIRECTORY: &str = "/usr/lib/nagios/plugins";

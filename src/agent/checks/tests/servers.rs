@@ -1,10 +1,10 @@
 //! Test servers: TLS with a certificate from the test CA, and scripted connections.
 
 use super::limit;
-use crate::agent::checks::{ProbeSetting, run};
-use crate::health::CheckResult;
-use crate::model::{CertificateTrust, Probe, TlsProbe};
-use crate::runtime::{Runtime, tokio::Tokio};
+use crate::checks::{ProbeSetting, run};
+use muster_health::CheckResult;
+use muster_model::{CertificateTrust, Probe, TlsProbe};
+use muster_runtime::{Runtime, tokio::Tokio};
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use std::future::Future;
 use std::net::SocketAddr;

@@ -5,12 +5,12 @@
 //! index. Client agents learn from their subscription whether their server is confirmed.
 
 use super::ClusterAcl;
-use crate::agent::wire::Refusal;
-use crate::logic::query::{Query, ReadOptions};
-use crate::model::Instant;
-use crate::runtime::{Runtime, sleep, timeout};
+use crate::wire::Refusal;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use muster_logic::query::{Query, ReadOptions};
+use muster_model::Instant;
+use muster_runtime::{Runtime, sleep, timeout};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 

@@ -1,12 +1,12 @@
 //! Verifies JWTs, and fetches and caches their issuer's keys.
 
-use crate::agent::cluster::cloud_client::CloudClient;
-use crate::logic::discover::CloudRequest;
-use crate::logic::login::{JwtConfig, JwtKeys, KeySource, LoginError, MappedClaims};
-use crate::logic::rate_limit::RateLimit;
-use crate::model::{Instant, Secret};
-use crate::runtime::{Runtime, timeout};
+use crate::cluster::cloud_client::CloudClient;
 use arc_swap::ArcSwapOption;
+use muster_logic::discover::CloudRequest;
+use muster_logic::login::{JwtConfig, JwtKeys, KeySource, LoginError, MappedClaims};
+use muster_logic::rate_limit::RateLimit;
+use muster_model::{Instant, Secret};
+use muster_runtime::{Runtime, timeout};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Mutex, Semaphore};

@@ -1,13 +1,13 @@
 //! The leader's ACL duties: creating the built-in rows and deleting expired tokens.
 
 use super::ClusterAcl;
-use crate::agent::cluster::leader::{LeaderTerm, LeaderTerms};
-use crate::config::{AclSettings, DefaultPolicy};
-use crate::model::{AclId, Backoff, FormatLevel, Table, Topic};
-use crate::raft::Raft;
-use crate::runtime::{Runtime, RuntimeRng, sleep};
-use crate::state::acl::{AclCommand, TokenIds};
-use crate::state::{Command, State};
+use crate::cluster::leader::{LeaderTerm, LeaderTerms};
+use muster_config::{AclSettings, DefaultPolicy};
+use muster_model::{AclId, Backoff, FormatLevel, Table, Topic};
+use muster_raft::Raft;
+use muster_runtime::{Runtime, RuntimeRng, sleep};
+use muster_state::acl::{AclCommand, TokenIds};
+use muster_state::{Command, State};
 use rand::RngExt;
 use std::sync::Arc;
 use std::time::Duration;

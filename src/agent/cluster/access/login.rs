@@ -2,16 +2,16 @@
 
 use super::ClusterAcl;
 use super::jwt::{ISSUER_TIMEOUT, JwtValidator};
-use crate::acl::Denial;
-use crate::agent::cluster::cloud_client::CloudClient;
-use crate::agent::wire::Refusal;
-use crate::logic::login::{
+use crate::cluster::cloud_client::CloudClient;
+use crate::wire::Refusal;
+use muster_acl::Denial;
+use muster_logic::login::{
     KubernetesConfig, LoginError, LoginIdentity, MethodConfig, ServiceAccount, bind, check_rule,
     token_description,
 };
-use crate::model::{AclId, Secret, quote};
-use crate::runtime::{Runtime, RuntimeRng, timeout};
-use crate::state::acl::{
+use muster_model::{AclId, Secret, quote};
+use muster_runtime::{Runtime, RuntimeRng, timeout};
+use muster_state::acl::{
     AclTables, AclWrite, AuthCommand, AuthMethodSpec, AuthTables, LoginRequest, TokenIds,
     VerifiedLogin,
 };

@@ -1,5 +1,5 @@
 //! ACLs in a running agent: the current settings, the agent's own tokens, and the freshness of its token data.
-//! [`crate::logic::access`] decides which permissions a request needs.
+//! [`muster_logic::access`] decides which permissions a request needs.
 //!
 //! Servers do not trust client agents: each RPC carries its token, and the server that executes it authorizes it. An
 //! agent resolves a token itself only for what it serves locally: `/v1/agent/`, events, DNS and its cache.
@@ -17,17 +17,17 @@ pub(crate) use remote::ReplicatedTokens;
 
 pub(crate) use jwt::JwtValidator;
 
-use crate::acl::{Denial, Rights};
-use crate::agent::cluster::requests::Router;
-use crate::agent::wire::Refusal;
-use crate::config::{AclSettings, AgentTokenKind, Config, DefaultPolicy, IdentityMode};
-use crate::logic::access::{AccessContext, RightsCache, rights_in_outage};
-use crate::logic::query::{AclQuery, Query, ReaderRole};
-use crate::model::{Requester, Secret};
-use crate::runtime::{Runtime, watch};
-use crate::state::State;
+use crate::cluster::requests::Router;
+use crate::wire::Refusal;
 use arc_swap::{ArcSwap, Guard};
 use confirmation::LeaderConfirmation;
+use muster_acl::{Denial, Rights};
+use muster_config::{AclSettings, AgentTokenKind, Config, DefaultPolicy, IdentityMode};
+use muster_logic::access::{AccessContext, RightsCache, rights_in_outage};
+use muster_logic::query::{AclQuery, Query, ReaderRole};
+use muster_model::{Requester, Secret};
+use muster_runtime::{Runtime, watch};
+use muster_state::State;
 use own_tokens::TokenSources;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};

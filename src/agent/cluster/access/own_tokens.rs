@@ -1,9 +1,9 @@
 //! The agent's own tokens: from the configuration, from `/v1/agent/token/`, and from the file that persists the latter.
 
 use super::AccessControl;
-use crate::config::{AclSettings, AgentTokenKind};
-use crate::model::{Requester, Secret, decode_text};
-use crate::runtime::{Disk, Runtime, replace_file};
+use muster_config::{AclSettings, AgentTokenKind};
+use muster_model::{Requester, Secret, decode_text};
+use muster_runtime::{Disk, Runtime, replace_file};
 use std::collections::BTreeMap;
 use std::io;
 

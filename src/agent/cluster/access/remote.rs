@@ -2,14 +2,14 @@
 //! when they are used, and caches the result for `acl.token_ttl`.
 
 use super::{AccessControl, ClusterAcl, unresolved};
-use crate::acl::{ANONYMOUS_TOKEN, Denial, Grant, Rights};
-use crate::agent::wire::Refusal;
-use crate::logic::access::AccessContext;
-use crate::logic::query::{AclQuery, Answer, Query, Rows};
-use crate::model::{Instant, Requester, Secret, SecretDigest};
-use crate::runtime::{Runtime, timeout};
-use crate::state::queries::Resolved;
-use crate::state::{IndexMarks, State};
+use crate::wire::Refusal;
+use muster_acl::{ANONYMOUS_TOKEN, Denial, Grant, Rights};
+use muster_logic::access::AccessContext;
+use muster_logic::query::{AclQuery, Answer, Query, Rows};
+use muster_model::{Instant, Requester, Secret, SecretDigest};
+use muster_runtime::{Runtime, timeout};
+use muster_state::queries::Resolved;
+use muster_state::{IndexMarks, State};
 use std::collections::BTreeMap;
 use std::sync::MutexGuard;
 use std::time::Duration;

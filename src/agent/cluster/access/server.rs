@@ -1,15 +1,15 @@
 //! Authorization on a server: by its own state while the leader has confirmed it, otherwise by the down policy.
 
 use super::{ClusterAcl, LEADER_TIMEOUT, unresolved};
-use crate::acl::{Denial, Rights, UnknownWords, parse_rules};
-use crate::agent::wire::Refusal;
+use crate::wire::Refusal;
+use muster_acl::{Denial, Rights, UnknownWords, parse_rules};
 
-use crate::logic::access::AccessContext;
-use crate::model::simulation::if_planted;
-use crate::model::{Index, Requester, Secret, Table, Topic, decode_text};
-use crate::raft::Raft;
-use crate::runtime::{Disk, Runtime, timeout};
-use crate::state::acl::{AclCommand, AuthCommand};
+use muster_logic::access::AccessContext;
+use muster_model::simulation::if_planted;
+use muster_model::{Index, Requester, Secret, Table, Topic, decode_text};
+use muster_raft::Raft;
+use muster_runtime::{Disk, Runtime, timeout};
+use muster_state::acl::{AclCommand, AuthCommand};
 use std::io;
 use std::time::Duration;
 

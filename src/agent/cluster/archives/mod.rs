@@ -10,11 +10,11 @@ mod temporary_files;
 pub(crate) use restore::restore_pieces;
 pub(crate) use temporary_files::TemporaryFiles;
 
-use crate::agent::cluster::requests::Router;
-use crate::model::{Index, Instant};
-use crate::runtime::{Disk, Runtime};
+use crate::cluster::requests::Router;
 use bytes::Bytes;
 use futures_util::Stream;
+use muster_model::{Index, Instant};
+use muster_runtime::{Disk, Runtime};
 use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};

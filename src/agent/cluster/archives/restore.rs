@@ -2,16 +2,16 @@
 
 use super::SnapshotArchives;
 use super::temporary_files::TemporaryFile;
-use crate::agent::wire::Refusal;
-use crate::api::upgrade::UpgradeOperation;
-use crate::logic::consul::{ImportAction, import_archive};
-use crate::model::simulation::{bound, reached};
-use crate::model::{FormatLevel, Index, Requester};
-use crate::runtime::{FileCursor, Runtime};
-use crate::state::archive::{ArchiveError, ArchiveReader, Meta, section_needs};
-use crate::state::{Command, RestoreCommand};
+use crate::wire::Refusal;
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
+use muster_api::upgrade::UpgradeOperation;
+use muster_logic::consul::{ImportAction, import_archive};
+use muster_model::simulation::{bound, reached};
+use muster_model::{FormatLevel, Index, Requester};
+use muster_runtime::{FileCursor, Runtime};
+use muster_state::archive::{ArchiveError, ArchiveReader, Meta, section_needs};
+use muster_state::{Command, RestoreCommand};
 use std::io::{self, BufReader};
 use std::sync::Arc;
 
@@ -175,7 +175,7 @@ impl<R: Runtime> SnapshotArchives<R> {
 }
 
 /// Writes the request body to the file.
-async fn take_in<D: crate::runtime::Disk>(
+async fn take_in<D: muster_runtime::Disk>(
     temp_file: &TemporaryFile<D>,
     body: impl Stream<Item = Result<Bytes, String>> + Send,
 ) -> Result<(), Refusal> {

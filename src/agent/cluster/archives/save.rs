@@ -2,20 +2,18 @@
 
 use super::temporary_files::TemporaryFile;
 use super::{PART, Parts, SavedSnapshot, SnapshotArchives};
-use crate::agent::cluster::requests::{
-    AttemptEnd, Repeat, RouteTarget, Router, unexpected_response,
-};
-use crate::agent::wire::{AgentRequest, AgentResponse, ArchiveOffer, Refusal};
-use crate::api::read::{ReadMode, ReadOptions};
-use crate::logic::migration::writes::NO_SNAPSHOTS;
-use crate::logic::query::Query;
-use crate::model::Instant;
-use crate::model::Requester;
-use crate::raft::View;
-use crate::runtime::{FileCursor, Runtime, timeout};
-use crate::state::archive::{self, Meta};
+use crate::cluster::requests::{AttemptEnd, Repeat, RouteTarget, Router, unexpected_response};
+use crate::wire::{AgentRequest, AgentResponse, ArchiveOffer, Refusal};
 use bytes::Bytes;
 use futures_util::stream;
+use muster_api::read::{ReadMode, ReadOptions};
+use muster_logic::migration::writes::NO_SNAPSHOTS;
+use muster_logic::query::Query;
+use muster_model::Instant;
+use muster_model::Requester;
+use muster_raft::View;
+use muster_runtime::{FileCursor, Runtime, timeout};
+use muster_state::archive::{self, Meta};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -245,7 +243,7 @@ fn saved(offer: ArchiveOffer, parts: Parts) -> SavedSnapshot {
     }
 }
 
-fn from_file<D: crate::runtime::Disk>(
+fn from_file<D: muster_runtime::Disk>(
     temp_file: Arc<TemporaryFile<D>>,
 ) -> impl futures_util::Stream<Item = Bytes> + Send {
     stream::unfold((temp_file, 0), |(temp_file, offset)| async move {

@@ -1,6 +1,6 @@
 //! An agent's temporary files. Each is deleted when its last handle is dropped, and leftovers at the next start.
 
-use crate::runtime::{Disk, DiskFile, FileHolder, Runtime};
+use muster_runtime::{Disk, DiskFile, FileHolder, Runtime};
 use std::io;
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -85,9 +85,9 @@ impl<D: Disk> FileHolder for TemporaryFile<D> {
 #[cfg(test)]
 mod tests {
     use super::{MAX_FILES, TemporaryFiles};
-    use crate::runtime::FileCursor;
-    use crate::runtime::tokio::Tokio;
-    use crate::runtime::{Disk, Runtime};
+    use muster_runtime::FileCursor;
+    use muster_runtime::tokio::Tokio;
+    use muster_runtime::{Disk, Runtime};
     use std::io::{Read, Seek, SeekFrom, Write};
 
     #[test]

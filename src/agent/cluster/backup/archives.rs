@@ -2,10 +2,10 @@
 
 use super::directory::BackupDirectory;
 use super::{BackupTask, ContinuousBackup};
-use crate::raft::peers_file::epoch_of;
-use crate::runtime::{Runtime, sleep};
-use crate::state::State;
-use crate::state::backup::{BackupFile, BackupRetention, ChainName, expired_files};
+use muster_raft::peers_file::epoch_of;
+use muster_runtime::{Runtime, sleep};
+use muster_state::State;
+use muster_state::backup::{BackupFile, BackupRetention, ChainName, expired_files};
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::sync::MutexGuard;

@@ -1,9 +1,9 @@
 //! The files in `backup.dir`. Every operation runs off the tasks that serve requests, because the directory may hang.
 
-use crate::runtime::{Disk, DiskFile, FileCursor, Runtime};
-use crate::state::State;
-use crate::state::archive::{self, ArchiveReader, Meta, Tally};
-use crate::state::backup::{BackupFile, encode_context, encode_segment};
+use muster_runtime::{Disk, DiskFile, FileCursor, Runtime};
+use muster_state::State;
+use muster_state::archive::{self, ArchiveReader, Meta, Tally};
+use muster_state::backup::{BackupFile, encode_context, encode_segment};
 use std::io::{self, BufReader};
 use std::path::PathBuf;
 use std::sync::Arc;

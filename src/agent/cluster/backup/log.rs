@@ -2,10 +2,10 @@
 
 use super::archives::PendingArchive;
 use super::{BackupTask, ContinuousBackup};
-use crate::model::Timestamp;
-use crate::raft::LogStretch;
-use crate::runtime::{Runtime, sleep, timeout};
-use crate::state::backup::BackupFile;
+use muster_model::Timestamp;
+use muster_raft::LogStretch;
+use muster_runtime::{Runtime, sleep, timeout};
+use muster_state::backup::BackupFile;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;

@@ -2,9 +2,9 @@
 
 use super::directory::BackupDirectory;
 use super::{BackupTask, ContinuousBackup};
-use crate::runtime::{ProgramEnd, ProgramSpec, Runtime, sleep};
-use crate::state::backup::BackupFile;
 use bytes::Bytes;
+use muster_runtime::{ProgramEnd, ProgramSpec, Runtime, sleep};
+use muster_state::backup::BackupFile;
 use std::collections::BTreeSet;
 use std::time::Duration;
 

@@ -6,12 +6,12 @@
 //! this, two concurrent proposals could deadlock.
 
 use super::Bootstrap;
-use crate::agent::cluster::requests::{AttemptEnd, Repeat};
-use crate::agent::support::start_error::StartError;
-use crate::agent::wire::{AgentRequest, AgentResponse};
-use crate::model::{NodeId, codec};
-use crate::runtime::panics::ChangeInProgress;
-use crate::runtime::{Disk, Runtime, is_no_room, replace_file};
+use crate::cluster::requests::{AttemptEnd, Repeat};
+use crate::support::start_error::StartError;
+use crate::wire::{AgentRequest, AgentResponse};
+use muster_model::{NodeId, codec};
+use muster_runtime::panics::ChangeInProgress;
+use muster_runtime::{Disk, Runtime, is_no_room, replace_file};
 use std::io;
 use std::time::Duration;
 

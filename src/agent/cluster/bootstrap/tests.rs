@@ -1,7 +1,7 @@
 use super::{BootstrapObstacle, founders};
-use crate::agent::support::directory::ServerEntry;
-use crate::gossip::MemberStatus;
-use crate::model::{FormatLevel, NodeId, NodeName};
+use crate::support::directory::ServerEntry;
+use muster_gossip::MemberStatus;
+use muster_model::{FormatLevel, NodeId, NodeName};
 
 fn server(n: u64, expect: u32) -> ServerEntry {
     ServerEntry {

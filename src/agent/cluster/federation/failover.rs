@@ -2,15 +2,13 @@
 //! nearest datacenters and the token stored with the query.
 
 use super::Federation;
-use crate::agent::wire::{
-    AgentResponse, FailoverResult, FederationRequest, FederationResponse, Refusal,
-};
-use crate::logic::federation::failover_order;
-use crate::logic::query::{Execution, Query, ReadMode, ReadOptions, Rows};
-use crate::model::simulation::if_planted;
-use crate::model::{Requester, Secret};
-use crate::runtime::Runtime;
-use crate::state::queries::ServiceQuery;
+use crate::wire::{AgentResponse, FailoverResult, FederationRequest, FederationResponse, Refusal};
+use muster_logic::federation::failover_order;
+use muster_logic::query::{Execution, Query, ReadMode, ReadOptions, Rows};
+use muster_model::simulation::if_planted;
+use muster_model::{Requester, Secret};
+use muster_runtime::Runtime;
+use muster_state::queries::ServiceQuery;
 
 impl<R: Runtime> Federation<'_, R> {
     /// Runs the failover of the prepared query `name` in the datacenter of `options`.

@@ -2,20 +2,20 @@
 
 use super::Federation;
 use super::links::{Delivery, RemoteCall};
-use crate::agent::cluster::requests::{AttemptEnd, Repeat};
-use crate::agent::support::leader_wait::LeaderWait;
-use crate::agent::support::meters::AgentCount;
-use crate::agent::wire::{
+use crate::cluster::requests::{AttemptEnd, Repeat};
+use crate::support::leader_wait::LeaderWait;
+use crate::support::meters::AgentCount;
+use crate::wire::{
     self, AgentRequest, AgentResponse, Answered, FederationRequest, FederationResponse, Operation,
     RaftPeers, Refusal, Relay,
 };
-use crate::config::AgentTokenKind;
-use crate::logic::federation::KnownDatacenter;
-use crate::logic::query::{Query, ReadOptions};
-use crate::model::{FormatLevel, Index, Requester};
-use crate::runtime::Runtime;
-use crate::state::{Command, Reply};
 use futures_util::future::BoxFuture;
+use muster_config::AgentTokenKind;
+use muster_logic::federation::KnownDatacenter;
+use muster_logic::query::{Query, ReadOptions};
+use muster_model::{FormatLevel, Index, Requester};
+use muster_runtime::Runtime;
+use muster_state::{Command, Reply};
 use std::time::Duration;
 
 /// Added to a remote server's hold timeout. A client agent adds it once more, so that it receives its server's error.
@@ -118,7 +118,7 @@ impl<R: Runtime> Federation<'_, R> {
                 operation:
                     Operation::RemoveServer(_)
                     | Operation::TransferLeader(_)
-                    | Operation::Upgrade(crate::api::upgrade::UpgradeOperation::Finalize),
+                    | Operation::Upgrade(muster_api::upgrade::UpgradeOperation::Finalize),
                 ..
             } => (Delivery::Once, usual * 2),
             AgentRequest::Operate {

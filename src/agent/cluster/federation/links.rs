@@ -1,17 +1,17 @@
 //! RPCs from a server to the servers of other datacenters.
 
-use crate::agent::cluster::requests::busy;
-use crate::agent::support::leader_wait::LeaderWait;
-use crate::agent::wire::{self, AgentRequest, AgentResponse, RaftPeers, Refusal};
-use crate::logic::federation::{DatacenterRoutes, NoRoute, RouteChoice, ServerStanding, WanServer};
-use crate::model::simulation::{if_planted, is_planted};
-use crate::model::{Datacenter, FormatLevel, Instant, Requester, Timestamp};
-use crate::rpc::{CallError, CallTimeout, Cause, Method, RpcLimits, RpcPool};
-use crate::runtime::{Runtime, sleep, timeout, watch};
+use crate::cluster::requests::busy;
+use crate::support::leader_wait::LeaderWait;
+use crate::wire::{self, AgentRequest, AgentResponse, RaftPeers, Refusal};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use muster_logic::federation::{DatacenterRoutes, NoRoute, RouteChoice, ServerStanding, WanServer};
+use muster_model::simulation::{if_planted, is_planted};
+use muster_model::{Datacenter, FormatLevel, Instant, Requester, Timestamp};
+use muster_rpc::{CallError, CallTimeout, Cause, Method, RpcLimits, RpcPool};
+use muster_runtime::{Runtime, sleep, timeout, watch};
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard};

@@ -2,7 +2,7 @@
 //! other.
 //!
 //! To another datacenter a server acts like a client agent: it sends the same RPCs with the caller's token, and takes
-//! no part in that datacenter's Raft. [`crate::logic::federation`] picks the server.
+//! no part in that datacenter's Raft. [`muster_logic::federation`] picks the server.
 
 mod failover;
 mod forward;
@@ -12,10 +12,10 @@ mod replication;
 
 pub(crate) use primary::{check_primary, primary_changed};
 
-use crate::agent::cluster::requests::Router;
-use crate::rpc::RpcPool;
-use crate::runtime::Runtime;
+use crate::cluster::requests::Router;
 use links::DatacenterLinks;
+use muster_rpc::RpcPool;
+use muster_runtime::Runtime;
 use replication::ReplicationProgress;
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;

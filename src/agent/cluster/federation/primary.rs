@@ -1,17 +1,17 @@
 //! The primary datacenter, and the ACL requests that a secondary forwards to it.
 
 use super::Federation;
-use crate::acl::{Denial, Grant};
-use crate::agent::support::start_error::StartError;
-use crate::agent::wire::Refusal;
-use crate::config::Config;
-use crate::logic::query::{AclQuery, Answer, Query, ReadOptions, Rows};
-use crate::model::simulation::{if_planted, is_planted};
-use crate::model::{Datacenter, Index, Requester, Secret, decode_text, quote};
-use crate::raft::{Raft, View};
-use crate::runtime::{Disk, Runtime, replace_file, timeout};
-use crate::state::acl::{AclCommand, AclRow, AclRowId, AuthCommand};
-use crate::state::{Command, Reply};
+use crate::support::start_error::StartError;
+use crate::wire::Refusal;
+use muster_acl::{Denial, Grant};
+use muster_config::Config;
+use muster_logic::query::{AclQuery, Answer, Query, ReadOptions, Rows};
+use muster_model::simulation::{if_planted, is_planted};
+use muster_model::{Datacenter, Index, Requester, Secret, decode_text, quote};
+use muster_raft::{Raft, View};
+use muster_runtime::{Disk, Runtime, replace_file, timeout};
+use muster_state::acl::{AclCommand, AclRow, AclRowId, AuthCommand};
+use muster_state::{Command, Reply};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;

@@ -3,16 +3,16 @@
 
 use super::Federation;
 use super::primary::not_primary;
-use crate::acl::Resource;
-use crate::agent::cluster::leader::LeaderTerms;
-use crate::agent::wire::{AgentResponse, FederationRequest, FederationResponse, Refusal};
-use crate::api::acl::ReplicationShape;
-use crate::config::AgentTokenKind;
-use crate::model::{Datacenter, Instant, Requester, Table, Timestamp, Topic};
-use crate::raft::Raft;
-use crate::runtime::{Runtime, sleep, timeout};
-use crate::state::acl::{AclChanges, ReplicationPosition};
-use crate::state::{Command, State};
+use crate::cluster::leader::LeaderTerms;
+use crate::wire::{AgentResponse, FederationRequest, FederationResponse, Refusal};
+use muster_acl::Resource;
+use muster_api::acl::ReplicationShape;
+use muster_config::AgentTokenKind;
+use muster_model::{Datacenter, Instant, Requester, Table, Timestamp, Topic};
+use muster_raft::Raft;
+use muster_runtime::{Runtime, sleep, timeout};
+use muster_state::acl::{AclChanges, ReplicationPosition};
+use muster_state::{Command, State};
 use std::time::Duration;
 
 /// How long the primary holds a poll before it reports no change.

@@ -4,23 +4,23 @@ use super::evidence::{KeptMembers, WEIGH_INTERVAL};
 use super::formats::FormatDuty;
 use super::term::{LeaderTerm, LeaderTerms};
 use super::{LeaderDuties, LeaderState};
-use crate::agent::cluster::coordinates::GATHER;
-use crate::agent::gossip::{EventReader, PoolNotice};
-use crate::api::metrics::Metric;
-use crate::api::operator::{AutopilotState, ServersHealth};
-use crate::gossip::{Member, MemberEvent};
-use crate::logic::autopilot::{
+use crate::cluster::coordinates::GATHER;
+use crate::gossip::{EventReader, PoolNotice};
+use futures_util::{FutureExt, StreamExt, stream};
+use muster_api::metrics::Metric;
+use muster_api::operator::{AutopilotState, ServersHealth};
+use muster_gossip::{Member, MemberEvent};
+use muster_logic::autopilot::{
     Autopilot, AutopilotReport, ClusterSnapshot, ConfigurationStep, FailedVotes, LOOK_INTERVAL,
     PooledServer, RaftMember,
 };
-use crate::logic::reconcile::{DeathDoubt, LeaderNode, PoolView, Reconciler};
-use crate::model::simulation::if_planted;
-use crate::model::{FormatLevel, Instant, NodeName, Timestamp, VoterSets};
-use crate::raft::{ChangeError, Server};
-use crate::runtime::Runtime;
-use crate::state::autopilot::AutopilotSettings;
-use crate::state::{Command, Condition, KvCommand, RestoreCommand, State};
-use futures_util::{FutureExt, StreamExt, stream};
+use muster_logic::reconcile::{DeathDoubt, LeaderNode, PoolView, Reconciler};
+use muster_model::simulation::if_planted;
+use muster_model::{FormatLevel, Instant, NodeName, Timestamp, VoterSets};
+use muster_raft::{ChangeError, Server};
+use muster_runtime::Runtime;
+use muster_state::autopilot::AutopilotSettings;
+use muster_state::{Command, Condition, KvCommand, RestoreCommand, State};
 use std::collections::BTreeMap;
 use std::sync::MutexGuard;
 use std::time::Duration;

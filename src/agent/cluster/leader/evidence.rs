@@ -4,11 +4,11 @@
 //! time to settle, although a new leader has missed the event that named its witnesses.
 
 use super::LeaderDuties;
-use crate::agent::wire::liveness;
-use crate::gossip::{Member, MemberList};
-use crate::model::{IncidentKind, Instant, NodeId};
-use crate::runtime::Runtime;
+use crate::wire::liveness;
 use futures_util::future::join_all;
+use muster_gossip::{Member, MemberList};
+use muster_model::{IncidentKind, Instant, NodeId};
+use muster_runtime::Runtime;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;

@@ -3,18 +3,18 @@
 
 use super::term::{LeaderTerm, LeaderTerms};
 use super::{LeaderDuties, LeaderState};
-use crate::logic::expiry::{
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use muster_logic::expiry::{
     ExpiryInput, ExpiryOutput, ExpiryTimers, LeaderProof, Lifetimes, ProposalResult, Renewal,
     TimerSnapshot,
 };
-use crate::model::simulation::audit;
-use crate::model::{Instant, Machine, Table, Topic};
-use crate::raft::{Consistency, ProposeError, Raft, View};
-use crate::runtime::{Runtime, sleep};
-use crate::state::Command;
-use crate::state::timers::{Expiry, Timer};
-use futures_util::FutureExt;
-use futures_util::future::BoxFuture;
+use muster_model::simulation::audit;
+use muster_model::{Instant, Machine, Table, Topic};
+use muster_raft::{Consistency, ProposeError, Raft, View};
+use muster_runtime::{Runtime, sleep};
+use muster_state::Command;
+use muster_state::timers::{Expiry, Timer};
 use std::sync::MutexGuard;
 use std::time::Duration;
 

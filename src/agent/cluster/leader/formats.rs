@@ -7,13 +7,13 @@
 use super::LeaderState;
 use super::duties::TermDuties;
 use super::term::LeaderTerm;
-use crate::logic::autopilot::ClusterSnapshot;
-use crate::logic::reconcile::SERVERS;
-use crate::model::simulation::{if_planted, reached, takes_rare_turn};
-use crate::model::{FormatLevel, Instant, NodeId};
-use crate::raft::ProposeError;
-use crate::runtime::{Runtime, sleep};
-use crate::state::{Command, State};
+use muster_logic::autopilot::ClusterSnapshot;
+use muster_logic::reconcile::SERVERS;
+use muster_model::simulation::{if_planted, reached, takes_rare_turn};
+use muster_model::{FormatLevel, Instant, NodeId};
+use muster_raft::ProposeError;
+use muster_runtime::{Runtime, sleep};
+use muster_state::{Command, State};
 use std::collections::BTreeSet;
 use std::time::Duration;
 

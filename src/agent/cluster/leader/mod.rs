@@ -10,17 +10,17 @@ mod term;
 
 pub(crate) use term::{LeaderTerm, LeaderTerms};
 
-use crate::agent::cluster::coordinates::GatheredCoordinates;
-use crate::agent::cluster::requests::HeldForLocks;
-use crate::agent::gossip::GossipPool;
-use crate::config::Config;
-use crate::model::NodeId;
-use crate::raft::{Raft, SharedMeter};
-use crate::rpc::RpcPool;
-use crate::runtime::Runtime;
+use crate::cluster::coordinates::GatheredCoordinates;
+use crate::cluster::requests::HeldForLocks;
+use crate::gossip::GossipPool;
 use duties::AutopilotMonitor;
 use evidence::HeardNodes;
 use expiry::TermTimers;
+use muster_config::Config;
+use muster_model::NodeId;
+use muster_raft::{Raft, SharedMeter};
+use muster_rpc::RpcPool;
+use muster_runtime::Runtime;
 use std::sync::{Arc, Mutex};
 
 /// A leader's in-memory state. The next leader starts without it.

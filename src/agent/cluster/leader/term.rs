@@ -9,8 +9,8 @@
 //! }
 //! ```
 
-use crate::raft::{Consistency, Leadership, Raft};
-use crate::runtime::{Runtime, timeout, watch};
+use muster_raft::{Consistency, Leadership, Raft};
+use muster_runtime::{Runtime, timeout, watch};
 use std::time::Duration;
 
 /// Retry delay after leadership could not be confirmed.

@@ -2,18 +2,18 @@
 
 use super::copies::CopyKind;
 use super::{ConsulClient, Migrator, QUORUM_TIMEOUT, commit_step};
-use crate::agent::cluster::requests::{AttemptEnd, Router};
-use crate::agent::wire::{AgentResponse, Refusal};
-use crate::api::migration::{MigrationOperation, MigrationStatus, SwitchOptions};
-use crate::logic::migration::bridge::{announce, cancel};
-use crate::logic::migration::mirror::{MirrorSide, hosts};
-use crate::model::{FormatLevel, NodeName, quote};
-use crate::raft::{Consistency, Raft};
-use crate::runtime::{Runtime, timeout};
-use crate::state::State;
-use crate::state::migration::{Migration, MigrationPhase, MigrationSource, MigrationStep};
-use crate::state::nodes::fold;
+use crate::cluster::requests::{AttemptEnd, Router};
+use crate::wire::{AgentResponse, Refusal};
 use futures_util::future::{BoxFuture, join_all};
+use muster_api::migration::{MigrationOperation, MigrationStatus, SwitchOptions};
+use muster_logic::migration::bridge::{announce, cancel};
+use muster_logic::migration::mirror::{MirrorSide, hosts};
+use muster_model::{FormatLevel, NodeName, quote};
+use muster_raft::{Consistency, Raft};
+use muster_runtime::{Runtime, timeout};
+use muster_state::State;
+use muster_state::migration::{Migration, MigrationPhase, MigrationSource, MigrationStep};
+use muster_state::nodes::fold;
 
 const KEEP_FEDERATED: &str = "Keep Consul's servers until the other datacenters have moved: those still use them (docs/migrate.md).";
 const AWAITS_BACKUP: &str =

@@ -1,20 +1,20 @@
 //! The HTTP client for Consul's servers. It repeats only requests that Consul has rate-limited.
 
 use super::connections::{ConnectionBudget, RequestClass, WatchLedger};
-use crate::agent::checks::dial;
-use crate::agent::cluster::cloud_client::tls_from_memory;
-use crate::config::TlsFiles;
-use crate::logic::migration::exchange::{ConsulIndex, ConsulRequest, ConsulResponse};
-use crate::model::{Backoff, Instant, Secret, quote, without_credentials};
-use crate::runtime::{Runtime, sleep, timeout, watch};
-use crate::state::migration::MigrationSource;
-use crate::tls::{MaybeTls, ServerTrust, handshake_text};
+use crate::checks::dial;
+use crate::cluster::cloud_client::tls_from_memory;
 use bytes::Bytes;
 use http::uri::Authority;
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper_util::rt::TokioIo;
+use muster_config::TlsFiles;
+use muster_logic::migration::exchange::{ConsulIndex, ConsulRequest, ConsulResponse};
+use muster_model::{Backoff, Instant, Secret, quote, without_credentials};
+use muster_runtime::{Runtime, sleep, timeout, watch};
+use muster_state::migration::MigrationSource;
+use muster_tls::{MaybeTls, ServerTrust, handshake_text};
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use serde_json::Value;
@@ -47,7 +47,8 @@ type ConsulConnection = SendRequest<Full<Bytes>>;
 
 /// Why a request has no response.
 #[derive(Debug, Clone, thiserror::Error)]
-pub(crate) enum ConsulError {
+#[doc(hidden)]
+pub enum ConsulError {
     #[error("cannot reach Consul at {0}")]
     NotSent(String),
     #[error("no response from Consul at {0}")]
@@ -64,7 +65,8 @@ impl From<ConsulError> for String {
     }
 }
 
-pub(crate) struct ConsulClient<R: Runtime> {
+#[doc(hidden)]
+pub struct ConsulClient<R: Runtime> {
     pub(super) source: MigrationSource,
     servers: Vec<(Authority, Option<Arc<ClientConfig>>)>,
     /// The server in use, and its idle connections.

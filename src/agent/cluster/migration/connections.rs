@@ -5,9 +5,9 @@
 //! [`WatchLedger`].
 
 use super::client::ConsulError;
-use crate::logic::migration::limits::ConnectionShares;
-use crate::model::Instant;
-use crate::runtime::{Runtime, timeout};
+use muster_logic::migration::limits::ConnectionShares;
+use muster_model::Instant;
+use muster_runtime::{Runtime, timeout};
 use std::marker::PhantomData;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
@@ -135,7 +135,7 @@ impl<R: Runtime> ConnectionBudget<R> {
 #[cfg(test)]
 mod tests {
     use super::{ConnectionBudget, ConnectionShares, WatchLedger};
-    use crate::runtime::tokio::Tokio;
+    use muster_runtime::tokio::Tokio;
     use std::sync::Arc;
     use std::time::Duration;
 

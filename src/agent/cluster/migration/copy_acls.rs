@@ -3,16 +3,16 @@
 use super::client::ConsulClient;
 use super::copies::{in_batches, in_parallel};
 use super::{Migrator, commit_step};
-use crate::logic::consul::acl::legacy_twin;
-use crate::logic::consul::record::{ConsulRow, compact, merged};
-use crate::logic::migration::copies::AclCopies;
-use crate::logic::migration::exchange::{ConsulIndex, ConsulRequest};
-use crate::logic::migration::fence;
-use crate::model::AclId;
-use crate::runtime::Runtime;
-use crate::state::acl::{AclRow, AclRowId, AclTables};
-use crate::state::migration::{MigrationPhase, MigrationStep};
 use futures_util::FutureExt;
+use muster_logic::consul::acl::legacy_twin;
+use muster_logic::consul::record::{ConsulRow, compact, merged};
+use muster_logic::migration::copies::AclCopies;
+use muster_logic::migration::exchange::{ConsulIndex, ConsulRequest};
+use muster_logic::migration::fence;
+use muster_model::AclId;
+use muster_runtime::Runtime;
+use muster_state::acl::{AclRow, AclRowId, AclTables};
+use muster_state::migration::{MigrationPhase, MigrationStep};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -34,7 +34,7 @@ impl<R: Runtime> ConsulClient<R> {
         let response = self
             .send(&ConsulRequest::read(fence::path(id)), Duration::ZERO)
             .await?;
-        if response.status == 404 || response.denial() == Some(crate::acl::Denial::NotFound) {
+        if response.status == 404 || response.denial() == Some(muster_acl::Denial::NotFound) {
             Ok(None)
         } else {
             response.json().map(Some)

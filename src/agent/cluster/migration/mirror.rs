@@ -2,18 +2,18 @@
 
 use super::Migrator;
 use super::copies::in_parallel;
-use crate::gossip::{MemberStatus, Prune};
-use crate::logic::consul::record::ConsulRow;
-use crate::logic::migration::exchange::{ConsulRequest, escaped};
-use crate::logic::migration::mirror::{CatalogMirror, MirrorSide, SideChanges, hosts};
-use crate::logic::migration::writes::catalog_request;
-use crate::logic::reconcile::SERVERS;
-use crate::model::quote;
-use crate::runtime::Runtime;
-use crate::state::CatalogCommand;
-use crate::state::migration::MigrationStep;
-use crate::state::nodes::fold;
 use futures_util::FutureExt;
+use muster_gossip::{MemberStatus, Prune};
+use muster_logic::consul::record::ConsulRow;
+use muster_logic::migration::exchange::{ConsulRequest, escaped};
+use muster_logic::migration::mirror::{CatalogMirror, MirrorSide, SideChanges, hosts};
+use muster_logic::migration::writes::catalog_request;
+use muster_logic::reconcile::SERVERS;
+use muster_model::quote;
+use muster_runtime::Runtime;
+use muster_state::CatalogCommand;
+use muster_state::migration::MigrationStep;
+use muster_state::nodes::fold;
 use std::collections::BTreeSet;
 
 impl<R: Runtime> Migrator<R> {

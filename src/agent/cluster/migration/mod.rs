@@ -15,19 +15,19 @@ mod survey;
 mod switch;
 mod watches;
 
-pub(crate) use client::ConsulClient;
-pub(crate) use rehearsal::Rehearsal;
+pub use client::ConsulClient;
+pub use rehearsal::Rehearsal;
 
-use crate::agent::cluster::leader::LeaderTerms;
-use crate::agent::cluster::requests::Router;
-use crate::agent::gossip::GossipPool;
-use crate::model::{Table, Topic};
-use crate::raft::{Consistency, ProposeError, Raft, View};
-use crate::runtime::{Runtime, sleep, watch};
-use crate::state::Command;
-use crate::state::migration::{Migration, MigrationCommand, MigrationPhase, MigrationStep};
+use crate::cluster::leader::LeaderTerms;
+use crate::cluster::requests::Router;
+use crate::gossip::GossipPool;
 use arc_swap::ArcSwapOption;
 use futures_util::FutureExt;
+use muster_model::{Table, Topic};
+use muster_raft::{Consistency, ProposeError, Raft, View};
+use muster_runtime::{Runtime, sleep, watch};
+use muster_state::Command;
+use muster_state::migration::{Migration, MigrationCommand, MigrationPhase, MigrationStep};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 

@@ -2,11 +2,11 @@
 
 use super::client::ConsulClient;
 use super::survey::ConsulSurvey;
-use crate::logic::consul::{ImportAction, ImportLine, ImportReport};
-use crate::logic::migration::copies::AclCopies;
-use crate::logic::migration::limits::estimate_pause;
-use crate::logic::reconcile::SERVERS;
-use crate::runtime::Runtime;
+use muster_logic::consul::{ImportAction, ImportLine, ImportReport};
+use muster_logic::migration::copies::AclCopies;
+use muster_logic::migration::limits::estimate_pause;
+use muster_logic::reconcile::SERVERS;
+use muster_runtime::Runtime;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -14,7 +14,8 @@ const IS_FEDERATED: &str = "Consul has other datacenters, which Muster cannot re
     find nothing on moved hosts. Move a federation with a short stop (docs/migrate.md)";
 
 /// What a switch would find in Consul's snapshot.
-pub(crate) struct SnapshotTrial {
+#[doc(hidden)]
+pub struct SnapshotTrial {
     pub report: ImportReport,
     pub fence_gaps: Vec<String>,
     pub mesh_instances: u64,
@@ -22,7 +23,8 @@ pub(crate) struct SnapshotTrial {
 }
 
 /// What a migration would find.
-pub(crate) struct Rehearsal {
+#[doc(hidden)]
+pub struct Rehearsal {
     pub survey: ConsulSurvey,
     /// Its report also refuses what the copies would set aside.
     pub snapshot: SnapshotTrial,

@@ -1,19 +1,19 @@
 //! What the mover reads about the old cluster as a whole.
 
 use super::client::ConsulClient;
-use crate::acl::GLOBAL_MANAGEMENT;
-use crate::logic::consul::record::ConsulRow;
-use crate::logic::consul::{ConsulSnapshot, import_archive};
-use crate::logic::migration::copies::QueryCopies;
-use crate::logic::migration::exchange::{ConsulIndex, ConsulRequest};
-use crate::logic::migration::fence::{FENCE_POLICY, legacy_writer};
-use crate::logic::migration::limits::ConsulLimits;
-use crate::logic::migration::mirror::{MirrorSide, read_catalog};
-use crate::model::{AclId, NodeName, quote};
-use crate::runtime::Runtime;
-use crate::state::acl::AuthRow;
-use crate::state::archive::ArchiveReader;
-use crate::state::nodes::fold;
+use muster_acl::GLOBAL_MANAGEMENT;
+use muster_logic::consul::record::ConsulRow;
+use muster_logic::consul::{ConsulSnapshot, import_archive};
+use muster_logic::migration::copies::QueryCopies;
+use muster_logic::migration::exchange::{ConsulIndex, ConsulRequest};
+use muster_logic::migration::fence::{FENCE_POLICY, legacy_writer};
+use muster_logic::migration::limits::ConsulLimits;
+use muster_logic::migration::mirror::{MirrorSide, read_catalog};
+use muster_model::{AclId, NodeName, quote};
+use muster_runtime::Runtime;
+use muster_state::acl::AuthRow;
+use muster_state::archive::ArchiveReader;
+use muster_state::nodes::fold;
 use serde::Serialize;
 use std::time::Duration;
 
@@ -24,7 +24,8 @@ pub(super) const CATALOG: &str = "internal/ui/nodes";
 /// The settings of the old cluster that matter to a migration.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct ConsulSurvey {
+#[doc(hidden)]
+pub struct ConsulSurvey {
     pub datacenter: String,
     pub version: String,
     /// `allow` or `deny`; `None` without ACLs.

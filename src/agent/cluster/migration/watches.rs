@@ -6,11 +6,11 @@
 
 use super::client::{ConsulClient, ConsulError};
 use super::connections::RequestClass;
-use crate::logic::migration::exchange::{ConsulIndex, ConsulRequest, ConsulResponse};
-use crate::model::{Instant, Secret, SecretDigest};
-use crate::runtime::{Runtime, sleep, timeout};
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared, WeakShared};
+use muster_logic::migration::exchange::{ConsulIndex, ConsulRequest, ConsulResponse};
+use muster_model::{Instant, Secret, SecretDigest};
+use muster_runtime::{Runtime, sleep, timeout};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;

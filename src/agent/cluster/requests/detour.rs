@@ -9,13 +9,13 @@
 //! gets this status from its followers transfers leadership.
 
 use super::{AttemptEnd, Router};
-use crate::agent::wire::{self, AgentResponse};
-use crate::model::Index;
-use crate::model::simulation::reached;
-use crate::raft::Raft;
-use crate::rpc::ServerStatus;
-use crate::runtime::{Runtime, sleep, timeout, watch};
+use crate::wire::{self, AgentResponse};
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use muster_model::Index;
+use muster_model::simulation::reached;
+use muster_raft::Raft;
+use muster_rpc::ServerStatus;
+use muster_runtime::{Runtime, sleep, timeout, watch};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};

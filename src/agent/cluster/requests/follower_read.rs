@@ -4,13 +4,11 @@
 //! during one request share the next. Whenever that fails, they are forwarded to the leader.
 
 use super::{AttemptEnd, Repeat, RouteTarget, Router};
-use crate::agent::wire::{
-    AclEnforcement, AgentRequest, AgentResponse, ReadIndexRequest, Refusal, Relay,
-};
-use crate::model::simulation::{if_planted, reached};
-use crate::model::{FormatLevel, Index, Requester};
-use crate::raft::{Consistency, Raft};
-use crate::runtime::{Runtime, timeout};
+use crate::wire::{AclEnforcement, AgentRequest, AgentResponse, ReadIndexRequest, Refusal, Relay};
+use muster_model::simulation::{if_planted, reached};
+use muster_model::{FormatLevel, Index, Requester};
+use muster_raft::{Consistency, Raft};
+use muster_runtime::{Runtime, timeout};
 use std::sync::OnceLock;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};

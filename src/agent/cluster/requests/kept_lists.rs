@@ -4,10 +4,10 @@
 //! Example: a client watches `?tag=primary` among 10,000 instances. While it waits, it holds the newest list and its
 //! selection. A change an hour later is applied to those instead of a full scan. They are freed with their last holder.
 
-use crate::acl::Rights;
-use crate::logic::access::AnswerByNode;
-use crate::logic::query::{ListSubject, Query, Selection, ServiceList};
-use crate::runtime::{Runtime, sleep};
+use muster_acl::Rights;
+use muster_logic::access::AnswerByNode;
+use muster_logic::query::{ListSubject, Query, Selection, ServiceList};
+use muster_runtime::{Runtime, sleep};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU8, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, Weak};
@@ -253,7 +253,7 @@ impl<K: Ord, V> Drop for HeldSlot<K, V> {
 #[cfg(test)]
 mod tests {
     use super::{Arc, KeptLists, LINGER, MAX_BYTES, Ordering, Query, Selection, TakenRows};
-    use crate::runtime::{sleep, timeout, tokio::Tokio};
+    use muster_runtime::{sleep, timeout, tokio::Tokio};
 
     fn query(node: &str) -> Query {
         Query::WholeNode {

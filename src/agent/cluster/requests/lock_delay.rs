@@ -8,12 +8,12 @@
 //! applied. Among the requests for one lock, the first in the log wins.
 
 use super::Router;
-use crate::agent::support::leader_wait::LeaderWait;
-use crate::model::{Key, SessionId, Table, Topic};
-use crate::raft::{Consistency, Raft, View};
-use crate::runtime::{Runtime, timeout};
-use crate::state::timers::Timer;
-use crate::state::{Command, KvCommand, TxnOp};
+use crate::support::leader_wait::LeaderWait;
+use muster_model::{Key, SessionId, Table, Topic};
+use muster_raft::{Consistency, Raft, View};
+use muster_runtime::{Runtime, timeout};
+use muster_state::timers::Timer;
+use muster_state::{Command, KvCommand, TxnOp};
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
@@ -123,8 +123,8 @@ fn delays(view: &View, command: &Command) -> Vec<SessionId> {
 #[cfg(test)]
 mod tests {
     use super::locks;
-    use crate::model::{Key, LockToken, SessionId};
-    use crate::state::{Command, Condition, KvCommand, TxnOp};
+    use muster_model::{Key, LockToken, SessionId};
+    use muster_state::{Command, Condition, KvCommand, TxnOp};
 
     #[test]
     fn a_lock_is_asked_for_alone_under_a_fence_or_in_a_transaction() {

@@ -1,12 +1,12 @@
 //! Explains a missing leader in errors and in the log, by counting the voters that respond.
 
 use super::Router;
-use crate::agent::wire::{self};
-use crate::gossip::MemberStatus;
-use crate::model::{Instant, majority};
-use crate::runtime::{Runtime, sleep, timeout};
+use crate::wire::{self};
 use bytes::Bytes;
 use futures_util::future::join_all;
+use muster_gossip::MemberStatus;
+use muster_model::{Instant, majority};
+use muster_runtime::{Runtime, sleep, timeout};
 use std::fmt;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -223,14 +223,14 @@ mod tests {
         Bytes, Duration, MemberStatus, POLL_INTERVAL, Router, Runtime, SocketAddr, sleep, timeout,
         wire,
     };
-    use crate::agent::cluster::access::AccessControl;
-    use crate::agent::support::directory::Directory;
-    use crate::agent::support::lifecycle::Lifecycle;
-    use crate::config::{DefaultsProfile, Host, Sources, load};
-    use crate::gossip::{Doubt, Member, Profile, Tags, Versions};
-    use crate::model::{NodeId, NodeName};
-    use crate::rpc::{Caller, Handler, Hello, Method, PeerRole, RpcLimits, RpcPool, serve};
-    use crate::runtime::tokio::Tokio;
+    use crate::cluster::access::AccessControl;
+    use crate::support::directory::Directory;
+    use crate::support::lifecycle::Lifecycle;
+    use muster_config::{DefaultsProfile, Host, Sources, load};
+    use muster_gossip::{Doubt, Member, Profile, Tags, Versions};
+    use muster_model::{NodeId, NodeName};
+    use muster_rpc::{Caller, Handler, Hello, Method, PeerRole, RpcLimits, RpcPool, serve};
+    use muster_runtime::tokio::Tokio;
     use std::sync::Arc;
 
     const ADVICE: &str = "server s2 is too far away";
@@ -247,7 +247,7 @@ mod tests {
                     .map(Bytes::from)
                     .ok_or_else(|| "unknown method".to_owned()),
                 _ => Ok(wire::encode_response(
-                    crate::model::FormatLevel::FIRST,
+                    muster_model::FormatLevel::FIRST,
                     &wire::AgentResponse::Peers(wire::RaftPeers::default()),
                 )),
             }
@@ -317,7 +317,7 @@ mod tests {
             .unwrap();
         let directory = Arc::new(Directory::new(0));
         directory.learn(
-            Arc::new(crate::gossip::MemberList::of([member_at(addr)])),
+            Arc::new(muster_gossip::MemberList::of([member_at(addr)])),
             &config.datacenter,
         );
         let path = std::env::temp_dir().join(format!(

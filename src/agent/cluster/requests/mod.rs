@@ -21,21 +21,21 @@ mod write_queue;
 pub(crate) use lock_delay::HeldForLocks;
 pub(crate) use route::RouteTarget;
 
-use crate::agent::cluster::access::{AccessControl, ClusterAcl};
-use crate::agent::cluster::federation::{Federation, FederationState};
-use crate::agent::cluster::leader::LeaderState;
-use crate::agent::cluster::migration::MigratorSlot;
-use crate::agent::support::directory::Directory;
-use crate::agent::support::leader_wait::LeaderWait;
-use crate::agent::support::lifecycle::Lifecycle;
-use crate::agent::support::meters::{AgentCount, AgentMeters};
-use crate::agent::wire::{self, AgentRequest, AgentResponse, Refusal, Relay};
-use crate::config::Config;
-use crate::model::Requester;
-use crate::raft::Raft;
-use crate::rpc::{CallError, CallTimeout, Cause, RpcPool};
-use crate::runtime::{Runtime, sleep};
+use crate::cluster::access::{AccessControl, ClusterAcl};
+use crate::cluster::federation::{Federation, FederationState};
+use crate::cluster::leader::LeaderState;
+use crate::cluster::migration::MigratorSlot;
+use crate::support::directory::Directory;
+use crate::support::leader_wait::LeaderWait;
+use crate::support::lifecycle::Lifecycle;
+use crate::support::meters::{AgentCount, AgentMeters};
+use crate::wire::{self, AgentRequest, AgentResponse, Refusal, Relay};
 use bytes::Bytes;
+use muster_config::Config;
+use muster_model::Requester;
+use muster_raft::Raft;
+use muster_rpc::{CallError, CallTimeout, Cause, RpcPool};
+use muster_runtime::{Runtime, sleep};
 use refusing_servers::RefusingServers;
 use request_limits::RequestLimiter;
 use std::future::Future;
@@ -92,8 +92,8 @@ pub(crate) struct Router<R: Runtime> {
     majority: majority::MajorityWatch,
     detours: detour::Detours,
     /// A client agent does not rebalance before this time.
-    stays_until: Mutex<crate::model::Instant>,
-    /// By [`Consistency`](crate::raft::Consistency).
+    stays_until: Mutex<muster_model::Instant>,
+    /// By [`Consistency`](muster_raft::Consistency).
     read_index_queues: [follower_read::ReadIndexQueue; 2],
     access: AccessControl<R>,
     shared: Arc<shared_answers::SharedAnswers>,
@@ -238,7 +238,7 @@ impl<R: Runtime> Router<R> {
     pub(crate) async fn ask_encoded(
         &self,
         to: SocketAddr,
-        (method, body): (crate::rpc::Method, Bytes),
+        (method, body): (muster_rpc::Method, Bytes),
         repeat: Repeat,
         timeout: Duration,
     ) -> AttemptEnd<AgentResponse> {

@@ -3,18 +3,18 @@
 use super::shared_answers::ReadPurpose;
 use super::unreached_index::is_beyond;
 use super::{AttemptEnd, Repeat, RouteTarget, Router};
-use crate::agent::support::leader_wait::LeaderWait;
-use crate::agent::support::meters::AgentCount;
-use crate::agent::wire::{AgentRequest, AgentResponse, Answered, Refusal, Relay};
-use crate::api::read::{ReadMode, ReadOptions};
-use crate::logic::query::{
+use crate::support::leader_wait::LeaderWait;
+use crate::support::meters::AgentCount;
+use crate::wire::{AgentRequest, AgentResponse, Answered, Refusal, Relay};
+use muster_api::read::{ReadMode, ReadOptions};
+use muster_logic::query::{
     Answer, BlockingDecision, Query, ReadSource, ReaderRole, Wait, patience, topics_of_holder,
 };
-use crate::model::simulation::{if_planted, is_planted, takes_rare_turn};
-use crate::model::{FormatLevel, Instant, Requester, Topic};
-use crate::raft::{Consistency, Raft, ReadError, Retry, View};
-use crate::rpc::room_for_reply;
-use crate::runtime::{Runtime, sleep};
+use muster_model::simulation::{if_planted, is_planted, takes_rare_turn};
+use muster_model::{FormatLevel, Instant, Requester, Topic};
+use muster_raft::{Consistency, Raft, ReadError, Retry, View};
+use muster_rpc::room_for_reply;
+use muster_runtime::{Runtime, sleep};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -575,7 +575,7 @@ fn consistency_of(mode: ReadMode) -> Consistency {
 
 /// Whether a migration sends `query` to Consul.
 fn is_consuls(query: &Query, view: &View) -> bool {
-    view.state.is_following() && crate::logic::migration::reads::request(query).is_some()
+    view.state.is_following() && muster_logic::migration::reads::request(query).is_some()
 }
 
 fn answered(asked: AttemptEnd<AgentResponse>) -> AttemptEnd<Answered> {

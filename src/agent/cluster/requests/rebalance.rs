@@ -4,10 +4,10 @@
 //! follows with its next batch, and its views are served meanwhile.
 
 use super::Router;
-use crate::agent::wire::{self, AgentRequest, AgentResponse, Relay};
-use crate::logic::query::{Query, ReadMode, ReadOptions};
-use crate::model::Requester;
-use crate::runtime::{Runtime, sleep};
+use crate::wire::{self, AgentRequest, AgentResponse, Relay};
+use muster_logic::query::{Query, ReadMode, ReadOptions};
+use muster_model::Requester;
+use muster_runtime::{Runtime, sleep};
 use std::net::SocketAddr;
 use std::time::Duration;
 

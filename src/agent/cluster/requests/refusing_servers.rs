@@ -1,6 +1,6 @@
 //! Tracks servers that reject this agent's connections: wrong datacenter, no certificate, or an untrusted one.
 
-use crate::model::Instant;
+use muster_model::Instant;
 use std::net::SocketAddr;
 use std::sync::Mutex;
 use std::time::Duration;
@@ -48,7 +48,7 @@ impl RefusingServers {
 #[cfg(test)]
 mod tests {
     use super::RefusingServers;
-    use crate::model::Instant;
+    use muster_model::Instant;
     use std::time::Duration;
 
     #[test]

@@ -1,14 +1,14 @@
 //! TTL renewals. The leader moves a deadline in memory, without a log entry.
 
 use super::{AttemptEnd, Repeat, RouteTarget, Router, unexpected_response};
-use crate::agent::support::leader_wait::LeaderWait;
-use crate::agent::wire::{AgentRequest, AgentResponse, Refusal, Relay};
-use crate::logic::access::authorize_renewal;
-use crate::logic::expiry::{Renewal, RenewalResult};
-use crate::model::Requester;
-use crate::raft::{Consistency, Raft, Retry, View};
-use crate::runtime::Runtime;
-use crate::state::timers::Timer;
+use crate::support::leader_wait::LeaderWait;
+use crate::wire::{AgentRequest, AgentResponse, Refusal, Relay};
+use muster_logic::access::authorize_renewal;
+use muster_logic::expiry::{Renewal, RenewalResult};
+use muster_model::Requester;
+use muster_raft::{Consistency, Raft, Retry, View};
+use muster_runtime::Runtime;
+use muster_state::timers::Timer;
 use std::net::SocketAddr;
 
 impl<R: Runtime> Router<R> {

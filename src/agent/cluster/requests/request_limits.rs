@@ -5,15 +5,15 @@
 
 use super::Router;
 use super::rpc_rate::WARN_EVERY;
-use crate::agent::wire::{AgentRequest, Refusal};
-use crate::api::metrics::Metric;
-use crate::config::{RequestLimitMode, RequestLimits, RequestRate};
-use crate::logic::query::{AclQuery, Query};
-use crate::logic::rate_limit::RateLimit;
-use crate::model::{Instant, Requester};
-use crate::runtime::Runtime;
-use crate::state::Command;
+use crate::wire::{AgentRequest, Refusal};
 use arc_swap::ArcSwapOption;
+use muster_api::metrics::Metric;
+use muster_config::{RequestLimitMode, RequestLimits, RequestRate};
+use muster_logic::query::{AclQuery, Query};
+use muster_logic::rate_limit::RateLimit;
+use muster_model::{Instant, Requester};
+use muster_runtime::Runtime;
+use muster_state::Command;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

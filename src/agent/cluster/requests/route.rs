@@ -1,10 +1,10 @@
 //! Chooses the server that executes a request.
 
 use super::Router;
-use crate::agent::wire::{Refusal, Relay};
-use crate::model::NodeId;
-use crate::raft::{LeaderHint, Raft};
-use crate::runtime::Runtime;
+use crate::wire::{Refusal, Relay};
+use muster_model::NodeId;
+use muster_raft::{LeaderHint, Raft};
+use muster_runtime::Runtime;
 use std::net::SocketAddr;
 use std::time::Duration;
 

@@ -1,13 +1,13 @@
 //! `limits.rpc_rate`: the rate limit on requests that a client agent forwards to servers.
 
 use super::Router;
-use crate::agent::support::meters::AgentCount;
-use crate::agent::wire::Refusal;
+use crate::support::meters::AgentCount;
+use crate::wire::Refusal;
 
-use crate::config::Limits;
-use crate::logic::rate_limit::RateLimit;
-use crate::model::Instant;
-use crate::runtime::Runtime;
+use muster_config::Limits;
+use muster_logic::rate_limit::RateLimit;
+use muster_model::Instant;
+use muster_runtime::Runtime;
 use std::time::Duration;
 
 /// How often rejected requests are logged.

@@ -6,20 +6,20 @@
 
 use super::Router;
 use super::kept_lists::{KeptLists, ListHold, ListSlot};
-use crate::acl::{Denial, Rights};
-use crate::agent::support::shared_work::{SharedWork, SideThreads};
-use crate::agent::wire::{self, AgentResponse, Answered, Refusal, RowsOffer};
-use crate::logic::access::{AccessContext, answer_for, answer_from};
-use crate::logic::query::{
+use crate::support::shared_work::{SharedWork, SideThreads};
+use crate::wire::{self, AgentResponse, Answered, Refusal, RowsOffer};
+use bytes::Bytes;
+use futures_util::FutureExt;
+use muster_acl::{Denial, Rights};
+use muster_logic::access::{AccessContext, answer_for, answer_from};
+use muster_logic::query::{
     Answer, LONG_FROM, ListExtent, ListPlan, ListSubject, Query, ROW_BYTES, RowFilter, Rows,
     RowsIdentity, ServiceList, SharedRows, is_long,
 };
-use crate::model::{Requester, Secret};
-use crate::raft::View;
-use crate::runtime::Runtime;
-use crate::state::State;
-use bytes::Bytes;
-use futures_util::FutureExt;
+use muster_model::{Requester, Secret};
+use muster_raft::View;
+use muster_runtime::Runtime;
+use muster_state::State;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -404,7 +404,7 @@ impl<R: Runtime> Router<R> {
     pub(crate) async fn translated(&self, mut rows: SharedRows) -> Result<SharedRows, Refusal> {
         let (identity, count) = (rows.identity(), rows.count());
         let work = self.apart(count, move || {
-            crate::logic::federation::translate(&mut rows);
+            muster_logic::federation::translate(&mut rows);
             (rows, count * ROW_BYTES * 4)
         });
         match identity {

@@ -1,20 +1,20 @@
-//! Enforces the state's [budget](crate::logic::budget) on the leader.
+//! Enforces the state's [budget](muster_logic::budget) on the leader.
 //!
 //! Measuring the state visits every row, so the leader does that rarely, and adds what it has admitted since. That sum
 //! can only be too high. Before it refuses a write for it, it measures again.
 
 use super::Router;
-use crate::agent::cluster::leader::LeaderTerms;
-use crate::agent::wire::{self, Refusal};
-use crate::config::StateLimit;
-use crate::logic::budget::{
+use crate::cluster::leader::LeaderTerms;
+use crate::wire::{self, Refusal};
+use futures_util::future::join_all;
+use muster_config::StateLimit;
+use muster_logic::budget::{
     BudgetStatus, MEMORY_SHARE, StateGrowth, StateUsage, UsageRow, largest_prefixes,
 };
-use crate::model::{Index, Instant, NodeId};
-use crate::raft::Raft;
-use crate::runtime::{Runtime, sleep};
-use crate::state::Command;
-use futures_util::future::join_all;
+use muster_model::{Index, Instant, NodeId};
+use muster_raft::Raft;
+use muster_runtime::{Runtime, sleep};
+use muster_state::Command;
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;

@@ -7,13 +7,13 @@
 use super::Router;
 use super::read::ViewProof;
 use super::shared_answers::ReadPurpose;
-use crate::agent::wire::{Refusal, Relay};
-use crate::api::read::ReadOptions;
-use crate::logic::query::{Answer, Query};
-use crate::model::simulation::is_planted;
-use crate::model::{Index, Instant};
-use crate::raft::{Raft, View};
-use crate::runtime::{Runtime, sleep, timeout};
+use crate::wire::{Refusal, Relay};
+use muster_api::read::ReadOptions;
+use muster_logic::query::{Answer, Query};
+use muster_model::simulation::is_planted;
+use muster_model::{Index, Instant};
+use muster_raft::{Raft, View};
+use muster_runtime::{Runtime, sleep, timeout};
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -3,21 +3,21 @@
 use super::lock_delay::asks_for_lock;
 use super::write_queue::WritePermit;
 use super::{AttemptEnd, Repeat, RouteTarget, Router, unexpected_response};
-use crate::acl::{Denial, Rights};
-use crate::agent::support::leader_wait::LeaderWait;
-use crate::agent::support::meters::AgentCount;
-use crate::agent::wire::{AgentRequest, AgentResponse, Refusal, Relay};
-use crate::api::session;
-use crate::config::IdentityMode;
-use crate::logic::access::{WriteDenial, authorize_write, filter_txn, hide_txn_reads};
-use crate::logic::admission::WriteSource;
-use crate::logic::migration::writes::is_forwarded;
-use crate::model::simulation::{TRAP_PAUSE, if_planted, reached, springs_trap};
-use crate::model::{FormatLevel, Index, Requester, SessionId};
-use crate::raft::{Consistency, ProposeError, Raft, Retry};
-use crate::runtime::{Runtime, sleep};
-use crate::state::acl::{AclCommand, AuthCommand};
-use crate::state::{Command, KvCommand, Reply, SessionCommand, State, TxnOp, TxnReply};
+use crate::support::leader_wait::LeaderWait;
+use crate::support::meters::AgentCount;
+use crate::wire::{AgentRequest, AgentResponse, Refusal, Relay};
+use muster_acl::{Denial, Rights};
+use muster_api::session;
+use muster_config::IdentityMode;
+use muster_logic::access::{WriteDenial, authorize_write, filter_txn, hide_txn_reads};
+use muster_logic::admission::WriteSource;
+use muster_logic::migration::writes::is_forwarded;
+use muster_model::simulation::{TRAP_PAUSE, if_planted, reached, springs_trap};
+use muster_model::{FormatLevel, Index, Requester, SessionId};
+use muster_raft::{Consistency, ProposeError, Raft, Retry};
+use muster_runtime::{Runtime, sleep};
+use muster_state::acl::{AclCommand, AuthCommand};
+use muster_state::{Command, KvCommand, Reply, SessionCommand, State, TxnOp, TxnReply};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -328,7 +328,7 @@ impl<R: Runtime> Router<R> {
         &self,
         raft: &Raft<R>,
         command: Command,
-        author: Option<crate::model::AclId>,
+        author: Option<muster_model::AclId>,
         hold: &LeaderWait,
         permit: &Arc<WritePermit>,
     ) -> AttemptEnd<(Index, Reply)> {

@@ -1,18 +1,31 @@
-//! Makes writes wait for their [admission](crate::logic::admission).
+//! Makes writes wait for their [admission](muster_logic::admission).
 //!
 //! Every agent on a write's way does so, not only the leader. Otherwise a flood would fill the connection to the next
 //! hop, which carries other clients' writes too.
 
-use crate::agent::wire::Refusal;
-use crate::logic::admission::{
+use crate::wire::Refusal;
+use muster_logic::admission::{
     MAX_QUEUED_BYTES, MAX_QUEUED_WRITES, QueuePlace, WriteClass, WriteLane, WriteSource,
 };
-use crate::model::Instant;
-use crate::runtime::Runtime;
-use crate::state::Command;
+use muster_model::Instant;
+use muster_raft::PROPOSALS;
+use muster_runtime::Runtime;
+use muster_state::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::sync::oneshot;
+
+const _: () = {
+    let [health, control, small, large] = WriteClass::ALL;
+    let admitted = health.max_in_flight()
+        + control.max_in_flight()
+        + small.max_in_flight()
+        + large.max_in_flight();
+    assert!(
+        admitted + 128 <= PROPOSALS,
+        "clients leave room for the leader's own proposals"
+    );
+};
 
 type QueuedWriter = oneshot::Sender<WritePermit>;
 

@@ -3,9 +3,9 @@
 //! Each query uses a new socket with a random port, and a random ID. A spoofed response has to guess both (RFC 5452).
 
 use super::counters::{CountedEvent, DnsCounters};
-use crate::config::RecursorStrategy;
-use crate::dns::{RecursorReply, Transport, judge, with_id, without_opt};
-use crate::runtime::{Runtime, UdpSocket, timeout};
+use muster_config::RecursorStrategy;
+use muster_dns::{RecursorReply, Transport, judge, with_id, without_opt};
+use muster_runtime::{Runtime, UdpSocket, timeout};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;

@@ -1,11 +1,11 @@
 //! Recursors that answer, refuse, spoof or stay silent.
 
 use super::{LongAnswer, Recursors};
-use crate::agent::dns::counters::{CountedEvent, DnsCounters};
-use crate::config::RecursorStrategy;
-use crate::dns::Transport;
-use crate::runtime::Runtime;
-use crate::runtime::tokio::Tokio;
+use crate::dns::counters::{CountedEvent, DnsCounters};
+use muster_config::RecursorStrategy;
+use muster_dns::Transport;
+use muster_runtime::Runtime;
+use muster_runtime::tokio::Tokio;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,11 +1,11 @@
 //! Service mesh endpoints, which respond like a Consul with the mesh disabled.
 
 use super::RequestContext;
-use crate::agent::http::backend::Backend;
-use crate::agent::http::reply::{self, HttpReply};
-use crate::agent::http::routes::Verb;
-use crate::api::ApiError;
-use crate::model::quote;
+use crate::http::backend::Backend;
+use crate::http::reply::{self, HttpReply};
+use crate::http::routes::Verb;
+use muster_api::ApiError;
+use muster_model::quote;
 use std::collections::BTreeMap;
 
 /// The kinds of configuration entries Consul knows.

@@ -2,24 +2,24 @@
 
 use super::rows::{unexpected_response, write};
 use super::{MAX_JSON_BODY, RequestContext};
-use crate::acl::{Denial, Permission, PolicyTemplate};
-use crate::agent::http::body::ApiBody;
-use crate::agent::http::reply::{self, HttpReply};
-use crate::agent::http::routes::{AclRoute, Verb};
-use crate::agent::http::{Backend, QueryAnswer};
-use crate::api::ApiError;
-use crate::api::acl::{self, AclShape, AuthShape, DISABLED, Explanation, SentToken, TemplateShape};
-use crate::api::json::to_vec;
-use crate::api::limit::BodyLimit;
-use crate::config::AgentTokenKind;
-use crate::logic::query::{AclQuery, AuthQuery, Query, Rows, TokenDetail};
-use crate::model::{AclId, Requester, Secret, quote};
-use crate::runtime::{Runtime, RuntimeRng};
-use crate::state::acl::{
+use crate::http::body::ApiBody;
+use crate::http::reply::{self, HttpReply};
+use crate::http::routes::{AclRoute, Verb};
+use crate::http::{Backend, QueryAnswer};
+use hyper::StatusCode;
+use muster_acl::{Denial, Permission, PolicyTemplate};
+use muster_api::ApiError;
+use muster_api::acl::{self, AclShape, AuthShape, DISABLED, Explanation, SentToken, TemplateShape};
+use muster_api::json::to_vec;
+use muster_api::limit::BodyLimit;
+use muster_config::AgentTokenKind;
+use muster_logic::query::{AclQuery, AuthQuery, Query, Rows, TokenDetail};
+use muster_model::{AclId, Requester, Secret, quote};
+use muster_runtime::{Runtime, RuntimeRng};
+use muster_state::acl::{
     AclCommand, AclLink, AclPolicy, AclRow, AclWrite, AuthCommand, AuthRow, TokenIds,
 };
-use crate::state::{Command, Reply};
-use hyper::StatusCode;
+use muster_state::{Command, Reply};
 use rand::RngExt;
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,27 +1,27 @@
 //! `/v1/agent/`.
 
 use super::{MAX_JSON_BODY, RECHECK, RequestContext, partly};
-use crate::acl::Resource;
-use crate::agent::http::answer::Stream;
-use crate::agent::http::body::ApiBody;
-use crate::agent::http::reply::{self, HttpReply};
-use crate::agent::http::routes::Verb;
-use crate::agent::http::{AnswerSource, Backend, LeaveTrace, PoolKind, RequestError};
-use crate::api::ApiError;
-use crate::api::agent::MEMBER_FIELDS;
-use crate::api::monitor::{LogLevelShape, wanted_level};
-use crate::api::operator::PeerSelector;
-use crate::api::read::ReadMode;
-use crate::api::reload::ReloadReport;
-use crate::filter::Filter;
-use crate::logic::query::{Query, ReadOptions, Rows, is_long};
-use crate::model::quote;
-use crate::runtime::{Runtime, sleep};
-use crate::state::checks::SERF_HEALTH;
-use crate::state::{CatalogCommand, Command};
+use crate::http::answer::Stream;
+use crate::http::body::ApiBody;
+use crate::http::reply::{self, HttpReply};
+use crate::http::routes::Verb;
+use crate::http::{AnswerSource, Backend, LeaveTrace, PoolKind, RequestError};
 use futures_util::StreamExt;
 use hyper::StatusCode;
 use hyper::header::HeaderValue;
+use muster_acl::Resource;
+use muster_api::ApiError;
+use muster_api::agent::MEMBER_FIELDS;
+use muster_api::monitor::{LogLevelShape, wanted_level};
+use muster_api::operator::PeerSelector;
+use muster_api::read::ReadMode;
+use muster_api::reload::ReloadReport;
+use muster_filter::Filter;
+use muster_logic::query::{Query, ReadOptions, Rows, is_long};
+use muster_model::quote;
+use muster_runtime::{Runtime, sleep};
+use muster_state::checks::SERF_HEALTH;
+use muster_state::{CatalogCommand, Command};
 
 pub(super) async fn itself<B: Backend>(
     call: &RequestContext<'_, B>,
@@ -93,7 +93,7 @@ pub(super) fn monitor<R: Runtime, B: Backend>(
 ) -> Result<HttpReply, ApiError> {
     let mut lines = call
         .backend
-        .monitor(crate::api::monitor::monitor(call.params)?)?;
+        .monitor(muster_api::monitor::monitor(call.params)?)?;
     let (backend, requester) = (call.backend.clone(), call.requester.clone());
     let revoked =
         async move {

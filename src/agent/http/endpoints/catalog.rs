@@ -1,16 +1,16 @@
 //! `/v1/catalog/`.
 
 use super::RequestContext;
-use crate::agent::http::body::ApiBody;
-use crate::agent::http::reply::{self, HttpReply};
-use crate::agent::http::routes::Catalog;
-use crate::agent::http::{Backend, CacheStatus};
-use crate::api::ApiError;
-use crate::api::catalog::{EmptyList, write_catalog_service, write_node, write_service};
-use crate::api::registration::{self, CatalogWrite};
-use crate::logic::query::{Query, RowFilter, RowShape, Rows};
-use crate::runtime::Runtime;
-use crate::state::Command;
+use crate::http::body::ApiBody;
+use crate::http::reply::{self, HttpReply};
+use crate::http::routes::Catalog;
+use crate::http::{Backend, CacheStatus};
+use muster_api::ApiError;
+use muster_api::catalog::{EmptyList, write_catalog_service, write_node, write_service};
+use muster_api::registration::{self, CatalogWrite};
+use muster_logic::query::{Query, RowFilter, RowShape, Rows};
+use muster_runtime::Runtime;
+use muster_state::Command;
 use std::time::Duration;
 
 /// The estimated JSON size of a row, in bytes.
@@ -166,7 +166,7 @@ pub(super) async fn no_proxies<B: Backend>(
 ) -> Result<HttpReply, ApiError> {
     let options = call.catalog_options()?;
     call.choice(subject)?;
-    crate::api::health::passing(call.params)?;
+    muster_api::health::passing(call.params)?;
     let service = call.needed(missing)?;
     let (_, reported) = call
         .ask(

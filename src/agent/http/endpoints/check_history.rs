@@ -2,13 +2,13 @@
 
 use super::RequestContext;
 use super::rows::{unexpected_response, write};
-use crate::agent::http::backend::Backend;
-use crate::agent::http::reply::HttpReply;
-use crate::api::ApiError;
-use crate::api::check_history::CheckHistoryShape;
-use crate::api::json::to_vec;
-use crate::logic::query::{Query, Rows};
-use crate::runtime::Runtime;
+use crate::http::backend::Backend;
+use crate::http::reply::HttpReply;
+use muster_api::ApiError;
+use muster_api::check_history::CheckHistoryShape;
+use muster_api::json::to_vec;
+use muster_logic::query::{Query, Rows};
+use muster_runtime::Runtime;
 
 pub(super) async fn answer<R: Runtime, B: Backend>(
     call: &RequestContext<'_, B>,

@@ -2,16 +2,16 @@
 
 use super::RequestContext;
 use super::rows::unexpected_response;
-use crate::acl::Resource;
-use crate::agent::http::backend::Backend;
-use crate::agent::http::body::ApiBody;
-use crate::agent::http::reply::{self, HttpReply};
-use crate::agent::http::routes::CoordinateRoute;
-use crate::api::ApiError;
-use crate::api::coordinate::{self, LocatedShape};
-use crate::logic::query::{Query, Rows};
-use crate::runtime::Runtime;
+use crate::http::backend::Backend;
+use crate::http::body::ApiBody;
+use crate::http::reply::{self, HttpReply};
+use crate::http::routes::CoordinateRoute;
 use hyper::StatusCode;
+use muster_acl::Resource;
+use muster_api::ApiError;
+use muster_api::coordinate::{self, LocatedShape};
+use muster_logic::query::{Query, Rows};
+use muster_runtime::Runtime;
 
 /// Answers a request below `/v1/coordinate/`.
 pub(super) async fn answer<R: Runtime, B: Backend>(

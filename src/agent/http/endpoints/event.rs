@@ -1,19 +1,19 @@
 //! `/v1/event/`.
 
 use super::{RequestContext, partly, time_to_recheck};
-use crate::acl::Resource;
-use crate::agent::http::backend::Backend;
-use crate::agent::http::body::ApiBody;
-use crate::agent::http::reply::{self, HttpReply};
-use crate::agent::support::connections::ConnectionSignal;
-use crate::api::ApiError;
-use crate::api::event::{self, AnswersShape, EventShape};
-use crate::api::read::ReadOptions;
-use crate::gossip::Scope;
-use crate::logic::events::{Concern, EventRing, event_id};
-use crate::logic::query::patience;
-use crate::runtime::{Runtime, sleep};
+use crate::http::backend::Backend;
+use crate::http::body::ApiBody;
+use crate::http::reply::{self, HttpReply};
+use crate::support::connections::ConnectionSignal;
 use hyper::header::HeaderValue;
+use muster_acl::Resource;
+use muster_api::ApiError;
+use muster_api::event::{self, AnswersShape, EventShape};
+use muster_api::read::ReadOptions;
+use muster_gossip::Scope;
+use muster_logic::events::{Concern, EventRing, event_id};
+use muster_logic::query::patience;
+use muster_runtime::{Runtime, sleep};
 use std::pin::pin;
 
 use std::time::Duration;

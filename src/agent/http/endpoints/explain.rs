@@ -2,11 +2,11 @@
 
 use super::RequestContext;
 use super::identity::is_on;
-use crate::agent::http::backend::Backend;
-use crate::agent::http::reply::{self, HttpReply};
-use crate::api::ApiError;
-use crate::api::explain::{ExplainRequest, ExplainSubject};
-use crate::model::{duration, quote};
+use crate::http::backend::Backend;
+use crate::http::reply::{self, HttpReply};
+use muster_api::ApiError;
+use muster_api::explain::{ExplainRequest, ExplainSubject};
+use muster_model::{duration, quote};
 use std::time::Duration;
 
 pub(super) async fn answer<B: Backend>(

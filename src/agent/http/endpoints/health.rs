@@ -2,14 +2,14 @@
 
 use super::RequestContext;
 use super::catalog::no_proxies;
-use crate::agent::http::backend::Backend;
-use crate::agent::http::reply::HttpReply;
-use crate::agent::http::routes::HealthRoute;
-use crate::api::ApiError;
-use crate::api::catalog::EmptyList;
-use crate::api::health::{write_check, write_instance};
-use crate::logic::query::{Query, ReadOptions, RowShape, Rows};
-use crate::runtime::Runtime;
+use crate::http::backend::Backend;
+use crate::http::reply::HttpReply;
+use crate::http::routes::HealthRoute;
+use muster_api::ApiError;
+use muster_api::catalog::EmptyList;
+use muster_api::health::{write_check, write_instance};
+use muster_logic::query::{Query, ReadOptions, RowShape, Rows};
+use muster_runtime::Runtime;
 
 /// The estimated JSON size of a check, in bytes.
 pub(super) const CHECK: usize = 352;

@@ -3,21 +3,21 @@
 use super::RequestContext;
 use super::kv::{list, one};
 use super::rows::unexpected_response;
-use crate::agent::http::answer::Stream;
-use crate::agent::http::backend::Backend;
-use crate::agent::http::reply::{self, HttpReply};
-use crate::agent::wire::RequestError;
-use crate::api::ApiError;
-use crate::api::history::{self, HistoryRequest};
-use crate::api::kv::{self, KvRead};
-use crate::logic::query::{Query, ReadOptions, Rows};
-use crate::model::{Index, Key};
-use crate::runtime::{Runtime, sleep};
-use crate::state::kv::HistoryWindow;
+use crate::http::answer::Stream;
+use crate::http::backend::Backend;
+use crate::http::reply::{self, HttpReply};
+use crate::wire::RequestError;
 use bytes::Bytes;
 use futures_util::stream;
 use hyper::StatusCode;
 use hyper::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue};
+use muster_api::ApiError;
+use muster_api::history::{self, HistoryRequest};
+use muster_api::kv::{self, KvRead};
+use muster_logic::query::{Query, ReadOptions, Rows};
+use muster_model::{Index, Key};
+use muster_runtime::{Runtime, sleep};
+use muster_state::kv::HistoryWindow;
 use std::time::Duration;
 
 /// The keepalive interval of an idle stream.

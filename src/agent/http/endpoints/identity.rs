@@ -1,17 +1,17 @@
 //! The built-in CA: its roots, join tokens, rotation and revocation.
 
 use super::{MAX_JSON_BODY, RequestContext, absent};
-use crate::agent::http::backend::Backend;
-use crate::agent::http::body::ApiBody;
-use crate::agent::http::reply::{self, HttpReply};
-use crate::agent::http::routes::{IdentityRoute, Verb};
-use crate::api::ApiError;
-use crate::api::identity::{
+use crate::http::backend::Backend;
+use crate::http::body::ApiBody;
+use crate::http::reply::{self, HttpReply};
+use crate::http::routes::{IdentityRoute, Verb};
+use muster_api::ApiError;
+use muster_api::identity::{
     IdentityOperation, IdentityOutcome, ListedJoinToken, roots_json, roots_pem,
 };
-use crate::logic::query::{Query, Rows};
-use crate::model::NodeName;
-use crate::runtime::Runtime;
+use muster_logic::query::{Query, Rows};
+use muster_model::NodeName;
+use muster_runtime::Runtime;
 
 pub(super) async fn answer<R: Runtime, B: Backend>(
     route: IdentityRoute,

@@ -1,15 +1,15 @@
 //! `/v1/operator/keyring`.
 
 use super::{MAX_JSON_BODY, RequestContext};
-use crate::agent::http::backend::Backend;
-use crate::agent::http::body::ApiBody;
-use crate::agent::http::reply::{self, HttpReply};
-use crate::agent::http::routes::Verb;
-use crate::api::ApiError;
-use crate::api::keyring::{self, ChangeOfKey, KeyringRequest, RingShape};
-use crate::gossip::KeyringChange;
-use crate::runtime::Runtime;
+use crate::http::backend::Backend;
+use crate::http::body::ApiBody;
+use crate::http::reply::{self, HttpReply};
+use crate::http::routes::Verb;
 use hyper::StatusCode;
+use muster_api::ApiError;
+use muster_api::keyring::{self, ChangeOfKey, KeyringRequest, RingShape};
+use muster_gossip::KeyringChange;
+use muster_runtime::Runtime;
 
 /// Lists or changes the gossip keys of all agents.
 pub(super) async fn keyring<R: Runtime, B: Backend>(

@@ -1,26 +1,26 @@
 //! `/v1/kv/`.
 
 use super::{RequestContext, history};
-use crate::agent::http::body::ApiBody;
-use crate::agent::http::reply::{self, HttpReply};
-use crate::agent::http::routes::Verb;
-use crate::agent::http::{Backend, QueryAnswer};
-use crate::api::ApiError;
-use crate::api::history::HistoryRequest;
-use crate::api::json::{Layout, to_vec};
-use crate::api::kv::{self, Delete, EntryForm, EntryShape, KeyShape, KvRead, Put};
-use crate::api::limit::BodyLimit;
-use crate::api::lock::TOKEN_HEADER;
-use crate::logic::expiry::RenewalResult;
-use crate::logic::query::{Query, ReadOptions, Rows};
-use crate::model::{Key, LockToken};
-use crate::runtime::Runtime;
-use crate::state::kv::Entry;
-use crate::state::timers::Timer;
-use crate::state::{Command, KvCommand, Reply as Outcome};
+use crate::http::body::ApiBody;
+use crate::http::reply::{self, HttpReply};
+use crate::http::routes::Verb;
+use crate::http::{Backend, QueryAnswer};
 use bytes::Bytes;
 use hyper::StatusCode;
 use hyper::header::{CONTENT_SECURITY_POLICY, HeaderName, HeaderValue, X_CONTENT_TYPE_OPTIONS};
+use muster_api::ApiError;
+use muster_api::history::HistoryRequest;
+use muster_api::json::{Layout, to_vec};
+use muster_api::kv::{self, Delete, EntryForm, EntryShape, KeyShape, KvRead, Put};
+use muster_api::limit::BodyLimit;
+use muster_api::lock::TOKEN_HEADER;
+use muster_logic::expiry::RenewalResult;
+use muster_logic::query::{Query, ReadOptions, Rows};
+use muster_model::{Key, LockToken};
+use muster_runtime::Runtime;
+use muster_state::kv::Entry;
+use muster_state::timers::Timer;
+use muster_state::{Command, KvCommand, Reply as Outcome};
 use std::sync::Arc;
 
 pub(super) async fn answer<R: Runtime, B: Backend>(

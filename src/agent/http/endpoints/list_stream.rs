@@ -6,21 +6,21 @@
 use super::RequestContext;
 use super::history::{AGAIN, ALIVE, event_stream, never_reached};
 use super::rows::RowContext;
-use crate::agent::http::documents::{DocumentForm, Documents};
-use crate::agent::http::reply::{self, HttpReply};
-use crate::agent::http::{Backend, QueryAnswer};
-use crate::agent::wire::RequestError;
-use crate::api::ApiError;
-use crate::api::catalog::EmptyList;
-use crate::api::health::write_instance;
-use crate::api::history::{self, HistoryRequest};
-use crate::api::json::Layout;
-use crate::logic::query::{Query, ReadMode, ReadOptions, Rows, SharedRows};
-use crate::model::{Datacenter, Index};
-use crate::runtime::{Runtime, sleep};
-use crate::state::kv::HistoryWindow;
+use crate::http::documents::{DocumentForm, Documents};
+use crate::http::reply::{self, HttpReply};
+use crate::http::{Backend, QueryAnswer};
+use crate::wire::RequestError;
 use bytes::Bytes;
 use futures_util::stream;
+use muster_api::ApiError;
+use muster_api::catalog::EmptyList;
+use muster_api::health::write_instance;
+use muster_api::history::{self, HistoryRequest};
+use muster_api::json::Layout;
+use muster_logic::query::{Query, ReadMode, ReadOptions, Rows, SharedRows};
+use muster_model::{Datacenter, Index};
+use muster_runtime::{Runtime, sleep};
+use muster_state::kv::HistoryWindow;
 use std::sync::Arc;
 
 struct ListFollower<B> {

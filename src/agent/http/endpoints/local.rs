@@ -3,26 +3,26 @@
 use super::health::CHECK;
 use super::rows::RowContext;
 use super::{RequestContext, partly, time_to_recheck};
-use crate::acl::{Resource, Rights};
-use crate::agent::http::backend::Backend;
-use crate::agent::http::reply::{self, HttpReply};
-use crate::agent::support::connections::ConnectionSignal;
-use crate::api::ApiError;
-use crate::api::catalog::EmptyList;
-use crate::api::health::write_check;
-use crate::api::json::to_vec;
-use crate::api::local::{HealthCheckShape, ServiceHealthShape, ServiceShape};
-use crate::api::read::ReadOptions;
-use crate::logic::access::{local_service, sees_local_check};
-use crate::logic::local::{
+use crate::http::backend::Backend;
+use crate::http::reply::{self, HttpReply};
+use crate::support::connections::ConnectionSignal;
+use hyper::StatusCode;
+use hyper::header::{ACCEPT, HeaderName, HeaderValue};
+use muster_acl::{Resource, Rights};
+use muster_api::ApiError;
+use muster_api::catalog::EmptyList;
+use muster_api::health::write_check;
+use muster_api::json::to_vec;
+use muster_api::local::{HealthCheckShape, ServiceHealthShape, ServiceShape};
+use muster_api::read::ReadOptions;
+use muster_logic::access::{local_service, sees_local_check};
+use muster_logic::local::{
     LocalCheck, LocalService, LocalView, NODE_MAINTENANCE, ServiceStanding, check_row,
     content_hash, service_row,
 };
-use crate::logic::query::{RowFilter, RowShape, is_long, patience};
-use crate::runtime::{Runtime, sleep, watch};
-use crate::state::checks::Check;
-use hyper::StatusCode;
-use hyper::header::{ACCEPT, HeaderName, HeaderValue};
+use muster_logic::query::{RowFilter, RowShape, is_long, patience};
+use muster_runtime::{Runtime, sleep, watch};
+use muster_state::checks::Check;
 use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::Arc;

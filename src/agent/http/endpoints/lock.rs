@@ -2,14 +2,14 @@
 
 use super::RequestContext;
 use super::rows::unexpected_response;
-use crate::agent::http::backend::Backend;
-use crate::agent::http::reply::{self, HttpReply};
-use crate::api::ApiError;
-use crate::api::json::to_vec;
-use crate::api::lock::{Verified, parse_token};
-use crate::logic::query::{Query, ReadMode, ReadOptions, Rows};
-use crate::state::kv::token_holds;
+use crate::http::backend::Backend;
+use crate::http::reply::{self, HttpReply};
 use hyper::StatusCode;
+use muster_api::ApiError;
+use muster_api::json::to_vec;
+use muster_api::lock::{Verified, parse_token};
+use muster_logic::query::{Query, ReadMode, ReadOptions, Rows};
+use muster_state::kv::token_holds;
 
 /// Whether a fencing token's lock is still held. Always linearizable. With `index` it blocks until the locked key
 /// changes, so a holder learns of a lost lock at once.

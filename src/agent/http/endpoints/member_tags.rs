@@ -1,12 +1,12 @@
 //! `/v1/agent/tags`, a Muster extension.
 
 use super::{MAX_JSON_BODY, RequestContext};
-use crate::agent::http::backend::Backend;
-use crate::agent::http::body::ApiBody;
-use crate::agent::http::reply::{self, HttpReply};
-use crate::agent::http::routes::Verb;
-use crate::api::ApiError;
-use crate::runtime::Runtime;
+use crate::http::backend::Backend;
+use crate::http::body::ApiBody;
+use crate::http::reply::{self, HttpReply};
+use crate::http::routes::Verb;
+use muster_api::ApiError;
+use muster_runtime::Runtime;
 
 pub(super) async fn answer<R: Runtime, B: Backend>(
     call: &RequestContext<'_, B>,

@@ -1,22 +1,22 @@
 //! `/v1/agent/metrics`.
 
 use super::RequestContext;
-use crate::acl::{Resource, Rights};
-use crate::agent::http::backend::Backend;
-use crate::agent::http::documents::Documents;
-use crate::agent::http::reply::{self, HttpReply};
-use crate::agent::http::settings::HttpSettings;
-use crate::agent::http::telemetry::Telemetry;
-use crate::agent::support::connections::{ConnectionPhase, Connections};
-use crate::api::ApiError;
-use crate::api::metrics::{Metric, Names, Reading, to_json, to_prometheus};
-use crate::api::proxy::ProxyStatus;
-use crate::config::TelemetryTuning;
-use crate::logic::access::sees_local_check;
-use crate::model::{CheckStatus, Instant};
-use crate::runtime::Runtime;
+use crate::http::backend::Backend;
+use crate::http::documents::Documents;
+use crate::http::reply::{self, HttpReply};
+use crate::http::settings::HttpSettings;
+use crate::http::telemetry::Telemetry;
+use crate::support::connections::{ConnectionPhase, Connections};
 use hyper::header::ACCEPT;
 use hyper::{HeaderMap, StatusCode};
+use muster_acl::{Resource, Rights};
+use muster_api::ApiError;
+use muster_api::metrics::{Metric, Names, Reading, to_json, to_prometheus};
+use muster_api::proxy::ProxyStatus;
+use muster_config::TelemetryTuning;
+use muster_logic::access::sees_local_check;
+use muster_model::{CheckStatus, Instant};
+use muster_runtime::Runtime;
 use std::sync::Arc;
 
 pub(super) fn answer<R: Runtime, B: Backend>(
@@ -66,7 +66,7 @@ pub(super) fn answer<R: Runtime, B: Backend>(
     ))
 }
 
-pub(in crate::agent::http) struct MetricSources<'a, B> {
+pub(in crate::http) struct MetricSources<'a, B> {
     pub backend: &'a B,
     pub settings: &'a HttpSettings,
     pub connections: &'a Connections,

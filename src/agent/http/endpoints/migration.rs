@@ -2,16 +2,16 @@
 
 use super::RequestContext;
 use super::identity::is_on;
-use crate::agent::http::backend::Backend;
-use crate::agent::http::body::ApiBody;
-use crate::agent::http::reply::{self, HttpReply};
-use crate::agent::http::routes::Verb;
-use crate::api::ApiError;
-use crate::api::limit::BodyLimit;
-use crate::api::migration::{MigrationOperation, SwitchOptions};
-use crate::model::{NodeName, duration, quote};
-use crate::runtime::Runtime;
-use crate::state::Reply;
+use crate::http::backend::Backend;
+use crate::http::body::ApiBody;
+use crate::http::reply::{self, HttpReply};
+use crate::http::routes::Verb;
+use muster_api::ApiError;
+use muster_api::limit::BodyLimit;
+use muster_api::migration::{MigrationOperation, SwitchOptions};
+use muster_model::{NodeName, duration, quote};
+use muster_runtime::Runtime;
+use muster_state::Reply;
 
 /// A system's bundle of root CAs fits.
 const MAX_BODY: BodyLimit = BodyLimit::fixed(512 * 1_024);

@@ -41,21 +41,21 @@ use super::settings::HttpSettings;
 use super::telemetry::Telemetry;
 use super::{Backend, QueryAnswer, RequestError};
 use super::{Connections, body};
-use crate::acl::Rights;
-use crate::agent::http::body::ApiBody;
-use crate::agent::support::connections::{ConnectionActivity, ConnectionPhase, ConnectionSignal};
-use crate::api::ApiError;
-use crate::api::json::Layout;
-use crate::api::limit::BodyLimit;
-use crate::api::params::Params;
-use crate::api::read::{CacheControl, ReadMode, check_namespace, check_partition};
-use crate::logic::audit::ChangeNotes;
-use crate::logic::query::{Query, ReadOptions};
-use crate::model::{CheckStatus, Datacenter, Index, Requester};
-use crate::runtime::{Runtime, sleep};
-use crate::state::{Command, Reply};
+use crate::http::body::ApiBody;
+use crate::support::connections::{ConnectionActivity, ConnectionPhase, ConnectionSignal};
 use hyper::header::{CACHE_CONTROL, HeaderName};
 use hyper::{HeaderMap, StatusCode};
+use muster_acl::Rights;
+use muster_api::ApiError;
+use muster_api::json::Layout;
+use muster_api::limit::BodyLimit;
+use muster_api::params::Params;
+use muster_api::read::{CacheControl, ReadMode, check_namespace, check_partition};
+use muster_logic::audit::ChangeNotes;
+use muster_logic::query::{Query, ReadOptions};
+use muster_model::{CheckStatus, Datacenter, Index, Requester};
+use muster_runtime::{Runtime, sleep};
+use muster_state::{Command, Reply};
 use std::borrow::Cow;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
@@ -257,7 +257,7 @@ impl<B: Backend> RequestContext<'_, B> {
 
     /// The `dc` parameter.
     pub(super) fn dc(&self) -> Option<String> {
-        crate::api::read::datacenter(self.params)
+        muster_api::read::datacenter(self.params)
     }
 
     /// The request's datacenter, or else the agent's own.

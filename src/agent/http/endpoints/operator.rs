@@ -2,21 +2,21 @@
 
 use super::rows::unexpected_response;
 use super::{MAX_JSON_BODY, RequestContext};
-use crate::agent::http::backend::{AnswerSource, Backend};
-use crate::agent::http::body::ApiBody;
-use crate::agent::http::reply::{self, HttpReply};
-use crate::agent::http::routes::Verb;
-use crate::api::json::to_vec;
-use crate::api::operator::{
+use crate::http::backend::{AnswerSource, Backend};
+use crate::http::body::ApiBody;
+use crate::http::reply::{self, HttpReply};
+use crate::http::routes::Verb;
+use hyper::StatusCode;
+use muster_api::json::to_vec;
+use muster_api::operator::{
     AutopilotShape, PeerSelector, RaftConfigurationShape, TransferLeader, parse_autopilot,
 };
-use crate::api::upgrade::UpgradeOperation;
-use crate::api::usage::UsageReport;
-use crate::api::{ApiError, number};
-use crate::logic::query::{Query, ReadMode, ReadOptions, Rows};
-use crate::runtime::Runtime;
-use crate::state::{Command, Condition};
-use hyper::StatusCode;
+use muster_api::upgrade::UpgradeOperation;
+use muster_api::usage::UsageReport;
+use muster_api::{ApiError, number};
+use muster_logic::query::{Query, ReadMode, ReadOptions, Rows};
+use muster_runtime::Runtime;
+use muster_state::{Command, Condition};
 
 pub(super) async fn raft_configuration<B: Backend>(
     call: &RequestContext<'_, B>,

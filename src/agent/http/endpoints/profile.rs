@@ -1,17 +1,17 @@
 //! `/debug/pprof/`.
 
 use super::RequestContext;
-use crate::agent::http::backend::Backend;
-use crate::agent::http::finish::gzip;
-use crate::agent::http::reply::{self, HttpReply};
-use crate::agent::support::connections::ConnectionSignal;
-use crate::api::ApiError;
-use crate::api::profile::{cpu_profile, empty_profile, empty_trace, profile_length};
-use crate::model::quote;
-use crate::runtime::Runtime;
+use crate::http::backend::Backend;
+use crate::http::finish::gzip;
+use crate::http::reply::{self, HttpReply};
+use crate::support::connections::ConnectionSignal;
 use bytes::Bytes;
 use hyper::StatusCode;
 use hyper::header::HeaderValue;
+use muster_api::ApiError;
+use muster_api::profile::{cpu_profile, empty_profile, empty_trace, profile_length};
+use muster_model::quote;
+use muster_runtime::Runtime;
 
 const NO_HEAP: &str = "This profile is empty: Muster does not record its allocations. See the metric runtime.alloc_bytes.";
 const NO_GOROUTINES: &str =

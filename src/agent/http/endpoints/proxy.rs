@@ -1,16 +1,16 @@
 //! `/v1/agent/proxies`.
 
 use super::RequestContext;
-use crate::acl::{Resource, Rights};
-use crate::agent::http::backend::Backend;
-use crate::agent::http::body::ApiBody;
-use crate::agent::http::reply::{self, HttpReply};
-use crate::agent::http::routes::Verb;
-use crate::api::ApiError;
-use crate::api::limit::BodyLimit;
-use crate::api::proxy::ProxyStatus;
-use crate::runtime::Runtime;
+use crate::http::backend::Backend;
+use crate::http::body::ApiBody;
+use crate::http::reply::{self, HttpReply};
+use crate::http::routes::Verb;
 use hyper::StatusCode;
+use muster_acl::{Resource, Rights};
+use muster_api::ApiError;
+use muster_api::limit::BodyLimit;
+use muster_api::proxy::ProxyStatus;
+use muster_runtime::Runtime;
 
 pub(super) async fn answer<R: Runtime, B: Backend>(
     call: &RequestContext<'_, B>,

@@ -1,19 +1,19 @@
 //! Writes to the agent's own services and checks, below `/v1/agent/`.
 
 use super::RequestContext;
-use crate::agent::http::authorize::token;
-use crate::agent::http::backend::Backend;
-use crate::agent::http::body::ApiBody;
-use crate::agent::http::reply::{self, HttpReply};
-use crate::api::ApiError;
-use crate::api::definition::{check_from_json, service_from_json};
-use crate::api::limit::BodyLimit;
-use crate::api::local::{HeartbeatBody, parse_heartbeat};
-use crate::logic::access::{authorize_local, unknown_target};
-use crate::logic::local::{LocalChange, LocalError, Maintenance, OtherChecks};
-use crate::model::{CheckStatus, Secret, quote};
-use crate::runtime::Runtime;
+use crate::http::authorize::token;
+use crate::http::backend::Backend;
+use crate::http::body::ApiBody;
+use crate::http::reply::{self, HttpReply};
 use hyper::StatusCode;
+use muster_api::ApiError;
+use muster_api::definition::{check_from_json, service_from_json};
+use muster_api::limit::BodyLimit;
+use muster_api::local::{HeartbeatBody, parse_heartbeat};
+use muster_logic::access::{authorize_local, unknown_target};
+use muster_logic::local::{LocalChange, LocalError, Maintenance, OtherChecks};
+use muster_model::{CheckStatus, Secret, quote};
+use muster_runtime::Runtime;
 
 /// Consul has no limit here.
 const MAX_BODY: BodyLimit = BodyLimit::fixed(512 * 1_024);

@@ -1,21 +1,21 @@
 //! Shared by the catalog and health endpoints: row filters, the read, and encoding the response.
 
 use super::RequestContext;
-use crate::agent::http::documents::DocumentForm;
-use crate::agent::http::finish::takes_gzip;
-use crate::agent::http::reply::{self, HttpReply};
-use crate::agent::http::{Backend, QueryAnswer, QueryBackend};
-use crate::api::ApiError;
-use crate::api::document::Document;
-use crate::api::json::Layout;
-use crate::logic::query::{
+use crate::http::documents::DocumentForm;
+use crate::http::finish::takes_gzip;
+use crate::http::reply::{self, HttpReply};
+use crate::http::{Backend, QueryAnswer, QueryBackend};
+use http::header::{CONTENT_ENCODING, HeaderValue};
+use hyper::StatusCode;
+use muster_api::ApiError;
+use muster_api::document::Document;
+use muster_api::json::Layout;
+use muster_logic::query::{
     HealthFilter, Query, ROW_BYTES, ReadMode, ReadOptions, RowFilter, RowShape, Rows, SharedRows,
     is_long, sort_by_distance,
 };
-use crate::model::{Datacenter, NodeName};
-use crate::runtime::Runtime;
-use http::header::{CONTENT_ENCODING, HeaderValue};
-use hyper::StatusCode;
+use muster_model::{Datacenter, NodeName};
+use muster_runtime::Runtime;
 use std::collections::BTreeSet;
 
 /// Encodes a document of `rows` rows, on a side thread if there are many.
@@ -151,7 +151,7 @@ impl<B: Backend> RequestContext<'_, B> {
 
     /// The same, with `passing`.
     pub(super) fn healthy_choice(&self) -> Result<RowFilter, ApiError> {
-        let health = if crate::api::health::passing(self.params)? {
+        let health = if muster_api::health::passing(self.params)? {
             HealthFilter::Passing
         } else {
             HealthFilter::Any
@@ -291,6 +291,6 @@ impl<B: Backend> RequestContext<'_, B> {
 }
 
 /// The error for an answer of the wrong kind.
-pub(in crate::agent::http) fn unexpected_response() -> ApiError {
+pub(in crate::http) fn unexpected_response() -> ApiError {
     ApiError::internal("rpc error making call: answer of another kind")
 }

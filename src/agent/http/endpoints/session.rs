@@ -3,19 +3,19 @@
 use super::migration::created_id;
 use super::rows::unexpected_response;
 use super::{MAX_JSON_BODY, RequestContext};
-use crate::agent::http::backend::Backend;
-use crate::agent::http::body::ApiBody;
-use crate::agent::http::reply::{self, HttpReply};
-use crate::agent::http::routes::SessionRoute as Route;
-use crate::api::ApiError;
-use crate::api::json::to_vec;
-use crate::api::session::{self, CreatedSession, SessionShape};
-use crate::logic::expiry::RenewalResult;
-use crate::logic::query::{Query, Rows};
-use crate::model::SessionId;
-use crate::runtime::Runtime;
-use crate::state::timers::Timer;
-use crate::state::{Command, SessionCommand};
+use crate::http::backend::Backend;
+use crate::http::body::ApiBody;
+use crate::http::reply::{self, HttpReply};
+use crate::http::routes::SessionRoute as Route;
+use muster_api::ApiError;
+use muster_api::json::to_vec;
+use muster_api::session::{self, CreatedSession, SessionShape};
+use muster_logic::expiry::RenewalResult;
+use muster_logic::query::{Query, Rows};
+use muster_model::SessionId;
+use muster_runtime::Runtime;
+use muster_state::timers::Timer;
+use muster_state::{Command, SessionCommand};
 
 /// Answers a request below `/v1/session/`.
 pub(super) async fn answer<R: Runtime, B: Backend>(

@@ -1,20 +1,20 @@
 //! `/v1/snapshot`.
 
 use super::RequestContext;
-use crate::agent::http::answer::Stream;
-use crate::agent::http::body::ApiBody;
-use crate::agent::http::reply::{self, HttpReply};
-use crate::agent::http::routes::Verb;
-use crate::agent::http::{Backend, CacheStatus, QueryAnswer, QueryBackend};
-use crate::agent::support::connections::ConnectionPhase;
-use crate::api::ApiError;
-use crate::logic::query::{Answer, Rows};
-use crate::runtime::Runtime;
-use crate::state::IndexMarks;
+use crate::http::answer::Stream;
+use crate::http::body::ApiBody;
+use crate::http::reply::{self, HttpReply};
+use crate::http::routes::Verb;
+use crate::http::{Backend, CacheStatus, QueryAnswer, QueryBackend};
+use crate::support::connections::ConnectionPhase;
 use futures_util::StreamExt;
 use http_body_util::BodyExt;
 use hyper::StatusCode;
 use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderValue};
+use muster_api::ApiError;
+use muster_logic::query::{Answer, Rows};
+use muster_runtime::Runtime;
+use muster_state::IndexMarks;
 
 pub(super) async fn answer<R: Runtime, B: Backend>(
     call: &RequestContext<'_, B>,

@@ -1,9 +1,9 @@
 //! `/v1/status/`.
 
 use super::RequestContext;
-use crate::agent::http::backend::Backend;
-use crate::agent::http::reply::{self, HttpReply};
-use crate::api::ApiError;
+use crate::http::backend::Backend;
+use crate::http::reply::{self, HttpReply};
+use muster_api::ApiError;
 
 pub(super) async fn leader<B: Backend>(
     call: &RequestContext<'_, B>,

@@ -2,16 +2,16 @@
 
 use super::RequestContext;
 use super::rows::{RowContext, unexpected_response, write};
-use crate::agent::http::backend::Backend;
-use crate::agent::http::body::ApiBody;
-use crate::agent::http::reply::{self, HttpReply};
-use crate::api::ApiError;
-use crate::api::limit::BodyLimit;
-use crate::api::txn::{self, Txn, TxnFreshness, TxnLimits, write_reply};
-use crate::logic::query::{Query, ReadOptions, Rows};
-use crate::runtime::Runtime;
-use crate::state::{Command, Reply as Outcome, TxnRead, TxnReply};
+use crate::http::backend::Backend;
+use crate::http::body::ApiBody;
+use crate::http::reply::{self, HttpReply};
 use hyper::StatusCode;
+use muster_api::ApiError;
+use muster_api::limit::BodyLimit;
+use muster_api::txn::{self, Txn, TxnFreshness, TxnLimits, write_reply};
+use muster_logic::query::{Query, ReadOptions, Rows};
+use muster_runtime::Runtime;
+use muster_state::{Command, Reply as Outcome, TxnRead, TxnReply};
 
 /// The estimated JSON size of a row without its value, in bytes.
 const ROW: usize = 256;

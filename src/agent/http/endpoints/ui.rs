@@ -2,14 +2,14 @@
 
 use super::RequestContext;
 use super::rows::{RowContext, unexpected_response, write};
-use crate::agent::http::backend::Backend;
-use crate::agent::http::reply::{self, HttpReply};
-use crate::agent::http::routes::Ui;
-use crate::api::ApiError;
-use crate::api::ui::{Overview, write_whole_node};
-use crate::logic::query::{Query, Rows};
-use crate::runtime::Runtime;
+use crate::http::backend::Backend;
+use crate::http::reply::{self, HttpReply};
+use crate::http::routes::Ui;
 use hyper::StatusCode;
+use muster_api::ApiError;
+use muster_api::ui::{Overview, write_whole_node};
+use muster_logic::query::{Query, Rows};
+use muster_runtime::Runtime;
 
 /// The estimated JSON size of a node with its services and checks, in bytes.
 const NODE: usize = 4_096;

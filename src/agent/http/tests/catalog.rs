@@ -1,5 +1,5 @@
 use super::wire::{serve, settings};
-use crate::agent::http::HttpSettings;
+use crate::http::HttpSettings;
 use std::time::Duration;
 
 const WEB: &[u8] =

@@ -1,8 +1,8 @@
 use super::wire::{live, serve, settings};
-use crate::agent::http::HttpSettings;
-use crate::model::Key;
-use crate::runtime::{timeout, tokio::Tokio};
-use crate::state::{Command, Condition, KvCommand};
+use crate::http::HttpSettings;
+use muster_model::Key;
+use muster_runtime::{timeout, tokio::Tokio};
+use muster_state::{Command, Condition, KvCommand};
 use std::time::Duration;
 use tokio::net::TcpStream;
 

@@ -1,5 +1,5 @@
 use super::wire::{Reply, Served, serve, settings};
-use crate::agent::http::HttpSettings;
+use crate::http::HttpSettings;
 use serde_json::{Value, json};
 
 fn document(reply: &Reply) -> Value {

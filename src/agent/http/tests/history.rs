@@ -1,7 +1,7 @@
 use super::local::Local;
 use super::wire::{serve, settings};
-use crate::model::Key;
-use crate::state::{Command, Condition, KvCommand};
+use muster_model::Key;
+use muster_state::{Command, Condition, KvCommand};
 
 /// Writes a key and returns its index.
 fn put(backend: &Local, key: &str, value: &str) -> u64 {
@@ -127,7 +127,7 @@ fn a_stream_tells_every_change_once_in_order_and_goes_on_where_it_was_left() {
 #[test]
 fn a_stream_that_missed_something_ends_with_the_index_to_go_on_from() {
     serve(settings(), async |served| {
-        for round in 0..crate::state::kv::HISTORY_CHANGES as u64 + 3 {
+        for round in 0..muster_state::kv::HISTORY_CHANGES as u64 + 3 {
             put(&served.backend, "a", if round % 2 == 0 { "x" } else { "y" });
         }
         let newest = put(&served.backend, "a", "z");

@@ -1,9 +1,9 @@
 //! Connections that are parked between requests.
 
 use super::wire::{Client, Served, live, serve, settings};
-use crate::agent::http::HttpSettings;
-use crate::agent::http::parking::MAX_BUFFERED_IDLE;
-use crate::agent::support::connections::ConnectionPhase::ParkedIdle;
+use crate::http::HttpSettings;
+use crate::http::parking::MAX_BUFFERED_IDLE;
+use crate::support::connections::ConnectionPhase::ParkedIdle;
 use std::time::Duration;
 
 const READ: &str = "GET /v1/kv/a?raw HTTP/1.1\r\nHost: l\r\n\r\n";

@@ -1,43 +1,43 @@
 //! A backend without Raft: a state behind a lock, with the running agent's watches.
 
-use crate::acl::Rights;
-use crate::agent::cluster::archives::SavedSnapshot;
-use crate::agent::http::{
+use crate::cluster::archives::SavedSnapshot;
+use crate::http::{
     AnswerSource, Backend, CacheStatus, LeaveTrace, PoolKind, QueryAnswer, QueryBackend,
     RequestError,
 };
-use crate::agent::support::log_stream::{LogLines, LogStream};
-use crate::agent::wire::FailoverResult;
-use crate::api::acl::ReplicationShape;
-use crate::api::agent::{
-    AgentSelf, HostShape, MemberShape, MemberStatusCode, MemoryShape, SelfConfig, Version,
-};
-use crate::api::coordinate::DatacenterMap;
-use crate::api::event::GossipAnswers;
-use crate::api::keyring::{KeyringCall, RingReport};
-use crate::api::metrics::{Metric, Reading};
-use crate::api::monitor::{Level, Monitor};
-use crate::api::operator::{AutopilotState, PeerSelector, RaftConfiguration, ServersHealth};
-use crate::api::proxy::ProxyStatus;
-use crate::config::{AclSettings, AgentTokenKind, ChangedKeys};
-use crate::gossip::{QuestionSpec, UserEvent};
-use crate::logic::events::EventRing;
-use crate::logic::expiry::RenewalResult;
-use crate::logic::local::{LocalChange, LocalError, LocalView};
-use crate::logic::query::{
-    Answer, BlockingDecision, Execution, Query, ReadMode, ReadOptions, judge, patience,
-};
-use crate::model::{
-    Datacenter, Index, MemberTags, NodeName, Requester, Secret, TagEdit, Timestamp,
-};
-use crate::runtime::tokio::Tokio;
-use crate::runtime::{timeout, watch};
-use crate::state::coordinates::Located;
-use crate::state::timers::Timer;
-use crate::state::{Command, Reply, Stamped, State};
-use crate::watch::{WaiterId, Watches};
+use crate::support::log_stream::{LogLines, LogStream};
+use crate::wire::FailoverResult;
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
+use muster_acl::Rights;
+use muster_api::acl::ReplicationShape;
+use muster_api::agent::{
+    AgentSelf, HostShape, MemberShape, MemberStatusCode, MemoryShape, SelfConfig, Version,
+};
+use muster_api::coordinate::DatacenterMap;
+use muster_api::event::GossipAnswers;
+use muster_api::keyring::{KeyringCall, RingReport};
+use muster_api::metrics::{Metric, Reading};
+use muster_api::monitor::{Level, Monitor};
+use muster_api::operator::{AutopilotState, PeerSelector, RaftConfiguration, ServersHealth};
+use muster_api::proxy::ProxyStatus;
+use muster_config::{AclSettings, AgentTokenKind, ChangedKeys};
+use muster_gossip::{QuestionSpec, UserEvent};
+use muster_logic::events::EventRing;
+use muster_logic::expiry::RenewalResult;
+use muster_logic::local::{LocalChange, LocalError, LocalView};
+use muster_logic::query::{
+    Answer, BlockingDecision, Execution, Query, ReadMode, ReadOptions, judge, patience,
+};
+use muster_model::{
+    Datacenter, Index, MemberTags, NodeName, Requester, Secret, TagEdit, Timestamp,
+};
+use muster_runtime::tokio::Tokio;
+use muster_runtime::{timeout, watch};
+use muster_state::coordinates::Located;
+use muster_state::timers::Timer;
+use muster_state::{Command, Reply, Stamped, State};
+use muster_watch::{WaiterId, Watches};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard};

@@ -1,8 +1,8 @@
 use super::wire::{Client, serve, settings};
-use crate::api::monitor::{Level, LogLine};
-use crate::model::Timestamp;
-use crate::runtime::Runtime;
-use crate::runtime::tokio::Tokio;
+use muster_api::monitor::{Level, LogLine};
+use muster_model::Timestamp;
+use muster_runtime::Runtime;
+use muster_runtime::tokio::Tokio;
 use std::time::Duration;
 
 fn line(level: Level, message: &str) -> LogLine {

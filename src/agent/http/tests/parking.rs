@@ -1,10 +1,10 @@
 use super::wire::{Client, Reply, Served, serve, settings};
-use crate::agent::support::connections::ConnectionPhase;
-use crate::api::metrics::Reading;
-use crate::model::Key;
-use crate::runtime::Runtime;
-use crate::runtime::tokio::Tokio;
-use crate::state::{Command, Condition, KvCommand};
+use crate::support::connections::ConnectionPhase;
+use muster_api::metrics::Reading;
+use muster_model::Key;
+use muster_runtime::Runtime;
+use muster_runtime::tokio::Tokio;
+use muster_state::{Command, Condition, KvCommand};
 
 const BLOCKING: &str = "GET /v1/kv/a?index=10&wait=5m HTTP/1.1\r\nHost: l\r\n\r\n";
 

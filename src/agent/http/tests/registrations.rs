@@ -1,8 +1,8 @@
 use super::wire::{serve, settings};
-use crate::logic::local::{
+use muster_logic::local::{
     Embedding, LocalCheck, LocalError, LocalService, LocalView, RegistrationOrigin,
 };
-use crate::model::{CheckDefinition, CheckStatus, Probe, ServiceSpec, Thresholds};
+use muster_model::{CheckDefinition, CheckStatus, Probe, ServiceSpec, Thresholds};
 use std::sync::Arc;
 use std::time::Duration;
 

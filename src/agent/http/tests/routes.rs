@@ -1,11 +1,11 @@
 use super::wire::{live, serve, settings};
-use crate::agent::http::HttpSettings;
-use crate::api::json::Layout;
-use crate::model::NodeName;
-use crate::state::checks::CheckSpec;
-use crate::state::nodes::NodeSpec;
-use crate::state::{CatalogCommand, Command, NodeUpdate};
+use crate::http::HttpSettings;
 use flate2::read::GzDecoder;
+use muster_api::json::Layout;
+use muster_model::NodeName;
+use muster_state::checks::CheckSpec;
+use muster_state::nodes::NodeSpec;
+use muster_state::{CatalogCommand, Command, NodeUpdate};
 use std::collections::BTreeMap;
 use std::io::Read;
 

@@ -2,10 +2,10 @@
 
 use super::local::Local;
 use super::wire::settings;
-use crate::agent::http::{Http, plaintext};
-use crate::agent::support::connections::Admission;
-use crate::runtime::Runtime;
-use crate::runtime::tokio::Tokio;
+use crate::http::{Http, plaintext};
+use crate::support::connections::Admission;
+use muster_runtime::Runtime;
+use muster_runtime::tokio::Tokio;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

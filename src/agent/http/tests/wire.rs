@@ -1,13 +1,13 @@
 //! A raw HTTP client, and a loopback server for it.
 
 use super::local::Local;
-use crate::agent::http::{Http, HttpSettings, LiveHttpSettings};
-use crate::agent::support::connections::ConnectionPhase;
-use crate::api::json::Layout;
-use crate::config::TelemetryTuning;
-use crate::runtime::tokio::Tokio;
-use crate::runtime::{Runtime, TcpListener, timeout};
+use crate::http::{Http, HttpSettings, LiveHttpSettings};
+use crate::support::connections::ConnectionPhase;
 use arc_swap::ArcSwap;
+use muster_api::json::Layout;
+use muster_config::TelemetryTuning;
+use muster_runtime::tokio::Tokio;
+use muster_runtime::{Runtime, TcpListener, timeout};
 use std::future::Future;
 use std::net::SocketAddr;
 use std::sync::Arc;

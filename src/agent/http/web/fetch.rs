@@ -1,17 +1,17 @@
 //! Fetches one value for a page.
 
 use super::WebVisitor;
-use crate::acl::Rights;
-use crate::agent::http::body::ApiBody;
-use crate::agent::http::routes::{RoutePattern, find};
-use crate::agent::http::{RequestError, browser};
-use crate::api::ApiError;
-use crate::config::AgentTokenKind;
-use crate::logic::query::{Query, ReadMode, ReadOptions, Rows};
-use crate::model::{ErrorKind, Index, Requester, Secret, Timestamp};
-use crate::ui::{LeaderOutage, UiCall, UiNeed, UiSource, UiValue};
+use crate::http::body::ApiBody;
+use crate::http::routes::{RoutePattern, find};
+use crate::http::{RequestError, browser};
 use futures_util::future::join_all;
 use http_body_util::BodyExt;
+use muster_acl::Rights;
+use muster_api::ApiError;
+use muster_config::AgentTokenKind;
+use muster_logic::query::{Query, ReadMode, ReadOptions, Rows};
+use muster_model::{ErrorKind, Index, Requester, Secret, Timestamp};
+use muster_ui::{LeaderOutage, UiCall, UiNeed, UiSource, UiValue};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
@@ -201,7 +201,7 @@ impl WebVisitor {
         if options.min_index > 0 {
             call = call
                 .with("index", &options.min_index.to_string())
-                .with("wait", &crate::model::duration::format(WAIT));
+                .with("wait", &muster_model::duration::format(WAIT));
         }
         let RoutePattern::Route(route) = find(&call.path) else {
             return Err(ApiError::internal("The API has no such route"));

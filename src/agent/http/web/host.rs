@@ -1,27 +1,27 @@
 //! The agent and the runtime behind a trait object.
 
 use super::WebUi;
-use crate::acl::Rights;
-use crate::agent::http::answer::Stream;
-use crate::agent::http::body::{self, ApiBody};
-use crate::agent::http::reply::{self, HttpReply};
-use crate::agent::http::{
+use crate::http::answer::Stream;
+use crate::http::body::{self, ApiBody};
+use crate::http::reply::{self, HttpReply};
+use crate::http::{
     Backend, HttpSettings, PoolKind, QueryAnswer, RequestError, SharedHttp, request,
 };
-use crate::agent::support::connections::{ConnectionActivity, ConnectionPhase};
-use crate::api::agent::MemberShape;
-use crate::api::limit::BodyLimit;
-use crate::config::AclSettings;
-use crate::logic::query::{Query, ReadOptions};
-use crate::model::{Instant, Requester, Timestamp};
-use crate::runtime::panics::contain;
-use crate::runtime::{Runtime, sleep};
-use crate::state::{Command, Reply};
+use crate::support::connections::{ConnectionActivity, ConnectionPhase};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
 use hyper::Method;
 use hyper::http::request::Parts;
+use muster_acl::Rights;
+use muster_api::agent::MemberShape;
+use muster_api::limit::BodyLimit;
+use muster_config::AclSettings;
+use muster_logic::query::{Query, ReadOptions};
+use muster_model::{Instant, Requester, Timestamp};
+use muster_runtime::panics::contain;
+use muster_runtime::{Runtime, sleep};
+use muster_state::{Command, Reply};
 use std::marker::PhantomData;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -81,7 +81,7 @@ struct AgentHost<R, B> {
 }
 
 /// Answers a request that [`WebUi::serves`].
-pub(in crate::agent::http) async fn answer<R: Runtime, B: Backend>(
+pub(in crate::http) async fn answer<R: Runtime, B: Backend>(
     ui: &Arc<WebUi>,
     shared: &Arc<SharedHttp<B>>,
     activity: &Arc<ConnectionActivity>,

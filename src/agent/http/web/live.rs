@@ -4,11 +4,11 @@
 
 use super::needs::{EXTRAS_TIMEOUT, Fetcher};
 use super::{WebVisitor, with_header};
-use crate::agent::http::reply::HttpReply;
-use crate::api::ApiError;
-use crate::model::{Instant, sha256};
-use crate::ui::{UiNeed, UiRequest, UiResponse};
+use crate::http::reply::HttpReply;
 use bytes::Bytes;
+use muster_api::ApiError;
+use muster_model::{Instant, sha256};
+use muster_ui::{UiNeed, UiRequest, UiResponse};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,10 +1,10 @@
 //! A browser's cookie, and the logins that this agent knows.
 //!
-//! The replicated table decides ([`crate::state::web_logins`]). This memory holds what has not reached the table yet,
+//! The replicated table decides ([`muster_state::web_logins`]). This memory holds what has not reached the table yet,
 //! and stands in for it while no server answers.
 
-use crate::model::{Instant, Secret, sha256};
-use crate::state::web_logins::{LOGIN_LEASE, MAX_LOGIN_AGE, MAX_LOGINS_PER_TOKEN, WebLoginId};
+use muster_model::{Instant, Secret, sha256};
+use muster_state::web_logins::{LOGIN_LEASE, MAX_LOGIN_AGE, MAX_LOGINS_PER_TOKEN, WebLoginId};
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 
 pub(super) const MAX_LOGINS: usize = 1_024;

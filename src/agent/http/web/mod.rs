@@ -1,4 +1,4 @@
-//! Serves the web UI: fetches what [`crate::ui`] asks for, and keeps logins and live streams.
+//! Serves the web UI: fetches what [`muster_ui`] asks for, and keeps logins and live streams.
 //!
 //! Only `host` is generic over the runtime and the backend, so the rest is compiled once.
 
@@ -15,17 +15,17 @@ use super::audit::WebActor;
 use super::authorize::header_token;
 use super::browser::{self, header};
 use super::reply::{self, HttpReply};
-use crate::agent::support::shared_work::SideThreads;
-use crate::api::ApiError;
-use crate::api::params::Params;
-use crate::model::{Requester, Secret};
-use crate::runtime::Runtime;
-use crate::ui::{ASSETS, LoginLapse, UiRequest, UiResponse, UiSite, assets_version};
+use crate::support::shared_work::SideThreads;
 use host::WebHost;
 use hyper::header::HeaderValue;
 use hyper::http::request::Parts;
 use hyper::{Method, StatusCode};
 use logins::LoginCookie;
+use muster_api::ApiError;
+use muster_api::params::Params;
+use muster_model::{Requester, Secret};
+use muster_runtime::Runtime;
+use muster_ui::{ASSETS, LoginLapse, UiRequest, UiResponse, UiSite, assets_version};
 use std::sync::{Arc, Mutex};
 use tokio::sync::Semaphore;
 

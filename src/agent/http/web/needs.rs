@@ -1,9 +1,11 @@
 //! Fetches the needs of pages, each in its own task, until the pages can be rendered or for as long as they are open.
 
 use super::WebVisitor;
-use crate::api::ApiError;
-use crate::logic::query::Query;
-use crate::ui::{self, Rendering, UiNeed, UiRequest, UiResponse, UiSource, UiValue, UiValues};
+use muster_api::ApiError;
+use muster_logic::query::Query;
+use muster_ui::{
+    self as ui, Rendering, UiNeed, UiRequest, UiResponse, UiSource, UiValue, UiValues,
+};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

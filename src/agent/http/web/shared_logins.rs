@@ -4,15 +4,15 @@
 use super::WebVisitor;
 use super::fetch::STALE;
 use super::logins::{BrowserLogin, BrowserLogins, LoginCookie, LoginStage, MAX_LOGINS};
-use crate::agent::http::RequestError;
-use crate::api::ApiError;
-use crate::logic::query::{Query, ReadMode, ReadOptions, Rows};
-use crate::model::{Backoff, Requester, Secret};
-use crate::state::web_logins::{
+use crate::http::RequestError;
+use muster_api::ApiError;
+use muster_logic::query::{Query, ReadMode, ReadOptions, Rows};
+use muster_model::{Backoff, Requester, Secret};
+use muster_state::web_logins::{
     LOGIN_LEASE, MAX_LOGIN_AGE, MAX_SEALED_BYTES, WebLogin, WebLoginCommand,
 };
-use crate::state::{Command, Reply};
-use crate::ui::LoginLapse;
+use muster_state::{Command, Reply};
+use muster_ui::LoginLapse;
 use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 

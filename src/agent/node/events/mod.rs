@@ -5,21 +5,21 @@ mod remote_exec;
 
 pub(crate) use remote_exec::RemoteJobs;
 
-use crate::acl::{Denial, Resource, Rights};
-use crate::agent::gossip::{GossipPool, KEYRING_QUERY, PublicPool, QueryReplies, QueryReply};
-use crate::agent::node::keyring;
-use crate::agent::node::local::LocalAgent;
-use crate::agent::node::watches::ConfiguredWatches;
-use crate::api::event::GossipAnswers;
-use crate::api::remote_exec::EVENT as EXEC_EVENT;
-use crate::config::Config;
-use crate::gossip::{
+use crate::gossip::{GossipPool, KEYRING_QUERY, PublicPool, QueryReplies, QueryReply};
+use crate::node::keyring;
+use crate::node::local::LocalAgent;
+use crate::node::watches::ConfiguredWatches;
+use muster_acl::{Denial, Resource, Rights};
+use muster_api::event::GossipAnswers;
+use muster_api::remote_exec::EVENT as EXEC_EVENT;
+use muster_config::Config;
+use muster_gossip::{
     DIRECT_BURST, Member, MemberStatus, Question, QuestionReply, QuestionSpec, UserEvent,
 };
-use crate::logic::access::authorize_scope;
-use crate::logic::events::{Concern, EventRing};
-use crate::model::NodeName;
-use crate::runtime::{Runtime, watch};
+use muster_logic::access::authorize_scope;
+use muster_logic::events::{Concern, EventRing};
+use muster_model::NodeName;
+use muster_runtime::{Runtime, watch};
 use std::sync::Arc;
 use tokio::sync::{Mutex, Semaphore, mpsc};
 
@@ -142,7 +142,7 @@ impl<R: Runtime> EventReceiver<R> {
             return self.lan.say(question, reply).await;
         }
         if question.name == PING {
-            let version = format!("muster {}", crate::VERSION);
+            let version = format!("muster {}", muster_model::VERSION);
             return self
                 .lan
                 .say(question, QuestionReply::Answer(version.into_bytes().into()))

@@ -4,15 +4,15 @@
 //! jobs can come from. It runs nothing before its `ack` is written. It kills the command when a report is refused,
 //! which happens once `exec` has destroyed its session.
 
-use crate::agent::cluster::requests::Router;
-use crate::agent::wire::Refusal;
-use crate::api::remote_exec::{JobPlace, JobProgram, RemoteJob, interpreter};
-use crate::config::AgentTokenKind;
-use crate::logic::query::{Query, ReadOptions, Rows};
-use crate::model::Requester;
-use crate::runtime::{Disk, DiskFile, ProgramEnd, ProgramSpec, Runtime, sleep, timeout};
-use crate::state::{Command, KvCommand, Reply};
+use crate::cluster::requests::Router;
+use crate::wire::Refusal;
 use bytes::Bytes;
+use muster_api::remote_exec::{JobPlace, JobProgram, RemoteJob, interpreter};
+use muster_config::AgentTokenKind;
+use muster_logic::query::{Query, ReadOptions, Rows};
+use muster_model::Requester;
+use muster_runtime::{Disk, DiskFile, ProgramEnd, ProgramSpec, Runtime, sleep, timeout};
+use muster_state::{Command, KvCommand, Reply};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;

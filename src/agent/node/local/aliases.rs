@@ -2,17 +2,17 @@
 //! many checks follow them. Targets on this agent need the permissions of their tokens.
 
 use super::{LocalAgent, RegistrationDriver};
-use crate::agent::cluster::requests::Router;
-use crate::agent::node::subscriptions::Subscriptions;
-use crate::health::{CheckId, CheckResult};
-use crate::logic::local::{AliasTarget, LocalView, alias_target, verdict_of_rows};
-use crate::logic::query::{Answer, Query, ReadMode, ReadOptions, Rows};
-use crate::model::simulation::is_planted;
-use crate::model::{Backoff, CheckStatus, NodeName, Secret};
-use crate::runtime::{Runtime, sleep};
+use crate::cluster::requests::Router;
+use crate::node::subscriptions::Subscriptions;
 use futures_util::future::{BoxFuture, FutureExt};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use imbl::ordmap::DiffItem;
+use muster_health::{CheckId, CheckResult};
+use muster_logic::local::{AliasTarget, LocalView, alias_target, verdict_of_rows};
+use muster_logic::query::{Answer, Query, ReadMode, ReadOptions, Rows};
+use muster_model::simulation::is_planted;
+use muster_model::{Backoff, CheckStatus, NodeName, Secret};
+use muster_runtime::{Runtime, sleep};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

@@ -1,11 +1,11 @@
 //! Applies changes of registrations from the HTTP API and from definition files.
 
 use super::{LocalAgent, records};
-use crate::config::{CheckTuning, ScriptChecks, runs_programs};
-use crate::logic::local::{FileChange, LocalChange, LocalError, RecordFolder, lint};
-use crate::model::simulation::refusal_of_probe;
-use crate::model::{CheckDefinition, ServiceAddress, ServiceDefinition, ServiceSpec};
-use crate::runtime::{Runtime, timeout};
+use muster_config::{CheckTuning, ScriptChecks, runs_programs};
+use muster_logic::local::{FileChange, LocalChange, LocalError, RecordFolder, lint};
+use muster_model::simulation::refusal_of_probe;
+use muster_model::{CheckDefinition, ServiceAddress, ServiceDefinition, ServiceSpec};
+use muster_runtime::{Runtime, timeout};
 use std::net::IpAddr;
 
 impl<R: Runtime> LocalAgent<R> {
@@ -44,7 +44,7 @@ impl<R: Runtime> LocalAgent<R> {
         self.write(files).await?;
         self.0
             .removals
-            .note(&change, crate::state::journal::RemovalCause::Deregistered);
+            .note(&change, muster_state::journal::RemovalCause::Deregistered);
         let weakly_checked = match &change {
             LocalChange::RegisterService { definition, .. } => lint(&definition.checks)
                 .map(|_| (definition.spec.id.clone(), definition.spec.name.clone())),
@@ -174,7 +174,7 @@ fn with_families(mut spec: ServiceSpec) -> ServiceSpec {
 #[cfg(test)]
 mod tests {
     use super::with_families;
-    use crate::model::{ServiceAddress, ServiceSpec};
+    use muster_model::{ServiceAddress, ServiceSpec};
 
     #[test]
     fn a_service_with_an_address_has_it_by_family_unless_another_was_given() {

@@ -4,10 +4,10 @@
 //! is copied again if Consul has run here meanwhile.
 
 use super::records;
-use crate::config::{ScriptChecks, runs_programs};
-use crate::logic::consul::{ConsulFile, is_member_file, read_agent_file};
-use crate::logic::local::{FileChange, RecordFile, RecordFolder, StoredRecord};
-use crate::runtime::{Disk, Runtime, replace_file};
+use muster_config::{ScriptChecks, runs_programs};
+use muster_logic::consul::{ConsulFile, is_member_file, read_agent_file};
+use muster_logic::local::{FileChange, RecordFile, RecordFolder, StoredRecord};
+use muster_runtime::{Disk, Runtime, replace_file};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::io;

@@ -2,9 +2,9 @@
 
 use super::change::completed;
 use super::{LocalAgent, records};
-use crate::logic::local::{FileChange, LocalChange, LocalError, OtherChecks, RecordFolder};
-use crate::logic::registrar::{RegistrationChange, docker_check_id};
-use crate::runtime::Runtime;
+use muster_logic::local::{FileChange, LocalChange, LocalError, OtherChecks, RecordFolder};
+use muster_logic::registrar::{RegistrationChange, docker_check_id};
+use muster_runtime::Runtime;
 
 impl<R: Runtime> LocalAgent<R> {
     /// Applies all changes in one step. Returns the rejected services with the reasons.
@@ -55,7 +55,7 @@ impl<R: Runtime> LocalAgent<R> {
             for (service, change) in changes {
                 self.0
                     .removals
-                    .note(&change, crate::state::journal::RemovalCause::Container);
+                    .note(&change, muster_state::journal::RemovalCause::Container);
                 if let Err(why) = core.change(now, change, self) {
                     refused.push((service, why.to_string()));
                 }

@@ -3,18 +3,18 @@
 use super::records::file_of;
 use super::runs::{MAX_CONNECTIONS, MAX_PROGRAMS, RunStart, RunningChecks};
 
-use crate::acl::Rights;
-use crate::config::CheckTuning;
-use crate::health::{self, CheckId, CheckResult, Checks, RunNumber};
-use crate::logic::antientropy::{self, AntiEntropy};
-use crate::logic::local::{
+use muster_acl::Rights;
+use muster_config::CheckTuning;
+use muster_health::{self as health, CheckId, CheckResult, Checks, RunNumber};
+use muster_logic::antientropy::{self, AntiEntropy};
+use muster_logic::local::{
     Effects, FileChange, Local, LocalChange, LocalError, LocalView, RecordFile, RecordFolder,
     TouchedRegistration,
 };
-use crate::model::simulation::audit;
-use crate::model::{CheckStatus, Instant, Machine, Secret, Timestamp};
-use crate::runtime::OpenFiles;
-use crate::state::{CatalogCommand, WriteOrder};
+use muster_model::simulation::audit;
+use muster_model::{CheckStatus, Instant, Machine, Secret, Timestamp};
+use muster_runtime::OpenFiles;
+use muster_state::{CatalogCommand, WriteOrder};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use tokio::sync::oneshot;

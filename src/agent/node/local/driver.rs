@@ -4,22 +4,22 @@ use super::core::CatalogRequest;
 use super::tokens::RegisteredTokens;
 use super::write_failures::row_of;
 use super::{LocalAgent, records};
-use crate::acl::Denial;
-use crate::agent::cluster::requests::Router;
-use crate::agent::gossip::{GossipPool, PoolNotice};
-use crate::agent::support::lifecycle::Lifecycle;
-use crate::agent::support::meters::AgentCount;
-use crate::agent::wire::{Answered, Refusal};
-use crate::logic::antientropy::{self, WriteOutcome};
-use crate::logic::local::{FileChange, LocalChange};
-use crate::logic::query::{Query, ReadOptions, Rows, WholeNode};
-use crate::model::{CheckStatus, Index, Instant, Secret};
-use crate::runtime::{Runtime, sleep};
-use crate::state::journal::RemovalCause;
-use crate::state::{CatalogCommand, Command, Reply, WriteOrder};
+use crate::cluster::requests::Router;
+use crate::gossip::{GossipPool, PoolNotice};
+use crate::support::lifecycle::Lifecycle;
+use crate::support::meters::AgentCount;
+use crate::wire::{Answered, Refusal};
 use futures_util::StreamExt;
 use futures_util::future::{BoxFuture, FutureExt};
 use futures_util::stream::FuturesUnordered;
+use muster_acl::Denial;
+use muster_logic::antientropy::{self, WriteOutcome};
+use muster_logic::local::{FileChange, LocalChange};
+use muster_logic::query::{Query, ReadOptions, Rows, WholeNode};
+use muster_model::{CheckStatus, Index, Instant, Secret};
+use muster_runtime::{Runtime, sleep};
+use muster_state::journal::RemovalCause;
+use muster_state::{CatalogCommand, Command, Reply, WriteOrder};
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::{Arc, Mutex};
@@ -63,7 +63,7 @@ impl<R: Runtime> LocalAgent<R> {
         })
     }
 
-    pub(in crate::agent) fn tell(&self, input: antientropy::SyncInput) {
+    pub(crate) fn tell(&self, input: antientropy::SyncInput) {
         self.step(|core, now| core.tell(now, input));
     }
 
@@ -354,7 +354,7 @@ impl<R: Runtime> RegistrationDriver<R> {
     async fn notify_members(&self) {
         let Some(lan) = &self.lan else { return };
         let mut events = lan.events();
-        let mut leadership = self.router.raft().map(crate::raft::Raft::watch_leadership);
+        let mut leadership = self.router.raft().map(muster_raft::Raft::watch_leadership);
         loop {
             let alive = lan.member_list().alive_count();
             self.local.tell(antientropy::SyncInput::Members(alive));

@@ -4,8 +4,8 @@
 //! reports the current one.
 
 use super::LocalAgent;
-use crate::runtime::{Disk, Runtime, replace_file};
-use crate::state::MAX_LIFE_STEP;
+use muster_runtime::{Disk, Runtime, replace_file};
+use muster_state::MAX_LIFE_STEP;
 use std::io;
 
 /// Holds the counter.

@@ -6,13 +6,13 @@
 //! If a step fails, the node stays in maintenance: a request to start is removed last, and one to end first.
 
 use super::{LocalAgent, RegistrationDriver};
-use crate::logic::local::{
+use muster_logic::local::{
     CATALOG_MAINTENANCE, LocalChange, Maintenance, NODE_MAINTENANCE, maintenance_of,
 };
-use crate::logic::query::{Rows, WholeNode};
-use crate::runtime::{Runtime, sleep};
-use crate::state::checks::Check;
-use crate::state::{CatalogOp, Command, Condition, Reply, TxnOp, TxnReply};
+use muster_logic::query::{Rows, WholeNode};
+use muster_runtime::{Runtime, sleep};
+use muster_state::checks::Check;
+use muster_state::{CatalogOp, Command, Condition, Reply, TxnOp, TxnReply};
 use std::sync::Arc;
 use std::time::Duration;
 

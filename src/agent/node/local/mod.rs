@@ -24,16 +24,16 @@ mod write_failures;
 pub(crate) use driver::RegistrationDriver;
 
 use self::core::{LocalCore, RunExecutor, StepTime};
-use crate::agent::checks::{self, ProbeSetting};
-use crate::agent::support::start_error::{DefinitionRefused, StartError};
-use crate::config::{Config, ScriptChecks};
-use crate::health::{self, CheckId, CheckResult, RunNumber};
-use crate::logic::antientropy::{self, node_spec};
-use crate::logic::local::{Local, LocalSettings, LocalView, RecordFolder};
-use crate::model::{NodeId, Probe};
-use crate::runtime::{Runtime, watch};
-use crate::state::nodes::NodeSpec;
+use crate::checks::{self, ProbeSetting};
+use crate::support::start_error::{DefinitionRefused, StartError};
 use arc_swap::ArcSwap;
+use muster_config::{Config, ScriptChecks};
+use muster_health::{self as health, CheckId, CheckResult, RunNumber};
+use muster_logic::antientropy::{self, node_spec};
+use muster_logic::local::{Local, LocalSettings, LocalView, RecordFolder};
+use muster_model::{NodeId, Probe};
+use muster_runtime::{Runtime, watch};
+use muster_state::nodes::NodeSpec;
 use runs::RunStart;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -236,7 +236,7 @@ impl<R: Runtime> LocalAgent<R> {
 
     /// Schedules a full sync, because a new token may have permissions that the old one lacked.
     pub fn sync_soon(&self) {
-        self.tell(crate::logic::antientropy::SyncInput::ServerFound);
+        self.tell(muster_logic::antientropy::SyncInput::ServerFound);
     }
 
     /// Sets the node's metadata in the catalog. The rest of the node comes from `started`.

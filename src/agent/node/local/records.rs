@@ -1,11 +1,11 @@
 //! The files that persist registrations and check states across restarts.
 
 use super::consul_files::{is_consuls, take_up};
-use crate::config::ScriptChecks;
-use crate::logic::local::{FileChange, RecordFile, RecordFolder, StoredRecord};
-use crate::runtime::{Disk, DiskFile, Runtime, replace_file};
 use futures_util::StreamExt;
 use futures_util::stream;
+use muster_config::ScriptChecks;
+use muster_logic::local::{FileChange, RecordFile, RecordFolder, StoredRecord};
+use muster_runtime::{Disk, DiskFile, Runtime, replace_file};
 use std::collections::BTreeMap;
 use std::io;
 

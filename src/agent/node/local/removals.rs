@@ -1,7 +1,7 @@
 //! Why this agent has dropped an instance, until the catalog's journal has been told.
 
-use crate::logic::local::LocalChange;
-use crate::state::journal::RemovalCause;
+use muster_logic::local::LocalChange;
+use muster_state::journal::RemovalCause;
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};
 

@@ -8,9 +8,9 @@
 //! connections) are taken by such checks or in use by quick ones. After one timeout those are known to be slow too.
 //! Slow checks may delay each other: `n` hanging ones each run about once per `n / (most / 2)` timeouts.
 
-use crate::config::runs_programs;
-use crate::health::{CheckId, RunNumber};
-use crate::model::{Instant, Probe};
+use muster_config::runs_programs;
+use muster_health::{CheckId, RunNumber};
+use muster_model::{Instant, Probe};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -258,8 +258,8 @@ impl<T> RunLane<T> {
 #[cfg(test)]
 mod tests {
     use super::{RunStart, RunningChecks, SLOW};
-    use crate::health::RunNumber;
-    use crate::model::{Instant, Probe};
+    use muster_health::RunNumber;
+    use muster_model::{Instant, Probe};
     use std::sync::Arc;
     use std::time::Duration;
 

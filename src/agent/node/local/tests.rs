@@ -1,15 +1,15 @@
 use super::LocalAgent;
-use crate::agent::checks::ProbeSetting;
-use crate::config::{CheckTuning, Config, DefaultsProfile, Host, ScriptChecks, Sources, load};
-use crate::logic::local::{
+use crate::checks::ProbeSetting;
+use futures_util::FutureExt;
+use muster_config::{CheckTuning, Config, DefaultsProfile, Host, ScriptChecks, Sources, load};
+use muster_logic::local::{
     LocalChange, LocalError, Maintenance, OtherChecks, RecordFile, RecordFolder, StoredRecord,
 };
-use crate::model::{
+use muster_model::{
     CheckDefinition, CheckStatus, NodeId, Probe, ServiceDefinition, ServiceSpec, Thresholds,
 };
-use crate::runtime::Runtime;
-use crate::runtime::tokio::Tokio;
-use futures_util::FutureExt;
+use muster_runtime::Runtime;
+use muster_runtime::tokio::Tokio;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;

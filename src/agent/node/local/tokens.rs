@@ -8,12 +8,12 @@
 //! | a removal | the agent's, the one that it was registered with, those for files and containers, the default token |
 
 use super::driver::RegistrationDriver;
-use crate::config::AgentTokenKind;
-use crate::logic::local::{LocalView, NODE_MAINTENANCE, RegistrationOrigin};
-use crate::logic::registrar::REGISTRATION_KEY;
-use crate::model::{Requester, Secret};
-use crate::runtime::Runtime;
-use crate::state::CatalogCommand;
+use muster_config::AgentTokenKind;
+use muster_logic::local::{LocalView, NODE_MAINTENANCE, RegistrationOrigin};
+use muster_logic::registrar::REGISTRATION_KEY;
+use muster_model::{Requester, Secret};
+use muster_runtime::Runtime;
+use muster_state::CatalogCommand;
 use std::collections::BTreeMap;
 
 /// The tokens that rows were registered with. A removal needs them after the registration is gone.

@@ -1,7 +1,7 @@
 //! Logs catalog writes that keep failing, once for each row and reason.
 
-use crate::agent::wire::Refusal;
-use crate::state::CatalogCommand;
+use crate::wire::Refusal;
+use muster_state::CatalogCommand;
 use std::collections::BTreeMap;
 
 /// Consecutive failures with the same reason before one is logged. The first may just be a leader election.
@@ -78,7 +78,7 @@ pub(super) fn row_of(command: &CatalogCommand) -> String {
 #[cfg(test)]
 mod tests {
     use super::{MAX_ROWS, WriteFailures};
-    use crate::agent::wire::Refusal;
+    use crate::wire::Refusal;
 
     fn full(why: &str) -> Refusal {
         Refusal::Full(why.to_owned())

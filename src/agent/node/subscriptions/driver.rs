@@ -3,15 +3,15 @@
 use super::Subscriptions;
 use super::publish::CATCH_UP;
 use super::subscription_cache::{CacheCommand, CopyTime};
-use crate::agent::cluster::requests::{AttemptEnd, Repeat, Router};
-use crate::agent::wire::{AgentRequest, AgentResponse};
-use crate::logic::subscriptions::{
-    HEARTBEAT, HistoryMatch, SubscriberInput, SubscriptionReply, SubscriptionRequest, UpdateBatch,
-};
-use crate::model::Instant;
-use crate::runtime::{Runtime, sleep};
+use crate::cluster::requests::{AttemptEnd, Repeat, Router};
+use crate::wire::{AgentRequest, AgentResponse};
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, OptionFuture};
+use muster_logic::subscriptions::{
+    HEARTBEAT, HistoryMatch, SubscriberInput, SubscriptionReply, SubscriptionRequest, UpdateBatch,
+};
+use muster_model::Instant;
+use muster_runtime::{Runtime, sleep};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;

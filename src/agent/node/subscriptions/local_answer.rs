@@ -2,11 +2,11 @@
 
 use super::Subscriptions;
 use super::subscription_cache::{CachedView, CopyTime};
-use crate::acl::Rights;
-use crate::logic::query::{Answer, Query};
-use crate::model::Requester;
-use crate::raft::Raft;
-use crate::runtime::{Runtime, timeout};
+use muster_acl::Rights;
+use muster_logic::query::{Answer, Query};
+use muster_model::Requester;
+use muster_raft::Raft;
+use muster_runtime::{Runtime, timeout};
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Drives [`crate::logic::subscriptions`]: a client agent's subscription, the subscriptions that a server serves, and
+//! Drives [`muster_logic::subscriptions`]: a client agent's subscription, the subscriptions that a server serves, and
 //! the cached reads that they answer. A *view* is the cached result of one query.
 
 mod driver;
@@ -13,12 +13,12 @@ mod tokens;
 pub(crate) use local_answer::LocalAnswer;
 pub(crate) use served::MAX_SUBSCRIPTIONS;
 
-use crate::agent::cluster::requests::Router;
-use crate::config::CacheTuning;
-use crate::logic::local::OwnVerdicts;
-use crate::logic::subscriptions::RecentViews;
-use crate::model::Index;
-use crate::runtime::{Runtime, watch};
+use crate::cluster::requests::Router;
+use muster_config::CacheTuning;
+use muster_logic::local::OwnVerdicts;
+use muster_logic::subscriptions::RecentViews;
+use muster_model::Index;
+use muster_runtime::{Runtime, watch};
 use served::ServedSubscriptions;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};

@@ -2,12 +2,12 @@
 
 use super::Subscriptions;
 use super::subscription_cache::CopyTime;
-use crate::agent::node::local::LocalAgent;
-use crate::agent::wire::{QueryAnswer, Refusal};
-use crate::logic::local::OwnVerdicts;
-use crate::logic::query::{Answer, Query, ReadOptions};
-use crate::model::Index;
-use crate::runtime::{Runtime, sleep};
+use crate::node::local::LocalAgent;
+use crate::wire::{QueryAnswer, Refusal};
+use muster_logic::local::OwnVerdicts;
+use muster_logic::query::{Answer, Query, ReadOptions};
+use muster_model::Index;
+use muster_runtime::{Runtime, sleep};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;

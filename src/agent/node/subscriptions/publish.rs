@@ -2,14 +2,14 @@
 
 use super::Subscriptions;
 use super::served::{ServedSubscriptions, WaitingPoll};
-use crate::agent::wire::AgentResponse;
-use crate::logic::subscriptions::{
+use crate::wire::AgentResponse;
+use muster_logic::subscriptions::{
     HEARTBEAT, HistoryMatch, MIN_BATCH_INTERVAL, PublishedChange, SUBSCRIPTION_LIFE,
     SubscriptionReply, SubscriptionRequest, UpdateBatch,
 };
-use crate::model::{Index, Instant};
-use crate::raft::{Consistency, Raft};
-use crate::runtime::{Runtime, sleep, timeout};
+use muster_model::{Index, Instant};
+use muster_raft::{Consistency, Raft};
+use muster_runtime::{Runtime, sleep, timeout};
 use std::time::Duration;
 
 /// How long a server may take to apply an index that the agent has seen. It lags either by milliseconds or for a

@@ -13,18 +13,18 @@
 
 use super::Subscriptions;
 use super::subscription_cache::{CacheFreshness, CachedView, CopyTime, SubscriptionCache};
-use crate::logic::local::OwnVerdicts;
-use crate::model::simulation::is_planted;
-use crate::model::{FormatLevel, Index, Requester};
+use muster_logic::local::OwnVerdicts;
+use muster_model::simulation::is_planted;
+use muster_model::{FormatLevel, Index, Requester};
 
-use crate::agent::wire::{self, CacheStatus, QueryAnswer, QueryBackend, Refusal};
-use crate::logic::query::{
+use crate::wire::{self, CacheStatus, QueryAnswer, QueryBackend, Refusal};
+use muster_logic::query::{
     Answer, BlockingDecision, CacheControl, CacheDecision, CachePolicy, ClientIndex, HeldFreshness,
     Query, ReadMode, ReadOptions, RefreshAttempt, RefreshFailure, Wait,
 };
-use crate::logic::subscriptions::ViewUse;
-use crate::raft::Raft;
-use crate::runtime::{Runtime, timeout, watch};
+use muster_logic::subscriptions::ViewUse;
+use muster_raft::Raft;
+use muster_runtime::{Runtime, timeout, watch};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,20 +1,20 @@
 //! The subscriptions that a server serves.
 
-use crate::agent::cluster::access::{AccessControl, ReplicatedTokens};
-use crate::logic::subscriptions::{
+use crate::cluster::access::{AccessControl, ReplicatedTokens};
+use futures_util::FutureExt;
+use muster_logic::subscriptions::{
     AnswerCache, HEARTBEAT, PublishedChange, Publisher, SUBSCRIPTION_LIFE, SubscriptionChanges,
 };
-use crate::model::Instant;
-use crate::raft::{Raft, TopicFeed, TouchedNumbers};
-use crate::runtime::{Runtime, watch};
-use futures_util::FutureExt;
+use muster_model::Instant;
+use muster_raft::{Raft, TopicFeed, TouchedNumbers};
+use muster_runtime::{Runtime, watch};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 /// One for each agent of the largest pool. Beyond this limit an agent is told to use another server.
-pub(crate) const MAX_SUBSCRIPTIONS: usize = crate::gossip::MAX_MEMBERS;
+pub(crate) const MAX_SUBSCRIPTIONS: usize = muster_gossip::MAX_MEMBERS;
 
 /// A server's subscriptions, and the newest answers of their views.
 #[derive(Default)]
@@ -258,10 +258,10 @@ impl Drop for WaitingPoll<'_> {
 #[cfg(test)]
 mod tests {
     use super::{MAX_SUBSCRIPTIONS, ServedSubscriptions, TooManySubscriptions, WaitingPoll};
-    use crate::logic::query::{Query, RowFilter};
-    use crate::logic::subscriptions::{SUBSCRIPTION_LIFE, SubscriptionChanges, WantedView};
-    use crate::model::Instant;
-    use crate::state::State;
+    use muster_logic::query::{Query, RowFilter};
+    use muster_logic::subscriptions::{SUBSCRIPTION_LIFE, SubscriptionChanges, WantedView};
+    use muster_model::Instant;
+    use muster_state::State;
     use std::time::Duration;
 
     fn start() -> Instant {
@@ -291,7 +291,7 @@ mod tests {
                     &mut served.answers(),
                     1,
                     &State::default(),
-                    &crate::logic::access::Unprotected
+                    &muster_logic::access::Unprotected
                 )
                 .news
                 .len(),

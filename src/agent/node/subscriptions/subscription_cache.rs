@@ -1,14 +1,14 @@
 //! A client agent's cache of views, shared by readers and the task that updates it.
 
-use crate::config::CacheTuning;
-use crate::logic::query::{Answer, Query};
-use crate::logic::subscriptions::{
+use muster_config::CacheTuning;
+use muster_logic::query::{Answer, Query};
+use muster_logic::subscriptions::{
     SubscribedViews, SubscriberInput, SubscriberOutput, SubscriptionRequest, SubscriptionTuning,
 };
-use crate::model::simulation::audit;
-use crate::model::{Deadline, Index, Instant, Machine};
-use crate::runtime::{Runtime, watch};
-use crate::state::IndexMarks;
+use muster_model::simulation::audit;
+use muster_model::{Deadline, Index, Instant, Machine};
+use muster_runtime::{Runtime, watch};
+use muster_state::IndexMarks;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -309,10 +309,10 @@ impl CacheCore {
 #[cfg(test)]
 mod tests {
     use super::{CopyTime, SubscriptionCache};
-    use crate::config::CacheTuning;
-    use crate::logic::query::{Query, RowFilter};
-    use crate::model::Instant;
-    use crate::state::IndexMarks;
+    use muster_config::CacheTuning;
+    use muster_logic::query::{Query, RowFilter};
+    use muster_model::Instant;
+    use muster_state::IndexMarks;
     use std::time::Duration;
 
     fn view(service: &str) -> Query {

@@ -7,15 +7,15 @@
 
 use super::Subscriptions;
 use super::subscription_cache::{CachedView, CopyTime};
-use crate::acl::{Grant, Rights};
-use crate::agent::cluster::access::{CONFIRMED_FOR, LEADER_TIMEOUT, unresolved};
-use crate::agent::support::meters::AgentCount;
-use crate::agent::wire::Refusal;
-use crate::config::{DefaultPolicy, DownPolicy};
-use crate::logic::query::{AclQuery, Query, ReadMode, ReadOptions, Rows};
-use crate::logic::subscriptions::MAX_VIEWS;
-use crate::model::{Index, Instant, Requester, Secret, SecretDigest};
-use crate::runtime::{Runtime, timeout, watch};
+use crate::cluster::access::{CONFIRMED_FOR, LEADER_TIMEOUT, unresolved};
+use crate::support::meters::AgentCount;
+use crate::wire::Refusal;
+use muster_acl::{Grant, Rights};
+use muster_config::{DefaultPolicy, DownPolicy};
+use muster_logic::query::{AclQuery, Query, ReadMode, ReadOptions, Rows};
+use muster_logic::subscriptions::MAX_VIEWS;
+use muster_model::{Index, Instant, Requester, Secret, SecretDigest};
+use muster_runtime::{Runtime, timeout, watch};
 use std::collections::BTreeMap;
 use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
@@ -209,7 +209,7 @@ impl<R: Runtime> Subscriptions<R> {
         let Rows::Grant(grant) = answer.rows.into_rows() else {
             return Err(Refusal::Unknown("answer of another kind".to_owned()));
         };
-        let grant = grant.map_err(crate::acl::Denial::Invalid)?;
+        let grant = grant.map_err(muster_acl::Denial::Invalid)?;
         Ok((grant, answer.marks.index))
     }
 

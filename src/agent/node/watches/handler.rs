@@ -1,15 +1,15 @@
 //! Watch handlers: a command that gets the result on stdin, or an HTTP request with it as the body.
 
 use super::ConfiguredWatches;
-use crate::agent::checks::{self, ProbeSetting};
-use crate::api::event::EventShape;
-use crate::api::json::{Layout, to_vec};
-use crate::config::{HandlerInput, HandlerProgram, MemberTransition, WatchConfig, WatchHandler};
-use crate::gossip::{MAX_SAID, Question, UserEvent};
-use crate::logic::events::index_of;
-use crate::model::{CheckStatus, MemberTags, Probe};
-use crate::runtime::{ProgramEnd, ProgramOutcome, ProgramSpec, Runtime};
+use crate::checks::{self, ProbeSetting};
 use bytes::Bytes;
+use muster_api::event::EventShape;
+use muster_api::json::{Layout, to_vec};
+use muster_config::{HandlerInput, HandlerProgram, MemberTransition, WatchConfig, WatchHandler};
+use muster_gossip::{MAX_SAID, Question, UserEvent};
+use muster_logic::events::index_of;
+use muster_model::{CheckStatus, MemberTags, Probe};
+use muster_runtime::{ProgramEnd, ProgramOutcome, ProgramSpec, Runtime};
 use std::sync::Arc;
 use std::time::Duration;
 

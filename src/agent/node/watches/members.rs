@@ -1,13 +1,13 @@
 //! Member watches. They follow gossip, and so need no server.
 
 use super::ConfiguredWatches;
-use crate::acl::Resource;
-use crate::agent::gossip::{EventReader, PoolNotice};
-use crate::config::{MemberTransition, WatchConfig};
-use crate::gossip::Member;
-use crate::logic::events::{KnownMembers, serf_line};
-use crate::runtime::Runtime;
+use crate::gossip::{EventReader, PoolNotice};
 use futures_util::FutureExt;
+use muster_acl::Resource;
+use muster_config::{MemberTransition, WatchConfig};
+use muster_gossip::Member;
+use muster_logic::events::{KnownMembers, serf_line};
+use muster_runtime::Runtime;
 
 /// Events per batch, so that a hundred joins do not start a hundred handlers.
 const BATCH: usize = 128;

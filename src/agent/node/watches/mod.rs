@@ -4,17 +4,17 @@
 mod handler;
 mod members;
 
-use crate::acl::{Resource, Rights};
-use crate::agent::gossip::GossipPool;
-use crate::agent::node::events::UserEventStore;
-use crate::agent::node::subscriptions::Subscriptions;
-use crate::agent::wire::RequestError;
-use crate::api::read::{ReadMode, ReadOptions};
-use crate::config::{Config, WatchConfig, WatchTarget};
-use crate::gossip::UserEvent;
-use crate::logic::watches::{document, filtered_query};
-use crate::model::{Backoff, Requester, Secret};
-use crate::runtime::{Runtime, sleep};
+use crate::gossip::GossipPool;
+use crate::node::events::UserEventStore;
+use crate::node::subscriptions::Subscriptions;
+use crate::wire::RequestError;
+use muster_acl::{Resource, Rights};
+use muster_api::read::{ReadMode, ReadOptions};
+use muster_config::{Config, WatchConfig, WatchTarget};
+use muster_gossip::UserEvent;
+use muster_logic::watches::{document, filtered_query};
+use muster_model::{Backoff, Requester, Secret};
+use muster_runtime::{Runtime, sleep};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,8 +1,8 @@
 use super::{DataDirError, LAYOUT, LAYOUT_FILE, NODE_ID_FILE, open};
-use crate::config::{Config, DefaultsProfile, Host, Sources, load};
-use crate::model::NodeId;
-use crate::runtime::Runtime;
-use crate::runtime::tokio::Tokio;
+use muster_config::{Config, DefaultsProfile, Host, Sources, load};
+use muster_model::NodeId;
+use muster_runtime::Runtime;
+use muster_runtime::tokio::Tokio;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 

@@ -1,7 +1,7 @@
 //! Steps the state machine through renewals, failures and process pauses.
 
 use super::{EndCause, HoldTerms, HolderAction, HolderEvent, LockHold, RETRY};
-use crate::model::Instant;
+use muster_model::Instant;
 use proptest::prelude::*;
 use rustix::process::Signal;
 use std::time::Duration;

@@ -1,8 +1,8 @@
 //! CAs created by other tools, CAs with edited files, and CAs that cannot sign.
 
 use super::{DAY, NOW, TestDir, seconds};
-use crate::runtime::{Runtime, tokio::Tokio};
-use crate::skip::has_programs;
+use muster_runtime::{Runtime, tokio::Tokio};
+use test_support::skip::has_programs;
 
 /// Makes a CA with openssl: `ca.pem` and `ca-key.pem`.
 fn foreign(dir: &TestDir, key: &str, options: &str) {
@@ -206,7 +206,7 @@ fn keys_show_in_no_debug_output() {
     let dir = TestDir::new("debug");
     dir.out("ca");
     let read = |file: &str| dir.text(file).into_bytes();
-    let now = crate::model::Timestamp::from_unix_nanos(NOW * 1_000_000_000);
+    let now = muster_model::Timestamp::from_unix_nanos(NOW * 1_000_000_000);
     let certificate = super::super::CaCertificate::read(read("consul-agent-ca.pem"), now).unwrap();
     let ca = certificate
         .with_key(read("consul-agent-ca-key.pem"))

@@ -1,9 +1,9 @@
 //! Unreachable servers.
 
 use super::world::{Servers, World, secs};
-use crate::logic::antientropy::{FOUND_STAGGER, RETRY_INTERVAL, SyncInput};
-use crate::logic::local::TouchedRegistration;
-use crate::model::CheckStatus::Passing;
+use crate::antientropy::{FOUND_STAGGER, RETRY_INTERVAL, SyncInput};
+use crate::local::TouchedRegistration;
+use muster_model::CheckStatus::Passing;
 
 #[test]
 fn a_full_sync_that_fails_is_tried_again_after_fifteen_to_thirty_seconds() {

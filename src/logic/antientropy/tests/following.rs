@@ -1,13 +1,13 @@
 //! Local changes are written to the catalog immediately.
 
 use super::world::{Servers, World, secs, tagged};
-use crate::logic::antientropy::{
+use crate::antientropy::{
     CONFIRMED, MAX_CHECKS_OF_A_WRITE, MAX_UNDER_WAY, SyncInput, SyncOutput, WriteOutcome,
 };
-use crate::logic::local::TouchedRegistration;
-use crate::model::CheckStatus::{Critical, Passing};
-use crate::model::{ServiceSpec, TagAuthority};
-use crate::state::{CatalogCommand, NodeUpdate};
+use crate::local::TouchedRegistration;
+use muster_model::CheckStatus::{Critical, Passing};
+use muster_model::{ServiceSpec, TagAuthority};
+use muster_state::{CatalogCommand, NodeUpdate};
 use std::time::Duration;
 
 #[test]
@@ -231,9 +231,9 @@ fn the_node_is_written_when_it_changes() {
 fn a_service_with_a_token_of_its_own_is_written_with_it() {
     let mut world = World::settled();
     let spec = ServiceSpec::new("web", "web");
-    let service = crate::logic::local::LocalService {
+    let service = crate::local::LocalService {
         spec,
-        origin: crate::logic::local::RegistrationOrigin::File,
+        origin: crate::local::RegistrationOrigin::File,
         token: "t".to_owned(),
     };
     world

@@ -1,10 +1,10 @@
 //! Abandoned writes that arrive late.
 
 use super::world::{Servers, World, secs};
-use crate::logic::antientropy::{RETRY_INTERVAL, SyncInput, SyncOutput, WriteOutcome};
-use crate::model::CheckStatus::{Critical, Passing};
-use crate::model::Instant;
-use crate::state::{CatalogCommand, WriteOrder};
+use crate::antientropy::{RETRY_INTERVAL, SyncInput, SyncOutput, WriteOutcome};
+use muster_model::CheckStatus::{Critical, Passing};
+use muster_model::Instant;
+use muster_state::{CatalogCommand, WriteOrder};
 
 fn orders(world: &World) -> Vec<(WriteOrder, CatalogCommand)> {
     let write = |(_, output): &(Instant, SyncOutput)| match output {
@@ -193,7 +193,7 @@ fn a_restored_data_directory_is_put_right_by_the_first_answer() {
     let mut world = World::begun(1, secs(300), 7);
     let newer = WriteOrder {
         optional: Default::default(),
-        node: crate::model::NodeId::from_u128(1),
+        node: muster_model::NodeId::from_u128(1),
         life: 5,
         number: 9,
         open: Vec::new(),

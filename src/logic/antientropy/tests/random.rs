@@ -1,10 +1,10 @@
 //! The catalog converges to the local registrations despite lost, late and duplicate writes and manual removals.
 
 use super::world::{Catalog, Servers, World, local_check, secs, tagged};
-use crate::logic::antientropy::{CONFIRMED, FULL_INTERVAL, SyncInput, SyncOutput, WriteOutcome};
-use crate::logic::local::TouchedRegistration;
-use crate::model::{CheckStatus, TagAuthority};
-use crate::state::{CatalogCommand, WriteOrder};
+use crate::antientropy::{CONFIRMED, FULL_INTERVAL, SyncInput, SyncOutput, WriteOutcome};
+use crate::local::TouchedRegistration;
+use muster_model::{CheckStatus, TagAuthority};
+use muster_state::{CatalogCommand, WriteOrder};
 use proptest::collection::vec;
 use proptest::prelude::{Just, Strategy, any, prop_assert, prop_assert_eq, prop_oneof, proptest};
 use proptest::sample::select;

@@ -1,9 +1,9 @@
 //! An agent that restarts with the registrations that the catalog has.
 
 use super::world::{Servers, World, secs};
-use crate::logic::antientropy::{SyncInput, WriteOutcome};
-use crate::model::CheckStatus::Passing;
-use crate::state::CatalogCommand;
+use crate::antientropy::{SyncInput, WriteOutcome};
+use muster_model::CheckStatus::Passing;
+use muster_state::CatalogCommand;
 
 /// It has loaded ten services, and sent nothing yet.
 fn restarted(servers: Servers) -> World {

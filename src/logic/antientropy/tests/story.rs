@@ -1,10 +1,10 @@
 //! A full trace: an agent syncs, loses its servers, keeps changing and finally converges.
 
 use super::world::{Servers, World, secs};
-use crate::logic::antientropy::{SyncInput, SyncOutput};
-use crate::model::CheckStatus::Passing;
-use crate::model::{Instant, ServiceSpec};
-use crate::state::{CatalogCommand, NodeUpdate};
+use crate::antientropy::{SyncInput, SyncOutput};
+use muster_model::CheckStatus::Passing;
+use muster_model::{Instant, ServiceSpec};
+use muster_state::{CatalogCommand, NodeUpdate};
 
 fn told(begin: Instant, (at, output): &(Instant, SyncOutput)) -> String {
     let what = match output {

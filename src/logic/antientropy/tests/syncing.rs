@@ -1,12 +1,12 @@
 //! Periodic full syncs.
 
 use super::world::{Servers, World, node, secs, tagged};
-use crate::logic::antientropy::{
+use crate::antientropy::{
     CONSUL_SERVICE, FOUND_STAGGER, FULL_INTERVAL, SyncInput, SyncOutput, WriteOutcome,
 };
-use crate::logic::local::TouchedRegistration;
-use crate::model::{Machine, NodeId, ServiceSpec, TagAuthority};
-use crate::state::checks::CheckSpec;
+use crate::local::TouchedRegistration;
+use muster_model::{Machine, NodeId, ServiceSpec, TagAuthority};
+use muster_state::checks::CheckSpec;
 
 #[test]
 fn what_is_wrong_by_hand_is_put_right_by_the_next_full_sync() {
@@ -192,7 +192,7 @@ fn a_service_that_registers_with_new_tags_gets_them_once_although_the_catalog_de
 #[test]
 fn nothing_is_removed_from_a_node_of_another_identity() {
     let mut world = World::new();
-    let foreign = crate::state::nodes::NodeSpec {
+    let foreign = muster_state::nodes::NodeSpec {
         id: Some(NodeId::from_u128(99)),
         ..node()
     };
@@ -235,7 +235,7 @@ fn what_is_read_while_it_is_written_does_not_count() {
 fn an_answer_to_an_earlier_fetch_is_nothing() {
     let mut world = World::settled();
     world.register_with("web", &[]);
-    let fetch = crate::logic::antientropy::FetchId(1);
+    let fetch = crate::antientropy::FetchId(1);
     world.input(SyncInput::Fetched { fetch, found: None });
     world.input(SyncInput::FetchFailed(fetch));
     assert_eq!(

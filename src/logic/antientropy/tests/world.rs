@@ -1,19 +1,19 @@
 //! An agent, a model catalog, and a driver that fires timers on time.
 
-use crate::logic::antientropy::{
+use crate::antientropy::{
     AntiEntropy, FetchId, SyncInput, SyncOutput, SyncSetup, WriteId, WriteOutcome, node_spec,
 };
-use crate::logic::local::{Embedding, RegistrationOrigin};
-use crate::logic::local::{LocalCheck, LocalService, LocalView, TouchedRegistration};
-use crate::logic::query::WholeNode;
-use crate::model::{
+use crate::local::{Embedding, RegistrationOrigin};
+use crate::local::{LocalCheck, LocalService, LocalView, TouchedRegistration};
+use crate::query::WholeNode;
+use muster_model::{
     CheckDefinition, CheckStatus, Instant, Machine, NodeId, NodeName, Probe, ServiceSpec,
     TagAuthority, Thresholds,
 };
-use crate::state::checks::{Check, CheckSpec};
-use crate::state::nodes::{Node, NodeSpec};
-use crate::state::services::Service;
-use crate::state::{CatalogCommand, NodeUpdate, WriteOrder};
+use muster_state::checks::{Check, CheckSpec};
+use muster_state::nodes::{Node, NodeSpec};
+use muster_state::services::Service;
+use muster_state::{CatalogCommand, NodeUpdate, WriteOrder};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

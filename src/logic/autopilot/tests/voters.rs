@@ -1,11 +1,11 @@
 //! Voter changes when servers fail and are replaced.
 
 use super::{FRESH, Leader, STABLE, id};
-use crate::gossip::MemberStatus;
-use crate::logic::autopilot::{
+use crate::autopilot::{
     CONFIRMATION, ConfigurationStep, DEAD_GRACE, RemovalReason, ServerCondition, UNKNOWN_GRACE,
 };
-use crate::model::VoterSets;
+use muster_gossip::MemberStatus;
+use muster_model::VoterSets;
 
 #[test]
 fn a_change_left_half_made_is_finished_before_anything_else_and_both_majorities_count_until_then() {

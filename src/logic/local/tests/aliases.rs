@@ -1,14 +1,14 @@
 //! Alias checks.
 
 use super::world::{apply, check_of, empty, register, service, settle, target};
-use crate::health::CheckResult;
-use crate::logic::local::{
+use crate::local::{
     AliasTarget, Local, LocalChange, Maintenance, OtherChecks, alias_target, verdict_of_rows,
 };
-use crate::model::CheckStatus::{Critical, Passing, Warning};
-use crate::model::{CheckDefinition, CheckStatus, NodeName, Probe, ServiceSpec};
-use crate::state::checks::{Check, CheckSpec};
-use crate::state::services::Service;
+use muster_health::CheckResult;
+use muster_model::CheckStatus::{Critical, Passing, Warning};
+use muster_model::{CheckDefinition, CheckStatus, NodeName, Probe, ServiceSpec};
+use muster_state::checks::{Check, CheckSpec};
+use muster_state::services::Service;
 use std::sync::Arc;
 
 fn alias(service: &str, id: &str, node: &str, of: &str) -> LocalChange {

@@ -1,10 +1,10 @@
 //! Check ID collisions.
 
 use super::world::{apply, check_of, empty, register, service, settings, settle, wall};
-use crate::health::HealthInput;
-use crate::logic::local::{Local, LocalChange, LocalError, OtherChecks, StoredRecord};
-use crate::model::CheckStatus::{Critical, Passing};
-use crate::model::{CheckDefinition, Probe, ServiceDefinition};
+use crate::local::{Local, LocalChange, LocalError, OtherChecks, StoredRecord};
+use muster_health::HealthInput;
+use muster_model::CheckStatus::{Critical, Passing};
+use muster_model::{CheckDefinition, Probe, ServiceDefinition};
 
 fn tcp(service: &str, id: &str) -> CheckDefinition {
     CheckDefinition {

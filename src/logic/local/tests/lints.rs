@@ -1,8 +1,8 @@
 //! Warnings about weak health checks.
 
 use super::world::check_of;
-use crate::logic::local::{Lint, lint};
-use crate::model::{CheckDefinition, Probe, ProbeTree};
+use crate::local::{Lint, lint};
+use muster_model::{CheckDefinition, Probe, ProbeTree};
 
 fn with(probe: Probe) -> CheckDefinition {
     CheckDefinition {

@@ -7,4 +7,4 @@ mod random;
 mod registering;
 mod reloading;
 mod resuming;
-pub(in crate::logic::local) mod world;
+pub(in crate::local) mod world;

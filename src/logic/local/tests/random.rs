@@ -1,12 +1,12 @@
 //! After random changes, the files on disk and the check runner's inputs always match the registrations.
 
 use super::world::{after, check_of, empty, service, settings};
-use crate::health::{CheckResult, HealthInput};
-use crate::logic::local::{
+use crate::local::{
     Effects, FileChange, Local, LocalChange, LocalCheck, LocalView, Maintenance, OtherChecks,
     RecordFile, RegistrationOrigin, StoredRecord,
 };
-use crate::model::{CheckDefinition, CheckStatus, Probe};
+use muster_health::{CheckResult, HealthInput};
+use muster_model::{CheckDefinition, CheckStatus, Probe};
 use proptest::collection::{btree_set, vec};
 use proptest::prelude::{Strategy, prop_assert_eq, prop_oneof, proptest};
 use proptest::sample::select;
@@ -127,7 +127,7 @@ impl Mirror {
 fn defined(
     services: &BTreeSet<usize>,
     checks: &BTreeSet<usize>,
-) -> (Vec<crate::model::ServiceDefinition>, Vec<CheckDefinition>) {
+) -> (Vec<muster_model::ServiceDefinition>, Vec<CheckDefinition>) {
     let services = services
         .iter()
         .map(|n| service(SERVICES[*n], &[]))

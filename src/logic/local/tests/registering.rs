@@ -3,13 +3,13 @@
 use super::world::{
     after, apply, check_of, empty, files, records, register, service, settings, settle, wall,
 };
-use crate::health::{CheckResult, HealthInput, TreeFault};
-use crate::logic::local::{
+use crate::local::{
     Embedding, Local, LocalChange, LocalError, LocalSettings, Maintenance, NODE_MAINTENANCE,
     OtherChecks, RegistrationOrigin, ServiceStanding, StoredRecord, TouchedRegistration,
 };
-use crate::model::CheckStatus::{Critical, Passing, Warning};
-use crate::model::{CheckDefinition, Probe, ProbeTree};
+use muster_health::{CheckResult, HealthInput, TreeFault};
+use muster_model::CheckStatus::{Critical, Passing, Warning};
+use muster_model::{CheckDefinition, Probe, ProbeTree};
 use std::time::Duration;
 
 #[test]

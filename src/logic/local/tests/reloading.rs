@@ -1,11 +1,11 @@
 //! Reloading of definition files.
 
 use super::world::{apply, check_of, empty, files, register, service, settle, wall};
-use crate::logic::local::{
+use crate::local::{
     Effects, Local, LocalChange, LocalError, OtherChecks, RegistrationOrigin, TouchedRegistration,
 };
-use crate::model::CheckStatus::Passing;
-use crate::model::{CheckDefinition, ServiceDefinition};
+use muster_model::CheckStatus::Passing;
+use muster_model::{CheckDefinition, ServiceDefinition};
 
 fn reload(
     local: &mut Local,

@@ -3,13 +3,13 @@
 use super::world::{
     after, apply, check_of, empty, files, records, register, service, settings, settle, wall,
 };
-use crate::health::HealthInput;
-use crate::logic::local::{
+use crate::local::{
     CheckState, Effects, FRESH, LifeSign, Local, LocalChange, Maintenance, OtherChecks,
     RecordFolder, RegistrationOrigin, SignOfLife, StoredRecord,
 };
-use crate::model::CheckStatus::{self, Critical, Passing, Warning};
-use crate::model::{CheckDefinition, Probe, ServiceDefinition, Timestamp};
+use muster_health::HealthInput;
+use muster_model::CheckStatus::{self, Critical, Passing, Warning};
+use muster_model::{CheckDefinition, Probe, ServiceDefinition, Timestamp};
 use std::time::Duration;
 
 fn resume(
@@ -269,7 +269,7 @@ fn files_win_and_what_belongs_to_nobody_is_removed() {
     };
     disk.push(StoredRecord::Check {
         definition: orphan,
-        embedding: crate::logic::local::Embedding::Alone,
+        embedding: crate::local::Embedding::Alone,
     });
     let (local, effects) = resume(wall(), disk, vec![service("web", &["c"])]);
     assert_eq!(

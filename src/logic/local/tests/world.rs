@@ -1,11 +1,11 @@
 //! Test fixtures for the registry.
 
-use crate::health::{self, CheckResult};
-use crate::logic::local::{
+use crate::local::{
     Effects, Embedding, FileChange, Local, LocalChange, LocalCheck, LocalSettings, OtherChecks,
     RecordFile, RegistrationOrigin, StoredRecord,
 };
-use crate::model::{
+use muster_health::{self as health, CheckResult};
+use muster_model::{
     CheckDefinition, CheckStatus, NodeName, Probe, ServiceDefinition, ServiceSpec, Thresholds,
     Timestamp,
 };

@@ -5,14 +5,14 @@ use super::{
     Browse, BrowseSubject, BrowsedPage, GradeCounts, HealthGrade, ListedCheck, ListedEntity,
     ListedService,
 };
-use crate::acl::{Resource, Rights};
-use crate::config::nearest;
-use crate::logic::query::catalog::seats;
+use crate::query::catalog::seats;
+use muster_acl::{Resource, Rights};
+use muster_config::nearest;
 
-use crate::state::checks::Check;
-use crate::state::nodes::{Node, fold, folded};
-use crate::state::services::Service;
-use crate::state::{IndexMarks, State};
+use muster_state::checks::Check;
+use muster_state::nodes::{Node, fold, folded};
+use muster_state::services::Service;
+use muster_state::{IndexMarks, State};
 use std::collections::{BTreeSet, BinaryHeap};
 use std::sync::Arc;
 

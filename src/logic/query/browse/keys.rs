@@ -1,11 +1,11 @@
 //! Pages of keys.
 
 use super::{Browse, BrowseSubject, BrowsedPage, ListedKey, search};
-use crate::acl::{Permission, Resource, Rights};
-use crate::model::Key;
-use crate::state::kv::{Change, Entry};
-use crate::state::nodes::folded;
-use crate::state::{IndexMarks, State};
+use muster_acl::{Permission, Resource, Rights};
+use muster_model::Key;
+use muster_state::kv::{Change, Entry};
+use muster_state::nodes::folded;
+use muster_state::{IndexMarks, State};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

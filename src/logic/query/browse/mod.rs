@@ -7,14 +7,14 @@ mod search;
 mod tests;
 
 use super::{Answer, LONG_FROM, Rows};
-use crate::acl::{Permission, Resource, Rights};
-use crate::logic::local::{CATALOG_MAINTENANCE, is_maintenance};
-use crate::model::{Index, Key, SessionId, Table, Timestamp, Topic};
-use crate::state::State;
-use crate::state::checks::{Check, StatusChange};
-use crate::state::nodes::{Node, fold};
-use crate::state::services::Service;
-use crate::state::sessions::Session;
+use crate::local::{CATALOG_MAINTENANCE, is_maintenance};
+use muster_acl::{Permission, Resource, Rights};
+use muster_model::{Index, Key, SessionId, Table, Timestamp, Topic};
+use muster_state::State;
+use muster_state::checks::{Check, StatusChange};
+use muster_state::nodes::{Node, fold};
+use muster_state::services::Service;
+use muster_state::sessions::Session;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -229,17 +229,12 @@ impl Browse {
         }
     }
 
-    pub(in crate::logic) fn answer(&self, state: &State, rights: &Rights) -> Answer {
+    pub(crate) fn answer(&self, state: &State, rights: &Rights) -> Answer {
         self.answer_with(state, rights, Resource::Key.read())
     }
 
     /// Lists only the keys on which `rights` have `needed`.
-    pub(in crate::logic) fn answer_with(
-        &self,
-        state: &State,
-        rights: &Rights,
-        needed: Permission,
-    ) -> Answer {
+    pub(crate) fn answer_with(&self, state: &State, rights: &Rights, needed: Permission) -> Answer {
         let (marks, page) = match self.subject.key_prefix() {
             Some(prefix) => keys::page(self, &prefix, state, rights, needed),
             None => catalog::page(self, state, rights),

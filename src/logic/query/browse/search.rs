@@ -1,7 +1,7 @@
 //! The words of a search.
 
 use super::HealthGrade;
-use crate::state::nodes::folded;
+use muster_state::nodes::folded;
 use std::sync::Arc;
 
 /// Each word costs a comparison per row, so further ones are ignored.

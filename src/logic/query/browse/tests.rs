@@ -1,10 +1,10 @@
 //! Pages agree with the queries that the API serves.
 
 use super::{Browse, BrowseSubject, BrowsedPage, GradeCounts, HealthGrade};
-use crate::logic::query::{Query, RowFilter, Rows};
-use crate::model::{Key, Timestamp};
-use crate::state::arbitrary::a_command;
-use crate::state::{Command, Condition, KvCommand, Stamped, State};
+use crate::query::{Query, RowFilter, Rows};
+use muster_model::{Key, Timestamp};
+use muster_state::arbitrary::a_command;
+use muster_state::{Command, Condition, KvCommand, Stamped, State};
 use proptest::{collection::vec, proptest};
 
 fn state_after(commands: impl IntoIterator<Item = Command>) -> State {

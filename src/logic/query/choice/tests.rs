@@ -1,11 +1,11 @@
 use super::{HealthFilter, RowFilter, RowShape};
-use crate::filter::{Field, FieldType, FieldValue, Filterable};
-use crate::logic::query::Instance;
-use crate::logic::query::records::{FlatRecord, HealthRecord, NodeRecord};
-use crate::model::{CatalogStatus, Mesh, NodeId, NodeName, ServiceAddress, ServiceSpec, Weights};
-use crate::state::checks::{Check, CheckSpec};
-use crate::state::nodes::{Node, NodeSpec};
-use crate::state::services::Service;
+use crate::query::Instance;
+use crate::query::records::{FlatRecord, HealthRecord, NodeRecord};
+use muster_filter::{Field, FieldType, FieldValue, Filterable};
+use muster_model::{CatalogStatus, Mesh, NodeId, NodeName, ServiceAddress, ServiceSpec, Weights};
+use muster_state::checks::{Check, CheckSpec};
+use muster_state::nodes::{Node, NodeSpec};
+use muster_state::services::Service;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -59,7 +59,7 @@ fn spec() -> ServiceSpec {
 fn check(id: &str, status: &str) -> Arc<Check> {
     let spec = CheckSpec {
         status: CatalogStatus::parse(status),
-        ..CheckSpec::of_node(id, id, crate::model::CheckStatus::Passing, "fine")
+        ..CheckSpec::of_node(id, id, muster_model::CheckStatus::Passing, "fine")
     };
     Arc::new(Check::new(
         &NodeName::parse("n1").unwrap(),

@@ -1,7 +1,7 @@
 use super::{Instance, InstanceList, ListBuilder, chunk_rows};
-use crate::model::{NodeName, ServiceSpec};
-use crate::state::nodes::{Node, NodeSpec};
-use crate::state::services::Service;
+use muster_model::{NodeName, ServiceSpec};
+use muster_state::nodes::{Node, NodeSpec};
+use muster_state::services::Service;
 use proptest::{collection::vec, proptest};
 use std::sync::Arc;
 

@@ -1,12 +1,12 @@
 use super::{Execution, NotExecuted, PreparedResult};
-use crate::logic::query::{Query, Rows};
-use crate::model::{CheckStatus, NodeId, NodeName, ServiceSpec, Timestamp};
-use crate::state::checks::CheckSpec;
-use crate::state::nodes::NodeSpec;
-use crate::state::queries::{
+use crate::query::{Query, Rows};
+use muster_model::{CheckStatus, NodeId, NodeName, ServiceSpec, Timestamp};
+use muster_state::checks::CheckSpec;
+use muster_state::nodes::NodeSpec;
+use muster_state::queries::{
     NAME_PREFIX_MATCH, QueryCommand, QuerySpec, ServiceQuery, TemplateSpec,
 };
-use crate::state::{CatalogCommand, Command, NodeUpdate, Stamped, State};
+use muster_state::{CatalogCommand, Command, NodeUpdate, Stamped, State};
 use std::collections::{BTreeMap, BTreeSet};
 
 struct World {

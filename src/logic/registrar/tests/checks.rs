@@ -1,13 +1,13 @@
 //! Checks that containers define, and Docker's health status.
 
 use super::{container, options, problem, services, with};
-use crate::logic::registrar::HostScripts;
-use crate::model::{CertificateTrust, CheckDefinition, CheckStatus, Probe};
+use crate::registrar::HostScripts;
+use muster_model::{CertificateTrust, CheckDefinition, CheckStatus, Probe};
 use serde_json::json;
 use std::time::Duration;
 
 fn checks(env: &[&str]) -> (Vec<CheckDefinition>, String) {
-    let allowed = crate::logic::registrar::RegistrarOptions {
+    let allowed = crate::registrar::RegistrarOptions {
         scripts: HostScripts::Allowed,
         ..options()
     };
@@ -88,7 +88,7 @@ fn of_several_kinds_the_first_counts() {
     ];
     let env: Vec<&str> = kinds.iter().map(|(variable, _)| *variable).collect();
     for (first, (_, kind)) in kinds.iter().enumerate() {
-        assert_eq!(crate::logic::local::kind(&probe(&env[first..])), *kind);
+        assert_eq!(crate::local::kind(&probe(&env[first..])), *kind);
     }
     assert_eq!(
         checks(&["SERVICE_CHECK_INTERVAL=5s"]),

@@ -1,13 +1,13 @@
 //! The registrar with a fake Docker engine and a fake agent.
 
 use super::{container, options, read, with, with_rules};
-use crate::config::DeregisterMode;
-use crate::health::CheckResult;
-use crate::logic::registrar::{
+use crate::registrar::{
     Container, ListedContainer, RegisteredServices, Registrar, RegistrarInput, RegistrarOptions,
     RegistrarOutput, RegistrationChange, docker_check_id, services_of,
 };
-use crate::model::{CheckStatus, Instant, Machine, ServiceDefinition};
+use muster_config::DeregisterMode;
+use muster_health::CheckResult;
+use muster_model::{CheckStatus, Instant, Machine, ServiceDefinition};
 use proptest::prelude::{Strategy, any, prop, prop_oneof, proptest};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -275,7 +275,7 @@ fn of_two_containers_with_one_id_the_second_gets_another_until_the_first_ends() 
 fn a_chosen_id_of_somebody_elses_service_is_left_to_it() {
     let mut site = Site::new(options());
     site.put("mine", &["SERVICE_ID=web"]);
-    let other = crate::model::ServiceSpec::new("web", "web");
+    let other = muster_model::ServiceSpec::new("web", "web");
     let stands = CheckResult {
         status: CheckStatus::Passing,
         output: String::new(),
@@ -478,7 +478,7 @@ fn cleanup_removes_what_registrator_left_and_nothing_else() {
             "hostname:gone",
             "hostname::80",
         ] {
-            let spec = crate::model::ServiceSpec::new(id, "x");
+            let spec = muster_model::ServiceSpec::new(id, "x");
             let stands = CheckResult {
                 status: CheckStatus::Passing,
                 output: String::new(),

@@ -7,7 +7,7 @@ mod networks;
 mod rules;
 
 use super::{Container, ContainerService, HostScripts, RegistrarOptions, services_of};
-use crate::config::ContainerRules;
+use muster_config::ContainerRules;
 use serde_json::{Value, json};
 
 fn options() -> RegistrarOptions {

@@ -1,11 +1,11 @@
 //! An address and a port come from the same network, on Docker and on Podman.
 
 use super::{container, options, problem, read, services, shown, with, with_rules};
-use crate::logic::registrar::{
+use crate::registrar::{
     Container, RegisteredServices, Registrar, RegistrarInput, RegistrarOptions, RegistrarOutput,
     RegistrationChange, services_of,
 };
-use crate::model::{Instant, Machine, Probe};
+use muster_model::{Instant, Machine, Probe};
 use serde_json::{Value, json};
 
 const WEB: [(&str, u16); 1] = [("80/tcp", 8000)];

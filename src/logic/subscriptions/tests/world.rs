@@ -1,15 +1,15 @@
 //! A model of one agent and three servers.
 
-use crate::logic::access::Unprotected;
-use crate::logic::query::{Answer, Query, RowFilter};
-use crate::logic::subscriptions::{
+use crate::access::Unprotected;
+use crate::query::{Answer, Query, RowFilter};
+use crate::subscriptions::{
     AnswerCache, HistoryMatch, Publisher, SubscribedViews, SubscriberInput, SubscriberOutput,
     SubscriptionChanges, SubscriptionReply, SubscriptionRequest, SubscriptionTuning, UpdateBatch,
 };
-use crate::model::{CheckStatus, Index, Instant, Key, Machine, NodeName, ServiceSpec, Timestamp};
-use crate::state::checks::CheckSpec;
-use crate::state::nodes::NodeSpec;
-use crate::state::{CatalogCommand, Command, Condition, KvCommand, NodeUpdate, Stamped, State};
+use muster_model::{CheckStatus, Index, Instant, Key, Machine, NodeName, ServiceSpec, Timestamp};
+use muster_state::checks::CheckSpec;
+use muster_state::nodes::NodeSpec;
+use muster_state::{CatalogCommand, Command, Condition, KvCommand, NodeUpdate, Stamped, State};
 use proptest::prelude::{Just, Strategy, prop_oneof};
 use proptest::sample::select;
 use std::collections::BTreeMap;
@@ -391,7 +391,7 @@ impl World {
         }
     }
 
-    /// What [`crate::agent`] does with a request, without blocking.
+    /// What the agent does with a request, without blocking.
     fn publish(&mut self) {
         let Some(ask) = self.question.clone() else {
             return;

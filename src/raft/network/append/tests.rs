@@ -1,17 +1,17 @@
 use super::super::matching::shared_entry;
 use super::super::{Peer, PeerCalls, PeerError, SharedByPeers};
 use super::{Appended, stream};
-use crate::model::NodeId;
-use crate::raft::integrity::{Integrity, PeerClient, Safeguards};
-use crate::raft::tests::folder::TestDirectory;
-use crate::raft::types::{LogEntry, LogId, Payload, Types, Vote};
-use crate::raft::wire::{self, AppendReply, VoteReply, VoteRequest};
-use crate::rpc::Method;
-use crate::runtime::Incidents;
-use crate::runtime::Runtime;
-use crate::runtime::tokio::Tokio;
+use crate::integrity::{Integrity, PeerClient, Safeguards};
+use crate::tests::folder::TestDirectory;
+use crate::types::{LogEntry, LogId, Payload, Types, Vote};
+use crate::wire::{self, AppendReply, VoteReply, VoteRequest};
 use bytes::Bytes;
 use futures_util::Stream;
+use muster_model::NodeId;
+use muster_rpc::Method;
+use muster_runtime::Incidents;
+use muster_runtime::Runtime;
+use muster_runtime::tokio::Tokio;
 use openraft::raft::AppendEntriesRequest;
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -111,7 +111,7 @@ impl Bench {
             disk: folder.disk(),
             recent_proof: Arc::default(),
             contacts: Arc::default(),
-            leadership: crate::runtime::watch::channel(crate::raft::Leadership::UNKNOWN).1,
+            leadership: muster_runtime::watch::channel(crate::Leadership::UNKNOWN).1,
             metrics: Default::default(),
             heartbeat_interval: Duration::from_millis(75),
             shared_entries: Mutex::default(),
@@ -247,7 +247,7 @@ fn a_refusal_ends_the_stream_after_it_was_told() {
 #[test]
 fn lingering_news_of_a_commit_goes_with_the_next_entries_or_alone() {
     Tokio::block_on(async {
-        crate::model::simulation::switches(|run| run.rare.insert("lingering-commit"));
+        muster_model::simulation::switches(|run| run.rare.insert("lingering-commit"));
         for entries in [vec![request(2, 1)], Vec::new()] {
             // The fourth call takes the rare path.
             (0..3).for_each(|_| assert!(!super::takes_rare_turn("lingering-commit", 4)));
@@ -261,7 +261,7 @@ fn lingering_news_of_a_commit_goes_with_the_next_entries_or_alone() {
                     Poll::Pending
                 }
             });
-            crate::runtime::timeout::<Tokio, _>(Duration::from_secs(30), sent)
+            muster_runtime::timeout::<Tokio, _>(Duration::from_secs(30), sent)
                 .await
                 .expect("it is sent");
             let asked: Vec<usize> = bench

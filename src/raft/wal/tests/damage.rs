@@ -2,9 +2,9 @@
 
 use super::disk::ModelDisk;
 use super::{OPTIONS, TestWal, append, bodies, id, open, spares};
-use crate::raft::wal::format::{HEADER, NEXT_NOTE, RECORDS, SegmentSeal, file_name};
-use crate::raft::wal::{OpenWalError, recover_bytes};
-use crate::runtime::Disk;
+use crate::wal::format::{HEADER, NEXT_NOTE, RECORDS, SegmentSeal, file_name};
+use crate::wal::{OpenWalError, recover_bytes};
+use muster_runtime::Disk;
 
 const FIRST: &str = "wal/0000000000000001.wal";
 

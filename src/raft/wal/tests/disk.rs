@@ -1,6 +1,6 @@
 //! An in-memory disk with power loss: any part of the unsynced data may survive, torn at any sector or byte.
 
-use crate::runtime::{Disk, DiskFile};
+use muster_runtime::{Disk, DiskFile};
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};

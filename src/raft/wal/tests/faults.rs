@@ -2,9 +2,9 @@
 
 use super::disk::{Draws, ModelDisk};
 use super::{OPTIONS, append, bodies, id, open, spares};
-use crate::raft::wal::format::{HEADER, RECORDS, RecordHeader, RecordKind, SegmentSeal, file_name};
-use crate::raft::wal::{LogDamage, recover_bytes};
-use crate::runtime::{Disk, DiskFile};
+use crate::wal::format::{HEADER, RECORDS, RecordHeader, RecordKind, SegmentSeal, file_name};
+use crate::wal::{LogDamage, recover_bytes};
+use muster_runtime::{Disk, DiskFile};
 use proptest::prelude::*;
 
 #[tokio::test]

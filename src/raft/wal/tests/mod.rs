@@ -8,8 +8,8 @@ mod space;
 mod storage;
 
 use super::{EntryId, Options, Wal};
-use crate::runtime::tokio::Tokio;
 use disk::ModelDisk;
+use muster_runtime::tokio::Tokio;
 
 /// Small segments, so that every case has several.
 const OPTIONS: Options = Options {

@@ -2,7 +2,7 @@
 
 use super::disk::{Draws, ModelDisk};
 use super::{TestWal, bodies, id, open};
-use crate::raft::wal::EntryId;
+use crate::wal::EntryId;
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -2,9 +2,9 @@
 
 use super::disk::{Draws, ModelDisk};
 use super::{OPTIONS, append, bodies, id, open, spares};
-use crate::raft::LogDisk;
-use crate::runtime::tokio::Tokio;
-use crate::runtime::{Disk, sleep, timeout};
+use crate::LogDisk;
+use muster_runtime::tokio::Tokio;
+use muster_runtime::{Disk, sleep, timeout};
 use std::io::ErrorKind;
 use std::sync::atomic::Ordering;
 use std::time::Duration;

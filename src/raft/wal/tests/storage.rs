@@ -2,13 +2,13 @@
 
 use super::disk::{Draws, ModelDisk};
 use super::{OPTIONS, TestWal};
-use crate::model::{NodeId, Timestamp};
-use crate::raft::async_runtime::RaftRuntime;
-use crate::raft::types::{LogEntry, LogId, Payload, Vote};
-use crate::raft::wal::WalStorage;
-use crate::runtime::tokio::Tokio;
-use crate::state::{Command, Stamped};
+use crate::async_runtime::RaftRuntime;
+use crate::types::{LogEntry, LogId, Payload, Vote};
+use crate::wal::WalStorage;
 use futures_util::TryStreamExt;
+use muster_model::{NodeId, Timestamp};
+use muster_runtime::tokio::Tokio;
+use muster_state::{Command, Stamped};
 use openraft::RaftLogReader;
 use openraft::async_runtime::{AsyncRuntime, Oneshot};
 use openraft::storage::{IOFlushed, RaftLogStorage};

@@ -1,8 +1,8 @@
 //! What only real processes show: groups, zombies, floods.
 
 use super::run;
-use crate::runtime::tokio::Tokio;
-use crate::runtime::{ProgramEnd, ProgramSpec, Runtime, sleep, timeout};
+use crate::tokio::Tokio;
+use crate::{ProgramEnd, ProgramSpec, Runtime, sleep, timeout};
 use bytes::Bytes;
 use std::path::PathBuf;
 use std::time::Duration;

@@ -1,8 +1,8 @@
-use crate::model::simulation::switches;
-use crate::model::{AclId, FormatLevel, Index, Secret, Timestamp};
-use crate::state::acl::{AclCommand, AclRow, TokenIds, TokenSpec};
-use crate::state::arbitrary::an_acl_command;
-use crate::state::{Command, Reply, RestoreCommand, Stamped, State};
+use crate::acl::{AclCommand, AclRow, TokenIds, TokenSpec};
+use crate::arbitrary::an_acl_command;
+use crate::{Command, Reply, RestoreCommand, Stamped, State};
+use muster_model::simulation::switches;
+use muster_model::{AclId, FormatLevel, Index, Secret, Timestamp};
 use proptest::collection::vec;
 use proptest::prelude::{any, proptest};
 

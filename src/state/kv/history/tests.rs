@@ -1,8 +1,8 @@
 use super::{Change, EntryTable, History, LIFE, MAX_BYTES, MAX_CHANGES};
-use crate::model::{Key, Timestamp};
-use crate::state::arbitrary::a_command;
-use crate::state::kv::Entry;
-use crate::state::{Command, Condition, KvCommand, Stamped, State};
+use crate::arbitrary::a_command;
+use crate::kv::Entry;
+use crate::{Command, Condition, KvCommand, Stamped, State};
+use muster_model::{Key, Timestamp};
 use proptest::prelude::{ProptestConfig, any, prop_assert_eq, proptest};
 use std::collections::BTreeMap;
 use std::sync::Arc;

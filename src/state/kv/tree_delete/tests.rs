@@ -1,13 +1,13 @@
-use crate::model::simulation::switches;
-use crate::model::{FormatLevel, Index, Key, NodeName, SessionId, Timestamp, Topic, Touched};
-use crate::state::kv::tombstones::{MAX_BYTES, REAP_SLICE};
-use crate::state::nodes::NodeSpec;
-use crate::state::sessions::{Behavior, SessionSpec};
-use crate::state::timers::{Expiry, Timer};
-use crate::state::{
+use crate::kv::tombstones::{MAX_BYTES, REAP_SLICE};
+use crate::nodes::NodeSpec;
+use crate::sessions::{Behavior, SessionSpec};
+use crate::timers::{Expiry, Timer};
+use crate::{
     CatalogCommand, Command, Condition, KvCommand, NodeUpdate, Reply, SessionCommand, Stamped,
     State, TxnOp,
 };
+use muster_model::simulation::switches;
+use muster_model::{FormatLevel, Index, Key, NodeName, SessionId, Timestamp, Topic, Touched};
 use proptest::collection::vec;
 use proptest::prelude::{Just, Strategy, prop_oneof, proptest};
 use std::time::Duration;

@@ -1,12 +1,12 @@
-use crate::model::{FormatLevel, Index, Key, LockToken, NodeId, NodeName, SessionId, Timestamp};
-use crate::state::nodes::NodeSpec;
-use crate::state::restore::tests::{same_tables, steps};
-use crate::state::sessions::{Behavior, SessionSpec};
-use crate::state::timers::{Expiry, Timer, since};
-use crate::state::{
+use crate::nodes::NodeSpec;
+use crate::restore::tests::{same_tables, steps};
+use crate::sessions::{Behavior, SessionSpec};
+use crate::timers::{Expiry, Timer, since};
+use crate::{
     CatalogCommand, Command, KvCommand, NodeUpdate, Reply, SessionCommand, Stamped, State,
 };
 use bytes::Bytes;
+use muster_model::{FormatLevel, Index, Key, LockToken, NodeId, NodeName, SessionId, Timestamp};
 use proptest::prelude::proptest;
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -3,10 +3,10 @@ use crate::harness::real_agent::leader_state;
 use crate::harness::run::simulate;
 use crate::harness::script::{plan, until};
 use crate::harness::{Cluster, Inspected, RealAgent};
-use crate::record::observation::Liveness;
-use crate::record::{Fault, HostId, PlanSyntax, SUPERVISOR};
-use crate::world;
-use crate::world::runtime::tcp::SideOf;
+use sim_record::observation::Liveness;
+use sim_record::{Fault, HostId, PlanSyntax, SUPERVISOR};
+use sim_world as world;
+use sim_world::runtime::tcp::SideOf;
 use std::time::Duration;
 
 const CLIENT: HostId = HostId(11);

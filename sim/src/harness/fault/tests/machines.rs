@@ -1,9 +1,9 @@
 use super::{around, wait};
 use crate::harness::Nodes;
-use crate::record::HostId;
-use crate::world::runtime::Sim;
-use crate::world::{self, now};
-use muster::runtime::{Disk, DiskFile, Runtime, timeout};
+use muster_runtime::{Disk, DiskFile, Runtime, timeout};
+use sim_record::HostId;
+use sim_world::runtime::Sim;
+use sim_world::{self as world, now};
 use std::time::Duration;
 
 /// The result of a write and ten syncs on n1.

@@ -8,9 +8,9 @@ use super::Faults;
 use crate::harness::Nodes;
 use crate::harness::nodes::Condition;
 use crate::harness::run::simulate;
-use crate::plan::{FaultKind, Plan};
-use crate::record::{Crash, Fault, FaultTarget, HostId, PlanSyntax, Prng};
-use crate::world::{self, NetworkConfig};
+use sim_plan::{FaultKind, Plan};
+use sim_record::{Crash, Fault, FaultTarget, HostId, PlanSyntax, Prng};
+use sim_world::{self as world, NetworkConfig};
 use std::sync::Arc;
 
 fn on_three(check: impl FnOnce(&Faults, &Nodes) + Send + 'static) {
@@ -143,7 +143,7 @@ fn around<T: Send + 'static>(
 }
 
 async fn wait(millis: u64) {
-    crate::world::runtime::KernelWait::after(std::time::Duration::from_millis(millis)).await;
+    sim_world::runtime::KernelWait::after(std::time::Duration::from_millis(millis)).await;
 }
 
 #[test]

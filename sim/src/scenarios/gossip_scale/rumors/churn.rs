@@ -2,9 +2,9 @@
 //! knows everyone's current tags, and no earlier datagram changes that when it arrives again.
 
 use super::{SECOND, deliver, overhear, wait};
-use crate::record::Prng;
 use crate::scenarios::gossip_scale::world::{GossipWorld, addr_of, name_of};
-use muster::gossip::{EventKind, GossipInput, Tags};
+use muster_gossip::{EventKind, GossipInput, Tags};
+use sim_record::Prng;
 
 const MEMBERS: usize = 5;
 const CHANGES: u64 = 6;

@@ -2,7 +2,7 @@
 
 use super::{ABSENT, SECOND, SUBJECT, deliver, is_failed, overhear, wait, with_missed_return};
 use crate::scenarios::gossip_scale::world::{GossipWorld, addr_of, name_of};
-use muster::gossip::{Doubt, EventKind, GossipInput};
+use muster_gossip::{Doubt, EventKind, GossipInput};
 
 fn is_suspected(world: &GossipWorld, options: usize, member: usize) -> bool {
     world

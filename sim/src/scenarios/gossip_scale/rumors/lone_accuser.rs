@@ -2,7 +2,7 @@
 
 use super::{SECOND, SUBJECT};
 use crate::scenarios::gossip_scale::world::GossipWorld;
-use muster::gossip::EventKind;
+use muster_gossip::EventKind;
 
 /// In a pool of this size a suspicion lasts from 4 s, with two confirmations, to 24 s.
 const MEMBERS: usize = 4;

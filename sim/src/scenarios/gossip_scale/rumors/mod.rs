@@ -11,10 +11,10 @@ mod slow_member;
 use super::world::{GossipWorld, addr_of, name_of};
 use crate::harness::Findings;
 use crate::harness::script::note;
-use crate::record::Violation;
-use crate::record::judgements::judged;
 use bytes::Bytes;
-use muster::gossip::{GossipInput, MemberStatus};
+use muster_gossip::{GossipInput, MemberStatus};
+use sim_record::Violation;
+use sim_record::judgements::judged;
 use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -87,7 +87,7 @@ const CASES: [Case; 12] = [
 
 /// Runs all cases.
 pub async fn rumors() -> Findings {
-    let seed = crate::world::with(|w| w.seed);
+    let seed = sim_world::with(|w| w.seed);
     let check = |(id, story, case): Case| {
         judged(id, 1);
         let message = case(seed).err()?;
@@ -95,7 +95,7 @@ pub async fn rumors() -> Findings {
         Some(Violation {
             id,
             message,
-            at: crate::world::now(),
+            at: sim_world::now(),
         })
     };
     Findings {

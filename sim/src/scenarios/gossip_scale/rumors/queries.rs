@@ -2,7 +2,7 @@
 
 use super::{SECOND, SUBJECT};
 use crate::scenarios::gossip_scale::world::GossipWorld;
-use muster::gossip::{GossipInput, GossipOutput, QuestionReply, QuestionSpec};
+use muster_gossip::{GossipInput, GossipOutput, QuestionReply, QuestionSpec};
 use std::collections::BTreeSet;
 
 const MEMBERS: usize = 8;
@@ -80,7 +80,7 @@ fn check(replies: &[GossipOutput]) -> Result<(), String> {
 mod tests {
     use super::check;
     use crate::scenarios::gossip_scale::world::name_of;
-    use muster::gossip::{GossipOutput, QuestionReply, QuestionResult};
+    use muster_gossip::{GossipOutput, QuestionReply, QuestionResult};
 
     #[test]
     fn a_second_and_a_late_answer_are_wrong() {

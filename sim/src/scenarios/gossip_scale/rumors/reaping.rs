@@ -2,7 +2,7 @@
 
 use super::{SECOND, is_failed, wait};
 use crate::scenarios::gossip_scale::world::{GossipWorld, name_of};
-use muster::gossip::GossipInput;
+use muster_gossip::GossipInput;
 
 const OBSERVER: usize = 0;
 const LEFT: usize = 1;

@@ -3,7 +3,7 @@
 
 use super::{SECOND, SUBJECT};
 use crate::scenarios::gossip_scale::world::{GossipWorld, name_of};
-use muster::gossip::EventKind;
+use muster_gossip::EventKind;
 
 const MEMBERS: usize = 12;
 const SECONDS: u32 = 120;

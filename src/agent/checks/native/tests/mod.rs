@@ -3,11 +3,11 @@
 mod real;
 
 use super::with_port;
-use crate::agent::checks::ProbeSetting;
-use crate::agent::checks::tests::servers::{SERVER, acceptor, found};
-use crate::health::CheckResult;
-use crate::model::{CheckStatus, NativeProbe, Probe, Protocol};
-use crate::runtime::{Runtime, tokio::Tokio};
+use crate::checks::ProbeSetting;
+use crate::checks::tests::servers::{SERVER, acceptor, found};
+use muster_health::CheckResult;
+use muster_model::{CheckStatus, NativeProbe, Probe, Protocol};
+use muster_runtime::{Runtime, tokio::Tokio};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
@@ -503,7 +503,7 @@ fn resolved(
                 .expect("answers");
         });
         let check = probe(Protocol::Dns, &at.to_string(), &[("name", "web.test")]);
-        let verdict = crate::agent::checks::run::<Tokio>(
+        let verdict = crate::checks::run::<Tokio>(
             &check,
             Duration::from_secs(10),
             4096,
@@ -570,7 +570,7 @@ fn silence_is_given_up_at_the_timeout_by_every_protocol() {
     }
     let mute = std::net::UdpSocket::bind("127.0.0.1:0").expect("binds");
     let at = mute.local_addr().expect("bound").to_string();
-    let verdict = crate::agent::checks::tests::on_tokio(
+    let verdict = crate::checks::tests::on_tokio(
         &probe(Protocol::Dns, &at, &[]),
         Duration::from_secs(3),
         4096,

@@ -1,20 +1,20 @@
 //! Protocol-level checks against real servers. A test is skipped if its server is not installed.
 
 use super::probe;
-use crate::agent::checks::run;
-use crate::agent::checks::tests::servers::{SERVER, SERVER_KEY, trusting};
-use crate::health::CheckResult;
-use crate::model::{CheckStatus, Protocol};
-use crate::runtime::{Runtime, sleep, tokio::Tokio};
-use crate::skip::{has_programs, program, skip};
+use crate::checks::run;
+use crate::checks::tests::servers::{SERVER, SERVER_KEY, trusting};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use muster_health::CheckResult;
+use muster_model::{CheckStatus, Protocol};
+use muster_runtime::{Runtime, sleep, tokio::Tokio};
 use std::fs;
 use std::io::Write;
 use std::net::{TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
+use test_support::skip::{has_programs, program, skip};
 
 /// A server process that is killed when the test ends.
 struct Server {

@@ -1,5 +1,5 @@
 use super::{ClaimDecision, ClaimWrites, rule};
-use crate::model::NodeId;
+use muster_model::NodeId;
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 
@@ -184,5 +184,5 @@ fn sets_that_overlap_do_not_block_each_other_for_ever() {
 
 #[test]
 fn every_value_that_is_written_reads_back() {
-    crate::model::codec::samples::every_value_comes_back::<Vec<NodeId>>("bootstrap claim");
+    muster_model::codec::samples::every_value_comes_back::<Vec<NodeId>>("bootstrap claim");
 }

@@ -1,16 +1,16 @@
 use super::{CatalogRequest, LocalCore, RunExecutor, RunStart, StepTime};
-use crate::health::{self, CheckResult};
-use crate::logic::antientropy::{self, WriteOutcome};
-use crate::logic::local::{
+use muster_health::{self as health, CheckResult};
+use muster_logic::antientropy::{self, WriteOutcome};
+use muster_logic::local::{
     FileChange, Local, LocalChange, LocalError, LocalSettings, OtherChecks, StoredRecord,
 };
-use crate::model::{
+use muster_model::{
     CheckDefinition, CheckStatus, Instant, NodeId, NodeName, Probe, ServiceDefinition, ServiceSpec,
     Thresholds, Timestamp,
 };
-use crate::runtime::OpenFiles;
-use crate::state::CatalogCommand;
-use crate::state::nodes::NodeSpec;
+use muster_runtime::OpenFiles;
+use muster_state::CatalogCommand;
+use muster_state::nodes::NodeSpec;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,0 +1,181 @@
+//! Laws that hold for every request of the HTTP API and of DNS. Each compares responses with the [`StateModel`] of the
+//! log, one law per file.
+//!
+//! [`StateModel`]: super::state_model::StateModel
+
+mod answers;
+mod authorization;
+mod blocking;
+mod call;
+mod commands;
+mod excuses;
+mod failover;
+mod grants;
+mod heartbeats;
+mod history;
+mod local;
+mod members;
+mod names;
+pub(super) mod pattern;
+mod reads;
+mod states;
+#[cfg(test)]
+mod tests;
+mod timers;
+mod writes;
+
+pub use call::{ApiCall, ApiResponse, DNS, Url};
+pub use heartbeats::{BEAT, BEAT_TTL};
+pub use history::{ModelHistory, datacenter_of};
+pub use local::{GUEST, REASON};
+pub(super) use states::missed_changes;
+pub use writes::AGENT_TOKEN_DESCRIPTION;
+
+use super::Availability;
+use super::state_model::Permissions;
+use history::Moment;
+use muster_checker::Nanos;
+use sim_record::{InjectedFault, Record, Violation};
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+const MILLISECOND: Nanos = 1_000_000;
+const SECOND: Nanos = 1_000 * MILLISECOND;
+
+/// The datacenter that owns the ACLs, and has several servers.
+pub const PRIMARY: &str = "dc1";
+
+/// How long a leader without a quorum, or a client agent with a silent server, may take itself for current.
+const UNNOTICED: Nanos = 5 * SECOND;
+
+/// Everything that the laws need of a run.
+pub struct ApiRun {
+    /// The requests, in order of their responses.
+    pub calls: Vec<ApiCall>,
+    /// The model of each datacenter's log.
+    pub datacenters: BTreeMap<String, ModelHistory>,
+    /// All faults.
+    pub faults: Vec<InjectedFault>,
+    /// What they did to the primary datacenter.
+    pub availability: Availability,
+    /// `None` if ACLs are off.
+    pub tokens: Option<DefaultTokens>,
+    /// The nodes of the primary datacenter that the operator has asked to deregister, and when.
+    pub operator_removals: Vec<(Nanos, String)>,
+    /// When the run ended.
+    pub end: Nanos,
+}
+
+/// The secrets of requests that name none.
+pub struct DefaultTokens {
+    /// Of HTTP requests: the management token.
+    pub http: String,
+    /// Of DNS queries.
+    pub dns: String,
+}
+
+/// Checks the responses of a run.
+pub fn check(run: &ApiRun) -> Vec<Violation> {
+    let laws = [
+        reads::violations,
+        reads::regressions,
+        blocking::violations,
+        writes::violations,
+        local::violations,
+        heartbeats::violations,
+        members::violations,
+        timers::violations,
+    ];
+    laws.into_iter().flat_map(|law| law(run)).collect()
+}
+
+/// Checks every state of one datacenter's servers. Other scenarios check a sample.
+pub fn check_states(record: &Record, history: &ModelHistory) -> Vec<Violation> {
+    let mut found = states::differences(record, history);
+    found.extend(grants::violation(record, history));
+    found
+}
+
+impl ApiRun {
+    fn was_restored(&self, time: Range<Nanos>) -> bool {
+        self.datacenters
+            .values()
+            .flat_map(ModelHistory::restores)
+            .any(|at| time.contains(at))
+    }
+
+    /// The states that a response may show, newest first.
+    fn states(&self, call: &ApiCall, datacenter: &str) -> impl Iterator<Item = &Moment> + use<'_> {
+        let mut time = if call.is_linearizable() {
+            call.time.clone()
+        } else {
+            self.lagging(call, datacenter)
+        };
+
+        let staleness = call.response.as_ref().and_then(|it| it.staleness);
+        if let Some(staleness) = staleness
+            && self.knows_its_age(call)
+        {
+            let oldest = call.time.start.saturating_sub(staleness + UNNOTICED);
+            time.start = time.start.max(oldest);
+        }
+
+        self.datacenters
+            .get(datacenter)
+            .map(|history| history.during(time))
+            .unwrap_or_default()
+            .iter()
+            .rev()
+    }
+
+    /// The permissions that `secret` may have had for a request. `None` stands for an unknown token.
+    fn permissions(
+        &self,
+        call: &ApiCall,
+        secret: Option<&str>,
+        datacenter: &str,
+    ) -> Vec<Option<Permissions>> {
+        let Some(secret) = secret.filter(|_| self.tokens.is_some()) else {
+            return vec![Some(Permissions::all())];
+        };
+        let is_current =
+            call.is_linearizable() && datacenter == PRIMARY && datacenter_of(call.agent) == PRIMARY;
+        let mut time = if is_current {
+            call.time.clone()
+        } else {
+            self.lagging(call, datacenter)
+        };
+        // An archive brings old ACLs, which a secondary datacenter uses until it has replicated them again.
+        if datacenter != PRIMARY && self.was_restored(time.clone()) {
+            time.start = 0;
+        }
+        let mut tables: Vec<_> = self.datacenters[PRIMARY]
+            .during(time)
+            .iter()
+            .rev()
+            .map(|moment| &moment.model.acl)
+            .collect();
+        tables.dedup_by(|one, other| std::sync::Arc::ptr_eq(one, other));
+        let mut all: Vec<_> = tables
+            .into_iter()
+            .map(|acl| acl.permissions(secret, datacenter))
+            .collect();
+        all.dedup();
+        all
+    }
+
+    /// The permissions of the request's own token.
+    fn permissions_of(&self, call: &ApiCall) -> Vec<Option<Permissions>> {
+        self.permissions(call, self.secret_of(call), call.datacenter())
+    }
+
+    /// `None` if ACLs are off.
+    fn secret_of<'a>(&'a self, call: &'a ApiCall) -> Option<&'a str> {
+        let tokens = self.tokens.as_ref()?;
+        Some(if call.method == DNS {
+            &tokens.dns
+        } else {
+            call.secret().unwrap_or(&tokens.http)
+        })
+    }
+}

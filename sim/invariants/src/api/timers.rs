@@ -1,0 +1,200 @@
+//! Q11: a TTL or lock-delay ends neither early nor late, and a renewal succeeds exactly while it runs. Time in which
+//! the leader was frozen does not count, since nobody could renew then.
+
+use super::excuses::{Duty, LAG};
+use super::history::Moment;
+use super::{ApiCall, ApiRun, ModelHistory, SECOND};
+use crate::catalog::truth::{at_least, at_most};
+use muster_checker::Nanos;
+use muster_model::{Key, SessionId};
+use muster_state::Command;
+use muster_state::timers::{Span, Timer};
+use sim_record::judgements::{judged, judges};
+use sim_record::{HostId, Impairment, Violation};
+
+const ID: &str = "Q11-timers";
+
+/// The leader notices a freeze with this resolution.
+const STALL_RESOLUTION: Nanos = 3 * SECOND / 2;
+
+/// One run of a timer, from the entry that set it to the one that removed or reset it.
+struct TimerRun<'a> {
+    run: &'a ApiRun,
+    datacenter: &'a str,
+    history: &'a ModelHistory,
+    timer: &'a Timer,
+    span: Span,
+    set: &'a Moment,
+    ended: Option<&'a Moment>,
+}
+
+pub(super) fn violations(run: &ApiRun) -> Vec<Violation> {
+    let mut found: Vec<Violation> = run
+        .calls
+        .iter()
+        .filter_map(|call| wrong_renewal(run, call))
+        .collect();
+    for (datacenter, history) in &run.datacenters {
+        for (place, (before, set)) in history.steps().enumerate() {
+            let is_new = |(timer, span): &(&Timer, &Span)| {
+                set.model.replaced().is_some() || before.model.timers().get(timer) != Some(span)
+            };
+            for (timer, span) in set.model.timers().iter().filter(is_new) {
+                let ends = |later: &&Moment| {
+                    later.model.replaced().is_some()
+                        || later.model.timers().get(timer) != Some(span)
+                };
+                let timer = TimerRun {
+                    run,
+                    datacenter,
+                    history,
+                    timer,
+                    span: *span,
+                    set,
+                    ended: history.moments[place + 2..].iter().find(ends),
+                };
+                found.extend(timer.early().or_else(|| timer.late()));
+            }
+        }
+    }
+    found
+}
+
+fn renewed_by(call: &ApiCall) -> Option<Timer> {
+    match call.url.path.strip_prefix("session/renew/") {
+        Some(id) => SessionId::parse(id).ok().map(Timer::Session),
+        None => call
+            .url
+            .has("ttl-refresh")
+            .then(|| Timer::Key(Key::from(call.url.path.trim_start_matches("kv/")))),
+    }
+}
+
+fn wrong_renewal(run: &ApiRun, call: &ApiCall) -> Option<Violation> {
+    let Timer::Session(id) = renewed_by(call)? else {
+        return None;
+    };
+    let permissions = run.permissions_of(call);
+    let statuses = run.states(call, call.datacenter()).flat_map(|moment| {
+        permissions
+            .iter()
+            .map(move |may| match (may, moment.model.sessions.get(&id)) {
+                (Some(_), None) => 404,
+                (Some(may), Some(session)) if may.writes("session", session.spec.node.as_str()) => {
+                    200
+                }
+                _ => 403,
+            })
+    });
+    super::reads::judge(
+        run,
+        call,
+        statuses.map(super::pattern::ModelResponse::status),
+    )
+}
+
+impl TimerRun<'_> {
+    /// A session lives for twice its TTL.
+    fn life(&self) -> Nanos {
+        self.span.length.as_nanos() as Nanos
+            * if matches!(self.timer, Timer::Session(_)) {
+                2
+            } else {
+                1
+            }
+    }
+
+    fn renewals(&self) -> impl Iterator<Item = &ApiCall> {
+        self.run.calls.iter().filter(|call| {
+            call.method == "PUT"
+                && renewed_by(call).as_ref() == Some(self.timer)
+                && call.datacenter() == self.datacenter
+        })
+    }
+
+    fn early(&self) -> Option<Violation> {
+        let entry = self.ended?.entry.as_ref()?;
+        let Command::Expire(expired) = entry.whole.as_deref()? else {
+            return None;
+        };
+        expired.iter().find(|expiry| expiry.timer == *self.timer)?;
+        let leader = self
+            .history
+            .elections
+            .iter()
+            .find(|role| role.term == entry.term)?;
+        // A later request may have renewed a new key of the same name.
+        let is_before = |call: &ApiCall| {
+            matches!(self.timer, Timer::Session(_)) && call.time.start < entry.at
+                || call.time.end < entry.at
+        };
+        let has_renewed = |call: &&ApiCall| {
+            call.response
+                .as_ref()
+                .is_some_and(|it| it.status == 200 && it.body != false)
+                && is_before(call)
+        };
+        let start = self
+            .renewals()
+            .filter(has_renewed)
+            .map(|call| call.time.start)
+            .fold(self.set.at.max(leader.at), Nanos::max);
+        let ran = entry.at.saturating_sub(start).saturating_sub(self.frozen(
+            leader.server,
+            start,
+            entry.at,
+        ));
+        let message = format!(
+            "{:?} ended after {} ms, and {} ms are guaranteed",
+            self.timer,
+            ran / 1_000_000,
+            self.life() / 1_000_000
+        );
+
+        judged(ID, 1);
+        (ran < at_least(self.life())).then_some(Violation {
+            id: ID,
+            message,
+            at: entry.at,
+        })
+    }
+
+    /// The longest freeze of a host between two times. An entry that was proposed before a freeze is applied after it.
+    fn frozen(&self, host: HostId, from: Nanos, to: Nanos) -> Nanos {
+        let pauses = self
+            .run
+            .availability
+            .times_of(|what| what == Impairment::Paused(host));
+        let within = pauses.map(|time| time.end.min(to).saturating_sub(time.start.max(from)));
+        within.max().unwrap_or(0).saturating_sub(STALL_RESOLUTION)
+    }
+
+    fn late(&self) -> Option<Violation> {
+        let end = self.ended.map_or(self.run.end, |moment| moment.at);
+        let renewed = self
+            .renewals()
+            .filter(|call| call.time.start < end)
+            .map(|call| self.run.availability.last_arrival(call.agent, &call.time))
+            .fold(self.set.at, Nanos::max);
+        let start = end
+            .checked_sub(at_most(self.life()) + LAG)
+            .filter(|start| *start > renewed)?;
+        let mut elections = self.history.elections.iter();
+        let leader = elections.rfind(|role| role.at <= end)?.server;
+        let message = format!(
+            "{:?} of {:?} has not ended, although nobody renews it",
+            self.timer, self.span.length
+        );
+
+        let duty = Duty::KeepTimeLimits;
+        judges(
+            ID,
+            self.run.owes(duty, leader, self.datacenter, &(start..end)),
+        )
+        .then_some(Violation {
+            id: ID,
+            message,
+            at: end,
+        })
+    }
+}

@@ -1,0 +1,344 @@
+//! Q5: a write is in the log at most once, as it was sent, and its response is that entry's result. One that is not in
+//! the log would have changed nothing, or has failed after a fault. Every other entry is the agents' own.
+//! Q6: a write is denied if and only if its token lacks a permission. No token deletes itself.
+
+use super::answers::txn_results;
+use super::authorization::allows;
+use super::commands::{command_of, comparable};
+use super::history::Moment;
+use super::{ApiCall, ApiResponse, ApiRun, PRIMARY};
+use crate::state_model::{Expected, ModelRow, StateModel};
+use muster_model::{NodeName, Timestamp};
+use muster_state::acl::{AclCommand, AuthCommand};
+use muster_state::checks::SERF_HEALTH;
+use muster_state::{CatalogCommand, Command, Condition, KvCommand, Reply};
+use sim_record::judgements::judges;
+use sim_record::{Fault, HostId, InjectedFault, PlanSyntax, Violation};
+
+const BY_THE_LOG: &str = "Q5-write-by-the-log";
+pub(super) const AUTHORIZED: &str = "Q6-write-authorized";
+
+/// Marks the tokens that the operator creates for agents.
+pub const AGENT_TOKEN_DESCRIPTION: &str = "provisioned agent token";
+
+/// An entry of the log, and whether a request accounts for it.
+struct LoggedWrite<'a> {
+    moment: &'a Moment,
+    command: Command,
+    is_claimed: bool,
+}
+
+pub(super) fn violations(run: &ApiRun) -> Vec<Violation> {
+    let mut found = Vec::new();
+    for (datacenter, history) in &run.datacenters {
+        let logged = |moment| {
+            Some(LoggedWrite {
+                moment,
+                command: comparable(moment_command(moment)?),
+                is_claimed: false,
+            })
+        };
+        let mut log: Vec<LoggedWrite<'_>> = history.moments.iter().filter_map(logged).collect();
+        let calls = run
+            .calls
+            .iter()
+            .filter(|call| call.datacenter() == datacenter);
+        let mut writes: Vec<(&ApiCall, Command)> = calls
+            .filter_map(|call| Some((call, command_of(call)?)))
+            .collect();
+        // Equal requests compete for entries. Serving the earliest deadline first leaves the most for the others.
+        writes.sort_by_key(|(call, _)| (is_unknown(call), call.time.end));
+        for (call, command) in &writes {
+            found.extend(violation(run, call, command, &mut log));
+        }
+
+        log.retain(|entry| {
+            !entry.is_claimed
+                && !is_internal(&entry.command, &history.at(entry.moment.index - 1).model)
+        });
+        if datacenter == PRIMARY {
+            discount_operator_removals(run, &mut log);
+        }
+        found.extend(log.iter().map(
+            |LoggedWrite {
+                 moment, command, ..
+             }| {
+                let message = format!(
+                    "no request accounts for the entry at index {} of {datacenter}: {command:?}",
+                    moment.index
+                );
+                Violation {
+                    id: BY_THE_LOG,
+                    message,
+                    at: moment.at,
+                }
+            },
+        ));
+    }
+    found
+}
+
+/// Removes from `log` at most one entry for each node that the operator has asked to deregister.
+fn discount_operator_removals(run: &ApiRun, log: &mut Vec<LoggedWrite<'_>>) {
+    for (asked, name) in &run.operator_removals {
+        let is_its = |entry: &LoggedWrite<'_>| match &entry.command {
+            Command::Catalog(CatalogCommand::DeregisterNode { node, .. }) => {
+                node.as_str() == name && entry.moment.at >= *asked
+            }
+            _ => false,
+        };
+
+        if let Some(place) = log.iter().position(is_its) {
+            log.remove(place);
+        }
+    }
+}
+
+fn moment_command(moment: &Moment) -> Option<&Command> {
+    let entry = moment.entry.as_ref()?;
+    // A login whose rules have changed meanwhile has no effect, and the leader verifies it again.
+    entry.whole.as_deref().filter(|command| {
+        !matches!(
+            (command, &entry.reply),
+            (Command::Acl(_), Reply::Took(false))
+        )
+    })
+}
+
+/// Whether agents or the harness issue such a command by themselves, in the state `before`.
+fn is_internal(command: &Command, before: &StateModel) -> bool {
+    // The leader manages the nodes of members, and those that claim to be one by a `serfHealth` check.
+    let is_member = |name: &NodeName| {
+        HostId::from_words(name.as_str()).is_ok()
+            || before
+                .catalog
+                .node(name.as_str())
+                .is_none_or(|node| node.checks.contains_key(SERF_HEALTH))
+    };
+    match command {
+        Command::Catalog(CatalogCommand::Register { node, .. }) => {
+            HostId::from_words(node.name.as_str()).is_ok()
+        }
+        Command::Catalog(CatalogCommand::DeregisterNode { node, only_id }) => {
+            is_member(node) || only_id.is_some() && before.catalog.with_id(*only_id).is_none()
+        }
+        Command::Catalog(
+            CatalogCommand::DeregisterService { node, .. }
+            | CatalogCommand::DeregisterCheck { node, .. },
+        ) => is_member(node),
+        // The trials of the recovery phase.
+        Command::Kv(KvCommand::Put { key, .. } | KvCommand::Delete { key, .. }) => {
+            key.starts_with(b"trial/")
+        }
+        Command::Acl(AclCommand::CreateToken { spec, .. }) => {
+            spec.description == AGENT_TOKEN_DESCRIPTION
+        }
+        Command::Autopilot { condition, .. } => *condition == Condition::Absent,
+        Command::Kv(KvCommand::ReapTombstones)
+        | Command::Acl(
+            AclCommand::Initialize(_) | AclCommand::DeleteExpired | AclCommand::Replicate(_),
+        ) => true,
+        Command::Ordered { .. }
+        | Command::Expire(_)
+        | Command::Locate(_)
+        | Command::Restore(_)
+        | Command::Identity(_)
+        | Command::Migration(_)
+        | Command::WebLogin(_)
+        | Command::RaiseFormat(_)
+        | Command::NameCluster(_)
+        | Command::Journal(_) => true,
+        _ => false,
+    }
+}
+
+fn is_unknown(call: &ApiCall) -> bool {
+    call.status().is_none_or(|status| status >= 500)
+}
+
+fn violation(
+    run: &ApiRun,
+    call: &ApiCall,
+    command: &Command,
+    log: &mut [LoggedWrite<'_>],
+) -> Option<Violation> {
+    let is_open = matches!(
+        command,
+        Command::Acl(AclCommand::Bootstrap { .. } | AclCommand::Auth(AuthCommand::Login(_)))
+    );
+    // A denied request must not claim the entry of an equal one. If it was applied, its entry stays unclaimed.
+    let may_be_its = |moment: &Moment| {
+        let call = ApiCall {
+            time: call.time.start..moment.at.max(call.time.end),
+            ..call.clone()
+        };
+        let permissions = run.permissions_of(&call);
+        let is_allowed = |state: &Moment| {
+            permissions
+                .iter()
+                .flatten()
+                .any(|may| allows(may, &state.model, command))
+        };
+        is_open || run.states(&call, call.datacenter()).any(is_allowed)
+    };
+    let is_its = |entry: &&mut LoggedWrite<'_>| {
+        let is_in_time = call.time.start <= entry.moment.at
+            && (entry.moment.at <= call.time.end || is_unknown(call));
+        is_in_time
+            && !entry.is_claimed
+            && entry.command == *command
+            && if is_unknown(call) {
+                may_be_its(entry.moment)
+            } else {
+                agrees(run, call, Some(entry.moment), None)
+            }
+    };
+    let entry = log.iter_mut().find(is_its).map(|entry| {
+        entry.is_claimed = true;
+        entry.moment
+    });
+    let call = &ApiCall {
+        time: call.time.start..entry.map_or(0, |moment| moment.at).max(call.time.end),
+        ..call.clone()
+    };
+    let permissions = run.permissions(
+        call,
+        run.secret_of(call).filter(|_| !is_open),
+        call.datacenter(),
+    );
+    let states = || {
+        run.states(call, call.datacenter()).map(|moment| {
+            (
+                &moment.model,
+                moment.entry.as_ref().map(|it| it.stamp).unwrap_or_default(),
+            )
+        })
+    };
+    let may_be = |is_allowed: bool| {
+        states().any(|(model, _)| {
+            permissions.iter().any(|may| {
+                may.as_ref().is_some_and(|may| allows(may, model, command)) == is_allowed
+            })
+        })
+    };
+    let is_own_deletion = |model: &StateModel| deletes_itself(run.secret_of(call), command, model);
+    let is_rejected =
+        || states().any(|(model, now)| model.rejects(command, now) || is_own_deletion(model));
+    let state_before = entry.map(|it| &run.datacenters[call.datacenter()].at(it.index - 1).model);
+
+    let is_due = judges(BY_THE_LOG, !is_unknown(call) || run.must_succeed(call));
+    judges(AUTHORIZED, run.tokens.is_some());
+    match call.response.as_deref() {
+        _ if (entry.is_some() || call.status() == Some(200)) && !may_be(true) => {
+            Some(call.violates(AUTHORIZED, "the token lacks a permission"))
+        }
+        _ if state_before.is_some_and(is_own_deletion) && !is_unknown(call) => {
+            Some(call.violates(AUTHORIZED, "the token has deleted itself"))
+        }
+        Some(response) if is_denial(response) && may_be(false) => None,
+        Some(response) if is_expired_early(run, call, response) => None,
+        Some(response)
+            if response.status >= 400 && !matches!(command, Command::Txn(_)) && is_rejected() =>
+        {
+            None
+        }
+        Some(response) if is_denial(response) => {
+            Some(call.violates(AUTHORIZED, "the token has every permission"))
+        }
+        _ if is_unknown(call) => {
+            is_due.then(|| call.violates(BY_THE_LOG, "the write fails without a fault"))
+        }
+        _ if entry.is_some()
+            || states().any(|(model, now)| changes_nothing(run, call, command, model, now)) =>
+        {
+            None
+        }
+        _ => Some(call.violates(
+            BY_THE_LOG,
+            &format!("the log has no entry with this result for {command:?}"),
+        )),
+    }
+}
+
+/// Whether `command` deletes the token with this `secret`.
+fn deletes_itself(secret: Option<&str>, command: &Command, before: &StateModel) -> bool {
+    let Command::Acl(AclCommand::DeleteToken(target)) = command else {
+        return false;
+    };
+    let own = secret.and_then(|secret| before.acl.token_of(secret));
+    own.is_some_and(|(accessor, _)| accessor == target)
+}
+
+fn is_denial(response: &ApiResponse) -> bool {
+    response.status == 403
+        || response.status == 409
+            && response.body["Errors"]
+                .to_string()
+                .contains("Permission denied")
+}
+
+/// A server whose wall clock was set forward rejects a token before the log has deleted it.
+fn is_expired_early(run: &ApiRun, call: &ApiCall, response: &ApiResponse) -> bool {
+    let steps_forward =
+        |it: &InjectedFault| matches!(it.fault, Fault::WallStep(_, 1..)) && it.from < call.time.end;
+    let says_expired = response
+        .body
+        .as_str()
+        .is_some_and(|it| it.contains("expired at"));
+
+    response.status == 403 && says_expired && run.faults.iter().any(steps_forward)
+}
+
+/// A leader may answer such a write without the log.
+fn changes_nothing(
+    run: &ApiRun,
+    call: &ApiCall,
+    command: &Command,
+    before: &StateModel,
+    now: Timestamp,
+) -> bool {
+    let mut after = before.clone();
+    let expected = after.apply(u64::MAX / 2, now, command);
+    !before.rejects(command, now)
+        && before.difference(&after).is_none()
+        && agrees(run, call, None, expected.as_ref())
+}
+
+/// Whether the response is the result of an entry, or else the `expected` one.
+fn agrees(
+    run: &ApiRun,
+    call: &ApiCall,
+    entry: Option<&Moment>,
+    expected: Option<&Expected>,
+) -> bool {
+    let Some(response) = call.response.as_deref() else {
+        return false;
+    };
+    if entry
+        .and_then(|moment| moment.entry.as_ref())
+        .is_some_and(|entry| matches!(entry.reply, Reply::Refused(_) | Reply::Denied(_)))
+    {
+        return response.status >= 400;
+    }
+    match entry.map_or(expected, |moment| moment.expected.as_ref()) {
+        None => response.status == 200,
+        Some(Expected::Took(took)) => response.status == 200 && response.body == *took,
+        Some(Expected::Created(key)) => {
+            response.status == 200 && response.body == *String::from_utf8_lossy(key)
+        }
+        Some(Expected::LockLost) => response.status == 409,
+        Some(Expected::Refused) => response.status >= 400,
+        // The model does not filter the catalog rows of a transaction.
+        Some(Expected::Txn(Some(rows)))
+            if call.secret().is_some()
+                && rows.iter().any(|row| !matches!(row, ModelRow::Entry(..))) =>
+        {
+            response.status == 200
+        }
+        Some(Expected::Txn(rows)) => run
+            .permissions_of(call)
+            .iter()
+            .flatten()
+            .any(|may| txn_results(rows.as_deref(), may).matches(response)),
+    }
+}

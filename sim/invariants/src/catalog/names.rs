@@ -1,0 +1,128 @@
+//! D1: a DNS response equals the catalog at one index: all instances of a service except the critical ones. A server
+//! uses an index that it has reached, and no agent uses one that no server has reached. Around an outage, the queried
+//! agent's own instances are exempt, since its local checks decide about them.
+//!
+//! D2: a critical instance is not returned after its time limit; see [`super::leaves`].
+
+use super::history::History;
+use super::observed::{CatalogObservations, ObservedLookup};
+use super::truth::GroundTruth;
+use crate::Availability;
+use muster_checker::Nanos;
+use muster_model::{CheckStatus, Index};
+use sim_record::Violation;
+use sim_record::judgements::{judged, judges};
+
+pub(super) fn violations(
+    seen: &CatalogObservations,
+    history: &History,
+    availability: &Availability,
+) -> Vec<Violation> {
+    judged("D1-names-agree", seen.lookups.len());
+
+    let mut found: Vec<Violation> = seen
+        .lookups
+        .iter()
+        .filter_map(|lookup| disagreement(seen, history, availability, lookup))
+        .collect();
+    for truth in GroundTruth::all(seen) {
+        found.extend(named_although_critical(seen, history, availability, &truth));
+    }
+    found
+}
+
+fn disagreement(
+    seen: &CatalogObservations,
+    history: &History,
+    availability: &Availability,
+    lookup: &ObservedLookup,
+) -> Option<Violation> {
+    let from = least_index(seen, history, lookup);
+    let known = |index: Index| {
+        history
+            .first_applied(index)
+            .is_some_and(|at| at <= lookup.returned)
+    };
+    // The state at `from`, and every later one that the agent may have reached.
+    let later = history
+        .states()
+        .filter(|(index, _)| *index > from && known(*index))
+        .map(|(_, catalog)| catalog);
+    let time = lookup.invoked..lookup.returned;
+    let is_synced = availability.syncs_promptly(lookup.asked, &time);
+    let own = format!("{}:", lookup.asked);
+    let counts = |line: &&String| is_synced || !line.starts_with(&own);
+    let mut catalogs = std::iter::once(history.at(from)).chain(later);
+    let agrees = catalogs.any(|catalog| {
+        catalog
+            .named(&lookup.service)
+            .iter()
+            .filter(counts)
+            .eq(lookup.lines.iter().filter(counts))
+    });
+    (!agrees).then(|| Violation {
+        id: "D1-names-agree",
+        message: format!(
+            "{} at {} is {:?}, which it is at no index from {from} on",
+            lookup.service, lookup.asked, lookup.lines
+        ),
+        at: lookup.returned,
+    })
+}
+
+/// The index that a server's current process had applied at the query. Unknown for client agents.
+fn least_index(seen: &CatalogObservations, history: &History, lookup: &ObservedLookup) -> Index {
+    let lives = seen
+        .boots
+        .iter()
+        .filter(|boot| boot.agent == lookup.asked && boot.at <= lookup.returned)
+        .count();
+    if lives == 1 && seen.servers.contains(&lookup.asked) {
+        history.reached(lookup.asked, lookup.invoked)
+    } else {
+        0
+    }
+}
+
+fn named_although_critical(
+    seen: &CatalogObservations,
+    history: &History,
+    availability: &Availability,
+    truth: &GroundTruth<'_>,
+) -> Vec<Violation> {
+    let Some(line) = history.states().find_map(|(_, catalog)| {
+        catalog.name_of(&truth.instance.agent.to_string(), &truth.instance.id)
+    }) else {
+        return Vec::new();
+    };
+    let mut found = Vec::new();
+    for bad in truth
+        .unhealthy_spans()
+        .into_iter()
+        .filter(|bad| bad.least == CheckStatus::Critical && bad.seen_by < bad.to)
+    {
+        let held = |host, to: Nanos| availability.syncs_promptly(host, &(bad.from..to));
+        let is_about_it = |lookup: &&ObservedLookup| {
+            lookup.service == truth.instance.service
+                && lookup.invoked >= bad.seen_by
+                && lookup.returned <= bad.to
+        };
+        let is_due = |lookup: &&ObservedLookup| {
+            let applies =
+                held(truth.instance.agent, bad.seen_by) && held(lookup.asked, lookup.returned);
+            judges("D2-critical-unnamed", applies)
+        };
+
+        let due = seen.lookups.iter().filter(is_about_it).filter(is_due);
+        let named = due.filter(|lookup| lookup.lines.contains(&line));
+        found.extend(named.map(|lookup| Violation {
+            id: "D2-critical-unnamed",
+            message: format!(
+                "{line} of {} is named by {} although {}",
+                truth.instance.service, lookup.asked, bad.why
+            ),
+            at: lookup.returned,
+        }));
+    }
+    found
+}

@@ -1,0 +1,233 @@
+//! The invariants, one per file. [`table`] lists their IDs.
+//!
+//! This crate may use `sim-record`, `sim-world`, `sim-plan` and the product. It never starts an agent.
+//!
+//! Each is a function from plain records ([`sim_record::observation`]) to violations, so it can be tested with a few
+//! constructed records. [`muster_checker`] covers linearizability, acknowledged writes and the indexes of single
+//! responses. [`check`] runs both.
+
+pub mod agent_model;
+pub mod altered_state;
+pub mod api;
+pub mod availability;
+pub mod backups;
+mod blocking;
+pub mod bystander;
+pub mod catalog;
+pub mod changes;
+mod commit_stays;
+mod completeness;
+mod durable_quorum;
+mod durable_vote;
+mod election;
+mod failed_sync;
+mod false_alarm;
+pub mod federation;
+mod final_state;
+mod finalized;
+mod first_format;
+mod identity;
+pub mod leftovers;
+mod listing;
+mod liveness;
+pub mod locks;
+mod membership;
+mod monotonic;
+mod new_disk;
+mod one_log;
+mod one_vote;
+mod quorum_margin;
+mod quorum_progress;
+pub mod raft;
+mod reference;
+mod replicas;
+mod rows;
+mod server_observer;
+mod snapshot_equality;
+mod stale;
+pub mod state_model;
+mod steady_leader;
+pub mod table;
+mod voter_changes;
+
+pub use availability::Availability;
+pub use final_state::FinalState;
+pub use reference::Reference;
+pub use server_observer::ServerObserver;
+
+use muster_checker::rounds::Budget;
+use muster_checker::witness::Law;
+use muster_checker::{
+    self as checker, Action, History, Nanos, Operation, Outcome, Report, Verdict,
+};
+use sim_record::judgements::judged;
+use sim_record::observation::Malformed;
+use sim_record::{HostId, Record, Violation};
+use std::ops::Range;
+
+/// The checker's finding as a violation; `None` if the history is linearizable.
+pub fn history_violation(report: &Report) -> Option<Violation> {
+    let picture = report
+        .counterexample
+        .as_ref()
+        .map(|example| format!("\n{example}"))
+        .unwrap_or_default();
+    let (id, message, at) = match (&report.broken, &report.counterexample) {
+        (Some(broken), _) => (
+            broken.law.id(),
+            format!("{}\n{}", broken.says, broken.listing().trim_end()),
+            broken.at,
+        ),
+        (None, Some(example)) => {
+            let stuck = &example.parts[example.stuck].operation;
+            let message = format!(
+                "the operations on {} are NOT linearizable: no order explains their answers",
+                example.key
+            );
+            (
+                "K1-linearizable",
+                message,
+                stuck.returned().unwrap_or(stuck.invoked),
+            )
+        }
+        (None, None) => (
+            "K7-decided",
+            format!("the search gave up on {}", report.undecided.first()?),
+            sim_world::now(),
+        ),
+    };
+    Some(Violation {
+        id,
+        message: message + picture.trim_end(),
+        at,
+    })
+}
+
+/// The result of checking a run.
+#[derive(Debug)]
+pub struct CheckResult {
+    /// In order of time.
+    pub violations: Vec<Violation>,
+    /// The checker's report on the clients' history.
+    pub report: Report,
+}
+
+impl CheckResult {
+    /// Illegal on any violation, otherwise the checker's verdict.
+    pub fn verdict(&self) -> Verdict {
+        if self.violations.is_empty() {
+            self.report.verdict()
+        } else {
+            Verdict::Illegal
+        }
+    }
+}
+
+/// Checks the KV and recovery invariants, those that need the injected faults, and linearizability.
+/// [`raft::audit`] has Raft's.
+pub fn check(record: &Record, history: &History) -> CheckResult {
+    let reference = Reference::of(&record.applied);
+    let availability = Availability::of(record);
+
+    let mut violations = Vec::new();
+    violations.extend(reference.disagreements(&record.applied));
+    violations.extend(quorum_margin::violations(record));
+    violations.extend(steady_leader::violations(record));
+    violations.extend(first_format::violation(record));
+    for trial in &record.quorum_trials {
+        violations.extend(quorum_progress::violation(trial, &availability));
+    }
+
+    violations.extend(blocking::restore::violations(record, &availability));
+    violations.extend(stale::violations(
+        history,
+        record,
+        &reference,
+        &availability,
+    ));
+    violations.extend(malformed(&record.malformed, history.operations.len()));
+    violations.extend(listing::violations(&record.listings, &reference));
+    violations.extend(blocking::violations(record, &reference, &availability));
+    if let Some(recovery) = &record.recovery {
+        violations.extend(liveness::violations(recovery));
+        violations.extend(membership::violations(recovery));
+    }
+    violations.sort_by_key(|v| v.at);
+    let report = checker::check(history, Some(reference.log()), Budget::default());
+    count_operations(history);
+
+    sim_world::timeline::history(history, &report);
+    CheckResult { violations, report }
+}
+
+/// Like [`check`], for a run whose keys were in another cluster's log at first. Only the search can judge its history.
+pub fn check_migration(record: &Record, history: &History) -> CheckResult {
+    let mut violations = quorum_margin::violations(record);
+    violations.extend(steady_leader::violations(record));
+    violations.extend(malformed(&record.malformed, history.operations.len()));
+    if let Some(recovery) = &record.recovery {
+        violations.extend(liveness::violations(recovery));
+        violations.extend(membership::violations(recovery));
+    }
+    violations.sort_by_key(|violation| violation.at);
+
+    let report = checker::check(history, None, Budget::default());
+    sim_world::timeline::history(history, &report);
+    CheckResult { violations, report }
+}
+
+/// Whether a request to `agent` must keep time limits. They always apply once the cluster has settled after its faults.
+fn has_time_limits(
+    record: &Record,
+    availability: &Availability,
+    agent: HostId,
+    time: &Range<Nanos>,
+) -> bool {
+    // A script's faults leave no impairments in the record.
+    let is_known = record.injected.is_some();
+    time.start >= record.settled_from() || is_known && availability.is_prompt(agent, time)
+}
+
+/// A1, for the `found` ones among so many `responses`.
+fn malformed(found: &[Malformed], responses: usize) -> impl Iterator<Item = Violation> {
+    const ID: &str = "A1-answer-shape";
+
+    judged(ID, responses);
+    found.iter().map(|response| Violation {
+        id: ID,
+        message: response.message.clone(),
+        at: response.at,
+    })
+}
+
+/// Counts what the checker has judged. It is a library of its own, and keeps no such counts.
+fn count_operations(history: &History) {
+    let count = |is_counted: fn(&Operation) -> bool| {
+        history
+            .operations
+            .iter()
+            .filter(|it| is_counted(it))
+            .count()
+    };
+    let answered = count(|it| it.returned().is_some());
+
+    judged("K1-linearizable", answered);
+    judged("K7-decided", answered.min(1));
+    judged(Law::RealTime.id(), answered);
+    judged(Law::AtMostOnce.id(), count(|it| it.action.writes()));
+    judged(
+        Law::AcknowledgedIsCommitted.id(),
+        count(|it| matches!(it.outcome, Outcome::Wrote { .. })),
+    );
+    judged(
+        Law::IndexHonesty.id(),
+        count(|it| matches!(it.outcome, Outcome::Read { .. })),
+    );
+    judged(
+        Law::CasHonesty.id(),
+        count(|it| matches!(it.action, Action::Cas { .. }) && it.returned().is_some()),
+    );
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,351 @@
+//! Generates a plan from a seed.
+
+use super::{Feature, Job, Op, Plan, Program, ScheduledFault, Step};
+use crate::{FaultKind, Logs, ScenarioOverrides, rare, runbooks};
+use serde_json::json;
+use sim_record::{Fault, HostId, Prng};
+use sim_world::LinkConfig;
+use std::ops::Range;
+use std::time::Duration;
+
+/// The host number of the first client agent.
+const FIRST_CLIENT: u16 = 11;
+/// The host number of the first user.
+const FIRST_USER: u16 = 101;
+/// Pause between the start and the first fault.
+const SETTLING: Duration = Duration::from_secs(3);
+
+/// The parameters from which a scenario's plans are generated.
+#[derive(Debug)]
+pub struct FaultProfile {
+    /// The length of the fault phase.
+    pub lasts: Duration,
+    /// How long the workload continues after it.
+    pub afterwards: Duration,
+    /// The minimum number of client agents.
+    pub clients: u16,
+    /// The delay between two faults of one lane (a sequence of faults), in milliseconds.
+    pub pause: Range<u64>,
+    /// The kinds of faults that its invariants tolerate, in groups. Those of the first group are the most likely.
+    pub kinds: &'static [&'static [FaultKind]],
+    /// The features that its workload supports, beyond the basic ones.
+    pub features: &'static [Feature],
+    /// The kinds of runbooks that its invariants tolerate.
+    pub runbooks: &'static [FaultKind],
+    /// The share of its plans that have each of those kinds, in parts per million.
+    pub runbook_ppm: u32,
+    /// The kinds of clients that its plans may have.
+    pub jobs: &'static [&'static str],
+    /// The prefix of its keys.
+    pub prefix: &'static str,
+    /// Generates the clients, and whatever else is specific to the scenario.
+    pub finish: fn(&mut Plan, &ScenarioOverrides),
+}
+
+impl FaultProfile {
+    /// For a user's programs. The pauses are longer than those of `chaos`, because the cluster and the programs each
+    /// have their lanes of faults.
+    pub const BESIDE_PROGRAMS: FaultProfile = FaultProfile {
+        lasts: Duration::ZERO,
+        afterwards: Duration::ZERO,
+        clients: 0,
+        pause: 2_000..10_000,
+        kinds: &[],
+        features: &[],
+        runbooks: &[],
+        runbook_ppm: 0,
+        jobs: &["rust"],
+        prefix: "",
+        finish: |_, _| {},
+    };
+}
+
+impl Plan {
+    /// A second plan whose faults strike only `hosts`. The generator aims at agents, so they stand in as its servers.
+    pub fn faults_aimed_at(
+        &self,
+        hosts: Vec<HostId>,
+        profile: &FaultProfile,
+        kinds: &'static [FaultKind],
+    ) -> Plan {
+        let mut second = Plan {
+            servers: hosts,
+            storm: self.storm,
+            ..Plan::empty(self.scenario, Prng::new(self.seed, "hosts", 0).bits())
+        };
+        second.generate_faults(profile, &ScenarioOverrides::only(kinds));
+
+        for scheduled in &mut second.scheduled_faults {
+            scheduled.fault = scheduled.fault.resolved(None);
+        }
+        second
+    }
+
+    /// The plan of `seed`. Without a profile, only the agents' settings and the buggify points are generated. The
+    /// script does the rest.
+    pub fn generate(
+        scenario: &'static str,
+        seed: u64,
+        profile: Option<&FaultProfile>,
+        overrides: &ScenarioOverrides,
+    ) -> Plan {
+        let mut plan = Plan::empty(scenario, seed);
+        let is_on = |what: &Feature| Prng::new(seed, what.word(), 0).chance(500_000);
+        plan.features = Feature::BASIC.into_iter().filter(is_on).collect();
+        plan.generate_logs(overrides.logs);
+        plan.rare = rare::generate(seed);
+
+        let Some(profile) = profile else {
+            return plan;
+        };
+        plan.storm = profile.lasts;
+        plan.generate_nodes(overrides.servers, profile.clients);
+        plan.generate_faults(profile, overrides);
+
+        if overrides.is_basic || profile.features.is_empty() {
+            (profile.finish)(&mut plan, overrides);
+            return plan;
+        }
+
+        // The workload depends on the features, and may still change the hosts that the operator works on.
+        let runbooks = runbooks::generate_kinds(seed, profile, overrides);
+        plan.generate_features(profile.features, &runbooks);
+        (profile.finish)(&mut plan, overrides);
+
+        plan.generate_releases_and_periods(&runbooks);
+        plan.generate_backups();
+        plan.generate_runbooks(&runbooks, profile.lasts);
+        plan.drop_conflicts();
+        plan
+    }
+
+    fn generate_logs(&mut self, logs: Logs) {
+        let settings = [
+            (
+                "raft_snapshot_threshold",
+                [json!(32), json!(200), json!(16_384)],
+                json!(16),
+            ),
+            (
+                "raft_snapshot_interval",
+                [json!("500ms"), json!("3s"), json!("30s")],
+                json!("500ms"),
+            ),
+            (
+                "raft_trailing_logs",
+                [json!(8), json!(100), json!(10_240)],
+                json!(4),
+            ),
+        ];
+        for (key, drawn, short) in settings {
+            let value = if logs == Logs::Short {
+                short
+            } else {
+                Prng::new(self.seed, key, 0).pick(&drawn).clone()
+            };
+            self.settings.insert(key.to_owned(), value);
+        }
+    }
+
+    /// Generates hosts, and the latency between them.
+    pub fn generate_nodes(&mut self, servers: Option<u16>, min_clients: u16) {
+        let mut rng = Prng::new(self.seed, "shape", 0);
+        self.servers = (1..=servers.unwrap_or(*rng.pick(&[3, 3, 5])))
+            .map(HostId)
+            .collect();
+        self.clients = (0..rng.within(min_clients.into()..6) as u16)
+            .map(|n| HostId(FIRST_CLIENT + n))
+            .collect();
+        self.users = (0..rng.within(2..6) as u16)
+            .map(|n| HostId(FIRST_USER + n))
+            .collect();
+        self.latency = Duration::from_micros(100)..Duration::from_micros(rng.within(500..5_000));
+    }
+
+    /// Generates a link for each pair of agents. Half of them are at the limit, since that is where deadlines break.
+    pub fn generate_links(&mut self, max_round_trip: Duration, are_narrow: bool) {
+        let agents = self.agents();
+        for (one, other) in agents.iter().flat_map(|one| {
+            agents
+                .iter()
+                .filter(move |other| one < other)
+                .map(move |other| (*one, *other))
+        }) {
+            let mut rng = Prng::new(
+                self.seed,
+                "link",
+                u64::from(one.0) << 8 | u64::from(other.0),
+            );
+            let limit = max_round_trip.as_millis() as u64;
+            let round_trip = if rng.chance(500_000) {
+                max_round_trip
+            } else {
+                rng.millis(0..limit.max(1))
+            };
+            let megabits = if are_narrow {
+                *rng.pick(&[1, 1, 2, 5, 10, 100])
+            } else {
+                1_000
+            };
+            let link = LinkConfig {
+                round_trip,
+                bandwidth: megabits * LinkConfig::MIN_BANDWIDTH,
+                queue: rng.millis(50..1_000),
+            };
+            self.links.insert((one, other), link);
+        }
+    }
+
+    /// Generates, per agent, the settings that a safety argument or a deadline depends on.
+    pub fn generate_agent_settings(&mut self) {
+        for host in self.agents() {
+            let mut rng = Prng::new(self.seed, "agent-settings", host.0.into());
+            let performance = json!({"raft_multiplier": rng.pick(&[1, 5, 6, 10]), "rpc_hold_timeout": rng.pick(&["7s", "7s", "9s"])});
+            let max_query_time = json!(rng.pick(&["10m", "10m", "30s"]));
+            let settings = [
+                ("performance".to_owned(), performance),
+                ("max_query_time".to_owned(), max_query_time),
+            ];
+            self.agent_settings
+                .insert(host, settings.into_iter().collect());
+        }
+    }
+
+    /// Two independent lanes of faults with pauses, so that some faults overlap and the cluster sometimes recovers.
+    pub fn generate_faults(&mut self, profile: &FaultProfile, overrides: &ScenarioOverrides) {
+        let mut kinds = if overrides.kinds.is_empty() {
+            generate_kinds(self.seed, profile.kinds)
+        } else {
+            overrides.kinds.to_vec()
+        };
+        kinds.retain(|kind| !FaultKind::RUNBOOKS.contains(kind));
+
+        if kinds.contains(&FaultKind::Clock) && !overrides.without.contains(&FaultKind::Clock) {
+            // Up to 1 % fast or slow: inside the 5 % that leases allow for.
+            let drift = |host: HostId| {
+                (
+                    host,
+                    Prng::new(self.seed, "drift", host.0.into()).below(20_000) as i64 - 10_000,
+                )
+            };
+            self.drifts = self
+                .agents()
+                .into_iter()
+                .chain(self.users.iter().copied())
+                .map(drift)
+                .collect();
+        }
+        for lane in (0..2).filter(|_| !kinds.is_empty()) {
+            let lane = Prng::new(self.seed, "faults", lane);
+            let (mut at, mut number) = (SETTLING + lane.of(0).millis(0..2_000), 0);
+            while at < self.storm {
+                number += 1;
+                let mut rng = lane.of(number);
+                let kind = *rng.pick(&kinds);
+                let scheduled_faults = kind.generate(self, at, &mut rng);
+                at = scheduled_faults
+                    .iter()
+                    .map(|scheduled| scheduled.at + scheduled.lasts)
+                    .fold(at, Duration::max)
+                    + rng.millis(profile.pause.clone());
+                // An omitted fault keeps its slot in the lane, so that the other faults keep their times.
+                for scheduled in scheduled_faults.into_iter().filter(|scheduled| {
+                    scheduled.at < profile.lasts && !overrides.without.contains(&kind)
+                }) {
+                    self.add_if_survivable(ScheduledFault {
+                        lasts: scheduled.lasts.min(self.storm - scheduled.at),
+                        ..scheduled
+                    });
+                }
+            }
+        }
+        self.scheduled_faults.sort_by_key(|scheduled| scheduled.at);
+        self.keep_originals_answering();
+    }
+
+    /// A cluster that loses one server's disk, and another server's disk or vote, may lose its quorum for good.
+    pub(super) fn add_if_survivable(&mut self, scheduled: ScheduledFault) {
+        let takes_server = |fault: &Fault| {
+            fault.removes_voter()
+                && fault
+                    .hosts(None)
+                    .iter()
+                    .any(|host| self.servers.contains(host))
+        };
+        let wipes = |fault: &Fault| matches!(fault, Fault::Wipe(_));
+        let clashes = |other: &ScheduledFault| {
+            takes_server(&other.fault) && (wipes(&other.fault) || wipes(&scheduled.fault))
+        };
+        if !takes_server(&scheduled.fault) || !self.scheduled_faults.iter().any(clashes) {
+            self.scheduled_faults.push(scheduled);
+        }
+    }
+
+    /// Adds a client under the next number.
+    pub fn add_program(&mut self, job: Job, steps: Vec<Step>) {
+        let (number, machine) = (
+            self.programs.len() as u32 + 1,
+            self.users[self.programs.len() % self.users.len()],
+        );
+        self.programs.push(Program {
+            number,
+            machine,
+            job,
+            steps,
+        });
+    }
+
+    /// Adds a client whose operations `op` generates one by one.
+    pub fn generate_program(
+        &mut self,
+        job: Job,
+        pacing: &Pacing,
+        mut op: impl FnMut(&mut Prng) -> Op,
+    ) {
+        let (agents, all) = (
+            self.agents(),
+            Prng::new(self.seed, "operations", self.programs.len() as u64),
+        );
+        let (mut steps, mut at, mut agent, mut moves_at) =
+            (Vec::new(), Duration::ZERO, agents[0], Duration::ZERO);
+        loop {
+            let mut rng = all.of(steps.len() as u64);
+            at += rng.millis(pacing.think.clone());
+            if at >= pacing.until {
+                return self.add_program(job, steps);
+            }
+            if at >= moves_at {
+                (agent, moves_at) = (*rng.pick(&agents), at + rng.millis(200..4_000));
+            }
+            steps.push(Step {
+                at,
+                agent,
+                op: op(&mut rng),
+            });
+        }
+    }
+}
+
+/// The pacing of a client that switches agents every few seconds.
+#[derive(Debug, Clone)]
+pub struct Pacing {
+    /// Time between two operations, in milliseconds.
+    pub think: Range<u64>,
+    /// When the client stops.
+    pub until: Duration,
+}
+
+/// One seed in ten is without faults, and one in ten has one kind. The others have a random subset of the kinds, since
+/// faults mask one another (swarm testing).
+fn generate_kinds(seed: u64, groups: &[&[FaultKind]]) -> Vec<FaultKind> {
+    let (mut rng, all) = (Prng::new(seed, "kinds", 0), groups.concat());
+    let is_on = |kind: &FaultKind| {
+        let is_frequent = groups[0].contains(kind) || FaultKind::AIMED.contains(kind);
+        Prng::new(seed, kind.word(), 0).chance(if is_frequent { 500_000 } else { 150_000 })
+    };
+    match rng.below(10) {
+        0 => Vec::new(),
+        1 if !all.is_empty() => vec![*rng.pick(&all)],
+        _ => all.into_iter().filter(is_on).collect(),
+    }
+}

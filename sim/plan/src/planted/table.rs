@@ -1,0 +1,242 @@
+//! The planted faults. Search `src/` for a name to see where it acts; those of disks, clocks and clients act in `sim/`.
+
+use super::{Planted, planted};
+use crate::fault_kind::FaultKind::{
+    Clock, Clog, DiskErrors, DiskFull, Freeze, PowerLoss, ProcessCrash, Protocol, Rename, Reset,
+    Transfer,
+};
+use crate::{FaultKind, Logs, ScenarioOverrides};
+
+/// Each with its name, its scenario, the invariants that must detect it, and the seed limit.
+pub const ALL: &[Planted] = &[
+    planted("unproven-reads", "chaos", &["K2-real-time-order", "K1-linearizable"], 100)
+        .about("default reads skip the leadership check, so a deposed leader serves stale reads"),
+    planted("unrevoked-proof", "chaos", &["K2-real-time-order", "K1-linearizable"], 0)
+        .only(&[Transfer])
+        .about("a leader that transferred leadership or voted for another keeps serving default reads on its old lease"),
+    planted("early-follower-read", "follower-reads", &["K2-real-time-order", "K1-linearizable"], 20)
+        .about("a follower answers before it has applied the read index"),
+    planted("shared-read-index", "follower-reads", &["K2-real-time-order", "K1-linearizable"], 20)
+        .about("a follower uses a read index for reads that arrived after it was requested"),
+    planted("leader-behind-follower", "follower-reads", &["K2-real-time-order", "K1-linearizable"], 20)
+        .about("a leader answers without an entry that a follower has already applied and shown"),
+    planted("lying-fsync", "chaos", &["R6-durable-quorum"], 30)
+        .about("`fsync` returns without persisting, so a power loss erases a server's state and identity"),
+    planted(
+        "leader-restore",
+        "chaos",
+        &["R3-log-matching", "R9-acknowledged-is-committed", "R5-state-machine-safety", "K2-real-time-order", "K1-linearizable"],
+        300,
+    )
+    .only(&[PowerLoss])
+    .about("a restarted leader that lost its log's tail continues in its old term and overwrites committed indexes"),
+    planted("no-vote-fence", "promise", &["K2-real-time-order", "K1-linearizable"], 20)
+        .about("a restarted server votes at once, while a partitioned leader still serves reads on the lease that it granted"),
+    planted("own-lease", "mixed-timers", &["K2-real-time-order", "K1-linearizable"], 60)
+        .about("a leader derives its lease from its own raft_multiplier instead of what its followers granted"),
+    planted("monotonic-lease", "suspended", &["K2-real-time-order", "K1-linearizable"], 20)
+        .about("leases use a clock that stops during suspend, so a resumed leader serves stale reads"),
+    planted("hasty-deaths", "comeback", &["C2-living-stays"], 20)
+        .about("a new leader trusts its own gossip view at once, so one that was partitioned marks every node as failed"),
+    planted("lying-agents", "catalog", &["C1-critical-leaves", "C3-catalog-is-union", "C4-registration-kept"], 60)
+        .only(&[PowerLoss])
+        .about("`fsync` on client agents returns without persisting, so a power loss erases their registrations and identity"),
+    planted("unproven-feeds", "changes", &["S1-archive-is-its-index", "K1-linearizable", "K6-one-state", "W3-read-anew"], 60)
+        .by_switch("unproven-reads")
+        .about("default reads skip the leadership check, so a deposed leader serves stale rereads and snapshots"),
+    planted("half-made-change", "half-made-change", &["R13-one-may-die"], 20)
+        .about("joint consensus is never left after its leader dies, so the old voters count forever"),
+    planted("votes-of-the-replaced", "second-death", &["R13-one-may-die"], 20)
+        .about("a failed server keeps its vote for a minute although it has been replaced"),
+    planted("no-deaths", "dead-holder", &["L8-dead-node-lets-go"], 10)
+        .about("the leader never marks a member as failed, so a dead host keeps its sessions and locks"),
+    planted("stalled-leader-stays", "locks", &["R19-quorum-makes-progress"], 0)
+        .about("a leader whose disk holds up every commit does not transfer leadership"),
+    planted("lasting-dns-outage", "everything", &["Q1-answer-by-the-model"], 0)
+        .about("after one timeout, a client agent serves a cached DNS answer although its servers are back"),
+    planted("unapplied-is-current", "everything", &["Q1-answer-by-the-model"], 0)
+        .about("a restarted server serves stale reads as current before it has applied the entries that it has received"),
+    planted("content-in-minority", "networks", &["N1-available"], 0)
+        .about("a follower whose leader has lost its quorum keeps its client agents until that leader steps down"),
+    planted("back-from-detour", "catalog", &["C7-index-rises"], 0)
+        .about("a server answers a blocking query from its own older state after another server has answered for it"),
+    planted("undrained-transfer", "networks", &["N1-available"], 0)
+        .about("a leader that shuts down transfers leadership while a large entry is in transit, and that write fails"),
+    planted("unhedged-enrollment", "everything", &["Q1-answer-by-the-model"], 0)
+        .about("an agent with an expired certificate waits for a server that lost power during its renewal"),
+    planted("single-first-raise", "chaos", &["E3-new-cluster-is-current"], 200)
+        .about("the first leader does not retry raising the format level before it registers the servers"),
+    planted("early-founders", "founding", &["J1-one-cluster"], 20)
+        .about("bootstrap does not wait for the expected servers, so both sides of a partition form a cluster"),
+    planted("filter-before-hiding", "tokens", &["T6-hidden-rows-change-nothing"], 10)
+        .about("a filter runs before ACLs hide rows, so service names leak the contents of hidden instances"),
+    planted("unconfirmed-tokens", "tokens", &["T2-revoked-tokens-end"], 30)
+        .about("a server resolves tokens from its own state however stale, so a partitioned one accepts revoked tokens"),
+    planted("free-names", "replaced", &["J3-living-keep-their-names"], 20)
+        .about("a failed member's name is free at once, so another node can take it during a partition"),
+    planted("entries-only", "full-disk", &["F1-writes-come-back"], 10)
+        .about("snapshots are triggered by entry count alone, so a few hundred large values fill a small disk for good"),
+    planted("any-length", "cut-log", &["F2-cut-log-is-refused"], 10)
+        .about("log segments may have any length, so truncation passes for a torn write"),
+    planted("replaced-log", "replaced-log", &["F3-starts-again"], 40)
+        .about("entries that a power loss restores below a newer snapshot count as corruption, so the server never starts again"),
+    planted("wall-clock-lease", "chaos", &["K2-real-time-order"], 500)
+        .only(&[Clock, Protocol])
+        .about("leases use the wall clock, so a backward step extends a deposed leader's lease"),
+    planted("unsynced-vote", "chaos", &["F6-vote-is-durable"], 20).about("a vote is granted before it is synced"),
+    planted("vote-in-two-writes", "chaos", &["F6-vote-is-durable"], 20).about("the term is written first and the candidate afterwards"),
+    planted("snapshot-without-lock-delays", "locks", &["R11-snapshot-is-the-log"], 50)
+        .with_overrides(ScenarioOverrides { logs: Logs::Short, ..ScenarioOverrides::only(&[ProcessCrash]) })
+        .about("snapshots leave lock-delays out"),
+    planted("unordered-apply", "changes", &["R5-state-machine-safety"], 20)
+        .about("servers apply a deletion of many keys in different orders, as a hash map would have it"),
+    planted("early-acknowledgement", "chaos", &["R9-acknowledged-is-committed", "K2-real-time-order"], 20)
+        .about("a write is acknowledged before a quorum has it"),
+    planted("ignored-sync-error", "chaos", &["F7-failed-sync-stops"], 20)
+        .only(&[DiskErrors])
+        .about("a failed `fsync` of the log counts as a success"),
+    planted("trusted-page-cache", "chaos", &["R6-durable-quorum"], 100)
+        .only(&[DiskErrors])
+        .about("startup treats records as durable that a failed `fsync` left in the page cache"),
+    planted("damage-as-tail", "rotten-log", &["F9-damage-is-refused"], 10)
+        .about("a bad checksum in the middle of the log is treated as a torn tail"),
+    planted("unsynced-rename", "chaos", &["R12-liveness", "R9-acknowledged-is-committed", "R8-monotonic"], 50)
+        .only(&[PowerLoss])
+        .about("the directory is not synced after a new log segment is renamed"),
+    planted("no-lock-delay", "locks", &["L11-lock-delay"], 20).about("a lock is granted during its lock-delay"),
+    planted("forgotten-lock-delay", "locks", &["L11-lock-delay"], 100)
+        .only(&[ProcessCrash, Transfer])
+        .about("a new leader ends the lock-delays that it finds"),
+    planted("unarmed-ttls", "locks", &["L4-not-late"], 20).about("a new leader starts no timers for the sessions that it finds"),
+    planted("early-ttl", "locks", &["L4-never-early"], 20).about("a session expires after nine tenths of its lifetime"),
+    planted("expiry-gives-up", "locks", &["L4-not-late"], 100)
+        .with_overrides(ScenarioOverrides { servers: Some(1), ..ScenarioOverrides::only(&[DiskFull]) })
+        .about("the leader stops expiring a session after six failed attempts"),
+    planted("lock-outlives-session", "locks", &["L12-holder-exists"], 20).about("a session ends, and its keys stay locked"),
+    planted("lost-wake-up", "catalog", &["C6-no-lost-wake-up"], 100)
+        .about("a blocking query does not recheck between its read and its wait"),
+    planted("index-newer-than-body", "chaos", &["B4-one-snapshot"], 20)
+        .about("a woken blocking query returns the old rows with the new index"),
+    planted("silent-restore", "changes", &["B8-restore-wakes"], 50).only(&[Clock]).about("a restore wakes no blocking query"),
+    planted("ignored-second-death", "rumors", &["G6-no-resurrection"], 10)
+        .about("a dead message about a member that is already dead is ignored, even at a higher incarnation"),
+    planted("untold-return", "rumors", &["G7-membership-converges"], 300).about("the return of a dead member is not gossiped"),
+    planted("no-local-health", "rumors", &["G2-slow-member-doubts-itself"], 10)
+        .about("a slow member does not extend its timeouts (Lifeguard's local health is off)"),
+    planted("missed-return", "rumors", &["G4-living-stay-alive"], 10)
+        .about("a suspicion of a dead member raises the incarnation of its death"),
+    planted("trusted-suspect", "rumors", &["G4-living-stay-alive"], 10)
+        .about("a member is declared dead on the report of one that is itself suspected"),
+    planted("forgotten-event-clock", "events", &["G11-events-once"], 10).about("a restarted agent does not restore its Lamport clock"),
+    planted("deregister-by-id", "catalog", &["C8-own-rows"], 20).about("an instance is deregistered by its ID alone, on every node"),
+    planted("rename-keeps-row", "turnover", &["C10-one-name"], 20).only(&[Rename]).about("a node that is renamed keeps its old row"),
+    planted("unbounded-stale-dns", "stale-dns", &["D3-max-stale"], 10).about("DNS ignores max_stale"),
+    planted("repeated-writes", "chaos", &["K6-at-most-once"], 100).only(&[Reset, Clog]).about("a write whose response was lost is retried"),
+    planted("spinning-hold", "chaos", &["M1-no-panic"], 10).about("a request that waits for a leader retries without a delay"),
+    planted("unordered-agent-writes", "catalog", &["C2-living-stays", "C1-critical-leaves", "C11-no-ghost"], 0)
+        .only(&[Clog, Freeze])
+        .about("a write that its agent abandoned is applied after a newer one"),
+    planted("taken-name", "replaced", &["J3-living-keep-their-names"], 100)
+        .about("an agent that gossip rejected takes a member's name in the catalog"),
+    planted("unsynced-keyring", "new-keys", &["E1-runbook-finishes", "G7-membership-converges"], 100)
+        .about("the keyring's directory is not synced"),
+    planted("early-bridge-removal", "migrate", &["V1-instances-stay"], 20)
+        .about("a moving host's services are kept only until its old agent is gone"),
+    planted("switch-without-fence", "migrate", &["V4-fence-loses-nothing", "K1-linearizable"], 20)
+        .about("the old cluster accepts writes after its snapshot"),
+    planted("undrained-fence", "migrate", &["V4-fence-loses-nothing", "K1-linearizable"], 20)
+        .about("the snapshot does not wait for writes that were authorized before the fence"),
+    planted("forwarding-during-switch", "migrate", &["K1-linearizable", "K2-real-time-order", "K4-cas-honesty"], 200)
+        .about("writes are forwarded while the snapshot is staged"),
+    planted("backup-without-agent-tokens", "first-year", &["F15-backup-recovers"], 100)
+        .about("a backup's log omits the tokens of enrolled nodes with the CA's secrets"),
+    planted("reusable-join-token", "secure", &["I2-single-use"], 10).about("a join token is not marked as used"),
+    planted("unsaved-enrollment", "secure", &["I2-single-use"], 100)
+        .about("the first server records the use of a join token only in memory"),
+    planted("secrets-for-the-revoked", "first-year", &["I7-revoked-learns-nothing"], 20)
+        .about("a server issues a certificate to the key of a revoked node"),
+    planted("irreplaceable-agent-token", "first-year", &["I6-returns-unaided"], 20)
+        .about("a renewal resends an agent token that was deleted"),
+    planted("server-keeps-gossip-key", "first-year", &["I6-returns-unaided"], 20)
+        .about("a server that has missed a rotation does not take over the new gossip key"),
+    planted("rotation-readmits", "first-year", &["I8-identities-by-the-model"], 50)
+        .about("the end of a CA rotation forgets which names are revoked"),
+    planted("archived-agent-tokens", "changes", &["I9-agent-tokens-follow"], 0)
+        .about("a restore brings back the agent tokens of the archive, and drops newer ones"),
+    planted("finalize-without-the-failed", "rolling-upgrade", &["E4-finalize-waits"], 0)
+        .about("a failed server of the previous release does not hold up finalizing"),
+    planted("container-without-check", "containers", &["D1-what-runs"], 300)
+        .about("a container's service that reappears without its check is not repaired"),
+    planted("unnoticed-port", "containers", &["D1-what-runs"], 100)
+        .about("the registrar does not compare a container's ports with the engine's list"),
+    planted("no-fast-failure", "federation", &["X6-quick-answers"], 48)
+        .about("every request retries a datacenter whose servers have all failed"),
+    planted("no-second-server", "federation", &["X6-quick-answers"], 48)
+        .about("a remote read waits for a frozen server instead of hedging to a second one"),
+    planted("no-pings", "federation", &["X6-quick-answers"], 48).about("failed servers of another datacenter are not pinged"),
+    planted("repeated-remote-writes", "federation", &["X2-remote-answers"], 48)
+        .about("a remote write is retried on the next server when its response is lost"),
+    planted("own-answer-for-another", "federation", &["X2-remote-answers"], 48)
+        .about("a read for an unreachable datacenter is served from the local one"),
+    planted("failover-ignores-checks", "federation", &["X3-failover-passes"], 48).about("failover ignores health checks"),
+    planted("unreplicated-deletes", "federation", &["X4-acls-are-copies"], 48).about("the primary does not replicate ACL deletions"),
+    planted("global-write-in-secondary", "federation", &["X4-acls-are-copies"], 48)
+        .about("a secondary creates policies and global tokens locally"),
+    planted("local-token-in-primary", "federation", &["X1-local-promises"], 48)
+        .about("a secondary forwards writes of local tokens to the primary"),
+    planted("forgotten-datacenter", "federation", &["X5-wan-converges"], 48).about("servers that gossip has reaped are never redialled"),
+    planted("proxy-keeps-its-list", "proxy", &["P1-healthy-instances"], 48).about("a proxy ignores changes of its instances"),
+    planted("patient-follower", "changes", &["W4-arrival"], 200).only(&[PowerLoss]).about("a follower of changes has no idle timeout"),
+    planted("slow-alias-retry", "agents", &["C14-agents-by-the-model"], 0)
+        .about("after an outage, an alias check waits up to two minutes before it queries its target again"),
+    planted("removed-leader-changes", "turnover", &["M1-no-panic"], 0)
+        .about("a leader that has removed itself keeps changing the membership"),
+    planted("recounted-stall", "turnover", &["R12-liveness"], 0)
+        .about("gossip counts a freeze once per queued datagram, and delays a leave by the sum"),
+    planted("stranded-client", "turnover", &["J4-everyone-comes-back"], 0)
+        .about("a client agent whose servers have all left does not repeat retry_join"),
+    planted("unsynced-snapshot-name", "chaos", &["R8-monotonic"], 0)
+        .about("startup relies on a snapshot whose directory entry was never synced, and a power loss removes it"),
+    planted("unchecked-gossip", "chaos", &["G9-never-in-clear"], 0)
+        .about("plaintext gossip has no checksum, so a flipped bit changes a member's address"),
+    planted("unsought-members", "federation", &["X1-local-promises"], 0)
+        .about("servers that return at new addresses redial known client agents only at random"),
+    planted("forgotten-server-answer", "catalog", &["C7-index-rises"], 0)
+        .about("a client agent forgets a response that bypassed its cache, and later returns a lower index"),
+    planted("any-cluster", "integrity", &["J6-clusters-stay-apart"], 10)
+        .only(&[FaultKind::SecondCluster])
+        .about("gossip ignores the cluster's ID, so two pools with one datacenter name merge"),
+    planted("unasked-original", "integrity", &["J7-clone-takes-nothing"], 10)
+        .only(&[FaultKind::Clone])
+        .about("a node ID at a new address takes over, although the node still answers at its old one"),
+    planted("unchecked-frames", "integrity", &["R18-no-false-alarm", "R3-log-matching", "K1-linearizable", "M1-no-panic"], 10)
+        .only(&[FaultKind::StreamCorruption])
+        .about("the checksum of an RPC frame's body is not verified"),
+    planted("forgotten-loss", "reverted-voter", &["F14-reverted-voter-abstains"], 5)
+        .about("a server votes although its leader has told it that it lost acknowledged entries"),
+    planted("no-scrub", "integrity", &["F12-damage-is-repaired"], 20)
+        .only(&[FaultKind::Rot])
+        .about("a running server never reads its files, so rot stays until it restarts"),
+    planted("ignored-divergence", "integrity", &["F12-damage-is-repaired"], 10)
+        .only(&[FaultKind::Divergence])
+        .about("a server keeps a state that differs from the majority's"),
+];
+
+/// Faults that older plan files may plant, but that violate no invariant: `late-failure-news` costs at most 250 ms of
+/// the 3 s that `X6-quick-answers` allows.
+pub const HARMLESS: &[Planted] = &[planted(
+    "late-failure-news",
+    "federation",
+    &["X6-quick-answers"],
+    0,
+)
+.about("an RPC to another datacenter learns of its server's failure only once it counts as slow")];
+
+/// Faults that only changed a log level. Their names are accepted with a notice, and plant nothing.
+pub const RETIRED: [&str; 5] = [
+    "abandoned-look-is-error",
+    "stop-is-error",
+    "torn-state-is-error",
+    "unwritten-claim-is-error",
+    "unwritten-state-is-error",
+];

@@ -1,0 +1,122 @@
+//! What Raft's invariants need to know of a run. The harness checks it when the run ends, whatever
+//! the scenario has done with its own [`Record`].
+
+use super::observation::DiskEvent;
+use super::{HostId, Record, Records};
+use muster_checker::Nanos;
+use muster_model::NodeId;
+use std::collections::BTreeSet;
+
+/// An assumption of Raft that a scenario can break on purpose.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RaftAssumption {
+    /// Only Raft changes a server's log and configuration. A recovery by `peers.json` rewrites both.
+    NoForcedRecovery,
+}
+
+impl RaftAssumption {
+    /// The invariants that do not hold without it.
+    pub fn needed_by(self) -> &'static [&'static str] {
+        match self {
+            RaftAssumption::NoForcedRecovery => &[
+                "R3-log-matching",
+                "R5-state-machine-safety",
+                "R6-durable-quorum",
+                "R7-commit-stays",
+                "R10-voters-overlap",
+                "Q7-state-by-the-model",
+                "Q8-change-announced",
+            ],
+        }
+    }
+}
+
+/// The observations of all servers.
+#[derive(Debug, Default)]
+pub struct RaftAudit {
+    /// One record for each process of an agent, in the order of their starts.
+    pub processes: Vec<Records>,
+    /// What became durable in any server's log.
+    pub disks: Vec<DiskEvent>,
+    /// When a host got an empty disk.
+    pub wipes: Vec<(Nanos, HostId)>,
+    /// The assumptions that the scenario has broken, and since when.
+    pub broken: Vec<(RaftAssumption, Nanos)>,
+}
+
+impl RaftAudit {
+    /// One record for each cluster.
+    ///
+    /// Two servers are of one cluster if one has voted for the other or has had it in its
+    /// configuration. So a scenario declares nothing, however many clusters it runs.
+    pub fn into_clusters(self) -> Vec<Record> {
+        let processes: Vec<Record> = self.processes.iter().map(Records::take).collect();
+
+        let mut members: Vec<BTreeSet<NodeId>> = Vec::new();
+        for process in &processes {
+            let mut known = servers_known_to(process);
+            for linked in members
+                .extract_if(.., |cluster| !cluster.is_disjoint(&known))
+                .collect::<Vec<_>>()
+            {
+                known.extend(linked);
+            }
+            members.extend((!known.is_empty()).then_some(known));
+        }
+
+        let mut clusters = vec![Record::default(); members.len()];
+        for process in processes {
+            // A client agent has no identity here.
+            let Some(id) = process.identities.values().next() else {
+                continue;
+            };
+            let cluster = members.iter().position(|cluster| cluster.contains(id));
+            merge(
+                &mut clusters[cluster.expect("a server knows itself")],
+                process,
+            );
+        }
+
+        for cluster in &mut clusters {
+            let is_ours =
+                |event: &&DiskEvent| cluster.identities.contains_key(&(event.server, event.disk));
+            cluster.disks = self.disks.iter().filter(is_ours).copied().collect();
+            cluster.wipes.clone_from(&self.wipes);
+
+            // The sorts are stable, so what one process did at one instant stays in order.
+            cluster.roles.sort_by_key(|role| role.at);
+            cluster.votes.sort_by_key(|vote| vote.at);
+            cluster.applied.sort_by_key(|entry| entry.at);
+            cluster.installed.sort_by_key(|snapshot| snapshot.at);
+            cluster.gauges.sort_by_key(|gauge| gauge.at);
+        }
+
+        clusters
+    }
+}
+
+fn servers_known_to(process: &Record) -> BTreeSet<NodeId> {
+    let itself = process.identities.values().copied();
+    let voters = process.voters.values().flatten().flatten().copied();
+    let candidates = process.votes.iter().map(|vote| vote.candidate);
+
+    itself.chain(voters).chain(candidates).collect()
+}
+
+fn merge(cluster: &mut Record, process: Record) {
+    cluster.identities.extend(process.identities);
+    cluster.roles.extend(process.roles);
+    cluster.votes.extend(process.votes);
+    cluster.applied.extend(process.applied);
+    cluster.installed.extend(process.installed);
+    cluster.loaded.extend(process.loaded);
+    cluster.gauges.extend(process.gauges);
+    cluster.voters.extend(process.voters);
+
+    for (id, at) in process.upgraded {
+        cluster.upgraded.entry(id).or_insert(at);
+    }
+    for (index, rows) in process.acls {
+        cluster.acls.entry(index).or_insert(rows);
+    }
+}

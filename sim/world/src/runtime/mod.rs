@@ -1,0 +1,219 @@
+//! The simulator's side of [`muster_runtime::Runtime`]: madsim's tasks and virtual time, and a simulated kernel.
+//!
+//! Clock, sleep, UDP, TCP and disk are built here on the world's event queue rather than on madsim's, because the
+//! faults that matter live in what a kernel does: a retransmitted SYN, an end of file that cannot get through a
+//! partition, a reset from a rebooted host, a half-closed stream, a full buffer, a write that is visible and not
+//! durable.
+
+mod crypto;
+pub mod disk;
+mod kernel_wait;
+pub mod meter;
+pub mod packet_size;
+mod program;
+mod sleep;
+mod task;
+pub mod tcp;
+pub mod udp;
+pub mod unix;
+
+pub use kernel_wait::KernelWait;
+pub use program::FakeProgram;
+pub use sleep::Sleep;
+pub use task::{JoinError, JoinHandle};
+pub use unix::UnixStream;
+
+use crate::World;
+use muster_model::simulation::is_planted;
+use muster_model::{Instant, Timestamp};
+use muster_runtime::{ProgramOutcome, ProgramSpec, Runtime, UnixConnections};
+use std::cell::Cell;
+
+use std::future::Future;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::path::Path;
+use std::time::Duration;
+
+pub(crate) use crate::{collide, takes};
+
+/// How long blocking work may take before its effect, and again before its result.
+const MAX_BLOCKING_MICROS: u64 = 1_000;
+
+/// [`Runtime`] in the simulator: that of the node whose task is running.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Sim;
+
+/// Calls `f` with the world and the host of the running task.
+fn here<T>(f: impl FnOnce(&mut World, crate::HostId) -> T) -> T {
+    let id = madsim::plugin::node();
+    crate::with(|w| {
+        let host_id = w.host_id(id);
+        f(w, host_id)
+    })
+}
+
+/// Time only passes between two polls, so a task that waits for it without yielding would hang the run.
+fn watch_for_spinning(now: u64) {
+    thread_local!(static LOOKS: Cell<(u64, u32)> = const { Cell::new((0, 0)) });
+    let (then, looks) = LOOKS.get();
+    LOOKS.set((now, if then == now { looks + 1 } else { 0 }));
+    assert!(
+        looks != 1_000_000,
+        "a task spins: it has read the clock a million times without yielding"
+    );
+}
+
+impl Runtime for Sim {
+    type JoinError = JoinError;
+    type JoinHandle<T: Send + 'static> = JoinHandle<T>;
+    type Sleep = Sleep;
+    type UdpSocket = udp::Socket;
+    type TcpStream = tcp::Stream;
+    type TcpListener = tcp::Listener;
+    type UnixStream = UnixStream;
+    type Disk = disk::SimDisk;
+
+    fn now() -> Instant {
+        here(|w, host_id| {
+            let now = w.now();
+            watch_for_spinning(now);
+            Instant::from_nanos(w.host(host_id).clock.monotonic(now))
+        })
+    }
+
+    fn boot_time() -> Instant {
+        here(|w, host_id| {
+            let now = w.now();
+            watch_for_spinning(now);
+            let clock = &w.hosts[&host_id].clock;
+            if is_planted("wall-clock-lease") {
+                return Instant::from_nanos(clock.wall(now));
+            }
+            Instant::from_nanos(if is_planted("monotonic-lease") {
+                clock.monotonic(now)
+            } else {
+                clock.boot_time(now)
+            })
+        })
+    }
+
+    fn wall() -> Timestamp {
+        here(|w, host_id| {
+            let now = w.now();
+            Timestamp::from_unix_nanos(w.host(host_id).clock.wall(now))
+        })
+    }
+
+    fn sleep_until(deadline: Instant) -> Sleep {
+        Sleep::until(deadline)
+    }
+
+    fn spawn<F>(task: F) -> JoinHandle<F::Output>
+    where
+        F: Future + Send + 'static,
+        F::Output: Send + 'static,
+    {
+        JoinHandle::spawn(task)
+    }
+
+    fn spawn_blocking<F, T>(work: F) -> impl Future<Output = io::Result<T>> + Send + 'static
+    where
+        F: FnOnce() -> T + Send + 'static,
+        T: Send + 'static,
+    {
+        let time = || Duration::from_micros(Sim::random() % MAX_BLOCKING_MICROS);
+        let (before, after) = (time(), time());
+
+        // As on a thread, other tasks run meanwhile, and the work is done even if nobody awaits it.
+        let task = JoinHandle::spawn(async move {
+            KernelWait::after(before).await;
+            let output = work();
+            KernelWait::after(after).await;
+            output
+        });
+        async move { task.await.map_err(io::Error::other) }
+    }
+
+    fn abort<T: Send + 'static>(task: &JoinHandle<T>) {
+        task.abort();
+    }
+
+    fn random() -> u64 {
+        here(|w, host_id| {
+            let now = w.now();
+            w.host(host_id).rng.at(now).bits()
+        })
+    }
+
+    fn block_on<F: Future>(task: F) -> F::Output {
+        let runtime = madsim::runtime::Runtime::with_seed_and_config(1, madsim::Config::default());
+        let value = runtime.block_on(async {
+            crate::begin(1, None);
+            task.await
+        });
+        drop(crate::end());
+        value
+    }
+
+    async fn udp_bind(addr: SocketAddr) -> io::Result<udp::Socket> {
+        udp::bind(addr)
+    }
+
+    async fn tcp_listen(addr: SocketAddr) -> io::Result<tcp::Listener> {
+        tcp::Listener::bind(addr)
+    }
+
+    async fn tcp_connect(addr: SocketAddr) -> io::Result<tcp::Stream> {
+        match crate::with(|w| w.real_dial) {
+            Some(dial) => dial(addr).await,
+            None => tcp::connect(addr).await,
+        }
+    }
+
+    async fn resolve(host: &str) -> io::Result<Vec<IpAddr>> {
+        if host == "localhost" && crate::with(|w| w.real_dial.is_some()) {
+            return Ok(vec![Ipv4Addr::LOCALHOST.into()]);
+        }
+
+        let unknown = |_| {
+            io::Error::new(
+                io::ErrorKind::NotFound,
+                format!("host {host:?}: this runtime has no resolver"),
+            )
+        };
+        host.parse().map(|ip| vec![ip]).map_err(unknown)
+    }
+
+    async fn unix_listen(path: &Path) -> io::Result<UnixConnections<UnixStream>> {
+        let mut incoming = unix::listen(crate::me(), path);
+        Ok(Box::pin(futures_util::stream::poll_fn(move |cx| {
+            incoming.poll_recv(cx).map(|stream| Some(Ok((stream?, 0))))
+        })))
+    }
+
+    async fn unix_connect(path: &Path) -> io::Result<UnixStream> {
+        unix::connect(crate::me(), path)
+    }
+
+    async fn run_command(command: ProgramSpec) -> io::Result<ProgramOutcome> {
+        program::run(command).await
+    }
+
+    async fn read_file(path: &std::path::Path, _: usize) -> std::io::Result<Vec<u8>> {
+        crate::with(|w| w.files.get(path).cloned())
+            .ok_or_else(|| std::io::ErrorKind::NotFound.into())
+    }
+
+    async fn trusted_authorities() -> Vec<Vec<u8>> {
+        Vec::new()
+    }
+
+    fn crypto() -> rustls::crypto::CryptoProvider {
+        crypto::provider()
+    }
+
+    fn disk(root: &Path) -> io::Result<disk::SimDisk> {
+        disk::SimDisk::mount(root)
+    }
+}

@@ -1,0 +1,52 @@
+//! Fake child processes that a scenario installs on a host.
+
+use super::KernelWait;
+use muster_runtime::{OutputTail, ProgramEnd, ProgramOutcome, ProgramSpec};
+use std::io;
+use std::time::Duration;
+
+/// The behaviour of a fake child process.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FakeProgram {
+    /// How long it takes.
+    pub takes: Duration,
+    /// Its exit code.
+    pub exit: i32,
+    /// The output that the process writes before it exits.
+    pub output: Vec<u8>,
+}
+
+/// Runs the host's fake program with exactly these arguments; `NotFound` if there is none.
+pub async fn run(command: ProgramSpec) -> io::Result<ProgramOutcome> {
+    let host_id = crate::me();
+    let found = crate::with(|w| w.host(host_id).programs.get(&command.args).cloned());
+    let FakeProgram {
+        takes,
+        exit,
+        output,
+    } = found.ok_or(io::ErrorKind::NotFound)?;
+    if !command.input.is_empty() {
+        let input = String::from_utf8_lossy(&command.input).into_owned();
+        crate::with(|w| {
+            w.host(host_id)
+                .program_inputs
+                .entry(command.args[0].clone())
+                .or_default()
+                .push(input)
+        });
+    }
+    let mut tail = OutputTail::new(command.output_limit);
+    tail.write(&output);
+    if takes > command.timeout {
+        KernelWait::after(command.timeout).await;
+        return Ok(ProgramOutcome {
+            ended: ProgramEnd::TimedOut,
+            output: tail,
+        });
+    }
+    KernelWait::after(takes).await;
+    Ok(ProgramOutcome {
+        ended: ProgramEnd::Exited(exit),
+        output: tail,
+    })
+}

@@ -1,0 +1,109 @@
+//! Layer 0: the types shared by all other layers. No I/O, clock or randomness.
+//!
+//! This crate may use no other crate of Muster.
+
+#[cfg(not(target_os = "linux"))]
+compile_error!(
+    "Muster runs only on Linux. Use its image: `docker build -t muster .`, see docs/docker.md"
+);
+
+mod backoff;
+mod bootstrap_secret;
+mod builtin_ca;
+mod catalog_fields;
+#[cfg_attr(all(doc, not(document_internals)), doc(hidden))]
+pub mod codec;
+mod coordinate;
+mod definition;
+pub mod duration;
+mod empty_fields;
+mod error_kind;
+mod format;
+mod gossip_key;
+mod ids;
+mod incident;
+mod join_token;
+mod key;
+mod machine;
+mod member_tags;
+#[doc(hidden)]
+pub mod metrics;
+mod pairs;
+mod quote;
+mod secret;
+mod service;
+#[cfg_attr(all(doc, not(document_internals)), doc(hidden))]
+pub mod simulation;
+mod status;
+mod stored_meta;
+mod text;
+mod time;
+mod token;
+mod topic;
+mod trust;
+mod verification;
+mod voter_sets;
+
+#[doc(hidden)]
+pub use backoff::Backoff;
+#[doc(hidden)]
+pub use bootstrap_secret::BootstrapMac;
+pub use bootstrap_secret::BootstrapSecret;
+#[doc(hidden)]
+pub use builtin_ca::BuiltInCa;
+pub use catalog_fields::CatalogFields;
+#[doc(hidden)]
+pub use catalog_fields::{WithCatalogFields, is_reserved_key};
+pub use coordinate::{Coordinate, CoordinateError, DIMENSIONS};
+pub use definition::{
+    CertificateTrust, CheckDefinition, HttpExpectation, HttpProbe, NativeProbe, Probe, ProbeTree,
+    Protocol, Redirects, ServiceDefinition, Thresholds, TlsProbe, VerdictSource,
+};
+pub use empty_fields::EmptyFields;
+pub use error_kind::ErrorKind;
+#[doc(hidden)]
+pub use error_kind::RequestOutcome;
+pub use format::FormatLevel;
+pub use gossip_key::{GossipKey, GossipKeyError};
+pub use ids::{AclId, Datacenter, IdError, Index, NodeId, NodeName, SessionId, is_dns_label};
+pub use incident::IncidentKind;
+#[doc(hidden)]
+pub use incident::IncidentReport;
+pub use join_token::JoinToken;
+pub use key::{Key, octets};
+pub use machine::{Deadline, Machine};
+pub use member_tags::{MemberTags, TagEdit, TagSelector};
+pub use pairs::Pairs;
+pub use quote::{quote, visible};
+pub use secret::{Requester, Secret, SecretDigest, without_credentials};
+pub use service::{Mesh, ServiceAddress, ServiceSpec, TagAuthority, Weights};
+pub use status::{CatalogStatus, CheckStatus};
+pub use stored_meta::{NamedPort, RegionAndZone, StoredMeta, field_key};
+pub use text::{TextError, decode_text, json_fault};
+pub use time::{Instant, Timestamp};
+pub use token::LockToken;
+pub use topic::{Table, Topic, Touched};
+pub use trust::{CaRoot, NodeRole, PrivateScalar, TrustBundle, sha256, short_id};
+#[doc(hidden)]
+pub use verification::{StateAgreement, Verification, VerifiedServer};
+pub use voter_sets::{Suffrage, VoterSets, majority};
+
+/// Muster's release number.
+pub const VERSION: &str = env!("CARGO_PKG_VERSION");
+
+/// The Consul version whose API Muster implements. Clients use it for feature detection.
+pub const CONSUL_VERSION: &str = "1.10.11";
+
+/// Keeps the released name of a public constant as a deprecated alias.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! renamed_constant {
+    ($old:ident: $type:ty = $new:ident) => {
+        #[doc = concat!("Renamed to [`", stringify!($new), "`].")]
+        #[deprecated(
+            since = "0.3.0",
+            note = "renamed: its documentation links to the new name"
+        )]
+        pub const $old: $type = $new;
+    };
+}

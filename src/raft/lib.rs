@@ -1,0 +1,78 @@
+//! Layer 4: the replicated log and its state machine, built on openraft.
+//!
+//! This crate may use layer 0, `muster-state`, `muster-watch`, `muster-runtime` and `muster-rpc`. It knows nothing of
+//! gossip, HTTP or the agent.
+
+mod active_format;
+mod async_runtime;
+mod backup_feed;
+mod catch_up;
+mod compaction;
+mod config;
+mod contacts;
+mod election;
+mod entry_checksum;
+mod errors;
+mod feed;
+mod fence;
+mod freshness;
+mod handle;
+mod heartbeats;
+mod integrity;
+mod leadership;
+mod log_disk;
+mod members;
+mod meters;
+pub mod method;
+mod network;
+mod observe;
+#[doc(hidden)]
+pub mod peers_file;
+mod propose;
+mod raft_requests;
+mod read;
+mod recent_proof;
+#[doc(hidden)]
+pub mod salvage;
+mod setup;
+mod snapshot;
+mod state_machine;
+mod stats;
+#[cfg(test)]
+mod tests;
+mod transfer;
+mod types;
+mod undialable;
+mod upkeep;
+mod view;
+pub mod wal;
+mod wire;
+
+pub use active_format::ActiveFormat;
+pub use async_runtime::{RaftInstant, RaftRuntime, RaftWatch, Timeout};
+#[doc(hidden)]
+pub use backup_feed::{BackupFeed, LogStretch};
+pub use errors::{
+    BootstrapError, ChangeError, LeaderHint, OpenError, ProposeError, ReadError, Retry,
+    TransferError,
+};
+pub use feed::{TopicFeed, TouchedNumbers};
+pub use handle::{Consistency, Raft};
+#[doc(hidden)]
+pub use integrity::{LogRebuild, RebuildError, Safeguards};
+pub use leadership::{Leadership, RaftRole};
+pub use log_disk::{DiskSpace, LogDisk};
+pub use meters::SharedMeter;
+pub use network::{AddressBook, PeerCalls, PeerError, RpcPeers};
+pub use observe::{AppliedEntry, Observer};
+pub use setup::{LogSetup, OnFatal, PROPOSALS, WAITERS};
+pub use snapshot::SnapshotFile;
+pub use state_machine::StateMachine;
+pub use stats::{Configuration, ConfiguredServer, PeerProgress, RaftStats};
+#[doc(hidden)]
+pub use transfer::MAX_LOG_DRAIN;
+pub use types::{
+    LogEntry, LogId, Membership, Payload, ProposalResponder, Server, SnapshotMeta,
+    StoredMembership, Types, Vote,
+};
+pub use view::{TooManyWaiters, View};

@@ -1,0 +1,3 @@
+//! Cargo applies the features of build-dependencies only to a crate that has a build script.
+
+fn main() {}
