@@ -12,8 +12,8 @@ use super::reader::SettingsReader;
 use super::registration;
 use super::settings::Settings;
 use super::{
-    Config, DefaultPolicy, Listen, TlsSettings, cluster, dns, docker, gossip, nearest, telemetry,
-    tls, tuning,
+    Config, DefaultPolicy, Listen, TlsSettings, cluster, containers, dns, gossip, nearest,
+    telemetry, tls, tuning,
 };
 use muster_model::{Datacenter, MemberTags, NodeId, NodeName, RegionAndZone};
 use std::collections::BTreeMap;
@@ -150,7 +150,7 @@ fn read(reader: &mut SettingsReader<'_>, profile: DefaultsProfile) -> Option<Con
         checks: defined.checks,
         places: defined.places,
         check_tuning: registration::checks(reader),
-        docker: docker::docker(reader),
+        docker: containers::docker(reader),
         disable_coordinates: reader.switch("disable_coordinates", false),
         disable_remote_exec: reader.switch("disable_remote_exec", true),
         enable_debug: reader.switch("enable_debug", false),

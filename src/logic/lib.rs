@@ -12,6 +12,7 @@ pub mod autopilot;
 #[doc(hidden)]
 pub mod budget;
 pub mod consul;
+pub mod containers;
 pub mod discover;
 pub mod events;
 pub mod expiry;
@@ -26,7 +27,9 @@ pub mod proxy;
 pub mod query;
 pub mod rate_limit;
 pub mod reconcile;
-pub mod registrar;
 pub mod server_tags;
 pub mod subscriptions;
 pub mod watches;
+
+// Released under this name.
+pub use containers as registrar;

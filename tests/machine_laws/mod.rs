@@ -2,11 +2,11 @@
 
 mod antientropy;
 mod broken;
+mod containers;
 mod expiry;
 mod gossip;
 mod health;
 mod laws;
-mod registrar;
 mod retry;
 mod specimen;
 mod views;
@@ -45,5 +45,5 @@ fn anti_entropy_obeys() {
 
 #[test]
 fn the_registrar_of_containers_obeys() {
-    obeys(&registrar::OfRegistrar);
+    obeys(&containers::OfRegistrar);
 }

@@ -41,7 +41,7 @@ use arc_swap::ArcSwap;
 use futures_util::TryFutureExt;
 use muster_config::{AgentTokenKind, Config, IdentityMode, ScriptChecks};
 use muster_gossip::Tags;
-use muster_logic::registrar::{HostScripts, RegistrarOptions};
+use muster_logic::containers::{HostScripts, RegistrarOptions};
 use muster_logic::watches::check_filters;
 use muster_model::simulation::if_planted;
 use muster_model::{NodeId, NodeName};

@@ -2,7 +2,7 @@
 
 use crate::docker::{DockerClient, DockerError, DockerEvents};
 use futures_util::future::{BoxFuture, FutureExt};
-use muster_logic::registrar::RegistrarInput;
+use muster_logic::containers::RegistrarInput;
 use muster_model::{Backoff, Instant};
 use muster_runtime::{Runtime, sleep};
 use std::path::PathBuf;

@@ -3,12 +3,12 @@
 use super::ServiceRegistry;
 use crate::node::local::LocalAgent;
 use muster_health::CheckResult;
-use muster_logic::registrar::{RegisteredServices, RegistrationChange};
+use muster_logic::containers::{RegisteredServices, RegistrationChange};
 use muster_runtime::Runtime;
 
 pub(crate) struct LocalRegistry<R: Runtime> {
     pub local: LocalAgent<R>,
-    /// See [`muster_logic::registrar::RegistrarOptions::registrar`].
+    /// See [`muster_logic::containers::RegistrarOptions::registrar`].
     pub registrar: String,
 }
 

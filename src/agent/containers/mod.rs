@@ -10,7 +10,7 @@ use futures_util::StreamExt;
 use futures_util::future::{BoxFuture, FutureExt};
 use futures_util::stream::FuturesUnordered;
 use link::DockerLink;
-use muster_logic::registrar::{
+use muster_logic::containers::{
     ListedContainer, PROBLEM_KEY, RegisteredServices, Registrar, RegistrarInput, RegistrarOptions,
     RegistrarOutput, RegistrationChange,
 };

@@ -2,7 +2,7 @@
 
 use super::{ContainerRegistrar, ServiceRegistry};
 use muster_config::ContainerRules;
-use muster_logic::registrar::{
+use muster_logic::containers::{
     HostScripts, RegisteredServices, RegistrarOptions, RegistrationChange,
 };
 use muster_model::ServiceDefinition;

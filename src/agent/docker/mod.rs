@@ -16,7 +16,7 @@ pub use rows::{ContainerNetwork, NetworkGateway};
 pub use version::ApiVersion;
 
 use exchange::{Exchange, send};
-use muster_logic::registrar::{Container, ListedContainer};
+use muster_logic::containers::{Container, ListedContainer};
 use muster_runtime::{OutputTail, Runtime, timeout};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::DeserializeOwned;

@@ -12,7 +12,7 @@ use muster_agent::containers::ContainerRegistrar;
 use muster_agent::docker::USUAL_SOCKET;
 use muster_agent::log_to_stderr;
 use muster_config::{ContainerRules, DeregisterMode};
-use muster_logic::registrar::{HostScripts, RegistrarOptions};
+use muster_logic::containers::{HostScripts, RegistrarOptions};
 use muster_runtime::tokio::Tokio;
 use muster_runtime::{Runtime, sleep};
 use registry::HttpRegistry;

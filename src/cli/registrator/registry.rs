@@ -6,7 +6,7 @@ use futures_util::stream::{self, StreamExt};
 use muster_agent::containers::ServiceRegistry;
 use muster_api::definition::service_to_json;
 use muster_health::CheckResult;
-use muster_logic::registrar::{RegisteredServices, RegistrationChange, docker_check_id};
+use muster_logic::containers::{RegisteredServices, RegistrationChange, docker_check_id};
 use muster_model::CheckStatus;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -20,7 +20,7 @@ const MAX_BATCH_SIZE: usize = 8;
 #[derive(Clone)]
 pub(super) struct HttpRegistry {
     pub agent: RemoteAgent,
-    /// See [`muster_logic::registrar::RegistrarOptions::registrar`].
+    /// See [`muster_logic::containers::RegistrarOptions::registrar`].
     pub registrar: String,
 }
 
@@ -188,7 +188,7 @@ fn in_stages(changes: Vec<RegistrationChange>) -> Vec<Vec<Vec<RegistrationChange
 mod tests {
     use super::in_stages;
     use muster_health::CheckResult;
-    use muster_logic::registrar::RegistrationChange;
+    use muster_logic::containers::RegistrationChange;
     use muster_model::{CheckStatus, ServiceDefinition, ServiceSpec};
 
     #[test]

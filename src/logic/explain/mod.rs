@@ -1,4 +1,4 @@
-//! Turns evidence into a [`Diagnosis`]. `agent/assembly/explain/` collects it, already filtered for the token.
+//! Turns evidence into a [`Diagnosis`]. `agent/explain/` collects it, already filtered for the token.
 //!
 //! Nothing here learns whether ACLs removed a row. A hint about permissions follows from [`Rights`] alone, so it is the
 //! same whether or not something is hidden.

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use engine::{Engine, SOCKET};
 use hyper::Method;
 use muster_config::ContainerRules;
-use muster_logic::registrar::{
+use muster_logic::containers::{
     Container, HostScripts, RegistrarOptions, docker_check_id, services_of,
 };
 use serde_json::{Value, json};

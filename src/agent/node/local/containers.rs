@@ -2,8 +2,8 @@
 
 use super::change::completed;
 use super::{LocalAgent, records};
+use muster_logic::containers::{RegistrationChange, docker_check_id};
 use muster_logic::local::{FileChange, LocalChange, LocalError, OtherChecks, RecordFolder};
-use muster_logic::registrar::{RegistrationChange, docker_check_id};
 use muster_runtime::Runtime;
 
 impl<R: Runtime> LocalAgent<R> {

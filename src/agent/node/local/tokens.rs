@@ -9,8 +9,8 @@
 
 use super::driver::RegistrationDriver;
 use muster_config::AgentTokenKind;
+use muster_logic::containers::REGISTRATION_KEY;
 use muster_logic::local::{LocalView, NODE_MAINTENANCE, RegistrationOrigin};
-use muster_logic::registrar::REGISTRATION_KEY;
 use muster_model::{Requester, Secret};
 use muster_runtime::Runtime;
 use muster_state::CatalogCommand;

@@ -1,7 +1,7 @@
 //! The registrar with a fake Docker engine and a fake agent.
 
 use super::{container, options, read, with, with_rules};
-use crate::registrar::{
+use crate::containers::{
     Container, ListedContainer, RegisteredServices, Registrar, RegistrarInput, RegistrarOptions,
     RegistrarOutput, RegistrationChange, docker_check_id, services_of,
 };

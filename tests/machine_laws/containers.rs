@@ -2,7 +2,7 @@
 
 use super::specimen::Specimen;
 use muster::config::{ContainerRules, DeregisterMode};
-use muster::logic::registrar::{
+use muster::logic::containers::{
     Container, HostScripts, ListedContainer, RegisteredServices, Registrar, RegistrarInput,
     RegistrarOptions, RegistrarOutput,
 };

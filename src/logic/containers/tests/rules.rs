@@ -1,7 +1,7 @@
 //! Registrator's rules, with their edge cases.
 
 use super::{attributes, container, options, problem, read, services, shown, with, with_rules};
-use crate::registrar::{CONTAINER_KEY, services_of};
+use crate::containers::{CONTAINER_KEY, services_of};
 use serde_json::json;
 
 const WEB: [(&str, u16); 1] = [("80/tcp", 8000)];

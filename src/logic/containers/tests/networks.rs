@@ -1,7 +1,7 @@
 //! An address and a port come from the same network, on Docker and on Podman.
 
 use super::{container, options, problem, read, services, shown, with, with_rules};
-use crate::registrar::{
+use crate::containers::{
     Container, RegisteredServices, Registrar, RegistrarInput, RegistrarOptions, RegistrarOutput,
     RegistrationChange, services_of,
 };

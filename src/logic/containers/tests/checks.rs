@@ -1,13 +1,13 @@
 //! Checks that containers define, and Docker's health status.
 
 use super::{container, options, problem, services, with};
-use crate::registrar::HostScripts;
+use crate::containers::HostScripts;
 use muster_model::{CertificateTrust, CheckDefinition, CheckStatus, Probe};
 use serde_json::json;
 use std::time::Duration;
 
 fn checks(env: &[&str]) -> (Vec<CheckDefinition>, String) {
-    let allowed = crate::registrar::RegistrarOptions {
+    let allowed = crate::containers::RegistrarOptions {
         scripts: HostScripts::Allowed,
         ..options()
     };
