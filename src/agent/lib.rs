@@ -3,7 +3,7 @@
 //! This crate may use all lower layers. Outside `production`, all its I/O goes through the `Runtime`.
 //!
 //! A directory imports only those before it: `wire`, `support`, `docker`, `checks`, `gossip`, `cluster`, `node`,
-//! `containers`, `proxy`, `http`, `dns`, `assembly`, `production`.
+//! `discover`, `identity`, `containers`, `proxy`, `http`, `dns`, `explain`, `assembly`, `production`.
 
 mod assembly;
 #[cfg_attr(all(doc, not(document_internals)), doc(hidden))]
@@ -11,13 +11,16 @@ pub mod checks;
 mod cluster;
 #[cfg_attr(all(doc, not(document_internals)), doc(hidden))]
 pub mod containers;
+mod discover;
 mod dns;
 #[cfg_attr(all(doc, not(document_internals)), doc(hidden))]
 pub mod docker;
+mod explain;
 #[cfg_attr(all(doc, not(document_internals)), doc(hidden))]
 pub mod gossip;
 #[cfg_attr(all(doc, not(document_internals)), doc(hidden))]
 pub mod http;
+mod identity;
 mod node;
 mod production;
 #[cfg_attr(all(doc, not(document_internals)), doc(hidden))]
@@ -26,15 +29,14 @@ mod support;
 mod wire;
 
 pub use assembly::handle::{Agent, ShutdownMode};
-pub use assembly::identity::{CA_FILE, MANAGEMENT_TOKEN_FILE};
-pub use assembly::{
-    certificates::read_certificates, check_start::check_start, reload::ReloadError, start::start,
-};
+pub use assembly::{check_start::check_start, reload::ReloadError, start::start};
 #[doc(hidden)]
 pub use cluster::migration::{ConsulClient, Rehearsal};
+pub use identity::{CA_FILE, MANAGEMENT_TOKEN_FILE};
 pub use production::{LightAgent, run_production};
 #[doc(hidden)]
 pub use production::{LogOutputs, run_with_outputs};
+pub use support::certificates::read_certificates;
 #[doc(hidden)]
 pub use support::data_dir::refuse_consul_server;
 pub use support::data_dir::{DataDirError, LAYOUT_FILE};

@@ -14,9 +14,9 @@ mod systemd;
 pub use light_agent::LightAgent;
 pub use log_outputs::LogOutputs;
 
-use crate::assembly::certificates::read_certificates;
 use crate::assembly::handle::{Agent, ShutdownMode};
 use crate::assembly::start::start_supervised;
+use crate::support::certificates::read_certificates;
 use crate::support::hooks::{AgentHooks, AgentNotice};
 use crate::support::host_stats::{host_stats, resource_usage};
 use crate::support::logging;

@@ -1,9 +1,9 @@
 //! Startup checks that need no running agent.
 
-use crate::assembly::identity::IntroVerifier;
 use crate::assembly::start::wan_name;
 use crate::dns;
 use crate::http::HttpSettings;
+use crate::identity::IntroVerifier;
 use crate::support::start_error::{DefinitionRefused, StartError, check_scripts};
 use muster_config::Config;
 use muster_logic::local::{Local, LocalSettings};

@@ -1,23 +1,24 @@
 //! The running agent: its parts and its shutdown.
 
-use crate::assembly::certificates::CertificatesDigest;
 use crate::assembly::cluster_choice::ClusterChoice;
-use crate::assembly::identity::AgentIdentity;
 use crate::assembly::member_tags::MemberTagState;
 use crate::assembly::wan_pool::WanMemory;
 use crate::cluster::archives::SnapshotArchives;
 use crate::cluster::backup::ContinuousBackup;
 use crate::cluster::bootstrap::Bootstrap;
-use crate::cluster::identity_admin::ROOT_TAG;
+use crate::cluster::identity::ROOT_TAG;
 use crate::cluster::requests::Router;
 use crate::dns;
+use crate::explain::{CrashLog, ExplainState};
 use crate::gossip::GossipPool;
 use crate::http::{Http, LiveHttpSettings};
+use crate::identity::AgentIdentity;
 use crate::node::events::UserEventStore;
 use crate::node::local::LocalAgent;
 use crate::node::subscriptions::Subscriptions;
 use crate::node::watches::ConfiguredWatches;
 use crate::proxy::ConfiguredProxies;
+use crate::support::certificates::CertificatesDigest;
 use crate::support::changes_under_way::ChangesUnderWay;
 use crate::support::hooks::AgentHooks;
 use crate::support::lifecycle::{AgentPhase, Lifecycle};
@@ -79,9 +80,9 @@ pub(crate) struct AgentInner<R: Runtime> {
     pub watches: Arc<ConfiguredWatches<R>>,
     pub archives: SnapshotArchives<R>,
     pub started: Instant,
-    pub crashes: super::crashes::CrashLog<R>,
+    pub crashes: CrashLog<R>,
     pub refusals: super::limits::RecentRefusals,
-    pub self_tests: super::explain::SelfTests,
+    pub explain: ExplainState,
     pub join_error: Mutex<Option<String>>,
     pub has_wan_join_failed: AtomicBool,
     pub has_reload_failed: AtomicBool,
@@ -96,8 +97,6 @@ pub(crate) struct AgentInner<R: Runtime> {
     pub http_settings: Arc<ArcSwap<LiveHttpSettings>>,
     /// Returns the HTTP server while it runs.
     pub http: OnceLock<Box<dyn Fn() -> Option<Http<R, Agent<R>>> + Send + Sync>>,
-    /// Limits the gossip queries of `/v1/explain/`.
-    pub surveys: tokio::sync::Semaphore,
     pub rpc_limits: rpc::ListenerLimits,
     pub hooks: AgentHooks,
     pub supervisor: Supervisor,

@@ -38,10 +38,11 @@ impl<R: Runtime> Agent<R> {
             let agent = self.clone();
             // It ends within seconds, and there is at most one for each committed write.
             drop(R::spawn(async move {
+                let explainer = agent.explainer();
                 tokio::select! {
                     biased;
                     () = agent.stopping() => {}
-                    () = agent.announce_maintenance_request(node.as_str()) => {}
+                    () = explainer.announce_maintenance_request(node.as_str()) => {}
                 }
             }));
         }

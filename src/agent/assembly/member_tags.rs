@@ -3,7 +3,7 @@
 use crate::assembly::access_control::with_acl_tags;
 use crate::assembly::cluster_mark::with_cluster_tags;
 use crate::assembly::handle::Agent;
-use crate::cluster::identity_admin::ROOT_TAG;
+use crate::cluster::identity::ROOT_TAG;
 use muster_config::{AclSettings, Config};
 use muster_model::{MemberTags, TagEdit};
 use muster_runtime::Runtime;

@@ -1,8 +1,9 @@
 //! Join, leave and force-leave.
 
 use crate::assembly::cluster_choice::JoinOrigin;
-use crate::assembly::discover::hosts_of;
 use crate::assembly::handle::Agent;
+pub(super) use crate::discover::addresses_of;
+use crate::discover::hosts_of;
 use crate::gossip::GossipPool;
 use crate::wire::{Operation, PoolKind};
 use futures_util::future::{OptionFuture, join_all};
@@ -570,38 +571,4 @@ async fn is_local<R: Runtime>(addr: SocketAddr) -> bool {
             && socket
                 .local_addr()
                 .is_ok_and(|source| source.ip() == addr.ip()))
-}
-
-/// Resolves `host`, `host:port`, `[v6]` or `[v6]:port`.
-pub(crate) async fn addresses_of<R: Runtime>(
-    text: &str,
-    port: u16,
-) -> std::io::Result<Vec<SocketAddr>> {
-    if let Ok(addr) = text.parse::<SocketAddr>() {
-        return Ok(vec![addr]);
-    }
-    if let Ok(ip) = text
-        .trim_start_matches('[')
-        .trim_end_matches(']')
-        .parse::<IpAddr>()
-    {
-        return Ok(vec![SocketAddr::new(ip, port)]);
-    }
-    let (host, port) = match text.rsplit_once(':') {
-        Some((host, given)) => match given.parse() {
-            Ok(given) => (host, given),
-            Err(_) => {
-                return Err(std::io::Error::new(
-                    std::io::ErrorKind::InvalidInput,
-                    format!("port {given:?} must be 0 to 65535"),
-                ));
-            }
-        },
-        None => (text, port),
-    };
-    let found = R::resolve(host).await?;
-    Ok(found
-        .into_iter()
-        .map(|ip| SocketAddr::new(ip, port))
-        .collect())
 }

@@ -6,13 +6,10 @@ pub(crate) mod certificates;
 pub(crate) mod check_start;
 mod cluster_choice;
 mod cluster_mark;
-mod crashes;
-mod discover;
 mod explain;
 pub(crate) mod handle;
 mod heartbeats;
-pub(crate) mod identity;
-mod journal;
+mod identity;
 mod limits;
 mod listeners;
 mod maintenance;
@@ -27,6 +24,8 @@ pub(crate) mod upgrade;
 pub(crate) mod wan_coordinates;
 mod wan_pool;
 pub(crate) mod wan_requests;
+
+use crate::discover;
 
 #[cfg(test)]
 mod tests;

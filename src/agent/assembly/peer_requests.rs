@@ -36,7 +36,9 @@ impl<R: Runtime> Handler for Agent<R> {
         key: PublicPoint,
         body: Bytes,
     ) -> Result<Bytes, String> {
-        self.answer_enrollment(peer, key, body).await
+        self.identity_keeper()
+            .answer_enrollment(peer, key, body)
+            .await
     }
 
     fn status(&self) -> watch::Receiver<ServerStatus> {
@@ -122,7 +124,7 @@ impl<R: Runtime> Agent<R> {
                 };
                 encode_for::<R>(caller, response.unwrap_or_else(AgentResponse::Refused)).await
             }
-            wire::SERVER_VITALS => self.answer_vitals_rpc(body).await,
+            wire::SERVER_VITALS => self.explainer().answer_vitals_rpc(body).await,
             liveness::HEARTBEAT => Box::pin(self.answer_heartbeat(&body)).await,
             liveness::FAILED_MEMBERS if caller.role == PeerRole::Server => {
                 self.answer_failed_members(&body)

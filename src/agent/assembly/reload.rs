@@ -1,9 +1,9 @@
 //! Configuration reload: what takes effect at once, and what needs a restart.
 
-use crate::assembly::certificates::load_certificates;
 use crate::assembly::handle::Agent;
 use crate::assembly::start::rpc_limits;
 use crate::http::LiveHttpSettings;
+use crate::support::certificates::load_certificates;
 use crate::support::definition_warnings::advice;
 use crate::support::hooks::AgentNotice;
 use crate::support::logging::configured_level;

@@ -1,12 +1,9 @@
 //! Agent startup: identity, sockets and the Raft log, then the background tasks.
 
 use crate::assembly::access_control::with_acl_tags;
-use crate::assembly::certificates::{CertificatesDigest, load_certificates};
 use crate::assembly::cluster_choice::ClusterChoice;
 use crate::assembly::cluster_mark::{open_guard, settle_guard, with_cluster_tags};
-use crate::assembly::crashes::CrashLog;
 use crate::assembly::handle::{Agent, AgentInner, ShutdownMode};
-use crate::assembly::identity::AgentIdentity;
 use crate::assembly::listeners::Listeners;
 use crate::assembly::member_tags::MemberTagState;
 use crate::assembly::raft_start::RaftStart;
@@ -18,18 +15,22 @@ use crate::cluster::archives::{SnapshotArchives, TemporaryFiles};
 use crate::cluster::backup::{ContinuousBackup, check_backup_dir};
 use crate::cluster::bootstrap::{Bootstrap, check_claim};
 use crate::cluster::coordinates::send_coordinates;
+use crate::cluster::journal::JournalWriter;
 use crate::cluster::leader::{LeaderDuties, LeaderState};
 use crate::cluster::requests::Router;
 use crate::containers::{ContainerRegistrar, LocalRegistry};
 use crate::dns::{self, ContainerDns, Dns};
 use crate::docker::USUAL_SOCKET;
-use crate::gossip::{self, PoolEncryption, RejoinAfterLeave};
+use crate::explain::CrashLog;
+use crate::gossip::{self, LAN_KEYRING, PoolEncryption, RejoinAfterLeave, WAN_KEYRING};
 use crate::http::{Http, HttpSettings};
+use crate::identity::AgentIdentity;
 use crate::node::events::{EventReceiver, RemoteJobs, UserEventStore};
 use crate::node::local::{LocalAgent, RegistrationDriver};
 use crate::node::subscriptions::Subscriptions;
 use crate::node::watches::ConfiguredWatches;
 use crate::proxy::ConfiguredProxies;
+use crate::support::certificates::{CertificatesDigest, load_certificates};
 use crate::support::changes_under_way::ChangesUnderWay;
 use crate::support::data_dir::{self, DataDir, DataDirError};
 use crate::support::directory::Directory;
@@ -64,8 +65,6 @@ const DRAIN: Duration = Duration::from_secs(5);
 const WAN_EVENTS: usize = 16;
 
 pub(super) const LAN_MEMBERS: &str = "serf/local.snapshot";
-pub(super) const LAN_KEYRING: &str = "serf/local.keyring";
-pub(super) const WAN_KEYRING: &str = "serf/remote.keyring";
 
 /// Starts an agent and returns once it serves requests.
 pub async fn start<R: Runtime>(config: Config, hooks: AgentHooks) -> Result<Agent<R>, StartError> {
@@ -223,7 +222,7 @@ async fn assemble<R: Runtime>(
         started: R::now(),
         crashes: CrashLog::open(disk.clone()),
         refusals: Default::default(),
-        self_tests: Default::default(),
+        explain: Default::default(),
         join_error: Mutex::default(),
         has_wan_join_failed: false.into(),
         has_reload_failed: false.into(),
@@ -246,7 +245,6 @@ async fn assemble<R: Runtime>(
         rpc_server: Mutex::default(),
         tls,
         identity: identity.map(Arc::new),
-        surveys: tokio::sync::Semaphore::new(super::explain::MAX_SURVEYS),
         watches_expiry: AtomicBool::new(false),
         gave_up: OnceLock::new(),
         servers: Mutex::default(),
@@ -347,11 +345,12 @@ impl<R: Runtime> Agent<R> {
         self.keep(async move { agent.send_heartbeats().await });
         let agent = self.clone();
         self.keep(async move {
-            tokio::join!(biased; agent.0.crashes.note_start(), agent.run_self_tests(), agent.watch_limits());
+            let explainer = agent.explainer();
+            tokio::join!(biased; agent.0.crashes.note_start(), explainer.run_self_tests(), agent.watch_limits());
         });
         let agent = self.clone();
         let receiver = EventReceiver {
-            vitals: Box::new(move |payload| agent.answer_vitals_query(payload)),
+            vitals: Box::new(move |payload| agent.explainer().answer_vitals_query(payload)),
             store: self.0.events.clone(),
             config: self.0.config.clone(),
             lan: self.lan().clone(),
@@ -454,7 +453,14 @@ impl<R: Runtime> Agent<R> {
         self.keep(async move { bootstrap.form_cluster().await });
 
         let (agent, log) = (self.clone(), raft.clone());
-        self.keep(async move { agent.keep_journal(&log).await });
+        self.keep(async move {
+            let journal = JournalWriter {
+                node: &agent.config().node_name,
+                router: agent.router(),
+                incidents: &agent.0.incidents,
+            };
+            journal.run(&log).await;
+        });
 
         let agent = self.clone();
         let raft = raft.clone();

@@ -1,7 +1,8 @@
 //! A server's tasks in the WAN pool: flood join, reconnecting to missing servers, and updating the routes.
 
 use crate::assembly::handle::Agent;
-use crate::assembly::membership::{JoinRefused, addresses_of};
+use crate::assembly::membership::JoinRefused;
+use crate::discover::addresses_of;
 use crate::gossip::{GossipPool, KEYRING_QUERY, PoolNotice, PublicPool};
 use crate::node::keyring;
 use crate::support::start_error::StartError;

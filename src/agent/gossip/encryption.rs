@@ -18,6 +18,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::Mutex;
 
+/// The pools' keyring files in the data directory.
+pub(crate) const LAN_KEYRING: &str = "serf/local.keyring";
+pub(crate) const WAN_KEYRING: &str = "serf/remote.keyring";
+
 /// The name of the query that lists and changes keyrings.
 pub(crate) const KEYRING_QUERY: &str = "_keyring";
 

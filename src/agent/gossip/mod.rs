@@ -18,7 +18,7 @@ mod streams;
 mod tests;
 mod wire;
 
-pub(crate) use encryption::KEYRING_QUERY;
+pub(crate) use encryption::{KEYRING_QUERY, LAN_KEYRING, WAN_KEYRING};
 pub use encryption::{KeyringChangeError, PoolEncryption, parse_ring};
 pub use events::{EventReader, PoolNotice};
 pub(crate) use identify::IdentifiedAgent;

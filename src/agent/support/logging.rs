@@ -245,8 +245,27 @@ impl<S: Subscriber> Layer<S> for LogStreamLayer {
     }
 }
 
+/// Modules of this crate, and the paths under which they were released. Operators filter logs by the latter.
+const RELEASED_TARGETS: [(&str, &str); 5] = [
+    ("cluster::identity::admin", "cluster::identity_admin"),
+    ("cluster::identity::duties", "cluster::identity_duties"),
+    ("discover", "assembly::discover"),
+    ("explain::crashes", "assembly::crashes"),
+    ("identity", "assembly::identity"),
+];
+
 /// A tracing target as logs show it: `muster_raft::wal` is `muster::raft::wal`, its path in the crate `muster`.
 pub fn public_target(target: &str) -> String {
+    if let Some(path) = target.strip_prefix("muster_agent::") {
+        for (module, released) in RELEASED_TARGETS {
+            if let Some(rest) = path.strip_prefix(module)
+                && (rest.is_empty() || rest.starts_with("::"))
+            {
+                return format!("muster::agent::{released}{rest}");
+            }
+        }
+    }
+
     match target.strip_prefix("muster_") {
         Some(path) => format!("muster::{path}"),
         None => target.to_owned(),
@@ -258,7 +277,7 @@ pub fn public_target(target: &str) -> String {
 fn module_of(target: &str) -> String {
     const GROUPS: [&str; 6] = ["muster", "agent", "support", "cluster", "node", "assembly"];
 
-    let path = target.strip_prefix("muster_").unwrap_or(target);
+    let path = public_target(target);
     match path.split("::").find(|segment| !GROUPS.contains(segment)) {
         None | Some("") => "agent".to_owned(),
         Some(module) => format!("agent.{module}"),
@@ -321,6 +340,34 @@ mod tests {
             ("openraft::core", "agent.openraft"),
         ] {
             assert_eq!(module_of(target), module);
+        }
+    }
+
+    #[test]
+    fn moved_modules_log_under_their_released_names() {
+        for (module, released, logger) in [
+            (
+                "cluster::identity::admin",
+                "cluster::identity_admin",
+                "agent.identity_admin",
+            ),
+            (
+                "cluster::identity::duties",
+                "cluster::identity_duties",
+                "agent.identity_duties",
+            ),
+            ("discover", "assembly::discover", "agent.discover"),
+            ("discovery", "discovery", "agent.discovery"),
+            ("explain::crashes", "assembly::crashes", "agent.crashes"),
+            (
+                "identity::renewal",
+                "assembly::identity::renewal",
+                "agent.identity",
+            ),
+        ] {
+            let target = format!("muster_agent::{module}");
+            assert_eq!(public_target(&target), format!("muster::agent::{released}"));
+            assert_eq!(module_of(&target), logger);
         }
     }
 

@@ -1,5 +1,6 @@
 //! Building blocks for the rest of the agent.
 
+pub(crate) mod certificates;
 pub(crate) mod changes_under_way;
 pub(crate) mod connections;
 pub(crate) mod data_dir;

@@ -1,6 +1,6 @@
 //! Implements the HTTP server's [`Backend`] for the agent.
 
-mod identity;
+mod agent_self;
 mod members;
 mod metrics;
 
@@ -365,7 +365,7 @@ impl<R: Runtime> Backend for Agent<R> {
         requester: &Requester,
         request: ExplainRequest,
     ) -> Result<Diagnosis, RequestError> {
-        futures_util::FutureExt::boxed(self.diagnose(requester, request)).await
+        futures_util::FutureExt::boxed(self.explainer().diagnose(requester, request)).await
     }
 
     async fn autopilot_health(

@@ -19,7 +19,7 @@ pub(crate) struct CrashLog<R: Runtime> {
 }
 
 impl<R: Runtime> CrashLog<R> {
-    pub(super) fn open(disk: R::Disk) -> CrashLog<R> {
+    pub(crate) fn open(disk: R::Disk) -> CrashLog<R> {
         CrashLog {
             crashed: checked_file::read_or_default(&disk, FILE),
             has_stopped: Default::default(),
@@ -44,7 +44,7 @@ impl<R: Runtime> CrashLog<R> {
         created.is_ok() || removed.is_ok()
     }
 
-    pub(super) async fn note_start(&self) {
+    pub(crate) async fn note_start(&self) {
         let has_stopped = self.has_stopped.lock().await;
         if *has_stopped {
             return;
@@ -58,7 +58,7 @@ impl<R: Runtime> CrashLog<R> {
             .await;
     }
 
-    pub(super) async fn note_shutdown(&self) {
+    pub(crate) async fn note_shutdown(&self) {
         let mut has_stopped = self.has_stopped.lock().await;
         *has_stopped = true;
         self.write(Vec::new()).await;

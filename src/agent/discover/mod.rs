@@ -12,6 +12,7 @@ use muster_config::{CloudProvider, JoinEntry};
 use muster_model::decode_text;
 use muster_runtime::{ProgramEnd, ProgramSpec, Runtime, os_text, timeout};
 use std::io::ErrorKind;
+use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use std::time::Duration;
 
@@ -69,6 +70,40 @@ pub(crate) async fn hosts_of<R: Runtime>(
     } else {
         Ok(hosts)
     }
+}
+
+/// Resolves `host`, `host:port`, `[v6]` or `[v6]:port`.
+pub(crate) async fn addresses_of<R: Runtime>(
+    text: &str,
+    port: u16,
+) -> std::io::Result<Vec<SocketAddr>> {
+    if let Ok(addr) = text.parse::<SocketAddr>() {
+        return Ok(vec![addr]);
+    }
+    if let Ok(ip) = text
+        .trim_start_matches('[')
+        .trim_end_matches(']')
+        .parse::<IpAddr>()
+    {
+        return Ok(vec![SocketAddr::new(ip, port)]);
+    }
+    let (host, port) = match text.rsplit_once(':') {
+        Some((host, given)) => match given.parse() {
+            Ok(given) => (host, given),
+            Err(_) => {
+                return Err(std::io::Error::new(
+                    std::io::ErrorKind::InvalidInput,
+                    format!("port {given:?} must be 0 to 65535"),
+                ));
+            }
+        },
+        None => (text, port),
+    };
+    let found = R::resolve(host).await?;
+    Ok(found
+        .into_iter()
+        .map(|ip| SocketAddr::new(ip, port))
+        .collect())
 }
 
 /// Runs a command line. One of plain words needs no shell, which the image does not have.

@@ -1,7 +1,7 @@
 //! The gossip query for the vitals of agents. Client agents have no other port that an agent can ask.
 
+use super::Explainer;
 use super::self_test::SelfTestStep;
-use crate::assembly::handle::Agent;
 use crate::gossip::{QueryReplies, QueryReply};
 use crate::node::events::VITALS_QUERY;
 use muster_gossip::{MAX_SAID, MemberStatus, QuestionReply, QuestionSpec, Scope, time_to_ask};
@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Surveys at once on one agent. They share gossip's queue with user events, and any reader can start them.
-pub(in crate::assembly) const MAX_SURVEYS: usize = 2;
+pub(super) const MAX_SURVEYS: usize = 2;
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
 /// UDP may lose a response.
 const ATTEMPTS: usize = 2;
@@ -66,7 +66,7 @@ impl AgentResponses {
     }
 }
 
-impl<R: Runtime> Agent<R> {
+impl<R: Runtime> Explainer<'_, R> {
     /// Asks the live agents that the token may read.
     pub(super) async fn survey_agents(
         &self,
@@ -93,7 +93,7 @@ impl<R: Runtime> Agent<R> {
             ));
             return Vec::new();
         }
-        let Ok(_permit) = timeout::<R, _>(QUEUE_TIMEOUT, self.0.surveys.acquire()).await else {
+        let Ok(_permit) = timeout::<R, _>(QUEUE_TIMEOUT, self.state.surveys.acquire()).await else {
             inquiry.could_not_ask(format!(
                 "the agents: {MAX_SURVEYS} other requests are asking them, the limit; try again"
             ));
@@ -107,7 +107,7 @@ impl<R: Runtime> Agent<R> {
         let unfinished = responses.nodes_where(|it| it.is_testing);
         let agents = Vec::from_iter(responses.agents.into_values());
         if is_about_hosts {
-            let own = self.config().node_name.as_str();
+            let own = self.config.node_name.as_str();
             let others = agents.iter().filter(|agent| agent.node != own).count();
             inquiry.hears_no_udp = others + responses.older.len() == 0 && silent.len() > 1;
             self.dial_members(inquiry, &silent, &agents).await;
@@ -129,7 +129,7 @@ impl<R: Runtime> Agent<R> {
     async fn await_late_evidence(&self, mut query: VitalsQuery, responses: &mut AgentResponses) {
         query.self_test = query.self_test.map(|_| SelfTestStep::Collect);
         let began = R::now();
-        let dial_time = self.config().raft.max_round_trip() * DIAL_ROUND_TRIPS;
+        let dial_time = self.config.raft.max_round_trip() * DIAL_ROUND_TRIPS;
         let mut is_dialling = true;
         let mut pause = INITIAL_BACKOFF;
 
@@ -203,9 +203,9 @@ impl<R: Runtime> Agent<R> {
         nodes: &BTreeSet<String>,
     ) -> QueryReplies {
         // With an older agent among them, the query is broadcast.
-        let digits = self.lan().member_list().count().max(1).ilog10() + 1;
-        let limit = self.config().gossip_lan.gossip_interval * TIMEOUT_INTERVALS * digits
-            + self.config().raft.max_round_trip()
+        let digits = self.lan.member_list().count().max(1).ilog10() + 1;
+        let limit = self.config.gossip_lan.gossip_interval * TIMEOUT_INTERVALS * digits
+            + self.config.raft.max_round_trip()
             + time_to_ask(nodes.len());
         let spec = QuestionSpec {
             name: VITALS_QUERY.to_owned(),
@@ -217,13 +217,13 @@ impl<R: Runtime> Agent<R> {
         };
 
         let nodes = nodes.iter().filter_map(|node| NodeName::parse(node).ok());
-        self.lan().query_members(spec, Some(nodes.collect())).await
+        self.lan.query_members(spec, Some(nodes.collect())).await
     }
 
     /// Tells the agent on `node` to read the catalog's requests for maintenance. The query grants nothing, so it needs
     /// no token. If it is lost, the agent finds them at its next full sync.
-    pub(in crate::assembly) async fn announce_maintenance_request(&self, node: &str) {
-        let members = self.lan().members();
+    pub(crate) async fn announce_maintenance_request(&self, node: &str) {
+        let members = self.lan.members();
         let alive = members.iter().filter(|it| it.status == MemberStatus::Alive);
         let names = alive
             .map(|it| it.name().as_str())
@@ -239,24 +239,24 @@ impl<R: Runtime> Agent<R> {
             return;
         }
 
-        if let Ok(_permit) = timeout::<R, _>(QUEUE_TIMEOUT, self.0.surveys.acquire()).await {
+        if let Ok(_permit) = timeout::<R, _>(QUEUE_TIMEOUT, self.state.surveys.acquire()).await {
             self.ask_agents(&query, nodes, &mut AgentResponses::default())
                 .await;
         }
     }
 
-    pub(in crate::assembly) fn answer_vitals_query(&self, payload: &[u8]) -> QuestionReply {
+    pub(crate) fn answer_vitals_query(&self, payload: &[u8]) -> QuestionReply {
         let is_asked = |query: &VitalsQuery| {
             query
                 .node
                 .as_deref()
-                .is_none_or(|node| fold(node) == fold(self.config().node_name.as_str()))
+                .is_none_or(|node| fold(node) == fold(self.config.node_name.as_str()))
         };
         let Some(query) = serde_json::from_slice(payload).ok().filter(is_asked) else {
             return QuestionReply::Nothing;
         };
         if query.maintenance {
-            self.local().check_maintenance_requests();
+            self.local.check_maintenance_requests();
             return QuestionReply::Nothing;
         }
         let mut vitals = if query.service.is_some() {
@@ -268,7 +268,7 @@ impl<R: Runtime> Agent<R> {
             self.host_vitals()
         };
         if let Some(step) = query.self_test {
-            let faults = self.0.self_tests.step(R::now(), step);
+            let faults = self.state.self_tests.step(R::now(), step);
             vitals.is_testing = faults.is_none();
             vitals.faults = faults.unwrap_or_default();
         }
@@ -294,9 +294,9 @@ impl<R: Runtime> Agent<R> {
     /// This agent's unsynced rows that may belong to `service`. Those that the asker is sure to see come first, so that
     /// no hidden row displaces them.
     pub(super) fn unsynced_rows(&self, service: Option<&str>) -> Vec<UnsyncedRow> {
-        let (view, node) = (self.local().view(), self.config().node_name.as_str());
+        let (view, node) = (self.local.view(), self.config.node_name.as_str());
         let rows = self
-            .local()
+            .local
             .sync_obstacles()
             .into_iter()
             .map(|(id, obstacle)| {
@@ -329,39 +329,35 @@ impl<R: Runtime> Agent<R> {
     }
 
     fn host_vitals(&self) -> AgentVitals {
-        let (mut config, tls) = (self.config().clone(), &self.0.tls);
-        config.tls = self.0.reloaded.load().tls.clone();
+        let (mut config, tls) = (self.config.clone(), self.tls);
+        config.tls = self.reloaded.load().tls.clone();
         let encrypts_gossip =
-            self.lan().encryption().keyring().is_some() && config.encryption.verify_incoming;
+            self.lan.encryption().keyring().is_some() && config.encryption.verify_incoming;
         let disk = config
             .data_dir
             .as_ref()
-            .and_then(|_| (self.0.hooks.host)().disk);
+            .and_then(|_| (self.hooks.host)().disk);
 
-        let mut incidents = self.0.incidents.reports();
+        let mut incidents = self.incidents.reports();
         incidents.truncate(MAX_INCIDENTS);
         for incident in &mut incidents {
             incident.detail.clear();
         }
 
-        let uptime = R::now().since(self.0.started);
+        let uptime = R::now().since(self.started);
         AgentVitals {
             incidents,
             uptime: (uptime < RECENT_START).then_some(uptime.as_secs()),
-            crashes: Some(self.0.crashes.count_within(FLAP_WINDOW)).filter(|count| *count > 0),
-            limits: self.alarming_limits(),
-            logged_problems: self.0.hooks.log.problems(R::wall()).len(),
+            crashes: Some(self.crashes.count_within(FLAP_WINDOW)).filter(|count| *count > 0),
+            limits: self.backend.alarming_limits(),
+            logged_problems: self.hooks.log.problems(R::wall()).len(),
             lacks_rpc: self.lacks_rpc(),
-            refutations: self.lan().stats().refutations,
+            refutations: self.lan.stats().refutations,
             expiry: [tls.expires(), tls.ca_expires()],
-            overdue: self
-                .0
-                .identity
-                .as_ref()
-                .and_then(|identity| identity.overdue_expiry()),
+            overdue: self.identity.and_then(|identity| identity.overdue_expiry()),
             disk: disk.map(|disk| (disk.free, disk.free + disk.used)),
             clock: R::wall(),
-            ..AgentVitals::configured(&config, &self.router().access().settings(), encrypts_gossip)
+            ..AgentVitals::configured(&config, &self.router.access().settings(), encrypts_gossip)
         }
     }
 }

@@ -1,10 +1,8 @@
 //! The tasks that follow the roots and revocations, and notice when the servers no longer accept this agent.
 
-use super::AgentIdentity;
 use super::credentials::AgentCredentials;
-use crate::assembly::handle::Agent;
+use super::{AgentIdentity, IdentityKeeper};
 use crate::wire::Refusal;
-use muster_config::IdentityMode;
 use muster_logic::query::{Query, ReadOptions, Rows};
 use muster_model::{Table, Topic};
 use muster_raft::Raft;
@@ -18,30 +16,13 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// How long an agent is without servers, or a server without a leader, before it suspects its credentials.
 pub(super) const CUT_OFF_AFTER: Duration = Duration::from_secs(3);
 
-impl<R: Runtime> Agent<R> {
-    /// Starts the tasks that this agent's settings need.
-    pub(crate) fn start_identity(&self) {
-        if let Some(raft) = self.raft().filter(|_| self.config().identity.creates_ca) {
-            let (agent, raft) = (self.clone(), raft.clone());
-            self.keep(async move {
-                agent.establish_ca(&raft).await;
-                agent.router().lead_identities(&raft).await;
-            });
-        }
-        let Some(identity) = self.0.identity.clone() else {
-            return;
+impl<R: Runtime> IdentityKeeper<'_, R> {
+    /// Runs until the agent stops.
+    pub(crate) async fn follow_trust(&self, identity: &AgentIdentity<R>) {
+        let Some(raft) = self.router.raft() else {
+            return self.follow_servers(identity).await;
         };
-        if self.config().identity.mode != IdentityMode::Files {
-            let (agent, identity) = (self.clone(), identity.clone());
-            self.keep(async move { agent.keep_certificate(&identity).await });
-        }
-        let agent = self.clone();
-        self.keep(async move {
-            match agent.raft() {
-                Some(raft) => _ = tokio::join!(biased; agent.follow_own_state(&identity, raft), agent.follow_revocations(&identity)),
-                None => agent.follow_servers(&identity).await,
-            }
-        });
+        tokio::join!(biased; self.follow_own_state(identity, raft), self.follow_revocations(identity));
     }
 
     async fn follow_own_state(&self, identity: &AgentIdentity<R>, raft: &Raft<R>) {
@@ -59,14 +40,14 @@ impl<R: Runtime> Agent<R> {
                     .supersedes(identity.credentials.load().trust.as_deref())
             {
                 identity
-                    .update(&self.0.tls, |credentials| {
+                    .update(self.tls, |credentials| {
                         credentials.follow(ca.trust, Some(ca.key))
                     })
                     .await;
                 identity.news.notify_one();
-                self.announce_root().await;
+                self.backend.announce_root().await;
             }
-            if self.router().known_leader(raft).is_some()
+            if self.router.known_leader(raft).is_some()
                 || identity.credentials.load().founding.is_some()
             {
                 had_leader = R::now();
@@ -86,9 +67,9 @@ impl<R: Runtime> Agent<R> {
     /// A server whose log is behind still forwards requests, so it must not wait for the log to learn of a revocation.
     async fn follow_revocations(&self, identity: &AgentIdentity<R>) {
         let mut index = 0;
-        while !self.0.lifecycle.is_draining() {
+        while !self.lifecycle.is_draining() {
             let read = self
-                .router()
+                .router
                 .read(
                     &Query::Trust,
                     &ReadOptions {
@@ -116,7 +97,7 @@ impl<R: Runtime> Agent<R> {
                     credentials.follow(trust, credentials.ca_key.clone());
                 }
             };
-            identity.update(&self.0.tls, follow).await;
+            identity.update(self.tls, follow).await;
             identity.news.notify_one();
         }
     }
@@ -124,7 +105,7 @@ impl<R: Runtime> Agent<R> {
     /// The query carries the agent token, so that it also ends when that is deleted.
     async fn follow_servers(&self, identity: &AgentIdentity<R>) {
         let (mut index, mut had_servers) = (0, R::now());
-        while !self.0.lifecycle.is_draining() {
+        while !self.lifecycle.is_draining() {
             if identity.credentials.load().certificate.is_none() {
                 sleep::<R>(RETRY_INTERVAL).await;
                 continue;
@@ -139,7 +120,7 @@ impl<R: Runtime> Agent<R> {
             };
             let read = tokio::select! {
                 biased;
-                read = self.router().read(&Query::Trust, &options, None) => read,
+                read = self.router.read(&Query::Trust, &options, None) => read,
                 () = identity.renewed.notified(), if token.is_none() => continue,
             };
 
@@ -167,7 +148,7 @@ impl<R: Runtime> Agent<R> {
             };
             // The servers may not have known this agent's token until now.
             if std::mem::replace(&mut index, changed) == 0 {
-                self.local().sync_soon();
+                self.local.sync_soon();
             }
 
             let follow = |credentials: &mut AgentCredentials| {
@@ -180,7 +161,7 @@ impl<R: Runtime> Agent<R> {
                     credentials.follow(trust, None);
                 }
             };
-            identity.update(&self.0.tls, follow).await;
+            identity.update(self.tls, follow).await;
             identity.news.notify_one();
         }
     }

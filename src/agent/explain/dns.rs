@@ -1,7 +1,6 @@
 //! The evidence about a DNS name.
 
 use super::{Collector, Conclusion, undecided};
-use crate::http::Backend;
 use crate::wire::Refusal;
 use futures_util::FutureExt;
 use muster_acl::{Resource, Rights};
@@ -22,12 +21,12 @@ fn settled(name: String, severity: Severity, code: &'static str, outcome: String
 
 impl<R: Runtime> Collector<'_, R> {
     fn dns_requester(&self) -> Requester {
-        self.agent.router().dns_requester()
+        self.explainer.router.dns_requester()
     }
 
     /// The rights of the DNS token. If it has none, that is reported, and they restrict nothing further.
     pub(super) async fn check_dns_token(&mut self) -> Rights {
-        if !self.agent.config().listen.dns.is_empty() {
+        if !self.explainer.config.listen.dns.is_empty() {
             match self.dns_rights().await {
                 Ok(rights) => return rights,
                 Err(refusal) if refusal.is_denial() => self.inquiry.report_unknown_dns_token(),
@@ -40,8 +39,8 @@ impl<R: Runtime> Collector<'_, R> {
     }
 
     async fn dns_rights(&self) -> Result<Rights, Refusal> {
-        self.agent
-            .subscriptions()
+        self.explainer
+            .subscriptions
             .cluster_rights(&self.dns_requester())
             .await
     }
@@ -55,9 +54,9 @@ impl<R: Runtime> Collector<'_, R> {
         };
         let (parsed, mut settings) = (
             OwnedName::parse(&name).ok_or_else(rule)?,
-            self.agent.0.dns.settings(),
+            self.explainer.dns.settings(),
         );
-        if self.agent.config().listen.dns.is_empty() {
+        if self.explainer.config.listen.dns.is_empty() {
             return Ok(settled(
                 name,
                 Severity::Critical,
@@ -66,9 +65,9 @@ impl<R: Runtime> Collector<'_, R> {
             ));
         }
         if let DnsTarget::Datacenter(dc) = target_of(parsed.as_name(), &settings) {
-            let known = self.agent.datacenters().await?;
+            let known = self.explainer.backend.datacenters().await?;
             let Some(other) = Datacenter::parse(&dc).ok().filter(|_| known.contains(&dc)) else {
-                let is_unjoined = self.agent.is_wan_join_failing();
+                let is_unjoined = self.explainer.backend.is_wan_join_failing();
                 return Ok(Box::new(move |inquiry| {
                     if is_unjoined {
                         inquiry.explain_unjoined_datacenter(&name, &dc);
@@ -85,7 +84,7 @@ impl<R: Runtime> Collector<'_, R> {
             DnsTarget::Settled(_, "recursed", _)
                 if !self.is_quick
                     && let Some(probe) = self
-                        .agent
+                        .explainer
                         .probe_dns(&name, &ADDRESS_TYPES, Transport::Udp)
                         .boxed()
                         .await =>
@@ -122,7 +121,7 @@ impl<R: Runtime> Collector<'_, R> {
         let Some(conclusion) = self.look_up(name.clone(), target, rights).await else {
             return Ok(undecided(name));
         };
-        let config = self.agent.0.reloaded.load();
+        let config = self.explainer.reloaded.load();
         let is_too_old = |millis| {
             !config.dns.use_cache
                 && (!config.dns.allow_stale
@@ -143,12 +142,12 @@ impl<R: Runtime> Collector<'_, R> {
             return Ok(conclusion);
         }
         let probe = |transport| {
-            self.agent
+            self.explainer
                 .probe_dns(&name, &ADDRESS_TYPES, transport)
                 .boxed()
         };
         let probes = tokio::join!(biased; probe(Transport::Udp), probe(Transport::Tcp));
-        let has_recursors = self.agent.has_recursors();
+        let has_recursors = self.explainer.has_recursors();
 
         Ok(Box::new(move |inquiry| {
             conclusion(inquiry);
@@ -263,9 +262,9 @@ impl<R: Runtime> Collector<'_, R> {
                     ..ReadOptions::default()
                 };
                 let found = self
-                    .agent
+                    .explainer
+                    .backend
                     .fail_over(query.clone(), Execution::default(), options)
-                    .boxed()
                     .await;
                 let found = found
                     .map_err(|why| self.inquiry.could_not_ask(format!("the failover: {why}")))

@@ -1,8 +1,7 @@
 //! A server's answers to agents that ask for a certificate.
 
-use super::AgentIdentity;
 use super::intro::check_name;
-use crate::assembly::handle::Agent;
+use super::{AgentIdentity, IdentityKeeper};
 use crate::wire::enrollment::EnrollmentError::{self, Refused, Revoked, Unavailable};
 use crate::wire::enrollment::{
     CertificateRequest, ClusterSettings, Enrollment, EnrollmentRequest, EnrollmentResponse,
@@ -90,7 +89,7 @@ fn not_ready() -> EnrollmentError {
     Unavailable("the cluster has no built-in CA yet: it needs a leader, and release 0.3 or later on every server".to_owned())
 }
 
-impl<R: Runtime> Agent<R> {
+impl<R: Runtime> IdentityKeeper<'_, R> {
     /// Answers a peer that has proved only that it holds `key`.
     pub(crate) async fn answer_enrollment(
         &self,
@@ -98,9 +97,9 @@ impl<R: Runtime> Agent<R> {
         key: PublicPoint,
         body: Bytes,
     ) -> Result<Bytes, String> {
-        let identity = self.0.identity.as_ref();
-        let identity =
-            identity.ok_or("this server issues no certificates until it is restarted")?;
+        let identity = self
+            .identity
+            .ok_or("this server issues no certificates until it is restarted")?;
 
         let (request, founder_mac) =
             match EnrollmentRequest::decode(&body).map_err(|error| error.to_string())? {
@@ -133,11 +132,12 @@ impl<R: Runtime> Agent<R> {
 
         // A token that pins the newest root must not look foreign because this server lags.
         let trust = match self
+            .router
             .raft()
             .filter(|raft| known.founding.is_none() || has_replicated_ca(raft))
         {
             Some(raft) => {
-                let table = self.router().current_identity(raft).await;
+                let table = self.router.current_identity(raft).await;
                 table
                     .map_err(|why| why.to_string())?
                     .ca()
@@ -159,7 +159,7 @@ impl<R: Runtime> Agent<R> {
         key: PublicPoint,
         founder_mac: Option<BootstrapMac>,
     ) -> Result<Enrollment, EnrollmentError> {
-        let config = self.config();
+        let config = self.config;
         let subject = request.subject.clone();
         if subject.server_name != config.tls.server_name {
             let (own, wanted) = (&config.tls.server_name, &subject.server_name);
@@ -169,7 +169,7 @@ impl<R: Runtime> Agent<R> {
         }
         check_sans(&subject.dns_sans, &subject.ip_sans, &subject.server_name).map_err(Refused)?;
 
-        let acl = Arc::clone(&self.router().access().settings());
+        let acl = Arc::clone(&self.router.access().settings());
         let node = new_node::<R>(config, &acl, &subject, &key);
         let table = match founder_mac {
             Some(mac) => {
@@ -186,9 +186,9 @@ impl<R: Runtime> Agent<R> {
         }
 
         let ca = table.ca().ok_or_else(not_ready)?;
-        let ring = self.lan().encryption().keyring();
+        let ring = self.lan.encryption().keyring();
         let keys = Vec::from_iter(ring.iter().flat_map(|ring| ring.keys().cloned()));
-        let mut join = self.router().live_server_addresses();
+        let mut join = self.router.live_server_addresses();
         if self.lacks_gossip_quorum() {
             join.clear();
         }
@@ -218,7 +218,7 @@ impl<R: Runtime> Agent<R> {
     fn founding_for_peer(&self, identity: &AgentIdentity<R>) -> Option<FoundingRecord> {
         let mut record = identity.credentials.load().founding.clone()?;
         let has_no_tokens =
-            self.config().identity.bootstrap_secret.is_some() && !record.is_authoritative;
+            self.config.identity.bootstrap_secret.is_some() && !record.is_authoritative;
 
         record.is_authoritative = false;
         record.rows.retain(|row| {
@@ -249,17 +249,18 @@ impl<R: Runtime> Agent<R> {
         }
 
         let raft = self
+            .router
             .raft()
             .filter(|raft| raft.view().state.identity().ca().is_some());
         let raft = raft.ok_or_else(not_ready)?;
         // A stale table could give the new gossip key to a revoked node.
-        let table = self.router().current_identity(raft).await?;
+        let table = self.router.current_identity(raft).await?;
 
         if let Ok(node) = node
             && let Some(row) = table.enrolled(node)
         {
             self.record_renewal(raft, row, node.token.as_ref()).await;
-            return Ok(self.router().current_identity(raft).await?);
+            return Ok(self.router.current_identity(raft).await?);
         }
         if join_token.is_none() && request.intro_token.is_none() {
             return Ok(table);
@@ -270,12 +271,12 @@ impl<R: Runtime> Agent<R> {
             .await?;
 
         let enroll = IdentityCommand::Enroll { node, join_token };
-        self.router()
+        self.router
             .change_identity(enroll)
             .await?
             .map_err(Refused)?;
         tracing::info!(node = %request.subject.node, role = %request.subject.role, "enrolled a node");
-        Ok(self.router().current_identity(raft).await?)
+        Ok(self.router.current_identity(raft).await?)
     }
 
     /// The first server's decision, while its file stands in for Raft. `None` leaves it to Raft.
@@ -336,7 +337,7 @@ impl<R: Runtime> Agent<R> {
         digest: &SecretDigest,
     ) -> Result<(), EnrollmentError> {
         let servers = table.nodes().filter(|it| it.role == NodeRole::Server);
-        if servers.count() >= self.config().bootstrap_expect as usize {
+        if servers.count() >= self.config.bootstrap_expect as usize {
             return Ok(());
         }
 
@@ -350,13 +351,13 @@ impl<R: Runtime> Agent<R> {
 
     /// A name passes to another machine only while no live member has it.
     fn check_name_is_idle(&self, node: &NodeName) -> Result<(), EnrollmentError> {
-        if *node == self.config().node_name {
+        if *node == self.config.node_name {
             return Err(Refused(format!(
                 "the node name {node} is already enrolled, for this server: choose another"
             )));
         }
 
-        match self.router().member_named(node) {
+        match self.router.member_named(node) {
             Some(member) if member.status == MemberStatus::Alive => Err(Unavailable(format!(
                 "the node name {node} is in use at {}: stop that agent, or choose another name",
                 member.addr()
@@ -383,7 +384,7 @@ impl<R: Runtime> Agent<R> {
         let mut token = spare_token.filter(|_| !has_token || row.fields.has_exposed_token);
         if_planted!("irreplaceable-agent-token" => token = None);
 
-        let interval = (self.config().identity.certificate_ttl / 4).min(MAX_RECORD_INTERVAL);
+        let interval = (self.config.identity.certificate_ttl / 4).min(MAX_RECORD_INTERVAL);
         let now = R::wall();
         let is_recorded = row
             .fields
@@ -399,7 +400,7 @@ impl<R: Runtime> Agent<R> {
             token: token.cloned(),
             replaces: accessor,
         };
-        let written = timeout::<R, _>(RECORD_TIMEOUT, self.router().change_identity(renew)).await;
+        let written = timeout::<R, _>(RECORD_TIMEOUT, self.router.change_identity(renew)).await;
         if reached(
             "replaced-agent-token",
             matches!(written, Ok(Ok(Ok(())))) && token.is_some(),
@@ -465,7 +466,7 @@ impl<R: Runtime> Agent<R> {
                 "node {node} is not enrolled with this key: it needs a join token, or a JWT for auto_config"
             )));
         };
-        if !self.config().identity.allows_auto_encrypt {
+        if !self.config.identity.allows_auto_encrypt {
             return Err(Unavailable(
                 "it does not have auto_encrypt.allow_tls".to_owned(),
             ));
@@ -475,7 +476,7 @@ impl<R: Runtime> Agent<R> {
                 "{why}: auto_encrypt needs an agent token with node:write"
             ))
         };
-        match self.subscriptions().rights(&Requester::Token(token)).await {
+        match self.subscriptions.rights(&Requester::Token(token)).await {
             Ok(rights) => rights
                 .require(Resource::Node.write(), node.as_str())
                 .map_err(|denial| denied(denial.to_string())),

@@ -8,9 +8,8 @@ use super::enroll::{
 use super::founders::{FounderSurvey, HAS_FORMED, secret_of};
 use super::join_record::JoinRecord;
 use super::{AgentIdentity, IntroVerifier};
-use crate::assembly::certificates::load_certificates;
-use crate::assembly::start::{LAN_KEYRING, WAN_KEYRING};
-use crate::gossip::PoolEncryption;
+use crate::gossip::{LAN_KEYRING, PoolEncryption, WAN_KEYRING};
+use crate::support::certificates::load_certificates;
 use crate::support::hooks::AgentHooks;
 use crate::wire::enrollment::{ClusterSettings, Enrollment, EnrollmentError};
 use arc_swap::{ArcSwap, ArcSwapOption};

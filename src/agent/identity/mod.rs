@@ -8,12 +8,14 @@ mod hedging;
 mod intro;
 mod issuer;
 mod join_record;
+mod keeper;
 mod renewal;
 mod startup;
 mod upkeep;
 
 pub use credentials::{CA_FILE, MANAGEMENT_TOKEN_FILE};
-pub(super) use intro::IntroVerifier;
+pub(crate) use intro::IntroVerifier;
+pub(crate) use keeper::{IdentityBackend, IdentityKeeper};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use credentials::AgentCredentials;
@@ -48,7 +50,7 @@ pub(crate) struct AgentIdentity<R: Runtime> {
     signing: Semaphore,
     intro: Option<IntroVerifier>,
     /// The join tokens that the first server has created at this start.
-    invitations: Vec<NewJoinToken>,
+    pub invitations: Vec<NewJoinToken>,
     /// Set when the agent stops because it needs a join token.
     pub refusal: OnceLock<String>,
 }

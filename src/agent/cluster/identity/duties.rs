@@ -1,6 +1,6 @@
 //! What the leader does for the built-in CA by itself: it renews the root, finishes rotations and expires identities.
 
-use super::identity_admin::{ROOT_TAG, ca_of, seat_of};
+use super::admin::{ROOT_TAG, ca_of, seat_of};
 use crate::cluster::leader::{LeaderTerm, LeaderTerms};
 use crate::cluster::requests::Router;
 use crate::wire::Refusal;

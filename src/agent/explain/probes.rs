@@ -1,6 +1,6 @@
 //! Evidence that must be probed for: a member's gossip port, an instance's port, and this agent's own DNS.
 
-use crate::assembly::handle::Agent;
+use super::Explainer;
 use crate::checks::query_dns;
 use futures_util::future::join_all;
 use muster_dns::Transport;
@@ -23,7 +23,7 @@ const REDIALS: usize = 8;
 const MIN_DNS_TIMEOUT: Duration = Duration::from_secs(3);
 const MAX_DNS_TIMEOUT: Duration = Duration::from_secs(10);
 
-impl<R: Runtime> Agent<R> {
+impl<R: Runtime> Explainer<'_, R> {
     /// Dials the addresses that members advertise. That tells a blocked UDP port from an address that leads nowhere,
     /// and finds a wrong address of an agent that answers all the same.
     pub(super) async fn dial_members(
@@ -32,13 +32,13 @@ impl<R: Runtime> Agent<R> {
         silent: &BTreeSet<String>,
         answered: &[AgentEvidence],
     ) {
-        let limit = self.config().raft.max_round_trip() * 2;
+        let limit = self.config.raft.max_round_trip() * 2;
 
         // Others suspect a member that they cannot reach, so it refutes often.
         let mut answered = Vec::from_iter(
             answered
                 .iter()
-                .filter(|it| it.node != self.config().node_name.as_str()),
+                .filter(|it| it.node != self.config.node_name.as_str()),
         );
         answered.sort_by_key(|agent| Reverse(agent.vitals.refutations));
         let nodes = silent
@@ -82,7 +82,7 @@ impl<R: Runtime> Agent<R> {
         inquiry: &Inquiry,
         instances: &[Instance],
     ) -> PortFailures {
-        let limit = self.config().raft.max_round_trip() * 2;
+        let limit = self.config.raft.max_round_trip() * 2;
         let hosts = BTreeSet::from_iter(inquiry.members.values().map(|member| member.addr().ip()));
 
         let healthy = instances
@@ -115,16 +115,16 @@ impl<R: Runtime> Agent<R> {
     pub(super) fn lacks_rpc(&self) -> bool {
         const MAX_SERVERS: usize = 5;
 
-        let servers = self.router().directory().all();
+        let servers = self.router.directory().all();
         let alive = || {
             servers
                 .iter()
                 .filter(|server| server.is_alive())
                 .map(|server| server.addr)
         };
-        let pool = self.router().rpc_pool();
+        let pool = self.router.rpc_pool();
         let is_reached = |addr| pool.is_connected(addr) && !pool.is_unresponsive(addr);
-        if self.raft().is_some() || alive().next().is_none() || alive().any(is_reached) {
+        if self.router.raft().is_some() || alive().next().is_none() || alive().any(is_reached) {
             return false;
         }
 
@@ -135,12 +135,12 @@ impl<R: Runtime> Agent<R> {
     }
 
     pub(super) fn has_recursors(&self) -> bool {
-        !self.0.reloaded.load().dns.recursors.is_empty()
+        !self.reloaded.load().dns.recursors.is_empty()
     }
 
     /// Long enough for the agent to try each of its recursors.
     fn dns_timeout(&self) -> Duration {
-        let config = self.0.reloaded.load();
+        let config = self.reloaded.load();
         let recursors = config.dns.recursors.len() as u32;
         let all = config.dns.recursor_timeout.saturating_mul(recursors);
         all.saturating_add(Duration::from_secs(1))
@@ -154,7 +154,7 @@ impl<R: Runtime> Agent<R> {
         types: &[&str],
         transport: Transport,
     ) -> Option<DnsProbe> {
-        let mut address = *self.config().listen.dns.first()?;
+        let mut address = *self.config.listen.dns.first()?;
         match address.ip() {
             IpAddr::V4(ip) if ip.is_unspecified() => address.set_ip(Ipv4Addr::LOCALHOST.into()),
             IpAddr::V6(ip) if ip.is_unspecified() => address.set_ip(Ipv6Addr::LOCALHOST.into()),

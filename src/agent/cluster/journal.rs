@@ -1,10 +1,10 @@
 //! Writes the journal's entries that follow from no command: elections, changes of the servers, and incidents.
 
-use super::handle::Agent;
 use crate::cluster::leader::LeaderTerms;
+use crate::cluster::requests::Router;
 use muster_model::{FormatLevel, NodeId, NodeName};
 use muster_raft::Raft;
-use muster_runtime::{Runtime, sleep, timeout};
+use muster_runtime::{Incidents, Runtime, sleep, timeout};
 use muster_state::Command;
 use muster_state::journal::JournalEvent;
 use std::collections::BTreeMap;
@@ -14,9 +14,16 @@ const INTERVAL: Duration = Duration::from_secs(2);
 /// An incident that keeps happening is written at most this often.
 const INCIDENT_INTERVAL: Duration = Duration::from_secs(600);
 
-impl<R: Runtime> Agent<R> {
+/// A server's task that writes these entries.
+pub(crate) struct JournalWriter<'a, R: Runtime> {
+    pub node: &'a NodeName,
+    pub router: &'a Router<R>,
+    pub incidents: &'a Incidents,
+}
+
+impl<R: Runtime> JournalWriter<'_, R> {
     /// Runs as long as the server.
-    pub(super) async fn keep_journal(&self, raft: &Raft<R>) {
+    pub(crate) async fn run(&self, raft: &Raft<R>) {
         tokio::join!(biased; self.journal_terms(raft), self.journal_incidents(raft));
     }
 
@@ -29,7 +36,7 @@ impl<R: Runtime> Agent<R> {
             }
             let mut known = servers_of(raft);
             let mut events = vec![JournalEvent::Elected {
-                leader: self.config().node_name.clone(),
+                leader: self.node.clone(),
                 term: term.number,
             }];
 
@@ -79,7 +86,7 @@ impl<R: Runtime> Agent<R> {
                 continue;
             }
 
-            for report in self.0.incidents.reports().into_iter().rev() {
+            for report in self.incidents.reports().into_iter().rev() {
                 let is_due = |(count, at): &(u64, _)| {
                     report.count > *count && R::now().since(*at) >= INCIDENT_INTERVAL
                 };
@@ -88,12 +95,12 @@ impl<R: Runtime> Agent<R> {
                 }
 
                 let event = JournalEvent::Incident {
-                    node: self.config().node_name.clone(),
+                    node: self.node.clone(),
                     code: report.code.as_str().into(),
                 };
-                let itself = self.router().access().itself();
+                let itself = self.router.access().itself();
                 let write = self
-                    .router()
+                    .router
                     .write(&itself, Command::Journal(Box::new(event)), None);
                 if Box::pin(write).await.is_ok() {
                     written.insert(report.code, (report.count, R::now()));

@@ -6,12 +6,11 @@
 //!
 //! With a bootstrap secret there is no first server and no token: see `founders.rs`.
 
-use super::AgentIdentity;
 use super::credentials::{AgentCredentials, MANAGEMENT_TOKEN_FILE, write};
 use super::enroll::subject_of;
 use super::issuer::{cluster_settings, new_node, random_id};
-use crate::assembly::handle::Agent;
-use crate::cluster::identity_admin::generate_join_token;
+use super::{AgentIdentity, IdentityKeeper};
+use crate::cluster::identity::generate_join_token;
 use crate::wire::enrollment::FoundingRecord;
 use muster_api::identity::{JOIN_TOKEN_TTL, NewJoinToken};
 use muster_config::Config;
@@ -153,22 +152,12 @@ impl<R: Runtime> AgentIdentity<R> {
     }
 }
 
-impl<R: Runtime> Agent<R> {
-    /// The join tokens for the operator, on the first server of a `secure` cluster that has not formed yet.
-    pub fn invitations(&self) -> &[NewJoinToken] {
-        self.0
-            .identity
-            .as_ref()
-            .map_or(&[], |identity| &identity.invitations)
-    }
-
+impl<R: Runtime> IdentityKeeper<'_, R> {
     /// Returns once the replicated state has the CA, and all rows that this server has recorded.
-    pub(super) async fn establish_ca(&self, raft: &Raft<R>) {
+    pub(crate) async fn establish_ca(&self, raft: &Raft<R>) {
         loop {
             let founder = self
-                .0
                 .identity
-                .as_ref()
                 .filter(|identity| identity.credentials.load().founding.is_some());
             let (is_ready, has_management, has_ca) = {
                 let state = &raft.view().state;
@@ -209,7 +198,7 @@ impl<R: Runtime> Agent<R> {
         };
 
         // Only now is it certain whose token the cluster has. A configured one needs no file.
-        let settings = &self.config().identity;
+        let settings = &self.config.identity;
         let is_configured = settings
             .local_acl
             .as_ref()
@@ -225,7 +214,7 @@ impl<R: Runtime> Agent<R> {
         }
 
         let imported = self
-            .router()
+            .router
             .change_identity(IdentityCommand::Import(founding.rows))
             .await;
         imported.map_err(|why| why.to_string())??;
@@ -234,14 +223,14 @@ impl<R: Runtime> Agent<R> {
             .await?;
 
         // Otherwise every new term would recreate the management token after an operator has deleted it.
-        self.reconfigure_acl(identity).await;
+        self.backend.reconfigure_acl(identity).await;
         Ok(())
     }
 
     /// A server that has lost its Raft log but not its credentials continues with the same CA.
     async fn create_ca(&self, raft: &Raft<R>) -> Result<(), String> {
         if self
-            .router()
+            .router
             .current_identity(raft)
             .await
             .map_err(|why| why.to_string())?
@@ -251,15 +240,13 @@ impl<R: Runtime> Agent<R> {
             return Ok(());
         }
         let kept = self
-            .0
             .identity
-            .as_ref()
-            .and_then(|identity| identity.credentials.load().ca(self.config()));
+            .and_then(|identity| identity.credentials.load().ca(self.config));
         let rows = vec![
-            IdentityRow::Ca(kept.map_or_else(|| generate_ca::<R>(self.config()), Ok)?),
+            IdentityRow::Ca(kept.map_or_else(|| generate_ca::<R>(self.config), Ok)?),
             IdentityRow::HandedOver,
         ];
-        self.router()
+        self.router
             .change_identity(IdentityCommand::Import(rows))
             .await
             .map_err(|why| why.to_string())?

@@ -8,10 +8,9 @@
 //! The secret only keys two MACs. One vouches for a server's root, the other for the key of a server that enrolls. A
 //! server stops accepting the second as soon as it knows that the cluster has formed.
 
-use super::AgentIdentity;
 use super::credentials::AgentCredentials;
 use super::enroll::{EnrollmentAttempt, EnrollmentClient, EnrollmentProof};
-use crate::assembly::handle::Agent;
+use super::{AgentIdentity, IdentityKeeper};
 use crate::wire::enrollment::EnrollmentError::{self, Refused, Revoked, Unavailable};
 use crate::wire::enrollment::{
     EnrollmentRequest, EnrollmentResponse, FoundingPhase, FoundingStatus,
@@ -124,15 +123,15 @@ async fn ask_status<R: Runtime>(
     }
 }
 
-impl<R: Runtime> Agent<R> {
+impl<R: Runtime> IdentityKeeper<'_, R> {
     async fn founding_status(&self, identity: &AgentIdentity<R>) -> Result<FoundingStatus, String> {
-        let has_log = self.holds_log().await || self.knows_server_with_log();
+        let has_log = self.backend.holds_log().await || self.backend.knows_server_with_log();
         let known = identity.credentials.load();
         let trust = known.trust.as_ref().ok_or("this server has no CA")?;
 
         let phase = if has_log || known.founding.is_none() {
             FoundingPhase::Formed
-        } else if self.0.bootstrap.has_claim() {
+        } else if self.bootstrap.has_claim() {
             FoundingPhase::Claimed
         } else {
             FoundingPhase::Open
@@ -150,7 +149,7 @@ impl<R: Runtime> Agent<R> {
         identity: &AgentIdentity<R>,
         nonce: &[u8; 32],
     ) -> Result<EnrollmentResponse, String> {
-        let secret = self.config().identity.bootstrap_secret.as_ref();
+        let secret = self.config.identity.bootstrap_secret.as_ref();
         let secret =
             secret.ok_or("it has no bootstrap_secret: to join its cluster, use a join token")?;
 
@@ -167,7 +166,7 @@ impl<R: Runtime> Agent<R> {
         mac: &BootstrapMac,
     ) -> Result<Arc<IdentityTable>, EnrollmentError> {
         let status = self.founding_status(identity).await.map_err(Unavailable)?;
-        let secret = self.config().identity.bootstrap_secret.as_ref();
+        let secret = self.config.identity.bootstrap_secret.as_ref();
 
         let is_founder =
             secret.is_some_and(|it| it.verifies(&founder_message(&status.pin, &node.key), mac));
@@ -177,7 +176,7 @@ impl<R: Runtime> Agent<R> {
         if status.phase == FoundingPhase::Formed {
             return Err(Refused(HAS_FORMED.to_owned()));
         }
-        if node.name == self.config().node_name {
+        if node.name == self.config.node_name {
             return Err(Refused(format!("two servers are named {}", node.name)));
         }
 

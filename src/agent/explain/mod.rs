@@ -2,16 +2,17 @@
 //! any other request. `logic/explain/` draws the conclusions.
 
 mod agents;
+mod crashes;
 mod dns;
+mod explainer;
 mod lock;
 mod probes;
 mod self_test;
 mod servers;
 
-pub(super) use agents::MAX_SURVEYS;
-pub(crate) use self_test::SelfTests;
+pub(crate) use crashes::CrashLog;
+pub(crate) use explainer::{ExplainBackend, ExplainState, Explainer};
 
-use crate::assembly::handle::Agent;
 use crate::wire::RequestError;
 use agents::VitalsQuery;
 use futures_util::FutureExt;
@@ -36,7 +37,7 @@ const MAX_QUICK_EVENTS: usize = 20;
 
 /// One request's access to the evidence.
 struct Collector<'a, R: Runtime> {
-    agent: &'a Agent<R>,
+    explainer: &'a Explainer<'a, R>,
     requester: &'a Requester,
     /// Another datacenter, of which only the replicated state can be asked.
     dc: Option<String>,
@@ -53,8 +54,8 @@ fn undecided(name: String) -> Conclusion {
     Box::new(move |inquiry| inquiry.undecided(&name))
 }
 
-impl<R: Runtime> Agent<R> {
-    pub(super) async fn diagnose(
+impl<R: Runtime> Explainer<'_, R> {
+    pub(crate) async fn diagnose(
         &self,
         requester: &Requester,
         request: ExplainRequest,
@@ -65,7 +66,7 @@ impl<R: Runtime> Agent<R> {
             dc,
         } = request;
         let dc = self
-            .router()
+            .router
             .within_rate()?
             .federation()
             .other_datacenter(dc.as_deref())
@@ -84,7 +85,7 @@ impl<R: Runtime> Agent<R> {
             .into());
         }
         if let Some(dc) = &dc {
-            let known = crate::http::Backend::datacenters(self).boxed().await?;
+            let known = self.backend.datacenters().await?;
             if !known.contains(dc) {
                 let (hint, all) = (suggestion(dc, &known), listed(&known));
                 return Err(ApiError::bad_request(format!(
@@ -93,7 +94,7 @@ impl<R: Runtime> Agent<R> {
                 .into());
             }
         }
-        let rights = match self.subscriptions().cluster_rights(requester).await {
+        let rights = match self.subscriptions.cluster_rights(requester).await {
             // The missing leader may be the reason why the token cannot be resolved.
             Err(error) if !error.is_denial() => {
                 let explained =
@@ -106,34 +107,37 @@ impl<R: Runtime> Agent<R> {
             R::wall(),
             rights,
             &if dc.is_none() {
-                self.lan().members()
+                self.lan.members()
             } else {
                 Default::default()
             },
         );
         let mut collector = Collector {
-            agent: self,
+            explainer: self,
             requester,
             dc,
             is_quick,
             mode: None,
             inquiry,
         };
-        collector.inquiry.only_passing = self.0.dns.settings().only_passing;
+        collector.inquiry.only_passing = self.dns.settings().only_passing;
         collector.inquiry.domain = self
-            .config()
+            .config
             .dns
             .domain
             .trim_end_matches('.')
             .to_ascii_lowercase();
         let reads_log = collector
-            .require(Resource::Agent, self.config().node_name.as_str())
+            .require(Resource::Agent, self.config.node_name.as_str())
             .is_ok();
-        collector.inquiry.join_error = self.last_join_error().map(|error| (error, reads_log));
+        collector.inquiry.join_error = self
+            .backend
+            .last_join_error()
+            .map(|error| (error, reads_log));
         collector.inquiry.lacks_join_addresses = self.lacks_join_addresses();
-        collector.inquiry.own_node = self.config().node_name.to_string();
+        collector.inquiry.own_node = self.config.node_name.to_string();
         if reads_log {
-            collector.inquiry.own_log = self.0.hooks.log.problems(R::wall());
+            collector.inquiry.own_log = self.hooks.log.problems(R::wall());
         }
 
         let conclude = match subject {
@@ -165,7 +169,7 @@ impl<R: Runtime> Agent<R> {
     ) -> Diagnosis {
         let mut inquiry = Inquiry::new(R::wall(), Rights::UNRESTRICTED, &[]);
         inquiry.could_not_ask(format!("the token's permissions: {error}"));
-        inquiry.join_error = self.last_join_error().map(|error| (error, false));
+        inquiry.join_error = self.backend.last_join_error().map(|error| (error, false));
         inquiry.lacks_join_addresses = self.lacks_join_addresses();
 
         let servers = self.survey_servers(&mut inquiry, None, is_quick).await;
@@ -182,7 +186,7 @@ impl<R: Runtime> Agent<R> {
     }
 
     fn lacks_join_addresses(&self) -> bool {
-        self.config().retry_join.is_empty() && self.config().start_join.is_empty()
+        self.config.retry_join.is_empty() && self.config.start_join.is_empty()
     }
 }
 
@@ -193,7 +197,7 @@ impl<R: Runtime> Collector<'_, R> {
 
     /// Finds out with a tiny read whether a leader answers, so that large reads need no deadline of their own.
     async fn probe(&self) -> Result<ReadMode, String> {
-        let limit = self.agent.config().raft.max_round_trip()
+        let limit = self.explainer.config.raft.max_round_trip()
             * if self.is_quick {
                 PROBE_ROUND_TRIPS / 2
             } else {
@@ -209,8 +213,8 @@ impl<R: Runtime> Collector<'_, R> {
             };
             why = match timeout::<R, _>(
                 limit,
-                self.agent
-                    .router()
+                self.explainer
+                    .router
                     .read(&Query::LastChange, &options, None)
                     .boxed(),
             )
@@ -247,8 +251,8 @@ impl<R: Runtime> Collector<'_, R> {
                         requester,
                         ..ReadOptions::default()
                     };
-                    self.agent
-                        .router()
+                    self.explainer
+                        .router
                         .read(&query, &options, None)
                         .boxed()
                         .await
@@ -274,7 +278,7 @@ impl<R: Runtime> Collector<'_, R> {
             )),
             None => {
                 return self
-                    .agent
+                    .explainer
                     .survey_agents(&mut self.inquiry, query)
                     .boxed()
                     .await;
@@ -288,7 +292,7 @@ impl<R: Runtime> Collector<'_, R> {
         if self.dc.is_none() {
             let topic = ServerTopic::Journal(request);
             let asked = self
-                .agent
+                .explainer
                 .ask_best_server(self.requester, topic)
                 .boxed()
                 .await;
@@ -352,10 +356,10 @@ impl<R: Runtime> Collector<'_, R> {
         if self.is_quick
             && self.dc.is_none()
             && self
-                .require(Resource::Node, self.agent.config().node_name.as_str())
+                .require(Resource::Node, self.explainer.config.node_name.as_str())
                 .is_ok()
         {
-            unsynced = self.agent.unsynced_rows(Some(&name));
+            unsynced = self.explainer.unsynced_rows(Some(&name));
         }
         let query = Query::HealthService {
             service: name.clone(),
@@ -397,7 +401,7 @@ impl<R: Runtime> Collector<'_, R> {
         let port_failures = if self.is_quick {
             PortFailures::new()
         } else {
-            self.agent
+            self.explainer
                 .dial_instances(&self.inquiry, &instances)
                 .boxed()
                 .await
@@ -485,7 +489,7 @@ impl<R: Runtime> Collector<'_, R> {
         let asked = match &self.dc {
             Some(dc) => Err(format!("only an agent in {dc} can ask for it")),
             None => {
-                self.agent
+                self.explainer
                     .ask_best_server(self.requester, topic)
                     .boxed()
                     .await
@@ -499,7 +503,7 @@ impl<R: Runtime> Collector<'_, R> {
     async fn leader(&mut self) -> Result<Conclusion, ApiError> {
         let is_operator = self.require(Resource::Operator, "").is_ok();
         let servers = self
-            .agent
+            .explainer
             .survey_servers(
                 &mut self.inquiry,
                 is_operator.then_some(self.requester),
@@ -534,10 +538,10 @@ impl<R: Runtime> Collector<'_, R> {
                 "the agents and the links between servers: ?quick skips them".to_owned(),
             );
         }
-        let (agent, requester, is_quick) = (self.agent, self.requester, self.is_quick);
+        let (explainer, requester, is_quick) = (self.explainer, self.requester, self.is_quick);
         // Concurrently, because a dead server makes each wait for its timeout.
         let mut of_servers = Inquiry::new(R::wall(), self.inquiry.rights.clone(), &[]);
-        let (servers, (agents, catalog)) = tokio::join!(biased; agent.survey_servers(&mut of_servers, Some(requester), is_quick).boxed(), async {
+        let (servers, (agents, catalog)) = tokio::join!(biased; explainer.survey_servers(&mut of_servers, Some(requester), is_quick).boxed(), async {
             (self.agents(VitalsQuery::default()).await, self.read("the catalog", Query::WholeCatalog).await)
         });
         if catalog.is_some() && !is_quick {

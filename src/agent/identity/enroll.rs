@@ -1,8 +1,7 @@
 //! Asks the servers for a certificate.
 
 use super::hedging::first_decision;
-use crate::assembly::discover::hosts_of;
-use crate::assembly::membership::addresses_of;
+use crate::discover::{addresses_of, hosts_of};
 use crate::gossip::PoolEncryption;
 use crate::wire::enrollment::EnrollmentError::{self, Foreign, Unavailable};
 use crate::wire::enrollment::{

@@ -3,8 +3,8 @@
 //! It may take seconds, and a gossip query must be answered at once. So the first query starts it, and later ones
 //! collect the result.
 
+use super::Explainer;
 use super::servers::ServerTopic;
-use crate::assembly::handle::Agent;
 use crate::wire;
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -42,7 +42,7 @@ pub(super) enum SelfTestStep {
 
 /// The state of the last test.
 #[derive(Default)]
-pub(crate) struct SelfTests {
+pub(super) struct SelfTests {
     last: Mutex<LastSelfTest>,
     started: Notify,
     /// The number of dropped audit lines, and when a test first saw it.
@@ -95,24 +95,24 @@ fn found<const N: usize>(faults: [(OwnFault, bool); N]) -> impl Iterator<Item = 
         .filter_map(|(fault, is_found)| is_found.then_some(fault))
 }
 
-impl<R: Runtime> Agent<R> {
+impl<R: Runtime> Explainer<'_, R> {
     /// Runs until the agent stops.
-    pub(in crate::assembly) async fn run_self_tests(&self) {
+    pub(crate) async fn run_self_tests(&self) {
         loop {
-            self.0.self_tests.started.notified().await;
+            self.state.self_tests.started.notified().await;
             let faults = Box::pin(self.test_itself()).await;
-            *self.0.self_tests.last() = LastSelfTest::Done(R::now(), faults);
+            *self.state.self_tests.last() = LastSelfTest::Done(R::now(), faults);
         }
     }
 
     async fn test_itself(&self) -> Vec<OwnFault> {
-        let servers = self.router().directory().all();
+        let servers = self.router.directory().all();
         let others = servers
             .iter()
-            .filter(|it| it.is_alive() && it.id != self.node_id());
+            .filter(|it| it.is_alive() && it.id != self.node_id);
         let paths = Vec::from_iter(others.take(MAX_SERVERS).map(|it| self.test_path(it.addr)));
 
-        let itself = self.router().access().itself();
+        let itself = self.router.access().itself();
         let (lacks_token, mut faults, paths) =
             tokio::join!(biased; self.is_unknown(&itself), self.test_dns(), join_all(paths));
 
@@ -125,8 +125,8 @@ impl<R: Runtime> Agent<R> {
 
     /// Why the configuration in effect may differ from the files.
     pub(super) fn configuration_faults(&self) -> Vec<OwnFault> {
-        let reloaded = self.0.reloaded.load();
-        let changes = self.config().given.changes(&reloaded.given);
+        let reloaded = self.reloaded.load();
+        let changes = self.config.given.changes(&reloaded.given);
         let has_unread_files = reloaded
             .warnings
             .iter()
@@ -135,7 +135,7 @@ impl<R: Runtime> Agent<R> {
         Vec::from_iter(found([
             (
                 OwnFault::Reload,
-                self.0.has_reload_failed.load(Ordering::Relaxed),
+                self.has_reload_failed.load(Ordering::Relaxed),
             ),
             (OwnFault::UnreadFiles, has_unread_files),
             (OwnFault::RestartPending, !changes.at_restart.is_empty()),
@@ -143,20 +143,20 @@ impl<R: Runtime> Agent<R> {
     }
 
     fn test_host(&self) -> impl Iterator<Item = OwnFault> {
-        let leading = self.raft().filter(|raft| raft.leadership().is_us());
-        let replication = leading.map(|raft| self.router().federation().replication_status(raft));
+        let leading = self.router.raft().filter(|raft| raft.leadership().is_us());
+        let replication = leading.map(|raft| self.router.federation().replication_status(raft));
 
-        let audit_drops = self.0.hooks.log.dropped_audit_lines();
+        let audit_drops = self.hooks.log.dropped_audit_lines();
 
         found([
-            (OwnFault::ReadOnlyDisk, !self.0.crashes.is_disk_writable()),
+            (OwnFault::ReadOnlyDisk, !self.crashes.is_disk_writable()),
             (
                 OwnFault::AuditDrops,
-                self.0
+                self.state
                     .self_tests
                     .has_recent_audit_drops(R::now(), audit_drops),
             ),
-            (OwnFault::WanJoin, self.is_wan_join_failing()),
+            (OwnFault::WanJoin, self.backend.is_wan_join_failing()),
             (
                 OwnFault::AclReplication,
                 replication.is_some_and(|it| it.last_error_message.is_some()),
@@ -165,21 +165,21 @@ impl<R: Runtime> Agent<R> {
     }
 
     async fn is_unknown(&self, requester: &Requester) -> bool {
-        let rights = Box::pin(self.subscriptions().cluster_rights(requester));
+        let rights = Box::pin(self.subscriptions.cluster_rights(requester));
         let rights = timeout::<R, _>(TOKEN_TIMEOUT, rights).await;
         matches!(rights, Ok(Err(refusal)) if refusal.is_denial())
     }
 
     async fn test_dns(&self) -> Vec<OwnFault> {
-        if self.config().listen.dns.is_empty() {
+        if self.config.listen.dns.is_empty() {
             return Vec::new();
         }
 
         // The address in this name is its answer, so a missing leader cannot make the port look closed.
-        let domain = &self.config().dns.domain;
+        let domain = &self.config.dns.domain;
         let static_name = format!("7f000001.addr.{domain}");
         let servers = format!("{SERVERS}.service.{domain}");
-        let requester = self.router().dns_requester();
+        let requester = self.router.dns_requester();
         let recursed = async {
             if !self.has_recursors() {
                 return None;
@@ -218,7 +218,7 @@ impl<R: Runtime> Agent<R> {
 
     /// Members do not announce their DNS port, so this agent's stands in for it.
     fn recurses_to_member(&self) -> bool {
-        let config = self.0.reloaded.load();
+        let config = self.reloaded.load();
         let has_dns_port = |recursor: &&SocketAddr| {
             config
                 .listen
@@ -233,7 +233,7 @@ impl<R: Runtime> Agent<R> {
             .iter()
             .filter(has_dns_port)
             .any(|recursor| {
-                let members = self.lan().members();
+                let members = self.lan.members();
                 members
                     .iter()
                     .any(|member| member.addr().ip() == recursor.ip())
@@ -252,7 +252,11 @@ impl<R: Runtime> Agent<R> {
             return None;
         }
         if !passes_small {
-            return self.raft().is_none().then_some(OwnFault::NoRpc(server));
+            return self
+                .router
+                .raft()
+                .is_none()
+                .then_some(OwnFault::NoRpc(server));
         }
 
         // One failure may have been a lost packet or a restart.
@@ -264,9 +268,9 @@ impl<R: Runtime> Agent<R> {
         let request = ("", ServerTopic::Echo(" ".repeat(bytes)));
         let body = Bytes::from(serde_json::to_vec(&request).expect("texts are JSON"));
 
-        let pool = self.router().rpc_pool().sibling();
+        let pool = self.router.rpc_pool().sibling();
         let limit =
-            pool.limits().dial + self.config().raft.max_round_trip() + transfer_time(2 * bytes);
+            pool.limits().dial + self.config.raft.max_round_trip() + transfer_time(2 * bytes);
 
         // An older release refuses the topic, which is an answer too.
         let reply = pool.call(server, wire::SERVER_VITALS, body, limit).await;

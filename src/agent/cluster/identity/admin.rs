@@ -134,7 +134,7 @@ impl<R: Runtime> Router<R> {
             .cloned()
     }
 
-    pub(super) async fn manage_identity(
+    pub(in crate::cluster) async fn manage_identity(
         &self,
         raft: &Raft<R>,
         operation: &IdentityOperation,

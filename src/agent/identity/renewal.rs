@@ -4,7 +4,6 @@
 //! the gossip keys and the servers. So the agent renews not only when its certificate is due, but at every sign that
 //! one of these is outdated.
 
-use super::AgentIdentity;
 use super::credentials::AgentCredentials;
 use super::enroll::{
     EnrollmentAttempt, EnrollmentClient, EnrollmentProof, INITIAL_BACKOFF, adopt_keys, subject_of,
@@ -12,7 +11,7 @@ use super::enroll::{
 use super::founders::secret_of;
 use super::issuer::new_node;
 use super::upkeep::CUT_OFF_AFTER;
-use crate::assembly::handle::{Agent, ShutdownMode};
+use super::{AgentIdentity, IdentityKeeper};
 use crate::wire::enrollment::EnrollmentError::{self, Refused, Revoked, Unavailable};
 use crate::wire::enrollment::{CertificateRequest, ClusterSettings, Enrollment};
 use muster_config::{Config, IdentityMode};
@@ -43,9 +42,9 @@ const OWN_RENEWAL_TIMEOUT: Duration = Duration::from_secs(3);
 const SERVER_OF_ANOTHER_CLUSTER: &str = "the join token is of another cluster, and this server has a Raft log, so it cannot move: \
     start it with an empty data directory, or remove the token";
 
-impl<R: Runtime> Agent<R> {
+impl<R: Runtime> IdentityKeeper<'_, R> {
     /// Runs until the agent stops.
-    pub(super) async fn keep_certificate(&self, identity: &AgentIdentity<R>) {
+    pub(crate) async fn keep_certificate(&self, identity: &AgentIdentity<R>) {
         let mut failures = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
         let mut repeats = Backoff::new(INITIAL_BACKOFF, MAX_REPEAT_BACKOFF);
         let mut search = FounderSearch::new();
@@ -62,7 +61,7 @@ impl<R: Runtime> Agent<R> {
             if !self.is_isolated(identity) {
                 gossiped = R::now();
             }
-            let due_in = identity.renewal_in(self.config());
+            let due_in = identity.renewal_in(self.config);
             let is_due = due_in.is_zero();
             let is_outdated =
                 R::now().since(gossiped) >= CUT_OFF_AFTER || self.is_outdated(identity);
@@ -83,7 +82,7 @@ impl<R: Runtime> Agent<R> {
                 }
                 Ok(()) => {}
                 // With a gossip key in its files, it would rejoin at every restart.
-                Err(Revoked(why)) if self.config().identity.mode != IdentityMode::AutoEncrypt => {
+                Err(Revoked(why)) if self.config.identity.mode != IdentityMode::AutoEncrypt => {
                     return self.stop_revoked(identity, why).await;
                 }
                 Err(Unavailable(why)) if !is_due || failures.failures() < QUIET_FAILURES => {
@@ -104,7 +103,7 @@ impl<R: Runtime> Agent<R> {
     ) -> Result<(), String> {
         let is_founding = identity.credentials.load().founding.is_some();
         let Some(secret) =
-            secret_of(self.config()).filter(|_| is_founding && R::now() >= search.next)
+            secret_of(self.config).filter(|_| is_founding && R::now() >= search.next)
         else {
             return Ok(());
         };
@@ -131,11 +130,11 @@ impl<R: Runtime> Agent<R> {
         tracing::warn!(why, "leaving the cluster");
         // Without a certificate, the next start has to enroll before it can gossip.
         identity
-            .update(&self.0.tls, |credentials| credentials.certificate = None)
+            .update(self.tls, |credentials| credentials.certificate = None)
             .await;
 
         let _ = identity.refusal.set(why);
-        Box::pin(self.shutdown(ShutdownMode::Leave)).await;
+        self.backend.leave_and_stop().await;
     }
 
     /// Drops the CA that this server has made, which no cluster has.
@@ -144,15 +143,15 @@ impl<R: Runtime> Agent<R> {
             *credentials = AgentCredentials::new(credentials.key.clone());
             credentials.is_secure = true;
         };
-        identity.update(&self.0.tls, forget).await;
+        identity.update(self.tls, forget).await;
 
         let _ = identity.refusal.set(why);
-        Box::pin(self.shutdown(ShutdownMode::Vanish)).await;
+        self.backend.stop().await;
     }
 
     /// Copies the keyring into the credentials, which replace a keyring file that is lost.
     async fn store_keyring(&self, identity: &AgentIdentity<R>) {
-        let Some(ring) = self.lan().encryption().keyring() else {
+        let Some(ring) = self.lan.encryption().keyring() else {
             return;
         };
         let is_stored = |settings: &ClusterSettings| ring.keys().eq(&settings.keys());
@@ -171,30 +170,30 @@ impl<R: Runtime> Agent<R> {
                 settings.gossip_keys = ring.keys().map(|key| Secret::new(&key.reveal())).collect();
             }
         };
-        identity.update(&self.0.tls, store).await;
+        identity.update(self.tls, store).await;
     }
 
     /// On a server: whether gossip shows it no quorum of the voters. Only keys that a quorum shares are the cluster's.
     pub(super) fn lacks_gossip_quorum(&self) -> bool {
-        let Some(raft) = self.raft() else {
+        let Some(raft) = self.router.raft() else {
             return false;
         };
         let voters = raft.configuration().voter_sets.everyone();
 
         let alive = voters
             .iter()
-            .filter(|id| self.router().directory().find(**id).is_some());
+            .filter(|id| self.router.directory().find(**id).is_some());
         !voters.is_empty() && alive.count() < majority(voters.len())
     }
 
     /// Whether this agent may have missed a rotation of the gossip key, or a move of the servers.
     fn is_isolated(&self, identity: &AgentIdentity<R>) -> bool {
-        let is_member = self.lan().local().status == MemberStatus::Alive;
+        let is_member = self.lan.local().status == MemberStatus::Alive;
         if !is_member || identity.credentials.load().settings.is_none() {
             return false;
         }
 
-        match self.raft() {
+        match self.router.raft() {
             Some(raft) if raft.configuration().voters() > 0 => {
                 if_planted!("server-keeps-gossip-key" => return false);
                 self.lacks_gossip_quorum()
@@ -204,22 +203,22 @@ impl<R: Runtime> Agent<R> {
     }
 
     fn other_live_servers(&self) -> Vec<SocketAddr> {
-        let servers = self.router().directory().all();
+        let servers = self.router.directory().all();
         let others = servers
             .iter()
-            .filter(|it| it.is_alive() && it.id != self.node_id());
+            .filter(|it| it.is_alive() && it.id != self.node_id);
         others.map(|server| server.addr).collect()
     }
 
     fn is_outdated(&self, identity: &AgentIdentity<R>) -> bool {
         if identity.is_cut_off.load(Ordering::Relaxed)
-            || identity.fresh_token(self.config()).is_some()
+            || identity.fresh_token(self.config).is_some()
         {
             return true;
         }
 
         let known = identity.credentials.load();
-        match self.raft() {
+        match self.router.raft() {
             Some(raft) => self.differs_from_own_row(raft, &known),
             None => identity.is_token_rejected() || self.has_outdated_acls(&known),
         }
@@ -233,7 +232,7 @@ impl<R: Runtime> Agent<R> {
             return false;
         }
 
-        let name = &self.config().node_name;
+        let name = &self.config.node_name;
         let Some(row) = table.node(name) else {
             return !table.is_revoked(name);
         };
@@ -248,7 +247,7 @@ impl<R: Runtime> Agent<R> {
 
     /// Whether all servers announce other ACL settings than `auto_config` has stored.
     fn has_outdated_acls(&self, known: &AgentCredentials) -> bool {
-        let is_configured = self.config().identity.mode == IdentityMode::AutoConfig;
+        let is_configured = self.config.identity.mode == IdentityMode::AutoConfig;
         let Some(settings) = known.settings.as_ref().filter(|_| is_configured) else {
             return false;
         };
@@ -257,7 +256,7 @@ impl<R: Runtime> Agent<R> {
         }
 
         let stored = settings.acl.map(|(default_policy, ..)| default_policy);
-        let servers = self.router().directory().all();
+        let servers = self.router.directory().all();
         let mut live = servers.iter().filter(|it| it.is_alive()).peekable();
         live.peek().is_some()
             && live.all(|it| it.format >= FormatLevel::RENEWALS && it.acl_policy != stored)
@@ -268,7 +267,7 @@ impl<R: Runtime> Agent<R> {
         identity: &AgentIdentity<R>,
         is_due: bool,
     ) -> Result<(), EnrollmentError> {
-        let config = self.config();
+        let config = self.config;
         let client = self.enrollment_client(identity);
 
         if let Some(token) = identity.fresh_token(config) {
@@ -279,7 +278,7 @@ impl<R: Runtime> Agent<R> {
         }
 
         let known = identity.credentials.load_full();
-        if let Some(raft) = self.raft().filter(|_| !identity.is_revoked()) {
+        if let Some(raft) = self.router.raft().filter(|_| !identity.is_revoked()) {
             let renewing = Box::pin(self.renew_through_leader(identity, raft, &known));
             if let Ok(Some(enrollment)) = timeout::<R, _>(OWN_RENEWAL_TIMEOUT, renewing).await {
                 return self.take_renewal(identity, enrollment).await;
@@ -307,12 +306,12 @@ impl<R: Runtime> Agent<R> {
     }
 
     pub(super) fn enrollment_client(&self, identity: &AgentIdentity<R>) -> EnrollmentClient<'_> {
-        let config = self.config();
+        let config = self.config;
         let known = identity.credentials.load();
 
-        let mut remembered = self.0.cluster_choice.servers();
+        let mut remembered = self.backend.remembered_servers();
         remembered.extend(known.settings.iter().flat_map(|settings| &settings.join));
-        if let Some(raft) = self.raft() {
+        if let Some(raft) = self.router.raft() {
             remembered.extend(
                 raft.configuration()
                     .servers
@@ -321,11 +320,11 @@ impl<R: Runtime> Agent<R> {
             );
         }
 
-        let acl_token = self.router().access().itself().secret().cloned();
+        let acl_token = self.router.access().itself().secret().cloned();
         EnrollmentClient {
             config,
-            shell: &self.0.hooks.shell,
-            tls: &self.0.tls,
+            shell: self.shell,
+            tls: self.tls,
             acl_token: acl_token.filter(|_| config.identity.mode == IdentityMode::AutoEncrypt),
             live: self.other_live_servers(),
             remembered: remembered.iter().map(SocketAddr::ip).collect(),
@@ -339,19 +338,19 @@ impl<R: Runtime> Agent<R> {
         raft: &Raft<R>,
         known: &AgentCredentials,
     ) -> Option<Enrollment> {
-        let has_leader = self.router().known_leader(raft).is_some()
+        let has_leader = self.router.known_leader(raft).is_some()
             && !identity.is_cut_off.load(Ordering::Relaxed);
         if !has_leader || known.founding.is_some() || self.lacks_gossip_quorum() {
             return None;
         }
 
-        let subject = subject_of(self.config());
+        let subject = subject_of(self.config);
         let key = PublicPoint::of(&known.key).ok()?;
-        let acl = Arc::clone(&self.router().access().settings());
-        let node = new_node::<R>(self.config(), &acl, &subject, &key).ok()?;
+        let acl = Arc::clone(&self.router.access().settings());
+        let node = new_node::<R>(self.config, &acl, &subject, &key).ok()?;
 
         // Its row may have been lost with the log, or with the server that admitted it before the first quorum.
-        let table = self.router().current_identity(raft).await.ok()?;
+        let table = self.router.current_identity(raft).await.ok()?;
         if table.is_revoked(&node.name) {
             return None;
         }
@@ -360,7 +359,7 @@ impl<R: Runtime> Agent<R> {
                 node,
                 join_token: None,
             };
-            self.router().change_identity(enroll).await.ok()?.ok()?;
+            self.router.change_identity(enroll).await.ok()?.ok()?;
         }
 
         let request = CertificateRequest {
@@ -377,7 +376,7 @@ impl<R: Runtime> Agent<R> {
         &self,
         identity: &AgentIdentity<R>,
     ) -> Result<(), EnrollmentError> {
-        let config = self.config();
+        let config = self.config;
         let known = identity.credentials.load_full();
         let ca = known
             .ca(config)
@@ -389,11 +388,11 @@ impl<R: Runtime> Agent<R> {
             LeafCertificate::issue::<R>(&ca, subject_of(config), &key, ttl).map_err(Refused)?;
 
         identity
-            .update(&self.0.tls, |credentials| {
+            .update(self.tls, |credentials| {
                 credentials.certificate = Some(certificate)
             })
             .await;
-        self.announce_root().await;
+        self.backend.announce_root().await;
         Ok(())
     }
 
@@ -417,14 +416,14 @@ impl<R: Runtime> Agent<R> {
                 self.start_over(identity, known.key.clone(), enrollment)
                     .await
             }
-            Err(Refused(_)) if !known.knows_root(&token.pin) && self.holds_log().await => {
+            Err(Refused(_)) if !known.knows_root(&token.pin) && self.backend.holds_log().await => {
                 Err(Refused(SERVER_OF_ANOTHER_CLUSTER.to_owned()))
             }
             // Before the first quorum, only a request with the token gets a decision.
             Err(Refused(_) | Revoked(_)) => {
                 self.enroll_again(identity, client, Some(token.pin)).await
             }
-            Err(Unavailable(_)) if !self.holds_log().await => {
+            Err(Unavailable(_)) if !self.backend.holds_log().await => {
                 self.enroll_again(identity, client, Some(token.pin)).await
             }
             Err(why) => Err(why),
@@ -439,7 +438,7 @@ impl<R: Runtime> Agent<R> {
         pin: Option<[u8; 32]>,
     ) -> Result<(), EnrollmentError> {
         let key = identity
-            .next_key(&self.config().node_name)
+            .next_key(&self.config.node_name)
             .await
             .map_err(Unavailable)?;
         let attempt = EnrollmentAttempt {
@@ -468,7 +467,7 @@ impl<R: Runtime> Agent<R> {
             .trust
             .as_ref()
             .is_some_and(|it| it.trust_domain != enrollment.trust.trust_domain);
-        if is_foreign && self.holds_log().await {
+        if is_foreign && self.backend.holds_log().await {
             return Err(Refused(SERVER_OF_ANOTHER_CLUSTER.to_owned()));
         }
 
@@ -478,14 +477,14 @@ impl<R: Runtime> Agent<R> {
             self.adopt_gossip_keys(settings).await?;
         }
 
-        let enrolled = AgentCredentials::enrolled(key, self.config().identity.mode, enrollment);
+        let enrolled = AgentCredentials::enrolled(key, self.config.identity.mode, enrollment);
         identity
             .commit(|credentials| *credentials = enrolled)
             .await
             .map_err(Unavailable)?;
-        identity.install(&self.0.tls).map_err(Unavailable)?;
+        identity.install(self.tls).map_err(Unavailable)?;
         identity
-            .spend(self.config().identity.join_token.as_ref())
+            .spend(self.config.identity.join_token.as_ref())
             .await;
         self.apply_credentials(identity).await;
 
@@ -508,7 +507,7 @@ impl<R: Runtime> Agent<R> {
 
         let settings = enrollment.settings.clone();
         identity
-            .update(&self.0.tls, |credentials| credentials.accept(enrollment))
+            .update(self.tls, |credentials| credentials.accept(enrollment))
             .await;
         self.apply_credentials(identity).await;
 
@@ -520,30 +519,11 @@ impl<R: Runtime> Agent<R> {
     }
 
     async fn apply_credentials(&self, identity: &AgentIdentity<R>) {
-        self.reconfigure_acl(identity).await;
-        self.announce_root().await;
+        self.backend.reconfigure_acl(identity).await;
+        self.backend.announce_root().await;
 
         identity.rejected_token.store(None);
         identity.renewed.notify_waiters();
-    }
-
-    /// Applies the ACL settings in the current credentials.
-    pub(super) async fn reconfigure_acl(&self, identity: &AgentIdentity<R>) {
-        let _no_reload = self.0.reloads.lock().await;
-        let before = self.0.reloaded.load_full();
-
-        let mut config = Config::clone(&before);
-        identity.configure(&mut config);
-        if config.acl == before.acl {
-            return;
-        }
-
-        let is_switched = config.acl.enabled != before.acl.enabled;
-        self.reload_access_control(&config.acl).await;
-        self.0.reloaded.store(Arc::new(config));
-        if is_switched {
-            self.announce_cluster().await;
-        }
     }
 
     /// Leaves a keyring alone that works with the issuer's, because a rotation may be in progress.
@@ -553,7 +533,7 @@ impl<R: Runtime> Agent<R> {
             return Ok(());
         };
 
-        for pool in [Some(self.lan()), self.wan()].into_iter().flatten() {
+        for pool in [Some(self.lan), self.wan].into_iter().flatten() {
             let ring = pool.encryption().keyring();
             let is_understood = ring.is_none_or(|ring| {
                 keys.contains(ring.primary()) && ring.keys().any(|own| own == primary)
@@ -571,9 +551,7 @@ impl<R: Runtime> Agent<R> {
     async fn join_servers(&self, settings: &ClusterSettings) -> Result<(), EnrollmentError> {
         let hosts = Vec::from_iter(settings.join.iter().map(ToString::to_string));
         if !hosts.is_empty() {
-            self.join_lan(&hosts)
-                .await
-                .map_err(|why| Unavailable(why.0))?;
+            self.backend.join_lan(&hosts).await.map_err(Unavailable)?;
         }
         Ok(())
     }

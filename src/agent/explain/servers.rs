@@ -1,6 +1,6 @@
 //! Asks every server directly, so that the answers do not depend on a leader.
 
-use crate::assembly::handle::Agent;
+use super::Explainer;
 use crate::wire::{self, AgentResponse, RaftPeers};
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
@@ -45,16 +45,16 @@ pub(super) enum ServerTopic {
     Echo(String),
 }
 
-impl<R: Runtime> Agent<R> {
+impl<R: Runtime> Explainer<'_, R> {
     fn round_trips(&self, count: u32) -> Duration {
-        self.config().raft.max_round_trip() * count + Duration::from_millis(100)
+        self.config.raft.max_round_trip() * count + Duration::from_millis(100)
     }
 
     /// A server cannot dial itself the way others do.
     fn is_own_address(&self, to: SocketAddr) -> bool {
-        self.router()
+        self.router
             .directory()
-            .find(self.node_id())
+            .find(self.node_id)
             .is_some_and(|own| own.addr == to)
     }
 
@@ -65,12 +65,7 @@ impl<R: Runtime> Agent<R> {
         body: Bytes,
         limit: Duration,
     ) -> Result<Bytes, String> {
-        match timeout::<R, _>(
-            limit,
-            self.router().rpc_pool().call(to, method, body, limit),
-        )
-        .await
-        {
+        match timeout::<R, _>(limit, self.router.rpc_pool().call(to, method, body, limit)).await {
             Ok(Ok(reply)) => Ok(reply),
             Ok(Err(CallError::NotSent(cause) | CallError::Unknown(cause))) => {
                 Err(cause.to_string())
@@ -82,7 +77,7 @@ impl<R: Runtime> Agent<R> {
 
     async fn peers_at(&self, to: SocketAddr, limit: Duration) -> Result<RaftPeers, String> {
         if self.is_own_address(to) {
-            return Ok(self.router().peers_here());
+            return Ok(self.router.peers_here());
         }
         match wire::decode_response(
             &self
@@ -124,7 +119,7 @@ impl<R: Runtime> Agent<R> {
         requester: &Requester,
         topic: ServerTopic,
     ) -> Result<ServerVitals, String> {
-        let servers = self.router().directory().all();
+        let servers = self.router.directory().all();
         let alive = servers.iter().filter(|server| server.is_alive());
         let mut calls: FuturesUnordered<_> = alive
             .map(|one| self.vitals_at(one.addr, requester, &topic, self.round_trips(ROUND_TRIPS)))
@@ -160,7 +155,7 @@ impl<R: Runtime> Agent<R> {
         operator: Option<&Requester>,
         is_quick: bool,
     ) -> Vec<ServerEvidence> {
-        let (known, members) = (self.router().directory().all(), self.lan().members());
+        let (known, members) = (self.router.directory().all(), self.lan.members());
         let (limit, topic) = (
             self.round_trips(if is_quick {
                 QUICK_ROUND_TRIPS
@@ -257,7 +252,7 @@ impl<R: Runtime> Agent<R> {
             self.ask_leader_through_follower(&mut servers, operator, limit)
                 .await;
         }
-        if operator.is_some() && self.raft().is_none() {
+        if operator.is_some() && self.router.raft().is_none() {
             inquiry.diagnosis.agent_load = Some(self.load_counters(Vec::new()));
         }
         servers.sort_by(|one, other| one.name.cmp(&other.name));
@@ -292,20 +287,17 @@ impl<R: Runtime> Agent<R> {
         }
     }
 
-    pub(in crate::assembly) fn answer_vitals_rpc(
-        &self,
-        body: Bytes,
-    ) -> BoxFuture<'_, Result<Bytes, String>> {
+    pub(crate) fn answer_vitals_rpc(&self, body: Bytes) -> BoxFuture<'_, Result<Bytes, String>> {
         Box::pin(async move {
             let (token, topic): (String, ServerTopic) = serde_json::from_slice(&body)
                 .map_err(|_| "the request is unknown to this release")?;
-            let raft = self.raft().ok_or("not a server")?;
+            let raft = self.router.raft().ok_or("not a server")?;
             if matches!(topic, ServerTopic::Echo(_)) {
                 return Ok(body);
             }
 
             let rights = self
-                .subscriptions()
+                .subscriptions
                 .rights(&Secret::given(&token).into())
                 .await
                 .map_err(|error| error.to_string())?;
@@ -331,12 +323,12 @@ impl<R: Runtime> Agent<R> {
                     );
                     let is_heard = raft.last_contact().is_some_and(|age| age < limit)
                         && self
-                            .router()
+                            .router
                             .peers_here()
                             .leader
                             .is_some_and(|leader| leader.id == id);
                     let leader = self
-                        .router()
+                        .router
                         .directory()
                         .find(id)
                         .filter(|_| is_heard)
@@ -368,7 +360,7 @@ impl<R: Runtime> Agent<R> {
                         .map(Timer::LockDelay)
                         .or(holder.map(|session| Timer::Session(session.id)));
                     let left = timer.and_then(|timer| {
-                        self.router()
+                        self.router
                             .leader()
                             .time_left::<R>(raft.leadership().term, &view, &timer)
                     });
@@ -410,9 +402,9 @@ impl<R: Runtime> Agent<R> {
     }
 
     async fn raft_vitals(&self, raft: &Raft<R>, measures_links: bool) -> ServerVitals {
-        let servers = self.router().directory().all();
+        let servers = self.router.directory().all();
         let others = servers.iter().filter(|server| {
-            measures_links && server.id != self.node_id() && server.status != MemberStatus::Left
+            measures_links && server.id != self.node_id && server.status != MemberStatus::Left
         });
         let pings: Vec<_> = others
             .map(|server| async move {
@@ -431,7 +423,7 @@ impl<R: Runtime> Agent<R> {
             .values()
             .flatten()
             .max()
-            .and_then(|longest| self.config().raft.advice_for(*longest));
+            .and_then(|longest| self.config.raft.advice_for(*longest));
         let metrics = raft.metrics();
         for metric in &metrics {
             match (
@@ -453,7 +445,7 @@ impl<R: Runtime> Agent<R> {
             let contact = peers.get(&server.id).and_then(|peer| peer.last_contact);
             vitals.in_contact.extend(
                 contact
-                    .filter(|age| *age < self.config().raft.max_round_trip())
+                    .filter(|age| *age < self.config.raft.max_round_trip())
                     .map(|_| server.name.to_string()),
             );
             // A new leader knows nothing of the log of a server that has not answered it.
@@ -472,17 +464,17 @@ impl<R: Runtime> Agent<R> {
             load: self.load_counters(metrics),
             pending_fsync: raft.pending_fsync(),
             lacks_space: raft.space() == muster_raft::DiskSpace::Short,
-            budget: self.router().budget_status(),
-            incidents: self.0.incidents.reports(),
-            upgrade: Some(self.router().upgrade_status(raft)),
-            identity: self.router().identity_vitals(raft),
-            backup: self.0.backup.as_ref().map(|backup| backup.vitals()),
+            budget: self.router.budget_status(),
+            incidents: self.incidents.reports(),
+            upgrade: Some(self.router.upgrade_status(raft)),
+            identity: self.router.identity_vitals(raft),
+            backup: self.backup.map(|backup| backup.vitals()),
             ..vitals
         }
     }
 
     fn lost_datacenters(&self) -> BTreeMap<String, String> {
-        let routes = self.router().federation().links().routes();
+        let routes = self.router.federation().links().routes();
 
         let lost = routes.nearest_first().into_iter().filter_map(|known| {
             let why = match routes.choose(R::now(), &known.name, |_| true).err()? {
@@ -522,8 +514,8 @@ impl<R: Runtime> Agent<R> {
         };
         for metric in [
             of_raft,
-            self.router().meters().metrics(R::now()),
-            self.0.dns.metrics(),
+            self.router.meters().metrics(R::now()),
+            self.dns.metrics(),
         ]
         .into_iter()
         .flatten()
