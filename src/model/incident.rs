@@ -99,6 +99,12 @@ incident_kinds! {
     StateRepaired "state-repaired":
         "replaced its state by that of another server",
         CHECK_MEMORY;
+    RecoveryRefused "recovery-refused":
+        "set raft/peers.json aside, because its cluster has a leader",
+        "No recovery is needed. To remove a server, use 'muster operator raft remove-peer'.";
+    RecoveryIncomplete "recovery-incomplete":
+        "found that only some servers have applied a raft/peers.json",
+        "If the others have a quorum, start those that applied it with a new data_dir. Otherwise restart every voter that it lists with the same file.";
 }
 
 /// The incidents of one kind since an agent started. It travels as JSON.

@@ -12,6 +12,7 @@ use super::leadership::{Leadership, RaftRole};
 use super::log_disk::{DiskSpace, LogDisk};
 use super::meters::RaftMeters;
 use super::observe::Observer;
+use super::peers_file::AppliedRecovery;
 use super::read::{ReadProof, Rounds};
 use super::recent_proof::RecentProof;
 use super::snapshot::{IncomingSnapshot, SnapshotStore};
@@ -69,6 +70,8 @@ pub(super) struct RaftInner<R: Runtime> {
     pub(super) consistent_reads: Arc<Rounds>,
     pub(super) recent_proof: Arc<RecentProof>,
     pub(super) fence: VoteFence<R>,
+    /// See [`Raft::applied_recovery`].
+    pub(super) recovery: Option<AppliedRecovery>,
     pub(super) space: Arc<dyn LogDisk>,
     /// See [`LogDisk::under_way`].
     pub(super) under_way: Arc<AtomicU64>,

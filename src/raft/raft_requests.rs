@@ -70,7 +70,10 @@ impl<R: Runtime> Raft<R> {
                 let request = wire::open_request(me, "transfer", &body).map_err(text)?;
                 encode(self.follow_transfer(request).await)
             }
-            method::INTEGRITY => self.handle_integrity_rpc(&body).await,
+            method::INTEGRITY => {
+                self.screen_repair()?;
+                self.handle_integrity_rpc(&body).await
+            }
             Method(other) => Err(format!("method {other} is not one of Raft's")),
         }
     }
@@ -89,6 +92,7 @@ impl<R: Runtime> Raft<R> {
         bytes: usize,
     ) -> Result<AppendReply<R>, String> {
         self.is_of_a_leader(&append.vote)?;
+        self.screen_leader(&append.vote)?;
         are_in_a_row::<R>(&append)?;
         if let Some(entry) = append
             .entries
@@ -134,6 +138,7 @@ impl<R: Runtime> Raft<R> {
 
     async fn vote(&self, request: VoteRequest<R>) -> Result<VoteReply<R>, String> {
         is_of_a_candidate::<R>(&request)?;
+        self.screen_candidate(&request)?;
         self.0.integrity.check_vote(request.last_log_id)?;
         if self.0.fence.stands() && !request.leadership_transfer {
             return Err("this server has just started and votes for nobody yet".to_owned());
@@ -157,6 +162,7 @@ impl<R: Runtime> Raft<R> {
 
     async fn pre_vote(&self, request: VoteRequest<R>) -> Result<VoteReply<R>, String> {
         is_of_a_candidate::<R>(&request)?;
+        self.screen_candidate(&request)?;
         self.0.integrity.check_vote(request.last_log_id)?;
         if self.0.fence.stands() {
             return Err("this server has just started and votes for nobody yet".to_owned());
@@ -176,6 +182,7 @@ impl<R: Runtime> Raft<R> {
         &self,
         request: TransferRequest<R>,
     ) -> Result<TransferReply<R>, String> {
+        self.screen_leader(&request.leader)?;
         if request.target == self.0.id && !self.0.integrity.may_campaign() {
             return Err("this server has lost acknowledged entries, and cannot lead".to_owned());
         }
@@ -195,6 +202,7 @@ impl<R: Runtime> Raft<R> {
             return Err("the part's checksum is wrong".to_owned());
         }
         self.is_of_a_leader(&part.vote)?;
+        self.screen_leader(&part.vote)?;
         is_in_its_log::<R>(&part.vote, part.offer.last)?;
         if let Some(committed) = self.contradicted_by(part.offer.last.into_iter()) {
             self.leave_unless_deposed(&part.vote, committed).await?;

@@ -77,6 +77,7 @@ impl<R: Runtime> Raft<R> {
     {
         let safeguards = Safeguards {
             backup: None,
+            leader_probe: None,
             observer,
             incidents: Incidents::new::<R>(),
             wal: None,
@@ -94,7 +95,8 @@ impl<R: Runtime> Raft<R> {
         L: RaftLogStorage<Types<R>>,
         P: PeerCalls,
     {
-        let (snapshots, newest) = recover(&mut setup, &safeguards.incidents).await?;
+        let (snapshots, newest) = recover(&mut setup, &safeguards).await?;
+        let recovery = peers_file::pending_recovery(setup.id, &mut setup.log, &snapshots).await?;
         let standing = read_standing(&mut setup)
             .await
             .map_err(|source| OpenError::Disk {
@@ -162,6 +164,7 @@ impl<R: Runtime> Raft<R> {
             consistent_reads: Arc::default(),
             recent_proof,
             fence,
+            recovery,
             under_way: setup.space.under_way(),
             stays_short: AtomicBool::new(false),
             space: setup.space,
@@ -200,7 +203,7 @@ async fn read_standing<R: Runtime, L: RaftLogStorage<Types<R>>, P>(
 /// Reads the newest snapshot, and reconciles the log with it and with `peers.json`.
 async fn recover<R, L, P>(
     setup: &mut LogSetup<R, L, P>,
-    incidents: &Incidents,
+    safeguards: &Safeguards<R>,
 ) -> Result<(SnapshotStore<R>, Option<(SnapshotMeta<R>, State)>), OpenError>
 where
     R: Runtime,
@@ -219,7 +222,7 @@ where
         .await
         .map_err(disk_failed("reading the log"))?;
     let purged = log.last_purged_log_id.map_or(0, |id| id.index());
-    recovery.report(incidents);
+    recovery.report(&safeguards.incidents);
     reaches(purged, &recovery)?;
     let mut snapshot = recovery
         .newest
@@ -231,7 +234,7 @@ where
             .await
             .map_err(disk_failed("bringing the log in line with the snapshot"))?;
     }
-    let newest = peers_file::obey(setup.id, &mut setup.log, &snapshots, recovery.newest).await?;
+    let newest = peers_file::obey(setup, safeguards, &snapshots, recovery.newest).await?;
     Ok((snapshots, newest))
 }
 

@@ -10,10 +10,11 @@ use arc_swap::ArcSwap;
 use muster_model::{IncidentKind, NodeId, NodeName, codec};
 use muster_runtime::{Incidents, watch};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::ops::Range;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 const CREDENTIALS_VERSION: u8 = 1;
 
@@ -98,6 +99,8 @@ pub struct ClusterGuard {
     cluster: ArcSwap<ClusterMark>,
     /// The highest epoch that this cluster is known to have reached.
     newest_epoch: AtomicU64,
+    /// See [`ClusterGuard::admit_survivors`].
+    survivors: OnceLock<(u64, BTreeSet<NodeId>)>,
     /// Signals that this agent has left its cluster.
     departures: watch::Sender<()>,
     rival_of: RivalLookup,
@@ -119,9 +122,23 @@ impl ClusterGuard {
             node: None,
             cluster: ArcSwap::default(),
             newest_epoch: AtomicU64::new(0),
+            survivors: OnceLock::new(),
             departures: watch::channel(()).0,
             rival_of: Box::new(|_| None),
             incidents,
+        }
+    }
+
+    /// A guard for calls that name this agent's present cluster, but do not claim to come from its node.
+    pub fn without_node_id(&self) -> ClusterGuard {
+        let node = self.node.clone().map(|node| NodeClaim {
+            id: NodeId::default(),
+            ..node
+        });
+        ClusterGuard {
+            node,
+            cluster: ArcSwap::from_pointee(self.cluster()),
+            ..ClusterGuard::anonymous(self.incidents.clone())
         }
     }
 
@@ -148,6 +165,18 @@ impl ClusterGuard {
         if other.epoch > 0 && other.id.is_some() && other.id == self.cluster().id {
             self.newest_epoch.fetch_max(other.epoch, Ordering::Relaxed);
         }
+    }
+
+    /// The highest epoch that this cluster is known to have reached.
+    pub fn newest_epoch(&self) -> u64 {
+        self.newest_epoch.load(Ordering::Relaxed)
+    }
+
+    /// Exempts the voters of a recovery from the fence of its `epoch`. Each names that epoch only once it has learned
+    /// of the first election, and the first to learn must not reject the others.
+    pub fn admit_survivors(&self, epoch: u64, voters: BTreeSet<NodeId>) {
+        let is_first = self.survivors.set((epoch, voters)).is_ok();
+        assert!(is_first, "a server recovers only when it starts");
     }
 
     pub(super) fn watch_departures(&self) -> watch::Receiver<()> {
@@ -214,8 +243,14 @@ impl ClusterGuard {
         sender: &NodeClaim,
         cluster: ClusterMark,
     ) -> Result<(), GuardRefusal> {
-        let newest = self.newest_epoch.load(Ordering::Relaxed);
+        let newest = self.newest_epoch();
         if cluster.epoch >= newest || cluster.id.is_none() || !RAFT_METHODS.contains(&method) {
+            return Ok(());
+        }
+        if let Some((epoch, voters)) = self.survivors.get()
+            && *epoch >= newest
+            && voters.contains(&sender.id)
+        {
             return Ok(());
         }
 
@@ -330,6 +365,20 @@ mod tests {
 
         lost.set_cluster(peer(1, Some(7), 1).cluster);
         assert_eq!(lost.check_outgoing(VOTE), Ok(()));
+    }
+
+    #[test]
+    fn an_epoch_fences_all_but_the_survivors_that_started_it() {
+        let survivor = guard(Some(7), 0);
+        survivor.admit_survivors(1, [1, 2].map(NodeId::from_u128).into());
+
+        survivor.witness(peer(2, Some(7), 1).cluster);
+        assert_eq!(survivor.check_outgoing(VOTE), Ok(()));
+        assert_eq!(survivor.check_incoming(VOTE, &peer(2, Some(7), 0)), Ok(()));
+        assert!(survivor.check_incoming(VOTE, &peer(3, Some(7), 0)).is_err());
+
+        survivor.witness(peer(3, Some(7), 2).cluster);
+        assert!(survivor.check_outgoing(VOTE).is_err());
     }
 
     #[test]

@@ -213,13 +213,8 @@ fn a_lost_majority_that_returns_after_a_recovery_gets_the_data_of_the_survivor()
     eventually("all have the ID", LONG, all_named, || cluster.said());
     cluster.servers.iter_mut().for_each(Agent::kill);
 
+    list_in_peers_file(&cluster, 1);
     let survivor = &mut cluster.servers[0];
-    let id = fs::read_to_string(folder.join("n1/node-id")).unwrap();
-    let peers = format!(
-        r#"[{{"id": "{id}", "address": "{}:8300"}}]"#,
-        survivor.address
-    );
-    fs::write(folder.join("n1/raft/peers.json"), peers).unwrap();
     survivor.start();
     eventually(
         "it leads",
@@ -253,4 +248,53 @@ fn a_lost_majority_that_returns_after_a_recovery_gets_the_data_of_the_survivor()
     cluster
         .everyone()
         .for_each(|agent| await_env(agent, "recovered"));
+}
+
+/// Gives the first server a `peers.json` with the first `count` servers.
+fn list_in_peers_file(cluster: &Cluster, count: usize) {
+    let folder = &cluster.site.folder;
+    let entry = |(host, server): (usize, &Agent)| {
+        let id = fs::read_to_string(folder.join(format!("n{host}/node-id"))).unwrap();
+        serde_json::json!({"id": id, "address": format!("{}:8300", server.address)})
+    };
+    let peers: serde_json::Value = (1..=count).zip(&cluster.servers).map(entry).collect();
+    fs::write(folder.join("n1/raft/peers.json"), peers.to_string()).unwrap();
+}
+
+#[test]
+fn a_peers_file_on_one_server_costs_the_quorum_no_write() {
+    let mut cluster = Cluster::formed("needless-recovery");
+    let raft = cluster.site.folder.join("n1/raft");
+    let put_env = |agent: &Agent, env| {
+        eventually("it writes", LONG, || agent.put("env", env), || agent.said());
+    };
+    eventually(
+        "it has an ID",
+        LONG,
+        || raft.join("cluster").exists(),
+        || cluster.said(),
+    );
+
+    cluster.servers[0].kill();
+    put_env(&cluster.servers[1], "asked");
+    list_in_peers_file(&cluster, 1);
+    cluster.servers[0].start();
+    await_log(&cluster.servers[0], "recovery-refused");
+    await_env(&cluster.servers[0], "asked");
+    assert!(raft.join("peers.json.ignored").exists() && !raft.join("peers.json").exists());
+
+    // This time nobody answers, so it applies the file.
+    cluster.servers[0].kill();
+    put_env(&cluster.servers[1], "missed");
+    cluster.servers[1..].iter_mut().for_each(Agent::kill);
+    list_in_peers_file(&cluster, 3);
+    cluster.servers[0].start();
+    await_log(&cluster.servers[0], "recovered with raft/peers.json");
+
+    cluster.servers[1..].iter_mut().for_each(Agent::start);
+    for server in &cluster.servers {
+        await_log(server, "recovery-incomplete");
+    }
+    await_env(&cluster.client, "missed");
+    put_env(&cluster.client, "later");
 }

@@ -52,6 +52,9 @@ pub(super) async fn settle_guard<R: Runtime>(guard: &ClusterGuard, raft: &Raft<R
         Ok(false) => ClusterMark::default(),
         Ok(true) | Err(_) => checked_file::read_or_default(disk, FILE),
     };
+    if let Some(recovery) = raft.applied_recovery() {
+        guard.admit_survivors(recovery.epoch, recovery.voters.clone());
+    }
     update_guard(guard, raft, stored);
 }
 
@@ -65,6 +68,20 @@ fn update_guard<R: Runtime>(guard: &ClusterGuard, raft: &Raft<R>, known: Cluster
         epoch = epoch.max(known.epoch);
     }
     guard.set_cluster(ClusterMark { id, epoch });
+
+    if let Some(recovery) = raft.applied_recovery()
+        && epoch < recovery.epoch
+    {
+        let knows_leader = raft.leadership().leader.is_some();
+        if !recovery.may_fence(knows_leader, guard.newest_epoch()) {
+            // Its vote comes from its own file, and is no evidence of an election.
+            return;
+        }
+        guard.set_cluster(ClusterMark {
+            id,
+            epoch: recovery.epoch,
+        });
+    }
 
     // The vote is durable, so a restart does not let a server campaign with a new term and an old log.
     guard.witness(ClusterMark {

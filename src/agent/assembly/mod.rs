@@ -10,6 +10,7 @@ mod explain;
 pub(crate) mod handle;
 mod heartbeats;
 mod identity;
+mod leader_probe;
 mod limits;
 mod listeners;
 mod maintenance;

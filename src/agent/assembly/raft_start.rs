@@ -1,6 +1,7 @@
 //! Opens a server's Raft node, after repairing its files from other servers if they are damaged.
 
 use super::discover::hosts_of;
+use super::leader_probe::leader_probe;
 use super::listeners::{Listeners, listen_for_rpc};
 use super::membership::addresses_of;
 use super::start::{LAN_MEMBERS, hello_of, rpc_limits};
@@ -113,6 +114,7 @@ impl<R: Runtime> RaftStart<'_, R> {
             incidents: self.incidents.clone(),
             wal: Some(wal.clone()),
             backup: self.config.backup.is_some().then(Arc::default),
+            leader_probe: Some(leader_probe(self.probe_pool())),
         };
 
         let opened = Raft::open_guarded(setup, safeguards).await;
@@ -120,6 +122,19 @@ impl<R: Runtime> RaftStart<'_, R> {
             wal.closed().await;
         }
         Ok(opened?)
+    }
+
+    /// A pool that names this server's cluster but claims no node ID. A server that has just moved, or is a copy, would
+    /// otherwise be rejected as a clone, and conclude that there is no leader.
+    fn probe_pool(&self) -> rpc::RpcPool<R> {
+        let guard = Arc::new(self.calls.guard().without_node_id());
+        rpc::RpcPool::guarded(
+            hello_of(self.config),
+            rpc_limits(self.config),
+            self.tls.clone(),
+            rpc::SourceAddress::of(&self.config.listen),
+            guard,
+        )
     }
 
     /// Server addresses come from gossip, which learns of a new one before the Raft configuration does.

@@ -5,6 +5,7 @@ use super::Candidacy;
 use crate::handle::{Raft, RaftInner};
 use crate::leadership::RaftRole;
 use crate::network::PeerCalls;
+use crate::peers_file::EpochPosition;
 use crate::types::{Types, Vote};
 use crate::wire::{self, VoteReply, VoteRequest};
 use crate::{config, method};
@@ -200,6 +201,11 @@ async fn request_pre_vote<R: Runtime, P: PeerCalls>(
 /// teaches the candidate that term. Without this, servers with the best logs but low terms could
 /// never win.
 fn counts_as_granted<R: Runtime>(request: &VoteRequest<R>, reply: &VoteReply<R>) -> bool {
+    let candidate = EpochPosition::of::<R>(&request.vote, request.last_log_id);
+    if !candidate.may_count(EpochPosition::of::<R>(&reply.vote, reply.last_log_id)) {
+        return false;
+    }
+
     let knows_later_term = reply.vote.leader_id.term >= request.vote.leader_id.term;
     let accepts_log = reply.last_log_id <= request.last_log_id;
 

@@ -30,6 +30,7 @@ pub(super) use standing::ReplicaStanding;
 use super::handle::{Raft, RaftInner};
 use super::leadership::RaftRole;
 use super::observe::Observer;
+use super::peers_file::LeaderProbe;
 use super::setup::OnFatal;
 use super::wal::WalHandle;
 use futures_util::FutureExt;
@@ -50,6 +51,8 @@ pub struct Safeguards<R: Runtime> {
     pub wal: Option<WalHandle<R>>,
     /// With `backup.dir`.
     pub backup: Option<Arc<super::BackupFeed>>,
+    /// Without it `peers.json` is applied without asking the other servers.
+    pub leader_probe: Option<LeaderProbe>,
 }
 
 /// The defences' state, shared by the Raft handle, the network and the state machine.

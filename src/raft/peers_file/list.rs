@@ -84,6 +84,14 @@ impl SurvivorList {
         }
     }
 
+    /// Where the other servers may be. That includes a former address of this one, which may be a copy.
+    pub(super) fn peer_addresses(&self, us: NodeId, before: &Membership) -> BTreeSet<SocketAddr> {
+        let former = before.nodes().map(|(_, server)| server.addr);
+        let mut addresses: BTreeSet<_> = former.chain(self.addresses.values().copied()).collect();
+        addresses.remove(&self.addresses[&us]);
+        addresses
+    }
+
     /// The configuration that replaces `before`. Its quorum is all of the listed voters.
     pub(super) fn membership(&self, before: &Membership) -> Result<Membership, String> {
         let mut servers = BTreeMap::new();

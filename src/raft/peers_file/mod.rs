@@ -12,27 +12,45 @@
 //! A recovery also starts a new *epoch*, whose servers take no Raft RPC from those of an earlier one. An epoch is a
 //! range of terms: the survivors' votes move into the next range, so every later entry carries the epoch to the servers
 //! that join, in a form that all releases store.
+//!
+//! The file may be a mistake, and must not cost a running quorum its writes. So the server first asks for a leader
+//! (`inquiry`). That can miss one, so the recovery affects no other server until its first election (`pending`).
 
+mod inquiry;
 mod list;
+mod pending;
+mod probe;
+mod screen;
 #[cfg(test)]
 mod tests;
 
+pub use inquiry::PeerTestimony;
+pub use pending::AppliedRecovery;
+pub(super) use pending::EpochPosition;
+pub use probe::LeaderProbe;
+
 use super::errors::OpenError;
+use super::integrity::{ReplicaStanding, Safeguards};
+use super::setup::LogSetup;
 use super::snapshot::SnapshotStore;
 use super::types::{LogId, Payload, SnapshotMeta, StoredMembership, Types, Vote};
 use list::SurvivorList;
-use muster_model::NodeId;
+use muster_model::{IncidentKind, NodeId};
 use muster_rpc::ClusterMark;
 use muster_runtime::checked_file;
 use muster_runtime::panics::applying;
-use muster_runtime::{Disk, Runtime};
+use muster_runtime::{Disk, Incidents, Runtime};
 use muster_state::State;
 use openraft::RaftLogReader;
 use openraft::storage::RaftLogStorage;
+use std::collections::BTreeSet;
 use std::io;
+use std::net::SocketAddr;
 
 /// In the Raft directory.
 const NAME: &str = "peers.json";
+/// Its name once it is set aside.
+const IGNORED_NAME: &str = "peers.json.ignored";
 
 /// More elections than the lost servers can have held without the survivors.
 const TERMS_SKIPPED: u64 = 1_000;
@@ -42,8 +60,7 @@ const INDEXES_SKIPPED: u64 = 1_000_000;
 /// More elections than a cluster ever holds.
 const TERMS_PER_EPOCH: u64 = 1_000_000_000;
 
-/// The server's [`ClusterMark`], in the Raft directory. It is known from here while the log cannot be read, and between
-/// a recovery and its first election.
+/// The server's [`ClusterMark`], in the Raft directory. It is known from here while the log cannot be read.
 pub(crate) const CLUSTER_FILE: &str = "cluster";
 
 /// The epoch that `term` belongs to.
@@ -62,50 +79,123 @@ type CoveredState<R> = (SnapshotMeta<R>, State);
 
 /// Applies the file, if there is one, and deletes it. Takes and returns the newest snapshot.
 ///
-/// An invalid file changes nothing. After a crash midway, the next start reaches the same result.
-pub(super) async fn obey<R: Runtime, L: RaftLogStorage<Types<R>>>(
-    id: NodeId,
-    log: &mut L,
+/// An invalid file changes nothing, and one for a cluster with a leader is only renamed. After a crash midway, the next
+/// start repeats all steps.
+pub(super) async fn obey<R: Runtime, L: RaftLogStorage<Types<R>>, P>(
+    setup: &mut LogSetup<R, L, P>,
+    safeguards: &Safeguards<R>,
     snapshots: &SnapshotStore<R>,
     newest: Option<CoveredState<R>>,
 ) -> Result<Option<CoveredState<R>>, OpenError> {
-    let failed = |source| OpenError::Disk {
-        what: format!("recovering with raft/{NAME}"),
-        source,
-    };
     let disk = snapshots.disk();
-    if !disk
-        .list("")
-        .map_err(failed)?
-        .iter()
-        .any(|name| name == NAME)
-    {
+    let names = disk.list("").map_err(failed)?;
+    if !names.iter().any(|name| name == NAME) {
         return Ok(newest);
     }
+
     let listed =
         SurvivorList::parse(&disk.read(NAME).map_err(failed)?).map_err(OpenError::PeersFile)?;
-    let newest = if listed.is_voter(id).map_err(OpenError::PeersFile)? {
-        let (meta, state) = replay::<R, L>(log, newest).await.map_err(failed)?;
-        let (end, meta) = recovered::<R>(&meta, &listed).map_err(OpenError::PeersFile)?;
-        keep(id, log, snapshots, end, (meta.clone(), state.clone()))
-            .await
-            .map_err(failed)?;
-        // The operator has chosen what this server holds, whatever it lacks.
-        super::integrity::ReplicaStanding::default()
-            .store(disk)
-            .await
-            .map_err(failed)?;
-        tracing::warn!(servers = %listed, "recovered with raft/{NAME}: a leader is elected once all its voters run");
-        Some((meta, state))
-    } else {
+    if !listed.is_voter(setup.id).map_err(OpenError::PeersFile)? {
         tracing::info!(
             "raft/{NAME} gives this server no vote: it waits for the state of the new leader"
         );
-        newest
+        remove(disk).await.map_err(failed)?;
+        return Ok(newest);
+    }
+
+    let (before, state) = replay::<R, L>(&mut setup.log, newest.clone())
+        .await
+        .map_err(failed)?;
+    let (end, meta) = recovered::<R>(&before, &listed).map_err(OpenError::PeersFile)?;
+
+    if let Some(probe) = &safeguards.leader_probe {
+        let former = before.last_membership.membership();
+        let ids = former.nodes().map(|(id, _)| *id).collect();
+        let peers = listed.peer_addresses(setup.id, former);
+
+        tracing::info!("found raft/{NAME}: asking the other servers whether they have a leader");
+        if let Some(leader) = probe::find_leader::<R>(probe, &setup.tuning, ids, peers).await {
+            set_aside(disk, leader, &safeguards.incidents)
+                .await
+                .map_err(failed)?;
+            return Ok(newest);
+        }
+    }
+
+    keep(
+        setup.id,
+        &mut setup.log,
+        snapshots,
+        end,
+        (meta.clone(), state.clone()),
+    )
+    .await
+    .map_err(failed)?;
+    // The operator has chosen what this server holds, whatever it lacks.
+    ReplicaStanding::default()
+        .store(disk)
+        .await
+        .map_err(failed)?;
+    tracing::warn!(servers = %listed, "recovered with raft/{NAME}: a leader is elected once all its voters have applied it");
+
+    remove(disk).await.map_err(failed)?;
+    Ok(Some((meta, state)))
+}
+
+fn failed(source: io::Error) -> OpenError {
+    OpenError::Disk {
+        what: format!("recovering with raft/{NAME}"),
+        source,
+    }
+}
+
+async fn remove(disk: &impl Disk) -> io::Result<()> {
+    disk.remove(NAME)?;
+    disk.sync_dir("").await
+}
+
+/// Left in place, the file would take effect at some later start, such as after a power loss of all servers.
+async fn set_aside(disk: &impl Disk, leader: SocketAddr, incidents: &Incidents) -> io::Result<()> {
+    disk.rename(NAME, IGNORED_NAME)?;
+    disk.sync_dir("").await?;
+
+    let detail = format!("a quorum follows {leader}, and the file is now raft/{IGNORED_NAME}");
+    incidents.record(IncidentKind::RecoveryRefused, detail);
+    Ok(())
+}
+
+/// The recovery that the server `id` has applied, at this start or before, unless a leader has added to it.
+pub(super) async fn pending_recovery<R: Runtime, L: RaftLogStorage<Types<R>>>(
+    id: NodeId,
+    log: &mut L,
+    snapshots: &SnapshotStore<R>,
+) -> Result<Option<AppliedRecovery>, OpenError> {
+    let Some((meta, _)) = snapshots
+        .current()
+        .filter(|(meta, _)| awaits_voters::<R>(meta))
+    else {
+        return Ok(None);
     };
-    disk.remove(NAME).map_err(failed)?;
-    disk.sync_dir("").await.map_err(failed)?;
-    Ok(newest)
+
+    let voters: BTreeSet<_> = meta.last_membership.membership().voter_ids().collect();
+    let last = log.get_log_state().await.map_err(failed)?.last_log_id;
+    if last > meta.last_log_id || !voters.contains(&id) {
+        return Ok(None);
+    }
+
+    let epoch = epoch_of(voted_term::<R, L>(log).await.map_err(failed)?);
+    Ok(Some(AppliedRecovery { epoch, voters }))
+}
+
+/// Whether `meta` ends with a recovery by several voters. No other configuration has more than two voter sets.
+fn awaits_voters<R: Runtime>(meta: &SnapshotMeta<R>) -> bool {
+    let stored = &meta.last_membership;
+    stored.membership().get_joint_config().len() > 2 && *stored.log_id() == meta.last_log_id
+}
+
+async fn voted_term<R: Runtime, L: RaftLogStorage<Types<R>>>(log: &mut L) -> io::Result<u64> {
+    let vote = log.get_log_reader().await.read_vote().await?;
+    Ok(vote.map_or(0, |vote| vote.leader_id.term))
 }
 
 /// The state at the end of the log.
@@ -165,10 +255,8 @@ fn recovered<R: Runtime>(
     )?;
     let before = meta.last_membership.membership();
     let membership = listed.membership(before)?;
-    // Only a recovery has more than two voter sets. One repeated before any election must not jump ahead of the other
-    // servers.
-    let is_repeated =
-        before.get_joint_config().len() > 2 && *meta.last_membership.log_id() == Some(last);
+    // A recovery that is repeated before any election must not jump ahead of the other servers.
+    let is_repeated = awaits_voters::<R>(meta);
     let term = last.committed_leader_id().term;
     let end = match is_repeated {
         true => last,
@@ -195,18 +283,19 @@ async fn keep<R: Runtime, L: RaftLogStorage<Types<R>>>(
     (meta, state): CoveredState<R>,
 ) -> io::Result<()> {
     // The vote comes first: a server must hold nothing from a later term than its vote.
-    let voted = log
-        .get_log_reader()
-        .await
-        .read_vote()
-        .await?
-        .map_or(0, |vote| vote.leader_id.term);
+    let voted = voted_term::<R, L>(log).await?;
     let term = recovered_term(end.committed_leader_id().term, voted);
     log.save_vote(&Vote::<R>::new(term, id)).await?;
 
+    // The new epoch fences whoever hears of it, so it waits for the election. A sole voter has just won that.
+    let epoch = if awaits_voters::<R>(&meta) {
+        epoch_of(end.committed_leader_id().term)
+    } else {
+        epoch_of(term)
+    };
     let cluster = ClusterMark {
         id: state.cluster(),
-        epoch: epoch_of(term),
+        epoch,
     };
     snapshots.save(meta, state).await?;
     checked_file::write(snapshots.disk(), CLUSTER_FILE, &cluster).await?;

@@ -153,6 +153,7 @@ impl Servers {
                 };
                 let safeguards = Safeguards {
                     backup: None,
+                    leader_probe: None,
                     observer: None,
                     incidents: self.incidents[n].clone(),
                     wal: Some(wal.clone()),

@@ -10,6 +10,7 @@ mod integrity;
 mod membership;
 pub(crate) mod memory_log;
 mod over_rpc;
+mod recovery;
 mod restart;
 mod snapshots;
 mod storage;

@@ -94,6 +94,7 @@ impl Bench {
         let addr = SocketAddr::from(([127, 0, 0, 1], 1));
         let safeguards = Safeguards {
             backup: None,
+            leader_probe: None,
             observer: None,
             incidents: Incidents::new::<Tokio>(),
             wal: None,
