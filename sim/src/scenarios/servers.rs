@@ -1,6 +1,6 @@
 //! R17: an operator kills, cuts off, retires, replaces and demotes servers at random, but keeps a quorum. After
 //! each step, Raft's configuration and autopilot's report must converge to what runs, and every server has every key.
-//! At the end all servers fail, and some recover the cluster by `peers.json`.
+//! Then one server gets a `peers.json` by mistake. At the end all fail, and some recover the cluster by that file.
 
 use crate::harness::fault::ActiveFault;
 use crate::harness::script::{configure, eventually, insist, note, plan, request, until};
@@ -84,6 +84,8 @@ async fn simulate() -> Result<u64, String> {
             operator.converge().await?;
         }
     }
+    operator.recover_by_mistake().await?;
+
     // The recovery rewrites the log that these checks replay.
     for violation in
         sim_invariants::check(&world::with(|w| w.seen.take()), &History::default()).violations
@@ -94,6 +96,15 @@ async fn simulate() -> Result<u64, String> {
     crate::harness::script::break_assumption(sim_record::RaftAssumption::NoForcedRecovery);
     operator.recover()?;
     operator.converge().await.map(|()| STEPS)
+}
+
+fn put_peers_file(host: HostId, peers: &Value) -> Result<(), String> {
+    let text = peers.to_string();
+    let written = world::with(|w| {
+        let disk = &mut w.host(host).disk_state;
+        disk.put("data/raft", "peers.json", text.as_bytes())
+    });
+    written.map_err(|error| error.to_string())
 }
 
 /// Returns when a server's own keys have changed since `index`.
@@ -174,12 +185,17 @@ impl ServerOperator {
         )
     }
 
-    async fn disturb(&mut self, host: HostId) {
-        let ((live, voters), at) = (self.votes(), FaultTarget::At(host));
+    /// Whether the others keep their quorum without `host`.
+    fn is_spare(&self, host: HostId) -> bool {
+        let (live, voters) = self.votes();
         // Autopilot may yet demote a replica that votes.
-        let is_spare = 2 * live.saturating_sub(1 + self.replicas.len()) > voters
-            || self.configuration().get(&host) == Some(&false);
-        if is_spare && self.rng.chance(750_000) {
+        2 * live.saturating_sub(1 + self.replicas.len()) > voters
+            || self.configuration().get(&host) == Some(&false)
+    }
+
+    async fn disturb(&mut self, host: HostId) {
+        let at = FaultTarget::At(host);
+        if self.is_spare(host) && self.rng.chance(750_000) {
             let fault = self
                 .rng
                 .pick(&[
@@ -315,29 +331,54 @@ impl ServerOperator {
         }
     }
 
-    fn recover(&mut self) -> Result<(), String> {
+    fn peers_file(&self, listed: &[HostId]) -> Value {
         let agents = self.cluster.agents();
+        let entry = |host: &HostId| {
+            let id = agents[host].0.node_id().to_string();
+            json!({"id": id, "address": host.addr(8300)})
+        };
+        listed.iter().map(entry).collect()
+    }
+
+    /// Restarts one server with `peers.json`, although the others have a quorum.
+    async fn recover_by_mistake(&mut self) -> Result<(), String> {
+        let host = self.any();
+        if !self.is_spare(host) {
+            return Ok(());
+        }
+
+        let mut listed = Vec::from_iter(self.running.iter().copied());
+        listed.retain(|other| *other == host || self.rng.chance(500_000));
+        let peers = self.peers_file(&listed);
+        self.cluster.nodes.crash(host, Crash::Process);
+
+        // It either misses a write, or returns so soon that it may meet an election.
+        if self.rng.chance(500_000) {
+            self.running.remove(&host);
+            self.converge().await?;
+            self.running.insert(host);
+        }
+
+        note(format!("{host} gets a needless peers.json: {peers}"));
+        put_peers_file(host, &peers)?;
+        self.cluster.nodes.restart(host);
+        self.converge().await
+    }
+
+    fn recover(&mut self) -> Result<(), String> {
         let survivors = Vec::from_iter(
             self.running
                 .iter()
                 .copied()
                 .take(self.rng.within(1..4) as usize),
         );
-        let peers: Value =
-            survivors.iter().map(|host| json!({"id": agents[host].0.node_id().to_string(), "address": host.addr(8300)})).collect();
+        let peers = self.peers_file(&survivors);
         self.running
             .iter()
             .for_each(|host| self.cluster.nodes.crash(*host, Crash::Power));
         note(format!("peers.json is {peers}"));
         for host in &survivors {
-            world::with(|w| {
-                w.host(*host).disk_state.put(
-                    "data/raft",
-                    "peers.json",
-                    peers.to_string().as_bytes(),
-                )
-            })
-            .map_err(|e| e.to_string())?;
+            put_peers_file(*host, &peers)?;
             configure(*host, "read_replica", json!(false));
             self.cluster.nodes.restart(*host);
         }

@@ -214,6 +214,8 @@ pub const ALL: &[Planted] = &[
         .about("the checksum of an RPC frame's body is not verified"),
     planted("forgotten-loss", "reverted-voter", &["F14-reverted-voter-abstains"], 5)
         .about("a server votes although its leader has told it that it lost acknowledged entries"),
+    planted("unasked-recovery", "servers", &["R17-servers-converge"], 20)
+        .about("a server applies `peers.json` without asking whether its cluster has a leader"),
     planted("no-scrub", "integrity", &["F12-damage-is-repaired"], 20)
         .only(&[FaultKind::Rot])
         .about("a running server never reads its files, so rot stays until it restarts"),
