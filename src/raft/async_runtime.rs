@@ -45,6 +45,16 @@ impl<R: Runtime> openraft::rt::Instant for RaftInstant<R> {
     fn now() -> RaftInstant<R> {
         RaftInstant(R::boot_time(), PhantomData)
     }
+
+    fn checked_add(&self, duration: Duration) -> Option<RaftInstant<R>> {
+        let room = Duration::from_nanos(u64::MAX - self.0.as_nanos());
+        (duration <= room).then(|| *self + duration)
+    }
+
+    fn checked_sub(&self, duration: Duration) -> Option<RaftInstant<R>> {
+        let room = Duration::from_nanos(self.0.as_nanos());
+        (duration <= room).then(|| *self - duration)
+    }
 }
 
 impl<R> Add<Duration> for RaftInstant<R> {

@@ -40,7 +40,7 @@ pub(super) fn proof_reuse() -> Duration {
 /// heartbeats.
 pub(super) fn openraft_config() -> Result<openraft::Config, openraft::ConfigError> {
     let millis = |d: Duration| d.as_millis() as u64;
-    let mut config = openraft::Config {
+    let config = openraft::Config {
         cluster_name: "muster".to_owned(),
         heartbeat_interval: millis(HEARTBEAT_TIMEOUT),
         election_timeout_min: millis(VOTE_TIMEOUT),
@@ -53,14 +53,12 @@ pub(super) fn openraft_config() -> Result<openraft::Config, openraft::ConfigErro
         max_payload_entries: APPEND_ENTRIES,
         api_channel_size: Some(CHANNEL),
         notification_channel_size: Some(CHANNEL),
-        backoff: "50ms 100ms 200ms ...500ms".to_owned(),
-        // A restarted leader may have lost the tail of its log, and must not write different entries there in the same
-        // term.
+        backoff: Some("50ms 100ms 200ms ...500ms".to_owned()),
+        // A restarted leader would campaign at once, without a pre-vote and although `integrity` may bar it.
         enable_leader_restore: Some(false),
         // A follower that has lost entries gets them again. `integrity` keeps it out of elections meanwhile.
         allow_log_reversion: Some(true),
         ..openraft::Config::default()
     };
-    if_planted!("leader-restore" => config.enable_leader_restore = Some(true));
     config.validate()
 }

@@ -253,6 +253,7 @@ mod tests {
             vote: Vote::<Tokio>::new(1, NodeId::from(1)),
             state,
             current_leader: Some(NodeId::from(1)),
+            last_leader_contact: None,
             membership_config: servers(effective.0, effective.1),
             committed_membership_config: servers(committed.0, committed.1),
         })

@@ -36,6 +36,9 @@ impl<R: Runtime> Raft<R> {
             Err(RaftError::APIError(InitializeError::NotInMembers(_))) => {
                 return Err(BootstrapError::NotIncluded { id: self.0.id });
             }
+            Err(RaftError::APIError(InitializeError::InvalidMembership(error))) => {
+                unreachable!("this server is a voter, and each voter has an address: {error}")
+            }
             Err(RaftError::Fatal(fatal)) => return Err(BootstrapError::Stopped(fatal.to_string())),
         }
         self.free_if_alone()
@@ -173,9 +176,12 @@ impl<R: Runtime> Raft<R> {
         let raft = self.clone();
         let changing = R::spawn(async move {
             let _turn = turn;
-            // A new leader must first commit the configuration that it inherited. Until then openraft would refuse, and
-            // log an error.
-            let committed = told::<R>(raft.0.core.server_metrics(), index);
+            // A new leader must first commit an entry of its own term, and with it the configuration that it inherited.
+            // Until then openraft would refuse, and log an error.
+            let committed = async {
+                told::<R>(raft.0.core.server_metrics(), index).await;
+                raft.term_committed().await;
+            };
             if timeout::<R, _>(config::lease(&raft.0.tuning) + raft.slowness(), committed)
                 .await
                 .is_err()
@@ -201,6 +207,25 @@ impl<R: Runtime> Raft<R> {
         changing
             .await
             .unwrap_or_else(|e| Err(ChangeError::Stopped(e.to_string())))
+    }
+
+    /// Waits until this server has committed an entry of its term, or no longer leads.
+    async fn term_committed(&self) {
+        let mut metrics = self.0.core.metrics();
+
+        loop {
+            let is_pending = {
+                let now = metrics.borrow_and_update();
+                let committed_term = now
+                    .cluster_committed
+                    .map(|id| id.committed_leader_id().term);
+                now.state.is_leader() && committed_term < Some(now.current_term)
+            };
+
+            if !is_pending || metrics.changed().await.is_err() {
+                return;
+            }
+        }
     }
 
     /// The result of a change. On success it waits until [`Raft::configuration`] shows it, which may be after the
@@ -285,6 +310,9 @@ fn settle<R: Runtime>(written: ClientWriteResult<R>) -> Result<Index, ChangeErro
         )) => ChangeError::NoSuchServer {
             id: missing.node_id,
         },
+        ClientWriteError::ChangeMembershipError(ChangeMembershipError::UncommittedLeaderLog(_)) => {
+            ChangeError::Unsettled
+        }
         ClientWriteError::ChangeMembershipError(other) => ChangeError::Refused(other.to_string()),
         ClientWriteError::PreconditionFailed(other) => ChangeError::Refused(other.to_string()),
     })
@@ -314,6 +342,7 @@ mod tests {
             vote: Vote::<Tokio>::new(1, NodeId::from(1)),
             state: ServerState::Leader,
             current_leader: None,
+            last_leader_contact: None,
             membership_config: Arc::new(stored.clone()),
             committed_membership_config: Arc::new(stored),
         }

@@ -6,6 +6,7 @@ use super::errors::OpenError;
 use super::fence::VoteFence;
 use super::handle::{OpenRaft, Raft, RaftInner};
 use super::integrity::{Integrity, PeerClient, ReplicaStanding, Safeguards};
+use super::leader_restore;
 use super::leadership::Leadership;
 use super::log_disk::LogDisk;
 use super::network::{PeerCalls, PeerNetwork, SharedByPeers};
@@ -113,6 +114,13 @@ impl<R: Runtime> Raft<R> {
             standing,
         ));
 
+        let mut restored = None;
+        if_planted!("leader-restore" => {
+            let snapshot = newest.as_ref().and_then(|(meta, _)| meta.last_log_id);
+            let snapshot_index = snapshot.map_or(0, |id| id.index());
+            restored = leader_restore::lose_tail(setup.id, &mut setup.log, snapshot_index).await;
+        });
+
         let snapshots = Arc::new(snapshots);
         let (machine, published) = StateMachine::restore(snapshots.clone(), newest, WAITERS);
         let machine = machine
@@ -147,6 +155,7 @@ impl<R: Runtime> Raft<R> {
             .await
             .map_err(|e| refused(&e))?;
         shared.metrics.get_or_init(|| core.data_metrics());
+        if_planted!("leader-restore" => leader_restore::resume(&core, restored).await);
 
         let mut fence = VoteFence::until(R::now() + config::lease(&setup.tuning));
         if_planted!("no-vote-fence" => fence = VoteFence::none());

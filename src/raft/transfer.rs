@@ -58,9 +58,9 @@ impl Drop for TransferPause<'_> {
 impl<R: Runtime> Raft<R> {
     /// Transfers leadership to `target`, or to the most up-to-date voter. Returns the new leader.
     ///
-    /// This server first waits for the writes in flight, and refuses proposals from then on. openraft never cancels a
-    /// failed transfer, so after twice the longest election timeout (more with slow links or disks) this server steps
-    /// down, and all voters hold an election. That happens even if the caller has given up.
+    /// This server first waits for the writes in flight, and refuses proposals from then on. openraft ends a failed
+    /// transfer only by its election timer, which is off. So after twice the longest election timeout (more with slow
+    /// links or disks) this server steps down, and all voters hold an election, even if the caller has given up.
     pub async fn transfer_leadership(
         &self,
         target: Option<NodeId>,
@@ -232,11 +232,12 @@ impl<R: Runtime> Raft<R> {
             return Ok(());
         }
         let last_log_id = self.0.core.data_metrics().borrow_watched().last_log;
+        let current = Vote::<R>::new_committed(before.term, self.0.id);
         let vote = Vote::<R>::new(before.term + 1, target);
         let request = VoteRequest::<R>::new(vote, last_log_id);
 
         self.0.recent_proof.revoke();
-        self.0.core.vote(request.into_openraft()).await?;
+        self.0.core.vote(request.into_openraft(current)).await?;
         Ok(())
     }
 

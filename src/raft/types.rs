@@ -39,7 +39,9 @@ impl<R: muster_runtime::Runtime> openraft::RaftTypeConfig for Types<R> {
     type Term = u64;
     type LeaderId = openraft::impls::leader_id_std::LeaderId<u64, NodeId>;
     type Vote = openraft::impls::Vote<Self::LeaderId>;
-    type Payload = openraft::EntryPayload<Stamped, NodeId, Server>;
+    type Membership = Membership;
+    type MembershipEdit = openraft::ChangeMembers<NodeId, Server>;
+    type Payload = openraft::EntryPayload<Stamped, Membership>;
     type Entry = openraft::impls::Entry<
         <Self::LeaderId as openraft::vote::RaftLeaderId>::Committed,
         Self::Payload,

@@ -29,7 +29,7 @@ use std::pin::pin;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// How long a heartbeat's reply waits for openraft, which first syncs all earlier entries.
+/// How long a heartbeat's reply waits for openraft, whose core task may be waiting for the disk.
 const MAX_HEARTBEAT_DELAY: Duration = Duration::from_millis(40);
 
 /// The part of openraft's state that an election needs.
@@ -137,7 +137,8 @@ impl<R: Runtime> Raft<R> {
 
         timer.forget_leader();
         let began = R::boot_time();
-        let reply = VoteReply::from(self.0.core.vote(request.into_openraft()).await?);
+        let current = self.inspect_core(|state| *state.vote_ref()).await?;
+        let reply = VoteReply::from(self.0.core.vote(request.into_openraft(current)).await?);
         assert!(
             request.leadership_transfer || !timer.has_promised(began),
             "openraft saw a vote within the promise"

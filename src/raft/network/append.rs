@@ -4,11 +4,10 @@
 //! overtake one that it depends on. An empty request, which only carries the commit index, does not block the next: it
 //! depends only on confirmed entries, so the two may arrive in any order.
 //!
-//! openraft treats a reply that confirms an entry as the reply to every request so far that ends there, and extends the
-//! leader's lease from the newest one's send time. So a reply is passed on only when no later request could be mistaken
-//! for answered.
+//! openraft counts every success and conflict as contact, and extends the leader's lease from the time at which it made
+//! the request. So each of them must come from an RPC that was sent after that, never from what the leader knows.
 
-use super::matching::{AppendStep, Matching};
+use super::matching::{Matching, likely_match};
 use super::{Peer, PeerCalls};
 use super::{PeerError, rpc_error};
 use crate::method;
@@ -21,8 +20,7 @@ use muster_model::simulation::takes_rare_turn;
 use muster_runtime::Runtime;
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::RPCError;
-use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
-use std::collections::VecDeque;
+use openraft::raft::{AppendEntriesRequest, AppendResult};
 use std::future::Future;
 use std::sync::MutexGuard;
 use std::time::Duration;
@@ -39,45 +37,34 @@ const COMMIT_LINGER: Duration = Duration::from_millis(1);
 const BUSY_AFTER: u32 = 8;
 
 /// The result of one request.
-pub(super) type Appended<R> = Result<StreamAppendResult<Types<R>>, RPCError<Types<R>>>;
-/// The replies in request order. Some may be omitted.
+pub(super) type Appended<R> = Result<AppendResult<Types<R>>, RPCError<Types<R>>>;
+/// The replies in request order.
 pub(super) type AppendReplies<'s, R> = BoxStream<'s, Appended<R>>;
 /// A stream being opened.
 pub(super) type Appending<'s, R> = BoxFuture<'s, Result<AppendReplies<'s, R>, RPCError<Types<R>>>>;
 
+/// The error for a follower that reports a conflict although the append had no previous entry.
+pub(super) fn impossible_conflict<R: Runtime>() -> RPCError<Types<R>> {
+    rpc_error(PeerError::Refused(
+        "it reports a conflict at the start of the log".to_owned(),
+    ))
+}
+
 impl<R: Runtime, P: PeerCalls> Peer<R, P> {
-    /// Sends the entries of one request that the follower lacks, up to the batch size, and waits for
-    /// the reply.
+    /// Sends the entries of one request, up to the batch size, and waits for the reply.
     pub(super) fn append(
         &self,
-        mut append: AppendEntriesRequest<Types<R>>,
-    ) -> impl Future<Output = Result<AppendReply<R>, RPCError<Types<R>>>> + Send + use<R, P> {
+        append: AppendEntriesRequest<Types<R>>,
+    ) -> impl Future<Output = Appended<R>> + Send + use<R, P> {
         self.announce_commit_index(&append);
 
         let peer = self.clone();
         async move {
-            let requested = wire::last_of::<R>(&append);
             peer.check_readable(&append)?;
             let reversions = peer.shared.integrity.reversions_of(peer.id);
             peer.matching().follow_reversions(reversions);
-            peer.probe_likely_match(&append).await?;
 
-            let step = peer.matching().step(&mut append);
-            if step == AppendStep::Confirm {
-                return Ok(AppendReply::PartialSuccess(append.prev_log_id));
-            }
-
-            let (reply, last) = peer.exchange(append, step).await?;
-            assert!(last <= requested, "an append is only ever shortened");
-            if reply != AppendReply::Success {
-                return Ok(reply);
-            }
-
-            peer.matching().reported(last);
-            if last < requested {
-                return Ok(AppendReply::PartialSuccess(last));
-            }
-            Ok(AppendReply::Success)
+            peer.exchange(append).await
         }
     }
 
@@ -97,49 +84,25 @@ impl<R: Runtime, P: PeerCalls> Peer<R, P> {
         Ok(())
     }
 
-    /// Sends an empty append at the entry that the follower probably ends with, once in a term.
-    /// openraft does not see the reply.
-    async fn probe_likely_match(
-        &self,
-        append: &AppendEntriesRequest<Types<R>>,
-    ) -> Result<(), RPCError<Types<R>>> {
+    async fn exchange(&self, mut append: AppendEntriesRequest<Types<R>>) -> Appended<R> {
+        let prev = append.prev_log_id;
+        let requested = wire::last_of::<R>(&append);
         let shared = self.shared_entry(append.vote.leader_id.term);
-        let Some(guess) = self.matching().guess(append, shared) else {
-            return Ok(());
-        };
-
-        let probe = AppendEntriesRequest {
-            prev_log_id: Some(guess),
-            entries: Vec::new(),
-            ..*append
-        };
-        // Boxed, so that the future of every append does not have to hold this rare one.
-        Box::pin(self.exchange(probe, AppendStep::Send)).await?;
-
-        self.matching().guessed();
-        Ok(())
-    }
-
-    /// Sends the RPC. Returns the reply and the last entry sent.
-    async fn exchange(
-        &self,
-        mut append: AppendEntriesRequest<Types<R>>,
-        step: AppendStep,
-    ) -> Result<(AppendReply<R>, Option<LogId<R>>), RPCError<Types<R>>> {
-        assert_ne!(step, AppendStep::Confirm, "that step needs no RPC");
+        let hint = likely_match(&append, shared);
+        let is_probe = prev != shared && !self.matching().holds(prev);
 
         let layout = self.shared.format.layout();
         let mut body = wire::append(self.id, &mut append, layout, self.batch.bytes());
-        if step == AppendStep::Probe && body.len() > MAX_PROBE_BYTES {
+        if is_probe && body.len() > MAX_PROBE_BYTES {
             append.entries.clear();
             body = wire::empty_append(self.id, &append);
         }
 
-        let prev = append.prev_log_id;
         let last = wire::last_of::<R>(&append);
+        assert!(last <= requested, "an append is only ever shortened");
         drop(append);
 
-        let reply = self
+        let reply: AppendReply<R> = self
             .send_batch(method::APPEND, body, Duration::ZERO)
             .await?;
         match reply {
@@ -148,17 +111,14 @@ impl<R: Runtime, P: PeerCalls> Peer<R, P> {
                 let lost = self.matching().lost_with(prev);
                 if let Some(last) = lost {
                     self.report_loss(last).await?;
-                    // The append may have been shortened by what the follower had, so the reply is not one to
-                    // openraft's.
-                    return Err(rpc_error(PeerError::Refused(
-                        "it has lost entries".to_owned(),
-                    )));
                 }
             }
             AppendReply::PartialSuccess(_) | AppendReply::HigherVote(_) => {}
         }
 
-        Ok((reply, last))
+        reply
+            .into_openraft(prev, last, hint)
+            .ok_or_else(impossible_conflict)
     }
 
     fn shared_entry(&self, term: u64) -> Option<LogId<R>> {
@@ -188,8 +148,6 @@ struct AppendStream<'s, R: Runtime, P, S> {
     /// `None` once the input has ended or must not continue.
     input: Option<S>,
     in_flight: FuturesOrdered<BoxFuture<'static, FinishedAppend<R>>>,
-    /// The last entry of each request in flight.
-    ends: VecDeque<Option<LogId<R>>>,
     /// Whether a request with entries is in flight.
     is_sending_entries: bool,
     /// An empty request that is sent only if no entries follow soon.
@@ -200,8 +158,8 @@ struct AppendStream<'s, R: Runtime, P, S> {
     busy_streak: u32,
 }
 
-/// Sends the requests from `input` and yields the replies in order. A success that a later reply
-/// will also confirm is skipped. The stream ends after the first failure or partially sent request.
+/// Sends the requests from `input` and yields the replies in order. The stream ends after the first
+/// failure or partially sent request.
 pub(super) fn stream<'s, R, P, S>(
     peer: &'s Peer<R, P>,
     input: S,
@@ -215,7 +173,6 @@ where
         peer,
         input: Some(input),
         in_flight: FuturesOrdered::new(),
-        ends: VecDeque::new(),
         is_sending_entries: false,
         lingering: None,
         linger_until: Instant::default(),
@@ -236,18 +193,13 @@ where
 {
     async fn next(&mut self) -> Option<Appended<R>> {
         loop {
-            assert_eq!(self.ends.len(), self.in_flight.len());
-
             let has_room = !self.is_sending_entries && self.in_flight.len() < MAX_IN_FLIGHT;
             let linger_until = self.linger_until;
 
             tokio::select! {
                 biased;
                 Some(finished) = self.in_flight.next(), if !self.in_flight.is_empty() => {
-                    let result = self.finish(finished);
-                    if !self.is_confirmed_later(&result) {
-                        return Some(result);
-                    }
+                    return Some(self.finish(finished));
                 }
                 Some(request) = pull(self.input.as_mut()), if has_room => match request {
                     Some(request) => self.send_or_linger(request),
@@ -287,12 +239,6 @@ where
     }
 
     fn may_linger(&self) -> bool {
-        // The reply to an earlier request would be mistaken for the reply to the lingering one,
-        // which may never be sent.
-        if !self.in_flight.is_empty() {
-            return false;
-        }
-
         self.busy_streak >= BUSY_AFTER || takes_rare_turn("lingering-commit", 4)
     }
 
@@ -308,28 +254,19 @@ where
         assert!(self.in_flight.len() < MAX_IN_FLIGHT);
 
         let had_entries = !request.entries.is_empty();
-        let prev = request.prev_log_id;
         let last = wire::last_of::<R>(&request);
 
         let peer = self.peer.clone();
         let term = request.vote.leader_id.term;
 
-        let finished = self.peer.append(request).map(move |response| {
-            match &response {
-                Ok(AppendReply::Success | AppendReply::PartialSuccess(_)) => {
-                    peer.note_outcome(term, Ok(()));
-                }
-                Ok(AppendReply::Conflict | AppendReply::HigherVote(_)) => {}
+        let finished = self.peer.append(request).map(move |result| {
+            match &result {
+                Ok(Ok(_)) => peer.note_outcome(term, Ok(())),
+                Ok(Err(_)) => {}
                 Err(error) => peer.note_outcome(term, Err(error)),
             }
 
-            let is_complete = match response {
-                Ok(AppendReply::Success) => true,
-                Ok(AppendReply::PartialSuccess(held)) => held == last,
-                Ok(AppendReply::Conflict | AppendReply::HigherVote(_)) | Err(_) => false,
-            };
-            let result = response.map(|reply| reply.into_openraft().into_stream_result(prev, last));
-
+            let is_complete = matches!(result, Ok(Ok(held)) if held == last);
             FinishedAppend {
                 had_entries,
                 result,
@@ -339,22 +276,11 @@ where
 
         self.is_sending_entries = had_entries;
         self.in_flight.push_back(finished.boxed());
-        self.ends.push_back(last);
-    }
-
-    /// Whether a later request in flight ends at the entry that this reply confirms.
-    fn is_confirmed_later(&self, result: &Appended<R>) -> bool {
-        let Ok(Ok(matching)) = result else {
-            return false;
-        };
-        self.ends.iter().any(|end| end <= matching)
     }
 
     fn finish(&mut self, finished: FinishedAppend<R>) -> Appended<R> {
-        self.ends.pop_front();
-
         if finished.had_entries {
-            assert!(self.ends.is_empty(), "nothing is sent behind entries");
+            assert!(self.in_flight.is_empty(), "nothing is sent behind entries");
             self.is_sending_entries = false;
             self.linger_until = R::now() + COMMIT_LINGER;
         }
@@ -362,7 +288,7 @@ where
         if !finished.is_complete {
             self.input = None;
             self.in_flight.clear();
-            self.ends.clear();
+            self.lingering = None;
         }
 
         finished.result

@@ -8,7 +8,7 @@
 //! in flight, may wait out several retransmission timeouts while the batch keeps moving. So during a large batch
 //! duplicates also go over the batch's connection, between its chunks.
 
-use super::append::Appended;
+use super::append::{Appended, impossible_conflict};
 use super::{Peer, PeerCalls};
 use crate::config::HEARTBEAT_TIMEOUT;
 use crate::method;
@@ -65,7 +65,9 @@ impl<R: Runtime, P: PeerCalls> Peer<R, P> {
                 if let (AppendReply::Conflict, Some(acknowledged)) = (reply, prev) {
                     self.report_loss(acknowledged).await?;
                 }
-                return Ok(reply.into_openraft().into_stream_result(prev, prev));
+                return reply
+                    .into_openraft(prev, prev, None)
+                    .ok_or_else(impossible_conflict);
             }
 
             let duplicate = AppendEntriesRequest::<Types<R>> {

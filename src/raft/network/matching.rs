@@ -1,8 +1,8 @@
-//! Finds a follower's match index.
+//! What a leader knows of a follower's log.
 //!
-//! On a new leader openraft bisects, and sends a full append at each step, mostly of entries that the follower has. On
-//! a long or narrow link nothing would commit for many seconds. So the follower is first probed with an empty append at
-//! a likely entry, and bisection steps below its match are answered locally.
+//! A new leader first tries the end of its own log. After a conflict openraft bisects, unless it gets a hint, and on a
+//! long link nothing would commit for many seconds. A reply has no room for a hint, so the leader supplies one from
+//! what the election has shown.
 
 use crate::types::{LogId, Types};
 use crate::wire::{VoteReply, VoteRequest};
@@ -13,9 +13,6 @@ use openraft::raft::AppendEntriesRequest;
 pub(super) struct Matching<R: Runtime> {
     /// The follower's match index.
     held: Option<LogId<R>>,
-    /// The match index reported to openraft.
-    reported: Option<LogId<R>>,
-    has_guessed: bool,
     reversions: u64,
 }
 
@@ -23,22 +20,9 @@ impl<R: Runtime> Default for Matching<R> {
     fn default() -> Matching<R> {
         Matching {
             held: None,
-            reported: None,
-            has_guessed: false,
             reversions: 0,
         }
     }
-}
-
-/// What to do with an append.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum AppendStep {
-    /// Confirm its `prev_log_id` without an RPC. openraft does not count such a reply as contact, so it renews no
-    /// lease.
-    Confirm,
-    /// Send it only if it is small, because the follower may lack its predecessor.
-    Probe,
-    Send,
 }
 
 /// The last entry common to a candidate and a voter, if both logs end in the same term. One leader then wrote both
@@ -53,50 +37,21 @@ pub(super) fn shared_entry<R: Runtime>(
     (ours.leader_id == theirs.leader_id).then(|| ours.min(theirs))
 }
 
+/// The entry to try if `append` conflicts: the common one from the election, or else the last committed one.
+pub(super) fn likely_match<R: Runtime>(
+    append: &AppendEntriesRequest<Types<R>>,
+    shared: Option<LogId<R>>,
+) -> Option<LogId<R>> {
+    [shared, append.leader_commit]
+        .into_iter()
+        .flatten()
+        .find(|entry| Some(*entry) < append.prev_log_id)
+}
+
 impl<R: Runtime> Matching<R> {
-    /// The entry to probe before `append`: the common one from the election, or else the last
-    /// committed one.
-    pub(super) fn guess(
-        &self,
-        append: &AppendEntriesRequest<Types<R>>,
-        shared: Option<LogId<R>>,
-    ) -> Option<LogId<R>> {
-        if self.has_guessed || append.entries.is_empty() || append.prev_log_id <= self.held {
-            return None;
-        }
-
-        [shared, append.leader_commit]
-            .into_iter()
-            .find(|entry| *entry > append.prev_log_id)
-            .flatten()
-    }
-
-    /// Records that the follower has answered the probe.
-    pub(super) fn guessed(&mut self) {
-        self.has_guessed = true;
-    }
-
-    /// Decides how to handle `append`, and strips the entries that the follower has.
-    pub(super) fn step(&mut self, append: &mut AppendEntriesRequest<Types<R>>) -> AppendStep {
-        if append.entries.is_empty() {
-            return AppendStep::Send;
-        }
-        if append.prev_log_id > self.held {
-            return AppendStep::Probe;
-        }
-        if append.prev_log_id > self.reported {
-            self.reported(append.prev_log_id);
-            return AppendStep::Confirm;
-        }
-
-        let held_count = append
-            .entries
-            .partition_point(|entry| Some(entry.log_id) <= self.held);
-        if held_count > 0 {
-            append.prev_log_id = Some(append.entries[held_count - 1].log_id);
-            append.entries.drain(..held_count);
-        }
-        AppendStep::Send
+    /// Whether the follower has confirmed `entry`.
+    pub(super) fn holds(&self, entry: Option<LogId<R>>) -> bool {
+        entry <= self.held
     }
 
     /// Records that the follower has accepted an append that ends at `last`.
@@ -104,18 +59,9 @@ impl<R: Runtime> Matching<R> {
         self.held = self.held.max(last);
     }
 
-    /// Records that openraft is told of a match at `last`.
-    pub(super) fn reported(&mut self, last: Option<LogId<R>>) {
-        assert!(
-            last <= self.held,
-            "openraft would commit an entry that the follower has not confirmed"
-        );
-        self.reported = self.reported.max(last);
-    }
-
     /// What the follower has lost if it lacks `entry`: all that it had confirmed, if that includes `entry`.
     pub(super) fn lost_with(&self, entry: Option<LogId<R>>) -> Option<LogId<R>> {
-        self.held.filter(|_| entry <= self.held)
+        self.held.filter(|_| self.holds(entry))
     }
 
     /// Forgets what the follower has confirmed, if the count of its losses has changed. Heartbeats find losses too.

@@ -33,8 +33,8 @@ use openraft::metrics::RaftDataMetrics;
 use openraft::network::v2::RaftNetworkV2;
 use openraft::network::{RPCOption, RaftNetworkFactory};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
-    TransferLeaderResponse, VoteResponse,
+    AppendEntriesRequest, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
+    VoteResponse,
 };
 
 use std::collections::BTreeMap;
@@ -263,8 +263,8 @@ impl<R: Runtime, P: PeerCalls> RaftNetworkV2<Types<R>> for Peer<R, P> {
         &mut self,
         append: AppendEntriesRequest<Types<R>>,
         _option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types<R>>, RPCError<Types<R>>> {
-        Ok(self.append(append).await?.into_openraft())
+    ) -> append::Appended<R> {
+        self.append(append).await
     }
 
     fn stream_append<'s, S>(&'s mut self, input: S, _option: RPCOption) -> Appending<'s, R>

@@ -8,7 +8,7 @@ use crate::types::{LogEntry, LogId, Membership, Payload, Server, SnapshotMeta, S
 use muster_model::NodeId;
 use muster_runtime::Runtime;
 use muster_state::Stamped;
-use openraft::errors::MembershipError;
+use openraft::errors::{EmptyMembership, MembershipError};
 use openraft::vote::leader_id_std::{CommittedLeaderId, LeaderId};
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -141,7 +141,11 @@ impl MembershipLayout {
     }
 
     fn into_membership(self) -> Result<Membership, InvalidMembership> {
-        Membership::new(self.voter_sets, self.servers)
+        if self.voter_sets.iter().any(BTreeSet::is_empty) {
+            return Err(EmptyMembership {}.into());
+        }
+
+        Ok(Membership::new(self.voter_sets, self.servers)?)
     }
 }
 

@@ -8,8 +8,8 @@ use crate::types::{LogId, Types, Vote};
 use muster_model::NodeId;
 use muster_runtime::Runtime;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderError, TransferLeaderRequest,
-    TransferLeaderResponse, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, ConflictHint, TransferLeaderError,
+    TransferLeaderRequest, TransferLeaderResponse, VoteResponse,
 };
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -77,25 +77,36 @@ pub(crate) enum AppendReply<R: Runtime> {
     HigherVote(#[serde(with = "layout")] Vote<R>),
 }
 
-impl<R: Runtime> From<AppendEntriesResponse<Types<R>>> for AppendReply<R> {
-    fn from(response: AppendEntriesResponse<Types<R>>) -> Self {
-        match response {
-            AppendEntriesResponse::Success => Self::Success,
-            AppendEntriesResponse::PartialSuccess(last) => Self::PartialSuccess(last),
-            AppendEntriesResponse::Conflict => Self::Conflict,
-            AppendEntriesResponse::HigherVote(vote) => Self::HigherVote(vote),
+impl<R: Runtime> From<AppendResult<Types<R>>> for AppendReply<R> {
+    /// openraft accepts all of an append or nothing. The protocol has no room for its conflict hint.
+    fn from(result: AppendResult<Types<R>>) -> Self {
+        match result {
+            Ok(_) => Self::Success,
+            Err(AppendError::Conflict { log_id: _, hint: _ }) => Self::Conflict,
+            Err(AppendError::HigherVote(vote)) => Self::HigherVote(vote),
         }
     }
 }
 
 impl<R: Runtime> AppendReply<R> {
-    pub(crate) fn into_openraft(self) -> AppendEntriesResponse<Types<R>> {
-        match self {
-            Self::Success => AppendEntriesResponse::Success,
-            Self::PartialSuccess(last) => AppendEntriesResponse::PartialSuccess(last),
-            Self::Conflict => AppendEntriesResponse::Conflict,
-            Self::HigherVote(vote) => AppendEntriesResponse::HigherVote(vote),
-        }
+    /// The result of an append of the entries after `prev`, up to `last`. After a conflict openraft tries `hint` next.
+    ///
+    /// `None` for a conflict at the start of the log, which no correct follower reports.
+    pub(crate) fn into_openraft(
+        self,
+        prev: Option<LogId<R>>,
+        last: Option<LogId<R>>,
+        hint: Option<LogId<R>>,
+    ) -> Option<AppendResult<Types<R>>> {
+        Some(match self {
+            Self::Success => Ok(last),
+            Self::PartialSuccess(held) => Ok(held),
+            Self::Conflict => Err(AppendError::Conflict {
+                log_id: prev?,
+                hint: hint.map(|entry| ConflictHint::new(vec![entry])),
+            }),
+            Self::HigherVote(vote) => Err(AppendError::HigherVote(vote)),
+        })
     }
 }
 
@@ -121,13 +132,13 @@ impl<R: Runtime> VoteRequest<R> {
         }
     }
 
-    /// The request for openraft, with its lease check disabled. That lease is far longer than the
-    /// promise, which the caller checks instead.
-    pub(crate) fn into_openraft(self) -> openraft::raft::VoteRequest<Types<R>> {
+    /// The request for an openraft whose vote is `current`. It poses as a transfer from that vote, which skips
+    /// openraft's lease check. That lease is far longer than the promise, which the caller checks instead.
+    pub(crate) fn into_openraft(self, current: Vote<R>) -> openraft::raft::VoteRequest<Types<R>> {
         openraft::raft::VoteRequest {
             vote: self.vote,
             last_log_id: self.last_log_id,
-            leadership_transfer: true,
+            leadership_transfer_from: Some(current),
         }
     }
 }
@@ -137,7 +148,7 @@ impl<R: Runtime> From<openraft::raft::VoteRequest<Types<R>>> for VoteRequest<R> 
         VoteRequest {
             vote: request.vote,
             last_log_id: request.last_log_id,
-            leadership_transfer: request.leadership_transfer,
+            leadership_transfer: request.leadership_transfer_from.is_some(),
         }
     }
 }

@@ -12,7 +12,7 @@ use muster_rpc::Method;
 use muster_runtime::Incidents;
 use muster_runtime::Runtime;
 use muster_runtime::tokio::Tokio;
-use openraft::raft::AppendEntriesRequest;
+use openraft::raft::{AppendEntriesRequest, AppendError};
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
@@ -193,38 +193,6 @@ fn the_news_of_a_commit_does_not_hold_entries_up() {
 }
 
 #[test]
-fn a_reply_is_not_passed_on_while_it_could_be_taken_for_the_reply_to_a_later_request() {
-    let bench = Bench::new();
-    let mut replies = bench.send(vec![request(2, 0), request(2, 0), request(2, 1)]);
-    assert!(poll(&mut replies).is_pending());
-    assert_eq!(bench.follower.asked(), 3);
-    bench.follower.answer(0, AppendReply::Success);
-    assert!(
-        poll(&mut replies).is_pending(),
-        "the second ends at the same entry and may never have arrived"
-    );
-    bench.follower.answer(0, AppendReply::Success);
-    assert_eq!(matched(poll(&mut replies)), 2);
-    assert!(poll(&mut replies).is_pending());
-    bench.follower.answer(0, AppendReply::Success);
-    assert_eq!(matched(poll(&mut replies)), 3);
-}
-
-#[test]
-fn a_lost_request_takes_the_reply_to_the_one_before_it_along() {
-    let bench = Bench::new();
-    let mut replies = bench.send(vec![request(2, 0), request(2, 0)]);
-    assert!(poll(&mut replies).is_pending());
-    bench.follower.answer(0, AppendReply::Success);
-    bench.follower.lose();
-    assert!(
-        matches!(poll(&mut replies), Poll::Ready(Some(Err(_)))),
-        "only the first was heard, and the leader counts neither"
-    );
-    assert!(matches!(poll(&mut replies), Poll::Ready(None)));
-}
-
-#[test]
 fn a_lost_reply_ends_the_stream() {
     let bench = Bench::new();
     let mut replies = bench.send(vec![request(0, 1), request(1, 1)]);
@@ -279,40 +247,7 @@ fn lingering_news_of_a_commit_goes_with_the_next_entries_or_alone() {
 }
 
 #[test]
-fn a_new_leader_asks_for_the_committed_entry_and_sends_nothing_that_the_follower_holds() {
-    let bench = Bench::new();
-    let step = |prev, count| {
-        bench.send(vec![Request {
-            leader_commit: Some(id(100)),
-            ..request(prev, count)
-        }])
-    };
-    let sent = || {
-        bench
-            .follower
-            .0
-            .lock()
-            .unwrap()
-            .iter()
-            .map(|(it, _)| (it.prev_log_id.unwrap().index(), it.entries.len()))
-            .collect::<Vec<_>>()
-    };
-    let mut replies = step(48, 10);
-    assert!(poll(&mut replies).is_pending());
-    assert_eq!(sent(), [(100, 0)]);
-    bench.follower.answer(0, AppendReply::Success);
-    // Only its previous entry: confirming more would count as contact and renew the lease.
-    assert_eq!(matched(poll(&mut replies)), 48);
-    assert_eq!((matched(poll(&mut step(88, 14))), sent()), (88, vec![]));
-    let mut replies = step(88, 14);
-    assert!(poll(&mut replies).is_pending());
-    assert_eq!(sent(), [(100, 2)]);
-    bench.follower.answer(0, AppendReply::Success);
-    assert_eq!(matched(poll(&mut replies)), 102);
-}
-
-#[test]
-fn the_first_query_is_for_the_entry_that_this_terms_election_showed_in_both_logs() {
+fn a_conflict_hints_at_the_entry_that_this_terms_election_showed_in_both_logs() {
     let (ours, of_term) = (request(48, 10), |term, index| {
         Some(LogId::<Tokio>::new_term_index(term, index))
     });
@@ -330,25 +265,60 @@ fn the_first_query_is_for_the_entry_that_this_terms_election_showed_in_both_logs
         [of_term(3, 80), of_term(3, 95), of_term(2, 80), None].map(shared),
         [of_term(3, 80), of_term(3, 90), None, None]
     );
-    for (age, asked) in [(0, 80), (1, 48)] {
+
+    // What an earlier election showed does not count, and neither does an entry at or after the conflict.
+    for (age, shown, committed, hinted) in [
+        (0, 40, 30, Some(40)),
+        (1, 40, 30, Some(30)),
+        (0, 48, 48, None),
+    ] {
         let bench = Bench::new();
+        let election = (ours.vote.leader_id.term - age, bench.peer.id);
         bench
             .peer
             .shared
             .shared_entries
             .lock()
             .unwrap()
-            .insert((ours.vote.leader_id.term - age, bench.peer.id), id(80));
-        assert!(
-            poll(&mut bench.send(vec![Request {
-                leader_commit: None,
-                ..ours.clone()
-            }]))
-            .is_pending()
-        );
-        assert_eq!(
-            bench.follower.0.lock().unwrap()[0].0.prev_log_id,
-            Some(id(asked))
-        );
+            .insert(election, id(shown));
+
+        let mut replies = bench.send(vec![Request {
+            leader_commit: Some(id(committed)),
+            ..ours.clone()
+        }]);
+        assert!(poll(&mut replies).is_pending());
+        bench.follower.answer(0, AppendReply::Conflict);
+
+        let reply = poll(&mut replies);
+        let Poll::Ready(Some(Ok(Err(AppendError::Conflict { log_id, hint })))) = reply else {
+            panic!("{reply:?}")
+        };
+        assert_eq!(log_id, id(48));
+        assert_eq!(hint.map(|it| it.log_ids), hinted.map(|it| vec![id(it)]));
     }
+}
+
+/// Any success renews the lease.
+#[test]
+fn entries_that_the_follower_holds_are_not_confirmed_without_asking_it() {
+    let bench = Bench::new();
+    bench.peer.matching().accepted(Some(id(100)));
+
+    let mut replies = bench.send(vec![request(48, 10)]);
+    assert!(poll(&mut replies).is_pending());
+    bench.follower.answer(0, AppendReply::Success);
+    assert_eq!(matched(poll(&mut replies)), 58);
+}
+
+#[test]
+fn a_conflict_at_the_start_of_the_log_is_an_error() {
+    let bench = Bench::new();
+    let mut replies = bench.send(vec![Request {
+        prev_log_id: None,
+        ..request(0, 0)
+    }]);
+
+    assert!(poll(&mut replies).is_pending());
+    bench.follower.answer(0, AppendReply::Conflict);
+    assert!(matches!(poll(&mut replies), Poll::Ready(Some(Err(_)))));
 }
