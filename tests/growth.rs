@@ -16,6 +16,7 @@ mod dimensions;
 use std::time::Duration;
 
 #[test]
+#[ignore = "slow: the gate runs it"]
 fn ten_times_as_much_takes_no_more_for_each_unit_or_change() {
     for dimension in dimensions::DIMENSIONS {
         let [small, large] = dimension.measure(

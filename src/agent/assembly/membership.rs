@@ -2,8 +2,7 @@
 
 use crate::assembly::cluster_choice::JoinOrigin;
 use crate::assembly::handle::Agent;
-pub(super) use crate::discover::addresses_of;
-use crate::discover::hosts_of;
+use crate::discover::{addresses_of, hosts_of};
 use crate::gossip::GossipPool;
 use crate::wire::{Operation, PoolKind};
 use futures_util::future::{OptionFuture, join_all};

@@ -26,7 +26,5 @@ pub(crate) mod wan_coordinates;
 mod wan_pool;
 pub(crate) mod wan_requests;
 
-use crate::discover;
-
 #[cfg(test)]
 mod tests;

@@ -1,11 +1,10 @@
 //! Opens a server's Raft node, after repairing its files from other servers if they are damaged.
 
-use super::discover::hosts_of;
 use super::leader_probe::leader_probe;
 use super::listeners::{Listeners, listen_for_rpc};
-use super::membership::addresses_of;
 use super::start::{LAN_MEMBERS, hello_of, rpc_limits};
 use crate::cluster::bootstrap::CLAIM_NAME;
+use crate::discover::{addresses_of, hosts_of};
 use crate::gossip::remembered_members;
 use crate::support::directory::Directory;
 use crate::support::hooks::AgentHooks;

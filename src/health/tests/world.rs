@@ -60,6 +60,7 @@ pub struct World {
     pub now: Instant,
     /// Every output, with its time.
     pub heard: Vec<(Instant, HealthOutput)>,
+    steps: u64,
 }
 
 impl World {
@@ -72,6 +73,7 @@ impl World {
             machine: Checks::new(HealthSetup::consul(seed)),
             now: Instant::ZERO + secs(1000),
             heard: Vec::new(),
+            steps: 0,
         }
     }
 
@@ -79,7 +81,12 @@ impl World {
         while let Some(output) = self.machine.poll_output() {
             self.heard.push((self.now, output));
         }
-        self.machine.check_invariants();
+
+        // It visits every check, which at each step would make the tests with thousands of them quadratic.
+        self.steps += 1;
+        if self.steps <= 1_000 || self.steps.is_multiple_of(100) {
+            self.machine.check_invariants();
+        }
     }
 
     pub fn input(&mut self, input: HealthInput) {

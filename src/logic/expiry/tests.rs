@@ -170,8 +170,12 @@ fn what_is_renewed_begins_again_also_while_a_proof_is_under_way() {
 #[test]
 fn what_is_due_together_ends_in_one_entry_and_what_falls_due_meanwhile_in_the_next() {
     let mut world = World::new();
+    let span = Span {
+        length: millis(10_000),
+        since: 1,
+    };
     for n in 0..5_000 {
-        world.set(session(n), millis(10_000));
+        world.rows.insert(session(n), span);
     }
     world.set(session(9_999), millis(10_001));
     let first = world.expire(millis(20_000));

@@ -228,7 +228,7 @@ impl LogScan {
             }
             // A first segment with a higher number was made durable before the earlier ones were deleted. If it has no
             // record it is a spare, and the log is lost.
-            (None, None) if number > 1 && records.iter().all(|&byte| byte == 0) => {
+            (None, None) if number > 1 && used_length(records) == 0 => {
                 return Err(LogDamage::MissingEnd {
                     file: file_name(number - 1),
                 });
@@ -326,7 +326,7 @@ impl LogScan {
             offset: offset as u64,
         });
         let rest = bytes.get(offset..).unwrap_or_default();
-        self.torn = rest.iter().any(|&byte| byte != 0);
+        self.torn = used_length(rest) > 0;
         if self.torn {
             // The torn record may have been the next entry.
             if let Some((record, _)) =
@@ -352,8 +352,13 @@ impl LogScan {
     /// Searches `bytes` for valid records. One that marks the expected record as durable proves corruption. Returns
     /// whether there are none.
     fn search(&mut self, seal: &SegmentSeal, bytes: &[u8]) -> Result<bool, LogDamage> {
+        let starts = bytes
+            .len()
+            .saturating_sub(HEADER - 1)
+            .min(used_length(bytes));
+
         let mut is_clean = true;
-        for at in 0..bytes.len().saturating_sub(HEADER - 1) {
+        for at in 0..starts {
             // A record's kind is never zero, and most of the unused space is.
             if bytes[at + 8] == 0 {
                 continue;
@@ -435,4 +440,15 @@ pub fn recover_bytes(segments: &[&[u8]]) -> Result<Recovered, LogDamage> {
         scan.segment(number, bytes)?;
     }
     scan.finish()
+}
+
+/// The length of `bytes` without the blocks of zeros at the end. Comparing whole blocks is fast also in an unoptimised
+/// build, where each start would otherwise spend most of its time on preallocated space.
+fn used_length(bytes: &[u8]) -> usize {
+    const ZEROS: &[u8] = &[0; 4096];
+
+    let unused = bytes
+        .rchunks(ZEROS.len())
+        .take_while(|block| ZEROS.starts_with(block));
+    bytes.len() - unused.map(<[u8]>::len).sum::<usize>()
 }
