@@ -97,6 +97,16 @@ fn recover_majority(mut machines: Machines) {
     machines.are_whole(&["s1", "s4", "s5"]);
 }
 
+#[test]
+fn a_needless_recovery_is_refused_with_secure() {
+    let mut machines = Machines::secured("needless");
+    machines.follow(&steps("Recover from a lost majority"), 2..=3);
+    machines.run("s1", "sudo systemctl start muster");
+
+    machines.run("s1", "test -e /var/lib/muster/raft/peers.json.ignored");
+    machines.are_whole(&["s1", "s2", "s3"]);
+}
+
 /// `s1` has missed a write, `s2` has it, and `s3` is not reconfigured and comes back later.
 #[test]
 fn of_several_survivors_the_newest_data_count_and_a_wrong_file_changes_nothing() {
