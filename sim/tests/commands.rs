@@ -134,6 +134,7 @@ fn a_wrong_run_leaves_a_plan_that_runs_the_same() {
 }
 
 #[test]
+#[ignore = "slow: the gate runs it"]
 fn a_plan_is_shrunk_to_its_cause_which_is_explained() {
     write_example(
         "noisy.plan",
@@ -478,4 +479,37 @@ fn a_scenario_is_run_with_the_users_configuration_and_held_against_its_expectati
         lanes_with(&page, "paused").len() == 1
             && lanes_with(&page, "paused") == lanes_with(&page, "fault")
     );
+}
+
+/// The archive has generated and shrunk plans that together use every word of that release's format.
+#[test]
+fn the_plans_of_0_4_0_are_read_whole_and_run() {
+    let archive = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../tests/released/017b93f.plans.tar.gz"
+    );
+    let directory = format!("{DIRECTORY}/released");
+    std::fs::create_dir_all(&directory).unwrap();
+
+    let mut tar = Command::new("tar");
+    tar.args(["-xzf", archive, "--strip-components=1", "-C", &directory]);
+    assert!(tar.status().unwrap().success());
+
+    let plans = sim::tools::regressions::load(directory.as_ref()).unwrap();
+    assert_eq!(plans.len(), 147);
+
+    let count = |text: &str, start| {
+        text.lines()
+            .filter(|it| it.trim_start().starts_with(start))
+            .count()
+    };
+    for (file, plan) in plans {
+        let stored = std::fs::read_to_string(&file).unwrap();
+        let read = plan.to_string();
+        for start in ["fault ", "program ", "at "] {
+            assert_eq!(count(&read, start), count(&stored, start), "{file:?}");
+        }
+    }
+
+    sim("replay released/leader-restore-2.plan --plant none", 0);
 }
