@@ -334,7 +334,7 @@ mod tests {
         } else {
             assert!(
                 page == current,
-                "docs/invariants.md is out of date. Run: UPDATE_DOCS=1 cargo test --workspace --lib invariants::table"
+                "docs/invariants.md is out of date. Run: UPDATE_DOCS=1 cargo test -p sim-invariants table"
             );
         }
     }

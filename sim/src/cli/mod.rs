@@ -89,7 +89,7 @@ impl From<Exit> for ExitCode {
 /// Runs the command that `given` names. Exit codes: 0 passed, 1 a run failed, 2 bad usage, 3 nondeterminism, 6 a
 /// history is undecided.
 ///
-/// `muster` is Muster's own command line. It is passed in so that this crate does not link `sim-agent`: the compiler
+/// `muster` is Muster's own command line. It is passed in so that this crate does not link `muster`: the compiler
 /// would reuse the unoptimised generic code of that crate here.
 pub fn main(given: Vec<String>, muster: fn(&[String]) -> ExitCode) -> ExitCode {
     let mut given: &[String] = &given;

@@ -27,6 +27,7 @@ fn chaos(seed: u64, overrides: ScenarioOverrides) -> Plan {
 }
 
 #[test]
+#[ignore = "slow: the gate runs it"]
 fn drawn_plans_read_back_as_they_are_and_use_every_word() {
     let mut used = BTreeSet::new();
     let of_kinds = FaultKind::WORDS.iter().flat_map(|word| {

@@ -290,6 +290,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow: the gate runs it"]
     fn a_replaced_server_that_keeps_its_vote_is_noticed() {
         is_noticed("votes-of-the-replaced");
     }

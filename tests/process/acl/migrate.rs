@@ -609,6 +609,7 @@ fn a_cluster_moves_with_a_short_stop_and_back() {
 }
 
 #[test]
+#[ignore = "slow: the gate runs it"]
 fn a_cluster_moves_without_downtime() {
     without_downtime(&TwoClusters::start("migrate-live", MUSTER.into()));
 }

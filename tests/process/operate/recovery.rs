@@ -23,6 +23,7 @@ fn a_lost_server_is_replaced() {
 }
 
 #[test]
+#[ignore = "slow: the gate runs it"]
 fn all_original_servers_are_replaced_with_secure() {
     let mut machines = Machines::secured("replace");
     let replace = steps("Replace a lost server");

@@ -131,6 +131,7 @@ fn the_steps_lose_no_write() {
 }
 
 #[test]
+#[ignore = "slow: the gate runs it"]
 fn the_steps_lose_no_write_with_secure() {
     let mut machines = Machines::secured("restarts");
 

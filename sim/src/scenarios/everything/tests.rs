@@ -114,6 +114,7 @@ fn reached_by(plan: Plan) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow: the gate runs it"]
 fn the_workload_reaches_every_variant_of_command_and_query() {
     let all = [
         variants::<Command>(),

@@ -1,4 +1,6 @@
-//! Reads every source with syn, so that a rename, a group or a `super::` does not hide an import.
+//! Enforces the project's rules: layering, banned calls, sizes and names. `ARCHITECTURE.md` gives the reasons.
+//!
+//! It reads every source with syn, so that a rename, a group or a `super::` does not hide an import.
 
 mod bans;
 mod codecs;

@@ -1,4 +1,0 @@
-//! Enforces the project's rules: layering, banned calls, sizes and names. `ARCHITECTURE.md` gives the reasons.
-
-#[path = "tidy/mod.rs"]
-mod tidy;
