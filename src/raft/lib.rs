@@ -19,6 +19,7 @@ mod freshness;
 mod handle;
 mod heartbeats;
 mod integrity;
+mod joint_change;
 mod leader_restore;
 mod leadership;
 mod log_disk;

@@ -7,6 +7,7 @@
 use super::config;
 use super::errors::{BootstrapError, ChangeError};
 use super::handle::{Raft, hint};
+use super::joint_change::JointChange;
 use super::stats::PeerProgress;
 use super::types::{Server, Types};
 use muster_model::simulation::{is_planted, reached};
@@ -196,13 +197,16 @@ impl<R: Runtime> Raft<R> {
             }
 
             reached("membership-change", true);
-            raft.made(
-                raft.0
-                    .core
-                    .change_membership(change, outvoted == Outvoted::Stay)
-                    .await,
-            )
-            .await
+            let core = &raft.0.core;
+            let retain = outvoted == Outvoted::Stay;
+            let mut written = core.change_membership(change, retain).await;
+
+            let committed = written.as_ref().ok().and_then(|it| it.membership.as_ref());
+            if committed.is_some_and(|it| it.get_joint_config().len() > 1) {
+                written = core.change_membership(JointChange::finish(), retain).await;
+            }
+
+            raft.made(written).await
         });
         changing
             .await

@@ -1,6 +1,7 @@
 //! openraft's type configuration.
 
 use super::async_runtime::RaftRuntime;
+use super::joint_change::JointChange;
 use muster_model::{FormatLevel, NodeId, NodeName};
 use muster_state::{Reply, Stamped};
 use openraft::alias;
@@ -40,7 +41,7 @@ impl<R: muster_runtime::Runtime> openraft::RaftTypeConfig for Types<R> {
     type LeaderId = openraft::impls::leader_id_std::LeaderId<u64, NodeId>;
     type Vote = openraft::impls::Vote<Self::LeaderId>;
     type Membership = Membership;
-    type MembershipEdit = openraft::ChangeMembers<NodeId, Server>;
+    type MembershipEdit = JointChange;
     type Payload = openraft::EntryPayload<Stamped, Membership>;
     type Entry = openraft::impls::Entry<
         <Self::LeaderId as openraft::vote::RaftLeaderId>::Committed,
