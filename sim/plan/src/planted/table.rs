@@ -189,8 +189,6 @@ pub const ALL: &[Planted] = &[
     planted("patient-follower", "changes", &["W4-arrival"], 200).only(&[PowerLoss]).about("a follower of changes has no idle timeout"),
     planted("slow-alias-retry", "agents", &["C14-agents-by-the-model"], 0)
         .about("after an outage, an alias check waits up to two minutes before it queries its target again"),
-    planted("removed-leader-changes", "turnover", &["M1-no-panic"], 0)
-        .about("a leader that has removed itself keeps changing the membership"),
     planted("recounted-stall", "turnover", &["R12-liveness"], 0)
         .about("gossip counts a freeze once per queued datagram, and delays a leave by the sum"),
     planted("stranded-client", "turnover", &["J4-everyone-comes-back"], 0)
@@ -224,15 +222,16 @@ pub const ALL: &[Planted] = &[
         .about("a server keeps a state that differs from the majority's"),
 ];
 
-/// Faults that older plan files may plant, but that violate no invariant: `late-failure-news` costs at most 250 ms of
-/// the 3 s that `X6-quick-answers` allows.
-pub const HARMLESS: &[Planted] = &[planted(
-    "late-failure-news",
-    "federation",
-    &["X6-quick-answers"],
-    0,
-)
-.about("an RPC to another datacenter learns of its server's failure only once it counts as slow")];
+/// Faults that older plan files may plant, but that violate no invariant.
+pub const HARMLESS: &[Planted] = &[
+    // It costs at most 250 ms of the 3 s that the invariant allows.
+    planted("late-failure-news", "federation", &["X6-quick-answers"], 0).about(
+        "an RPC to another datacenter learns of its server's failure only once it counts as slow",
+    ),
+    // openraft accepts the change.
+    planted("removed-leader-changes", "turnover", &["M1-no-panic"], 0)
+        .about("a leader that has removed itself keeps changing the membership"),
+];
 
 /// Faults that only changed a log level. Their names are accepted with a notice, and plant nothing.
 pub const RETIRED: [&str; 5] = [
