@@ -4,7 +4,7 @@
 //! only a *window* of bytes is let through at a time, and the other writes wait here, where the order is still open.
 //!
 //! - Each [`WriteClass`] has a lane with a window of its own, so bulk writes never use up the room of health updates.
-//! - A window is what its lane has completed in the last [`WINDOW_TIME`]. It grows on a fast network, and on a slow one
+//! - A window is what its lane has completed in the last `WINDOW_TIME`. It grows on a fast network, and on a slow one
 //!   it holds little more than one entry.
 //! - Within a lane the sources share the bytes equally (self-clocked fair queueing). When the queue is full, the source
 //!   that is furthest ahead loses its newest write.

@@ -1,7 +1,7 @@
 //! Raft membership changes. They run one at a time: the next is refused until the last is committed.
 //!
-//! A change of voters uses joint consensus, and so takes two entries. openraft leaves the second to the caller. It is
-//! therefore made in a spawned task, which continues if the caller gives up. If a leader dies between the two, the next
+//! A change of voters uses joint consensus, and so takes two entries (`joint_change`). They are
+//! made in a spawned task, which continues if the caller gives up. If a leader dies between the two, the next
 //! leader completes the change ([`Raft::finish_change`]).
 
 use super::config;
@@ -189,7 +189,7 @@ impl<R: Runtime> Raft<R> {
             {
                 return Err(ChangeError::InProgress { index });
             }
-            // A leader that has removed itself keeps leading briefly, and openraft must get no change then.
+            // A leader that has removed itself keeps leading briefly, and its autopilot must not add it back.
             if matches!(raft.known(raft.0.id), KnownServer::Not)
                 && !is_planted("removed-leader-changes")
             {

@@ -254,10 +254,7 @@ impl Survey {
     /// `#[serde(with = "crate::..")]` names a path in a string.
     fn scan_text(&mut self, text: &str, line: usize) {
         let text = text.trim_matches('"');
-        if text.starts_with("crate::")
-            || text.starts_with("super::")
-            || text.starts_with("muster::")
-        {
+        if text.starts_with("crate::") || text.starts_with("super::") {
             let path: Vec<String> = text.split("::").map(str::to_owned).collect();
             self.note(&path, line, false);
         }

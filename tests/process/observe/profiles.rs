@@ -53,7 +53,7 @@ fn with_enable_debug_the_profile_names_our_functions_and_the_others_say_that_the
             while !profile.is_finished() {
                 agent.get("/v1/agent/metrics");
             }
-            unpacked(&profile.join().expect("an answer").body).contains("muster::agent::")
+            unpacked(&profile.join().expect("an answer").body).contains("muster_agent::")
         })
     });
 }
