@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// So many members are asked at once, every [`BURST_INTERVAL`].
+/// So many members are asked at once, every `BURST_INTERVAL`.
 pub const DIRECT_BURST: usize = 32;
 const BURST_INTERVAL: Duration = Duration::from_millis(10);
 /// How often the query is sent to a member that says nothing.

@@ -464,7 +464,7 @@ fn in_order(holds: bool) -> Result<(), CodecError> {
     }
 }
 
-/// Groups rows into batches of about [`SECTION_BYTES`].
+/// Groups rows into batches of about `SECTION_BYTES`.
 pub fn batches<T>(
     rows: impl Iterator<Item = T>,
     bytes: impl Fn(&T) -> usize,

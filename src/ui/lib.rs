@@ -2,7 +2,7 @@
 //!
 //! This crate is sans-IO, and may use layers 0 to 2 and `muster-logic`.
 //!
-//! A page asks its [`Visit`] for what it needs. If a value is missing, [`render`] returns the need instead of a
+//! A page asks its `Visit` for what it needs. If a value is missing, [`render`] returns the need instead of a
 //! response; the agent fetches it and renders again. So the needs of a finished page are exactly what must be watched
 //! to keep it live. A form's write is a need too: a request to the HTTP API, which is made once.
 
