@@ -7,10 +7,10 @@ use muster_state::checks::Check;
 use muster_state::services::{Service, TaggedAddress};
 use serde_json::Value as Json;
 
-type FieldPredicate<'j> = &'j mut dyn FnMut(FieldValue<'_>) -> bool;
+type RowPredicate<'j> = &'j mut dyn FnMut(FieldValue<'_>) -> bool;
 
 impl Filterable for Service {
-    fn field(&self, name: &str, predicate: FieldPredicate<'_>) -> bool {
+    fn field(&self, name: &str, predicate: RowPredicate<'_>) -> bool {
         predicate(match name {
             "Kind" => FieldValue::Text(self.mesh().map_or("", |mesh| &mesh.kind)),
             "ID" => FieldValue::Text(self.id()),
@@ -36,7 +36,7 @@ impl Filterable for Service {
 
 /// A local service registration.
 impl Filterable for ServiceSpec {
-    fn field(&self, name: &str, predicate: FieldPredicate<'_>) -> bool {
+    fn field(&self, name: &str, predicate: RowPredicate<'_>) -> bool {
         let mesh = self.mesh.as_deref();
         predicate(match name {
             "Kind" => FieldValue::Text(mesh.map_or("", |mesh| &mesh.kind)),
@@ -58,7 +58,7 @@ impl Filterable for ServiceSpec {
 }
 
 impl Filterable for ServiceAddress {
-    fn field(&self, name: &str, predicate: FieldPredicate<'_>) -> bool {
+    fn field(&self, name: &str, predicate: RowPredicate<'_>) -> bool {
         predicate(match name {
             "Address" => FieldValue::Text(&self.address),
             "Port" => FieldValue::Integer(self.port),
@@ -68,7 +68,7 @@ impl Filterable for ServiceAddress {
 }
 
 impl Filterable for TaggedAddress {
-    fn field(&self, name: &str, predicate: FieldPredicate<'_>) -> bool {
+    fn field(&self, name: &str, predicate: RowPredicate<'_>) -> bool {
         predicate(match name {
             "Address" => FieldValue::Text(&self.address),
             "Port" => FieldValue::Integer(self.port),
@@ -93,7 +93,7 @@ impl RecordMap for Tagged<'_> {
 }
 
 impl Filterable for Weights {
-    fn field(&self, name: &str, predicate: FieldPredicate<'_>) -> bool {
+    fn field(&self, name: &str, predicate: RowPredicate<'_>) -> bool {
         predicate(match name {
             "Passing" => FieldValue::Integer(self.passing),
             "Warning" => FieldValue::Integer(self.warning),
@@ -105,7 +105,7 @@ impl Filterable for Weights {
 struct Connect<'a>(Option<&'a Mesh>);
 
 impl Filterable for Connect<'_> {
-    fn field(&self, name: &str, predicate: FieldPredicate<'_>) -> bool {
+    fn field(&self, name: &str, predicate: RowPredicate<'_>) -> bool {
         predicate(match name {
             "Native" => FieldValue::Boolean(self.0.is_some_and(|mesh| mesh.native)),
             _ => FieldValue::Nothing,
@@ -113,7 +113,7 @@ impl Filterable for Connect<'_> {
     }
 }
 
-fn test_proxy(mesh: Option<&Mesh>, predicate: FieldPredicate<'_>) -> bool {
+fn test_proxy(mesh: Option<&Mesh>, predicate: RowPredicate<'_>) -> bool {
     let json = mesh.and_then(|mesh| serde_json::from_str::<Json>(&mesh.proxy).ok());
     predicate(FieldValue::Record(&JsonRecord {
         fields: PROXY,
@@ -128,7 +128,7 @@ struct JsonRecord<'a> {
 }
 
 impl Filterable for JsonRecord<'_> {
-    fn field(&self, name: &str, predicate: FieldPredicate<'_>) -> bool {
+    fn field(&self, name: &str, predicate: RowPredicate<'_>) -> bool {
         let Some(field) = self.fields.iter().find(|field| field.name == name) else {
             return predicate(FieldValue::Nothing);
         };
@@ -167,7 +167,7 @@ impl Filterable for JsonRecord<'_> {
 }
 
 impl Filterable for Check {
-    fn field(&self, name: &str, predicate: FieldPredicate<'_>) -> bool {
+    fn field(&self, name: &str, predicate: RowPredicate<'_>) -> bool {
         let tags = TextList::Shared(self.service_tags());
         let record = CheckRecord {
             node: self.node().as_str(),
@@ -217,7 +217,7 @@ pub struct CheckRecord<'a> {
 }
 
 impl Filterable for CheckRecord<'_> {
-    fn field(&self, name: &str, predicate: FieldPredicate<'_>) -> bool {
+    fn field(&self, name: &str, predicate: RowPredicate<'_>) -> bool {
         predicate(match name {
             "Node" => FieldValue::Text(self.node),
             "CheckID" => FieldValue::Text(self.id),
