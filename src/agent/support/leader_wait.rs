@@ -124,6 +124,22 @@ mod tests {
     }
 
     #[test]
+    fn a_renewal_that_has_waited_for_an_election_gets_one_more_timeout() {
+        virtual_time::block_on(async {
+            let timeout = Duration::from_secs(7);
+            let mut hold = LeaderWait::new::<Tokio>(timeout);
+
+            for has_time_left in [true, false] {
+                sleep::<Tokio>(timeout).await;
+                assert!(!hold.pause::<Tokio>(ready(())).await);
+
+                hold.restart_once::<Tokio>(timeout);
+                assert_eq!(hold.pause::<Tokio>(ready(())).await, has_time_left);
+            }
+        });
+    }
+
+    #[test]
     fn timeout_ends_and_no_pause_outlasts_it() {
         Tokio::block_on(async {
             let time_limit = Duration::from_millis(30);

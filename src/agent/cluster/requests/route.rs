@@ -23,6 +23,21 @@ pub(crate) enum RouteTarget<'a, R: Runtime> {
     Nobody,
 }
 
+/// Where a follower sends a request for the leader. A write to an unresponsive leader would have an unknown outcome, so
+/// it takes the detour `via` unless the connection to the leader is usable.
+fn next_hop(
+    leader: Option<SocketAddr>,
+    via: Option<SocketAddr>,
+    is_usable: impl Fn(SocketAddr) -> bool,
+) -> Option<(SocketAddr, Relay)> {
+    match (leader, via) {
+        (Some(leader), None) => Some((leader, Relay::Server)),
+        (Some(leader), Some(_)) if is_usable(leader) => Some((leader, Relay::Server)),
+        (_, Some(via)) => Some((via, Relay::Client)),
+        (None, None) => None,
+    }
+}
+
 impl<R: Runtime> Router<R> {
     /// The route for a request that only the leader can execute. `relay` is `None` for this agent's own clients.
     pub(crate) fn route_to_leader(
@@ -40,18 +55,14 @@ impl<R: Runtime> Router<R> {
             return Err(Refusal::NotLeader(leadership.leader));
         }
 
-        // A write sent to an unresponsive leader would have an unknown outcome.
         let leader = self.known_leader(raft);
         let leader = leader.map(|it| self.address_of(it.id).unwrap_or(it.addr));
 
         let is_usable = |addr| self.rpc_pool.is_connected(addr) && !self.rpc_pool.is_cut_off(addr);
-        let (addr, relay) = match (leader, self.detours.via()) {
-            (Some(leader), None) => (leader, Relay::Server),
-            (Some(leader), _) if is_usable(leader) => (leader, Relay::Server),
-            (_, Some(via)) => (via, Relay::Client),
-            (None, None) => return Ok(RouteTarget::Nobody),
-        };
-        Ok(RouteTarget::There { addr, relay })
+        Ok(match next_hop(leader, self.detours.via(), is_usable) {
+            Some((addr, relay)) => RouteTarget::There { addr, relay },
+            None => RouteTarget::Nobody,
+        })
     }
 
     /// The route for a request that any server can execute: this one, or a client agent's current server. If all
@@ -118,5 +129,25 @@ impl<R: Runtime> Router<R> {
             self.rpc_pool.connect(next.addr);
             self.directory().distrust(next.addr);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Relay, SocketAddr, next_hop};
+
+    #[test]
+    fn a_detour_is_taken_only_while_the_leader_is_unknown_or_unusable() {
+        let leader = SocketAddr::from(([10, 0, 0, 1], 8300));
+        let via = SocketAddr::from(([10, 0, 0, 2], 8300));
+        let direct = Some((leader, Relay::Server));
+        let detour = Some((via, Relay::Client));
+
+        assert_eq!(next_hop(Some(leader), Some(via), |it| it == leader), direct);
+        assert_eq!(next_hop(Some(leader), Some(via), |it| it == via), detour);
+        assert_eq!(next_hop(None, Some(via), |_| true), detour);
+
+        assert_eq!(next_hop(Some(leader), None, |_| false), direct);
+        assert_eq!(next_hop(None, None, |_| true), None);
     }
 }

@@ -34,6 +34,16 @@ enum IndexLookup {
     Here(Arc<View>),
     /// The cluster never reached it.
     Nowhere,
+    /// The wait has ended first, by its timeout or by a shutdown.
+    Unknown,
+}
+
+impl IndexLookup {
+    /// Whether this server's own state would undo what it has told the client. `is_relayed` says that the client got
+    /// the index from here, over a detour.
+    fn would_go_back(&self, is_relayed: bool) -> bool {
+        matches!(self, IndexLookup::Unknown) && is_relayed
+    }
 }
 
 impl<R: Runtime> Router<R> {
@@ -79,21 +89,25 @@ impl<R: Runtime> Router<R> {
         let until: Instant = R::now() + self.wait_of(options);
         let found = tokio::select! {
             biased;
-            found = timeout::<R, _>(until.since(R::now()), self.find_index(raft, options.min_index)) => found.ok(),
-            () = self.stopping() => None,
+            found = timeout::<R, _>(until.since(R::now()), self.find_index(raft, options.min_index)) => found.unwrap_or(IndexLookup::Unknown),
+            () = self.stopping() => IndexLookup::Unknown,
             () = self.must_move(raft, ViewProof::None) => return Err(Refusal::NotLeader(None)),
         };
 
-        // This server's own state would undo what it has told the client. The retry waits for it to catch up.
-        let would_go_back =
-            self.detours.has_relayed(options.min_index) && !is_planted("back-from-detour");
+        // The client's retry waits for this server to catch up.
+        let is_relayed = self.detours.has_relayed(options.min_index);
+        if found.would_go_back(is_relayed) && !is_planted("back-from-detour") {
+            return Err(Refusal::NotLeader(None));
+        }
+
         match found {
-            None if would_go_back => Err(Refusal::NotLeader(None)),
-            Some(IndexLookup::Here(view)) => {
+            IndexLookup::Here(view) => {
                 self.answer_or_wait_until(raft, view, ViewProof::None, query, options, until)
                     .await
             }
-            Some(IndexLookup::Nowhere) | None => self.answer_now(raft, query, options).await,
+            IndexLookup::Nowhere | IndexLookup::Unknown => {
+                self.answer_now(raft, query, options).await
+            }
         }
     }
 
@@ -131,5 +145,19 @@ impl<R: Runtime> Router<R> {
                 return;
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::IndexLookup;
+
+    #[test]
+    fn an_interrupted_wait_never_answers_below_a_relayed_index() {
+        assert!(IndexLookup::Unknown.would_go_back(true));
+        assert!(!IndexLookup::Unknown.would_go_back(false));
+
+        // The leader has confirmed that the cluster was rebuilt, so the client must see the lower index.
+        assert!(!IndexLookup::Nowhere.would_go_back(true));
     }
 }
