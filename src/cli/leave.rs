@@ -11,7 +11,10 @@ pub(super) const FORCE_FLAGS: &[FlagSpec] = &[
         "prune",
         "Also remove the member from the member list, and revoke a server of a -secure cluster.",
     ),
-    switch("wan", "Act on the WAN pool."),
+    switch(
+        "wan",
+        "Act on the WAN pool. NODE may be '*.DATACENTER', for all its servers.",
+    ),
 ];
 
 pub(super) fn run(call: &Invocation<'_>) -> CommandResult {

@@ -2,7 +2,7 @@
 //!
 //! Members that know the original reject the clone ([`super::claimants`]), but one that has just started would take
 //! whichever it meets first. So an agent that hears of its own name and ID at another address asks there. Of two live
-//! processes, the one that started later takes no part in the pool.
+//! processes, the one that started later takes no part in the pool, until the other has left or has long been silent.
 
 use super::frame::SyncFrame;
 use super::machine::Gossip;
@@ -14,6 +14,9 @@ use std::time::Duration;
 
 /// How long the original must be silent before its clone may join. It covers a restart.
 const ORIGINAL_GRACE: Duration = Duration::from_secs(60);
+
+/// The answer of an original that has left. Release 0.4.0 takes it for silence.
+pub(super) const HAS_LEFT: &str = "that agent has left the cluster";
 
 /// The head start of the lower address. Without it, two processes that started together would each seem older to the
 /// other, by the time that a ping takes.
@@ -107,6 +110,12 @@ impl Gossip {
         self.report(now, &conflict.into());
     }
 
+    /// When a clone asks again. An original that leaves keeps answering for only a few probe intervals.
+    pub(super) fn recheck_deadline(&self) -> Option<Instant> {
+        let asked = self.clone_check.asked.filter(|_| self.is_clone())?;
+        Some(asked + self.setup.tuning.probe_interval)
+    }
+
     /// Asks the original again, or stops standing back if it has been silent for long.
     pub(super) fn recheck_original(&mut self, now: Instant) {
         let Some((addr, answered)) = self.clone_check.original else {
@@ -114,9 +123,15 @@ impl Gossip {
         };
 
         if now.since(answered) < ORIGINAL_GRACE {
+            self.clone_check.asked = Some(now);
             self.dial(addr, StreamPurpose::AskOriginal { addr });
         } else {
-            self.clone_check.original = None;
+            self.succeed_original(now);
+        }
+    }
+
+    pub(super) fn succeed_original(&mut self, now: Instant) {
+        if self.clone_check.original.take().is_some() {
             let members = std::mem::take(&mut self.clone_check.former_members);
             self.remember(now, &members);
         }

@@ -134,6 +134,9 @@ pub enum GossipInput {
     },
     /// Servers that reserve their datacenters' names in the WAN pool, even while they are not members.
     KnownClusters(super::ClustersByServer),
+    /// Whether the host has the advertised address. Without it this node lets the pool declare it failed.
+    #[doc(hidden)]
+    HasAddress(bool),
     /// Replace the local tags.
     SetTags {
         /// The complete new set.

@@ -32,6 +32,14 @@ impl LeaveProgress {
         self == LeaveProgress::Member
     }
 
+    /// Whether the node has broadcast its departure.
+    pub fn has_left(self) -> bool {
+        !matches!(
+            self,
+            LeaveProgress::Member | LeaveProgress::Announcing { .. }
+        )
+    }
+
     pub fn deadline(self) -> Option<Instant> {
         match self {
             LeaveProgress::Member | LeaveProgress::Gone => None,

@@ -92,6 +92,10 @@ pub struct Gossip {
     pub(super) rejoin: Rejoin,
     pub(super) claimants: Claimants,
     pub(super) known_clusters: super::ClustersByServer,
+    /// WAN addresses to dial once no other cluster holds the name of their datacenter.
+    pub(super) awaiting_names: BTreeMap<SocketAddr, NodeName>,
+    /// See [`GossipInput::HasAddress`].
+    pub(super) has_address: bool,
     /// The cluster of this LAN pool, once it is known.
     pub(super) cluster: Option<u64>,
     /// Members of the previous cluster whose messages have no label to reject them by.
@@ -158,6 +162,8 @@ impl Gossip {
             rejoin: Rejoin::default(),
             claimants: Claimants::default(),
             known_clusters: BTreeMap::new(),
+            awaiting_names: BTreeMap::new(),
+            has_address: true,
             cluster: None,
             former_members: BTreeMap::new(),
             clone_check: CloneCheck::new(now),
@@ -366,8 +372,10 @@ impl Gossip {
         if self.timers.reconnect <= now {
             let interval = self.setup.tuning.probe_interval * RECONNECT_PROBES;
             self.timers.reconnect = now + interval.mul_f64(self.rng.random_range(0.8..1.0));
-            self.recheck_original(now);
             self.reconnect(now);
+        }
+        if self.recheck_deadline().is_some_and(|at| at <= now) {
+            self.recheck_original(now);
         }
         if self.rejoin.next_first_dials.is_some_and(|at| at <= now) {
             self.dial_untried(now);
@@ -398,7 +406,8 @@ impl Machine for Gossip {
             GossipInput::Remember { addrs } => self.remember(now, &addrs),
             GossipInput::Leave => self.leave(now),
             GossipInput::ForceLeave { name, prune } => self.force_leave(now, &name, prune),
-            GossipInput::KnownClusters(clusters) => self.known_clusters = clusters,
+            GossipInput::KnownClusters(clusters) => self.set_known_clusters(clusters),
+            GossipInput::HasAddress(has_address) => self.set_has_address(now, has_address),
             GossipInput::SetTags { tags } => self.set_tags(now, tags),
             GossipInput::Fire { event } => self.fire(now, event),
             GossipInput::Ask { ticket, id, ask } => self.start_query(now, ticket, id, ask),
@@ -450,6 +459,7 @@ impl Machine for Gossip {
             timers.compare.map(|at| (at, "compare")),
             Some((timers.sync, "sync")),
             Some((timers.reconnect, "reconnect")),
+            self.recheck_deadline().map(|at| (at, "original")),
             self.rejoin.next_first_dials.map(|at| (at, "first dials")),
             Some((timers.reap, "reap")),
         ];

@@ -76,11 +76,11 @@ impl Gossip {
             // An echo of our own message, or another node using our name.
             Some(SlotId::SELF) => self.handle_own_alive(now, alive, from),
             Some(id) => {
-                self.vet(&alive.profile)?;
+                self.vet_and_note(&alive.profile)?;
                 self.renew(now, id, alive)
             }
             None => {
-                self.vet(&alive.profile)?;
+                self.vet_and_note(&alive.profile)?;
                 self.admit(now, alive, announcement)
             }
         }?;
@@ -88,6 +88,15 @@ impl Gossip {
         // Agents of an older release pass on a server's tags, but no label.
         self.adopt_cluster(cluster);
         Ok(())
+    }
+
+    /// [`vet`](Gossip::vet) for a member that wants to be admitted.
+    pub(super) fn vet_and_note(&mut self, profile: &Profile) -> Result<(), JoinRefusal> {
+        let vetted = self.vet(profile);
+        if let Err(JoinRefusal::Conflict(IdentityConflict::Datacenter { .. })) = vetted {
+            self.await_datacenter_name(profile);
+        }
+        vetted
     }
 
     /// Checks the pool's admission rules, apart from name conflicts.
@@ -407,9 +416,32 @@ impl Gossip {
             (ClaimKind::Left, Liveness::Dead) => self.intend(now, id, incarnation, by),
             (ClaimKind::Pruned, _) => {
                 self.intend(now, id, incarnation, by);
+                if self.setup.datacenter.is_none() {
+                    self.expel_from_wan(now, id, by);
+                }
                 self.prune(now, id, by);
             }
         }
+    }
+
+    /// A pruned server does not wait to fail: a rebuilt one at its name and address would answer its probes for ever.
+    /// If it is alive, it refutes the claim and is admitted again.
+    fn expel_from_wan(&mut self, now: Instant, id: SlotId, by: &NodeName) {
+        let profile = self.table[id].profile.clone();
+        self.await_datacenter_name(&profile);
+        if self.table[id].life == Liveness::Dead {
+            return;
+        }
+
+        let incarnation = self.table[id].incarnation;
+        self.mark_dead(now, id, incarnation, LeaveIntent::Leave, vec![by.clone()]);
+        let claim = Claim {
+            kind: ClaimKind::Pruned,
+            about: profile.name.clone(),
+            incarnation,
+            by: by.clone(),
+        };
+        self.transmit(profile.addr, None, Some(&Rumor::Claim(claim)));
     }
 
     /// Downgrades a failure claim to a suspicion if the accuser is itself suspected or dead: it may just be isolated.

@@ -82,12 +82,32 @@ impl Gossip {
 
     /// Broadcasts an alive message with an incarnation above `incarnation`.
     pub(super) fn refute(&mut self, now: Instant, incarnation: u64) {
+        // It can still send from its new address, which does not make the advertised one reachable.
+        if !self.has_address {
+            return;
+        }
+
         self.stats.refutations += 1;
         self.repeat_own_suspicions(now);
         self.speak(now, incarnation, self.table.own().profile.clone());
     }
 
+    pub(super) fn set_has_address(&mut self, now: Instant, has_address: bool) {
+        let has_returned = has_address && !self.has_address;
+        self.has_address = has_address;
+
+        if has_returned && self.departure.takes_part() {
+            self.refute(now, self.table.own().incarnation);
+        }
+    }
+
     fn speak(&mut self, now: Instant, above: u64, profile: Arc<Profile>) {
+        if !self.has_address {
+            return self
+                .table
+                .change(SlotId::SELF, |n| n, |slot| slot.profile = profile);
+        }
+
         let change = |slot: &mut super::table::MemberSlot| {
             // At the maximum we can no longer refute, but our messages must stay decodable.
             slot.incarnation = (slot.incarnation.max(above) + 1).min(MAX_INCARNATION);

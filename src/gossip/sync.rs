@@ -18,6 +18,7 @@
 //!
 //! Example: one of 1,000 members is newer at the dialer. That costs 64 fingerprints, about 16 digests and one row.
 
+use super::clones::HAS_LEFT;
 use super::difference::TableDifference;
 use super::envelope::SenderLabel;
 use super::frame::{self, BucketDigests, MemberRow, SyncFrame, SyncOpening};
@@ -535,10 +536,11 @@ impl Gossip {
                     min_uptime,
                 },
             ) => {
-                if to == self.setup.name
-                    && addr == self.setup.addr
-                    && self.uptime_millis(now) >= min_uptime
-                {
+                let is_meant = to == self.setup.name && addr == self.setup.addr;
+                if is_meant && self.departure.has_left() {
+                    let reason = HAS_LEFT.to_owned();
+                    self.send_frame(id, &SyncFrame::Refused { reason });
+                } else if is_meant && self.uptime_millis(now) >= min_uptime {
                     self.send_frame(id, &SyncFrame::Ack);
                 }
                 self.finish(id);
@@ -572,6 +574,10 @@ impl Gossip {
                 self.finish(id);
             }
             (SyncStage::Asked { .. }, SyncFrame::Refused { reason }) => {
+                if matches!(purpose, Some(StreamPurpose::AskOriginal { .. })) && reason == HAS_LEFT
+                {
+                    self.succeed_original(now);
+                }
                 self.abandon_stream(id, &reason)
             }
             (SyncStage::Asked { .. }, SyncFrame::NameTaken { reason }) => {

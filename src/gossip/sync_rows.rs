@@ -129,7 +129,7 @@ impl Gossip {
             LastingCondition::Failed => EventKind::Failed,
             LastingCondition::Left => EventKind::Left,
         };
-        self.vet(&row.profile)?;
+        self.vet_and_note(&row.profile)?;
         let memory = self.memory().of(row.mark);
         let age = Duration::from_secs(u64::from(row.age));
         // Near expiry we may have just reaped it, and adding it again would report its death twice.

@@ -2,6 +2,7 @@
 
 use super::frame::LastingCondition;
 use super::member::{IdentityConflict, JoinRefusal};
+use super::sync::StreamPurpose;
 use super::{Gossip, Profile};
 use muster_config::Network;
 use muster_model::NodeName;
@@ -9,6 +10,9 @@ use std::collections::BTreeMap;
 
 /// The tag in which a server names its cluster, in both pools. It has none until that cluster has had a leader.
 pub const CLUSTER_TAG: &str = "dc_id";
+
+/// The most addresses that wait for their datacenter's name.
+const MAX_AWAITING: usize = 64;
 
 /// The cluster of each server, by its name in the WAN pool.
 pub type ClustersByServer = BTreeMap<NodeName, String>;
@@ -64,6 +68,30 @@ impl Gossip {
                 }
                 .into())
             }),
+        }
+    }
+
+    /// Notes where a rebuilt datacenter may be: at the address of a rejected server, or of a pruned one.
+    pub(super) fn await_datacenter_name(&mut self, profile: &Profile) {
+        if self.awaiting_names.len() == MAX_AWAITING {
+            self.awaiting_names.pop_first();
+        }
+        self.awaiting_names
+            .insert(profile.addr, profile.name.clone());
+    }
+
+    /// Dials the addresses whose datacenter name has become free. Their own next attempt may be far off.
+    pub(super) fn set_known_clusters(&mut self, clusters: ClustersByServer) {
+        self.known_clusters = clusters;
+
+        for (addr, name) in std::mem::take(&mut self.awaiting_names) {
+            let mut holders = self.known_clusters.keys();
+            let is_own = datacenter_in(&name) == datacenter_in(&self.setup.name);
+            if holders.any(|holder| datacenter_in(holder) == datacenter_in(&name)) {
+                self.awaiting_names.insert(addr, name);
+            } else if !is_own && self.departure.takes_part() {
+                self.dial(addr, StreamPurpose::Rejoin);
+            }
         }
     }
 

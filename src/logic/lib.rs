@@ -11,6 +11,8 @@ pub mod audit;
 pub mod autopilot;
 #[doc(hidden)]
 pub mod budget;
+#[doc(hidden)]
+pub mod cluster_choice;
 pub mod consul;
 pub mod containers;
 pub mod discover;

@@ -1,8 +1,35 @@
 //! Encodes and parses a server's gossip tags. The names are Consul's, except for the format level.
 
-use muster_gossip::Member;
-use muster_model::{Datacenter, FormatLevel};
+use muster_gossip::{EPOCH_TAG, Member};
+use muster_model::{Datacenter, FormatLevel, History};
 use std::collections::BTreeMap;
+
+/// The tag with the index of a cluster's last restore.
+#[doc(hidden)]
+pub const RESTORE_TAG: &str = "restore";
+
+/// The tag with the IDs of its recoveries. Releases up to 0.4.0 have only their number, in [`EPOCH_TAG`].
+const HISTORY_TAG: &str = "dc_history";
+
+/// The history that a server names.
+#[doc(hidden)]
+pub fn history_of(server: &Member) -> History {
+    let epoch = server.tag(EPOCH_TAG).and_then(|epoch| epoch.parse().ok());
+    History::from_tag(epoch.unwrap_or(0), server.tag(HISTORY_TAG).unwrap_or(""))
+}
+
+/// The tags that name `history`, the most important first.
+#[doc(hidden)]
+pub fn history_tags(history: &History) -> Vec<(String, String)> {
+    let mut tags = Vec::new();
+    if history.epoch() > 0 {
+        tags.push((EPOCH_TAG.to_owned(), history.epoch().to_string()));
+    }
+    if !history.tag().is_empty() {
+        tags.push((HISTORY_TAG.to_owned(), history.tag()));
+    }
+    tags
+}
 
 /// The tags that only servers have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

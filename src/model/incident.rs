@@ -77,7 +77,7 @@ incident_kinds! {
         "It votes again once it has caught up. Find out whether its disk was restored from a copy, or ignores fsync.";
     LogContradicted "log-contradicted":
         "holds committed writes that the leader lacks, and has stopped replicating",
-        "Stop it, and save those writes with 'muster operator raft salvage'. Then start it with a new data_dir, and keep the old one.";
+        "Stop it, and save those writes with 'muster operator raft salvage'. Then start it with a new data_dir, and keep the old one. If the others have no quorum without it, recover all with raft/peers.json: that drops those writes from the cluster, and keeps a copy.";
     LogDamaged "log-damaged":
         "found damage in its write-ahead log",
         CHECK_DISK;
@@ -105,6 +105,21 @@ incident_kinds! {
     RecoveryIncomplete "recovery-incomplete":
         "found that only some servers have applied a raft/peers.json",
         "If the others have a quorum, start those that applied it with a new data_dir. Otherwise restart every voter that it lists with the same file.";
+    RivalHistory "rival-history":
+        "stays apart from a server that was recovered independently",
+        "Choose the side to keep. Stop the other's servers, save their writes with 'muster operator raft salvage', and start them with a new data_dir.";
+    ElectionBlocked "election-blocked":
+        "has no leader, and votes only for a server that has the entries that it lost",
+        "If a server is down or cut off, bring it back. Otherwise recover all servers with raft/peers.json: that loses the acknowledged writes that none of them has.";
+    DataReplaced "data-replaced":
+        "keeps the files that a recovery has replaced",
+        "They may hold acknowledged writes. Save those with 'muster operator raft salvage -data-dir=DIRECTORY', then delete the directory.";
+    ReplacementBlocked "replacement-blocked":
+        "waits for disk space, to take the recovered state without deleting its own",
+        "Free space on its disk. Or stop it, save its writes with 'muster operator raft salvage', and start it with a new data_dir.";
+    AddressLost "address-lost":
+        "is delisted, because its host no longer has its advertised address",
+        "Give the host that address back, or restart the agent so that it advertises the new one.";
 }
 
 /// The incidents of one kind since an agent started. It travels as JSON.

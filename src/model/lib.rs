@@ -20,6 +20,7 @@ mod empty_fields;
 mod error_kind;
 mod format;
 mod gossip_key;
+mod history;
 mod ids;
 mod incident;
 mod join_token;
@@ -65,6 +66,8 @@ pub use error_kind::ErrorKind;
 pub use error_kind::RequestOutcome;
 pub use format::FormatLevel;
 pub use gossip_key::{GossipKey, GossipKeyError};
+#[doc(hidden)]
+pub use history::{History, Kinship};
 pub use ids::{AclId, Datacenter, IdError, Index, NodeId, NodeName, SessionId, is_dns_label};
 pub use incident::IncidentKind;
 #[doc(hidden)]

@@ -2,17 +2,15 @@
 
 use super::config;
 use super::contacts::Contacts;
-use super::election::ElectionTimer;
+use super::election::ElectionDriver;
 use super::errors::{LeaderHint, ReadError};
 use super::feed::{TopicFeed, TouchedNumbers};
-use super::fence::VoteFence;
 use super::freshness::LogCurrency;
-use super::integrity::Integrity;
+use super::integrity::{Integrity, ReplicaDriver};
 use super::leadership::{Leadership, RaftRole};
 use super::log_disk::{DiskSpace, LogDisk};
 use super::meters::RaftMeters;
 use super::observe::Observer;
-use super::peers_file::AppliedRecovery;
 use super::read::{ReadProof, Rounds};
 use super::recent_proof::RecentProof;
 use super::snapshot::{IncomingSnapshot, SnapshotStore};
@@ -64,14 +62,9 @@ pub(super) struct RaftInner<R: Runtime> {
     pub(super) proposals: Arc<Semaphore>,
     /// How many leadership transfers are holding back new proposals.
     pub(super) proposal_pauses: AtomicU64,
-    /// How many are keeping this server from campaigning.
-    pub(super) campaign_pauses: AtomicU64,
     pub(super) default_reads: Arc<Rounds>,
     pub(super) consistent_reads: Arc<Rounds>,
     pub(super) recent_proof: Arc<RecentProof>,
-    pub(super) fence: VoteFence<R>,
-    /// See [`Raft::applied_recovery`].
-    pub(super) recovery: Option<AppliedRecovery>,
     pub(super) space: Arc<dyn LogDisk>,
     /// See [`LogDisk::under_way`].
     pub(super) under_way: Arc<AtomicU64>,
@@ -82,12 +75,11 @@ pub(super) struct RaftInner<R: Runtime> {
     /// Held during a membership change, so that no other caller takes its second step.
     pub(super) changing: Arc<tokio::sync::Mutex<()>>,
     pub(super) leadership: watch::Receiver<Leadership>,
-    pub(super) election: tokio::sync::Mutex<ElectionTimer<R>>,
+    pub(super) election: ElectionDriver<R>,
+    pub(super) replica: Arc<ReplicaDriver<R>>,
     pub(super) contacts: Arc<Contacts>,
     /// See [`Raft::watch_cut_off`].
     pub(super) cut_off: watch::Sender<bool>,
-    /// This server follows a leader that has lost its quorum.
-    pub(super) follows_minority: AtomicBool,
     /// See [`Raft::is_lagging`].
     pub(super) lagging: watch::Sender<bool>,
     pub(super) freshness: LogCurrency,
@@ -95,8 +87,6 @@ pub(super) struct RaftInner<R: Runtime> {
     pub(super) leader_seen: AtomicU64,
     /// Until when this leader's quorum check is cached.
     pub(super) has_quorum_until: AtomicU64,
-    /// The last leadership transfer for a full disk, in nanoseconds of [`Runtime::now`]; 0 is never.
-    pub(super) offered: AtomicU64,
     /// Set before openraft is asked to stop.
     pub(super) closing: AtomicBool,
     pub(super) meters: Arc<RaftMeters>,

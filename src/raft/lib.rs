@@ -14,7 +14,6 @@ mod election;
 mod entry_checksum;
 mod errors;
 mod feed;
-mod fence;
 mod freshness;
 mod handle;
 mod heartbeats;
@@ -34,6 +33,8 @@ mod propose;
 mod raft_requests;
 mod read;
 mod recent_proof;
+mod replaced_files;
+mod replica;
 #[doc(hidden)]
 pub mod salvage;
 mod setup;
@@ -44,7 +45,6 @@ mod stats;
 mod tests;
 mod transfer;
 mod types;
-mod undialable;
 mod upkeep;
 mod view;
 pub mod wal;
@@ -54,6 +54,8 @@ pub use active_format::ActiveFormat;
 pub use async_runtime::{RaftInstant, RaftRuntime, RaftWatch, Timeout};
 #[doc(hidden)]
 pub use backup_feed::{BackupFeed, LogStretch};
+#[doc(hidden)]
+pub use election::MAX_LOG_DRAIN;
 pub use errors::{
     BootstrapError, ChangeError, LeaderHint, OpenError, ProposeError, ReadError, Retry,
     TransferError,
@@ -71,8 +73,6 @@ pub use setup::{LogSetup, OnFatal, PROPOSALS, WAITERS};
 pub use snapshot::SnapshotFile;
 pub use state_machine::StateMachine;
 pub use stats::{Configuration, ConfiguredServer, PeerProgress, RaftStats};
-#[doc(hidden)]
-pub use transfer::MAX_LOG_DRAIN;
 pub use types::{
     LogEntry, LogId, Membership, Payload, ProposalResponder, Server, SnapshotMeta,
     StoredMembership, Types, Vote,

@@ -5,6 +5,7 @@ use super::handle::Raft;
 use super::leadership::RaftRole;
 use super::log_disk::DiskSpace;
 use super::method;
+use super::network::HistoryCall;
 use super::snapshot::{IncomingSnapshot, PartOutcome, SnapshotOffer};
 use super::types::{LogId, Types, Vote};
 use super::wire::{
@@ -12,8 +13,8 @@ use super::wire::{
     VoteReply, VoteRequest,
 };
 use bytes::Bytes;
-use muster_model::IncidentKind;
 use muster_model::simulation::{TRAP_PAUSE, springs_trap};
+use muster_model::{History, IncidentKind};
 use muster_rpc::Method;
 use muster_runtime::panics::ChangeInProgress;
 use muster_runtime::{Runtime, is_no_room, sleep};
@@ -24,6 +25,7 @@ use openraft::storage::Snapshot;
 
 use std::cmp::Ordering;
 use std::fmt::Display;
+use std::io;
 use std::sync::atomic::Ordering as Atomic;
 use tokio::sync::OwnedMutexGuard;
 
@@ -47,31 +49,39 @@ impl<R: Runtime> Raft<R> {
             return Err("this server's log has stopped".to_owned());
         }
 
-        self.0.integrity.check_participation()?;
+        let participation = self.0.replica.step(|replica| replica.check_participation());
+        participation.map_err(text)?;
+
+        let HistoryCall {
+            history,
+            method,
+            body,
+        } = HistoryCall::open(method, body)?;
+        let history = history.as_ref();
 
         match method {
             method::APPEND => {
                 let request = wire::open_append(me, &body).map_err(text)?;
-                encode(self.append(request, body.len()).await)
+                encode(self.append(history, request, body.len()).await)
             }
             method::VOTE => {
                 let request = wire::open_request(me, "vote", &body).map_err(text)?;
-                encode(self.vote(request).await)
+                encode(self.vote(history, request).await)
             }
             method::PRE_VOTE => {
                 let request = wire::open_request(me, "pre-vote", &body).map_err(text)?;
-                encode(self.pre_vote(request).await)
+                encode(self.pre_vote(history, request).await)
             }
             method::SNAPSHOT => {
                 let part = wire::open_request(me, "snapshot", &body).map_err(text)?;
-                encode(self.take_part(part).await)
+                encode(self.take_part(history, part).await)
             }
             method::TRANSFER => {
                 let request = wire::open_request(me, "transfer", &body).map_err(text)?;
-                encode(self.follow_transfer(request).await)
+                encode(self.follow_transfer(history, request).await)
             }
             method::INTEGRITY => {
-                self.screen_repair()?;
+                self.screen_repair(history)?;
                 self.handle_integrity_rpc(&body).await
             }
             Method(other) => Err(format!("method {other} is not one of Raft's")),
@@ -88,11 +98,11 @@ impl<R: Runtime> Raft<R> {
 
     async fn append(
         &self,
+        history: Option<&History>,
         append: AppendEntriesRequest<Types<R>>,
         bytes: usize,
     ) -> Result<AppendReply<R>, String> {
         self.is_of_a_leader(&append.vote)?;
-        self.screen_leader(&append.vote)?;
         are_in_a_row::<R>(&append)?;
         if let Some(entry) = append
             .entries
@@ -115,10 +125,7 @@ impl<R: Runtime> Raft<R> {
         let shown = entries
             .chain(append.prev_log_id)
             .chain(append.leader_commit);
-        if let Some(committed) = self.contradicted_by(shown) {
-            self.leave_unless_deposed(&append.vote, committed).await?;
-        }
-        self.leave_if_term_repeats(&append.vote).await?;
+        self.screen_leader(history, &append.vote, shown).await?;
 
         if !append.entries.is_empty() && self.has_no_room_for(bytes) {
             return Err("no space left on the disk that holds this server's log: it takes no entries until there is".to_owned());
@@ -136,11 +143,14 @@ impl<R: Runtime> Raft<R> {
         }
     }
 
-    async fn vote(&self, request: VoteRequest<R>) -> Result<VoteReply<R>, String> {
+    async fn vote(
+        &self,
+        history: Option<&History>,
+        request: VoteRequest<R>,
+    ) -> Result<VoteReply<R>, String> {
         is_of_a_candidate::<R>(&request)?;
-        self.screen_candidate(&request)?;
-        self.0.integrity.check_vote(request.last_log_id)?;
-        if self.0.fence.stands() && !request.leadership_transfer {
+        self.screen_candidate(history, &request)?;
+        if self.0.election.is_fenced() && !request.leadership_transfer {
             return Err("this server has just started and votes for nobody yet".to_owned());
         }
         let (term, candidate) = (
@@ -160,11 +170,14 @@ impl<R: Runtime> Raft<R> {
         Ok(reply)
     }
 
-    async fn pre_vote(&self, request: VoteRequest<R>) -> Result<VoteReply<R>, String> {
+    async fn pre_vote(
+        &self,
+        history: Option<&History>,
+        request: VoteRequest<R>,
+    ) -> Result<VoteReply<R>, String> {
         is_of_a_candidate::<R>(&request)?;
-        self.screen_candidate(&request)?;
-        self.0.integrity.check_vote(request.last_log_id)?;
-        if self.0.fence.stands() {
+        self.screen_candidate(history, &request)?;
+        if self.0.election.is_fenced() {
             return Err("this server has just started and votes for nobody yet".to_owned());
         }
 
@@ -172,7 +185,7 @@ impl<R: Runtime> Raft<R> {
 
         // A refusal that shows the requested term makes the sender campaign in it, which would split the vote.
         let has_voted_in_term = reply.vote.leader_id.term == request.vote.leader_id.term;
-        if has_voted_in_term && self.0.election.lock().await.is_voting(R::boot_time()) {
+        if has_voted_in_term && self.is_voting().await {
             return Err("an election for that term is in progress".to_owned());
         }
         Ok(reply)
@@ -180,14 +193,16 @@ impl<R: Runtime> Raft<R> {
 
     async fn follow_transfer(
         &self,
+        history: Option<&History>,
         request: TransferRequest<R>,
     ) -> Result<TransferReply<R>, String> {
-        self.screen_leader(&request.leader)?;
-        if request.target == self.0.id && !self.0.integrity.may_campaign() {
-            return Err("this server has lost acknowledged entries, and cannot lead".to_owned());
+        self.screen_leader(history, &request.leader, std::iter::empty())
+            .await?;
+        if request.target == self.0.id {
+            self.0.replica.check_campaign(self.0.replica.position())?;
         }
 
-        self.0.election.lock().await.forget_leader();
+        self.forget_leader().await;
 
         let response = self
             .0
@@ -197,22 +212,39 @@ impl<R: Runtime> Raft<R> {
         response.map(TransferReply::from).map_err(text)
     }
 
-    async fn take_part(&self, part: SnapshotPart<R>) -> Result<PartReply<R>, String> {
+    async fn take_part(
+        &self,
+        history: Option<&History>,
+        part: SnapshotPart<R>,
+    ) -> Result<PartReply<R>, String> {
         if crc32fast::hash(&part.bytes) != part.sum {
             return Err("the part's checksum is wrong".to_owned());
         }
         self.is_of_a_leader(&part.vote)?;
-        self.screen_leader(&part.vote)?;
         is_in_its_log::<R>(&part.vote, part.offer.last)?;
-        if let Some(committed) = self.contradicted_by(part.offer.last.into_iter()) {
-            self.leave_unless_deposed(&part.vote, committed).await?;
-        }
-        self.leave_if_term_repeats(&part.vote).await?;
+        self.screen_leader(history, &part.vote, part.offer.last.into_iter())
+            .await?;
+
         let newest: Vote<R> = self.0.core.metrics().borrow_watched().vote;
         if part.vote.partial_cmp(&newest).is_none_or(Ordering::is_lt) {
             return Ok(PartReply::Settled(newest));
         }
         self.promise(&part.vote).await;
+
+        let replaced = self.log_replaced_by(&part.vote, part.offer.last);
+        let bytes = part.offer.bytes;
+        let failed = |error: io::Error| {
+            if replaced.is_some() {
+                self.note_replacement_error(&error, bytes);
+            }
+            text(error)
+        };
+        if let Some(last) = replaced {
+            // Spawned, because the caller may give up while it holds the log's writer.
+            let keeping = R::spawn(self.clone().keep_files(last));
+            keeping.await.map_err(text)?.map_err(failed)?;
+        }
+
         // One snapshot at a time. A retry of its last chunk waits here for the install's result.
         let mut slot = self.0.incoming.clone().lock_owned().await;
         if self
@@ -226,9 +258,9 @@ impl<R: Runtime> Raft<R> {
         let gathered = slot.take().filter(|incoming| incoming.is(&part.offer));
         let mut incoming = match gathered {
             Some(incoming) => incoming,
-            None => self.begin_to_gather(part.offer)?,
+            None => self.begin_to_gather(part.offer).map_err(failed)?,
         };
-        match incoming.take(part.offset, &part.bytes).map_err(text)? {
+        match incoming.take(part.offset, &part.bytes).map_err(failed)? {
             PartOutcome::Wants(offset) => {
                 *slot = Some(incoming);
                 Ok(PartReply::Wants(offset))
@@ -241,14 +273,14 @@ impl<R: Runtime> Raft<R> {
         }
     }
 
-    fn begin_to_gather(&self, offer: SnapshotOffer<R>) -> Result<IncomingSnapshot<R>, String> {
+    fn begin_to_gather(&self, offer: SnapshotOffer<R>) -> io::Result<IncomingSnapshot<R>> {
         let snapshots = &self.0.snapshots;
         let begun = IncomingSnapshot::begin(snapshots.disk(), offer.clone());
         if !begun.as_ref().is_err_and(is_no_room) {
-            return begun.map_err(text);
+            return begun;
         }
-        snapshots.drop_older().map_err(text)?;
-        IncomingSnapshot::begin(snapshots.disk(), offer).map_err(text)
+        snapshots.drop_older()?;
+        IncomingSnapshot::begin(snapshots.disk(), offer)
     }
 
     /// Follows the leader of `vote` unless a newer one is known, and returns this server's vote.

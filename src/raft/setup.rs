@@ -1,21 +1,21 @@
 //! Starts a server's Raft node.
 
 use super::contacts::Contacts;
-use super::election::ElectionTimer;
+use super::election::ElectionDriver;
 use super::errors::OpenError;
-use super::fence::VoteFence;
 use super::handle::{OpenRaft, Raft, RaftInner};
-use super::integrity::{Integrity, PeerClient, ReplicaStanding, Safeguards};
+use super::integrity::{Integrity, PeerClient, ReplicaDriver, Safeguards};
 use super::leader_restore;
 use super::leadership::Leadership;
 use super::log_disk::LogDisk;
-use super::network::{PeerCalls, PeerNetwork, SharedByPeers};
+use super::network::{HistoryPeers, HistorySource, PeerCalls, PeerNetwork, SharedByPeers};
 use super::observe::Observer;
 use super::recent_proof::RecentProof;
+use super::replica::{LogPosition, Replica, ReplicaStanding, load_history};
 use super::snapshot::{SnapshotRecovery, SnapshotStore};
 use super::state_machine::StateMachine;
 use super::types::{LogId, SnapshotMeta, Types};
-use super::{config, peers_file, upkeep};
+use super::{config, peers_file, replaced_files, upkeep};
 use arc_swap::ArcSwap;
 use muster_config::RaftTuning;
 use muster_model::NodeId;
@@ -97,21 +97,21 @@ impl<R: Runtime> Raft<R> {
         P: PeerCalls,
     {
         let (snapshots, newest) = recover(&mut setup, &safeguards).await?;
-        let recovery = peers_file::pending_recovery(setup.id, &mut setup.log, &snapshots).await?;
-        let standing = read_standing(&mut setup)
+        let replica = open_replica(&mut setup, &snapshots, &safeguards.incidents)
             .await
-            .map_err(|source| OpenError::Disk {
-                what: "reading raft/standing".to_owned(),
-                source,
-            })?;
+            .map_err(disk_failed("reading raft/standing"))?;
+        let replaced = replaced_files::read_manifest(&setup.disk)
+            .map_err(disk_failed("reading raft/replaced"))?;
+        let bulk = HistoryPeers::new(setup.peers, HistorySource::Replica(replica.clone()));
+
         let observer = safeguards.observer.clone();
         let backup = safeguards.backup.clone();
-        let peers = PeerClient::new(setup.peers.clone());
         let integrity = Arc::new(Integrity::new(
             safeguards,
-            peers,
+            PeerClient::new(bulk.clone()),
             setup.disk.clone(),
-            standing,
+            replica.clone(),
+            replaced,
         ));
 
         let mut restored = None;
@@ -136,9 +136,9 @@ impl<R: Runtime> Raft<R> {
             Arc::new(Contacts::default()),
         );
         let (leading, leadership) = watch::channel(Leadership::UNKNOWN);
-        let urgent = setup.peers.urgent();
+        let urgent = bulk.urgent();
         let shared = Arc::new(SharedByPeers {
-            bulk: setup.peers.clone(),
+            bulk: bulk.clone(),
             urgent: urgent.clone(),
             disk: setup.disk,
             recent_proof: recent_proof.clone(),
@@ -150,30 +150,27 @@ impl<R: Runtime> Raft<R> {
             integrity: integrity.clone(),
             format: published.active_format(),
         });
-        let network = PeerNetwork::<R, P>(shared.clone());
+        let network = PeerNetwork(shared.clone());
         let core = OpenRaft::<R>::new(setup.id, Arc::new(openraft), network, setup.log, machine)
             .await
             .map_err(|e| refused(&e))?;
         shared.metrics.get_or_init(|| core.data_metrics());
+        replica.follow(&core);
         if_planted!("leader-restore" => leader_restore::resume(&core, restored).await);
 
-        let mut fence = VoteFence::until(R::now() + config::lease(&setup.tuning));
-        if_planted!("no-vote-fence" => fence = VoteFence::none());
         let raft = Raft(Arc::new(RaftInner {
             core,
             id: setup.id,
             compaction: ArcSwap::from_pointee(setup.tuning.clone()),
-            election: ElectionTimer::new(setup.tuning.clone(), R::boot_time(), R::random()).into(),
+            election: ElectionDriver::new(setup.id, setup.tuning.clone()),
+            replica,
             tuning: setup.tuning,
             published,
             proposals: Arc::new(Semaphore::new(PROPOSALS)),
             proposal_pauses: AtomicU64::new(0),
-            campaign_pauses: AtomicU64::new(0),
             default_reads: Arc::default(),
             consistent_reads: Arc::default(),
             recent_proof,
-            fence,
-            recovery,
             under_way: setup.space.under_way(),
             stays_short: AtomicBool::new(false),
             space: setup.space,
@@ -183,30 +180,53 @@ impl<R: Runtime> Raft<R> {
             leadership,
             contacts,
             cut_off: watch::channel(true).0,
-            follows_minority: false.into(),
             lagging: watch::channel(true).0,
             freshness: Default::default(),
             leader_seen: AtomicU64::new(0),
             has_quorum_until: AtomicU64::new(0),
-            offered: AtomicU64::new(0),
             closing: AtomicBool::new(false),
             meters,
             integrity,
             observer,
             backup,
         }));
-        upkeep::start(&raft, (urgent, setup.peers), leading, setup.on_fatal)
+        upkeep::start(&raft, (urgent, bulk), leading, setup.on_fatal)
             .await
             .map_err(|e| refused(&e))?;
         Ok(raft)
     }
 }
 
-async fn read_standing<R: Runtime, L: RaftLogStorage<Types<R>>, P>(
+/// What the files say about this server's faults and history.
+async fn open_replica<R: Runtime, L: RaftLogStorage<Types<R>>, P>(
     setup: &mut LogSetup<R, L, P>,
-) -> io::Result<ReplicaStanding> {
+    snapshots: &SnapshotStore<R>,
+    incidents: &Incidents,
+) -> io::Result<Arc<ReplicaDriver<R>>> {
     let vote = setup.log.get_log_reader().await.read_vote().await?;
-    ReplicaStanding::load(&setup.disk, vote.map_or(0, |vote| vote.leader_id.term))
+    let last = setup.log.get_log_state().await?.last_log_id;
+    let own = vote.map_or_else(LogPosition::default, |it| LogPosition::of::<R>(&it, last));
+
+    let standing = ReplicaStanding::load(&setup.disk, own.term)?;
+    let history = load_history(&setup.disk, peers_file::epoch_of(own.term));
+    let recovery = vote.zip(snapshots.current()).and_then(|(vote, (meta, _))| {
+        peers_file::own_recovery::<R>(setup.id, &vote, last, &meta, &history)
+    });
+
+    let replica = Replica::new(standing, history, recovery, own);
+    let driver = ReplicaDriver::new(
+        replica,
+        standing,
+        own,
+        setup.disk.clone(),
+        incidents.clone(),
+    );
+    Ok(Arc::new(driver))
+}
+
+fn disk_failed(what: &str) -> impl FnOnce(io::Error) -> OpenError {
+    let what = what.to_owned();
+    move |source| OpenError::Disk { what, source }
 }
 
 /// Reads the newest snapshot, and reconciles the log with it and with `peers.json`.
@@ -218,10 +238,6 @@ where
     R: Runtime,
     L: RaftLogStorage<Types<R>>,
 {
-    let disk_failed = |what: &str| {
-        let what = what.to_owned();
-        move |source| OpenError::Disk { what, source }
-    };
     let (snapshots, recovery) = SnapshotStore::<R>::open(setup.disk.clone())
         .await
         .map_err(disk_failed("reading the snapshots"))?;

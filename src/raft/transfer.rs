@@ -1,15 +1,7 @@
-//! Leadership transfer.
-//!
-//! Once openraft has announced a transfer, the successor waits only an election timeout for the entries that it lacks.
-//! A large one takes longer on a narrow link, so the transfer would fail and the next leader would discard that write.
-//! A planned transfer therefore drains the log first, in two phases:
-//!
-//! 1. It waits for the present entries and accepts new proposals, so that no write spends its hold timeout meanwhile.
-//!    They must also reach a quorum without this server, which usually stops next. Otherwise nothing would commit until
-//!    the successor had sent them again.
-//! 2. It refuses proposals and waits for those that came since, so that it also ends under constant load.
+//! Carries out a leadership transfer. `election/followers.rs` has its rules.
 
 use super::config;
+use super::election::{DrainPhase, ElectionDriver, ElectionEvent, Followers};
 use super::errors::TransferError;
 use super::handle::Raft;
 use super::leadership::Leadership;
@@ -17,41 +9,45 @@ use super::setup::PROPOSALS;
 use super::types::{Types, Vote};
 use super::wire::VoteRequest;
 use muster_model::simulation::if_planted;
-use muster_model::{Index, Instant, NodeId};
-use muster_rpc::transfer_time;
+use muster_model::{Index, NodeId};
 use muster_runtime::{Elapsed, Runtime, sleep, timeout};
-
 use openraft::rt::watch::WatchReceiver as _;
-use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// The minimum interval between automatic transfers, because the successor may have the same problem.
-pub(super) const OFFER_PAUSE: Duration = Duration::from_secs(10);
 /// Caps the measured delay, because one sample may have hit a stalled disk.
 const MAX_SLOWNESS: Duration = Duration::from_secs(6);
-
-/// The limit of a drain's first phase.
-const MAX_CATCH_UP: Duration = Duration::from_secs(7);
-/// The limit of its second phase: enough for the largest value at 1 Mbit/s, and below the default `rpc_hold_timeout`.
-const MAX_WRITE_PAUSE: Duration = Duration::from_secs(5);
-/// The longest that a transfer waits for the writes in flight.
-pub const MAX_LOG_DRAIN: Duration = MAX_CATCH_UP.saturating_add(MAX_WRITE_PAUSE);
 const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
-/// Suspends proposals or campaigns while it exists. Pauses are counted, because transfers may overlap.
-struct TransferPause<'a>(&'a AtomicU64);
+/// Suspends proposals while it exists. Pauses are counted, because transfers may overlap.
+struct ProposalPause<'a>(&'a AtomicU64);
 
-impl TransferPause<'_> {
-    fn begin(pauses: &AtomicU64) -> TransferPause<'_> {
+impl ProposalPause<'_> {
+    fn begin(pauses: &AtomicU64) -> ProposalPause<'_> {
         pauses.fetch_add(1, Ordering::AcqRel);
-        TransferPause(pauses)
+        ProposalPause(pauses)
     }
 }
 
-impl Drop for TransferPause<'_> {
+impl Drop for ProposalPause<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::AcqRel);
+    }
+}
+
+/// Tells the election machine of a transfer for as long as it exists.
+struct TransferInFlight<'a, R: Runtime>(&'a ElectionDriver<R>);
+
+impl<R: Runtime> TransferInFlight<'_, R> {
+    fn begin(election: &ElectionDriver<R>) -> TransferInFlight<'_, R> {
+        election.feed(ElectionEvent::TransferBegan);
+        TransferInFlight(election)
+    }
+}
+
+impl<R: Runtime> Drop for TransferInFlight<'_, R> {
+    fn drop(&mut self) {
+        self.0.feed(ElectionEvent::TransferEnded);
     }
 }
 
@@ -76,34 +72,38 @@ impl<R: Runtime> Raft<R> {
     }
 
     /// Waits until the log is committed and the successor has all of it. It stays so while the result lives.
-    async fn drain_log(&self, target: Option<NodeId>) -> Option<TransferPause<'_>> {
+    async fn drain_log(&self, target: Option<NodeId>) -> Option<ProposalPause<'_>> {
         if_planted!("undrained-transfer" => return None);
-        self.successor(target)?;
+        self.followers().successor(target)?;
 
         let backlog = self.last_log_index();
-        let is_caught_up =
-            || self.is_replicated(backlog, target) && self.is_on_quorum_of_others(backlog);
-        self.drain_until(MAX_CATCH_UP, is_caught_up).await;
+        let is_caught_up = || {
+            let followers = self.followers();
+            followers.is_replicated(backlog, target) && followers.is_on_quorum_of_others(backlog)
+        };
+        self.drain_until(DrainPhase::CatchUp, is_caught_up).await;
 
-        let pause = TransferPause::begin(&self.0.proposal_pauses);
+        let pause = ProposalPause::begin(&self.0.proposal_pauses);
         let is_drained = || {
             // A proposal that is still in openraft's queue has no index yet.
             let is_idle = self.0.proposals.available_permits() == PROPOSALS;
-            is_idle && self.is_replicated(self.last_log_index(), target)
+            is_idle
+                && self
+                    .followers()
+                    .is_replicated(self.last_log_index(), target)
         };
-        self.drain_until(MAX_WRITE_PAUSE, is_drained).await;
+        self.drain_until(DrainPhase::WritePause, is_drained).await;
         Some(pause)
     }
 
     /// Gives up when this leader loses its quorum, or when the entries in flight are overdue.
-    async fn drain_until(&self, max: Duration, is_done: impl Fn() -> bool) {
+    async fn drain_until(&self, phase: DrainPhase, is_done: impl Fn() -> bool) {
         let began = R::now();
         let mut bytes = 0;
 
         while !is_done() && self.leads_quorum() {
             bytes = self.bytes_in_flight().max(bytes);
-            let allowed = self.transfer_timeout() + transfer_time(bytes);
-            if R::now().since(began) >= allowed.min(max) {
+            if R::now().since(began) >= phase.timeout(self.transfer_timeout(), bytes) {
                 return;
             }
             sleep::<R>(DRAIN_POLL_INTERVAL).await;
@@ -115,39 +115,22 @@ impl<R: Runtime> Raft<R> {
         last.map(|id| id.index())
     }
 
-    /// Whether `index` is committed, and the successor has it or is silent.
-    fn is_replicated(&self, index: Option<Index>, target: Option<NodeId>) -> bool {
+    /// What this leader knows of its followers now.
+    pub(super) fn followers(&self) -> Followers {
         let committed = self
             .0
             .core
             .data_metrics()
             .borrow_watched()
             .cluster_committed;
-        if committed.map(|id| id.index()) < index {
-            return false;
+        Followers {
+            leader: self.0.id,
+            voters: self.configuration().voter_sets,
+            progress: self.peers(),
+            committed: committed.map(|id| id.index()),
+            lease: config::lease(&self.0.tuning),
+            max_silence: self.transfer_timeout(),
         }
-
-        self.successor(target)
-            .is_none_or(|id| !self.catching_up_to(index).contains(&id))
-    }
-
-    /// Whether a quorum of the other voters has `index`, or all of them that can get it.
-    fn is_on_quorum_of_others(&self, index: Option<Index>) -> bool {
-        let voters = self.configuration().voter_sets;
-        let peers = self.peers();
-
-        voters.has_majority(|id| peers.get(&id).is_some_and(|peer| peer.matched >= index))
-            || voters.everyone().is_disjoint(&self.catching_up_to(index))
-    }
-
-    /// The followers that lack `index`, except the silent ones. Waiting for those would not help.
-    fn catching_up_to(&self, index: Option<Index>) -> BTreeSet<NodeId> {
-        let max_silence = self.transfer_timeout();
-        let mut peers = self.peers();
-        peers.retain(|_, peer| {
-            peer.matched < index && peer.last_contact.is_some_and(|it| it <= max_silence)
-        });
-        peers.into_keys().collect()
     }
 
     pub(super) fn transfer_timeout(&self) -> Duration {
@@ -161,7 +144,8 @@ impl<R: Runtime> Raft<R> {
                 leader: before.leader,
             });
         }
-        let target = self.successor(target).ok_or(TransferError::NoCandidate)?;
+        let target = self.followers().successor(target);
+        let target = target.ok_or(TransferError::NoCandidate)?;
         let stopped = |e: &dyn std::fmt::Display| TransferError::Stopped(e.to_string());
         let time = self.transfer_timeout();
         self.0
@@ -173,11 +157,9 @@ impl<R: Runtime> Raft<R> {
         let moved = |now: &Leadership| now.term > before.term && now.leader.is_some();
         let mut leadership = self.watch_leadership();
 
-        // On a long link the successor dials for longer than an election timeout. This server is already connected
-        // to every voter, and would win its leadership back.
-        let abstention = TransferPause::begin(&self.0.campaign_pauses);
+        let in_flight = TransferInFlight::begin(&self.0.election);
         let outcome = timeout::<R, _>(time, leadership.wait_for(moved)).await;
-        drop(abstention);
+        drop(in_flight);
 
         match outcome {
             Ok(Ok(Leadership {
@@ -241,60 +223,29 @@ impl<R: Runtime> Raft<R> {
         Ok(())
     }
 
-    /// `wanted` if it is another voter. By default, the most up-to-date voter.
-    pub(super) fn successor(&self, wanted: Option<NodeId>) -> Option<NodeId> {
-        // Skips a voter that is being demoted, which would have to transfer again.
-        let mut others = self.configuration().voter_sets.newest();
-        others.remove(&self.0.id);
-        if let Some(wanted) = wanted {
-            return others.contains(&wanted).then_some(wanted);
-        }
-        self.fittest_of(&others)
-    }
-
-    /// The follower among `candidates` that could lead soonest.
-    pub(super) fn fittest_of(&self, candidates: &BTreeSet<NodeId>) -> Option<NodeId> {
-        let peers = self.peers();
-        let max_silence = config::lease(&self.0.tuning);
-        let fitness = |id: &NodeId| {
-            let peer = peers.get(id)?;
-            let is_heard = peer.last_contact.is_some_and(|it| it < max_silence);
-            Some((!peer.is_impaired, peer.matched, is_heard))
-        };
-        // On a tie, the first.
-        candidates.iter().copied().rev().max_by_key(fitness)
-    }
-
-    /// Whether this server has begun an automatic transfer within `time`.
-    pub(super) fn has_offered_within(&self, time: Duration) -> bool {
-        let last = self.0.offered.load(Ordering::Relaxed);
-        last != 0 && R::now().since(Instant::from_nanos(last)) < time
-    }
-
-    /// Transfers leadership in the background, because this server has a problem. That may keep its log from draining.
+    /// Asks for a transfer, because this server has a problem.
     pub(super) fn offer_place(&self, reason: &'static str) {
-        let now = R::now();
-        let last = self.0.offered.load(Ordering::Relaxed);
-        if self.has_offered_within(OFFER_PAUSE) || !self.leadership().is_us() {
-            return;
-        }
-        if self
-            .0
-            .offered
-            .compare_exchange(last, now.as_nanos(), Ordering::Relaxed, Ordering::Relaxed)
-            .is_ok()
+        if self.leadership().is_us()
+            && !self
+                .0
+                .election
+                .feed(ElectionEvent::Unfit(reason))
+                .is_empty()
         {
-            let raft = self.clone();
-            drop(R::spawn(async move {
-                match raft.hand_over(None).await {
-                    Ok(to) => {
-                        tracing::warn!(%to, "transferred leadership because {reason}")
-                    }
-                    Err(e) => {
-                        tracing::warn!(error = %e, "cannot transfer leadership, although {reason}")
-                    }
-                }
-            }));
+            self.transfer_in_background(reason);
         }
+    }
+
+    /// It does not drain the log, which the problem may prevent.
+    pub(super) fn transfer_in_background(&self, reason: &'static str) {
+        let raft = self.clone();
+        drop(R::spawn(async move {
+            match raft.hand_over(None).await {
+                Ok(to) => tracing::warn!(%to, "transferred leadership because {reason}"),
+                Err(error) => {
+                    tracing::warn!(%error, "cannot transfer leadership, although {reason}")
+                }
+            }
+        }));
     }
 }

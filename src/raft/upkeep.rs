@@ -1,5 +1,6 @@
 //! Raft's background tasks: tracking leadership, campaigning, heartbeats and compaction.
 
+use super::election::ElectionEvent;
 use super::handle::Raft;
 use super::leadership::{self, Leadership};
 use super::network::PeerCalls;
@@ -19,7 +20,7 @@ pub(super) async fn start<R: Runtime, P: PeerCalls>(
     on_fatal: OnFatal,
 ) -> Result<(), Fatal<Types<R>>> {
     if raft.free_if_alone().await? {
-        raft.0.election.lock().await.expire(R::boot_time());
+        raft.0.election.feed(ElectionEvent::CampaignNow);
     }
     super::integrity::start(&raft.0, on_fatal.clone());
     let (core, meters, inner) = (
@@ -75,7 +76,7 @@ impl<R: Runtime> Raft<R> {
         };
         let is_alone = self.inspect_core(alone).await?;
         if is_alone {
-            self.0.fence.lift();
+            self.0.election.feed(ElectionEvent::SoleVoter);
         }
         Ok(is_alone)
     }

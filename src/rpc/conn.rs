@@ -3,7 +3,7 @@
 use super::checksum::{checked_hello, verify_hello};
 use super::counters::{Counters, count};
 use super::frame::{Frame, FrameKind};
-use super::guard::{ClusterGuard, ClusterMark, PeerCredentials};
+use super::guard::{ClusterGuard, ClusterMark};
 use super::hello::{self, Hello};
 use super::queue::{Queue, TakenCall};
 use super::serve::AgentFrames;
@@ -53,6 +53,12 @@ impl PoolSide {
             known.insert(peer, took);
         }
     }
+}
+
+/// The round trip that a frame of `kind` ends. A status report answers no call, so it measures none.
+fn round_trip(pinged: Option<Instant>, kind: Option<FrameKind>, now: Instant) -> Option<Duration> {
+    let sent = pinged.filter(|_| kind != Some(FrameKind::CutOff))?;
+    Some(now.since(sent))
 }
 
 pub(super) async fn run<R: Runtime>(queue: Arc<Queue>, side: Arc<PoolSide>, peer: SocketAddr) {
@@ -310,12 +316,12 @@ impl<'a, R: Runtime, S: AsyncRead + AsyncWrite + Unpin> ConnectionDriver<'a, R, 
         loop {
             let next = self.wire.next();
 
-            // A status report answers no call, so it measures no round trip.
-            let is_report = matches!(&next, Ok(Some(frame)) if frame.kind == FrameKind::CutOff);
-            if let Some(sent) = self.pinged.take()
-                && !is_report
-            {
-                self.side.note_round_trip(self.peer, self.used.since(sent));
+            let kind = next
+                .as_ref()
+                .ok()
+                .and_then(|frame| Some(frame.as_ref()?.kind));
+            if let Some(took) = round_trip(self.pinged.take(), kind, self.used) {
+                self.side.note_round_trip(self.peer, took);
             }
 
             match next {
@@ -351,12 +357,8 @@ impl<'a, R: Runtime, S: AsyncRead + AsyncWrite + Unpin> ConnectionDriver<'a, R, 
                 frame.id,
                 Err(CallError::NotSent(Cause::Hello(text(&frame.body)))),
             ),
-            FrameKind::Credentials => {
-                let server = PeerCredentials::decode(&frame.body)
-                    .map_err(|e| self.malformed(e.to_string()))?;
-                self.side.guard.witness(server.cluster);
-            }
-            FrameKind::Alive => {}
+            // A server's credentials are meant for release 0.4.0.
+            FrameKind::Credentials | FrameKind::Alive => {}
             FrameKind::CutOff | FrameKind::Serving => {
                 self.queue
                     .note(|peer| peer.is_cut_off = frame.kind == FrameKind::CutOff);
@@ -434,5 +436,20 @@ impl<'a, R: Runtime, S: AsyncRead + AsyncWrite + Unpin> ConnectionDriver<'a, R, 
     fn arm(&mut self, at: Instant) {
         self.clock.set(R::sleep_until(at));
         self.armed = at;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Duration, FrameKind, Instant, round_trip};
+
+    #[test]
+    fn only_the_answer_to_a_ping_measures_a_round_trip() {
+        let took = Duration::from_millis(300);
+        let measured = |pinged, kind| round_trip(pinged, Some(kind), Instant::ZERO + took);
+
+        assert_eq!(measured(Some(Instant::ZERO), FrameKind::Alive), Some(took));
+        assert_eq!(measured(Some(Instant::ZERO), FrameKind::CutOff), None);
+        assert_eq!(measured(None, FrameKind::Alive), None);
     }
 }

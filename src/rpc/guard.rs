@@ -1,26 +1,18 @@
-//! Rejects the calls of another cluster, of servers that a recovery has left behind, and of clones.
+//! Rejects the calls of another cluster, and of clones.
 //!
 //! A caller sends its credentials before its first request and whenever they change, and the server checks every
 //! request against them. An older release and a server of another datacenter send none, and pass. This guards against
 //! accidents; against attackers there is TLS.
 
-use super::Method;
 use super::frame::{Frame, FrameError, FrameKind};
 use arc_swap::ArcSwap;
 use muster_model::{IncidentKind, NodeId, NodeName, codec};
 use muster_runtime::{Incidents, watch};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::ops::Range;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 const CREDENTIALS_VERSION: u8 = 1;
-
-const RAFT_METHODS: Range<Method> = Method(1)..Method(100);
-/// Those of them by which a server campaigns or leads.
-const LEADER_METHODS: Range<Method> = Method(1)..Method(6);
 
 /// The cluster that an agent belongs to.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,7 +20,7 @@ const LEADER_METHODS: Range<Method> = Method(1)..Method(6);
 pub struct ClusterMark {
     /// `None` until it is known. A server knows it once it is committed.
     pub id: Option<u64>,
-    /// The number of recoveries by `peers.json` that a server's log has been through.
+    /// The number of recoveries by `peers.json` that a server's log has been through. Release 0.4.0 fences by it.
     pub epoch: u64,
 }
 
@@ -69,15 +61,6 @@ pub(super) enum GuardRefusal {
         ours: u64,
     },
     #[error(
-        "the cluster was recovered with peers.json without server '{server}', whose log is of epoch {epoch} and not {newest}: it \
-         cannot lead until the new leader has replaced its data"
-    )]
-    Epoch {
-        server: NodeName,
-        epoch: u64,
-        newest: u64,
-    },
-    #[error(
         "node '{name}' calls from {claimant}, but is alive at {holder}: if it has moved, this ends within seconds; if it is a \
          clone, give it an empty data_dir and a name of its own"
     )]
@@ -97,10 +80,6 @@ pub struct ClusterGuard {
     /// `None` sends no credentials and checks none.
     node: Option<NodeClaim>,
     cluster: ArcSwap<ClusterMark>,
-    /// The highest epoch that this cluster is known to have reached.
-    newest_epoch: AtomicU64,
-    /// See [`ClusterGuard::admit_survivors`].
-    survivors: OnceLock<(u64, BTreeSet<NodeId>)>,
     /// Signals that this agent has left its cluster.
     departures: watch::Sender<()>,
     rival_of: RivalLookup,
@@ -121,8 +100,6 @@ impl ClusterGuard {
         ClusterGuard {
             node: None,
             cluster: ArcSwap::default(),
-            newest_epoch: AtomicU64::new(0),
-            survivors: OnceLock::new(),
             departures: watch::channel(()).0,
             rival_of: Box::new(|_| None),
             incidents,
@@ -154,29 +131,8 @@ impl ClusterGuard {
     pub fn set_cluster(&self, cluster: ClusterMark) {
         let before = self.cluster.swap(Arc::new(cluster));
         if before.id.is_some() && before.id != cluster.id {
-            self.newest_epoch.store(0, Ordering::Relaxed);
             self.departures.send(());
         }
-        self.witness(cluster);
-    }
-
-    /// Notes the epoch of `other`, if it is of this cluster.
-    pub fn witness(&self, other: ClusterMark) {
-        if other.epoch > 0 && other.id.is_some() && other.id == self.cluster().id {
-            self.newest_epoch.fetch_max(other.epoch, Ordering::Relaxed);
-        }
-    }
-
-    /// The highest epoch that this cluster is known to have reached.
-    pub fn newest_epoch(&self) -> u64 {
-        self.newest_epoch.load(Ordering::Relaxed)
-    }
-
-    /// Exempts the voters of a recovery from the fence of its `epoch`. Each names that epoch only once it has learned
-    /// of the first election, and the first to learn must not reject the others.
-    pub fn admit_survivors(&self, epoch: u64, voters: BTreeSet<NodeId>) {
-        let is_first = self.survivors.set((epoch, voters)).is_ok();
-        assert!(is_first, "a server recovers only when it starts");
     }
 
     pub(super) fn watch_departures(&self) -> watch::Receiver<()> {
@@ -193,19 +149,12 @@ impl ClusterGuard {
         Some(Frame::plain(FrameKind::Credentials, 0, body.into()))
     }
 
-    /// Keeps a server that missed a recovery from campaigning or leading, even among others that missed it.
-    pub(super) fn check_outgoing(&self, method: Method) -> Result<(), GuardRefusal> {
-        match &self.node {
-            Some(node) => self.check_epoch(method, node, self.cluster()),
-            None => Ok(()),
-        }
+    /// Whether `caller` is a server that may have missed a recovery. Release 0.4.0 learns that from credentials.
+    pub(super) fn is_behind(&self, caller: &PeerCredentials) -> bool {
+        caller.cluster.id.is_some() && caller.cluster.epoch < self.cluster().epoch
     }
 
-    pub(super) fn check_incoming(
-        &self,
-        method: Method,
-        caller: &PeerCredentials,
-    ) -> Result<(), GuardRefusal> {
+    pub(super) fn check_incoming(&self, caller: &PeerCredentials) -> Result<(), GuardRefusal> {
         let Some(node) = &self.node else {
             return Ok(());
         };
@@ -233,38 +182,7 @@ impl ClusterGuard {
             });
         }
 
-        self.witness(caller.cluster);
-        self.check_epoch(method, &caller.node, caller.cluster)
-    }
-
-    fn check_epoch(
-        &self,
-        method: Method,
-        sender: &NodeClaim,
-        cluster: ClusterMark,
-    ) -> Result<(), GuardRefusal> {
-        let newest = self.newest_epoch();
-        if cluster.epoch >= newest || cluster.id.is_none() || !RAFT_METHODS.contains(&method) {
-            return Ok(());
-        }
-        if let Some((epoch, voters)) = self.survivors.get()
-            && *epoch >= newest
-            && voters.contains(&sender.id)
-        {
-            return Ok(());
-        }
-
-        let refusal = GuardRefusal::Epoch {
-            server: sender.name.clone(),
-            epoch: cluster.epoch,
-            newest,
-        };
-
-        // A new server compares its first snapshot with its peers a moment before it notices that snapshot's epoch.
-        if !LEADER_METHODS.contains(&method) {
-            return Err(refusal);
-        }
-        Err(self.reported(IncidentKind::MissedRecovery, refusal))
+        Ok(())
     }
 
     fn reported(&self, kind: IncidentKind, refusal: GuardRefusal) -> GuardRefusal {
@@ -287,9 +205,6 @@ impl ClusterGuard {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    const VOTE: Method = Method(2);
-    const WRITE: Method = Method(100);
 
     fn peer(host: u8, id: Option<u64>, epoch: u64) -> PeerCredentials {
         let node = NodeClaim {
@@ -315,70 +230,27 @@ mod tests {
     }
 
     #[test]
-    fn no_method_passes_between_clusters_and_an_agent_without_one_passes() {
-        for method in (1..=110).map(Method) {
-            let refusal = guard(Some(7), 0).check_incoming(method, &peer(2, Some(8), 0));
-            assert!(matches!(
-                refusal,
-                Err(GuardRefusal::Cluster {
-                    theirs: 8,
-                    ours: 7,
-                    ..
-                })
-            ));
+    fn no_call_passes_between_clusters_and_an_agent_without_one_passes() {
+        let refusal = guard(Some(7), 0).check_incoming(&peer(2, Some(8), 0));
+        assert!(matches!(
+            refusal,
+            Err(GuardRefusal::Cluster {
+                theirs: 8,
+                ours: 7,
+                ..
+            })
+        ));
 
-            for (ours, theirs) in [(Some(7), Some(7)), (Some(7), None), (None, Some(8))] {
-                assert_eq!(
-                    guard(ours, 0).check_incoming(method, &peer(2, theirs, 0)),
-                    Ok(())
-                );
-            }
+        for (ours, theirs) in [(Some(7), Some(7)), (Some(7), None), (None, Some(8))] {
+            assert_eq!(guard(ours, 0).check_incoming(&peer(2, theirs, 0)), Ok(()));
         }
     }
 
     #[test]
-    fn only_an_attempt_to_lead_is_reported_as_a_missed_recovery() {
-        let behind = guard(Some(7), 0);
-        behind.witness(peer(2, Some(7), 1).cluster);
-
-        assert!(behind.check_outgoing(LEADER_METHODS.end).is_err());
-        assert_eq!(behind.incidents().reports(), []);
-
-        assert!(behind.check_outgoing(VOTE).is_err());
-        assert_eq!(behind.incidents().reports()[0].code, "missed-recovery");
-    }
-
-    #[test]
-    fn a_server_that_missed_a_recovery_only_follows_the_survivors_until_it_has_their_log() {
-        let lost = guard(Some(7), 0);
-        lost.witness(peer(9, Some(8), 5).cluster);
-        assert_eq!(
-            lost.check_outgoing(VOTE),
-            Ok(()),
-            "the epoch of another cluster"
-        );
-
-        assert_eq!(lost.check_incoming(VOTE, &peer(2, Some(7), 1)), Ok(()));
-        assert!(lost.check_outgoing(VOTE).is_err());
-        assert!(lost.check_incoming(VOTE, &peer(3, Some(7), 0)).is_err());
-        assert_eq!(lost.check_outgoing(WRITE), Ok(()));
-
-        lost.set_cluster(peer(1, Some(7), 1).cluster);
-        assert_eq!(lost.check_outgoing(VOTE), Ok(()));
-    }
-
-    #[test]
-    fn an_epoch_fences_all_but_the_survivors_that_started_it() {
-        let survivor = guard(Some(7), 0);
-        survivor.admit_survivors(1, [1, 2].map(NodeId::from_u128).into());
-
-        survivor.witness(peer(2, Some(7), 1).cluster);
-        assert_eq!(survivor.check_outgoing(VOTE), Ok(()));
-        assert_eq!(survivor.check_incoming(VOTE, &peer(2, Some(7), 0)), Ok(()));
-        assert!(survivor.check_incoming(VOTE, &peer(3, Some(7), 0)).is_err());
-
-        survivor.witness(peer(3, Some(7), 2).cluster);
-        assert!(survivor.check_outgoing(VOTE).is_err());
+    fn only_a_caller_of_an_earlier_epoch_is_behind() {
+        let callers = [peer(2, Some(7), 0), peer(2, Some(7), 1), peer(2, None, 0)];
+        let are_behind = callers.map(|caller| guard(Some(7), 1).is_behind(&caller));
+        assert_eq!(are_behind, [true, false, false]);
     }
 
     #[test]

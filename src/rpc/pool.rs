@@ -182,9 +182,6 @@ impl<R: Runtime> RpcPool<R> {
                 limit: limits.frame,
             }));
         }
-        if let Err(refusal) = self.guard().check_outgoing(method) {
-            return Err(CallError::NotSent(Cause::Dial(refusal.to_string())));
-        }
         let until = R::now() + time_limit;
         let mut call = loop {
             let (queue, is_new) = self.connection(to);

@@ -23,6 +23,9 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 
+/// The methods by which releases up to 0.4.0 replicate.
+const RAFT_METHODS: std::ops::Range<Method> = Method(1)..Method(7);
+
 /// Backpressure: with more bytes of replies queued, handlers [pause](super::backpressure) and nothing is read.
 const REPLIES: usize = 1 << 20;
 
@@ -404,12 +407,8 @@ where
         }
         count(&self.counters.requests);
         if let Some(caller) = &self.credentials
-            && let Err(refusal) = self.guard.check_incoming(method, caller)
+            && let Err(refusal) = self.guard.check_incoming(caller)
         {
-            // Ours tell a server that it has missed a recovery.
-            if let Some(ours) = self.guard.credentials(self.guard.cluster()) {
-                self.push(&ours);
-            }
             self.push(&Frame::plain(
                 FrameKind::Rejected,
                 id,
@@ -417,6 +416,16 @@ where
             ));
             return Ok(());
         }
+        if RAFT_METHODS.contains(&method)
+            && self
+                .credentials
+                .as_ref()
+                .is_some_and(|it| self.guard.is_behind(it))
+            && let Some(ours) = self.guard.credentials(self.guard.cluster())
+        {
+            self.push(&ours);
+        }
+
         let timeout = Duration::from_millis(timeout.into());
         let weight = if timeout > self.limits.long_wait {
             RequestWeight::Wait

@@ -1,6 +1,6 @@
 //! Small files with one value and its checksum.
 
-use super::{Disk, replace_file};
+use super::{Disk, is_media_error, replace_file};
 use muster_model::codec;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -18,6 +18,18 @@ pub fn read_or_default<T: DeserializeOwned + Default>(disk: &impl Disk, name: &'
             }
             T::default()
         }
+    }
+}
+
+/// The value in the file, unless that is missing or damaged. Other errors may pass, and are returned.
+pub fn read_if_intact<T: DeserializeOwned>(
+    disk: &impl Disk,
+    name: &'static str,
+) -> io::Result<Option<T>> {
+    match disk.read(name) {
+        Ok(bytes) => Ok(parse(name, &bytes).ok()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound || is_media_error(&error) => Ok(None),
+        Err(error) => Err(error),
     }
 }
 

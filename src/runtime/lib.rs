@@ -169,6 +169,11 @@ pub trait Runtime:
     ) -> impl Future<Output = io::Result<Self::TcpStream>> + Send {
         Self::tcp_connect(addr)
     }
+    /// Whether an interface of this host has the address `ip`. The default cannot tell.
+    fn has_address(ip: IpAddr) -> Option<bool> {
+        let _ = ip;
+        None
+    }
     /// Listens on a Unix socket until the stream of its connections is dropped. Each comes with its file descriptor.
     fn unix_listen(
         path: &Path,

@@ -218,6 +218,14 @@ impl Runtime for Tokio {
         Ok(stream)
     }
 
+    fn has_address(ip: IpAddr) -> Option<bool> {
+        match std::net::UdpSocket::bind((ip, 0)) {
+            Ok(_) => Some(true),
+            Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => Some(false),
+            Err(_) => None,
+        }
+    }
+
     async fn tcp_connect_from(
         source: IpAddr,
         addr: SocketAddr,

@@ -1,9 +1,10 @@
 //! Clusters with one datacenter name stay apart, and clones and lost servers stay out.
 
 use super::cluster::Cluster;
-use super::{Agent, LONG, Site, eventually, text};
+use super::{Agent, LONG, Site, eventually, muster, text};
 use std::fs;
 use std::process::Command;
+use std::time::{Duration, Instant};
 
 const LONE: [&str; 2] = ["-server", "-bootstrap-expect=1"];
 
@@ -132,6 +133,51 @@ fn a_client_agent_follows_new_servers_and_returns_to_its_former_ones_after_a_res
 }
 
 #[test]
+fn a_client_agent_stays_with_the_cluster_that_was_restored_from_its_former_one() {
+    let site = Site::new("restored-client");
+    let mut former = lone_server(&site, 1, "former");
+    let joins = [
+        "-retry-interval=1s",
+        &retry_join(&site, 1),
+        &retry_join(&site, 2),
+    ];
+    let client = site.agent(3, &joins).started();
+    await_env(&client, "former");
+
+    let archive = site.folder.join("backup.snap").display().to_string();
+    assert!(
+        former
+            .command(&["snapshot", "save"], &[&archive])
+            .status
+            .success()
+    );
+    former.kill();
+    let new = lone_server(&site, 2, "new");
+    assert!(
+        new.command(&["snapshot", "restore"], &[&archive])
+            .status
+            .success()
+    );
+    assert!(new.put("env", "restored"));
+    await_env(&client, "restored");
+
+    former.start();
+    await_env(&former, "former");
+
+    // A client agent that may return asks its former servers every 5 s.
+    let started = Instant::now();
+    while started.elapsed() < Duration::from_secs(8) {
+        await_env(&client, "restored");
+        std::thread::sleep(Duration::from_millis(200));
+    }
+    assert!(
+        !client.said().contains("have a leader again"),
+        "{}",
+        client.said()
+    );
+}
+
+#[test]
 fn an_empty_server_bootstraps_only_if_its_join_addresses_lead_to_no_cluster() {
     let site = Site::new("no-second-bootstrap");
     let first = site
@@ -248,6 +294,70 @@ fn a_lost_majority_that_returns_after_a_recovery_gets_the_data_of_the_survivor()
     cluster
         .everyone()
         .for_each(|agent| await_env(agent, "recovered"));
+
+    // The files that a lost server had are kept, and doctor says how to read them.
+    let lost = &cluster.servers[1];
+    await_log(lost, "data-replaced");
+    let report = text(&lost.command(&["doctor"], &[]).stdout);
+    let (_, rest) = report.split_once("raft/replaced/").expect(&report);
+    let name = rest.split_whitespace().next().expect("a directory");
+
+    let archive = folder.join("kept.snap");
+    let salvaged = muster()
+        .args(["operator", "raft", "salvage", "-format=json"])
+        .arg(format!(
+            "-data-dir={}/n2/raft/replaced/{name}",
+            folder.display()
+        ))
+        .arg(&archive)
+        .output()
+        .unwrap();
+    assert!(archive.exists(), "{}", text(&salvaged.stderr));
+}
+
+#[test]
+fn an_abandoned_recovery_gets_neither_the_servers_nor_the_clients_of_the_running_one() {
+    let mut cluster = Cluster::formed("rival-recoveries");
+    let folder = cluster.site.folder.clone();
+    let all_named = || (1..=3).all(|host| folder.join(format!("n{host}/raft/cluster")).exists());
+    eventually("all have the ID", LONG, all_named, || cluster.said());
+    cluster.servers.iter_mut().for_each(Agent::kill);
+
+    for (host, env) in [(1, "abandoned"), (2, "live")] {
+        let server = &mut cluster.servers[host - 1];
+        let id = fs::read_to_string(folder.join(format!("n{host}/node-id"))).unwrap();
+        let peers = serde_json::json!([{"id": id, "address": format!("{}:8300", server.address)}]);
+        fs::write(
+            folder.join(format!("n{host}/raft/peers.json")),
+            peers.to_string(),
+        )
+        .unwrap();
+
+        server.start();
+        eventually(
+            "it leads",
+            LONG,
+            || server.put("env", env),
+            || server.said(),
+        );
+        await_env(&cluster.client, env);
+        if host == 1 {
+            server.kill();
+        }
+    }
+    cluster.servers[2].start();
+    await_env(&cluster.servers[2], "live");
+
+    cluster.servers[0].start();
+    for server in &cluster.servers {
+        await_log(server, "rival-history");
+    }
+    await_env(&cluster.servers[0], "abandoned");
+
+    assert!(cluster.client.put("env", "still live"));
+    for agent in [&cluster.servers[1], &cluster.servers[2], &cluster.client] {
+        await_env(agent, "still live");
+    }
 }
 
 /// Gives the first server a `peers.json` with the first `count` servers.

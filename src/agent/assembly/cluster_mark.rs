@@ -3,8 +3,9 @@
 use crate::assembly::handle::Agent;
 use crate::support::directory::Directory;
 use muster_config::Config;
-use muster_gossip::{CLUSTER_TAG, EPOCH_TAG, Tags};
-use muster_model::NodeId;
+use muster_gossip::{CLUSTER_TAG, MemberStatus, Tags};
+use muster_logic::server_tags::{history_of, history_tags};
+use muster_model::{History, IncidentKind, NodeId};
 use muster_raft::Raft;
 use muster_raft::peers_file::epoch_of;
 use muster_rpc::{ClusterGuard, ClusterMark, NodeClaim};
@@ -52,56 +53,35 @@ pub(super) async fn settle_guard<R: Runtime>(guard: &ClusterGuard, raft: &Raft<R
         Ok(false) => ClusterMark::default(),
         Ok(true) | Err(_) => checked_file::read_or_default(disk, FILE),
     };
-    if let Some(recovery) = raft.applied_recovery() {
-        guard.admit_survivors(recovery.epoch, recovery.voters.clone());
-    }
-    update_guard(guard, raft, stored);
+    update_guard(guard, raft, stored.id);
 }
 
-/// Sets the guard from Raft's state, and from `known` where that says nothing.
-fn update_guard<R: Runtime>(guard: &ClusterGuard, raft: &Raft<R>, known: ClusterMark) {
-    let stats = raft.stats();
-    let id = raft.view().state.cluster().or(known.id);
-
-    let mut epoch = epoch_of(stats.last_log_term);
-    if known.id.is_none() || known.id == id {
-        epoch = epoch.max(known.epoch);
-    }
-    guard.set_cluster(ClusterMark { id, epoch });
-
-    if let Some(recovery) = raft.applied_recovery()
-        && epoch < recovery.epoch
-    {
-        let knows_leader = raft.leadership().leader.is_some();
-        if !recovery.may_fence(knows_leader, guard.newest_epoch()) {
-            // Its vote comes from its own file, and is no evidence of an election.
-            return;
-        }
-        guard.set_cluster(ClusterMark {
-            id,
-            epoch: recovery.epoch,
-        });
-    }
-
-    // The vote is durable, so a restart does not let a server campaign with a new term and an old log.
-    guard.witness(ClusterMark {
-        id,
-        epoch: epoch_of(stats.term),
+/// Sets the guard from Raft's state. `known` is the cluster's ID until that is applied.
+fn update_guard<R: Runtime>(guard: &ClusterGuard, raft: &Raft<R>, known: Option<u64>) {
+    guard.set_cluster(ClusterMark {
+        id: raft.view().state.cluster().or(known),
+        epoch: raft.history().epoch(),
     });
 }
 
-/// Adds a server's cluster to its tags. They stay as they are if it does not fit, and labels alone keep pools apart.
-pub(super) fn with_cluster_tags(tags: Tags, config: &Config, cluster: ClusterMark) -> Tags {
-    let Some(id) = cluster.id.filter(|_| config.server) else {
+/// Adds a server's cluster and history to its tags, as far as they fit. Labels alone keep pools apart.
+pub(super) fn with_cluster_tags(
+    mut tags: Tags,
+    config: &Config,
+    cluster: Option<u64>,
+    history: &History,
+) -> Tags {
+    let Some(id) = cluster.filter(|_| config.server) else {
         return tags;
     };
 
-    let mut pairs = tags.as_map().clone();
-    pairs.insert(CLUSTER_TAG.to_owned(), format!("{id:016x}"));
-    if cluster.epoch > 0 {
-        pairs.insert(EPOCH_TAG.to_owned(), cluster.epoch.to_string());
+    let cluster = (CLUSTER_TAG.to_owned(), format!("{id:016x}"));
+    for (key, value) in [cluster].into_iter().chain(history_tags(history)) {
+        let mut pairs = tags.as_map().clone();
+        pairs.insert(key, value);
+        tags = Tags::parse(pairs).unwrap_or(tags);
     }
-    Tags::parse(pairs).unwrap_or(tags)
+    tags
 }
 
 impl<R: Runtime> Agent<R> {
@@ -109,20 +89,31 @@ impl<R: Runtime> Agent<R> {
         self.router().rpc_pool().guard()
     }
 
+    /// The history whose rivals this agent ignores.
+    pub(super) fn history(&self) -> History {
+        match self.raft() {
+            Some(raft) => raft.history(),
+            None => self.0.cluster_choice.history(),
+        }
+    }
+
     /// Runs on a server until Raft stops.
     pub(super) async fn keep_cluster_mark(&self, raft: &Raft<R>, disk: &R::Disk) {
         let mut leadership = raft.watch_leadership();
         let mut stored: ClusterMark = checked_file::read_or_default(disk, FILE);
+        let mut announced = history_of(&self.lan().local());
 
         loop {
             let term = leadership.borrow_and_update().term;
             let before = self.guard().cluster();
-            update_guard(self.guard(), raft, before);
+            update_guard(self.guard(), raft, before.id);
             let cluster = self.guard().cluster();
 
-            if cluster != before
+            let history = raft.history();
+            if (cluster != before || history != announced)
                 && let Some(id) = cluster.id
             {
+                announced = history;
                 self.lan().set_cluster(id).await;
                 self.announce_cluster().await;
             }
@@ -147,30 +138,38 @@ impl<R: Runtime> Agent<R> {
         }
     }
 
-    /// Passes what gossip knows on to the directory of servers and to the guard.
+    /// Passes what gossip knows on to the directory of servers, the guard, Raft and the choice of cluster.
     pub(super) fn learn_members(&self) {
         // Two tasks must not store their member lists in the opposite order of reading them.
         let _turn = self.0.learning.lock().expect("no panic while held");
         let members = self.lan().member_list();
+        self.remember_cluster();
 
         if self.raft().is_none() {
             self.guard().set_cluster(ClusterMark {
                 id: self.lan().cluster(),
                 epoch: 0,
             });
-        } else {
-            for member in members.servers() {
-                if let Some(Ok(epoch)) = member.tag(EPOCH_TAG).map(str::parse) {
-                    self.guard().witness(ClusterMark {
-                        id: member.profile.cluster(),
-                        epoch,
-                    });
-                }
+        }
+
+        let cluster = self.guard().cluster().id;
+        for server in members.servers() {
+            let history = history_of(server);
+            if let Some(raft) = self.raft()
+                && history.epoch() > 0
+                && cluster.is_some_and(|id| server.profile.cluster() == Some(id))
+                && raft.witness(history.clone())
+                && server.status == MemberStatus::Alive
+            {
+                let detail = format!("{} has the history of {history}", server.name());
+                self.guard()
+                    .incidents()
+                    .record(IncidentKind::RivalHistory, detail);
             }
         }
 
         self.router()
             .directory()
-            .learn(members, &self.config().datacenter);
+            .learn(members, &self.config().datacenter, &self.history());
     }
 }

@@ -1,6 +1,6 @@
 //! The running agent: its parts and its shutdown.
 
-use crate::assembly::cluster_choice::ClusterChoice;
+use crate::assembly::cluster_choice::ChoiceDriver;
 use crate::assembly::member_tags::MemberTagState;
 use crate::assembly::wan_pool::WanMemory;
 use crate::cluster::archives::SnapshotArchives;
@@ -66,7 +66,7 @@ pub(crate) struct AgentInner<R: Runtime> {
     pub lan: GossipPool<R>,
     pub wan: Option<GossipPool<R>>,
     pub wan_memory: WanMemory<R>,
-    pub cluster_choice: ClusterChoice,
+    pub cluster_choice: ChoiceDriver,
     /// Held while the member list is passed on to the directory.
     pub learning: Mutex<()>,
     pub proxies: ConfiguredProxies,

@@ -2,13 +2,16 @@
 //!
 //! An agent that sees trouble in gossip sends heartbeats to a server. They tell the leader not to believe a failure of
 //! this node, and their replies tell the agent not to believe one of that server. While gossip works there are none.
+//!
+//! An agent whose host has lost the advertised address may still be able to send. It then sends no heartbeats and
+//! refutes no failure, so that its instances are delisted.
 
 use super::handle::Agent;
 use crate::cluster::requests::RouteTarget;
 use crate::wire::liveness::{self, AgentHeartbeat};
 use bytes::Bytes;
 use muster_gossip::{Doubt, MemberStatus};
-use muster_model::{Instant, NodeId};
+use muster_model::{IncidentKind, Instant, NodeId};
 use muster_rpc::{CallError, CallTimeout};
 use muster_runtime::Runtime;
 use std::collections::BTreeSet;
@@ -50,6 +53,25 @@ impl UdpWatch {
     }
 }
 
+/// Whether the advertised address is on an interface of this host.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum OwnAddress {
+    /// It has never been, as behind NAT.
+    Foreign,
+    Present,
+    Lost,
+}
+
+impl OwnAddress {
+    fn after(self, is_local: Option<bool>) -> OwnAddress {
+        match (self, is_local) {
+            (_, Some(true)) => OwnAddress::Present,
+            (OwnAddress::Present, Some(false)) => OwnAddress::Lost,
+            _ => self,
+        }
+    }
+}
+
 impl<R: Runtime> Agent<R> {
     /// Runs until the agent stops.
     pub(super) async fn send_heartbeats(&self) {
@@ -57,9 +79,12 @@ impl<R: Runtime> Agent<R> {
         let mut needed_until = Instant::ZERO;
         let mut server = None;
         let mut udp = UdpWatch::default();
+        let mut address = OwnAddress::Foreign;
 
         loop {
             let began = R::now();
+            address = self.check_address(address).await;
+
             let stats = self.lan().stats();
             let unanswered = stats.probes_failed + stats.probes_only_tcp;
             if unanswered > unanswered_probes || self.doubts_servers() {
@@ -68,13 +93,31 @@ impl<R: Runtime> Agent<R> {
             unanswered_probes = unanswered;
             udp.look(began, stats.probes_only_tcp);
 
-            if began < needed_until && self.lan().local().status == MemberStatus::Alive {
+            let is_alive = self.lan().local().status == MemberStatus::Alive;
+            if began < needed_until && is_alive && address != OwnAddress::Lost {
                 server = self.send_heartbeat(server).await;
             } else if server.take().is_some() {
                 self.router().directory().forget_answer();
             }
             R::sleep_until(began + INTERVAL).await;
         }
+    }
+
+    async fn check_address(&self, before: OwnAddress) -> OwnAddress {
+        let ip = self.config().advertise_addr;
+        let address = before.after(R::has_address(ip));
+
+        let is_lost = address == OwnAddress::Lost;
+        if is_lost != (before == OwnAddress::Lost) {
+            self.lan().set_has_address(!is_lost).await;
+            if is_lost {
+                self.0.incidents.open(IncidentKind::AddressLost, ip);
+            } else {
+                self.0.incidents.close(IncidentKind::AddressLost);
+                tracing::info!(%ip, "the advertised address is back");
+            }
+        }
+        address
     }
 
     /// Whether gossip suspects a server, or has declared all others dead.
@@ -181,5 +224,21 @@ impl<R: Runtime> Agent<R> {
         let members = self.lan().member_list();
         asked.retain(|id| members.failed(*id).is_some());
         Ok(liveness::encode(&asked))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::OwnAddress::{Foreign, Lost, Present};
+
+    #[test]
+    fn only_an_address_that_was_local_can_be_lost() {
+        let looks = [Some(false), Some(true), None, Some(false), None, Some(true)];
+        let mut address = Foreign;
+        let states = looks.map(|is_local| {
+            address = address.after(is_local);
+            address
+        });
+        assert_eq!(states, [Foreign, Present, Present, Lost, Lost, Present]);
     }
 }

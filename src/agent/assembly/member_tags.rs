@@ -76,7 +76,8 @@ impl<R: Runtime> Agent<R> {
         };
         config.identity.root_in_use = self.root_in_use();
         let tags = Agent::<R>::tags(&config, self.node_id());
-        let of_lan = with_cluster_tags(tags.clone(), &config, self.guard().cluster());
+        let cluster = self.guard().cluster().id;
+        let of_lan = with_cluster_tags(tags.clone(), &config, cluster, &self.history());
         let of_lan = with_acl_tags(of_lan, &config);
         self.lan().set_tags(self.with_restore_tag(&of_lan)).await;
         if let Some(wan) = self.wan() {

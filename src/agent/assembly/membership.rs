@@ -1,6 +1,5 @@
 //! Join, leave and force-leave.
 
-use crate::assembly::cluster_choice::JoinOrigin;
 use crate::assembly::handle::Agent;
 use crate::discover::{addresses_of, hosts_of};
 use crate::gossip::GossipPool;
@@ -9,6 +8,7 @@ use futures_util::future::{OptionFuture, join_all};
 use muster_api::operator::PeerSelector;
 use muster_config::JoinEntry;
 use muster_gossip::MemberStatus;
+use muster_logic::cluster_choice::JoinOrigin;
 use muster_model::Backoff;
 use muster_model::simulation::if_planted;
 use muster_raft::MAX_LOG_DRAIN;

@@ -134,22 +134,10 @@ impl<R: Runtime> Agent<R> {
                 .flat_map(u64::to_le_bytes)
                 .collect()),
             wire::DISTANT_SERVER => Ok(self.router().distant_server().unwrap_or_default().into()),
-            method::APPEND
-            | method::VOTE
-            | method::PRE_VOTE
-            | method::SNAPSHOT
-            | method::TRANSFER
-            | method::INTEGRITY
-                if caller.role != PeerRole::Server =>
-            {
+            _ if method::is_raft(asked) && caller.role != PeerRole::Server => {
                 Err(SERVERS_ONLY.to_owned())
             }
-            method::APPEND
-            | method::VOTE
-            | method::PRE_VOTE
-            | method::SNAPSHOT
-            | method::TRANSFER
-            | method::INTEGRITY => match self.raft() {
+            _ if method::is_raft(asked) => match self.raft() {
                 Some(raft) => raft.handle_rpc(asked, body).await,
                 None => Err("not a server".to_owned()),
             },

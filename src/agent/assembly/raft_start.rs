@@ -225,8 +225,8 @@ struct RebuildingServer<R: Runtime> {
 impl<R: Runtime> Handler for RebuildingServer<R> {
     async fn handle(&self, caller: Caller, method: Method, body: Bytes) -> Result<Bytes, String> {
         match method {
-            raft::method::INTEGRITY if caller.role == PeerRole::Server => {
-                self.rebuild.handle_rpc(&body).await
+            _ if raft::method::is_raft(method) && caller.role == PeerRole::Server => {
+                self.rebuild.handle_rpc(method, body).await
             }
             // The caller knows that this had no effect, and tries another server.
             wire::AGENT | wire::AGENT_WITH_TOKEN | wire::AGENT_FOR_DATACENTER => {
@@ -235,7 +235,7 @@ impl<R: Runtime> Handler for RebuildingServer<R> {
                     &AgentResponse::Refused(Refusal::NotLeader(None)),
                 ))
             }
-            _ => Err("this server is repairing its log".to_owned()),
+            _ => Err("this server is rebuilding its log".to_owned()),
         }
     }
 

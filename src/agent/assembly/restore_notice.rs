@@ -2,15 +2,14 @@
 //!
 //! Each server gossips the index of the last restore as a tag. An agent of any release starts a
 //! full sync, with jitter, when a server's tags change. Unlike an event, a tag also reaches an
-//! agent that was cut off at the time.
+//! agent that was cut off at the time. It also keeps a client agent from returning to a former cluster.
 
 use crate::assembly::handle::Agent;
 use muster_gossip::Tags;
+use muster_logic::server_tags::RESTORE_TAG;
 use muster_model::{Table, Topic};
 use muster_runtime::{Runtime, sleep};
 use std::time::Duration;
-
-const RESTORE_TAG: &str = "restore";
 
 /// Applies only while the limit on blocking queries is reached.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

@@ -1,7 +1,7 @@
 //! Agent startup: identity, sockets and the Raft log, then the background tasks.
 
 use crate::assembly::access_control::with_acl_tags;
-use crate::assembly::cluster_choice::ClusterChoice;
+use crate::assembly::cluster_choice::ChoiceDriver;
 use crate::assembly::cluster_mark::{open_guard, settle_guard, with_cluster_tags};
 use crate::assembly::handle::{Agent, AgentInner, ShutdownMode};
 use crate::assembly::listeners::Listeners;
@@ -45,7 +45,7 @@ use muster_gossip::Tags;
 use muster_logic::containers::{HostScripts, RegistrarOptions};
 use muster_logic::watches::check_filters;
 use muster_model::simulation::if_planted;
-use muster_model::{NodeId, NodeName};
+use muster_model::{History, NodeId, NodeName};
 use muster_raft::{Consistency, Raft};
 use muster_rpc as rpc;
 use muster_runtime::panics::Supervisor;
@@ -166,7 +166,7 @@ async fn assemble<R: Runtime>(
         incidents: &incidents,
     };
     let (raft, listeners) = Box::pin(raft_start.open(&path, listeners)).await?;
-    let cluster_choice = ClusterChoice::open(&config, &disk);
+    let cluster_choice = ChoiceDriver::open(R::now(), &config, &disk);
     match &raft {
         Some(raft) => settle_guard(&guard, raft, &disk).await,
         None => guard.set_cluster(rpc::ClusterMark {
@@ -176,11 +176,19 @@ async fn assemble<R: Runtime>(
     }
     let ((public, events), (of_wan, heard_in_wan)) =
         (UserEventStore::new(), mpsc::channel(WAN_EVENTS));
-    let (lan, wan) =
-        match start_gossip::<R>(&config, node_id, &disk, &guard, [public, of_wan]).await {
-            Ok(pools) => pools,
-            Err(e) => return Err(give_up(raft, e).await),
-        };
+    let history = raft.as_ref().map(Raft::history).unwrap_or_default();
+    let (lan, wan) = match start_gossip::<R>(
+        &config,
+        node_id,
+        &disk,
+        (&guard, &history),
+        [public, of_wan],
+    )
+    .await
+    {
+        Ok(pools) => pools,
+        Err(e) => return Err(give_up(raft, e).await),
+    };
     let (config, lifecycle, leader) = (
         Arc::new(config),
         Lifecycle::new(),
@@ -522,7 +530,6 @@ impl<R: Runtime> Agent<R> {
         let mut cluster = self.lan().watch_cluster();
         loop {
             self.learn_members();
-            self.remember_cluster();
 
             tokio::select! {
                 biased;
@@ -582,7 +589,7 @@ async fn start_gossip<R: Runtime>(
     config: &Config,
     node_id: NodeId,
     disk: &R::Disk,
-    guard: &rpc::ClusterGuard,
+    (guard, history): (&rpc::ClusterGuard, &History),
     [public, of_wan]: [mpsc::Sender<gossip::PublicPool>; 2],
 ) -> Result<GossipPools<R>, StartError> {
     let rejoin_after_leave = if config.rejoin_after_leave {
@@ -613,7 +620,7 @@ async fn start_gossip<R: Runtime>(
     let mut lan = setup(
         config.node_name.clone(),
         with_acl_tags(
-            with_cluster_tags(tags.clone(), config, guard.cluster()),
+            with_cluster_tags(tags.clone(), config, guard.cluster().id, history),
             config,
         ),
         bind,

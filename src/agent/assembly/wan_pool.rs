@@ -17,7 +17,7 @@ use muster_gossip::{
 use muster_logic::federation::{KnownServers, SECONDARY_TAG, WanServer};
 use muster_logic::reconcile::WAN_ADDR_TAG;
 use muster_model::simulation::if_planted;
-use muster_model::{Backoff, NodeName};
+use muster_model::{Backoff, Datacenter, NodeName};
 use muster_runtime::panics::ChangeInProgress;
 use muster_runtime::{Disk, Runtime, replace_file, timeout};
 use std::io;
@@ -349,6 +349,26 @@ impl<R: Runtime> Agent<R> {
                 Err(unknown.to_string())
             }
         })
+    }
+
+    /// [`force_leave_wan`](Self::force_leave_wan) for every server of another datacenter.
+    pub(crate) async fn force_leave_datacenter(
+        &self,
+        datacenter: &Datacenter,
+        prune: Prune,
+    ) -> Result<(), String> {
+        if *datacenter == self.config().datacenter {
+            return Err(format!("{datacenter} is this server's own datacenter"));
+        }
+
+        let names = self.0.wan_memory.known().names_in(datacenter);
+        if names.is_empty() {
+            return Err(format!("No server is known in datacenter '{datacenter}'"));
+        }
+        for name in names {
+            self.force_leave_wan(&name, prune).await?;
+        }
+        Ok(())
     }
 
     async fn flood_join(&self, wan: &GossipPool<R>) {

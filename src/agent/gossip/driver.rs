@@ -210,6 +210,11 @@ impl<R: Runtime> Driver<R> {
                 self.feed(GossipInput::KnownClusters(clusters)).await;
                 let _nobody_waits = reply.send(());
             }
+            PoolCommand::HasAddress { has_address, reply } => {
+                self.feed(GossipInput::HasAddress(has_address)).await;
+                self.publish();
+                let _nobody_waits = reply.send(());
+            }
             PoolCommand::SetTags { tags, reply } => {
                 self.feed(GossipInput::SetTags { tags }).await;
                 self.publish();

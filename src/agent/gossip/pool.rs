@@ -43,6 +43,10 @@ pub(super) enum PoolCommand {
         tags: Tags,
         reply: oneshot::Sender<()>,
     },
+    HasAddress {
+        has_address: bool,
+        reply: oneshot::Sender<()>,
+    },
     SetCluster {
         cluster: u64,
         reply: oneshot::Sender<()>,
@@ -286,6 +290,13 @@ impl<R: Runtime> GossipPool<R> {
     /// Replaces our tags and broadcasts them.
     pub async fn set_tags(&self, tags: Tags) {
         let _moot_if_stopped = self.ask(|reply| PoolCommand::SetTags { tags, reply }).await;
+    }
+
+    /// Says whether this host has the advertised address. Without it the pool declares this agent failed.
+    pub(crate) async fn set_has_address(&self, has_address: bool) {
+        let _moot_if_stopped = self
+            .ask(|reply| PoolCommand::HasAddress { has_address, reply })
+            .await;
     }
 
     /// Stops handing user events and queries to the agent, so that the next process receives later events.

@@ -45,7 +45,11 @@ impl LightAgent {
         local.tell(SyncInput::Members(pool_size));
 
         let directory = Arc::new(Directory::new(Tokio::random()));
-        directory.learn(MemberList::of(servers.to_vec()).into(), &config.datacenter);
+        directory.learn(
+            MemberList::of(servers.to_vec()).into(),
+            &config.datacenter,
+            &Default::default(),
+        );
         let source = SourceAddress::of(&config.listen);
         let calls = RpcPool::anonymous(
             hello_of(&config),

@@ -3,8 +3,8 @@
 use arc_swap::{ArcSwap, ArcSwapOption};
 use muster_config::DefaultPolicy;
 use muster_gossip::{Member, MemberList, MemberStatus};
-use muster_logic::server_tags::ServerTags;
-use muster_model::{Datacenter, FormatLevel, NodeId, NodeName};
+use muster_logic::server_tags::{ServerTags, history_of};
+use muster_model::{Datacenter, FormatLevel, History, Kinship, NodeId, NodeName};
 use muster_rpc::NodeClaim;
 use muster_state::{CatalogCommand, Command, Reply};
 use siphasher::sip::SipHasher13;
@@ -95,10 +95,11 @@ impl Directory {
         }
     }
 
-    /// Replaces the contents with `members`.
-    pub fn learn(&self, members: Arc<MemberList>, datacenter: &Datacenter) {
-        let of_datacenter = |member| ServerEntry::of(member, datacenter);
-        let servers = Vec::from_iter(members.servers().iter().filter_map(of_datacenter));
+    /// Replaces the contents with `members`, without the servers of a rival of `history`.
+    pub fn learn(&self, members: Arc<MemberList>, datacenter: &Datacenter, history: &History) {
+        let is_kin = |server: &&Member| history_of(server).kinship_to(history) != Kinship::Rival;
+        let kin = members.servers().iter().filter(is_kin);
+        let servers = Vec::from_iter(kin.filter_map(|it| ServerEntry::of(it, datacenter)));
 
         self.ranked.store(Arc::new(self.rank(&servers)));
         self.servers.store(Arc::new(servers));
@@ -332,7 +333,7 @@ impl Directory {
 mod tests {
     use super::{Directory, ServerEntry};
     use muster_gossip::{Doubt, Member, MemberList, MemberStatus, Profile, Tags, Versions};
-    use muster_model::{Datacenter, FormatLevel, NodeId, NodeName};
+    use muster_model::{Datacenter, FormatLevel, History, NodeId, NodeName};
     use muster_state::nodes::NodeSpec;
     use muster_state::{CatalogCommand, Command, NodeUpdate, WriteOrder};
     use std::collections::BTreeMap;
@@ -380,7 +381,11 @@ mod tests {
 
     fn directory(members: &[Member]) -> Directory {
         let directory = Directory::new(0);
-        directory.learn(Arc::new(MemberList::of(members.to_vec())), &dc());
+        directory.learn(
+            Arc::new(MemberList::of(members.to_vec())),
+            &dc(),
+            &History::default(),
+        );
         directory
     }
 
@@ -510,7 +515,7 @@ mod tests {
         let spread = |first| {
             agents
                 .iter()
-                .for_each(|agent| agent.learn(pool(first), &dc()));
+                .for_each(|agent| agent.learn(pool(first), &dc(), &History::default()));
             [1, 2, 3].map(|n| {
                 agents
                     .iter()
@@ -625,11 +630,30 @@ mod tests {
     }
 
     #[test]
+    fn the_servers_of_a_rival_history_get_no_requests() {
+        let recovered = |n, id| {
+            member(
+                n,
+                MemberStatus::Alive,
+                &[("dc_epoch", "1"), ("dc_history", id)],
+            )
+        };
+        let lost = member(3, MemberStatus::Alive, &[]);
+        let members = MemberList::of([recovered(1, "1:a"), recovered(2, "1:b"), lost]);
+
+        let directory = Directory::new(0);
+        directory.learn(Arc::new(members), &dc(), &History::default().recovered(0xb));
+        let known = Vec::from_iter(directory.all().iter().map(|server| server.id));
+        assert_eq!(known, [node(2), node(3)]);
+    }
+
+    #[test]
     fn what_gossip_no_longer_knows_is_gone() {
         let directory = directory(&[member(1, MemberStatus::Alive, &[])]);
         directory.learn(
             Arc::new(MemberList::of([member(2, MemberStatus::Alive, &[])])),
             &dc(),
+            &History::default(),
         );
         assert_eq!(
             (

@@ -286,6 +286,20 @@ fn a_clone_stands_back_until_its_original_has_been_gone_for_a_minute() {
 }
 
 #[test]
+fn a_clone_succeeds_an_original_that_leaves_within_seconds() {
+    let mut net = Net::formed(5);
+    net.run_for(secs(5));
+    start_copy(&mut net);
+    net.run_for(secs(20));
+
+    net.input(5, GossipInput::Leave);
+    net.run_for(secs(4));
+    net.try_to_join(15);
+    net.run_for(secs(2));
+    assert_eq!(net.place_of(5), [(addr(15), MemberStatus::Alive)]);
+}
+
+#[test]
 fn an_original_that_was_cut_off_gets_its_place_back_from_its_clone() {
     let mut net = Net::formed(5);
     net.run_for(secs(5));

@@ -226,3 +226,19 @@ fn a_newcomer_learns_how_long_somebody_has_been_dead() {
         .collect();
     assert_eq!(learned.len(), 1, "nobody learned it twice");
 }
+
+#[test]
+fn a_member_without_its_address_stays_failed_although_it_can_send_and_returns_with_it() {
+    let mut net = Net::formed(3);
+    net.input(3, GossipInput::HasAddress(false));
+    net.cut_off(3);
+    net.run_for(Duration::from_secs(30));
+
+    net.heal();
+    net.run_for(Duration::from_secs(60));
+    assert_eq!(net.status(1, 3), MemberStatus::Failed);
+
+    net.input(3, GossipInput::HasAddress(true));
+    net.run_for(Duration::from_secs(15));
+    assert_eq!(net.status(1, 3), MemberStatus::Alive);
+}

@@ -38,7 +38,14 @@ impl Inquiry {
 
     fn report_incident(&mut self, node: &str, report: &IncidentReport) {
         let age = Duration::from_secs(report.age);
-        let severity = if report.is_open {
+        // These files threaten nothing, and an operator ends the incident by deleting them.
+        let is_housekeeping = report.code == IncidentKind::DataReplaced.code();
+        let severity = if is_housekeeping {
+            if !report.is_open {
+                return;
+            }
+            Severity::Warning
+        } else if report.is_open {
             Severity::Critical
         } else if age < WARNS_FOR {
             Severity::Warning

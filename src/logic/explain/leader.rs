@@ -4,7 +4,7 @@ use super::words::{argument, counted, listed, rfc3339, since, span};
 use super::{Inquiry, ServerVitals};
 use muster_api::explain::{ServerSummary, Severity};
 use muster_gossip::MemberStatus;
-use muster_model::{Index, NodeId, majority};
+use muster_model::{IncidentKind, Index, NodeId, majority};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -15,6 +15,41 @@ const SLOW_DISK: Duration = Duration::from_millis(100);
 const MAX_BEHIND: Duration = Duration::from_secs(2);
 
 const MERGE_CLUSTERS: &str = "Save a snapshot of both. Restart the servers of one with an empty data_dir and without bootstrap.";
+
+/// An incident that recurs at every election timeout is over once it is this old.
+const MAX_OBSTACLE_AGE: Duration = Duration::from_secs(5);
+
+/// Why servers that reach each other may never elect a leader.
+struct ElectionObstacle {
+    kind: IncidentKind,
+    /// It follows the names of the servers.
+    cause: &'static str,
+    /// One way out, and what that loses.
+    advice: &'static str,
+}
+
+const OBSTACLES: [ElectionObstacle; 4] = [
+    ElectionObstacle {
+        kind: IncidentKind::LogContradicted,
+        cause: "left Raft to keep committed writes that a later leader lacked",
+        advice: "Recover all servers with raft/peers.json. The newest log wins. The writes that it lacks leave the cluster, and stay in raft/replaced for 'muster operator raft salvage'.",
+    },
+    ElectionObstacle {
+        kind: IncidentKind::ElectionBlocked,
+        cause: "lost acknowledged entries, and no candidate has them",
+        advice: "If a server is down or cut off, bring it back. Otherwise recover all servers with raft/peers.json: that loses the acknowledged writes that none of them has.",
+    },
+    ElectionObstacle {
+        kind: IncidentKind::RecoveryIncomplete,
+        cause: "found that only some servers have applied a raft/peers.json",
+        advice: "Restart all servers that are left with one raft/peers.json that lists them all. That loses the writes that none of them has.",
+    },
+    ElectionObstacle {
+        kind: IncidentKind::MissedRecovery,
+        cause: "found that a recovery has left servers behind, and that recovery has no leader",
+        advice: "Start the recovered servers. If they are gone for good, recover the others with raft/peers.json: that loses what was written since the first recovery.",
+    },
+];
 
 /// A server that gossip or a Raft configuration lists.
 #[derive(Debug, Clone)]
@@ -61,6 +96,15 @@ impl ServerEvidence {
             other.name == self.name && other.id != self.id && other.is_alive
         };
         !self.is_alive && self.opinion.is_err() && servers.iter().any(has_name)
+    }
+
+    /// The incident that keeps it out of elections, if there is one.
+    fn obstacle(&self) -> Option<&'static ElectionObstacle> {
+        let reports = &self.vitals.as_ref()?.incidents;
+        OBSTACLES.iter().find(|obstacle| {
+            let mut of_kind = reports.iter().filter(|it| it.code == obstacle.kind.code());
+            of_kind.any(|it| it.is_open || it.age < MAX_OBSTACLE_AGE.as_secs())
+        })
     }
 
     /// Whether it responds, but cannot acknowledge a write in time.
@@ -292,6 +336,14 @@ impl Inquiry {
                     majority(voters)
                 ),
                 "Start or reconnect the missing servers. If they are lost, see 'Recover from a lost majority' in docs/operations.md.",
+            ),
+            _ if let Some((names, obstacle)) = first_obstacle(servers) => (
+                "election-deadlock",
+                format!(
+                    "There is no leader, although {responding} of {voters} voters respond: {names} {}.",
+                    obstacle.cause
+                ),
+                obstacle.advice,
             ),
             _ => (
                 "election",
@@ -525,6 +577,16 @@ impl Inquiry {
     }
 }
 
+/// The gravest obstacle to an election, and the servers that report it.
+fn first_obstacle(servers: &[ServerEvidence]) -> Option<(String, &'static ElectionObstacle)> {
+    OBSTACLES.iter().find_map(|obstacle| {
+        let is_hit =
+            |it: &&ServerEvidence| it.obstacle().is_some_and(|it| it.kind == obstacle.kind);
+        let names: Vec<_> = servers.iter().filter(is_hit).map(|it| &it.name).collect();
+        (!names.is_empty()).then(|| (listed(names), obstacle))
+    })
+}
+
 fn summary(
     server: &ServerEvidence,
     leader: Option<&ServerEvidence>,
@@ -627,6 +689,27 @@ mod tests {
             Some("A second cluster with its own leader has formed: s3.")
         );
         assert_eq!(with(server(3, Some(3), &[1, 2, 3])), None);
+    }
+
+    #[test]
+    fn a_deadlock_is_not_called_an_election() {
+        let mut servers = [1, 2, 3].map(|number| server(number, None, &[1, 2, 3]));
+        let mut report = |kind: IncidentKind, is_open, age| {
+            let incident = muster_model::IncidentReport {
+                code: kind.code().to_owned(),
+                is_open,
+                age,
+                ..Default::default()
+            };
+            servers[1].vitals.as_mut().unwrap().incidents = vec![incident];
+            summary(&servers, "election-deadlock")
+        };
+
+        let blocked = report(IncidentKind::ElectionBlocked, true, 60).unwrap();
+        assert!(blocked.ends_with("s2 lost acknowledged entries, and no candidate has them."));
+        assert!(report(IncidentKind::RecoveryIncomplete, false, 0).is_some());
+        assert_eq!(report(IncidentKind::RecoveryIncomplete, false, 60), None);
+        assert_eq!(report(IncidentKind::LogReverted, true, 0), None);
     }
 
     #[test]

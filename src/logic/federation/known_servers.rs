@@ -152,6 +152,14 @@ impl KnownServers {
             .collect()
     }
 
+    /// The WAN names of the servers of `datacenter`.
+    #[doc(hidden)]
+    pub fn names_in(&self, datacenter: &Datacenter) -> Vec<NodeName> {
+        let servers = self.servers.values();
+        let of_datacenter = servers.filter(|server| server.datacenter == *datacenter);
+        of_datacenter.map(|server| server.name.clone()).collect()
+    }
+
     /// Removes a server. Returns whether it was known.
     pub fn forget(&mut self, name: &str) -> bool {
         let before = self.servers.len();

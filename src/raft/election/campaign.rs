@@ -1,38 +1,31 @@
-//! The task that requests pre-votes after the election timeout, and campaigns when a quorum grants
-//! them.
+//! The task that runs the election timer, requests pre-votes, and has openraft campaign.
 
-use super::Candidacy;
+use super::driver::Candidacy;
+use super::machine::{ElectionAction, ElectionEvent};
 use crate::handle::{Raft, RaftInner};
+use crate::integrity::LogPoint;
 use crate::leadership::RaftRole;
 use crate::network::PeerCalls;
-use crate::peers_file::EpochPosition;
+use crate::replica::{LogPosition, ReplicaEvent};
 use crate::types::{Types, Vote};
 use crate::wire::{self, VoteReply, VoteRequest};
 use crate::{config, method};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use muster_model::NodeId;
+use muster_model::{Machine, NodeId};
 use muster_runtime::{Runtime, sleep};
 use openraft::errors::Fatal;
 use std::net::SocketAddr;
 use std::sync::Weak;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// How long a pre-vote response counts. Rounds overlap, so this may be much longer than an election
 /// timeout.
 const PRE_VOTE_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// The outcome of one pre-vote request.
-struct PreVote {
-    voter: NodeId,
-    round: u64,
-    is_granted: bool,
-}
-
 /// The pre-vote requests in flight.
-type PreVotes = FuturesUnordered<BoxFuture<'static, PreVote>>;
+type PreVotes = FuturesUnordered<BoxFuture<'static, ElectionEvent>>;
 
 /// Runs until Raft stops. `bulk` carries entries, and `urgent` votes.
 pub(crate) async fn campaign_when_due<R: Runtime, P: PeerCalls>(
@@ -55,7 +48,11 @@ pub(crate) async fn campaign_when_due<R: Runtime, P: PeerCalls>(
         if role == RaftRole::Leader {
             in_flight.clear();
             leadership.wait_for(|now| !now.is_us()).await.ok()?;
-            raft()?.0.election.lock().await.restart(R::boot_time());
+            raft()?
+                .0
+                .election
+                .feed_in_turn(ElectionEvent::Deposed)
+                .await;
             continue;
         }
 
@@ -81,25 +78,49 @@ impl<R: Runtime> Raft<R> {
         bulk: &P,
         in_flight: &mut PreVotes,
     ) -> Result<Duration, Fatal<Types<R>>> {
-        let time_left = self.0.election.lock().await.time_left(R::boot_time());
-        if !time_left.is_zero() {
+        let election = &self.0.election;
+        let time_left = election.in_turn(|machine| {
+            let now = R::boot_time();
+            machine.handle_timeout(now);
+            while machine.poll_output().is_some() {}
+            machine.poll_timeout().map(|due| due.at.since(now))
+        });
+        if let Some(time_left) = time_left.await {
             // Hearing from a leader may shorten a timeout that had backed off.
             return Ok(time_left.min(config::lease(&self.0.tuning)));
         }
 
         let own = self.candidacy().await?;
-        let may_campaign = own.may_campaign
-            && !own.is_leader
-            && !self.0.fence.stands()
-            && self.0.campaign_pauses.load(Ordering::Acquire) == 0
-            && self.0.integrity.may_campaign();
+        let position = LogPosition::of::<R>(&own.vote, own.last_log_id);
+        let may_campaign =
+            own.is_voter && !own.is_leader && self.0.replica.check_campaign(position).is_ok();
 
-        let mut timer = self.0.election.lock().await;
-        let Some(round) = timer.time_out(R::boot_time(), may_campaign, R::random()) else {
-            return Ok(Duration::ZERO);
+        let actions = {
+            let _turn = election.turn.lock().await;
+            election.feed(ElectionEvent::Candidacy {
+                may_campaign,
+                random: R::random(),
+            })
         };
-        drop(timer);
+        for action in actions {
+            match action {
+                ElectionAction::RequestPreVotes { round } => {
+                    self.request_pre_votes(&own, round, (urgent, bulk), in_flight);
+                }
+                ElectionAction::CheckVoters => self.campaign_if_granted(&own).await?,
+                other => unreachable!("{other:?} after an election timeout"),
+            }
+        }
+        Ok(Duration::ZERO)
+    }
 
+    fn request_pre_votes<P: PeerCalls>(
+        &self,
+        own: &Candidacy<R>,
+        round: u64,
+        (urgent, bulk): (&P, &P),
+        in_flight: &mut PreVotes,
+    ) {
         let next_vote = Vote::<R>::new(own.vote.leader_id.term + 1, self.0.id);
         let request = VoteRequest::<R>::new(next_vote, own.last_log_id);
         let voters = own.voters.everyone();
@@ -114,22 +135,10 @@ impl<R: Runtime> Raft<R> {
             bulk.connect(voter, addr);
             in_flight.push(request_pre_vote(urgent.clone(), voter, addr, round, request).boxed());
         }
-
-        // A sole voter is its own quorum.
-        self.campaign_if_granted(&own).await?;
-        Ok(Duration::ZERO)
     }
 
-    async fn count(&self, pre_vote: PreVote) -> Result<(), Fatal<Types<R>>> {
-        let PreVote {
-            voter,
-            round,
-            is_granted,
-        } = pre_vote;
-        assert_ne!(voter, self.0.id, "a candidate does not ask itself");
-
-        let counts = self.0.election.lock().await.count(round, voter, is_granted);
-        if !counts {
+    async fn count(&self, pre_vote: ElectionEvent) -> Result<(), Fatal<Types<R>>> {
+        if self.0.election.feed_in_turn(pre_vote).await != [ElectionAction::CheckVoters] {
             return Ok(());
         }
 
@@ -138,27 +147,22 @@ impl<R: Runtime> Raft<R> {
     }
 
     async fn campaign_if_granted(&self, own: &Candidacy<R>) -> Result<(), Fatal<Types<R>>> {
-        let mut timer = self.0.election.lock().await;
-        let Some(granted) = timer.granted() else {
-            return Ok(());
-        };
-        if !own
-            .voters
-            .has_majority(|id| id == self.0.id || granted.contains(&id))
-        {
+        let election = &self.0.election;
+        let _turn = election.turn.lock().await;
+        if election.feed(ElectionEvent::Voters(own.voters.clone())) != [ElectionAction::Campaign] {
             return Ok(());
         }
 
-        // Hearing from a leader ends the round, so an open round means that the promise is over. A
-        // sole voter skips the timeout, because no other server relies on its promise.
-        let began = R::boot_time();
-        let is_sole_voter = own.voters.has_majority(|id| id == self.0.id);
-        assert!(
-            is_sole_voter || !timer.has_promised(began),
-            "a campaign within the promise"
-        );
+        let position = LogPosition::of::<R>(&own.vote, own.last_log_id);
+        self.0.replica.feed(ReplicaEvent::PreVotesWon {
+            committed: own.committed.map(LogPoint::of::<R>),
+            own: position,
+        });
+        if self.0.replica.check_campaign(position).is_err() {
+            return Ok(());
+        }
 
-        timer.forget_leader();
+        let began = R::boot_time();
         self.0
             .contacts
             .campaigns(own.vote.leader_id.term + 1, began);
@@ -166,7 +170,8 @@ impl<R: Runtime> Raft<R> {
 
         // openraft answers only after it has synced its own vote.
         self.inspect_core(|_| ()).await?;
-        timer.voted(began, R::boot_time(), R::random());
+        let random = R::random();
+        election.feed(ElectionEvent::Voted { began, random });
 
         Ok(())
     }
@@ -179,7 +184,7 @@ async fn request_pre_vote<R: Runtime, P: PeerCalls>(
     addr: SocketAddr,
     round: u64,
     request: VoteRequest<R>,
-) -> PreVote {
+) -> ElectionEvent {
     let body = wire::request(voter, &request);
     let response = peers
         .call(voter, addr, method::PRE_VOTE, body, PRE_VOTE_TIMEOUT)
@@ -190,7 +195,7 @@ async fn request_pre_vote<R: Runtime, P: PeerCalls>(
         .and_then(|body| wire::open_reply("pre-vote reply", &body).ok());
     let is_granted = reply.is_some_and(|reply| counts_as_granted(&request, &reply));
 
-    PreVote {
+    ElectionEvent::PreVote {
         voter,
         round,
         is_granted,
@@ -201,8 +206,10 @@ async fn request_pre_vote<R: Runtime, P: PeerCalls>(
 /// teaches the candidate that term. Without this, servers with the best logs but low terms could
 /// never win.
 fn counts_as_granted<R: Runtime>(request: &VoteRequest<R>, reply: &VoteReply<R>) -> bool {
-    let candidate = EpochPosition::of::<R>(&request.vote, request.last_log_id);
-    if !candidate.may_count(EpochPosition::of::<R>(&reply.vote, reply.last_log_id)) {
+    // Only servers that have applied a recovery's file elect its first leader. One of release 0.4.0 would without it.
+    let candidate = LogPosition::of::<R>(&request.vote, request.last_log_id);
+    let voter = LogPosition::of::<R>(&reply.vote, reply.last_log_id);
+    if candidate.is_between_epochs() && !voter.is_between_epochs() {
         return false;
     }
 

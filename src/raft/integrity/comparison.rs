@@ -6,15 +6,19 @@
 
 use super::Integrity;
 use super::messages::{HashReply, IntegrityRequest, RepairReadiness, StateHash};
+use super::outline::LogPoint;
 use crate::handle::{Raft, RaftInner};
 use crate::network::PeerError;
+use crate::replica::ReplicaEvent;
 use futures_util::future::join_all;
 use muster_model::{
-    IncidentKind, Index, Instant, NodeId, StateAgreement, Verification, VerifiedServer, VoterSets,
+    IncidentKind, Index, Instant, Machine, NodeId, StateAgreement, Verification, VerifiedServer,
+    VoterSets,
 };
 use muster_runtime::panics::ChangeInProgress;
 use muster_runtime::{Runtime, sleep, timeout};
 use muster_state::{Command, State};
+use openraft::rt::watch::WatchReceiver as _;
 use siphasher::sip128::{Hasher128, SipHasher13};
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::Hasher;
@@ -81,7 +85,7 @@ pub(super) async fn watch_states<R: Runtime>(inner: Weak<RaftInner<R>>) -> Optio
         tokio::select! {
             biased;
             changed = changes.changed() => changed.ok()?,
-            () = integrity.noted.notified() => {}
+            () = integrity.replica.changed.notified() => {}
             () = sleep::<R>(pause) => {}
         }
     }
@@ -103,7 +107,7 @@ impl<R: Runtime> Integrity<R> {
         notes.last_hash = None;
         notes.checkpoint = None;
         notes.is_announced = false;
-        self.noted.notify_one();
+        self.replica.changed.notify_one();
     }
 }
 
@@ -130,18 +134,38 @@ impl<R: Runtime> Raft<R> {
 
     /// Returns whether nothing is left to do.
     async fn act_on_standing(&self) -> bool {
-        let integrity = &self.0.integrity;
-        let saved = integrity.save_standing().await;
+        let replica = &self.0.replica;
+        let saved = replica.save_standing().await;
         if let Err(error) = &saved {
             tracing::warn!(%error, "cannot write raft/standing; retrying");
         }
 
-        self.look_for_deadlock().await;
+        let are_files_kept = self.finish_replacements().await.unwrap_or_else(|error| {
+            tracing::warn!(%error, "cannot move the replaced files to raft/replaced; retrying");
+            false
+        });
+
+        // A leader gets no append that would end its bar.
+        let leadership = self.leadership();
+        if leadership.is_us() {
+            let committed = self.0.core.data_metrics().borrow_watched().local_committed;
+            let committed = committed.map(LogPoint::of::<R>);
+            replica.feed(ReplicaEvent::Replicated {
+                term: leadership.term,
+                held: committed,
+                committed,
+            });
+        }
+
+        let has_leader = self.leader_silence().is_some_and(|it| it < POLL_INTERVAL);
+        replica.feed(ReplicaEvent::LeaderContact(has_leader));
+        replica.step(|machine| machine.handle_timeout(R::now()));
+
         self.act_on_divergence().await;
         self.announce_state().await;
 
-        let notes = integrity.notes();
-        saved.is_ok() && notes.is_announced && notes.standing == Default::default()
+        let is_announced = self.0.integrity.notes().is_announced;
+        saved.is_ok() && are_files_kept && is_announced && replica.standing() == Default::default()
     }
 
     /// Asks the leader to compare a new state, once this server has caught up.

@@ -130,7 +130,7 @@ pub(super) fn open_reply<T: DeserializeOwned>(body: &[u8]) -> Result<T, codec::C
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::integrity::ReplicaStanding;
+    use crate::replica::ReplicaStanding;
     use muster_model::codec::samples::every_value_comes_back;
 
     #[test]

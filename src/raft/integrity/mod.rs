@@ -2,35 +2,41 @@
 //!
 //! | fault | found by | remedy |
 //! |---|---|---|
-//! | a follower lost acknowledged entries | its leader | `reversion`: no vote until it has them again |
-//! | the leader lacks committed entries | a server that has them | `reversion`: that server stops replicating |
+//! | a follower lost acknowledged entries | its leader (`reversion`) | it is barred until it has them again |
+//! | the leader lacks committed entries | a server that has them (`screen`) | that server stops replicating |
+//! | a recovery replaces a log | its server (`screen`) | `replacement` keeps the files |
 //! | a state differs | `comparison` | `succession`, `state_repair` |
 //! | a file of a running server rots | `scrub`, or a read | `scrub` |
 //! | the files do not open | startup | `rebuild` |
+//!
+//! What a server may do after each is decided in [`crate::replica`].
 
 mod comparison;
+mod driver;
 mod evidence;
 mod messages;
 mod outline;
 mod peers;
 mod rebuild;
 mod rebuild_plan;
+mod replacement;
 mod reversion;
+mod screen;
 mod scrub;
 mod serve;
-mod standing;
 mod state_repair;
 mod succession;
 
+pub(super) use driver::ReplicaDriver;
 pub(super) use outline::{LogOutline, LogPoint};
 pub(super) use peers::PeerClient;
 pub use rebuild::{LogRebuild, RebuildError};
-pub(super) use standing::ReplicaStanding;
 
 use super::handle::{Raft, RaftInner};
 use super::leadership::RaftRole;
 use super::observe::Observer;
 use super::peers_file::LeaderProbe;
+use super::replaced_files::ReplacedLog;
 use super::setup::OnFatal;
 use super::wal::WalHandle;
 use futures_util::FutureExt;
@@ -38,7 +44,6 @@ use muster_model::{Index, Instant, NodeId};
 use muster_runtime::{Incidents, Runtime};
 use muster_state::State;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::sync::Notify;
 
@@ -62,27 +67,21 @@ pub(super) struct Integrity<R: Runtime> {
     peers: PeerClient,
     disk: R::Disk,
     notes: Mutex<IntegrityNotes>,
-    /// A copy of [`ReplicaStanding::is_quarantined`] that reads can check without a lock.
-    is_quarantined: AtomicBool,
-    /// The standing that is on disk.
-    saved: tokio::sync::Mutex<ReplicaStanding>,
+    replica: Arc<ReplicaDriver<R>>,
+    /// The manifest of the files that recoveries have replaced.
+    replaced: tokio::sync::Mutex<Vec<ReplacedLog>>,
     /// Held while snapshots are written or the log is purged.
     pub(super) files: tokio::sync::Mutex<()>,
     /// Held during a comparison of all states.
     comparing: tokio::sync::Mutex<()>,
     /// Held during a scrub and its repairs.
     damage: tokio::sync::Mutex<scrub::FileDamage>,
-    /// Wakes the task that acts on the notes.
-    noted: Notify,
     divergence_found: Notify,
     pub(super) scrub_due: Notify,
 }
 
 #[derive(Default)]
 struct IntegrityNotes {
-    standing: ReplicaStanding,
-    /// Whether so many voters have lost entries that the others are no quorum.
-    is_deadlocked: bool,
     /// The state at the last checkpoint entry, until it is hashed.
     checkpoint: Option<(Index, Instant, State)>,
     last_hash: Option<comparison::KeptHash>,
@@ -102,30 +101,28 @@ impl<R: Runtime> Integrity<R> {
         safeguards: Safeguards<R>,
         peers: PeerClient,
         disk: R::Disk,
-        standing: ReplicaStanding,
+        replica: Arc<ReplicaDriver<R>>,
+        replaced: Vec<ReplacedLog>,
     ) -> Integrity<R> {
-        let integrity = Integrity {
+        Integrity {
             incidents: safeguards.incidents,
             wal: safeguards.wal,
             peers,
             disk,
             notes: Mutex::default(),
-            is_quarantined: AtomicBool::new(false),
-            saved: standing.into(),
+            replica,
+            replaced: replaced.into(),
             files: Default::default(),
             comparing: Default::default(),
             damage: Default::default(),
-            noted: Notify::new(),
             divergence_found: Notify::new(),
             scrub_due: Notify::new(),
-        };
-        integrity.change_standing(|own| *own = standing);
-        integrity
+        }
     }
 
     /// Whether this server must not answer from its state, nor pass it on.
     pub(super) fn is_quarantined(&self) -> bool {
-        self.is_quarantined.load(Ordering::Acquire)
+        self.replica.is_quarantined()
     }
 
     /// On the leader: whether a follower that holds the log up to `matched` is unfit to lead.

@@ -9,16 +9,19 @@ use super::outline::{LogOutline, LogPoint};
 use super::peers::PeerClient;
 use super::rebuild_plan::RebuildPlan;
 use super::serve::{chunk_reply, entries_reply, offer_reply};
-use super::standing::ReplicaStanding;
 use crate::config::VOTE_TIMEOUT;
-use crate::network::PeerCalls;
+use crate::network::{HistoryCall, HistoryPeers, HistorySource, PeerCalls};
+use crate::peers_file::{CLUSTER_FILE, epoch_of};
+use crate::replica::{ReplicaStanding, load_history};
 use crate::snapshot::SnapshotStore;
 use crate::types::{Payload, Vote};
 use crate::wal::{self, LogContents, LogSurvey, StoredEntry};
+use crate::{method, replaced_files};
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
-use muster_model::{IncidentKind, Index, NodeId};
-use muster_runtime::{Incidents, Runtime, sleep};
+use muster_model::{History, IncidentKind, Index, Kinship, NodeId};
+use muster_rpc::{ClusterMark, Method};
+use muster_runtime::{Incidents, Runtime, checked_file, sleep};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::SocketAddr;
@@ -29,6 +32,9 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 const NOTICE_INTERVAL: Duration = Duration::from_secs(15);
 /// The pause before a snapshot that could not be fetched is tried again.
 const SNAPSHOT_PAUSE: Duration = Duration::from_secs(3);
+
+/// Unlike the text of release 0.4.0, it does not make the caller take this server for an older one.
+const REBUILDING: &str = "this server is rebuilding its log";
 
 /// Whom a server counts as having voted for if that vote is lost.
 pub(super) const UNKNOWN_CANDIDATE: NodeId = NodeId::from_u128(0);
@@ -61,6 +67,7 @@ pub struct LogRebuild<R: Runtime> {
     survey: LogSurvey,
     vote: Option<Vote<R>>,
     standing: ReplicaStanding,
+    history: History,
     /// The last intact configuration entry.
     configuration: ReportedConfiguration,
     snapshots: SnapshotStore<R>,
@@ -97,8 +104,16 @@ impl<R: Runtime> LogRebuild<R> {
             .as_deref()
             .map(wal::decode_vote::<R>)
             .transpose()?;
-        let standing =
-            ReplicaStanding::load(snapshots.disk(), vote.map_or(0, |vote| vote.leader_id.term))?;
+        let voted = vote.map_or(0, |vote| vote.leader_id.term);
+        let standing = ReplicaStanding::load(snapshots.disk(), voted)?;
+
+        // The vote may be among what is lost.
+        let mark: ClusterMark = checked_file::read_or_default(snapshots.disk(), CLUSTER_FILE);
+        let terms = survey.entries.values().map(|entry| entry.id.term);
+        let epoch = epoch_of(terms.fold(voted, u64::max)).max(mark.epoch);
+        let history = load_history(snapshots.disk(), epoch);
+        let transport =
+            HistoryPeers::<R, _>::new(transport, HistorySource::Rebuild(history.clone()));
 
         let mut configuration = ReportedConfiguration::default();
         for entry in survey.entries.values().rev() {
@@ -115,6 +130,7 @@ impl<R: Runtime> LogRebuild<R> {
             survey,
             vote,
             standing,
+            history,
             configuration,
             snapshots,
             peers: PeerClient::new(transport),
@@ -122,9 +138,19 @@ impl<R: Runtime> LogRebuild<R> {
         })
     }
 
-    /// Handles an [`INTEGRITY`](crate::method::INTEGRITY) RPC.
-    pub async fn handle_rpc(&self, body: &[u8]) -> Result<Bytes, String> {
-        let replied = match messages::open_request(self.id, body)? {
+    /// Handles one of the RPCs in [`method`].
+    pub async fn handle_rpc(&self, method: Method, body: Bytes) -> Result<Bytes, String> {
+        let call = HistoryCall::open(method, body)?;
+        if call.method != method::INTEGRITY {
+            return Err(REBUILDING.to_owned());
+        }
+        if let Some(theirs) = call.history
+            && theirs.kinship_to(&self.history) != Kinship::Same
+        {
+            return Err(format!("this server's history is that of {}", self.history));
+        }
+
+        let replied = match messages::open_request(self.id, &call.body)? {
             IntegrityRequest::Report if self.standing.contradicted.is_none() => {
                 let mut report = self.report();
                 report.is_end_lost |= self.standing.lost.is_some();
@@ -145,7 +171,7 @@ impl<R: Runtime> LogRebuild<R> {
             IntegrityRequest::SnapshotChunk { last, offset } => {
                 chunk_reply::<R>(self.snapshots.disk(), last, offset).await
             }
-            _ => Err(io::Error::other("this server is repairing its log")),
+            _ => Err(io::Error::other(REBUILDING)),
         };
         replied.map_err(|error| error.to_string())
     }
@@ -159,6 +185,13 @@ impl<R: Runtime> LogRebuild<R> {
         // Its log is the last copy of some writes, and the others' must not replace it.
         if self.standing.contradicted.is_some() {
             return Err(RebuildError::Alone);
+        }
+
+        // It has begun to follow a recovery, whose log it is about to fetch.
+        if let Some(last) = self.report().outline.last()
+            && epoch_of(last.term) < self.history.epoch()
+        {
+            replaced_files::keep(self.snapshots.disk(), last, self.survey.last_segment).await?;
         }
 
         let began = R::now();

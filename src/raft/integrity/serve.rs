@@ -5,6 +5,7 @@ use super::outline::LogPoint;
 use super::peers::PeerAddress;
 use crate::handle::Raft;
 use crate::network::PeerError;
+use crate::replica::ReplicaEvent;
 use crate::snapshot::{SnapshotOffer, SnapshotStore, name_at};
 use crate::wal::{StoredEntry, WalHandle};
 use bytes::Bytes;
@@ -89,10 +90,16 @@ impl<R: Runtime> Raft<R> {
             }
             IntegrityRequest::Scrub => return Ok(reply(&self.scrub_on_request().await?)),
             IntegrityRequest::IsQuarantined => return Ok(reply(&self.is_quarantined())),
-            IntegrityRequest::LostEntries(last) => self.accept_loss(last).await?,
+            IntegrityRequest::LostEntries(lost) => {
+                let own = self.0.replica.position();
+                self.0
+                    .replica
+                    .feed(ReplicaEvent::LossReported { lost, own });
+                self.0.replica.save_standing().await?;
+            }
             IntegrityRequest::Compare => {
                 integrity.notes().is_comparison_wanted = true;
-                integrity.noted.notify_one();
+                integrity.replica.changed.notify_one();
             }
             IntegrityRequest::Agrees(hash) => self.accept_agreement(hash),
             IntegrityRequest::Differs { hash, donor } => self.accept_divergence(hash, donor),
@@ -113,7 +120,7 @@ impl<R: Runtime> Raft<R> {
             )
         });
         let (term, stored) = inspected.await.map_err(io::Error::other)?;
-        let has_lost_entries = self.0.integrity.standing().lost.is_some();
+        let has_lost_entries = self.0.replica.standing().lost.is_some();
         let snapshot = self
             .0
             .snapshots

@@ -8,6 +8,7 @@
 use super::evidence;
 use super::messages::{RepairReadiness, StateHash};
 use crate::handle::Raft;
+use crate::replica::ReplicaEvent;
 use crate::types::Payload;
 use crate::wal::{WalHandle, decode_entry};
 use muster_model::simulation::if_planted;
@@ -64,16 +65,15 @@ impl<R: Runtime> Raft<R> {
             return;
         }
 
+        let is_new = self.0.replica.standing().diverged.is_none();
         let mut notes = self.0.integrity.notes();
         notes.repair.donor = notes.repair.donor.or(donor);
-        if notes.standing.diverged.is_none() {
+        if is_new {
             notes.repair.quarantined_at = R::now();
         }
         drop(notes);
 
-        self.0
-            .integrity
-            .change_standing(|standing| standing.diverged = Some(hash.index));
+        self.0.replica.feed(ReplicaEvent::Diverged(hash.index));
         self.publish_leader_contact();
         self.0.integrity.divergence_found.notify_one();
     }
@@ -89,19 +89,17 @@ impl<R: Runtime> Raft<R> {
 
     fn end_quarantine(&self) {
         self.0.integrity.notes().repair = RepairProgress::default();
-        self.0
-            .integrity
-            .change_standing(|standing| standing.diverged = None);
+        self.0.replica.feed(ReplicaEvent::QuarantineEnded);
     }
 
     /// If the state differs: repairs it when it is this server's turn.
     pub(super) async fn act_on_divergence(&self) {
         let integrity = &self.0.integrity;
-        if integrity.standing().diverged.is_none() {
+        if self.0.replica.standing().diverged.is_none() {
             return;
         }
         // A state that differs because its log does is not wrong: it has the last copy of some writes.
-        let has_own_history = integrity.standing().contradicted.is_some();
+        let has_own_history = self.0.replica.standing().contradicted.is_some();
         if has_own_history || self.repair_readiness() == RepairReadiness::Disabled {
             return self.end_quarantine();
         }

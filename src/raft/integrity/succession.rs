@@ -6,9 +6,9 @@
 
 use super::comparison::POLL_INTERVAL;
 use super::messages::IntegrityRequest;
+use crate::election::pause_after_transfer;
 use crate::handle::{Raft, RaftInner};
 use crate::network::PeerError;
-use crate::transfer::OFFER_PAUSE;
 use futures_util::future::join_all;
 use muster_model::NodeId;
 use muster_runtime::{Runtime, sleep, timeout};
@@ -21,7 +21,7 @@ pub(super) async fn transfer_while_diverged<R: Runtime>(inner: Weak<RaftInner<R>
     let mut leadership = inner.upgrade()?.leadership.clone();
 
     loop {
-        if integrity.standing().diverged.is_none() {
+        if integrity.replica.standing().diverged.is_none() {
             integrity.divergence_found.notified().await;
             continue;
         }
@@ -47,12 +47,11 @@ impl<R: Runtime> Raft<R> {
         let request = self.ask::<bool>(follower, IntegrityRequest::IsQuarantined);
         let reply = timeout::<R, _>(self.transfer_timeout(), request).await;
 
-        let is_quarantined = match reply.ok()? {
-            Ok(is_quarantined) => is_quarantined,
-            // An older release refuses, and has no quarantine. Replicated entries show that it is running Raft.
-            Err(PeerError::Refused(_)) if self.peers().get(&follower)?.matched.is_some() => false,
-            Err(_) => return None,
-        };
+        let has_replicated = self
+            .peers()
+            .get(&follower)
+            .is_some_and(|it| it.matched.is_some());
+        let is_quarantined = read_quarantine(reply.ok()?, has_replicated)?;
 
         if is_quarantined {
             self.0.integrity.notes().quarantined.insert(follower);
@@ -69,15 +68,11 @@ impl<R: Runtime> Raft<R> {
             return Duration::ZERO;
         }
 
-        // The successor may be unable to win. Further attempts would then end each term before its comparison.
-        match self.transfer_leadership(Some(successor)).await {
-            Ok(leader) if leader == successor => Duration::ZERO,
-            Ok(_) => OFFER_PAUSE,
-            Err(error) => {
-                tracing::warn!(%error, "cannot give up leadership, although this server's state differs");
-                OFFER_PAUSE
-            }
+        let outcome = self.transfer_leadership(Some(successor)).await;
+        if let Err(error) = &outcome {
+            tracing::warn!(%error, "cannot give up leadership, although this server's state differs");
         }
+        pause_after_transfer(successor, outcome.ok())
     }
 
     async fn healthy_successor(&self) -> Option<NodeId> {
@@ -85,11 +80,39 @@ impl<R: Runtime> Raft<R> {
         candidates.remove(&self.0.id);
 
         loop {
-            let candidate = self.fittest_of(&candidates)?;
+            let candidate = self.followers().fittest_of(&candidates)?;
             if self.poll_quarantine(candidate).await == Some(false) {
                 return Some(candidate);
             }
             candidates.remove(&candidate);
         }
+    }
+}
+
+/// What a follower's reply says about its quarantine, if anything.
+fn read_quarantine(reply: Result<bool, PeerError>, has_replicated: bool) -> Option<bool> {
+    match reply {
+        Ok(is_quarantined) => Some(is_quarantined),
+        // An older release refuses, and has no quarantine. Replicated entries show that it is running Raft.
+        Err(PeerError::Refused(_)) if has_replicated => Some(false),
+        Err(_) => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{PeerError, read_quarantine};
+
+    #[test]
+    fn a_follower_of_an_older_release_may_succeed_a_quarantined_leader_once_it_replicates() {
+        let refused = || Err(PeerError::Refused("method 6 is unknown".to_owned()));
+        assert_eq!(read_quarantine(refused(), true), Some(false));
+        assert_eq!(read_quarantine(refused(), false), None);
+
+        assert_eq!(
+            read_quarantine(Err(PeerError::Silent(String::new())), true),
+            None
+        );
+        assert_eq!(read_quarantine(Ok(true), true), Some(true));
     }
 }

@@ -3,10 +3,12 @@
 mod append;
 mod batch;
 mod heartbeat;
+mod history;
 mod matching;
 mod rpc;
 mod snapshot;
 
+pub(crate) use history::{HistoryCall, HistoryPeers, HistorySource};
 pub use rpc::{AddressBook, RpcPeers};
 
 use super::active_format::ActiveFormat;

@@ -84,6 +84,10 @@ impl SurvivorList {
         }
     }
 
+    pub(super) fn voters(&self) -> &BTreeSet<NodeId> {
+        &self.voters
+    }
+
     /// Where the other servers may be. That includes a former address of this one, which may be a copy.
     pub(super) fn peer_addresses(&self, us: NodeId, before: &Membership) -> BTreeSet<SocketAddr> {
         let former = before.nodes().map(|(_, server)| server.addr);

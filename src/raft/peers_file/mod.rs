@@ -9,33 +9,31 @@
 //! - The first election needs every listed voter, so that one with a newer log cannot arrive late. This is expressed as
 //!   a joint configuration, which the leader completes like any unfinished change.
 //!
-//! A recovery also starts a new *epoch*, whose servers take no Raft RPC from those of an earlier one. An epoch is a
-//! range of terms: the survivors' votes move into the next range, so every later entry carries the epoch to the servers
-//! that join, in a form that all releases store.
+//! A recovery also starts a new *epoch*, which is a range of terms: the survivors' votes move into the next range, so
+//! every later entry carries the epoch to the servers that join, in a form that all releases store. Independent
+//! recoveries reach the same epoch, so each also has an ID, which [`History`] records.
 //!
 //! The file may be a mistake, and must not cost a running quorum its writes. So the server first asks for a leader
-//! (`inquiry`). That can miss one, so the recovery affects no other server until its first election (`pending`).
+//! (`inquiry`). That can miss one, so the recovery affects no other server until its first election
+//! ([`crate::replica`]).
 
 mod inquiry;
 mod list;
-mod pending;
 mod probe;
-mod screen;
 #[cfg(test)]
 mod tests;
 
 pub use inquiry::PeerTestimony;
-pub use pending::AppliedRecovery;
-pub(super) use pending::EpochPosition;
 pub use probe::LeaderProbe;
 
 use super::errors::OpenError;
-use super::integrity::{ReplicaStanding, Safeguards};
+use super::integrity::Safeguards;
+use super::replica::{OwnRecovery, ReplicaStanding, load_history, store_history};
 use super::setup::LogSetup;
 use super::snapshot::SnapshotStore;
 use super::types::{LogId, Payload, SnapshotMeta, StoredMembership, Types, Vote};
 use list::SurvivorList;
-use muster_model::{IncidentKind, NodeId};
+use muster_model::{History, IncidentKind, NodeId};
 use muster_rpc::ClusterMark;
 use muster_runtime::checked_file;
 use muster_runtime::panics::applying;
@@ -58,7 +56,7 @@ const TERMS_SKIPPED: u64 = 1_000;
 const INDEXES_SKIPPED: u64 = 1_000_000;
 
 /// More elections than a cluster ever holds.
-const TERMS_PER_EPOCH: u64 = 1_000_000_000;
+pub(crate) const TERMS_PER_EPOCH: u64 = 1_000_000_000;
 
 /// The server's [`ClusterMark`], in the Raft directory. It is known from here while the log cannot be read.
 pub(crate) const CLUSTER_FILE: &str = "cluster";
@@ -72,6 +70,12 @@ pub fn epoch_of(term: u64) -> u64 {
 /// the old epoch, so a repeated recovery reaches the same new one.
 fn recovered_term(snapshot: u64, voted: u64) -> u64 {
     (snapshot + TERMS_PER_EPOCH).max(voted + 1)
+}
+
+/// The ID of a recovery by several voters, which each of them derives by itself.
+fn shared_id(voters: &BTreeSet<NodeId>) -> u32 {
+    let names: Vec<_> = voters.iter().map(NodeId::to_string).collect();
+    crc32fast::hash(names.join(",").as_bytes())
 }
 
 /// A state with its snapshot metadata.
@@ -122,8 +126,13 @@ pub(super) async fn obey<R: Runtime, L: RaftLogStorage<Types<R>>, P>(
         }
     }
 
+    // A sole voter shares its ID with nobody, and may recover again from an older copy of its disk.
+    let recovery = match listed.voters().len() {
+        1 => R::random() as u32,
+        _ => shared_id(listed.voters()),
+    };
     keep(
-        setup.id,
+        (setup.id, recovery),
         &mut setup.log,
         snapshots,
         end,
@@ -165,26 +174,33 @@ async fn set_aside(disk: &impl Disk, leader: SocketAddr, incidents: &Incidents) 
 }
 
 /// The recovery that the server `id` has applied, at this start or before, unless a leader has added to it.
-pub(super) async fn pending_recovery<R: Runtime, L: RaftLogStorage<Types<R>>>(
+pub(super) fn own_recovery<R: Runtime>(
     id: NodeId,
-    log: &mut L,
-    snapshots: &SnapshotStore<R>,
-) -> Result<Option<AppliedRecovery>, OpenError> {
-    let Some((meta, _)) = snapshots
-        .current()
-        .filter(|(meta, _)| awaits_voters::<R>(meta))
-    else {
-        return Ok(None);
-    };
+    vote: &Vote<R>,
+    last: Option<LogId<R>>,
+    snapshot: &SnapshotMeta<R>,
+    history: &History,
+) -> Option<OwnRecovery> {
+    let stored = &snapshot.last_membership;
+    let voters: BTreeSet<_> = stored.membership().voter_ids().collect();
+    let end = snapshot.last_log_id?;
 
-    let voters: BTreeSet<_> = meta.last_membership.membership().voter_ids().collect();
-    let last = log.get_log_state().await.map_err(failed)?.last_log_id;
-    if last > meta.last_log_id || !voters.contains(&id) {
-        return Ok(None);
+    let ends_with_recovery = *stored.log_id() == Some(end) && last <= Some(end);
+    let has_new_vote = epoch_of(vote.leader_id.term) > epoch_of(end.committed_leader_id().term);
+    if !ends_with_recovery || !has_new_vote || !voters.contains(&id) {
+        return None;
     }
 
-    let epoch = epoch_of(voted_term::<R, L>(log).await.map_err(failed)?);
-    Ok(Some(AppliedRecovery { epoch, voters }))
+    // Either may since have begun to follow another recovery.
+    if awaits_voters::<R>(snapshot) {
+        let is_own = history
+            .last_recovery()
+            .is_none_or(|it| it == shared_id(&voters));
+        is_own.then_some(OwnRecovery::Pending)
+    } else {
+        let is_own = voters.len() == 1 && vote.leader_id.voted_for == id;
+        is_own.then_some(OwnRecovery::Sole)
+    }
 }
 
 /// Whether `meta` ends with a recovery by several voters. No other configuration has more than two voter sets.
@@ -276,15 +292,19 @@ fn recovered<R: Runtime>(
 
 /// Persists the recovered state, and restarts the log after it.
 async fn keep<R: Runtime, L: RaftLogStorage<Types<R>>>(
-    id: NodeId,
+    (id, recovery): (NodeId, u32),
     log: &mut L,
     snapshots: &SnapshotStore<R>,
     end: LogId<R>,
     (meta, state): CoveredState<R>,
 ) -> io::Result<()> {
-    // The vote comes first: a server must hold nothing from a later term than its vote.
     let voted = voted_term::<R, L>(log).await?;
     let term = recovered_term(end.committed_leader_id().term, voted);
+    let former = load_history(snapshots.disk(), epoch_of(end.committed_leader_id().term));
+    let history = former.at(epoch_of(term) - 1).recovered(recovery);
+    store_history(snapshots.disk(), &history).await?;
+
+    // The vote comes before the snapshot: a server must hold nothing from a later term than its vote.
     log.save_vote(&Vote::<R>::new(term, id)).await?;
 
     // The new epoch fences whoever hears of it, so it waits for the election. A sole voter has just won that.

@@ -1,7 +1,7 @@
 //! Reads what one server's Raft directory still holds.
 
 use super::SalvageError;
-use crate::integrity::ReplicaStanding;
+use crate::replica::ReplicaStanding;
 use crate::snapshot::{self, parse};
 use crate::wal::{EntryId, decode_entry, survey};
 use crate::{Membership, Payload};
@@ -59,7 +59,7 @@ impl<R: Runtime> ServerRemains<R> {
         remains.read_snapshots(disk).map_err(unreadable)?;
 
         let standing = ReplicaStanding::load(disk, 0).map_err(unreadable)?;
-        remains.has_diverged = standing.has_diverged();
+        remains.has_diverged = standing.diverged.is_some();
         if remains.has_diverged {
             let warning = "its state differed from the majority's, so its snapshot is used only if there is no other";
             remains.damage.push(warning.to_owned());

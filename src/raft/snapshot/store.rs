@@ -1,6 +1,7 @@
 //! The snapshot directory. Files are written under a temporary name and renamed, and the newest two are kept.
 
 use super::file::{self, ParsedSnapshot, SnapshotDamage};
+use crate::replaced_files;
 use crate::types::Membership;
 use crate::types::{LogId, SnapshotMeta};
 use muster_model::IncidentKind;
@@ -243,7 +244,7 @@ impl<R: Runtime> SnapshotStore<R> {
         if self.is_current(name) {
             return Ok(());
         }
-        match self.disk.remove(name) {
+        match replaced_files::dispose(&self.disk, name) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             removed => removed,
         }

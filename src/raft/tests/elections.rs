@@ -170,7 +170,7 @@ fn the_only_voter_is_not_fenced() {
         let mut cluster = Cluster::of(1).await;
         write(cluster.raft(1), "a", "1").await.unwrap();
         cluster.restart(1).await;
-        assert!(!cluster.raft(1).0.fence.stands());
+        assert!(!cluster.raft(1).0.election.is_fenced());
         cluster.leader().await;
         assert_eq!(value(cluster.raft(1), "a").as_deref(), Some("1"));
     });

@@ -150,7 +150,10 @@ fn of_two_followers_with_equal_logs_the_one_that_answers_takes_over() {
             let heard = (leader + 1 - offset) % 3 + 1;
 
             after(1_000, async { cluster.network.isolate(silent) }).await;
-            let successor = after(2_000, async { cluster.raft(leader).successor(None) }).await;
+            let successor = after(2_000, async {
+                cluster.raft(leader).followers().successor(None)
+            })
+            .await;
             assert_eq!(successor, Some(NodeId::from(heard)));
         });
     }

@@ -1,9 +1,9 @@
 //! Access to an open log beside openraft's: scrubbing it, reading around damage, and retiring damaged segments.
 
-use super::format::{HEADER, RECORDS, SegmentSeal, file_name};
+use super::format::{HEADER, NEXT_NOTE, RECORDS, SegmentSeal, file_name, number_of};
 use super::live::EntryId;
 use super::read::StoredEntry;
-use super::shared::{SharedLog, path};
+use super::shared::{DIR, SharedLog, path};
 use super::storage::{WalReader, WalStorage};
 use super::write::Wal;
 use crate::entry_checksum;
@@ -128,11 +128,25 @@ impl<R: Runtime> WalHandle<R> {
             .retain(|id, _| self.reader.reader.id(id.index) == Some(*id));
     }
 
-    /// Takes the next step to remove the segments up to `last`. They are deleted, never recycled.
+    /// Continues the log in a new segment. Returns the number of the previous one, up to which none is recycled.
+    pub(crate) async fn close_segment(&self) -> io::Result<u64> {
+        let writer = self.writer()?;
+        let mut wal = writer.lock().await;
+        if !wal.has_room() {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+
+        let last = wal.active.seal.number;
+        self.shared().last_retired.fetch_max(last, Ordering::AcqRel);
+        wal.turn_over(0).await?;
+        Ok(last)
+    }
+
+    /// Takes the next step to remove the segments up to `last`. They are never recycled.
     pub(crate) async fn retire_through(&self, last: u64) -> io::Result<Retirement> {
         let writer = self.writer()?;
         let mut wal = writer.lock().await;
-        self.shared().last_damaged.fetch_max(last, Ordering::AcqRel);
+        self.shared().last_retired.fetch_max(last, Ordering::AcqRel);
 
         if wal.active.seal.number <= last {
             // On a full disk the spare is needed for the purge that frees it.
@@ -234,6 +248,18 @@ impl<R: Runtime> WalHandle<R> {
         self.reader.tail().purge(u64::MAX);
         Some(corrupt)
     }
+}
+
+/// The number of the segment `name`, which is relative to the Raft directory.
+pub(crate) fn segment_at(name: &str) -> Option<u64> {
+    number_of(name.strip_prefix(DIR)?.strip_prefix('/')?)
+}
+
+/// Erases the note in the segment `name` that another one follows. A reader would take that one for lost.
+pub(crate) async fn end_log_in(disk: &impl Disk, name: &str) -> io::Result<()> {
+    let file = disk.open(name)?;
+    file.write_at(NEXT_NOTE, &[0; 4])?;
+    file.sync().await
 }
 
 /// Reads the first `length` bytes from the device. It opens the file by name, to notice one that was deleted.

@@ -8,6 +8,7 @@ use super::recover::{LogScan, Recovered};
 use super::shared::{DIR, LogState, Segment, SharedLog, path};
 use super::spare::{IN_THE_MAKING, SPARES, make, tidy_until_closed};
 use super::write::Wal;
+use crate::replaced_files::{self, ReplacedLog};
 use muster_model::simulation::{bound, if_planted, is_planted, reached};
 use muster_runtime::is_media_error;
 use muster_runtime::{Disk, DiskFile, Runtime, is_no_room};
@@ -56,6 +57,9 @@ impl<R: Runtime, D: Disk> Wal<R, D> {
         disk.sync_dir("")
             .await
             .map_err(disk_error("syncing its parent directory"))?;
+        let replaced =
+            replaced_files::read_manifest(&disk).map_err(disk_error("reading raft/replaced"))?;
+        let last_kept = replaced.iter().filter_map(ReplacedLog::last_segment).max();
         let (mut segments, recovered, stale) = read_all(&disk, &options)?;
         let spares = put_right(&disk, &mut segments, &recovered, stale).await?;
         let minimum = RECORDS + HEADER as u64;
@@ -93,7 +97,7 @@ impl<R: Runtime, D: Disk> Wal<R, D> {
             failed: None,
             closed: false,
         };
-        let shared = Arc::new(SharedLog::new(disk, state));
+        let shared = Arc::new(SharedLog::new(disk, state, last_kept.unwrap_or(0)));
         drop(R::spawn(flush_until_closed::<R, D>(shared.clone())));
         drop(R::spawn(tidy_until_closed::<R, D>(
             shared.clone(),
@@ -228,7 +232,7 @@ async fn put_right<D: Disk>(
             .filter_map(|beyond| segments.remove(&beyond.number))
             .collect();
         for number in stale {
-            disk.remove(&path(&file_name(number)))?;
+            replaced_files::dispose(disk, &path(&file_name(number)))?;
         }
         if disk.list(DIR)?.iter().any(|name| name == IN_THE_MAKING) {
             disk.remove(&path(IN_THE_MAKING))?;

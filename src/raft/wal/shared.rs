@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use tokio::sync::Notify;
 
 /// The segment directory, relative to the Raft directory.
-pub(super) const DIR: &str = "wal";
+pub(crate) const DIR: &str = "wal";
 
 /// An open segment.
 pub(super) struct Segment<F> {
@@ -49,8 +49,8 @@ pub(super) struct SharedLog<D: Disk> {
     pub(super) state: Mutex<LogState<D::File>>,
     /// Last sequence known durable.
     pub(super) durable: AtomicU64,
-    /// Segments up to this one may have bad sectors, and are not recycled.
-    pub(super) last_damaged: AtomicU64,
+    /// Segments up to this one are not recycled: they may have bad sectors, or a recovery has replaced them.
+    pub(super) last_retired: AtomicU64,
     /// A spare could not be created: the disk is full, or the rest is reserved for a snapshot.
     pub(super) is_short: AtomicBool,
     /// The writer is blocked by a full disk.
@@ -103,11 +103,11 @@ pub(super) struct LogState<F> {
 
 impl<D: Disk> SharedLog<D> {
     /// Starts from `state`, all of which is durable.
-    pub(super) fn new(disk: D, state: LogState<D::File>) -> SharedLog<D> {
+    pub(super) fn new(disk: D, state: LogState<D::File>, last_retired: u64) -> SharedLog<D> {
         SharedLog {
             disk,
             durable: AtomicU64::new(state.written),
-            last_damaged: AtomicU64::new(0),
+            last_retired: AtomicU64::new(last_retired),
             state: Mutex::new(state),
             is_short: AtomicBool::new(false),
             is_blocked: AtomicBool::new(false),

@@ -9,6 +9,7 @@
 use super::format::{SegmentSeal, file_name};
 use super::shared::{DIR, Segment, SharedLog, path};
 use crate::log_disk::kept_free;
+use crate::replaced_files;
 use muster_model::simulation::if_planted;
 use muster_runtime::{Disk, DiskFile, Runtime, is_no_room, sleep};
 use std::io;
@@ -75,11 +76,17 @@ async fn tidy<D: Disk, R: Runtime>(shared: &SharedLog<D>, segment_bytes: u64) ->
             .rev()
             .collect::<Vec<u64>>()
     };
-    let last_damaged = shared.last_damaged.load(Ordering::Acquire);
-    let mut old = unneeded.pop_if(|number| *number > last_damaged && next_spare(shared).is_some());
+    let last_retired = shared.last_retired.load(Ordering::Acquire);
+    let mut old = unneeded.pop_if(|number| *number > last_retired && next_spare(shared).is_some());
     // Before creating anything, because these may be what fills the disk.
     for number in unneeded {
-        match shared.disk.remove(&path(&file_name(number))) {
+        let name = path(&file_name(number));
+        let disposed = if number > last_retired {
+            shared.disk.remove(&name)
+        } else {
+            replaced_files::dispose(&shared.disk, &name)
+        };
+        match disposed {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             removed => removed?,
         }

@@ -38,7 +38,7 @@ pub(crate) struct LogSurvey {
     /// Where the damage is, for an operator.
     pub damage: Vec<String>,
     /// The highest numbers in use.
-    pub(super) last_segment: u64,
+    pub(crate) last_segment: u64,
     pub(super) last_sequence: u64,
 }
 

@@ -118,8 +118,37 @@ fn a_datacenter_is_remembered_at_any_address_until_it_is_pruned() {
         printed(&home, "force-leave", &["-wan", "-prune", "n2.dc2"]),
         ""
     );
-    until_answer_has(&home, "/v1/kv/k?dc=dc2", "No path to datacenter");
-    join(&twin, &home);
+    // The twin that was refused is dialed at once.
+    until_answer_has(&home, "/v1/catalog/nodes?dc=dc2", &twin.address);
+}
+
+#[test]
+fn a_datacenter_that_is_rebuilt_at_its_old_address_federates_after_one_command() {
+    let site = Site::new("wan-rebuilt");
+    let home = server(&site, 1, "dc1", &[]);
+    let mut far = server(&site, 2, "dc2", &[]);
+    join(&far, &home);
+    until_answer_has(&home, "/v1/catalog/nodes?dc=dc2", "n2");
+
+    far.kill();
+    std::fs::remove_dir_all(site.folder.join("n2")).unwrap();
+    far.start();
+    let far = led(far);
+    has(
+        &printed(&far, "join", &["-wan", &home.address]),
+        "two clusters with the same datacenter name",
+    );
+
+    has(
+        &printed(&home, "force-leave", &["-wan", "-prune", "*.dc9"]),
+        "No server is known",
+    );
+    assert_eq!(
+        printed(&home, "force-leave", &["-wan", "-prune", "*.dc2"]),
+        ""
+    );
+    until_answer_has(&far, "/v1/catalog/nodes?dc=dc1", "n1");
+    until_answer_has(&home, "/v1/catalog/nodes?dc=dc2", "n2");
 }
 
 #[test]

@@ -8,7 +8,7 @@ use muster_api::identity::IdentityOperation;
 use muster_config::IdentityMode;
 use muster_gossip::{self as gossip, Prune};
 use muster_logic::reconcile::SERF_PROTOCOL;
-use muster_model::{FormatLevel, NodeName};
+use muster_model::{Datacenter, FormatLevel, NodeName};
 use muster_runtime::Runtime;
 
 /// Serf's delegate protocol versions. Clients read them; our gossip has no such layer, so they are constants.
@@ -60,11 +60,19 @@ impl<R: Runtime> Agent<R> {
         pool: PoolKind,
         trace: LeaveTrace,
     ) -> Result<(), String> {
-        let name = NodeName::parse(node).map_err(|e| e.to_string())?;
         let prune = match trace {
             LeaveTrace::Kept => Prune::Keep,
             LeaveTrace::Pruned => Prune::Forget,
         };
+        if pool == PoolKind::Wan
+            && let Some(datacenter) = node.strip_prefix("*.")
+        {
+            let datacenter = Datacenter::parse(datacenter).map_err(|e| e.to_string())?;
+            let left = self.force_leave_datacenter(&datacenter, prune).await;
+            return left.map_err(|e| format!("agent: {e}"));
+        }
+
+        let name = NodeName::parse(node).map_err(|e| e.to_string())?;
         if pool == PoolKind::Wan {
             return self
                 .force_leave_wan(&name, prune)

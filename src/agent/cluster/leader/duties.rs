@@ -15,8 +15,9 @@ use muster_logic::autopilot::{
     PooledServer, RaftMember,
 };
 use muster_logic::reconcile::{DeathDoubt, LeaderNode, PoolView, Reconciler};
+use muster_logic::server_tags::history_of;
 use muster_model::simulation::if_planted;
-use muster_model::{FormatLevel, Instant, NodeName, Timestamp, VoterSets};
+use muster_model::{FormatLevel, Instant, Kinship, NodeName, Timestamp, VoterSets};
 use muster_raft::{ChangeError, Server};
 use muster_runtime::Runtime;
 use muster_state::autopilot::AutopilotSettings;
@@ -410,9 +411,11 @@ impl<R: Runtime> TermDuties<'_, R> {
             self.leader.lan.member_list(),
             self.leader.raft.view().state.identity().clone(),
         );
+        let history = self.leader.raft.history();
         let pooled = members
             .servers()
             .iter()
+            .filter(|member| history_of(member).kinship_to(&history) != Kinship::Rival)
             .filter(|member| !identity.is_revoked(member.name()))
             .filter_map(|member| PooledServer::of(member, datacenter))
             .collect();

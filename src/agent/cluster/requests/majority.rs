@@ -319,6 +319,7 @@ mod tests {
         directory.learn(
             Arc::new(muster_gossip::MemberList::of([member_at(addr)])),
             &config.datacenter,
+            &Default::default(),
         );
         let path = std::env::temp_dir().join(format!(
             "muster-majority-{}-{}",

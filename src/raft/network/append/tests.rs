@@ -100,12 +100,20 @@ impl Bench {
             wal: None,
         };
         let peers = PeerClient::new(follower.clone());
+        let replica = Arc::new(crate::integrity::ReplicaDriver::new(
+            Default::default(),
+            Default::default(),
+            Default::default(),
+            folder.disk(),
+            safeguards.incidents.clone(),
+        ));
         let shared = Arc::new(SharedByPeers {
             integrity: Arc::new(Integrity::new(
                 safeguards,
                 peers,
                 folder.disk(),
-                Default::default(),
+                replica,
+                Vec::new(),
             )),
             bulk: follower.clone(),
             urgent: follower.clone(),

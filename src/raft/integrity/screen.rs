@@ -1,0 +1,219 @@
+//! Puts the RPCs that a server receives before its [`Replica`](crate::replica::Replica) machine.
+
+use super::outline::LogPoint;
+use super::rebuild::UNKNOWN_CANDIDATE;
+use crate::handle::Raft;
+use crate::replica::{CallKind, LogPosition, PeerCall, ReplicaEvent, ReplicaRefusal};
+use crate::types::{LogId, Vote};
+use crate::wire::VoteRequest;
+use muster_model::{History, IncidentKind, Kinship, Machine};
+use muster_runtime::Runtime;
+use openraft::rt::watch::WatchReceiver as _;
+
+impl LogPosition {
+    pub(crate) fn of<R: Runtime>(vote: &Vote<R>, last: Option<LogId<R>>) -> LogPosition {
+        LogPosition {
+            term: vote.leader_id.term,
+            last: last.map(LogPoint::of::<R>),
+        }
+    }
+}
+
+impl<R: Runtime> Raft<R> {
+    /// The history that this server names in gossip.
+    #[doc(hidden)]
+    pub fn history(&self) -> History {
+        let own = self.0.replica.position();
+        let knows_leader = self.leadership().leader.is_some();
+        self.0
+            .replica
+            .step(|replica| replica.announced_history(own, knows_leader))
+    }
+
+    /// Notes the history that another server of this cluster names in gossip. Returns whether it is a rival.
+    #[doc(hidden)]
+    pub fn witness(&self, history: History) -> bool {
+        let is_rival = history.kinship_to(&self.history()) == Kinship::Rival;
+        self.0.replica.witness(history);
+        is_rival
+    }
+
+    /// Decides whether openraft may see a leader's RPC, which shows that its log has the entries `shown`.
+    pub(crate) async fn screen_leader(
+        &self,
+        history: Option<&History>,
+        leader: &Vote<R>,
+        shown: impl Iterator<Item = LogId<R>>,
+    ) -> Result<(), String> {
+        let call = PeerCall {
+            kind: CallKind::Leader(leader.leader_id.term),
+            history,
+        };
+        let refuse = |refusal| self.refuse(leader, call.kind, refusal);
+        let replica = &self.0.replica;
+        let to_join = replica.admit(replica.position(), call).map_err(refuse)?;
+
+        if let Some(committed) = self.contradicted_by(shown) {
+            self.check_contradiction(leader, committed).await?;
+        }
+        self.check_repeated_term(leader).await?;
+
+        if to_join.is_some() {
+            // Spawned, because the caller may give up while the file is written.
+            let joining = R::spawn(self.clone().join_history(history.cloned(), *leader));
+            joining.await.map_err(|error| error.to_string())??;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn screen_candidate(
+        &self,
+        history: Option<&History>,
+        request: &VoteRequest<R>,
+    ) -> Result<(), String> {
+        let kind = CallKind::Candidate(LogPosition::of::<R>(&request.vote, request.last_log_id));
+        let replica = &self.0.replica;
+
+        let admitted = replica.admit(replica.position(), PeerCall { kind, history });
+        admitted
+            .map(drop)
+            .map_err(|refusal| self.refuse(&request.vote, kind, refusal))
+    }
+
+    pub(crate) fn screen_repair(&self, history: Option<&History>) -> Result<(), String> {
+        let kind = CallKind::Repair;
+        let replica = &self.0.replica;
+
+        let admitted = replica.admit(replica.position(), PeerCall { kind, history });
+        admitted.map(drop).map_err(|refusal| refusal.to_string())
+    }
+
+    async fn join_history(self, history: Option<History>, leader: Vote<R>) -> Result<(), String> {
+        // The log must not reach another history's epoch meanwhile, so this waits for a snapshot that is being
+        // installed, and for openraft's queue.
+        let _incoming = self.0.incoming.lock().await;
+        let (_, own) = self.inspect_position().await?;
+
+        let kind = CallKind::Leader(leader.leader_id.term);
+        let call = PeerCall {
+            kind,
+            history: history.as_ref(),
+        };
+        let is_joined = self.0.replica.step(|replica| {
+            let Some(joined) = replica.admit(R::now(), own, call)? else {
+                return Ok(true);
+            };
+            replica.handle(R::now(), ReplicaEvent::Joined(joined));
+            Ok(false)
+        });
+        if is_joined.map_err(|refusal| self.refuse(&leader, kind, refusal))? {
+            return Ok(());
+        }
+
+        let saved = self.0.replica.save_history().await;
+        saved.map_err(|error| format!("cannot write raft/history: {error}"))
+    }
+
+    /// The last entry committed here, if a log with the entries `shown` cannot hold it. openraft does not check that:
+    /// it assumes that all logs match up to its commit index.
+    pub(crate) fn contradicted_by(
+        &self,
+        mut shown: impl Iterator<Item = LogId<R>>,
+    ) -> Option<LogPoint> {
+        let committed = self.0.core.data_metrics().borrow_watched().local_committed;
+        let committed = LogPoint::of::<R>(committed?);
+
+        shown
+            .any(|id| LogPoint::of::<R>(id).contradicts(committed))
+            .then_some(committed)
+    }
+
+    async fn check_contradiction(&self, leader: &Vote<R>, entry: LogPoint) -> Result<(), String> {
+        // A deposed leader may lack committed entries, and openraft rejects it.
+        let (vote, own) = self.inspect_position().await?;
+        if *leader < vote {
+            return Ok(());
+        }
+
+        Err(self.contradict(leader, own, entry))
+    }
+
+    /// A disk that went back has forgotten its votes, so an election can repeat a term. The entries of its two leaders
+    /// then have equal IDs, and only the votes tell them apart.
+    async fn check_repeated_term(&self, leader: &Vote<R>) -> Result<(), String> {
+        let claim = leader.leader_id;
+        let is_for_rival = |own: &Vote<R>| {
+            own.leader_id.term == claim.term
+                && ![claim.voted_for, UNKNOWN_CANDIDATE].contains(&own.leader_id.voted_for)
+        };
+        if !is_for_rival(&self.0.core.server_metrics().borrow_watched().vote) {
+            return Ok(());
+        }
+
+        // Usually this server has only voted for a loser. The metrics may lag, so the core decides.
+        let (vote, own) = self.inspect_position().await?;
+        match own.last {
+            Some(last) if is_for_rival(&vote) && last.term == claim.term => {
+                Err(self.contradict(leader, own, last))
+            }
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    fn contradict(&self, leader: &Vote<R>, own: LogPosition, entry: LogPoint) -> String {
+        let term = leader.leader_id.term;
+        let has_rival_leader = own.term == term && self.has_leader_other_than(leader);
+        let refusal = self
+            .0
+            .replica
+            .step(|replica| replica.contradict(own, term, entry, has_rival_leader));
+
+        self.publish_leader_contact();
+        self.refuse(leader, CallKind::Leader(term), refusal)
+    }
+
+    async fn inspect_position(&self) -> Result<(Vote<R>, LogPosition), String> {
+        let inspected = self.inspect_core(|state| {
+            let vote = *state.vote_ref();
+            (
+                vote,
+                LogPosition::of::<R>(&vote, state.log_ids.last().copied()),
+            )
+        });
+        inspected.await.map_err(|error| error.to_string())
+    }
+
+    /// Reports a refusal that an operator should know of, and returns its text.
+    fn refuse(&self, sender: &Vote<R>, call: CallKind, refusal: ReplicaRefusal) -> String {
+        let id = sender.leader_id.voted_for;
+        let sender = match self.configuration().servers.get(&id) {
+            Some(configured) => configured.server.to_string(),
+            None => format!("server {id}"),
+        };
+
+        let incident = match (&refusal, call) {
+            (ReplicaRefusal::Pending, CallKind::Leader(_)) => Some((
+                IncidentKind::RecoveryIncomplete,
+                format!("this server has applied it, but {sender} leads without it"),
+            )),
+            (ReplicaRefusal::NotApplied, _) => Some((
+                IncidentKind::RecoveryIncomplete,
+                format!("{sender} has applied it, and this server has not"),
+            )),
+            (ReplicaRefusal::Superseded { .. }, _) => Some((
+                IncidentKind::MissedRecovery,
+                format!("refused {sender}: {refusal}"),
+            )),
+            (ReplicaRefusal::OtherHistory { .. } | ReplicaRefusal::RepeatedTerm, _) => Some((
+                IncidentKind::RivalHistory,
+                format!("refused {sender}: {refusal}"),
+            )),
+            _ => None,
+        };
+
+        if let Some((kind, detail)) = incident {
+            self.0.integrity.incidents.record(kind, detail);
+        }
+        refusal.to_string()
+    }
+}

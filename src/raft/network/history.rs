@@ -1,0 +1,219 @@
+//! Names the caller's history in Raft's RPCs, and keeps a superseded leader's RPCs from leaving.
+//!
+//! An RPC of a recovered cluster travels inside one of [`IN_HISTORY`](method::IN_HISTORY). A cluster that was never
+//! recovered sends plain ones, and so does any server to a release that refuses that method.
+
+use super::{PeerCalls, PeerError};
+use crate::integrity::ReplicaDriver;
+use crate::method;
+use crate::replica::newest_epoch_in;
+use bytes::Bytes;
+use muster_model::{History, Instant, NodeId, codec};
+use muster_rpc::Method;
+use muster_runtime::Runtime;
+use std::collections::BTreeMap;
+use std::marker::PhantomData;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+const VERSION: u8 = 1;
+
+/// How long a server that has refused the method gets plain RPCs. It may be upgraded at any time.
+const OLDER_RELEASE_TTL: Duration = Duration::from_secs(5);
+
+/// The texts with which releases up to 0.4.0 refuse it, while running and while repairing their log.
+const OLDER_RELEASE_REFUSALS: [&str; 3] = [
+    "is unknown to this release",
+    "is not one of Raft's",
+    "this server is repairing its log",
+];
+
+/// An RPC, and the history that its caller has named.
+pub(crate) struct HistoryCall {
+    pub history: Option<History>,
+    pub method: Method,
+    pub body: Bytes,
+}
+
+impl HistoryCall {
+    /// Unwraps an RPC of any of Raft's methods.
+    pub(crate) fn open(method: Method, body: Bytes) -> Result<HistoryCall, String> {
+        if method != method::IN_HISTORY {
+            return Ok(HistoryCall {
+                history: None,
+                method,
+                body,
+            });
+        }
+
+        let too_short = || "an RPC ends within its history".to_owned();
+        let (length, rest) = body.split_first_chunk().ok_or_else(too_short)?;
+        let length = usize::from(u16::from_le_bytes(*length));
+        let (head, inner) = rest.split_at_checked(length).ok_or_else(too_short)?;
+
+        let (history, number) =
+            codec::decode("rpc history", VERSION, head).map_err(|error| error.to_string())?;
+        Ok(HistoryCall {
+            history: Some(history),
+            method: Method(number),
+            body: body.slice_ref(inner),
+        })
+    }
+}
+
+/// The length of the head, the head with history and method, and the RPC's own body.
+fn wrap(history: &History, method: Method, body: &[u8]) -> Bytes {
+    let head = codec::encode(VERSION, &(history, method.0));
+    let length = u16::try_from(head.len()).expect("a history is bounded");
+    [&length.to_le_bytes()[..], &head, body].concat().into()
+}
+
+/// Whose history the RPCs name.
+#[derive(Clone)]
+pub(crate) enum HistorySource<R: Runtime> {
+    Replica(Arc<ReplicaDriver<R>>),
+    /// A server that is rebuilding its log. It always names its history, because it copies what the callee has.
+    Rebuild(History),
+}
+
+/// A transport that adds the history to each RPC.
+#[derive(Clone)]
+pub(crate) struct HistoryPeers<R: Runtime, P> {
+    transport: P,
+    source: HistorySource<R>,
+    /// Until when each server counts as one of an older release.
+    older: Arc<Mutex<BTreeMap<SocketAddr, Instant>>>,
+    runtime: PhantomData<R>,
+}
+
+impl<R: Runtime, P: PeerCalls> HistoryPeers<R, P> {
+    pub(crate) fn new(transport: P, source: HistorySource<R>) -> HistoryPeers<R, P> {
+        HistoryPeers {
+            transport,
+            source,
+            older: Arc::default(),
+            runtime: PhantomData,
+        }
+    }
+
+    fn older(&self) -> MutexGuard<'_, BTreeMap<SocketAddr, Instant>> {
+        let mut older = self.older.lock().expect("no panic while held");
+        older.retain(|_, until| R::now() < *until);
+        older
+    }
+
+    /// The history to name in an RPC of `method`, if any.
+    fn history_for(&self, method: Method) -> Result<Option<History>, PeerError> {
+        match &self.source {
+            HistorySource::Rebuild(history) => Ok(Some(history.clone())),
+            HistorySource::Replica(replica) => {
+                if method != method::INTEGRITY {
+                    replica.check_leading().map_err(PeerError::Unreachable)?;
+                }
+                Ok(Some(replica.history()).filter(|it| it.epoch() > 0))
+            }
+        }
+    }
+
+    /// Returns `None` if the server is of an older release.
+    async fn call_wrapped(
+        &self,
+        to: NodeId,
+        known: SocketAddr,
+        body: Bytes,
+        time_limit: Duration,
+    ) -> Option<Result<Bytes, PeerError>> {
+        let transport = &self.transport;
+        let response = transport
+            .call(to, known, method::IN_HISTORY, body, time_limit)
+            .await;
+
+        if let Err(PeerError::Refused(text)) = &response
+            && OLDER_RELEASE_REFUSALS.iter().any(|it| text.contains(it))
+        {
+            self.older().insert(known, R::now() + OLDER_RELEASE_TTL);
+            return None;
+        }
+        Some(response)
+    }
+
+    /// Lets a lost server learn of the recovery from the survivors' refusals, even where gossip does not reach it.
+    fn learn_from(&self, response: &Result<Bytes, PeerError>) {
+        if let HistorySource::Replica(replica) = &self.source
+            && let Err(PeerError::Refused(text) | PeerError::Unreachable(text)) = response
+            && let Some(epoch) = newest_epoch_in(text)
+        {
+            replica.witness_epoch(epoch);
+        }
+    }
+}
+
+impl<R: Runtime, P: PeerCalls> PeerCalls for HistoryPeers<R, P> {
+    async fn call(
+        &self,
+        to: NodeId,
+        known: SocketAddr,
+        method: Method,
+        body: Bytes,
+        time_limit: Duration,
+    ) -> Result<Bytes, PeerError> {
+        let mut response = None;
+        if let Some(history) = self.history_for(method)?
+            && !self.older().contains_key(&known)
+        {
+            // Boxed, so that the futures of a cluster without recoveries stay small.
+            let wrapped = wrap(&history, method, &body);
+            response = Box::pin(self.call_wrapped(to, known, wrapped, time_limit)).await;
+        }
+
+        let response = match response {
+            Some(response) => response,
+            None => {
+                self.transport
+                    .call(to, known, method, body, time_limit)
+                    .await
+            }
+        };
+        self.learn_from(&response);
+        response
+    }
+
+    fn urgent(&self) -> HistoryPeers<R, P> {
+        HistoryPeers {
+            transport: self.transport.urgent(),
+            ..self.clone()
+        }
+    }
+
+    fn connect(&self, id: NodeId, known: SocketAddr) {
+        self.transport.connect(id, known);
+    }
+
+    fn is_cut_off(&self, id: NodeId, known: SocketAddr) -> bool {
+        self.transport.is_cut_off(id, known)
+    }
+
+    fn is_leader_cut_off(&self, id: NodeId, known: SocketAddr) -> bool {
+        self.transport.is_leader_cut_off(id, known)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{History, HistoryCall, method, wrap};
+
+    #[test]
+    fn a_wrapped_rpc_reads_back_and_a_truncated_head_is_an_error() {
+        let history = History::default().recovered(7);
+        let wrapped = wrap(&history, method::VOTE, b"body");
+
+        let call = HistoryCall::open(method::IN_HISTORY, wrapped.clone()).unwrap();
+        assert_eq!(call.history, Some(history));
+        assert_eq!((call.method, &call.body[..]), (method::VOTE, &b"body"[..]));
+
+        for length in 0..wrapped.len() - 4 {
+            assert!(HistoryCall::open(method::IN_HISTORY, wrapped.slice(..length)).is_err());
+        }
+    }
+}

@@ -1,0 +1,35 @@
+//! Why a replica takes no part in an RPC. Unlike a reply, an error shows the caller no term.
+
+use crate::integrity::LogPoint;
+use muster_model::History;
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum ReplicaRefusal {
+    #[error("this server has committed {0}, which the leader lacks: run 'muster doctor'")]
+    Contradicted(LogPoint),
+    #[error("this server has lost acknowledged entries, and votes only for a log that has them")]
+    Barred,
+    #[error("this server has lost acknowledged entries, and cannot lead")]
+    CannotLead,
+    #[error("this server has applied raft/peers.json, and waits for the other voters in it")]
+    Pending,
+    #[error("the candidate has applied a raft/peers.json that this server has not")]
+    NotApplied,
+    /// [`newest_epoch_in`] reads this text.
+    #[error(
+        "the cluster was recovered with peers.json without a server whose log is of epoch {epoch} and not {newest}: it \
+         cannot lead until the new leader has replaced its data"
+    )]
+    Superseded { epoch: u64, newest: u64 },
+    #[error("the caller's history is that of {theirs}, and this server's that of {ours}")]
+    OtherHistory { theirs: History, ours: History },
+    #[error("this server has a working leader, and the caller claims the same term")]
+    RepeatedTerm,
+}
+
+/// The epoch that has superseded the caller's, if `refusal` says so. Release 0.4.0 uses the same words.
+pub(crate) fn newest_epoch_in(refusal: &str) -> Option<u64> {
+    let (_, rest) = refusal.split_once("whose log is of epoch ")?;
+    let (_, rest) = rest.split_once(" and not ")?;
+    rest.split_once(':')?.0.parse().ok()
+}
