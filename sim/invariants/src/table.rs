@@ -63,6 +63,15 @@ pub const INVARIANTS: &[Invariant] = &[
     proven("R19-quorum-makes-progress",
         "a healed quorum commits writes within 10 s, while the faults of the other servers last"),
     unproven("R20-snapshot-round-trip", "restoring a snapshot of a state gives an equal state, in every table"),
+    proven("H1-acknowledged-is-kept",
+        "after any recovery, an acknowledged write is in the state or in files that `salvage` reads. Only a write that \
+         a forced revert has undone, and that no running server had, is excused"),
+    proven("H2-quorum-outranks-file", "a server sets `peers.json` aside if an undisturbed quorum has a leader"),
+    proven("H3-histories-stay-apart", "independent recoveries neither overwrite nor quarantine each other"),
+    proven("H4-majority-elects",
+        "a connected majority elects a leader within 10 s, if one of them has a log for which all may vote"),
+    unproven("H5-deadlock-has-way-out",
+        "servers that do not become one cluster report why, and following that advice makes them one"),
     proven("Q1-answer-by-the-model",
         "a response over HTTP or DNS is the [model's](#the-reference-model), filtered by the token's permissions, \
          in a state that its consistency mode allows. A server error needs an [excuse](#excuses)"),
@@ -190,7 +199,7 @@ pub const INVARIANTS: &[Invariant] = &[
     unproven("F13-starts-after-damage",
         "a damaged agent then starts again as the same node, or names the file to restore"),
     proven("F14-reverted-voter-abstains",
-        "a server that is known to have lost acknowledged entries helps to elect nobody until it has them again, \
+        "a server that is known to have lost acknowledged entries helps to elect no server that lacks them, \
          also after a restart"),
     proven("F15-backup-recovers",
         "recovery from a server's continuous backup to a drawn index gives the archive of the state at that index, \

@@ -134,6 +134,8 @@ pub enum FaultKind {
     Absence,
     /// An operator recovers from the theft of an agent.
     Compromise,
+    /// One server gets a `peers.json` by mistake.
+    NeedlessRecovery,
 }
 
 words!(FaultKind, "a kind of fault";
@@ -148,7 +150,8 @@ words!(FaultKind, "a kind of fault";
     "stream-corruption" => StreamCorruption, "revert" => Revert, "rot" => Rot, "read-errors" => ReadErrors,
     "divergence" => Divergence, "clone" => Clone, "second-cluster" => SecondCluster,
     "stalled-connection" => StalledConnection, "black-hole" => BlackHole, "trap" => Trap, "heal-quorum" => HealQuorum,
-    "server-replacement" => ServerReplacement, "peers-recovery" => PeersRecovery, "key-rotation" => KeyRotation,
+    "server-replacement" => ServerReplacement, "peers-recovery" => PeersRecovery,
+    "needless-recovery" => NeedlessRecovery, "key-rotation" => KeyRotation,
     "ca-rotation" => CaRotation, "revocation" => Revocation, "upgrade" => Upgrade, "migration" => Migration,
     "downtime" => Downtime, "absence" => Absence, "compromise" => Compromise,
 );
@@ -239,6 +242,7 @@ impl FaultKind {
         FaultKind::Downtime,
         FaultKind::Absence,
         FaultKind::Compromise,
+        FaultKind::NeedlessRecovery,
     ];
     /// Those after which every agent still has its disk, as the invariants of registrations assume.
     pub const MAINTENANCE: &[FaultKind] = &[

@@ -258,7 +258,7 @@ impl Plan {
             Runbook::RecoverByPeers if self.has_instance_at(&self.servers) => {
                 (false, "servers without instances")
             }
-            Runbook::ReplaceServer(host) => (
+            Runbook::ReplaceServer(host) | Runbook::NeedlessRecovery(host) => (
                 has_spare_servers && self.servers.contains(&host),
                 "one of three or more servers",
             ),

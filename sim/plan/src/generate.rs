@@ -43,6 +43,9 @@ pub struct FaultProfile {
 }
 
 impl FaultProfile {
+    /// The [`jobs`](Self::jobs) of the core tier, whose servers write by themselves.
+    pub const JOBS_OF_CORE: &'static [&'static str] = &["raft"];
+
     /// For a user's programs. The pauses are longer than those of `chaos`, because the cluster and the programs each
     /// have their lanes of faults.
     pub const BESIDE_PROGRAMS: FaultProfile = FaultProfile {

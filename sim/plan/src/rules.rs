@@ -120,6 +120,7 @@ fn kind_of(runbook: Runbook) -> FaultKind {
     match runbook {
         Runbook::ReplaceServer(_) => FaultKind::ServerReplacement,
         Runbook::RecoverByPeers => FaultKind::PeersRecovery,
+        Runbook::NeedlessRecovery(_) => FaultKind::NeedlessRecovery,
         Runbook::RotateKey => FaultKind::KeyRotation,
         Runbook::RotateCa => FaultKind::CaRotation,
         Runbook::Revoke(_) => FaultKind::Revocation,
@@ -151,7 +152,19 @@ pub(super) fn scheduled_fault(
     profile: &FaultProfile,
     scheduled_fault: &ScheduledFault,
 ) -> Result<(), String> {
+    let is_core = profile.jobs == FaultProfile::JOBS_OF_CORE;
     let is_checked = match scheduled_fault.fault {
+        Fault::PeersFile(..) | Fault::ForceRevert(_) if !is_core => {
+            return Err(format!(
+                "{:?} needs the scenario core: {} cannot check it",
+                scheduled_fault.fault.word(),
+                plan.scenario
+            ));
+        }
+        Fault::Crowd(..) | Fault::Rename(_) | Fault::Leave(_) | Fault::Runbook(_) if is_core => {
+            false
+        }
+        ref fault if is_core => !fault.brings_outsiders(),
         Fault::Runbook(runbook) => profile.runbooks.contains(&kind_of(runbook)),
         Fault::Wipe(_) | Fault::Rename(_) | Fault::Crowd(..) => profile.jobs == ["user"],
         ref fault if fault.leaves_damage() || fault.brings_outsiders() => profile.jobs == ["user"],

@@ -47,6 +47,7 @@ impl FaultKind {
         let runbook = match self {
             FaultKind::ServerReplacement => Runbook::ReplaceServer(*rng.pick(&plan.servers)),
             FaultKind::PeersRecovery => Runbook::RecoverByPeers,
+            FaultKind::NeedlessRecovery => Runbook::NeedlessRecovery(*rng.pick(&plan.servers)),
             FaultKind::KeyRotation => Runbook::RotateKey,
             FaultKind::CaRotation => Runbook::RotateCa,
             FaultKind::Revocation if plan.clients.is_empty() => return None,

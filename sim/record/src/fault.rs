@@ -156,6 +156,10 @@ pub enum Fault {
     HealQuorum(u32),
     /// An operator follows a runbook, and abandons it when this fault ends. Its restarts are faults of their own.
     Runbook(Runbook),
+    /// The server is stopped, and starts with a `peers.json` that lists these servers, whatever that costs.
+    PeersFile(HostId, Vec<HostId>),
+    /// Like [`RevertDisk`](Fault::RevertDisk), even if that loses acknowledged writes.
+    ForceRevert(HostId),
 }
 
 words!(Fault, "a fault";
@@ -178,6 +182,7 @@ words!(Fault, "a fault";
     "alter-state" => AlterState(target), "clone" => CloneHost(host "until", end), "meet" => Meet(host "by", encounter),
     "stall-connection" => StallConnection(target, choice), "heal-quorum" => HealQuorum(choice),
     "trap" => Trap(hosts "at", point "then", strike "for", lasts), "runbook" => Runbook(runbook),
+    "peers-file" => PeersFile(host "lists", listed), "force-revert" => ForceRevert(host),
 );
 words!(Crash, "a kind of crash"; "process" => Process, "power" => Power);
 words!(Traffic, "a kind of traffic"; "udp" => Udp, "syn" => Syn, "port" => Port(port), "larger-than" => LargerThan(bytes));
@@ -204,7 +209,9 @@ impl Fault {
     pub fn hosts(&self, leader: Option<HostId>) -> Vec<HostId> {
         match self {
             Fault::TransferLeader(via) => vec![leader.unwrap_or(*via)],
-            Fault::ForceLeave(host, _) | Fault::RemovePeer(host, _) => vec![*host],
+            Fault::ForceLeave(host, _) | Fault::RemovePeer(host, _) | Fault::PeersFile(host, _) => {
+                vec![*host]
+            }
             _ => self.resolved(leader).named_hosts(),
         }
     }

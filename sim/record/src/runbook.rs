@@ -32,13 +32,15 @@ pub enum Runbook {
     Absence(HostId),
     /// The agent is stolen and revoked, and what it knew is replaced. Its disk is started again, and later readmitted.
     Compromise(HostId),
+    /// A mistake: the server restarts with a `peers.json`, although no server is lost. If it applies it, it is replaced.
+    NeedlessRecovery(HostId),
 }
 
 words!(Runbook, "a runbook";
     "replace-server" => ReplaceServer(server), "recover-by-peers" => RecoverByPeers, "rotate-key" => RotateKey,
     "rotate-ca" => RotateCa, "revoke" => Revoke(client), "upgrade" => Upgrade, "rollback" => Rollback,
     "finalize" => Finalize, "migrate" => Migrate, "abort-migration" => AbortMigration, "downtime" => Downtime(days "days"),
-    "absence" => Absence(node), "compromise" => Compromise(node),
+    "absence" => Absence(node), "compromise" => Compromise(node), "needless-recovery" => NeedlessRecovery(server),
 );
 
 impl Runbook {
@@ -48,6 +50,7 @@ impl Runbook {
             self,
             Runbook::ReplaceServer(_)
                 | Runbook::RecoverByPeers
+                | Runbook::NeedlessRecovery(_)
                 | Runbook::Revoke(_)
                 | Runbook::Absence(_)
                 | Runbook::Compromise(_)

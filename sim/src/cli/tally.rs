@@ -45,8 +45,12 @@ impl Tally {
 
     /// The invariants that have judged nothing.
     pub fn vacuous(&self) -> Vec<&'static str> {
+        let is_of_core_tier = |id: &&str| id.starts_with('H');
+        let has_core_tier = self.judgements.contains_key("H1-acknowledged-is-kept");
+
         let ids = INVARIANTS.iter().map(|invariant| invariant.id);
-        ids.filter(|id| self.judgements.get(id).is_none_or(|it| it.judged == 0))
+        ids.filter(|id| has_core_tier || !is_of_core_tier(id))
+            .filter(|id| self.judgements.get(id).is_none_or(|it| it.judged == 0))
             .collect()
     }
 

@@ -186,7 +186,7 @@ fn unknown_host() -> HostReport {
 }
 
 /// Exits after a failure of the Raft log. That is a violation unless the disk did fail.
-fn fatal(member: &Member, why: &str) {
+pub(crate) fn fatal(member: &Member, why: &str) {
     world::with(|w| {
         if !w.host(member.host).has_met_failure {
             w.fail("M2-no-errors", format!("{} gave up: {why}", member.host));

@@ -7,6 +7,7 @@ pub mod catalog;
 pub mod changes;
 pub mod chaos;
 pub mod containers;
+mod core;
 pub mod diagnosis;
 pub mod disks;
 pub mod etcd;
@@ -123,7 +124,8 @@ pub const ALL: &[Scenario] = &[
         .about("the gossip key and the CA are rotated and nodes are revoked, under partitions and power losses"),
     with_profile("replacements", &chaos::OPERATOR, |plan| Box::pin(chaos::chaos(plan)))
         .with_overrides(ScenarioOverrides::only(&[
-            FaultKind::ServerReplacement, FaultKind::PeersRecovery, FaultKind::Partition, FaultKind::PowerLoss, FaultKind::Trap,
+            FaultKind::ServerReplacement, FaultKind::PeersRecovery, FaultKind::NeedlessRecovery, FaultKind::Partition,
+            FaultKind::PowerLoss, FaultKind::Trap,
         ]))
         .about("servers are replaced and the cluster is recovered by peers.json, under partitions and power losses"),
     with_profile("chaos-suspend", &chaos::PROFILE, |plan| Box::pin(chaos::chaos(plan)))
@@ -264,6 +266,10 @@ const FIRST_YEAR: Scenario = with_profile("first-year", &chaos::OPERATOR, |plan|
     "agents of a `-secure` cluster miss rotations or are stolen, under partitions and power losses",
 );
 
+/// Not among [`ALL`], which runs the whole agent.
+const CORE: Scenario = with_profile("core", &core::PROFILE, |plan| Box::pin(core::core(plan)))
+    .about("only Raft, under dense faults and an operator's mistakes: no acknowledged write may vanish without a copy");
+
 impl Scenario {
     const fn about(self, about: &'static str) -> Scenario {
         Scenario { about, ..self }
@@ -277,7 +283,7 @@ impl Scenario {
     pub fn named(name: &str) -> Option<Scenario> {
         ALL.iter()
             .copied()
-            .chain([STEADY, PRIMARY_GONE, FIRST_YEAR])
+            .chain([STEADY, PRIMARY_GONE, FIRST_YEAR, CORE])
             .find(|scenario| scenario.name == name)
     }
 

@@ -84,6 +84,24 @@ fn a_runbook_without_its_feature_is_refused() {
 }
 
 #[test]
+fn no_runbook_destroys_the_disk_of_a_server_with_an_instance() {
+    let check = |agent: &str, runbook: &str| {
+        let text = format!(
+            "scenario catalog\nservers n1,n2,n3\nclients n11\nusers n101\nstorm 5s
+             fault 1s for 1s runbook {runbook}
+             program 1 on n101 instance db-0 of db at {agent} ttl 5s"
+        );
+        Plan::parse(&text, lookup).map_err(|(_, message)| message)
+    };
+
+    for runbook in ["replace-server n2", "recover-by-peers"] {
+        assert!(check("n2", runbook).unwrap_err().contains("without"));
+        check("n11", runbook).unwrap();
+    }
+    check("n1", "replace-server n2").unwrap();
+}
+
+#[test]
 fn an_abandoned_runbook_is_finished_after_the_faults() {
     let journal = journal_of(
         "features secure

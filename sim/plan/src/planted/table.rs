@@ -214,6 +214,15 @@ pub const ALL: &[Planted] = &[
         .about("a server votes although its leader has told it that it lost acknowledged entries"),
     planted("unasked-recovery", "servers", &["R17-servers-converge"], 20)
         .about("a server applies `peers.json` without asking whether its cluster has a leader"),
+    planted("unasked-core-recovery", "core", &["H2-quorum-outranks-file"], 100)
+        .by_switch("unasked-recovery")
+        .about("a server applies `peers.json` without asking whether its cluster has a leader, in the core tier"),
+    planted("one-history", "core", &["H3-histories-stay-apart"], 100)
+        .about("recoveries are told apart only by their epochs, so an abandoned one takes over the running cluster"),
+    planted("absolute-bar", "core", &["H4-majority-elects"], 200)
+        .about("a server that has lost entries votes for nobody, not even for a server that has them"),
+    planted("unkept-files", "core", &["H1-acknowledged-is-kept"], 100)
+        .about("a server deletes its log and its snapshots when a recovery replaces them"),
     planted("no-scrub", "integrity", &["F12-damage-is-repaired"], 20)
         .only(&[FaultKind::Rot])
         .about("a running server never reads its files, so rot stays until it restarts"),

@@ -2,6 +2,7 @@
 
 mod crowd;
 pub(crate) mod damage;
+pub(crate) mod forced;
 mod operator;
 pub(crate) mod outsiders;
 mod quorum;
@@ -38,6 +39,7 @@ enum Undo {
     Space(HostId),
     Abort(Vec<JoinHandle<()>>),
     Revert(HostId),
+    ForceRevert(HostId),
     SpareState,
     Resume(tcp::ConnectionId),
     EndClone(HostId, CloneEnd),
@@ -181,6 +183,15 @@ impl Faults {
                 self.nodes.crash(host, Crash::Power);
                 return Undo::Revert(host);
             }
+            Fault::ForceRevert(_) => {
+                self.nodes.crash(host, Crash::Power);
+                return Undo::ForceRevert(host);
+            }
+            Fault::PeersFile(_, ref listed) => {
+                let undo = self.crash(hosts, Crash::Process);
+                forced::put_peers_file(host, listed);
+                return undo;
+            }
             Fault::Rot(_, file, place) => {
                 let flaw = Flaw::FlippedBit((place % 8) as u8);
                 damage::spoil(&self.nodes, host, file, place, flaw);
@@ -234,6 +245,12 @@ impl Faults {
             Undo::Abort(tasks) => tasks.iter().for_each(JoinHandle::abort),
             Undo::Revert(host) => {
                 damage::revert_disk(host);
+                if !is_under(host, DEATHS) {
+                    self.nodes.restart(host);
+                }
+            }
+            Undo::ForceRevert(host) => {
+                forced::revert_disk(host);
                 if !is_under(host, DEATHS) {
                     self.nodes.restart(host);
                 }
@@ -293,7 +310,15 @@ impl Faults {
 }
 
 /// The faults under which a node stays dead.
-pub const DEATHS: &[&str] = &["crash", "blackout", "wipe", "rename", "revert-disk"];
+pub const DEATHS: &[&str] = &[
+    "crash",
+    "blackout",
+    "wipe",
+    "rename",
+    "revert-disk",
+    "force-revert",
+    "peers-file",
+];
 
 /// Whether one of these faults is active on the host. Of overlapping faults, only the last to end undoes the effect.
 pub fn is_under(host: HostId, faults: &[&str]) -> bool {

@@ -51,6 +51,8 @@ struct Logbook {
     is_rotating_key: bool,
     /// The agent that is kept down while secrets are replaced.
     absent: Option<HostId>,
+    /// Whether a server has a needless `peers.json`, and may have to be replaced.
+    has_stray_file: bool,
     /// Whether the servers may have left the format level of the older release.
     may_be_finalized: bool,
 }
@@ -93,7 +95,9 @@ pub(crate) async fn finish(faults: &Faults) {
         judged(FINISHES, usize::from(has_finished));
 
         match runbook {
-            Runbook::ReplaceServer(_) | Runbook::RecoverByPeers => has_replaced_servers = true,
+            Runbook::ReplaceServer(_) | Runbook::RecoverByPeers | Runbook::NeedlessRecovery(_) => {
+                has_replaced_servers = true
+            }
             // They are abandoned only before their first step.
             Runbook::Absence(_) | Runbook::Compromise(_) => {}
             _ if has_finished || abandoned.contains(&runbook) => {}
@@ -168,6 +172,7 @@ impl Operator {
         match runbook {
             Runbook::ReplaceServer(host) => self.replace_server(host).await,
             Runbook::RecoverByPeers => self.recover_by_peers().await,
+            Runbook::NeedlessRecovery(host) => self.recover_needlessly(host).await,
             Runbook::RotateKey => self.rotate_key().await,
             Runbook::RotateCa => self.rotate_ca().await,
             Runbook::Revoke(host) => self.revoke(host).await,

@@ -15,6 +15,7 @@ use sim_world::runtime::KernelWait;
 use std::collections::BTreeSet;
 
 const RAFT_DIRECTORY: &str = "data/raft";
+const HISTORY_FILE: &str = "data/raft/history";
 const RPC_PORT: u16 = 8300;
 
 impl Operator {
@@ -44,6 +45,36 @@ impl Operator {
         for loss in losses {
             self.start_new_server(loss).await;
         }
+        self.seat_new_servers().await
+    }
+
+    /// Restarts `host` with a file that lists all servers. If faults hide the leader from it, it applies the file and
+    /// stays apart. The operator then replaces it, as `recovery-incomplete` advises.
+    pub(super) async fn recover_needlessly(&mut self, host: HostId) -> Result<(), Abandoned> {
+        let is_possible = || self.may_destroy_disks() && self.complete_servers().contains(&host);
+        self.wait_for("a whole cluster", is_possible).await?;
+
+        LOGBOOK.with_borrow_mut(|log| log.has_stray_file = true);
+        self.commit_to_finish();
+        let stopped = self.stop_and_list(host, &self.plan.servers);
+        self.faults.heal(stopped);
+
+        // It is replaced before it serves the state that the file has made of its log.
+        let has_file = |name: &str| {
+            let files = world::with(|w| w.host(host).disk_state.files_in(RAFT_DIRECTORY));
+            files.iter().any(|file| file == name)
+        };
+        let had_history = world::with(|w| w.host(host).disk_state.content(HISTORY_FILE).ok());
+        let is_applying =
+            || world::with(|w| w.host(host).disk_state.content(HISTORY_FILE).ok()) != had_history;
+        self.wait_for("its decision", || !has_file("peers.json") || is_applying())
+            .await?;
+
+        if is_applying() {
+            let loss = self.destroy(host);
+            self.start_new_server(loss).await;
+        }
+        LOGBOOK.with_borrow_mut(|log| log.has_stray_file = false);
         self.seat_new_servers().await
     }
 
@@ -81,7 +112,8 @@ impl Operator {
         // A new cluster that loses its older servers starts at the newest level, and locks that release out.
         let knows_release = self.plan.older.is_empty() || has_format_level();
 
-        are_voters && knows_key && knows_release
+        let has_stray_file = LOGBOOK.with_borrow(|log| log.has_stray_file);
+        are_voters && knows_key && knows_release && !has_stray_file
     }
 
     /// The running servers whose logs end with the last entry that was applied anywhere.
@@ -119,27 +151,34 @@ impl Operator {
     }
 
     fn restart_with_peers_file(&self, survivors: &[HostId]) {
+        let id = |host: &HostId| node_id(*host).expect("it is a voter");
+        for &host in survivors {
+            let stopped = self.stop_and_list(host, survivors);
+            record_recovery(host, survivors.iter().map(id).collect());
+            self.faults.heal(stopped);
+        }
+    }
+
+    /// Kills the server on `host`, and gives it a `peers.json` with the servers on `listed`.
+    fn stop_and_list(&self, host: HostId, listed: &[HostId]) -> ActiveFault {
         let id = |host: HostId| node_id(host).expect("it is a voter");
         let peer =
             |host: &HostId| json!({"id": id(*host).to_string(), "address": host.addr(RPC_PORT)});
-        let peers = Value::from_iter(survivors.iter().map(peer)).to_string();
-        note(format!("peers.json is {peers}"));
+        let peers = Value::from_iter(listed.iter().map(peer)).to_string();
+        note(format!("peers.json of {host} is {peers}"));
 
-        for &host in survivors {
-            let stop = Fault::Crash(FaultTarget::At(host), Crash::Process);
-            let stopped = self.faults.inject(&stop, None);
+        let stop = Fault::Crash(FaultTarget::At(host), Crash::Process);
+        let stopped = self.faults.inject(&stop, None);
 
-            world::with(|w| {
-                // The operator's own writes meet no injected error.
-                let disk = &mut w.host(host).disk_state;
-                let hardware = std::mem::take(&mut disk.hardware);
-                let written = disk.put(RAFT_DIRECTORY, "peers.json", peers.as_bytes());
-                disk.hardware = hardware;
-                written.expect("a healthy disk with free space");
-            });
-            record_recovery(host, survivors.iter().copied().map(id).collect());
-            self.faults.heal(stopped);
-        }
+        world::with(|w| {
+            // The operator's own writes meet no injected error.
+            let disk = &mut w.host(host).disk_state;
+            let hardware = std::mem::take(&mut disk.hardware);
+            let written = disk.put(RAFT_DIRECTORY, "peers.json", peers.as_bytes());
+            disk.hardware = hardware;
+            written.expect("a healthy disk with free space");
+        });
+        stopped
     }
 }
 

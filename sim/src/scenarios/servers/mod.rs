@@ -1,6 +1,9 @@
 //! R17: an operator kills, cuts off, retires, replaces and demotes servers at random, but keeps a quorum. After
 //! each step, Raft's configuration and autopilot's report must converge to what runs, and every server has every key.
 //! Then one server gets a `peers.json` by mistake. At the end all fail, and some recover the cluster by that file.
+//! Another may have been recovered and abandoned before.
+
+mod abandoned;
 
 use crate::harness::fault::ActiveFault;
 use crate::harness::script::{configure, eventually, insist, note, plan, request, until};
@@ -94,8 +97,13 @@ async fn simulate() -> Result<u64, String> {
     }
 
     crate::harness::script::break_assumption(sim_record::RaftAssumption::NoForcedRecovery);
-    operator.recover()?;
-    operator.converge().await.map(|()| STEPS)
+    let abandoned = operator.recover().await?;
+    operator.converge().await?;
+
+    if let Some(host) = abandoned {
+        operator.meet_abandoned(host).await?;
+    }
+    Ok(STEPS)
 }
 
 fn put_peers_file(host: HostId, peers: &Value) -> Result<(), String> {
@@ -365,7 +373,8 @@ impl ServerOperator {
         self.converge().await
     }
 
-    fn recover(&mut self) -> Result<(), String> {
+    /// Returns the server whose own recovery was abandoned before, if any.
+    async fn recover(&mut self) -> Result<Option<HostId>, String> {
         let survivors = Vec::from_iter(
             self.running
                 .iter()
@@ -373,9 +382,18 @@ impl ServerOperator {
                 .take(self.rng.within(1..4) as usize),
         );
         let peers = self.peers_file(&survivors);
-        self.running
-            .iter()
-            .for_each(|host| self.cluster.nodes.crash(*host, Crash::Power));
+
+        let mut lost = self.running.iter().copied();
+        let abandoned = lost.find(|host| !survivors.contains(host) && self.rng.chance(750_000));
+        let first_attempt = abandoned.map(|host| (host, self.peers_file(&[host])));
+
+        for host in &self.running {
+            self.cluster.nodes.crash(*host, Crash::Power);
+        }
+        if let Some((host, peers)) = first_attempt {
+            self.recover_and_abandon(host, &peers).await?;
+        }
+
         note(format!("peers.json is {peers}"));
         for host in &survivors {
             put_peers_file(*host, &peers)?;
@@ -389,7 +407,7 @@ impl ServerOperator {
                 .filter(|host| !survivors.contains(host)),
         );
         (self.running, self.replicas) = (survivors.into_iter().collect(), BTreeSet::new());
-        Ok(())
+        Ok(abandoned)
     }
 
     fn any(&mut self) -> HostId {

@@ -1,0 +1,95 @@
+//! The faults of the core tier that break Raft's assumptions. Unlike damage, they are never withheld.
+//!
+//! Raft's invariants judge a run up to the first of them.
+
+use crate::harness::run::evaluated_queries;
+use muster_model::NodeId;
+use serde_json::{Value, json};
+use sim_record::{Fault, HostId, RaftAudit};
+use sim_world as world;
+use std::cell::RefCell;
+use std::ops::Range;
+
+pub(crate) const RPC_PORT: u16 = 8300;
+pub(crate) const RAFT_DIRECTORY: &str = "data/raft";
+
+thread_local! {
+    static FORCED: RefCell<ForcedFaults> = RefCell::default();
+}
+
+#[derive(Default)]
+struct ForcedFaults {
+    files: u64,
+    undone: Vec<Range<u64>>,
+}
+
+/// How often a server has been given a `peers.json`.
+pub(crate) fn files() -> u64 {
+    FORCED.with_borrow(|forced| forced.files)
+}
+
+/// For each forced revert, the time from the copy to the revert.
+pub(crate) fn undone() -> Vec<Range<u64>> {
+    FORCED.with_borrow(|forced| forced.undone.clone())
+}
+
+/// Whether Raft's assumptions still hold.
+pub(crate) fn is_intact() -> bool {
+    FORCED.with_borrow(|forced| forced.files == 0 && forced.undone.is_empty())
+}
+
+/// The ID of the core tier's server on the host's present disk.
+pub(crate) fn node_id(host: HostId) -> NodeId {
+    let disk = world::with(|w| w.host(host).disk);
+    NodeId::from_u128(u128::from(host.0) << 32 | u128::from(disk))
+}
+
+fn end_raft_audit() {
+    if !is_intact() {
+        return;
+    }
+
+    let audit = world::with(|w| RaftAudit {
+        processes: std::mem::take(&mut w.raft_audit.processes),
+        disks: w.raft_audit.disks.clone(),
+        wipes: w.raft_audit.wipes.clone(),
+        broken: Vec::new(),
+    });
+    let violations = sim_invariants::raft::audit(audit, &evaluated_queries());
+    world::with(|w| w.failures.extend(violations));
+}
+
+/// Gives a stopped server a `peers.json` that lists the servers on `listed`.
+pub(crate) fn put_peers_file(host: HostId, listed: &[HostId]) {
+    end_raft_audit();
+    FORCED.with_borrow_mut(|forced| forced.files += 1);
+
+    let peer = |it: &HostId| json!({"id": node_id(*it).to_string(), "address": it.addr(RPC_PORT)});
+    let text = Value::from_iter(listed.iter().map(peer)).to_string();
+    world::with(|w| {
+        // The operator's own writes meet no injected error.
+        let disk = &mut w.host(host).disk_state;
+        let hardware = std::mem::take(&mut disk.hardware);
+        let written = disk.put(RAFT_DIRECTORY, "peers.json", text.as_bytes());
+        disk.hardware = hardware;
+        written.expect("a healthy disk with free space");
+    });
+}
+
+/// Gives a stopped server the last copy of its disk, if there is one.
+pub(super) fn revert_disk(host: HostId) {
+    let copied = world::with(|w| {
+        let copy = w
+            .injected
+            .iter()
+            .rfind(|it| it.fault == Fault::CopyDisk(host))?;
+        w.damage.images.contains_key(&host).then_some(copy.from)
+    });
+    let Some(copied) = copied else {
+        return;
+    };
+
+    end_raft_audit();
+    FORCED.with_borrow_mut(|forced| forced.undone.push(copied..world::now()));
+    world::with(|w| w.revert_disk(host));
+}

@@ -1,0 +1,37 @@
+//! The core tier: only Raft, with its log, snapshots, repairs and RPCs, under dense faults.
+//!
+//! Without HTTP, gossip and TLS a run is cheap, so it can afford an election or damage every few seconds. It also has
+//! plans that no cluster survives: `peers.json` on any servers, and disks that go back in time together. Raft's own
+//! invariants judge a run until the first of those, and H1 to H5 judge all of it.
+
+mod duties;
+mod ending;
+mod ledger;
+mod liveness;
+mod plan;
+mod server;
+
+pub use plan::PROFILE;
+
+use crate::harness::{Cluster, Findings};
+use server::CoreServer;
+use sim_plan::Plan;
+use std::sync::Arc;
+
+/// Runs a plan.
+pub async fn core(plan: Arc<Plan>) -> Findings {
+    let cluster = Cluster::<CoreServer>::start(&plan);
+
+    tokio::select! {
+        biased;
+        () = cluster.inject_faults(&plan) => {}
+        () = liveness::watch_elections(&cluster) => {}
+        () = liveness::watch_needless_files(&cluster) => {}
+    }
+    ending::settle(&cluster, &plan).await;
+
+    Findings {
+        violations: Vec::new(),
+        counts: ledger::with(|ledger| ledger.counts()),
+    }
+}

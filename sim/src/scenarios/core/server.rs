@@ -1,0 +1,429 @@
+//! A server that has only Raft, and the RPCs that Raft needs.
+
+use super::duties;
+use super::ledger;
+use crate::harness::Agent;
+use crate::harness::cluster::Member;
+use crate::harness::fault::forced::{RAFT_DIRECTORY, RPC_PORT, is_intact, node_id};
+use crate::harness::real_agent::fatal;
+use crate::harness::run::current_plan;
+use bytes::Bytes;
+use futures_util::FutureExt;
+use muster_agent::ShutdownMode;
+use muster_config::Config;
+use muster_model::{IncidentKind, Index, Key, NodeId};
+use muster_raft::peers_file::{LeaderProbe, PeerTestimony};
+use muster_raft::wal::{OpenWalError, Options, Wal, WalStorage};
+use muster_raft::{
+    AppliedEntry, Consistency, LogRebuild, LogSetup, Observer, OpenError, Raft, RaftRole, RpcPeers,
+    Safeguards, method,
+};
+use muster_rpc::{Caller, Handler, Hello, Method, PeerRole, RpcLimits, RpcPool, ServerStatus};
+use muster_runtime::{Disk, Incidents, Runtime, sleep, watch};
+use muster_state::{Stamped, State};
+use muster_tls::AgentTls;
+use serde_json::json;
+use sim_invariants::ServerObserver;
+use sim_record::HostId;
+use sim_world::runtime::Sim;
+use sim_world::{self as world, Topic};
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+/// Asks a server for its leader, before `peers.json` is applied.
+const TESTIFY: Method = Method(100);
+const TESTIMONY_TIMEOUT: Duration = Duration::from_secs(5);
+const MAX_REBUILDS: usize = 3;
+const CONTACTS_INTERVAL: Duration = Duration::from_millis(200);
+
+type Testimony = (BTreeSet<NodeId>, Option<SocketAddr>, bool);
+
+#[derive(Clone)]
+pub(super) struct CoreServer {
+    pub raft: Raft<Sim>,
+    pub incidents: Incidents,
+    contacts: Arc<Mutex<Contacts>>,
+}
+
+/// What a leader hears. It depends on the server's clock, which only its own tasks can read.
+#[derive(Clone, Default)]
+pub(super) struct Contacts {
+    pub has_quorum: bool,
+    /// The servers that keep up with its log.
+    pub followers: BTreeSet<NodeId>,
+}
+
+impl CoreServer {
+    pub(super) fn contacts(&self) -> Contacts {
+        self.contacts.lock().expect("no panic while held").clone()
+    }
+
+    async fn publish_contacts(self) {
+        loop {
+            let committed = self.raft.stats().commit_index;
+            sleep::<Sim>(CONTACTS_INTERVAL).await;
+
+            let mut peers = self.raft.peers();
+            peers.retain(|_, peer| peer.matched >= Some(committed));
+            *self.contacts.lock().expect("no panic while held") = Contacts {
+                has_quorum: self.leads().is_some()
+                    && self.raft.leader_silence() == Some(Duration::ZERO),
+                followers: peers.into_keys().collect(),
+            };
+        }
+    }
+}
+
+#[derive(Clone)]
+enum Phase {
+    Opening,
+    Rebuilding(Arc<LogRebuild<Sim>>),
+    Running(Raft<Sim>),
+}
+
+#[derive(Clone)]
+struct RpcHandler {
+    phase: Arc<Mutex<Phase>>,
+    status: watch::Receiver<ServerStatus>,
+}
+
+impl RpcHandler {
+    fn enter(&self, phase: Phase) {
+        *self.phase.lock().expect("no panic while held") = phase;
+    }
+}
+
+impl Handler for RpcHandler {
+    async fn handle(&self, _: Caller, called: Method, body: Bytes) -> Result<Bytes, String> {
+        let phase = self.phase.lock().expect("no panic while held").clone();
+        match phase {
+            Phase::Running(raft) if method::is_raft(called) => raft.handle_rpc(called, body).await,
+            Phase::Running(raft) => Ok(json!(testify(&raft).await).to_string().into()),
+            Phase::Rebuilding(rebuild) => rebuild.handle_rpc(called, body).await,
+            Phase::Opening => Err("this server is starting".to_owned()),
+        }
+    }
+
+    fn status(&self) -> watch::Receiver<ServerStatus> {
+        self.status.clone()
+    }
+}
+
+async fn testify(raft: &Raft<Sim>) -> Testimony {
+    let is_confirmed = raft.read_view(Consistency::Consistent).await.is_ok();
+    let leader = raft.leadership().leader.map(|leader| leader.addr);
+    let voters = raft.configuration().voter_sets.everyone();
+    (voters, leader, is_confirmed && leader.is_some())
+}
+
+fn leader_probe(pool: RpcPool<Sim>) -> LeaderProbe {
+    Box::new(move |addr| {
+        let pool = pool.clone();
+        let asking = async move {
+            let reply = pool
+                .call(addr, TESTIFY, Bytes::new(), TESTIMONY_TIMEOUT)
+                .await;
+            let testimony = reply.ok().and_then(|it| serde_json::from_slice(&it).ok());
+            let (voters, leader, is_confirmed): Testimony = testimony.unwrap_or_default();
+            PeerTestimony {
+                voters,
+                leader,
+                is_confirmed,
+            }
+        };
+        asking.boxed()
+    })
+}
+
+/// The parts of a process that outlive a failed attempt to open Raft.
+struct Starting {
+    member: Member,
+    config: Config,
+    disk: <Sim as Runtime>::Disk,
+    pool: RpcPool<Sim>,
+    incidents: Incidents,
+    observer: Arc<CoreObserver>,
+}
+
+enum OpenFailure {
+    /// Other servers can repair it.
+    Damage(String),
+    Other(String),
+}
+
+impl Starting {
+    fn peers(&self) -> RpcPeers<Sim> {
+        RpcPeers::new(self.pool.clone(), Arc::new(|_| None))
+    }
+
+    async fn try_open(&self) -> Result<Raft<Sim>, OpenFailure> {
+        let log = match Wal::<Sim>::open(self.disk.clone(), Options::default()).await {
+            Ok(wal) => WalStorage::new(wal),
+            Err(error @ OpenWalError::Damaged(_)) => {
+                return Err(OpenFailure::Damage(error.to_string()));
+            }
+            Err(error) => return Err(OpenFailure::Other(error.to_string())),
+        };
+
+        let wal = log.handle();
+        let member = self.member.clone();
+        let setup = LogSetup {
+            id: node_id(member.host),
+            tuning: self.config.raft.clone(),
+            disk: self.disk.clone(),
+            space: log.log_disk(),
+            log,
+            peers: self.peers(),
+            on_fatal: Arc::new(move |why| fatal(&member, why)),
+        };
+        let safeguards = Safeguards {
+            observer: Some(self.observer.clone()),
+            incidents: self.incidents.clone(),
+            wal: Some(wal.clone()),
+            backup: None,
+            leader_probe: Some(leader_probe(self.pool.clone())),
+        };
+
+        match Raft::open_guarded(setup, safeguards).await {
+            Ok(raft) => Ok(raft),
+            Err(error @ OpenError::SnapshotMissing { .. }) => {
+                wal.closed().await;
+                Err(OpenFailure::Damage(error.to_string()))
+            }
+            Err(error) => {
+                // The operator reads that the file is wrong for this server, and takes it back.
+                if let OpenError::PeersFile(_) = error {
+                    let _tried_again_at_the_next_start = self.disk.remove("peers.json");
+                }
+                Err(OpenFailure::Other(error.to_string()))
+            }
+        }
+    }
+
+    async fn open(&self, handler: &RpcHandler) -> Result<Raft<Sim>, String> {
+        for _ in 0..=MAX_REBUILDS {
+            match self.try_open().await {
+                Ok(raft) => return Ok(raft),
+                Err(OpenFailure::Other(error)) => return Err(error),
+                Err(OpenFailure::Damage(damage)) => {
+                    self.incidents.record(IncidentKind::LogDamaged, damage)
+                }
+            }
+
+            let id = node_id(self.member.host);
+            let rebuild =
+                LogRebuild::open(id, self.disk.clone(), self.peers(), self.incidents.clone());
+            let rebuild = Arc::new(rebuild.await.map_err(|error| error.to_string())?);
+            handler.enter(Phase::Rebuilding(rebuild.clone()));
+
+            let others = self
+                .member
+                .servers
+                .iter()
+                .filter(|it| **it != self.member.host);
+            let addresses: Vec<_> = others.map(|it| it.addr(RPC_PORT)).collect();
+            let rebuilt = rebuild
+                .run(|| std::future::ready(addresses.clone()).boxed())
+                .await;
+            rebuilt.map_err(|error| error.to_string())?;
+            handler.enter(Phase::Opening);
+        }
+        Err("its repairs keep failing".to_owned())
+    }
+}
+
+fn configure(host: HostId) -> Result<Config, String> {
+    let mut text = json!({"node_name": host.to_string(), "data_dir": "/data", "server": true});
+    for (key, value) in &current_plan().settings {
+        text[key] = value.clone();
+    }
+    sim_plan::agent_config::load(host, &text).map_err(|error| error.to_string())
+}
+
+impl Agent for CoreServer {
+    type Error = String;
+
+    async fn start(member: Member) -> Result<CoreServer, String> {
+        let host = member.host;
+        let config = configure(host)?;
+        let hello = Hello {
+            role: PeerRole::Server,
+            datacenter: config.datacenter.clone(),
+            node: config.node_name.clone(),
+        };
+        let tls = Arc::<AgentTls>::default();
+
+        let (announce, status) = watch::channel(ServerStatus::Serving);
+        let handler = RpcHandler {
+            phase: Arc::new(Mutex::new(Phase::Opening)),
+            status,
+        };
+        let listener = Sim::tcp_listen(host.addr(RPC_PORT)).await;
+        drop(Sim::spawn(muster_rpc::serve::<Sim, _>(
+            listener.map_err(|error| error.to_string())?,
+            hello.clone(),
+            handler.clone(),
+            (RpcLimits::default(), tls.clone()),
+            Arc::default(),
+        )));
+
+        let observer = Arc::new(CoreObserver::new(host));
+        let incidents = Incidents::new::<Sim>();
+        let listener = observer.clone();
+        incidents.listen(move |kind| listener.incident(kind));
+
+        let starting = Starting {
+            disk: Sim::disk(Path::new(RAFT_DIRECTORY)).map_err(|error| error.to_string())?,
+            pool: RpcPool::new(hello, RpcLimits::default(), tls),
+            incidents: incidents.clone(),
+            observer: observer.clone(),
+            member,
+            config,
+        };
+        let raft = Box::pin(starting.open(&handler)).await?;
+        handler.enter(Phase::Running(raft.clone()));
+
+        drop(Sim::spawn(observer.follow(raft.clone())));
+        let working = duties::work(host, raft.clone());
+        drop(Sim::spawn(async move {
+            working.await;
+            drop(announce);
+        }));
+
+        let server = CoreServer {
+            raft,
+            incidents,
+            contacts: Arc::default(),
+        };
+        drop(Sim::spawn(server.clone().publish_contacts()));
+        Ok(server)
+    }
+
+    async fn stopped(&self) {
+        std::future::pending().await
+    }
+
+    async fn stop(&self, _: ShutdownMode) {
+        self.raft.shutdown().await;
+    }
+
+    fn leads(&self) -> Option<u64> {
+        let leadership = self.raft.leadership();
+        leadership.is_us().then_some(leadership.term)
+    }
+}
+
+/// Feeds the ledger, and Raft's invariants for as long as their assumptions hold.
+struct CoreObserver {
+    host: HostId,
+    audited: Option<ServerObserver>,
+    /// The last state of this process.
+    state: Mutex<State>,
+}
+
+impl CoreObserver {
+    fn new(host: HostId) -> CoreObserver {
+        let records = world::with(|w| w.seen.clone());
+        CoreObserver {
+            host,
+            audited: is_intact()
+                .then(|| ServerObserver::take(host, &records).of_server(node_id(host))),
+            state: Mutex::default(),
+        }
+    }
+
+    fn audit(&self, observe: impl FnOnce(&ServerObserver)) {
+        if let Some(observer) = self.audited.as_ref().filter(|_| is_intact()) {
+            observe(observer);
+        }
+    }
+
+    fn replace_state(&self, state: &State) -> State {
+        ledger::with(|ledger| ledger.note_marks(self.host, state));
+        std::mem::replace(
+            &mut self.state.lock().expect("no panic while held"),
+            state.clone(),
+        )
+    }
+
+    async fn follow(self: Arc<Self>, raft: Raft<Sim>) {
+        if let Some(observer) = self.audited.clone() {
+            let mut following = Box::pin(observer.follow(raft.clone()));
+            let while_intact = std::future::poll_fn(|context| {
+                if is_intact() {
+                    following.poll_unpin(context)
+                } else {
+                    std::task::Poll::Ready(())
+                }
+            });
+            while_intact.await;
+        }
+
+        let mut leadership = raft.watch_leadership();
+        let mut led = 0;
+        while let Ok(now) = leadership
+            .wait_for(|it| it.role == RaftRole::Leader && it.term != led)
+            .await
+        {
+            led = now.term;
+            world::with(|w| w.note(Topic::Cluster, format!("{} leads term {led}", self.host)));
+        }
+    }
+}
+
+impl Observer for CoreObserver {
+    fn applied(&self, entry: AppliedEntry<'_>) {
+        self.audit(|it| it.applied(entry));
+        self.replace_state(entry.state);
+    }
+
+    fn alter(&self, index: Index, command: &Stamped, state: &mut State) {
+        self.audit(|it| it.alter(index, command, state));
+    }
+
+    fn configured(&self, index: Index, voters: &[BTreeSet<NodeId>]) {
+        self.audit(|it| it.configured(index, voters));
+    }
+
+    fn installed(&self, term: u64, index: Index, state: &State) {
+        self.audit(|it| it.installed(term, index, state));
+
+        let before = ledger::keys_of(&self.replace_state(state));
+        let lost: Vec<Key> = before
+            .difference(&ledger::keys_of(state))
+            .cloned()
+            .collect();
+        ledger::with(|ledger| ledger.overwritten.extend(lost));
+    }
+
+    fn snapshotting(&self, index: Index, configuration: Index) {
+        self.audit(|it| it.snapshotting(index, configuration));
+    }
+
+    fn incident(&self, kind: IncidentKind) {
+        // Some recur with every RPC.
+        let since = world::now().saturating_sub(Duration::from_secs(1).as_nanos() as u64);
+        let is_same = |host, reported| (host, reported) == (self.host, kind);
+        if ledger::with(|ledger| ledger.has_reported(since, is_same)) {
+            return;
+        }
+
+        ledger::with(|ledger| ledger.note_incident(self.host, kind));
+        self.audit(|it| it.incident(kind));
+        if !is_intact() {
+            world::with(|w| {
+                w.note(
+                    Topic::Cluster,
+                    format!("{} reports {}", self.host, kind.code()),
+                )
+            });
+        }
+    }
+
+    fn voted(&self, term: u64, candidate: NodeId) {
+        self.audit(|it| it.voted(term, candidate));
+    }
+}
