@@ -10,11 +10,11 @@
 //! ```
 //!
 //! Gossip never changes an agent's cluster. But independent recoveries of one cluster share a pool, so a client agent
-//! also keeps to one [`History`]. It follows a descendant at once, and a rival only if that has taken the place of its
-//! own.
+//! also keeps to one [`RaftHistory`]. It follows a descendant at once, and a rival only if that has taken the place
+//! of its own.
 
 use muster_gossip::{Doubt, Member, MemberStatus};
-use muster_model::{Deadline, History, Instant, Kinship, Machine};
+use muster_model::{Deadline, Instant, Kinship, Machine, RaftHistory};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
@@ -58,9 +58,9 @@ pub struct ClusterMemory {
 /// What it keeps about the recoveries of its current cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HistoryMemory {
-    current: History,
+    current: RaftHistory,
     /// The rival that it has left for that one.
-    abandoned: Option<History>,
+    abandoned: Option<RaftHistory>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -138,7 +138,7 @@ pub struct ClusterChoice {
     clusters: ClusterMemory,
     histories: HistoryMemory,
     /// Since when each rival has had a live server.
-    rivals: BTreeMap<History, Instant>,
+    rivals: BTreeMap<RaftHistory, Instant>,
     /// When a provisional move becomes final, as gossip gives up on a failed member.
     final_at: Instant,
     reconnect_timeout: Duration,
@@ -184,7 +184,7 @@ impl ClusterChoice {
     }
 
     /// It sends no request to a server of a rival of this.
-    pub fn history(&self) -> &History {
+    pub fn history(&self) -> &RaftHistory {
         &self.histories.current
     }
 
@@ -258,19 +258,19 @@ impl ClusterChoice {
     }
 
     fn choose_history(&mut self, now: Instant, servers: &[&Member]) {
-        let mut live: BTreeMap<History, usize> = BTreeMap::new();
+        let mut live: BTreeMap<RaftHistory, usize> = BTreeMap::new();
         for server in servers.iter().filter(|it| it.status == MemberStatus::Alive) {
             *live.entry(history_of(server)).or_default() += 1;
         }
 
         let own = self.histories.current.clone();
-        let largest = |is_eligible: &dyn Fn(&History) -> bool| {
+        let largest = |is_eligible: &dyn Fn(&RaftHistory) -> bool| {
             let eligible = live.iter().filter(|(history, _)| is_eligible(history));
             let (history, _) = eligible.max_by_key(|(history, count)| (**count, *history))?;
             Some(history.clone())
         };
 
-        let is_rival = |history: &History| history.kinship_to(&own) == Kinship::Rival;
+        let is_rival = |history: &RaftHistory| history.kinship_to(&own) == Kinship::Rival;
         self.rivals
             .retain(|it, _| live.contains_key(it) && is_rival(it));
         for rival in live.keys().filter(|it| is_rival(it)) {
@@ -288,7 +288,7 @@ impl ClusterChoice {
         let may_return = servers.iter().any(|it| {
             it.status != MemberStatus::Left && history_of(it).kinship_to(&own) == Kinship::Same
         });
-        let is_successor = |rival: &History| {
+        let is_successor = |rival: &RaftHistory| {
             let abandoned = self.histories.abandoned.as_ref();
             let is_abandoned = abandoned.is_some_and(|it| it.kinship_to(rival) == Kinship::Same);
             !is_abandoned && now.since(self.rivals[rival]) <= MAX_OVERLAP

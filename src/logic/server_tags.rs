@@ -1,7 +1,7 @@
 //! Encodes and parses a server's gossip tags. The names are Consul's, except for the format level.
 
 use muster_gossip::{EPOCH_TAG, Member};
-use muster_model::{Datacenter, FormatLevel, History};
+use muster_model::{Datacenter, FormatLevel, RaftHistory};
 use std::collections::BTreeMap;
 
 /// The tag with the index of a cluster's last restore.
@@ -13,14 +13,14 @@ const HISTORY_TAG: &str = "dc_history";
 
 /// The history that a server names.
 #[doc(hidden)]
-pub fn history_of(server: &Member) -> History {
+pub fn history_of(server: &Member) -> RaftHistory {
     let epoch = server.tag(EPOCH_TAG).and_then(|epoch| epoch.parse().ok());
-    History::from_tag(epoch.unwrap_or(0), server.tag(HISTORY_TAG).unwrap_or(""))
+    RaftHistory::from_tag(epoch.unwrap_or(0), server.tag(HISTORY_TAG).unwrap_or(""))
 }
 
 /// The tags that name `history`, the most important first.
 #[doc(hidden)]
-pub fn history_tags(history: &History) -> Vec<(String, String)> {
+pub fn history_tags(history: &RaftHistory) -> Vec<(String, String)> {
     let mut tags = Vec::new();
     if history.epoch() > 0 {
         tags.push((EPOCH_TAG.to_owned(), history.epoch().to_string()));

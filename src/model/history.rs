@@ -18,7 +18,7 @@ const MAX_KNOWN: usize = 8;
 /// Releases up to 0.4.0 only count recoveries. One whose ID is unknown matches any other of its epoch.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[doc(hidden)]
-pub struct History {
+pub struct RaftHistory {
     epoch: u64,
     /// The ID of the recovery that started each epoch.
     recoveries: BTreeMap<u64, u32>,
@@ -35,7 +35,7 @@ pub enum Kinship {
     Rival,
 }
 
-impl History {
+impl RaftHistory {
     /// The number of recoveries.
     pub fn epoch(&self) -> u64 {
         self.epoch
@@ -47,23 +47,23 @@ impl History {
     }
 
     /// This history as it was in an earlier `epoch`, or continued to a later one by unknown recoveries.
-    pub fn at(&self, epoch: u64) -> History {
+    pub fn at(&self, epoch: u64) -> RaftHistory {
         let known = self.recoveries.range(..=epoch);
-        History {
+        RaftHistory {
             epoch,
             recoveries: known.map(|(epoch, id)| (*epoch, *id)).collect(),
         }
     }
 
     /// This history after one more recovery.
-    pub fn recovered(&self, id: u32) -> History {
+    pub fn recovered(&self, id: u32) -> RaftHistory {
         let mut next = self.at(self.epoch + 1);
         next.learn(next.epoch, id);
         next
     }
 
     /// This history with the IDs that only `other` knows.
-    pub fn completed_by(&self, other: &History) -> History {
+    pub fn completed_by(&self, other: &RaftHistory) -> RaftHistory {
         assert_ne!(self.kinship_to(other), Kinship::Rival);
 
         let mut completed = self.clone();
@@ -81,7 +81,7 @@ impl History {
     }
 
     /// What this history is to `other`.
-    pub fn kinship_to(&self, other: &History) -> Kinship {
+    pub fn kinship_to(&self, other: &RaftHistory) -> Kinship {
         let differs = |(epoch, id)| other.recoveries.get(epoch).is_some_and(|it| it != id);
         if self.recoveries.iter().any(differs) {
             return Kinship::Rival;
@@ -103,14 +103,14 @@ impl History {
         texts.join(",")
     }
 
-    /// The history of `epoch` with the IDs in a [`tag`](History::tag). What cannot be read is unknown.
-    pub fn from_tag(epoch: u64, tag: &str) -> History {
+    /// The history of `epoch` with the IDs in a [`tag`](RaftHistory::tag). What cannot be read is unknown.
+    pub fn from_tag(epoch: u64, tag: &str) -> RaftHistory {
         let parse = |pair: &str| {
             let (epoch, id) = pair.split_once(':')?;
             Some((epoch.parse().ok()?, u32::from_str_radix(id, 16).ok()?))
         };
 
-        let mut history = History::default();
+        let mut history = RaftHistory::default();
         for (epoch, id) in tag.split(',').filter_map(parse) {
             history.learn(epoch, id);
         }
@@ -118,7 +118,7 @@ impl History {
     }
 }
 
-impl fmt::Display for History {
+impl fmt::Display for RaftHistory {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "epoch {}", self.epoch)?;
         match self.last_recovery() {
@@ -131,11 +131,11 @@ impl fmt::Display for History {
 #[cfg(test)]
 mod tests {
     use super::Kinship::{Ancestor, Descendant, Rival, Same};
-    use super::{History, MAX_KNOWN};
+    use super::{MAX_KNOWN, RaftHistory};
 
-    fn of(recoveries: impl IntoIterator<Item = u32>) -> History {
+    fn of(recoveries: impl IntoIterator<Item = u32>) -> RaftHistory {
         let recoveries = recoveries.into_iter();
-        recoveries.fold(History::default(), |history, id| history.recovered(id))
+        recoveries.fold(RaftHistory::default(), |history, id| history.recovered(id))
     }
 
     #[test]
@@ -156,7 +156,7 @@ mod tests {
 
     #[test]
     fn an_unknown_recovery_matches_any_and_is_learned() {
-        let counted = History::default().at(2);
+        let counted = RaftHistory::default().at(2);
         assert_eq!(counted.kinship_to(&of([1, 3])), Same);
         assert_eq!(counted.kinship_to(&of([2])), Descendant);
         assert_eq!(counted.completed_by(&of([1, 3, 4])), of([1, 3]));
@@ -166,7 +166,7 @@ mod tests {
     fn a_tag_is_bounded_and_reads_back() {
         let long = of(0..100);
         assert_eq!(long.tag().split(',').count(), MAX_KNOWN);
-        assert_eq!(History::from_tag(100, &long.tag()), long);
-        assert_eq!(History::from_tag(1, "x,:,1:1,9:9"), of([1]));
+        assert_eq!(RaftHistory::from_tag(100, &long.tag()), long);
+        assert_eq!(RaftHistory::from_tag(1, "x,:,1:1,9:9"), of([1]));
     }
 }

@@ -67,7 +67,7 @@ pub use error_kind::RequestOutcome;
 pub use format::FormatLevel;
 pub use gossip_key::{GossipKey, GossipKeyError};
 #[doc(hidden)]
-pub use history::{History, Kinship};
+pub use history::{Kinship, RaftHistory};
 pub use ids::{AclId, Datacenter, IdError, Index, NodeId, NodeName, SessionId, is_dns_label};
 pub use incident::IncidentKind;
 #[doc(hidden)]

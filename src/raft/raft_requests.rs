@@ -14,7 +14,7 @@ use super::wire::{
 };
 use bytes::Bytes;
 use muster_model::simulation::{TRAP_PAUSE, springs_trap};
-use muster_model::{History, IncidentKind};
+use muster_model::{IncidentKind, RaftHistory};
 use muster_rpc::Method;
 use muster_runtime::panics::ChangeInProgress;
 use muster_runtime::{Runtime, is_no_room, sleep};
@@ -98,7 +98,7 @@ impl<R: Runtime> Raft<R> {
 
     async fn append(
         &self,
-        history: Option<&History>,
+        history: Option<&RaftHistory>,
         append: AppendEntriesRequest<Types<R>>,
         bytes: usize,
     ) -> Result<AppendReply<R>, String> {
@@ -145,7 +145,7 @@ impl<R: Runtime> Raft<R> {
 
     async fn vote(
         &self,
-        history: Option<&History>,
+        history: Option<&RaftHistory>,
         request: VoteRequest<R>,
     ) -> Result<VoteReply<R>, String> {
         is_of_a_candidate::<R>(&request)?;
@@ -172,7 +172,7 @@ impl<R: Runtime> Raft<R> {
 
     async fn pre_vote(
         &self,
-        history: Option<&History>,
+        history: Option<&RaftHistory>,
         request: VoteRequest<R>,
     ) -> Result<VoteReply<R>, String> {
         is_of_a_candidate::<R>(&request)?;
@@ -193,7 +193,7 @@ impl<R: Runtime> Raft<R> {
 
     async fn follow_transfer(
         &self,
-        history: Option<&History>,
+        history: Option<&RaftHistory>,
         request: TransferRequest<R>,
     ) -> Result<TransferReply<R>, String> {
         self.screen_leader(history, &request.leader, std::iter::empty())
@@ -214,7 +214,7 @@ impl<R: Runtime> Raft<R> {
 
     async fn take_part(
         &self,
-        history: Option<&History>,
+        history: Option<&RaftHistory>,
         part: SnapshotPart<R>,
     ) -> Result<PartReply<R>, String> {
         if crc32fast::hash(&part.bytes) != part.sum {

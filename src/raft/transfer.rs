@@ -1,7 +1,7 @@
 //! Carries out a leadership transfer. `election/followers.rs` has its rules.
 
 use super::config;
-use super::election::{DrainPhase, ElectionDriver, ElectionEvent, Followers};
+use super::election::{DrainPhase, ElectionDriver, ElectionEvent, FollowerReports};
 use super::errors::TransferError;
 use super::handle::Raft;
 use super::leadership::Leadership;
@@ -116,14 +116,14 @@ impl<R: Runtime> Raft<R> {
     }
 
     /// What this leader knows of its followers now.
-    pub(super) fn followers(&self) -> Followers {
+    pub(super) fn followers(&self) -> FollowerReports {
         let committed = self
             .0
             .core
             .data_metrics()
             .borrow_watched()
             .cluster_committed;
-        Followers {
+        FollowerReports {
             leader: self.0.id,
             voters: self.configuration().voter_sets,
             progress: self.peers(),

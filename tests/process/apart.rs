@@ -171,7 +171,7 @@ fn a_client_agent_stays_with_the_cluster_that_was_restored_from_its_former_one()
         std::thread::sleep(Duration::from_millis(200));
     }
     assert!(
-        !client.said().contains("have a leader again"),
+        !client.said().contains("former servers have a leader again"),
         "{}",
         client.said()
     );

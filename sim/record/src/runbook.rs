@@ -32,7 +32,7 @@ pub enum Runbook {
     Absence(HostId),
     /// The agent is stolen and revoked, and what it knew is replaced. Its disk is started again, and later readmitted.
     Compromise(HostId),
-    /// A mistake: the server restarts with a `peers.json`, although no server is lost. If it applies it, it is replaced.
+    /// The server restarts with a `peers.json`, although no server is lost. If it applies the file, it is replaced.
     NeedlessRecovery(HostId),
 }
 

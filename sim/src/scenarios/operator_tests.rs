@@ -88,8 +88,8 @@ fn no_runbook_destroys_the_disk_of_a_server_with_an_instance() {
     let check = |agent: &str, runbook: &str| {
         let text = format!(
             "scenario catalog\nservers n1,n2,n3\nclients n11\nusers n101\nstorm 5s
-             fault 1s for 1s runbook {runbook}
-             program 1 on n101 instance db-0 of db at {agent} ttl 5s"
+             program 1 on n101 instance db-0 of db at {agent} ttl 5s
+             fault 1s for 1s runbook {runbook}"
         );
         Plan::parse(&text, lookup).map_err(|(_, message)| message)
     };
@@ -125,7 +125,7 @@ fn a_recovery_by_peers_keeps_an_acknowledged_write() {
            at 19s n11 get w/0",
     );
 
-    assert!(journal.contains("peers.json is ["), "{journal}");
+    assert!(journal.contains("peers.json of n"), "{journal}");
     assert!(journal.contains("GET /v1/kv/w/0: 200"), "{journal}");
 }
 

@@ -30,6 +30,7 @@ fn chaos(seed: u64, overrides: ScenarioOverrides) -> Plan {
 #[ignore = "slow: the gate runs it"]
 fn drawn_plans_read_back_as_they_are_and_use_every_word() {
     let mut used = BTreeSet::new();
+    let core = scenarios::Scenario::find("core").unwrap();
     let of_kinds = FaultKind::WORDS.iter().flat_map(|word| {
         let overrides = ScenarioOverrides::only(vec![FaultKind::from_words(word).unwrap()].leak());
         (0..3).map(move |seed| Plan {
@@ -41,6 +42,7 @@ fn drawn_plans_read_back_as_they_are_and_use_every_word() {
         .iter()
         .flat_map(|scenario| (0..6).map(|seed| scenario.plan(seed)))
         .chain(of_kinds)
+        .chain((0..40).map(|seed| core.plan(seed)))
     {
         assert_eq!(Plan::parse(&plan.to_string(), lookup).as_ref(), Ok(&plan));
         used.extend(

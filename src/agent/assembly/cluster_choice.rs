@@ -10,7 +10,7 @@ use muster_logic::cluster_choice::{
     ChoiceAction, ChoiceEvent, ClusterChoice, ClusterMemory, FoundAgent, HistoryMemory, JoinOrigin,
     JoinVerdict, MoveCause, RememberedCluster, are_servers_dead,
 };
-use muster_model::{History, IncidentKind, Instant, Machine};
+use muster_model::{IncidentKind, Instant, Machine, RaftHistory};
 use muster_runtime::panics::ChangeInProgress;
 use muster_runtime::{Disk, Runtime, checked_file, sleep};
 use std::io;
@@ -70,7 +70,7 @@ impl ChoiceDriver {
         current.map_or_else(Vec::new, |current| current.servers.clone())
     }
 
-    pub(super) fn history(&self) -> History {
+    pub(super) fn history(&self) -> RaftHistory {
         self.machine().history().clone()
     }
 

@@ -5,7 +5,7 @@ use crate::support::directory::Directory;
 use muster_config::Config;
 use muster_gossip::{CLUSTER_TAG, MemberStatus, Tags};
 use muster_logic::server_tags::{history_of, history_tags};
-use muster_model::{History, IncidentKind, NodeId};
+use muster_model::{IncidentKind, NodeId, RaftHistory};
 use muster_raft::Raft;
 use muster_raft::peers_file::epoch_of;
 use muster_rpc::{ClusterGuard, ClusterMark, NodeClaim};
@@ -69,7 +69,7 @@ pub(super) fn with_cluster_tags(
     mut tags: Tags,
     config: &Config,
     cluster: Option<u64>,
-    history: &History,
+    history: &RaftHistory,
 ) -> Tags {
     let Some(id) = cluster.filter(|_| config.server) else {
         return tags;
@@ -90,7 +90,7 @@ impl<R: Runtime> Agent<R> {
     }
 
     /// The history whose rivals this agent ignores.
-    pub(super) fn history(&self) -> History {
+    pub(super) fn history(&self) -> RaftHistory {
         match self.raft() {
             Some(raft) => raft.history(),
             None => self.0.cluster_choice.history(),

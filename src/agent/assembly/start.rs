@@ -45,7 +45,7 @@ use muster_gossip::Tags;
 use muster_logic::containers::{HostScripts, RegistrarOptions};
 use muster_logic::watches::check_filters;
 use muster_model::simulation::if_planted;
-use muster_model::{History, NodeId, NodeName};
+use muster_model::{NodeId, NodeName, RaftHistory};
 use muster_raft::{Consistency, Raft};
 use muster_rpc as rpc;
 use muster_runtime::panics::Supervisor;
@@ -589,7 +589,7 @@ async fn start_gossip<R: Runtime>(
     config: &Config,
     node_id: NodeId,
     disk: &R::Disk,
-    (guard, history): (&rpc::ClusterGuard, &History),
+    (guard, history): (&rpc::ClusterGuard, &RaftHistory),
     [public, of_wan]: [mpsc::Sender<gossip::PublicPool>; 2],
 ) -> Result<GossipPools<R>, StartError> {
     let rejoin_after_leave = if config.rejoin_after_leave {

@@ -4,7 +4,7 @@ use arc_swap::{ArcSwap, ArcSwapOption};
 use muster_config::DefaultPolicy;
 use muster_gossip::{Member, MemberList, MemberStatus};
 use muster_logic::server_tags::{ServerTags, history_of};
-use muster_model::{Datacenter, FormatLevel, History, Kinship, NodeId, NodeName};
+use muster_model::{Datacenter, FormatLevel, Kinship, NodeId, NodeName, RaftHistory};
 use muster_rpc::NodeClaim;
 use muster_state::{CatalogCommand, Command, Reply};
 use siphasher::sip::SipHasher13;
@@ -96,7 +96,7 @@ impl Directory {
     }
 
     /// Replaces the contents with `members`, without the servers of a rival of `history`.
-    pub fn learn(&self, members: Arc<MemberList>, datacenter: &Datacenter, history: &History) {
+    pub fn learn(&self, members: Arc<MemberList>, datacenter: &Datacenter, history: &RaftHistory) {
         let is_kin = |server: &&Member| history_of(server).kinship_to(history) != Kinship::Rival;
         let kin = members.servers().iter().filter(is_kin);
         let servers = Vec::from_iter(kin.filter_map(|it| ServerEntry::of(it, datacenter)));
@@ -333,7 +333,7 @@ impl Directory {
 mod tests {
     use super::{Directory, ServerEntry};
     use muster_gossip::{Doubt, Member, MemberList, MemberStatus, Profile, Tags, Versions};
-    use muster_model::{Datacenter, FormatLevel, History, NodeId, NodeName};
+    use muster_model::{Datacenter, FormatLevel, NodeId, NodeName, RaftHistory};
     use muster_state::nodes::NodeSpec;
     use muster_state::{CatalogCommand, Command, NodeUpdate, WriteOrder};
     use std::collections::BTreeMap;
@@ -384,7 +384,7 @@ mod tests {
         directory.learn(
             Arc::new(MemberList::of(members.to_vec())),
             &dc(),
-            &History::default(),
+            &RaftHistory::default(),
         );
         directory
     }
@@ -515,7 +515,7 @@ mod tests {
         let spread = |first| {
             agents
                 .iter()
-                .for_each(|agent| agent.learn(pool(first), &dc(), &History::default()));
+                .for_each(|agent| agent.learn(pool(first), &dc(), &RaftHistory::default()));
             [1, 2, 3].map(|n| {
                 agents
                     .iter()
@@ -642,7 +642,11 @@ mod tests {
         let members = MemberList::of([recovered(1, "1:a"), recovered(2, "1:b"), lost]);
 
         let directory = Directory::new(0);
-        directory.learn(Arc::new(members), &dc(), &History::default().recovered(0xb));
+        directory.learn(
+            Arc::new(members),
+            &dc(),
+            &RaftHistory::default().recovered(0xb),
+        );
         let known = Vec::from_iter(directory.all().iter().map(|server| server.id));
         assert_eq!(known, [node(2), node(3)]);
     }
@@ -653,7 +657,7 @@ mod tests {
         directory.learn(
             Arc::new(MemberList::of([member(2, MemberStatus::Alive, &[])])),
             &dc(),
-            &History::default(),
+            &RaftHistory::default(),
         );
         assert_eq!(
             (

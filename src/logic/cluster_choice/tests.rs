@@ -47,9 +47,9 @@ fn found(host: u8, cluster: u64) -> FoundAgent {
     }
 }
 
-fn history(recoveries: &[u32]) -> History {
+fn history(recoveries: &[u32]) -> RaftHistory {
     let recoveries = recoveries.iter();
-    recoveries.fold(History::default(), |history, id| history.recovered(*id))
+    recoveries.fold(RaftHistory::default(), |history, id| history.recovered(*id))
 }
 
 struct Client(ClusterChoice);
@@ -101,7 +101,7 @@ impl Client {
     }
 
     /// The history that it keeps to, once it has seen servers with these recoveries.
-    fn choose(&mut self, now: u64, servers: &[(MemberStatus, &[u32])]) -> History {
+    fn choose(&mut self, now: u64, servers: &[(MemberStatus, &[u32])]) -> RaftHistory {
         let member = |(host, (status, recoveries)): (u8, &(MemberStatus, &[u32]))| {
             server(host, OLD, *status, history_tags(&history(recoveries)))
         };

@@ -53,7 +53,7 @@ pub(crate) fn pause_after_transfer(successor: NodeId, leader: Option<NodeId>) ->
 
 /// A leader's view of its followers at one moment.
 #[derive(Debug, Clone)]
-pub(crate) struct Followers {
+pub(crate) struct FollowerReports {
     pub leader: NodeId,
     pub voters: VoterSets,
     pub progress: BTreeMap<NodeId, PeerProgress>,
@@ -64,7 +64,7 @@ pub(crate) struct Followers {
     pub max_silence: Duration,
 }
 
-impl Followers {
+impl FollowerReports {
     /// `wanted` if it is another voter. By default, the most up-to-date voter.
     pub(crate) fn successor(&self, wanted: Option<NodeId>) -> Option<NodeId> {
         // Skips a voter that is being demoted, which would have to transfer again.

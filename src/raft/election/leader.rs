@@ -1,6 +1,6 @@
 //! What a leader concludes from each heartbeat, and when a server counts as cut off from its leader. Sans-IO.
 
-use super::followers::Followers;
+use super::followers::FollowerReports;
 use super::machine::ElectionAction;
 use super::undialable::{FollowerStatus, Undialable};
 use muster_model::simulation::if_planted;
@@ -39,7 +39,7 @@ const _: () = assert!(CUT_OFF_AFTER.as_millis() < STALLED_AFTER.as_millis());
 #[derive(Debug, Clone)]
 pub(crate) struct LeaderReport {
     pub term: u64,
-    pub followers: Followers,
+    pub followers: FollowerReports,
     /// Whether each follower that answers reports being cut off.
     pub cut_off: BTreeMap<NodeId, bool>,
     pub hears_quorum: bool,
@@ -81,7 +81,7 @@ pub(super) struct HeartbeatVerdict {
 
 /// A leader's counters for one term.
 #[derive(Default)]
-pub(super) struct LeaderTerm {
+pub(super) struct LeadingTerm {
     pub number: u64,
     /// Consecutive heartbeats without a quorum.
     unanswered: u32,
@@ -97,13 +97,13 @@ pub(super) struct LeaderTerm {
     has_heard_quorum: bool,
 }
 
-impl LeaderTerm {
-    pub(super) fn new(number: u64, now: Instant) -> LeaderTerm {
-        LeaderTerm {
+impl LeadingTerm {
+    pub(super) fn new(number: u64, now: Instant) -> LeadingTerm {
+        LeadingTerm {
             number,
             // The first check of a term comes early.
             round_trips_due: now + ROUND_TRIP_INTERVAL / 6,
-            ..LeaderTerm::default()
+            ..LeadingTerm::default()
         }
     }
 
@@ -159,7 +159,7 @@ impl LeaderTerm {
     }
 
     fn check_dials(&mut self, report: &LeaderReport) -> Option<LeaderProblem> {
-        let Followers {
+        let FollowerReports {
             voters, progress, ..
         } = &report.followers;
 
@@ -199,7 +199,7 @@ impl LeaderTerm {
     ) -> Option<LeaderProblem> {
         if_planted!("stalled-leader-stays" => return None);
 
-        let Followers {
+        let FollowerReports {
             leader,
             voters,
             progress,

@@ -17,7 +17,7 @@
 //! that long after it starts. A leader that transfers leadership releases its voters itself.
 
 use super::followers::OFFER_PAUSE;
-use super::leader::{LeaderQuorum, LeaderReport, LeaderTerm, StepDownCause};
+use super::leader::{LeaderQuorum, LeaderReport, LeadingTerm, StepDownCause};
 use super::timer::{ElectionTimer, TermLeader};
 use crate::config;
 use crate::integrity::LogPoint;
@@ -92,7 +92,7 @@ enum Role {
     /// It waits for [`ElectionEvent::Candidacy`]. An open round stays open.
     TimedOut(Option<PreVoteRound>),
     PreCandidate(PreVoteRound),
-    Leader(LeaderTerm),
+    Leader(LeadingTerm),
 }
 
 /// The pre-votes since the election timeout first expired.
@@ -277,7 +277,7 @@ impl Election {
     fn lead(&mut self, now: Instant, report: &LeaderReport) {
         let mut term = match std::mem::replace(&mut self.role, Role::Follower) {
             Role::Leader(term) if term.number == report.term => term,
-            _ => LeaderTerm::new(report.term, now),
+            _ => LeadingTerm::new(report.term, now),
         };
         let verdict = term.on_heartbeat(now, self.tuning.heartbeat(), report);
         self.role = Role::Leader(term);

@@ -24,6 +24,6 @@ mod undialable;
 pub(super) use campaign::campaign_when_due;
 pub(super) use driver::ElectionDriver;
 pub use followers::MAX_LOG_DRAIN;
-pub(super) use followers::{DrainPhase, Followers, pause_after_transfer};
+pub(super) use followers::{DrainPhase, FollowerReports, pause_after_transfer};
 pub(super) use leader::{FOLLOWER_INTERVAL, LeaderReport, StepDownCause};
 pub(super) use machine::{ElectionAction, ElectionEvent};

@@ -1,6 +1,6 @@
 //! The election machine, without a runtime. Times are in milliseconds.
 
-use super::followers::{Followers, pause_after_transfer};
+use super::followers::{FollowerReports, pause_after_transfer};
 use super::leader::{LeaderReport, MAX_UNANSWERED, MAX_WHILE_UNDIALABLE, StepDownCause};
 use super::machine::{Election, ElectionAction, ElectionEvent};
 use crate::PeerProgress;
@@ -97,13 +97,13 @@ impl Server {
 }
 
 /// Servers 2 and 3, each with its match index and its silence.
-fn followers(peers: [(Index, u64); 2]) -> Followers {
+fn followers(peers: [(Index, u64); 2]) -> FollowerReports {
     let progress = peers.map(|(matched, silence)| PeerProgress {
         matched: Some(matched),
         last_contact: Some(Duration::from_millis(silence)),
         is_impaired: false,
     });
-    Followers {
+    FollowerReports {
         leader: NodeId::from(1),
         voters: voters(),
         progress: (2..).map(NodeId::from).zip(progress).collect(),

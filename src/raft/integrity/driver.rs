@@ -7,7 +7,7 @@ use crate::replica::{
     PeerCall, Replica, ReplicaAction, ReplicaEvent, ReplicaRefusal, ReplicaStanding,
 };
 use crate::types::Types;
-use muster_model::{History, IncidentKind, Machine};
+use muster_model::{IncidentKind, Machine, RaftHistory};
 use muster_runtime::{Incidents, Runtime};
 use openraft::alias::WatchReceiverOf;
 use openraft::metrics::{RaftDataMetrics, RaftServerMetrics};
@@ -113,7 +113,7 @@ impl<R: Runtime> ReplicaDriver<R> {
         self.step(|replica| replica.standing())
     }
 
-    pub(crate) fn history(&self) -> History {
+    pub(crate) fn history(&self) -> RaftHistory {
         self.step(|replica| replica.history().clone())
     }
 
@@ -127,7 +127,7 @@ impl<R: Runtime> ReplicaDriver<R> {
         &self,
         own: LogPosition,
         call: PeerCall<'_>,
-    ) -> Result<Option<History>, ReplicaRefusal> {
+    ) -> Result<Option<RaftHistory>, ReplicaRefusal> {
         self.step(|replica| replica.admit(R::now(), own, call))
     }
 
@@ -151,7 +151,7 @@ impl<R: Runtime> ReplicaDriver<R> {
         refusal.to_string()
     }
 
-    pub(crate) fn witness(&self, history: History) {
+    pub(crate) fn witness(&self, history: RaftHistory) {
         let own = self.position();
         self.feed(ReplicaEvent::Witnessed { history, own });
     }

@@ -19,7 +19,7 @@ use crate::wal::{self, LogContents, LogSurvey, StoredEntry};
 use crate::{method, replaced_files};
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
-use muster_model::{History, IncidentKind, Index, Kinship, NodeId};
+use muster_model::{IncidentKind, Index, Kinship, NodeId, RaftHistory};
 use muster_rpc::{ClusterMark, Method};
 use muster_runtime::{Incidents, Runtime, checked_file, sleep};
 use std::collections::{BTreeMap, BTreeSet};
@@ -67,7 +67,7 @@ pub struct LogRebuild<R: Runtime> {
     survey: LogSurvey,
     vote: Option<Vote<R>>,
     standing: ReplicaStanding,
-    history: History,
+    history: RaftHistory,
     /// The last intact configuration entry.
     configuration: ReportedConfiguration,
     snapshots: SnapshotStore<R>,

@@ -6,7 +6,7 @@ use crate::handle::Raft;
 use crate::replica::{CallKind, LogPosition, PeerCall, ReplicaEvent, ReplicaRefusal};
 use crate::types::{LogId, Vote};
 use crate::wire::VoteRequest;
-use muster_model::{History, IncidentKind, Kinship, Machine};
+use muster_model::{IncidentKind, Kinship, Machine, RaftHistory};
 use muster_runtime::Runtime;
 use openraft::rt::watch::WatchReceiver as _;
 
@@ -22,7 +22,7 @@ impl LogPosition {
 impl<R: Runtime> Raft<R> {
     /// The history that this server names in gossip.
     #[doc(hidden)]
-    pub fn history(&self) -> History {
+    pub fn history(&self) -> RaftHistory {
         let own = self.0.replica.position();
         let knows_leader = self.leadership().leader.is_some();
         self.0
@@ -32,7 +32,7 @@ impl<R: Runtime> Raft<R> {
 
     /// Notes the history that another server of this cluster names in gossip. Returns whether it is a rival.
     #[doc(hidden)]
-    pub fn witness(&self, history: History) -> bool {
+    pub fn witness(&self, history: RaftHistory) -> bool {
         let is_rival = history.kinship_to(&self.history()) == Kinship::Rival;
         self.0.replica.witness(history);
         is_rival
@@ -41,7 +41,7 @@ impl<R: Runtime> Raft<R> {
     /// Decides whether openraft may see a leader's RPC, which shows that its log has the entries `shown`.
     pub(crate) async fn screen_leader(
         &self,
-        history: Option<&History>,
+        history: Option<&RaftHistory>,
         leader: &Vote<R>,
         shown: impl Iterator<Item = LogId<R>>,
     ) -> Result<(), String> {
@@ -68,7 +68,7 @@ impl<R: Runtime> Raft<R> {
 
     pub(crate) fn screen_candidate(
         &self,
-        history: Option<&History>,
+        history: Option<&RaftHistory>,
         request: &VoteRequest<R>,
     ) -> Result<(), String> {
         let kind = CallKind::Candidate(LogPosition::of::<R>(&request.vote, request.last_log_id));
@@ -80,7 +80,7 @@ impl<R: Runtime> Raft<R> {
             .map_err(|refusal| self.refuse(&request.vote, kind, refusal))
     }
 
-    pub(crate) fn screen_repair(&self, history: Option<&History>) -> Result<(), String> {
+    pub(crate) fn screen_repair(&self, history: Option<&RaftHistory>) -> Result<(), String> {
         let kind = CallKind::Repair;
         let replica = &self.0.replica;
 
@@ -88,7 +88,11 @@ impl<R: Runtime> Raft<R> {
         admitted.map(drop).map_err(|refusal| refusal.to_string())
     }
 
-    async fn join_history(self, history: Option<History>, leader: Vote<R>) -> Result<(), String> {
+    async fn join_history(
+        self,
+        history: Option<RaftHistory>,
+        leader: Vote<R>,
+    ) -> Result<(), String> {
         // The log must not reach another history's epoch meanwhile, so this waits for a snapshot that is being
         // installed, and for openraft's queue.
         let _incoming = self.0.incoming.lock().await;

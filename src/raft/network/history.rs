@@ -8,7 +8,7 @@ use crate::integrity::ReplicaDriver;
 use crate::method;
 use crate::replica::newest_epoch_in;
 use bytes::Bytes;
-use muster_model::{History, Instant, NodeId, codec};
+use muster_model::{Instant, NodeId, RaftHistory, codec};
 use muster_rpc::Method;
 use muster_runtime::Runtime;
 use std::collections::BTreeMap;
@@ -31,7 +31,7 @@ const OLDER_RELEASE_REFUSALS: [&str; 3] = [
 
 /// An RPC, and the history that its caller has named.
 pub(crate) struct HistoryCall {
-    pub history: Option<History>,
+    pub history: Option<RaftHistory>,
     pub method: Method,
     pub body: Bytes,
 }
@@ -63,7 +63,7 @@ impl HistoryCall {
 }
 
 /// The length of the head, the head with history and method, and the RPC's own body.
-fn wrap(history: &History, method: Method, body: &[u8]) -> Bytes {
+fn wrap(history: &RaftHistory, method: Method, body: &[u8]) -> Bytes {
     let head = codec::encode(VERSION, &(history, method.0));
     let length = u16::try_from(head.len()).expect("a history is bounded");
     [&length.to_le_bytes()[..], &head, body].concat().into()
@@ -74,7 +74,7 @@ fn wrap(history: &History, method: Method, body: &[u8]) -> Bytes {
 pub(crate) enum HistorySource<R: Runtime> {
     Replica(Arc<ReplicaDriver<R>>),
     /// A server that is rebuilding its log. It always names its history, because it copies what the callee has.
-    Rebuild(History),
+    Rebuild(RaftHistory),
 }
 
 /// A transport that adds the history to each RPC.
@@ -104,7 +104,7 @@ impl<R: Runtime, P: PeerCalls> HistoryPeers<R, P> {
     }
 
     /// The history to name in an RPC of `method`, if any.
-    fn history_for(&self, method: Method) -> Result<Option<History>, PeerError> {
+    fn history_for(&self, method: Method) -> Result<Option<RaftHistory>, PeerError> {
         match &self.source {
             HistorySource::Rebuild(history) => Ok(Some(history.clone())),
             HistorySource::Replica(replica) => {
@@ -201,11 +201,16 @@ impl<R: Runtime, P: PeerCalls> PeerCalls for HistoryPeers<R, P> {
 
 #[cfg(test)]
 mod tests {
-    use super::{History, HistoryCall, method, wrap};
+    use super::{HistoryCall, RaftHistory, method, wrap};
+
+    #[test]
+    fn every_value_that_is_written_reads_back() {
+        muster_model::codec::samples::every_value_comes_back::<(RaftHistory, u16)>("rpc history");
+    }
 
     #[test]
     fn a_wrapped_rpc_reads_back_and_a_truncated_head_is_an_error() {
-        let history = History::default().recovered(7);
+        let history = RaftHistory::default().recovered(7);
         let wrapped = wrap(&history, method::VOTE, b"body");
 
         let call = HistoryCall::open(method::IN_HISTORY, wrapped.clone()).unwrap();

@@ -11,11 +11,11 @@
 //!
 //! A recovery also starts a new *epoch*, which is a range of terms: the survivors' votes move into the next range, so
 //! every later entry carries the epoch to the servers that join, in a form that all releases store. Independent
-//! recoveries reach the same epoch, so each also has an ID, which [`History`] records.
+//! recoveries reach the same epoch, so each also has an ID, which [`RaftHistory`] records.
 //!
 //! The file may be a mistake, and must not cost a running quorum its writes. So the server first asks for a leader
 //! (`inquiry`). That can miss one, so the recovery affects no other server until its first election
-//! ([`crate::replica`]).
+//! (`replica`).
 
 mod inquiry;
 mod list;
@@ -33,7 +33,7 @@ use super::setup::LogSetup;
 use super::snapshot::SnapshotStore;
 use super::types::{LogId, Payload, SnapshotMeta, StoredMembership, Types, Vote};
 use list::SurvivorList;
-use muster_model::{History, IncidentKind, NodeId};
+use muster_model::{IncidentKind, NodeId, RaftHistory};
 use muster_rpc::ClusterMark;
 use muster_runtime::checked_file;
 use muster_runtime::panics::applying;
@@ -179,7 +179,7 @@ pub(super) fn own_recovery<R: Runtime>(
     vote: &Vote<R>,
     last: Option<LogId<R>>,
     snapshot: &SnapshotMeta<R>,
-    history: &History,
+    history: &RaftHistory,
 ) -> Option<OwnRecovery> {
     let stored = &snapshot.last_membership;
     let voters: BTreeSet<_> = stored.membership().voter_ids().collect();

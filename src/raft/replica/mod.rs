@@ -30,7 +30,7 @@
 //! | complete member | yes | yes | unless its state has diverged | its own history, or a descendant |
 //! | barred | for a log with the lost entry | no | the same | the same |
 //! | contradicted | no | no | no | nobody |
-//! | recovering | for the servers that applied the same file | yes | the same | a descendant; if pending, also one of its former history |
+//! | recovering | for those with the same file | yes | the same | a descendant; if pending, of its former history too |
 //! | superseded | for the descendant | no | the same | a descendant |
 //!
 //! A replica whose state has diverged votes and campaigns, because it may have the only log that wins.
@@ -53,7 +53,7 @@ pub(crate) use standing::{ReplicaStanding, load_history, store_history};
 use crate::integrity::LogPoint;
 use crate::peers_file::epoch_of;
 use muster_model::simulation::{if_planted, is_planted};
-use muster_model::{Deadline, History, IncidentKind, Index, Instant, Kinship, Machine};
+use muster_model::{Deadline, IncidentKind, Index, Instant, Kinship, Machine, RaftHistory};
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -92,7 +92,7 @@ pub(crate) enum OwnRecovery {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum LogState {
+pub(crate) enum LogStanding {
     Complete,
     /// It has lost acknowledged entries up to this one.
     Barred(LogPoint),
@@ -124,7 +124,7 @@ pub(crate) enum CallKind {
 pub(crate) struct PeerCall<'a> {
     pub kind: CallKind,
     /// `None` from a server that has had no recovery, or is of an older release.
-    pub history: Option<&'a History>,
+    pub history: Option<&'a RaftHistory>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -134,8 +134,8 @@ pub(crate) enum ReplicaEvent {
         lost: LogPoint,
         own: LogPosition,
     },
-    /// A quorum would elect it. If it lacks `committed`, of which its last leader told it, that quorum has lost the entry.
-    /// As their leader it would have them skip the entries up to that index.
+    /// A quorum would elect it. If it lacks `committed`, of which its last leader told it, that quorum has lost the
+    /// entry. As their leader it would have them skip the entries up to that index.
     PreVotesWon {
         committed: Option<LogPoint>,
         own: LogPosition,
@@ -153,11 +153,11 @@ pub(crate) enum ReplicaEvent {
     LeaderContact(bool),
     /// A server of this cluster has, or had, a leader in `history`.
     Witnessed {
-        history: History,
+        history: RaftHistory,
         own: LogPosition,
     },
     /// It follows a leader of this history, which [`Replica::admit`] has accepted.
-    Joined(History),
+    Joined(RaftHistory),
     /// That history is on disk.
     HistorySaved,
 }
@@ -178,13 +178,13 @@ pub(crate) struct Replica {
     is_deadlocked: bool,
 
     /// The history of its vote. That of its log is the same, or an ancestor.
-    history: History,
+    history: RaftHistory,
     is_history_unsaved: bool,
     recovery: Option<OwnRecovery>,
     /// Whether another server has named the epoch of that recovery.
     is_recovery_announced: bool,
     /// The newest descendant that it has heard of.
-    successor: Option<History>,
+    successor: Option<RaftHistory>,
     /// When it last admitted a leader of a later epoch than its log's.
     followed_at: Option<Instant>,
 
@@ -195,7 +195,7 @@ impl Replica {
     /// A replica as its files describe it.
     pub(crate) fn new(
         mut standing: ReplicaStanding,
-        history: History,
+        history: RaftHistory,
         recovery: Option<OwnRecovery>,
         own: LogPosition,
     ) -> Replica {
@@ -219,15 +219,15 @@ impl Replica {
     }
 
     /// The history that its RPCs name.
-    pub(crate) fn history(&self) -> &History {
+    pub(crate) fn history(&self) -> &RaftHistory {
         &self.history
     }
 
-    pub(crate) fn log_state(&self) -> LogState {
+    pub(crate) fn log_state(&self) -> LogStanding {
         match (self.standing.contradicted, self.standing.lost) {
-            (Some(entry), _) => LogState::Contradicted(entry),
-            (None, Some(lost)) => LogState::Barred(lost),
-            (None, None) => LogState::Complete,
+            (Some(entry), _) => LogStanding::Contradicted(entry),
+            (None, Some(lost)) => LogStanding::Barred(lost),
+            (None, None) => LogStanding::Complete,
         }
     }
 
@@ -252,7 +252,7 @@ impl Replica {
     ///
     /// A pending recovery must fence nobody. But once another server names its epoch, silence protects nobody, and
     /// release 0.4.0 would reject this server for it.
-    pub(crate) fn announced_history(&self, own: LogPosition, knows_leader: bool) -> History {
+    pub(crate) fn announced_history(&self, own: LogPosition, knows_leader: bool) -> RaftHistory {
         let is_secret = !knows_leader && !self.is_recovery_announced;
         if is_secret {
             self.written_history(own)
@@ -264,8 +264,8 @@ impl Replica {
     /// Refuses every RPC once a leader has contradicted this server's committed entries.
     pub(crate) fn check_participation(&self) -> Result<(), ReplicaRefusal> {
         match self.log_state() {
-            LogState::Contradicted(entry) => Err(ReplicaRefusal::Contradicted(entry)),
-            LogState::Complete | LogState::Barred(_) => Ok(()),
+            LogStanding::Contradicted(entry) => Err(ReplicaRefusal::Contradicted(entry)),
+            LogStanding::Complete | LogStanding::Barred(_) => Ok(()),
         }
     }
 
@@ -283,11 +283,11 @@ impl Replica {
     /// Whether it may ask for votes, or accept a leadership transfer.
     pub(crate) fn check_campaign(&self, own: LogPosition) -> Result<(), ReplicaRefusal> {
         match self.log_state() {
-            LogState::Complete => self.check_leading(own),
+            LogStanding::Complete => self.check_leading(own),
             // The entries have arrived, but their leader was gone before the reply. Its own vote syncs them.
-            LogState::Barred(lost) if own.last >= Some(lost) => self.check_leading(own),
-            LogState::Barred(_) => Err(ReplicaRefusal::CannotLead),
-            LogState::Contradicted(entry) => Err(ReplicaRefusal::Contradicted(entry)),
+            LogStanding::Barred(lost) if own.last >= Some(lost) => self.check_leading(own),
+            LogStanding::Barred(_) => Err(ReplicaRefusal::CannotLead),
+            LogStanding::Contradicted(entry) => Err(ReplicaRefusal::Contradicted(entry)),
         }
     }
 
@@ -297,10 +297,10 @@ impl Replica {
         now: Instant,
         own: LogPosition,
         call: PeerCall<'_>,
-    ) -> Result<Option<History>, ReplicaRefusal> {
+    ) -> Result<Option<RaftHistory>, ReplicaRefusal> {
         self.check_participation()?;
 
-        let unknown = History::default();
+        let unknown = RaftHistory::default();
         let named = call.history.filter(|_| !is_planted("one-history"));
         let sender = named.unwrap_or(&unknown);
 
@@ -350,7 +350,7 @@ impl Replica {
     }
 
     /// The history in which it would lead.
-    fn own_history(&self, own: LogPosition) -> History {
+    fn own_history(&self, own: LogPosition) -> RaftHistory {
         match self.open_recovery(own) {
             Some(_) => self.history.clone(),
             None => self.history.at(own.log_epoch()),
@@ -358,19 +358,19 @@ impl Replica {
     }
 
     /// The history whose writes it may hold.
-    fn written_history(&self, own: LogPosition) -> History {
+    fn written_history(&self, own: LogPosition) -> RaftHistory {
         match self.open_recovery(own) {
             Some(OwnRecovery::Sole) => self.history.clone(),
             Some(OwnRecovery::Pending) | None => self.history.at(own.log_epoch()),
         }
     }
 
-    fn successor_of(&self, history: &History) -> Option<&History> {
+    fn successor_of(&self, history: &RaftHistory) -> Option<&RaftHistory> {
         let successor = self.successor.as_ref();
         successor.filter(|it| it.kinship_to(history) == Kinship::Descendant)
     }
 
-    fn other_history(&self, theirs: History) -> ReplicaRefusal {
+    fn other_history(&self, theirs: RaftHistory) -> ReplicaRefusal {
         ReplicaRefusal::OtherHistory {
             theirs,
             ours: self.history.clone(),
@@ -378,7 +378,7 @@ impl Replica {
     }
 
     /// Accepts only this replica's own history and its descendants.
-    fn check_history(&self, own: LogPosition, theirs: &History) -> Result<(), ReplicaRefusal> {
+    fn check_history(&self, own: LogPosition, theirs: &RaftHistory) -> Result<(), ReplicaRefusal> {
         // Its term and log outrank those of a quorum that may still be running.
         if self.is_pending(own) && theirs.epoch() < self.history.epoch() {
             return Err(ReplicaRefusal::Pending);
@@ -416,8 +416,8 @@ impl Replica {
         now: Instant,
         own: LogPosition,
         term: u64,
-        theirs: History,
-    ) -> Result<Option<History>, ReplicaRefusal> {
+        theirs: RaftHistory,
+    ) -> Result<Option<RaftHistory>, ReplicaRefusal> {
         self.check_history(own, &theirs)?;
 
         let joined = if theirs.kinship_to(&self.history) == Kinship::Rival {
@@ -443,7 +443,7 @@ impl Replica {
         &self,
         own: LogPosition,
         candidate: LogPosition,
-        theirs: &History,
+        theirs: &RaftHistory,
     ) -> Result<(), ReplicaRefusal> {
         let is_first_election = candidate.is_between_epochs() && theirs.epoch() > own.log_epoch();
         if !is_first_election {
@@ -465,7 +465,7 @@ impl Replica {
     }
 
     fn check_bar(&self, candidate: LogPosition) -> Result<(), ReplicaRefusal> {
-        let LogState::Barred(lost) = self.log_state() else {
+        let LogStanding::Barred(lost) = self.log_state() else {
             return Ok(());
         };
         if_planted!("absolute-bar" => return Err(ReplicaRefusal::Barred));
@@ -480,7 +480,7 @@ impl Replica {
     fn check_repair(
         &self,
         own: LogPosition,
-        theirs: Option<&History>,
+        theirs: Option<&RaftHistory>,
     ) -> Result<(), ReplicaRefusal> {
         // A damaged server would take a pending server's log and term for the newest of its own cluster.
         if self.is_pending(own) {
@@ -497,11 +497,11 @@ impl Replica {
         }
     }
 
-    fn witness(&mut self, history: History, own: LogPosition) {
+    fn witness(&mut self, history: RaftHistory, own: LogPosition) {
         let ours = self.own_history(own);
         match history.kinship_to(&ours) {
             Kinship::Descendant => {
-                let known = self.successor_of(&ours).map_or(0, History::epoch);
+                let known = self.successor_of(&ours).map_or(0, RaftHistory::epoch);
                 if history.epoch() > known {
                     self.successor = Some(history);
                 }
@@ -511,7 +511,7 @@ impl Replica {
         }
     }
 
-    fn join(&mut self, now: Instant, history: History) {
+    fn join(&mut self, now: Instant, history: RaftHistory) {
         assert!(
             history.epoch() >= self.history.epoch(),
             "a vote never goes back"

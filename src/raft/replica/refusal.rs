@@ -1,7 +1,7 @@
 //! Why a replica takes no part in an RPC. Unlike a reply, an error shows the caller no term.
 
 use crate::integrity::LogPoint;
-use muster_model::History;
+use muster_model::RaftHistory;
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ReplicaRefusal {
@@ -22,7 +22,10 @@ pub(crate) enum ReplicaRefusal {
     )]
     Superseded { epoch: u64, newest: u64 },
     #[error("the caller's history is that of {theirs}, and this server's that of {ours}")]
-    OtherHistory { theirs: History, ours: History },
+    OtherHistory {
+        theirs: RaftHistory,
+        ours: RaftHistory,
+    },
     #[error("this server has a working leader, and the caller claims the same term")]
     RepeatedTerm,
 }

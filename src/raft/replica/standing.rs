@@ -1,7 +1,7 @@
 //! What a server must remember of itself after a restart: its faults and its history.
 
 use crate::integrity::LogPoint;
-use muster_model::{History, Index, codec};
+use muster_model::{Index, RaftHistory, codec};
 use muster_runtime::{Disk, checked_file, is_media_error, replace_file};
 use serde::{Deserialize, Serialize};
 use std::io;
@@ -75,10 +75,10 @@ impl ReplicaStanding {
 /// The history of a server whose vote is in `epoch`. The file is written first, so it may be ahead of the vote.
 ///
 /// If the file is damaged, the server learns the IDs again from its leader.
-pub(crate) fn load_history(disk: &impl Disk, epoch: u64) -> History {
-    checked_file::read_or_default::<History>(disk, HISTORY_FILE).at(epoch)
+pub(crate) fn load_history(disk: &impl Disk, epoch: u64) -> RaftHistory {
+    checked_file::read_or_default::<RaftHistory>(disk, HISTORY_FILE).at(epoch)
 }
 
-pub(crate) async fn store_history(disk: &impl Disk, history: &History) -> io::Result<()> {
+pub(crate) async fn store_history(disk: &impl Disk, history: &RaftHistory) -> io::Result<()> {
     checked_file::write(disk, HISTORY_FILE, history).await
 }

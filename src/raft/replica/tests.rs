@@ -4,15 +4,15 @@ use super::ReplicaRefusal::{Barred, NotApplied, OtherHistory, Pending, RepeatedT
 use super::*;
 use crate::peers_file::TERMS_PER_EPOCH;
 
-type Admission = Result<Option<History>, ReplicaRefusal>;
+type Admission = Result<Option<RaftHistory>, ReplicaRefusal>;
 
 fn at(seconds: u64) -> Instant {
     Instant::ZERO + Duration::from_secs(seconds)
 }
 
-fn history(recoveries: &[u32]) -> History {
+fn history(recoveries: &[u32]) -> RaftHistory {
     let recoveries = recoveries.iter();
-    recoveries.fold(History::default(), |history, id| history.recovered(*id))
+    recoveries.fold(RaftHistory::default(), |history, id| history.recovered(*id))
 }
 
 fn point(term: u64, index: Index) -> LogPoint {
@@ -95,7 +95,7 @@ impl Server {
         });
     }
 
-    fn admit(&mut self, kind: CallKind, history: Option<&History>) -> Admission {
+    fn admit(&mut self, kind: CallKind, history: Option<&RaftHistory>) -> Admission {
         self.replica
             .admit(self.now, self.own, PeerCall { kind, history })
     }
@@ -156,10 +156,10 @@ fn the_bar_ends_with_the_lost_entry_also_across_a_restart() {
 
     let restarted = |index| {
         let own = position(5, point(4, index));
-        Replica::new(standing, History::default(), None, own).log_state()
+        Replica::new(standing, RaftHistory::default(), None, own).log_state()
     };
-    assert_eq!(restarted(19), LogState::Barred(point(4, 20)));
-    assert_eq!(restarted(20), LogState::Complete);
+    assert_eq!(restarted(19), LogStanding::Barred(point(4, 20)));
+    assert_eq!(restarted(20), LogStanding::Complete);
 }
 
 #[test]
@@ -173,7 +173,10 @@ fn a_replica_does_not_lead_a_quorum_that_has_forgotten_a_commit_of_which_it_know
     assert_eq!(server.replica.check_campaign(own), Ok(()));
 
     server.feed(won(Some(point(4, 11))));
-    assert_eq!(server.replica.log_state(), LogState::Barred(point(4, 11)));
+    assert_eq!(
+        server.replica.log_state(),
+        LogStanding::Barred(point(4, 11))
+    );
     assert!(server.replica.check_campaign(own).is_err());
 }
 
@@ -243,7 +246,7 @@ fn neither_a_repeated_term_nor_another_recovery_quarantines_a_working_replica() 
         .replica
         .contradict(server.own, later, point(4, 9), false);
     assert!(matches!(refusal, OtherHistory { .. }));
-    assert_eq!(server.replica.log_state(), LogState::Complete);
+    assert_eq!(server.replica.log_state(), LogStanding::Complete);
 }
 
 #[test]
@@ -302,7 +305,7 @@ fn a_descendant_fences_its_ancestors_until_they_have_its_log() {
 fn a_successor_whose_past_is_unknown_fences_no_other_recovery() {
     let mut lost = Server::member(&[]);
     lost.feed(ReplicaEvent::Witnessed {
-        history: History::default().at(2),
+        history: RaftHistory::default().at(2),
         own: lost.own,
     });
 

@@ -19,7 +19,7 @@ const ELECTED_WITHIN: Duration = Duration::from_secs(10);
 const INQUIRY: Duration = Duration::from_secs(3);
 
 /// A term and an index, ordered as Raft orders logs.
-type Position = (u64, Index);
+type LastEntry = (u64, Index);
 
 fn nanos(time: Duration) -> u64 {
     time.as_nanos() as u64
@@ -44,13 +44,13 @@ impl CoreServer {
             .map(|it| it.detail)
     }
 
-    fn last_entry(&self) -> Position {
+    fn last_entry(&self) -> LastEntry {
         let stats = self.raft.stats();
         (stats.last_log_term, stats.last_log_index)
     }
 
     /// The oldest log for which it could safely vote. `None` if there is none.
-    fn least_candidate(&self) -> Option<Position> {
+    fn least_candidate(&self) -> Option<LastEntry> {
         if self.open_incident(IncidentKind::LogContradicted).is_some() {
             return None;
         }

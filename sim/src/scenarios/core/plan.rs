@@ -1,4 +1,4 @@
-//! Generates the plans of the core tier: two lanes of random faults, and episodes of several faults that belong together.
+//! Generates the plans of the core tier: two lanes of random faults, and episodes of faults that belong together.
 
 use sim_plan::{FaultKind, FaultProfile, Plan, ScenarioOverrides, ScheduledFault};
 use sim_record::{Crash, Fault, FaultTarget, HostId, Prng};

@@ -78,7 +78,7 @@ impl CoreServer {
 }
 
 #[derive(Clone)]
-enum Phase {
+enum ServerPhase {
     Opening,
     Rebuilding(Arc<LogRebuild<Sim>>),
     Running(Raft<Sim>),
@@ -86,12 +86,12 @@ enum Phase {
 
 #[derive(Clone)]
 struct RpcHandler {
-    phase: Arc<Mutex<Phase>>,
+    phase: Arc<Mutex<ServerPhase>>,
     status: watch::Receiver<ServerStatus>,
 }
 
 impl RpcHandler {
-    fn enter(&self, phase: Phase) {
+    fn enter(&self, phase: ServerPhase) {
         *self.phase.lock().expect("no panic while held") = phase;
     }
 }
@@ -100,10 +100,12 @@ impl Handler for RpcHandler {
     async fn handle(&self, _: Caller, called: Method, body: Bytes) -> Result<Bytes, String> {
         let phase = self.phase.lock().expect("no panic while held").clone();
         match phase {
-            Phase::Running(raft) if method::is_raft(called) => raft.handle_rpc(called, body).await,
-            Phase::Running(raft) => Ok(json!(testify(&raft).await).to_string().into()),
-            Phase::Rebuilding(rebuild) => rebuild.handle_rpc(called, body).await,
-            Phase::Opening => Err("this server is starting".to_owned()),
+            ServerPhase::Running(raft) if method::is_raft(called) => {
+                raft.handle_rpc(called, body).await
+            }
+            ServerPhase::Running(raft) => Ok(json!(testify(&raft).await).to_string().into()),
+            ServerPhase::Rebuilding(rebuild) => rebuild.handle_rpc(called, body).await,
+            ServerPhase::Opening => Err("this server is starting".to_owned()),
         }
     }
 
@@ -217,7 +219,7 @@ impl Starting {
             let rebuild =
                 LogRebuild::open(id, self.disk.clone(), self.peers(), self.incidents.clone());
             let rebuild = Arc::new(rebuild.await.map_err(|error| error.to_string())?);
-            handler.enter(Phase::Rebuilding(rebuild.clone()));
+            handler.enter(ServerPhase::Rebuilding(rebuild.clone()));
 
             let others = self
                 .member
@@ -229,7 +231,7 @@ impl Starting {
                 .run(|| std::future::ready(addresses.clone()).boxed())
                 .await;
             rebuilt.map_err(|error| error.to_string())?;
-            handler.enter(Phase::Opening);
+            handler.enter(ServerPhase::Opening);
         }
         Err("its repairs keep failing".to_owned())
     }
@@ -258,7 +260,7 @@ impl Agent for CoreServer {
 
         let (announce, status) = watch::channel(ServerStatus::Serving);
         let handler = RpcHandler {
-            phase: Arc::new(Mutex::new(Phase::Opening)),
+            phase: Arc::new(Mutex::new(ServerPhase::Opening)),
             status,
         };
         let listener = Sim::tcp_listen(host.addr(RPC_PORT)).await;
@@ -284,7 +286,7 @@ impl Agent for CoreServer {
             config,
         };
         let raft = Box::pin(starting.open(&handler)).await?;
-        handler.enter(Phase::Running(raft.clone()));
+        handler.enter(ServerPhase::Running(raft.clone()));
 
         drop(Sim::spawn(observer.follow(raft.clone())));
         let working = duties::work(host, raft.clone());

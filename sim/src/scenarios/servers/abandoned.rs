@@ -1,4 +1,4 @@
-//! H3 with whole agents: one server is recovered alone and fails again. It returns after others were recovered without it.
+//! H3 with whole agents: one server is recovered alone and fails. It returns after others were recovered without it.
 
 use super::{ServerOperator, WITHIN, put_peers_file};
 use crate::harness::script::{configure, insist, note, request, until};
