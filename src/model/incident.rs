@@ -74,7 +74,7 @@ incident_kinds! {
         "Check the memory of this host and of the leader.";
     LogReverted "log-reverted":
         "lost log entries that it had acknowledged",
-        "It votes again once it has caught up. Find out whether its disk was restored from a copy, or ignores fsync.";
+        "It can campaign once it is caught up. Find out whether its disk was restored from a copy, or ignores fsync.";
     LogContradicted "log-contradicted":
         "holds committed writes that the leader lacks, and has stopped replicating",
         "Stop it, and save those writes with 'muster operator raft salvage'. Then start it with a new data_dir, and keep the old one. If the others have no quorum without it, recover all with raft/peers.json: that drops those writes from the cluster, and keeps a copy.";
