@@ -6,6 +6,7 @@ use crate::handle::{Raft, RaftInner};
 use crate::integrity::LogPoint;
 use crate::leadership::RaftRole;
 use crate::network::PeerCalls;
+use crate::peers_file::recovery_behind;
 use crate::replica::{LogPosition, ReplicaEvent};
 use crate::types::{Types, Vote};
 use crate::wire::{self, VoteReply, VoteRequest};
@@ -92,8 +93,12 @@ impl<R: Runtime> Raft<R> {
 
         let own = self.candidacy().await?;
         let position = LogPosition::of::<R>(&own.vote, own.last_log_id);
-        let may_campaign =
-            own.is_voter && !own.is_leader && self.0.replica.check_campaign(position).is_ok();
+        let replica = &self.0.replica;
+        let recovery = recovery_behind(&own.voters);
+        let may_campaign = own.is_voter
+            && !own.is_leader
+            && replica.check_campaign(position).is_ok()
+            && replica.step(|it| it.check_voters(recovery)).is_ok();
 
         let actions = {
             let _turn = election.turn.lock().await;

@@ -33,7 +33,7 @@ use super::setup::LogSetup;
 use super::snapshot::SnapshotStore;
 use super::types::{LogId, Payload, SnapshotMeta, StoredMembership, Types, Vote};
 use list::SurvivorList;
-use muster_model::{IncidentKind, NodeId, RaftHistory};
+use muster_model::{IncidentKind, NodeId, RaftHistory, VoterSets};
 use muster_rpc::ClusterMark;
 use muster_runtime::checked_file;
 use muster_runtime::panics::applying;
@@ -78,6 +78,11 @@ fn shared_id(voters: &BTreeSet<NodeId>) -> u32 {
     crc32fast::hash(names.join(",").as_bytes())
 }
 
+/// The ID of the recovery by several voters that has made these voter sets, if one has.
+pub(crate) fn recovery_behind(voters: &VoterSets) -> Option<u32> {
+    (voters.sets().len() > 2).then(|| shared_id(&voters.everyone()))
+}
+
 /// A state with its snapshot metadata.
 type CoveredState<R> = (SnapshotMeta<R>, State);
 
@@ -110,10 +115,12 @@ pub(super) async fn obey<R: Runtime, L: RaftLogStorage<Types<R>>, P>(
     let (before, state) = replay::<R, L>(&mut setup.log, newest.clone())
         .await
         .map_err(failed)?;
-    let (end, meta) = recovered::<R>(&before, &listed).map_err(OpenError::PeersFile)?;
 
-    if let Some(probe) = &safeguards.leader_probe {
-        let former = before.last_membership.membership();
+    // A file that is out of date, and names servers that have left, must not keep a server from a running cluster.
+    let former = before.last_membership.membership();
+    if let Some(probe) = &safeguards.leader_probe
+        && former.nodes().next().is_some()
+    {
         let ids = former.nodes().map(|(id, _)| *id).collect();
         let peers = listed.peer_addresses(setup.id, former);
 
@@ -125,6 +132,8 @@ pub(super) async fn obey<R: Runtime, L: RaftLogStorage<Types<R>>, P>(
             return Ok(newest);
         }
     }
+
+    let (end, meta) = recovered::<R>(&before, &listed).map_err(OpenError::PeersFile)?;
 
     // A sole voter shares its ID with nobody, and may recover again from an older copy of its disk.
     let recovery = match listed.voters().len() {

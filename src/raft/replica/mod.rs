@@ -291,6 +291,17 @@ impl Replica {
         }
     }
 
+    /// Whether it may campaign among the voters that `recovery` has listed.
+    ///
+    /// Recoveries of one log end with the same entry ID. So a pending server that follows another recovery may get only
+    /// the entries after that, and keeps the voters of its own file until it has reached the next configuration.
+    pub(crate) fn check_voters(&self, recovery: Option<u32>) -> Result<(), ReplicaRefusal> {
+        match (recovery, self.history.last_recovery()) {
+            (Some(listed), Some(joined)) if listed != joined => Err(ReplicaRefusal::StaleVoters),
+            _ => Ok(()),
+        }
+    }
+
     /// Decides whether openraft may see `call`. If the result is a history, the server must first join it, durably.
     pub(crate) fn admit(
         &mut self,

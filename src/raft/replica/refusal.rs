@@ -28,6 +28,8 @@ pub(crate) enum ReplicaRefusal {
     },
     #[error("this server has a working leader, and the caller claims the same term")]
     RepeatedTerm,
+    #[error("this server still has the voters of a raft/peers.json that it has given up")]
+    StaleVoters,
 }
 
 /// The epoch that has superseded the caller's, if `refusal` says so. Release 0.4.0 uses the same words.

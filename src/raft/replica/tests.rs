@@ -404,6 +404,17 @@ fn a_pending_server_gives_up_its_file_for_an_elected_recovery_unless_it_would_de
 }
 
 #[test]
+fn a_server_never_campaigns_among_the_voters_of_a_file_that_it_has_given_up() {
+    let mut server = Server::pending(&[1]);
+    assert_eq!(server.replica.check_voters(Some(1)), Ok(()));
+
+    assert_eq!(server.hear_leader(&[2]), Ok(true));
+    let refusal = server.replica.check_voters(Some(1));
+    assert_eq!(refusal, Err(ReplicaRefusal::StaleVoters));
+    assert_eq!(server.replica.check_voters(None), Ok(()));
+}
+
+#[test]
 fn a_leader_of_an_older_release_is_judged_by_its_epoch() {
     let mut server = Server::member(&[1]);
     let mut hear = |epoch| server.admit(CallKind::Leader(epochs(epoch, epoch).term), None);
