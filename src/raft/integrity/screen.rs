@@ -118,18 +118,22 @@ impl<R: Runtime> Raft<R> {
         saved.map_err(|error| format!("cannot write raft/history: {error}"))
     }
 
-    /// The last entry committed here, if a log with the entries `shown` cannot hold it. openraft does not check that:
-    /// it assumes that all logs match up to its commit index.
+    /// The last entry that is known to be committed, if a log with the entries `shown` cannot hold it. openraft does not
+    /// check that: it assumes that all logs match up to its commit index, even if this server lags behind that.
     pub(crate) fn contradicted_by(
         &self,
         mut shown: impl Iterator<Item = LogId<R>>,
     ) -> Option<LogPoint> {
-        let committed = self.0.core.data_metrics().borrow_watched().local_committed;
-        let committed = LogPoint::of::<R>(committed?);
+        let committed = {
+            let metrics = self.0.core.data_metrics();
+            let metrics = metrics.borrow_watched();
+            [metrics.local_committed, metrics.cluster_committed]
+        };
 
-        shown
-            .any(|id| LogPoint::of::<R>(id).contradicts(committed))
-            .then_some(committed)
+        shown.find_map(|id| {
+            let mut committed = committed.into_iter().flatten().map(LogPoint::of::<R>);
+            committed.find(|entry| LogPoint::of::<R>(id).contradicts(*entry))
+        })
     }
 
     async fn check_contradiction(&self, leader: &Vote<R>, entry: LogPoint) -> Result<(), String> {

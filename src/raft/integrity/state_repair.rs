@@ -128,6 +128,17 @@ impl<R: Runtime> Raft<R> {
     async fn repair_state(&self, donor: NodeId) -> io::Result<Index> {
         // Compaction would save the wrong state again, and purge the entries to replay.
         let _files = self.0.integrity.files.lock().await;
+
+        // Later entries are in the log of the others too, so the copy may be older than the state that is replaced.
+        let view = self.view();
+        let position = (self.leadership().term, view.log);
+        let archiving =
+            evidence::archive::<R>(&self.0.integrity.disk, position, view.state.clone());
+        drop(view);
+        if let Err(error) = archiving.await {
+            tracing::warn!(%error, "cannot keep a copy of the state that differs");
+        }
+
         let (fetched, state) = self.replace_snapshots(donor).await?;
 
         let wal = self.wal()?.clone();

@@ -190,7 +190,8 @@ fn a_leader_whose_state_differs_steps_down_and_is_repaired_for_good() {
         assert_eq!(servers.raft(0).last_contact(), None);
         servers.sees(0, IncidentKind::StateRepaired).await;
         assert_ne!(servers.leader(), Some(0));
-        assert_eq!(servers.files(0, "evidence").len(), 1);
+        let evidence = servers.files(0, "evidence");
+        assert_eq!(evidence.len(), 2, "excerpts and an archive: {evidence:?}");
         until("the quarantine ends", || !servers.raft(0).is_quarantined()).await;
 
         servers.stop(&[0]).await;

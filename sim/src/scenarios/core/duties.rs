@@ -1,7 +1,8 @@
 //! What the agent would do around Raft: found the cluster, write, and keep the configuration in order.
 
 use super::ledger::{self, MARKS};
-use crate::harness::fault::forced::{RPC_PORT, node_id};
+use crate::harness::fault::forced::node_id;
+use crate::harness::peers_file::RPC_PORT;
 use crate::harness::run::current_plan;
 use bytes::Bytes;
 use muster_model::{FormatLevel, Key, NodeId, NodeName};
@@ -46,14 +47,14 @@ async fn put(raft: &Raft<Sim>, key: &str, value: Bytes) {
     let key = Key::new(key.as_bytes());
     let command = Command::Kv(KvCommand::Put {
         key: key.clone(),
-        value,
+        value: value.clone(),
         flags: 0,
-        condition: Condition::Always,
+        condition: Condition::Absent,
     });
 
     let began = now();
     if let Ok(Ok(_)) = timeout::<Sim, _>(TIMEOUT, raft.propose(command)).await {
-        ledger::with(|ledger| ledger.acknowledged.insert(key, began..now()));
+        ledger::with(|ledger| ledger.acknowledge(key, &value, began));
     }
 }
 

@@ -3,12 +3,15 @@
 
 use super::ledger::{self, EXPLAINED, KEPT, fail};
 use super::server::CoreServer;
-use crate::harness::fault::forced::{self, RAFT_DIRECTORY, node_id, put_peers_file};
+use crate::harness::fault::forced::{self, node_id, put_peers_file};
+use crate::harness::peers_file::RAFT_DIRECTORY;
 use crate::harness::script::{note, poll_until};
 use crate::harness::{Agent, Cluster};
 use muster_model::{IncidentKind, Key};
 use muster_raft::salvage::{GapPolicy, ServerRemains, salvage};
-use muster_runtime::Runtime;
+use muster_runtime::{Runtime, timeout};
+use muster_state::archive::ArchiveReader;
+use muster_state::{Command, RestoreCommand};
 use sim_plan::Plan;
 use sim_record::judgements::{judged, judges};
 use sim_record::{Crash, HostId};
@@ -28,12 +31,13 @@ const RECURS_WITHIN: Duration = Duration::from_secs(5);
 const MAX_STEPS: usize = 4;
 
 /// The incidents whose advice leads out of a deadlock or a split.
-const ADVISING: [IncidentKind; 5] = [
+const ADVISING: [IncidentKind; 6] = [
     IncidentKind::ElectionBlocked,
     IncidentKind::LogContradicted,
     IncidentKind::RecoveryIncomplete,
     IncidentKind::MissedRecovery,
     IncidentKind::RivalHistory,
+    IncidentKind::StateMismatch,
 ];
 
 type Core = Cluster<CoreServer>;
@@ -153,6 +157,7 @@ async fn follow_advice(cluster: &Core, plan: &Plan) -> Result<(), String> {
         }
 
         match main_leader(cluster) {
+            Some(leader) if is_disputed(plan, &leader) => restore_archive(cluster, leader).await,
             Some(leader) => replace_outsiders(cluster, plan, &leader).await,
             None => recover_all(cluster),
         }
@@ -160,6 +165,55 @@ async fn follow_advice(cluster: &Core, plan: &Plan) -> Result<(), String> {
     Err(format!(
         "{MAX_STEPS} steps by their advice have not made them one cluster"
     ))
+}
+
+/// Whether all servers replicate from `leader`, and it finds no majority for one state.
+///
+/// Disks that go back together can give a term two leaders, whose entries have equal IDs.
+fn is_disputed(plan: &Plan, leader: &CoreServer) -> bool {
+    let mut reports = leader.incidents.reports().into_iter();
+    let has_alarm = reports.any(|it| it.is_open && it.code == IncidentKind::StateMismatch.code());
+
+    has_alarm && leader.contacts().followers.len() + 1 >= plan.servers.len()
+}
+
+/// Saves an archive at each server, and restores the leader's.
+async fn restore_archive(cluster: &Core, leader: CoreServer) {
+    let servers = cluster.agents();
+    for server in servers.values() {
+        let keys = ledger::keys_of(&server.raft.view().state);
+        ledger::with(|ledger| ledger.salvaged.extend(keys));
+    }
+
+    let is_leader = |it: &(HostId, CoreServer)| it.1.raft.id() == leader.raft.id();
+    let (host, _) = servers.into_iter().find(is_leader).expect("it runs");
+    note(format!(
+        "the operator saves every state, and restores that of {host}"
+    ));
+
+    let archived = Vec::from_iter(leader.raft.view().state.archived().flatten());
+    let restore = u128::from(now());
+    let steps = [
+        RestoreCommand::Begin {
+            restore,
+            bytes: archived.len() as u64,
+        },
+        RestoreCommand::Piece {
+            restore,
+            offset: 0,
+            bytes: archived.into(),
+        },
+        RestoreCommand::Commit { restore },
+    ];
+
+    // If a step fails, the alarm stays, and the operator tries again.
+    let restoring = cluster.nodes.spawn(host, async move {
+        for step in steps {
+            let proposing = leader.raft.propose(Command::Restore(step));
+            let _ = timeout::<Sim, _>(SETTLES_WITHIN, proposing).await;
+        }
+    });
+    let _ = restoring.await;
 }
 
 /// Salvages the servers that do not replicate from `leader`, and starts them with new disks.
@@ -225,7 +279,7 @@ fn recover_all(cluster: &Core) {
     }
 }
 
-/// The keys that `salvage` finds in a server's Raft directory, and in those that it has kept.
+/// The keys that `salvage` finds in a server's Raft directory and in those that it has kept, and those of its archives.
 async fn salvage_host(cluster: &Core, host: HostId) -> BTreeSet<Key> {
     let paths = world::with(|w| w.host(host).disk_state.paths());
     let directory = |path: &String| {
@@ -246,7 +300,16 @@ async fn salvage_host(cluster: &Core, host: HostId) -> BTreeSet<Key> {
         };
         directories.iter().filter_map(keys).flatten().collect()
     });
-    reading.await.unwrap_or_default()
+    let mut keys: BTreeSet<Key> = reading.await.unwrap_or_default();
+
+    let is_archive = |path: &&String| path.contains("/evidence/") && path.ends_with(".snap");
+    for path in paths.iter().filter(is_archive) {
+        let bytes = world::with(|w| w.host(host).disk_state.content(path)).unwrap_or_default();
+        if let Ok(state) = ArchiveReader::open(&bytes[..]).and_then(ArchiveReader::load) {
+            keys.extend(ledger::keys_of(&state));
+        }
+    }
+    keys
 }
 
 /// Without a recovery or a forced revert, every write is in the state. Otherwise a copy is enough.

@@ -36,6 +36,8 @@ pub(super) struct Ledger {
     pub incidents: Vec<(u64, HostId, IncidentKind)>,
     /// The marks that each server has had on its present disk.
     marks: BTreeMap<(HostId, u32, Key), Box<[u8]>>,
+    /// The values of the acknowledged marks. A leader that lost its own may write another, while a follower has kept it.
+    acknowledged_marks: BTreeSet<Box<[u8]>>,
 }
 
 pub(super) fn with<T>(change: impl FnOnce(&mut Ledger) -> T) -> T {
@@ -47,6 +49,13 @@ pub(super) fn fail(id: &'static str, message: String) {
 }
 
 impl Ledger {
+    pub(super) fn acknowledge(&mut self, key: Key, value: &[u8], began: u64) {
+        if key.starts_with(MARKS.as_bytes()) {
+            self.acknowledged_marks.insert(value.into());
+        }
+        self.acknowledged.insert(key, began..now());
+    }
+
     pub(super) fn has_reported(
         &self,
         since: u64,
@@ -88,9 +97,12 @@ impl Ledger {
             let known = self
                 .marks
                 .insert((host, disk, entry.key.clone()), entry.value.clone());
-            if judges(APART, forced::undone().is_empty())
-                && known.is_some_and(|it| it != entry.value)
-            {
+            let is_acknowledged = |value: &[u8]| self.acknowledged_marks.contains(value);
+            let is_replaced = known.is_some_and(|it| {
+                it != entry.value && is_acknowledged(&it) && is_acknowledged(&entry.value)
+            });
+
+            if judges(APART, forced::undone().is_empty()) && is_replaced {
                 let mark = String::from_utf8_lossy(&entry.key);
                 fail(
                     APART,
