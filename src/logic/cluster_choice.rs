@@ -11,12 +11,13 @@
 //!
 //! Gossip never changes an agent's cluster. But independent recoveries of one cluster share a pool, so a client agent
 //! also keeps to one [`RaftHistory`]. It follows a descendant at once, and a rival only if that has taken the place
-//! of its own.
+//! of its own. Gossip lists a dead server as alive for a while, so the agent asks its own servers when a rival appears.
+//! If one answers, it declines that rival until an operator removes them.
 
 use muster_gossip::{Doubt, Member, MemberStatus};
 use muster_model::{Deadline, Instant, Kinship, Machine, RaftHistory};
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -26,9 +27,8 @@ use crate::server_tags::{RESTORE_TAG, history_of};
 const MAX_SERVERS: usize = 16;
 /// Former clusters remembered. The oldest are kept, since the first is the one that an operator chose.
 const MAX_FORMER: usize = 4;
-/// A rival that has run for longer than this beside the agent's own history did not take its place. Gossip may list a
-/// dead server as alive for nearly as long.
-const MAX_OVERLAP: Duration = Duration::from_secs(60);
+/// Declined rivals remembered. The newest are kept, since an operator stops a rival soon.
+const MAX_DECLINED: usize = 8;
 
 /// Who asked for a join.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -59,8 +59,34 @@ pub struct ClusterMemory {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HistoryMemory {
     current: RaftHistory,
-    /// The rival that it has left for that one.
-    abandoned: Option<RaftHistory>,
+    /// The rivals that it has left, or that have run beside its own history. Oldest first.
+    declined: Vec<RaftHistory>,
+}
+
+impl HistoryMemory {
+    fn has_declined(&self, rival: &RaftHistory) -> bool {
+        let mut declined = self.declined.iter();
+        declined.any(|it| rival.kinship_to(it) == Kinship::Same)
+    }
+
+    fn decline(&mut self, rival: RaftHistory) {
+        if self.has_declined(&rival) {
+            return;
+        }
+
+        if self.declined.len() == MAX_DECLINED {
+            self.declined.remove(0);
+        }
+        self.declined.push(rival);
+    }
+}
+
+/// Asks whether the agent's own history still runs, now that rivals have appeared.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct RivalInquiry {
+    rivals: BTreeSet<RaftHistory>,
+    /// The gossip addresses of its own servers.
+    pub servers: Vec<SocketAddr>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -126,19 +152,22 @@ pub enum ChoiceEvent {
     },
     /// The agent changes its cluster.
     Moved(FoundAgent, MoveCause),
+    /// A server of this history has answered the inquiry.
+    Answered(RivalInquiry, RaftHistory),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ChoiceAction {
     /// Writes the memories.
     Save,
+    /// Carries out [`ClusterChoice::inquiry`], for as long as there is one.
+    Inquire,
 }
 
 pub struct ClusterChoice {
     clusters: ClusterMemory,
     histories: HistoryMemory,
-    /// Since when each rival has had a live server.
-    rivals: BTreeMap<RaftHistory, Instant>,
+    inquiry: RivalInquiry,
     /// When a provisional move becomes final, as gossip gives up on a failed member.
     final_at: Instant,
     reconnect_timeout: Duration,
@@ -155,7 +184,7 @@ impl ClusterChoice {
         ClusterChoice {
             clusters,
             histories,
-            rivals: BTreeMap::new(),
+            inquiry: RivalInquiry::default(),
             final_at: now + reconnect_timeout,
             reconnect_timeout,
             actions: VecDeque::new(),
@@ -186,6 +215,11 @@ impl ClusterChoice {
     /// It sends no request to a server of a rival of this.
     pub fn history(&self) -> &RaftHistory {
         &self.histories.current
+    }
+
+    /// What to find out about the live rivals that it has not declined.
+    pub fn inquiry(&self) -> Option<&RivalInquiry> {
+        Some(&self.inquiry).filter(|it| !it.rivals.is_empty())
     }
 
     /// Judges a join by an agent of the cluster `ours`, from the agents that have answered at its addresses.
@@ -221,7 +255,9 @@ impl ClusterChoice {
         })
     }
 
-    fn note_pool(&mut self, now: Instant, cluster: Option<u64>, servers: &[Member]) {
+    fn note_pool(&mut self, cluster: Option<u64>, servers: &[Member]) {
+        self.inquiry = RivalInquiry::default();
+
         let is_same = self.current().map(|it| it.id) == cluster;
         if !is_same {
             self.histories = HistoryMemory::default();
@@ -254,10 +290,11 @@ impl ClusterChoice {
         if is_restored && !self.former().iter().any(|former| former.id == id) {
             self.clusters.former.clear();
         }
-        self.choose_history(now, &own);
+        self.choose_history(&own);
+        self.prepare_inquiry(&own);
     }
 
-    fn choose_history(&mut self, now: Instant, servers: &[&Member]) {
+    fn choose_history(&mut self, servers: &[&Member]) {
         let mut live: BTreeMap<RaftHistory, usize> = BTreeMap::new();
         for server in servers.iter().filter(|it| it.status == MemberStatus::Alive) {
             *live.entry(history_of(server)).or_default() += 1;
@@ -270,13 +307,6 @@ impl ClusterChoice {
             Some(history.clone())
         };
 
-        let is_rival = |history: &RaftHistory| history.kinship_to(&own) == Kinship::Rival;
-        self.rivals
-            .retain(|it, _| live.contains_key(it) && is_rival(it));
-        for rival in live.keys().filter(|it| is_rival(it)) {
-            self.rivals.entry(rival.clone()).or_insert(now);
-        }
-
         let kin = largest(&|it| it.kinship_to(&own) == Kinship::Descendant)
             .or_else(|| largest(&|it| it.kinship_to(&own) == Kinship::Same));
         if let Some(kin) = kin {
@@ -288,16 +318,49 @@ impl ClusterChoice {
         let may_return = servers.iter().any(|it| {
             it.status != MemberStatus::Left && history_of(it).kinship_to(&own) == Kinship::Same
         });
-        let is_successor = |rival: &RaftHistory| {
-            let abandoned = self.histories.abandoned.as_ref();
-            let is_abandoned = abandoned.is_some_and(|it| it.kinship_to(rival) == Kinship::Same);
-            !is_abandoned && now.since(self.rivals[rival]) <= MAX_OVERLAP
+        let is_successor = |history: &RaftHistory| {
+            let is_declined = may_return && self.histories.has_declined(history);
+            history.kinship_to(&own) == Kinship::Rival && !is_declined
         };
-        if let Some(rival) = largest(&|it| is_rival(it) && (!may_return || is_successor(it))) {
-            self.histories = HistoryMemory {
-                current: rival,
-                abandoned: Some(own),
-            };
+        if let Some(rival) = largest(&is_successor) {
+            let declined = &mut self.histories.declined;
+            declined.retain(|it| it.kinship_to(&rival) != Kinship::Same);
+
+            self.histories.current = rival;
+            self.histories.decline(own);
+        }
+    }
+
+    fn prepare_inquiry(&mut self, servers: &[&Member]) {
+        for server in servers.iter().filter(|it| it.status == MemberStatus::Alive) {
+            let history = history_of(server);
+            match history.kinship_to(&self.histories.current) {
+                Kinship::Same if self.inquiry.servers.len() < MAX_SERVERS => {
+                    self.inquiry.servers.push(server.addr());
+                }
+                Kinship::Rival if !self.histories.has_declined(&history) => {
+                    self.inquiry.rivals.insert(history);
+                }
+                _ => {}
+            }
+        }
+
+        if self.inquiry().is_some() {
+            self.actions.push_back(ChoiceAction::Inquire);
+        }
+    }
+
+    fn note_answer(&mut self, inquiry: RivalInquiry, history: &RaftHistory) {
+        // The address may belong to a new server, and the agent may have moved since it asked.
+        if history.kinship_to(&self.histories.current) != Kinship::Same {
+            return;
+        }
+
+        for rival in inquiry.rivals {
+            self.inquiry.rivals.remove(&rival);
+            if rival.kinship_to(history) == Kinship::Rival {
+                self.histories.decline(rival);
+            }
         }
     }
 
@@ -316,6 +379,7 @@ impl ClusterChoice {
         former.truncate(returned.unwrap_or(MAX_FORMER));
 
         self.histories = HistoryMemory::default();
+        self.inquiry = RivalInquiry::default();
         self.clusters.current = to.cluster.map(|id| RememberedCluster {
             id,
             servers: vec![to.addr],
@@ -331,7 +395,8 @@ impl Machine for ClusterChoice {
         assert!(self.actions.is_empty(), "the last actions were not drained");
 
         match event {
-            ChoiceEvent::Pool { cluster, servers } => self.note_pool(now, cluster, &servers),
+            ChoiceEvent::Pool { cluster, servers } => self.note_pool(cluster, &servers),
+            ChoiceEvent::Answered(inquiry, history) => self.note_answer(inquiry, &history),
             ChoiceEvent::Moved(to, cause) => self.note_move(now, to, cause),
             ChoiceEvent::Joined {
                 origin,
@@ -368,6 +433,7 @@ impl Machine for ClusterChoice {
 
     fn check_invariants(&self) {
         assert!(self.clusters.former.len() <= MAX_FORMER);
+        assert!(self.histories.declined.len() <= MAX_DECLINED);
         assert!(
             self.current()
                 .is_none_or(|it| it.servers.len() <= MAX_SERVERS)

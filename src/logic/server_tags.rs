@@ -1,6 +1,6 @@
 //! Encodes and parses a server's gossip tags. The names are Consul's, except for the format level.
 
-use muster_gossip::{EPOCH_TAG, Member};
+use muster_gossip::{EPOCH_TAG, Member, Tags};
 use muster_model::{Datacenter, FormatLevel, RaftHistory};
 use std::collections::BTreeMap;
 
@@ -14,8 +14,14 @@ const HISTORY_TAG: &str = "dc_history";
 /// The history that a server names.
 #[doc(hidden)]
 pub fn history_of(server: &Member) -> RaftHistory {
-    let epoch = server.tag(EPOCH_TAG).and_then(|epoch| epoch.parse().ok());
-    RaftHistory::from_tag(epoch.unwrap_or(0), server.tag(HISTORY_TAG).unwrap_or(""))
+    history_in(server.tags())
+}
+
+/// The history that these tags name.
+#[doc(hidden)]
+pub fn history_in(tags: &Tags) -> RaftHistory {
+    let epoch = tags.get(EPOCH_TAG).and_then(|epoch| epoch.parse().ok());
+    RaftHistory::from_tag(epoch.unwrap_or(0), tags.get(HISTORY_TAG).unwrap_or(""))
 }
 
 /// The tags that name `history`, the most important first.

@@ -3,6 +3,7 @@
 use crate::assembly::handle::Agent;
 use crate::gossip::IdentifiedAgent;
 use crate::wire::{self, AgentResponse};
+use futures_util::stream::FuturesUnordered;
 use futures_util::{StreamExt, stream};
 use muster_config::Config;
 use muster_gossip::{Doubt, MemberStatus};
@@ -10,6 +11,7 @@ use muster_logic::cluster_choice::{
     ChoiceAction, ChoiceEvent, ClusterChoice, ClusterMemory, FoundAgent, HistoryMemory, JoinOrigin,
     JoinVerdict, MoveCause, RememberedCluster, are_servers_dead,
 };
+use muster_logic::server_tags::history_in;
 use muster_model::{IncidentKind, Instant, Machine, RaftHistory};
 use muster_runtime::panics::ChangeInProgress;
 use muster_runtime::{Disk, Runtime, checked_file, sleep};
@@ -31,6 +33,7 @@ const MAX_ASKED: usize = 64;
 const RETURN_INTERVAL: Duration = Duration::from_secs(5);
 const RETURN_INTERVAL_PER_MEMBER: Duration = Duration::from_millis(20);
 
+const INQUIRE_AGAIN: Duration = Duration::from_secs(1);
 const WRITE_AGAIN: Duration = Duration::from_secs(10);
 
 type Memories = (ClusterMemory, HistoryMemory);
@@ -39,6 +42,8 @@ pub(crate) struct ChoiceDriver {
     machine: Mutex<ClusterChoice>,
     /// Signals that the memories must be written.
     changed: Notify,
+    /// Signals that a rival history has appeared.
+    rival_found: Notify,
     /// Held while a change of cluster is decided and made.
     deciding: tokio::sync::Mutex<()>,
 }
@@ -55,6 +60,7 @@ impl ChoiceDriver {
         ChoiceDriver {
             machine: ClusterChoice::new(now, clusters, histories, config.reconnect_timeout).into(),
             changed: Notify::new(),
+            rival_found: Notify::new(),
             deciding: tokio::sync::Mutex::default(),
         }
     }
@@ -81,8 +87,11 @@ impl ChoiceDriver {
     fn step(&self, call: impl FnOnce(&mut ClusterChoice)) {
         let mut machine = self.machine();
         call(&mut machine);
-        while let Some(ChoiceAction::Save) = machine.poll_output() {
-            self.changed.notify_one();
+        while let Some(action) = machine.poll_output() {
+            match action {
+                ChoiceAction::Save => self.changed.notify_one(),
+                ChoiceAction::Inquire => self.rival_found.notify_one(),
+            }
         }
     }
 
@@ -274,6 +283,28 @@ impl<R: Runtime> Agent<R> {
         self.guard()
             .incidents()
             .record(IncidentKind::ClusterChanged, detail);
+    }
+
+    /// On a client agent: finds out whether its own servers run beside a rival history.
+    pub(super) async fn watch_rivals(&self) {
+        let choice = &self.0.cluster_choice;
+        loop {
+            let inquiry = choice.machine().inquiry().cloned();
+            let Some(inquiry) = inquiry else {
+                choice.rival_found.notified().await;
+                continue;
+            };
+
+            let requests = inquiry.servers.iter().map(|it| self.lan().identify(*it));
+            let mut answers = FuturesUnordered::from_iter(requests);
+            while let Some(answer) = answers.next().await {
+                if let Some(server) = answer {
+                    let history = history_in(&server.profile.tags);
+                    self.feed_choice(ChoiceEvent::Answered(inquiry.clone(), history));
+                }
+            }
+            sleep::<R>(INQUIRE_AGAIN).await;
+        }
     }
 
     /// On a client agent: returns to a former cluster that has a leader.

@@ -410,6 +410,8 @@ impl<R: Runtime> Agent<R> {
                 self.keep(async move { agent.0.cluster_choice.persist::<R>(&disk).await });
                 let agent = self.clone();
                 self.keep(async move { agent.watch_former_clusters().await });
+                let agent = self.clone();
+                self.keep(async move { agent.watch_rivals().await });
             }
             Some(raft) => {
                 self.start_routing(raft);

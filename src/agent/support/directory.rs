@@ -4,6 +4,7 @@ use arc_swap::{ArcSwap, ArcSwapOption};
 use muster_config::DefaultPolicy;
 use muster_gossip::{Member, MemberList, MemberStatus};
 use muster_logic::server_tags::{ServerTags, history_of};
+use muster_model::simulation::if_planted;
 use muster_model::{Datacenter, FormatLevel, Kinship, NodeId, NodeName, RaftHistory};
 use muster_rpc::NodeClaim;
 use muster_state::{CatalogCommand, Command, Reply};
@@ -97,7 +98,10 @@ impl Directory {
 
     /// Replaces the contents with `members`, without the servers of a rival of `history`.
     pub fn learn(&self, members: Arc<MemberList>, datacenter: &Datacenter, history: &RaftHistory) {
-        let is_kin = |server: &&Member| history_of(server).kinship_to(history) != Kinship::Rival;
+        let is_kin = |server: &&Member| {
+            if_planted!("one-agent-history" => return true);
+            history_of(server).kinship_to(history) != Kinship::Rival
+        };
         let kin = members.servers().iter().filter(is_kin);
         let servers = Vec::from_iter(kin.filter_map(|it| ServerEntry::of(it, datacenter)));
 

@@ -80,8 +80,18 @@ impl Client {
     }
 
     fn feed(&mut self, now: u64, event: ChoiceEvent) {
+        let is_pool = matches!(event, ChoiceEvent::Pool { .. });
         self.0.handle(at(now), event);
-        assert_eq!(self.0.poll_output(), Some(ChoiceAction::Save));
+
+        let mut actions = Vec::from_iter(std::iter::from_fn(|| self.0.poll_output()));
+        assert_eq!(actions.pop(), Some(ChoiceAction::Save));
+        assert_eq!(actions.is_empty(), self.0.inquiry().is_none() || !is_pool);
+    }
+
+    /// A server with these recoveries answers the inquiry.
+    fn answer(&mut self, recoveries: &[u32]) {
+        let inquiry = self.0.inquiry().unwrap().clone();
+        self.feed(10, ChoiceEvent::Answered(inquiry, history(recoveries)));
     }
 
     fn see(&mut self, cluster: u64, servers: Vec<Member>) {
@@ -234,8 +244,24 @@ fn a_rival_that_ran_beside_its_own_history_does_not_get_the_agent_at_an_outage()
         history(&[2]),
         "it has more servers"
     );
-    assert_eq!(client.choose(1, &pool(Alive)), history(&[2]));
-    assert_eq!(client.choose(100, &pool(Failed)), history(&[2]));
+    assert_eq!(client.0.inquiry().unwrap().servers, [addr(1), addr(2)]);
+
+    client.answer(&[2]);
+    assert_eq!(client.0.inquiry(), None);
+    assert_eq!(client.choose(1, &pool(Failed)), history(&[2]));
+    assert_eq!(client.choose(2, &pool(Left)), history(&[1, 3]));
+}
+
+#[test]
+fn a_new_server_at_the_address_of_its_own_declines_no_rival() {
+    let mut client = Client::new();
+    client.choose(0, &[(Alive, &[1])]);
+    client.choose(1, &[(Alive, &[1]), (Alive, &[2])]);
+
+    client.answer(&[]);
+    client.answer(&[2]);
+    let chosen = client.choose(500, &[(Failed, &[1]), (Alive, &[2])]);
+    assert_eq!(chosen, history(&[2]));
 }
 
 #[test]
