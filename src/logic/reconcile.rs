@@ -36,7 +36,7 @@ const CONFIRM_AFTER: Duration = Duration::from_secs(6);
 /// The leader's identity.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LeaderNode {
-    /// Its node ID. It is alive whatever gossip says.
+    /// Its node ID. It is alive whatever gossip says, unless it has lost its address.
     pub id: NodeId,
     /// Its node name. Its own accusation does not count as a confirmation.
     pub name: NodeName,
@@ -64,6 +64,8 @@ pub struct Reconciler {
     reachable: BTreeSet<NodeId>,
     /// Nodes that should be members and are not, and since when. At most one for each node of the catalog.
     absent: BTreeMap<NodeName, Instant>,
+    /// Whether this server has lost its advertised address. It hands its leadership over, unless it is the only voter.
+    is_address_lost: bool,
 }
 
 impl Reconciler {
@@ -81,6 +83,7 @@ impl Reconciler {
             confirmed: BTreeSet::new(),
             reachable: BTreeSet::new(),
             absent: BTreeMap::new(),
+            is_address_lost: false,
         }
     }
 
@@ -88,6 +91,12 @@ impl Reconciler {
     #[doc(hidden)]
     pub fn set_reachable(&mut self, nodes: BTreeSet<NodeId>) {
         self.reachable = nodes;
+    }
+
+    /// Sets whether this server has lost its advertised address. Returns whether that is news.
+    #[doc(hidden)]
+    pub fn set_address_lost(&mut self, is_lost: bool) -> bool {
+        std::mem::replace(&mut self.is_address_lost, is_lost) != is_lost
     }
 
     /// The failed members that the other servers should be asked about.
@@ -284,7 +293,11 @@ impl Reconciler {
         } else {
             NodeUpdate::Apply
         };
-        let check = CheckSpec::serf_alive();
+        let check = if self.is_address_lost && id == self.own.id {
+            CheckSpec::serf_failed()
+        } else {
+            CheckSpec::serf_alive()
+        };
         let is_current = state
             .checks()
             .get(member.name().as_str(), SERF_HEALTH)

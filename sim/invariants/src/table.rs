@@ -240,7 +240,7 @@ pub const INVARIANTS: &[Invariant] = &[
     unproven("J5-node-is-its-disk", "a node's identity follows its disk"),
     proven("J6-clusters-stay-apart", "two clusters keep their own voters, members, nodes and keys"),
     proven("J7-clone-takes-nothing", "a clone never replaces an original that answers, nor makes it leave"),
-    unproven("U1-blocked-gossip", "a node that only gossip has lost stays healthy"),
+    proven("U1-blocked-gossip", "a node that only gossip has lost stays healthy, unless it has lost its address"),
     unproven("U2-noisy-neighbour", "a flood of writes delays neither a check result nor a bystander"),
     unproven("U3-death-without-leader", "a new leader soon delists a dead node"),
     unproven("U4-slow-reader", "an agent on a slow link delays nobody else's large reads"),

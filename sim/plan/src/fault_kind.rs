@@ -136,6 +136,10 @@ pub enum FaultKind {
     Compromise,
     /// One server gets a `peers.json` by mistake.
     NeedlessRecovery,
+    /// An operator gives up one recovery for another, and its server boots later.
+    AbandonedRecovery,
+    /// A host loses the address that its agent advertises.
+    LostAddress,
 }
 
 words!(FaultKind, "a kind of fault";
@@ -154,6 +158,7 @@ words!(FaultKind, "a kind of fault";
     "needless-recovery" => NeedlessRecovery, "key-rotation" => KeyRotation,
     "ca-rotation" => CaRotation, "revocation" => Revocation, "upgrade" => Upgrade, "migration" => Migration,
     "downtime" => Downtime, "absence" => Absence, "compromise" => Compromise,
+    "abandoned-recovery" => AbandonedRecovery, "lost-address" => LostAddress,
 );
 
 /// Durations in milliseconds: of partitions, of process faults, of degradations, and of instantaneous faults.
@@ -207,6 +212,7 @@ impl FaultKind {
         FaultKind::Reload,
         FaultKind::StalledConnection,
         FaultKind::BlackHole,
+        FaultKind::LostAddress,
     ];
     /// Faults that depend on the state of the run.
     pub const AIMED: &[FaultKind] = &[FaultKind::Trap, FaultKind::HealQuorum];
@@ -243,6 +249,7 @@ impl FaultKind {
         FaultKind::Absence,
         FaultKind::Compromise,
         FaultKind::NeedlessRecovery,
+        FaultKind::AbandonedRecovery,
     ];
     /// Those after which every agent still has its disk, as the invariants of registrations assume.
     pub const MAINTENANCE: &[FaultKind] = &[
@@ -409,6 +416,7 @@ impl FaultGenerator<'_> {
                 let bytes = *self.rng.pick(&[200, 576, 1_280]);
                 (CUT, vec![Fault::Block(target, Traffic::LargerThan(bytes))])
             }
+            FaultKind::LostAddress => (SPELL, vec![Fault::LoseAddress(target)]),
             FaultKind::Loss => (SPELL, vec![Fault::Loss(self.number(5_000..300_000))]),
             FaultKind::Duplication => (SPELL, vec![Fault::Duplicate(self.number(5_000..500_000))]),
             FaultKind::Echo => (SPELL, vec![Fault::Echo(self.number(5_000..500_000))]),

@@ -1,6 +1,6 @@
 //! The features of a run. A seed draws them like its faults, so that each meets the others.
 
-use super::outsiders::is_remote;
+use super::outsiders::{ABANDONED_SERVER, is_remote};
 use super::{FaultKind, Job, Op, Plan};
 use serde_json::json;
 use sim_record::syntax::words;
@@ -255,7 +255,9 @@ impl Plan {
             Runbook::ReplaceServer(host) if self.has_instance_at(&[host]) => {
                 (false, "a server without an instance")
             }
-            Runbook::RecoverByPeers if self.has_instance_at(&self.servers) => {
+            Runbook::RecoverByPeers | Runbook::AbandonedRecovery
+                if self.has_instance_at(&self.servers) =>
+            {
                 (false, "servers without instances")
             }
             Runbook::ReplaceServer(host) | Runbook::NeedlessRecovery(host) => (
@@ -263,6 +265,13 @@ impl Plan {
                 "one of three or more servers",
             ),
             Runbook::RecoverByPeers => (has_spare_servers, "three or more servers"),
+            Runbook::AbandonedRecovery => (
+                has_spare_servers
+                    && self.older.is_empty()
+                    && !self.agents().contains(&ABANDONED_SERVER)
+                    && !self.users.contains(&ABANDONED_SERVER),
+                "three or more servers, no agent in `older`, and no host n238",
+            ),
             Runbook::RotateKey => (self.has(Feature::GossipKey), "the feature gossip-key"),
             Runbook::RotateCa => (
                 self.has_built_in_ca(),

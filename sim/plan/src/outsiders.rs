@@ -1,7 +1,7 @@
 //! The hosts of other clusters, and those that the faults `clone` and `meet` bring into a run.
 
 use super::{Plan, ScheduledFault};
-use sim_record::{Fault, FaultTarget, HostId};
+use sim_record::{Fault, FaultTarget, HostId, Runbook};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
@@ -26,6 +26,8 @@ pub const WANDERER: HostId = HostId(235);
 pub const SERVER_CLONE: HostId = HostId(236);
 /// Where the clone of a client agent runs.
 pub const CLIENT_CLONE: HostId = HostId(237);
+/// Where the server of the runbook `abandoned-recovery` runs.
+pub const ABANDONED_SERVER: HostId = HostId(238);
 
 /// The time for an original to recover before its clone starts, and for the clone to go away.
 const MARGIN: Duration = Duration::from_secs(5);
@@ -46,6 +48,11 @@ impl Plan {
     /// Whether a second cluster runs beside the plan's own.
     pub fn has_second_cluster(&self) -> bool {
         self.has_fault(|fault| matches!(fault, Fault::Meet(..)))
+    }
+
+    /// Whether it needs [`ABANDONED_SERVER`].
+    pub fn abandons_recovery(&self) -> bool {
+        self.has_fault(|fault| *fault == Fault::Runbook(Runbook::AbandonedRecovery))
     }
 
     /// Drops the faults that could silence a host while its clone runs. The clone would then rightly be taken for the

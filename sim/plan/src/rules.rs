@@ -121,6 +121,7 @@ fn kind_of(runbook: Runbook) -> FaultKind {
         Runbook::ReplaceServer(_) => FaultKind::ServerReplacement,
         Runbook::RecoverByPeers => FaultKind::PeersRecovery,
         Runbook::NeedlessRecovery(_) => FaultKind::NeedlessRecovery,
+        Runbook::AbandonedRecovery => FaultKind::AbandonedRecovery,
         Runbook::RotateKey => FaultKind::KeyRotation,
         Runbook::RotateCa => FaultKind::CaRotation,
         Runbook::Revoke(_) => FaultKind::Revocation,

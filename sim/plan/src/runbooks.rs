@@ -48,6 +48,7 @@ impl FaultKind {
             FaultKind::ServerReplacement => Runbook::ReplaceServer(*rng.pick(&plan.servers)),
             FaultKind::PeersRecovery => Runbook::RecoverByPeers,
             FaultKind::NeedlessRecovery => Runbook::NeedlessRecovery(*rng.pick(&plan.servers)),
+            FaultKind::AbandonedRecovery => Runbook::AbandonedRecovery,
             FaultKind::KeyRotation => Runbook::RotateKey,
             FaultKind::CaRotation => Runbook::RotateCa,
             FaultKind::Revocation if plan.clients.is_empty() => return None,

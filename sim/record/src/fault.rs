@@ -160,6 +160,8 @@ pub enum Fault {
     PeersFile(HostId, Vec<HostId>),
     /// Like [`RevertDisk`](Fault::RevertDisk), even if that loses acknowledged writes.
     ForceRevert(HostId),
+    /// The host's advertised address is on none of its interfaces. Gossip fails, and its own RPCs still work.
+    LoseAddress(FaultTarget),
 }
 
 words!(Fault, "a fault";
@@ -183,6 +185,7 @@ words!(Fault, "a fault";
     "stall-connection" => StallConnection(target, choice), "heal-quorum" => HealQuorum(choice),
     "trap" => Trap(hosts "at", point "then", strike "for", lasts), "runbook" => Runbook(runbook),
     "peers-file" => PeersFile(host "lists", listed), "force-revert" => ForceRevert(host),
+    "lose-address" => LoseAddress(target),
 );
 words!(Crash, "a kind of crash"; "process" => Process, "power" => Power);
 words!(Traffic, "a kind of traffic"; "udp" => Udp, "syn" => Syn, "port" => Port(port), "larger-than" => LargerThan(bytes));

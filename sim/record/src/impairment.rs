@@ -14,7 +14,7 @@ pub enum Impairment {
     Down(HostId),
     /// Its process is frozen, or its host is suspended.
     Paused(HostId),
-    /// It runs, but is short of disk, file descriptors or CPU, has had its data damaged, or was revoked.
+    /// It runs, but is short of disk, file descriptors or CPU, has lost its address or data, or was revoked.
     Degraded(HostId),
     /// Its clients cannot reach it.
     Unreachable(HostId),

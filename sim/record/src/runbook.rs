@@ -34,6 +34,8 @@ pub enum Runbook {
     Compromise(HostId),
     /// The server restarts with a `peers.json`, although no server is lost. If it applies the file, it is replaced.
     NeedlessRecovery(HostId),
+    /// Like `RecoverByPeers`, after one of the lost servers was recovered alone. That one boots again later.
+    AbandonedRecovery,
 }
 
 words!(Runbook, "a runbook";
@@ -41,6 +43,7 @@ words!(Runbook, "a runbook";
     "rotate-ca" => RotateCa, "revoke" => Revoke(client), "upgrade" => Upgrade, "rollback" => Rollback,
     "finalize" => Finalize, "migrate" => Migrate, "abort-migration" => AbortMigration, "downtime" => Downtime(days "days"),
     "absence" => Absence(node), "compromise" => Compromise(node), "needless-recovery" => NeedlessRecovery(server),
+    "abandoned-recovery" => AbandonedRecovery,
 );
 
 impl Runbook {
@@ -51,6 +54,7 @@ impl Runbook {
             Runbook::ReplaceServer(_)
                 | Runbook::RecoverByPeers
                 | Runbook::NeedlessRecovery(_)
+                | Runbook::AbandonedRecovery
                 | Runbook::Revoke(_)
                 | Runbook::Absence(_)
                 | Runbook::Compromise(_)

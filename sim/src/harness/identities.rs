@@ -4,7 +4,7 @@ use crate::harness::certificates;
 use crate::harness::operator::provisioning;
 use crate::harness::real_agent::TOKEN;
 use serde_json::{Value, json};
-use sim_plan::outsiders::is_remote;
+use sim_plan::outsiders::{ABANDONED_SERVER, is_remote};
 use sim_plan::{Feature, Plan};
 use sim_record::HostId;
 
@@ -20,7 +20,7 @@ const BOOTSTRAP_SECRET: &str = "the-secret-of-the-simulated-founders";
 
 /// Adapts a configuration with certificate files and the management token to the features of `plan`.
 pub(super) fn configure(plan: &Plan, host: HostId, config: &mut Value) {
-    if !plan.agents().contains(&host) {
+    if !plan.agents().contains(&host) && host != ABANDONED_SERVER {
         return;
     }
     if is_remote(host) && plan.has(Feature::Tls) && config.get("cert_file").is_some() {

@@ -11,6 +11,7 @@ pub mod findings;
 pub(crate) mod identities;
 pub mod nodes;
 pub(crate) mod operator;
+pub(crate) mod peers_file;
 pub mod real_agent;
 pub mod recorder;
 pub mod recovery;

@@ -16,6 +16,7 @@ use serde_json::json;
 use sim_invariants::state_model::StateModel;
 use sim_invariants::{FinalState, ServerObserver};
 use sim_plan::agent_config::load;
+use sim_plan::outsiders::ABANDONED_SERVER;
 use sim_record::HostId;
 use sim_record::observation::Liveness;
 use sim_record::trace::digest;
@@ -67,7 +68,12 @@ impl Agent for RealAgent {
         let (dying, reloading) = (member.clone(), member.clone());
         let observer = ServerObserver::take(host, &records);
         let hook = observer.clone();
-        let is_observed = world::with(|w| w.real_dial.is_none());
+
+        // Raft's invariants compare the servers of one history.
+        let has_own_history = host == ABANDONED_SERVER && current_plan().abandons_recovery();
+        let is_served = world::with(|w| w.real_dial.is_some());
+        let is_observed = !is_served && !has_own_history;
+
         let mut env = AgentHooks {
             on_fatal: Arc::new(move |why| fatal(&dying, why)),
             host: Arc::new(unknown_host),
@@ -84,6 +90,8 @@ impl Agent for RealAgent {
         };
         if !is_observed {
             env.observer = None;
+        }
+        if is_served {
             world::with(|w| w.logs.insert(host, env.log.clone()));
         }
 

@@ -1,12 +1,14 @@
 //! One bad link, client or disk must hurt nobody else.
 //!
-//! - U1: a node whose gossip port is blocked keeps its instance and its session, and is delisted when it really dies.
+//! - U1: a node whose gossip port is blocked keeps its instance and its session, and is delisted when it really dies,
+//!   or while it lacks its address.
 //! - U2: beside a flood of large writes, a failed check is visible within the guarantee, and a bystander is served.
 //! - U3: a node that died without a leader is delisted soon after the election.
 //! - U4: the large reads of an agent on a slow link delay nobody else's.
 //! - U5: an agent whose disk hangs for a minute stays a member, and answers DNS.
 
 use crate::harness::dns::{self, DNS, DnsTransport};
+use crate::harness::run::current_plan;
 use crate::harness::script::{eventually, insist, note, plan, request, until};
 use crate::harness::workload::Connection;
 use crate::harness::{Cluster, Findings, RealAgent};
@@ -14,7 +16,7 @@ use bytes::Bytes;
 use hyper::Method;
 use serde_json::{Value, json};
 use sim_record::fault::Traffic;
-use sim_record::{Crash, HostId, Prng};
+use sim_record::{Crash, Fault, FaultTarget, HostId, Prng};
 use sim_world as world;
 use sim_world::runtime::KernelWait;
 use std::time::Duration;
@@ -32,15 +34,19 @@ const FLOOD_BYTES: usize = 100_000;
 
 /// U1 or U3, by the seed.
 pub(super) async fn lost_by_gossip() -> Findings {
-    let (cluster, seed) = start();
+    const BLOCKED: &str = "U1-blocked-gossip";
 
-    if seed.is_multiple_of(2) {
-        findings("U1-blocked-gossip", block_gossip(&cluster).await)
-    } else {
-        findings(
+    match current_plan().seed % 6 {
+        0 | 4 => findings(BLOCKED, block_gossip(&start().0).await),
+        2 => findings(BLOCKED, lose_address(&start().0, CLIENT).await),
+        5 => {
+            let sole_server = Cluster::start(&plan(&SERVERS[..1], &[CLIENT], &[]));
+            findings(BLOCKED, lose_address(&sole_server, SERVERS[0]).await)
+        }
+        _ => findings(
             "U3-death-without-leader",
-            die_without_leader(&cluster).await,
-        )
+            die_without_leader(&start().0).await,
+        ),
     }
 }
 
@@ -73,10 +79,10 @@ fn findings(id: &'static str, outcome: Result<(), String>) -> Findings {
     Findings::of_script(id, outcome.map(|()| 1))
 }
 
-async fn register_instance() -> Result<(), String> {
+async fn register_instance(host: HostId) -> Result<(), String> {
     let web = json!({"Name": "web", "Check": {"TTL": "1h", "Status": "passing"}});
-    insist(CLIENT, Method::PUT, "/v1/kv/ready", &Value::Null).await?;
-    insist(CLIENT, Method::PUT, "/v1/agent/service/register", &web).await?;
+    insist(host, Method::PUT, "/v1/kv/ready", &Value::Null).await?;
+    insist(host, Method::PUT, "/v1/agent/service/register", &web).await?;
 
     // Until then a server may be waiting to vote, and gossip to know all members.
     KernelWait::after(Duration::from_secs(15)).await;
@@ -102,7 +108,7 @@ async fn write(agent: HostId) -> Result<(), String> {
 }
 
 async fn block_gossip(cluster: &Cluster<RealAgent>) -> Result<(), String> {
-    register_instance().await?;
+    register_instance(CLIENT).await?;
     let session = insist(CLIENT, Method::PUT, "/v1/session/create", &json!({})).await?;
     let session = format!(
         "session/info/{}",
@@ -136,8 +142,24 @@ async fn block_gossip(cluster: &Cluster<RealAgent>) -> Result<(), String> {
     expect_passing(false).await
 }
 
+async fn lose_address(cluster: &Cluster<RealAgent>, host: HostId) -> Result<(), String> {
+    const NOTICED_WITHIN: Duration = Duration::from_secs(30);
+    register_instance(host).await?;
+
+    let loss = Fault::LoseAddress(FaultTarget::At(host));
+    let loss = cluster.faults.inject(&loss, None);
+    eventually(NOTICED_WITHIN, async || expect_passing(false).await).await?;
+    for _ in 0..60 {
+        KernelWait::after(Duration::from_secs(1)).await;
+        expect_passing(false).await?;
+    }
+
+    cluster.faults.heal(loss);
+    eventually(NOTICED_WITHIN * 2, async || expect_passing(true).await).await
+}
+
 async fn flood(cluster: &Cluster<RealAgent>, rng: &mut Prng) -> Result<(), String> {
-    register_instance().await?;
+    register_instance(CLIENT).await?;
 
     // The flood enters over a fast link, and fills those behind it.
     let entry = *rng.pick(&[SERVERS[0], SERVERS[1], SERVERS[2], CLIENT]);
@@ -207,7 +229,7 @@ async fn write_large_value(agent: HostId) -> Result<(), String> {
 }
 
 async fn die_without_leader(cluster: &Cluster<RealAgent>) -> Result<(), String> {
-    register_instance().await?;
+    register_instance(CLIENT).await?;
 
     for host in [SERVERS[1], SERVERS[2], CLIENT] {
         cluster.nodes.crash(host, Crash::Power);
@@ -223,7 +245,7 @@ async fn die_without_leader(cluster: &Cluster<RealAgent>) -> Result<(), String> 
 }
 
 async fn read_slowly(cluster: &Cluster<RealAgent>) -> Result<(), String> {
-    register_instance().await?;
+    register_instance(CLIENT).await?;
     for batch in 0..10 {
         let value = "eHh4".repeat(700);
         let set =
@@ -261,7 +283,7 @@ async fn read_slowly(cluster: &Cluster<RealAgent>) -> Result<(), String> {
 }
 
 async fn hang_disks(cluster: &Cluster<RealAgent>, rng: &mut Prng) -> Result<(), String> {
-    register_instance().await?;
+    register_instance(CLIENT).await?;
 
     let hung = [CLIENT, *rng.pick(&SERVERS)];
     for host in hung {

@@ -124,8 +124,8 @@ pub const ALL: &[Scenario] = &[
         .about("the gossip key and the CA are rotated and nodes are revoked, under partitions and power losses"),
     with_profile("replacements", &chaos::OPERATOR, |plan| Box::pin(chaos::chaos(plan)))
         .with_overrides(ScenarioOverrides::only(&[
-            FaultKind::ServerReplacement, FaultKind::PeersRecovery, FaultKind::NeedlessRecovery, FaultKind::Partition,
-            FaultKind::PowerLoss, FaultKind::Trap,
+            FaultKind::ServerReplacement, FaultKind::PeersRecovery, FaultKind::NeedlessRecovery, FaultKind::AbandonedRecovery,
+            FaultKind::Partition, FaultKind::PowerLoss, FaultKind::Trap,
         ]))
         .about("servers are replaced and the cluster is recovered by peers.json, under partitions and power losses"),
     with_profile("chaos-suspend", &chaos::PROFILE, |plan| Box::pin(chaos::chaos(plan)))
@@ -196,7 +196,7 @@ pub const ALL: &[Scenario] = &[
     with_script("outage", |_| Box::pin(outage::outage()))
         .about("servers are down for a minute: an agent's own checks still apply, and a watch fires as soon as they are back"),
     with_script("lost-by-gossip", |_| Box::pin(isolation::lost_by_gossip()))
-        .about("a node's gossip port is blocked, or it dies while there is no leader: its health must stay true"),
+        .about("a node's gossip port is blocked, it loses its address, or it dies while there is no leader: its health must stay true"),
     with_script("noisy-neighbour", |_| Box::pin(isolation::noisy_neighbour()))
         .about("a client floods the log, or an agent reads over a slow link: nobody else may be delayed"),
     with_script("hung-disk", |_| Box::pin(isolation::hung_disk()))

@@ -39,6 +39,8 @@ pub struct Host {
     pub disk: u32,
     /// Whether its process is out of file descriptors.
     pub lacks_descriptors: bool,
+    /// Whether its address is on none of its interfaces.
+    pub lacks_address: bool,
     /// Whether its process got a disk error or ran out of descriptors, after which it may log errors and exit.
     pub has_met_failure: bool,
     /// Whether its process is an agent.
@@ -85,6 +87,7 @@ impl Host {
             process: 1,
             disk: 0,
             lacks_descriptors: false,
+            lacks_address: false,
             has_met_failure: false,
             is_agent: false,
             has_started: false,

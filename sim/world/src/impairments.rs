@@ -135,8 +135,11 @@ fn of_host(id: HostId, host: &Host) -> impl Iterator<Item = Impairment> + use<> 
 
     let is_down = !host.has_started || host.is_stopping;
     let is_paused = host.is_paused && !host.is_throttled;
-    let is_degraded =
-        has_bad_disk || host.lacks_descriptors || host.is_throttled || host.is_revoked;
+    let is_degraded = has_bad_disk
+        || host.lacks_descriptors
+        || host.lacks_address
+        || host.is_throttled
+        || host.is_revoked;
 
     [
         is_down.then_some(Impairment::Down(id)),

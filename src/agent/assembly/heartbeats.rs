@@ -11,11 +11,13 @@ use crate::cluster::requests::RouteTarget;
 use crate::wire::liveness::{self, AgentHeartbeat};
 use bytes::Bytes;
 use muster_gossip::{Doubt, MemberStatus};
+use muster_model::simulation::if_planted;
 use muster_model::{IncidentKind, Instant, NodeId};
 use muster_rpc::{CallError, CallTimeout};
 use muster_runtime::Runtime;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 const INTERVAL: Duration = Duration::from_millis(750);
@@ -106,10 +108,14 @@ impl<R: Runtime> Agent<R> {
     async fn check_address(&self, before: OwnAddress) -> OwnAddress {
         let ip = self.config().advertise_addr;
         let address = before.after(R::has_address(ip));
+        if_planted!("ignored-address" => return OwnAddress::Present);
 
         let is_lost = address == OwnAddress::Lost;
         if is_lost != (before == OwnAddress::Lost) {
+            let leader = self.router().leader();
+            leader.is_address_lost.store(is_lost, Ordering::Relaxed);
             self.lan().set_has_address(!is_lost).await;
+
             if is_lost {
                 self.0.incidents.open(IncidentKind::AddressLost, ip);
             } else {

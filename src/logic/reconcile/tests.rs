@@ -769,6 +769,23 @@ proptest! {
 }
 
 #[test]
+fn the_leader_fails_its_own_node_while_its_address_is_lost() {
+    let mut leader = Leader::new();
+    let pool = [1, 2].map(|id| member(&format!("n{id}"), id, MemberStatus::Alive));
+    leader.pass(&pool, PoolView::Connected);
+    let healthy = leader.health("n1");
+
+    assert!(leader.reconciler.set_address_lost(true));
+    assert_eq!(leader.pass(&pool, PoolView::Connected), 1);
+    assert_ne!(leader.health("n1"), healthy);
+    assert_eq!(leader.pass(&pool, PoolView::Connected), 0);
+
+    assert!(leader.reconciler.set_address_lost(false));
+    leader.pass(&pool, PoolView::Connected);
+    assert_eq!(leader.health("n1"), healthy);
+}
+
+#[test]
 fn a_failed_member_stays_healthy_as_long_as_its_heartbeats_arrive() {
     let mut leader = Leader::new();
     let failed = member("n2", 2, MemberStatus::Failed);

@@ -219,6 +219,11 @@ pub const ALL: &[Planted] = &[
         .about("a server applies `peers.json` without asking whether its cluster has a leader, in the core tier"),
     planted("one-history", "core", &["H3-histories-stay-apart"], 100)
         .about("recoveries are told apart only by their epochs, so an abandoned one takes over the running cluster"),
+    planted("one-agent-history", "replacements", &["K1-linearizable", "K2-real-time-order", "R9-acknowledged-is-committed"], 20)
+        .only(&[FaultKind::AbandonedRecovery])
+        .about("client agents send requests to every server of their pool, also to that of an abandoned recovery"),
+    planted("ignored-address", "lost-by-gossip", &["U1-blocked-gossip"], 6)
+        .about("an agent that has lost its advertised address goes on sending heartbeats"),
     planted("absolute-bar", "core", &["H4-majority-elects"], 200)
         .about("a server that has lost entries votes for nobody, not even for a server that has them"),
     planted("unkept-files", "core", &["H1-acknowledged-is-kept"], 100)

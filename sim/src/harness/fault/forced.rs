@@ -2,16 +2,13 @@
 //!
 //! Raft's invariants judge a run up to the first of them.
 
+use crate::harness::peers_file;
 use crate::harness::run::evaluated_queries;
 use muster_model::NodeId;
-use serde_json::{Value, json};
 use sim_record::{Fault, HostId, RaftAudit};
 use sim_world as world;
 use std::cell::RefCell;
 use std::ops::Range;
-
-pub(crate) const RPC_PORT: u16 = 8300;
-pub(crate) const RAFT_DIRECTORY: &str = "data/raft";
 
 thread_local! {
     static FORCED: RefCell<ForcedFaults> = RefCell::default();
@@ -64,16 +61,7 @@ pub(crate) fn put_peers_file(host: HostId, listed: &[HostId]) {
     end_raft_audit();
     FORCED.with_borrow_mut(|forced| forced.files += 1);
 
-    let peer = |it: &HostId| json!({"id": node_id(*it).to_string(), "address": it.addr(RPC_PORT)});
-    let text = Value::from_iter(listed.iter().map(peer)).to_string();
-    world::with(|w| {
-        // The operator's own writes meet no injected error.
-        let disk = &mut w.host(host).disk_state;
-        let hardware = std::mem::take(&mut disk.hardware);
-        let written = disk.put(RAFT_DIRECTORY, "peers.json", text.as_bytes());
-        disk.hardware = hardware;
-        written.expect("a healthy disk with free space");
-    });
+    peers_file::put(host, listed.iter().map(|it| (node_id(*it), *it)));
 }
 
 /// Gives a stopped server the last copy of its disk, if there is one.

@@ -13,9 +13,10 @@ mod traps;
 
 use crate::harness::Nodes;
 use crate::harness::nodes::Condition;
+use crate::harness::peers_file::RPC_PORT;
 use crate::harness::run::current_plan;
 use muster_agent::ShutdownMode;
-use sim_record::fault::{CloneEnd, Crowd};
+use sim_record::fault::{CloneEnd, Crowd, Traffic};
 use sim_record::{Crash, Entry, Fault, HostId, Impairment, InjectedFault, PlanSyntax};
 use sim_world::runtime::disk::{DiskConfig, Flaw};
 use sim_world::runtime::{JoinHandle, KernelWait, tcp};
@@ -25,7 +26,7 @@ use std::time::Duration;
 
 /// A throttled process runs for a fraction of each period.
 const QUOTA_PERIOD: Duration = Duration::from_millis(100);
-const RPC_PORT: u16 = 8300;
+const GOSSIP_PORT: u16 = 8301;
 
 /// What to undo when a fault ends, beyond what [`Faults::apply_conditions`] recomputes.
 #[derive(Debug)]
@@ -286,8 +287,18 @@ impl Faults {
         }
     }
 
+    /// The hosts of the run.
+    pub(crate) fn nodes(&self) -> &Nodes {
+        &self.nodes
+    }
+
     /// Cuts the links between `side` and all other hosts, in the given directions.
-    fn cut(&self, side: &[HostId], inward: bool, outward: bool) -> Vec<(HostId, HostId)> {
+    pub(crate) fn cut(
+        &self,
+        side: &[HostId],
+        inward: bool,
+        outward: bool,
+    ) -> Vec<(HostId, HostId)> {
         let mut ways = Vec::new();
         for other in self
             .nodes
@@ -368,6 +379,10 @@ fn worsen(config: &mut NetworkConfig, InjectedFault { fault, hosts, .. }: &Injec
         }
         Fault::Crowd(_, Crowd::Flood, _) => config.inner_bandwidth = Some(crowd::FLOOD_BANDWIDTH),
         Fault::Block(_, traffic) => config.blocked.push((hosts[0], traffic)),
+        Fault::LoseAddress(_) => {
+            let gossip = [Traffic::Udp, Traffic::Port(GOSSIP_PORT)];
+            config.blocked.extend(gossip.map(|it| (hosts[0], it)));
+        }
         Fault::ClogIn(_) => config.clogged.push((None, Some(hosts[0]))),
         Fault::ClogOut(_) => config.clogged.push((Some(hosts[0]), None)),
         Fault::ClogLink(..) => config.clogged.push((Some(hosts[0]), Some(hosts[1]))),
@@ -383,6 +398,7 @@ fn afflict<'a>(host: &mut world::Host, faults: impl Iterator<Item = &'a Fault>, 
         ..DiskConfig::default()
     };
     host.lacks_descriptors = false;
+    host.lacks_address = false;
     let mut has_cpu_quota = false;
     let mut is_frozen = false;
 
@@ -397,6 +413,7 @@ fn afflict<'a>(host: &mut world::Host, faults: impl Iterator<Item = &'a Fault>, 
             Fault::StallDisk(_) => disk.is_stalled = true,
             Fault::HangDisk(_) => disk.is_hung = true,
             Fault::NoDescriptors(_) => host.lacks_descriptors = true,
+            Fault::LoseAddress(_) => host.lacks_address = true,
             Fault::WallRate(_, ppm) => wall_rate = ppm,
             _ => {}
         }
@@ -441,7 +458,7 @@ fn cut_all(ways: Vec<(HostId, HostId)>) -> Vec<(HostId, HostId)> {
     ways
 }
 
-fn mend_all(ways: &[(HostId, HostId)]) {
+pub(crate) fn mend_all(ways: &[(HostId, HostId)]) {
     world::with(|w| {
         ways.iter()
             .for_each(|(from, to)| w.network.heal(*from, *to))

@@ -8,8 +8,8 @@ use crate::harness::script::configure;
 use muster_agent::ShutdownMode;
 use serde_json::json;
 use sim_plan::outsiders::{
-    CLIENT_CLONE, FOREIGN_AGENTS, FOREIGN_CLIENT, FOREIGN_SERVERS, OLD_SERVER, SERVER_CLONE,
-    WANDERER,
+    ABANDONED_SERVER, CLIENT_CLONE, FOREIGN_AGENTS, FOREIGN_CLIENT, FOREIGN_SERVERS, OLD_SERVER,
+    SERVER_CLONE, WANDERER,
 };
 use sim_plan::{Feature, Plan};
 use sim_record::fault::{CloneEnd, Encounter};
@@ -38,6 +38,9 @@ pub(crate) fn agents(plan: &Plan) -> Vec<(HostId, Role, Vec<HostId>)> {
         agents.push((SERVER_CLONE, Role::Server, plan.servers.clone()));
         agents.push((CLIENT_CLONE, Role::Client, plan.servers.clone()));
     }
+    if plan.abandons_recovery() {
+        agents.push((ABANDONED_SERVER, Role::Server, plan.servers.clone()));
+    }
 
     agents
 }
@@ -52,7 +55,7 @@ pub(crate) fn prepare(nodes: &Nodes, plan: &Plan) {
     for (host, ..) in agents(plan) {
         world::with(|w| w.seen_elsewhere.insert(host, Records::default()));
 
-        if [SERVER_CLONE, CLIENT_CLONE].contains(&host) {
+        if [SERVER_CLONE, CLIENT_CLONE, ABANDONED_SERVER].contains(&host) {
             nodes.switch_off(host);
             world::with(|w| w.damage.troubled.insert(host));
         }

@@ -3,6 +3,7 @@
 //! It uses the HTTP API, the agents' error messages and their files, as the manual tells a person to. Where it stops a
 //! host, it injects an ordinary fault, so that the invariants need not know of runbooks.
 
+mod abandoned;
 mod absences;
 mod maintenance;
 mod migration;
@@ -53,6 +54,8 @@ struct Logbook {
     absent: Option<HostId>,
     /// Whether a server has a needless `peers.json`, and may have to be replaced.
     has_stray_file: bool,
+    /// Whether the server of an abandoned recovery has yet to be stopped for good.
+    has_abandoned_server: bool,
     /// Whether the servers may have left the format level of the older release.
     may_be_finalized: bool,
 }
@@ -95,9 +98,10 @@ pub(crate) async fn finish(faults: &Faults) {
         judged(FINISHES, usize::from(has_finished));
 
         match runbook {
-            Runbook::ReplaceServer(_) | Runbook::RecoverByPeers | Runbook::NeedlessRecovery(_) => {
-                has_replaced_servers = true
-            }
+            Runbook::ReplaceServer(_)
+            | Runbook::RecoverByPeers
+            | Runbook::NeedlessRecovery(_)
+            | Runbook::AbandonedRecovery => has_replaced_servers = true,
             // They are abandoned only before their first step.
             Runbook::Absence(_) | Runbook::Compromise(_) => {}
             _ if has_finished || abandoned.contains(&runbook) => {}
@@ -173,6 +177,7 @@ impl Operator {
             Runbook::ReplaceServer(host) => self.replace_server(host).await,
             Runbook::RecoverByPeers => self.recover_by_peers().await,
             Runbook::NeedlessRecovery(host) => self.recover_needlessly(host).await,
+            Runbook::AbandonedRecovery => self.recover_twice().await,
             Runbook::RotateKey => self.rotate_key().await,
             Runbook::RotateCa => self.rotate_ca().await,
             Runbook::Revoke(host) => self.revoke(host).await,

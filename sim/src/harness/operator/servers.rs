@@ -5,6 +5,7 @@
 
 use super::{Abandoned, LOGBOOK, Operator, has_started, items, node_name};
 use crate::harness::fault::{ActiveFault, damage};
+use crate::harness::peers_file;
 use crate::harness::script::{configure, note};
 use muster_model::{Index, NodeId};
 use serde_json::{Value, json};
@@ -14,9 +15,7 @@ use sim_world as world;
 use sim_world::runtime::KernelWait;
 use std::collections::BTreeSet;
 
-const RAFT_DIRECTORY: &str = "data/raft";
 const HISTORY_FILE: &str = "data/raft/history";
-const RPC_PORT: u16 = 8300;
 
 impl Operator {
     pub(super) async fn replace_server(&mut self, host: HostId) -> Result<(), Abandoned> {
@@ -29,6 +28,16 @@ impl Operator {
     }
 
     pub(super) async fn recover_by_peers(&mut self) -> Result<(), Abandoned> {
+        let (survivors, lost) = self.choose_survivors().await?;
+        let losses = lost.into_iter().map(|host| self.destroy(host)).collect();
+
+        self.recover(&survivors, losses).await
+    }
+
+    /// Returns a minority of the servers that has every committed entry, and the other servers.
+    pub(super) async fn choose_survivors(
+        &mut self,
+    ) -> Result<(Vec<HostId>, Vec<HostId>), Abandoned> {
         let is_possible = || self.may_destroy_disks() && !self.complete_servers().is_empty();
         self.wait_for("a server with every committed entry", is_possible)
             .await?;
@@ -39,8 +48,16 @@ impl Operator {
 
         let mut lost = self.plan.servers.clone();
         lost.retain(|host| !survivors.contains(host));
-        let losses: Vec<ActiveFault> = lost.into_iter().map(|host| self.destroy(host)).collect();
-        self.restart_with_peers_file(&survivors);
+        Ok((survivors, lost))
+    }
+
+    /// Restarts `survivors` with `peers.json`, and adds new servers for those that were destroyed.
+    pub(super) async fn recover(
+        &mut self,
+        survivors: &[HostId],
+        losses: Vec<ActiveFault>,
+    ) -> Result<(), Abandoned> {
+        self.restart_with_peers_file(survivors);
 
         for loss in losses {
             self.start_new_server(loss).await;
@@ -60,14 +77,10 @@ impl Operator {
         self.faults.heal(stopped);
 
         // It is replaced before it serves the state that the file has made of its log.
-        let has_file = |name: &str| {
-            let files = world::with(|w| w.host(host).disk_state.files_in(RAFT_DIRECTORY));
-            files.iter().any(|file| file == name)
-        };
         let had_history = world::with(|w| w.host(host).disk_state.content(HISTORY_FILE).ok());
         let is_applying =
             || world::with(|w| w.host(host).disk_state.content(HISTORY_FILE).ok()) != had_history;
-        self.wait_for("its decision", || !has_file("peers.json") || is_applying())
+        self.wait_for("its decision", || !peers_file::is_at(host) || is_applying())
             .await?;
 
         if is_applying() {
@@ -112,8 +125,9 @@ impl Operator {
         // A new cluster that loses its older servers starts at the newest level, and locks that release out.
         let knows_release = self.plan.older.is_empty() || has_format_level();
 
-        let has_stray_file = LOGBOOK.with_borrow(|log| log.has_stray_file);
-        are_voters && knows_key && knows_release && !has_stray_file
+        let has_stray_server =
+            LOGBOOK.with_borrow(|log| log.has_stray_file || log.has_abandoned_server);
+        are_voters && knows_key && knows_release && !has_stray_server
     }
 
     /// The running servers whose logs end with the last entry that was applied anywhere.
@@ -130,15 +144,14 @@ impl Operator {
     }
 
     /// Powers a server off, and gives its host the empty disk and the configuration of a new one.
-    fn destroy(&mut self, host: HostId) -> ActiveFault {
+    pub(super) fn destroy(&mut self, host: HostId) -> ActiveFault {
         let loss = self
             .faults
             .inject(&Fault::Wipe(FaultTarget::At(host)), Some(host));
 
         configure(host, "bootstrap_expect", json!(0));
         if self.rng.chance(500_000) {
-            let disk = world::with(|w| w.host(host).disk);
-            configure(host, "node_name", json!(format!("{host}-new-{disk}")));
+            rename(host);
         }
         note(format!("{host} is set up as {}", node_name(host)));
         loss
@@ -161,25 +174,19 @@ impl Operator {
 
     /// Kills the server on `host`, and gives it a `peers.json` with the servers on `listed`.
     fn stop_and_list(&self, host: HostId, listed: &[HostId]) -> ActiveFault {
-        let id = |host: HostId| node_id(host).expect("it is a voter");
-        let peer =
-            |host: &HostId| json!({"id": id(*host).to_string(), "address": host.addr(RPC_PORT)});
-        let peers = Value::from_iter(listed.iter().map(peer)).to_string();
-        note(format!("peers.json of {host} is {peers}"));
-
         let stop = Fault::Crash(FaultTarget::At(host), Crash::Process);
         let stopped = self.faults.inject(&stop, None);
 
-        world::with(|w| {
-            // The operator's own writes meet no injected error.
-            let disk = &mut w.host(host).disk_state;
-            let hardware = std::mem::take(&mut disk.hardware);
-            let written = disk.put(RAFT_DIRECTORY, "peers.json", peers.as_bytes());
-            disk.hardware = hardware;
-            written.expect("a healthy disk with free space");
-        });
+        let peer = |host: &HostId| (node_id(*host).expect("it is a voter"), *host);
+        peers_file::put(host, listed.iter().map(peer));
         stopped
     }
+}
+
+/// Gives the server on the host's new disk a name of its own.
+pub(super) fn rename(host: HostId) {
+    let disk = world::with(|w| w.host(host).disk);
+    configure(host, "node_name", json!(format!("{host}-new-{disk}")));
 }
 
 /// A recovery turns the log into a snapshot and changes the voters, without an entry that an observer would see.
@@ -213,7 +220,7 @@ fn seen() -> Records {
 }
 
 /// The ID of the server on the host's present disk, once it has started there.
-fn node_id(host: HostId) -> Option<NodeId> {
+pub(super) fn node_id(host: HostId) -> Option<NodeId> {
     let disk = world::with(|w| w.host(host).disk);
     seen().with(|record| record.identities.get(&(host, disk)).copied())
 }

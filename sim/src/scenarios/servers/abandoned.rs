@@ -1,8 +1,10 @@
 //! H3 with whole agents: one server is recovered alone and fails. It returns after others were recovered without it.
 
-use super::{ServerOperator, WITHIN, put_peers_file};
+use super::{ServerOperator, WITHIN};
+use crate::harness::peers_file;
 use crate::harness::script::{configure, insist, note, request, until};
 use hyper::Method;
+use muster_model::NodeId;
 use serde_json::{Value, json};
 use sim_record::judgements::judged;
 use sim_record::{Crash, HostId, Records};
@@ -22,10 +24,10 @@ impl ServerOperator {
     pub(super) async fn recover_and_abandon(
         &self,
         host: HostId,
-        peers: &Value,
+        peers: Vec<(NodeId, HostId)>,
     ) -> Result<(), String> {
         note(format!("{host} is recovered alone, and then abandoned"));
-        put_peers_file(host, peers)?;
+        peers_file::put(host, peers);
         configure(host, "read_replica", json!(false));
         self.start_unaudited(host).await?;
 

@@ -6,13 +6,14 @@
 mod abandoned;
 
 use crate::harness::fault::ActiveFault;
+use crate::harness::peers_file;
 use crate::harness::script::{configure, eventually, insist, note, plan, request, until};
 use crate::harness::workload::Connection;
 use crate::harness::{Cluster, Findings, Inspected, RealAgent};
 use hyper::Method;
 use muster_checker::History;
 use muster_gossip::MemberStatus;
-use muster_model::Suffrage;
+use muster_model::{NodeId, Suffrage};
 use muster_runtime::{Runtime, timeout};
 use serde_json::{Value, json};
 use sim_invariants::agent_model::{Expectation, Observable, list};
@@ -104,15 +105,6 @@ async fn simulate() -> Result<u64, String> {
         operator.meet_abandoned(host).await?;
     }
     Ok(STEPS)
-}
-
-fn put_peers_file(host: HostId, peers: &Value) -> Result<(), String> {
-    let text = peers.to_string();
-    let written = world::with(|w| {
-        let disk = &mut w.host(host).disk_state;
-        disk.put("data/raft", "peers.json", text.as_bytes())
-    });
-    written.map_err(|error| error.to_string())
 }
 
 /// Returns when a server's own keys have changed since `index`.
@@ -339,12 +331,9 @@ impl ServerOperator {
         }
     }
 
-    fn peers_file(&self, listed: &[HostId]) -> Value {
+    fn peers_file(&self, listed: &[HostId]) -> Vec<(NodeId, HostId)> {
         let agents = self.cluster.agents();
-        let entry = |host: &HostId| {
-            let id = agents[host].0.node_id().to_string();
-            json!({"id": id, "address": host.addr(8300)})
-        };
+        let entry = |host: &HostId| (agents[host].0.node_id(), *host);
         listed.iter().map(entry).collect()
     }
 
@@ -367,8 +356,7 @@ impl ServerOperator {
             self.running.insert(host);
         }
 
-        note(format!("{host} gets a needless peers.json: {peers}"));
-        put_peers_file(host, &peers)?;
+        peers_file::put(host, peers);
         self.cluster.nodes.restart(host);
         self.converge().await
     }
@@ -391,12 +379,11 @@ impl ServerOperator {
             self.cluster.nodes.crash(*host, Crash::Power);
         }
         if let Some((host, peers)) = first_attempt {
-            self.recover_and_abandon(host, &peers).await?;
+            self.recover_and_abandon(host, peers).await?;
         }
 
-        note(format!("peers.json is {peers}"));
         for host in &survivors {
-            put_peers_file(*host, &peers)?;
+            peers_file::put(*host, peers.clone());
             configure(*host, "read_replica", json!(false));
             self.cluster.nodes.restart(*host);
         }

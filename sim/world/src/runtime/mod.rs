@@ -171,6 +171,10 @@ impl Runtime for Sim {
         }
     }
 
+    fn has_address(ip: IpAddr) -> Option<bool> {
+        here(|w, host_id| Some(ip == host_id.ip() && !w.host(host_id).lacks_address))
+    }
+
     async fn resolve(host: &str) -> io::Result<Vec<IpAddr>> {
         if host == "localhost" && crate::with(|w| w.real_dial.is_some()) {
             return Ok(vec![Ipv4Addr::LOCALHOST.into()]);

@@ -24,6 +24,7 @@ use muster_state::autopilot::AutopilotSettings;
 use muster_state::{Command, Condition, KvCommand, RestoreCommand, State};
 use std::collections::BTreeMap;
 use std::sync::MutexGuard;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// Configuration changes per autopilot run. Further ones wait for the next run.
@@ -180,7 +181,9 @@ impl<R: Runtime> TermDuties<'_, R> {
                 self.leader.raft.view().state.restored_at(),
             );
             let has_confirmed = self.confirm_failures().await;
-            let has_news = self.weigh_heartbeats() || has_confirmed;
+            let is_address_lost = self.leader.state.is_address_lost.load(Ordering::Relaxed);
+            let has_address_changed = self.reconciler.set_address_lost(is_address_lost);
+            let has_news = self.weigh_heartbeats() || has_confirmed || has_address_changed;
             if R::now() >= next_pass || restored_at != restored_before || has_news {
                 next_pass = match self.pass().await {
                     ProposalProgress::All => self.reconciler.next_pass(R::now()),

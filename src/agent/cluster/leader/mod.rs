@@ -21,6 +21,7 @@ use muster_model::NodeId;
 use muster_raft::{Raft, SharedMeter};
 use muster_rpc::RpcPool;
 use muster_runtime::Runtime;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 
 /// A leader's in-memory state. The next leader starts without it.
@@ -35,6 +36,8 @@ pub(crate) struct LeaderState {
     pub coordinates: GatheredCoordinates,
     /// The heartbeats of agents whose gossip does not work.
     pub heard: HeardNodes,
+    /// Whether this agent's host has lost the advertised address.
+    pub is_address_lost: AtomicBool,
     meters: LeaderMeters,
     /// Every server keeps it current, so that it is known at the start of a term.
     finalize_delay_left: Mutex<Option<std::time::Duration>>,
