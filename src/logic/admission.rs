@@ -4,8 +4,8 @@
 //! only a *window* of bytes is let through at a time, and the other writes wait here, where the order is still open.
 //!
 //! - Each [`WriteClass`] has a lane with a window of its own, so bulk writes never use up the room of health updates.
-//! - A window is what its lane has completed in the last `WINDOW_TIME`. It grows on a fast network, and on a slow one
-//!   it holds little more than one entry.
+//! - A window holds the bytes that delay a commit by `MAX_QUEUEING`. The time that a write takes alone does not count
+//!   as delay. So a slow disk, on which many writes take as long as one, opens the window, and a narrow link closes it.
 //! - Within a lane the sources share the bytes equally (self-clocked fair queueing). When the queue is full, the source
 //!   that is furthest ahead loses its newest write.
 
@@ -15,7 +15,12 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
-const WINDOW_TIME: Duration = Duration::from_millis(250);
+const MAX_QUEUEING: Duration = Duration::from_millis(250);
+/// The slowest supported `fsync`. A write may have to wait for the one in progress, however few bytes are ahead of it.
+const MAX_SYNC: Duration = Duration::from_millis(500);
+/// How long a measurement holds. After that an idle lane starts with the least window, and one that is stuck at it
+/// lets a write pass alone.
+const MEASUREMENT_LIFE: Duration = Duration::from_secs(3);
 /// Half a second at 1 Mbit/s. A larger write passes alone.
 const MIN_WINDOW_BYTES: u64 = 64 << 10;
 const MAX_WINDOW_BYTES: u64 = 8 << 20;
@@ -107,6 +112,15 @@ pub struct QueuePlace {
     serial: u64,
 }
 
+/// A write in flight.
+#[derive(Debug, Clone, Copy)]
+pub struct AdmittedWrite {
+    at: Instant,
+    bytes: u64,
+    /// The bytes that were in flight before it.
+    ahead: u64,
+}
+
 #[derive(Debug)]
 struct QueuedWrite<W> {
     source: WriteSource,
@@ -127,10 +141,11 @@ pub struct WriteLane<W> {
     /// For each source with queued writes: the `finish` of its last one, and their number.
     sources: BTreeMap<WriteSource, (u64, usize)>,
     serial: u64,
-    /// The bytes completed since `period_began`, and in the [`WINDOW_TIME`] before that.
-    completed: u64,
-    completed_before: u64,
-    period_began: Instant,
+
+    window: u64,
+    last_commit: Instant,
+    /// The latency of the last write that had the lane to itself, and when it ended.
+    alone: Option<(Duration, Instant)>,
 }
 
 impl<W> WriteLane<W> {
@@ -144,20 +159,16 @@ impl<W> WriteLane<W> {
             clock: 0,
             sources: BTreeMap::new(),
             serial: 0,
-            completed: 0,
-            completed_before: 0,
-            period_began: Instant::ZERO,
+            window: MIN_WINDOW_BYTES,
+            last_commit: Instant::ZERO,
+            alone: None,
         }
     }
 
     /// Admits a write if none waits and it fits. It must then be [released](Self::release).
-    pub fn try_admit(&mut self, now: Instant, bytes: u64) -> bool {
-        let is_admitted = self.queue.is_empty() && self.fits(now, bytes);
-        if is_admitted {
-            self.in_flight += 1;
-            self.in_flight_bytes += bytes;
-        }
-        is_admitted
+    pub fn try_admit(&mut self, now: Instant, bytes: u64) -> Option<AdmittedWrite> {
+        let is_admitted = self.queue.is_empty() && self.fits(bytes);
+        is_admitted.then(|| self.begin(now, bytes))
     }
 
     /// Queues a write, and drops the waiters for which there is no room any more, perhaps this one.
@@ -203,53 +214,67 @@ impl<W> WriteLane<W> {
         Some(write.waiter)
     }
 
-    /// Admits the first queued write if it fits, and returns it with its bytes. It must then be released.
-    pub fn admit_next(&mut self, now: Instant) -> Option<(W, u64)> {
+    /// Admits the first queued write if it fits. It must then be released.
+    pub fn admit_next(&mut self, now: Instant) -> Option<(W, AdmittedWrite)> {
         let (&place, first) = self.queue.first_key_value()?;
         let bytes = first.bytes;
-        if !self.fits(now, bytes) {
+        if !self.fits(bytes) || (self.in_flight > 0 && self.is_stuck(now)) {
             return None;
         }
 
         self.clock = self.clock.max(place.finish);
-        self.in_flight += 1;
-        self.in_flight_bytes += bytes;
-        Some((self.withdraw(place)?, bytes))
+        Some((self.withdraw(place)?, self.begin(now, bytes)))
     }
 
     /// Ends an admitted write. Only one that `is_committed` shows how fast the log is.
-    pub fn release(&mut self, now: Instant, bytes: u64, is_committed: bool) {
+    pub fn release(&mut self, now: Instant, write: AdmittedWrite, is_committed: bool) {
         self.in_flight -= 1;
-        self.in_flight_bytes -= bytes;
-
-        self.advance(now);
-        if is_committed {
-            self.completed += bytes;
-        }
-    }
-
-    fn fits(&mut self, now: Instant, bytes: u64) -> bool {
-        self.advance(now);
-        let window = self.completed.max(self.completed_before);
-        let window = window.clamp(MIN_WINDOW_BYTES, MAX_WINDOW_BYTES);
-
-        self.in_flight == 0
-            || (self.in_flight < self.max_in_flight && self.in_flight_bytes + bytes <= window)
-    }
-
-    fn advance(&mut self, now: Instant) {
-        let elapsed = now.since(self.period_began);
-        if elapsed < WINDOW_TIME {
+        self.in_flight_bytes -= write.bytes;
+        if !is_committed {
             return;
         }
 
-        let completed = std::mem::take(&mut self.completed);
-        self.completed_before = if elapsed < WINDOW_TIME * 2 {
-            completed
-        } else {
-            0
-        };
-        self.period_began = now;
+        let latency = now.since(write.at).max(Duration::from_micros(1));
+        if write.ahead == 0 {
+            self.alone = Some((latency, now));
+        }
+        let alone = self.alone.map_or(latency, |(alone, _)| alone.min(latency));
+
+        // The bytes up to this write took `carried`, and a window may take `allowed`.
+        let carried = alone.max(latency.saturating_sub(alone.min(MAX_SYNC)));
+        let allowed = alone + MAX_QUEUEING;
+        let bytes = u128::from(write.ahead + write.bytes) * allowed.as_nanos() / carried.as_nanos();
+
+        // Rounded to whole writes, or a window of one could never grow to two.
+        let bytes = bytes.min(MAX_WINDOW_BYTES.into()) as u64 + write.bytes / 2;
+        self.window = bytes.clamp(MIN_WINDOW_BYTES, MAX_WINDOW_BYTES);
+        self.last_commit = now;
+    }
+
+    fn begin(&mut self, now: Instant, bytes: u64) -> AdmittedWrite {
+        if self.in_flight == 0 && now.since(self.last_commit) > MEASUREMENT_LIFE {
+            self.window = MIN_WINDOW_BYTES;
+        }
+
+        let ahead = self.in_flight_bytes;
+        self.in_flight += 1;
+        self.in_flight_bytes += bytes;
+        AdmittedWrite {
+            at: now,
+            bytes,
+            ahead,
+        }
+    }
+
+    fn fits(&self, bytes: u64) -> bool {
+        self.in_flight == 0
+            || (self.in_flight < self.max_in_flight && self.in_flight_bytes + bytes <= self.window)
+    }
+
+    /// Whether the disk may have become slow since a write last passed alone, which then looks like a full link.
+    fn is_stuck(&self, now: Instant) -> bool {
+        let is_outdated = |(_, at)| now.since(at) > MEASUREMENT_LIFE;
+        self.window == MIN_WINDOW_BYTES && self.alone.is_some_and(is_outdated)
     }
 }
 
@@ -299,8 +324,8 @@ mod tests {
     #[test]
     fn a_bystander_overtakes_a_flood_and_is_never_the_one_to_be_dropped() {
         let mut lane = WriteLane::new(WriteClass::Large);
-        assert!(lane.try_admit(at(0), LARGE));
-        assert!(!lane.try_admit(at(0), LARGE));
+        let mut in_flight = lane.try_admit(at(0), LARGE).unwrap();
+        assert!(lane.try_admit(at(0), LARGE).is_none());
 
         let flood: Vec<_> = (0..200)
             .map(|_| lane.enqueue(NOISY, LARGE, "noisy"))
@@ -310,29 +335,107 @@ mod tests {
         assert_eq!(lane.withdraw(flood[199]), None);
 
         let order = [1, 2, 3].map(|second| {
-            lane.release(at(second * 1_000), LARGE, true);
-            let (admitted, _) = lane.admit_next(at(second * 1_000)).unwrap();
-            assert_eq!(lane.admit_next(at(second * 1_000)), None);
+            lane.release(at(second * 1_000), in_flight, true);
+            let admitted;
+            (admitted, in_flight) = lane.admit_next(at(second * 1_000)).unwrap();
+            assert!(lane.admit_next(at(second * 1_000)).is_none());
             admitted
         });
         assert_eq!(order, ["noisy", "bystander", "noisy"]);
     }
 
+    /// A lane before a log that commits whatever has arrived in one batch.
+    struct Flood {
+        lane: WriteLane<()>,
+        now: u64,
+        /// The next batch.
+        waiting: Vec<AdmittedWrite>,
+    }
+
+    impl Flood {
+        /// Keeps 64 writes of `bytes` outstanding.
+        fn new(bytes: u64) -> Flood {
+            let mut lane = WriteLane::new(WriteClass::Small);
+            for _ in 0..64 {
+                lane.enqueue(NOISY, bytes, ());
+            }
+            Flood {
+                lane,
+                now: 0,
+                waiting: Vec::new(),
+            }
+        }
+
+        fn admit(&mut self) {
+            while let Some(((), write)) = self.lane.admit_next(at(self.now)) {
+                self.waiting.push(write);
+            }
+        }
+
+        /// Runs for `millis`, where `cost` gives those of a batch by its bytes. Returns the writes and the longest latency.
+        fn run(&mut self, millis: u64, cost: impl Fn(u64) -> u64) -> (u64, Duration) {
+            let end = self.now + millis;
+            let (mut writes, mut longest) = (0, Duration::ZERO);
+
+            while self.now < end {
+                self.admit();
+                let batch = std::mem::take(&mut self.waiting);
+                self.now += cost(batch.iter().map(|write| write.bytes).sum());
+
+                for write in batch {
+                    self.lane.release(at(self.now), write, true);
+                    self.lane.enqueue(NOISY, write.bytes, ());
+                    self.admit();
+
+                    writes += 1;
+                    longest = longest.max(at(self.now).since(write.at));
+                }
+            }
+            (writes, longest)
+        }
+    }
+
     #[test]
-    fn the_window_follows_what_the_log_has_just_committed() {
+    fn a_slow_disk_opens_the_window_also_if_it_was_fast_before() {
+        for bytes in [10_000, 40_000, 100_000] {
+            for sync in [50, 300, 500] {
+                let mut flood = Flood::new(bytes);
+                flood.run(1_000, |_| 1);
+                flood.run(30_000, |_| sync);
+
+                let (writes, _) = flood.run(10 * sync, |_| sync);
+                assert_eq!(writes, 640, "{bytes} bytes, {sync} ms");
+            }
+        }
+    }
+
+    #[test]
+    fn a_narrow_link_keeps_the_log_short() {
+        for (bytes, bytes_per_milli, max_millis) in [
+            (100_000, 1_000, 700),
+            (LARGE, 6_000, 600),
+            (LARGE, 1_000, 1_600),
+            (LARGE, 125, 3_200),
+            (5_000, 125, 600),
+        ] {
+            let (_, longest) = Flood::new(bytes).run(60_000, |batch| batch / bytes_per_milli);
+            let max = Duration::from_millis(max_millis);
+            assert!(longest <= max, "{bytes} at {bytes_per_milli}: {longest:?}");
+        }
+    }
+
+    #[test]
+    fn only_a_recent_commit_opens_the_window() {
         let admitted = |is_committed, millis| {
             let mut lane = WriteLane::<()>::new(WriteClass::Large);
-            for _ in 0..5 {
-                assert!(lane.try_admit(at(0), LARGE));
-                lane.release(at(0), LARGE, is_committed);
-            }
-            (0..100)
-                .filter(|_| lane.try_admit(at(millis), LARGE))
-                .count()
+            let first = lane.try_admit(at(0), LARGE).unwrap();
+            lane.release(at(50), first, is_committed);
+
+            std::iter::from_fn(|| lane.try_admit(at(millis), LARGE)).count()
         };
 
-        assert_eq!(admitted(true, 300), 5);
-        assert_eq!(admitted(true, 600), 1);
-        assert_eq!(admitted(false, 300), 1);
+        assert_eq!(admitted(true, 100), 6);
+        assert_eq!(admitted(true, 5_000), 1);
+        assert_eq!(admitted(false, 100), 1);
     }
 }

@@ -139,3 +139,21 @@ fn a_follower_without_a_majority_refuses_promptly_and_says_how_old_its_stale_rea
 fn a_leader_without_a_majority_refuses_promptly_and_says_how_old_its_stale_reads_are() {
     without_a_majority("deposed", |leader| leader);
 }
+
+#[test]
+fn a_proposal_that_cannot_be_committed_holds_up_no_later_write() {
+    let mut cluster = Cluster::formed("uncommitted");
+    let leader = cluster.leader();
+    for follower in (0..3).filter(|server| *server != leader) {
+        cluster.servers[follower].kill();
+    }
+
+    // The first is proposed before the leader misses its followers, and fills the window of its lane.
+    let value = "x".repeat(70_000);
+    for _ in 0..2 {
+        let answer = cluster.servers[leader]
+            .call("PUT", "/v1/kv/large", Some(&value), Duration::from_secs(40))
+            .expect("an answer, though a refusal");
+        assert_eq!(answer.status, 500, "{}", text(&answer.body));
+    }
+}

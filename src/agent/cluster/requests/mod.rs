@@ -97,7 +97,8 @@ pub(crate) struct Router<R: Runtime> {
     read_index_queues: [follower_read::ReadIndexQueue; 2],
     access: AccessControl<R>,
     shared: Arc<shared_answers::SharedAnswers>,
-    write_queue: write_queue::WriteQueue,
+    proposal_queue: write_queue::WriteQueue,
+    forwarding_queue: write_queue::WriteQueue,
     state_budget: state_budget::StateBudget,
     federation: FederationState<R>,
     migrator: MigratorSlot<R>,
@@ -134,7 +135,8 @@ impl<R: Runtime> Router<R> {
             stays_until: Mutex::default(),
             read_index_queues: Default::default(),
             shared: shared_answers::SharedAnswers::new::<R>(),
-            write_queue: write_queue::WriteQueue::new::<R>(),
+            proposal_queue: write_queue::WriteQueue::new::<R>(),
+            forwarding_queue: write_queue::WriteQueue::new::<R>(),
             access,
         }
     }

@@ -6,6 +6,7 @@ use super::{AttemptEnd, Repeat, RouteTarget, Router, unexpected_response};
 use crate::support::leader_wait::LeaderWait;
 use crate::support::meters::AgentCount;
 use crate::wire::{AgentRequest, AgentResponse, Refusal, Relay};
+use futures_util::FutureExt;
 use muster_acl::{Denial, Rights};
 use muster_api::session;
 use muster_config::IdentityMode;
@@ -19,6 +20,7 @@ use muster_runtime::{Runtime, sleep};
 use muster_state::acl::{AclCommand, AuthCommand};
 use muster_state::{Command, KvCommand, Reply, SessionCommand, State, TxnOp, TxnReply};
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -56,19 +58,26 @@ impl<R: Runtime> Router<R> {
 
         // It starts before the admission, so that without a leader the writes in the queue do not each wait in turn.
         let mut hold = LeaderWait::new::<R>(self.config().rpc_hold_timeout);
-        let admitted = self.write_queue.admit(source, &command).await;
-        let permit = match admitted {
-            Ok(permit) => Arc::new(permit),
-            Err(refusal) => {
-                self.meters.count(AgentCount::WriteOverloaded);
-                drop(command);
-                Box::pin(sleep::<R>(SHED_DELAY)).await;
-                return Err(refusal);
-            }
-        };
+        let mut forwarding = None;
 
-        loop {
-            let step = match self.route_to_leader(relay)? {
+        let refusal = loop {
+            let route = self.route_to_leader(relay)?;
+
+            // The leader may ask another system about a change of ACLs, and no permit must wait for that.
+            let needs_permit =
+                matches!(route, RouteTarget::There { .. }) && !matches!(command, Command::Acl(_));
+            if needs_permit && forwarding.is_none() {
+                let admitted = self.forwarding_queue.admit(source, &command).await;
+                match admitted {
+                    Ok(permit) => forwarding = Some(permit),
+                    Err(refusal) => break refusal,
+                }
+                // The leader may have changed meanwhile.
+                continue;
+            }
+            let permit = forwarding.take().filter(|_| needs_permit);
+
+            let step = match route {
                 // All servers have announced the level, so a new cluster's leader is about to raise it.
                 RouteTarget::Here(_) if self.awaits_format(command.needs(), &hold) => {
                     AttemptEnd::Again
@@ -77,14 +86,8 @@ impl<R: Runtime> Router<R> {
                     self.forward_write(requester, &command, &hold).await
                 }
                 RouteTarget::Here(raft) if self.access().is_enabled() => {
-                    Box::pin(self.write_if_allowed(
-                        raft,
-                        requester,
-                        command.clone(),
-                        &hold,
-                        &permit,
-                    ))
-                    .await
+                    Box::pin(self.write_if_allowed(raft, requester, command.clone(), &hold, source))
+                        .await
                 }
                 RouteTarget::Here(raft) => {
                     Box::pin(self.write_here(
@@ -92,18 +95,31 @@ impl<R: Runtime> Router<R> {
                         &Rights::UNRESTRICTED,
                         command.clone(),
                         &hold,
-                        &permit,
+                        source,
                     ))
                     .await
                 }
+                // The time beyond its deadline was granted only while the writes before it made progress.
+                RouteTarget::There { .. }
+                    if permit.as_ref().is_some_and(WritePermit::follows_stall)
+                        && hold.left::<R>().is_zero() =>
+                {
+                    drop(permit);
+                    AttemptEnd::Again
+                }
                 RouteTarget::There { addr, relay } => {
-                    Box::pin(self.write_there(requester, addr, relay, command.clone(), &hold)).await
+                    let forwarded =
+                        self.write_there(requester, addr, relay, command.clone(), &hold);
+                    let end = Box::pin(forwarded).await;
+                    if let Some(permit) = permit {
+                        note_forwarded(&permit, &end);
+                    }
+                    end
                 }
                 RouteTarget::Nobody => AttemptEnd::Again,
             };
             match step {
                 AttemptEnd::Done(Ok(written)) => {
-                    permit.note_commit();
                     if springs_trap("before-reply") {
                         Box::pin(sleep::<R>(TRAP_PAUSE)).await;
                     }
@@ -115,7 +131,40 @@ impl<R: Runtime> Router<R> {
                     self.hold(&mut hold, relay).await?
                 }
             }
+        };
+
+        drop(command);
+        Err(self.shed(refusal).await)
+    }
+
+    async fn shed(&self, refusal: Refusal) -> Refusal {
+        self.meters.count(AgentCount::WriteOverloaded);
+        Box::pin(sleep::<R>(SHED_DELAY)).await;
+        refusal
+    }
+
+    /// Waits until `command` may be proposed. `None` if the leader changes, or the deadline passes and the log stands
+    /// still.
+    async fn await_turn(
+        &self,
+        raft: &Raft<R>,
+        source: WriteSource,
+        command: &Command,
+        hold: &LeaderWait,
+    ) -> Option<Result<WritePermit, Refusal>> {
+        let mut admitting = pin!(self.proposal_queue.admit(source, command));
+        if let Some(admitted) = admitting.as_mut().now_or_never() {
+            return Some(admitted);
         }
+
+        let waiting = async {
+            tokio::select! {
+                biased;
+                admitted = raft.commit_timeout(hold.left::<R>(), admitting) => admitted.ok(),
+                _ = self.leader_update() => None,
+            }
+        };
+        Box::pin(waiting).await
     }
 
     /// Only during the first half of the hold timeout: the error that follows says more than "No cluster leader".
@@ -132,7 +181,7 @@ impl<R: Runtime> Router<R> {
         requester: &Requester,
         mut command: Command,
         hold: &LeaderWait,
-        permit: &Arc<WritePermit>,
+        source: WriteSource,
     ) -> AttemptEnd<(Index, Reply)> {
         // Without a linearizable view, a new leader that has not applied a revocation yet would accept the revoked
         // token.
@@ -162,7 +211,7 @@ impl<R: Runtime> Router<R> {
                         Command::Acl(AclCommand::Auth(issue)),
                         None,
                         hold,
-                        permit,
+                        source,
                     ))
                     .await
                     {
@@ -201,7 +250,7 @@ impl<R: Runtime> Router<R> {
         }
         drop(view);
         match allowed {
-            Ok(rights) => self.write_here(raft, &rights, command, hold, permit).await,
+            Ok(rights) => self.write_here(raft, &rights, command, hold, source).await,
             Err(WriteDenial::Whole(denial)) => AttemptEnd::refused(denial.into()),
             Err(WriteDenial::Operations(errors)) => {
                 AttemptEnd::Done(Ok((index, Reply::Txn(TxnReply::Failed(errors)))))
@@ -215,7 +264,7 @@ impl<R: Runtime> Router<R> {
         rights: &Rights,
         mut command: Command,
         hold: &LeaderWait,
-        permit: &Arc<WritePermit>,
+        source: WriteSource,
     ) -> AttemptEnd<(Index, Reply)> {
         if let Err(refusal) = self.admit(&mut command, rights) {
             return AttemptEnd::refused(refusal);
@@ -247,7 +296,7 @@ impl<R: Runtime> Router<R> {
             .filter(|_| changes_keys)
             .map(|grant| grant.accessor);
 
-        let mut end = self.propose(raft, command, author, hold, permit).await;
+        let mut end = self.propose(raft, command, author, hold, source).await;
         match &mut end {
             AttemptEnd::Done(Ok((_, Reply::Refused(reason))))
                 if acquirer.is_some_and(|id| lacks_session(&raft.view().state, id)) =>
@@ -330,8 +379,16 @@ impl<R: Runtime> Router<R> {
         command: Command,
         author: Option<muster_model::AclId>,
         hold: &LeaderWait,
-        permit: &Arc<WritePermit>,
+        source: WriteSource,
     ) -> AttemptEnd<(Index, Reply)> {
+        let Some(admitted) = self.await_turn(raft, source, &command, hold).await else {
+            return AttemptEnd::Again;
+        };
+        let permit = match admitted {
+            Ok(permit) => Arc::new(permit),
+            Err(refusal) => return AttemptEnd::refused(self.shed(refusal).await),
+        };
+
         let _charge = match self.charge_budget(raft, &command).await {
             Ok(charge) => charge,
             Err(Refusal::NotLeader(_)) => return AttemptEnd::Again,
@@ -344,7 +401,7 @@ impl<R: Runtime> Router<R> {
 
         // The entry stays in the log's way if its client gives up, so its room stays taken too.
         // It is pinned here, because every future that it is moved into would hold another copy of its 9 kB.
-        let proposal = std::pin::pin!(raft.propose_holding(command, author, Some(permit.clone())));
+        let proposal = pin!(raft.propose_holding(command, author, Some(permit.clone())));
 
         // A leader without a quorum never commits, so the wait ends with an unknown outcome.
         let timeout = hold
@@ -352,7 +409,10 @@ impl<R: Runtime> Router<R> {
             .max(self.config().raft.election_timeout().1);
         match raft.commit_timeout(timeout, proposal).await {
             Ok(Ok((_, Reply::Denied(denial)))) => AttemptEnd::refused(denial.into()),
-            Ok(Ok((index, reply))) => AttemptEnd::Done(Ok((index, reply))),
+            Ok(Ok((index, reply))) => {
+                permit.note_commit();
+                AttemptEnd::Done(Ok((index, reply)))
+            }
             Ok(Err(e)) => match e.retry() {
                 Retry::At(_) | Retry::Soon => AttemptEnd::Again,
                 Retry::Never => AttemptEnd::Done(Err(refusal_of(&e))),
@@ -362,6 +422,16 @@ impl<R: Runtime> Router<R> {
             )),
         }
     }
+}
+
+fn note_forwarded(permit: &WritePermit, end: &AttemptEnd<(Index, Reply)>) {
+    if let AttemptEnd::Done(Ok(_)) = end {
+        permit.note_commit();
+    }
+    permit.note_stall(matches!(
+        end,
+        AttemptEnd::Again | AttemptEnd::Done(Err(Refusal::Unknown(_) | Refusal::NoLeader))
+    ));
 }
 
 /// The session for which `command` acquires a lock. A transaction reports its errors in its reply.

@@ -1,11 +1,13 @@
 //! Makes writes wait for their [admission](muster_logic::admission).
 //!
 //! Every agent on a write's way does so, not only the leader. Otherwise a flood would fill the connection to the next
-//! hop, which carries other clients' writes too.
+//! hop, which carries other clients' writes too. A server has one queue for its own log and one for forwarding, because a
+//! proposal keeps its room until it is applied or truncated, and must not hold up the writes to another leader.
 
 use crate::wire::Refusal;
 use muster_logic::admission::{
-    MAX_QUEUED_BYTES, MAX_QUEUED_WRITES, QueuePlace, WriteClass, WriteLane, WriteSource,
+    AdmittedWrite, MAX_QUEUED_BYTES, MAX_QUEUED_WRITES, QueuePlace, WriteClass, WriteLane,
+    WriteSource,
 };
 use muster_model::Instant;
 use muster_raft::PROPOSALS;
@@ -35,13 +37,15 @@ pub(super) struct WriteQueue([Arc<SharedLane>; 4]);
 struct SharedLane {
     lane: Mutex<WriteLane<QueuedWriter>>,
     now: fn() -> Instant,
+    /// Whether the last write that ended got no answer.
+    is_stalled: AtomicBool,
 }
 
 /// A write's room in its lane's window, until it is dropped.
 pub(super) struct WritePermit {
     /// `None` once the room is given back.
     shared: Option<Arc<SharedLane>>,
-    bytes: u64,
+    write: AdmittedWrite,
     is_committed: AtomicBool,
 }
 
@@ -54,6 +58,7 @@ impl WriteQueue {
             Arc::new(SharedLane {
                 lane: Mutex::new(WriteLane::new(class)),
                 now: R::now,
+                is_stalled: AtomicBool::new(false),
             })
         }))
     }
@@ -69,8 +74,8 @@ impl WriteQueue {
 
         let (place, admitted) = {
             let mut lane = shared.lane();
-            if lane.try_admit((shared.now)(), bytes) {
-                return Ok(WritePermit::new(shared, bytes));
+            if let Some(write) = lane.try_admit((shared.now)(), bytes) {
+                return Ok(WritePermit::new(shared, write));
             }
             let (waiter, admitted) = oneshot::channel();
             (lane.enqueue(source, bytes, waiter), admitted)
@@ -97,27 +102,40 @@ impl SharedLane {
         let now = (self.now)();
         let mut lane = self.lane();
 
-        while let Some((waiter, bytes)) = lane.admit_next(now) {
+        while let Some((waiter, write)) = lane.admit_next(now) {
             // Dropping the permit of a caller that is gone would lock the lane again.
-            if let Err(mut unused) = waiter.send(WritePermit::new(self, bytes)) {
+            if let Err(mut unused) = waiter.send(WritePermit::new(self, write)) {
                 unused.shared = None;
-                lane.release(now, bytes, false);
+                lane.release(now, write, false);
             }
         }
     }
 }
 
 impl WritePermit {
-    fn new(shared: &Arc<SharedLane>, bytes: u64) -> WritePermit {
+    fn new(shared: &Arc<SharedLane>, write: AdmittedWrite) -> WritePermit {
         WritePermit {
             shared: Some(shared.clone()),
-            bytes,
+            write,
             is_committed: AtomicBool::new(false),
         }
     }
 
     pub(super) fn note_commit(&self) {
         self.is_committed.store(true, Ordering::Relaxed);
+    }
+
+    /// Records whether the next hop has failed to answer this write.
+    pub(super) fn note_stall(&self, is_stalled: bool) {
+        if let Some(shared) = &self.shared {
+            shared.is_stalled.store(is_stalled, Ordering::Relaxed);
+        }
+    }
+
+    /// Whether the write before this one got no answer.
+    pub(super) fn follows_stall(&self) -> bool {
+        let shared = self.shared.as_ref();
+        shared.is_some_and(|it| it.is_stalled.load(Ordering::Relaxed))
     }
 }
 
@@ -127,7 +145,7 @@ impl Drop for WritePermit {
             let is_committed = *self.is_committed.get_mut();
             shared
                 .lane()
-                .release((shared.now)(), self.bytes, is_committed);
+                .release((shared.now)(), self.write, is_committed);
             shared.admit_queued();
         }
     }
