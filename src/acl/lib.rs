@@ -6,6 +6,7 @@
 //! which authorize without allocating.
 
 mod authorizer;
+mod compiled;
 mod grant;
 mod permission;
 mod rights;
@@ -15,6 +16,8 @@ mod template;
 mod tests;
 
 pub use authorizer::Authorizer;
+#[doc(hidden)]
+pub use compiled::CompiledPolicies;
 pub use grant::{Grant, GrantedPolicy, RuleMatch};
 pub use permission::{Access, Permission, Resource};
 pub use rights::{Denial, Rights};

@@ -2,6 +2,7 @@
 
 use super::ANONYMOUS_TOKEN;
 use super::authorizer::Authorizer;
+use super::compiled::compile;
 use super::grant::Grant;
 use super::permission::{Access, Permission, Resource};
 use super::rules::{Disposition, Rule, RuleScope};
@@ -20,7 +21,7 @@ pub struct Rights(Option<Arc<Restriction>>);
 #[derive(Debug)]
 struct Restriction {
     holder: RightsHolder,
-    authorizer: Authorizer,
+    authorizer: Arc<Authorizer>,
 }
 
 #[derive(Debug)]
@@ -102,18 +103,14 @@ impl Rights {
 
     /// Compiles the permissions of a token.
     pub fn of(grant: Arc<Grant>, default: DefaultPolicy) -> Rights {
-        let authorizer = match grant.rules() {
-            Ok(rules) => Authorizer::new(
-                &rules
-                    .into_iter()
-                    .map(|found| found.rule)
-                    .collect::<Vec<_>>(),
-                default,
-            ),
-            // Fail closed: a policy that this release cannot parse may contain a deny rule.
-            Err(_) => Authorizer::new(&[], DefaultPolicy::Deny),
-        };
-        Rights::restricted(RightsHolder::Token(grant), authorizer)
+        let authorizer = Arc::new(compile(&grant, default));
+        Rights::of_compiled(grant, authorizer)
+    }
+
+    /// `authorizer` must have the rules of `grant`.
+    pub(super) fn of_compiled(grant: Arc<Grant>, authorizer: Arc<Authorizer>) -> Rights {
+        let holder = RightsHolder::Token(grant);
+        Rights(Some(Arc::new(Restriction { holder, authorizer })))
     }
 
     /// The permissions of the recovery token of the agent on `node`.
@@ -148,6 +145,7 @@ impl Rights {
     }
 
     fn restricted(holder: RightsHolder, authorizer: Authorizer) -> Rights {
+        let authorizer = Arc::new(authorizer);
         Rights(Some(Arc::new(Restriction { holder, authorizer })))
     }
 

@@ -1,6 +1,6 @@
 //! Token resolution on a server.
 
-use muster_acl::{Denial, Rights};
+use muster_acl::{CompiledPolicies, Denial, Rights};
 use muster_config::DefaultPolicy;
 use muster_model::{Datacenter, Index, Secret, SecretDigest};
 use muster_state::State;
@@ -14,7 +14,7 @@ const MAX_TOKENS: usize = 16_384;
 #[derive(Debug)]
 pub struct RightsCache {
     datacenter: Datacenter,
-    default: DefaultPolicy,
+    policies: CompiledPolicies,
     /// Each entry has the ACL index at which it was last validated.
     known: BTreeMap<SecretDigest, (Index, Rights)>,
 }
@@ -24,7 +24,7 @@ impl RightsCache {
     pub fn new(datacenter: Datacenter, default: DefaultPolicy) -> RightsCache {
         RightsCache {
             datacenter,
-            default,
+            policies: CompiledPolicies::new(default),
             known: BTreeMap::new(),
         }
     }
@@ -47,7 +47,7 @@ impl RightsCache {
         // Most changes concern other tokens, and comparing is far cheaper than compiling.
         let rights = before
             .filter(|rights| rights.grant() == Some(&grant))
-            .unwrap_or_else(|| Rights::of(grant, self.default));
+            .unwrap_or_else(|| self.policies.rights_of(grant));
         if self.known.len() >= MAX_TOKENS {
             // Digests are uniformly distributed, so evicting the neighbour is random eviction.
             let neighbour = self
