@@ -59,7 +59,7 @@ impl Documents {
                     ..
                 }
             );
-            let written = self.threads.run::<R, _>(is_long(rows.count()), move || {
+            let written = self.threads.run::<R, _>(is_long(rows.weight()), move || {
                 document(&rows).map(|plain| {
                     (
                         plain.len(),
