@@ -266,6 +266,8 @@ pub struct RaftTuning {
     pub multiplier: u32,
     /// `raft_snapshot_threshold`: entries since the last snapshot before the next one is made.
     pub snapshot_threshold: u64,
+    /// Whether that is only the default, which yields to the size of the state.
+    pub is_threshold_default: bool,
     /// `raft_snapshot_interval`: how often the threshold is checked.
     pub snapshot_interval: Duration,
     /// `raft_trailing_logs`: entries retained after a snapshot, for followers that lag.

@@ -141,9 +141,16 @@ pub(super) fn raft(reader: &mut SettingsReader<'_>) -> RaftTuning {
     }
     let default_interval = Duration::from_secs(30);
     let interval = reader.span("raft_snapshot_interval", default_interval, Duration::ZERO);
+    let threshold = reader.count_or_default("raft_snapshot_threshold", 0);
+    let is_threshold_default = threshold == 0;
     RaftTuning {
         multiplier: u32::try_from(multiplier.clamp(1, 10)).expect("clamped"),
-        snapshot_threshold: u64::from(reader.count_or_default("raft_snapshot_threshold", 16_384)),
+        snapshot_threshold: if is_threshold_default {
+            16_384
+        } else {
+            threshold.into()
+        },
+        is_threshold_default,
         snapshot_interval: if interval.is_zero() {
             default_interval
         } else {

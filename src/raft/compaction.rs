@@ -3,8 +3,8 @@
 //!
 //! Entries alone are not enough: overwriting one 500 kB key fills gigabytes before there are 16,384 of them. So a
 //! snapshot is also due once the log since the last one is as large as the state, and no more than that is kept for
-//! lagging followers. Write amplification is then at most 2x, however large the state. A log below [`MIN_LOG_BYTES`] is
-//! left alone.
+//! lagging followers. A log below [`MIN_LOG_BYTES`] is left alone. Many small entries take long to replay, so they cause
+//! a snapshot too, but by default only of [`MAX_AMPLIFICATION`] times their bytes.
 //!
 //! A follower that is sent a snapshot needs all entries after it, however many snapshots the leader takes meanwhile.
 //! Without them it would get one snapshot after another. They are kept up to [`CATCH_UP_FACTOR`] times those bytes.
@@ -20,6 +20,7 @@ use super::log_disk::{DiskSpace, kept_free};
 use super::snapshot;
 use super::types::{LogId, Types};
 use super::wal::SEGMENT_BYTES;
+use muster_config::RaftTuning;
 use muster_model::simulation::{if_planted, is_planted};
 use muster_model::{Index, Instant};
 use muster_runtime::{Disk, Elapsed, Runtime, timeout};
@@ -31,6 +32,8 @@ use std::time::Duration;
 
 /// A log up to this size triggers no snapshot, and is kept after one.
 const MIN_LOG_BYTES: u64 = 32 << 20;
+/// The bytes of snapshot for each byte of log, unless a threshold is configured.
+const MAX_AMPLIFICATION: u64 = 3;
 /// The snapshot starts this far before the log must stop. The log grows in 4 MiB segments, each of which may also
 /// enlarge the snapshot.
 const HEAD_START: u64 = 16 << 20;
@@ -167,6 +170,12 @@ impl CompactionState {
         (self.trailing_bytes() * CATCH_UP_FACTOR).min(self.free / 4)
     }
 
+    /// The entries after which a snapshot is due, if any number is enough.
+    fn threshold(&self, tuning: &RaftTuning) -> Option<u64> {
+        let is_worthwhile = self.log_bytes.saturating_mul(MAX_AMPLIFICATION) >= self.snapshot_bytes;
+        (is_worthwhile || !tuning.is_threshold_default).then_some(tuning.snapshot_threshold)
+    }
+
     fn is_due(&self, threshold: Option<u64>, space: DiskSpace) -> bool {
         let entries = self.entries();
         let by_entries = threshold.is_some_and(|threshold| entries >= threshold);
@@ -182,12 +191,15 @@ impl CompactionState {
 /// Takes a snapshot if one is due. The entry threshold applies only if `counts` is set.
 async fn look<R: Runtime>(inner: &Arc<RaftInner<R>>, counts: bool) -> Result<(), Fatal<Types<R>>> {
     let _files = inner.integrity.files.lock().await;
-    let threshold = counts.then_some(inner.compaction.load().snapshot_threshold);
     let mut standing = CompactionState::of(inner);
     if inner.space.space() == DiskSpace::Short && !is_planted("entries-only") {
         make_room(inner, standing).await?;
         standing = CompactionState::of(inner);
     }
+
+    let threshold = standing
+        .threshold(&inner.compaction.load())
+        .filter(|_| counts);
     let mut is_due = standing.is_due(threshold, inner.space.space());
     if_planted!("entries-only" => is_due = threshold.is_some_and(|threshold| standing.entries() >= threshold));
     let is_made = is_due && fits(inner, standing).await;
@@ -392,6 +404,23 @@ mod tests {
         );
         assert!(standing(0, 0, 100_000).is_due(Some(400), DiskSpace::Enough));
         assert!(!standing(0, 0, 100_000).is_due(None, DiskSpace::Enough));
+    }
+
+    #[test]
+    fn small_writes_rewrite_a_large_state_only_for_a_configured_threshold() {
+        let threshold = |log, is_threshold_default| {
+            let tuning = super::RaftTuning {
+                multiplier: 5,
+                snapshot_threshold: 16_384,
+                is_threshold_default,
+                snapshot_interval: std::time::Duration::MAX,
+                trailing_logs: 1,
+                repairs_state: true,
+            };
+            standing(900, log, 100_000).threshold(&tuning).is_some()
+        };
+        assert!(!threshold(299, true) && threshold(300, true));
+        assert!(threshold(0, false));
     }
 
     #[test]

@@ -335,7 +335,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "raft_snapshot_threshold",
         Int,
         "16384",
-        "number of new log entries that triggers a snapshot",
+        "number of new log entries that triggers a snapshot; unless it is set, they must also have a third of the size of the state",
     ),
     live(
         "raft_state_repair",

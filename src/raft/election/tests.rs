@@ -29,6 +29,7 @@ impl Server {
         let tuning = RaftTuning {
             multiplier: 5,
             snapshot_threshold: 1,
+            is_threshold_default: false,
             snapshot_interval: Duration::ZERO,
             trailing_logs: 0,
             repairs_state: true,

@@ -125,6 +125,7 @@ mod tests {
         let tuning = RaftTuning {
             multiplier: 5,
             snapshot_threshold: 1,
+            is_threshold_default: false,
             snapshot_interval: Duration::MAX,
             trailing_logs: 1,
             repairs_state: true,

@@ -37,6 +37,7 @@ pub(super) fn tuning() -> RaftTuning {
     RaftTuning {
         multiplier: 10,
         snapshot_threshold: 8192,
+        is_threshold_default: false,
         snapshot_interval: Duration::from_secs(3600),
         trailing_logs: 10,
         repairs_state: true,
