@@ -10,7 +10,7 @@ use muster_state::{
     State, TxnOp,
 };
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The default budget is the smallest voter's memory limit divided by this. A follower that installs a snapshot holds
 /// two states, a restore three, and the process needs some memory besides.
@@ -24,12 +24,16 @@ const MAX_SMALL_BYTES: u64 = 16 << 10;
 /// An entry's indexes, flags and lengths.
 const ENTRY_BYTES: u64 = 41;
 const MAX_PREFIXES: usize = 20;
+/// The rows that are visited to learn what a transaction frees. They outweigh the largest transaction by default.
+const MAX_DELETED_ROWS: usize = 4_096;
+/// The end of the key in which a semaphore lists its holders, with a plain write.
+const SEMAPHORE_KEY: &[u8] = b"/.lock";
 
 /// What a command adds to the state at most.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StateGrowth {
     pub bytes: u64,
-    /// Whether it is a session, a small lock, a registration or a login, without which services stop working.
+    /// Whether it is a session, a small lock or semaphore, a registration or a login, without which services stop working.
     pub is_reserved: bool,
 }
 
@@ -54,7 +58,13 @@ impl StateGrowth {
                 let parts = operations
                     .iter()
                     .map(|operation| of_operation(operation, state));
-                parts.fold(StateGrowth::NONE, StateGrowth::and)
+                let gross = parts.fold(StateGrowth::NONE, StateGrowth::and);
+                StateGrowth {
+                    bytes: gross
+                        .bytes
+                        .saturating_sub(freed_by(operations, state, gross.bytes)),
+                    ..gross
+                }
             }
 
             Command::Catalog(change)
@@ -85,29 +95,116 @@ impl StateGrowth {
     }
 
     /// Whether a state of `used` bytes may grow by this much.
-    pub fn fits(self, used: u64, budget: u64) -> bool {
-        let reserve = if self.is_reserved {
-            budget / RESERVE_SHARE
+    pub fn fits(self, used: u64, quota: StateQuota) -> bool {
+        let limit = if self.is_reserved {
+            quota.reserve_end()
         } else {
-            0
+            quota.budget
         };
-        self.bytes == 0 || used.saturating_add(self.bytes) <= budget.saturating_add(reserve)
+        self.bytes == 0 || used.saturating_add(self.bytes) <= limit
+    }
+}
+
+/// A budget and its reserve, for one term.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct StateQuota {
+    budget: u64,
+    /// The budget, or the state's size when the budget fell below it.
+    reserve_start: u64,
+}
+
+impl StateQuota {
+    /// The quota that follows `before` for a state of `used` bytes.
+    pub fn after(before: Option<StateQuota>, budget: u64, used: u64) -> StateQuota {
+        let plain = StateQuota {
+            budget,
+            reserve_start: budget,
+        };
+
+        let reserve_start = match before {
+            Some(before) if budget >= before.budget && used > budget => before.reserve_start,
+            Some(_) => used,
+            // A new leader cannot tell a budget that has fallen from a reserve in use, unless that is exceeded.
+            None if used > plain.reserve_end() => used,
+            None => budget,
+        };
+        StateQuota {
+            budget,
+            reserve_start: reserve_start.max(budget),
+        }
+    }
+
+    /// Whether the budget has fallen below the stored state.
+    pub fn has_fallen(self) -> bool {
+        self.reserve_start > self.budget
+    }
+
+    fn reserve_end(self) -> u64 {
+        self.reserve_start
+            .saturating_add(self.budget / RESERVE_SHARE)
+    }
+}
+
+/// What the deletes and the shorter values of a transaction free. It is counted up to `enough`, and never too high.
+fn freed_by(operations: &[TxnOp], state: &State, enough: u64) -> u64 {
+    let changes = operations.iter().filter_map(|operation| match operation {
+        TxnOp::Kv(change) => Some(change),
+        _ => None,
+    });
+    if enough == 0 {
+        return 0;
+    }
+
+    // A key that is written anywhere in the transaction keeps its row, with its longest value.
+    let mut written: BTreeMap<&Key, usize> = BTreeMap::new();
+    for (key, value) in changes.clone().filter_map(written_by) {
+        let longest = written.entry(key).or_default();
+        *longest = value.len().max(*longest);
+    }
+    let shortened = written.iter().filter_map(|(key, length)| {
+        Some(state.kv().get(key)?.value.len().saturating_sub(*length) as u64)
+    });
+    let mut freed: u64 = shortened.sum();
+
+    let deleted = changes.flat_map(|change| {
+        let (entry, prefix) = match change {
+            KvCommand::Delete { key, .. } => (state.kv().get(key), None),
+            KvCommand::DeleteTree { prefix } => (None, Some(prefix)),
+            _ => (None, None),
+        };
+        let tree = prefix.into_iter().flat_map(|it| state.kv().below(it));
+        entry.into_iter().chain(tree)
+    });
+
+    let mut counted = BTreeSet::new();
+    for entry in deleted.take(MAX_DELETED_ROWS) {
+        if freed >= enough {
+            break;
+        }
+        if !written.contains_key(&entry.key) && counted.insert(&entry.key) {
+            freed += entry_bytes(&entry.key, &entry.value);
+        }
+    }
+    freed
+}
+
+fn written_by(change: &KvCommand) -> Option<(&Key, &[u8])> {
+    match change {
+        KvCommand::Put { key, value, .. }
+        | KvCommand::PutFor { key, value, .. }
+        | KvCommand::Lock { key, value, .. }
+        | KvCommand::Unlock { key, value, .. } => Some((key, value)),
+        KvCommand::Delete { .. } | KvCommand::DeleteTree { .. } | KvCommand::ReapTombstones => None,
     }
 }
 
 /// Without a `state` the key is new.
 fn of_key(change: &KvCommand, state: Option<&State>) -> StateGrowth {
-    let (key, value, is_lock) = match change {
-        KvCommand::Put { key, value, .. } | KvCommand::PutFor { key, value, .. } => {
-            (key, value, false)
-        }
-        KvCommand::Lock { key, value, .. } | KvCommand::Unlock { key, value, .. } => {
-            (key, value, true)
-        }
-        KvCommand::Delete { .. } | KvCommand::DeleteTree { .. } | KvCommand::ReapTombstones => {
-            return StateGrowth::NONE;
-        }
+    let Some((key, value)) = written_by(change) else {
+        return StateGrowth::NONE;
     };
+    let is_lock = matches!(change, KvCommand::Lock { .. } | KvCommand::Unlock { .. })
+        || key.ends_with(SEMAPHORE_KEY);
 
     let bytes = match state.and_then(|state| state.kv().get(key)) {
         Some(entry) => value.len().saturating_sub(entry.value.len()) as u64,
@@ -315,14 +412,58 @@ mod tests {
         ];
 
         let budget = 1 << 20;
+        let quota = StateQuota::after(None, budget, 0);
         let fit = |used| {
             commands
                 .each_ref()
-                .map(|it| StateGrowth::of(it, &state).fits(used, budget))
+                .map(|it| StateGrowth::of(it, &state).fits(used, quota))
         };
         assert_eq!(fit(budget / 2), [true; 6]);
         assert_eq!(fit(budget), [true, true, true, false, false, false]);
         assert_eq!(fit(budget * 2), [true, true, false, false, false, false]);
+    }
+
+    #[test]
+    fn the_reserve_counts_from_the_size_at_which_the_budget_fell() {
+        let semaphore = StateGrowth::of(&put("jobs/.lock", 10), &State::default());
+        let key = StateGrowth::of(&put("jobs/1", 10), &State::default());
+
+        let ample = StateQuota::after(None, 100_000, 50_000);
+        let fallen = StateQuota::after(Some(ample), 20_000, 50_000);
+        assert!(fallen.has_fallen() && !key.fits(50_000, fallen));
+        assert!(semaphore.fits(50_000, fallen));
+
+        let used_up = StateQuota::after(Some(fallen), 20_000, 52_000);
+        assert!(!semaphore.fits(52_000, used_up));
+        assert!(!StateQuota::after(Some(used_up), 20_000, 19_000).has_fallen());
+
+        let of_new_leader = |used| StateQuota::after(None, 20_000, used).has_fallen();
+        assert_eq!([22_000, 50_000].map(of_new_leader), [false, true]);
+    }
+
+    #[test]
+    fn a_transaction_is_judged_by_its_net_effect() {
+        let state = state_of(&[("old/a", 1_000), ("old/b", 1_000)]);
+        let growth = |commands: &[Command]| {
+            let operation = |command: &Command| match command {
+                Command::Kv(change) => TxnOp::Kv(change.clone()),
+                other => unreachable!("{other:?}"),
+            };
+            let transaction = Command::Txn(commands.iter().map(operation).collect());
+            StateGrowth::of(&transaction, &state).bytes
+        };
+        let delete = |prefix: &str| {
+            let prefix = Key::from(prefix);
+            Command::Kv(KvCommand::DeleteTree { prefix })
+        };
+
+        assert_eq!(growth(&[put("new/a", 2_000), delete("old/")]), 0);
+        assert_eq!(growth(&[put("new/a", 500), put("old/a", 0)]), 0);
+
+        let twice = [put("new/a", 1_500), delete("old/a"), delete("old/a")];
+        assert_eq!(growth(&twice), 500);
+        let written_again = [delete("old/a"), put("old/a", 1_000), put("old/b", 1_500)];
+        assert_eq!(growth(&written_again), 500);
     }
 
     #[test]

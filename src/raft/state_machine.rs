@@ -37,6 +37,7 @@ pub struct StateMachine<R: Runtime> {
     observer: Option<Arc<dyn Observer>>,
     integrity: Option<Arc<Integrity<R>>>,
     backup: Option<Arc<BackupFeed>>,
+    memory_limit: Option<u64>,
 }
 
 impl<R: Runtime> StateMachine<R> {
@@ -69,6 +70,7 @@ impl<R: Runtime> StateMachine<R> {
                 observer: None,
                 integrity: None,
                 backup: None,
+                memory_limit: R::memory_limit(),
             },
             published,
         )
@@ -152,6 +154,11 @@ impl<R: Runtime> StateMachine<R> {
                 self.observed(term, index, None, Reply::Done)
             }
             Payload::<R>::Normal(stamped) => {
+                // For each entry, because a snapshot, a restore or a repair replaces the state.
+                if let Some(bytes) = self.memory_limit {
+                    self.state.limit_history(bytes);
+                }
+
                 let step = self
                     .backup
                     .is_some()

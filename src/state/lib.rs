@@ -223,6 +223,12 @@ impl State {
         (reply, touched)
     }
 
+    /// Bounds the history of keys by a server's memory limit. That changes no reply to a command, and no snapshot.
+    #[doc(hidden)]
+    pub fn limit_history(&mut self, memory_bytes: u64) {
+        self.kv.history.limit_by_memory(memory_bytes);
+    }
+
     fn clear_detached(&mut self, most: usize, touched: &mut Touched) {
         self.kv.clear_detached(
             most,

@@ -465,6 +465,7 @@ impl<R: Runtime> Explainer<'_, R> {
             pending_fsync: raft.pending_fsync(),
             lacks_space: raft.space() == muster_raft::DiskSpace::Short,
             budget: self.router.budget_status(),
+            budget_source: self.router.budget_source(),
             incidents: self.incidents.reports(),
             upgrade: Some(self.router.upgrade_status(raft)),
             identity: self.router.identity_vitals(raft),

@@ -451,8 +451,13 @@ impl Inquiry {
             "It is not enforced, so the servers may run out of memory."
         };
 
+        let source = servers
+            .iter()
+            .find_map(|server| server.vitals.as_ref()?.budget_source.as_ref());
+        let source = source.map_or_else(String::new, |it| format!(", which is {it}"));
+
         let summary = format!(
-            "The state takes {:.1} MiB, {percent} % of its memory budget. {consequence}",
+            "The state takes {:.1} MiB, {percent} % of its memory budget{source}. {consequence}",
             budget.used_bytes as f64 / f64::from(1 << 20)
         );
         self.add(severity, "state-budget", summary).advise(

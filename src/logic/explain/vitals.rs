@@ -174,6 +174,8 @@ pub struct ServerVitals {
     pub lacks_space: bool,
     /// On the leader.
     pub budget: Option<crate::budget::BudgetStatus>,
+    /// Where it comes from.
+    pub budget_source: Option<String>,
     /// On the leader: the servers that have just answered a heartbeat.
     pub in_contact: Vec<String>,
     /// The servers whose release cannot read the format in force.

@@ -21,6 +21,8 @@ pub const LIFE: Duration = Duration::from_secs(10 * 60);
 pub const MAX_CHANGES: usize = 100_000;
 /// Maximum bytes of keys and replaced values retained.
 pub const MAX_BYTES: usize = 64 << 20;
+/// They also take at most a server's memory limit divided by this.
+const MEMORY_SHARE: u64 = 8;
 /// Estimated overhead of a change, in addition to its key and value.
 const CHANGE_BYTES: usize = 320;
 
@@ -80,6 +82,8 @@ pub struct History {
     /// Oldest first. [`MAX_CHANGES`] and [`MAX_BYTES`] apply to them separately.
     trees: Arc<Vec<DeletedTree>>,
     bytes: usize,
+    /// A server's own limit below [`MAX_BYTES`].
+    max_bytes: Option<usize>,
     /// All changes after this index are retained.
     since: Index,
     /// Timestamp of the command being applied.
@@ -107,11 +111,20 @@ impl History {
         self.now
     }
 
+    pub(crate) fn limit_by_memory(&mut self, memory_bytes: u64) {
+        self.max_bytes = usize::try_from(memory_bytes / MEMORY_SHARE).ok();
+    }
+
+    fn max_bytes(&self) -> usize {
+        self.max_bytes.unwrap_or(MAX_BYTES).min(MAX_BYTES)
+    }
+
     /// Clears the history, so that it starts at `index`.
     pub(crate) fn begin_at(&mut self, index: Index) {
         *self = History {
             since: index,
             now: self.now,
+            max_bytes: self.max_bytes,
             ..History::default()
         };
     }
@@ -202,7 +215,7 @@ impl History {
             trees.iter().map(of).sum::<usize>()
         };
         while sum(&self.trees, |tree| tree.rows.len()) > MAX_CHANGES
-            || sum(&self.trees, |tree| tree.bytes) > MAX_BYTES
+            || sum(&self.trees, |tree| tree.bytes) > self.max_bytes()
         {
             self.forget_oldest_tree();
         }
@@ -278,7 +291,7 @@ impl History {
         self.by_key.insert((key.clone(), index));
         self.changes.insert((index, key.clone()), Arc::new(change));
         while is_at_bound("change-history", self.changes.len(), MAX_CHANGES + 1, 32)
-            || self.bytes > MAX_BYTES
+            || self.bytes > self.max_bytes()
         {
             self.forget_oldest();
         }

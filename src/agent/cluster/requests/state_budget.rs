@@ -9,7 +9,7 @@ use crate::wire::{self, Refusal};
 use futures_util::future::join_all;
 use muster_config::StateLimit;
 use muster_logic::budget::{
-    BudgetStatus, MEMORY_SHARE, StateGrowth, StateUsage, UsageRow, largest_prefixes,
+    BudgetStatus, MEMORY_SHARE, StateGrowth, StateQuota, StateUsage, UsageRow, largest_prefixes,
 };
 use muster_model::{Index, Instant, NodeId};
 use muster_raft::Raft;
@@ -37,6 +37,8 @@ struct BudgetLedger {
     /// What each voter has last reported.
     memory_limits: BTreeMap<NodeId, u64>,
     measured: Option<StateMeasurement>,
+    /// With the term for which it holds.
+    quota: Option<(u64, StateQuota)>,
     /// The growth of all writes that were ever admitted here, and of those among them that have ended.
     admitted: u64,
     ended: u64,
@@ -70,6 +72,14 @@ impl StateBudget {
         StateBudget {
             ledger: Mutex::new(ledger),
             measuring: Default::default(),
+        }
+    }
+
+    /// Notices a budget that has fallen, although nobody writes.
+    fn review<R: Runtime>(&self, raft: &Raft<R>) {
+        let mut ledger = self.ledger();
+        if let Some(status) = ledger.status(raft) {
+            ledger.update_quota(raft, status);
         }
     }
 
@@ -108,15 +118,55 @@ impl BudgetLedger {
         growth: StateGrowth,
     ) -> Result<(), Option<BudgetStatus>> {
         let status = self.status(raft).ok_or(None)?;
-        if let Some(budget) = status.max_bytes
+        if let Some(quota) = self.update_quota(raft, status)
             && status.is_enforced
-            && !growth.fits(status.used_bytes, budget)
+            && !growth.fits(status.used_bytes, quota)
         {
             return Err(Some(status));
         }
 
         self.admitted += growth.bytes;
         Ok(())
+    }
+
+    fn update_quota<R: Runtime>(
+        &mut self,
+        raft: &Raft<R>,
+        status: BudgetStatus,
+    ) -> Option<StateQuota> {
+        let term = self.measured?.term;
+        let before = self.quota.take().filter(|(of, _)| *of == term);
+        let before = before.map(|(_, quota)| quota);
+
+        let quota = StateQuota::after(before, status.max_bytes?, status.used_bytes);
+        self.quota = Some((term, quota));
+
+        if quota.has_fallen() && !before.is_some_and(StateQuota::has_fallen) {
+            tracing::warn!(
+                used_bytes = status.used_bytes,
+                max_bytes = status.max_bytes,
+                is_enforced = status.is_enforced,
+                "the state is larger than its budget, which is {}",
+                self.source(raft)
+            );
+        }
+        Some(quota)
+    }
+
+    /// Where the budget comes from, to follow "which is".
+    fn source<R: Runtime>(&self, raft: &Raft<R>) -> String {
+        let smallest = self.memory_limits.iter().min_by_key(|(_, bytes)| **bytes);
+        let (StateLimit::ByMemory, Some((id, bytes))) = (self.limit, smallest) else {
+            return "set by limits.state_max_bytes".to_owned();
+        };
+
+        let configuration = raft.configuration();
+        let server = configuration.servers.get(id);
+        let name = server.map_or_else(|| id.to_string(), |it| it.server.name.to_string());
+        format!(
+            "a quarter of the {} MiB of memory of server {name}",
+            bytes >> 20
+        )
     }
 }
 
@@ -129,6 +179,12 @@ impl<R: Runtime> Router<R> {
     /// On the leader: the state's size and budget.
     pub(crate) fn budget_status(&self) -> Option<BudgetStatus> {
         self.state_budget.ledger().status(self.raft()?)
+    }
+
+    /// On the leader: where the budget comes from.
+    pub(crate) fn budget_source(&self) -> Option<String> {
+        let raft = self.raft().filter(|raft| raft.leadership().is_us())?;
+        Some(self.state_budget.ledger().source(raft))
     }
 
     /// On the leader: makes room for `command`, or refuses it. The charge must be kept until the proposal has ended.
@@ -154,10 +210,11 @@ impl<R: Runtime> Router<R> {
             // The term has ended meanwhile.
             Err(None) => Err(Refusal::NotLeader(None)),
             Err(Some(status)) => Err(Refusal::Refused(format!(
-                "the state is full: it takes {} of the {} bytes of limits.state_max_bytes. Delete data \
-                 ('muster operator usage state' shows the largest), or raise that setting on the servers",
+                "the state is full: it takes {} of the {} bytes of its budget, which is {}. Delete data \
+                 ('muster operator usage state' shows the largest), or raise limits.state_max_bytes on the servers",
                 status.used_bytes,
-                status.max_bytes.unwrap_or_default()
+                status.max_bytes.unwrap_or_default(),
+                budget.ledger().source(raft)
             ))),
         }
     }
@@ -213,6 +270,7 @@ impl<R: Runtime> Router<R> {
                 self.measure_state(raft).await;
                 let pause = INTERVAL.max(R::now().since(began) * 100);
                 self.collect_memory_limits(raft).await;
+                self.state_budget.review(raft);
 
                 tokio::select! {
                     biased;

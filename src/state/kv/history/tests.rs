@@ -81,6 +81,21 @@ fn changes_and_bytes_have_a_bound_and_the_window_says_where_it_begins() {
 }
 
 #[test]
+fn a_small_server_keeps_an_eighth_of_its_memory() {
+    let mut state = State::default();
+    state.limit_history(8 * 35_000);
+    for index in 1..=8 {
+        apply(
+            &mut state,
+            index,
+            1,
+            put("k", vec![0; 10_000 + index as usize]),
+        );
+    }
+    assert_eq!(state.kv().history().since(), 5, "three replaced values fit");
+}
+
+#[test]
 fn a_loaded_state_remembers_nothing_of_how_it_came_to_be() {
     let mut state = State::default();
     apply(&mut state, 1, 1, put("a", vec![1]));
