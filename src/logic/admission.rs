@@ -18,7 +18,7 @@ use std::time::Duration;
 const MAX_QUEUEING: Duration = Duration::from_millis(250);
 /// The slowest supported `fsync`. A write may have to wait for the one in progress, however few bytes are ahead of it.
 const MAX_SYNC: Duration = Duration::from_millis(500);
-/// How long a measurement holds. After that an idle lane starts with the least window, and one that is stuck at it
+/// How long a measurement holds. After that an idle lane starts with the least window, and one that seems saturated
 /// lets a write pass alone.
 const MEASUREMENT_LIFE: Duration = Duration::from_secs(3);
 /// Half a second at 1 Mbit/s. A larger write passes alone.
@@ -144,6 +144,8 @@ pub struct WriteLane<W> {
 
     window: u64,
     last_commit: Instant,
+    /// Whether that commit was delayed by other writes, as far as `alone` tells.
+    is_saturated: bool,
     /// The latency of the last write that had the lane to itself, and when it ended.
     alone: Option<(Duration, Instant)>,
 }
@@ -161,6 +163,7 @@ impl<W> WriteLane<W> {
             serial: 0,
             window: MIN_WINDOW_BYTES,
             last_commit: Instant::ZERO,
+            is_saturated: false,
             alone: None,
         }
     }
@@ -218,7 +221,7 @@ impl<W> WriteLane<W> {
     pub fn admit_next(&mut self, now: Instant) -> Option<(W, AdmittedWrite)> {
         let (&place, first) = self.queue.first_key_value()?;
         let bytes = first.bytes;
-        if !self.fits(bytes) || (self.in_flight > 0 && self.is_stuck(now)) {
+        if !self.fits(bytes) || (self.in_flight > 0 && self.needs_measurement(now)) {
             return None;
         }
 
@@ -235,10 +238,12 @@ impl<W> WriteLane<W> {
         }
 
         let latency = now.since(write.at).max(Duration::from_micros(1));
-        if write.ahead == 0 {
+        if write.ahead == 0 && self.in_flight == 0 {
             self.alone = Some((latency, now));
         }
-        let alone = self.alone.map_or(latency, |(alone, _)| alone.min(latency));
+        let alone = self
+            .alone
+            .map_or(Duration::ZERO, |(alone, _)| alone.min(latency));
 
         // The bytes up to this write took `carried`, and a window may take `allowed`.
         let carried = alone.max(latency.saturating_sub(alone.min(MAX_SYNC)));
@@ -249,11 +254,13 @@ impl<W> WriteLane<W> {
         let bytes = bytes.min(MAX_WINDOW_BYTES.into()) as u64 + write.bytes / 2;
         self.window = bytes.clamp(MIN_WINDOW_BYTES, MAX_WINDOW_BYTES);
         self.last_commit = now;
+        self.is_saturated = carried > alone + MAX_QUEUEING / 2;
     }
 
     fn begin(&mut self, now: Instant, bytes: u64) -> AdmittedWrite {
         if self.in_flight == 0 && now.since(self.last_commit) > MEASUREMENT_LIFE {
             self.window = MIN_WINDOW_BYTES;
+            self.is_saturated = false;
         }
 
         let ahead = self.in_flight_bytes;
@@ -272,9 +279,9 @@ impl<W> WriteLane<W> {
     }
 
     /// Whether the disk may have become slow since a write last passed alone, which then looks like a full link.
-    fn is_stuck(&self, now: Instant) -> bool {
+    fn needs_measurement(&self, now: Instant) -> bool {
         let is_outdated = |(_, at)| now.since(at) > MEASUREMENT_LIFE;
-        self.window == MIN_WINDOW_BYTES && self.alone.is_some_and(is_outdated)
+        self.is_saturated && self.alone.is_none_or(is_outdated)
     }
 }
 
@@ -372,7 +379,7 @@ mod tests {
             }
         }
 
-        /// Runs for `millis`, where `cost` gives those of a batch by its bytes. Returns the writes and the longest latency.
+        /// Runs for `millis`; a batch takes `cost` of its bytes. Returns the writes and the longest latency.
         fn run(&mut self, millis: u64, cost: impl Fn(u64) -> u64) -> (u64, Duration) {
             let end = self.now + millis;
             let (mut writes, mut longest) = (0, Duration::ZERO);

@@ -33,7 +33,7 @@ const SEMAPHORE_KEY: &[u8] = b"/.lock";
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StateGrowth {
     pub bytes: u64,
-    /// Whether it is a session, a small lock or semaphore, a registration or a login, without which services stop working.
+    /// Whether it is a session, a small lock or semaphore, a registration or a login, all of which services need.
     pub is_reserved: bool,
 }
 

@@ -3,7 +3,7 @@
 //!
 //! Entries alone are not enough: overwriting one 500 kB key fills gigabytes before there are 16,384 of them. So a
 //! snapshot is also due once the log since the last one is as large as the state, and no more than that is kept for
-//! lagging followers. A log below [`MIN_LOG_BYTES`] is left alone. Many small entries take long to replay, so they cause
+//! lagging followers. A log below [`MIN_LOG_BYTES`] is left alone. Many small entries replay slowly, so they cause
 //! a snapshot too, but by default only of [`MAX_AMPLIFICATION`] times their bytes.
 //!
 //! A follower that is sent a snapshot needs all entries after it, however many snapshots the leader takes meanwhile.

@@ -118,7 +118,7 @@ impl<R: Runtime> Raft<R> {
         saved.map_err(|error| format!("cannot write raft/history: {error}"))
     }
 
-    /// The last entry that is known to be committed, if a log with the entries `shown` cannot hold it. openraft does not
+    /// An entry that is known to be committed, if a log with the entries `shown` cannot hold it. openraft does not
     /// check that: it assumes that all logs match up to its commit index, even if this server lags behind that.
     pub(crate) fn contradicted_by(
         &self,

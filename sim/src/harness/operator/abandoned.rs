@@ -18,9 +18,8 @@ use std::time::Duration;
 
 /// Outlasts its inquiry at its former peers.
 const RECOVERS_WITHIN: Duration = Duration::from_secs(30);
-/// Time for gossip to tell the client agents of the real recovery.
 const CALM_FOR: Duration = Duration::from_secs(1);
-/// Where a client agent remembers the rivals that it has declined.
+/// Where a client agent remembers its history, and the rivals that it has declined.
 const HISTORY_FILE: &str = "data/serf/history";
 
 impl Operator {
@@ -29,6 +28,7 @@ impl Operator {
         LOGBOOK.with_borrow_mut(|log| log.has_abandoned_server = true);
         self.commit_to_finish();
 
+        let before_recovery = self.client_memories();
         let first = *self.rng.pick(&lost);
         move_to_own_host(first);
         let losses = lost.into_iter().map(|host| self.destroy(host)).collect();
@@ -56,6 +56,10 @@ impl Operator {
             let message = format!("{ABANDONED_SERVER} does not recover within {RECOVERS_WITHIN:?}");
             fail(FINISHES, message);
         }
+
+        // A client agent that has missed both recoveries follows the first that it hears of.
+        let is_ready = || have_all_changed(&before_recovery) && self.is_calm();
+        self.wait_for("the client agents", is_ready).await?;
         self.run_abandoned_server().await?;
 
         LOGBOOK.with_borrow_mut(|log| log.has_abandoned_server = false);
@@ -67,13 +71,8 @@ impl Operator {
     /// A client agent that reaches only that server rightly takes it for the operator's latest recovery. So the server
     /// is stopped early if a fault strikes before every client agent has heard from both sides.
     async fn run_abandoned_server(&mut self) -> Result<(), Abandoned> {
-        self.wait_for("a calm moment", || self.is_calm()).await?;
-
-        let memory =
-            |host: HostId| world::with(|w| w.host(host).disk_state.content(HISTORY_FILE).ok());
-        let clients = self.plan.clients.iter().filter(|host| !is_remote(**host));
-        let before = Vec::from_iter(clients.map(|&host| (host, memory(host))));
-        let have_all_heard = || before.iter().all(|(host, before)| memory(*host) != *before);
+        let before = self.client_memories();
+        let have_all_heard = || have_all_changed(&before);
 
         note(format!("the abandoned {ABANDONED_SERVER} boots"));
         self.faults.nodes().restart(ABANDONED_SERVER);
@@ -86,6 +85,11 @@ impl Operator {
 
         self.faults.nodes().switch_off(ABANDONED_SERVER);
         self.prune_members().await.map(drop)
+    }
+
+    fn client_memories(&self) -> Vec<(HostId, Option<Vec<u8>>)> {
+        let clients = self.plan.clients.iter().filter(|host| !is_remote(**host));
+        clients.map(|&host| (host, memory_of(host))).collect()
     }
 
     fn is_calm(&self) -> bool {
@@ -101,6 +105,15 @@ impl Operator {
             })
         })
     }
+}
+
+fn memory_of(client: HostId) -> Option<Vec<u8>> {
+    world::with(|w| w.host(client).disk_state.content(HISTORY_FILE).ok())
+}
+
+fn have_all_changed(memories: &[(HostId, Option<Vec<u8>>)]) -> bool {
+    let mut memories = memories.iter();
+    memories.all(|(client, before)| memory_of(*client) != *before)
 }
 
 /// Gives [`ABANDONED_SERVER`] the disk and the settings of the server on `host`, and a `peers.json` that lists only it.

@@ -36,7 +36,7 @@ pub(super) struct Ledger {
     pub incidents: Vec<(u64, HostId, IncidentKind)>,
     /// The marks that each server has had on its present disk.
     marks: BTreeMap<(HostId, u32, Key), Box<[u8]>>,
-    /// The values of the acknowledged marks. A leader that lost its own may write another, while a follower has kept it.
+    /// The values of the acknowledged marks. A leader may lose its own and write another, while a follower keeps it.
     acknowledged_marks: BTreeSet<Box<[u8]>>,
 }
 

@@ -1,7 +1,7 @@
 //! Makes writes wait for their [admission](muster_logic::admission).
 //!
 //! Every agent on a write's way does so, not only the leader. Otherwise a flood would fill the connection to the next
-//! hop, which carries other clients' writes too. A server has one queue for its own log and one for forwarding, because a
+//! hop, which carries other clients' writes too. A server has one queue for its own log and one for forwarding: a
 //! proposal keeps its room until it is applied or truncated, and must not hold up the writes to another leader.
 
 use crate::wire::Refusal;
