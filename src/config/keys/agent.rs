@@ -334,8 +334,8 @@ pub(super) const KEYS: &[ConfigKey] = &[
     live(
         "raft_snapshot_threshold",
         Int,
-        "16384",
-        "number of new log entries that triggers a snapshot; unless it is set, they must also have a third of the size of the state",
+        "0",
+        "number of new log entries that triggers a snapshot; 0 means 16,384 that also have a third of the size of the state",
     ),
     live(
         "raft_state_repair",
