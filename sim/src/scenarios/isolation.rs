@@ -37,9 +37,9 @@ pub(super) async fn lost_by_gossip() -> Findings {
     const BLOCKED: &str = "U1-blocked-gossip";
 
     match current_plan().seed % 6 {
-        0 | 4 => findings(BLOCKED, block_gossip(&start().0).await),
+        0 => findings(BLOCKED, block_gossip(&start().0).await),
         2 => findings(BLOCKED, lose_address(&start().0, CLIENT).await),
-        5 => {
+        4 => {
             let sole_server = Cluster::start(&plan(&SERVERS[..1], &[CLIENT], &[]));
             findings(BLOCKED, lose_address(&sole_server, SERVERS[0]).await)
         }
