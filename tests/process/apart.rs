@@ -33,6 +33,17 @@ fn await_env(agent: &Agent, env: &str) {
     );
 }
 
+/// Waits until gossip has told `agent` of the history of `server`. It follows the first that it hears of.
+fn await_tags(agent: &Agent, server: &Agent) {
+    let has_heard = || {
+        let member = server.json("/v1/agent/self").unwrap_or_default()["Member"].take();
+        let members = agent.json("/v1/agent/members").unwrap_or_default();
+        let mut members = members.as_array().into_iter().flatten();
+        members.any(|it| it["Name"] == member["Name"] && it["Tags"] == member["Tags"])
+    };
+    eventually("it has the server's tags", LONG, has_heard, || agent.said());
+}
+
 fn await_log(agent: &Agent, words: &str) {
     eventually(
         words,
@@ -341,6 +352,7 @@ fn an_abandoned_recovery_gets_neither_the_servers_nor_the_clients_of_the_running
             || server.said(),
         );
         await_env(&cluster.client, env);
+        await_tags(&cluster.client, server);
         if host == 1 {
             server.kill();
         }
