@@ -104,6 +104,30 @@ impl Kv {
         self.entries.below(prefix)
     }
 
+    /// The entries from `first` on, in byte order.
+    #[doc(hidden)]
+    pub fn starting_at(&self, first: Key) -> impl Iterator<Item = &Arc<Entry>> {
+        self.entries.starting_at(first)
+    }
+
+    /// The highest `modify_index` under `prefix`, or 0. It visits one row in hundreds.
+    #[doc(hidden)]
+    pub fn latest_below(&self, prefix: &Key) -> Index {
+        self.entries.latest_below(prefix)
+    }
+
+    /// The bytes of all keys and values.
+    #[doc(hidden)]
+    pub fn bytes(&self) -> u64 {
+        self.entries.bytes()
+    }
+
+    /// The highest index among reaped tombstones. Any prefix may have changed at it.
+    #[doc(hidden)]
+    pub fn reaped(&self) -> Index {
+        self.reaped
+    }
+
     /// Index marks for a read of one key: its modify index, or the table's if it is missing.
     pub fn marks_of_key(&self, key: &[u8]) -> IndexMarks {
         match self.entries.get(key) {
@@ -130,16 +154,10 @@ impl Kv {
         latest: Index,
         counts: impl Fn(&Key) -> bool,
     ) -> IndexMarks {
-        let tombstoned = self
-            .tombstones
-            .range(prefix.clone()..)
-            .take_while(|(key, _)| key.starts_with(prefix))
-            .filter(|(key, _)| counts(key));
         let unlisted =
             self.last_unlisted_delete(|tree| tree.starts_with(prefix) || prefix.starts_with(tree));
-        let changed = tombstoned
-            .map(|(_, index)| *index)
-            .fold(latest.max(unlisted), Index::max);
+        let changed = self.last_tombstone(prefix, latest.max(unlisted), counts);
+
         // A prefix without a trace has the table's index. Reaping must not take that back.
         let has_trace = latest > 0 || changed > self.reaped;
         IndexMarks {

@@ -316,6 +316,19 @@ impl History {
             .take_while(|change| change.index > self.since)
     }
 
+    /// Whether it shows that no key under `prefix` has changed after `index`.
+    #[doc(hidden)]
+    pub fn proves_untouched(&self, prefix: &Key, index: Index) -> bool {
+        let mut changed = self
+            .by_key
+            .range((prefix.clone(), 0)..)
+            .take_while(|(key, _)| key.starts_with(prefix));
+
+        index >= self.since
+            && changed.all(|(_, changed_at)| *changed_at <= index)
+            && self.tree_changes(prefix, index).next().is_none()
+    }
+
     /// The changes of one key, the oldest first.
     pub fn of_key(&self, key: &Key) -> impl Iterator<Item = Arc<Change>> {
         let places = self

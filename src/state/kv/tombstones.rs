@@ -102,6 +102,37 @@ impl Kv {
         self.index = at.index;
     }
 
+    /// The index of the newest tombstone under `prefix` that `counts`, or `least` if that is higher.
+    ///
+    /// It searches by key and by age in turns, because there may be many tombstones under the prefix, or many newer
+    /// ones elsewhere.
+    pub(super) fn last_tombstone(
+        &self,
+        prefix: &Key,
+        least: Index,
+        counts: impl Fn(&Key) -> bool,
+    ) -> Index {
+        let by_key = self
+            .tombstones
+            .range(prefix.clone()..)
+            .take_while(|(key, _)| key.starts_with(prefix));
+        let newest_first = self.tombstone_batches.iter().rev();
+        let by_age = newest_first
+            .take_while(|(index, _)| **index > least)
+            .flat_map(|(index, batch)| batch.keys.iter().map(move |key| (key, index)));
+
+        let mut last = least;
+        for ((key, index), (recent_key, recent_index)) in by_key.zip(by_age) {
+            if recent_key.starts_with(prefix) && counts(recent_key) {
+                return *recent_index;
+            }
+            if *index > last && counts(key) {
+                last = *index;
+            }
+        }
+        last
+    }
+
     /// Index of the last deletion without per-key tombstones: a prefix for which `counts` is true, or a reaped one.
     pub(super) fn last_unlisted_delete(&self, counts: impl Fn(&Key) -> bool) -> Index {
         self.tree_tombstones
