@@ -6,6 +6,8 @@
 //! lagging followers. A log below [`MIN_LOG_BYTES`] is left alone. Many small entries replay slowly, so they cause
 //! a snapshot too, but by default only of [`MAX_AMPLIFICATION`] times their bytes.
 //!
+//! A state that has shrunk to a fraction of its files gets a snapshot too, which replaces both earlier ones.
+//!
 //! A follower that is sent a snapshot needs all entries after it, however many snapshots the leader takes meanwhile.
 //! Without them it would get one snapshot after another. They are kept up to [`CATCH_UP_FACTOR`] times those bytes.
 //!
@@ -34,6 +36,8 @@ use std::time::Duration;
 const MIN_LOG_BYTES: u64 = 32 << 20;
 /// The bytes of snapshot for each byte of log, unless a threshold is configured.
 const MAX_AMPLIFICATION: u64 = 3;
+/// Files this many times as large as the state are worth replacing. In steady state they reach twice its size.
+const SHRINK_FACTOR: u64 = 3;
 /// The snapshot starts this far before the log must stop. The log grows in 4 MiB segments, each of which may also
 /// enlarge the snapshot.
 const HEAD_START: u64 = 16 << 20;
@@ -66,6 +70,7 @@ pub(super) async fn keep_log_short<R: Runtime>(raft: Weak<RaftInner<R>>) {
     let _ = raft.upgrade().map(|inner| CompactionState::of(&inner));
     let mut count_at = spread::<R>(interval);
     let mut look_at = count_at;
+    let mut measured = 0;
     loop {
         tokio::select! {
             biased;
@@ -79,7 +84,8 @@ pub(super) async fn keep_log_short<R: Runtime>(raft: Weak<RaftInner<R>>) {
         if counts || interval != interval_before {
             count_at = spread::<R>(interval);
         }
-        if look(&inner, counts).await.is_err() {
+        let is_shrunk = counts && has_shrunk(&inner, &mut measured).await;
+        if look(&inner, counts, is_shrunk).await.is_err() {
             return;
         }
         look_at = match inner.space.space() {
@@ -188,8 +194,38 @@ impl CompactionState {
     }
 }
 
+/// Whether files of `file_bytes` are far larger than a state of `state_bytes`.
+fn outweighs(file_bytes: u64, state_bytes: u64) -> bool {
+    file_bytes / SHRINK_FACTOR >= state_bytes.max(MIN_LOG_BYTES / 2)
+}
+
+/// Whether the state has shrunk to a fraction of its files. `measured` is the last index at which it had not.
+async fn has_shrunk<R: Runtime>(inner: &RaftInner<R>, measured: &mut Index) -> bool {
+    let standing = CompactionState::of(inner);
+    let state = inner.published.view().state.clone();
+
+    // Measuring visits every row. The keys alone usually settle it.
+    let may_have = standing.entries() > 0
+        && standing.applied != *measured
+        && outweighs(standing.next_snapshot(), state.kv().bytes());
+    if !may_have {
+        return false;
+    }
+
+    let length = R::spawn_blocking(move || snapshot::length_of(&state)).await;
+    let is_shrunk = length.is_ok_and(|bytes| outweighs(standing.next_snapshot(), bytes));
+    if !is_shrunk {
+        *measured = standing.applied;
+    }
+    is_shrunk
+}
+
 /// Takes a snapshot if one is due. The entry threshold applies only if `counts` is set.
-async fn look<R: Runtime>(inner: &Arc<RaftInner<R>>, counts: bool) -> Result<(), Fatal<Types<R>>> {
+async fn look<R: Runtime>(
+    inner: &Arc<RaftInner<R>>,
+    counts: bool,
+    is_shrunk: bool,
+) -> Result<(), Fatal<Types<R>>> {
     let _files = inner.integrity.files.lock().await;
     let mut standing = CompactionState::of(inner);
     if inner.space.space() == DiskSpace::Short && !is_planted("entries-only") {
@@ -200,18 +236,26 @@ async fn look<R: Runtime>(inner: &Arc<RaftInner<R>>, counts: bool) -> Result<(),
     let threshold = standing
         .threshold(&inner.compaction.load())
         .filter(|_| counts);
-    let mut is_due = standing.is_due(threshold, inner.space.space());
+    let mut is_due =
+        standing.is_due(threshold, inner.space.space()) || (is_shrunk && standing.entries() > 0);
     if_planted!("entries-only" => is_due = threshold.is_some_and(|threshold| standing.entries() >= threshold));
     let is_made = is_due && fits(inner, standing).await;
     inner.stays_short.store(
         !is_made && inner.space.space() == DiskSpace::Short,
         Ordering::Release,
     );
-    if is_made {
-        compact(inner, standing.snapshot).await
-    } else {
-        Ok(())
+    if !is_made {
+        return Ok(());
     }
+
+    compact(inner, standing.snapshot).await?;
+    let new_bytes = CompactionState::of(inner).snapshot_bytes;
+    if outweighs(standing.snapshot_bytes, new_bytes)
+        && let Err(error) = inner.snapshots.drop_older()
+    {
+        tracing::warn!(%error, "the snapshot of a much larger state cannot be removed");
+    }
+    Ok(())
 }
 
 /// Takes a snapshot beyond entry `before`, and purges the log except for what followers may need.
@@ -421,6 +465,13 @@ mod tests {
         };
         assert!(!threshold(299, true) && threshold(300, true));
         assert!(threshold(0, false));
+    }
+
+    #[test]
+    fn files_outweigh_only_a_state_that_has_shrunk() {
+        let outweighs = |files, state| super::outweighs(files * MIB, state * MIB);
+        assert!(outweighs(1_500, 0) && outweighs(1_500, 400));
+        assert!(!outweighs(2_000, 1_000) && !outweighs(47, 0));
     }
 
     #[test]
