@@ -22,6 +22,9 @@ pub enum Topic {
     Table(Table),
     /// The ACL token with this accessor.
     Token(AclId),
+    /// The ACL policy or role with this ID.
+    #[doc(hidden)]
+    PolicyOrRole(AclId),
 }
 
 impl Topic {

@@ -176,6 +176,7 @@ struct TopicIndex {
     service_health: BTreeMap<Arc<str>, Tickets>,
     tables: BTreeMap<Table, Tickets>,
     tokens: BTreeMap<AclId, Tickets>,
+    linked: BTreeMap<AclId, Tickets>,
 }
 
 impl TopicIndex {
@@ -197,6 +198,7 @@ impl TopicIndex {
                 .add(ticket),
             Topic::Table(table) => self.tables.entry(*table).or_default().add(ticket),
             Topic::Token(accessor) => self.tokens.entry(*accessor).or_default().add(ticket),
+            Topic::PolicyOrRole(id) => self.linked.entry(*id).or_default().add(ticket),
         }
     }
 
@@ -210,6 +212,7 @@ impl TopicIndex {
             Topic::ServiceHealth(name) => remove_from(&mut self.service_health, name, ticket),
             Topic::Table(table) => remove_from(&mut self.tables, table, ticket),
             Topic::Token(accessor) => remove_from(&mut self.tokens, accessor, ticket),
+            Topic::PolicyOrRole(id) => remove_from(&mut self.linked, id, ticket),
         }
     }
 
@@ -234,6 +237,7 @@ impl TopicIndex {
             Topic::ServiceHealth(name) => extend_from(&self.service_health, name, found),
             Topic::Table(table) => extend_from(&self.tables, table, found),
             Topic::Token(accessor) => extend_from(&self.tokens, accessor, found),
+            Topic::PolicyOrRole(id) => extend_from(&self.linked, id, found),
         }
     }
 }

@@ -505,6 +505,7 @@ impl AclEdit<'_> {
         let policy = Arc::new(AclPolicy { id, spec, version });
         self.tables.policies.put(policy.clone());
         self.tables.policies.index = self.index;
+        self.touched.add(Topic::PolicyOrRole(id));
         self.touched.add(Topic::Table(Table::AclPolicies));
         Reply::Acl(AclRow::Policy(policy))
     }
@@ -518,6 +519,7 @@ impl AclEdit<'_> {
         if self.tables.policies.take(id) {
             self.note_deletion(AclRowId::Policy(id));
             (self.tables.policies.index, self.tables.marks.unlinked) = (self.index, self.index);
+            self.touched.add(Topic::PolicyOrRole(id));
             self.touched.add(Topic::Table(Table::AclPolicies));
         }
         Ok(Reply::Done)
@@ -539,6 +541,7 @@ impl AclEdit<'_> {
         let role = Arc::new(AclRole { id, spec, version });
         self.tables.roles.put(role.clone());
         self.tables.roles.index = self.index;
+        self.touched.add(Topic::PolicyOrRole(id));
         self.touched.add(Topic::Table(Table::AclRoles));
         Ok(Reply::Acl(AclRow::Role(role)))
     }
@@ -547,6 +550,7 @@ impl AclEdit<'_> {
         if self.tables.roles.take(id) {
             self.note_deletion(AclRowId::Role(id));
             (self.tables.roles.index, self.tables.marks.unlinked) = (self.index, self.index);
+            self.touched.add(Topic::PolicyOrRole(id));
             self.touched.add(Topic::Table(Table::AclRoles));
         }
         Reply::Done

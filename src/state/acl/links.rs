@@ -36,6 +36,27 @@ impl AclTables {
             .unwrap_or(0)
     }
 
+    /// The IDs of the policies and roles that `links` lead to. `None` if a change of any other may matter too, because
+    /// a link has only a name, or its row is gone.
+    #[doc(hidden)]
+    pub fn linked_ids(&self, links: &AclLinks) -> Option<Vec<muster_model::AclId>> {
+        let mut ids = Vec::new();
+        for link in &links.policies {
+            self.policies.find(link)?;
+            ids.push(link.id?);
+        }
+        for link in &links.roles {
+            let role = self.roles.find(link)?;
+            ids.push(link.id?);
+
+            for link in &role.spec.links.policies {
+                self.policies.find(link)?;
+                ids.push(link.id?);
+            }
+        }
+        Some(ids)
+    }
+
     /// The permissions of `token` in `datacenter`.
     pub fn grant(&self, token: &AclToken, datacenter: &Datacenter) -> Grant {
         let mut grant = Grant {

@@ -363,6 +363,9 @@ impl AclTables {
         };
         *table_index = index;
         touched.add(topic);
+        if let AclRowId::Policy(id) | AclRowId::Role(id) = id {
+            touched.add(Topic::PolicyOrRole(id));
+        }
     }
 
     pub(crate) fn replication_sections(&self) -> impl Iterator<Item = ReplicationSection> {
