@@ -107,7 +107,16 @@ impl Authorizer {
 
     /// A key or prefix at or below `prefix` that may not be written; `None` if the whole tree may.
     pub fn unwritable_below<'a>(&'a self, prefix: &'a [u8]) -> Option<&'a [u8]> {
-        if !self.allows_by_prefix(Resource::Key.write(), prefix) {
+        self.denied_below(Resource::Key.write(), prefix)
+    }
+
+    /// The same for any permission on keys.
+    pub(super) fn denied_below<'a>(
+        &'a self,
+        permission: Permission,
+        prefix: &'a [u8],
+    ) -> Option<&'a [u8]> {
+        if !self.allows_by_prefix(permission, prefix) {
             return Some(prefix);
         }
         let table = &self.tables[Resource::Key as usize];
@@ -123,7 +132,7 @@ impl Authorizer {
         );
         rules
             .find(|(name, disposition)| {
-                name.starts_with(prefix) && !disposition.allows(Access::Write)
+                name.starts_with(prefix) && !disposition.allows(permission.access)
             })
             .map(|(name, _)| name)
     }

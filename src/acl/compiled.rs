@@ -4,10 +4,17 @@ use super::authorizer::Authorizer;
 use super::grant::Grant;
 use super::rights::Rights;
 use muster_config::DefaultPolicy;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 
 const MIN_SWEEP: usize = 16;
+/// Compiled rules take at most an agent's memory limit divided by this.
+const MEMORY_SHARE: u64 = 16;
+const BYTES_WITHOUT_LIMIT: u64 = 512 << 20;
+/// The tables of a set of rules without any.
+const EMPTY_BYTES: u64 = 2_048;
+/// The compiled bytes for each byte of text.
+const EXPANSION: u64 = 3;
 
 pub(super) fn compile(grant: &Grant, default: DefaultPolicy) -> Authorizer {
     match grant.rules() {
@@ -28,6 +35,8 @@ pub struct CompiledPolicies {
     compiled: BTreeMap<Vec<Arc<str>>, Weak<Authorizer>>,
     /// At this many entries, those that no token uses are dropped.
     sweep_at: usize,
+    bytes: u64,
+    max_bytes: u64,
 }
 
 impl CompiledPolicies {
@@ -36,7 +45,31 @@ impl CompiledPolicies {
             default,
             compiled: BTreeMap::new(),
             sweep_at: MIN_SWEEP,
+            bytes: 0,
+            max_bytes: BYTES_WITHOUT_LIMIT,
         }
+    }
+
+    pub fn limit_by_memory(&mut self, memory_bytes: Option<u64>) {
+        self.max_bytes = memory_bytes.map_or(BYTES_WITHOUT_LIMIT, |bytes| bytes / MEMORY_SHARE);
+    }
+
+    pub fn default_policy(&self) -> DefaultPolicy {
+        self.default
+    }
+
+    /// Whether the rules in use exceed their share of the memory, so that the caller must drop some permissions.
+    pub fn is_full(&mut self) -> bool {
+        if self.bytes > self.max_bytes {
+            self.sweep();
+        }
+        self.bytes > self.max_bytes
+    }
+
+    fn sweep(&mut self) {
+        self.compiled.retain(|_, it| it.strong_count() > 0);
+        self.sweep_at = MIN_SWEEP.max(2 * self.compiled.len());
+        self.bytes = self.compiled.keys().map(|texts| bytes_of(texts)).sum();
     }
 
     /// The same as [`Rights::of`].
@@ -47,13 +80,43 @@ impl CompiledPolicies {
         }
 
         if self.compiled.len() >= self.sweep_at {
-            self.compiled.retain(|_, it| it.strong_count() > 0);
-            self.sweep_at = MIN_SWEEP.max(2 * self.compiled.len());
+            self.sweep();
         }
 
         let authorizer = Arc::new(compile(&grant, self.default));
+        self.bytes += bytes_of(&texts);
         self.compiled.insert(texts, Arc::downgrade(&authorizer));
         Rights::of_compiled(grant, authorizer)
+    }
+}
+
+fn bytes_of(texts: &[Arc<str>]) -> u64 {
+    let length: usize = texts.iter().map(|text| text.len()).sum();
+    EMPTY_BYTES + EXPANSION * length as u64
+}
+
+/// One copy of each policy's text, for grants that arrive from a server one by one.
+#[derive(Debug, Default)]
+#[doc(hidden)]
+pub struct PolicyTexts {
+    texts: BTreeSet<Arc<str>>,
+    /// At this many, those that no grant uses are dropped.
+    sweep_at: usize,
+}
+
+impl PolicyTexts {
+    pub fn share(&mut self, grant: &mut Arc<Grant>) {
+        if self.texts.len() >= self.sweep_at {
+            self.texts.retain(|text| Arc::strong_count(text) > 1);
+            self.sweep_at = MIN_SWEEP.max(2 * self.texts.len());
+        }
+
+        for policy in &mut Arc::make_mut(grant).policies {
+            match self.texts.get(&policy.rules) {
+                Some(known) => policy.rules = known.clone(),
+                None => _ = self.texts.insert(policy.rules.clone()),
+            }
+        }
     }
 }
 
@@ -88,5 +151,29 @@ mod tests {
 
         let users = policies.compiled.values().map(Weak::strong_count);
         assert_eq!(Vec::from_iter(users.filter(|count| *count > 0)), [2, 1]);
+    }
+
+    #[test]
+    fn only_distinct_rules_in_use_fill_it() {
+        let mut policies = CompiledPolicies::new(DefaultPolicy::Deny);
+        policies.limit_by_memory(Some(MEMORY_SHARE * 10 * EMPTY_BYTES));
+
+        let _same = Vec::from_iter((0..100).map(|_| policies.rights_of(reader_of(0))));
+        assert!(!policies.is_full());
+
+        let distinct = Vec::from_iter((1..12).map(|key| policies.rights_of(reader_of(key))));
+        assert!(policies.is_full());
+        drop(distinct);
+        assert!(!policies.is_full());
+    }
+
+    #[test]
+    fn equal_texts_become_one() {
+        let mut texts = PolicyTexts::default();
+        let mut grants = [0, 1, 0].map(reader_of);
+        grants.iter_mut().for_each(|grant| texts.share(grant));
+
+        let [first, other, same] = grants.map(|grant| grant.policies[0].rules.clone());
+        assert!(Arc::ptr_eq(&first, &same) && first != other);
     }
 }

@@ -17,7 +17,7 @@ mod tests;
 
 pub use authorizer::Authorizer;
 #[doc(hidden)]
-pub use compiled::CompiledPolicies;
+pub use compiled::{CompiledPolicies, PolicyTexts};
 pub use grant::{Grant, GrantedPolicy, RuleMatch};
 pub use permission::{Access, Permission, Resource};
 pub use rights::{Denial, Rights};

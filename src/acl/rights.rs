@@ -225,6 +225,17 @@ impl Rights {
         }
     }
 
+    /// Whether every key with `prefix` is readable.
+    #[doc(hidden)]
+    pub fn reads_tree(&self, prefix: &[u8]) -> bool {
+        self.0.as_ref().is_none_or(|restriction| {
+            let authorizer = &restriction.authorizer;
+            authorizer
+                .denied_below(Resource::Key.read(), prefix)
+                .is_none()
+        })
+    }
+
     /// Fails unless every key with `prefix` is writable.
     pub fn require_tree(&self, prefix: &[u8]) -> Result<(), Denial> {
         let Some(restriction) = &self.0 else {
