@@ -37,6 +37,10 @@ pub struct ReadOptions {
     /// The caller's identity. Carried separately in RPCs, because older releases decode this struct.
     #[serde(skip)]
     pub requester: Requester,
+    /// Whether a large list may come in pages. In RPCs the method says so.
+    #[serde(skip)]
+    #[doc(hidden)]
+    pub takes_pages: bool,
 }
 
 /// The `Cache-Control` header of a request with `cached`.
@@ -97,6 +101,7 @@ impl ReadOptions {
             wait,
             dc: datacenter(params),
             cached,
+            takes_pages: false,
         })
     }
 }

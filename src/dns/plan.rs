@@ -96,6 +96,7 @@ pub fn found_nothing(rows: &Rows) -> bool {
         | Rows::PreparedQueries(_)
         | Rows::Executed(_)
         | Rows::Explained(_)
+        | Rows::Partial(_)
         | Rows::Txn(_) => true,
     }
 }

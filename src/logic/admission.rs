@@ -6,6 +6,7 @@
 //! - Each [`WriteClass`] has a lane with a window of its own, so bulk writes never use up the room of health updates.
 //! - A window holds the bytes that delay a commit by `MAX_QUEUEING`. The time that a write takes alone does not count
 //!   as delay. So a slow disk, on which many writes take as long as one, opens the window, and a narrow link closes it.
+//! - A large write that is slow alone may have met either. The leader then *probes* the log with an empty entry.
 //! - Within a lane the sources share the bytes equally (self-clocked fair queueing). When the queue is full, the source
 //!   that is furthest ahead loses its newest write.
 
@@ -13,6 +14,7 @@ use muster_model::{Instant, codec};
 use muster_state::{CatalogCommand, Command, KvCommand, TxnOp};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 const MAX_QUEUEING: Duration = Duration::from_millis(250);
@@ -23,7 +25,9 @@ const MAX_SYNC: Duration = Duration::from_millis(500);
 const MEASUREMENT_LIFE: Duration = Duration::from_secs(3);
 /// Half a second at 1 Mbit/s. A larger write passes alone.
 const MIN_WINDOW_BYTES: u64 = 64 << 10;
-const MAX_WINDOW_BYTES: u64 = 8 << 20;
+/// The largest window is the agent's memory limit divided by this, within these bounds. RPC queues take 32 MiB.
+const MEMORY_SHARE: u64 = 16;
+const MAX_WINDOW_BYTES: RangeInclusive<u64> = 4 << 20..=28 << 20;
 
 /// A larger write is [`WriteClass::Large`], whatever it does.
 const MAX_SMALL_BYTES: u64 = 16 << 10;
@@ -68,8 +72,8 @@ impl WriteClass {
         match self {
             WriteClass::Health => 1_024,
             WriteClass::Control => 768,
-            WriteClass::Small => 2_048,
-            WriteClass::Large => 64,
+            WriteClass::Small => 1_664,
+            WriteClass::Large => 512,
         }
     }
 }
@@ -119,6 +123,22 @@ pub struct AdmittedWrite {
     bytes: u64,
     /// The bytes that were in flight before it.
     ahead: u64,
+    needs_probe: bool,
+}
+
+impl AdmittedWrite {
+    /// Whether the caller should first commit an empty entry, and [report that](WriteLane::end_probe).
+    pub fn needs_probe(&self) -> bool {
+        self.needs_probe
+    }
+}
+
+/// Where the writes of a lane go next.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum WriteTarget {
+    Log,
+    /// Another agent. On that connection small writes overtake large ones, so a wide window delays none.
+    Peer,
 }
 
 #[derive(Debug)]
@@ -143,6 +163,9 @@ pub struct WriteLane<W> {
     serial: u64,
 
     window: u64,
+    max_window: u64,
+    /// Whether `alone` comes from probes.
+    is_probed: bool,
     last_commit: Instant,
     /// Whether that commit was delayed by other writes, as far as `alone` tells.
     is_saturated: bool,
@@ -151,7 +174,9 @@ pub struct WriteLane<W> {
 }
 
 impl<W> WriteLane<W> {
-    pub fn new(class: WriteClass) -> WriteLane<W> {
+    pub fn new(class: WriteClass, target: WriteTarget, memory_limit: Option<u64>) -> WriteLane<W> {
+        let max_window = memory_limit.map_or(u64::MAX, |bytes| bytes / MEMORY_SHARE);
+
         WriteLane {
             max_in_flight: class.max_in_flight(),
             in_flight: 0,
@@ -162,6 +187,8 @@ impl<W> WriteLane<W> {
             sources: BTreeMap::new(),
             serial: 0,
             window: MIN_WINDOW_BYTES,
+            max_window: max_window.clamp(*MAX_WINDOW_BYTES.start(), *MAX_WINDOW_BYTES.end()),
+            is_probed: class == WriteClass::Large && target == WriteTarget::Log,
             last_commit: Instant::ZERO,
             is_saturated: false,
             alone: None,
@@ -226,7 +253,18 @@ impl<W> WriteLane<W> {
         }
 
         self.clock = self.clock.max(place.finish);
-        Some((self.withdraw(place)?, self.begin(now, bytes)))
+        let waiter = self.withdraw(place)?;
+        let write = AdmittedWrite {
+            needs_probe: self.is_probed && self.needs_measurement(now),
+            ..self.begin(now, bytes)
+        };
+        Some((waiter, write))
+    }
+
+    /// Records that the probe of `write` was committed. The write itself begins now.
+    pub fn end_probe(&mut self, now: Instant, write: &mut AdmittedWrite) {
+        self.alone = Some((now.since(write.at), now));
+        write.at = now;
     }
 
     /// Ends an admitted write. Only one that `is_committed` shows how fast the log is.
@@ -238,7 +276,7 @@ impl<W> WriteLane<W> {
         }
 
         let latency = now.since(write.at).max(Duration::from_micros(1));
-        if write.ahead == 0 && self.in_flight == 0 {
+        if !self.is_probed && write.ahead == 0 && self.in_flight == 0 {
             self.alone = Some((latency, now));
         }
         let alone = self
@@ -251,8 +289,8 @@ impl<W> WriteLane<W> {
         let bytes = u128::from(write.ahead + write.bytes) * allowed.as_nanos() / carried.as_nanos();
 
         // Rounded to whole writes, or a window of one could never grow to two.
-        let bytes = bytes.min(MAX_WINDOW_BYTES.into()) as u64 + write.bytes / 2;
-        self.window = bytes.clamp(MIN_WINDOW_BYTES, MAX_WINDOW_BYTES);
+        let bytes = bytes.min(self.max_window.into()) as u64 + write.bytes / 2;
+        self.window = bytes.clamp(MIN_WINDOW_BYTES, self.max_window);
         self.last_commit = now;
         self.is_saturated = carried > alone + MAX_QUEUEING / 2;
     }
@@ -270,6 +308,7 @@ impl<W> WriteLane<W> {
             at: now,
             bytes,
             ahead,
+            needs_probe: false,
         }
     }
 
@@ -330,7 +369,7 @@ mod tests {
 
     #[test]
     fn a_bystander_overtakes_a_flood_and_is_never_the_one_to_be_dropped() {
-        let mut lane = WriteLane::new(WriteClass::Large);
+        let mut lane = WriteLane::new(WriteClass::Large, WriteTarget::Log, None);
         let mut in_flight = lane.try_admit(at(0), LARGE).unwrap();
         assert!(lane.try_admit(at(0), LARGE).is_none());
 
@@ -362,7 +401,12 @@ mod tests {
     impl Flood {
         /// Keeps 64 writes of `bytes` outstanding.
         fn new(bytes: u64) -> Flood {
-            let mut lane = WriteLane::new(WriteClass::Small);
+            let class = if bytes > MAX_SMALL_BYTES {
+                WriteClass::Large
+            } else {
+                WriteClass::Small
+            };
+            let mut lane = WriteLane::new(class, WriteTarget::Log, None);
             for _ in 0..64 {
                 lane.enqueue(NOISY, bytes, ());
             }
@@ -386,6 +430,14 @@ mod tests {
 
             while self.now < end {
                 self.admit();
+                if let [write] = &mut self.waiting[..]
+                    && write.needs_probe()
+                {
+                    self.now += cost(0);
+                    self.lane.end_probe(at(self.now), write);
+                    self.admit();
+                }
+
                 let batch = std::mem::take(&mut self.waiting);
                 self.now += cost(batch.iter().map(|write| write.bytes).sum());
 
@@ -404,7 +456,7 @@ mod tests {
 
     #[test]
     fn a_slow_disk_opens_the_window_also_if_it_was_fast_before() {
-        for bytes in [10_000, 40_000, 100_000] {
+        for bytes in [10_000, 40_000, LARGE] {
             for sync in [50, 300, 500] {
                 let mut flood = Flood::new(bytes);
                 flood.run(1_000, |_| 1);
@@ -419,9 +471,9 @@ mod tests {
     #[test]
     fn a_narrow_link_keeps_the_log_short() {
         for (bytes, bytes_per_milli, max_millis) in [
-            (100_000, 1_000, 700),
-            (LARGE, 6_000, 600),
-            (LARGE, 1_000, 1_600),
+            (100_000, 1_000, 350),
+            (LARGE, 6_000, 320),
+            (LARGE, 1_000, 400),
             (LARGE, 125, 3_200),
             (5_000, 125, 600),
         ] {
@@ -434,7 +486,7 @@ mod tests {
     #[test]
     fn only_a_recent_commit_opens_the_window() {
         let admitted = |is_committed, millis| {
-            let mut lane = WriteLane::<()>::new(WriteClass::Large);
+            let mut lane = WriteLane::<()>::new(WriteClass::Large, WriteTarget::Peer, None);
             let first = lane.try_admit(at(0), LARGE).unwrap();
             lane.release(at(50), first, is_committed);
 

@@ -305,13 +305,24 @@ pub struct UsageRow {
     pub bytes: u64,
 }
 
-/// What takes up the state: the JSON of `/v1/operator/usage/state`. Both lists begin with the largest.
+/// What takes up the state. Both lists begin with the largest.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct StateUsage {
     pub budget: BudgetStatus,
     pub tables: Vec<UsageRow>,
     pub prefixes: Vec<UsageRow>,
+}
+
+/// The JSON of `/v1/operator/usage/state`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct StateUsageJson {
+    #[serde(flatten)]
+    pub usage: StateUsage,
+    /// Where the budget comes from. A leader of 0.4.0 does not say.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub budget_source: Option<String>,
 }
 
 /// The largest prefixes of one and of two path segments. A key without a slash counts as a prefix of its own.

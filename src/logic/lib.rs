@@ -29,6 +29,8 @@ pub mod proxy;
 pub mod query;
 pub mod rate_limit;
 pub mod reconcile;
+#[doc(hidden)]
+pub mod response_budget;
 pub mod server_tags;
 pub mod subscriptions;
 pub mod watches;

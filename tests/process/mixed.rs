@@ -463,3 +463,27 @@ fn tokens_are_read_across_releases_and_auth_methods_wait_for_the_servers() {
         "token created via login",
     );
 }
+
+#[test]
+fn a_large_list_comes_whole_between_the_releases() {
+    let Some(old) = old_binary() else { return };
+
+    for (test, programs) in [
+        ("old-server", [&*old, this_release()]),
+        ("old-client", [this_release(), &*old]),
+    ] {
+        let site = Site::new(test);
+        let join = format!("-retry-join={}", site.address(1));
+        let agents = [
+            site.agent(1, &["-server", "-bootstrap-expect=1"]),
+            site.agent(2, &[&join]),
+        ];
+        let [mut server, mut client] = agents;
+        [server.program, client.program] = programs.map(Path::to_owned);
+
+        let (server, client) = (server.started(), client.started());
+        super::large_lists::fill(&client, 8);
+        let [direct, forwarded] = [&server, &client].map(|agent| agent.json("/v1/kv/big/?recurse"));
+        assert!(direct.is_some() && direct == forwarded, "{test}");
+    }
+}

@@ -23,6 +23,7 @@ mod garbage;
 mod hosts;
 mod identity;
 mod joining;
+mod large_lists;
 mod later_consul;
 mod lifecycle;
 mod list_streams;

@@ -45,6 +45,7 @@ fn a_leak_is_stopped_named_and_cleaned_up_while_services_go_on() {
         "operator usage state",
         &[
             "% of its budget of 1.00 MiB.",
+            "The budget is set by limits.state_max_bytes.",
             "KVS",
             "app/cache/",
             "exit 0",

@@ -56,6 +56,10 @@ pub const BUGGIFY_POINTS: &[(&str, &str)] = &[
         "an RPC connection uses the layout of 0.3.0, without optional fields",
     ),
     (
+        "paged-list",
+        "a list is sent in pages, over HTTP and between agents",
+    ),
+    (
         "pending-upgrade",
         "the cluster starts at format level 4, and waits 12 s for the next",
     ),

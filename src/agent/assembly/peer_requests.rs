@@ -49,7 +49,10 @@ impl<R: Runtime> Handler for Agent<R> {
 /// An `Err` would tell the caller that its request had no effect, and a write may have had one.
 fn reply_to_panic(caller: Caller, method: Method, panic: RequestPanic) -> Result<Bytes, String> {
     match method {
-        wire::AGENT | wire::AGENT_WITH_TOKEN | wire::AGENT_FOR_DATACENTER => {
+        wire::AGENT
+        | wire::AGENT_WITH_TOKEN
+        | wire::AGENT_IN_PAGES
+        | wire::AGENT_FOR_DATACENTER => {
             let refusal = Refusal::Unknown(format!("rpc error making call: {panic}"));
             Ok(wire::encode_response(
                 caller.layout,
@@ -68,13 +71,16 @@ impl<R: Runtime> Agent<R> {
         body: Bytes,
     ) -> Result<Bytes, String> {
         match asked {
-            wire::AGENT | wire::AGENT_WITH_TOKEN | wire::AGENT_FOR_DATACENTER => {
+            wire::AGENT
+            | wire::AGENT_WITH_TOKEN
+            | wire::AGENT_IN_PAGES
+            | wire::AGENT_FOR_DATACENTER => {
                 let meters = self.router().meters();
                 meters.count(AgentCount::CallServed);
                 let decoded = match asked {
                     wire::AGENT => wire::decode_request(&body)
                         .map(|request| (None, Requester::Anonymous, request)),
-                    wire::AGENT_WITH_TOKEN => wire::decode_with_token(&body)
+                    wire::AGENT_WITH_TOKEN | wire::AGENT_IN_PAGES => wire::decode_with_token(&body)
                         .map(|(requester, request)| (None, requester, request)),
                     _ => wire::decode_for_datacenter(&body)
                         .map(|(dc, requester, request)| (Some(dc), requester, request)),
@@ -120,7 +126,10 @@ impl<R: Runtime> Agent<R> {
                             .ask_datacenter(datacenter, &requester, request)
                             .await
                     }
-                    None => self.respond(caller, requester, request).await,
+                    None => {
+                        let takes_pages = asked == wire::AGENT_IN_PAGES;
+                        self.respond(caller, requester, request, takes_pages).await
+                    }
                 };
                 encode_for::<R>(caller, response.unwrap_or_else(AgentResponse::Refused)).await
             }
@@ -163,6 +172,11 @@ async fn encode_for<R: Runtime>(
     }
 
     room_for_reply().await;
+    if response.is_large() {
+        let encode = move || wire::encode_response(caller.layout, &response);
+        let encoded = Box::pin(R::spawn_blocking(encode)).await;
+        return encoded.map_err(|error| error.to_string());
+    }
     Ok(wire::encode_response(caller.layout, &response))
 }
 
@@ -172,6 +186,7 @@ impl<R: Runtime> Agent<R> {
         caller: Caller,
         requester: Requester,
         request: AgentRequest,
+        takes_pages: bool,
     ) -> Result<AgentResponse, Refusal> {
         let router = self.router();
         if let CallAccess::Needs(permission, name) = request.access() {
@@ -180,41 +195,38 @@ impl<R: Runtime> Agent<R> {
                 .await?
                 .require(permission, name)?;
         }
+
+        let takes_offer = matches!(request, AgentRequest::ReadOrOffer { .. });
         match request {
             AgentRequest::Read {
                 query,
                 options,
                 relay,
-            } => {
-                let answered = router
-                    .read(
-                        &query,
-                        &ReadOptions {
-                            requester,
-                            ..options
-                        },
-                        Some(relay),
-                    )
-                    .await?;
-                Ok(answered.into())
             }
-            AgentRequest::ReadOrOffer {
+            | AgentRequest::ReadOrOffer {
                 query,
                 options,
                 relay,
             } => {
-                let answered = router
-                    .read(
-                        &query,
-                        &ReadOptions {
-                            requester,
-                            ..options
-                        },
-                        Some(relay),
-                    )
-                    .await?;
-                Box::pin(router.offer(answered)).await
+                let options = ReadOptions {
+                    requester,
+                    takes_pages,
+                    ..options
+                };
+                let mut answered = router.read(&query, &options, Some(relay)).await?;
+
+                if takes_pages {
+                    let reader = caller.address.ip();
+                    answered = Box::pin(router.first_page(reader, answered, takes_offer)).await?;
+                }
+                if takes_offer {
+                    return Box::pin(router.offer(answered)).await;
+                }
+                Ok(answered.into())
             }
+            AgentRequest::ListPage(cursor) => Box::pin(router.page_for_peer(cursor))
+                .await
+                .map(AgentResponse::ListPage),
             AgentRequest::Federation(request) => {
                 Box::pin(self.respond_for_federation(&requester, request))
                     .await

@@ -301,8 +301,12 @@ impl<R: Runtime> Agent<R> {
         self.0
             .proxies
             .apply(listeners.proxies, &self.0.subscriptions);
-        let http =
-            Http::<R, Agent<R>>::audited(settings, self.clone(), self.0.hooks.log.audit_sink());
+        let http = Http::<R, Agent<R>>::of_agent(
+            settings,
+            self.clone(),
+            self.0.hooks.log.audit_sink(),
+            self.router().responses().clone(),
+        );
         self.0.http.get_or_init(|| Box::new(http.downgrade()));
         let config = self.config();
         let engine = docker_socket(config, &self.0.hooks).unwrap_or_else(|| USUAL_SOCKET.into());
@@ -392,7 +396,8 @@ impl<R: Runtime> Agent<R> {
         self.keep(async move {
             tokio::join!(
                 agent.subscriptions().watch_for_outages(agent.local()),
-                agent.router().report_majority()
+                agent.router().report_majority(),
+                agent.router().sweep_responses()
             );
         });
         let (subscriptions, router) = (self.0.subscriptions.clone(), self.0.router.clone());

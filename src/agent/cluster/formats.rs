@@ -37,6 +37,11 @@ impl<R: Runtime> Router<R> {
         self.is_read_by_servers(to, request)?;
 
         let layout = self.rpc_pool().layout_of(to);
+        if request.takes_pages() {
+            let body = wire::encode_with_token(layout, requester, request);
+            return Ok((wire::AGENT_IN_PAGES, body));
+        }
+
         let reads_tokens = || {
             self.directory()
                 .format_at(to)

@@ -135,6 +135,9 @@ impl<R: Runtime> Router<R> {
                 Err(Refusal::NotLeader(_)) => AttemptEnd::Again,
                 Err(refusal) => AttemptEnd::refused(refusal),
             },
+            Operation::BudgetSource => {
+                AttemptEnd::Done(Ok(AgentResponse::BudgetSource(self.budget_source())))
+            }
             Operation::Health => AttemptEnd::Done(Ok(AgentResponse::Health(
                 self.leader().servers_health::<R>(),
             ))),

@@ -2,11 +2,12 @@
 
 use crate::support::connections::{ConnectionActivity, ConnectionPhase, ConnectionSignal};
 use bytes::Bytes;
+use futures_util::stream::BoxStream;
 use http_body_util::Full;
 use hyper::body::{Body, Frame, SizeHint};
 use muster_model::Instant;
-use std::convert::Infallible;
 use std::future::Future;
+use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -16,6 +17,8 @@ pub(crate) enum AnswerBody {
     Whole(Full<Bytes>),
     /// Sent with the chunked coding.
     Stream(Box<Stream>),
+    /// The same, for a document that has an end. An error closes the connection without the last chunk.
+    Pages(BoxStream<'static, io::Result<Bytes>>),
 }
 
 /// A body that streams until the client disconnects or the server drains. The connection counts as busy meanwhile.
@@ -50,14 +53,17 @@ impl Drop for Stream {
 
 impl Body for AnswerBody {
     type Data = Bytes;
-    type Error = Infallible;
+    type Error = io::Error;
 
     fn poll_frame(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+    ) -> Poll<Option<Result<Frame<Bytes>, io::Error>>> {
         match self.get_mut() {
-            AnswerBody::Whole(whole) => Pin::new(whole).poll_frame(cx),
+            AnswerBody::Whole(whole) => Pin::new(whole)
+                .poll_frame(cx)
+                .map_err(|never| match never {}),
+            AnswerBody::Pages(pages) => pages.as_mut().poll_next(cx).map_ok(Frame::data),
             AnswerBody::Stream(stream) => match stream.finish.as_mut().poll(cx) {
                 Poll::Ready(()) => Poll::Ready(None),
                 Poll::Pending => stream
@@ -72,14 +78,14 @@ impl Body for AnswerBody {
     fn is_end_stream(&self) -> bool {
         match self {
             AnswerBody::Whole(whole) => whole.is_end_stream(),
-            AnswerBody::Stream(_) => false,
+            AnswerBody::Stream(_) | AnswerBody::Pages(_) => false,
         }
     }
 
     fn size_hint(&self) -> SizeHint {
         match self {
             AnswerBody::Whole(whole) => whole.size_hint(),
-            AnswerBody::Stream(_) => SizeHint::default(),
+            AnswerBody::Stream(_) | AnswerBody::Pages(_) => SizeHint::default(),
         }
     }
 }

@@ -26,7 +26,7 @@ use muster_logic::budget::StateUsage;
 use muster_logic::events::EventRing;
 use muster_logic::expiry::RenewalResult;
 use muster_logic::local::{LocalChange, LocalError, LocalView};
-use muster_logic::query::{Execution, Query, ReadMode, ReadOptions};
+use muster_logic::query::{Execution, ListCursor, Query, ReadMode, ReadOptions, Rows};
 use muster_model::{Datacenter, Index, MemberTags, NodeName, Requester, Secret, TagEdit};
 use muster_runtime::watch;
 use muster_state::coordinates::Located;
@@ -75,6 +75,29 @@ pub trait Backend: Clone + Send + Sync + 'static {
         query: Query,
         options: ReadOptions,
     ) -> impl Future<Output = Result<QueryAnswer, RequestError>> + Send;
+
+    /// The next page of a list that `read` has returned in part.
+    #[doc(hidden)]
+    fn read_page(
+        &self,
+        cursor: ListCursor,
+    ) -> impl Future<Output = Result<Rows, RequestError>> + Send {
+        drop(cursor);
+        std::future::ready(Err(RequestError::Refused(
+            "this agent has no pages".to_owned(),
+        )))
+    }
+
+    /// Where the state's budget comes from, if the leader says.
+    #[doc(hidden)]
+    fn budget_source(
+        &self,
+        requester: &Requester,
+        dc: Option<String>,
+    ) -> impl Future<Output = Option<String>> + Send {
+        drop((requester, dc));
+        std::future::ready(None)
+    }
 
     /// Commits and applies a command. It may still take effect if the future is dropped or fails with
     /// [`RequestError::Unknown`].

@@ -12,6 +12,7 @@ mod browser;
 mod documents;
 mod endpoints;
 mod finish;
+mod paged_body;
 mod parking;
 mod reply;
 pub(crate) mod request;
@@ -34,6 +35,7 @@ use crate::support::connections::{
     Connections,
 };
 use crate::support::log_stream::AuditSink;
+use crate::support::pending_responses::PendingResponses;
 use endpoints::MetricSources;
 use finish::DateHeader;
 use futures_util::StreamExt;
@@ -108,14 +110,15 @@ impl<R: Runtime, B: Backend> Clone for Http<R, B> {
 impl<R: Runtime, B: Backend> Http<R, B> {
     /// Creates a server without listeners.
     pub fn new(settings: HttpSettings, backend: B) -> Http<R, B> {
-        Http::audited(settings, backend, None)
+        Http::of_agent(settings, backend, None, PendingResponses::new::<R>())
     }
 
-    /// The same, with an audit log.
-    pub(crate) fn audited(
+    /// The same, with the agent's audit log, and the budget that it shares with RPC.
+    pub(crate) fn of_agent(
         settings: HttpSettings,
         backend: B,
         audit: Option<AuditSink>,
+        responses: PendingResponses,
     ) -> Http<R, B> {
         let mut wire = http1::Builder::new();
         wire.title_case_headers(true)
@@ -136,7 +139,7 @@ impl<R: Runtime, B: Backend> Http<R, B> {
             turn_away: Rejector::new(R::open_files()),
             telemetry: Telemetry::new(),
             date: DateHeader::new(),
-            documents: Arc::new(documents::Documents::new::<R>()),
+            documents: Arc::new(documents::Documents::new::<R>(responses)),
             long_writes: Arc::new(tokio::sync::Semaphore::new(2 * R::cores())),
             wire,
             audit,

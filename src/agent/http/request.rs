@@ -93,7 +93,7 @@ pub(crate) async fn answer<R: Runtime, B: Backend>(
     match reply.body() {
         AnswerBody::Whole(_) => activity.enter(ConnectionPhase::Idle, ended),
         // A stream is busy until its last chunk is sent.
-        AnswerBody::Stream(_) => {}
+        AnswerBody::Stream(_) | AnswerBody::Pages(_) => {}
     }
     reply
 }

@@ -121,6 +121,11 @@ impl ConnectionActivity {
         }
     }
 
+    /// Closes the connection, also in the middle of a response.
+    pub(crate) fn cut(&self) {
+        self.give(ConnectionSignal::Cut);
+    }
+
     fn give(&self, order: ConnectionSignal) {
         if self.order.fetch_max(order as u8, Ordering::AcqRel) < order as u8 {
             self.ordered.notify_waiters();

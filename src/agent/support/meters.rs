@@ -8,11 +8,16 @@ use muster_raft::SharedMeter;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
 
 /// Services with their own series. Clients can ask for any name, so the cardinality needs a limit.
 const MAX_SERVICES: usize = 1_000;
 /// A service with a longer name gets no series of its own.
 const MAX_NAME_LEN: usize = 128;
+/// A series ends when nobody has asked for its service for this long. It outlasts any blocking query.
+const SERIES_LIFE: Duration = Duration::from_secs(15 * 60);
+/// How often a new name causes a search for such series.
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(10);
 /// The label of all other services.
 const OTHER_SERVICES: &str = "_other";
 
@@ -94,7 +99,13 @@ impl AgentMeters {
     }
 
     /// Counts a read of an HTTP client; `answered` is `None` if it failed.
-    pub fn count_read(&self, query: &Query, is_cached: bool, answered: Option<&QueryAnswer>) {
+    pub fn count_read(
+        &self,
+        now: fn() -> Instant,
+        query: &Query,
+        is_cached: bool,
+        answered: Option<&QueryAnswer>,
+    ) {
         if is_cached {
             self.count(match answered.map(|answered| answered.origin) {
                 Some(CacheStatus::Held { .. }) => AgentCount::CacheHit,
@@ -110,6 +121,7 @@ impl AgentMeters {
         };
         if let Some(answered) = answered {
             counts.add(
+                now(),
                 service,
                 [
                     true,
@@ -130,42 +142,60 @@ impl AgentMeters {
         metrics.push(self.renewals.metric("session.renew", now));
         metrics.push(self.read_transactions.metric("txn.read", now));
         metrics.push(self.prepared_queries.metric("prepared-query.execute", now));
-        metrics.extend(self.catalog.metrics("catalog"));
-        metrics.extend(self.health.metrics("health"));
+        metrics.extend(self.catalog.metrics(now, "catalog"));
+        metrics.extend(self.health.metrics(now, "health"));
         metrics
     }
 }
 
-/// Per service: all queries, those with a tag, and those without a result.
 #[derive(Debug, Default)]
-struct ServiceQueryCounts(Mutex<BTreeMap<String, [u64; 3]>>);
+struct ServiceQueryCounts(Mutex<ServiceSeries>);
+
+#[derive(Debug, Default)]
+struct ServiceSeries {
+    /// The time of the last query, and the counts: all queries, those with a tag, and those without a result.
+    by_name: BTreeMap<String, (Instant, [u64; 3])>,
+    expired_at: Instant,
+}
+
+impl ServiceSeries {
+    fn expire(&mut self, now: Instant) {
+        self.expired_at = now;
+        self.by_name
+            .retain(|_, (asked, _)| now.since(*asked) < SERIES_LIFE);
+    }
+}
 
 impl ServiceQueryCounts {
-    fn add(&self, service: &str, counted: [bool; 3]) {
-        let add = |counts: &mut [u64; 3]| {
-            counts
-                .iter_mut()
-                .zip(counted)
-                .for_each(|(count, one)| *count += u64::from(one))
+    fn add(&self, now: Instant, service: &str, counted: [bool; 3]) {
+        let add = |(asked, counts): &mut (Instant, [u64; 3])| {
+            *asked = now;
+            for (count, one) in counts.iter_mut().zip(counted) {
+                *count += u64::from(one);
+            }
         };
-        let mut services = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(counts) = services.get_mut(service) {
-            return add(counts);
+
+        let mut series = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(known) = series.by_name.get_mut(service) {
+            return add(known);
         }
-        let has_room = services.len() < MAX_SERVICES && service.len() <= MAX_NAME_LEN;
-        add(services
-            .entry(if has_room { service } else { OTHER_SERVICES }.to_owned())
-            .or_default());
+        if now.since(series.expired_at) >= EXPIRY_INTERVAL {
+            series.expire(now);
+        }
+
+        let has_room = series.by_name.len() < MAX_SERVICES && service.len() <= MAX_NAME_LEN;
+        let name = if has_room { service } else { OTHER_SERVICES };
+        add(series.by_name.entry(name.to_owned()).or_default());
     }
 
-    fn metrics(&self, api: &str) -> Vec<Metric> {
-        let services = self
-            .0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone();
+    fn metrics(&self, now: Instant, api: &str) -> Vec<Metric> {
+        let mut series = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        series.expire(now);
+        let services = series.by_name.clone();
+        drop(series);
+
         let mut metrics = Vec::new();
-        for (service, counts) in services {
+        for (service, (_, counts)) in services {
             let moved = ["query", "query-tag", "not-found"]
                 .into_iter()
                 .zip(counts)
@@ -180,17 +210,24 @@ impl ServiceQueryCounts {
 
 #[cfg(test)]
 mod tests {
-    use super::{MAX_NAME_LEN, MAX_SERVICES, OTHER_SERVICES, ServiceQueryCounts};
+    use super::{
+        Instant, MAX_NAME_LEN, MAX_SERVICES, OTHER_SERVICES, SERIES_LIFE, ServiceQueryCounts,
+    };
     use muster_api::metrics::Metric;
 
     #[test]
     fn services_beyond_the_bounds_are_counted_together() {
         let counts = ServiceQueryCounts::default();
-        (0..MAX_SERVICES + 5)
-            .for_each(|number| counts.add(&number.to_string(), [true, false, false]));
-        counts.add(&"x".repeat(MAX_NAME_LEN + 1), [true, false, false]);
-        counts.add("0", [true, false, true]);
-        let metrics = counts.metrics("health");
+        (0..MAX_SERVICES + 5).for_each(|number| {
+            counts.add(Instant::ZERO, &number.to_string(), [true, false, false])
+        });
+        counts.add(
+            Instant::ZERO,
+            &"x".repeat(MAX_NAME_LEN + 1),
+            [true, false, false],
+        );
+        counts.add(Instant::ZERO, "0", [true, false, true]);
+        let metrics = counts.metrics(Instant::ZERO, "health");
         assert_eq!(metrics.len(), MAX_SERVICES + 2);
         for (name, service, count) in [
             ("query", OTHER_SERVICES, 6),
@@ -205,5 +242,24 @@ mod tests {
                 "{name}"
             );
         }
+    }
+
+    #[test]
+    fn names_that_nobody_asks_for_make_room_for_new_ones() {
+        let counts = ServiceQueryCounts::default();
+        let ask = |at, service: &str| counts.add(at, service, [true, false, false]);
+        (0..MAX_SERVICES).for_each(|number| ask(Instant::ZERO, &number.to_string()));
+        ask(Instant::ZERO + SERIES_LIFE / 2, "7");
+
+        let now = Instant::ZERO + SERIES_LIFE;
+        ask(now, "new");
+        let series = |service, count| {
+            Metric::total("health.service.query", count).labelled("service", service)
+        };
+        assert_eq!(
+            counts.metrics(now, "health"),
+            [series("7", 2), series("new", 1)]
+        );
+        assert_eq!(counts.metrics(now + SERIES_LIFE, "health"), []);
     }
 }

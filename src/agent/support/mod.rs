@@ -14,6 +14,7 @@ pub(crate) mod lifecycle;
 pub(crate) mod log_stream;
 pub(crate) mod logging;
 pub(crate) mod meters;
+pub(crate) mod pending_responses;
 mod recent_warnings;
 pub(crate) mod response_error;
 pub(crate) mod shared_work;

@@ -54,7 +54,8 @@ impl AgentRequest {
                 Operation::Health
                 | Operation::State
                 | Operation::Configuration
-                | Operation::StateUsage => CallAccess::Needs(Resource::Operator.read(), ""),
+                | Operation::StateUsage
+                | Operation::BudgetSource => CallAccess::Needs(Resource::Operator.read(), ""),
                 Operation::RemoveServer(_) | Operation::TransferLeader(_) | Operation::Verify => {
                     CallAccess::Needs(Resource::Operator.write(), "")
                 }
@@ -78,7 +79,7 @@ impl AgentRequest {
                 }
             },
             // Only callers that may read the rows were given the ID.
-            AgentRequest::OfferedRows(_) => CallAccess::Open,
+            AgentRequest::OfferedRows(_) | AgentRequest::ListPage(_) => CallAccess::Open,
             AgentRequest::Read { .. }
             | AgentRequest::ReadOrOffer { .. }
             | AgentRequest::Write { .. }

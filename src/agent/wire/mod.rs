@@ -27,7 +27,7 @@ use muster_api::upgrade::{UpgradeOperation, UpgradeStatus};
 use muster_config::MAX_VALUE_BYTES;
 use muster_logic::budget::StateUsage;
 use muster_logic::expiry::RenewalResult;
-use muster_logic::query::{Answer, Query, SharedRows};
+use muster_logic::query::{Answer, ListCursor, Query, Rows, SharedRows};
 use muster_logic::subscriptions::{self, Delta, SubscriptionReply, SubscriptionRequest, ViewState};
 use muster_model::codec::optional_fields;
 use muster_model::codec::{self, CodecError};
@@ -50,6 +50,8 @@ pub(crate) const AGENT_FOR_DATACENTER: Method = Method(102);
 pub(crate) const DISTANT_SERVER: Method = Method(103);
 /// Asks a server for its memory limit. The reply is eight bytes, little-endian, or empty if it has none.
 pub(crate) const MEMORY_LIMIT: Method = Method(106);
+/// Like [`AGENT_WITH_TOKEN`], for a read whose caller takes a large list in pages. 0.4.0 does not know it.
+pub(crate) const AGENT_IN_PAGES: Method = Method(107);
 /// Asks a server about itself, for `/v1/explain/`. Request and reply are JSON.
 pub(crate) const SERVER_VITALS: Method = Method(110);
 
@@ -59,6 +61,10 @@ pub(crate) const SERVER_VITALS: Method = Method(110);
 /// because only a new kind of request can have a new kind of response. Both get optional fields if
 /// the peer's hello says that it reads them.
 const VERSION: u8 = FormatLevel::NEWEST.version();
+
+/// A larger response is sent in pages if its caller takes them, and otherwise encoded and decoded on a side thread.
+/// Up to this size a read can move to another server without its client noticing.
+pub(crate) const LARGE_RESPONSE_BYTES: usize = 2 << 20;
 
 /// The space that a frame reserves for a request's fields besides its large one.
 const OTHER_FIELDS: usize = 64 << 10;
@@ -141,9 +147,20 @@ pub(crate) enum AgentRequest {
     OfferedRows(u128),
     Federation(FederationRequest),
     ReadIndex(ReadIndexRequest),
+    /// The next page of a list. It goes only to the server that has sent the cursor.
+    ListPage(ListCursor),
 }
 
 impl AgentRequest {
+    pub(crate) fn takes_pages(&self) -> bool {
+        match self {
+            AgentRequest::Read { options, .. } | AgentRequest::ReadOrOffer { options, .. } => {
+                options.takes_pages
+            }
+            _ => false,
+        }
+    }
+
     /// The format level that the receiver must support. A request is not sent until every server reads its level.
     pub(crate) fn needs(&self) -> FormatLevel {
         match self {
@@ -161,7 +178,11 @@ impl AgentRequest {
                 ..
             } => operation.needs(),
             AgentRequest::Operate {
-                operation: Operation::Upgrade(_) | Operation::Verify | Operation::StateUsage,
+                operation:
+                    Operation::Upgrade(_)
+                    | Operation::Verify
+                    | Operation::StateUsage
+                    | Operation::BudgetSource,
                 ..
             } => FormatLevel::UPGRADES,
             AgentRequest::ReadIndex(_) => FormatLevel::FOLLOWER_READS,
@@ -189,6 +210,7 @@ impl AgentRequest {
                 ..
             }
             | AgentRequest::Renew { .. }
+            | AgentRequest::ListPage(_)
             | AgentRequest::Peers
             | AgentRequest::Claim { .. }
             | AgentRequest::ClaimStands { .. }
@@ -226,6 +248,8 @@ pub(crate) enum Operation {
     Verify,
     /// Lists what takes up the state.
     StateUsage,
+    /// Says where the state's budget comes from. 0.4.0 refuses it.
+    BudgetSource,
 }
 
 impl Operation {
@@ -274,6 +298,8 @@ pub(crate) enum AgentResponse {
     Upgrade(UpgradeStatus),
     Verified(Verification),
     StateUsage(StateUsage),
+    ListPage(Rows),
+    BudgetSource(Option<String>),
 }
 
 impl AgentResponse {
@@ -288,6 +314,16 @@ impl AgentResponse {
                 ..answered
             }),
             other => Err(other.unexpected()),
+        }
+    }
+
+    /// Whether encoding it would hold up the other RPCs of its connection.
+    pub(crate) fn is_large(&self) -> bool {
+        match self {
+            AgentResponse::Answered(answered) | AgentResponse::Filtered(answered) => {
+                answered.answer.rows.bytes_up_to(LARGE_RESPONSE_BYTES) > LARGE_RESPONSE_BYTES
+            }
+            _ => false,
         }
     }
 

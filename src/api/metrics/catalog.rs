@@ -747,6 +747,18 @@ const METRICS: &[(&str, MetricKind, &str, &str)] = &[
         "RPCs received that were malformed or not permitted for their sender.",
     ),
     (
+        "rpc.responses.cut_off",
+        Counter,
+        "",
+        "Large responses that were cut off, because their reader stalled or they pinned too much.",
+    ),
+    (
+        "rpc.responses.pending_bytes",
+        Gauge,
+        "",
+        "The memory of the large responses that this agent is still sending, over HTTP or RPC.",
+    ),
+    (
         "rpc.server.malformed",
         Counter,
         "",

@@ -4,7 +4,7 @@ use crate::call::Invocation;
 use crate::client::QueryParams;
 use crate::report::{CommandResult, OutputFormat, Report};
 use crate::table::{header, table};
-use muster_logic::budget::{BudgetStatus, StateUsage, UsageRow};
+use muster_logic::budget::{BudgetStatus, StateUsageJson, UsageRow};
 use muster_model::visible;
 
 pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
@@ -12,17 +12,23 @@ pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
     let format = OutputFormat::of(&call.args)?;
 
     let query = QueryParams::default().with_some("dc", call.args.value("datacenter"));
-    let usage: StateUsage = call
+    let found: StateUsageJson = call
         .client()?
         .json("/v1/operator/usage/state", query)
         .map_err(|error| {
             format!("Error fetching the state's usage, which needs Muster 0.4.0 or later: {error}")
         })?;
     if format == OutputFormat::Json {
-        return Ok(Report::json(&usage));
+        return Ok(Report::json(&found));
     }
 
-    let mut parts = vec![summary(&usage.budget), listed("Table", &usage.tables)];
+    let usage = found.usage;
+    let mut summary = summary(&usage.budget);
+    if let Some(source) = &found.budget_source {
+        summary += &format!("\nThe budget is {}.", visible(source));
+    }
+
+    let mut parts = vec![summary, listed("Table", &usage.tables)];
     if !usage.prefixes.is_empty() {
         parts.push(listed("Prefix", &usage.prefixes));
     }

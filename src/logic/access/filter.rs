@@ -99,6 +99,7 @@ pub fn filter_rows(rows: &mut Rows, rights: &Rights) -> bool {
         | Rows::OutsideWindow(_)
         | Rows::Executed(Err(_))
         | Rows::Explained(_)
+        | Rows::Partial(_)
         | Rows::Grant(_) => false,
     }
 }

@@ -106,6 +106,9 @@ impl RestrictedRead<'_> {
             Query::KvList { prefix } => self
                 .may_list(prefix)
                 .map(|()| self.dated(kv::list(state.kv(), prefix, sees_key)))?,
+            Query::KvKeys { prefix, separator } if rights.reads_tree(prefix) => self
+                .may_list(prefix)
+                .map(|()| self.dated(kv::all_keys(state.kv(), prefix, separator)))?,
             Query::KvKeys { prefix, separator } => self
                 .may_list(prefix)
                 .map(|()| self.dated(kv::keys(state.kv(), prefix, separator, sees_key)))?,

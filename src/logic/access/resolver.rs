@@ -29,6 +29,13 @@ impl RightsCache {
         }
     }
 
+    /// Bounds the compiled rules by a share of the agent's memory limit.
+    #[doc(hidden)]
+    pub fn limited_by_memory(mut self, memory_bytes: Option<u64>) -> RightsCache {
+        self.policies.limit_by_memory(memory_bytes);
+        self
+    }
+
     /// The permissions of `secret` in `state`, ignoring the current time.
     pub fn resolve(&mut self, state: &State, secret: &Secret) -> Result<Rights, Denial> {
         let (version, digest) = (
@@ -48,6 +55,13 @@ impl RightsCache {
         let rights = before
             .filter(|rights| rights.grant() == Some(&grant))
             .unwrap_or_else(|| self.policies.rights_of(grant));
+        if self.policies.is_full() {
+            let mut is_kept = true;
+            self.known.retain(|_, _| {
+                is_kept = !is_kept;
+                is_kept
+            });
+        }
         if self.known.len() >= MAX_TOKENS {
             // Digests are uniformly distributed, so evicting the neighbour is random eviction.
             let neighbour = self

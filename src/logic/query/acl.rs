@@ -77,10 +77,11 @@ impl AclQuery {
             AclQuery::Role(_) | AclQuery::Roles => [Table::AclRoles, Table::AclPolicies]
                 .map(Topic::Table)
                 .into(),
-            AclQuery::TokenOf(secret) | AclQuery::GrantOf(secret, _)
-                if state.acl().token_of(secret).is_some() =>
-            {
+            AclQuery::TokenOf(secret) if state.acl().token_of(secret).is_some() => {
                 topics_of_holder(secret, state).into()
+            }
+            AclQuery::GrantOf(secret, _) if state.acl().token_of(secret).is_some() => {
+                topics_of_grant(secret, state)
             }
             // Any new token may have an unknown secret.
             AclQuery::Tokens | AclQuery::TokenOf(_) | AclQuery::GrantOf(..) => {
@@ -100,6 +101,26 @@ pub fn topics_of_holder(secret: &Secret, state: &State) -> [Topic; 3] {
             .token_of(secret)
             .map_or(muster_acl::ANONYMOUS_TOKEN, |token| token.accessor),
     )
+}
+
+/// Like [`topics_of_holder`], but without the policies and roles that the token does not link.
+#[doc(hidden)]
+pub fn topics_of_grant(secret: &Secret, state: &State) -> Vec<Topic> {
+    let acl = state.acl();
+    let linked = acl
+        .token_of(secret)
+        .and_then(|token| Some((token.accessor, acl.linked_ids(&token.spec.links)?)));
+
+    match linked {
+        Some((accessor, ids)) => {
+            let rows = ids.into_iter().map(Topic::PolicyOrRole);
+            rows.chain([Topic::Token(accessor)]).collect()
+        }
+        None if secret == Secret::anonymous() && acl.token_of(secret).is_none() => {
+            vec![Topic::Token(muster_acl::ANONYMOUS_TOKEN)]
+        }
+        None => topics_of_holder(secret, state).into(),
+    }
 }
 
 /// A row as clients see it, with the index of its last change. Renaming or deleting what it links to changes it too.

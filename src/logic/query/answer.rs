@@ -110,6 +110,9 @@ pub enum Rows {
     Page(Box<super::browse::BrowsedPage>),
     /// A login of the web UI, if it is stored.
     WebLogin(Option<Arc<WebLogin>>),
+    /// A page of a large list, and where the rest is. Only a reader that takes pages gets one.
+    #[doc(hidden)]
+    Partial(Box<super::PartialList>),
 }
 
 /// An instance with its node and, if requested, its checks, node checks first.
@@ -172,9 +175,7 @@ impl Query {
         match self {
             Query::KvGet { key } => kv::entry(state.kv(), key),
             Query::KvList { prefix } => kv::list(state.kv(), prefix, |_| true),
-            Query::KvKeys { prefix, separator } => {
-                kv::keys(state.kv(), prefix, separator, |_| true)
-            }
+            Query::KvKeys { prefix, separator } => kv::all_keys(state.kv(), prefix, separator),
             Query::CatalogNodes { choice } => catalog::nodes(state, choice),
             Query::CatalogServices { choice } => catalog::services(state, choice, visible),
             Query::CatalogService { service, choice } => catalog::service(state, service, choice),

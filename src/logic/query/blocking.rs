@@ -1,8 +1,9 @@
 //! Blocking query logic: timeouts, and when to respond.
 
 use super::fingerprint::Fingerprint;
-use super::{Answer, Query};
+use super::{Answer, Query, Rows};
 use muster_model::Index;
+use muster_state::State;
 use std::time::Duration;
 
 /// Jitter adds up to one part in this many, so that clients that started together do not return together.
@@ -90,12 +91,139 @@ impl Wait {
                 }
                 BlockingDecision::Wait
             }
+            // As in Consul, any change under a prefix ends the wait.
+            BlockingDecision::Send if matches!(*answer.rows, Rows::Entries(_) | Rows::Keys(_)) => {
+                BlockingDecision::Send
+            }
             BlockingDecision::Send
                 if self.seen.is_some() && self.seen == answer.rows.fingerprint() =>
             {
                 BlockingDecision::Wait
             }
             BlockingDecision::Send => BlockingDecision::Send,
+        }
+    }
+
+    /// Like [`look`](Wait::look), for a server that has the `state`. Reaping a tombstone raises the index of every
+    /// prefix, which ends no wait whose rows are provably the same. `rights_changed` gives the index at which the
+    /// client's permissions last changed.
+    #[doc(hidden)]
+    pub fn look_in(
+        &mut self,
+        query: &Query,
+        (as_of, state): (Index, &State),
+        answer: &Answer,
+        rights_changed: impl FnOnce() -> Index,
+    ) -> BlockingDecision {
+        let decision = self.look(as_of, answer);
+        let (Query::KvList { prefix } | Query::KvKeys { prefix, .. }) = query else {
+            return decision;
+        };
+
+        let kv = state.kv();
+        let may_be_reaping = decision == BlockingDecision::Send
+            && self.min_index > 0
+            && answer.marks.changed == kv.reaped()
+            && state.restored_at().max(rights_changed()) <= self.min_index;
+        if !may_be_reaping {
+            return decision;
+        }
+
+        let rows = answer.rows.fingerprint();
+        let is_same = match self.seen {
+            Some(seen) => rows == Some(seen),
+            None => kv.history().proves_untouched(prefix, self.min_index),
+        };
+        if !is_same {
+            return decision;
+        }
+
+        self.seen = rows;
+        BlockingDecision::Wait
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{BlockingDecision, Index, Query, State, Wait};
+    use muster_model::{Key, Timestamp};
+    use muster_state::{Command, Condition, KvCommand, Stamped};
+
+    struct WatchedStore {
+        state: State,
+        index: Index,
+    }
+
+    impl WatchedStore {
+        /// Has `app/a` and `app/b`.
+        fn new() -> WatchedStore {
+            let state = State::default();
+            let mut store = WatchedStore { state, index: 0 };
+            store.put("app/a");
+            store.put("app/b");
+            store
+        }
+
+        fn apply(&mut self, minute: u64, command: KvCommand) {
+            self.index += 1;
+            let at = Timestamp::from_unix_nanos(minute * 60_000_000_000);
+            let stamped = Stamped::new(at, Command::Kv(command));
+            self.state.apply(self.index, &stamped);
+        }
+
+        fn put(&mut self, key: &str) {
+            let put = KvCommand::Put {
+                key: Key::from(key),
+                value: self.index.to_le_bytes().to_vec().into(),
+                flags: 0,
+                condition: Condition::Always,
+            };
+            self.apply(100, put);
+        }
+
+        /// Deletes `key`, and reaps its tombstone by a jump of the clock to `minute`.
+        fn delete_and_reap(&mut self, key: &str, minute: u64) {
+            self.put(key);
+            let key = Key::from(key);
+            let condition = Condition::Always;
+            self.apply(100, KvCommand::Delete { key, condition });
+            self.apply(minute, KvCommand::ReapTombstones);
+            assert_eq!(self.state.kv().reaped(), self.index - 1);
+        }
+
+        fn sleeps(&self, wait: &mut Wait, rights_changed: Index) -> bool {
+            let prefix = Key::from("app/");
+            let query = Query::KvList { prefix };
+            let answer = query.answer(&self.state);
+            let view = (self.index, &self.state);
+            wait.look_in(&query, view, &answer, || rights_changed) == BlockingDecision::Wait
+        }
+    }
+
+    #[test]
+    fn reaping_elsewhere_ends_no_wait() {
+        let (mut store, mut wait) = (WatchedStore::new(), Wait::new(2));
+        assert!(store.sleeps(&mut wait, 0));
+
+        store.delete_and_reap("other", 200);
+        assert!(store.sleeps(&mut wait, 0));
+        assert!(!store.sleeps(&mut wait, 3), "the permissions have changed");
+
+        store.delete_and_reap("app/b", 200);
+        assert!(!store.sleeps(&mut wait, 0));
+    }
+
+    #[test]
+    fn a_new_wait_needs_the_history_as_its_proof() {
+        // A clock that goes back reaps without expiring the history.
+        for (key, minute, sleeps) in [
+            ("other", 1, true),
+            ("app/b", 1, false),
+            ("other", 200, false),
+        ] {
+            let mut store = WatchedStore::new();
+            store.delete_and_reap(key, minute);
+            assert_eq!(store.sleeps(&mut Wait::new(2), 0), sleeps, "{key} {minute}");
         }
     }
 }

@@ -82,14 +82,12 @@ impl DoubleHash {
 }
 
 impl Fingerprint {
-    /// Fingerprints catalog rows, sessions, coordinates, prepared queries and ACLs. `None` for others: as in Consul,
-    /// any KV change ends a blocking query.
+    /// Fingerprints lists of keys, catalog rows, sessions, coordinates, prepared queries and ACLs. `None` for others.
     pub(super) fn of(rows: &Rows) -> Option<Fingerprint> {
         let mut digest = DoubleHash::new();
         match rows {
             Rows::Entry(_)
-            | Rows::Entries(_)
-            | Rows::Keys(_)
+            | Rows::Partial(_)
             | Rows::Autopilot(_)
             | Rows::Usage(_)
             | Rows::Page(_)
@@ -99,6 +97,12 @@ impl Fingerprint {
             | Rows::Txn(_) => {
                 return None;
             }
+            // A row that is written later has a higher index than all of these, so the sum cannot stay the same.
+            Rows::Entries(entries) => {
+                let indexes = entries.iter().map(|entry| u128::from(entry.modify_index));
+                digest.add((entries.len(), indexes.sum::<u128>()));
+            }
+            Rows::Keys(keys) => digest.add(keys),
             Rows::Auth(rows) => rows.iter().for_each(|row| digest.auth_row(row)),
             Rows::Acl(rows) => rows.iter().for_each(|row| digest.acl_row(row)),
             Rows::Sessions(sessions) => sessions

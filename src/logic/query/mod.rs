@@ -15,6 +15,7 @@ mod instance_list;
 pub(super) mod kv;
 mod near;
 mod node_scan;
+mod pages;
 mod past;
 mod prepared;
 mod records;
@@ -24,7 +25,7 @@ mod sharing;
 mod source;
 mod visible;
 
-pub use acl::{AclQuery, topics_of_holder};
+pub use acl::{AclQuery, topics_of_grant, topics_of_holder};
 pub use answer::{Answer, CheckHistory, Instance, NodeServices, Rows, WholeNode};
 pub use auth::{AuthQuery, TokenDetail};
 pub use blocking::{BlockingDecision, Wait, judge, patience};
@@ -34,6 +35,7 @@ pub use muster_api::read::{CacheControl, ReadMode, ReadOptions};
 pub use muster_filter::CheckRecord;
 pub use near::sort_by_distance;
 pub use node_scan::NodeScan;
+pub use pages::{ListCursor, PAGE_BYTES, PageRows, PartialList, PinnedSample};
 pub use prepared::{Execution, NotExecuted, PreparedResult, ResolvedQuery};
 pub use selection::{ROW_BYTES, RowVerdict, Selection};
 pub use service_list::{ListPlan, ListSubject, ServiceList};
@@ -341,7 +343,7 @@ impl Query {
                 .query()
                 .topics(state)
                 .into_iter()
-                .chain(topics_of_holder(token, state))
+                .chain(topics_of_grant(token, state))
                 .collect(),
         }
     }

@@ -14,8 +14,6 @@ use std::sync::{Arc, OnceLock, Weak};
 const SHARED_FROM: usize = 32;
 /// This many rows take about a millisecond, too long to block other requests.
 pub const LONG_FROM: usize = 512;
-/// This much of a value takes as long to encode and compress as a row.
-const ROW_BYTES: usize = 256;
 
 /// Whether a result of this many rows is computed once and shared.
 pub fn is_worth_sharing(rows: usize) -> bool {
@@ -129,18 +127,9 @@ impl Rows {
             Rows::Instances(rows) => rows.len(),
             Rows::Sessions(rows) => rows.len(),
             Rows::NodeServices(Some(found)) => found.services.len(),
+            Rows::Partial(partial) => partial.rows.count(),
             _ => 0,
         }
-    }
-
-    /// The work of encoding them, in rows of the usual size. It is exact only below [`LONG_FROM`].
-    #[doc(hidden)]
-    pub fn weight(&self) -> usize {
-        let bytes = match self {
-            Rows::Entries(rows) => rows.iter().take(LONG_FROM).map(|it| it.value.len()).sum(),
-            _ => 0,
-        };
-        self.count() + bytes / ROW_BYTES
     }
 }
 

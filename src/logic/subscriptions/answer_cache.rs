@@ -2,7 +2,7 @@
 
 use super::delta::Delta;
 use crate::access::{AccessContext, AnswerByNode, answer_for, answer_from};
-use crate::query::{Answer, ListPlan, ListSubject, Query, Selection, ServiceList};
+use crate::query::{Answer, ListPlan, ListSubject, Query, Rows, Selection, ServiceList};
 use bytes::Bytes;
 use muster_acl::Rights;
 use muster_model::Index;
@@ -119,10 +119,17 @@ pub(super) struct AnswerVersion {
 impl AnswerVersion {
     /// The encoded full snapshot; `None` if views do not support this kind of rows.
     pub(super) fn whole(&self) -> Option<Bytes> {
-        self.whole
-            .get_or_init(|| Some(Delta::whole(&self.answer)?.encode()))
-            .clone()
+        let encode = || Some(Delta::whole(&self.answer)?.encode());
+        if is_grant(&self.answer) {
+            return encode();
+        }
+        self.whole.get_or_init(encode).clone()
     }
+}
+
+/// The encoding of a grant is not kept: it would hold a copy of the policies for each token.
+fn is_grant(answer: &Answer) -> bool {
+    matches!(*answer.rows, Rows::Grant(_))
 }
 
 impl AnswerCache {
@@ -204,7 +211,9 @@ impl AnswerCache {
                 .is_none_or(|delta| !delta.is_idle(&old.answer))
         {
             self.serial += 1;
-            let step = delta.map(|delta| (old.serial, delta.encode()));
+            let step = delta
+                .filter(|_| !is_grant(&answer))
+                .map(|delta| (old.serial, delta.encode()));
             entry.version = Arc::new(AnswerVersion {
                 serial: self.serial,
                 answer,

@@ -90,6 +90,7 @@ impl ViewRows<'_> {
             | Rows::Usage(_)
             | Rows::Page(_)
             | Rows::WebLogin(_)
+            | Rows::Partial(_)
             | Rows::Trust(_) => None,
         }
     }

@@ -5,9 +5,8 @@ use super::delta::{Delta, HeldRows};
 use super::wire::{SubscriptionChanges, ViewState, ViewUpdate, WantedView};
 use super::{BATCH_BYTES, MAX_VIEWS};
 use crate::access::AccessContext;
-use crate::query::Query;
+use crate::query::{Query, topics_of_grant};
 use bytes::Bytes;
-use muster_acl::ANONYMOUS_TOKEN;
 use muster_model::simulation::is_at_bound;
 use muster_model::{Index, Topic};
 use muster_state::State;
@@ -155,7 +154,7 @@ impl Publisher {
                         .query
                         .topics(state)
                         .into_iter()
-                        .chain(Topic::of_rights(ANONYMOUS_TOKEN)),
+                        .chain(topics_of_grant(shown.query.viewer(), state)),
                 );
                 match version.map_or(PublishStep::Impossible, |(version, _)| {
                     shown.step_to(version)

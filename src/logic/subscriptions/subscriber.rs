@@ -26,8 +26,9 @@ use super::wire::{
     ViewState, ViewUpdate, WantedView,
 };
 use super::{MAX_DIGESTS, MAX_NAME_LEN, NAMES_IN_REQUEST};
-use crate::query::{Answer, Query};
+use crate::query::{Answer, Query, Rows};
 use crate::rate_limit::RateLimit;
+use muster_acl::PolicyTexts;
 use muster_model::simulation::{bound, is_at_bound};
 use muster_model::{Backoff, Deadline, Index, Instant, Machine, codec};
 use rand::{RngExt, SeedableRng};
@@ -69,6 +70,7 @@ pub struct SubscribedViews {
     contact: LastContact,
     /// How many more batches the resync can take. Each updates at least one view, in turn.
     resync_batches: usize,
+    policy_texts: PolicyTexts,
     /// No view expires before this time.
     sweep: Option<Instant>,
     outputs: VecDeque<SubscriberOutput>,
@@ -123,6 +125,7 @@ impl SubscribedViews {
                 ..LastContact::default()
             },
             resync_batches: 0,
+            policy_texts: PolicyTexts::default(),
             sweep: None,
             outputs: VecDeque::new(),
         }
@@ -384,12 +387,16 @@ impl SubscribedViews {
                 ViewState::Changed(delta) | ViewState::Filtered(delta) => {
                     // A partly applied batch is harmless: the next subscription reports what each view holds.
                     let delta = Delta::decode(&delta).map_err(|e| e.to_string())?;
-                    let answer = Arc::new(Answer {
-                        filtered,
-                        ..delta
-                            .apply(view.answer.as_deref())
-                            .map_err(|e| e.to_string())?
-                    });
+                    let mut answer = delta
+                        .apply(view.answer.as_deref())
+                        .map_err(|e| e.to_string())?;
+                    if matches!(*answer.rows, Rows::Grant(Ok(_)))
+                        && let Rows::Grant(Ok(grant)) = &mut *answer.rows
+                    {
+                        self.policy_texts.share(grant);
+                    }
+
+                    let answer = Arc::new(Answer { filtered, ..answer });
                     view.answer = Some(answer.clone());
                     self.outputs
                         .push_back(SubscriberOutput::Fill(query.clone(), answer));

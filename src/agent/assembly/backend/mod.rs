@@ -40,7 +40,7 @@ use muster_logic::budget::StateUsage;
 use muster_logic::events::EventRing;
 use muster_logic::expiry::RenewalResult;
 use muster_logic::local::{LocalChange, LocalError, LocalView};
-use muster_logic::query::{Execution, Query};
+use muster_logic::query::{Execution, ListCursor, Query, Rows};
 use muster_model::{
     Datacenter, FormatLevel, Index, MemberTags, NodeName, Requester, Secret, TagEdit,
 };
@@ -101,9 +101,12 @@ impl<R: Runtime> Backend for Agent<R> {
         if let Some((meter, began)) = timed {
             meter.since::<R>(began);
         }
-        self.router()
-            .meters()
-            .count_read(&query, options.cached.is_some(), answered.as_ref().ok());
+        self.router().meters().count_read(
+            R::now,
+            &query,
+            options.cached.is_some(),
+            answered.as_ref().ok(),
+        );
         Ok(answered?)
     }
 
@@ -346,6 +349,19 @@ impl<R: Runtime> Backend for Agent<R> {
             AgentResponse::StateUsage(usage) => Ok(usage),
             other => Err(other.unexpected().into()),
         }
+    }
+
+    async fn budget_source(&self, requester: &Requester, dc: Option<String>) -> Option<String> {
+        let federation = self.router().federation();
+        let asking = federation.operate_in(dc.as_deref(), requester, Operation::BudgetSource);
+        match asking.await {
+            Ok(AgentResponse::BudgetSource(source)) => source,
+            Ok(_) | Err(_) => None,
+        }
+    }
+
+    async fn read_page(&self, cursor: ListCursor) -> Result<Rows, RequestError> {
+        Ok(self.router().page(cursor).await?)
     }
 
     async fn manage_upgrade(

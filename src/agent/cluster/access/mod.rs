@@ -59,10 +59,10 @@ impl<R: Runtime> AccessControl<R> {
         AccessControl {
             settings: ArcSwap::from_pointee(sources.merged()),
             sources: tokio::sync::Mutex::new(sources),
-            cache: Mutex::new(RightsCache::new(
-                config.datacenter.clone(),
-                config.acl.default_policy,
-            )),
+            cache: Mutex::new(
+                RightsCache::new(config.datacenter.clone(), config.acl.default_policy)
+                    .limited_by_memory(R::memory_limit()),
+            ),
             remote: Mutex::default(),
             validators: Mutex::default(),
             recovery: Rights::of_recovery_token(&config.node_name),
@@ -158,7 +158,8 @@ impl<R: Runtime> AccessControl<R> {
             return;
         }
         *self.cache.lock().expect("no panic while held") =
-            RightsCache::new(self.config.datacenter.clone(), settings.default_policy);
+            RightsCache::new(self.config.datacenter.clone(), settings.default_policy)
+                .limited_by_memory(R::memory_limit());
         self.settings.store(Arc::new(settings));
         self.expire_remote();
         self.news.send(());

@@ -5,6 +5,7 @@ mod follower_read;
 mod kept_lists;
 mod lock_delay;
 mod majority;
+mod pages;
 mod read;
 mod rebalance;
 mod refusing_servers;
@@ -29,9 +30,11 @@ use crate::support::directory::Directory;
 use crate::support::leader_wait::LeaderWait;
 use crate::support::lifecycle::Lifecycle;
 use crate::support::meters::{AgentCount, AgentMeters};
+use crate::support::pending_responses::PendingResponses;
 use crate::wire::{self, AgentRequest, AgentResponse, Refusal, Relay};
 use bytes::Bytes;
 use muster_config::Config;
+use muster_logic::admission::WriteTarget;
 use muster_model::Requester;
 use muster_raft::Raft;
 use muster_rpc::{CallError, CallTimeout, Cause, RpcPool};
@@ -97,6 +100,7 @@ pub(crate) struct Router<R: Runtime> {
     read_index_queues: [follower_read::ReadIndexQueue; 2],
     access: AccessControl<R>,
     shared: Arc<shared_answers::SharedAnswers>,
+    responses: PendingResponses,
     proposal_queue: write_queue::WriteQueue,
     forwarding_queue: write_queue::WriteQueue,
     state_budget: state_budget::StateBudget,
@@ -135,8 +139,9 @@ impl<R: Runtime> Router<R> {
             stays_until: Mutex::default(),
             read_index_queues: Default::default(),
             shared: shared_answers::SharedAnswers::new::<R>(),
-            proposal_queue: write_queue::WriteQueue::new::<R>(),
-            forwarding_queue: write_queue::WriteQueue::new::<R>(),
+            responses: PendingResponses::new::<R>(),
+            proposal_queue: write_queue::WriteQueue::new::<R>(WriteTarget::Log),
+            forwarding_queue: write_queue::WriteQueue::new::<R>(WriteTarget::Peer),
             access,
         }
     }
@@ -147,6 +152,10 @@ impl<R: Runtime> Router<R> {
 
     pub fn meters(&self) -> &AgentMeters {
         &self.meters
+    }
+
+    pub fn responses(&self) -> &PendingResponses {
+        &self.responses
     }
 
     pub fn cluster_acl(&self) -> ClusterAcl<'_, R> {
@@ -259,7 +268,7 @@ impl<R: Runtime> Router<R> {
             self.meters.count(AgentCount::CallFailed);
         }
         match outcome {
-            Ok(body) => match wire::decode_response(&body) {
+            Ok(body) => match decode::<R>(body).await {
                 Ok(AgentResponse::Refused(Refusal::NotLeader(None))) => {
                     // It is shutting down or has no leader. Another server may do better.
                     self.turn_to_connected(to);
@@ -376,6 +385,17 @@ impl<R: Runtime> Router<R> {
             None => Refusal::NoLeader,
         })
     }
+}
+
+async fn decode<R: Runtime>(body: Bytes) -> Result<AgentResponse, String> {
+    let is_large = body.len() > wire::LARGE_RESPONSE_BYTES;
+    let decode = move || wire::decode_response(&body).map_err(|error| error.to_string());
+    if !is_large {
+        return decode();
+    }
+
+    let decoded = Box::pin(R::spawn_blocking(decode)).await;
+    decoded.map_err(|error| error.to_string())?
 }
 
 /// The error for a blocking query beyond the limit of the server at `to`.

@@ -1,5 +1,6 @@
 //! Reads and blocking queries: linearizable from the leader or an up-to-date follower, or `stale` from any server.
 
+use super::pages::note_hop;
 use super::shared_answers::ReadPurpose;
 use super::unreached_index::is_beyond;
 use super::{AttemptEnd, Repeat, RouteTarget, Router};
@@ -8,10 +9,10 @@ use crate::support::meters::AgentCount;
 use crate::wire::{AgentRequest, AgentResponse, Answered, Refusal, Relay};
 use muster_api::read::{ReadMode, ReadOptions};
 use muster_logic::query::{
-    Answer, BlockingDecision, Query, ReadSource, ReaderRole, Wait, patience, topics_of_holder,
+    Answer, BlockingDecision, Query, ReadSource, ReaderRole, Wait, patience, topics_of_grant,
 };
 use muster_model::simulation::{if_planted, is_planted, takes_rare_turn};
-use muster_model::{FormatLevel, Instant, Requester, Topic};
+use muster_model::{FormatLevel, Index, Instant, Requester, Topic};
 use muster_raft::{Consistency, Raft, ReadError, Retry, View};
 use muster_rpc::room_for_reply;
 use muster_runtime::{Runtime, sleep};
@@ -202,6 +203,8 @@ impl<R: Runtime> Router<R> {
         let mut takes_offer = options.min_index > 0
             && self.directory().format_at(addr) >= Some(FormatLevel::SHARED_ANSWERS)
             && self.format_in_force() >= FormatLevel::SHARED_ANSWERS;
+        let mut takes_pages = options.takes_pages
+            && self.directory().format_at(addr) >= Some(FormatLevel::OPTIONAL_FIELDS);
         let mut min_index = options.min_index;
         loop {
             let query = query.readable_at(|| self.format_read_via(addr));
@@ -210,6 +213,7 @@ impl<R: Runtime> Router<R> {
                     query,
                     ReadOptions {
                         min_index,
+                        takes_pages,
                         ..options.clone()
                     },
                 ) {
@@ -273,7 +277,12 @@ impl<R: Runtime> Router<R> {
                         done.ok()
                     }))
                 }
-                asked => return answered(asked),
+                // Release 0.4.0 has the same format level, and lacks the method. It has not looked at the request.
+                AttemptEnd::Done(Err(Refusal::Refused(_))) if takes_pages => {
+                    takes_pages = false;
+                    continue;
+                }
+                asked => return answered(asked, addr),
             };
             if let Some(whole) = fetching.await {
                 return AttemptEnd::Done(Ok(whole));
@@ -478,10 +487,16 @@ impl<R: Runtime> Router<R> {
                     .answer_as(requester, query, &view, ReadPurpose::Watching)
                     .await?;
                 if_planted!("index-newer-than-body" => answer.rows = planted_rows.replace(answer.rows.clone()).unwrap_or(answer.rows));
+                let rights_changed = || {
+                    let rights = self.access().rights_for(&view.state, requester, query);
+                    rights.map_or(Index::MAX, |rights| rights.changed_at())
+                };
+
                 // After a restore, indexes say nothing about whether rows changed.
                 if is_over
                     || view.state.restored_at() != restored_before
-                    || wait.look(view.index, &answer) == BlockingDecision::Send
+                    || wait.look_in(query, (view.index, &view.state), &answer, rights_changed)
+                        == BlockingDecision::Send
                 {
                     return Ok(answer);
                 }
@@ -529,7 +544,7 @@ impl<R: Runtime> Router<R> {
     fn topics_of(&self, requester: &Requester, query: &Query, view: &View) -> Vec<Topic> {
         let mut topics = query.topics(&view.state);
         if let Err(secret) = self.access().fixed_rights(requester) {
-            topics.extend(topics_of_holder(secret, &view.state));
+            topics.extend(topics_of_grant(secret, &view.state));
         }
         topics
     }
@@ -578,11 +593,16 @@ fn is_consuls(query: &Query, view: &View) -> bool {
     view.state.is_following() && muster_logic::migration::reads::request(query).is_some()
 }
 
-fn answered(asked: AttemptEnd<AgentResponse>) -> AttemptEnd<Answered> {
-    match asked {
-        AttemptEnd::Done(done) => AttemptEnd::Done(done.and_then(AgentResponse::into_answered)),
-        AttemptEnd::Again => AttemptEnd::Again,
+fn answered(asked: AttemptEnd<AgentResponse>, server: SocketAddr) -> AttemptEnd<Answered> {
+    let AttemptEnd::Done(done) = asked else {
+        return AttemptEnd::Again;
+    };
+
+    let mut done = done.and_then(AgentResponse::into_answered);
+    if let Ok(answered) = &mut done {
+        note_hop(&mut answered.answer.rows, server);
     }
+    AttemptEnd::Done(done)
 }
 
 fn refusal_of(e: &ReadError) -> Refusal {

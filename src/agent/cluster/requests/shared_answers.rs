@@ -419,7 +419,7 @@ impl<R: Runtime> Router<R> {
             return Ok(answered.into());
         };
         let rows = std::mem::replace(&mut answered.answer.rows, Rows::Absent.into());
-        let count = rows.count();
+        let count = rows.weight();
         let work = async {
             let encoded = self.apart(count, move || wire::encode_rows(&rows)).await?;
             // The ID grants access to the rows, so it must be unguessable.

@@ -63,9 +63,8 @@ impl<R: Runtime> Router<R> {
         let refusal = loop {
             let route = self.route_to_leader(relay)?;
 
-            // The leader may ask another system about a change of ACLs, and no permit must wait for that.
             let needs_permit =
-                matches!(route, RouteTarget::There { .. }) && !matches!(command, Command::Acl(_));
+                matches!(route, RouteTarget::There { .. }) && !self.may_call_out(&command);
             if needs_permit && forwarding.is_none() {
                 let admitted = self.forwarding_queue.admit(source, &command).await;
                 match admitted {
@@ -137,6 +136,12 @@ impl<R: Runtime> Router<R> {
         Err(self.shed(refusal).await)
     }
 
+    /// Whether the leader may ask another system about `command`. No permit must wait for that.
+    fn may_call_out(&self, command: &Command) -> bool {
+        let is_for_consul = |raft: &Raft<R>| is_forwarded(command, &raft.view().state);
+        matches!(command, Command::Acl(_)) || self.raft().is_some_and(is_for_consul)
+    }
+
     async fn shed(&self, refusal: Refusal) -> Refusal {
         self.meters.count(AgentCount::WriteOverloaded);
         Box::pin(sleep::<R>(SHED_DELAY)).await;
@@ -156,6 +161,8 @@ impl<R: Runtime> Router<R> {
         if let Some(admitted) = admitting.as_mut().now_or_never() {
             return Some(admitted);
         }
+
+        if_planted!("endless-admission" => return Some(admitting.await));
 
         let waiting = async {
             tokio::select! {
@@ -384,10 +391,14 @@ impl<R: Runtime> Router<R> {
         let Some(admitted) = self.await_turn(raft, source, &command, hold).await else {
             return AttemptEnd::Again;
         };
-        let permit = match admitted {
-            Ok(permit) => Arc::new(permit),
+        let mut permit = match admitted {
+            Ok(permit) => permit,
             Err(refusal) => return AttemptEnd::refused(self.shed(refusal).await),
         };
+        if permit.needs_probe() && Box::pin(probe_log(raft, hold)).await {
+            permit.end_probe();
+        }
+        let permit = Arc::new(permit);
 
         let _charge = match self.charge_budget(raft, &command).await {
             Ok(charge) => charge,
@@ -422,6 +433,16 @@ impl<R: Runtime> Router<R> {
             )),
         }
     }
+}
+
+/// Commits an empty entry, and returns whether it has. Reaping is harmless at any time, while [`Command::Nothing`]
+/// would make every server keep a checkpoint.
+async fn probe_log<R: Runtime>(raft: &Raft<R>, hold: &LeaderWait) -> bool {
+    let probe = pin!(raft.propose(Command::Kv(KvCommand::ReapTombstones)));
+    matches!(
+        raft.commit_timeout(hold.left::<R>(), probe).await,
+        Ok(Ok(_))
+    )
 }
 
 fn note_forwarded(permit: &WritePermit, end: &AttemptEnd<(Index, Reply)>) {

@@ -7,7 +7,7 @@
 use crate::wire::Refusal;
 use muster_logic::admission::{
     AdmittedWrite, MAX_QUEUED_BYTES, MAX_QUEUED_WRITES, QueuePlace, WriteClass, WriteLane,
-    WriteSource,
+    WriteSource, WriteTarget,
 };
 use muster_model::Instant;
 use muster_raft::PROPOSALS;
@@ -53,10 +53,11 @@ pub(super) struct WritePermit {
 struct QueuedCaller<'a>(&'a SharedLane, QueuePlace);
 
 impl WriteQueue {
-    pub(super) fn new<R: Runtime>() -> WriteQueue {
+    pub(super) fn new<R: Runtime>(target: WriteTarget) -> WriteQueue {
+        let memory_limit = R::memory_limit();
         WriteQueue(WriteClass::ALL.map(|class| {
             Arc::new(SharedLane {
-                lane: Mutex::new(WriteLane::new(class)),
+                lane: Mutex::new(WriteLane::new(class, target, memory_limit)),
                 now: R::now,
                 is_stalled: AtomicBool::new(false),
             })
@@ -118,6 +119,18 @@ impl WritePermit {
             shared: Some(shared.clone()),
             write,
             is_committed: AtomicBool::new(false),
+        }
+    }
+
+    /// See [`AdmittedWrite::needs_probe`].
+    pub(super) fn needs_probe(&self) -> bool {
+        self.write.needs_probe()
+    }
+
+    pub(super) fn end_probe(&mut self) {
+        if let Some(shared) = &self.shared {
+            shared.lane().end_probe((shared.now)(), &mut self.write);
+            shared.admit_queued();
         }
     }
 

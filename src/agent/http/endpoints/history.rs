@@ -57,6 +57,10 @@ async fn entries<R: Runtime, B: Backend>(
             ));
         }
     };
+    let options = ReadOptions {
+        takes_pages: matches!(lookup, KvRead::Entries),
+        ..options
+    };
     let answered = call.read(query, options).await?;
     if let Rows::OutsideWindow(window) = &*answered.answer.rows {
         return Err(history::outside(at, window));

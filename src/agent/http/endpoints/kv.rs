@@ -44,8 +44,9 @@ async fn lookup<R: Runtime, B: Backend>(
     if let Some(asked) = HistoryRequest::parse(call.params, last_event)? {
         return Box::pin(history::answer::<R, B>(call, asked)).await;
     }
-    let options = call.read_options()?;
+    let mut options = call.read_options()?;
     let asked = kv::lookup(call.segment, call.params)?;
+    options.takes_pages = !matches!(asked, KvRead::Entry { .. });
 
     let key = Key::new(call.segment);
     let query = match &asked {

@@ -96,6 +96,7 @@ impl<B: Backend> MetricSources<'_, B> {
             "work.bytes_encoded",
             self.documents.bytes_encoded(),
         ));
+        metrics.extend(self.documents.responses.metrics());
         metrics.extend(self.telemetry.metrics(now));
         metrics.extend(
             self.telemetry

@@ -72,6 +72,15 @@ pub(super) async fn state_usage<B: Backend>(
     call: &RequestContext<'_, B>,
 ) -> Result<HttpReply, ApiError> {
     let usage = call.backend.state_usage(call.requester, call.dc()).await?;
+    let budget_source = match usage.budget.max_bytes {
+        Some(_) => call.backend.budget_source(call.requester, call.dc()).await,
+        None => None,
+    };
+
+    let usage = muster_logic::budget::StateUsageJson {
+        usage,
+        budget_source,
+    };
     Ok(reply::json(call.layout, &usage))
 }
 

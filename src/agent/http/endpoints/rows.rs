@@ -1,8 +1,10 @@
 //! Shared by the catalog and health endpoints: row filters, the read, and encoding the response.
 
 use super::RequestContext;
+use crate::http::answer::AnswerBody;
 use crate::http::documents::DocumentForm;
 use crate::http::finish::takes_gzip;
+use crate::http::paged_body::{ListEncoder, PagedBody};
 use crate::http::reply::{self, HttpReply};
 use crate::http::{Backend, QueryAnswer, QueryBackend};
 use http::header::{CONTENT_ENCODING, HeaderValue};
@@ -11,12 +13,13 @@ use muster_api::ApiError;
 use muster_api::document::Document;
 use muster_api::json::Layout;
 use muster_logic::query::{
-    HealthFilter, Query, ROW_BYTES, ReadMode, ReadOptions, RowFilter, RowShape, Rows, SharedRows,
-    is_long, sort_by_distance,
+    HealthFilter, PAGE_BYTES, Query, ROW_BYTES, ReadMode, ReadOptions, RowFilter, RowShape, Rows,
+    SharedRows, is_long, sort_by_distance,
 };
 use muster_model::{Datacenter, NodeName};
 use muster_runtime::Runtime;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 /// Encodes a document of `rows` rows, on a side thread if there are many.
 pub(super) async fn write<R: Runtime>(
@@ -260,34 +263,66 @@ impl<B: Backend> RequestContext<'_, B> {
         Ok((rows, bytes))
     }
 
-    /// Responds with `rows` encoded by `document`, or with the cached encoding for this route.
+    /// Responds with `rows` encoded by `document`, or with the cached encoding for this route. For a large list
+    /// `document` may be called with each of its pages.
     pub(super) async fn write_list<R: Runtime>(
         &self,
         rows: SharedRows,
-        document: impl FnOnce(&Rows, &RowContext) -> Option<Vec<u8>> + Send + 'static,
+        document: impl Fn(&Rows, &RowContext) -> Option<Vec<u8>> + Send + Sync + 'static,
     ) -> Result<HttpReply, ApiError> {
-        let (context, is_compressed) = (
-            RowContext::of(self),
-            rows.identity().is_some() && takes_gzip(self.headers),
-        );
-        let form = DocumentForm::Body {
+        let context = RowContext::of(self);
+        let document = move |rows: &Rows| document(rows, &context);
+        if matches!(*rows, Rows::Partial(_)) || rows.exceeds(PAGE_BYTES) {
+            return Box::pin(self.write_large_list::<R>(rows, Arc::new(document))).await;
+        }
+
+        let is_compressed = rows.identity().is_some() && takes_gzip(self.headers);
+        let form = self.document_form(is_compressed);
+        let body = Box::pin(self.documents.write::<R>(rows, form, document)).await?;
+        Ok(list_reply(AnswerBody::Whole(body.into()), is_compressed))
+    }
+
+    async fn write_large_list<R: Runtime>(
+        &self,
+        rows: SharedRows,
+        encode: ListEncoder,
+    ) -> Result<HttpReply, ApiError> {
+        let is_compressed = takes_gzip(self.headers);
+
+        if rows.identity().is_some() {
+            let (form, encode) = (self.document_form(is_compressed), encode.clone());
+            let document = move |rows: &Rows| encode(rows);
+            let shared = self
+                .documents
+                .write_shared::<R>(rows.clone(), form, document);
+            if let Some(body) = shared.await? {
+                return Ok(list_reply(AnswerBody::Whole(body.into()), is_compressed));
+            }
+        }
+
+        let (agent, client) = ((self.backend, self.documents), (self.peer, self.activity));
+        let body = PagedBody::open::<R>(agent, client, rows, encode, is_compressed).await?;
+        Ok(list_reply(body, is_compressed))
+    }
+
+    fn document_form(&self, is_compressed: bool) -> DocumentForm {
+        DocumentForm::Body {
             route: self.route,
             layout: self.layout,
             is_compressed,
-        };
-        let body = Box::pin(
-            self.documents
-                .write::<R>(rows, form, move |rows| document(rows, &context)),
-        )
-        .await?;
-        let mut reply = reply::document(StatusCode::OK, body);
-        if is_compressed {
-            reply
-                .headers_mut()
-                .insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
         }
-        Ok(reply)
     }
+}
+
+fn list_reply(body: AnswerBody, is_compressed: bool) -> HttpReply {
+    let mut reply = reply::document(StatusCode::OK, Vec::new());
+    *reply.body_mut() = body;
+    if is_compressed {
+        reply
+            .headers_mut()
+            .insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
+    }
+    reply
 }
 
 /// The error for an answer of the wrong kind.

@@ -34,7 +34,7 @@ pub(super) async fn answer<R: Runtime, B: Backend>(
     match txn::parse(&body, bounds)? {
         Txn::Reads(reads) => read::<R, B>(call, reads).await,
         Txn::Changes(ops) => change::<R, B>(call, Command::Txn(ops)).await,
-        Txn::Failed(errors) => document::<R, B>(call, TxnReply::Failed(errors), None).await,
+        Txn::Failed(errors) => outcome::<R, B>(call, TxnReply::Failed(errors)).await,
     }
 }
 
@@ -43,7 +43,7 @@ async fn change<R: Runtime, B: Backend>(
     command: Command,
 ) -> Result<HttpReply, ApiError> {
     match call.write(command, call.dc()).await? {
-        (_, Outcome::Txn(reply)) => document::<R, B>(call, reply, None).await,
+        (_, Outcome::Txn(reply)) => outcome::<R, B>(call, reply).await,
         (_, Outcome::Refused(text) | Outcome::LockLost(text)) => Err(ApiError::rejected(text)),
         (_, Outcome::Denied(denial)) => Err(denial.into()),
         (
@@ -67,38 +67,57 @@ async fn read<R: Runtime, B: Backend>(
     let options = ReadOptions {
         min_index: 0,
         cached: None,
+        takes_pages: true,
         ..call.read_options()?
     };
     let mut answered = call.read(Query::Txn { reads }, options).await?;
-    let Rows::Txn(done) = std::mem::replace(&mut *answered.answer.rows, Rows::Absent) else {
-        return Err(unexpected_response());
-    };
+    let rows = std::mem::replace(&mut *answered.answer.rows, Rows::Absent);
     let freshness = TxnFreshness {
         index: answered.answer.marks.index,
         last_contact: answered.last_contact,
         known_leader: answered.known_leader,
     };
-    let reply = document::<R, B>(call, done, Some(freshness)).await?;
+
+    let status = status_of(call, &rows);
+    let writing = call.write_list::<R>(rows.into(), move |rows, context| {
+        encode(rows, Some(freshness), context)
+    });
+    let mut reply = writing.await?;
+    *reply.status_mut() = status;
     Ok(reply::mark_contact(reply, &answered))
 }
 
-async fn document<R: Runtime, B: Backend>(
+/// The response to a write. It is not subject to the budget of large responses, whose refusal would deny its effect.
+async fn outcome<R: Runtime, B: Backend>(
     call: &RequestContext<'_, B>,
     done: TxnReply,
-    freshness: Option<TxnFreshness>,
 ) -> Result<HttpReply, ApiError> {
-    call.note(|notes| notes.note_txn_reply(&done));
-    let (rows, status) = match &done {
-        TxnReply::Done(rows) => (rows.len(), StatusCode::OK),
-        TxnReply::Failed(errors) => (errors.len(), StatusCode::CONFLICT),
-    };
+    let rows = Rows::Txn(done);
+    let status = status_of(call, &rows);
     let context = RowContext::of(call);
-    let written = write::<R>(rows, move || {
-        context.document(rows * ROW, |to| {
-            write_reply(to, &done, freshness, &context.datacenter)
-        })
+
+    let writing = write::<R>(rows.weight(), move || {
+        encode(&rows, None, &context).expect("they are a transaction's")
     });
-    let mut reply = written.await?;
+    let mut reply = writing.await?;
     *reply.status_mut() = status;
     Ok(reply)
+}
+
+/// Also notes the result for the audit log.
+fn status_of<B: Backend>(call: &RequestContext<'_, B>, rows: &Rows) -> StatusCode {
+    if let Rows::Txn(done) = rows {
+        call.note(|notes| notes.note_txn_reply(done));
+    }
+    match rows {
+        Rows::Txn(TxnReply::Failed(_)) => StatusCode::CONFLICT,
+        _ => StatusCode::OK,
+    }
+}
+
+fn encode(rows: &Rows, freshness: Option<TxnFreshness>, context: &RowContext) -> Option<Vec<u8>> {
+    let Rows::Txn(done) = rows else { return None };
+    Some(context.document(rows.weight() * ROW, |to| {
+        write_reply(to, done, freshness, &context.datacenter)
+    }))
 }

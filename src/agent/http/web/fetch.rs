@@ -96,6 +96,7 @@ impl WebVisitor {
         index: Index,
     ) -> (Arc<UiValue>, Index) {
         let options = ReadOptions {
+            takes_pages: false,
             mode: if is_stale { STALE } else { ReadMode::Default },
             min_index: index,
             wait: Some(WAIT),
@@ -223,7 +224,8 @@ impl WebVisitor {
             .serve(route, &call.path, &head, ApiBody::Right(call.body.into()))
             .await
             .into_parts();
-        let Ok(body) = body.collect().await;
+        let body = body.collect().await;
+        let body = body.map_err(|error| ApiError::internal(error.to_string()))?;
         let kind = reply.extensions.get::<ErrorKind>().copied();
         let index = browser::header(&reply.headers, "x-consul-index")
             .and_then(|index| index.parse().ok())

@@ -54,7 +54,7 @@ impl<R: Runtime> Subscriptions<R> {
             cache,
             recent_views: Mutex::default(),
             served: ServedSubscriptions::default(),
-            tokens: Mutex::default(),
+            tokens: Mutex::new(tokens::KnownTokens::new(R::memory_limit())),
             own_verdicts: watch::channel(None).0,
         }
     }

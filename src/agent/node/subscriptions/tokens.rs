@@ -10,7 +10,7 @@ use super::subscription_cache::{CachedView, CopyTime};
 use crate::cluster::access::{CONFIRMED_FOR, LEADER_TIMEOUT, unresolved};
 use crate::support::meters::AgentCount;
 use crate::wire::Refusal;
-use muster_acl::{Grant, Rights};
+use muster_acl::{CompiledPolicies, Grant, PolicyTexts, Rights};
 use muster_config::{DefaultPolicy, DownPolicy};
 use muster_logic::query::{AclQuery, Query, ReadMode, ReadOptions, Rows};
 use muster_logic::subscriptions::MAX_VIEWS;
@@ -27,15 +27,20 @@ const UNNOTICED: Duration = Duration::from_secs(3);
 /// How often a token's view is marked as still in use.
 const STILL_USED: Duration = Duration::from_secs(60);
 
-pub(super) type KnownTokens = BTreeMap<SecretDigest, KnownToken>;
+pub(super) struct KnownTokens {
+    by_digest: BTreeMap<SecretDigest, KnownToken>,
+    policies: CompiledPolicies,
+    texts: PolicyTexts,
+    memory_limit: Option<u64>,
+}
 
-pub(super) struct KnownToken {
+struct KnownToken {
     /// The policies from a server, the index of their last change, and the time of the request if the leader answered
     /// it.
     told: (Arc<Grant>, Index, Option<Instant>),
     view: watch::Receiver<CachedView>,
     wanted: Instant,
-    compiled: Option<(Arc<Grant>, DefaultPolicy, Rights)>,
+    compiled: Option<Rights>,
 }
 
 /// What a client agent knows of a token.
@@ -46,17 +51,53 @@ enum TokenKnowledge {
     Nothing,
 }
 
-impl KnownToken {
-    fn rights(&mut self, grant: Arc<Grant>, default: DefaultPolicy) -> Rights {
+impl KnownTokens {
+    pub(super) fn new(memory_limit: Option<u64>) -> KnownTokens {
+        KnownTokens {
+            by_digest: BTreeMap::new(),
+            policies: compiled_policies(DefaultPolicy::Deny, memory_limit),
+            texts: PolicyTexts::default(),
+            memory_limit,
+        }
+    }
+
+    /// Compiles `grant` for a known token, unless that has been done.
+    fn rights(&mut self, secret: &Secret, grant: Arc<Grant>, default: DefaultPolicy) -> Rights {
+        if default != self.policies.default_policy() {
+            self.policies = compiled_policies(default, self.memory_limit);
+            self.drop_compiled(1);
+        }
+
         // Equal pointers make a deep comparison unnecessary.
-        let kept = self
-            .compiled
-            .take()
-            .filter(|(of, by, _)| *of == grant && *by == default);
-        let rights = kept.map_or_else(|| Rights::of(grant.clone(), default), |(.., rights)| rights);
-        self.compiled = Some((grant, default, rights.clone()));
+        let known = self.by_digest.get(secret.digest());
+        let compiled = known.and_then(|token| token.compiled.as_ref());
+        if let Some(rights) = compiled.filter(|rights| rights.grant() == Some(&grant)) {
+            return rights.clone();
+        }
+
+        if self.policies.is_full() {
+            self.drop_compiled(2);
+        }
+        let rights = self.policies.rights_of(grant);
+        if let Some(token) = self.by_digest.get_mut(secret.digest()) {
+            token.compiled = Some(rights.clone());
+        }
         rights
     }
+
+    /// Drops the compiled rules of one token in `every` that have any.
+    fn drop_compiled(&mut self, every: usize) {
+        let tokens = self.by_digest.values_mut();
+        for token in tokens.filter(|it| it.compiled.is_some()).step_by(every) {
+            token.compiled = None;
+        }
+    }
+}
+
+fn compiled_policies(default: DefaultPolicy, memory_limit: Option<u64>) -> CompiledPolicies {
+    let mut policies = CompiledPolicies::new(default);
+    policies.limit_by_memory(memory_limit);
+    policies
 }
 
 impl<R: Runtime> Subscriptions<R> {
@@ -174,7 +215,7 @@ impl<R: Runtime> Subscriptions<R> {
         match asked {
             Ok(rights) => Ok(rights.unexpired(R::wall)?),
             Err(denial) if denial.is_denial() => {
-                self.known_tokens().remove(secret.digest());
+                self.known_tokens().by_digest.remove(secret.digest());
                 Err(denial)
             }
             Err(why) => access
@@ -215,11 +256,14 @@ impl<R: Runtime> Subscriptions<R> {
 
     async fn ask_about(&self, secret: &Secret, mode: ReadMode) -> Result<Rights, Refusal> {
         let (query, asked) = (self.view_of(secret), R::boot_time());
-        let (grant, index) = self.read_grant(secret, mode).await?;
+        let (mut grant, index) = self.read_grant(secret, mode).await?;
         // The subscription's server may not have the token yet. This makes it catch up first.
         self.cache.saw(index);
         let view = self.cache.want(R::boot_time(), &query);
-        let mut tokens = self.known_tokens();
+
+        let mut known = self.known_tokens();
+        known.texts.share(&mut grant);
+        let tokens = &mut known.by_digest;
         let compiled = tokens.remove(secret.digest()).and_then(|old| old.compiled);
         if tokens.len() >= MAX_TOKENS {
             let oldest = tokens
@@ -238,10 +282,10 @@ impl<R: Runtime> Subscriptions<R> {
             wanted: asked,
             compiled,
         };
-        Ok(tokens
-            .entry(*secret.digest())
-            .or_insert(token)
-            .rights(grant, self.router.access().settings().default_policy))
+        tokens.insert(*secret.digest(), token);
+
+        let default = self.router.access().settings().default_policy;
+        Ok(known.rights(secret, grant, default))
     }
 
     fn knowledge(&self, secret: &Secret) -> TokenKnowledge {
@@ -249,7 +293,7 @@ impl<R: Runtime> Subscriptions<R> {
         // Read before the view, so that the view is at least as new.
         let freshness = self.cache.freshness(time);
         let mut tokens = self.known_tokens();
-        let Some(token) = tokens.get_mut(secret.digest()) else {
+        let Some(token) = tokens.by_digest.get_mut(secret.digest()) else {
             return TokenKnowledge::Nothing;
         };
         let (told, told_index, asked) = token.told.clone();
@@ -275,7 +319,11 @@ impl<R: Runtime> Subscriptions<R> {
         } else {
             freshness.behind + UNNOTICED
         };
-        let rights = token.rights(pushed.unwrap_or(told), access.settings().default_policy);
+        let rights = tokens.rights(
+            secret,
+            pushed.unwrap_or(told),
+            access.settings().default_policy,
+        );
         if is_followed && !access.confirmation.subscription_may_lag(time.now)
             || asked.is_some_and(|at| access.confirmation.counts(at, time.now))
         {

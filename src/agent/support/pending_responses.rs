@@ -1,0 +1,243 @@
+//! The large responses that this agent is still sending, within their [budget](muster_logic::response_budget).
+
+use super::connections::ConnectionActivity;
+use crate::wire::Refusal;
+use bytes::Bytes;
+use muster_api::metrics::Metric;
+use muster_logic::query::{PAGE_BYTES, PinnedSample, Rows, SharedRows, is_long};
+use muster_logic::response_budget::ResponseBudget;
+use muster_model::Instant;
+use muster_runtime::{Runtime, timeout};
+use muster_state::kv::Kv;
+use std::net::IpAddr;
+use std::pin::pin;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+use tokio::sync::Notify;
+
+/// An HTTP client must take a page within this time. At the slowest supported rate one takes 44 s.
+const CLIENT_STALL: Duration = Duration::from_secs(60);
+/// Another agent has to receive the page, and then wait for its own client.
+const AGENT_STALL: Duration = Duration::from_secs(120);
+/// How long a list waits for room in the budget.
+const MAX_WAIT: Duration = Duration::from_secs(5);
+
+/// A page, its JSON, the compressor and the connection's buffer.
+const CLIENT_BUFFER_BYTES: usize = 4 * PAGE_BYTES;
+/// RPC bounds its own buffers. This bounds the number of lists.
+const AGENT_BUFFER_BYTES: usize = 64 << 10;
+/// A larger list is sent in pages, however many readers want it.
+const MAX_SHARED_BYTES: u64 = 16 << 20;
+
+/// Clones refer to the same budget.
+#[derive(Clone)]
+pub(crate) struct PendingResponses(Arc<SharedResponses>);
+
+struct SharedResponses {
+    budget: Mutex<ResponseBudget<PendingList>>,
+    opened: Notify,
+    closed: Notify,
+    cut_off: AtomicU64,
+}
+
+struct PendingList {
+    rows: SharedRows,
+    sample: PinnedSample,
+    /// `None` if the reader is another agent.
+    connection: Option<Arc<ConnectionActivity>>,
+}
+
+/// Room for a shared document, until this is dropped.
+pub(crate) struct DocumentRoom {
+    responses: PendingResponses,
+    bytes: u64,
+}
+
+impl PendingResponses {
+    pub fn new<R: Runtime>() -> PendingResponses {
+        PendingResponses(Arc::new(SharedResponses {
+            budget: Mutex::new(ResponseBudget::new(R::memory_limit())),
+            opened: Notify::new(),
+            closed: Notify::new(),
+            cut_off: AtomicU64::new(0),
+        }))
+    }
+
+    /// Whether `rows` have several readers, and are small enough to be encoded once for them all.
+    pub fn can_share(&self, rows: &SharedRows) -> bool {
+        let max_bytes = self.budget().max_document_bytes().min(MAX_SHARED_BYTES) as usize;
+        rows.identity().is_some()
+            && !matches!(**rows, Rows::Partial(_))
+            && rows.bytes_up_to(max_bytes) <= max_bytes
+    }
+
+    pub fn reserve_document(&self, bytes: usize) -> Option<DocumentRoom> {
+        let bytes = bytes as u64;
+        let fits = self.budget().reserve_document(bytes);
+        fits.then(|| DocumentRoom {
+            responses: self.clone(),
+            bytes,
+        })
+    }
+
+    /// Holds `rows` for `reader`, until they are [closed](Self::close) or cut off. Returns an unguessable ID.
+    pub async fn open<R: Runtime>(
+        &self,
+        reader: IpAddr,
+        rows: SharedRows,
+        connection: Option<Arc<ConnectionActivity>>,
+    ) -> Result<u128, Refusal> {
+        let sample = if is_long(rows.count()) {
+            let rows = rows.clone();
+            let sampling = R::spawn_blocking(move || PinnedSample::of(&rows));
+            sampling.await.map_err(|it| Refusal::Full(it.to_string()))?
+        } else {
+            PinnedSample::of(&rows)
+        };
+
+        let buffers = match connection {
+            Some(_) => CLIENT_BUFFER_BYTES,
+            None => AGENT_BUFFER_BYTES,
+        };
+        let bytes = (buffers + rows.own_bytes()) as u64;
+        let id = u128::from(R::random()) << 64 | u128::from(R::random());
+        let mut list = PendingList {
+            rows,
+            sample,
+            connection,
+        };
+
+        let opening = async move {
+            loop {
+                let mut closed = pin!(self.0.closed.notified());
+                closed.as_mut().enable();
+
+                let stalls_at = R::now() + list.stall_timeout();
+                let opened = self.budget().open(id, reader, bytes, stalls_at, list);
+                match opened {
+                    Ok(()) => return,
+                    Err(refused) => list = refused,
+                }
+                closed.await;
+            }
+        };
+        if timeout::<R, _>(MAX_WAIT, opening).await.is_err() {
+            return Err(Refusal::Overloaded(format!(
+                "too many large responses: they may take {} MiB at this agent, and those for one address half of \
+                 that; retry later, with fewer at a time",
+                self.budget().max_bytes() >> 20
+            )));
+        }
+
+        self.0.opened.notify_one();
+        Ok(id)
+    }
+
+    /// The page of list `id` that begins with row `first`, and the first row of the next one.
+    pub fn page(&self, now: Instant, id: u128, first: u64) -> Result<(Rows, Option<u64>), Refusal> {
+        let rows = self.note_progress(now, id);
+        let page = rows.and_then(|rows| rows.page(first.try_into().ok()?));
+        let (rows, next) = page.ok_or_else(|| {
+            Refusal::Full(
+                "the list was cut off, or its server has restarted: read it again".to_owned(),
+            )
+        })?;
+        Ok((rows, next.map(|row| row as u64)))
+    }
+
+    /// Restarts the stall timeout of list `id`. Returns its rows, if it is open.
+    pub fn note_progress(&self, now: Instant, id: u128) -> Option<SharedRows> {
+        let mut budget = self.budget();
+        let stall_timeout = budget.read(id, now)?.stall_timeout();
+        Some(budget.read(id, now + stall_timeout)?.rows.clone())
+    }
+
+    /// Suspends the stall timeout of list `id`, whose reader waits for another agent.
+    pub fn note_waiting(&self, id: u128) {
+        self.budget().read(id, Instant::from_nanos(u64::MAX));
+    }
+
+    pub fn close(&self, id: u128) {
+        let closed = self.budget().close(id);
+        if closed.is_some() {
+            self.0.closed.notify_waiters();
+        }
+    }
+
+    /// Completes when a list is open.
+    pub async fn any(&self) {
+        while self.budget().is_empty() {
+            self.0.opened.notified().await;
+        }
+    }
+
+    /// Cuts off the lists that have stalled, or that pin too much which `kv` no longer has.
+    pub fn sweep(&self, now: Instant, kv: Option<&Kv>) {
+        let pinned_by = |list: &PendingList| kv.map_or(0, |kv| list.sample.pinned_bytes(kv));
+        let cut = self.budget().sweep(now, pinned_by);
+
+        for (reader, cause, list) in cut {
+            tracing::warn!(%reader, "a large response was cut off: {cause}");
+            self.0.cut_off.fetch_add(1, Ordering::Relaxed);
+            if let Some(connection) = list.connection {
+                connection.cut();
+            }
+            self.0.closed.notify_waiters();
+        }
+    }
+
+    pub fn metrics(&self) -> [Metric; 2] {
+        let cut_off = self.0.cut_off.load(Ordering::Relaxed);
+        [
+            Metric::gauge(
+                "rpc.responses.pending_bytes",
+                self.budget().used_bytes() as f64,
+            ),
+            Metric::total("rpc.responses.cut_off", cut_off),
+        ]
+    }
+
+    fn budget(&self) -> MutexGuard<'_, ResponseBudget<PendingList>> {
+        self.0.budget.lock().expect("no panic while held")
+    }
+}
+
+impl PendingList {
+    fn stall_timeout(&self) -> Duration {
+        match self.connection {
+            Some(_) => CLIENT_STALL,
+            None => AGENT_STALL,
+        }
+    }
+}
+
+impl DocumentRoom {
+    /// `document`, which keeps this room until its last reader is done.
+    pub fn fill(mut self, document: Bytes) -> Bytes {
+        struct BudgetedDocument(
+            Bytes,
+            #[expect(dead_code, reason = "it is dropped")] DocumentRoom,
+        );
+        impl AsRef<[u8]> for BudgetedDocument {
+            fn as_ref(&self) -> &[u8] {
+                &self.0
+            }
+        }
+
+        self.resize(document.len() as u64);
+        Bytes::from_owner(BudgetedDocument(document, self))
+    }
+
+    fn resize(&mut self, bytes: u64) {
+        let before = std::mem::replace(&mut self.bytes, bytes);
+        self.responses.budget().resize_document(before, bytes);
+    }
+}
+
+impl Drop for DocumentRoom {
+    fn drop(&mut self) {
+        self.resize(0);
+        self.responses.0.closed.notify_waiters();
+    }
+}

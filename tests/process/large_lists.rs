@@ -1,0 +1,95 @@
+//! Lists that are sent in pages.
+
+use super::cluster::Cluster;
+use super::{Agent, LONG, Site, eventually};
+use crate::http::{self, Request};
+use serde_json::{Value, json};
+use std::io::{Read, Write};
+use std::net::TcpStream;
+
+const VALUE_BYTES: usize = 400_000;
+
+/// Writes the keys `big/00` and so on.
+pub(super) fn fill(agent: &Agent, count: usize) {
+    for number in 0..count {
+        let value = format!("{number:02}").repeat(VALUE_BYTES / 2);
+        let is_written = || agent.put(&format!("big/{number:02}"), &value);
+        eventually("it takes a large value", LONG, is_written, || agent.said());
+    }
+}
+
+#[test]
+fn every_agent_streams_the_document_that_single_reads_add_up_to() {
+    let cluster = Cluster::formed("large-lists");
+    fill(&cluster.client, 7);
+    let single = |number| {
+        cluster
+            .client
+            .json(&format!("/v1/kv/big/{number:02}"))
+            .unwrap()[0]
+            .take()
+    };
+    let expected = Value::from_iter((0..7).map(single));
+
+    for agent in cluster.servers.iter().chain([&cluster.client]) {
+        let plain = agent.get("/v1/kv/big/?recurse").unwrap();
+        assert_eq!(plain.header("Transfer-Encoding"), Some("chunked"));
+        assert!(plain.header("X-Consul-Index").is_some());
+        assert!(serde_json::from_slice::<Value>(&plain.body).unwrap() == expected);
+    }
+
+    let request = Request {
+        headers: vec![("Accept-Encoding".to_owned(), "gzip".to_owned())],
+        ..Request::get("/v1/kv/big/?recurse&pretty", LONG)
+    };
+    let compressed = http::call(&cluster.client.http, &request).unwrap();
+    let mut pretty = Vec::new();
+    let mut decoder = flate2::read::GzDecoder::new(&compressed.body[..]);
+    decoder.read_to_end(&mut pretty).unwrap();
+    assert!(serde_json::from_slice::<Value>(&pretty).unwrap() == expected);
+
+    let tree = json!([{"KV": {"Verb": "get-tree", "Key": "big/"}}]).to_string();
+    let txn = cluster
+        .client
+        .call("PUT", "/v1/txn", Some(&tree), LONG)
+        .unwrap();
+    let results = serde_json::from_slice::<Value>(&txn.body).unwrap()["Results"].take();
+    assert_eq!(txn.header("Transfer-Encoding"), Some("chunked"));
+    assert_eq!(results.as_array().map(Vec::len), Some(7));
+    assert!(results[6]["KV"]["Value"] == expected[6]["Value"]);
+
+    for agent in cluster.everyone() {
+        agent.await_gauge("rpc.responses.pending_bytes", 0);
+    }
+}
+
+#[test]
+fn a_list_whose_server_dies_lacks_its_last_chunk() {
+    let site = Site::new("broken-list");
+    let mut server = site.agent(1, &["-server", "-bootstrap-expect=1"]).started();
+    let join = format!("-retry-join={}", server.address);
+    let client = site
+        .agent(
+            2,
+            &[&join, "-hcl=performance { rpc_hold_timeout = \"1s\" }"],
+        )
+        .started();
+    // More than the socket's buffers take.
+    fill(&client, 40);
+
+    let mut stream = TcpStream::connect(&client.http).unwrap();
+    stream.set_read_timeout(Some(LONG)).unwrap();
+    stream
+        .write_all(b"GET /v1/kv/big/?recurse HTTP/1.1\r\nHost: agent\r\n\r\n")
+        .unwrap();
+    let mut status = [0; 12];
+    stream.read_exact(&mut status).unwrap();
+    assert_eq!(&status, b"HTTP/1.1 200");
+
+    server.kill();
+    let mut rest = Vec::new();
+    stream.read_to_end(&mut rest).unwrap();
+    assert!(rest.len() > VALUE_BYTES && !rest.ends_with(b"\r\n0\r\n\r\n"));
+    assert!(!rest.contains(&b']'), "nor is it valid JSON");
+    client.await_gauge("rpc.responses.pending_bytes", 0);
+}
