@@ -17,6 +17,7 @@ pub mod catalog;
 pub mod changes;
 mod commit_stays;
 mod completeness;
+pub mod deadlines;
 mod durable_quorum;
 mod durable_vote;
 mod election;
@@ -134,6 +135,7 @@ pub fn check(record: &Record, history: &History) -> CheckResult {
     violations.extend(quorum_margin::violations(record));
     violations.extend(steady_leader::violations(record));
     violations.extend(first_format::violation(record));
+    violations.extend(deadlines::violations(record, &availability));
     for trial in &record.quorum_trials {
         violations.extend(quorum_progress::violation(trial, &availability));
     }

@@ -99,6 +99,7 @@ pub const INVARIANTS: &[Invariant] = &[
          plus transfer time. Only a write within 3 s of a fault's start or end may fail"),
     proven("N2-watch-survives", "meanwhile blocking queries see each change"),
     proven("N3-follower-catches-up", "followers catch up over the link with the lowest bandwidth"),
+    proven("N4-deadline", "a request at a running agent ends by its deadline, whatever is wrong with the others"),
     proven("K1-linearizable", "default and consistent reads and all writes are linearizable"),
     proven("K2-real-time-order", "no result is older than one that returned before it was requested"),
     proven("K3-stale-honesty", "a stale read returns a past state, no older than reported"),

@@ -1,13 +1,17 @@
 //! The features of a run. A seed draws them like its faults, so that each meets the others.
 
 use super::outsiders::{ABANDONED_SERVER, is_remote};
-use super::{FaultKind, Job, Op, Plan};
+use super::{FaultKind, Job, Op, Plan, ScenarioOverrides, ScheduledFault};
 use serde_json::json;
 use sim_record::syntax::words;
-use sim_record::{Fault, HostId, Prng, Runbook};
+use sim_record::{Fault, FaultTarget, HostId, Prng, Runbook};
+use std::time::Duration;
 
 /// The `backup.dir` of generated plans, as a path on a simulated disk.
 pub const BACKUP_DIRECTORY: &str = "backups";
+
+/// When a plan with [`Feature::PatientClients`] cuts off its leader.
+pub const LONG_OUTAGE_AT: Duration = Duration::from_secs(10);
 
 /// Certificates are backdated by an hour, and join tokens last as long. Clocks must stay within that.
 const MAX_CLOCK_SKEW_MILLIS: i64 = 50 * 60 * 1_000;
@@ -37,12 +41,14 @@ pub enum Feature {
     Migration,
     /// The servers of a `-secure` cluster form it by a bootstrap secret.
     BootstrapSecret,
+    /// Further clients wait for each response until its deadline has passed.
+    PatientClients,
 }
 
 words!(Feature, "a feature";
     "gossip-key" => GossipKey, "tls" => Tls, "acls" => Acls, "secure" => Secure, "auto-encrypt" => AutoEncrypt,
     "auto-config" => AutoConfig, "node-tokens" => NodeTokens, "logins" => Logins, "ipv6" => Ipv6, "migration" => Migration,
-    "bootstrap-secret" => BootstrapSecret,
+    "bootstrap-secret" => BootstrapSecret, "patient-clients" => PatientClients,
 );
 
 impl Feature {
@@ -163,6 +169,27 @@ impl Plan {
         }
     }
 
+    /// Gives some plans patient clients, and a leader that is cut off for longer than their requests may take.
+    pub fn generate_patient_clients(&mut self, overrides: &ScenarioOverrides) {
+        let mut rng = Prng::new(self.seed, "patient-clients", 0);
+        let is_free =
+            !overrides.is_basic && overrides.kinds.is_empty() && overrides.without.is_empty();
+        let lasts = Duration::from_secs(25);
+        if !is_free || self.storm < LONG_OUTAGE_AT + lasts || !rng.chance(150_000) {
+            return;
+        }
+
+        let leader = FaultTarget::AtLeaderOr(self.servers[0]);
+        let fault = rng.pick(&[Fault::Isolate, Fault::Deafen, Fault::Mute])(leader);
+        self.features.push(Feature::PatientClients);
+        self.scheduled_faults.push(ScheduledFault {
+            at: LONG_OUTAGE_AT,
+            lasts,
+            fault,
+        });
+        self.scheduled_faults.sort_by_key(|scheduled| scheduled.at);
+    }
+
     /// Gives the servers of some plans a continuous backup, with periods that end many times within the run.
     pub(super) fn generate_backups(&mut self) {
         let mut rng = Prng::new(self.seed, "backups", 0);
@@ -196,7 +223,11 @@ impl Plan {
             Feature::AutoEncrypt | Feature::AutoConfig => !has_outsiders,
             Feature::NodeTokens | Feature::Logins => !has_outsiders && !restores,
             Feature::Migration => !is_damaged,
-            Feature::GossipKey | Feature::Tls | Feature::Acls | Feature::Ipv6 => true,
+            Feature::GossipKey
+            | Feature::Tls
+            | Feature::Acls
+            | Feature::Ipv6
+            | Feature::PatientClients => true,
         });
 
         // The previous release neither checksums its RPCs nor repairs its files.

@@ -68,6 +68,7 @@ pub(super) fn features(
     let is_supported = |feature: &Feature| match (feature, profile) {
         _ if Feature::BASIC.contains(feature) => true,
         (Feature::Migration, Some(profile)) => profile.runbooks.contains(&FaultKind::Migration),
+        (Feature::PatientClients, Some(profile)) => profile.jobs.contains(&"user"),
         (_, profile) => profile.is_some_and(|it| it.features.contains(feature)),
     };
     if let Some(feature) = features.iter().find(|it| !is_supported(it)) {

@@ -45,6 +45,8 @@ pub struct Record {
     pub held_rpcs: Vec<HeldRpc>,
     /// The writes through quorums that were healed alone.
     pub quorum_trials: Vec<QuorumTrial>,
+    /// The requests of clients that outwait the deadline.
+    pub timed_requests: Vec<TimedRequest>,
     /// The agents and time spans of blocking queries on a key that is never written.
     pub waits: Vec<(HostId, Range<Nanos>)>,
     /// Progress of servers' logs.
@@ -338,6 +340,19 @@ pub struct QuorumTrial {
     pub time: Range<Nanos>,
     /// Those through which no write succeeded.
     pub unserved: Vec<HostId>,
+}
+
+/// A request whose client has waited until it ended, or its deadline had passed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TimedRequest {
+    /// The agent that was asked.
+    pub agent: HostId,
+    /// Its method and path.
+    pub what: String,
+    /// From connecting to the response, or to giving up.
+    pub time: Range<Nanos>,
+    /// When it had to end.
+    pub deadline: Nanos,
 }
 
 /// A member's status in an agent's gossip view.

@@ -43,7 +43,7 @@ pub const PROFILE: FaultProfile = FaultProfile {
     runbook_ppm: 60_000,
     jobs: &["user"],
     prefix: workload::PREFIX,
-    finish: |plan, _| {
+    finish: |plan, overrides| {
         let mut rng = Prng::new(plan.seed, "surroundings", 0);
         if rng.chance(250_000) {
             plan.generate_agent_settings();
@@ -51,6 +51,7 @@ pub const PROFILE: FaultProfile = FaultProfile {
         if rng.chance(200_000) {
             plan.generate_links(MAX_ROUND_TRIP, false);
         }
+        plan.generate_patient_clients(overrides);
         workload::generate_users(plan, plan.storm + PROFILE.afterwards);
     },
 };
@@ -124,7 +125,8 @@ pub async fn chaos(plan: Arc<Plan>) -> Findings {
         workload::start(&cluster.nodes, &plan, &recorder)
     };
     let faults = integrity::watching_outsiders(&cluster, &plan, cluster.inject_faults(&plan));
-    let (users, ()) = tokio::join!(biased; start_users, faults);
+    let timing = workload::time_requests(&plan, || cluster.leader());
+    let (users, (), ()) = tokio::join!(biased; start_users, faults, timing);
 
     await_returns(&cluster, &plan).await;
     integrity::await_repairs(&cluster, &plan).await;

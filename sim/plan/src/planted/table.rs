@@ -133,6 +133,8 @@ pub const ALL: &[Planted] = &[
     planted("unbounded-stale-dns", "stale-dns", &["D3-max-stale"], 10).about("DNS ignores max_stale"),
     planted("repeated-writes", "chaos", &["K6-at-most-once"], 100).only(&[Reset, Clog]).about("a write whose response was lost is retried"),
     planted("spinning-hold", "chaos", &["M1-no-panic"], 10).about("a request that waits for a leader retries without a delay"),
+    planted("endless-admission", "chaos", &["N4-deadline"], 100)
+        .about("a write waits for its turn without a deadline, also at a leader that has lost its quorum"),
     planted("unordered-agent-writes", "catalog", &["C2-living-stays", "C1-critical-leaves", "C11-no-ghost"], 0)
         .only(&[Clog, Freeze])
         .about("a write that its agent abandoned is applied after a newer one"),

@@ -6,6 +6,7 @@
 mod client;
 mod connection;
 mod generate;
+mod patient;
 mod recording;
 mod response;
 mod trial;
@@ -15,6 +16,7 @@ mod user;
 pub use client::{KvClient, RequestResult};
 pub use connection::{CLIENT, Connection, NextChunk, NoReply, Reply, ResponseStream};
 pub use generate::{PREFIX, generate_steady_users, generate_users};
+pub use patient::time_requests;
 pub use recording::{HistoryRecorder, HistoryRecording};
 pub use trial::trials;
 pub use user::action;
