@@ -322,6 +322,7 @@ pub struct Answer {
     pub status: u16,
     pub index: u64,
     pub length: u64,
+    pub is_chunked: bool,
     pub body: Vec<u8>,
 }
 
@@ -366,6 +367,7 @@ impl Connection {
                 Some(("HTTP/1.1", rest)) => answer.status = first_number(rest) as u16,
                 Some(("X-Consul-Index:", rest)) => answer.index = first_number(rest) as u64,
                 Some(("Content-Length:", rest)) => answer.length = first_number(rest) as u64,
+                Some(("Transfer-Encoding:", _)) => answer.is_chunked = true,
                 _ => {}
             }
         }
@@ -373,27 +375,41 @@ impl Connection {
     }
 
     pub fn receive(&mut self) -> Answer {
-        let mut answer = self.head();
-        self.0
-            .by_ref()
-            .take(answer.length)
-            .read_to_end(&mut answer.body)
-            .expect("a whole body");
-        answer
+        let mut body = Vec::new();
+        let answer = self.receive_into(&mut body);
+        Answer { body, ..answer }
     }
 
     /// Reads a response and discards its body.
     pub fn skim(&mut self) -> Answer {
-        let answer = self.head();
-        let mut body = BufReader::with_capacity(
-            answer.length.clamp(1, 1 << 18) as usize,
-            self.0.by_ref().take(answer.length),
-        );
-        assert_eq!(
-            io::copy(&mut body, &mut io::sink()).ok(),
-            Some(answer.length)
-        );
-        answer
+        self.receive_into(&mut io::sink())
+    }
+
+    fn receive_into(&mut self, body: &mut impl Write) -> Answer {
+        let mut answer = self.head();
+        if !answer.is_chunked {
+            self.copy(answer.length, body);
+            return answer;
+        }
+
+        loop {
+            let mut line = String::new();
+            self.0.read_line(&mut line).expect("the agent goes on");
+            let length = u64::from_str_radix(line.trim(), 16).expect("the length of a chunk");
+
+            self.copy(length, body);
+            self.copy(2, &mut io::sink());
+            answer.length += length;
+            if length == 0 {
+                return answer;
+            }
+        }
+    }
+
+    fn copy(&mut self, length: u64, to: &mut impl Write) {
+        let capacity = length.clamp(1, 1 << 18) as usize;
+        let mut bytes = BufReader::with_capacity(capacity, self.0.by_ref().take(length));
+        assert_eq!(io::copy(&mut bytes, to).ok(), Some(length));
     }
 
     pub fn call(&mut self, method: &str, path: &str, body: &str) -> Answer {

@@ -1,7 +1,7 @@
 //! How memory and the cost of a change grow with a cluster, and what a large request costs a bystander.
 //!
-//! `cargo bench --bench growth` prints the tables of `docs/benchmarks.md`; with `-- churn` it watches an agent's memory
-//! for an hour instead. `tests/growth.rs` compares the counts of the same benchmarks.
+//! `cargo bench --bench growth` prints the tables of `docs/benchmarks.md`; with `-- values` that of large states, and
+//! with `-- churn` it watches an agent's memory for an hour. `tests/growth.rs` compares their counts.
 #![allow(
     clippy::disallowed_methods,
     reason = "real processes live on the real clock"
@@ -10,6 +10,7 @@
 mod agent;
 mod bystander;
 mod dimensions;
+mod values;
 
 use agent::{Agent, Usage};
 use bystander::Disturbance;
@@ -21,6 +22,10 @@ fn main() {
     if std::env::args().any(|word| word == "churn") {
         return churn();
     }
+    if std::env::args().any(|word| word == "values") {
+        return values::print_table();
+    }
+
     println!(
         "| grows | 1x | bytes per unit at 1x / 10x / 100x | µs per change | rows visited | bytes encoded | entries |"
     );
@@ -117,11 +122,25 @@ fn show(
     );
 }
 
-/// Creates and deletes keys, sessions, nodes and services with fresh names, ten rounds per second.
+/// Creates and deletes keys, tokens, sessions, nodes and services with fresh names, ten rounds per second.
 fn churn() {
-    let (agent, start) = (Agent::server(), Instant::now());
+    let acl =
+        r#"-hcl=acl { enabled = true, tokens { initial_management = "root", default = "root" } }"#;
+    let agent = Agent::start(&["-server", "-bootstrap", acl]);
+    let start = Instant::now();
     let mut writer = agent.connect();
+
     for round in 0..=36_000_u32 {
+        let identity = json!({"ServiceIdentities": [{"ServiceName": format!("s{round}")}]});
+        let token = writer.put(("/v1/acl/token".to_owned(), identity));
+        let token: Value = serde_json::from_slice(&token.body).expect("JSON");
+        let [secret, accessor] =
+            ["SecretID", "AccessorID"].map(|it| token[it].as_str().expect("an ID"));
+        writer.get(&format!("/v1/kv/bystander?token={secret}"));
+        writer
+            .call("DELETE", &format!("/v1/acl/token/{accessor}"), "")
+            .ok();
+
         for verb in ["set", "delete"] {
             let op = |n| json!({"KV": {"Verb": verb, "Key": format!("job/{round}/{n}"), "Value": "eHh4".repeat(33)}});
             writer.put(("/v1/txn".to_owned(), (0..30).map(op).collect()));
