@@ -33,7 +33,7 @@ fn await_env(agent: &Agent, env: &str) {
     );
 }
 
-/// Waits until gossip has told `agent` of the history of `server`. It follows the first that it hears of.
+/// Waits until gossip has told `agent` of the history of `server`. Until then it may ask any server.
 fn await_tags(agent: &Agent, server: &Agent) {
     let has_heard = || {
         let member = server.json("/v1/agent/self").unwrap_or_default()["Member"].take();
@@ -351,8 +351,8 @@ fn an_abandoned_recovery_gets_neither_the_servers_nor_the_clients_of_the_running
             || server.put("env", env),
             || server.said(),
         );
-        await_env(&cluster.client, env);
         await_tags(&cluster.client, server);
+        await_env(&cluster.client, env);
         if host == 1 {
             server.kill();
         }
