@@ -164,8 +164,33 @@ impl<R: Runtime> Raft<R> {
             Some(last) if is_for_rival(&vote) && last.term == claim.term => {
                 Err(self.contradict(leader, own, last))
             }
+            _ if is_for_rival(&vote) && vote.committed => self.end_repeated_term(leader).await,
             Some(_) | None => Ok(()),
         }
+    }
+
+    /// This server has followed the term's other leader, but holds none of its entries. openraft would reject `leader`
+    /// forever, with a vote that does not depose it either. A vote for nobody in the next term does.
+    async fn end_repeated_term(&self, leader: &Vote<R>) -> Result<(), String> {
+        let term = leader.leader_id.term;
+        if self.has_leader_other_than(leader) {
+            let refusal = ReplicaRefusal::RepeatedTerm;
+            return Err(self.refuse(leader, CallKind::Leader(term), refusal));
+        }
+
+        tracing::warn!(
+            term,
+            "a term has had two leaders, so a disk went back in time: starting an election"
+        );
+        let last = self.inspect_core(|state| state.log_ids.last().copied());
+        let last = last.await.map_err(|error| error.to_string())?;
+        let request = VoteRequest::<R>::new(Vote::<R>::new(term + 1, UNKNOWN_CANDIDATE), last);
+
+        // Spawned, because the caller may give up while the vote is synced.
+        let raft = self.clone();
+        let voting = R::spawn(async move { raft.cast_vote(request).await });
+        let voted = voting.await.map_err(|error| error.to_string())?;
+        voted.map(drop).map_err(|error| error.to_string())
     }
 
     fn contradict(&self, leader: &Vote<R>, own: LogPosition, entry: LogPoint) -> String {
