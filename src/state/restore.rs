@@ -7,10 +7,9 @@
 mod locks;
 
 use super::journal::JournalEvent;
-use super::snapshot::{Loader, SnapshotOrigin};
+use super::snapshot::Loader;
 use super::{AppliedAt, Reply, State, identity};
 use bytes::Bytes;
-use imbl::Vector;
 use muster_model::codec::optional_fields;
 use muster_model::{FormatLevel, Index, Timestamp, Touched, octets};
 use serde::{Deserialize, Serialize};
@@ -93,8 +92,6 @@ pub(super) struct RestoreInProgress {
     pub(super) bytes: u64,
     /// Timestamp of the last step.
     pub(super) at: Timestamp,
-    /// The raw pieces so far, so that a server that installs a Raft snapshot meanwhile can continue.
-    pub(super) pieces: Vector<Bytes>,
     taken: u64,
     loader: Loader,
 }
@@ -105,10 +102,14 @@ impl RestoreInProgress {
             restore,
             bytes,
             at,
-            pieces: Vector::new(),
             taken: 0,
-            loader: Loader::new(SnapshotOrigin::Archive),
+            loader: Loader::of_restore(),
         }
+    }
+
+    /// The pieces so far, with which a server that installs a Raft snapshot meanwhile can continue.
+    pub(super) fn pieces(&self) -> impl Iterator<Item = Bytes> + '_ {
+        self.loader.pieces()
     }
 
     pub(super) fn take(&mut self, at: Timestamp, piece: &Bytes) -> Result<(), String> {
@@ -120,7 +121,6 @@ impl RestoreInProgress {
             ));
         }
         self.loader.take(piece).map_err(|e| e.to_string())?;
-        self.pieces.push_back(piece.clone());
         self.at = at;
         Ok(())
     }
@@ -178,6 +178,8 @@ impl State {
                         .is_none_or(|on| on.restore != *restore)
                 {
                     self.restoring = Some(Box::new(RestoreInProgress::new(*restore, *bytes, at)));
+                    let index = self.index_of(log);
+                    self.kv.history.make_room(index, *bytes);
                 }
                 Reply::Took(true)
             }

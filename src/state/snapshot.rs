@@ -9,6 +9,7 @@ mod from_rows;
 mod loader;
 mod sessions;
 pub(super) mod tally;
+mod transcript;
 
 pub(super) use from_rows::encode_rows;
 pub(super) use loader::{Loader, SnapshotOrigin};
@@ -143,7 +144,7 @@ impl State {
         let pieces = self
             .restoring
             .iter()
-            .flat_map(|on| on.pieces.iter().cloned().map(SnapshotSection::Piece));
+            .flat_map(|on| on.pieces().map(SnapshotSection::Piece));
         let format =
             (self.format > FormatLevel::FIRST).then_some(SnapshotSection::Format(self.format));
         let histories = self

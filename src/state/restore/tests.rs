@@ -297,3 +297,17 @@ proptest! {
         prop_assert_eq!(one, other);
     }
 }
+
+#[test]
+fn only_a_restore_that_needs_its_memory_clears_the_key_history_at_once() {
+    let oldest_after = |bytes| {
+        let mut current = state(30);
+        current.limit_history(80 << 20);
+        let begin = RestoreCommand::Begin { restore: 7, bytes };
+        apply(&mut current, 31, Command::Restore(begin));
+        current.kv().history().since()
+    };
+
+    assert_eq!(oldest_after(10 << 20), 0);
+    assert_eq!(oldest_after(11 << 20), 31);
+}

@@ -1,7 +1,9 @@
 //! Incremental snapshot decoder, fed with pieces of any size.
 
+use super::transcript::RestoreTranscript;
 use super::{SnapshotSection, VERSION, WHAT, malformed};
 use crate::State;
+use bytes::Bytes;
 use muster_model::codec::{self, CodecError};
 use std::sync::Arc;
 
@@ -27,6 +29,7 @@ pub(crate) struct Loader {
     rest: Arc<Vec<u8>>,
     read: u64,
     ended: bool,
+    transcript: Option<RestoreTranscript>,
 }
 
 impl Loader {
@@ -38,11 +41,29 @@ impl Loader {
             rest: Arc::default(),
             read: 0,
             ended: false,
+            transcript: None,
         }
+    }
+
+    /// An empty loader of an archive, which can reproduce its [pieces](Self::pieces).
+    pub(crate) fn of_restore() -> Loader {
+        Loader {
+            transcript: Some(RestoreTranscript::default()),
+            ..Loader::new(SnapshotOrigin::Archive)
+        }
+    }
+
+    /// What the loader [of a restore](Self::of_restore) has taken, if that has never failed.
+    pub(crate) fn pieces(&self) -> impl Iterator<Item = Bytes> + '_ {
+        self.transcript.iter().flat_map(|it| it.pieces(&self.rest))
     }
 
     /// Feeds the next bytes, which may end anywhere.
     pub(crate) fn take(&mut self, bytes: &[u8]) -> Result<(), CodecError> {
+        if let Some(transcript) = &mut self.transcript {
+            transcript.note_piece(bytes.len());
+        }
+
         if self.rest.is_empty() {
             let consumed = self.consume(bytes)?;
             self.rest = Arc::new(bytes[consumed..].to_vec());
@@ -64,7 +85,13 @@ impl Loader {
             if self.ended {
                 return Err(malformed("something follows the end"));
             }
-            match codec::decode_compact(WHAT, VERSION, body)? {
+
+            let section = codec::decode_compact(WHAT, VERSION, body)?;
+            if let Some(transcript) = &mut self.transcript {
+                transcript.note_section(&bytes[consumed..][..4 + body.len()], &section);
+            }
+
+            match section {
                 SnapshotSection::End { sections } if sections == self.read => self.ended = true,
                 SnapshotSection::End { .. } => {
                     return Err(malformed("sections are missing or too many"));
@@ -144,10 +171,11 @@ mod tests {
                 state.apply(index, &Stamped { optional: Default::default(), checksum: None, at: Timestamp::from_unix_nanos(index), command });
             }
             let bytes: Vec<u8> = state.archived().flatten().collect();
-            let mut loader = Loader::new(SnapshotOrigin::Archive);
+            let mut loader = Loader::of_restore();
             for (at, piece) in bytes.chunks(size).enumerate() {
                 prop_assert!(loader.clone().finish().is_err(), "before piece {at}");
                 loader.take(piece).unwrap();
+                prop_assert!(loader.pieces().eq(bytes.chunks(size).take(at + 1)), "after piece {at}");
             }
             prop_assert_eq!(loader.finish().unwrap(), State { web_logins: Default::default(), ..state });
         }
