@@ -264,6 +264,7 @@ impl Kv {
             KvCommand::ReapTombstones => {
                 self.reap(at);
                 self.clear_detached(REAP_SLICE, bonds, touched);
+                self.history.forget_expired(REAP_SLICE);
                 Reply::Done
             }
         }

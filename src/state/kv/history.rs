@@ -119,6 +119,13 @@ impl History {
         self.max_bytes.unwrap_or(MAX_BYTES).min(MAX_BYTES)
     }
 
+    /// Clears the history at `index` if a restore of `bytes` needs its memory. The restore's end would clear it anyway.
+    pub(crate) fn make_room(&mut self, index: Index, bytes: u64) {
+        if self.max_bytes.is_some_and(|share| bytes > share as u64) {
+            self.begin_at(index);
+        }
+    }
+
     /// Clears the history, so that it starts at `index`.
     pub(crate) fn begin_at(&mut self, index: Index) {
         *self = History {
@@ -139,14 +146,26 @@ impl History {
         {
             self.forget_oldest_tree();
         }
-        for _ in 0..FORGET_SLICE {
+        self.forget_expired(FORGET_SLICE);
+    }
+
+    /// Drops up to `most` changes that are too old, or before the window.
+    pub(crate) fn forget_expired(&mut self, most: usize) {
+        for _ in 0..most {
             if !self.changes.get_min().is_some_and(|(_, change)| {
-                change.index <= self.since || now.since(change.at) > LIFE
+                change.index <= self.since || self.now.since(change.at) > LIFE
             }) {
                 break;
             }
             self.forget_oldest();
         }
+    }
+
+    /// Whether more changes are before the window than the next command would drop, as after a large prefix deletion.
+    /// They keep the deleted values in memory.
+    pub(crate) fn has_backlog(&self) -> bool {
+        let beyond_slice = self.changes.keys().nth(FORGET_SLICE);
+        beyond_slice.is_some_and(|(index, _)| *index <= self.since)
     }
 
     /// Sets the author of the next command.

@@ -143,7 +143,10 @@ impl Kv {
     }
 
     pub(crate) fn reaping_is_due(&self, now: Timestamp, format: FormatLevel) -> bool {
-        self.due_batch(now, format).is_some() || self.has_due_tree(now) || self.has_detached_rows()
+        self.due_batch(now, format).is_some()
+            || self.has_due_tree(now)
+            || self.has_detached_rows()
+            || self.history.has_backlog()
     }
 
     fn due_batch(&self, now: Timestamp, format: FormatLevel) -> Option<&(Index, TombstoneBatch)> {

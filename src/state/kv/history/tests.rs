@@ -214,3 +214,47 @@ fn a_command_that_deleted_too_much_to_remember_notes_no_further_prefix() {
         (5, 1)
     );
 }
+
+#[test]
+fn reaping_frees_the_values_of_a_deletion_that_overflows_the_history() {
+    let mut state = State {
+        format: muster_model::FormatLevel::NEWEST,
+        ..State::default()
+    };
+    state.limit_history(80 << 20);
+    let apply = |state: &mut State, index, command| {
+        state.apply(index, &Stamped::new(Timestamp::default(), command));
+    };
+
+    // These come first, and outlast the one command that clears the deleted rows.
+    for index in 1..=10_000 {
+        apply(
+            &mut state,
+            index,
+            put(&format!("small/{index}"), Vec::new()),
+        );
+    }
+    for index in 10_001..=12_000 {
+        apply(
+            &mut state,
+            index,
+            put(&format!("big/{index}"), vec![0; 10_000]),
+        );
+    }
+    let last = Arc::downgrade(state.kv().get(b"big/12000").unwrap());
+    let prefix = Key::from("big/");
+    apply(
+        &mut state,
+        12_001,
+        Command::Kv(KvCommand::DeleteTree { prefix }),
+    );
+
+    let mut index = 12_001;
+    while state.reaping_is_due(Timestamp::default()) {
+        index += 1;
+        assert!(index < 12_010, "reaping ends");
+        apply(&mut state, index, Command::Kv(KvCommand::ReapTombstones));
+    }
+    apply(&mut state, index + 1, Command::Nothing);
+    assert!(last.upgrade().is_none());
+}
