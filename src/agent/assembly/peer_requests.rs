@@ -150,7 +150,7 @@ impl<R: Runtime> Agent<R> {
                 Some(raft) => raft.handle_rpc(asked, body).await,
                 None => Err("not a server".to_owned()),
             },
-            Method(number) => Err(format!("method {number} is unknown to this release")),
+            Method(number) => Err(format!("method {number} {}", wire::UNKNOWN_METHOD)),
         }
     }
 }

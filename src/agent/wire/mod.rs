@@ -55,6 +55,9 @@ pub(crate) const AGENT_IN_PAGES: Method = Method(107);
 /// Asks a server about itself, for `/v1/explain/`. Request and reply are JSON.
 pub(crate) const SERVER_VITALS: Method = Method(110);
 
+/// How every release ends its refusal of a method that it lacks.
+pub(crate) const UNKNOWN_METHOD: &str = "is unknown to this release";
+
 /// The newest version of requests and responses.
 ///
 /// A request is encoded in the level that it [needs](AgentRequest::needs). A response needs none,

@@ -6,7 +6,7 @@ use super::unreached_index::is_beyond;
 use super::{AttemptEnd, Repeat, RouteTarget, Router};
 use crate::support::leader_wait::LeaderWait;
 use crate::support::meters::AgentCount;
-use crate::wire::{AgentRequest, AgentResponse, Answered, Refusal, Relay};
+use crate::wire::{AgentRequest, AgentResponse, Answered, Refusal, Relay, UNKNOWN_METHOD};
 use muster_api::read::{ReadMode, ReadOptions};
 use muster_logic::query::{
     Answer, BlockingDecision, Query, ReadSource, ReaderRole, Wait, patience, topics_of_grant,
@@ -278,7 +278,9 @@ impl<R: Runtime> Router<R> {
                     }))
                 }
                 // Release 0.4.0 has the same format level, and lacks the method. It has not looked at the request.
-                AttemptEnd::Done(Err(Refusal::Refused(_))) if takes_pages => {
+                AttemptEnd::Done(Err(Refusal::Refused(text)))
+                    if takes_pages && text.ends_with(UNKNOWN_METHOD) =>
+                {
                     takes_pages = false;
                     continue;
                 }
@@ -340,7 +342,7 @@ impl<R: Runtime> Router<R> {
     ) -> AttemptEnd<Answered> {
         // A partitioned leader never gets its quorum. Once it notices, the retry finds the new leader.
         match raft
-            .read_view_within(self.config().rpc_hold_timeout, consistency_of(options.mode))
+            .read_view_within(self.quorum_timeout(hold), consistency_of(options.mode))
             .await
         {
             Ok(Ok(view)) if is_consuls(query, &view) => {
@@ -569,6 +571,13 @@ impl<R: Runtime> Router<R> {
                 u64::MAX,
             ),
         }
+    }
+
+    /// How long an attempt at the leader waits for a quorum: for the rest of the request's `hold`, so that retries do
+    /// not extend its deadline. The last one still gets an election timeout.
+    pub(super) fn quorum_timeout(&self, hold: &LeaderWait) -> Duration {
+        hold.left::<R>()
+            .max(self.config().raft.election_timeout().1)
     }
 
     /// The RPC timeout for a peer that holds the request itself (a client agent's server) or answers at once (the

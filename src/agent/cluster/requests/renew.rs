@@ -85,7 +85,7 @@ impl<R: Runtime> Router<R> {
     ) -> AttemptEnd<RenewalResult> {
         let term = raft.leadership().term;
         match raft
-            .read_view_within(self.config().rpc_hold_timeout, Consistency::Default)
+            .read_view_within(self.quorum_timeout(hold), Consistency::Default)
             .await
         {
             Ok(Ok(view)) if view.state.is_following() => {

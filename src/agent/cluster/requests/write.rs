@@ -193,7 +193,7 @@ impl<R: Runtime> Router<R> {
         // Without a linearizable view, a new leader that has not applied a revocation yet would accept the revoked
         // token.
         let Ok(Ok(view)) = raft
-            .read_view_within(self.config().rpc_hold_timeout, Consistency::Default)
+            .read_view_within(self.quorum_timeout(hold), Consistency::Default)
             .await
         else {
             return AttemptEnd::Again;
@@ -415,10 +415,7 @@ impl<R: Runtime> Router<R> {
         let proposal = pin!(raft.propose_holding(command, author, Some(permit.clone())));
 
         // A leader without a quorum never commits, so the wait ends with an unknown outcome.
-        let timeout = hold
-            .left::<R>()
-            .max(self.config().raft.election_timeout().1);
-        match raft.commit_timeout(timeout, proposal).await {
+        match raft.commit_timeout(self.quorum_timeout(hold), proposal).await {
             Ok(Ok((_, Reply::Denied(denial)))) => AttemptEnd::refused(denial.into()),
             Ok(Ok((index, reply))) => {
                 permit.note_commit();
