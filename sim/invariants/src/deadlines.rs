@@ -38,10 +38,12 @@ pub(super) fn violations(record: &Record, availability: &Availability) -> Vec<Vi
 
 /// Only what keeps the request from the agent, or the agent from running, is an excuse.
 fn is_excused(request: &TimedRequest, availability: &Availability) -> bool {
-    availability.had(&request.time, |what| match what {
-        Impairment::Cut(..) | Impairment::Slow => false,
+    // An isolated agent is unreachable for the plan's users, but seldom for this client.
+    let is_excuse = |what| match what {
+        Impairment::Cut(..) | Impairment::Unreachable(_) | Impairment::Slow => false,
         _ => what.affects(request.agent),
-    })
+    };
+    request.was_cut_off || availability.had(&request.time, is_excuse)
 }
 
 #[cfg(test)]
@@ -59,6 +61,7 @@ mod tests {
                     what: "GET /".to_owned(),
                     time: 10..end,
                     deadline: 20,
+                    was_cut_off: false,
                 }],
                 ..Record::default()
             };
@@ -67,6 +70,7 @@ mod tests {
 
         assert!(is_violated(21, Impairment::Paused(HostId(2))));
         assert!(is_violated(21, Impairment::cut(HostId(1), HostId(2))));
+        assert!(is_violated(21, Impairment::Unreachable(HostId(1))));
         assert!(!is_violated(21, Impairment::Paused(HostId(1))));
         assert!(!is_violated(20, Impairment::Paused(HostId(2))));
     }

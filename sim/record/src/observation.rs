@@ -353,6 +353,8 @@ pub struct TimedRequest {
     pub time: Range<Nanos>,
     /// When it had to end.
     pub deadline: Nanos,
+    /// Whether the link between this client and the agent was down meanwhile.
+    pub was_cut_off: bool,
 }
 
 /// A member's status in an agent's gossip view.

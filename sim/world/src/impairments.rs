@@ -83,6 +83,11 @@ impl World {
         })
     }
 
+    /// Whether `client` can reach the HTTP port of `agent`.
+    pub fn serves(&self, agent: HostId, client: HostId) -> bool {
+        self.is_linked(agent, client, false)
+    }
+
     /// Whether TCP works in both directions, on the ports that the two hosts use.
     fn is_linked(&self, one: HostId, other: HostId, are_agents: bool) -> bool {
         let network = &self.network;

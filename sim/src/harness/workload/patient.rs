@@ -19,6 +19,8 @@ const AFTER_FAULT: Duration = Duration::from_millis(20);
 /// Together they exceed the least window of admission, so that some have to queue.
 const BURST_WRITES: usize = 6;
 const BURST_VALUE_BYTES: usize = 17_000;
+/// A shorter outage of the client's link delays a request by a retransmission at most.
+const LINK_INTERVAL: Duration = Duration::from_millis(200);
 const PATH: &str = "/v1/kv/trial/deadline";
 
 /// Sends requests to the plan's agents while its faults last, and records how long each takes.
@@ -82,13 +84,25 @@ async fn time(agent: HostId, (method, query, bytes): (Method, &str, usize), dead
     let body = Bytes::from(vec![b'x'; bytes]);
     let timeout = deadline + Duration::from_millis(100);
     // An error is a valid response, and so is a closed connection.
-    drop(connection.ask(method, &path, body, timeout).await);
+    let was_cut_off = tokio::select! {
+        biased;
+        () = link_fails(agent) => true,
+        _ = connection.ask(method, &path, body, timeout) => false,
+    };
 
     let request = TimedRequest {
         agent,
         what,
         time: began..now(),
         deadline: began + deadline.as_nanos() as u64,
+        was_cut_off,
     };
     world::with(|w| w.seen.with(|record| record.timed_requests.push(request)));
+}
+
+async fn link_fails(agent: HostId) {
+    let client = world::me();
+    while world::with(|w| w.serves(agent, client)) {
+        KernelWait::after(LINK_INTERVAL).await;
+    }
 }
