@@ -1,11 +1,13 @@
-//! Lists that are sent in pages.
+//! Large values: their lists are sent in pages, and their deletion frees the disk.
 
 use super::cluster::Cluster;
 use super::{Agent, LONG, Site, eventually};
 use crate::http::{self, Request};
 use serde_json::{Value, json};
+use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpStream;
+use std::path::Path;
 
 const VALUE_BYTES: usize = 400_000;
 
@@ -92,4 +94,35 @@ fn a_list_whose_server_dies_lacks_its_last_chunk() {
     assert!(rest.len() > VALUE_BYTES && !rest.ends_with(b"\r\n0\r\n\r\n"));
     assert!(!rest.contains(&b']'), "nor is it valid JSON");
     client.await_gauge("rpc.responses.pending_bytes", 0);
+}
+
+fn bytes_below(folder: &Path) -> u64 {
+    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+    let sizes = entries.map(|entry| match entry.metadata() {
+        Ok(metadata) if metadata.is_dir() => bytes_below(&entry.path()),
+        Ok(metadata) => metadata.len(),
+        // A compaction has just removed it.
+        Err(_) => 0,
+    });
+    sizes.sum()
+}
+
+#[test]
+fn deleting_most_of_the_state_frees_its_snapshots() {
+    let site = Site::new("shrunk-state");
+    let interval = "-hcl=raft_snapshot_interval = \"1s\"";
+    let server = site
+        .agent(1, &["-server", "-bootstrap-expect=1", interval])
+        .started();
+    let mut flags = server.flags.iter();
+    let data = flags.find_map(|flag| flag.strip_prefix("-data-dir="));
+    let snapshots = Path::new(data.unwrap()).join("raft/snapshots");
+
+    fill(&server, 140);
+    let is_large = || bytes_below(&snapshots) > 30 << 20;
+    eventually("it takes a snapshot", LONG, is_large, || server.said());
+
+    server.call("DELETE", "/v1/kv/big/?recurse", None, LONG).unwrap();
+    let is_small = || bytes_below(&snapshots) < 1 << 20;
+    eventually("it replaces the snapshot", LONG, is_small, || server.said());
 }

@@ -419,3 +419,69 @@ fn rows_of_a_server_that_lags_are_not_taken_for_what_the_client_has_seen() {
     assert_eq!(wait.look(7, &answer(7, &[3])), BlockingDecision::Wait);
     assert_eq!(wait.look(12, &answer(12, &[3])), BlockingDecision::Send);
 }
+
+#[test]
+fn a_policy_wakes_only_the_tokens_that_link_it() {
+    use muster_model::{AclId, Secret};
+    use muster_state::acl::{
+        AclCommand, AclLink, AclLinks, AclWrite, PolicySpec, RoleSpec, TokenIds, TokenSpec,
+    };
+
+    let id = AclId::from_u128;
+    let link = |name: &str| {
+        let name = name.to_owned();
+        vec![AclLink { id: None, name }]
+    };
+    let policy = |write, name: &str| {
+        let spec = PolicySpec {
+            name: name.to_owned(),
+            ..PolicySpec::default()
+        };
+        AclCommand::SetPolicy(write, spec)
+    };
+    let role = RoleSpec {
+        name: "role".to_owned(),
+        links: AclLinks {
+            policies: link("linked"),
+            ..AclLinks::default()
+        },
+        ..RoleSpec::default()
+    };
+    let secret = Secret::new("secret");
+    let token = AclCommand::CreateToken {
+        ids: TokenIds {
+            accessor: id(104),
+            secret: secret.clone(),
+        },
+        spec: TokenSpec {
+            links: AclLinks {
+                roles: link("role"),
+                ..AclLinks::default()
+            },
+            ..TokenSpec::default()
+        },
+        ttl: None,
+    };
+
+    let mut state = State::default();
+    let commands = [
+        policy(AclWrite::Create(id(101)), "linked"),
+        policy(AclWrite::Create(id(102)), "other"),
+        AclCommand::SetRole(AclWrite::Create(id(103)), role),
+        token,
+    ];
+    for (index, command) in (1..).zip(commands) {
+        apply(&mut state, index, Command::Acl(command));
+    }
+
+    let watched = super::topics_of_grant(&secret, &state);
+    let wakes = |command| {
+        let touched = apply(&mut state.clone(), 5, Command::Acl(command));
+        assert!(!touched.is_empty());
+        touched.iter().any(|topic| watched.contains(topic))
+    };
+    assert!(wakes(AclCommand::DeletePolicy(id(101))));
+    assert!(wakes(AclCommand::DeleteRole(id(103))));
+    assert!(!wakes(AclCommand::DeletePolicy(id(102))));
+    assert!(!wakes(policy(AclWrite::Create(id(105)), "new")));
+}
