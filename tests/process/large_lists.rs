@@ -1,4 +1,4 @@
-//! Large values: their lists are sent in pages, and their deletion frees the disk.
+//! Large values: their lists are sent in pages, and their deletion frees memory and disk.
 
 use super::cluster::Cluster;
 use super::{Agent, LONG, Site, eventually};
@@ -14,10 +14,15 @@ const VALUE_BYTES: usize = 400_000;
 /// Writes the keys `big/00` and so on.
 pub(super) fn fill(agent: &Agent, count: usize) {
     for number in 0..count {
-        let value = format!("{number:02}").repeat(VALUE_BYTES / 2);
+        let value = format!("{:02}", number % 100).repeat(VALUE_BYTES / 2);
         let is_written = || agent.put(&format!("big/{number:02}"), &value);
         eventually("it takes a large value", LONG, is_written, || agent.said());
     }
+}
+
+fn await_no_pending_response(agent: &Agent) {
+    let is_released = || agent.gauge("rpc.responses.pending_bytes") == Some(0);
+    eventually("it releases the list", LONG, is_released, || agent.said());
 }
 
 #[test]
@@ -61,7 +66,7 @@ fn every_agent_streams_the_document_that_single_reads_add_up_to() {
     assert!(results[6]["KV"]["Value"] == expected[6]["Value"]);
 
     for agent in cluster.everyone() {
-        agent.await_gauge("rpc.responses.pending_bytes", 0);
+        await_no_pending_response(agent);
     }
 }
 
@@ -93,7 +98,7 @@ fn a_list_whose_server_dies_lacks_its_last_chunk() {
     stream.read_to_end(&mut rest).unwrap();
     assert!(rest.len() > VALUE_BYTES && !rest.ends_with(b"\r\n0\r\n\r\n"));
     assert!(!rest.contains(&b']'), "nor is it valid JSON");
-    client.await_gauge("rpc.responses.pending_bytes", 0);
+    await_no_pending_response(&client);
 }
 
 fn bytes_below(folder: &Path) -> u64 {
@@ -108,7 +113,7 @@ fn bytes_below(folder: &Path) -> u64 {
 }
 
 #[test]
-fn deleting_most_of_the_state_frees_its_snapshots() {
+fn deleting_most_of_the_state_frees_its_memory_and_its_snapshots() {
     let site = Site::new("shrunk-state");
     let interval = "-hcl=raft_snapshot_interval = \"1s\"";
     let server = site
@@ -118,11 +123,21 @@ fn deleting_most_of_the_state_frees_its_snapshots() {
     let data = flags.find_map(|flag| flag.strip_prefix("-data-dir="));
     let snapshots = Path::new(data.unwrap()).join("raft/snapshots");
 
-    fill(&server, 140);
+    // More than the history of keys retains.
+    fill(&server, 180);
     let is_large = || bytes_below(&snapshots) > 30 << 20;
     eventually("it takes a snapshot", LONG, is_large, || server.said());
 
-    server.call("DELETE", "/v1/kv/big/?recurse", None, LONG).unwrap();
+    // The leader's timers look at the state when one of them changes.
+    assert!(server.put("expiring?ttl=1h", "1"));
+    let resident = || server.gauge("runtime.alloc_bytes").unwrap();
+    let before = resident();
+
+    server
+        .call("DELETE", "/v1/kv/big/?recurse", None, LONG)
+        .unwrap();
     let is_small = || bytes_below(&snapshots) < 1 << 20;
     eventually("it replaces the snapshot", LONG, is_small, || server.said());
+    let is_freed = || resident() + (60 << 20) < before;
+    eventually("it frees the values", LONG, is_freed, || server.said());
 }

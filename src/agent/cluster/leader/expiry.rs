@@ -10,7 +10,7 @@ use muster_logic::expiry::{
     TimerSnapshot,
 };
 use muster_model::simulation::audit;
-use muster_model::{Instant, Machine, Table, Topic};
+use muster_model::{Index, Instant, Machine, Table, Topic};
 use muster_raft::{Consistency, ProposeError, Raft, View};
 use muster_runtime::{Runtime, sleep};
 use muster_state::Command;
@@ -54,6 +54,10 @@ impl<R: Runtime> LeaderDuties<R> {
         loop {
             let view = raft.view();
             let (output, due) = self.state.step_timers::<R>(&view, news.take());
+            let looked_at = view.index;
+            // The timers may not change for days, and a view keeps every replaced row in memory.
+            drop(view);
+
             if let Some(output) = output {
                 running = Some(run(raft, output).boxed());
             }
@@ -61,7 +65,7 @@ impl<R: Runtime> LeaderDuties<R> {
                 biased;
                 () = term.news() => if term.is_over() { return },
                 input = finished(&mut running) => news = Some(input),
-                () = timers_changed(raft, &view) => {}
+                () = timers_changed(raft, looked_at) => {}
                 () = until::<R>(due) => {}
             }
         }
@@ -180,10 +184,10 @@ async fn finished(running: &mut Option<BoxFuture<'_, ExpiryInput>>) -> ExpiryInp
     }
 }
 
-/// Completes when the timers may differ from those in `view`.
-async fn timers_changed<R: Runtime>(raft: &Raft<R>, view: &View) {
+/// Completes when the timers may differ from those at `index`.
+async fn timers_changed<R: Runtime>(raft: &Raft<R>, index: Index) {
     if raft
-        .changed(vec![Topic::Table(Table::Timers)], view.index)
+        .changed(vec![Topic::Table(Table::Timers)], index)
         .await
         .is_err()
     {
