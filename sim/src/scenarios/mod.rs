@@ -340,7 +340,7 @@ impl Scenario {
 
         // A planted fault is found sooner without the features that it does not need.
         let is_about_runbooks = |it: &FaultProfile| it.runbook_ppm >= chaos::OPERATOR.runbook_ppm;
-        let is_basic = !self.profile.is_some_and(is_about_runbooks);
+        let is_basic = !planted.needs_features && !self.profile.is_some_and(is_about_runbooks);
         let overrides = ScenarioOverrides {
             is_basic,
             ..self.overrides

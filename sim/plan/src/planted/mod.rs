@@ -21,6 +21,8 @@ pub struct Planted {
     pub scenario: &'static str,
     /// Overrides that make it trigger more often.
     pub overrides: Option<ScenarioOverrides>,
+    /// Whether its plans keep the features that they draw. Most bugs are found sooner without.
+    pub needs_features: bool,
     /// The invariants of which at least one must be violated.
     pub caught_by: &'static [&'static str],
     /// It must be detected within this many seeds from 0. Zero if only its plan in `sim/regressions/` triggers it.
@@ -39,6 +41,7 @@ const fn planted(
         about: "",
         scenario,
         overrides: None,
+        needs_features: false,
         caught_by,
         seeds,
     }
@@ -58,6 +61,13 @@ impl Planted {
 
     const fn only(self, kinds: &'static [FaultKind]) -> Planted {
         self.with_overrides(ScenarioOverrides::only(kinds))
+    }
+
+    const fn with_features(self) -> Planted {
+        Planted {
+            needs_features: true,
+            ..self
+        }
     }
 
     const fn by_switch(self, switch: &'static str) -> Planted {

@@ -134,6 +134,7 @@ pub const ALL: &[Planted] = &[
     planted("repeated-writes", "chaos", &["K6-at-most-once"], 100).only(&[Reset, Clog]).about("a write whose response was lost is retried"),
     planted("spinning-hold", "chaos", &["M1-no-panic"], 10).about("a request that waits for a leader retries without a delay"),
     planted("endless-admission", "chaos", &["N4-deadline"], 100)
+        .with_features()
         .about("a write waits for its turn without a deadline, also at a leader that has lost its quorum"),
     planted("unordered-agent-writes", "catalog", &["C2-living-stays", "C1-critical-leaves", "C11-no-ghost"], 0)
         .only(&[Clog, Freeze])
