@@ -74,7 +74,7 @@ impl Site {
     fn with_lookup(language: &str, file: &str) -> Site {
         let mut site = Site::new();
         let address = format!("{}.1", site.network);
-        let program = block("dns.md", language);
+        let program = block("use/dns.md", language);
         assert!(
             program.contains("127.0.0.1"),
             "the lookup names no agent:\n{program}"
@@ -253,7 +253,7 @@ fn the_script_of_three_reads_prints_what_its_page_shows_and_leaves_nothing() {
     );
     let scratch = site.folder.join("scratch");
     fs::create_dir_all(&scratch).expect("a folder");
-    fs::write(site.folder.join("reads"), block("guarantees.md", "bash")).expect("written");
+    fs::write(site.folder.join("reads"), block("use/queries.md", "bash")).expect("written");
     let answer = printed(
         site.command("bash")
             .arg("reads")
@@ -273,5 +273,5 @@ fn the_script_of_three_reads_prints_what_its_page_shows_and_leaves_nothing() {
             "n{host} still runs"
         );
     }
-    assert_eq!(answer, block("guarantees.md", "text"));
+    assert_eq!(answer, block("use/queries.md", "text"));
 }

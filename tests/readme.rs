@@ -5,8 +5,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// Documents at the root, in addition to those in `docs/`.
-const AT_ROOT: [&str; 4] = [
+const AT_ROOT: [&str; 5] = [
     "README.md",
+    "SECURITY.md",
     "ARCHITECTURE.md",
     "CHANGELOG.md",
     "CONTRIBUTING.md",
@@ -25,23 +26,27 @@ fn text(path: &str) -> String {
     std::fs::read_to_string(root().join(path)).unwrap_or_else(|e| panic!("{path}: {e}"))
 }
 
+/// The paths of all files below `folder` that end with `extension`.
+fn files_below(folder: &str, extension: &str) -> Vec<String> {
+    let mut found = Vec::new();
+    for entry in std::fs::read_dir(root().join(folder)).expect("the folder is there") {
+        let entry = entry.expect("readable");
+        let path = format!("{folder}/{}", entry.file_name().to_string_lossy());
+        if entry.path().is_dir() {
+            found.extend(files_below(&path, extension));
+        } else if path.ends_with(extension) {
+            found.push(path);
+        }
+    }
+    found.sort();
+    found
+}
+
 /// Every document with its path.
 fn documents() -> Vec<(String, String)> {
-    let below = std::fs::read_dir(root().join("docs")).expect("docs/ is there");
-    let names = below.map(|entry| {
-        format!(
-            "docs/{}",
-            entry.expect("readable").file_name().to_string_lossy()
-        )
-    });
-    let mut paths: Vec<String> = AT_ROOT
-        .iter()
-        .map(|path| (*path).to_owned())
-        .chain(names.filter(|name| !name.ends_with(".png")))
-        .collect();
-    paths.sort();
-    paths
-        .into_iter()
+    let at_root = AT_ROOT.into_iter().map(str::to_owned);
+    at_root
+        .chain(files_below("docs", ".md"))
         .map(|path| (path.clone(), text(&path)))
         .collect()
 }
@@ -241,7 +246,7 @@ fn every_link_leads_somewhere() {
             .split("](")
             .skip(1)
             .filter_map(|rest| rest.split(')').next());
-        for link in links.filter(|link| !link.starts_with("http")) {
+        for link in links.filter(|link| !link.contains("://")) {
             let (file, place) = link.split_once('#').unwrap_or((link, ""));
             let target = if file.is_empty() {
                 root().join(&path)
@@ -283,4 +288,35 @@ fn every_file_named_is_there() {
         }
     }
     assert!(named >= 50, "only {named} files are named");
+}
+
+/// The site takes its table of contents from the index.
+#[test]
+fn the_index_lists_every_page() {
+    let index = text("docs/README.md");
+    for path in files_below("docs", ".md") {
+        let page = path.trim_start_matches("docs/");
+        assert!(
+            page == "README.md" || index.contains(&format!("]({page})")),
+            "docs/README.md does not list {page}"
+        );
+    }
+}
+
+#[test]
+fn every_page_that_a_message_or_a_comment_names_is_there() {
+    let mut named = 0;
+    for path in [files_below("src", ".rs"), files_below("sim", ".rs")].concat() {
+        let source = text(&path);
+        let words = source.split(|c: char| !c.is_ascii_alphanumeric() && !"/.-".contains(c));
+        let pages = words
+            .map(|word| word.trim_end_matches('.'))
+            .filter(|word| word.starts_with("docs/") && word.ends_with(".md"));
+
+        for page in pages {
+            assert!(root().join(page).exists(), "{path} names {page}");
+            named += 1;
+        }
+    }
+    assert!(named >= 30, "only {named} pages are named");
 }

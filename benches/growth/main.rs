@@ -1,6 +1,6 @@
 //! How memory and the cost of a change grow with a cluster, and what a large request costs a bystander.
 //!
-//! `cargo bench --bench growth` prints the tables of `docs/benchmarks.md`; with `-- values` that of large states, and
+//! `cargo bench --bench growth` prints the manual's tables; with `-- values` that of large states, and
 //! with `-- churn` it watches an agent's memory for an hour. `tests/growth.rs` compares their counts.
 #![allow(
     clippy::disallowed_methods,

@@ -1,4 +1,5 @@
-//! A leader election that is wrong without fencing tokens, and right with them. `docs/simulator.md` begins with it.
+//! A leader election that is wrong without fencing tokens, and right with them.
+//! `docs/internals/simulator.md` begins with it.
 //!
 //! `cargo run -p sim --example leader_election` prints the report of the wrong one.
 
@@ -82,7 +83,7 @@ fn main() {
 
 #[test]
 fn the_manual_begins_with_this_test() {
-    let shown = include_str!("../../docs/simulator.md")
+    let shown = include_str!("../../docs/internals/simulator.md")
         .split("```")
         .nth(1)
         .and_then(|block| block.strip_prefix("rust\n"))

@@ -40,7 +40,7 @@
 //! ```
 //!
 //! A program reaches the world through [`http`], [`dns`], [`net`], [`fs`], [`time`] and the functions below. They act
-//! on the host of the calling task, and panic outside a simulation. `docs/simulation-library.md` in the repository
+//! on the host of the calling task, and panic outside a simulation. `docs/test/simulation-library.md` in the repository
 //! has the setup, the faults, the environment variables and the rules of determinism.
 
 // The hidden modules serve the simulator's own commands, and may change in any release.
@@ -76,5 +76,5 @@ pub use {
 
 /// Compiles the manual's examples.
 #[cfg(doctest)]
-#[doc = include_str!("../../docs/simulation-library.md")]
+#[doc = include_str!("../../docs/test/simulation-library.md")]
 struct LibraryManual;

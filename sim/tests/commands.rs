@@ -55,7 +55,7 @@ fn lanes_with(page: &Value, shade: &str) -> BTreeSet<String> {
 
 /// Writes the manual's example with more lines at its end.
 fn write_example(name: &str, more: &str) {
-    let example = include_str!("../../docs/plans.md")
+    let example = include_str!("../../docs/internals/plans.md")
         .split("```")
         .nth(1)
         .unwrap()
@@ -94,7 +94,7 @@ fn every_command_has_help_with_an_example_and_stands_in_the_manual() {
             "{help}"
         );
         assert!(
-            include_str!("../../docs/simulator.md").contains(&format!("| `{name}")),
+            include_str!("../../docs/internals/simulator.md").contains(&format!("| `{name}")),
             "{name}"
         );
     }

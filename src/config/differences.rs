@@ -83,7 +83,7 @@ const MISSING: &[(&str, DifferenceImpact, &str, &str)] = &[
         "snapshot_agent",
         Lost,
         "This block saves no snapshots.",
-        "Set backup.dir on the servers, as docs/backup.md describes.",
+        "Set backup.dir on the servers, as docs/operate/backup.md describes.",
     ),
     (
         "ui_dir ui_config.dir",
@@ -350,7 +350,7 @@ fn mesh(settings: &Settings, services: Vec<(String, bool)>, keys: Vec<String>) -
         (
             Harmless,
             "There is no gRPC port and no service mesh. The Helm chart's ACL job and catalog sync wait for that port forever, and so do sidecars and consul-dataplane.",
-            "Nothing, unless you run those. With the Helm chart, turn off global.acls.manageSystemACLs, syncCatalog and connectInject: see docs/integrations.md.",
+            "Nothing, unless you run those. With the Helm chart, turn off global.acls.manageSystemACLs, syncCatalog and connectInject: see docs/use/integrations.md.",
         )
     } else if !uses_mesh {
         (

@@ -92,7 +92,7 @@ incident_kinds! {
         CHECK_DISK;
     StateMismatch "state-mismatch":
         "found that the servers' states differ, and does not repair that",
-        "Run 'muster operator raft verify', and see docs/integrity.md.";
+        "Run 'muster operator raft verify', and see docs/operate/recovery.md.";
     StateDiverged "state-diverged":
         "found that its state differs from the majority's",
         CHECK_MEMORY;

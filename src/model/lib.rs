@@ -4,7 +4,7 @@
 
 #[cfg(not(target_os = "linux"))]
 compile_error!(
-    "Muster runs only on Linux. Use its image: `docker build -t muster .`, see docs/docker.md"
+    "Muster runs only on Linux. Use its image: `docker build -t muster .`, see docs/operate/docker.md"
 );
 
 mod backoff;

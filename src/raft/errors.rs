@@ -196,7 +196,7 @@ pub enum OpenError {
     /// There is a gap between the newest valid snapshot and the start of the log.
     #[error(
         "{dir}: the log begins after index {purged}, but the newest snapshot that can be read ends at {snapshot} ({broken}). \
-         Keep this data directory: 'muster operator raft salvage' saves what it still holds. See docs/integrity.md"
+         Keep this data directory: 'muster operator raft salvage' saves what it still holds. See docs/operate/recovery.md"
     )]
     SnapshotMissing {
         /// The snapshot directory.

@@ -277,7 +277,7 @@ impl State {
 
         let phase = match (&command.step, next.phase) {
             (MigrationStep::Abort, Finishing | Switched) => {
-                return Err("the switch is done: go back with 'muster snapshot save -format=consul' (docs/migrate.md)".to_owned());
+                return Err("the switch is done: go back with 'muster snapshot save -format=consul' (docs/operate/migrate.md)".to_owned());
             }
             (MigrationStep::Abort, phase) => {
                 Arc::make_mut(&mut next).is_aborted = true;

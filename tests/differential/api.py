@@ -14,7 +14,7 @@ SEGMENTS = {"id": UNKNOWN_ID, "accessor": UNKNOWN_ID, "address": "127.0.0.1:1", 
 
 def statuses(root, muster, consul):
     """Each path of the OpenAPI document with each method, and without a body."""
-    paths = json.loads((root / "docs/openapi.json").read_text())["paths"]
+    paths = json.loads((root / "docs/reference/openapi.json").read_text())["paths"]
 
     for template in (path for path in paths if path not in UNPROBED):
         path = re.sub(r"\{(\w+)\}", lambda name: SEGMENTS.get(name[1], "none"), template)

@@ -23,7 +23,7 @@ VALUES = {
 
 def key_table(root):
     """Each key and its type. The manual gives none for keys without an effect."""
-    section = (root / "docs/configuration.md").read_text().split("## All keys")[1]
+    section = (root / "docs/reference/configuration.md").read_text().split("## All keys")[1]
     table, ignored = section.split("These are accepted and have no effect:")
 
     keys = dict(re.findall(r"^\| `([\w.]+)`[^|]*\| ([a-z ]+) \|", table, re.M))

@@ -100,7 +100,7 @@ fn reload(site: &Site, agent: &Agent, host: usize, settings: &str) {
     );
 }
 
-/// The steps of docs/security.md, while a client reads and writes through all agents.
+/// The steps of docs/secure/encryption.md, while a client reads and writes through all agents.
 #[test]
 fn tls_is_turned_on_in_a_running_cluster_without_a_failed_request() {
     let site = Site::new("tls");

@@ -177,7 +177,7 @@ fn a_rotation_waits_for_every_member_and_cleans_up_after_an_interrupted_one() {
     );
 }
 
-/// The steps of docs/security.md, one server after the other, while a client writes through those that are up.
+/// The steps of docs/secure/encryption.md, one server after the other, while a client writes through those that are up.
 #[test]
 #[ignore = "slow: the gate runs it"]
 fn encryption_is_turned_on_in_a_running_cluster_without_a_failed_request() {

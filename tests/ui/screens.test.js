@@ -61,7 +61,7 @@ for (const [name, way] of Object.entries(SCREENS)) {
       }
       if (process.env.UPDATE_DOCS && IN_DOCS[name] === colorScheme) {
         await me.page.setViewportSize({ width: 1200, height: { overview: 900, instance: 940, history: 600 }[name] });
-        await me.page.screenshot({ path: `../../docs/ui-${name}.png` });
+        await me.page.screenshot({ path: `../../docs/images/ui-${name}.png` });
       }
     }
   });

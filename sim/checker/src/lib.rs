@@ -64,5 +64,5 @@ type Table<K, V> = std::collections::HashMap<K, V, foldhash::fast::FixedState>;
 
 /// Runs the example of the manual.
 #[cfg(doctest)]
-#[doc = include_str!("../../../docs/checker.md")]
+#[doc = include_str!("../../../docs/test/checker.md")]
 struct Manual;

@@ -1,4 +1,4 @@
-//! Every invariant. The table generates that of `docs/invariants.md`, and says which must have judged something.
+//! Every invariant. It generates `docs/internals/invariants.md`, and says which must have judged something.
 
 /// An invariant's entry in the table.
 pub struct Invariant {
@@ -327,7 +327,7 @@ mod tests {
 
     #[test]
     fn the_page_has_the_table() {
-        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/invariants.md");
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/internals/invariants.md");
         let page = fs::read_to_string(&path).unwrap();
         let (before, rest) = page.split_once(HEAD).unwrap();
         let (_, after) = rest.split_once("\n\n").unwrap();
@@ -344,7 +344,7 @@ mod tests {
         } else {
             assert!(
                 page == current,
-                "docs/invariants.md is out of date. Run: UPDATE_DOCS=1 cargo test -p sim-invariants table"
+                "docs/internals/invariants.md is out of date. Run: UPDATE_DOCS=1 cargo test -p sim-invariants table"
             );
         }
     }

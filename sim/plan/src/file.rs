@@ -1,4 +1,4 @@
-//! A plan as text: one statement a line. `docs/plans.md` describes it.
+//! A plan as text: one statement a line. `docs/internals/plans.md` describes it.
 
 use super::{
     FaultProfile, Plan, Program, ScenarioOverrides, ScheduledFault, Step, agent_config, rules,

@@ -408,7 +408,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "planted",
         words: "",
-        about: "Check that every planted fault is detected, and write docs/planted.md.",
+        about: "Check that every planted fault is detected, and write docs/internals/planted.md.",
         example: "--plant unproven-reads --seeds 0..20",
         flags: &[
             PLANT,

@@ -11,7 +11,7 @@ use serde_json::json;
 use sim_plan::planted::{ALL, Planted};
 use sim_record::PlanSyntax;
 
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/planted.md");
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/internals/planted.md");
 const HEAD: &str = "# Planted faults
 
 A planted fault is a deliberate bug that can be enabled in the [simulator](simulator.md), to prove that an invariant detects it.

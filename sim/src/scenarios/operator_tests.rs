@@ -39,7 +39,7 @@ fn generated_plans_have_every_feature_and_runbook_and_the_manual_too() {
         }
     }
 
-    let page = include_str!("../../../docs/plans.md");
+    let page = include_str!("../../../docs/internals/plans.md");
     for word in [Feature::WORDS, Runbook::WORDS].concat() {
         assert!(used.contains(word), "no plan has {word}");
         assert!(

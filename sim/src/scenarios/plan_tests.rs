@@ -67,7 +67,7 @@ fn drawn_plans_read_back_as_they_are_and_use_every_word() {
 
 #[test]
 fn the_manual_has_every_word() {
-    let page = include_str!("../../../docs/plans.md");
+    let page = include_str!("../../../docs/internals/plans.md");
     let is_missing =
         |word: &&str| !page.contains(&format!("`{word}`")) && !page.contains(&format!("`{word} "));
     assert_eq!(

@@ -505,7 +505,7 @@ impl<R: Runtime> Agent<R> {
         let has_token = tokens.iter().any(|it| config.acl.tokens.contains_key(it));
         if config.identity.mode == IdentityMode::Secure && !has_token {
             tracing::warn!(
-                "containers will not reach the catalog: set docker.token to a token with service:write (docs/registrator.md)"
+                "containers will not reach the catalog: set docker.token to a token with service:write (docs/use/containers.md)"
             );
         }
 

@@ -70,7 +70,7 @@ pub enum DataDirError {
     #[error(
         "data_dir {path} holds the state of a Consul server ({file}), which Muster cannot read: it would form an empty cluster. Nothing was \
          changed. Keep this directory, give this server an empty data_dir, and move the state with `consul snapshot save` and \
-         `muster snapshot restore`, as docs/migrate.md describes"
+         `muster snapshot restore`, as docs/operate/migrate.md describes"
     )]
     Consul {
         /// The data directory.

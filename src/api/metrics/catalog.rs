@@ -1,4 +1,4 @@
-//! Every metric that an agent can report, with its help text. `docs/metrics.md` is generated from this table.
+//! Every metric that an agent can report, with its help text. It generates `docs/reference/metrics.md`.
 
 use super::Names;
 use MetricKind::{Counter, Gauge, Summary};
@@ -188,7 +188,7 @@ const METRICS: &[(&str, MetricKind, &str, &str)] = &[
         "backup.age",
         Gauge,
         "",
-        "With backup.dir: seconds since the last time that this server's backup can recover, or since the start.",
+        "With backup.dir: the age of this server's newest recovery point in seconds. Without one, the time since the start.",
     ),
     (
         "backup.failures",

@@ -133,7 +133,7 @@ fn check_access(root: &Path) -> Result<(), String> {
     let denied = |path: &Path, error: io::Error| {
         format!(
             "Error: {}: {error}\nNothing was changed. Run the new agent, and this command, as the owner of the data directory: \
-             see docs/migrate.md.",
+             see docs/operate/migrate.md.",
             path.display()
         )
     };

@@ -4,7 +4,12 @@ use super::ValueType::{Bool, Float, Int, Open, Span, Text, TextMap, Texts};
 use super::{ConfigKey, later, live, used};
 
 pub(super) const KEYS: &[ConfigKey] = &[
-    live("acl.enabled", Bool, "false", "enforce [ACLs](acl.md)"),
+    live(
+        "acl.enabled",
+        Bool,
+        "false",
+        "enforce [ACLs](../secure/acl.md)",
+    ),
     live(
         "acl.default_policy",
         Text,
@@ -175,7 +180,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "auto_config.authorization.enabled",
         Bool,
         "false",
-        "on servers: accept [`auto_config`](identity.md#auto_config) requests",
+        "on servers: accept [`auto_config`](../secure/secure-cluster.md#auto_config) requests",
     ),
     used(
         "auto_config.authorization.static.bound_audiences",
@@ -271,7 +276,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "auto_config.enabled",
         Bool,
         "false",
-        "on client agents: get a certificate, the gossip key and a token [for a JWT](identity.md#auto_config)",
+        "on client agents: get a certificate, the gossip key and a token [for a JWT](../secure/secure-cluster.md#auto_config)",
     ),
     used(
         "auto_config.intro_token",
@@ -301,7 +306,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "auto_encrypt.allow_tls",
         Bool,
         "false",
-        "on servers: [issue certificates](identity.md#auto_encrypt) to client agents",
+        "on servers: [issue certificates](../secure/secure-cluster.md#auto_encrypt) to client agents",
     ),
     used(
         "auto_encrypt.dns_san",
@@ -359,13 +364,13 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "audit",
         Open,
         "",
-        "the [audit log](audit.md): `enabled`, and a `sink` for each file",
+        "the [audit log](../secure/audit.md): `enabled`, and a `sink` for each file",
     ),
     used(
         "backup.dir",
         Text,
         "",
-        "directory of a server's [continuous backup](backup.md)",
+        "directory of a server's [continuous backup](../operate/backup.md#continuous-backup)",
     ),
     used("backup.interval", Span, "1h", "time between archives"),
     used(
@@ -532,7 +537,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "docker.enabled",
         Bool,
         "false",
-        "register the [containers](registrator.md#options) of this host",
+        "register the [containers](../use/containers.md#options) of this host",
     ),
     used(
         "docker.explicit",
@@ -569,7 +574,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "docker.token",
         Text,
         "",
-        "[ACL token](registrator.md#acls) that registers the containers' services",
+        "[ACL token](../use/containers.md#acls) that registers the containers' services",
     ),
     used(
         "docker.use_ip_from_label",
@@ -659,7 +664,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "http_config.allowed_hosts",
         Texts,
         "",
-        "[host names](security.md#browsers) that browsers may use for this agent. Default: all",
+        "[host names](../secure/threats.md#browsers) that browsers may use for this agent. Default: all",
     ),
     used(
         "http_config.block_endpoints",
@@ -749,7 +754,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "limits.state_max_bytes",
         Int,
         "0",
-        "[memory budget](operations.md#memory) of the replicated state; 0 follows the voters' memory limits, and -1 means none",
+        "[memory budget](../operate/production.md#memory) of the replicated state; 0 follows the voters' memory limits, and -1 means none",
     ),
     used(
         "limits.txn_max_ops",
@@ -943,20 +948,20 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "ui_config.content_path",
         Text,
         "/ui/",
-        "path of the [web UI](ui.md)",
+        "path of the [web UI](../use/ui.md)",
     ),
     used(
         "ui_config.dashboard_url_templates",
         TextMap,
         "",
-        "`service`: a [link](ui.md#configuration) on the page of each service",
+        "`service`: a [link](../use/ui.md#configuration) on the page of each service",
     ),
     later("ui_config.dir", Text),
     used(
         "ui_config.enabled",
         Bool,
         "false",
-        "serve the [web UI](ui.md); on with `-dev`",
+        "serve the [web UI](../use/ui.md); on with `-dev`",
     ),
     later("ui_config.hcp_enabled", Bool),
     later("ui_config.metrics_provider", Text),
@@ -985,6 +990,6 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "upgrade.finalize_delay",
         Span,
         "24h",
-        "how long after the last server's upgrade the leader [finalizes](upgrading.md#finalize) it",
+        "how long after the last server's upgrade the leader [finalizes](../operate/upgrading.md#finalize) it",
     ),
 ];

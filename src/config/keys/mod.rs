@@ -63,7 +63,7 @@ pub(super) struct ConfigKey {
     pub(super) effect: KeyEffect,
     /// The default, written as a flag value; empty if there is no single fixed default.
     pub(super) default: &'static str,
-    /// The description for `docs/configuration.md`.
+    /// The description for `docs/reference/configuration.md`.
     about: &'static str,
 }
 

@@ -1,4 +1,4 @@
-//! The table of keys as a part of `docs/configuration.md`.
+//! The table of keys as a part of `docs/reference/configuration.md`.
 
 use super::{ConfigKey, KeyEffect, ValueType, all};
 use crate::Flag;

@@ -51,13 +51,13 @@ const EXPOSURES: [(Exposure, &str, &str, &str); 5] = [
         Exposure::Rpc,
         "open-rpc",
         "The RPC port accepts any peer, without mTLS",
-        "Set verify_incoming, as docs/security.md describes.",
+        "Set verify_incoming, as docs/secure/encryption.md describes.",
     ),
     (
         Exposure::Gossip,
         "open-gossip",
         "Gossip is not encrypted, so anyone can join",
-        "Set encrypt, as docs/security.md describes.",
+        "Set encrypt, as docs/secure/encryption.md describes.",
     ),
 ];
 
@@ -540,7 +540,7 @@ impl Inquiry {
                 "mixed-releases",
                 format!("The agents run mixed releases: {releases}."),
             )
-            .advise("Finish the upgrade, as docs/upgrading.md describes.");
+            .advise("Finish the upgrade, as docs/operate/upgrading.md describes.");
         }
     }
 

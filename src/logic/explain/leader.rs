@@ -327,7 +327,7 @@ impl Inquiry {
                      their data directories were lost.",
                     majority(voters)
                 ),
-                "Put their old data directories back, or see 'Recover from a lost majority' in docs/operations.md.",
+                "Put their old data directories back, or see 'Recover from a lost majority' in docs/operate/recovery.md.",
             ),
             _ if responding < majority(voters) => (
                 "no-quorum",
@@ -335,7 +335,7 @@ impl Inquiry {
                     "There is no leader: the quorum is {}, and this agent reaches {responding} of {voters} voters.",
                     majority(voters)
                 ),
-                "Start or reconnect the missing servers. If they are lost, see 'Recover from a lost majority' in docs/operations.md.",
+                "Start or reconnect the missing servers. If they are lost, see 'Recover from a lost majority' in docs/operate/recovery.md.",
             ),
             _ if let Some((names, obstacle)) = first_obstacle(servers) => (
                 "election-deadlock",
@@ -401,7 +401,7 @@ impl Inquiry {
             let advice = if leader.is_some() {
                 "Autopilot replaces the old entry by itself."
             } else {
-                "The new one cannot vote. See 'Recover from a lost majority' in docs/operations.md."
+                "The new one cannot vote. See 'Recover from a lost majority' in docs/operate/recovery.md."
             };
             self.add(Severity::Warning, "server-replaced", summary)
                 .about(name, "")

@@ -17,7 +17,7 @@ pub enum OpenWalError {
     /// The log is corrupt.
     #[error(
         "write-ahead log: {0}. Nothing was changed. Keep this data directory: 'muster operator raft salvage' saves what it \
-         still holds. See docs/integrity.md"
+         still holds. See docs/operate/recovery.md"
     )]
     Damaged(#[from] LogDamage),
 }

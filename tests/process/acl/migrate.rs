@@ -1,4 +1,4 @@
-//! Follows `docs/migrate.md` as it is written, from a real Consul and from a Muster cluster in its place.
+//! Follows `docs/operate/migrate.md` as it is written, from a real Consul and from a Muster cluster in its place.
 
 use super::{Agent, CLOSED, LONG, ROOT, Site, eventually, string, text};
 use base64::Engine;
@@ -367,7 +367,7 @@ fn operation(client: u32, action: Action, invoked: u64, outcome: Outcome) -> Ope
 
 /// The commands under a heading of the page.
 pub(super) fn commands(heading: &str) -> Vec<&'static str> {
-    let section = include_str!("../../../docs/migrate.md")
+    let section = include_str!("../../../docs/operate/migrate.md")
         .split_once(&format!("# {heading}\n"))
         .expect("the heading")
         .1;

@@ -1,4 +1,4 @@
-//! `-secure`: a closed cluster from the printed commands, join tokens, rotation and revocation.
+//! `-secure`: a secure cluster from the printed commands, join tokens, rotation and revocation.
 
 use super::{Agent, LONG, Site, string, text};
 use serde_json::{Value, json};
@@ -253,7 +253,7 @@ fn a_data_directory_changes_between_open_and_secure_in_neither_direction() {
     assert_refused(
         site.agent(2, &["-server", "-bootstrap", "-secure"])
             .started(),
-        "steps in docs/security.md",
+        "steps in docs/secure/encryption.md",
     );
     let shared = format!(
         "-server -bootstrap-expect=3 -secure -retry-join={}",

@@ -1,4 +1,4 @@
-//! The steps of `docs/security.md`, while a client uses every agent.
+//! The steps of `docs/secure/acl.md`, while a client uses every agent.
 
 use super::{Agent, Site, column};
 use serde_json::{Value, json};

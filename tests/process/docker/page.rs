@@ -1,4 +1,4 @@
-//! Follows docs/docker.md from top to bottom on four hosts, and then cuts the power.
+//! Follows docs/operate/docker.md from top to bottom on four hosts, and then cuts the power.
 
 use super::voters;
 use crate::process::engines::{Engine, Engines, has_docker, ran};
@@ -11,7 +11,7 @@ struct DockerPage(VecDeque<&'static str>);
 impl DockerPage {
     fn read() -> DockerPage {
         DockerPage(
-            include_str!("../../../docs/docker.md")
+            include_str!("../../../docs/operate/docker.md")
                 .lines()
                 .filter_map(|line| line.strip_prefix("$ "))
                 .collect(),

@@ -1,15 +1,16 @@
-//! The reference tables in `docs/` match the code.
+//! The pages of `docs/reference/` match the code.
 
 use super::document;
 use muster::agent::http::route_permissions;
 use serde_json::Value;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
+use std::process::Command;
 
 const END: &str = "<!-- end of generated text -->";
 
 fn assert_current(name: &str, generated: &str) {
-    let path = format!("{}/docs/{name}", env!("CARGO_MANIFEST_DIR"));
+    let path = format!("{}/docs/reference/{name}", env!("CARGO_MANIFEST_DIR"));
     let page = fs::read_to_string(&path).expect("the page");
     let start = page
         .find("<!-- generated from")
@@ -24,7 +25,7 @@ fn assert_current(name: &str, generated: &str) {
         Some(_) => fs::write(&path, current).expect("written"),
         None => assert!(
             page == current,
-            "docs/{name} is out of date. Run: UPDATE_DOCS=1 cargo test --test process observe::documents"
+            "docs/reference/{name} is out of date. Run: UPDATE_DOCS=1 cargo test --test process observe::documents"
         ),
     }
 }
@@ -37,6 +38,96 @@ fn the_reference_of_keys_is_the_table_of_keys() {
 #[test]
 fn the_reference_of_metrics_is_the_table_of_metrics() {
     assert_current("metrics.md", &muster::api::metrics::metric_reference());
+}
+
+fn help(args: &[&str]) -> String {
+    let output = Command::new(env!("CARGO_BIN_EXE_muster"))
+        .args(args)
+        .env_clear()
+        .output()
+        .expect("the binary runs");
+    assert!(output.status.success(), "muster {args:?}");
+    String::from_utf8(output.stdout).expect("text")
+}
+
+#[test]
+fn the_reference_of_commands_is_their_help() {
+    const SHARED: &str = "\nConnection flags:\n";
+
+    let listed = help(&["help", "-all"]);
+    let (_, listed) = listed.split_once("Commands:\n").expect("a list");
+    let names = listed
+        .lines()
+        .map_while(|line| line.strip_prefix("  ")?.split("  ").next());
+
+    let mut sections = Vec::new();
+    let mut shared = BTreeSet::new();
+    for name in names {
+        let words: Vec<&str> = name.split(' ').chain(["-help"]).collect();
+        let mut text = help(&words);
+        if let Some(at) = text.find(SHARED) {
+            shared.insert(text.split_off(at)[SHARED.len()..].to_owned());
+            text += "\nIt also takes the connection flags.";
+        }
+        sections.push(format!("## {name}\n\n```text\n{}\n```\n", text.trim_end()));
+    }
+    assert!(sections.len() > 100 && shared.len() == 1, "{shared:?}");
+
+    let shared = shared.pop_first().expect("there is one");
+    let first = format!(
+        "## Connection flags\n\n```text\n{}\n```\n",
+        shared.trim_end()
+    );
+    sections.insert(0, first);
+    assert_current("commands.md", &sections.join("\n"));
+}
+
+/// Each with its method and its path.
+fn operations(openapi: &Value) -> impl Iterator<Item = (&String, &String, &Value)> {
+    let paths = openapi["paths"].as_object().expect("paths");
+    paths.iter().flat_map(|(path, item)| {
+        let methods = item.as_object().expect("operations").iter();
+        methods
+            .filter(|(method, _)| *method != "parameters")
+            .map(move |(method, operation)| (method, path, operation))
+    })
+}
+
+#[test]
+fn the_reference_of_endpoints_is_openapi() {
+    let openapi = document("openapi.json");
+    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+    let name_of = |parameter: &Value| {
+        let reference = parameter["$ref"].as_str();
+        let shared = reference.and_then(|it| openapi.pointer(it.trim_start_matches('#')));
+        format!("`{}`", text(&shared.unwrap_or(parameter)["name"]))
+    };
+
+    let mut tables = BTreeMap::<String, String>::new();
+    let mut ids = BTreeSet::new();
+    for (method, path, operation) in operations(&openapi) {
+        let id = operation["operationId"].as_str();
+        assert!(
+            id.is_some_and(|id| ids.insert(id)),
+            "{method} {path} needs its own operationId"
+        );
+
+        let parameters = operation["parameters"].as_array().into_iter().flatten();
+        let row = format!(
+            "| `{} {path}` | {} | {} | {} |\n",
+            method.to_uppercase(),
+            text(&operation["summary"]),
+            parameters.map(name_of).collect::<Vec<_>>().join(", "),
+            text(&operation["x-permission"]),
+        );
+        *tables.entry(text(&operation["tags"][0])).or_default() += &row;
+    }
+
+    let head = "| endpoint | what it does | parameters | permission |\n|---|---|---|---|";
+    let sections = tables
+        .iter()
+        .map(|(tag, rows)| format!("## {tag}\n\n{head}\n{rows}"));
+    assert_current("endpoints.md", &sections.collect::<Vec<_>>().join("\n"));
 }
 
 #[test]
@@ -61,8 +152,8 @@ fn openapi_has_every_route_with_its_permission_and_no_other() {
             .map(|(_, route, _)| *route)
             .filter(covers)
             .max_by_key(|route| route.len());
-        let route =
-            route.unwrap_or_else(|| panic!("docs/openapi.json has {path}, which is no route"));
+        let route = route
+            .unwrap_or_else(|| panic!("docs/reference/openapi.json has {path}, which is no route"));
         for (method, operation) in item
             .as_object()
             .expect("operations")
@@ -86,7 +177,7 @@ fn openapi_has_every_route_with_its_permission_and_no_other() {
     );
     assert!(
         missing.is_empty() && surplus.is_empty(),
-        "docs/openapi.json lacks {missing:?}, and ROUTES lacks {surplus:?}"
+        "docs/reference/openapi.json lacks {missing:?}, and ROUTES lacks {surplus:?}"
     );
     assert_references_lead_somewhere(&openapi, &openapi);
 }

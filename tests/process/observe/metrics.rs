@@ -210,7 +210,7 @@ fn statsd_and_dogstatsd_hear_of_every_write_until_the_agent_stops() {
 
 #[test]
 fn the_page_on_metrics_names_only_metrics_that_exist() {
-    let page = include_str!("../../../docs/metrics.md");
+    let page = include_str!("../../../docs/operate/monitoring.md");
     let known: BTreeSet<String> = metric_names().map(|(name, _)| name).collect();
     assert!(names_in(page).len() > 5);
     names_in(page)

@@ -82,7 +82,7 @@ fn value_of(scraped: &str, series: &str) -> Option<f64> {
 }
 
 fn document(name: &str) -> Value {
-    let path = format!("{}/docs/{name}", env!("CARGO_MANIFEST_DIR"));
+    let path = format!("{}/docs/reference/{name}", env!("CARGO_MANIFEST_DIR"));
     serde_json::from_str(&fs::read_to_string(&path).expect("the document"))
         .unwrap_or_else(|error| panic!("{path}: {error}"))
 }

@@ -41,7 +41,7 @@ fn the_commands_of_their_page_work() {
         "muster kv put app/a 1; mkdir -p .local/share/bash-completion/completions .config/fish/completions",
     );
     let run = |heading: &str| -> Vec<String> {
-        section("commands.md", heading)
+        section("use/command-line.md", heading)
             .iter()
             .map(|typed| printed(&site, &typed.line))
             .collect()
@@ -56,7 +56,7 @@ fn the_commands_of_their_page_work() {
     assert_eq!(lists[2], "{\n  \"web\": []\n}\n");
 
     // This agent does not allow it.
-    for line in section("commands.md", "Run a command on agents")
+    for line in section("use/command-line.md", "Run a command on agents")
         .iter()
         .map(|typed| typed.line.replace("exec", "exec -wait=1ms"))
     {

@@ -25,14 +25,14 @@ pub(super) struct Machines {
 }
 
 impl Machines {
-    /// The cluster that `docs/install.md` forms.
+    /// The cluster that `docs/start/install.md` forms.
     pub(super) fn installed(test: &str) -> Machines {
         Machines::installed_from(test, MUSTER.into())
     }
 
     pub(super) fn installed_from(test: &str, package: PathBuf) -> Machines {
         let mut machines = Machines::new(test, package);
-        machines.follow(&section("install.md", "Form a cluster"), 1..);
+        machines.follow(&section("start/install.md", "Form a cluster"), 1..);
         machines
     }
 
@@ -41,8 +41,8 @@ impl Machines {
         let mut machines = Machines::new(&format!("{test}-secure"), MUSTER.into());
         machines.is_secure = true;
 
-        machines.follow(&section("install.md", "Form a cluster"), 1..=2);
-        machines.follow(&section("install.md", "Form a secure cluster"), 2..);
+        machines.follow(&section("start/install.md", "Form a cluster"), 1..=2);
+        machines.follow(&section("start/install.md", "Form a secure cluster"), 2..);
         machines
     }
 
@@ -85,7 +85,7 @@ impl Machines {
             ("c1", host),
             ("-role=client", role),
         ];
-        self.follow_renamed(&section("install.md", "Admit a host"), .., &names);
+        self.follow_renamed(&section("start/install.md", "Admit a host"), .., &names);
     }
 
     pub(super) fn agent(&self, host: &str) -> &Agent {
@@ -302,7 +302,7 @@ impl Machines {
         );
     }
 
-    /// Waits until exactly these servers are voters and have the key from `docs/install.md`.
+    /// Waits until exactly these servers are voters and have the key from `docs/start/install.md`.
     pub(super) fn are_whole(&self, servers: &[&str]) {
         let voters: Vec<String> = servers
             .iter()

@@ -1,17 +1,22 @@
-//! The steps of `docs/operations.md`, as they are written.
+//! The runbooks of `docs/operate/`, as they are written.
 
 use super::machines::Machines;
 use super::pages::{Typed, section};
 use crate::process::text;
 
 fn steps(heading: &str) -> Vec<Typed> {
-    section("operations.md", heading)
+    let page = match heading {
+        "Back up and restore" => "operate/backup.md",
+        "Recover from a lost majority" | "Restore into a new cluster" => "operate/recovery.md",
+        _ => "operate/servers.md",
+    };
+    section(page, heading)
 }
 
 #[test]
 fn a_lost_server_is_replaced() {
     let mut machines = Machines::installed("replace");
-    machines.follow(&section("install.md", "The name consul"), ..);
+    machines.follow(&section("start/install.md", "The name consul"), ..);
     machines.kill("s3");
     machines.follow(&steps("Replace a lost server"), 1..);
     machines.are_whole(&["s1", "s2", "s4"]);

@@ -1,4 +1,4 @@
-//! Runs the commands of `docs/tutorial.md` in order, and compares their output with the page.
+//! Runs the commands of `docs/start/tutorial.md` in order, and compares their output with the page.
 
 use super::pages::{Typed, section};
 use super::{MUSTER, shell, source};
@@ -83,11 +83,11 @@ fn every_command_prints_what_the_page_shows() {
         group_leader,
         site: Site::new("tutorial"),
     };
-    let page = source("docs/tutorial.md");
+    let page = source("docs/start/tutorial.md");
     let commands: Vec<Typed> = page
         .lines()
         .filter_map(|line| line.strip_prefix("## "))
-        .flat_map(|heading| section("tutorial.md", heading))
+        .flat_map(|heading| section("start/tutorial.md", heading))
         .collect();
     assert_eq!(
         commands.len(),

@@ -1,4 +1,4 @@
-//! The steps of `docs/upgrading.md`, as they are written, under load.
+//! The steps of `docs/operate/upgrading.md`, as they are written, under load.
 
 use super::MUSTER;
 use super::machines::Machines;
@@ -73,7 +73,10 @@ fn upgraded(
     writers: &[&str],
     readers: &[&str],
 ) -> Vec<Result<Duration, String>> {
-    let (steps, mut reads) = (section("upgrading.md", "Upgrade a cluster"), Vec::new());
+    let (steps, mut reads) = (
+        section("operate/upgrading.md", "Upgrade a cluster"),
+        Vec::new(),
+    );
     machines.follow(&steps, 1..2);
     machines.package = MUSTER.into();
     let load = Load::on(writers.iter().map(|host| machines.agent(host)));

@@ -1,4 +1,4 @@
-//! A history as text, one JSON object a line. `docs/checker.md` lists the fields.
+//! A history as text, one JSON object a line. `docs/test/checker.md` lists the fields.
 //!
 //! ```text
 //! {"client":1,"asked":"s1","key":"k","op":"put","value":"a","invoked":10,"outcome":"ok","returned":20,"took":true}

@@ -1,4 +1,4 @@
-//! The identity table on plain maps, by the rules of `docs/identity.md`.
+//! The identity table on plain maps, by the rules of `docs/secure/secure-cluster.md`.
 
 use super::lowercase;
 use crate::state_model::differing;

@@ -1,4 +1,4 @@
-//! Rolling upgrades as in `docs/upgrading.md`, and days without power.
+//! Rolling upgrades as in `docs/operate/upgrading.md`, and days without power.
 
 use super::{Abandoned, LOGBOOK, Operator, RETRY_DELAY, has_started, releases};
 use crate::harness::script::note;

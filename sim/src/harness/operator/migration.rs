@@ -1,4 +1,4 @@
-//! A live migration as in `docs/migrate.md`. A second cluster of one server stands in for Consul.
+//! A live migration as in `docs/operate/migrate.md`. A second cluster of one server stands in for Consul.
 //!
 //! Like a real Consul, it has a far higher index and a policy that Muster cannot read.
 

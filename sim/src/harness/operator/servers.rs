@@ -1,4 +1,4 @@
-//! Replacing a lost server, and recovering from a lost majority, as in `docs/operations.md`.
+//! Replacing a lost server, and recovering from a lost majority, as in `docs/operate/`.
 //!
 //! Both begin by destroying disks. They wait for a moment at which that loses no acknowledged write, so that no
 //! invariant needs an excuse afterwards.

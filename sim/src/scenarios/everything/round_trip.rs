@@ -199,7 +199,7 @@ async fn read_all(host: HostId) -> Result<Vec<(String, Value)>, String> {
     Ok(responses)
 }
 
-/// Removes what docs/migrate.md lets differ in copies of ACLs and of the catalog.
+/// Removes what docs/operate/migrate.md lets differ in copies of ACLs and of the catalog.
 fn forget_origin(value: &mut Value) {
     match value {
         Value::Array(items) => items.iter_mut().for_each(forget_origin),

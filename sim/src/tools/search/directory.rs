@@ -1,4 +1,4 @@
-//! The files of a search. `docs/simulator.md` describes them.
+//! The files of a search. `docs/internals/simulator.md` describes them.
 
 use super::SearchProgress;
 use sim_plan::Plan;

@@ -1,4 +1,4 @@
-//! A scenario file, read and checked. `docs/what-if.md` lists its keys.
+//! A scenario file, read and checked. `docs/test/what-if.md` lists its keys.
 
 use super::faults::WhatIfEvent;
 use super::probes::Request;

@@ -114,7 +114,8 @@ fn shipped_scenarios_are_read_and_stand_in_the_manual() {
         let story = WhatIf::parse(text, Path::new("")).unwrap_or_else(|e| panic!("{name}: {e}"));
         assert!(
             !story.events.is_empty()
-                && include_str!("../../../../docs/what-if.md").contains(&format!("| `{name}`")),
+                && include_str!("../../../../docs/test/what-if.md")
+                    .contains(&format!("| `{name}`")),
             "{name}"
         );
     }

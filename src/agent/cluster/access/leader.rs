@@ -122,14 +122,14 @@ async fn initialize<R: Runtime>(
         tracing::warn!(
             "ACLs are on, but requests without a token are allowed. To close the cluster: 1. `muster acl bootstrap`; 2. give each \
              client agent a token with `muster acl set-agent-token`; 3. give tokens to DNS and to programs; 4. set \
-             acl.default_policy = \"deny\" and reload all agents (docs/security.md)"
+             acl.default_policy = \"deny\" and reload all agents (docs/secure/acl.md)"
         );
     } else if !state.acl().is_initialized()
         && state.kv().below(&Default::default()).next().is_some()
     {
         tracing::warn!(
             "this cluster was open, and now refuses every agent and program without a token. To change over without failures: set \
-             acl.default_policy = \"allow\", run `muster acl bootstrap`, hand out tokens, then go back to \"deny\" (docs/security.md)"
+             acl.default_policy = \"allow\", run `muster acl bootstrap`, hand out tokens, then go back to \"deny\" (docs/secure/acl.md)"
         );
     }
     true

@@ -184,7 +184,7 @@ impl<R: Runtime> ClusterAcl<'_, R> {
             AclCommand::UpdateToken { accessor, spec, .. }
                 if is_own(*accessor) && spec.links == Default::default() =>
             {
-                tracing::warn!(%accessor, "a token is removing all its own policies; if no other token manages ACLs, see {RESET_FILE} in docs/acl.md");
+                tracing::warn!(%accessor, "a token is removing all its own policies; if no other token manages ACLs, see {RESET_FILE} in docs/secure/acl.md");
             }
             _ => {}
         }

@@ -26,7 +26,7 @@ pub(crate) fn primary_changed(old: &str, new: &Config) -> String {
     format!(
         "primary_datacenter is \"{}\", but this datacenter's ACLs belong to {old}. Set it back, or change it on purpose: 1. `muster \
          snapshot save`; 2. stop all servers, delete the file {FILE} in their data directories and start them with the new value; 3. \
-         `muster snapshot restore`. The new primary's policies, roles and global tokens then replace those here (docs/federation.md)",
+         `muster snapshot restore`. The new primary's policies, roles and global tokens then replace those here (docs/operate/federation.md)",
         new.primary_datacenter()
     )
 }

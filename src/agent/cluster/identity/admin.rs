@@ -35,7 +35,7 @@ pub(crate) const ROOT_TAG: &str = "ca_root";
 const MAX_JOIN_ADDRESSES: usize = 5;
 
 pub(super) fn ca_of(table: &IdentityTable) -> Result<&BuiltInCa, Refusal> {
-    const NO_CA: &str = "this datacenter has no built-in CA: it needs -secure, auto_encrypt or auto_config (docs/identity.md)";
+    const NO_CA: &str = "this datacenter has no built-in CA: it needs -secure, auto_encrypt or auto_config (docs/secure/secure-cluster.md)";
     table.ca().ok_or_else(|| Refusal::Refused(NO_CA.to_owned()))
 }
 

@@ -15,7 +15,7 @@ use muster_state::State;
 use muster_state::migration::{Migration, MigrationPhase, MigrationSource, MigrationStep};
 use muster_state::nodes::fold;
 
-const KEEP_FEDERATED: &str = "Keep Consul's servers until the other datacenters have moved: those still use them (docs/migrate.md).";
+const KEEP_FEDERATED: &str = "Keep Consul's servers until the other datacenters have moved: those still use them (docs/operate/migrate.md).";
 const AWAITS_BACKUP: &str =
     "Run 'muster migrate takeover BACKUP' again, or 'muster migrate abort' if Consul is back.";
 
@@ -190,7 +190,7 @@ impl<R: Runtime> Router<R> {
         source: &MigrationSource,
     ) -> Result<Vec<String>, String> {
         if state.acl().replicated().is_some() {
-            return Err("this datacenter replicates its ACLs from a primary: move it with a snapshot (docs/migrate.md)".to_owned());
+            return Err("this datacenter replicates its ACLs from a primary: move it with a snapshot (docs/operate/migrate.md)".to_owned());
         }
         state.check_migration_start()?;
 

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 const IS_FEDERATED: &str = "Consul has other datacenters, which Muster cannot reach, so ?dc= and the failover of prepared queries \
-    find nothing on moved hosts. Move a federation with a short stop (docs/migrate.md)";
+    find nothing on moved hosts. Move a federation with a short stop (docs/operate/migrate.md)";
 
 /// What a switch would find in Consul's snapshot.
 #[doc(hidden)]

@@ -43,7 +43,7 @@ impl ConsulSurvey {
     pub fn check(&self) -> Result<(), String> {
         if let Some(primary) = &self.primary {
             return Err(format!(
-                "Consul's ACLs belong to the datacenter {}: move a federation with a short stop (docs/migrate.md)",
+                "Consul's ACLs belong to the datacenter {}: move a federation with a short stop (docs/operate/migrate.md)",
                 quote(primary)
             ));
         }

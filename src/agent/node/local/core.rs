@@ -329,7 +329,7 @@ impl<T> LocalCore<T> {
                     reason,
                     is_denied: true,
                 } => {
-                    tracing::warn!(%subject, reason, "registration blocked by ACLs: it needs a token that may write it (docs/acl.md)");
+                    tracing::warn!(%subject, reason, "registration blocked by ACLs: it needs a token that may write it (docs/secure/acl.md)");
                 }
                 antientropy::SyncOutput::Refused {
                     subject,
