@@ -123,10 +123,16 @@ fn deleting_most_of_the_state_frees_its_memory_and_its_snapshots() {
     let data = flags.find_map(|flag| flag.strip_prefix("-data-dir="));
     let snapshots = Path::new(data.unwrap()).join("raft/snapshots");
 
-    // More than the history of keys retains.
-    fill(&server, 180);
-    let is_large = || bytes_below(&snapshots) > 30 << 20;
-    eventually("it takes a snapshot", LONG, is_large, || server.said());
+    // Enough bytes to overflow the history of keys, and enough keys to be deleted as one tree.
+    fill(&server, 200);
+    for batch in 0..9 {
+        let set = |key| json!({"KV": {"Verb": "set", "Key": format!("big/{batch}/{key}")}});
+        let body = Value::from_iter((0..100).map(set)).to_string();
+        let answer = server.call("PUT", "/v1/txn", Some(&body), LONG);
+        assert_eq!(answer.unwrap().status, 200);
+    }
+    let is_large = || bytes_below(&snapshots) > 90 << 20;
+    eventually("it takes two snapshots", LONG, is_large, || server.said());
 
     // The leader's timers look at the state when one of them changes.
     assert!(server.put("expiring?ttl=1h", "1"));
