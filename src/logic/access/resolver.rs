@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 /// Maximum cached tokens. Unknown secrets are not cached.
 const MAX_TOKENS: usize = 16_384;
+const MIN_SWEEP: usize = 64;
 
 /// Cache of compiled permissions. Results are always consistent with the state passed in.
 #[derive(Debug)]
@@ -17,6 +18,8 @@ pub struct RightsCache {
     policies: CompiledPolicies,
     /// Each entry has the ACL index at which it was last validated.
     known: BTreeMap<SecretDigest, (Index, Rights)>,
+    /// The tokens that may still be added before the deleted ones are dropped.
+    until_sweep: usize,
 }
 
 impl RightsCache {
@@ -26,6 +29,7 @@ impl RightsCache {
             datacenter,
             policies: CompiledPolicies::new(default),
             known: BTreeMap::new(),
+            until_sweep: MIN_SWEEP,
         }
     }
 
@@ -51,6 +55,10 @@ impl RightsCache {
         }
         let before = self.known.remove(digest).map(|(_, rights)| rights);
         let grant = Arc::new(state.acl().resolve(secret, &self.datacenter)?);
+        if before.is_none() {
+            self.sweep_if_due(state);
+        }
+
         // Most changes concern other tokens, and comparing is far cheaper than compiling.
         let rights = before
             .filter(|rights| rights.grant() == Some(&grant))
@@ -74,5 +82,59 @@ impl RightsCache {
         }
         self.known.insert(*digest, (version, rights.clone()));
         Ok(rights)
+    }
+
+    /// Nobody asks about a deleted token again, so nothing else would drop it.
+    fn sweep_if_due(&mut self, state: &State) {
+        self.until_sweep -= 1;
+        if self.until_sweep > 0 {
+            return;
+        }
+
+        self.known.retain(|_, (_, rights)| {
+            let grant = rights.grant();
+            grant.is_some_and(|grant| state.acl().token(grant.accessor).is_some())
+        });
+        self.until_sweep = MIN_SWEEP.max(self.known.len());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Datacenter, DefaultPolicy, MIN_SWEEP, RightsCache, Secret, State};
+    use muster_model::{AclId, Timestamp};
+    use muster_state::acl::{AclCommand, TokenIds, TokenSpec};
+    use muster_state::{Command, Stamped};
+
+    fn apply(state: &mut State, command: AclCommand) {
+        let stamped = Stamped::new(Timestamp::default(), Command::Acl(command));
+        state.apply(state.last_change() + 1, &stamped);
+    }
+
+    #[test]
+    fn deleted_tokens_leave_the_cache_and_others_stay() {
+        let mut cache = RightsCache::new(Datacenter::parse("dc1").unwrap(), DefaultPolicy::Deny);
+        let mut state = State::default();
+        let secret = |number: u128| Secret::new(&format!("secret-{number}"));
+
+        for number in 1_000..2_000 {
+            let accessor = AclId::from_u128(number);
+            let create = AclCommand::CreateToken {
+                ids: TokenIds {
+                    accessor,
+                    secret: secret(number),
+                },
+                spec: TokenSpec::default(),
+                ttl: None,
+            };
+            apply(&mut state, create);
+            cache.resolve(&state, &secret(number)).unwrap();
+
+            if number > 1_000 {
+                apply(&mut state, AclCommand::DeleteToken(accessor));
+            }
+            assert!(cache.known.len() <= MIN_SWEEP + 1);
+        }
+        assert!(cache.known.contains_key(secret(1_000).digest()));
     }
 }
