@@ -40,6 +40,7 @@ impl Specimen for OfViews {
     fn inputs(&self) -> BoxedStrategy<Vec<SubscriberInput>> {
         prop_oneof![
             4 => queries().prop_map(SubscriberInput::Want),
+            1 => queries().prop_map(SubscriberInput::Release),
             3 => reply().prop_map(SubscriberInput::Reply),
             1 => (0..9u64).prop_map(SubscriberInput::Seen),
             1 => select(vec![SubscriberInput::Failed, SubscriberInput::Changed, SubscriberInput::NotChanged, SubscriberInput::Move, SubscriberInput::Woke]),

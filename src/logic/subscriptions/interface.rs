@@ -47,6 +47,8 @@ pub enum SubscriberInput {
     Move,
     /// The host resumed from suspension and may have missed updates.
     Woke,
+    /// No reader will use this view again.
+    Release(Query),
 }
 
 /// An action for the driver.

@@ -224,6 +224,13 @@ impl SubscribedViews {
         }
     }
 
+    /// The last view stays until it expires, which also ends the subscription.
+    fn release(&mut self, query: &Query) {
+        if self.views.len() > 1 {
+            self.remove(query);
+        }
+    }
+
     fn remove(&mut self, query: &Query) {
         let Some(view) = self.views.remove(query) else {
             return;
@@ -569,6 +576,7 @@ impl Machine for SubscribedViews {
             SubscriberInput::NotChanged => self.not_changed(now),
             SubscriberInput::Move => self.move_on(now),
             SubscriberInput::Woke => self.wake(now),
+            SubscriberInput::Release(query) => self.release(&query),
         }
     }
 

@@ -534,3 +534,21 @@ proptest! {
         world.assert_views_are_current();
     }
 }
+
+#[test]
+fn a_released_view_is_dropped_at_once() {
+    use super::{SubscribedViews, SubscriberInput, SubscriberOutput, SubscriptionTuning};
+    use muster_model::{Instant, Machine};
+
+    let mut views = SubscribedViews::new(Instant::ZERO, SubscriptionTuning::default(), 0);
+    let mut feed = |input| {
+        views.handle(Instant::ZERO, input);
+        Vec::from_iter(std::iter::from_fn(|| views.poll_output()))
+    };
+    feed(SubscriberInput::Want(health("a")));
+    feed(SubscriberInput::Want(health("b")));
+
+    let outputs = feed(SubscriberInput::Release(health("a")));
+    assert!(matches!(&outputs[..], [SubscriberOutput::Drop(view)] if *view == health("a")));
+    assert_eq!(views.len(), 1);
+}

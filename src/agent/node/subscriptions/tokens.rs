@@ -13,7 +13,7 @@ use crate::wire::Refusal;
 use muster_acl::{CompiledPolicies, Grant, PolicyTexts, Rights};
 use muster_config::{DefaultPolicy, DownPolicy};
 use muster_logic::query::{AclQuery, Query, ReadMode, ReadOptions, Rows};
-use muster_logic::subscriptions::MAX_VIEWS;
+use muster_logic::subscriptions::{MAX_VIEWS, SubscriberInput};
 use muster_model::{Index, Instant, Requester, Secret, SecretDigest};
 use muster_runtime::{Runtime, timeout, watch};
 use std::collections::BTreeMap;
@@ -35,6 +35,7 @@ pub(super) struct KnownTokens {
 }
 
 struct KnownToken {
+    secret: Secret,
     /// The policies from a server, the index of their last change, and the time of the request if the leader answered
     /// it.
     told: (Arc<Grant>, Index, Option<Instant>),
@@ -83,6 +84,16 @@ impl KnownTokens {
             token.compiled = Some(rights.clone());
         }
         rights
+    }
+
+    /// Evicts the least recently used token if the cache is full.
+    fn make_room(&mut self) -> Option<Secret> {
+        if self.by_digest.len() < MAX_TOKENS {
+            return None;
+        }
+
+        let (&oldest, _) = self.by_digest.iter().min_by_key(|(_, it)| it.wanted)?;
+        self.by_digest.remove(&oldest).map(|token| token.secret)
     }
 
     /// Drops the compiled rules of one token in `every` that have any.
@@ -263,16 +274,11 @@ impl<R: Runtime> Subscriptions<R> {
 
         let mut known = self.known_tokens();
         known.texts.share(&mut grant);
-        let tokens = &mut known.by_digest;
-        let compiled = tokens.remove(secret.digest()).and_then(|old| old.compiled);
-        if tokens.len() >= MAX_TOKENS {
-            let oldest = tokens
-                .iter()
-                .min_by_key(|(_, token)| token.wanted)
-                .map(|(digest, _)| *digest);
-            tokens.remove(&oldest.expect("the table is full"));
-        }
+        let replaced = known.by_digest.remove(secret.digest());
+        let compiled = replaced.and_then(|old| old.compiled);
+        let evicted = known.make_room();
         let token = KnownToken {
+            secret: secret.clone(),
             told: (
                 grant.clone(),
                 index,
@@ -282,7 +288,13 @@ impl<R: Runtime> Subscriptions<R> {
             wanted: asked,
             compiled,
         };
-        tokens.insert(*secret.digest(), token);
+        known.by_digest.insert(*secret.digest(), token);
+
+        // Its view would otherwise take memory here and at the server until it expires.
+        if let Some(evicted) = evicted {
+            let release = SubscriberInput::Release(self.view_of(&evicted));
+            self.cache.feed(R::boot_time(), release);
+        }
 
         let default = self.router.access().settings().default_policy;
         Ok(known.rights(secret, grant, default))
