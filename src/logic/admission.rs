@@ -23,6 +23,8 @@ const MAX_SYNC: Duration = Duration::from_millis(500);
 /// How long a measurement holds. After that an idle lane starts with the least window, and one that seems saturated
 /// lets a write pass alone.
 const MEASUREMENT_LIFE: Duration = Duration::from_secs(3);
+/// A measurement drains the lane, which costs a few commits. So on a slow disk this many pass between two.
+const MEASUREMENT_SPACING: u32 = 60;
 /// Half a second at 1 Mbit/s. A larger write passes alone.
 const MIN_WINDOW_BYTES: u64 = 64 << 10;
 /// The largest window is the agent's memory limit divided by this, within these bounds. RPC queues take 32 MiB.
@@ -319,7 +321,8 @@ impl<W> WriteLane<W> {
 
     /// Whether the disk may have become slow since a write last passed alone, which then looks like a full link.
     fn needs_measurement(&self, now: Instant) -> bool {
-        let is_outdated = |(_, at)| now.since(at) > MEASUREMENT_LIFE;
+        let is_outdated =
+            |(alone, at)| now.since(at) > MEASUREMENT_LIFE.max(alone * MEASUREMENT_SPACING);
         self.is_saturated && self.alone.is_none_or(is_outdated)
     }
 }
@@ -466,6 +469,22 @@ mod tests {
                 assert_eq!(writes, 640, "{bytes} bytes, {sync} ms");
             }
         }
+    }
+
+    #[test]
+    fn measurements_cost_a_slow_disk_little_of_its_throughput() {
+        // Each sync takes 300 ms, and covers at most 25 writes.
+        let cost = |batch: u64| 300 * batch.div_ceil(1_000_000).max(1);
+        let mut flood = Flood::new(40_000);
+        flood.run(10_000, cost);
+
+        let mut drains = 0;
+        for _ in 0..100 {
+            let before = flood.lane.alone;
+            flood.run(1, cost);
+            drains += usize::from(flood.lane.alone != before);
+        }
+        assert!(drains <= 5, "{drains}");
     }
 
     #[test]
