@@ -3,7 +3,7 @@
 use super::outline::LogPoint;
 use super::rebuild::UNKNOWN_CANDIDATE;
 use crate::handle::Raft;
-use crate::replica::{CallKind, LogPosition, PeerCall, ReplicaEvent, ReplicaRefusal};
+use crate::replica::{CallKind, LogPosition, PeerCall, ReplicaEvent, ReplicaRefusal, RivalVote};
 use crate::types::{LogId, Vote};
 use crate::wire::VoteRequest;
 use muster_model::{IncidentKind, Kinship, Machine, RaftHistory};
@@ -160,24 +160,25 @@ impl<R: Runtime> Raft<R> {
 
         // Usually this server has only voted for a loser. The metrics may lag, so the core decides.
         let (vote, own) = self.inspect_position().await?;
-        match own.last {
-            Some(last) if is_for_rival(&vote) && last.term == claim.term => {
-                Err(self.contradict(leader, own, last))
+        if !is_for_rival(&vote) {
+            return Ok(());
+        }
+
+        let has_rival_leader = self.has_leader_other_than(leader);
+        match RivalVote::decide(own, vote.committed, has_rival_leader) {
+            RivalVote::Admit => Ok(()),
+            RivalVote::Contradict(last) => Err(self.contradict(leader, own, last)),
+            RivalVote::Refuse => {
+                let refusal = ReplicaRefusal::RepeatedTerm;
+                Err(self.refuse(leader, CallKind::Leader(claim.term), refusal))
             }
-            _ if is_for_rival(&vote) && vote.committed => self.end_repeated_term(leader).await,
-            Some(_) | None => Ok(()),
+            RivalVote::EndTerm => self.end_term(claim.term).await,
         }
     }
 
-    /// This server has followed the term's other leader, but holds none of its entries. openraft would reject `leader`
-    /// forever, with a vote that does not depose it either. A vote for nobody in the next term does.
-    async fn end_repeated_term(&self, leader: &Vote<R>) -> Result<(), String> {
-        let term = leader.leader_id.term;
-        if self.has_leader_other_than(leader) {
-            let refusal = ReplicaRefusal::RepeatedTerm;
-            return Err(self.refuse(leader, CallKind::Leader(term), refusal));
-        }
-
+    /// openraft would reject the term's second leader forever, with a vote that does not depose it either. A vote for
+    /// nobody in the next term does.
+    async fn end_term(&self, term: u64) -> Result<(), String> {
         tracing::warn!(
             term,
             "a term has had two leaders, so a disk went back in time: starting an election"

@@ -43,11 +43,13 @@
 //! which openraft has durably voted for it.
 
 mod refusal;
+mod rival_vote;
 mod standing;
 #[cfg(test)]
 mod tests;
 
 pub(crate) use refusal::{ReplicaRefusal, newest_epoch_in};
+pub(crate) use rival_vote::RivalVote;
 pub(crate) use standing::{ReplicaStanding, load_history, store_history};
 
 use crate::integrity::LogPoint;

@@ -236,6 +236,23 @@ fn a_diverged_replica_still_campaigns_and_a_contradicted_one_does_nothing() {
 }
 
 #[test]
+fn a_second_leader_of_a_term_ends_it_unless_the_first_works_or_has_left_entries() {
+    use super::RivalVote::{self, Admit, Contradict, EndTerm, Refuse};
+
+    let decide = |last_term, has_followed, has_rival_leader| {
+        let mut own = Server::member(&[]).own;
+        own.term = 5;
+        own.last = Some(point(last_term, 9));
+        RivalVote::decide(own, has_followed, has_rival_leader)
+    };
+
+    assert_eq!(decide(4, false, false), Admit);
+    assert_eq!(decide(4, true, false), EndTerm);
+    assert_eq!(decide(4, true, true), Refuse);
+    assert_eq!(decide(5, true, false), Contradict(point(5, 9)));
+}
+
+#[test]
 fn neither_a_repeated_term_nor_another_recovery_quarantines_a_working_replica() {
     let mut server = Server::member(&[]);
     let refusal = server.replica.contradict(server.own, 5, point(5, 9), true);
