@@ -26,6 +26,8 @@ const BACKLOG_WINDOW: Duration = Duration::from_secs(1);
 pub(super) struct LogCurrency {
     /// The arrival of the last message that counts, in nanoseconds; 0 is never.
     pub(super) as_of: AtomicU64,
+    /// The highest term of which an entry is known to be applied.
+    pub(super) applied_term: AtomicU64,
     arrivals: Mutex<Arrivals>,
 }
 
@@ -90,7 +92,7 @@ impl LogCurrency {
         arrivals.highest = arrivals.highest.max((term, committed));
         let (_, committed) = arrivals.highest;
 
-        if committed <= held {
+        if committed <= held || is_planted("heartbeat-as-contact") {
             arrivals.awaited = None;
             self.as_of.store(arrival, Ordering::Relaxed);
         } else if let Some(backlog) = arrivals.backlog.as_ref().filter(|it| now < it.until) {

@@ -77,7 +77,7 @@ impl<R: Runtime> Raft<R> {
     /// Publishes whether this server is cut off, and whether it lags. Returns the former.
     pub(super) fn publish_leader_contact(&self) -> bool {
         let silence = self.leader_silence();
-        let staleness = self.last_contact();
+        let staleness = self.replica_staleness();
         let contact = self
             .0
             .election
@@ -96,7 +96,9 @@ impl<R: Runtime> Raft<R> {
         self.0.core.trigger().heartbeat().await.ok()?;
 
         // Recorded for stale reads after this server has lost leadership.
-        if let Some(contact) = self.quorum_contact(leadership.term, R::boot_time()) {
+        if let Some(contact) = self.quorum_contact(leadership.term, R::boot_time())
+            && self.has_applied_in(leadership.term)
+        {
             let as_of = &self.0.freshness.as_of;
             as_of.fetch_max(contact.as_nanos(), Ordering::Relaxed);
         }

@@ -77,6 +77,12 @@ impl Leadership {
     }
 }
 
+/// The time since `at`, which is in nanoseconds; `None` if that is 0.
+fn age_of<R: Runtime>(at: &AtomicU64) -> Option<Duration> {
+    let nanos = at.load(Ordering::Relaxed);
+    (nanos > 0).then(|| R::boot_time().since(Instant::from_nanos(nanos)))
+}
+
 impl<R: Runtime> Raft<R> {
     /// The current term, leader and role.
     pub fn leadership(&self) -> Leadership {
@@ -97,11 +103,34 @@ impl<R: Runtime> Raft<R> {
     }
 
     /// How long ago this server was known to hold everything that its leader had committed; `None` if never. On a
-    /// leader it is zero with a quorum, and otherwise the time since it had one.
+    /// leader that has applied an entry of its term it is zero with a quorum, and
+    /// otherwise the time since it had one.
     ///
     /// It is also `None` while this server's state is known to be wrong, which is worse than any staleness.
     pub fn last_contact(&self) -> Option<Duration> {
+        let leadership = self.leadership();
+        if leadership.is_us() && !self.has_applied_in(leadership.term) {
+            let staleness = age_of::<R>(&self.0.freshness.as_of);
+            return staleness.filter(|_| !self.is_quarantined());
+        }
+        self.replica_staleness()
+    }
+
+    /// Like [`last_contact`](Self::last_contact), but a leader is current from its election on.
+    pub(super) fn replica_staleness(&self) -> Option<Duration> {
         self.log_staleness().filter(|_| !self.is_quarantined())
+    }
+
+    /// Whether an entry of `term` is applied. Until then its leader's state may lack what earlier ones have committed:
+    /// after a restart, everything since the last snapshot.
+    pub(super) fn has_applied_in(&self, term: u64) -> bool {
+        let known = &self.0.freshness.applied_term;
+        if known.load(Ordering::Relaxed) < term {
+            let applied = self.0.core.data_metrics().borrow_watched().last_applied;
+            let applied_term = applied.map_or(0, |id| id.committed_leader_id().term);
+            known.fetch_max(applied_term, Ordering::Relaxed);
+        }
+        known.load(Ordering::Relaxed) >= term
     }
 
     pub(super) fn log_staleness(&self) -> Option<Duration> {
@@ -131,9 +160,7 @@ impl<R: Runtime> Raft<R> {
     fn silence(&self, received: &AtomicU64) -> Option<Duration> {
         let (leadership, now) = (self.leadership(), R::boot_time());
         if !leadership.is_us() {
-            return Some(received.load(Ordering::Relaxed))
-                .filter(|at| *at > 0)
-                .map(|at| now.since(Instant::from_nanos(at)));
+            return age_of::<R>(received);
         }
         if self.hears_quorum() {
             return Some(Duration::ZERO);

@@ -174,7 +174,7 @@ impl<R: Runtime> Raft<R> {
             applied_index: self.view().log,
             snapshot_index: index::<R>(&metrics.snapshot),
             snapshot_term: term::<R>(&metrics.snapshot),
-            last_contact: self.last_contact(),
+            last_contact: self.replica_staleness(),
             configuration: self.configuration(),
             peers: self.peers(),
         }
