@@ -39,7 +39,7 @@ pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
     }
 
     let mut text =
-        format!("Revoked node {name}. It gets no new certificate without a new join token.\n");
+        format!("Revoked node {name}. It gets no new certificate without an unused join token.\n");
     for warning in revoke(call, "revoke", name)?.warnings {
         let _ = writeln!(text, "{warning}");
     }

@@ -21,6 +21,15 @@ impl StoredJoinToken {
         self.used_by.is_none() && !self.is_revoked && now < self.expires
     }
 
+    /// Whether a revoked node of this name could enroll with it, in the token's role.
+    #[doc(hidden)]
+    pub fn admits_revoked(&self, now: Timestamp, name: &NodeName) -> bool {
+        let pattern = &self.fields.name_pattern;
+        let is_for_name = pattern.is_empty() || matches_pattern(pattern, name.as_str());
+
+        self.is_valid(now) && !self.is_reusable() && is_for_name
+    }
+
     pub(super) fn count_use(&mut self, node: &NodeName) {
         if self.is_reusable() {
             self.fields.used += 1;

@@ -370,11 +370,19 @@ fn a_revoked_node_is_cut_off_until_it_has_a_new_join_token() {
             .1
             .contains("no node is named n44")
     );
+
+    let [spare, of_others] = [&[][..], &["-name-pattern=db-*"]].map(|flags| {
+        let flags = [flags, &["-format=json"]].concat();
+        let token = agents[0].prints(&root, "join-token create", &flags);
+        string(&serde_json::from_str::<Value>(&token).unwrap()["ID"])
+    });
+    let said = agents[0].prints(&root, "node revoke", &["n4"]);
+    assert!(said.contains("gossip key, which must be rotated"), "{said}");
     assert!(
-        agents[0]
-            .prints(&root, "node revoke", &["n4"])
-            .contains("gossip key, which must be rotated")
+        said.contains(&spare) && !said.contains(&of_others),
+        "{said}"
     );
+
     assert_eq!(
         agents[1]
             .ask(&string(&own["SecretID"]), "GET /v1/catalog/nodes", "")

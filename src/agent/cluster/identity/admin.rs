@@ -31,6 +31,9 @@ use std::time::Duration;
 /// The gossip tag with the ID of the root that a member uses.
 pub(crate) const ROOT_TAG: &str = "ca_root";
 
+/// The most unused join tokens that a revocation names.
+const MAX_LISTED_TOKENS: usize = 20;
+
 /// The most servers that a new agent's command names.
 const MAX_JOIN_ADDRESSES: usize = 5;
 
@@ -69,6 +72,24 @@ pub(super) fn seat_of<R: Runtime>(raft: &Raft<R>, node: &NodeName) -> Option<Nod
     let mut servers = servers.iter();
     let (id, _) = servers.find(|(_, one)| fold(one.server.name.as_str()) == fold(node.as_str()))?;
     Some(*id)
+}
+
+/// Names the single-use join tokens that would admit `node` again. The machine may hold a spare one.
+fn unused_tokens(table: &IdentityTable, node: &NodeName, now: Timestamp) -> Option<String> {
+    let tokens = table.join_tokens();
+    let admitting = tokens.filter(|token| token.admits_revoked(now, node));
+    let ids: Vec<String> = admitting.map(|token| short_id(&token.digest)).collect();
+    if ids.is_empty() {
+        return None;
+    }
+
+    let mut listed = ids[..ids.len().min(MAX_LISTED_TOKENS)].join(", ");
+    if ids.len() > MAX_LISTED_TOKENS {
+        listed += " and more, which 'muster join-token list' shows";
+    }
+    Some(format!(
+        "These unused join tokens would admit it again: {listed}. Run 'muster join-token revoke ID' for each that the machine may have."
+    ))
 }
 
 fn status_of(member: &Member) -> &'static str {
@@ -245,8 +266,10 @@ impl<R: Runtime> Router<R> {
                 self.check_known(&table, node, *force || had_seat)?;
                 let withdrawn = self.withdraw_known_tokens(&table, node).await?;
 
+                let current = self.current_identity(raft).await?;
                 let tasks = withdrawn
                     .into_iter()
+                    .chain(unused_tokens(&current, node, R::wall()))
                     .chain(self.remaining_tasks(&table, node));
                 self.revoke(&table, node, tasks.collect()).await
             }
@@ -386,6 +409,7 @@ impl<R: Runtime> Router<R> {
             ));
         }
 
+        warnings.extend(unused_tokens(table, node, R::wall()));
         warnings.extend(self.gaps(table, node));
         warnings
     }
