@@ -6,6 +6,7 @@ use muster_model::FormatLevel;
 use muster_model::simulation::bound;
 
 use muster_runtime::{Disk, Runtime, replace_file, sleep};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// Holds the count while an upgrade waits. Older releases ignore it.
@@ -45,10 +46,17 @@ impl<R: Runtime> Agent<R> {
 
             // A new cluster passes through the first level within moments, and needs no file.
             let is_upgrade = active >= FormatLevel::LAST_IMMEDIATE;
+
+            // A cluster may lose its only older server before it has a level. It is still no new cluster.
+            if has_file || !are_all_upgraded {
+                let has_met_older = &self.router().leader().has_met_older_release;
+                has_met_older.store(true, Ordering::Relaxed);
+            }
+
             let max_unsaved = MAX_UNSAVED.min(delay / 20);
             let is_stale =
                 saved_elapsed.is_none_or(|saved| saved.abs_diff(timer.elapsed()) > max_unsaved);
-            if (is_upgrade || has_file) && is_stale {
+            if (is_upgrade || has_file || !are_all_upgraded) && is_stale {
                 save(disk, &timer, life).await;
                 saved_elapsed = Some(timer.elapsed());
                 has_file = true;

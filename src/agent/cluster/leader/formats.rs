@@ -15,6 +15,7 @@ use muster_raft::ProposeError;
 use muster_runtime::{Runtime, sleep};
 use muster_state::{Command, State};
 use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// How long the first leader of a cluster postpones its other duties until the level is raised.
@@ -142,8 +143,9 @@ impl<R: Runtime> TermDuties<'_, R> {
         let is_delay_over = self.leader.state.finalize_delay_left() == Some(Duration::ZERO);
         let is_due = is_delay_over && snapshot.are_all_alive();
 
+        let has_met_older = &self.leader.state.has_met_older_release;
         let formats = &mut self.monitor().formats;
-        if snapshot.has_older_release() {
+        if snapshot.has_older_release() || has_met_older.load(Ordering::Relaxed) {
             formats.is_new_cluster = false;
         }
         let is_requested = formats

@@ -41,6 +41,8 @@ pub(crate) struct LeaderState {
     meters: LeaderMeters,
     /// Every server keeps it current, so that it is known at the start of a term.
     finalize_delay_left: Mutex<Option<std::time::Duration>>,
+    /// Whether this server has ever seen one of an older release, which may have been removed since.
+    pub has_met_older_release: AtomicBool,
 }
 
 /// Timings of the leader's duties. Unlike the rest, they are kept across terms.
