@@ -9,6 +9,7 @@ use muster_state::backup::{BackupFile, BackupRetention, ChainName, expired_files
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::sync::MutexGuard;
+use std::time::Duration;
 
 /// Each keeps a whole state in memory.
 const MAX_PENDING: usize = 2;
@@ -175,12 +176,24 @@ impl<R: Runtime> ContinuousBackup<R> {
             age: self.settings.retain,
             bytes: self.settings.retain_bytes,
         };
-        let expired = expired_files(&directory.sizes(files).await?, chain, retention, R::wall());
+        let sizes = directory.sizes(files).await?;
+        let mut expired = expired_files(&sizes, chain, retention, R::wall());
+
+        // After a long downtime the last files are old before they could be shipped. Only the byte limit takes those.
+        let unshipped = BTreeSet::from_iter(listing.unshipped);
+        let will_ship = |file| unshipped.contains(file) && self.is_own(file);
+        if self.settings.ship_command.is_some() && expired.iter().any(will_ship) {
+            let by_bytes = BackupRetention {
+                age: Duration::MAX,
+                ..retention
+            };
+            expired = expired_files(&sizes, chain, by_bytes, R::wall());
+        }
+
         if !expired.is_empty() && verified != Some(newest) {
             directory.verify(newest).await?;
         }
 
-        let unshipped = BTreeSet::from_iter(listing.unshipped);
         let files = expired.iter().filter(|it| unshipped.contains(*it)).count();
         if files > 0 {
             tracing::error!(
