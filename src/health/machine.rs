@@ -6,6 +6,7 @@ use super::interface::{CheckId, CheckResult, HealthInput, HealthOutput, HealthSe
 use super::leaf::{Leaf, LeafPhase, ResultEffect, RunSpec};
 use super::output::capped;
 use super::timers::{CheckNumber, CheckTimers, TimerKind};
+use muster_model::simulation::is_planted;
 use muster_model::{
     CheckDefinition, CheckStatus, Deadline, Instant, Machine, Probe, VerdictSource,
 };
@@ -367,7 +368,7 @@ impl Checks {
         let expires = ttl.expires.expect("what is looked at has not run out");
         let again = match now.since(expires) {
             _ if expires > now => Some(expires),
-            late if late > STALL => Some(now + GRACE),
+            late if late > STALL && !is_planted("hasty-ttl") => Some(now + GRACE),
             _ => None,
         };
         (ttl.expires, ttl.look) = (again, again);

@@ -1,6 +1,9 @@
 //! A hook through which the simulator's invariants observe a server's log. Production has no observer.
 
+use crate::Raft;
 use muster_model::{Index, NodeId};
+use muster_runtime::Runtime;
+use muster_state::timers::Timer;
 use muster_state::{Reply, Stamped, State};
 use std::collections::BTreeSet;
 
@@ -41,6 +44,20 @@ pub trait Observer: Send + Sync {
     #[doc(hidden)]
     fn incident(&self, _kind: muster_model::IncidentKind) {}
 
+    /// A renewal of `timer` has reached this server as the leader.
+    #[doc(hidden)]
+    fn renewed(&self, _timer: &Timer) {}
+
     /// This server is about to grant its vote to `candidate` in `term`.
     fn voted(&self, term: u64, candidate: NodeId);
+}
+
+impl<R: Runtime> Raft<R> {
+    /// Tells the observer of a renewal, which leaves no trace in the log.
+    #[doc(hidden)]
+    pub fn observe_renewal(&self, timer: &Timer) {
+        if let Some(observer) = &self.0.observer {
+            observer.renewed(timer);
+        }
+    }
 }

@@ -13,7 +13,6 @@ use super::state_model;
 use muster_checker::Nanos;
 use muster_model::NodeId;
 use sim_record::impairment::overlap;
-use sim_record::observation::HeldRpc;
 use sim_record::{HostId, ImpairedSpan, Impairment, Record};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -46,7 +45,6 @@ const MAX_SERVERS: usize = 9;
 /// The impairments of a run, as they concern one cluster.
 pub struct Availability {
     spans: Vec<ImpairedSpan>,
-    held_rpcs: Vec<HeldRpc>,
     servers: BTreeSet<HostId>,
     /// They cover the run without gaps.
     stretches: Vec<Stretch>,
@@ -88,7 +86,6 @@ impl Availability {
         Availability {
             stretches: stretches(record, &servers, &raft_changes),
             spans: record.impairments.clone(),
-            held_rpcs: record.held_rpcs.clone(),
             servers,
             raft_changes,
             paths: RefCell::default(),
@@ -167,28 +164,60 @@ impl Availability {
             .collect()
     }
 
-    /// Until when an attempt of a request that lasted `time` at `agent` may arrive.
+    /// When a message that has reached `agent` or a server `at` this time was sent at the earliest.
     ///
-    /// An agent repeats a request that a cut link holds up: after a second, as soon as there is a new leader, or when
-    /// it leaves that server. TCP still delivers the first attempt once the link is back and its backoff is over.
-    pub fn last_arrival(&self, agent: HostId, time: &Range<Nanos>) -> Nanos {
-        let held = self.held_rpcs.iter().filter(|it| overlap(&it.time, time));
+    /// It may have waited in a socket or in the network, and a receiver can date it only by its arrival.
+    pub(crate) fn earliest_sent(&self, agent: HostId, at: Nanos) -> Nanos {
+        let is_on_path = |host: HostId| host == agent || self.servers.contains(&host);
+        let held_until = |span: &ImpairedSpan| {
+            let recovered = with_recovery(span.time.clone()).end;
+            match span.what {
+                Impairment::Lossy => Some(span.time.start..recovered),
+                Impairment::Paused(host) | Impairment::Degraded(host) if is_on_path(host) => {
+                    Some(span.time.end..span.time.end.saturating_add(CATCH_UP))
+                }
+                Impairment::BrokenConnections(host) if is_on_path(host) => {
+                    Some(span.time.end..recovered)
+                }
+                Impairment::Cut(one, other) if is_on_path(one) && is_on_path(other) => {
+                    Some(span.time.end..recovered)
+                }
+                _ => None,
+            }
+        };
 
-        let has_new_leader = self.raft_changes.iter().any(|at| time.contains(at));
-        let may_fail_over = held
-            .clone()
-            .any(|it| it.from == agent && since(FAILOVER, time).contains(&it.time.start));
-        let was_repeated = has_new_leader || may_fail_over || time.end - time.start >= SECOND;
-        if !was_repeated {
-            return time.end;
+        let mut sent = at;
+        loop {
+            let releases = |span: &&ImpairedSpan| {
+                span.time.start < sent
+                    && held_until(span).is_some_and(|it| overlap(&it, &(sent..at)))
+            };
+            match self
+                .spans
+                .iter()
+                .filter(releases)
+                .map(|it| it.time.start)
+                .min()
+            {
+                Some(earlier) => sent = earlier,
+                None => return sent,
+            }
         }
+    }
 
-        let holds_traffic = |what| matches!(what, Impairment::Cut(..) | Impairment::Clogged);
-        self.times_of(holds_traffic)
-            .filter(|its| overlap(its, time))
-            .map(|its| with_recovery(its.clone()).end)
-            .chain(held.map(|it| it.time.end))
-            .fold(time.end, Nanos::max)
+    /// The times in which faults kept `leader` from a quorum, each with the recovery after it.
+    pub(crate) fn threats_to(&self, leader: HostId) -> Vec<Range<Nanos>> {
+        let threats = self.while_so(|stretch| !stretch.may_lead(leader, &self.servers));
+
+        // A reset takes no time, so no stretch has it.
+        let is_reset =
+            |what| matches!(what, Impairment::BrokenConnections(host) if self.is_server(host));
+        let resets = self.times_of(is_reset).filter(|it| it.is_empty()).cloned();
+        threats
+            .into_iter()
+            .chain(resets)
+            .map(with_recovery)
+            .collect()
     }
 
     /// The times of the impairments that `is_wanted` selects.
@@ -205,9 +234,21 @@ impl Availability {
         self.times_of(is_wanted).any(|its| overlap(its, time))
     }
 
+    /// Whether the process of `host` was dead or paused at some point of `time`.
+    pub(crate) fn had_stop(&self, host: HostId, time: &Range<Nanos>) -> bool {
+        self.had(time, |what| {
+            [Impairment::Down(host), Impairment::Paused(host)].contains(&what)
+        })
+    }
+
     /// Whether `host` is one of the cluster's servers.
     pub(crate) fn is_server(&self, host: HostId) -> bool {
         self.servers.contains(&host)
+    }
+
+    /// Whether an impairment affects any of the cluster's servers.
+    pub(crate) fn affects_server(&self, what: Impairment) -> bool {
+        self.servers.iter().any(|server| what.affects(*server))
     }
 
     /// Whether time limits apply at every server, so that none is behind.
@@ -255,7 +296,7 @@ impl Availability {
     fn lags(&self, agent: HostId) -> Vec<Range<Nanos>> {
         let lagging = self.while_so(|stretch| stretch.may_lag(agent, &self.servers));
         let returns = self
-            .times_of(|what| self.servers.iter().any(|server| what.affects(*server)))
+            .times_of(|what| self.affects_server(what))
             .map(|time| time.end..time.end);
 
         let all = lagging.into_iter().chain(returns);
@@ -309,6 +350,28 @@ impl Stretch {
         };
 
         self.voter_sets.iter().all(is_majority) && hosts.iter().all(is_member)
+    }
+
+    /// Whether `leader` works, and is linked to a quorum that works. Their links to each other do not matter.
+    fn may_lead(&self, leader: HostId, servers: &BTreeSet<HostId>) -> bool {
+        let follows = |host: &HostId| {
+            self.works(*host)
+                && self.are_linked(leader, *host)
+                && !self.has(Impairment::BrokenConnections(*host))
+        };
+        let is_majority = |set: &Vec<Option<HostId>>| {
+            let following = set
+                .iter()
+                .flatten()
+                .filter(|it| servers.contains(it) && follows(it));
+            2 * following.count() > set.len()
+        };
+        let is_network_slow = self.has(Impairment::Lossy) || self.has(Impairment::Slow);
+
+        follows(&leader)
+            && self.votes(leader)
+            && !is_network_slow
+            && self.voter_sets.iter().all(is_majority)
     }
 
     /// Such a leader steps down only when several batches have timed out, since a narrow link looks the same.
@@ -412,7 +475,8 @@ fn host_of(record: &Record, id: NodeId) -> Option<HostId> {
     (!record.identities.contains_key(&(host, disk + 1))).then_some(host)
 }
 
-fn with_recovery(outage: Range<Nanos>) -> Range<Nanos> {
+/// An outage, and the time that its hosts have to recover from it.
+pub(crate) fn with_recovery(outage: Range<Nanos>) -> Range<Nanos> {
     let length = outage.end - outage.start;
     let recovery = MIN_RECOVERY.saturating_add(length / 2).min(MAX_RECOVERY);
     outage.start..outage.end.saturating_add(recovery)
@@ -429,9 +493,7 @@ pub fn since(before: Nanos, time: &Range<Nanos>) -> Range<Nanos> {
 
 #[cfg(test)]
 mod tests {
-    use super::{
-        Availability, HeldRpc, HostId, ImpairedSpan, Impairment, Nanos, Range, Record, SECOND,
-    };
+    use super::{Availability, HostId, ImpairedSpan, Impairment, Record, SECOND};
     use sim_record::observation::RoleChange;
 
     const CLIENT: HostId = HostId(11);
@@ -467,41 +529,24 @@ mod tests {
     }
 
     #[test]
-    fn only_a_repeated_request_may_arrive_after_its_response() {
-        let mut world = world(&[Impairment::cut(HostId(1), CLIENT)]);
-        let request = 30 * SECOND..30 * SECOND + SECOND / 2;
-        assert_eq!(world.last_arrival(CLIENT, &request), request.end);
+    fn a_message_is_older_than_it_looks_only_right_after_something_has_held_it() {
+        let sent = |what, second| world(&[what]).earliest_sent(CLIENT, second * SECOND) / SECOND;
+        let bad_disk = Impairment::Degraded(HostId(2));
 
-        world.raft_changes.push(request.start + 1);
-        assert_eq!(world.last_arrival(CLIENT, &request), 70 * SECOND);
-    }
-
-    fn held(time: Range<Nanos>) -> HeldRpc {
-        HeldRpc { from: CLIENT, time }
+        assert_eq!([40, 61, 70].map(|at| sent(bad_disk, at)), [40, 20, 70]);
+        assert_eq!(sent(Impairment::Lossy, 40), 20);
+        assert_eq!(sent(Impairment::Paused(HostId(12)), 61), 61);
     }
 
     #[test]
-    fn a_quick_request_may_arrive_late_only_while_its_own_agent_fails_over() {
-        let mut world = world(&[]);
-        world.held_rpcs.push(held(29 * SECOND..50 * SECOND));
+    fn only_the_loss_of_its_quorum_threatens_a_leader() {
+        let is_threatened = |what: &[_]| !world(what).threats_to(HostId(1)).is_empty();
+        let cut = Impairment::cut(HostId(1), HostId(2));
 
-        let early = 30 * SECOND..30 * SECOND + SECOND / 4;
-        assert_eq!(world.last_arrival(CLIENT, &early), 50 * SECOND);
-        assert_eq!(world.last_arrival(HostId(2), &early), early.end);
-
-        let late = 33 * SECOND..33 * SECOND + SECOND / 4;
-        assert_eq!(world.last_arrival(CLIENT, &late), late.end);
-    }
-
-    #[test]
-    fn an_attempt_after_a_fault_arrives_late_only_if_tcp_held_it_back() {
-        let mut world = world(&[Impairment::cut(HostId(1), CLIENT)]);
-        let request = 62 * SECOND..64 * SECOND;
-        world.held_rpcs.push(held(20 * SECOND..61 * SECOND));
-        assert_eq!(world.last_arrival(CLIENT, &request), request.end);
-
-        world.held_rpcs.push(held(request.start..71 * SECOND));
-        assert_eq!(world.last_arrival(CLIENT, &request), 71 * SECOND);
+        assert!(!is_threatened(&[cut]));
+        assert!(!is_threatened(&[Impairment::cut(HostId(2), HostId(3))]));
+        assert!(is_threatened(&[cut, Impairment::Down(HostId(3))]));
+        assert!(is_threatened(&[Impairment::Paused(HostId(1))]));
     }
 
     #[test]

@@ -11,7 +11,7 @@ use sim_record::trace::digest;
 use sim_record::{HostId, Prng};
 use sim_world as world;
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Cursor;
 
 /// This invariant's ID.
@@ -59,6 +59,20 @@ pub fn reaches(host: HostId, cluster: u64, index: Index) -> bool {
     let windows = recovery_windows(&files_of(host));
     let newest = windows.iter().rfind(|window| window.cluster == cluster);
     newest.is_some_and(|window| window.last_index >= index)
+}
+
+/// Whether the backup of `host` has a gap: two windows of one history.
+pub fn has_gap(host: HostId) -> bool {
+    let windows = recovery_windows(&files_of(host));
+    let histories: BTreeSet<_> = windows.iter().map(|it| (it.cluster, it.epoch)).collect();
+    histories.len() < windows.len()
+}
+
+/// The files of `host` that wait for `backup.ship_command`.
+pub fn unshipped(host: HostId) -> BTreeSet<String> {
+    let paths = world::with(|w| w.host(host).disk_state.paths());
+    let marks = paths.iter().filter(|path| path.ends_with(".unshipped"));
+    marks.map(ToString::to_string).collect()
 }
 
 /// Recovers drawn indexes of every window that the files of `host` claim.

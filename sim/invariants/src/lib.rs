@@ -9,6 +9,7 @@
 pub mod agent_model;
 pub mod altered_state;
 pub mod api;
+pub mod audit_log;
 pub mod availability;
 pub mod backups;
 mod blocking;
@@ -29,7 +30,6 @@ mod finalized;
 mod first_format;
 mod identity;
 pub mod leftovers;
-mod listing;
 mod liveness;
 pub mod locks;
 mod membership;
@@ -133,7 +133,7 @@ pub fn check(record: &Record, history: &History) -> CheckResult {
     let mut violations = Vec::new();
     violations.extend(reference.disagreements(&record.applied));
     violations.extend(quorum_margin::violations(record));
-    violations.extend(steady_leader::violations(record));
+    violations.extend(steady_leader::violation(record, &availability));
     violations.extend(first_format::violation(record));
     violations.extend(deadlines::violations(record, &availability));
     for trial in &record.quorum_trials {
@@ -141,15 +141,9 @@ pub fn check(record: &Record, history: &History) -> CheckResult {
     }
 
     violations.extend(blocking::restore::violations(record, &availability));
-    violations.extend(stale::violations(
-        history,
-        record,
-        &reference,
-        &availability,
-    ));
+    violations.extend(stale::violations(history, record));
     violations.extend(malformed(&record.malformed, history.operations.len()));
-    violations.extend(listing::violations(&record.listings, &reference));
-    violations.extend(blocking::violations(record, &reference, &availability));
+    violations.extend(blocking::violations(record, &availability));
     if let Some(recovery) = &record.recovery {
         violations.extend(liveness::violations(recovery));
         violations.extend(membership::violations(recovery));
@@ -165,7 +159,7 @@ pub fn check(record: &Record, history: &History) -> CheckResult {
 /// Like [`check`], for a run whose keys were in another cluster's log at first. Only the search can judge its history.
 pub fn check_migration(record: &Record, history: &History) -> CheckResult {
     let mut violations = quorum_margin::violations(record);
-    violations.extend(steady_leader::violations(record));
+    violations.extend(steady_leader::violation(record, &Availability::of(record)));
     violations.extend(malformed(&record.malformed, history.operations.len()));
     if let Some(recovery) = &record.recovery {
         violations.extend(liveness::violations(recovery));

@@ -1,8 +1,8 @@
 //! A reference model of the KV store: every key at every index, and the expected replies.
 
 use super::state_model::{self, Expected, StateModel};
+use muster_checker::Found;
 use muster_checker::witness::{Change, Log, Written};
-use muster_checker::{Found, Nanos};
 use muster_model::{Index, Key};
 use muster_state::{Command, KvCommand};
 use sim_record::Violation;
@@ -10,11 +10,10 @@ use sim_record::observation::Applied;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The KV store at each index according to the log, and when each index was first applied.
+/// The KV store at each index according to the log.
 pub struct Reference {
     log: Log,
     replies: BTreeMap<Index, Expected>,
-    first_applied: BTreeMap<Index, Nanos>,
 }
 
 impl Reference {
@@ -42,7 +41,6 @@ impl Reference {
         Reference {
             log: Log::whole(&written),
             replies,
-            first_applied: state_model::first_applied(applied),
         }
     }
 
@@ -66,16 +64,6 @@ impl Reference {
         let keys = self.log.keys().filter(|key| key.starts_with(prefix));
         keys.filter_map(|key| Some((key.clone(), self.at(key, index)?)))
             .collect()
-    }
-
-    /// The first change of `key` after `index`.
-    pub fn changed_after(&self, key: &str, index: Index) -> Option<Index> {
-        self.log.after(key, index).map(|version| version.modify)
-    }
-
-    /// When `index` was first applied anywhere.
-    pub fn first_applied(&self, index: Index) -> Option<Nanos> {
-        self.first_applied.get(&index).copied()
     }
 
     /// K4: replies of servers that differ from the model.

@@ -11,6 +11,7 @@ use muster_model::simulation::switches;
 use muster_model::{IncidentKind, Index, NodeId, codec};
 use muster_raft::{AppliedEntry, Observer, Raft, RaftRole};
 use muster_runtime::timeout;
+use muster_state::timers::Timer;
 use muster_state::{CatalogCommand, Command, KvCommand, Stamped, State};
 use sim_record::judgements::{judged, judges};
 use sim_record::observation::{
@@ -356,6 +357,11 @@ impl Observer for ServerObserver {
             }
             w.note(Topic::Cluster, text);
         });
+    }
+
+    fn renewed(&self, timer: &Timer) {
+        self.records
+            .with(|r| r.renewals.push((now(), timer.clone())));
     }
 
     fn snapshotting(&self, index: Index, configuration: Index) {

@@ -49,7 +49,7 @@ pub const INVARIANTS: &[Invariant] = &[
         "after the faults there is one leader within 4 s, requests succeed within 10 s, and states converge within \
          30 s"),
     proven("R13-one-may-die", "three voters tolerate any one failure"),
-    proven("R14-leader-stays", "an undisturbed leader stays leader, even if a follower receives nothing"),
+    proven("R14-leader-stays", "every election but the first has a cause in a fault or in an operator's step"),
     proven("R15-quorum-margin",
         "a change of the voters leaves a live quorum, promotes no dead server, and removes none that had no fault"),
     unproven("R16-configuration-kept", "a snapshot carries the last Raft configuration that it covers"),
@@ -102,7 +102,6 @@ pub const INVARIANTS: &[Invariant] = &[
     proven("N4-deadline", "a request at a running agent ends by its deadline, whatever is wrong with the others"),
     proven("K1-linearizable", "default and consistent reads and all writes are linearizable"),
     proven("K2-real-time-order", "no result is older than one that returned before it was requested"),
-    proven("K3-stale-honesty", "a stale read returns a past state, no older than reported"),
     proven("K3-stale-order", "stale reads at one server process never go back"),
     proven("K4-index-honesty", "a read returns a value that was written, with its true indexes"),
     proven("K4-cas-honesty", "a compare-and-set takes effect exactly if its index matches"),
@@ -110,10 +109,8 @@ pub const INVARIANTS: &[Invariant] = &[
     proven("K6-one-state", "a transaction reads a single consistent state"),
     proven("K7-decided", "the linearizability search terminates, in scenarios that have no other checker"),
     unproven("K8-fresh-proof", "a consistent read waits for a round trip to a quorum that began after it arrived"),
-    proven("B1-no-lost-wake-up", "a blocking query on a key is woken by its change"),
-    proven("B2-wait-ends", "it respects its timeout"),
+    proven("B2-wait-ends", "a blocking query respects its timeout"),
     proven("B3-index-rises", "it returns early only on a change"),
-    proven("B4-one-snapshot", "it returns one consistent state, as does a read of a prefix"),
     proven("B8-restore-wakes", "a restore wakes all blocking queries"),
     proven("W1-stream-by-the-log", "a stream has every change once and in order"),
     proven("W2-gap", "it reports a gap only to a subscriber that has missed something"),
@@ -141,12 +138,8 @@ pub const INVARIANTS: &[Invariant] = &[
     proven("L1-lock-by-the-log", "locks are granted in log order"),
     proven("L2-mutual-exclusion", "a write with an old fencing token is rejected"),
     proven("L3-verify", "`lock/verify` is linearizable"),
-    proven("L4-never-early", "a session lives for twice its TTL after its last renewal"),
-    proven("L4-not-late", "and then expires"),
     proven("L5-atomic", "transactions are atomic"),
     unproven("L6-transactions-linearizable", "transactions are linearizable"),
-    proven("L7-key-never-early", "a key with a TTL lives for all of it"),
-    proven("L7-key-not-late", "and then expires"),
     proven("L7-key-refresh", "a refresh reports correctly whether the key existed"),
     proven("L8-dead-node-lets-go", "a dead node's locks are released, and no others"),
     unproven("L9-first-try", "a waiter acquires a lock on its first attempt"),
@@ -159,9 +152,7 @@ pub const INVARIANTS: &[Invariant] = &[
     proven("C3-catalog-is-union", "the catalog converges to the agents' registrations"),
     proven("C4-registration-kept", "agents lose no registration"),
     proven("C5-ttl-on-time", "a TTL check expires neither early nor late"),
-    proven("C6-no-lost-wake-up", "a watcher of the catalog misses no change"),
-    proven("C6-one-state", "it gets one consistent state"),
-    proven("C6-woken-by-something", "it has no spurious wake-ups"),
+    proven("C6-woken-by-something", "a watcher of the catalog has no spurious wake-ups"),
     proven("C7-index-rises", "it never sees an older state"),
     proven("C8-own-rows", "an agent changes only its own rows"),
     proven("C9-rows-have-owners", "at every index the node and instance that a row refers to exist"),
@@ -264,10 +255,22 @@ pub const INVARIANTS: &[Invariant] = &[
     proven("E3-new-cluster-is-current", "a new cluster raises its format level before it registers a server"),
     proven("E4-finalize-waits", "an upgrade is finalized only after every voter has run the new release, even one that is down"),
     unproven("A1-answer-shape", "responses have Consul's format"),
+    unproven("A2-writes-are-audited", "the audit log has a line for every answered write of a key, with its status"),
     proven("M1-no-panic", "there is no panic and no busy-looping task"),
     proven("M2-no-errors", "there is no error in a log unless the host failed"),
     proven("M3-nothing-left", "a stopped agent has no open listeners"),
 ];
+
+/// The invariant that has taken over from a retired one, which older plan files may name. Any other `id` stays.
+pub fn successor(id: &str) -> &str {
+    match id {
+        "K3-stale-honesty" => "Q1-answer-by-the-model",
+        "B4-one-snapshot" | "C6-one-state" => "Q2-answer-at-its-index",
+        "B1-no-lost-wake-up" | "C6-no-lost-wake-up" => "Q4-wakes-on-change",
+        "L4-never-early" | "L4-not-late" | "L7-key-never-early" | "L7-key-not-late" => "Q11-timers",
+        _ => id,
+    }
+}
 
 #[cfg(test)]
 mod tests {

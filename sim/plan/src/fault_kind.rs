@@ -358,8 +358,14 @@ impl FaultGenerator<'_> {
         } = *self;
         Some(match kind {
             FaultKind::Partition => {
+                // Only a link between two servers carries heartbeats and votes.
+                let peers = if self.plan.servers.len() > 1 && self.rng.chance(600_000) {
+                    self.plan.servers.clone()
+                } else {
+                    self.plan.agents()
+                };
                 let other = self
-                    .shuffled(self.plan.agents())
+                    .shuffled(peers)
                     .into_iter()
                     .find(|host| *host != server)
                     .unwrap_or(server);

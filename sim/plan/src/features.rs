@@ -3,6 +3,7 @@
 use super::outsiders::{ABANDONED_SERVER, is_remote};
 use super::{FaultKind, Job, Op, Plan, ScenarioOverrides, ScheduledFault};
 use serde_json::json;
+use sim_record::fault::RottingFile;
 use sim_record::syntax::words;
 use sim_record::{Fault, FaultTarget, HostId, Prng, Runbook};
 use std::time::Duration;
@@ -235,7 +236,15 @@ impl Plan {
             self.older.clear();
         }
         // Its files would be among those that rot, and its archives could be of an altered state.
-        if is_damaged {
+        let spoils_backups = |fault: &Fault| {
+            matches!(
+                fault,
+                Fault::AlterState(_)
+                    | Fault::Rot(_, RottingFile::Other, _)
+                    | Fault::BadSector(_, RottingFile::Other, _)
+            )
+        };
+        if has_outsiders || self.has_fault(spoils_backups) {
             self.settings.remove("backup");
         }
         // The cluster would finalize while its older server is away, and lock it out.

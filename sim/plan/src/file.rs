@@ -1,4 +1,6 @@
 //! A plan as text: one statement a line. `docs/internals/plans.md` describes it.
+//!
+//! A plan has thousands of operations, which people delete and compare by lines. TOML and JSON do not suit that.
 
 use super::{
     FaultProfile, Plan, Program, ScenarioOverrides, ScheduledFault, Step, agent_config, rules,
@@ -11,6 +13,7 @@ use std::fmt;
 use std::io::Read;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// The scenarios that had a script in a release. Their plans of that time name no nodes.
 const FORMER_SCRIPTS: [&str; 1] = ["new-keys"];
@@ -18,9 +21,20 @@ const FORMER_SCRIPTS: [&str; 1] = ["new-keys"];
 /// Far larger than the plan of any run.
 const MAX_BYTES: u64 = 64 << 20;
 /// Statements that may appear at most once.
-const SINGLE: [&str; 12] = [
-    "scenario", "seed", "plant", "breaks", "latency", "features", "rare", "servers", "clients",
-    "users", "older", "storm",
+const SINGLE: [&str; 13] = [
+    "scenario",
+    "seed",
+    "plant",
+    "breaks",
+    "latency",
+    "features",
+    "rare",
+    "servers",
+    "clients",
+    "users",
+    "older",
+    "storm",
+    "afterwards",
 ];
 
 /// Resolves the name of a scenario to its static name and its fault profile, or to an error message.
@@ -74,6 +88,7 @@ impl fmt::Display for Plan {
             .iter()
             .try_for_each(|(host, ppm)| writeln!(f, "drift {host} {ppm} ppm"))?;
         writeln!(f, "\nstorm {}", self.storm.words())?;
+        writeln!(f, "afterwards {}", self.afterwards.words())?;
         for ScheduledFault { at, lasts, fault } in &self.scheduled_faults {
             writeln!(
                 f,
@@ -137,6 +152,7 @@ impl Plan {
             .and_then(|name| find(name.trim()))
             .map_err(|rule| (first, rule))?;
         let mut plan = Plan::empty(scenario, 0);
+        plan.afterwards = profile.map_or(Duration::ZERO, |it| it.afterwards);
         let notes = text.lines().map_while(|line| line.strip_prefix('#'));
         plan.notes = notes
             .map(|note| note.strip_prefix(' ').unwrap_or(note).to_owned())
@@ -241,7 +257,7 @@ impl Plan {
                 );
             }
             "servers" | "clients" | "users" | "older" | "link" | "set-on" | "drift" | "storm"
-            | "fault" | "program" | "at" => {
+            | "afterwards" | "fault" | "program" | "at" => {
                 let script = || {
                     format!(
                         "`{word}` cannot stand here: {} has a script that decides nodes, faults and programs",
@@ -270,6 +286,8 @@ impl Plan {
             "servers" => self.servers = rules::new_machines(self, line.read()?)?,
             "clients" => self.clients = rules::new_machines(self, line.read()?)?,
             "users" => self.users = rules::new_machines(self, line.read()?)?,
+            "afterwards" if self.programs.is_empty() => self.afterwards = line.read()?,
+            "afterwards" => return Err("`afterwards` must stand above the programs".to_owned()),
             "older" => self.older = rules::older(self, profile, line.read()?)?,
             "storm" => self.storm = line.read()?,
             "link" => {

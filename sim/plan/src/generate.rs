@@ -15,6 +15,17 @@ const FIRST_USER: u16 = 101;
 /// Pause between the start and the first fault.
 const SETTLING: Duration = Duration::from_secs(3);
 
+/// The fault phase of a dense plan.
+const DENSE_STORM: Duration = Duration::from_secs(13);
+/// Its pauses between the faults of one lane, in milliseconds.
+const DENSE_PAUSE: Range<u64> = 50..1_200;
+const DENSE_LANES: u64 = 3;
+const LANES: u64 = 2;
+/// Its faults are shortened by up to this factor.
+const MAX_DENSE_SPEEDUP: u64 = 4;
+/// A cluster needs this long to recover from faults that overlap.
+const MIN_AFTERWARDS: Duration = Duration::from_secs(5);
+
 /// The parameters from which a scenario's plans are generated.
 #[derive(Debug)]
 pub struct FaultProfile {
@@ -36,8 +47,6 @@ pub struct FaultProfile {
     pub runbook_ppm: u32,
     /// The kinds of clients that its plans may have.
     pub jobs: &'static [&'static str],
-    /// The prefix of its keys.
-    pub prefix: &'static str,
     /// Generates the clients, and whatever else is specific to the scenario.
     pub finish: fn(&mut Plan, &ScenarioOverrides),
 }
@@ -58,7 +67,6 @@ impl FaultProfile {
         runbooks: &[],
         runbook_ppm: 0,
         jobs: &["rust"],
-        prefix: "",
         finish: |_, _| {},
     };
 }
@@ -102,10 +110,16 @@ impl Plan {
             return plan;
         };
         plan.storm = profile.lasts;
+        plan.afterwards = profile.afterwards;
         plan.generate_nodes(overrides.servers, profile.clients);
+
+        let is_basic = overrides.is_basic || profile.features.is_empty();
+        if !is_basic && Prng::new(seed, "intensity", 0).chance(500_000) {
+            plan.condense(overrides.servers, profile.clients);
+        }
         plan.generate_faults(profile, overrides);
 
-        if overrides.is_basic || profile.features.is_empty() {
+        if is_basic {
             (profile.finish)(&mut plan, overrides);
             return plan;
         }
@@ -119,7 +133,21 @@ impl Plan {
         plan.generate_backups();
         plan.generate_runbooks(&runbooks, profile.lasts);
         plan.drop_conflicts();
+        plan.generate_settings();
         plan
+    }
+
+    /// Makes the plan small and short, so that its faults meet each other and cost little.
+    fn condense(&mut self, servers: Option<u16>, min_clients: u16) {
+        self.servers.truncate(servers.unwrap_or(3).into());
+        self.clients.truncate(usize::from(min_clients).max(1));
+        self.storm = DENSE_STORM;
+        self.afterwards = MIN_AFTERWARDS.max(self.afterwards / 3);
+    }
+
+    /// Whether the plan was generated small and short, with faults close together.
+    pub fn is_dense(&self, profile: &FaultProfile) -> bool {
+        self.storm < profile.lasts
     }
 
     fn generate_logs(&mut self, logs: Logs) {
@@ -214,10 +242,11 @@ impl Plan {
         }
     }
 
-    /// Two independent lanes of faults with pauses, so that some faults overlap and the cluster sometimes recovers.
+    /// Independent lanes of faults with pauses, so that some faults overlap and the cluster sometimes recovers.
     pub fn generate_faults(&mut self, profile: &FaultProfile, overrides: &ScenarioOverrides) {
+        let is_dense = self.is_dense(profile);
         let mut kinds = if overrides.kinds.is_empty() {
-            generate_kinds(self.seed, profile.kinds)
+            generate_kinds(self.seed, profile.kinds, is_dense)
         } else {
             overrides.kinds.to_vec()
         };
@@ -238,23 +267,36 @@ impl Plan {
                 .map(drift)
                 .collect();
         }
-        for lane in (0..2).filter(|_| !kinds.is_empty()) {
+
+        let (lanes, pause) = if is_dense {
+            (DENSE_LANES, &DENSE_PAUSE)
+        } else {
+            (LANES, &profile.pause)
+        };
+        for lane in (0..lanes).filter(|_| !kinds.is_empty()) {
             let lane = Prng::new(self.seed, "faults", lane);
             let (mut at, mut number) = (SETTLING + lane.of(0).millis(0..2_000), 0);
             while at < self.storm {
                 number += 1;
                 let mut rng = lane.of(number);
                 let kind = *rng.pick(&kinds);
-                let scheduled_faults = kind.generate(self, at, &mut rng);
+                let mut scheduled_faults = kind.generate(self, at, &mut rng);
+                if is_dense {
+                    let speedup = rng.within(1..MAX_DENSE_SPEEDUP + 1) as u32;
+                    speed_up(&mut scheduled_faults, at, speedup);
+                }
                 at = scheduled_faults
                     .iter()
                     .map(|scheduled| scheduled.at + scheduled.lasts)
                     .fold(at, Duration::max)
-                    + rng.millis(profile.pause.clone());
+                    + rng.millis(pause.clone());
+
+                let end = profile.lasts.min(self.storm);
                 // An omitted fault keeps its slot in the lane, so that the other faults keep their times.
-                for scheduled in scheduled_faults.into_iter().filter(|scheduled| {
-                    scheduled.at < profile.lasts && !overrides.without.contains(&kind)
-                }) {
+                for scheduled in scheduled_faults
+                    .into_iter()
+                    .filter(|scheduled| scheduled.at < end && !overrides.without.contains(&kind))
+                {
                     self.add_if_survivable(ScheduledFault {
                         lasts: scheduled.lasts.min(self.storm - scheduled.at),
                         ..scheduled
@@ -338,17 +380,31 @@ pub struct Pacing {
     pub until: Duration,
 }
 
-/// One seed in ten is without faults, and one in ten has one kind. The others have a random subset of the kinds, since
-/// faults mask one another (swarm testing).
-fn generate_kinds(seed: u64, groups: &[&[FaultKind]]) -> Vec<FaultKind> {
+/// Shrinks a pattern of faults that begins at `start`, and keeps its order.
+fn speed_up(pattern: &mut [ScheduledFault], start: Duration, factor: u32) {
+    let shrunk = |span: Duration| {
+        let micros = span.as_micros() as u64 / u64::from(factor);
+        Duration::from_micros(micros)
+    };
+
+    for scheduled in pattern.iter_mut().filter(|it| it.at >= start) {
+        scheduled.at = start + shrunk(scheduled.at - start);
+        scheduled.lasts = shrunk(scheduled.lasts);
+    }
+}
+
+/// One plan in ten has one kind, and one in ten has none unless it is dense. The others have a random subset of the
+/// kinds, since faults mask one another (swarm testing).
+fn generate_kinds(seed: u64, groups: &[&[FaultKind]], is_dense: bool) -> Vec<FaultKind> {
     let (mut rng, all) = (Prng::new(seed, "kinds", 0), groups.concat());
+    let seldom = if is_dense { 400_000 } else { 150_000 };
     let is_on = |kind: &FaultKind| {
         let is_frequent = groups[0].contains(kind) || FaultKind::AIMED.contains(kind);
-        Prng::new(seed, kind.word(), 0).chance(if is_frequent { 500_000 } else { 150_000 })
+        Prng::new(seed, kind.word(), 0).chance(if is_frequent { 500_000 } else { seldom })
     };
     match rng.below(10) {
-        0 => Vec::new(),
-        1 if !all.is_empty() => vec![*rng.pick(&all)],
+        0 if !is_dense => Vec::new(),
+        0 | 1 if !all.is_empty() => vec![*rng.pick(&all)],
         _ => all.into_iter().filter(is_on).collect(),
     }
 }

@@ -19,14 +19,16 @@ pub mod rare;
 mod rules;
 mod runbooks;
 mod schedule;
+mod settings;
 
 pub use fault_kind::FaultKind;
 pub use features::Feature;
 pub use file::FindScenario;
 pub use generate::{FaultProfile, Pacing};
 pub use overrides::{Logs, ScenarioOverrides};
-pub use program::{Job, Op, Program, SessionEnd, Step};
+pub use program::{Job, Op, Program, SessionEnd, Step, Workload};
 pub use schedule::Schedule;
+pub use settings::SHIP_COMMAND;
 
 use sim_record::{Fault, HostId};
 use sim_world::{LinkConfig, NetworkConfig};
@@ -80,8 +82,10 @@ pub struct Plan {
     pub agent_settings: BTreeMap<HostId, serde_json::Map<String, serde_json::Value>>,
     /// The enabled buggify points.
     pub rare: Vec<&'static str>,
-    /// The length of the fault phase. The workload continues for a while after it.
+    /// The length of the fault phase.
     pub storm: Duration,
+    /// How long the workload continues after it.
+    pub afterwards: Duration,
     /// Sorted by start time.
     pub scheduled_faults: Vec<ScheduledFault>,
     /// The workload.
@@ -109,6 +113,7 @@ impl Plan {
             agent_settings: BTreeMap::new(),
             rare: Vec::new(),
             storm: Duration::ZERO,
+            afterwards: Duration::ZERO,
             scheduled_faults: Vec::new(),
             programs: Vec::new(),
         }
@@ -119,16 +124,28 @@ impl Plan {
         self.servers.iter().chain(&self.clients).copied().collect()
     }
 
+    /// When the workload ends.
+    pub fn workload_end(&self) -> Duration {
+        self.storm + self.afterwards
+    }
+
+    /// Whether it has a client of this workload.
+    pub fn has_workload(&self, workload: Workload) -> bool {
+        let mut jobs = self.programs.iter().map(|program| &program.job);
+        jobs.any(|job| job.workload() == workload)
+    }
+
     /// The operations of all clients.
     pub fn steps(&self) -> impl Iterator<Item = &Step> {
         self.programs.iter().flat_map(|program| &program.steps)
     }
 
-    /// The keys that operations name, sorted.
-    pub fn keys(&self) -> Vec<std::sync::Arc<str>> {
+    /// The keys below `prefix` that operations name, sorted.
+    pub fn keys(&self, prefix: &str) -> Vec<std::sync::Arc<str>> {
         let keys: std::collections::BTreeSet<_> =
             self.steps().flat_map(|step| step.op.keys()).collect();
-        keys.into_iter().cloned().collect()
+        let below = keys.into_iter().filter(|key| key.starts_with(prefix));
+        below.cloned().collect()
     }
 
     /// Whether nodes, faults and operations are left to the scenario's script.

@@ -68,7 +68,47 @@ words!(Job, "a kind of program";
     "watcher" => Watcher(subject "at", agent, staleness, wait "wait"), "resolver" => Resolver(agent), "client" => Client,
 );
 
+/// A family of clients that work on the same data.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Workload {
+    /// Reads and writes of single keys.
+    Keys,
+    /// Change streams, and snapshots that are saved and restored.
+    Changes,
+    /// Sessions, locks, transactions and keys with a TTL.
+    Locks,
+    /// Registrations, checks and watchers.
+    Catalog,
+    /// Any request of the API.
+    Api,
+}
+
+impl Workload {
+    /// The prefix of the keys that its operations name.
+    pub const fn prefix(self) -> &'static str {
+        match self {
+            Workload::Keys => "w/",
+            Workload::Changes => "s/",
+            Workload::Locks => "tuple/",
+            Workload::Catalog | Workload::Api => "",
+        }
+    }
+}
+
 impl Job {
+    /// The workload that it belongs to.
+    pub fn workload(&self) -> Workload {
+        match self {
+            Job::User(_) => Workload::Keys,
+            Job::Writer | Job::Follower(_) | Job::Waiter(_) | Job::Keeper => Workload::Changes,
+            Job::Contender | Job::Tuple | Job::Beacon(_) => Workload::Locks,
+            Job::Instance(..) | Job::Meddler | Job::Watcher(..) | Job::Resolver(_) => {
+                Workload::Catalog
+            }
+            Job::Client => Workload::Api,
+        }
+    }
+
     /// The names of the operations that it supports.
     pub fn ops(&self) -> &'static [&'static str] {
         match self {

@@ -286,12 +286,7 @@ pub(super) fn step(
     job: &Job,
     step: &Step,
 ) -> Result<(), String> {
-    within(
-        "the time",
-        step.at,
-        Duration::ZERO..=plan.storm + profile.afterwards,
-    )
-    .map_err(longer_storm)?;
+    within("the time", step.at, Duration::ZERO..=plan.workload_end()).map_err(longer_storm)?;
     if !job.ops().contains(&step.op.word()) {
         return Err(format!(
             "{:?} must be an operation of a {}, which has: {}",
@@ -309,13 +304,21 @@ pub(super) fn step(
         }
         _ => among("agents", &[step.agent], &plan.agents())?,
     }
+    if step.op == Op::Restore && profile.jobs.contains(&"user") {
+        return Err(format!(
+            "\"restore\" needs the scenario changes: the other workloads of {} cannot check it",
+            plan.scenario
+        ));
+    }
+
+    let prefix = job.workload().prefix();
     if let Some(key) = step.op.keys().iter().find(|key| {
-        key.strip_prefix(profile.prefix)
+        key.strip_prefix(prefix)
             .is_none_or(|rest| rest.contains('/'))
     }) {
         return Err(format!(
             "key {key:?} must lie right below {:?}, where {} looks",
-            profile.prefix, plan.scenario
+            prefix, plan.scenario
         ));
     }
     match step.op {

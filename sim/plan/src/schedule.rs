@@ -1,6 +1,6 @@
 //! Iterates over a client's operations in virtual time.
 
-use super::{Plan, Program, Step};
+use super::{Plan, Program, Step, Workload};
 use sim_record::{HostId, Prng};
 use sim_world::runtime::KernelWait;
 use sim_world::{self as world, now};
@@ -26,6 +26,11 @@ impl Schedule {
             program,
             next: 0,
         })
+    }
+
+    /// The schedules of one workload's clients.
+    pub fn of(plan: &Arc<Plan>, workload: Workload) -> impl Iterator<Item = Schedule> {
+        Schedule::all(plan).filter(move |it| it.program().job.workload() == workload)
     }
 
     /// The client whose operations these are.

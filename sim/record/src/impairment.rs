@@ -12,6 +12,8 @@ use std::ops::Range;
 pub enum Impairment {
     /// The agent is dead, starting or shutting down.
     Down(HostId),
+    /// Its host is also without power, and so does not refuse connections.
+    PoweredOff(HostId),
     /// Its process is frozen, or its host is suspended.
     Paused(HostId),
     /// It runs, but is short of disk, file descriptors or CPU, has lost its address or data, or was revoked.
@@ -44,6 +46,7 @@ impl Impairment {
     pub fn affects(self, host: HostId) -> bool {
         match self {
             Impairment::Down(its)
+            | Impairment::PoweredOff(its)
             | Impairment::Paused(its)
             | Impairment::Degraded(its)
             | Impairment::Unreachable(its)

@@ -1,8 +1,9 @@
 //! Observations of a run by clients and by the servers' observers. Times are virtual nanoseconds.
 
 use crate::{HostId, ImpairedSpan, InjectedFault};
-use muster_checker::{Found, Headers, Nanos};
+use muster_checker::{Headers, Nanos};
 use muster_model::{Index, NodeId, Timestamp};
+use muster_state::timers::Timer;
 use muster_state::{CatalogCommand, Command, Reply, State};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -41,8 +42,8 @@ pub struct Record {
     pub injected: Option<Vec<InjectedFault>>,
     /// What did not work during those faults.
     pub impairments: Vec<ImpairedSpan>,
-    /// RPC data that arrived late.
-    pub held_rpcs: Vec<HeldRpc>,
+    /// The renewals that have reached a leader, and when.
+    pub renewals: Vec<(Nanos, Timer)>,
     /// The writes through quorums that were healed alone.
     pub quorum_trials: Vec<QuorumTrial>,
     /// The requests of clients that outwait the deadline.
@@ -53,8 +54,6 @@ pub struct Record {
     pub gauges: Vec<Gauge>,
     /// Process starts.
     pub boots: Vec<Boot>,
-    /// Answered reads of prefixes.
-    pub listings: Vec<Listed>,
     /// Answered blocking reads of one key.
     pub watches: Vec<Watched>,
     /// Responses that do not have Consul's shape.
@@ -63,15 +62,6 @@ pub struct Record {
     pub operator_removals: Vec<(Nanos, String)>,
     /// The recovery phase; `None` if the run ended before it.
     pub recovery: Option<Recovery>,
-}
-
-/// RPC data for a server that TCP held back, and delivered in the end. Its backoff outlasts a fault.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct HeldRpc {
-    /// The agent that sent it.
-    pub from: HostId,
-    /// From the first lost segment to the retransmission that got through.
-    pub time: Range<Nanos>,
 }
 
 impl Record {
@@ -256,21 +246,6 @@ pub struct Boot {
     pub agent: HostId,
 }
 
-/// A prefix was read, in default or consistent mode.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Listed {
-    /// The key prefix that was read.
-    pub prefix: Arc<str>,
-    /// When the request was sent.
-    pub invoked: Nanos,
-    /// When the response arrived.
-    pub returned: Nanos,
-    /// The result, in the order of the response. With `?keys` the entries are `None`.
-    pub keys: Vec<(Arc<str>, Option<Found>)>,
-    /// The response's headers.
-    pub headers: Headers,
-}
-
 /// A blocking read of one key was answered.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Watched {
@@ -286,8 +261,6 @@ pub struct Watched {
     pub invoked: Nanos,
     /// When the response arrived.
     pub returned: Nanos,
-    /// The entry; `None` if the key was absent.
-    pub found: Option<Found>,
     /// The response's headers.
     pub headers: Headers,
 }

@@ -324,6 +324,11 @@ pub const COMMANDS: &[Command] = &[
                 value: "",
                 about: "Fail if any invariant has judged nothing. It needs --scenario all.",
             },
+            Flag {
+                name: "require-floors",
+                value: "",
+                about: "Fail if faults, recovery paths or checked shares are below the gate's floors.",
+            },
         ],
         run: run::run,
     },

@@ -4,8 +4,8 @@ use super::check::HistoryChecker;
 use super::choice::planted_of;
 use super::{Args, Exit, Failure, terminal};
 use crate::live::{
-    self, Access, Api, Endpoint, GivenServer, Launch, LiveFault, Settings, StatusLine, Target,
-    Workload,
+    self, Access, Api, Endpoint, GivenServer, Launch, LiveFault, LiveWorkload, Settings,
+    StatusLine, Target,
 };
 use muster_checker::{Outcome, Recording, counted};
 use muster_config::TlsFiles;
@@ -176,8 +176,8 @@ fn settings(
     target: &Target,
     seed: u64,
 ) -> Result<Settings, String> {
-    let workload = args.value("workload")?.unwrap_or(Workload::Keys);
-    if api == Api::Etcd && workload != Workload::Keys {
+    let workload = args.value("workload")?.unwrap_or(LiveWorkload::Keys);
+    if api == Api::Etcd && workload != LiveWorkload::Keys {
         return Err(format!(
             "--workload {} needs Consul's API; with --etcd it must be keys",
             workload.word()

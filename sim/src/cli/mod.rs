@@ -6,6 +6,7 @@ mod choice;
 mod commands;
 mod determinism;
 mod etcd;
+mod floors;
 mod gossip;
 mod help;
 mod live;

@@ -117,6 +117,16 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
         return Ok(Exit::Violation);
     }
 
+    let shortfalls = tally.shortfalls();
+    if args.has("require-floors") && !shortfalls.is_empty() {
+        let lines = shortfalls.join("\n  ");
+        remark(
+            format,
+            &format!("error: the runs were too mild:\n  {lines}"),
+        );
+        return Ok(Exit::Violation);
+    }
+
     Ok(Exit::of(tally.wrong.is_empty()))
 }
 

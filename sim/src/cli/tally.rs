@@ -1,5 +1,6 @@
 //! Totals over runs, as text and as JUnit XML.
 
+use super::floors;
 use crate::harness::Report;
 use sim_invariants::table::{INVARIANTS, Invariant};
 use sim_plan::rare::{BUGGIFY_POINTS, PLACES};
@@ -22,6 +23,8 @@ pub struct Tally {
     counts: Sums,
     faults: Sums,
     judgements: Judgements,
+    /// By invariant: the percentage that it has checked in each run with any observation.
+    shares: BTreeMap<&'static str, Vec<u64>>,
 }
 
 impl Tally {
@@ -40,6 +43,9 @@ impl Tally {
             let sum = self.judgements.entry(id).or_default();
             sum.judged += count.judged;
             sum.excused += count.excused;
+
+            let share = (100 * count.judged).checked_div(count.judged + count.excused);
+            self.shares.entry(id).or_default().extend(share);
         }
     }
 
@@ -52,6 +58,13 @@ impl Tally {
         ids.filter(|id| has_core_tier || !is_of_core_tier(id))
             .filter(|id| self.judgements.get(id).is_none_or(|it| it.judged == 0))
             .collect()
+    }
+
+    /// What lies below its floor, one sentence each.
+    pub fn shortfalls(&self) -> Vec<String> {
+        let mean = |all: &[u64]| all.iter().sum::<u64>() / all.len().max(1) as u64;
+        let shares = self.shares.iter().map(|(id, all)| (*id, mean(all)));
+        floors::shortfalls(self.done, &self.faults, &self.reached, &shares.collect())
     }
 
     /// A table of what each invariant has judged and excused.

@@ -1,15 +1,37 @@
-//! The last step of a run whose servers keep continuous backups.
+//! The steps of a run whose servers keep continuous backups.
 
 use super::script::until;
 use super::{Cluster, RealAgent};
+use muster_state::Command;
 use sim_invariants::backups;
-use sim_plan::Plan;
-use sim_record::judgements::judged;
+use sim_plan::{Plan, SHIP_COMMAND};
+use sim_record::judgements::{judged, judges};
+use sim_record::observation::Applied;
+use sim_record::{HostId, ImpairedSpan};
 use sim_world as world;
+use sim_world::runtime::FakeProgram;
 use std::time::Duration;
 
 /// Several rounds of the longest `log_interval`: one may fail, and an archive follows its log.
 const CATCHES_UP_WITHIN: Duration = Duration::from_secs(30);
+/// A command that has failed is repeated after a pause.
+const SHIPS_WITHIN: Duration = Duration::from_secs(90);
+/// An agent is down until it has started.
+const STARTED_BY: u64 = 1_000_000_000;
+
+/// Installs [`SHIP_COMMAND`] on every agent's host.
+pub(crate) fn install_ship_command(plan: &Plan) {
+    let args = ["/bin/sh", "-c", SHIP_COMMAND].map(str::to_owned);
+    let program = FakeProgram {
+        takes: Duration::from_millis(150),
+        exit: 0,
+        output: Vec::new(),
+    };
+
+    for host in plan.agents() {
+        world::with(|w| w.host(host).programs.insert(args.to_vec(), program.clone()));
+    }
+}
 
 /// Waits until every server's backup has its present state, and then recovers from each.
 pub(crate) async fn recover_from_backups(cluster: &Cluster<RealAgent>, plan: &Plan) {
@@ -35,6 +57,40 @@ pub(crate) async fn recover_from_backups(cluster: &Cluster<RealAgent>, plan: &Pl
     }
 
     for host in &plan.servers {
+        if plan.settings["backup"]["ship_command"] == SHIP_COMMAND {
+            await_shipping(*host).await;
+        }
+        if judges(backups::ID, !may_have_gap(*host, plan)) && backups::has_gap(*host) {
+            let message = format!("the backup of {host} has a gap, which no fault explains");
+            world::with(|w| w.fail(backups::ID, message));
+        }
         backups::check(*host, plan.seed);
     }
+}
+
+async fn await_shipping(host: HostId) {
+    let waiting = backups::unshipped(host);
+    let is_shipped = || backups::unshipped(host).is_disjoint(&waiting);
+
+    judged(backups::ID, 1);
+    if !until(SHIPS_WITHIN, is_shipped).await {
+        let message = format!("without faults, {host} does not ship all of {waiting:?}");
+        world::with(|w| w.fail(backups::ID, message));
+    }
+}
+
+/// Whether `host` may have missed entries, or its state was replaced.
+fn may_have_gap(host: HostId, plan: &Plan) -> bool {
+    let is_struck = |span: &ImpairedSpan| span.what.affects(host) && span.time.end > STARTED_BY;
+    let replaces_state = |it: &Applied| {
+        matches!(
+            it.whole.as_deref(),
+            Some(Command::Restore(_) | Command::Migration(_))
+        )
+    };
+
+    plan.rare.contains(&"backup-feed")
+        || plan.has_fault(|it| it.removes_voter() || it.leaves_damage())
+        || world::with(|w| w.impairments.iter().any(is_struck))
+        || world::with(|w| w.seen.with(|it| it.applied.iter().any(replaces_state)))
 }

@@ -15,6 +15,15 @@ pub struct Findings {
 }
 
 impl Findings {
+    /// Adds the findings of another workload of the same run.
+    pub(crate) fn merge(&mut self, other: Findings) {
+        self.violations.extend(other.violations);
+        for (name, count) in other.counts {
+            let sum = self.counts.entry(name).or_default();
+            *sum = sum.saturating_add(count);
+        }
+    }
+
     /// The result of a script that tests the one invariant `id`: the number of cases tried, or a failure message.
     pub fn of_script(id: &'static str, ending: Result<u64, String>) -> Findings {
         judged(id, ending.as_ref().map_or(1, |cases| *cases as usize));

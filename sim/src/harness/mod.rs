@@ -1,5 +1,6 @@
 //! Building blocks of scenarios: hosts and agents, clients, fault injection, the recovery phase, and a single run.
 
+pub(crate) mod audit_log;
 pub(crate) mod backups;
 mod certificates;
 pub mod cluster;

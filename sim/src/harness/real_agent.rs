@@ -4,7 +4,7 @@ use crate::harness::cluster::{Member, Role};
 use crate::harness::operator::{provisioning, releases};
 use crate::harness::recovery::RaftStatus;
 use crate::harness::run::current_plan;
-use crate::harness::{Agent, Cluster, Inspected, certificates, identities};
+use crate::harness::{Agent, Cluster, Inspected, audit_log, certificates, identities};
 use muster_agent::{AgentHooks, LogStream, ShutdownMode, StartError};
 use muster_api::agent::{HostFacts, HostShape as HostReport, MemoryShape};
 use muster_config::{self as config, Config, ConfigError};
@@ -93,6 +93,10 @@ impl Agent for RealAgent {
         }
         if is_served {
             world::with(|w| w.logs.insert(host, env.log.clone()));
+        }
+
+        if current_plan().settings.contains_key("audit") {
+            env.log.audit_to(audit_log::sink(host));
         }
 
         let agent = sim_agent::start(configure(&member)?, env)

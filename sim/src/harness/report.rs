@@ -86,6 +86,7 @@ impl Report {
 
     /// The first violation of the invariant `id`.
     pub fn breaks(&self, id: &str) -> Option<&Violation> {
+        let id = sim_invariants::table::successor(id);
         self.violations.iter().find(|violation| violation.id == id)
     }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 /// The mix of operations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Workload {
+pub enum LiveWorkload {
     /// Writes, deletes, compare-and-sets, and reads in every mode.
     Keys,
     /// Like `Keys`, plus transactions that read and write two keys.
@@ -19,7 +19,7 @@ pub enum Workload {
     Locks,
 }
 
-words!(Workload, "a workload"; "keys" => Keys, "transactions" => Transactions, "locks" => Locks);
+words!(LiveWorkload, "a workload"; "keys" => Keys, "transactions" => Transactions, "locks" => Locks);
 
 /// The clients of an agent take these parts in turn: `None` does everything, the others only read in one mode. At a
 /// partitioned agent a write or a consistent read blocks until its timeout, while the other modes may still be served.
@@ -102,11 +102,13 @@ impl Client<'_> {
         let reads_only =
             READS_ONLY[self.number as usize / self.run.endpoints.len() % READS_ONLY.len()];
         let action = match (settings.workload, reads_only) {
-            (Workload::Locks, Some(Mode::Default | Mode::Consistent)) => {
+            (LiveWorkload::Locks, Some(Mode::Default | Mode::Consistent)) => {
                 Action::on_key(&key, [Verb::Read(None), Verb::ReadHolder(None)])
             }
-            (Workload::Locks, _) => return self.lock(key),
-            (Workload::Transactions, None | Some(Mode::Consistent)) if self.rng.chance(400_000) => {
+            (LiveWorkload::Locks, _) => return self.lock(key),
+            (LiveWorkload::Transactions, None | Some(Mode::Consistent))
+                if self.rng.chance(400_000) =>
+            {
                 self.transaction(&key, reads_only.is_some())
             }
             (_, Some(mode)) => Action::Get { mode },
@@ -117,7 +119,7 @@ impl Client<'_> {
                     (1, Mode::Stale),
                 ]),
             },
-            (Workload::Keys | Workload::Transactions, None) => self.write(&key),
+            (LiveWorkload::Keys | LiveWorkload::Transactions, None) => self.write(&key),
         };
         (key, action)
     }

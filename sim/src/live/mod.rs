@@ -14,7 +14,7 @@ mod nemesis;
 mod network;
 mod servers;
 
-pub use clients::Workload;
+pub use clients::LiveWorkload;
 pub use http::{Access, Endpoint};
 pub use nemesis::{GivenServer, LiveFault};
 pub use network::enter_own_network;
@@ -102,7 +102,7 @@ pub struct Settings {
     /// Credentials and timeout.
     pub access: Access,
     /// The mix of operations.
-    pub workload: Workload,
+    pub workload: LiveWorkload,
     /// The number of concurrent clients.
     pub clients: u32,
     /// The prefix of all keys, with a slash at its end.
@@ -303,7 +303,7 @@ impl LiveRun<'_> {
             },
         )
         .await?;
-        if self.settings.workload == Workload::Locks {
+        if self.settings.workload == LiveWorkload::Locks {
             let (created, _) = api
                 .ask(
                     connection,

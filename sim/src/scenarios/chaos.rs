@@ -1,25 +1,13 @@
-//! The default scenario: a KV workload under random faults, then a recovery phase, then all checks.
+//! The workload of keys, and the presets that run it alone.
 
-use crate::harness::backups::recover_from_backups;
-use crate::harness::recovery::settle;
-use crate::harness::script::until;
+use crate::harness::Findings;
 use crate::harness::workload::{self, HistoryRecorder};
-use crate::harness::{Cluster, Findings, Nodes, RealAgent, operator};
-use crate::scenarios::integrity;
-use crate::scenarios::joining::is_one_cluster;
 use muster_checker::{Action, Mode, Operation, Outcome, Verdict};
-use muster_logic::autopilot::DEAD_GRACE;
-use muster_model::simulation::is_planted;
 use sim_invariants::history_violation;
 use sim_invariants::{self as invariants, CheckResult};
 use sim_plan::{FaultKind, FaultProfile, Feature, Plan};
-use sim_record::judgements::judged;
-use sim_record::observation::LivenessProbe;
-use sim_record::{Prng, Violation};
-use sim_world as world;
-use sim_world::runtime::disk::FsyncMode;
+use sim_record::{Prng, Record, Violation};
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 /// Upper limit for links between agents. The `networks` scenario has slower ones.
@@ -42,7 +30,6 @@ pub const PROFILE: FaultProfile = FaultProfile {
     runbooks: FaultKind::RUNBOOKS,
     runbook_ppm: 60_000,
     jobs: &["user"],
-    prefix: workload::PREFIX,
     finish: |plan, overrides| {
         let mut rng = Prng::new(plan.seed, "surroundings", 0);
         if rng.chance(250_000) {
@@ -52,7 +39,7 @@ pub const PROFILE: FaultProfile = FaultProfile {
             plan.generate_links(MAX_ROUND_TRIP, false);
         }
         plan.generate_patient_clients(overrides);
-        workload::generate_users(plan, plan.storm + PROFILE.afterwards);
+        workload::generate_users(plan, plan.workload_end());
     },
 };
 
@@ -96,53 +83,21 @@ pub const STEADY: FaultProfile = FaultProfile {
             servers,
             users,
             storm: plan.storm,
+            afterwards: plan.afterwards,
             ..Plan::empty(plan.scenario, plan.seed)
         };
-        workload::generate_steady_users(plan, plan.storm + PROFILE.afterwards);
+        workload::generate_steady_users(plan, plan.workload_end());
     },
     ..PROFILE
 };
 
-/// How long a server may take to get its vote back: a dead member's name is free after a minute, and autopilot watches
-/// a new server for a while.
-const SEATED_WITHIN: Duration = Duration::from_secs(120);
-
-/// Runs a plan.
-pub async fn chaos(plan: Arc<Plan>) -> Findings {
-    let cluster = Cluster::<RealAgent>::start(&plan);
-    for host in plan
-        .agents()
-        .into_iter()
-        .filter(|_| is_planted("lying-fsync"))
-    {
-        world::with(|w| w.host(host).disk_state.hardware.fsync_mode = FsyncMode::Lying);
-    }
-    let recorder = HistoryRecorder::new();
-    let start_users = async {
-        if plan.has(Feature::Migration) {
-            operator::follow_old_cluster(&cluster.faults).await;
-        }
-        workload::start(&cluster.nodes, &plan, &recorder)
-    };
-    let faults = integrity::watching_outsiders(&cluster, &plan, cluster.inject_faults(&plan));
-    let timing = workload::time_requests(&plan, || cluster.leader());
-    let (users, (), ()) = tokio::join!(biased; start_users, faults, timing);
-
-    await_returns(&cluster, &plan).await;
-    integrity::await_repairs(&cluster, &plan).await;
-    let recovery = settle(&cluster, &plan, || prove(&cluster.nodes, &plan, &recorder)).await;
-    for user in users {
-        user.await.expect("users' hosts have no faults");
-    }
-    recover_from_backups(&cluster, &plan).await;
-
-    let mut record = world::with(|w| w.take_record());
-    record.recovery = Some(recovery);
-    let history = recorder.take().into_record(&mut record);
+/// Checks the history of keys, and the invariants of the cluster that need no other workload.
+pub(super) fn check(plan: &Plan, recorder: &HistoryRecorder, record: &mut Record) -> Findings {
+    let history = recorder.take().into_record(record);
     let mut checked = if plan.has(Feature::Migration) {
-        invariants::check_migration(&record, &history)
+        invariants::check_migration(record, &history)
     } else {
-        invariants::check(&record, &history)
+        invariants::check(record, &history)
     };
     if plan.links.is_empty() {
         let faults = record.injected.as_deref().unwrap_or_default();
@@ -150,51 +105,12 @@ pub async fn chaos(plan: Arc<Plan>) -> Findings {
         checked.violations.extend(unserved);
     }
 
-    let mut counts = counts(&history.operations, &record.roles.len(), &plan);
-    counts.extend(integrity::counts());
+    let mut counts = counts(&history.operations);
     counts.insert("operations", history.operations.len() as u64);
     counts.insert("undecided-keys", checked.report.undecided.len() as u64);
     Findings {
         violations: violations(&checked),
         counts,
-    }
-}
-
-/// Runs the liveness trials on a user's host.
-pub(super) async fn prove(
-    nodes: &Nodes,
-    plan: &Plan,
-    recorder: &HistoryRecorder,
-) -> Vec<LivenessProbe> {
-    let (agents, recorder) = (plan.agents(), recorder.clone());
-    let trying = nodes.spawn(plan.users[0], async move {
-        workload::trials(&agents, &recorder).await
-    });
-    trying.await.expect("users' hosts have no faults")
-}
-
-/// Waits for the agents that have left or were removed.
-pub(super) async fn await_returns(cluster: &Cluster<RealAgent>, plan: &Plan) {
-    if !plan
-        .scheduled_faults
-        .iter()
-        .any(|scheduled| scheduled.fault.removes_voter() || scheduled.lasts > DEAD_GRACE)
-    {
-        return;
-    }
-    // An operator's last request may still be waiting for a leader.
-    sim_world::runtime::KernelWait::after(Duration::from_secs(8)).await;
-
-    judged("J4-everyone-comes-back", 1);
-    if !until(SEATED_WITHIN, || {
-        is_one_cluster(cluster, &plan.servers)
-            && crate::harness::recovery::sees_everyone(cluster, plan)
-    })
-    .await
-    {
-        let message =
-            format!("{SEATED_WITHIN:?} after the faults an agent or a vote is still missing");
-        world::with(|w| w.fail("J4-everyone-comes-back", message));
     }
 }
 
@@ -210,7 +126,7 @@ pub(super) fn violations(checked: &CheckResult) -> Vec<Violation> {
         .collect()
 }
 
-fn counts(operations: &[Operation], leaders: &usize, plan: &Plan) -> BTreeMap<&'static str, u64> {
+fn counts(operations: &[Operation]) -> BTreeMap<&'static str, u64> {
     let count = |wanted: fn(&Operation) -> bool| {
         operations
             .iter()
@@ -234,8 +150,6 @@ fn counts(operations: &[Operation], leaders: &usize, plan: &Plan) -> BTreeMap<&'
             "unknown",
             count(|o| o.action.writes() && o.outcome == Outcome::Unknown),
         ),
-        ("elections", *leaders as u64),
-        ("faults", plan.scheduled_faults.len() as u64),
     ])
 }
 

@@ -142,9 +142,14 @@ async fn finds(subject: &str, expected: Option<(&str, &str)>) -> Result<(), Stri
     .await
 }
 
-/// Whether the faults so far have caused enough elections for a finding, which outlasts them.
+/// Whether there were enough elections within the finding's window, which outlasts their faults.
 fn has_flapped() -> bool {
-    sim_world::with(|w| w.seen.with(|record| record.roles.len() >= FLAP_ELECTIONS))
+    // The journal dates an election a little later.
+    let window = FLAP_WINDOW + Duration::from_secs(5);
+    let since = sim_world::now().saturating_sub(window.as_nanos() as u64);
+
+    let roles = sim_world::with(|w| w.seen.with(|record| record.roles.clone()));
+    roles.iter().filter(|role| role.at >= since).count() >= FLAP_ELECTIONS
 }
 
 /// Checks whether a page of the web UI has `text`. Its reads are linearizable, so there is no retry.

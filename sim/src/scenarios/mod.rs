@@ -33,6 +33,7 @@ pub mod services;
 pub mod suspended;
 pub mod tokens;
 pub mod voters;
+mod workloads;
 
 #[cfg(test)]
 mod cluster_tests;
@@ -42,6 +43,8 @@ mod detour_tests;
 mod operator_tests;
 #[cfg(test)]
 mod plan_tests;
+#[cfg(test)]
+mod settings_tests;
 
 use crate::harness::run::{ViewOptions, simulate_with};
 use crate::harness::{Findings, RealAgent, Report};
@@ -96,51 +99,59 @@ const fn with_profile(name: &'static str, profile: &'static FaultProfile, run: R
     }
 }
 
+/// A scenario that differs from the others of its kind only in the plans that it generates.
+const fn preset(name: &'static str, profile: &'static FaultProfile) -> Scenario {
+    with_profile(name, profile, |plan| Box::pin(workloads::run(plan)))
+}
+
 /// The scenarios of `--scenario all`.
 pub const ALL: &[Scenario] = &[
-    with_profile("chaos", &chaos::PROFILE, |plan| Box::pin(chaos::chaos(plan)))
+    preset("chaos", &chaos::PROFILE)
         .about("a KV workload under random faults, then recovery; checks Raft's invariants and linearizability"),
-    with_profile("catalog", &catalog::PROFILE, |plan| Box::pin(catalog::catalog(plan)))
+    preset("catalog", &catalog::PROFILE)
         .about("registrations, flapping checks and watchers under faults; the catalog must converge to the agents' state"),
-    with_profile("locks", &locks::PROFILE, |plan| Box::pin(locks::locks(plan)))
+    preset("locks", &locks::PROFILE)
         .about("sessions, fenced locks, stalled holders and transactions under faults; every session must expire in the end"),
-    with_profile("changes", &changes::PROFILE, |plan| Box::pin(changes::changes(plan)))
+    preset("changes", &changes::PROFILE)
         .about("KV writes, change streams, and snapshot save and restore under faults; every change must reach every follower"),
-    with_profile("everything", &everything::PROFILE, |plan| Box::pin(everything::everything(plan)))
+    preset("everything", &everything::PROFILE)
         .about("every kind of request in three datacenters, under faults; every response must be the reference model's"),
-    with_profile("turnover", &chaos::TURNOVER, |plan| Box::pin(chaos::chaos(plan)))
+    preset("together", &workloads::TOGETHER)
+        .about("the workloads of chaos, catalog, locks and changes in one run"),
+    preset("turnover", &chaos::TURNOVER)
         .about("chaos with membership changes: agents leave, are removed or renamed, and return with empty disks"),
-    with_profile("operator", &chaos::OPERATOR, |plan| Box::pin(chaos::chaos(plan)))
+    preset("operator", &chaos::OPERATOR)
         .about("chaos while two operators replace servers, recover by peers.json, rotate secrets, revoke, upgrade and migrate"),
-    with_profile("rolling-upgrade", &chaos::OPERATOR, |plan| Box::pin(chaos::chaos(plan)))
+    preset("rolling-upgrade", &chaos::OPERATOR)
         .with_overrides(ScenarioOverrides::only(&[FaultKind::Upgrade, FaultKind::Partition, FaultKind::PowerLoss, FaultKind::Trap]))
         .about("agents of the previous release are upgraded, rolled back and finalized, under partitions and power losses"),
-    with_profile("new-keys", &chaos::NEW_KEYS, |plan| Box::pin(chaos::chaos(plan)))
+    preset("new-keys", &chaos::NEW_KEYS)
         .about("gossip keys are rotated while agents crash and are partitioned: the pool must not split"),
-    with_profile("rotations", &chaos::OPERATOR, |plan| Box::pin(chaos::chaos(plan)))
+    preset("rotations", &chaos::OPERATOR)
         .with_overrides(ScenarioOverrides::only(&[
             FaultKind::KeyRotation, FaultKind::CaRotation, FaultKind::Revocation, FaultKind::Partition, FaultKind::PowerLoss,
         ]))
         .about("the gossip key and the CA are rotated and nodes are revoked, under partitions and power losses"),
-    with_profile("replacements", &chaos::OPERATOR, |plan| Box::pin(chaos::chaos(plan)))
+    FIRST_YEAR,
+    preset("replacements", &chaos::OPERATOR)
         .with_overrides(ScenarioOverrides::only(&[
             FaultKind::ServerReplacement, FaultKind::PeersRecovery, FaultKind::NeedlessRecovery, FaultKind::AbandonedRecovery,
             FaultKind::Partition, FaultKind::PowerLoss, FaultKind::Trap,
         ]))
         .about("servers are replaced and the cluster is recovered by peers.json, under partitions and power losses"),
-    with_profile("chaos-suspend", &chaos::PROFILE, |plan| Box::pin(chaos::chaos(plan)))
+    preset("chaos-suspend", &chaos::PROFILE)
         .with_overrides(ScenarioOverrides::only(&[FaultKind::Suspension, FaultKind::Partition, FaultKind::Delay]))
         .about("chaos with suspended hosts, partitions and a slow network"),
-    with_profile("crowds", &chaos::PROFILE, |plan| Box::pin(chaos::chaos(plan)))
+    preset("crowds", &chaos::PROFILE)
         .with_overrides(ScenarioOverrides::only(&[FaultKind::Crowd]))
         .about("chaos with abusive clients as the only fault: every other client must be served"),
-    with_profile("failing-disks", &chaos::PROFILE, |plan| Box::pin(chaos::chaos(plan)))
+    preset("failing-disks", &chaos::PROFILE)
         .with_overrides(ScenarioOverrides::only(&[FaultKind::DiskErrors, FaultKind::PowerLoss]))
         .about("chaos with failing syncs and writes, and power losses"),
-    with_profile("traps", &chaos::PROFILE, |plan| Box::pin(chaos::chaos(plan)))
+    preset("traps", &chaos::PROFILE)
         .with_overrides(ScenarioOverrides::only(&[FaultKind::Trap, FaultKind::HealQuorum]))
         .about("chaos with faults that strike within short windows, and with quorums that are healed alone"),
-    with_profile("integrity", &integrity::PROFILE, |plan| Box::pin(chaos::chaos(plan)))
+    preset("integrity", &integrity::PROFILE)
         .about("chaos with rot, bad sectors, old disks, flipped bits, altered states, clones and a second cluster: nothing may be lost"),
     with_profile("tokens", &tokens::PROFILE, |plan| Box::pin(tokens::tokens(plan)))
         .with_overrides(tokens::OVERRIDES)
@@ -241,10 +252,8 @@ const _: () = assert!(
 );
 
 /// The benchmark of `speed`.
-pub const STEADY: Scenario = with_profile("steady", &chaos::STEADY, |plan| {
-    Box::pin(chaos::chaos(plan))
-})
-.about("three servers at 100 operations per second without faults: the benchmark of `speed`");
+pub const STEADY: Scenario = preset("steady", &chaos::STEADY)
+    .about("three servers at 100 operations per second without faults: the benchmark of `speed`");
 
 /// Too long to be among [`ALL`].
 const PRIMARY_GONE: Scenario = with_script("primary-gone", |_| {
@@ -252,10 +261,7 @@ const PRIMARY_GONE: Scenario = with_script("primary-gone", |_| {
 })
 .about("a federation whose primary is cut off for an hour");
 
-/// Not among [`ALL`], which has these runbooks in `operator`.
-const FIRST_YEAR: Scenario = with_profile("first-year", &chaos::OPERATOR, |plan| {
-    Box::pin(chaos::chaos(plan))
-})
+const FIRST_YEAR: Scenario = preset("first-year", &chaos::OPERATOR)
 .with_overrides(ScenarioOverrides::only(&[
     FaultKind::Absence,
     FaultKind::Compromise,
@@ -283,7 +289,7 @@ impl Scenario {
     pub fn named(name: &str) -> Option<Scenario> {
         ALL.iter()
             .copied()
-            .chain([STEADY, PRIMARY_GONE, FIRST_YEAR, CORE])
+            .chain([STEADY, PRIMARY_GONE, CORE])
             .find(|scenario| scenario.name == name)
     }
 

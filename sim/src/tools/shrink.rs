@@ -139,7 +139,7 @@ impl Shrinker<'_> {
                 })
             }
         };
-        self.take_first(self.best.plan.keys().into_iter().map(of_one_key));
+        self.take_first(self.best.plan.keys("").into_iter().map(of_one_key));
         self.thin(
             |plan| plan.programs.len(),
             |plan, part| drop(plan.programs.drain(part)),
@@ -328,10 +328,7 @@ fn keep_steps(plan: &mut Plan, is_kept: impl Fn(&Step) -> bool) {
 
 /// Shortens the fault phase as far as its faults and operations allow.
 fn fit_storm(plan: &mut Plan) {
-    let afterwards = Scenario::find(plan.scenario)
-        .ok()
-        .and_then(|scenario| scenario.profile)
-        .map_or(Duration::ZERO, |profile| profile.afterwards);
+    let afterwards = plan.afterwards;
     // Half of the time afterwards stays free: the last operation may take long.
     let steps = plan
         .steps()

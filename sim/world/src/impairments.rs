@@ -1,6 +1,7 @@
 //! Reads the [impairments](sim_record::Impairment) from the state of hosts and links.
 
 use super::{Host, NetworkConfig, World};
+use crate::host::Power;
 use crate::runtime::disk::DiskConfig;
 use muster_checker::Nanos;
 use sim_record::fault::Traffic;
@@ -35,7 +36,6 @@ impl World {
     pub fn take_record(&mut self) -> Record {
         Record {
             impairments: self.impairments.clone(),
-            held_rpcs: self.held_rpcs.clone(),
             ..self.seen.take()
         }
     }
@@ -148,6 +148,7 @@ fn of_host(id: HostId, host: &Host) -> impl Iterator<Item = Impairment> + use<> 
 
     [
         is_down.then_some(Impairment::Down(id)),
+        (host.power == Power::Off).then_some(Impairment::PoweredOff(id)),
         is_paused.then_some(Impairment::Paused(id)),
         is_degraded.then_some(Impairment::Degraded(id)),
     ]

@@ -74,8 +74,6 @@ pub struct World {
     pub injected: Vec<InjectedFault>,
     /// What those faults have done to hosts and links.
     pub impairments: Vec<ImpairedSpan>,
-    /// See [`Record::held_rpcs`](sim_record::Record::held_rpcs).
-    pub(crate) held_rpcs: Vec<sim_record::observation::HeldRpc>,
     /// What those faults have done to files and states.
     pub damage: damage::DamageLedger,
     /// The human-readable event log.
@@ -140,7 +138,6 @@ pub fn begin(seed: u64, text: Option<Box<dyn Write + Send>>) {
         seen_elsewhere: BTreeMap::new(),
         injected: Vec::new(),
         impairments: Vec::new(),
-        held_rpcs: Vec::new(),
         damage: damage::DamageLedger::default(),
         journal: Vec::new(),
         journals_requests: false,

@@ -84,7 +84,8 @@ impl LogStream {
     }
 
     /// Installs the audit log. Later calls are ignored.
-    pub(crate) fn audit_to(&self, sink: AuditSink) {
+    #[doc(hidden)]
+    pub fn audit_to(&self, sink: AuditSink) {
         let _ = self.0.audit.set(sink);
     }
 

@@ -14,6 +14,7 @@ use crate::{config, method};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use muster_model::simulation::if_planted;
 use muster_model::{Machine, NodeId};
 use muster_runtime::{Runtime, sleep};
 use openraft::errors::Fatal;
@@ -221,5 +222,6 @@ fn counts_as_granted<R: Runtime>(request: &VoteRequest<R>, reply: &VoteReply<R>)
     let knows_later_term = reply.vote.leader_id.term >= request.vote.leader_id.term;
     let accepts_log = reply.last_log_id <= request.last_log_id;
 
+    if_planted!("uncounted-later-term" => return reply.vote_granted);
     reply.vote_granted || (knows_later_term && accepts_log)
 }

@@ -22,7 +22,7 @@ use super::timer::{ElectionTimer, TermLeader};
 use crate::config;
 use crate::integrity::LogPoint;
 use muster_config::RaftTuning;
-use muster_model::simulation::if_planted;
+use muster_model::simulation::{if_planted, is_planted};
 use muster_model::{Deadline, Instant, Machine, NodeId, VoterSets};
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -182,7 +182,8 @@ impl Election {
     /// requests cross, the lower-ranked server yields. Both rules expire soon, because the other server may be unable
     /// to win.
     pub(crate) fn grant_pre_vote(&mut self, now: Instant, outranks_candidate: bool) -> bool {
-        if self.has_promised(now) || self.is_voting(now) {
+        let hears_leader = self.has_promised(now) && !is_planted("pre-vote-beside-leader");
+        if hears_leader || self.is_voting(now) {
             return false;
         }
 

@@ -13,6 +13,8 @@ const ID: &str = "Q4-wakes-on-change";
 
 /// A commit, and a few round trips to the client.
 const PROMPT: Nanos = 250 * MILLISECOND;
+/// On long links: to the follower, to the client agent, and a read index, each perhaps after TCP's slow start.
+const ROUND_TRIPS: Nanos = 5;
 /// A missed change shows until the query returns, or until a fault wakes it by accident. So its wait is sampled.
 const SAMPLE_INTERVAL: usize = 2 * SECOND as usize;
 
@@ -24,7 +26,7 @@ pub(super) fn violations(run: &ApiRun) -> Vec<Violation> {
         let is_undated =
             call.url.path.starts_with("coordinate/node/") && call.status() == Some(403);
 
-        call.known.is_some() && has_waited && !is_undated
+        call.url.has("index") && has_waited && !is_undated
     };
 
     let waited = run.calls.iter().filter(is_checked);
@@ -36,10 +38,11 @@ pub(super) fn violations(run: &ApiRun) -> Vec<Violation> {
 /// The query waited, although its result had changed and time limits applied.
 fn missed(run: &ApiRun, call: &ApiCall) -> Option<Violation> {
     let history = run.datacenters.get(call.datacenter())?;
-    let ends = (call.time.start + PROMPT..=call.time.end).rev();
+    let prompt = PROMPT + ROUND_TRIPS * run.round_trip;
+    let ends = (call.time.start + prompt..=call.time.end).rev();
 
     ends.step_by(SAMPLE_INTERVAL).find_map(|end| {
-        let time = end - PROMPT..end;
+        let time = end - prompt..end;
         let is_timed = run.is_timed_during(call, call.datacenter(), &time);
         if !judges(ID, is_timed && !may_be_in_transit(run, call, &time)) {
             return None;
@@ -89,7 +92,7 @@ fn missed_at_server(run: &ApiRun, call: &ApiCall) -> Option<Violation> {
 fn may_be_in_transit(run: &ApiRun, call: &ApiCall, time: &Range<Nanos>) -> bool {
     // A host without power does not refuse a connection, so its next process gets the retransmitted SYN.
     let loses_segments = |what| match what {
-        Impairment::Unreachable(host) | Impairment::Down(host) => host == call.agent,
+        Impairment::Unreachable(host) | Impairment::PoweredOff(host) => host == call.agent,
         _ => what == Impairment::Lossy,
     };
 
@@ -107,10 +110,11 @@ fn differs_throughout(
     states: &[Moment],
     time: Range<Nanos>,
 ) -> Option<Violation> {
-    let known = call.known.as_deref().filter(|it| !it.has_own_checks)?;
+    let index = call.url.number("index")?;
+    let known = call.known.as_deref();
 
     // A lagging server has not reached what the client knows.
-    if states.first()?.index < known.index {
+    if states.first()?.index < index || known.is_some_and(|it| it.has_own_checks) {
         return None;
     }
 
@@ -125,7 +129,11 @@ fn differs_throughout(
     for moment in states {
         for may in &permissions {
             let expected = answer(call, &moment.model, may.as_ref(), history)?;
-            if expected.matches(known) {
+            let is_known = match known {
+                Some(known) => expected.matches(known),
+                None => answer(call, &history.at(index).model, may.as_ref(), history)? == expected,
+            };
+            if is_known {
                 return None;
             }
             last = Some(expected);

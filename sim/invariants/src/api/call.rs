@@ -81,6 +81,8 @@ pub struct ApiResponse {
     pub is_cache_hit: bool,
     /// `X-Muster-Own-Checks`: the agent has applied its own check results to the rows.
     pub has_own_checks: bool,
+    /// `Retry-After`: the request was rejected, and had no effect.
+    pub is_rejected: bool,
 }
 
 /// A request that may have reached its agent.
@@ -102,6 +104,8 @@ pub struct ApiCall {
     pub response: Option<Arc<ApiResponse>>,
     /// For a blocking query: the response whose index it passed.
     pub known: Option<Arc<ApiResponse>>,
+    /// Whether it was sent over a connection that a fault may have broken while it was idle.
+    pub is_on_old_connection: bool,
 }
 
 impl ApiCall {
@@ -136,12 +140,12 @@ impl ApiCall {
         serde_json::from_str(&self.body).unwrap_or_default()
     }
 
-    pub(super) fn status(&self) -> Option<u16> {
+    pub(crate) fn status(&self) -> Option<u16> {
         self.response.as_ref().map(|response| response.status)
     }
 
     /// A violation by this call: the request, its response, and `why` that is wrong.
-    pub(super) fn violates(&self, id: &'static str, why: &str) -> Violation {
+    pub(crate) fn violates(&self, id: &'static str, why: &str) -> Violation {
         let params: Vec<String> = self
             .url
             .params

@@ -1,5 +1,6 @@
 //! The command that a write request stands for, translated without the product's parsers.
 
+use super::history::host_of_node;
 use super::{ApiCall, Url};
 use crate::state_model::AuthModel;
 use base64::Engine;
@@ -14,7 +15,7 @@ use muster_state::acl::{
     BindingRuleSpec, LoginRequest, PolicySpec, RoleSpec, TemplatedPolicy, TokenIds, TokenSpec,
 };
 use muster_state::autopilot::AutopilotSettings;
-use muster_state::checks::CheckSpec;
+use muster_state::checks::{CheckSpec, SERF_HEALTH};
 use muster_state::nodes::NodeSpec;
 use muster_state::queries::{QuerySpec, ServiceQuery, TemplateSpec};
 use muster_state::sessions::{Behavior, ServiceCheck, SessionSpec, SessionTtl};
@@ -24,6 +25,7 @@ use muster_state::{
     SessionCommand, TxnOp, TxnRead,
 };
 use serde_json::Value;
+use sim_record::HostId;
 use std::collections::BTreeMap;
 
 /// The command of a write, in the form of [`comparable`]; `None` for other requests.
@@ -45,7 +47,10 @@ pub(super) fn command_of(call: &ApiCall) -> Option<Command> {
                 NodeUpdate::Apply
             },
             service: body.get("Service").map(service),
-            checks: list(&body["Checks"]).map(check).collect::<Option<_>>()?,
+            checks: list(&body["Checks"])
+                .chain(body.get("Check"))
+                .map(check)
+                .collect::<Option<_>>()?,
         }),
         ["catalog", "deregister"] => Command::Catalog(
             match (
@@ -69,7 +74,7 @@ pub(super) fn command_of(call: &ApiCall) -> Option<Command> {
         ),
         ["session", "create"] => Command::Session(SessionCommand::Create {
             id: SessionId::from_u128(0),
-            spec: session(&body)?,
+            spec: session(&body, call.agent)?,
         }),
         ["session", "destroy", id] => Command::Session(SessionCommand::Destroy {
             id: SessionId::parse(id).ok()?,
@@ -113,7 +118,16 @@ pub(super) fn command_of(call: &ApiCall) -> Option<Command> {
 pub(super) fn comparable(command: &Command) -> Command {
     let mut command = command.clone();
     match &mut command {
-        Command::Session(SessionCommand::Create { id, .. }) => *id = SessionId::from_u128(0),
+        Command::Session(SessionCommand::Create { id, spec }) => {
+            *id = SessionId::from_u128(0);
+
+            // Without `Node`, the agent fills in its present name.
+            let host =
+                host_of_node(spec.node.as_str()).filter(|_| spec.node.as_str().contains('-'));
+            if let Some(name) = host.and_then(|it| NodeName::parse(&it.to_string()).ok()) {
+                spec.node = name;
+            }
+        }
         Command::Query(QueryCommand::Create { id, .. }) => id.clear(),
         Command::Acl(
             AclCommand::SetPolicy(AclWrite::Create(id), _)
@@ -385,10 +399,10 @@ fn check(row: &Value) -> Option<CheckSpec> {
     })
 }
 
-fn session(body: &Value) -> Option<SessionSpec> {
+fn session(body: &Value, agent: HostId) -> Option<SessionSpec> {
     Some(SessionSpec {
         name: text(&body["Name"]),
-        node: node_name(body)?,
+        node: node_name(body).or_else(|| NodeName::parse(&agent.to_string()).ok())?,
         lock_delay: duration::parse(body["LockDelay"].as_str()?).ok()?,
         behavior: if body["Behavior"] == "delete" {
             Behavior::Delete
@@ -401,7 +415,9 @@ fn session(body: &Value) -> Option<SessionSpec> {
                 length: duration::parse(ttl).ok()?,
             })
         }),
-        node_checks: texts(&body["NodeChecks"]),
+        node_checks: body
+            .get("NodeChecks")
+            .map_or_else(|| vec![SERF_HEALTH.to_owned()], texts),
         service_checks: list(&body["ServiceChecks"])
             .map(|check| ServiceCheck {
                 id: text(&check["ID"]),

@@ -3,12 +3,19 @@
 use super::{ApiCall, ApiRun, DNS, MILLISECOND, PRIMARY, SECOND, datacenter_of};
 use crate::availability::{ELECTION, REJOINING, STARTUP, since};
 use muster_checker::Nanos;
+use muster_model::duration;
 use sim_record::impairment::overlap;
 use sim_record::{HostId, Impairment};
 use std::ops::Range;
 
 /// How far followers, caches and replicas may lag while time limits apply.
 pub(super) const LAG: Nanos = 1_500 * MILLISECOND;
+/// How long a client agent with a silent server may take itself for current.
+const UNNOTICED: Nanos = 5 * SECOND;
+/// How long a server may take itself for current: a commit's way to its state, or a leader's lease without a quorum.
+const APPLIED_WITHIN: Nanos = 1_500 * MILLISECOND;
+/// A client that gives up sooner may not have waited for a failover.
+const MIN_PATIENCE: Nanos = 8 * SECOND;
 /// Gossip declares no member dead sooner.
 const SUSPICION: Nanos = 3 * SECOND;
 /// The resolution of the search for the last moment at which all copies were current.
@@ -53,7 +60,20 @@ impl ApiRun {
 
     /// Whether a server error or a missing response would be a violation.
     pub fn must_succeed(&self, call: &ApiCall) -> bool {
+        let is_unanswered = call.response.is_none() && call.method != DNS;
+        if is_unanswered && call.is_on_old_connection {
+            return false;
+        }
+
+        let wait = call
+            .url
+            .param("wait")
+            .and_then(|it| duration::parse(it).ok());
+        let patience = MIN_PATIENCE + wait.unwrap_or_default().as_nanos() as Nanos;
         let duty = match &*call.method {
+            _ if is_unanswered && call.time.end - call.time.start < patience => {
+                Duty::KeepTimeLimits
+            }
             "GET" => Duty::AnswerReads,
             // A resolver gives up before a failover is over.
             _ => Duty::CommitWrites,
@@ -154,18 +174,22 @@ impl ApiRun {
             .map_or(0, |it| it.time.start)
     }
 
-    /// Whether the staleness that a response reports must be true. A message that was held, or that waited in the
-    /// socket of a paused process, looks newer than it is.
-    pub(super) fn knows_its_age(&self, call: &ApiCall) -> bool {
-        let holds_messages = |what| {
-            matches!(
-                what,
-                Impairment::Paused(_)
-                    | Impairment::Degraded(_)
-                    | Impairment::Clogged
-                    | Impairment::Lossy
-            )
+    /// The time of the oldest state that a response may show if it reports this `staleness`.
+    pub(super) fn oldest_for(&self, call: &ApiCall, staleness: Nanos) -> Nanos {
+        let world = &self.availability;
+        let contact = call.time.start.saturating_sub(staleness);
+
+        let is_own_state =
+            world.is_server(call.agent) && call.datacenter() == PRIMARY && call.url.has("stale");
+        let allowance = if is_own_state {
+            APPLIED_WITHIN + self.round_trip
+        } else {
+            UNNOTICED
         };
-        !self.availability.had(&(0..call.time.end), holds_messages)
+
+        // The age refers to some moment of the request, and a fault may have ended during it.
+        let last_contact = call.time.end.saturating_sub(staleness);
+        let sent = [contact, last_contact].map(|at| world.earliest_sent(call.agent, at));
+        sent[0].min(sent[1]).saturating_sub(allowance)
     }
 }

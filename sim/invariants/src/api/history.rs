@@ -3,8 +3,9 @@
 use crate::state_model::{self, Expected, StateModel};
 use muster_checker::Nanos;
 use muster_model::Index;
+use muster_state::timers::Timer;
 use sim_record::observation::{Applied, Boot, RoleChange, VoterChange};
-use sim_record::{HostId, Record};
+use sim_record::{HostId, PlanSyntax, Record};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
@@ -15,6 +16,12 @@ pub fn datacenter_of(host: HostId) -> &'static str {
         3 => "dc3",
         _ => super::PRIMARY,
     }
+}
+
+/// The host of an agent's node. A renamed or replaced one has a suffix, as in `n2-new-1`.
+pub(super) fn host_of_node(name: &str) -> Option<HostId> {
+    let (host, _) = name.split_once('-').unwrap_or((name, ""));
+    HostId::from_words(host).ok()
 }
 
 /// The state after one entry.
@@ -36,6 +43,8 @@ pub struct ModelHistory {
     pub(super) moments: Vec<Moment>,
     pub(super) elections: Vec<RoleChange>,
     pub(super) boots: Vec<Boot>,
+    /// The renewals that have reached a leader.
+    pub(super) renewals: Vec<(Nanos, Timer)>,
     /// The changes of the voters, each with the hosts that it removes.
     pub(super) removals: Vec<(VoterChange, Vec<HostId>)>,
     /// The log index that each server had reached, over time.
@@ -120,6 +129,7 @@ impl ModelHistory {
             moments,
             elections: record.roles.clone(),
             boots: record.boots.clone(),
+            renewals: record.renewals.clone(),
             removals,
             progress,
             restores,

@@ -17,6 +17,7 @@ mod local;
 mod members;
 mod names;
 pub(super) mod pattern;
+mod rate_limit;
 mod reads;
 mod states;
 #[cfg(test)]
@@ -45,9 +46,6 @@ const SECOND: Nanos = 1_000 * MILLISECOND;
 /// The datacenter that owns the ACLs, and has several servers.
 pub const PRIMARY: &str = "dc1";
 
-/// How long a leader without a quorum, or a client agent with a silent server, may take itself for current.
-const UNNOTICED: Nanos = 5 * SECOND;
-
 /// Everything that the laws need of a run.
 pub struct ApiRun {
     /// The requests, in order of their responses.
@@ -62,6 +60,12 @@ pub struct ApiRun {
     pub tokens: Option<DefaultTokens>,
     /// The nodes of the primary datacenter that the operator has asked to deregister, and when.
     pub operator_removals: Vec<(Nanos, String)>,
+    /// Whether its clients send every kind of request. If not, changes of ACLs and settings are the operator's.
+    pub has_api_clients: bool,
+    /// The longest round trip of a link between two agents.
+    pub round_trip: Nanos,
+    /// The writes per second above which servers reject a request.
+    pub write_rate: Option<f64>,
     /// When the run ended.
     pub end: Nanos,
 }
@@ -81,12 +85,17 @@ pub fn check(run: &ApiRun) -> Vec<Violation> {
         reads::regressions,
         blocking::violations,
         writes::violations,
-        local::violations,
-        heartbeats::violations,
         members::violations,
         timers::violations,
     ];
-    laws.into_iter().flat_map(|law| law(run)).collect()
+    let mut found: Vec<Violation> = laws.into_iter().flat_map(|law| law(run)).collect();
+
+    // These rest on the unique values in the registrations of those clients.
+    if run.has_api_clients {
+        found.extend(local::violations(run));
+        found.extend(heartbeats::violations(run));
+    }
+    found
 }
 
 /// Checks every state of one datacenter's servers. Other scenarios check a sample.
@@ -113,11 +122,8 @@ impl ApiRun {
         };
 
         let staleness = call.response.as_ref().and_then(|it| it.staleness);
-        if let Some(staleness) = staleness
-            && self.knows_its_age(call)
-        {
-            let oldest = call.time.start.saturating_sub(staleness + UNNOTICED);
-            time.start = time.start.max(oldest);
+        if let Some(staleness) = staleness {
+            time.start = time.start.max(self.oldest_for(call, staleness));
         }
 
         self.datacenters

@@ -26,6 +26,7 @@ struct Story {
     calls: Vec<ApiCall>,
     faults: Vec<InjectedFault>,
     has_acls: bool,
+    write_rate: Option<f64>,
 }
 
 impl Story {
@@ -48,6 +49,7 @@ impl Story {
             calls: Vec::new(),
             faults: Vec::new(),
             has_acls: false,
+            write_rate: None,
         }
     }
 
@@ -116,6 +118,7 @@ impl Story {
             time,
             response,
             known: None,
+            is_on_old_connection: false,
         });
         self.pause(1)
     }
@@ -172,6 +175,9 @@ impl Story {
             availability: crate::Availability::of(&self.record),
             tokens,
             operator_removals: Vec::new(),
+            has_api_clients: true,
+            round_trip: 0,
+            write_rate: self.write_rate,
             end: self.now,
         };
         let found = [
@@ -464,34 +470,6 @@ fn a_ttl_ends_on_time_and_not_while_the_leader_is_frozen() {
 }
 
 #[test]
-fn only_a_repeated_renewal_may_extend_a_ttl_when_the_link_is_back() {
-    let is_late = |duration: u64| {
-        let mut story = Story::new().write("PUT kv/a?ttl=60s", json!(1));
-        story.record.impairments.push(ImpairedSpan {
-            what: Impairment::cut(SERVER, HostId(11)),
-            time: story.now..story.now + 20 * SECOND,
-        });
-
-        let mut story = story.call("PUT kv/a?ttl-refresh", &Value::Null, (200, 0, json!(true)));
-        let renewal = story.calls.last_mut().unwrap();
-        renewal.time.end = renewal.time.start + duration;
-
-        let expiry = Expiry {
-            timer: Timer::Key("a".into()),
-            since: 1,
-        };
-        // TCP may deliver up to 10 s after the link is back.
-        let story = story
-            .pause(20 + 10 + 60)
-            .commit(Command::Expire(vec![expiry]));
-        story.violated().contains(&"Q11")
-    };
-
-    assert!(is_late(5 * MILLISECOND));
-    assert!(!is_late(2 * SECOND));
-}
-
-#[test]
 fn a_token_cannot_delete_itself() {
     let ids = muster_state::acl::TokenIds {
         accessor: muster_model::AclId::from_u128(9),
@@ -522,4 +500,71 @@ fn a_token_cannot_delete_itself() {
     assert_eq!(refused(&by_admin), ["Q5"]);
     assert_eq!(done(&by_itself), ["Q6"]);
     assert_eq!(refused(&by_itself), NONE);
+}
+
+#[test]
+fn a_requested_renewal_extends_a_ttl_from_its_arrival_at_the_leader() {
+    let is_late = |is_requested: bool, arrives_after: u64| {
+        let timer = Timer::Key("a".into());
+        let mut story = Story::new().write("PUT kv/a?ttl=60s", json!(1));
+
+        let arrival = story.now + arrives_after * SECOND;
+        story.record.renewals.push((arrival, timer.clone()));
+        if is_requested {
+            story = story.call("PUT kv/a?ttl-refresh", &Value::Null, (200, 0, json!(true)));
+        }
+
+        let expiry = Command::Expire(vec![Expiry { timer, since: 1 }]);
+        story.pause(90).commit(expiry).violated().contains(&"Q11")
+    };
+
+    assert!(!is_late(true, 30));
+    assert!(is_late(true, 0));
+    assert!(is_late(false, 30));
+}
+
+#[test]
+fn a_rejected_write_needs_an_empty_bucket_and_has_no_entry() {
+    let rejected = |write_rate, is_committed: bool| {
+        let mut story = written_twice().write("PUT kv/a", json!(3));
+        story.write_rate = write_rate;
+        story.calls.last_mut().unwrap().response = Some(Arc::new(ApiResponse {
+            status: 503,
+            is_rejected: true,
+            ..ApiResponse::default()
+        }));
+        if !is_committed {
+            story.record.applied.pop();
+            story.record.states = None;
+        }
+        story.violated()
+    };
+
+    assert_eq!(rejected(Some(0.1), false), NONE);
+    assert_eq!(rejected(Some(100.0), false), ["Q5"]);
+    assert_eq!(rejected(None, false), ["Q5"]);
+    assert_eq!(rejected(Some(0.1), true), ["Q5"]);
+}
+
+#[test]
+fn a_reported_age_is_checked_while_the_server_lags() {
+    let old_value = |reported_seconds: u64| {
+        let lagging = |story: &Story| ImpairedSpan {
+            what: Impairment::Degraded(SERVER),
+            time: story.now..story.now + 60 * SECOND,
+        };
+        let story = Story::new().write("PUT kv/a", json!(1));
+        let span = lagging(&story);
+
+        let story = story.write("PUT kv/a", json!(2)).pause(4);
+        let mut story = story.read("kv/a?stale", 200, 1, entry("MQ==", 1));
+        story.record.impairments.push(span);
+
+        let response = story.calls.last_mut().unwrap().response.as_mut().unwrap();
+        Arc::make_mut(response).staleness = Some(reported_seconds * SECOND);
+        story.violated()
+    };
+
+    assert_eq!(old_value(5), NONE);
+    assert_eq!(old_value(0), ["Q1"]);
 }

@@ -3,19 +3,24 @@
 
 use super::excuses::{Duty, LAG};
 use super::history::Moment;
-use super::{ApiCall, ApiRun, ModelHistory, SECOND};
+use super::{ApiCall, ApiRun, ModelHistory, PRIMARY, SECOND};
 use crate::catalog::truth::{at_least, at_most};
 use muster_checker::Nanos;
 use muster_model::{Key, SessionId};
 use muster_state::Command;
 use muster_state::timers::{Span, Timer};
+use sim_record::impairment::overlap;
 use sim_record::judgements::{judged, judges};
 use sim_record::{HostId, Impairment, Violation};
+use std::ops::Range;
 
 const ID: &str = "Q11-timers";
 
 /// The leader notices a freeze with this resolution.
 const STALL_RESOLUTION: Nanos = 3 * SECOND / 2;
+
+/// How late a session may expire: the guaranteed margin, and one commit.
+const MAX_SESSION_DELAY: Nanos = 3 * SECOND / 4;
 
 /// One run of a timer, from the entry that set it to the one that removed or reset it.
 struct TimerRun<'a> {
@@ -171,30 +176,47 @@ impl TimerRun<'_> {
 
     fn late(&self) -> Option<Violation> {
         let end = self.ended.map_or(self.run.end, |moment| moment.at);
-        let renewed = self
-            .renewals()
-            .filter(|call| call.time.start < end)
-            .map(|call| self.run.availability.last_arrival(call.agent, &call.time))
-            .fold(self.set.at, Nanos::max);
-        let start = end
-            .checked_sub(at_most(self.life()) + LAG)
-            .filter(|start| *start > renewed)?;
-        let mut elections = self.history.elections.iter();
-        let leader = elections.rfind(|role| role.at <= end)?.server;
+
+        // A renewal that nobody has requested prolongs nothing.
+        let requested = self.renewals().map(|call| call.time.start).min();
+        let arrivals = self.history.renewals.iter().filter(|(at, timer)| {
+            timer == self.timer && *at < end && requested.is_some_and(|first| first <= *at)
+        });
+        let renewed = arrivals.map(|(at, _)| *at).fold(self.set.at, Nanos::max);
+
+        let margin = match self.timer {
+            Timer::Session(_) => MAX_SESSION_DELAY,
+            Timer::Key(_) | Timer::LockDelay(_) => LAG,
+        };
+        let allowed = at_most(self.life()) + margin + 2 * self.run.round_trip;
+        let Some(start) = end.checked_sub(allowed).filter(|start| *start > renewed) else {
+            judged(ID, 1);
+            return None;
+        };
+
         let message = format!(
             "{:?} of {:?} has not ended, although nobody renews it",
             self.timer, self.span.length
         );
-
-        let duty = Duty::KeepTimeLimits;
-        judges(
-            ID,
-            self.run.owes(duty, leader, self.datacenter, &(start..end)),
-        )
-        .then_some(Violation {
+        judges(ID, self.had_working_leader(&(start..end))).then_some(Violation {
             id: ID,
             message,
             at: end,
         })
+    }
+
+    /// Whether one leader could commit without delay throughout `time`. A new one starts all timers again.
+    fn had_working_leader(&self, time: &Range<Nanos>) -> bool {
+        let mut elections = self.history.elections.iter();
+        let Some(leader) = elections.rfind(|role| role.at <= time.end) else {
+            return false;
+        };
+
+        if self.datacenter != PRIMARY {
+            let duty = Duty::KeepTimeLimits;
+            return self.run.owes(duty, leader.server, self.datacenter, time);
+        }
+        let delays = self.run.availability.delayed_commits();
+        leader.at <= time.start && !delays.iter().any(|delay| overlap(delay, time))
     }
 }

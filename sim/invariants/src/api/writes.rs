@@ -5,15 +5,15 @@
 use super::answers::txn_results;
 use super::authorization::allows;
 use super::commands::{command_of, comparable};
-use super::history::Moment;
-use super::{ApiCall, ApiResponse, ApiRun, PRIMARY};
+use super::history::{Moment, host_of_node};
+use super::{ApiCall, ApiResponse, ApiRun, PRIMARY, rate_limit};
 use crate::state_model::{Expected, ModelRow, StateModel};
 use muster_model::{NodeName, Timestamp};
 use muster_state::acl::{AclCommand, AuthCommand};
 use muster_state::checks::SERF_HEALTH;
-use muster_state::{CatalogCommand, Command, Condition, KvCommand, Reply};
-use sim_record::judgements::judges;
-use sim_record::{Fault, HostId, InjectedFault, PlanSyntax, Violation};
+use muster_state::{CatalogCommand, Command, Condition, KvCommand, Reply, SessionCommand};
+use sim_record::judgements::{judged, judges};
+use sim_record::{Fault, InjectedFault, Violation};
 
 const BY_THE_LOG: &str = "Q5-write-by-the-log";
 pub(super) const AUTHORIZED: &str = "Q6-write-authorized";
@@ -54,6 +54,7 @@ pub(super) fn violations(run: &ApiRun) -> Vec<Violation> {
 
         log.retain(|entry| {
             !entry.is_claimed
+                && !is_of_harness(run, &entry.command)
                 && !is_internal(&entry.command, &history.at(entry.moment.index - 1).model)
         });
         if datacenter == PRIMARY {
@@ -105,11 +106,26 @@ fn moment_command(moment: &Moment) -> Option<&Command> {
     })
 }
 
+/// Whether the operator or a crowd has sent it. Their requests are not recorded.
+fn is_of_harness(run: &ApiRun, command: &Command) -> bool {
+    match command {
+        Command::Acl(_) | Command::Autopilot { .. } => !run.has_api_clients,
+        Command::Kv(KvCommand::Put { key, .. } | KvCommand::Delete { key, .. }) => {
+            key.starts_with(b"crowd/")
+        }
+        Command::Session(SessionCommand::Create { spec, .. }) => {
+            let mut faults = run.faults.iter();
+            spec.name.is_empty() && faults.any(|it| matches!(it.fault, Fault::Crowd(..)))
+        }
+        _ => false,
+    }
+}
+
 /// Whether agents or the harness issue such a command by themselves, in the state `before`.
 fn is_internal(command: &Command, before: &StateModel) -> bool {
     // The leader manages the nodes of members, and those that claim to be one by a `serfHealth` check.
     let is_member = |name: &NodeName| {
-        HostId::from_words(name.as_str()).is_ok()
+        host_of_node(name.as_str()).is_some()
             || before
                 .catalog
                 .node(name.as_str())
@@ -117,7 +133,7 @@ fn is_internal(command: &Command, before: &StateModel) -> bool {
     };
     match command {
         Command::Catalog(CatalogCommand::Register { node, .. }) => {
-            HostId::from_words(node.name.as_str()).is_ok()
+            host_of_node(node.name.as_str()).is_some()
         }
         Command::Catalog(CatalogCommand::DeregisterNode { node, only_id }) => {
             is_member(node) || only_id.is_some() && before.catalog.with_id(*only_id).is_none()
@@ -153,7 +169,8 @@ fn is_internal(command: &Command, before: &StateModel) -> bool {
 }
 
 fn is_unknown(call: &ApiCall) -> bool {
-    call.status().is_none_or(|status| status >= 500)
+    let response = call.response.as_deref();
+    response.is_none_or(|it| it.status >= 500 && !it.is_rejected)
 }
 
 fn violation(
@@ -162,6 +179,13 @@ fn violation(
     command: &Command,
     log: &mut [LoggedWrite<'_>],
 ) -> Option<Violation> {
+    // It claims no entry. If it has one after all, that stays unclaimed.
+    if call.response.as_ref().is_some_and(|it| it.is_rejected) {
+        let has_cause = rate_limit::may_be_exceeded(run, call) || !run.must_succeed(call);
+        judged(BY_THE_LOG, 1);
+        return (!has_cause).then(|| call.violates(BY_THE_LOG, "it is rejected without a cause"));
+    }
+
     let is_open = matches!(
         command,
         Command::Acl(AclCommand::Bootstrap { .. } | AclCommand::Auth(AuthCommand::Login(_)))
@@ -227,7 +251,7 @@ fn violation(
     let state_before = entry.map(|it| &run.datacenters[call.datacenter()].at(it.index - 1).model);
 
     let is_due = judges(BY_THE_LOG, !is_unknown(call) || run.must_succeed(call));
-    judges(AUTHORIZED, run.tokens.is_some());
+    judged(AUTHORIZED, usize::from(run.tokens.is_some()));
     match call.response.as_deref() {
         _ if (entry.is_some() || call.status() == Some(200)) && !may_be(true) => {
             Some(call.violates(AUTHORIZED, "the token lacks a permission"))

@@ -1,31 +1,21 @@
 //! Invariants of blocking queries on keys.
 
 mod deadline;
-mod one_state;
 pub(super) mod restore;
 mod spurious;
-mod wake_up;
 
-use super::{Availability, Reference};
+use super::Availability;
 use muster_checker::Nanos;
-use sim_record::judgements::{judged, judges};
+use sim_record::judgements::judges;
 use sim_record::observation::Watched;
 use sim_record::{Record, Violation};
 
 /// Allowance for scheduling, forwarding and replication in a healthy cluster.
 const SLACK: Nanos = 1_000_000_000;
 
-pub(super) fn violations(
-    record: &Record,
-    reference: &Reference,
-    availability: &Availability,
-) -> Vec<Violation> {
-    judged("B4-one-snapshot", record.watches.len());
-
+pub(super) fn violations(record: &Record, availability: &Availability) -> Vec<Violation> {
     let mut found = Vec::new();
     for watch in &record.watches {
-        found.extend(one_state::violation(watch, reference));
-
         // A shutdown ends the blocking queries of its agent, also those that others have forwarded.
         let mut faults = record.injected.iter().flatten();
         let was_stopped = faults.any(|it| it.stops(watch.invoked, watch.returned));
@@ -37,9 +27,6 @@ pub(super) fn violations(
         let is_timed = super::has_time_limits(record, availability, watch.asked, &time);
         if judges("B2-wait-ends", is_timed) {
             found.extend(deadline::violation(watch));
-        }
-        if judges("B1-no-lost-wake-up", is_timed) {
-            found.extend(wake_up::violation(watch, reference));
         }
     }
     found

@@ -6,9 +6,7 @@ use muster_checker::Nanos;
 use muster_model::Index;
 use sim_plan::catalog::Subject;
 use sim_record::HostId;
-use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
 use std::sync::Arc;
 
 /// A node before and after a change; `None`: it is not there.
@@ -22,15 +20,6 @@ struct CatalogStep {
     changed: Vec<Pair>,
 }
 
-/// The indexes at which the result of a query, or its inputs, changed.
-#[derive(Default)]
-struct Marks {
-    /// Indexes at which the result changed.
-    answers: Vec<Index>,
-    /// Indexes at which a row changed that the result depends on.
-    grounds: Vec<Index>,
-}
-
 /// The catalog's history.
 pub struct History {
     start: Catalog,
@@ -38,7 +27,6 @@ pub struct History {
     first_applied: BTreeMap<Index, Nanos>,
     /// Each server's applied index over time. Both values increase.
     progress: BTreeMap<HostId, Vec<(Nanos, Index)>>,
-    marks: RefCell<BTreeMap<Subject, Rc<Marks>>>,
 }
 
 impl History {
@@ -78,7 +66,6 @@ impl History {
             steps,
             first_applied,
             progress,
-            marks: RefCell::default(),
         }
     }
 
@@ -95,66 +82,14 @@ impl History {
         }
     }
 
-    fn marks(&self, subject: &Subject) -> Rc<Marks> {
-        if let Some(marks) = self.marks.borrow().get(subject) {
-            return marks.clone();
-        }
-        let mut marks = Marks::default();
-        for (n, step) in self.steps.iter().enumerate() {
-            let grounded = step
-                .changed
-                .iter()
-                .any(|pair| grounds_differ(pair, subject));
-            if grounded {
-                marks.grounds.push(step.index);
-                let before = if n == 0 {
-                    &self.start
-                } else {
-                    &self.steps[n - 1].catalog
-                };
-                if before.answer(subject) != step.catalog.answer(subject) {
-                    marks.answers.push(step.index);
-                }
-            }
-        }
-        let marks = Rc::new(marks);
-        self.marks
-            .borrow_mut()
-            .insert(subject.clone(), marks.clone());
-        marks
-    }
-
-    /// The index ranges after `after` in which the result differs from the one at `after`.
-    pub fn differences(&self, subject: &Subject, after: Index) -> Vec<(Index, Option<Index>)> {
-        let marks = self.marks(subject);
-
-        // The list of services signals every change of an instance.
-        if *subject == Subject::Services {
-            let change = marks.grounds.iter().find(|index| **index > after);
-            return change.map(|index| (*index, None)).into_iter().collect();
-        }
-
-        let known = self.at(after).answer(subject);
-        let mut found: Vec<(Index, Option<Index>)> = Vec::new();
-        for index in &marks.answers[marks.answers.partition_point(|index| *index <= after)..] {
-            let differs = self.at(*index).answer(subject) != known;
-            match found.last_mut().filter(|(_, to)| to.is_none()) {
-                Some(_) if differs => {}
-                Some((_, to)) => *to = Some(*index),
-                None if differs => found.push((*index, None)),
-                None => {}
-            }
-        }
-        found
-    }
-
     /// Whether a row that the result depends on changed in `after + 1..=to`.
     pub fn is_grounded(&self, subject: &Subject, after: Index, to: Index) -> bool {
-        let marks = self.marks(subject);
-        marks
-            .grounds
-            .get(marks.grounds.partition_point(|index| *index <= after))
-            .is_some_and(|index| *index <= to)
+        let later = &self.steps[self.steps.partition_point(|step| step.index <= after)..];
+        let steps = later.iter().take_while(|step| step.index <= to);
+
+        steps
+            .flat_map(|step| &step.changed)
+            .any(|pair| grounds_differ(pair, subject))
     }
 
     /// When an index was first applied anywhere.

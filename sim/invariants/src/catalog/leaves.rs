@@ -19,9 +19,10 @@ pub(super) fn violations(
 ) -> Vec<Violation> {
     let mut found = Vec::new();
     for truth in GroundTruth::all(seen) {
-        for bad in truth.unhealthy_spans() {
-            let held = bad.seen_by < bad.to
-                && availability.syncs_promptly(truth.instance.agent, &(bad.from..bad.seen_by));
+        // A span that ends before its deadline promises nothing.
+        let spans = truth.unhealthy_spans().into_iter();
+        for bad in spans.filter(|bad| bad.seen_by < bad.to) {
+            let held = availability.syncs_promptly(truth.instance.agent, &(bad.from..bad.seen_by));
             if judges(ID, held) {
                 found.extend(on_servers(seen, history, availability, &truth, &bad));
                 found.extend(in_answers(seen, availability, &truth, &bad));

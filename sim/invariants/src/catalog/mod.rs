@@ -29,7 +29,7 @@ pub fn check(seen: &CatalogObservations, availability: &Availability) -> Vec<Vio
     violations.extend(union::violations(seen));
     violations.extend(ghosts::violations(seen, &history));
     violations.extend(ttl::violations(seen, availability));
-    violations.extend(wakes::violations(seen, &history, availability));
+    violations.extend(wakes::violations(seen, &history));
     violations.extend(backwards::violations(seen));
     violations.extend(names::violations(seen, &history, availability));
     violations.extend(super::malformed(&seen.malformed, seen.reads.len()));

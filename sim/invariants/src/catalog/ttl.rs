@@ -8,6 +8,8 @@ use super::truth::{GroundTruth, at_least, at_most};
 use crate::availability::{Availability, since};
 use muster_checker::Nanos;
 use muster_model::CheckStatus;
+use muster_state::CatalogCommand;
+use muster_state::checks::CheckSpec;
 use sim_plan::catalog::Probe;
 use sim_record::judgements::judges;
 use sim_record::{HostId, Impairment, Outcome, Violation};
@@ -16,6 +18,11 @@ use std::time::Duration;
 
 /// One iteration of the driver, plus the sampling interval of 20 ms.
 const TURN: Nanos = 30_000_000;
+
+/// An agent notices a pause by a timer that is this late.
+const NOTICED_PAUSE: Nanos = 1_000_000_000;
+/// A status that is this old is no longer on its way to the catalog.
+const SYNCED_WITHIN: Nanos = 3_000_000_000;
 
 const ID: &str = "C5-ttl-on-time";
 
@@ -37,6 +44,11 @@ pub(super) fn violations(
             let resumed = n == 0 || inside[n - 1].process != pair[0].process;
             found.extend(early(&truth, ttl, (pair[0], resumed), pair[1]));
         }
+        let pauses = availability.times_of(|what| what == Impairment::Paused(truth.instance.agent));
+        for pause in pauses {
+            found.extend(blamed_for_pause(seen, &truth, ttl, &inside, pause));
+        }
+
         let beats: Vec<&Heartbeat> = truth.heartbeats().collect();
         for (n, beat) in beats.iter().enumerate() {
             let next = beats.get(n + 1).map_or(seen.end, |next| next.invoked);
@@ -99,6 +111,67 @@ fn early(
             message,
             at: after.at,
         }
+    })
+}
+
+/// Detects a check that turns critical right after its agent was paused, before any heartbeat could arrive. That lasts
+/// only until the next heartbeat, so it shows in the log and seldom in a sample.
+fn blamed_for_pause(
+    seen: &CatalogObservations,
+    truth: &GroundTruth<'_>,
+    ttl: Duration,
+    inside: &[&CheckTransition],
+    pause: &Range<Nanos>,
+) -> Option<Violation> {
+    let ttl = ttl.as_nanos() as Nanos;
+    if pause.end - pause.start < at_most(ttl + NOTICED_PAUSE) {
+        return None;
+    }
+    let after = pause.end..pause.end.checked_add(ttl / 4)?;
+    let around = pause.start.saturating_sub(SYNCED_WITHIN)..after.end;
+
+    let last = inside.iter().rfind(|it| it.at <= after.end)?;
+    let before = inside.iter().rfind(|it| it.at <= pause.start)?;
+    let was_passing = before.status == Some(CheckStatus::Passing) && before.at < around.start;
+    let had_heartbeat = truth.heartbeats().any(|beat| {
+        beat.outcome == Outcome::Ok(())
+            && (beat.invoked..beat.invoked + ttl / 2).contains(&pause.start)
+    });
+    let was_ordered = truth
+        .orders()
+        .any(|it| it.invoked <= around.end && it.done.is_none_or(|done| done >= around.start));
+    let is_same_process = last.process == before.process;
+    if !judges(
+        ID,
+        was_passing && had_heartbeat && is_same_process && !was_ordered,
+    ) {
+        return None;
+    }
+
+    let turns_critical = |command: &CatalogCommand| match command {
+        CatalogCommand::Register { node, checks, .. } => {
+            let is_it =
+                |it: &CheckSpec| *it.id == *before.check && it.status == CheckStatus::Critical;
+            node.name.as_str() == before.agent.to_string() && checks.iter().any(is_it)
+        }
+        _ => false,
+    };
+    let is_earlier = |index| {
+        seen.applied
+            .iter()
+            .any(|it| it.index == index && it.at < after.start)
+    };
+    let mut entries = seen.applied.iter().filter(|it| after.contains(&it.at));
+    let entry = entries
+        .find(|it| it.command.as_ref().is_some_and(&turns_critical) && !is_earlier(it.index))?;
+
+    Some(Violation {
+        id: ID,
+        message: format!(
+            "the TTL of {} expired as soon as {} ran again",
+            truth.instance.id, before.agent
+        ),
+        at: entry.at,
     })
 }
 

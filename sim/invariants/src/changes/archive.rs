@@ -21,11 +21,14 @@ pub(super) fn violations(saved: &[Saved], applied: &[Applied]) -> Vec<Violation>
         if !model.touched().is_empty() || model.replaced().is_some() {
             changed.push((index, entry.at));
         }
-        for (saved, differs) in differing
-            .iter_mut()
-            .filter(|(saved, _)| saved.index == index)
-        {
-            *differs = model.difference(&saved.model);
+
+        // The end of a lock-delay changes the state, and no index.
+        let last_change = entry.tables.map(|tables| tables.last_change);
+        for (saved, differs) in &mut differing {
+            let is_its = saved.index == index || Some(saved.index) == last_change;
+            if is_its && differs.is_some() {
+                *differs = model.difference(&saved.model);
+            }
         }
     });
     let had: BTreeSet<(u64, u128)> = applied

@@ -4,7 +4,6 @@ mod atomic;
 mod delay;
 mod ended;
 mod exclusion;
-mod expiry;
 mod key_ttl;
 pub mod observed;
 mod replay;
@@ -23,7 +22,6 @@ pub fn check(seen: &LockObservations) -> Vec<Violation> {
     let mut violations = replies::violations(&replay);
     violations.extend(exclusion::violations(seen));
     violations.extend(verify::violations(seen, &replay));
-    violations.extend(expiry::violations(seen, &replay));
     violations.extend(delay::violations(seen, &replay));
     violations.extend(ended::violations(seen, &replay));
     violations.extend(atomic::violations(seen));

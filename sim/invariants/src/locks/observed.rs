@@ -3,9 +3,8 @@
 use crate::FinalState;
 use muster_checker::Nanos;
 use muster_model::{Index, Key, LockToken, SessionId};
-use sim_record::observation::{Applied, Malformed, RoleChange};
-use sim_record::{HostId, Outcome};
-use std::time::Duration;
+use sim_record::Outcome;
+use sim_record::observation::{Applied, Malformed};
 
 /// All observations of the `locks` scenario.
 #[derive(Debug, Clone, Default)]
@@ -28,10 +27,6 @@ pub struct LockObservations {
     pub applied: Vec<Applied>,
     /// The final state of each server.
     pub ends: Vec<FinalState>,
-    /// Leader changes.
-    pub roles: Vec<RoleChange>,
-    /// The times in which the leader's own writes may have been delayed.
-    pub delayed_commits: Vec<std::ops::Range<Nanos>>,
     /// Malformed responses.
     pub malformed: Vec<Malformed>,
     /// When the run ended.
@@ -43,8 +38,6 @@ pub struct LockObservations {
 pub struct Created {
     /// The session that was created.
     pub session: SessionId,
-    /// The requested TTL.
-    pub ttl: Duration,
     /// When the request was sent.
     pub invoked: Nanos,
 }
@@ -52,13 +45,11 @@ pub struct Created {
 /// An attempt to renew a session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Renewal {
-    /// The agent that got the request.
-    pub agent: HostId,
     /// The session that was renewed.
     pub session: SessionId,
     /// When the request was sent.
     pub invoked: Nanos,
-    /// When it completed or timed out, or later if the network still held an attempt then.
+    /// When it completed or timed out.
     pub over: Nanos,
     /// [`Outcome::Failed`] if the session is gone.
     pub outcome: Outcome,
@@ -113,20 +104,14 @@ pub struct Tuple {
 /// A write or refresh of a key with a TTL.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeyRefresh {
-    /// The agent that got the request.
-    pub agent: HostId,
     /// Only one client writes this key.
     pub key: Key,
-    /// The requested TTL.
-    pub ttl: Duration,
     /// The value, unique in the run; `None` for a refresh.
     pub value: Option<String>,
     /// When the request was sent.
     pub invoked: Nanos,
     /// When it completed or timed out.
     pub over: Nanos,
-    /// Until when an attempt of it may have reached the leader. A cut link delays it beyond `over`.
-    pub last_arrival: Nanos,
     /// [`Outcome::Failed`] if the key is absent or has no TTL.
     pub outcome: Outcome,
 }

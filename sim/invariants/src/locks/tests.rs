@@ -7,7 +7,7 @@ use muster_model::{Index, Key, LockToken, NodeName, SessionId};
 use muster_state::sessions::{Behavior, SessionCommand, SessionSpec, SessionTtl};
 use muster_state::timers::{Expiry, Timer};
 use muster_state::{Command, Condition, KvCommand, Reply};
-use sim_record::observation::{Applied, RoleChange};
+use sim_record::observation::Applied;
 use sim_record::{HostId, Outcome};
 use std::sync::Arc;
 use std::time::Duration;
@@ -164,7 +164,6 @@ fn a_story_that_keeps_every_promise_is_not_blamed() {
     ];
     seen.sessions = vec![Created {
         session: session(1),
-        ttl: TTL,
         invoked: 10 * SECOND,
     }];
     seen.tuples = vec![tuple(4, &["a", "a", "a", "a"]), tuple(4, &[])];
@@ -233,55 +232,6 @@ fn expiring(at: Index) -> Vec<Applied> {
     ]
 }
 
-#[test]
-fn a_session_that_expires_before_its_time_is_seen_and_a_renewal_moves_that() {
-    let created = Created {
-        session: session(1),
-        ttl: TTL,
-        invoked: 10 * SECOND,
-    };
-    let mut seen = seen(expiring(18));
-    seen.end = 18 * SECOND;
-    seen.sessions = vec![created];
-    assert_eq!(check(&seen), []);
-    seen.renewals = vec![Renewal {
-        agent: HostId(1),
-        session: session(1),
-        invoked: 12 * SECOND,
-        over: 12 * SECOND,
-        outcome: Outcome::Unknown,
-    }];
-    assert_eq!(
-        check(&seen),
-        [],
-        "nobody knows of a renewal that was not answered"
-    );
-    seen.renewals[0].outcome = Outcome::Ok(());
-    assert_eq!(ids(&seen), ["L4-never-early"]);
-}
-
-#[test]
-fn a_session_that_nobody_renews_has_to_end() {
-    let mut seen = seen(expiring(90));
-    seen.applied.truncate(1);
-    seen.sessions = vec![Created {
-        session: session(1),
-        ttl: TTL,
-        invoked: 10 * SECOND,
-    }];
-    seen.renewals = vec![Renewal {
-        agent: HostId(1),
-        session: session(1),
-        invoked: 12 * SECOND,
-        over: 13 * SECOND,
-        outcome: Outcome::Ok(()),
-    }];
-    seen.end = 22 * SECOND;
-    assert_eq!(check(&seen), []);
-    seen.end = 23 * SECOND;
-    assert_eq!(ids(&seen), ["L4-not-late"]);
-}
-
 fn tuple(asked: usize, values: &[&str]) -> Tuple {
     let row = |value: &&str| (!value.is_empty()).then(|| ((*value).to_owned(), 7));
     Tuple {
@@ -307,15 +257,11 @@ fn half_of_a_transaction_is_seen() {
 }
 
 fn brief(at: Nanos, value: Option<&str>, outcome: Outcome) -> KeyRefresh {
-    let ttl = Duration::from_secs(4);
     KeyRefresh {
-        agent: HostId(1),
         key: key("b"),
-        ttl,
         value: value.map(str::to_owned),
         invoked: at * SECOND,
         over: at * SECOND + SECOND / 2,
-        last_arrival: at * SECOND + SECOND / 2,
         outcome,
     }
 }
@@ -338,77 +284,6 @@ fn lapsing(at: Index) -> Vec<Applied> {
         applied(10, Command::Kv(put), took(true)),
         applied(at, Command::Expire(vec![expiry]), Reply::Done),
     ]
-}
-
-#[test]
-fn a_key_that_goes_before_its_time_is_seen_and_a_refresh_moves_that() {
-    let checked = |at, signs: &[KeyRefresh]| {
-        let written = [brief(10, Some("v"), Outcome::Ok(()))];
-        ids(&LockObservations {
-            signs: [&written, signs].concat(),
-            applied: lapsing(at),
-            end: at * SECOND,
-            ..LockObservations::default()
-        })
-    };
-    assert_eq!(checked(14, &[]), [""; 0]);
-    assert_eq!(checked(13, &[]), ["L7-key-never-early"]);
-    assert_eq!(
-        checked(14, &[brief(12, None, Outcome::Unknown)]),
-        [""; 0],
-        "nobody knows of a refresh that was not answered"
-    );
-    assert_eq!(
-        checked(14, &[brief(12, None, Outcome::Ok(()))]),
-        ["L7-key-never-early"]
-    );
-    assert_eq!(checked(16, &[brief(12, None, Outcome::Ok(()))]), [""; 0]);
-}
-
-#[test]
-fn a_key_that_stays_after_its_time_is_seen_unless_there_was_an_election() {
-    let signs = vec![
-        brief(10, Some("v"), Outcome::Ok(())),
-        brief(12, None, Outcome::Ok(())),
-    ];
-    let mut seen = LockObservations {
-        signs,
-        applied: lapsing(18),
-        end: 18 * SECOND,
-        ..LockObservations::default()
-    };
-    assert_eq!(check(&seen), []);
-    seen.applied = lapsing(19);
-    assert_eq!(ids(&seen), ["L7-key-not-late"]);
-    seen.roles = vec![RoleChange {
-        at: 15 * SECOND,
-        server: HostId(1),
-        term: 2,
-        last: (1, 10),
-    }];
-    assert_eq!(check(&seen), []);
-    seen.applied.truncate(1);
-    seen.end = 21 * SECOND;
-    assert_eq!(ids(&seen), ["L7-key-not-late"]);
-}
-
-#[test]
-fn a_refresh_that_a_cut_link_delayed_restarts_the_ttl_when_it_arrives() {
-    let checked = |expires_at| {
-        let delayed = KeyRefresh {
-            last_arrival: 15 * SECOND,
-            ..brief(12, None, Outcome::Ok(()))
-        };
-        ids(&LockObservations {
-            signs: vec![brief(10, Some("v"), Outcome::Ok(())), delayed],
-            applied: lapsing(expires_at),
-            end: expires_at * SECOND,
-            ..LockObservations::default()
-        })
-    };
-
-    assert_eq!(checked(20), [""; 0]);
-    assert_eq!(checked(21), ["L7-key-not-late"]);
 }
 
 #[test]
@@ -438,7 +313,6 @@ fn whoever_has_a_keys_time_begin_again_is_reported_the_truth() {
 fn a_session_that_is_renewed_after_its_end_is_seen() {
     let mut seen = seen(expiring(18));
     seen.renewals = vec![Renewal {
-        agent: HostId(1),
         session: session(1),
         invoked: 19 * SECOND,
         over: 19 * SECOND,
@@ -447,21 +321,4 @@ fn a_session_that_is_renewed_after_its_end_is_seen() {
     assert_eq!(check(&seen), []);
     seen.renewals[0].outcome = Outcome::Ok(());
     assert_eq!(ids(&seen), ["L13-ended-stays-ended"]);
-}
-
-#[test]
-fn a_refresh_that_waited_may_be_that_of_a_key_which_a_late_write_brought_back() {
-    let mut seen = seen(lapsing(14));
-    let waited = KeyRefresh {
-        over: 16 * SECOND,
-        ..brief(13, None, Outcome::Ok(()))
-    };
-    seen.signs = vec![brief(10, Some("v"), Outcome::Ok(())), waited];
-    assert!(ids(&seen).contains(&"L7-key-never-early"));
-    seen.applied.push(Applied {
-        index: 15,
-        at: 15 * SECOND,
-        ..seen.applied[0].clone()
-    });
-    assert!(!ids(&seen).contains(&"L7-key-never-early"));
 }

@@ -3,7 +3,7 @@
 use super::checked;
 use muster_model::NodeId;
 use sim_record::observation::{DiskEvent, Granted, OnDisk, RoleChange};
-use sim_record::{Fault, HostId, InjectedFault, PlanSyntax, Record};
+use sim_record::{HostId, Record};
 use std::collections::BTreeSet;
 
 const SECOND: u64 = 1_000_000_000;
@@ -214,36 +214,5 @@ fn a_log_ends_with_a_failed_sync_and_a_new_disk_is_a_new_server() {
     assert_eq!(
         (back_as(5), back_as(3)),
         (vec![], vec!["F8-new-disk-new-server"])
-    );
-}
-
-#[test]
-fn a_deaf_follower_is_no_reason_for_an_election() {
-    let elected_under = |fault| {
-        checked(|record| {
-            let fault = Fault::from_words(fault).unwrap();
-            record.applied.push(sim_record::observation::Applied {
-                server: HostId(3),
-                ..record.applied[0].clone()
-            });
-            record.injected = Some(vec![InjectedFault {
-                hosts: fault.hosts(None),
-                fault,
-                from: 20 * SECOND,
-                to: None,
-            }]);
-            record.roles = [1, 2]
-                .map(|n| RoleChange {
-                    at: n * 15 * SECOND,
-                    server: HostId(n as u16),
-                    term: n,
-                    last: (1, 8),
-                })
-                .to_vec();
-        })
-    };
-    assert_eq!(
-        ["deafen n3", "deafen n1"].map(elected_under),
-        [vec!["R14-leader-stays"], vec![]]
     );
 }

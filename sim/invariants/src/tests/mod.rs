@@ -6,8 +6,8 @@ use muster_checker::{Found, Headers, History, Verdict, read_lines};
 use muster_model::NodeId;
 use muster_state::{Command, Condition, KvCommand, Reply};
 use sim_record::observation::{
-    Applied, Boot, Gauge, Granted, Installed, Listed, Liveness, LivenessProbe, Recovery,
-    RoleChange, Watched,
+    Applied, Boot, Gauge, Granted, Installed, Liveness, LivenessProbe, Recovery, RoleChange,
+    Watched,
 };
 use sim_record::{HostId, Record, Violation};
 use std::collections::{BTreeMap, BTreeSet};
@@ -243,35 +243,7 @@ fn a_server_that_answers_otherwise_than_the_reference_is_found() {
     assert_eq!(checked(refused(Reply::Took(true))), ["K4-index-honesty"]);
 }
 
-#[test]
-fn a_listing_of_no_single_state_is_found() {
-    let listed = |keys: Vec<(&str, Option<Found>)>, index| Listed {
-        prefix: "".into(),
-        invoked: 1,
-        returned: 2,
-        keys: keys
-            .into_iter()
-            .map(|(key, found)| (key.into(), found))
-            .collect(),
-        headers: headers(index),
-    };
-    let both = vec![("x", found("b", 6, 5)), ("y", found("c", 7, 7))];
-    assert_eq!(
-        checked(|r| r.listings = vec![listed(both.clone(), 7), listed(vec![("y", None)], 8)]),
-        [""; 0]
-    );
-    assert_eq!(
-        checked(|r| r.listings = vec![listed(both, 8)]),
-        ["B4-one-snapshot"]
-    );
-    let torn = vec![("x", found("a", 5, 5)), ("y", found("c", 7, 7))];
-    assert_eq!(
-        checked(|r| r.listings = vec![listed(torn, 7)]),
-        ["B4-one-snapshot"]
-    );
-}
-
-fn watched(after: u64, returned: u64, shows: Option<Found>, index: u64) -> Watched {
+fn watched(after: u64, returned: u64, index: u64) -> Watched {
     let (invoked, wait) = (5_500_000_000, 4_000_000_000);
     Watched {
         asked: HostId(1),
@@ -280,7 +252,6 @@ fn watched(after: u64, returned: u64, shows: Option<Found>, index: u64) -> Watch
         wait,
         invoked,
         returned,
-        found: shows,
         headers: headers(index),
     }
 }
@@ -307,33 +278,22 @@ fn recovery() -> Recovery {
 }
 
 #[test]
-fn blocking_reads_that_sleep_too_long_come_back_empty_handed_or_mix_states_are_found() {
+fn blocking_reads_that_sleep_too_long_or_come_back_empty_handed_are_found() {
     let one = |watch: Watched| {
         checked(move |r| {
             r.recovery = Some(recovery());
             r.watches = vec![watch];
         })
     };
-    assert_eq!(one(watched(5, 6_010_000_000, found("b", 6, 5), 6)), [""; 0]);
+    assert_eq!(one(watched(5, 6_010_000_000, 6)), [""; 0]);
+    assert_eq!(one(watched(9, 9_600_000_000, 8)), [""; 0]);
     assert_eq!(
-        one(watched(5, 7_500_000_000, found("b", 6, 5), 6)),
-        ["B1-no-lost-wake-up"]
-    );
-    assert_eq!(one(watched(9, 9_600_000_000, None, 8)), [""; 0]);
-    assert_eq!(
-        one(watched(9, 9_200_000_000, None, 8)),
+        one(watched(9, 9_200_000_000, 8)),
         [""; 0],
         "the node's clock may be fast"
     );
-    assert_eq!(one(watched(9, 12_000_000_000, None, 8)), ["B2-wait-ends"]);
-    assert_eq!(
-        one(watched(6, 6_000_000_000, found("b", 6, 5), 6)),
-        ["B3-index-rises"]
-    );
-    assert_eq!(
-        one(watched(5, 6_010_000_000, found("b", 6, 5), 8)),
-        ["B4-one-snapshot"]
-    );
+    assert_eq!(one(watched(9, 12_000_000_000, 8)), ["B2-wait-ends"]);
+    assert_eq!(one(watched(6, 6_000_000_000, 6)), ["B3-index-rises"]);
 }
 
 #[test]
@@ -374,7 +334,7 @@ fn stale(found: &str, index: u64, invoked: u64, age_ms: u64) -> String {
 }
 
 #[test]
-fn stale_reads_that_go_back_lie_about_their_age_or_never_were_are_found() {
+fn stale_reads_that_go_back_are_found() {
     let checked = |lines: &[String], boots: &[Boot]| {
         let record = Record {
             applied: log(),
@@ -417,19 +377,6 @@ fn stale_reads_that_go_back_lie_about_their_age_or_never_were_are_found() {
         checked(&elsewhere, &[]),
         [""; 0],
         "a client agent asks whom it likes"
-    );
-    assert_eq!(
-        checked(&[stale(old, 5, 6_900_000_000, 100)], &[]),
-        ["K3-stale-honesty"]
-    );
-    assert_eq!(
-        checked(&[stale(old, 5, 6_900_000_000, 900)], &[]),
-        [""; 0],
-        "it says that it is old"
-    );
-    assert_eq!(
-        checked(&[stale(old, 6, 6_050_000_000, 100)], &[]),
-        ["K3-stale-honesty"]
     );
 }
 

@@ -107,15 +107,15 @@ pub const ALL: &[Planted] = &[
     planted("forgotten-lock-delay", "locks", &["L11-lock-delay"], 100)
         .only(&[ProcessCrash, Transfer])
         .about("a new leader ends the lock-delays that it finds"),
-    planted("unarmed-ttls", "locks", &["L4-not-late"], 20).about("a new leader starts no timers for the sessions that it finds"),
-    planted("early-ttl", "locks", &["L4-never-early"], 20).about("a session expires after nine tenths of its lifetime"),
-    planted("expiry-gives-up", "locks", &["L4-not-late"], 100)
+    planted("unarmed-ttls", "locks", &["Q11-timers"], 20).about("a new leader starts no timers for the sessions that it finds"),
+    planted("early-ttl", "locks", &["Q11-timers"], 20).about("a session expires after nine tenths of its lifetime"),
+    planted("expiry-gives-up", "locks", &["Q11-timers"], 100)
         .with_overrides(ScenarioOverrides { servers: Some(1), ..ScenarioOverrides::only(&[DiskFull]) })
         .about("the leader stops expiring a session after six failed attempts"),
     planted("lock-outlives-session", "locks", &["L12-holder-exists"], 20).about("a session ends, and its keys stay locked"),
-    planted("lost-wake-up", "catalog", &["C6-no-lost-wake-up"], 100)
+    planted("lost-wake-up", "catalog", &["Q4-wakes-on-change"], 100)
         .about("a blocking query does not recheck between its read and its wait"),
-    planted("index-newer-than-body", "chaos", &["B4-one-snapshot"], 20)
+    planted("index-newer-than-body", "chaos", &["Q2-answer-at-its-index", "Q1-answer-by-the-model"], 20)
         .about("a woken blocking query returns the old rows with the new index"),
     planted("silent-restore", "changes", &["B8-restore-wakes"], 50).only(&[Clock]).about("a restore wakes no blocking query"),
     planted("ignored-second-death", "rumors", &["G6-no-resurrection"], 10)
@@ -231,6 +231,17 @@ pub const ALL: &[Planted] = &[
         .about("a server that has lost entries votes for nobody, not even for a server that has them"),
     planted("unkept-files", "core", &["H1-acknowledged-is-kept"], 100)
         .about("a server deletes its log and its snapshots when a recovery replaces them"),
+    planted("hasty-ttl", "catalog", &["C5-ttl-on-time"], 200)
+        .with_features()
+        .about("a TTL that ran out while its agent was frozen turns critical at once, although a heartbeat is due"),
+    planted("pre-vote-beside-leader", "chaos", &["R14-leader-stays"], 200)
+        .with_features()
+        .about("a follower grants pre-votes while it hears its leader, so one cut link deposes that"),
+    planted("heartbeat-as-contact", "chaos", &["Q1-answer-by-the-model"], 200)
+        .with_features()
+        .about("heartbeats count as contact while entries are missing, so a lagging follower reports a fresh state"),
+    planted("uncounted-later-term", "core", &["H4-majority-elects", "H5-deadlock-has-way-out"], 400)
+        .about("a pre-vote that is refused only for a later term does not count, so the best log never campaigns"),
     planted("no-scrub", "integrity", &["F12-damage-is-repaired"], 20)
         .only(&[FaultKind::Rot])
         .about("a running server never reads its files, so rot stays until it restarts"),

@@ -9,7 +9,7 @@ use crate::harness::peers_file;
 use crate::harness::script::{configure, note};
 use muster_model::{Index, NodeId};
 use serde_json::{Value, json};
-use sim_record::observation::{Applied, Installed};
+use sim_record::observation::Installed;
 use sim_record::{Crash, Fault, FaultTarget, HostId, Records};
 use sim_world as world;
 use sim_world::runtime::KernelWait;
@@ -108,7 +108,7 @@ impl Operator {
         self.prune_members().await.map(drop)
     }
 
-    /// Whether every server votes with its present disk, and a new one could be given the right gossip key and release.
+    /// Whether every server votes with its present disk, and a new one could be given the right gossip key.
     pub(super) fn may_destroy_disks(&self) -> bool {
         let present: Option<BTreeSet<NodeId>> =
             self.plan.servers.iter().copied().map(node_id).collect();
@@ -122,12 +122,7 @@ impl Operator {
         let knows_key =
             !LOGBOOK.with_borrow(|log| log.has_open_key_rotation || log.absent.is_some());
 
-        // A new cluster that loses its older servers starts at the newest level, and locks that release out.
-        let knows_release = self.plan.older.is_empty() || has_format_level();
-
-        let has_stray_server =
-            LOGBOOK.with_borrow(|log| log.has_stray_file || log.has_abandoned_server);
-        are_voters && knows_key && knows_release && !has_stray_server
+        are_voters && knows_key
     }
 
     /// The running servers whose logs end with the last entry that was applied anywhere.
@@ -223,10 +218,6 @@ fn seen() -> Records {
 pub(super) fn node_id(host: HostId) -> Option<NodeId> {
     let disk = world::with(|w| w.host(host).disk);
     seen().with(|record| record.identities.get(&(host, disk)).copied())
-}
-
-fn has_format_level() -> bool {
-    seen().with(|record| record.applied.iter().any(Applied::raises_format))
 }
 
 fn last_applied() -> (u64, Index) {

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use hyper::Method;
 use muster_checker::{Action, Found, Headers, Mode, Nanos, Operation, Outcome as Completion};
 use sim_record::Outcome;
-use sim_record::observation::{Listed, Malformed, Watched};
+use sim_record::observation::{Malformed, Watched};
 use sim_world::now;
 use std::sync::Arc;
 use std::time::Duration;
@@ -126,13 +126,6 @@ impl KvClient {
                 if what == Listing::Entries {
                     self.list_as_reads(known, &keys, invoked, returned);
                 }
-                self.recorder.listed(Listed {
-                    prefix: PREFIX.into(),
-                    invoked,
-                    returned,
-                    keys,
-                    headers,
-                });
                 RequestResult::Answered(None, headers)
             }
             Ok(Outcome::Failed | Outcome::Unknown) => RequestResult::Failed,
@@ -194,7 +187,7 @@ impl KvClient {
         match of_read(&reply, key) {
             Ok(Outcome::Ok((found, headers))) => {
                 let (asked, wait) = (self.connection.to(), wait.as_millis() as u64 * 1_000_000);
-                let (key, found, returned) = (key.clone(), found.clone(), now());
+                let (key, returned) = (key.clone(), now());
                 self.recorder.watched(Watched {
                     asked,
                     key,
@@ -202,7 +195,6 @@ impl KvClient {
                     wait,
                     invoked,
                     returned,
-                    found: found.clone(),
                     headers,
                 });
                 RequestResult::Answered(found, headers)

@@ -1,5 +1,6 @@
 //! The simulator's HTTP client: one keep-alive connection to an agent.
 
+use super::calls;
 use crate::harness::real_agent::user_request;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
@@ -8,7 +9,7 @@ use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper::{HeaderMap, Method};
 use hyper_util::rt::TokioIo;
 use muster_runtime::{self as runtime, Runtime};
-use sim_record::{Entry, HostId};
+use sim_record::{Entry, HostId, ImpairedSpan, Impairment};
 use sim_world::runtime::Sim;
 use sim_world::{self as world, Topic, now};
 use std::time::Duration;
@@ -87,6 +88,8 @@ pub struct Connection {
     /// The number under which a history has its requests.
     client: Option<u32>,
     open: Option<SendRequest<Full<Bytes>>>,
+    /// When it last sent a request.
+    last_used: u64,
 }
 
 /// A streaming response.
@@ -144,6 +147,7 @@ impl Connection {
             port,
             client: CLIENT.try_with(|client| *client).ok(),
             open: None,
+            last_used: now(),
         }
     }
 
@@ -187,7 +191,50 @@ impl Connection {
         body: Bytes,
         timeout: Duration,
     ) -> Result<Reply, NoReply> {
+        let Some(client) = self.client.filter(|_| calls::is_recorded(path)) else {
+            return self.send(method, path, headers, body, timeout).await;
+        };
+
+        let mut call = calls::begin(self.to, method.as_str(), path);
+        call.body = String::from_utf8_lossy(&body).into_owned();
+        call.is_on_old_connection = self.may_be_broken();
+
+        let reply = self.send(method, path, headers, body, timeout).await;
+        if !matches!(reply, Err(NoReply::NotSent)) {
+            calls::end_request(client, call, reply.as_ref().ok());
+        }
+        reply
+    }
+
+    /// Whether a fault has met the open connection since its last request. The next one may then fail, however long
+    /// ago that was, which says nothing about the agent.
+    pub(crate) fn may_be_broken(&self) -> bool {
+        let breaking = [
+            Impairment::Down(self.to),
+            Impairment::Unreachable(self.to),
+            Impairment::BrokenConnections(self.to),
+        ];
+        let breaks_it =
+            |span: &ImpairedSpan| span.time.end >= self.last_used && breaking.contains(&span.what);
+
+        self.open.is_some() && world::with(|w| w.impairments.iter().any(breaks_it))
+    }
+
+    /// Makes the next request open a new connection.
+    pub(crate) fn close(&mut self) {
+        self.open = None;
+    }
+
+    async fn send(
+        &mut self,
+        method: Method,
+        path: &str,
+        headers: HeaderMap,
+        body: Bytes,
+        timeout: Duration,
+    ) -> Result<Reply, NoReply> {
         let sent = now();
+        self.last_used = sent;
         runtime::timeout::<Sim, _>(timeout, self.connect())
             .await
             .map_err(|_| NoReply::NotSent)??;

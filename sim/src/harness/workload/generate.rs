@@ -1,12 +1,12 @@
 //! Generates the KV workload from a seed.
 
-use sim_plan::{Job, Op, Pacing, Plan};
+use sim_plan::{Job, Op, Pacing, Plan, Workload};
 use sim_record::Prng;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// The common prefix of all keys, so that one prefix read returns them all.
-pub const PREFIX: &str = "w/";
+pub const PREFIX: &str = Workload::Keys.prefix();
 /// With more clients on one key the linearizability search may not finish.
 const MAX_USERS: u64 = 10;
 

@@ -3,6 +3,7 @@
 //! The plan lists their operations, and a [`HistoryRecording`] collects the results for the checker and the invariants.
 //! Every value is written once. A request without a response has an unknown outcome.
 
+pub(crate) mod calls;
 mod client;
 mod connection;
 mod generate;
@@ -22,14 +23,14 @@ pub use trial::trials;
 pub use user::action;
 
 use crate::harness::Nodes;
-use sim_plan::{Plan, Schedule};
+use sim_plan::{Plan, Schedule, Workload};
 use sim_world::runtime::JoinHandle;
 use std::sync::Arc;
 
 /// Starts all users of `plan`. Each task ends when its last request completes or times out.
 pub fn start(nodes: &Nodes, plan: &Arc<Plan>, recorder: &HistoryRecorder) -> Vec<JoinHandle<()>> {
-    let keys = plan.keys();
-    Schedule::all(plan)
+    let keys = plan.keys(PREFIX);
+    Schedule::of(plan, Workload::Keys)
         .map(|schedule| {
             nodes.spawn(
                 schedule.program().machine,

@@ -2,7 +2,7 @@
 
 use muster_checker::{History, Operation};
 use sim_record::Record;
-use sim_record::observation::{Listed, Malformed, Watched};
+use sim_record::observation::{Malformed, Watched};
 use std::sync::{Arc, Mutex};
 
 /// All requests and responses of the KV workload.
@@ -10,8 +10,6 @@ use std::sync::{Arc, Mutex};
 pub struct HistoryRecording {
     /// Single-key requests.
     pub history: History,
-    /// Answered reads of prefixes.
-    pub listings: Vec<Listed>,
     /// Answered blocking reads.
     pub watches: Vec<Watched>,
     /// Responses that do not have Consul's shape.
@@ -21,7 +19,6 @@ pub struct HistoryRecording {
 impl HistoryRecording {
     /// Returns the history and moves the rest into `record`.
     pub fn into_record(self, record: &mut Record) -> History {
-        record.listings.extend(self.listings);
         record.watches.extend(self.watches);
         record.malformed.extend(self.malformed);
         self.history
@@ -46,10 +43,6 @@ impl HistoryRecorder {
     /// Records a completed or abandoned request.
     pub fn operation(&self, operation: Operation) {
         self.lock().history.operations.push(operation);
-    }
-
-    pub(super) fn listed(&self, listed: Listed) {
-        self.lock().listings.push(listed);
     }
 
     pub(super) fn watched(&self, watched: Watched) {

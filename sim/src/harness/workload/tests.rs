@@ -376,5 +376,5 @@ fn a_run_repeats_with_all_its_requests() {
     let (one, again) = (run(3, Flaw::None).1, run(3, Flaw::None).1);
     assert_eq!(one.history, again.history);
     assert_eq!(one.watches, again.watches);
-    assert!(!one.watches.is_empty() || !one.listings.is_empty());
+    assert!(!one.watches.is_empty());
 }

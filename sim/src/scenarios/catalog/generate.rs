@@ -6,7 +6,7 @@ use sim_plan::{
     FaultKind, FaultProfile, Feature, Job, Op, Pacing, Plan, ScenarioOverrides, ScheduledFault,
     Step,
 };
-use sim_record::{Fault, HostId, Prng};
+use sim_record::{Fault, FaultTarget, HostId, Prng};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,17 +21,20 @@ pub const PROFILE: FaultProfile = FaultProfile {
     runbooks: FaultKind::MAINTENANCE_AND_RECOVERY,
     runbook_ppm: 100_000,
     jobs: &["instance", "meddler", "watcher", "resolver"],
-    prefix: "",
-    finish: generate_programs,
+    finish: |plan, overrides| {
+        generate_outage(plan, overrides);
+        generate(plan);
+        aim_at_ttls(plan, overrides);
+    },
 };
 /// How long all servers are down in runs with an outage.
 const OUTAGE: Duration = Duration::from_secs(600);
 /// One run in this many has an outage.
 const OUTAGES: u64 = 16;
 
-fn generate_programs(plan: &mut Plan, overrides: &ScenarioOverrides) {
-    let mut rng = Prng::new(plan.seed, "catalog", 0);
-    if rng.below(OUTAGES) == 0
+fn generate_outage(plan: &mut Plan, overrides: &ScenarioOverrides) {
+    if Prng::new(plan.seed, "outage", 0).below(OUTAGES) == 0
+        && !plan.is_dense(&PROFILE)
         && overrides.kinds.is_empty()
         && !overrides.without.contains(&FaultKind::PowerLoss)
     {
@@ -45,7 +48,12 @@ fn generate_programs(plan: &mut Plan, overrides: &ScenarioOverrides) {
         let dropped = plan.clients.split_off(plan.clients.len().min(3));
         plan.drifts.retain(|(host, _)| !dropped.contains(host));
     }
-    let (agents, until) = (plan.agents(), plan.storm + PROFILE.afterwards);
+}
+
+/// Adds the workload's clients to `plan`.
+pub(in crate::scenarios) fn generate(plan: &mut Plan) {
+    let mut rng = Prng::new(plan.seed, "catalog", 0);
+    let (agents, until) = (plan.agents(), plan.workload_end());
     agents
         .iter()
         .for_each(|agent| generate_instances(plan, *agent, until));
@@ -88,6 +96,29 @@ fn generate_programs(plan: &mut Plan, overrides: &ScenarioOverrides) {
     for _ in 0..rng.within(2..5) {
         plan.add_program(Job::Resolver(*rng.pick(&agents)), Vec::new());
     }
+}
+
+/// Pauses agents until just before or just after a TTL of theirs runs out, or well beyond it.
+fn aim_at_ttls(plan: &mut Plan, overrides: &ScenarioOverrides) {
+    if !overrides.kinds.is_empty() || !overrides.without.is_empty() {
+        return;
+    }
+
+    let mut rng = Prng::new(plan.seed, "deadlines", 0);
+    for program in &plan.programs {
+        let Job::Instance(_, _, agent, Probe::Ttl(ttl)) = program.job else {
+            continue;
+        };
+
+        let lasts = ttl.mul_f64(*rng.pick(&[0.7, 1.0, 1.3])) + rng.millis(0..3_000);
+        let at = rng.millis(8_000..PROFILE.lasts.as_millis() as u64);
+        if at + lasts <= plan.storm && rng.chance(400_000) {
+            let fault = Fault::Freeze(FaultTarget::At(agent));
+            plan.scheduled_faults
+                .push(ScheduledFault { at, lasts, fault });
+        }
+    }
+    plan.scheduled_faults.sort_by_key(|scheduled| scheduled.at);
 }
 
 fn generate_instances(plan: &mut Plan, agent: HostId, until: Duration) {

@@ -1,5 +1,6 @@
-//! The `catalog` scenario: clients register instances, checks flap and watchers read while faults are injected. After
-//! the faults the catalog must converge to the union of the agents' registrations.
+//! The workload of `catalog`: clients register instances, checks flap and watchers read.
+//!
+//! After the faults the catalog must converge to the union of the agents' registrations.
 
 mod comeback;
 mod deploy;
@@ -18,17 +19,18 @@ pub use generate::PROFILE;
 pub use plan::CatalogPlan;
 pub use union::differences;
 
+pub(super) use generate::generate;
+
 use crate::harness::cluster::Sidecar;
 use crate::harness::{Cluster, Findings, RealAgent};
-use muster_checker::History;
 use muster_model::simulation::is_planted;
 use muster_runtime::Runtime;
 use recorder::CatalogRecorder;
 use sim_invariants as invariants;
 use sim_invariants::Availability;
-use sim_invariants::catalog::observed::CatalogObservations;
+use sim_invariants::catalog::observed::{CatalogObservations, Union};
 use sim_plan::{Job, Plan};
-use sim_record::{Entry, Violation};
+use sim_record::{Entry, Record};
 use sim_world as world;
 use sim_world::runtime::disk::FsyncMode;
 use sim_world::runtime::{JoinHandle, KernelWait, Sim};
@@ -36,53 +38,70 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Runs a plan.
-pub async fn catalog(plan: Arc<Plan>) -> Findings {
-    let plan = Arc::new(CatalogPlan::of(&plan));
-    let recorder = CatalogRecorder::new(&plan);
-    let (companion, shared) = (plan.clone(), recorder.clone());
-    let sidecar: Sidecar =
-        Arc::new(move |host| Box::pin(sidecar::sidecar(host, companion.clone(), shared.clone())));
-    let cluster = Arc::new(Cluster::<RealAgent>::start_with(&plan.base, sidecar));
-    for host in plan
-        .base
-        .clients
-        .iter()
-        .filter(|_| is_planted("lying-agents"))
-    {
-        world::with(|w| w.host(*host).disk_state.hardware.fsync_mode = FsyncMode::Lying);
+/// The clients and services of one run.
+pub(super) struct CatalogWorkload {
+    plan: Arc<CatalogPlan>,
+    recorder: CatalogRecorder,
+    /// Set by [`settle`](Self::settle).
+    union: Option<Union>,
+}
+
+impl CatalogWorkload {
+    pub fn prepare(plan: &Arc<Plan>) -> CatalogWorkload {
+        let plan = Arc::new(CatalogPlan::of(plan));
+        CatalogWorkload {
+            recorder: CatalogRecorder::new(&plan),
+            plan,
+            union: None,
+        }
     }
-    let programs = start(&cluster, &plan, &recorder);
-    drop(Sim::spawn(change_behaviors(plan.clone(), recorder.clone())));
-    drop(Sim::spawn(inside::follow(
-        cluster.clone(),
-        recorder.clone(),
-    )));
-    cluster.inject_faults(&plan.base).await;
-    KernelWait::after(plan.until.saturating_sub(recorder.passed())).await;
-    for program in programs {
-        program.await.expect("users' hosts have no faults");
+
+    /// The services that run beside each agent.
+    pub fn sidecar(&self) -> Sidecar {
+        let (plan, recorder) = (self.plan.clone(), self.recorder.clone());
+        Arc::new(move |host| Box::pin(sidecar::sidecar(host, plan.clone(), recorder.clone())))
     }
-    let union = union::settle(&cluster, &plan, &recorder).await;
-    let record = world::with(|w| w.take_record());
-    let mut seen = recorder.take();
-    seen.injected = cluster.faults.injected();
-    seen.boots.clone_from(&record.boots);
-    seen.applied = record.applied.iter().map(Into::into).collect();
-    seen.union = Some(union);
-    seen.end = world::with(|w| w.now());
-    let checked = invariants::check(&record, &History::default());
-    let violations: Vec<Violation> = checked
-        .violations
-        .into_iter()
-        .chain(invariants::catalog::check(
-            &seen,
-            &Availability::of(&record),
-        ))
-        .collect();
-    Findings {
-        violations,
-        counts: counts(&seen, record.roles.len()),
+
+    pub fn start(&self, cluster: &Arc<Cluster<RealAgent>>) -> Vec<JoinHandle<()>> {
+        let (plan, recorder) = (&self.plan, &self.recorder);
+        if is_planted("lying-agents") {
+            for host in &plan.base.clients {
+                world::with(|w| w.host(*host).disk_state.hardware.fsync_mode = FsyncMode::Lying);
+            }
+        }
+
+        let programs = start(cluster, plan, recorder);
+        drop(Sim::spawn(change_behaviors(plan.clone(), recorder.clone())));
+        drop(Sim::spawn(inside::follow(
+            cluster.clone(),
+            recorder.clone(),
+        )));
+        programs
+    }
+
+    /// Waits for the end of the workload, and until the catalog agrees with the agents.
+    pub async fn settle(&mut self, cluster: &Cluster<RealAgent>) {
+        KernelWait::after(self.plan.until.saturating_sub(self.recorder.passed())).await;
+        self.union = Some(union::settle(cluster, &self.plan, &self.recorder).await);
+    }
+
+    pub fn check(
+        self,
+        cluster: &Cluster<RealAgent>,
+        record: &Record,
+        availability: &Availability,
+    ) -> Findings {
+        let mut seen = self.recorder.take();
+        seen.injected = cluster.faults.injected();
+        seen.boots.clone_from(&record.boots);
+        seen.applied = record.applied.iter().map(Into::into).collect();
+        seen.union = self.union;
+        seen.end = world::now();
+
+        Findings {
+            violations: invariants::catalog::check(&seen, availability),
+            counts: counts(&seen),
+        }
     }
 }
 
@@ -135,12 +154,7 @@ async fn change_behaviors(plan: Arc<CatalogPlan>, recorder: CatalogRecorder) {
     }
 }
 
-fn counts(seen: &CatalogObservations, leaders: usize) -> BTreeMap<&'static str, u64> {
-    let healthy = seen
-        .reads
-        .iter()
-        .filter(|observed_read| observed_read.after > 0)
-        .count();
+fn counts(seen: &CatalogObservations) -> BTreeMap<&'static str, u64> {
     let agreed = seen
         .union
         .as_ref()
@@ -161,12 +175,9 @@ fn counts(seen: &CatalogObservations, leaders: usize) -> BTreeMap<&'static str, 
         ),
         ("heartbeats", seen.heartbeats.len() as u64),
         ("looks", seen.reads.len() as u64),
-        ("blocking", healthy as u64),
         ("names", seen.lookups.len() as u64),
         ("turns", seen.behavior_changes.len() as u64),
         ("inside", seen.inside.len() as u64),
-        ("elections", leaders as u64),
-        ("faults", seen.injected.len() as u64),
         ("agreed-ms", agreed),
     ])
 }

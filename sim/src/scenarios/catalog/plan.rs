@@ -2,7 +2,7 @@
 
 use sim_invariants::catalog::observed::{Instance, InstanceOp};
 use sim_plan::catalog::{EndpointBehavior, Probe, Staleness, Subject};
-use sim_plan::{Job, Op, Plan, Program, Step};
+use sim_plan::{Job, Op, Plan, Program, Step, Workload};
 use sim_record::HostId;
 use std::sync::Arc;
 use std::time::Duration;
@@ -96,7 +96,7 @@ impl CatalogPlan {
             watchers,
             resolvers,
         ) = Default::default();
-        let until = base.storm + super::PROFILE.afterwards;
+        let until = base.workload_end();
         let mut plan = CatalogPlan {
             base: base.clone(),
             instances,
@@ -109,12 +109,14 @@ impl CatalogPlan {
             resolvers,
             until,
         };
+        let all = base.programs.iter();
+        let programs = all.filter(|it| it.job.workload() == Workload::Catalog);
         for Program {
             number,
             machine,
             job,
             steps,
-        } in base.programs.iter().cloned()
+        } in programs.cloned()
         {
             match job {
                 Job::Instance(id, service, agent, probe) => {

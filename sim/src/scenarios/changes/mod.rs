@@ -1,5 +1,5 @@
-//! The `changes` scenario: writers, subscribers of change streams, and clients that save and restore archives run under
-//! faults. After the faults every change must reach every subscriber.
+//! The workload of `changes`: writers, subscribers of change streams, and clients that save and restore archives.
+//! After the faults every change must reach every subscriber.
 
 mod follower;
 mod keeper;
@@ -11,121 +11,99 @@ mod writer;
 
 pub use plan::PROFILE;
 
+pub(super) use plan::generate;
+
 use crate::harness::real_agent::final_states;
 use crate::harness::workload::HistoryRecorder;
-use crate::harness::{Cluster, Findings, RealAgent};
+use crate::harness::{Cluster, Findings, Nodes, RealAgent};
 use muster_checker::rounds::Budget;
 use muster_checker::{self as checker, Verdict};
 use recorder::ChangesRecorder;
-use sim_invariants as invariants;
 use sim_invariants::changes::observed::{ChangeObservations, FeedEvent, ResumeResult};
-use sim_invariants::history_violation;
-use sim_plan::{Job, Op, Plan, Schedule};
-use sim_record::{Outcome, Violation};
-use sim_world::runtime::KernelWait;
+use sim_invariants::{self as invariants, Availability, history_violation};
+use sim_plan::{Job, Op, Plan, Schedule, Workload};
+use sim_record::{Outcome, Record, Violation};
+use sim_world::runtime::JoinHandle;
 use sim_world::{self as world, Archives};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Runs a plan.
-pub async fn changes(plan: Arc<Plan>) -> Findings {
-    let (observations, recorder) = (ChangesRecorder::default(), HistoryRecorder::new());
-    world::with(|w| w.archives = Archives::Checked);
-    let cluster = Cluster::<RealAgent>::start(&plan);
-    let programs = start(&cluster, &plan, &observations, &recorder);
-    cluster.inject_faults(&plan).await;
-    let recovery_from = world::with(|w| w.now());
-    for program in programs {
-        program.await.expect("users' hosts have no faults");
-    }
-    KernelWait::after(plan::end(&plan).saturating_sub(observations.passed())).await;
-    let ends = final_states(&cluster);
-    let mut record = world::with(|w| w.take_record());
-    let history = recorder.take().into_record(&mut record);
-    let seen = ChangeObservations {
-        ends,
-        applied: record.applied.clone(),
-        recovery_from,
-        end: world::with(|w| w.now()),
-        ..observations.take()
-    };
-    let mut violations = invariants::check(&record, &Default::default()).violations;
-    violations.extend(invariants::changes::check(
-        &seen,
-        &invariants::Availability::of(&record),
-    ));
-    let silent = plan
-        .servers
-        .iter()
-        .filter(|host| !seen.ends.iter().any(|end| end.server == **host));
-    violations.extend(silent.map(|host| Violation {
-        id: "R12-liveness",
-        message: format!("{host} does not run at the end"),
-        at: seen.end,
-    }));
-    // A restore brings back older indexes, so they no longer imply an order.
-    let writes = match plan.steps().all(|step| step.op != Op::Restore) {
-        true => checker::check(&history, None, Budget::default()),
-        false => checker::check_apart_from_indexes(&history, Budget::default()),
-    };
-    sim_world::timeline::history(&history, &writes);
-    if writes.verdict() == Verdict::Illegal {
-        violations.extend(history_violation(&writes).map(|found| Violation {
-            id: "K1-linearizable",
-            ..found
-        }));
-    }
-    let mut counts = counts(&seen);
-    counts.insert("operations", history.operations.len() as u64);
-    counts.insert(
-        "requests",
-        history
-            .operations
-            .iter()
-            .filter(|operation| operation.returned().is_some())
-            .count() as u64,
-    );
-    counts.insert("undecided", writes.undecided.len() as u64);
-    counts.insert("elections", record.roles.len() as u64);
-    counts.insert("faults", plan.scheduled_faults.len() as u64);
-    Findings { violations, counts }
+/// The clients of one run.
+pub(super) struct ChangesWorkload {
+    observations: ChangesRecorder,
+    /// A restore is a write of every key in it, which the log does not show as such.
+    history: HistoryRecorder,
 }
 
-fn start(
-    cluster: &Cluster<RealAgent>,
-    plan: &Arc<Plan>,
-    observations: &ChangesRecorder,
-    recorder: &HistoryRecorder,
-) -> Vec<sim_world::runtime::JoinHandle<()>> {
-    let (nodes, keys) = (&cluster.nodes, plan.keys());
-    let start = |schedule: Schedule| match (schedule.client(), schedule.program().job.clone()) {
-        (client, Job::Follower(prefix)) => nodes.spawn_client(
-            client,
-            follower::follow(schedule, prefix, observations.clone()),
-        ),
-        (client, Job::Waiter(agent)) => {
-            nodes.spawn_client(client, waiter::wait(agent, plan.clone()))
+impl ChangesWorkload {
+    /// Call it before the agents start.
+    pub fn prepare() -> ChangesWorkload {
+        world::with(|w| w.archives = Archives::Checked);
+        ChangesWorkload {
+            observations: ChangesRecorder::default(),
+            history: HistoryRecorder::new(),
         }
-        (client, Job::Keeper) => nodes.spawn_client(
-            client,
-            keeper::keep(
-                schedule,
-                keys.clone(),
-                observations.clone(),
-                recorder.clone(),
-            ),
-        ),
-        (client, _) => nodes.spawn_client(
-            client,
-            writer::write(
-                schedule,
-                keys.clone(),
-                observations.clone(),
-                recorder.clone(),
-            ),
-        ),
-    };
-    Schedule::all(plan).map(start).collect()
+    }
+
+    pub fn start(&self, nodes: &Nodes, plan: &Arc<Plan>) -> Vec<JoinHandle<()>> {
+        let keys = plan.keys(plan::PREFIX);
+        let start = |schedule: Schedule| {
+            let (client, keys) = (schedule.client(), keys.clone());
+            let (seen, history) = (self.observations.clone(), self.history.clone());
+            match schedule.program().job.clone() {
+                Job::Follower(prefix) => {
+                    nodes.spawn_client(client, follower::follow(schedule, prefix, seen))
+                }
+                Job::Waiter(agent) => nodes.spawn_client(client, waiter::wait(agent, plan.clone())),
+                Job::Keeper => {
+                    nodes.spawn_client(client, keeper::keep(schedule, keys, seen, history))
+                }
+                _ => nodes.spawn_client(client, writer::write(schedule, keys, seen, history)),
+            }
+        };
+        Schedule::of(plan, Workload::Changes).map(start).collect()
+    }
+
+    pub fn check(
+        self,
+        cluster: &Cluster<RealAgent>,
+        plan: &Plan,
+        record: &Record,
+        availability: &Availability,
+    ) -> Findings {
+        let recording = self.history.take();
+        let history = recording.history;
+
+        let mut seen = ChangeObservations {
+            ends: final_states(cluster),
+            applied: record.applied.clone(),
+            recovery_from: record.recovery.as_ref().map_or(0, |it| it.from),
+            // The subscribers leave then, and the run may go on.
+            end: plan::end(plan).as_nanos() as u64,
+            ..self.observations.take()
+        };
+        seen.malformed.extend(recording.malformed);
+        let mut violations = invariants::changes::check(&seen, availability);
+
+        // A restore brings back older indexes, so they no longer imply an order.
+        let writes = if plan.steps().any(|step| step.op == Op::Restore) {
+            checker::check_apart_from_indexes(&history, Budget::default())
+        } else {
+            checker::check(&history, None, Budget::default())
+        };
+        sim_world::timeline::history(&history, &writes);
+        if writes.verdict() == Verdict::Illegal {
+            violations.extend(history_violation(&writes).map(|found| Violation {
+                id: "K1-linearizable",
+                ..found
+            }));
+        }
+
+        let mut counts = counts(&seen);
+        counts.insert("operations", history.operations.len() as u64);
+        counts.insert("undecided", writes.undecided.len() as u64);
+        Findings { violations, counts }
+    }
 }
 
 fn counts(seen: &ChangeObservations) -> BTreeMap<&'static str, u64> {

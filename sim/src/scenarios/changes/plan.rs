@@ -1,12 +1,12 @@
 //! Generates the workload of `changes`.
 
-use sim_plan::{FaultKind, FaultProfile, Feature, Job, Op, Pacing, Plan, ScenarioOverrides};
+use sim_plan::{FaultKind, FaultProfile, Feature, Job, Op, Pacing, Plan, Workload};
 use sim_record::Prng;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// The prefix of all keys.
-pub const PREFIX: &str = "s/";
+pub const PREFIX: &str = Workload::Changes.prefix();
 /// The prefix of keys with a TTL. No client sees them expire, so their histories are incomplete.
 pub const BRIEF: &str = "s/brief/";
 
@@ -27,13 +27,12 @@ pub const PROFILE: FaultProfile = FaultProfile {
     runbooks: FaultKind::MAINTENANCE_AND_RECOVERY,
     runbook_ppm: 100_000,
     jobs: &["writer", "follower", "waiter", "keeper"],
-    prefix: PREFIX,
-    finish: generate_programs,
+    finish: |plan, _| generate(plan, true),
 };
 
 /// When the workload ends.
 pub fn until(plan: &Plan) -> Duration {
-    plan.storm + PROFILE.afterwards
+    plan.workload_end()
 }
 
 /// When the run ends.
@@ -41,8 +40,8 @@ pub fn end(plan: &Plan) -> Duration {
     until(plan) + LISTENING
 }
 
-/// About half of the runs include a restore.
-fn generate_programs(plan: &mut Plan, _: &ScenarioOverrides) {
+/// Adds the workload's clients to `plan`. If it `may_restore`, half of the plans restore a snapshot.
+pub(in crate::scenarios) fn generate(plan: &mut Plan, may_restore: bool) {
     let (mut rng, until) = (Prng::new(plan.seed, "changes", 0), until(plan));
     let keys = rng.within(3..8);
     for _ in 0..rng.within(3..6) {
@@ -64,7 +63,7 @@ fn generate_programs(plan: &mut Plan, _: &ScenarioOverrides) {
     plan.add_program(Job::Waiter(*rng.pick(&plan.agents())), Vec::new());
     for number in 0..rng.within(1..4) {
         let (damaged, whole, until) = if number == 0 {
-            (2, *rng.pick(&[0, 5]), plan.storm)
+            (2, *rng.pick(&[0, 5]) * u64::from(may_restore), plan.storm)
         } else {
             (0, 0, until)
         };

@@ -36,7 +36,7 @@ struct EntryJson {
     key: String,
     flags: u64,
     value: Option<String>,
-    session: Option<SessionId>,
+    session: Option<String>,
     create_index: Index,
     modify_index: Index,
 }
@@ -124,6 +124,9 @@ fn shown(key: &str, entry: EntryJson) -> Result<KeyRow, String> {
         .decode(value.unwrap_or_default())
         .map_err(|e| e.to_string())?;
     let value = String::from_utf8(value).map_err(|e| e.to_string())?;
+    let session = session.map(|id| SessionId::parse(&id)).transpose();
+    let session = session.map_err(|e| e.to_string())?;
+
     if key == named {
         Ok(KeyRow {
             value,

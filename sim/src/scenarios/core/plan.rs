@@ -47,7 +47,6 @@ pub const PROFILE: FaultProfile = FaultProfile {
     runbooks: &[],
     runbook_ppm: 0,
     jobs: FaultProfile::JOBS_OF_CORE,
-    prefix: "",
     finish: generate,
 };
 
@@ -72,6 +71,7 @@ fn generate(plan: &mut Plan, overrides: &ScenarioOverrides) {
     let mut rng = Prng::new(plan.seed, "core", 0);
     let recoveries: &[Episode] = &[needless_file, recovery, recovery, rival_recoveries];
     let (lanes, episodes): (_, &[Episode]) = match rng.below(8) {
+        _ if Prng::new(plan.seed, "turmoil", 0).chance(200_000) => (&[][..], &[turmoil]),
         0 => (PASSING, &[]),
         1 => (DAMAGE, &[]),
         2 => (TURNOVER, &[]),
@@ -81,7 +81,7 @@ fn generate(plan: &mut Plan, overrides: &ScenarioOverrides) {
     };
 
     // An episode that runs undisturbed is judged more strictly.
-    if episodes.is_empty() || rng.chance(500_000) {
+    if !lanes.is_empty() && (episodes.is_empty() || rng.chance(500_000)) {
         plan.generate_faults(&PROFILE, &ScenarioOverrides::only(lanes));
     }
 
@@ -111,6 +111,45 @@ fn some_servers(plan: &Plan, rng: &mut Prng) -> Vec<HostId> {
     let mut some = plan.servers.clone();
     some.retain(|host| *host == one || rng.chance(400_000));
     some
+}
+
+/// Short cuts on a slow network, which stretches every step of an election. They end at any moment of it, and just
+/// then a minority dies for longer than the others may take to elect a leader.
+fn turmoil(plan: &mut Plan, at: Duration, rng: &mut Prng) -> Duration {
+    let lasts = rng.millis(900..2_200);
+    let latency = rng.millis(40..140);
+    add(plan, at, lasts, Fault::Slow(latency..latency * 3 / 2));
+
+    let cuts = [Fault::Isolate, Fault::Isolate, Fault::Mute, Fault::Deafen];
+    let leader = FaultTarget::AtLeaderOr(*rng.pick(&plan.servers));
+    add(plan, at, lasts, rng.pick(&cuts)(leader));
+
+    // TCP delivers what a cut has held up, unless a crash ends the connection.
+    if rng.chance(600_000) {
+        let delay = rng.millis(100..400);
+        add(
+            plan,
+            at + delay,
+            lasts - delay,
+            Fault::Crash(leader, Crash::Power),
+        );
+    }
+
+    for _ in 0..rng.below(3) {
+        let start = lasts / 2 + rng.millis(0..lasts.as_millis() as u64 / 2);
+        let target = FaultTarget::At(*rng.pick(&plan.servers));
+        add(plan, at + start, lasts - start, rng.pick(&cuts)(target));
+    }
+
+    let mut dead = plan.servers.clone();
+    dead.sort_by_cached_key(|_| rng.bits());
+    dead.truncate((dead.len() - 1) / 2);
+    add(
+        plan,
+        at + lasts,
+        Duration::from_secs(11),
+        Fault::Blackout(dead),
+    )
 }
 
 /// The leader dies while a reverted follower catches up over a narrow link.

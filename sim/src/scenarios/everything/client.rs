@@ -1,23 +1,23 @@
-//! A client that sends the requests of its plan and records them. It knows nothing of their meaning.
+//! A client that sends the requests of its plan. It knows nothing of their meaning.
 
 use super::placeholders;
 use crate::harness::dns::{self, DnsResponse, DnsTransport};
 use crate::harness::real_agent::TOKEN;
-use crate::harness::workload::{Connection, NextChunk, NoReply, Reply};
+use crate::harness::workload::{Connection, NextChunk, calls};
 use bytes::Bytes;
 use hyper::header::HeaderValue;
 use serde_json::{Value, json};
 use sim_invariants::api::{ApiCall, ApiResponse, DNS, Url, datacenter_of};
 use sim_plan::{Op, Schedule};
-use sim_record::{HostId, ImpairedSpan, Impairment, Prng};
+use sim_record::Prng;
 use sim_world::runtime::KernelWait;
 use sim_world::{self as world, now};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// Longer than an agent holds a request while there is no leader.
-const TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
 const DNS_TIMEOUT: Duration = Duration::from_secs(2);
 /// The pause before a blocking query that has failed is sent again.
 const BACKOFF: Duration = Duration::from_millis(400);
@@ -25,45 +25,20 @@ const BACKOFF: Duration = Duration::from_millis(400);
 /// A request for it stands for a login at the web UI, and the logout.
 pub(super) const LOGIN_PAGE: &str = "/ui/@login";
 
-#[derive(Default)]
-struct ClientLog {
-    calls: Vec<ApiCall>,
-    /// The last archive of each datacenter.
-    archives: BTreeMap<String, Bytes>,
-}
-
-/// The requests of all clients.
-#[derive(Clone, Default)]
-pub(super) struct SharedLog(Arc<Mutex<ClientLog>>);
-
-impl SharedLog {
-    pub fn take_calls(&self) -> Vec<ApiCall> {
-        std::mem::take(&mut self.lock().calls)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, ClientLog> {
-        self.0.lock().expect("no panic while held")
-    }
-}
+/// The last archive of each datacenter.
+pub(super) type SharedArchives = Arc<Mutex<BTreeMap<String, Bytes>>>;
 
 pub(super) struct ApiClient {
     connection: Connection,
-    /// When it last sent a request over that connection.
-    last_used: u64,
-    log: SharedLog,
+    archives: SharedArchives,
 }
 
 impl ApiClient {
-    pub fn new(agent: HostId, log: SharedLog) -> ApiClient {
-        ApiClient {
-            connection: Connection::new(agent),
-            last_used: now(),
-            log,
-        }
-    }
-
-    pub async fn run(mut schedule: Schedule, log: SharedLog) {
-        let mut client = ApiClient::new(schedule.plan.servers[0], log);
+    pub async fn run(mut schedule: Schedule, archives: SharedArchives) {
+        let mut client = ApiClient {
+            connection: Connection::new(schedule.plan.servers[0]),
+            archives,
+        };
         while let Some((step, mut rng)) = schedule.next().await {
             client.connection.turn_to(step.agent);
             let datacenter = |path: &str| {
@@ -94,7 +69,12 @@ impl ApiClient {
                         placeholders::fill(&body.0, &state)
                     };
                     client
-                        .send(&method.0, &placeholders::fill(&path.0, &state), body)
+                        .send(
+                            &method.0,
+                            &placeholders::fill(&path.0, &state),
+                            body,
+                            TIMEOUT,
+                        )
                         .await;
                 }
                 Op::Follow(path, lasts) => {
@@ -117,87 +97,24 @@ impl ApiClient {
 
     /// A call that begins now.
     fn call(&self, method: &str, path: &str) -> ApiCall {
-        let (agent, url, time) = (self.connection.to(), Url::parse(path), now()..now());
-        let process = world::with(|w| w.host(agent).process);
-        ApiCall {
-            agent,
-            process,
-            method: method.to_owned(),
-            url,
-            body: String::new(),
-            time,
-            response: None,
-            known: None,
-        }
+        calls::begin(self.connection.to(), method, path)
     }
 
-    fn record(&self, call: ApiCall, response: Option<ApiResponse>) -> Option<Arc<ApiResponse>> {
-        let response = response.map(Arc::new);
-        self.log.lock().calls.push(ApiCall {
-            time: call.time.start..now(),
-            response: response.clone(),
-            ..call
-        });
-        response
-    }
-
-    pub async fn send(
+    async fn send(
         &mut self,
         method: &str,
         path: &str,
         body: String,
-    ) -> Option<Arc<ApiResponse>> {
-        self.exchange(
-            ApiCall {
-                body,
-                ..self.call(method, path)
-            },
-            path,
-            TIMEOUT,
-        )
-        .await
-    }
-
-    async fn exchange(
-        &mut self,
-        call: ApiCall,
-        path: &str,
         timeout: Duration,
-    ) -> Option<Arc<ApiResponse>> {
-        self.replace_broken_connection();
-
-        match self
-            .connection
-            .ask(
-                call.method.parse().ok()?,
-                path,
-                call.body.clone().into(),
-                timeout,
-            )
-            .await
-        {
-            Err(NoReply::NotSent) => None,
-            reply => self.record(call, reply.ok().map(response)),
+    ) -> Option<ApiResponse> {
+        // Its requests may then be required to succeed.
+        if self.connection.may_be_broken() {
+            self.connection.close();
         }
-    }
 
-    /// A request on a connection that broke while it was idle would fail, however long ago the fault was. That says
-    /// nothing about the agent.
-    fn replace_broken_connection(&mut self) {
-        let agent = self.connection.to();
-        let last_used = std::mem::replace(&mut self.last_used, now());
-        let breaks_it = |span: &ImpairedSpan| {
-            let breaking = [
-                Impairment::Down(agent),
-                Impairment::Unreachable(agent),
-                Impairment::BrokenConnections(agent),
-            ];
-            span.time.end >= last_used && breaking.contains(&span.what)
-        };
-
-        if world::with(|w| w.impairments.iter().any(breaks_it)) {
-            self.connection = Connection::new(agent);
-        }
+        let method = method.parse().ok()?;
+        let reply = self.connection.ask(method, path, body.into(), timeout);
+        reply.await.ok().as_ref().map(calls::response_of)
     }
 
     /// The laws on states check what this does to the replicas.
@@ -233,9 +150,9 @@ impl ApiClient {
             .split_once('(')
             .unwrap_or_default();
         let mut archive = self
-            .log
-            .lock()
             .archives
+            .lock()
+            .expect("no panic while held")
             .get(source)
             .map(|archive| archive.to_vec())
             .unwrap_or_default();
@@ -249,14 +166,15 @@ impl ApiClient {
             .await
         {
             Ok(reply) if reply.status == 200 && source.is_empty() => {
-                drop(self.log.lock().archives.insert(datacenter, reply.body))
+                let mut archives = self.archives.lock().expect("no panic while held");
+                archives.insert(datacenter, reply.body);
             }
             Ok(_) | Err(_) => {}
         }
     }
 
     async fn watch(&mut self, path: &str, end: u64) {
-        let mut known: Option<Arc<ApiResponse>> = None;
+        let mut known: Option<ApiResponse> = None;
         while let Some(wait) = end
             .checked_sub(now())
             .map(Duration::from_nanos)
@@ -271,16 +189,7 @@ impl ApiClient {
                 )
             });
             let path = blocking.as_deref().unwrap_or(path);
-            let response = self
-                .exchange(
-                    ApiCall {
-                        known: known.clone(),
-                        ..self.call("GET", path)
-                    },
-                    path,
-                    wait + TIMEOUT,
-                )
-                .await;
+            let response = self.send("GET", path, String::new(), wait + TIMEOUT).await;
             match response {
                 Some(response) if response.index > 0 && matches!(response.status, 200 | 404) => {
                     known = Some(response)
@@ -321,7 +230,7 @@ impl ApiClient {
                     read.url.path = format!("kv/{}", change["Key"].as_str().unwrap_or_default());
                     read.url.params.push(("at".to_owned(), index.to_string()));
                     let status = if change["Deleted"] == true { 404 } else { 200 };
-                    self.record(
+                    record(
                         read,
                         Some(ApiResponse {
                             status,
@@ -331,7 +240,7 @@ impl ApiClient {
                     );
                 }
                 if let Some(rows) = event.get("Instances").or(event.get("Services")) {
-                    self.record(
+                    record(
                         opened.clone(),
                         Some(ApiResponse {
                             status: 200,
@@ -369,7 +278,7 @@ impl ApiClient {
         {
             // A bit that flips in a datagram is no fault of the agent.
             Ok(response) if over == DnsTransport::Tcp || !corrupts() => {
-                drop(self.record(call, response.map(|it| records(&it, kind))))
+                record(call, response.map(|it| records(&it, kind)));
             }
             Err(message) if over == DnsTransport::Tcp || !corrupts() => {
                 world::with(|w| w.fail("A1-answer-shape", message))
@@ -379,37 +288,17 @@ impl ApiClient {
     }
 }
 
+/// Records an event of a stream or a DNS query, which no [`Connection`] sees as a request.
+fn record(call: ApiCall, response: Option<ApiResponse>) {
+    calls::end(call, response.map(Arc::new));
+}
+
 fn corrupts() -> bool {
     world::with(|w| {
         w.injected
             .iter()
             .any(|injected| injected.fault.word() == "corrupt")
     })
-}
-
-fn response(reply: Reply) -> ApiResponse {
-    let header = |name: &str| {
-        reply
-            .headers
-            .get(name)
-            .and_then(|value| value.to_str().ok())
-            .unwrap_or_default()
-    };
-    ApiResponse {
-        status: reply.status,
-        index: header("x-consul-index").parse().unwrap_or(0),
-        body: serde_json::from_slice(&reply.body)
-            .unwrap_or_else(|_| String::from_utf8_lossy(&reply.body).into()),
-        staleness: header("x-consul-lastcontact")
-            .parse::<u64>()
-            .ok()
-            .map(|millis| {
-                (millis + header("age").parse::<u64>().unwrap_or(0) * 1_000)
-                    .saturating_mul(1_000_000)
-            }),
-        is_cache_hit: header("x-cache") == "HIT",
-        has_own_checks: header("x-muster-own-checks") == "true",
-    }
 }
 
 fn records(response: &DnsResponse, kind: u16) -> ApiResponse {

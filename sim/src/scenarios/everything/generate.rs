@@ -43,7 +43,6 @@ pub const PROFILE: FaultProfile = FaultProfile {
     runbooks: FaultKind::MAINTENANCE,
     runbook_ppm: 100_000,
     jobs: &["client"],
-    prefix: "",
     finish,
 };
 
@@ -77,7 +76,8 @@ fn finish(plan: &mut Plan, overrides: &ScenarioOverrides) {
     });
     let mut rng = Prng::new(plan.seed, "everything", 0);
     add_clients(plan, &mut rng);
-    if overrides.kinds.is_empty() && overrides.without.is_empty() {
+    let is_free = overrides.kinds.is_empty() && overrides.without.is_empty();
+    if is_free && !plan.is_dense(&PROFILE) {
         add_faults(plan, clients[0], &mut rng);
     }
 
@@ -107,7 +107,7 @@ fn add_datacenters(plan: &mut Plan) {
 fn add_clients(plan: &mut Plan, rng: &mut Prng) {
     use RequestSubject::{Autopilot, Catalog, Keys, Queries, Sessions, Transactions};
     let has_acls = plan.has(Feature::Acls);
-    let until = plan.storm + PROFILE.afterwards;
+    let until = plan.workload_end();
     let pacing = |think| Pacing { think, until };
     let usual = [
         (8, Keys),
@@ -190,7 +190,7 @@ fn add_clients(plan: &mut Plan, rng: &mut Prng) {
 
 /// Clients that stay with one agent: they change its registrations, send heartbeats, and repeat DNS queries.
 fn add_local_clients(plan: &mut Plan, agents: [HostId; 2], has_acls: bool) {
-    let until = plan.storm + PROFILE.afterwards;
+    let until = plan.workload_end();
     let mut add = |agent: HostId, think, op: &dyn Fn(&mut RandomRequest<'_>) -> Op| {
         plan.generate_program(Job::Client, &Pacing { think, until }, |rng| {
             op(&mut RandomRequest(rng))

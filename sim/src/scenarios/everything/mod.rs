@@ -1,4 +1,4 @@
-//! The `everything` scenario: clients send every kind of request, on so few names that they collide, to three
+//! The workload of `everything`: clients send every kind of request, on so few names that they collide, to three
 //! datacenters under faults. The laws of [`sim_invariants::api`] check each response against the reference model.
 //!
 //! Among a plan's `clients`, n21 and n31 are the only servers of dc2 and dc3.
@@ -18,21 +18,16 @@ pub use generate::PROFILE;
 pub use round_trip::round_trip;
 
 use crate::harness::real_agent::{TOKEN, leader_state};
-use crate::harness::recovery::settle;
 use crate::harness::script::{configure, insist};
-use crate::harness::workload::HistoryRecorder;
-use crate::harness::{Cluster, Findings, RealAgent};
-use client::{ApiClient, SharedLog};
+use crate::harness::workload::Connection;
+use crate::harness::{Cluster, Nodes, RealAgent};
+use client::{ApiClient, SharedArchives};
 use hyper::Method;
-use muster_checker::History;
 use serde_json::{Value, json};
-use sim_invariants::Availability;
-use sim_invariants::api::{
-    self, ApiCall, ApiRun, DNS, DefaultTokens, GUEST, ModelHistory, PRIMARY, datacenter_of,
-};
-use sim_plan::{Plan, Schedule};
+use sim_invariants::api::{ApiCall, ApiRun, DNS, DefaultTokens, GUEST, PRIMARY, datacenter_of};
+use sim_plan::{Plan, Schedule, Workload};
 use sim_record::{HostId, Record, Records};
-use sim_world::runtime::KernelWait;
+use sim_world::runtime::{JoinHandle, KernelWait};
 use sim_world::{self as world, now};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -41,121 +36,74 @@ use std::time::Duration;
 /// An anti-entropy sync, which comes at least every two minutes.
 const SYNCED_WITHIN: Duration = Duration::from_secs(150);
 
-/// What a run has recorded.
-struct Observed {
-    run: ApiRun,
-    /// By datacenter.
-    records: BTreeMap<String, Record>,
+/// The clients of one run.
+pub(super) struct ApiWorkload {
+    /// `None` without ACLs.
+    pub tokens: Option<DefaultTokens>,
 }
 
-/// Runs a plan.
-pub async fn everything(plan: Arc<Plan>) -> Findings {
-    let Observed { run, records } = observe(plan).await;
-    let mut violations = sim_invariants::check(&records[PRIMARY], &History::default()).violations;
-    violations.extend(api::check(&run));
-    for (name, record) in &records {
-        violations.extend(api::check_states(record, &run.datacenters[name]));
+impl ApiWorkload {
+    /// Call it before the agents start.
+    pub fn prepare(plan: &Plan) -> ApiWorkload {
+        let mut remote = plan.clients.clone();
+        remote.retain(|host| datacenter_of(*host) != PRIMARY);
+
+        ApiWorkload {
+            tokens: set_up(plan, &remote),
+        }
     }
+
+    #[expect(clippy::unused_self, reason = "as in the other workloads")]
+    pub fn start(&self, nodes: &Nodes, plan: &Arc<Plan>) -> Vec<JoinHandle<()>> {
+        let archives = SharedArchives::default();
+        let start = |schedule: Schedule| {
+            nodes.spawn_client(
+                schedule.client(),
+                ApiClient::run(schedule, archives.clone()),
+            )
+        };
+        Schedule::of(plan, Workload::Api).map(start).collect()
+    }
+}
+
+/// The records of the other datacenters, by name.
+pub(super) fn take_remote_records() -> Vec<(String, Record)> {
+    let taken = |(host, it): (&HostId, &Records)| (datacenter_of(*host).to_owned(), it.take());
+    world::with(|w| w.seen_elsewhere.iter().map(taken).collect())
+}
+
+/// The requests of all workloads by kind, and how many the exemptions leave to check.
+pub(super) fn counts(run: &ApiRun) -> BTreeMap<&'static str, u64> {
     let count = |is_counted: fn(&ApiCall) -> bool| {
         run.calls.iter().filter(|call| is_counted(call)).count() as u64
     };
 
-    // How much the excuses leave to judge.
     let harmful = run.faults.iter().filter(|it| it.fault.harms());
     let first_fault = harmful.map(|it| it.from).min().unwrap_or(u64::MAX);
     let later = || run.calls.iter().filter(|it| it.time.start > first_fault);
     let must_succeed = later().filter(|it| run.must_succeed(it)).count();
     let timed = later().filter(|it| run.is_timed(it)).count();
 
-    let counts = BTreeMap::from([
+    BTreeMap::from([
         ("after-a-fault", later().count() as u64),
         ("after-a-fault-must-succeed", must_succeed as u64),
         ("after-a-fault-timed", timed as u64),
         ("requests", run.calls.len() as u64),
-        ("blocking", count(|call| call.known.is_some())),
+        ("blocking", count(|call| call.url.has("index"))),
         (
             "denied",
-            count(|call| {
-                call.response
-                    .as_ref()
-                    .is_some_and(|response| response.status == 403)
-            }),
+            count(|call| call.response.as_ref().is_some_and(|it| it.status == 403)),
+        ),
+        (
+            "rejected",
+            count(|call| call.response.as_ref().is_some_and(|it| it.is_rejected)),
         ),
         ("dns", count(|call| call.method == DNS)),
         (
             "remote",
             count(|call| call.datacenter() != datacenter_of(call.agent)),
         ),
-        ("elections", records[PRIMARY].roles.len() as u64),
-        ("faults", run.faults.len() as u64),
-    ]);
-    Findings { violations, counts }
-}
-
-async fn observe(plan: Arc<Plan>) -> Observed {
-    let (local, remote): (Vec<HostId>, Vec<HostId>) = plan
-        .clients
-        .iter()
-        .partition(|host| datacenter_of(**host) == PRIMARY);
-    let tokens = set_up(&plan, &remote);
-    let (cluster, log) = (Cluster::<RealAgent>::start(&plan), SharedLog::default());
-    let start = |schedule: Schedule| {
-        cluster
-            .nodes
-            .spawn_client(schedule.client(), ApiClient::run(schedule, log.clone()))
-    };
-    let clients: Vec<_> = Schedule::all(&plan).map(start).collect();
-    cluster.inject_faults(&plan).await;
-    let primary = Plan {
-        clients: local,
-        programs: Vec::new(),
-        ..Plan::clone(&plan)
-    };
-    super::chaos::await_returns(&cluster, &primary).await;
-    let mut recovery = settle(&cluster, &primary, || async { Vec::new() }).await;
-    // The trials come last, because the clients could delete their keys.
-    for client in clients {
-        client.await.expect("users' hosts have no faults");
-    }
-    recovery.trials = super::chaos::prove(&cluster.nodes, &primary, &HistoryRecorder::new()).await;
-    await_sync(&cluster, &primary, &log).await;
-    crate::harness::backups::recover_from_backups(&cluster, &primary).await;
-
-    let mut record = world::with(|w| w.take_record());
-    record.recovery = Some(recovery);
-    let availability = Availability::of(&record);
-
-    let others = world::with(|w| {
-        w.seen_elsewhere
-            .iter()
-            .map(|(host, it)| (datacenter_of(*host).to_owned(), it.take()))
-            .collect::<Vec<_>>()
-    });
-    let records: BTreeMap<String, Record> = others
-        .into_iter()
-        .chain([(PRIMARY.to_owned(), record)])
-        .collect();
-    let datacenters = records
-        .iter()
-        .map(|(name, record)| (name.clone(), ModelHistory::of(record)))
-        .collect();
-
-    // The workload is the same without other datacenters, and its requests for them must only do no harm.
-    let mut calls = log.take_calls();
-    calls.retain(|call| records.contains_key(call.datacenter()));
-
-    Observed {
-        run: ApiRun {
-            calls,
-            datacenters,
-            faults: cluster.faults.injected(),
-            availability,
-            tokens,
-            operator_removals: records[PRIMARY].operator_removals.clone(),
-            end: now(),
-        },
-        records,
-    }
+    ])
 }
 
 /// Configures the datacenters. Returns the default tokens, if there are ACLs.
@@ -216,7 +164,7 @@ pub(super) fn federate(plan: &Plan, remote: &[HostId], dns: &str) {
 }
 
 /// Waits until the catalog has every agent's registrations, and records a last read of them.
-async fn await_sync(cluster: &Cluster<RealAgent>, plan: &Plan, log: &SharedLog) {
+pub(super) async fn await_sync(cluster: &Cluster<RealAgent>, plan: &Plan) {
     let end = now() + SYNCED_WITHIN.as_nanos() as u64;
     for host in plan.agents() {
         while !is_synced(cluster, host).await {
@@ -228,13 +176,14 @@ async fn await_sync(cluster: &Cluster<RealAgent>, plan: &Plan, log: &SharedLog) 
             }
             KernelWait::after(Duration::from_secs(2)).await;
         }
-        let mut client = ApiClient::new(host, log.clone());
-        client
-            .send("GET", "/v1/agent/services", Default::default())
-            .await;
-        client
-            .send("GET", "/v1/agent/checks", Default::default())
-            .await;
+
+        let mut connection = Connection::new(host);
+        for path in ["/v1/agent/services", "/v1/agent/checks"] {
+            let recorded = connection.of_client(0);
+            _ = recorded
+                .ask(Method::GET, path, Default::default(), client::TIMEOUT)
+                .await;
+        }
     }
 }
 

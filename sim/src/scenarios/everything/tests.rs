@@ -1,7 +1,7 @@
 //! The workload must reach every command and query, so that a new one cannot stay outside the simulator.
 
-use super::observe;
 use crate::harness::run::simulate;
+use crate::scenarios::workloads::observe;
 use crate::scenarios::{Scenario, lookup};
 use muster_logic::query::{AclQuery, AuthQuery, Query};
 use muster_state::acl::{AclCommand, AuthCommand};
@@ -95,9 +95,8 @@ fn reached_by(plan: Plan) -> Vec<String> {
         let plan = Arc::new(plan);
         crate::scenarios::prepare_world(&plan);
         muster_model::simulation::switches(|run| run.queries = Some(Default::default()));
-        let observed = observe(plan).await;
-        let commands = observed
-            .records
+        let (_, records) = observe(plan).await;
+        let commands = records
             .values()
             .flat_map(|record| &record.applied)
             .filter_map(|entry| entry.whole.as_deref());

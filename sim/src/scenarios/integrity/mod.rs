@@ -40,7 +40,7 @@ pub const PROFILE: FaultProfile = FaultProfile {
     lasts: Duration::from_secs(35),
     clients: 1,
     kinds: &[MAIN_KINDS, OTHER_KINDS],
-    finish: |plan, _| workload::generate_users(plan, plan.storm + PROFILE.afterwards),
+    finish: |plan, _| workload::generate_users(plan, plan.workload_end()),
     ..chaos::PROFILE
 };
 

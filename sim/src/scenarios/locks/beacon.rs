@@ -54,7 +54,7 @@ pub async fn keep_alive(mut schedule: Schedule, ttl: Duration, recorder: LocksRe
 
 impl Beacon {
     fn works(&self) -> bool {
-        self.recorder.passed() < super::plan::until(&self.plan)
+        self.recorder.passed() < self.plan.workload_end()
     }
 
     async fn pause(&mut self, from: u64, to: u64) {
@@ -80,6 +80,8 @@ impl Beacon {
             match self.rng.below(12) {
                 // Stalls until the key has expired, or is about to.
                 0 => self.pause(ttl * 8 / 10, ttl * 2 + 2_000).await,
+                // Aims at the moment at which it expires.
+                2 => self.pause(ttl - 20, ttl + 20).await,
                 1 => return self.write_for_good().await,
                 _ => self.pause(ttl / 4, ttl * 7 / 10).await,
             }
@@ -119,7 +121,6 @@ impl Beacon {
     }
 
     async fn sign(&mut self, query: &str, value: Option<String>) -> Outcome {
-        let agent = self.connection.to();
         let invoked = now();
         let (path, body) = (
             format!("/v1/kv/{}?{query}", self.key),
@@ -148,13 +149,10 @@ impl Beacon {
             self.connection = Connection::new(*self.rng.pick(&self.plan.agents()));
         }
         self.recorder.sign(KeyRefresh {
-            agent,
             key: Key::from(self.key.as_str()),
-            ttl: self.ttl,
             value,
             invoked,
             over: now(),
-            last_arrival: now(),
             outcome,
         });
         outcome

@@ -34,11 +34,7 @@ struct OwnSession {
 
 /// Runs a contender.
 pub async fn contend(mut schedule: Schedule, recorder: LocksRecorder) {
-    let (number, until, mut written) = (
-        schedule.program().number,
-        super::plan::until(&schedule.plan),
-        0,
-    );
+    let (number, until, mut written) = (schedule.program().number, schedule.plan.workload_end(), 0);
     while let Some((step, rng)) = schedule.next().await {
         let Op::Lock(lock, ttl, delay, end) = step.op else {
             unreachable!("plans are checked for the operations of their programs")
@@ -105,7 +101,6 @@ impl Contender {
         let id = id?;
         self.recorder.created(Created {
             session: id,
-            ttl,
             invoked,
         });
         Some(OwnSession {
@@ -259,7 +254,6 @@ impl Contender {
             return true;
         }
 
-        let agent = self.connection.to();
         let invoked = now();
         let answered = self
             .put(&format!("/v1/session/renew/{}", mine.id), Bytes::new())
@@ -275,7 +269,6 @@ impl Contender {
             }
         };
         self.recorder.renewal(Renewal {
-            agent,
             session: mine.id,
             invoked,
             over: now(),

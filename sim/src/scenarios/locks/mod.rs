@@ -1,4 +1,4 @@
-//! The `locks` scenario: under faults, clients contend for locks, write with fencing tokens and stall, while others run
+//! The workload of `locks`: clients contend for locks, write with fencing tokens and stall, while others run
 //! transactions or refresh keys with a TTL. After the faults all renewals stop, and every session must expire.
 
 mod beacon;
@@ -13,86 +13,85 @@ pub use dead_holder::dead_holder;
 pub use hand_over::hand_over;
 pub use plan::PROFILE;
 
-use crate::harness::real_agent::final_states;
-use crate::harness::{Cluster, Findings, RealAgent};
+pub(super) use plan::generate;
+
+use crate::harness::real_agent::{final_states, leader_state};
+use crate::harness::script::poll_until;
+use crate::harness::{Cluster, Findings, Nodes, RealAgent};
 use muster_checker::rounds::Budget;
 use muster_checker::{self as checker, History, Verdict};
 use recorder::LocksRecorder;
 use sim_invariants as invariants;
-use sim_invariants::Availability;
 use sim_invariants::history_violation;
 use sim_invariants::locks::observed::LockObservations;
-use sim_plan::{Job, Plan, Schedule};
+use sim_invariants::state_model::StateModel;
+use sim_plan::{Job, Plan, Schedule, Workload};
 use sim_record::judgements::judged;
-use sim_record::{Outcome, Violation};
-use sim_world as world;
-use sim_world::runtime::KernelWait;
+use sim_record::{Outcome, Record, Violation};
+use sim_world::runtime::JoinHandle;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long abandoned sessions are observed: twice the longest TTL, and an election.
+/// How long abandoned sessions are observed at most: twice the longest TTL, and an election.
 const WATCHED: Duration = Duration::from_secs(40);
 
-/// Runs a plan.
-pub async fn locks(plan: Arc<Plan>) -> Findings {
-    let recorder = LocksRecorder::default();
-    let cluster = Cluster::<RealAgent>::start(&plan);
-    let start = |schedule: Schedule| match (schedule.client(), &schedule.program().job) {
-        (client, Job::Contender) => cluster
-            .nodes
-            .spawn_client(client, contender::contend(schedule, recorder.clone())),
-        (client, &Job::Beacon(ttl)) => cluster
-            .nodes
-            .spawn_client(client, beacon::keep_alive(schedule, ttl, recorder.clone())),
-        (client, _) => cluster
-            .nodes
-            .spawn_client(client, tuple::tuple(schedule, recorder.clone())),
-    };
-    let programs: Vec<_> = Schedule::all(&plan).map(start).collect();
-    cluster.inject_faults(&plan).await;
-    for program in programs {
-        program.await.expect("users' hosts have no faults");
-    }
-    KernelWait::after((plan::until(&plan) + WATCHED).saturating_sub(recorder.passed())).await;
-    let ends = final_states(&cluster);
-    let record = world::with(|w| w.take_record());
-    let (mut seen, history) = recorder.take();
-    seen.ends = ends;
+/// The clients of one run.
+#[derive(Default)]
+pub(super) struct LocksWorkload(LocksRecorder);
 
-    let availability = Availability::of(&record);
-    seen.delayed_commits = availability.delayed_commits();
-    for renewal in &mut seen.renewals {
-        renewal.over = availability.last_arrival(renewal.agent, &(renewal.invoked..renewal.over));
-    }
-    for sign in &mut seen.signs {
-        sign.last_arrival = availability.last_arrival(sign.agent, &(sign.invoked..sign.over));
+impl LocksWorkload {
+    pub fn start(&self, nodes: &Nodes, plan: &Arc<Plan>) -> Vec<JoinHandle<()>> {
+        let start = |schedule: Schedule| {
+            let (client, recorder) = (schedule.client(), self.0.clone());
+            match schedule.program().job {
+                Job::Contender => {
+                    nodes.spawn_client(client, contender::contend(schedule, recorder))
+                }
+                Job::Beacon(ttl) => {
+                    nodes.spawn_client(client, beacon::keep_alive(schedule, ttl, recorder))
+                }
+                _ => nodes.spawn_client(client, tuple::tuple(schedule, recorder)),
+            }
+        };
+        Schedule::of(plan, Workload::Locks).map(start).collect()
     }
 
-    seen.roles.clone_from(&record.roles);
-    seen.applied.clone_from(&record.applied);
-    seen.end = world::with(|w| w.now());
-    let mut violations = invariants::check(&record, &History::default()).violations;
-    violations.extend(invariants::locks::check(&seen));
-    let transactions = checker::check(&history, None, Budget::default());
-    sim_world::timeline::history(&history, &transactions);
-    let undecided = u64::from(transactions.verdict() == Verdict::Unknown);
-    judged("L6-transactions-linearizable", history.operations.len());
-    if transactions.verdict() == Verdict::Illegal {
-        violations.extend(history_violation(&transactions).map(|found| Violation {
-            id: "L6-transactions-linearizable",
-            ..found
-        }));
+    pub fn check(self, cluster: &Cluster<RealAgent>, record: &Record) -> Findings {
+        let (mut seen, history) = self.0.take();
+        seen.ends = final_states(cluster);
+        seen.applied.clone_from(&record.applied);
+        seen.end = sim_world::now();
+        let mut violations = invariants::locks::check(&seen);
+
+        let transactions = checker::check(&history, None, Budget::default());
+        sim_world::timeline::history(&history, &transactions);
+        judged("L6-transactions-linearizable", history.operations.len());
+        if transactions.verdict() == Verdict::Illegal {
+            violations.extend(history_violation(&transactions).map(|found| Violation {
+                id: "L6-transactions-linearizable",
+                ..found
+            }));
+        }
+
+        let undecided = u64::from(transactions.verdict() == Verdict::Unknown);
+        Findings {
+            violations,
+            counts: counts(&seen, &history, undecided),
+        }
     }
-    let mut counts = counts(&seen, &history, record.roles.len(), undecided);
-    counts.insert("faults", cluster.faults.injected().len() as u64);
-    Findings { violations, counts }
+}
+
+/// Waits until no timer runs any more. Q11 reports one that is left.
+pub(super) async fn await_expiries(cluster: &Cluster<RealAgent>) {
+    let has_no_timers =
+        || leader_state(cluster).is_some_and(|it| StateModel::of(&it).timers().is_empty());
+    poll_until(Duration::from_secs(1), WATCHED, has_no_timers).await;
 }
 
 fn counts(
     seen: &LockObservations,
     history: &History,
-    leaders: usize,
     undecided: u64,
 ) -> BTreeMap<&'static str, u64> {
     let fenced = |outcome: Outcome| {
@@ -151,6 +150,5 @@ fn counts(
                 .count() as u64,
         ),
         ("undecided", undecided),
-        ("elections", leaders as u64),
     ])
 }

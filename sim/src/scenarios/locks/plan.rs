@@ -1,9 +1,7 @@
 //! Generates the workload of `locks`.
 
 use super::tuple::PREFIX;
-use sim_plan::{
-    FaultKind, FaultProfile, Feature, Job, Op, Pacing, Plan, ScenarioOverrides, SessionEnd,
-};
+use sim_plan::{FaultKind, FaultProfile, Feature, Job, Op, Pacing, Plan, SessionEnd};
 use sim_record::Prng;
 use std::time::Duration;
 
@@ -18,17 +16,12 @@ pub const PROFILE: FaultProfile = FaultProfile {
     runbooks: FaultKind::MAINTENANCE_AND_RECOVERY,
     runbook_ppm: 100_000,
     jobs: &["contender", "tuple", "beacon"],
-    prefix: PREFIX,
-    finish: generate_programs,
+    finish: |plan, _| generate(plan),
 };
 
-/// When the workload ends.
-pub fn until(plan: &Plan) -> Duration {
-    plan.storm + PROFILE.afterwards
-}
-
-fn generate_programs(plan: &mut Plan, _: &ScenarioOverrides) {
-    let (mut rng, until) = (Prng::new(plan.seed, "locks", 0), until(plan));
+/// Adds the workload's clients to `plan`.
+pub(in crate::scenarios) fn generate(plan: &mut Plan) {
+    let (mut rng, until) = (Prng::new(plan.seed, "locks", 0), plan.workload_end());
     let locks = rng.within(1..3);
     for _ in 0..rng.within(3..7) {
         plan.generate_program(

@@ -9,11 +9,11 @@ use crate::harness::workload::{Connection, action};
 use muster_checker::{Action, Found, Headers, Operation, Outcome as Completion};
 use serde_json::Value;
 use sim_invariants::locks::observed::Tuple;
-use sim_plan::Schedule;
+use sim_plan::{Schedule, Workload};
 use sim_record::{Outcome, Prng};
 use std::time::Duration;
 
-pub const PREFIX: &str = "tuple/";
+pub const PREFIX: &str = Workload::Locks.prefix();
 const KEYS: [&str; 4] = ["tuple/a", "tuple/b", "tuple/c", "tuple/d"];
 const TIMEOUT: Duration = Duration::from_secs(9);
 

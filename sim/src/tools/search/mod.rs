@@ -1,4 +1,6 @@
 //! A search for failing plans that can run for hours, and resume from its directory.
+//!
+//! It runs only fresh seeds: they reach as much as mutations of the plans that have reached something new.
 
 mod directory;
 

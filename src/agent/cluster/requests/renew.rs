@@ -103,7 +103,10 @@ impl<R: Runtime> Router<R> {
                     .rights_in(&view.state, requester)
                     .and_then(|rights| authorize_renewal(timer, &view.state, &rights))
                 {
-                    Ok(()) => self.renew_in(term, &view, timer),
+                    Ok(()) => {
+                        raft.observe_renewal(timer);
+                        self.renew_in(term, &view, timer)
+                    }
                     Err(denial) => AttemptEnd::refused(denial.into()),
                 }
             }

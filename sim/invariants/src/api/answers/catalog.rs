@@ -305,13 +305,16 @@ impl<'a> ModelRead<'a> {
 
     /// The model knows filters of the form `Field.Field==value`.
     fn passes_filter(self, row: &Value) -> bool {
-        let condition = self
-            .call
-            .url
-            .param("filter")
-            .and_then(|filter| filter.split_once("=="));
-        condition.is_none_or(|(selector, value)| {
-            selector.split('.').fold(row, |row, field| &row[field]) == value
-        })
+        let Some(filter) = self.call.url.param("filter") else {
+            return true;
+        };
+        let select = |selector: &str| selector.split('.').fold(row, |row, field| &row[field]);
+
+        if let Some((value, selector)) = filter.split_once("%20in%20") {
+            let mut items = select(selector).as_array().into_iter().flatten();
+            return items.any(|item| *item == value.replace("%22", ""));
+        }
+        let condition = filter.split_once("==");
+        condition.is_none_or(|(selector, value)| select(selector) == value)
     }
 }

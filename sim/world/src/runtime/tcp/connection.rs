@@ -83,8 +83,6 @@ pub struct Side {
     pub unacknowledged: usize,
     /// Undelivered segments, to be retransmitted in order.
     pub stalled: VecDeque<Segment>,
-    /// When the oldest data among them was sent.
-    pub held_since: Option<u64>,
     /// The present retransmission timeout; `None` when everything gets through.
     pub backoff: Option<Duration>,
     /// How many more retransmissions are lost, unless the link stops losing packets.
@@ -110,7 +108,6 @@ impl Side {
             outstanding: 0,
             unacknowledged: 0,
             stalled: VecDeque::new(),
-            held_since: None,
             backoff: None,
             losses_left: 0,
             latest_arrival: 0,

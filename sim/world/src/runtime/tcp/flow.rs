@@ -4,7 +4,6 @@ use super::connection::{ConnectionId, Holder, Segment, SideOf, TcpConnection};
 use crate::network::retransmission_delay;
 use crate::{Event, FIRST_RETRANSMISSION, Host, Power, World};
 use sim_record::fault::Traffic;
-use sim_record::observation::HeldRpc;
 use sim_record::{Entry, HostId};
 use std::collections::VecDeque;
 use std::io;
@@ -111,15 +110,11 @@ pub(crate) fn widen(w: &mut World, id: ConnectionId, side: SideOf, bytes: usize)
 }
 
 fn stall(w: &mut World, id: ConnectionId, from: SideOf, segment: Segment) {
-    let now = w.now();
     let Some(connection) = w.connections.find(id) else {
         return;
     };
 
     let side = connection.side(from);
-    if matches!(segment, Segment::Content(..)) {
-        side.held_since.get_or_insert(now);
-    }
     side.stalled.push_back(segment);
 
     if side.backoff.is_none() {
@@ -153,7 +148,6 @@ pub(crate) fn retransmit(w: &mut World, id: ConnectionId, from: SideOf) {
     let Some(connection) = w.connections.find(id) else {
         return;
     };
-    let is_to_server = connection.side(from.other()).addr.port() == RPC_PORT;
     let side = connection.side(from);
     if !open {
         let longer = (backoff * 2).min(MAX_BACKOFF);
@@ -165,16 +159,6 @@ pub(crate) fn retransmit(w: &mut World, id: ConnectionId, from: SideOf) {
     let stalled = std::mem::take(&mut side.stalled);
     side.outstanding -= std::mem::take(&mut side.unacknowledged);
     let writer = side.writer.take();
-
-    if let Some(since) = side.held_since.take()
-        && is_to_server
-    {
-        let now = w.now();
-        w.held_rpcs.push(HeldRpc {
-            from: me,
-            time: since..now,
-        });
-    }
 
     w.wake_any(writer);
     for segment in stalled {

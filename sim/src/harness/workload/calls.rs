@@ -1,0 +1,119 @@
+//! The history of a run: every request that a client of its plan has sent to the HTTP API, with the response.
+//!
+//! [`Connection`](super::Connection) records them, so no workload can leave one out. The laws of
+//! [`sim_invariants::api`] check them.
+
+use super::Reply;
+use sim_invariants::api::{ApiCall, ApiResponse, Url};
+use sim_record::HostId;
+use sim_world::{self as world, now};
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// They do not change which rows a query selects.
+const MODE_PARAMS: [&str; 4] = ["index", "wait", "stale", "consistent"];
+
+thread_local! {
+    /// `None` in a scenario with a script.
+    static HISTORY: RefCell<Option<CallHistory>> = const { RefCell::new(None) };
+}
+
+#[derive(Default)]
+struct CallHistory {
+    /// In order of their ends.
+    calls: Vec<ApiCall>,
+    /// Each client's last result of each query.
+    results: BTreeMap<(u32, Url), Arc<ApiResponse>>,
+}
+
+/// Starts to record this thread's run.
+pub(crate) fn start() {
+    HISTORY.set(Some(CallHistory::default()));
+}
+
+pub(crate) fn take() -> Vec<ApiCall> {
+    HISTORY.take().unwrap_or_default().calls
+}
+
+/// Whether a request for `path` belongs in the history. A snapshot's effect shows in the log.
+pub(super) fn is_recorded(path: &str) -> bool {
+    let is_api = path.starts_with("/v1/") && !path.starts_with("/v1/snapshot");
+    is_api && HISTORY.with_borrow(Option::is_some)
+}
+
+/// A call that begins now.
+pub(crate) fn begin(agent: HostId, method: &str, path: &str) -> ApiCall {
+    ApiCall {
+        agent,
+        process: world::with(|w| w.host(agent).process),
+        method: method.to_owned(),
+        url: Url::parse(path),
+        body: String::new(),
+        time: now()..now(),
+        response: None,
+        known: None,
+        is_on_old_connection: false,
+    }
+}
+
+/// Records a call that ends now.
+pub(crate) fn end(call: ApiCall, response: Option<Arc<ApiResponse>>) {
+    let ended = ApiCall {
+        time: call.time.start..now(),
+        response,
+        ..call
+    };
+    with_history(|history| history.calls.push(ended));
+}
+
+/// Like [`end`], for an HTTP request. A blocking query is linked to the response whose index it has passed.
+pub(super) fn end_request(client: u32, mut call: ApiCall, reply: Option<&Reply>) {
+    let response = reply.map(|reply| Arc::new(response_of(reply)));
+
+    if call.method == "GET" {
+        let mut query = call.url.clone();
+        query
+            .params
+            .retain(|(name, _)| !MODE_PARAMS.contains(&&**name));
+        let query = (client, query);
+
+        with_history(|history| {
+            let passed = call.url.param("index").and_then(|it| it.parse().ok());
+            let last = history.results.get(&query);
+            call.known = last.filter(|it| Some(it.index) == passed).cloned();
+
+            let result = response
+                .as_ref()
+                .filter(|it| matches!(it.status, 200 | 404));
+            history.results.extend(result.map(|it| (query, it.clone())));
+        });
+    }
+    end(call, response);
+}
+
+fn with_history(change: impl FnOnce(&mut CallHistory)) {
+    HISTORY.with_borrow_mut(|history| history.as_mut().map(change));
+}
+
+pub(crate) fn response_of(reply: &Reply) -> ApiResponse {
+    let header = |name: &str| {
+        let value = reply.headers.get(name);
+        value.and_then(|it| it.to_str().ok()).unwrap_or_default()
+    };
+    let number = |name: &str| header(name).parse::<u64>().ok();
+
+    let age_millis = number("age").unwrap_or(0) * 1_000;
+    let staleness = number("x-consul-lastcontact").map(|millis| millis.saturating_add(age_millis));
+    let text = |_| String::from_utf8_lossy(&reply.body).into();
+
+    ApiResponse {
+        status: reply.status,
+        index: number("x-consul-index").unwrap_or(0),
+        body: serde_json::from_slice(&reply.body).unwrap_or_else(text),
+        staleness: staleness.map(|millis| millis.saturating_mul(1_000_000)),
+        is_cache_hit: header("x-cache") == "HIT",
+        has_own_checks: header("x-muster-own-checks") == "true",
+        is_rejected: matches!(reply.status, 429 | 503) && !header("retry-after").is_empty(),
+    }
+}

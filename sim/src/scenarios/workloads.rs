@@ -1,0 +1,321 @@
+//! Runs every generated plan of whole agents: its workloads under its faults, the recovery phase, and all checks.
+//!
+//! The plan's programs decide which workloads run. `chaos`, `catalog`, `locks`, `changes` and `everything` are presets
+//! that generate one of them, and `together` generates several.
+
+use super::catalog::{self, CatalogWorkload};
+use super::changes::{self, ChangesWorkload};
+use super::everything::{self, ApiWorkload};
+use super::joining::is_one_cluster;
+use super::locks::{self, LocksWorkload};
+use super::{Scenario, chaos, integrity};
+use crate::harness::recovery::{sees_everyone, settle};
+use crate::harness::script::until;
+use crate::harness::workload::{self, HistoryRecorder, calls};
+use crate::harness::{Cluster, Findings, RealAgent, audit_log, backups, operator};
+use muster_logic::autopilot::DEAD_GRACE;
+use muster_model::simulation::is_planted;
+use sim_invariants::Availability;
+use sim_invariants::api::{self, ApiRun, ModelHistory, PRIMARY, datacenter_of};
+use sim_plan::{FaultKind, FaultProfile, Feature, Op, Plan, ScenarioOverrides, Workload};
+use sim_record::judgements::judged;
+use sim_record::observation::{LivenessProbe, Recovery};
+use sim_record::{Prng, Record};
+use sim_world::runtime::disk::FsyncMode;
+use sim_world::runtime::{JoinHandle, KernelWait};
+use sim_world::{self as world, now};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long a server may take to get its vote back: a dead member's name is free after a minute, and autopilot watches
+/// a new server for a while.
+const SEATED_WITHIN: Duration = Duration::from_secs(120);
+
+/// The plans of `together`, with the faults that every workload tolerates.
+pub const TOGETHER: FaultProfile = FaultProfile {
+    lasts: Duration::from_secs(30),
+    afterwards: Duration::from_secs(15),
+    clients: 1,
+    pause: 1_000..8_000,
+    kinds: &[FaultKind::COMMON, FaultKind::SELDOM, FaultKind::AIMED],
+    features: Feature::OF_AGENTS,
+    runbooks: FaultKind::MAINTENANCE_AND_RECOVERY,
+    runbook_ppm: 100_000,
+    jobs: &[
+        "user",
+        "contender",
+        "tuple",
+        "beacon",
+        "writer",
+        "follower",
+        "waiter",
+        "keeper",
+        "instance",
+        "meddler",
+        "watcher",
+        "resolver",
+    ],
+    finish: generate_together,
+};
+
+/// Generates three of the four workloads, or all.
+fn generate_together(plan: &mut Plan, _: &ScenarioOverrides) {
+    let generators: [fn(&mut Plan); 4] = [
+        |plan| workload::generate_users(plan, plan.workload_end()),
+        locks::generate,
+        |plan| changes::generate(plan, false),
+        catalog::generate,
+    ];
+
+    let omitted = Prng::new(plan.seed, "together", 0).below(5);
+    for (_, generate) in (0..).zip(generators).filter(|(it, _)| *it != omitted) {
+        generate(plan);
+    }
+}
+
+/// The workloads of a run. That of keys is always there, because the trials of the recovery phase belong to it.
+struct Workloads {
+    keys: HistoryRecorder,
+    locks: Option<LocksWorkload>,
+    changes: Option<ChangesWorkload>,
+    catalog: Option<CatalogWorkload>,
+    api: Option<ApiWorkload>,
+}
+
+/// Runs a plan.
+pub async fn run(plan: Arc<Plan>) -> Findings {
+    observe(plan).await.0
+}
+
+/// Like [`run`], and also returns the record of each datacenter.
+pub(super) async fn observe(plan: Arc<Plan>) -> (Findings, BTreeMap<String, Record>) {
+    let mut workloads = Workloads::prepare(&plan);
+    let sidecar = workloads.catalog.as_ref().map(CatalogWorkload::sidecar);
+    let cluster = Arc::new(Cluster::<RealAgent>::launch(&plan, sidecar));
+
+    backups::install_ship_command(&plan);
+    if is_planted("lying-fsync") {
+        for host in plan.agents() {
+            world::with(|w| w.host(host).disk_state.hardware.fsync_mode = FsyncMode::Lying);
+        }
+    }
+
+    let start = async {
+        if plan.has(Feature::Migration) {
+            operator::follow_old_cluster(&cluster.faults).await;
+        }
+        workloads.start(&cluster, &plan)
+    };
+    let faults = integrity::watching_outsiders(&cluster, &plan, cluster.inject_faults(&plan));
+    let timing = workload::time_requests(&plan, || cluster.leader());
+    let (clients, (), ()) = tokio::join!(biased; start, faults, timing);
+
+    let recovery = workloads.recover(&cluster, &plan, clients).await;
+    let mut record = world::with(|w| w.take_record());
+    record.recovery = Some(recovery);
+
+    workloads.check(&cluster, &plan, record)
+}
+
+impl Workloads {
+    /// Call it before the agents start.
+    fn prepare(plan: &Arc<Plan>) -> Workloads {
+        calls::start();
+
+        // Its other datacenters are there even if shrinking has removed all clients.
+        let profile = Scenario::find(plan.scenario).ok().and_then(|it| it.profile);
+        let has_api = profile.is_some_and(|it| it.jobs.contains(&"client"));
+
+        let has = |workload| plan.has_workload(workload);
+        Workloads {
+            keys: HistoryRecorder::new(),
+            locks: has(Workload::Locks).then(LocksWorkload::default),
+            changes: has(Workload::Changes).then(ChangesWorkload::prepare),
+            catalog: has(Workload::Catalog).then(|| CatalogWorkload::prepare(plan)),
+            api: has_api.then(|| ApiWorkload::prepare(plan)),
+        }
+    }
+
+    fn start(&self, cluster: &Arc<Cluster<RealAgent>>, plan: &Arc<Plan>) -> Vec<JoinHandle<()>> {
+        let nodes = &cluster.nodes;
+
+        let mut clients = workload::start(nodes, plan, &self.keys);
+        clients.extend(self.locks.iter().flat_map(|it| it.start(nodes, plan)));
+        clients.extend(self.changes.iter().flat_map(|it| it.start(nodes, plan)));
+        clients.extend(self.catalog.iter().flat_map(|it| it.start(cluster)));
+        clients.extend(self.api.iter().flat_map(|it| it.start(nodes, plan)));
+        clients
+    }
+
+    /// Waits until the cluster and every workload have converged.
+    async fn recover(
+        &mut self,
+        cluster: &Cluster<RealAgent>,
+        plan: &Plan,
+        clients: Vec<JoinHandle<()>>,
+    ) -> Recovery {
+        let mut primary = plan.clone();
+        if self.api.is_some() {
+            primary
+                .clients
+                .retain(|host| datacenter_of(*host) == PRIMARY);
+        }
+        await_returns(cluster, &primary).await;
+        integrity::await_repairs(cluster, &primary).await;
+
+        // The trials wait for clients that could delete their keys.
+        let may_lose_trials = self.api.is_some() || plan.steps().any(|it| it.op == Op::Restore);
+        let early_trials = async || {
+            if may_lose_trials {
+                return Vec::new();
+            }
+            prove(cluster, &primary, &self.keys).await
+        };
+        let mut recovery = settle(cluster, &primary, early_trials).await;
+
+        for client in clients {
+            client.await.expect("users' hosts have no faults");
+        }
+        if may_lose_trials {
+            recovery.trials = prove(cluster, &primary, &HistoryRecorder::new()).await;
+        }
+
+        if let Some(catalog) = &mut self.catalog {
+            catalog.settle(cluster).await;
+        }
+        if self.locks.is_some() {
+            locks::await_expiries(cluster).await;
+        }
+        if self.api.is_some() {
+            everything::await_sync(cluster, &primary).await;
+        }
+        backups::recover_from_backups(cluster, &primary).await;
+        recovery
+    }
+
+    fn check(
+        self,
+        cluster: &Cluster<RealAgent>,
+        plan: &Plan,
+        mut record: Record,
+    ) -> (Findings, BTreeMap<String, Record>) {
+        let availability = Availability::of(&record);
+
+        let mut findings = chaos::check(plan, &self.keys, &mut record);
+        findings.counts.extend(integrity::counts());
+        findings.counts.extend([
+            ("elections", record.roles.len() as u64),
+            ("faults", plan.scheduled_faults.len() as u64),
+        ]);
+
+        if let Some(locks) = self.locks {
+            findings.merge(locks.check(cluster, &record));
+        }
+        if let Some(changes) = self.changes {
+            findings.merge(changes.check(cluster, plan, &record, &availability));
+        }
+        if let Some(catalog) = self.catalog {
+            findings.merge(catalog.check(cluster, &record, &availability));
+        }
+
+        let mut records = BTreeMap::from([(PRIMARY.to_owned(), record)]);
+        if self.api.is_some() {
+            records.extend(everything::take_remote_records());
+        }
+
+        // The model knows no migration, and takes hosts from n20 to n39 for other datacenters.
+        let is_remote = |host| !records.contains_key(datacenter_of(host));
+        if !plan.has(Feature::Migration) && !plan.agents().into_iter().any(is_remote) {
+            let run = api_run(cluster, plan, &records, availability, self.api);
+            findings.merge(check_calls(&run, plan, &records));
+        }
+
+        findings.violations.sort_by_key(|violation| violation.at);
+        (findings, records)
+    }
+}
+
+fn api_run(
+    cluster: &Cluster<RealAgent>,
+    plan: &Plan,
+    records: &BTreeMap<String, Record>,
+    availability: Availability,
+    api: Option<ApiWorkload>,
+) -> ApiRun {
+    let model = |(name, record): (&String, _)| (name.clone(), ModelHistory::of(record));
+
+    // The workload is the same without other datacenters, and its requests for them must only do no harm.
+    let mut calls = calls::take();
+    calls.retain(|call| records.contains_key(call.datacenter()));
+
+    let mut links = plan.links.clone();
+    links.retain(|(_, other), _| datacenter_of(*other) == PRIMARY);
+    let round_trip = links.values().map(|link| link.round_trip).max();
+
+    ApiRun {
+        calls,
+        datacenters: records.iter().map(model).collect(),
+        faults: cluster.faults.injected(),
+        availability,
+        has_api_clients: api.is_some(),
+        tokens: api.and_then(|api| api.tokens),
+        operator_removals: records[PRIMARY].operator_removals.clone(),
+        round_trip: round_trip.unwrap_or_default().as_nanos() as u64,
+        write_rate: plan.enforced_write_rate(),
+        end: now(),
+    }
+}
+
+/// Checks every request of every workload against the model.
+fn check_calls(run: &ApiRun, plan: &Plan, records: &BTreeMap<String, Record>) -> Findings {
+    let mut violations = api::check(run);
+
+    if run.has_api_clients {
+        for (name, record) in records {
+            violations.extend(api::check_states(record, &run.datacenters[name]));
+        }
+    }
+    if plan.settings.contains_key("audit") {
+        let lines = audit_log::take();
+        let missing =
+            sim_invariants::audit_log::violation(&lines, &run.calls, &run.availability, run.end);
+        violations.extend(missing);
+    }
+
+    Findings {
+        violations,
+        counts: everything::counts(run),
+    }
+}
+
+/// Runs the liveness trials on a user's host.
+async fn prove(
+    cluster: &Cluster<RealAgent>,
+    plan: &Plan,
+    recorder: &HistoryRecorder,
+) -> Vec<LivenessProbe> {
+    let (agents, recorder) = (plan.agents(), recorder.clone());
+    let trying = cluster.nodes.spawn(plan.users[0], async move {
+        workload::trials(&agents, &recorder).await
+    });
+    trying.await.expect("users' hosts have no faults")
+}
+
+/// Waits for the agents that have left or were removed.
+async fn await_returns(cluster: &Cluster<RealAgent>, plan: &Plan) {
+    let mut faults = plan.scheduled_faults.iter();
+    if !faults.any(|it| it.fault.removes_voter() || it.lasts > DEAD_GRACE) {
+        return;
+    }
+    // An operator's last request may still be waiting for a leader.
+    KernelWait::after(Duration::from_secs(8)).await;
+
+    judged("J4-everyone-comes-back", 1);
+    let is_whole = || is_one_cluster(cluster, &plan.servers) && sees_everyone(cluster, plan);
+    if !until(SEATED_WITHIN, is_whole).await {
+        let message =
+            format!("{SEATED_WITHIN:?} after the faults an agent or a vote is still missing");
+        world::with(|w| w.fail("J4-everyone-comes-back", message));
+    }
+}
