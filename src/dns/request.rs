@@ -41,6 +41,7 @@ pub struct DnsRequest<'a> {
     /// UDP or TCP.
     pub transport: Transport,
     /// The RD bit. Without it, names outside our zones are not forwarded.
+    /// A resolver that omits it resolves those itself, and treats our response as authoritative.
     pub recursion_desired: bool,
     /// The CD bit: the client validates DNSSEC itself (RFC 4035 section 3.2.2).
     pub checking_disabled: bool,

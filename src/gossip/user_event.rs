@@ -167,6 +167,7 @@ impl Gossip {
     }
 
     /// Queues an event or query, at lower priority than membership updates.
+    /// A burst of events must not delay failure detection.
     pub(super) fn broadcast_event(&mut self, now: Instant, id: u128, rumor: &Rumor) {
         if self
             .event_broadcasts

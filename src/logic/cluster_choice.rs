@@ -282,6 +282,7 @@ impl ClusterChoice {
         }
 
         // An archive does not name its cluster. But a restore shows that an operator has replaced what was there.
+        // A return to the former cluster would then split the agents between two copies of the data.
         let own: Vec<_> = servers
             .iter()
             .filter(|it| it.profile.cluster() == cluster)

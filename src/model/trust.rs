@@ -77,6 +77,7 @@ pub struct TrustBundle {
     /// The version at which an unfinished rotation began. Until it ends, the first previous root is trusted too.
     pub rotating_since: Option<u64>,
     /// By lowercase node name: certificates issued before this version are revoked.
+    /// Unlike a list of serial numbers, this covers all of a node's certificates, so a renewal needs no write.
     pub revoked: BTreeMap<String, u64>,
 }
 

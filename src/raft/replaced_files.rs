@@ -3,6 +3,7 @@
 //! They may hold acknowledged writes that the survivors lack. Raft needs them until the leader's snapshot is durable,
 //! so they are first only listed in a manifest. From then on, whoever would delete one of them renames it instead. A
 //! crash at any point therefore leaves each file in one of the two places.
+//! Unlike a copy, a rename takes no time and no space, whatever the file's size.
 //!
 //! Their new directory has the layout of a `data_dir`, which `muster operator raft salvage` reads.
 

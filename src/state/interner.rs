@@ -12,6 +12,7 @@ use std::sync::Arc;
 const SHORT: usize = 64;
 
 /// Interned values with reference counts. A value is dropped with the last row that uses it.
+/// Weak references would make its contents depend on what readers still hold, and not on the state alone.
 #[derive(Debug, PartialEq)]
 pub(super) struct Interner<T: ?Sized + Ord>(OrdMap<Interned<T>, u32>);
 

@@ -5,6 +5,7 @@ use muster_model::Index;
 use std::sync::Arc;
 
 /// Number of removed names tracked. Of older ones only the highest index is kept.
+/// With one index for all of them, as in Consul, every removal would wake the queries on all missing names.
 pub(super) const REMEMBERED: usize = 4096;
 
 /// The removal indexes of the last [`REMEMBERED`] names removed from a table. A blocking query on an evicted name wakes

@@ -67,6 +67,8 @@ const WAN_EVENTS: usize = 16;
 pub(super) const LAN_MEMBERS: &str = "serf/local.snapshot";
 
 /// Starts an agent and returns once it serves requests.
+///
+/// The process belongs to the caller, so a fatal error does not end it: the agent calls `AgentHooks::on_fatal`.
 pub async fn start<R: Runtime>(config: Config, hooks: AgentHooks) -> Result<Agent<R>, StartError> {
     let on_fatal = hooks.on_fatal.clone();
     let supervisor =

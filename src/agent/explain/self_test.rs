@@ -1,4 +1,5 @@
 //! An agent's test of itself: its tokens, its DNS port and recursors, its disk, and its path to each server.
+//! Only the agent knows these. It tests them on request, because periodic tests would cost every agent all the time.
 //!
 //! It may take seconds, and a gossip query must be answered at once. So the first query starts it, and later ones
 //! collect the result.

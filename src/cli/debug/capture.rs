@@ -101,7 +101,7 @@ impl<'a> DebugCapture<'a> {
         self.warn(
             "pprof",
             format!(
-                "The agent needs enable_debug = true, and with ACLs the token operator:read: {why}"
+                "The agent needs enable_debug = true, or with ACLs the token operator:read: {why}"
             ),
         );
         false

@@ -1,4 +1,6 @@
 //! The default configuration of an agent in Muster's image. Files, variables and flags override it.
+//!
+//! It is passed in a variable: flags would win over the user's files, and a file needs a writable directory.
 
 use crate::supervise::say;
 use muster_config::{Config, Listen};

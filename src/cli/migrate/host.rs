@@ -1,4 +1,6 @@
 //! `migrate host`: all that can be done for a host's move while its old agent still runs.
+//!
+//! The move must be announced: a leave looks the same when a host is retired, and its instances must then go at once.
 
 use super::step;
 use crate::args::{FlagSpec, switch, value};

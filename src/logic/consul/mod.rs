@@ -1,4 +1,5 @@
 //! Consul's stored formats: snapshots, and the files of a client agent.
+//! The agent that receives a snapshot converts it, so that servers of any release replay only Muster's encoding.
 //!
 //! A row has nearly the same fields in a snapshot as in Consul's HTTP API. So `msgpack` converts between snapshot
 //! records and JSON, and one set of parsers and writers serves both snapshots and the live migration.

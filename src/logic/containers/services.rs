@@ -246,6 +246,8 @@ fn cut(mut text: String) -> String {
 }
 
 /// Adds the registrar's name and a fingerprint of the definition to its metadata.
+/// One comparison then finds missing, changed and dead services, also after a restart or at a remote agent, and
+/// leaves alone what others have registered.
 fn signed(mut definition: ServiceDefinition, registrar: &str) -> ServiceDefinition {
     definition.spec.meta.remove(REGISTRATION_KEY);
     let hash = definition_hash(&definition);

@@ -26,6 +26,7 @@ const PING_IDLE: Duration = Duration::from_secs(60);
 const SLOW_MARGIN: Duration = Duration::from_millis(40);
 const SLOW_AT_LEAST: Duration = Duration::from_millis(100);
 /// Responses needed to earn one hedged read.
+/// Without a budget, hedging would double the load on a datacenter that is only slow.
 const ANSWERS_PER_HEDGE: u32 = 20;
 /// Burst allowance of hedged reads.
 const HEDGES_AHEAD: u32 = 100;

@@ -4,6 +4,8 @@
 //! whichever log has them intact (`merge.rs`). Entries that are not known to be committed are
 //! applied too: a log learns of a commit only with its next record, so the last acknowledged
 //! writes are always among them.
+//!
+//! A quarantined server's snapshot is the last choice, because its state has differed from the majority's.
 
 mod merge;
 mod remains;

@@ -166,6 +166,7 @@ impl<B: Backend> RequestContext<'_, B> {
     }
 
     /// Sorts rows by distance if `near` names a node (`_agent` is this one), using any server's coordinates.
+    /// Sorting at the agent that received the request keeps cached results independent of the caller.
     pub(super) async fn nearest_first<T>(
         &self,
         rows: &mut [T],

@@ -2,6 +2,8 @@
 //!
 //! The replicated table decides ([`muster_state::web_logins`]). This memory holds what has not reached the table yet,
 //! and stands in for it while no server answers.
+//!
+//! The servers store a hash of the cookie, and the token encrypted under it, so the table alone logs nobody in.
 
 use muster_model::{Instant, Secret, sha256};
 use muster_state::web_logins::{LOGIN_LEASE, MAX_LOGIN_AGE, MAX_LOGINS_PER_TOKEN, WebLoginId};

@@ -1,4 +1,5 @@
 //! Serves the web UI: fetches what [`muster_ui`] asks for, and keeps logins and live streams.
+//! Forms call the API's routes within the process, so that validation and authorization exist once.
 //!
 //! Only `host` is generic over the runtime and the backend, so the rest is compiled once.
 
