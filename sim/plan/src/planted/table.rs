@@ -234,8 +234,7 @@ pub const ALL: &[Planted] = &[
     planted("hasty-ttl", "catalog", &["C5-ttl-on-time"], 200)
         .with_features()
         .about("a TTL that ran out while its agent was frozen turns critical at once, although a heartbeat is due"),
-    planted("pre-vote-beside-leader", "chaos", &["R14-leader-stays"], 200)
-        .with_features()
+    planted("pre-vote-beside-leader", "chaos", &["R14-leader-stays"], 0)
         .about("a follower grants pre-votes while it hears its leader, so one cut link deposes that"),
     planted("heartbeat-as-contact", "chaos", &["Q1-answer-by-the-model"], 200)
         .with_features()

@@ -122,7 +122,9 @@ impl Operator {
         let knows_key =
             !LOGBOOK.with_borrow(|log| log.has_open_key_rotation || log.absent.is_some());
 
-        are_voters && knows_key
+        let has_stray_server =
+            LOGBOOK.with_borrow(|log| log.has_stray_file || log.has_abandoned_server);
+        are_voters && knows_key && !has_stray_server
     }
 
     /// The running servers whose logs end with the last entry that was applied anywhere.
