@@ -103,8 +103,8 @@ impl<R: Runtime> Raft<R> {
     }
 
     /// How long ago this server was known to hold everything that its leader had committed; `None` if never. On a
-    /// leader that has applied an entry of its term it is zero with a quorum, and
-    /// otherwise the time since it had one.
+    /// leader it is zero with a quorum, and otherwise the time since it had one. A new leader counts as a follower
+    /// until it has applied an entry of its term.
     ///
     /// It is also `None` while this server's state is known to be wrong, which is worse than any staleness.
     pub fn last_contact(&self) -> Option<Duration> {

@@ -220,7 +220,7 @@ pub const RUNS: (&[&str], Range<u64>) = (
     0..290,
 );
 
-/// With this point a follower may apply an entry before its leader. K3 and K6 date an entry by the first server that
+/// With this point a follower may apply an entry before its leader. K6 dates an entry by the first server that
 /// applies it, so only `everything`, whose laws go by the leader, and `follower-reads` enable it.
 pub const LATE_APPLY: &str = "late-apply";
 

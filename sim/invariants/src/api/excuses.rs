@@ -15,7 +15,7 @@ const UNNOTICED: Nanos = 5 * SECOND;
 /// How long a server may take itself for current: a commit's way to its state, or a leader's lease without a quorum.
 const APPLIED_WITHIN: Nanos = 1_500 * MILLISECOND;
 /// A client that gives up sooner may not have waited for a failover.
-const MIN_PATIENCE: Nanos = 8 * SECOND;
+const MIN_TIMEOUT: Nanos = 8 * SECOND;
 /// Gossip declares no member dead sooner.
 const SUSPICION: Nanos = 3 * SECOND;
 /// The resolution of the search for the last moment at which all copies were current.
@@ -69,11 +69,9 @@ impl ApiRun {
             .url
             .param("wait")
             .and_then(|it| duration::parse(it).ok());
-        let patience = MIN_PATIENCE + wait.unwrap_or_default().as_nanos() as Nanos;
+        let timeout = MIN_TIMEOUT + wait.unwrap_or_default().as_nanos() as Nanos;
         let duty = match &*call.method {
-            _ if is_unanswered && call.time.end - call.time.start < patience => {
-                Duty::KeepTimeLimits
-            }
+            _ if is_unanswered && call.time.end - call.time.start < timeout => Duty::KeepTimeLimits,
             "GET" => Duty::AnswerReads,
             // A resolver gives up before a failover is over.
             _ => Duty::CommitWrites,
