@@ -44,3 +44,39 @@ impl SourceAddress {
 fn can_reach(source: IpAddr, peer: IpAddr) -> bool {
     source.is_ipv4() == peer.is_ipv4() && (peer.is_loopback() || !source.is_loopback())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::{IpAddr, SourceAddress, can_reach};
+
+    fn ip(text: &str) -> IpAddr {
+        text.parse().unwrap()
+    }
+
+    #[test]
+    fn other_datacenters_are_dialled_from_the_wan_address() {
+        let source = SourceAddress {
+            local: Some(ip("10.0.0.1")),
+            wan: Some(ip("192.0.2.1")),
+        };
+        assert_eq!(source.for_wan().local, Some(ip("192.0.2.1")));
+    }
+
+    #[test]
+    fn a_source_reaches_its_own_family_and_loopback_only_itself() {
+        let cases = [
+            ("10.0.0.1", "10.0.0.2", true),
+            ("10.0.0.1", "127.0.0.1", true),
+            ("127.0.0.1", "127.0.0.2", true),
+            ("127.0.0.1", "10.0.0.2", false),
+            ("10.0.0.1", "2001:db8::1", false),
+        ];
+        for (source, peer, reaches) in cases {
+            assert_eq!(
+                can_reach(ip(source), ip(peer)),
+                reaches,
+                "{source} to {peer}"
+            );
+        }
+    }
+}

@@ -40,6 +40,41 @@ fn a_member_that_leaves_is_seen_leaving_then_left_and_never_failed() {
 }
 
 #[test]
+fn each_stage_of_a_leave_waits_for_its_broadcast() {
+    let mut machine = machine_among(1, &[2, 3]);
+    let own_status = |machine: &Gossip| machine.local().status;
+
+    machine.handle(start(), GossipInput::Leave);
+    assert!(!drain(&mut machine).contains(&GossipOutput::Departed));
+    assert_eq!(own_status(&machine), MemberStatus::Leaving);
+
+    // Its last word then has `leave_propagation` to spread.
+    let early = pass(&mut machine, start() + Duration::from_secs(3));
+    assert!(!early.contains(&GossipOutput::Departed));
+
+    let late = pass(&mut machine, start() + Duration::from_secs(14));
+    assert!(late.contains(&GossipOutput::Departed));
+    assert_eq!(own_status(&machine), MemberStatus::Left);
+}
+
+#[test]
+fn a_member_keeps_its_tags_while_it_leaves() {
+    let mut machine = machine_among(1, &[2]);
+    tell(
+        &mut machine,
+        start(),
+        2,
+        vec![claim(ClaimKind::Leaving, 2, 0, 2)],
+    );
+
+    let member = machine.member(&name(2)).unwrap();
+    assert_eq!(
+        ["dc", "rack"].map(|key| member.tag(key)),
+        [Some("dc1"), None]
+    );
+}
+
+#[test]
 fn whoever_is_alone_leaves_at_once() {
     let mut machine = machine_among(1, &[]);
     machine.handle(start(), GossipInput::Leave);

@@ -385,7 +385,57 @@ pub(super) const CHECK_RECURSORS: &str =
 
 #[cfg(test)]
 mod tests {
-    use super::address_fault;
+    use super::{DnsProbe, Inquiry, NO_ERROR, Severity, address_fault};
+    use muster_acl::Rights;
+    use muster_model::Timestamp;
+
+    #[test]
+    fn a_real_query_corrects_the_verdict_on_a_name() {
+        use Severity::{Critical, Ok, Unknown, Warning};
+        let answered = |code, has_records| DnsProbe::Answered { code, has_records };
+
+        // The verdict so far, the probe, an alias; and the verdict and the finding that follow.
+        let cases = [
+            (Ok, answered(NO_ERROR, true), None, Ok, None),
+            (
+                Ok,
+                answered(NO_ERROR, false),
+                None,
+                Warning,
+                Some("dns-no-address"),
+            ),
+            (Unknown, answered(NO_ERROR, false), None, Unknown, None),
+            (Ok, answered(2, false), None, Critical, Some("dns-failing")),
+            (
+                Ok,
+                DnsProbe::Silent(String::new()),
+                None,
+                Critical,
+                Some("dns-failing"),
+            ),
+            (
+                Ok,
+                answered(NO_ERROR, false),
+                Some("db.example.com"),
+                Critical,
+                Some("dns-no-address"),
+            ),
+            (Critical, answered(2, false), None, Critical, None),
+        ];
+        for (before, probe, alias, after, code) in cases {
+            let mut inquiry = Inquiry::new(Timestamp::default(), Rights::UNRESTRICTED, &[]);
+            inquiry.diagnosis.status = before;
+            inquiry.aliases.extend(alias.map(str::to_owned));
+            inquiry.judge_lookup("web.service.consul", &probe, true);
+
+            let found = inquiry.diagnosis.findings.first().map(|it| &*it.code);
+            assert_eq!(
+                (inquiry.diagnosis.status, found),
+                (after, code),
+                "{probe:?}"
+            );
+        }
+    }
 
     #[test]
     fn an_address_is_an_ip_address_or_a_host_name() {

@@ -15,6 +15,8 @@ pub mod mirror;
 #[doc(hidden)]
 pub mod reads;
 #[cfg(test)]
+mod requests_tests;
+#[cfg(test)]
 mod tests;
 #[doc(hidden)]
 pub mod writes;

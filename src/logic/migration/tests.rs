@@ -131,7 +131,8 @@ fn an_empty_answer_needs_evidence() {
 
 #[test]
 fn the_bridge_of_a_host_that_never_returns_ends() {
-    let node = |name: &str| json!({"Node": name, "Services": [{"ID": name, "Service": name}], "Checks": [{"CheckID": "serfHealth", "Status": "passing"}]});
+    let id = |name: &str| AclId::from_u128(name.len() as u128).to_string();
+    let node = |name: &str| json!({"ID": id(name), "Node": name, "Services": [{"ID": name, "Service": name}], "Checks": [{"CheckID": "serfHealth", "Status": "passing"}]});
     let (mut state, at) = (following(), |seconds: u64| {
         Timestamp::from_unix_nanos(seconds * 1_000_000_000)
     });
@@ -163,6 +164,8 @@ fn the_bridge_of_a_host_that_never_returns_ends() {
     let bridge = announce(&state, &NodeName::parse("web").unwrap(), false, at(0))
         .unwrap()
         .unwrap();
+    // With the host's ID it would rename the host.
+    assert!(matches!(&bridge, CatalogCommand::Register { node, .. } if node.id.is_none()));
     step(&mut state, 0, MigrationStep::Mirror(vec![bridge]));
     assert_eq!(round(&mut state, 1, &["consul", "web"]), "web web-moving");
     assert_eq!(round(&mut state, 299, &["consul"]), "web-moving");

@@ -256,6 +256,47 @@ fn who_comes_from_elsewhere_is_sent_what_differs_and_nothing_else() {
 }
 
 #[test]
+fn a_delta_carries_a_change_of_each_part_of_an_instance() {
+    let (node, service) = (1, 0);
+    let status = CheckStatus::Critical;
+    let changes = [
+        Change::Move { node },
+        Change::Service {
+            node,
+            service,
+            port: 81,
+            tag: 0,
+        },
+        Change::Check {
+            node,
+            service,
+            status,
+        },
+        Change::NodeCheck { node, status },
+    ];
+
+    for change in changes {
+        let (mut state, index) = state_of(3, "a");
+        let old = health("a").answer(&state);
+        change.apply(&mut state, index + 1);
+        let new = health("a").answer(&state);
+
+        assert_ne!(old.rows, new.rows, "{change:?}");
+        let delta = Delta::between(&old, &new).unwrap();
+        assert_eq!(delta.apply(Some(&old)).unwrap(), new, "{change:?}");
+    }
+}
+
+#[test]
+fn a_request_that_only_adds_or_only_removes_a_view_is_a_change() {
+    let is_empty = |add, remove| SubscriptionChanges { add, remove }.is_empty();
+
+    assert!(is_empty(vec![], vec![]));
+    assert!(!is_empty(vec![wanted(1, health("a"))], vec![]));
+    assert!(!is_empty(vec![], vec![1]));
+}
+
+#[test]
 fn a_delta_for_another_past_is_refused_by_what_does_not_fit() {
     let (mut state, mut index) = state_of(5, "a");
     let old = health("a").answer(&state);

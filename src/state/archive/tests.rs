@@ -1,8 +1,9 @@
-use super::{ArchiveError, ArchiveReader, Meta, Tally, write};
+use super::{ArchiveError, ArchiveReader, Meta, Tally, write, write_encoded};
+use crate::acl::AclCommand;
 use crate::{Command, Condition, KvCommand, Stamped, State};
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use muster_model::{Key, Timestamp};
+use muster_model::{FormatLevel, Key, Timestamp};
 use proptest::prelude::{ProptestConfig, any, prop_assert, prop_assert_eq, proptest};
 use std::io::{Cursor, Read, Write};
 
@@ -46,6 +47,36 @@ fn archive(state: &State) -> Vec<u8> {
         )
     );
     bytes
+}
+
+#[test]
+fn the_metadata_names_the_format_that_the_rows_need() {
+    let mut raised = state(1);
+    let stamped = |command| Stamped {
+        optional: Default::default(),
+        checksum: None,
+        at: Timestamp::default(),
+        command,
+    };
+    raised.apply(2, &stamped(Command::RaiseFormat(FormatLevel::NEWEST)));
+    raised.apply(
+        3,
+        &stamped(Command::Acl(AclCommand::Initialize(Default::default()))),
+    );
+
+    let written = |state: &State, meta| {
+        let out = Cursor::new(Vec::new());
+        write_encoded(out, state.archived(), meta).unwrap().0
+    };
+    let ours = || Meta::new(3, 1, 0);
+    assert_eq!(written(&state(1), ours()).needs(), FormatLevel::FIRST);
+    assert!(written(&raised, ours()).needs() >= FormatLevel::ACL);
+
+    let consuls = Meta {
+        format: String::new(),
+        ..ours()
+    };
+    assert!(written(&raised, consuls).is_consul());
 }
 
 fn read(bytes: &[u8], max: usize) -> Result<Vec<u8>, ArchiveError> {

@@ -64,6 +64,10 @@ pub(super) enum Change {
     Forget {
         node: usize,
     },
+    /// The node gets another address.
+    Move {
+        node: usize,
+    },
     Key,
 }
 
@@ -82,6 +86,7 @@ pub(super) fn change() -> impl Strategy<Value = Change> {
         2 => (node(), status()).prop_map(|(node, status)| Change::NodeCheck { node, status }),
         2 => (node(), service()).prop_map(|(node, service)| Change::Deregister { node, service }),
         1 => node().prop_map(|node| Change::Forget { node }),
+        1 => node().prop_map(|node| Change::Move { node }),
         1 => Just(Change::Key),
     ]
 }
@@ -149,6 +154,15 @@ impl Change {
             Change::Forget { node } => CatalogCommand::DeregisterNode {
                 node: name(*node),
                 only_id: None,
+            },
+            Change::Move { node } => CatalogCommand::Register {
+                node: NodeSpec {
+                    address: format!("10.0.1.{}", index % 200),
+                    ..node_spec(*node)
+                },
+                update: NodeUpdate::Apply,
+                service: None,
+                checks: Vec::new(),
             },
             Change::Key => {
                 let value = index.to_string().into();
