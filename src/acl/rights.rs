@@ -7,6 +7,7 @@ use super::grant::Grant;
 use super::permission::{Access, Permission, Resource};
 use super::rules::{Disposition, Rule, RuleScope};
 use muster_config::DefaultPolicy;
+use muster_model::simulation::if_planted;
 use muster_model::{AclId, ErrorKind, Index, NodeName, Timestamp, quote};
 use std::sync::Arc;
 
@@ -192,6 +193,8 @@ impl Rights {
 
     /// Fails if the token has expired. Reads the clock only for tokens with an expiration time.
     pub fn unexpired(self, now: impl FnOnce() -> Timestamp) -> Result<Rights, Denial> {
+        if_planted!("valid-until-reaped" => return Ok(self));
+
         let end = self
             .grant()
             .and_then(|grant| Some((grant.accessor, grant.expires?)));

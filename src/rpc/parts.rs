@@ -8,12 +8,14 @@
 use super::frame::{Frame, FrameError, FrameKind};
 use bytes::{Bytes, BytesMut};
 use muster_model::Instant;
-use muster_model::simulation::reached;
+use muster_model::simulation::{bound, if_planted, is_at_bound, reached};
 use std::collections::VecDeque;
 use std::time::Duration;
 
 /// The initial window, and the largest body that is sent whole: 250 ms at 1 Mbit/s.
 const MIN_WINDOW: usize = 32 << 10;
+/// With it the simulator's ordinary messages are chunked.
+const SMALL_WINDOW: usize = 512;
 const MAX_WINDOW: usize = 16 << 20;
 const MAX_PART: usize = 256 << 10;
 /// The queueing delay that a transfer may add, beyond one round trip for TCP's own slow start.
@@ -25,7 +27,12 @@ const RESTART_AFTER: Duration = Duration::from_secs(1);
 
 /// Whether `frame` is chunked for a peer that supports it.
 pub(super) fn is_large(frame: &Frame) -> bool {
-    frame.body.len() > MIN_WINDOW && ends_parts(frame.kind)
+    let length = frame.body.len();
+    ends_parts(frame.kind) && is_at_bound("frame-window", length, MIN_WINDOW + 1, SMALL_WINDOW + 1)
+}
+
+fn min_window() -> usize {
+    bound("frame-window", MIN_WINDOW, SMALL_WINDOW)
 }
 
 fn ends_parts(kind: FrameKind) -> bool {
@@ -59,7 +66,7 @@ impl PartSender {
             bytes: 0,
             unacknowledged,
             in_flight: 0,
-            window: MIN_WINDOW,
+            window: min_window(),
             min_delay: Duration::MAX,
             last,
         }
@@ -77,6 +84,10 @@ impl PartSender {
 
     /// Bytes that wait behind the frame that is being sent.
     pub(super) fn backlog(&self) -> usize {
+        debug_assert!(
+            self.bytes == 0 || !self.frames.is_empty(),
+            "only queued frames are counted"
+        );
         self.bytes - self.frames.front().map_or(0, |frame| frame.body.len())
     }
 
@@ -88,7 +99,11 @@ impl PartSender {
     /// Drops the frame of call `id`. If it was partly sent, returns an empty chunk that tells the receiver.
     pub(super) fn withdraw(&mut self, id: u64) -> Option<Frame> {
         let at = self.frames.iter().position(|frame| frame.id == id)?;
-        self.bytes -= self.frames.remove(at)?.body.len();
+        let unsent = self.frames.remove(at)?.body.len();
+        self.bytes -= unsent;
+        if_planted!("counted-cancelled-frame" => self.bytes += unsent);
+        reached("withdrawn-frame", true);
+
         (at == 0 && std::mem::take(&mut self.has_begun))
             .then(|| Frame::plain(FrameKind::Part, id, Bytes::new()))
     }
@@ -103,7 +118,7 @@ impl PartSender {
             self.resume(now);
         }
         let first = self.frames.front_mut()?;
-        let length = (self.window / 4).clamp(MIN_WINDOW / 2, MAX_PART);
+        let length = (self.window / 4).clamp(min_window() / 2, MAX_PART);
         // The receiver acknowledges a last chunk only if it has seen earlier ones.
         self.has_begun = first.body.len() > length || !self.has_begun;
         let part = match reached("mid-frame", self.has_begun) {
@@ -125,11 +140,11 @@ impl PartSender {
     fn resume(&mut self, now: Instant) {
         let (at, delay) = self.last;
         if now.since(at) > RESTART_AFTER {
-            (self.window, self.min_delay) = (MIN_WINDOW, Duration::MAX);
+            (self.window, self.min_delay) = (min_window(), Duration::MAX);
         } else if delay > MAX_BURST {
             self.window = ((self.window as u128 * MAX_BURST.as_micros() / delay.as_micros())
                 as usize)
-                .max(MIN_WINDOW);
+                .max(min_window());
         }
     }
 
@@ -144,7 +159,7 @@ impl PartSender {
         // The window has grown since that chunk was sent, and on a saturated link so has the delay.
         let delay_now = delay.mul_f64(self.window as f64 / in_flight.max(self.window / 2) as f64);
         if delay > max_delay {
-            self.window = self.window.saturating_sub(length / 2).max(MIN_WINDOW);
+            self.window = self.window.saturating_sub(length / 2).max(min_window());
         } else if delay_now <= max_delay && !self.frames.is_empty() {
             self.window = (self.window + length).min(MAX_WINDOW);
         }

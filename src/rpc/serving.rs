@@ -11,7 +11,7 @@ use bytes::Bytes;
 use futures_util::future::{AbortHandle, Abortable};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use muster_model::Instant;
-use muster_model::simulation::is_at_bound;
+use muster_model::simulation::{if_planted, is_at_bound};
 use muster_runtime::{Runtime, timeout, watch};
 use std::collections::BTreeMap;
 use std::future::{Future, poll_fn};
@@ -189,7 +189,8 @@ where
         self.wire.flush().await?;
         if self.wire.is_upgraded() {
             let started = self.in_flight.keys().chain(&unfinished);
-            let list = started.flat_map(|id| id.to_le_bytes()).collect();
+            let mut list: Bytes = started.flat_map(|id| id.to_le_bytes()).collect();
+            if_planted!("unlisted-calls" => list.clear());
             self.wire
                 .send(&Frame::plain(FrameKind::GoAway, 0, list))
                 .await?;

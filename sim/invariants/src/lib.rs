@@ -12,7 +12,6 @@ pub mod api;
 pub mod audit_log;
 pub mod availability;
 pub mod backups;
-mod blocking;
 pub mod bystander;
 pub mod catalog;
 pub mod changes;
@@ -42,12 +41,13 @@ mod quorum_progress;
 pub mod raft;
 mod reference;
 mod replicas;
+mod restore_wakes;
 mod rows;
 mod server_observer;
 mod snapshot_equality;
 mod stale;
 pub mod state_model;
-mod steady_leader;
+pub mod steady_leader;
 pub mod table;
 mod voter_changes;
 
@@ -58,13 +58,10 @@ pub use server_observer::ServerObserver;
 
 use muster_checker::rounds::Budget;
 use muster_checker::witness::Law;
-use muster_checker::{
-    self as checker, Action, History, Nanos, Operation, Outcome, Report, Verdict,
-};
+use muster_checker::{self as checker, Action, History, Operation, Outcome, Report, Verdict};
 use sim_record::judgements::judged;
 use sim_record::observation::Malformed;
-use sim_record::{HostId, Record, Violation};
-use std::ops::Range;
+use sim_record::{Record, Violation};
 
 /// The checker's finding as a violation; `None` if the history is linearizable.
 pub fn history_violation(report: &Report) -> Option<Violation> {
@@ -131,7 +128,6 @@ pub fn check(record: &Record, history: &History) -> CheckResult {
     let availability = Availability::of(record);
 
     let mut violations = Vec::new();
-    violations.extend(reference.disagreements(&record.applied));
     violations.extend(quorum_margin::violations(record));
     violations.extend(steady_leader::violation(record, &availability));
     violations.extend(first_format::violation(record));
@@ -140,10 +136,9 @@ pub fn check(record: &Record, history: &History) -> CheckResult {
         violations.extend(quorum_progress::violation(trial, &availability));
     }
 
-    violations.extend(blocking::restore::violations(record, &availability));
+    violations.extend(restore_wakes::violations(record, &availability));
     violations.extend(stale::violations(history, record));
     violations.extend(malformed(&record.malformed, history.operations.len()));
-    violations.extend(blocking::violations(record, &availability));
     if let Some(recovery) = &record.recovery {
         violations.extend(liveness::violations(recovery));
         violations.extend(membership::violations(recovery));
@@ -157,8 +152,9 @@ pub fn check(record: &Record, history: &History) -> CheckResult {
 }
 
 /// Like [`check`], for a run whose keys were in another cluster's log at first. Only the search can judge its history.
-pub fn check_migration(record: &Record, history: &History) -> CheckResult {
+pub fn check_migration(record: &Record, old: &Record, history: &History) -> CheckResult {
     let mut violations = quorum_margin::violations(record);
+    violations.extend(reference::repeated_write(&[&old.applied, &record.applied]));
     violations.extend(steady_leader::violation(record, &Availability::of(record)));
     violations.extend(malformed(&record.malformed, history.operations.len()));
     if let Some(recovery) = &record.recovery {
@@ -170,18 +166,6 @@ pub fn check_migration(record: &Record, history: &History) -> CheckResult {
     let report = checker::check(history, None, Budget::default());
     sim_world::timeline::history(history, &report);
     CheckResult { violations, report }
-}
-
-/// Whether a request to `agent` must keep time limits. They always apply once the cluster has settled after its faults.
-fn has_time_limits(
-    record: &Record,
-    availability: &Availability,
-    agent: HostId,
-    time: &Range<Nanos>,
-) -> bool {
-    // A script's faults leave no impairments in the record.
-    let is_known = record.injected.is_some();
-    time.start >= record.settled_from() || is_known && availability.is_prompt(agent, time)
 }
 
 /// A1, for the `found` ones among so many `responses`.

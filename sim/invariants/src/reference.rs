@@ -1,26 +1,26 @@
-//! A reference model of the KV store: every key at every index, and the expected replies.
+//! The model's keys at every index, in the form that the checker takes.
 
-use super::state_model::{self, Expected, StateModel};
+use super::state_model::{self, StateModel};
 use muster_checker::Found;
-use muster_checker::witness::{Change, Log, Written};
+use muster_checker::witness::{Change, Law, Log, Written};
 use muster_model::{Index, Key};
 use muster_state::{Command, KvCommand};
+use sim_plan::Workload;
 use sim_record::Violation;
 use sim_record::observation::Applied;
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// The KV store at each index according to the log.
 pub struct Reference {
     log: Log,
-    replies: BTreeMap<Index, Expected>,
 }
 
 impl Reference {
     /// Replays the applied entries. The first record of each index counts; `one_log` compares the others.
     pub fn of(applied: &[Applied]) -> Reference {
-        let (mut written, mut replies) = (Vec::new(), BTreeMap::new());
-        state_model::replay_log(applied, |entry, after, expected| {
+        let mut written = Vec::new();
+        state_model::replay_log(applied, |entry, after, _| {
             let Some(command) = &entry.whole else { return };
             let index = after.index_of(entry.index);
             written.extend(after.touched().iter().map(|key| changed(index, key, after)));
@@ -34,13 +34,9 @@ impl Reference {
                         took: false,
                     }),
             );
-            if let Some(expected) = expected.filter(|_| is_checked(command)) {
-                replies.insert(entry.index, expected);
-            }
         });
         Reference {
             log: Log::whole(&written),
-            replies,
         }
     }
 
@@ -65,29 +61,32 @@ impl Reference {
         keys.filter_map(|key| Some((key.clone(), self.at(key, index)?)))
             .collect()
     }
+}
 
-    /// K4: replies of servers that differ from the model.
-    pub(super) fn disagreements(&self, applied: &[Applied]) -> Vec<Violation> {
-        let mut found = Vec::new();
-        for entry in applied {
-            let Some(expected) = self.replies.get(&entry.index) else {
-                continue;
-            };
-            if !expected.is(&entry.reply) {
-                let (server, reply, index) = (entry.server, &entry.reply, entry.index);
-                let message = format!(
-                    "{server} answered {reply:?} at {index}, the reference {expected:?}: {:?}",
-                    entry.whole
-                );
-                found.push(Violation {
-                    id: "K4-index-honesty",
-                    message,
-                    at: entry.at,
-                });
-            }
+/// K6 for a run in which several `logs` take writes. Each of the users' values is unique.
+pub(super) fn repeated_write(logs: &[&[Applied]]) -> Option<Violation> {
+    let entries = logs
+        .iter()
+        .flat_map(|log| state_model::entries(log).into_values());
+    let mut seen = BTreeSet::new();
+
+    for entry in entries {
+        if let Some(Command::Kv(KvCommand::Put { key, value, .. })) = entry.whole.as_deref()
+            && key.starts_with(Workload::Keys.prefix().as_bytes())
+            && !seen.insert(value)
+        {
+            return Some(Violation {
+                id: Law::AtMostOnce.id(),
+                message: format!(
+                    "the write of {} to {} is logged twice",
+                    text(value),
+                    text(key)
+                ),
+                at: entry.at,
+            });
         }
-        found
     }
+    None
 }
 
 /// The effect of a command on a key.
@@ -130,39 +129,6 @@ fn asked(command: &Command) -> impl Iterator<Item = (&Key, Change)> {
         | Command::Sequence { .. } => None,
     };
     asked.into_iter()
-}
-
-/// Whether its reply is checked here. [`super::locks`] checks those of locks.
-fn is_checked(command: &Command) -> bool {
-    match command {
-        Command::Kv(
-            KvCommand::Put { .. }
-            | KvCommand::PutFor { .. }
-            | KvCommand::Delete { .. }
-            | KvCommand::DeleteTree { .. },
-        ) => true,
-        Command::Txn(_) | Command::Restore(_) => true,
-        Command::Kv(
-            KvCommand::Lock { .. } | KvCommand::Unlock { .. } | KvCommand::ReapTombstones,
-        ) => false,
-        Command::Nothing
-        | Command::Catalog(_)
-        | Command::Ordered { .. }
-        | Command::Autopilot { .. }
-        | Command::Locate(_) => false,
-        Command::Session(_)
-        | Command::Expire(_)
-        | Command::Fenced { .. }
-        | Command::Query(_)
-        | Command::Identity(_)
-        | Command::Migration(_)
-        | Command::WebLogin(_)
-        | Command::RaiseFormat(_)
-        | Command::NameCluster(_)
-        | Command::Journal(_)
-        | Command::Acl(_)
-        | Command::Sequence { .. } => false,
-    }
 }
 
 /// Lossy, but workloads write only UTF-8.

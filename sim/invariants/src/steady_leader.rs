@@ -16,7 +16,8 @@ const SECOND: Nanos = 1_000_000_000;
 /// An election takes this long, with a split vote.
 const CAMPAIGN: Nanos = 3 * SECOND;
 
-pub(super) fn violation(record: &Record, availability: &Availability) -> Option<Violation> {
+/// The first election without a cause.
+pub fn violation(record: &Record, availability: &Availability) -> Option<Violation> {
     let injected = record.injected.as_ref()?;
     let end = record.gauges.last().map_or(0, |gauge| gauge.at);
 

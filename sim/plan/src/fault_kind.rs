@@ -301,6 +301,7 @@ impl FaultKind {
             FaultKind::Rot => dice.spoiled_files(Fault::Rot),
             FaultKind::ReadErrors => dice.spoiled_files(Fault::BadSector),
             FaultKind::PowerLoss if dice.rng.chance(400_000) => dice.loss_of_unsynced(),
+            FaultKind::Reset if dice.rng.chance(500_000) => dice.loss_of_responses(),
             FaultKind::LateStart => {
                 vec![ScheduledFault {
                     at: Duration::ZERO,
@@ -640,6 +641,22 @@ impl FaultGenerator<'_> {
                 fault: Fault::Crash(self.target, Crash::Power),
             },
         ]
+    }
+
+    /// A response is in flight for a millisecond, so a reset rarely finds one to lose. Here they are held first.
+    fn loss_of_responses(&mut self) -> Vec<ScheduledFault> {
+        let (at, held) = (self.at, self.rng.millis(20..400));
+        let clog = ScheduledFault {
+            at,
+            lasts: held + Duration::from_millis(1),
+            fault: Fault::ClogOut(self.target),
+        };
+        let reset = ScheduledFault {
+            at: at + held,
+            lasts: self.rng.millis(MOMENT),
+            fault: Fault::Reset(self.target),
+        };
+        vec![clog, reset]
     }
 
     /// A disk is copied, and some time later returns to that copy.

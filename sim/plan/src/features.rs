@@ -44,12 +44,17 @@ pub enum Feature {
     BootstrapSecret,
     /// Further clients wait for each response until its deadline has passed.
     PatientClients,
+    /// A further client fills the state up to `limits.state_max_bytes`, again and again.
+    FullState,
+    /// The servers of the core tier write seldom, so that their logs are mostly equal.
+    IdleLog,
 }
 
 words!(Feature, "a feature";
     "gossip-key" => GossipKey, "tls" => Tls, "acls" => Acls, "secure" => Secure, "auto-encrypt" => AutoEncrypt,
     "auto-config" => AutoConfig, "node-tokens" => NodeTokens, "logins" => Logins, "ipv6" => Ipv6, "migration" => Migration,
     "bootstrap-secret" => BootstrapSecret, "patient-clients" => PatientClients,
+    "full-state" => FullState, "idle-log" => IdleLog,
 );
 
 impl Feature {
@@ -173,8 +178,7 @@ impl Plan {
     /// Gives some plans patient clients, and a leader that is cut off for longer than their requests may take.
     pub fn generate_patient_clients(&mut self, overrides: &ScenarioOverrides) {
         let mut rng = Prng::new(self.seed, "patient-clients", 0);
-        let is_free =
-            !overrides.is_basic && overrides.kinds.is_empty() && overrides.without.is_empty();
+        let is_free = !overrides.is_basic && overrides.are_faults_free();
         let lasts = Duration::from_secs(25);
         if !is_free || self.storm < LONG_OUTAGE_AT + lasts || !rng.chance(150_000) {
             return;
@@ -209,8 +213,8 @@ impl Plan {
 
     /// Drops the features that the manual does not support under the plan's faults, and the runbooks that needed them.
     pub(crate) fn drop_conflicts(&mut self) {
-        let is_damaged = self.has_fault(|it| it.leaves_damage() || it.brings_outsiders());
         let has_outsiders = self.has_fault(Fault::brings_outsiders);
+        let alters_state = self.has_fault(|it| matches!(it, Fault::AlterState(_)));
         let is_federated = self.clients.iter().copied().any(is_remote);
         // An archive may be older than the agents' tokens.
         let restores = self.steps().any(|step| match &step.op {
@@ -223,16 +227,18 @@ impl Plan {
             Feature::BootstrapSecret => !has_outsiders && !is_federated && self.older.is_empty(),
             Feature::AutoEncrypt | Feature::AutoConfig => !has_outsiders,
             Feature::NodeTokens | Feature::Logins => !has_outsiders && !restores,
-            Feature::Migration => !is_damaged,
+            Feature::Migration => !has_outsiders && !alters_state,
             Feature::GossipKey
             | Feature::Tls
             | Feature::Acls
             | Feature::Ipv6
-            | Feature::PatientClients => true,
+            | Feature::PatientClients
+            | Feature::FullState
+            | Feature::IdleLog => true,
         });
 
-        // The previous release neither checksums its RPCs nor repairs its files.
-        if is_damaged || self.has_fault(|it| matches!(it, Fault::FlipBits(_))) {
+        // The previous formats have no checksums of RPCs or of the state, and no ID of the cluster.
+        if has_outsiders || alters_state || self.has_fault(|it| matches!(it, Fault::FlipBits(_))) {
             self.older.clear();
         }
         // Its files would be among those that rot, and its archives could be of an altered state.

@@ -16,7 +16,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The scenarios that had a script in a release. Their plans of that time name no nodes.
-const FORMER_SCRIPTS: [&str; 1] = ["new-keys"];
+const FORMER_SCRIPTS: [&str; 5] = [
+    "new-keys",
+    "suspended",
+    "in-doubt",
+    "dead-holder",
+    "reverted-voter",
+];
 
 /// Far larger than the plan of any run.
 const MAX_BYTES: u64 = 64 << 20;
@@ -209,7 +215,10 @@ impl Plan {
         let overrides = &ScenarioOverrides::NONE;
         let mut generated = Plan::generate(self.scenario, self.seed, Some(profile), overrides);
 
-        generated.features.extend(self.features);
+        // The core tier has none of the features of scripts.
+        if !profile.features.is_empty() {
+            generated.features.extend(self.features);
+        }
         generated.features.sort_unstable();
         generated.features.dedup();
         generated.settings.extend(self.settings);

@@ -1,6 +1,7 @@
 //! Generates a plan from a seed.
 
 use super::{Feature, Job, Op, Plan, Program, ScheduledFault, Step};
+use crate::outsiders::OLD_SERVER;
 use crate::{FaultKind, Logs, ScenarioOverrides, rare, runbooks};
 use serde_json::json;
 use sim_record::{Fault, HostId, Prng};
@@ -25,6 +26,28 @@ const LANES: u64 = 2;
 const MAX_DENSE_SPEEDUP: u64 = 4;
 /// A cluster needs this long to recover from faults that overlap.
 const MIN_AFTERWARDS: Duration = Duration::from_secs(5);
+/// The pauses between the faults of a sparse plan, in milliseconds. Time limits apply again after each fault.
+const SPARSE_PAUSE: Range<u64> = 7_000..11_000;
+
+/// Kinds that interrupt whatever is in flight. On a fast network that is seldom anything.
+const INTERRUPTIONS: &[FaultKind] = &[
+    FaultKind::ProcessCrash,
+    FaultKind::Stop,
+    FaultKind::Leave,
+    FaultKind::Transfer,
+    FaultKind::Removal,
+];
+
+/// How close together the faults of a plan are.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Intensity {
+    /// Short faults that overlap, in a small and short run. They reach the rare states.
+    Dense,
+    /// Faults that sometimes overlap.
+    Moderate,
+    /// One fault at a time, so that the invariants can tell what it explains.
+    Sparse,
+}
 
 /// The parameters from which a scenario's plans are generated.
 #[derive(Debug)]
@@ -114,10 +137,19 @@ impl Plan {
         plan.generate_nodes(overrides.servers, profile.clients);
 
         let is_basic = overrides.is_basic || profile.features.is_empty();
-        if !is_basic && Prng::new(seed, "intensity", 0).chance(500_000) {
-            plan.condense(overrides.servers, profile.clients);
+        let intensity = if is_basic {
+            Intensity::Moderate
+        } else {
+            Prng::new(seed, "intensity", 0).weighted([
+                (3, Intensity::Dense),
+                (2, Intensity::Moderate),
+                (1, Intensity::Sparse),
+            ])
+        };
+        if !is_basic {
+            plan.shrink_to(intensity, overrides.servers, profile.clients);
         }
-        plan.generate_faults(profile, overrides);
+        plan.generate_lanes(profile, overrides, intensity);
 
         if is_basic {
             (profile.finish)(&mut plan, overrides);
@@ -133,16 +165,72 @@ impl Plan {
         plan.generate_backups();
         plan.generate_runbooks(&runbooks, profile.lasts);
         plan.drop_conflicts();
+        plan.generate_faults_of_old_cluster(overrides);
         plan.generate_settings();
+        plan.generate_lan_points();
         plan
     }
 
-    /// Makes the plan small and short, so that its faults meet each other and cost little.
-    fn condense(&mut self, servers: Option<u16>, min_clients: u16) {
-        self.servers.truncate(servers.unwrap_or(3).into());
-        self.clients.truncate(usize::from(min_clients).max(1));
-        self.storm = DENSE_STORM;
-        self.afterwards = MIN_AFTERWARDS.max(self.afterwards / 3);
+    /// The cost of a run grows with its hosts and its length, and its yield hardly does.
+    fn shrink_to(&mut self, intensity: Intensity, servers: Option<u16>, min_clients: u16) {
+        if intensity != Intensity::Moderate {
+            self.servers.truncate(servers.unwrap_or(3).into());
+            self.clients.truncate(usize::from(min_clients).max(1));
+        }
+        if intensity == Intensity::Dense {
+            self.storm = DENSE_STORM;
+        }
+
+        // The long ones last until dead members have rejoined, and every time limit applies again.
+        let is_long = Prng::new(self.seed, "afterwards", 0).chance(400_000);
+        if intensity != Intensity::Moderate || !is_long {
+            self.afterwards = self.afterwards.min(MIN_AFTERWARDS.max(self.afterwards / 4));
+        }
+    }
+
+    /// Adds the buggify points that need a fast network, if the plan has one.
+    pub fn generate_lan_points(&mut self) {
+        if self.links.is_empty() {
+            self.rare.extend(rare::generate_for_lan(self.seed));
+        }
+    }
+
+    /// Most migrations leave a cluster that has faults of its own.
+    fn generate_faults_of_old_cluster(&mut self, overrides: &ScenarioOverrides) {
+        const KINDS: &[FaultKind] = &[
+            FaultKind::Reset,
+            FaultKind::Reset,
+            FaultKind::OneWay,
+            FaultKind::Freeze,
+            FaultKind::ProcessCrash,
+        ];
+        const PROFILE: FaultProfile = FaultProfile {
+            lasts: Duration::MAX,
+            pause: 300..3_000,
+            ..FaultProfile::BESIDE_PROGRAMS
+        };
+
+        let is_drawn = Prng::new(self.seed, "old-cluster", 0).chance(600_000);
+        if self.has(Feature::Migration) && overrides.are_faults_free() && is_drawn {
+            let mut old = Plan {
+                servers: vec![OLD_SERVER],
+                storm: self.storm,
+                ..Plan::empty(self.scenario, Prng::new(self.seed, "old-cluster", 1).bits())
+            };
+            old.generate_lanes(
+                &PROFILE,
+                &ScenarioOverrides::only(KINDS),
+                Intensity::Moderate,
+            );
+
+            let resolved = |it: ScheduledFault| ScheduledFault {
+                fault: it.fault.resolved(None),
+                ..it
+            };
+            self.scheduled_faults
+                .extend(old.scheduled_faults.into_iter().map(resolved));
+            self.scheduled_faults.sort_by_key(|scheduled| scheduled.at);
+        }
     }
 
     /// Whether the plan was generated small and short, with faults close together.
@@ -244,7 +332,30 @@ impl Plan {
 
     /// Independent lanes of faults with pauses, so that some faults overlap and the cluster sometimes recovers.
     pub fn generate_faults(&mut self, profile: &FaultProfile, overrides: &ScenarioOverrides) {
-        let is_dense = self.is_dense(profile);
+        let intensity = if self.is_dense(profile) {
+            Intensity::Dense
+        } else {
+            Intensity::Moderate
+        };
+        self.generate_lanes(profile, overrides, intensity);
+    }
+
+    /// One lane of faults, with pauses in which the cluster recovers.
+    pub fn generate_sparse_faults(
+        &mut self,
+        profile: &FaultProfile,
+        overrides: &ScenarioOverrides,
+    ) {
+        self.generate_lanes(profile, overrides, Intensity::Sparse);
+    }
+
+    fn generate_lanes(
+        &mut self,
+        profile: &FaultProfile,
+        overrides: &ScenarioOverrides,
+        intensity: Intensity,
+    ) {
+        let is_dense = intensity == Intensity::Dense;
         let mut kinds = if overrides.kinds.is_empty() {
             generate_kinds(self.seed, profile.kinds, is_dense)
         } else {
@@ -268,11 +379,15 @@ impl Plan {
                 .collect();
         }
 
-        let (lanes, pause) = if is_dense {
-            (DENSE_LANES, &DENSE_PAUSE)
-        } else {
-            (LANES, &profile.pause)
+        let (lanes, pause) = match intensity {
+            Intensity::Dense => (DENSE_LANES, &DENSE_PAUSE),
+            Intensity::Moderate => (LANES, &profile.pause),
+            Intensity::Sparse => (1, &SPARSE_PAUSE),
         };
+        let may_slow_down = overrides.kinds.is_empty()
+            && !overrides.without.contains(&FaultKind::Delay)
+            && profile.kinds.concat().contains(&FaultKind::Delay);
+
         for lane in (0..lanes).filter(|_| !kinds.is_empty()) {
             let lane = Prng::new(self.seed, "faults", lane);
             let (mut at, mut number) = (SETTLING + lane.of(0).millis(0..2_000), 0);
@@ -285,11 +400,18 @@ impl Plan {
                     let speedup = rng.within(1..MAX_DENSE_SPEEDUP + 1) as u32;
                     speed_up(&mut scheduled_faults, at, speedup);
                 }
+                let slowdown = slowdown_around(at, &mut rng);
+                let is_slowed = INTERRUPTIONS.contains(&kind) && rng.chance(400_000);
+
                 at = scheduled_faults
                     .iter()
                     .map(|scheduled| scheduled.at + scheduled.lasts)
                     .fold(at, Duration::max)
                     + rng.millis(pause.clone());
+
+                if is_slowed && may_slow_down {
+                    scheduled_faults.push(slowdown);
+                }
 
                 let end = profile.lasts.min(self.storm);
                 // An omitted fault keeps its slot in the lane, so that the other faults keep their times.
@@ -380,6 +502,16 @@ pub struct Pacing {
     pub until: Duration,
 }
 
+/// A slow network from just before `at` to just after it, which keeps requests in flight for longer.
+fn slowdown_around(at: Duration, rng: &mut Prng) -> ScheduledFault {
+    let (before, latency) = (rng.millis(200..600), rng.millis(20..120));
+    ScheduledFault {
+        at: at - before,
+        lasts: before + rng.millis(100..600),
+        fault: Fault::Slow(latency..latency * 3 / 2),
+    }
+}
+
 /// Shrinks a pattern of faults that begins at `start`, and keeps its order.
 fn speed_up(pattern: &mut [ScheduledFault], start: Duration, factor: u32) {
     let shrunk = |span: Duration| {
@@ -399,7 +531,9 @@ fn generate_kinds(seed: u64, groups: &[&[FaultKind]], is_dense: bool) -> Vec<Fau
     let (mut rng, all) = (Prng::new(seed, "kinds", 0), groups.concat());
     let seldom = if is_dense { 400_000 } else { 150_000 };
     let is_on = |kind: &FaultKind| {
-        let is_frequent = groups[0].contains(kind) || FaultKind::AIMED.contains(kind);
+        let is_frequent = groups[0].contains(kind)
+            || FaultKind::AIMED.contains(kind)
+            || [FaultKind::Stop, FaultKind::Reset].contains(kind);
         Prng::new(seed, kind.word(), 0).chance(if is_frequent { 500_000 } else { seldom })
     };
     match rng.below(10) {

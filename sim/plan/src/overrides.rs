@@ -36,6 +36,11 @@ impl ScenarioOverrides {
         is_basic: false,
     };
 
+    /// Whether the seed alone chooses the kinds of faults.
+    pub fn are_faults_free(&self) -> bool {
+        self.kinds.is_empty() && self.without.is_empty()
+    }
+
     /// Only these kinds of faults.
     pub const fn only(kinds: &'static [FaultKind]) -> ScenarioOverrides {
         ScenarioOverrides {

@@ -28,6 +28,7 @@ pub const BUGGIFY_POINTS: &[(&str, &str)] = &[
         "the change history evicts its oldest entry",
     ),
     ("expiry-batch", "an entry of expiries is full"),
+    ("frame-window", "an RPC frame is sent in chunks"),
     (
         "large-delete",
         "a prefix is deleted as a whole, and its rows are cleared later",
@@ -93,6 +94,10 @@ pub const BUGGIFY_POINTS: &[(&str, &str)] = &[
         "a client agent's cache is full, and evicts a view",
     ),
     ("view-names", "a subscription's request is full"),
+    (
+        "write-drain",
+        "a graceful shutdown closes its connections with writes in flight",
+    ),
 ];
 
 /// Rare paths without a buggify point of their own, reached through faults or other points. Most are branches of
@@ -187,6 +192,10 @@ pub const PLACES: &[(&str, &str)] = &[
         "updated-answer",
         "a list is built from an earlier one and the changes since",
     ),
+    (
+        "withdrawn-frame",
+        "a chunked RPC frame is cancelled before it is sent",
+    ),
 ];
 
 /// The points at which generated traps wait. A plan may name any other.
@@ -224,13 +233,22 @@ pub const RUNS: (&[&str], Range<u64>) = (
 /// applies it, so only `everything`, whose laws go by the leader, and `follower-reads` enable it.
 pub const LATE_APPLY: &str = "late-apply";
 
+/// These cost round trips or fail a write, which the time limits of scripts and of long links do not allow for.
+const OF_LAN_PLANS: [&str; 2] = ["frame-window", "write-drain"];
+
 /// The buggify points of a seed: each is enabled in one run of four.
 pub fn generate(seed: u64) -> Vec<&'static str> {
-    BUGGIFY_POINTS
-        .iter()
-        .map(|(name, _)| *name)
-        .filter(|name| *name != LATE_APPLY && Prng::new(seed, name, 0).chance(250_000))
+    let names = BUGGIFY_POINTS.iter().map(|(name, _)| *name);
+    names
+        .filter(|name| *name != LATE_APPLY && !OF_LAN_PLANS.contains(name))
+        .filter(|name| Prng::new(seed, name, 0).chance(250_000))
         .collect()
+}
+
+/// The further points of a generated plan without long links. Fewer runs have them, so each is in half.
+pub(crate) fn generate_for_lan(seed: u64) -> impl Iterator<Item = &'static str> {
+    let names = OF_LAN_PLANS.into_iter();
+    names.filter(move |name| Prng::new(seed, name, 0).chance(500_000))
 }
 
 /// The buggify point called `name`.

@@ -68,7 +68,10 @@ pub(super) fn features(
     let is_supported = |feature: &Feature| match (feature, profile) {
         _ if Feature::BASIC.contains(feature) => true,
         (Feature::Migration, Some(profile)) => profile.runbooks.contains(&FaultKind::Migration),
-        (Feature::PatientClients, Some(profile)) => profile.jobs.contains(&"user"),
+        (Feature::PatientClients | Feature::FullState, Some(profile)) => {
+            profile.jobs.contains(&"user")
+        }
+        (Feature::IdleLog, Some(profile)) => profile.jobs == FaultProfile::JOBS_OF_CORE,
         (_, profile) => profile.is_some_and(|it| it.features.contains(feature)),
     };
     if let Some(feature) = features.iter().find(|it| !is_supported(it)) {
@@ -194,6 +197,8 @@ pub(super) fn scheduled_fault(
     // The library's programs are written in Rust, and faults strike their hosts too.
     let (what, targets) = if profile.jobs == ["rust"] {
         ("machines", machines(plan))
+    } else if plan.has(Feature::Migration) {
+        ("agents", [plan.agents(), vec![OLD_SERVER]].concat())
     } else {
         ("agents", plan.agents())
     };

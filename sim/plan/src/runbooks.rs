@@ -100,7 +100,8 @@ impl Plan {
 
     /// Drops the runbooks that lack a feature, or that no cluster would survive beside the plan's faults.
     pub(super) fn drop_impossible_runbooks(&mut self) {
-        let is_damaged = self.has_fault(|it| it.leaves_damage() || it.brings_outsiders());
+        let is_damaged = self.has_fault(Fault::leaves_damage);
+        let has_outsiders = self.has_fault(Fault::brings_outsiders);
         let has_turnover =
             self.has_fault(|it| it.removes_voter() && !matches!(it, Fault::Runbook(_)));
         let is_federated = self.clients.iter().copied().any(is_remote);
@@ -125,7 +126,20 @@ impl Plan {
                 Runbook::RotateKey => !has_turnover && !is_federated,
                 _ => !(has_turnover && runbook.changes_members()),
             };
-            is_survivable && !is_damaged && self.check_runbook(runbook).is_ok()
+            // The others give up a disk, or replace a secret that a reverted disk would forget.
+            let tolerates_damage = matches!(
+                runbook,
+                Runbook::Upgrade
+                    | Runbook::Rollback
+                    | Runbook::Finalize
+                    | Runbook::Migrate
+                    | Runbook::AbortMigration
+            );
+
+            is_survivable
+                && !has_outsiders
+                && (tolerates_damage || !is_damaged)
+                && self.check_runbook(runbook).is_ok()
         });
         self.scheduled_faults = faults;
     }

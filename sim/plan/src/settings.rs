@@ -1,16 +1,87 @@
-//! Draws the settings that change what a server does beside serving: quotas, rate limits, audit and shipping.
+//! Draws the settings that change what a server does beside serving: quotas, rate limits, audit, shipping and tuning.
 
-use crate::{Feature, Job, Plan};
+use crate::{Feature, Job, Plan, Workload};
 use serde_json::{Map, Value, json};
 use sim_record::{Fault, Prng, Runbook};
 
 /// The `backup.ship_command` of generated plans. The harness installs it on every host.
 pub const SHIP_COMMAND: &str = "ship";
 
-/// Above the state of every workload, and below the sum of its writes. The leader must then measure, and never refuse.
+/// Above the state of every workload, and below the sum of its writes. Only [`Feature::FullState`] reaches it.
 const STATE_MAX_BYTES: u64 = 150_000;
 /// Writes per second. The busier half of the plans exceeds it.
 const ENFORCED_WRITE_RATE: u64 = 20;
+
+/// The share of plans in which one of the [`KNOBS`] differs from its default, in parts per million.
+const KNOB_PPM: u32 = 120_000;
+
+/// A key of the configuration, its values in JSON, and whether a plan can have them.
+type Knob = (&'static str, &'static [&'static str], fn(&Plan) -> bool);
+
+/// No value makes failure detection faster, because the invariants' excuses assume its default.
+#[rustfmt::skip]
+const KNOBS: &[Knob] = &[
+    ("autopilot.cleanup_dead_servers", &["false"], keeps_voters),
+    ("autopilot.last_contact_threshold", &[r#""1s""#], always),
+    ("autopilot.max_trailing_logs", &["50", "5000"], always),
+    ("autopilot.min_quorum", &["3"], keeps_voters),
+    ("autopilot.server_stabilization_time", &[r#""1s""#, r#""4s""#], always),
+    ("cache.entry_fetch_max_burst", &["1", "10"], always),
+    ("cache.entry_fetch_rate", &["50"], always),
+    // The model expects coordinates.
+    ("disable_coordinates", &["true"], |plan| !plan.has_workload(Workload::Api)),
+    ("disable_keyring_file", &["true"], keeps_gossip_key),
+    ("discard_check_output", &["true"], always),
+    // The watchers of `catalog` know their consistency mode.
+    ("discovery_max_stale", &[r#""1s""#, r#""5s""#], |plan| !plan.has_workload(Workload::Catalog)),
+    ("dns_config.allow_stale", &["false"], always),
+    ("dns_config.cache_max_age", &[r#""1s""#], always),
+    ("dns_config.use_cache", &["true"], always),
+    ("gossip_lan.gossip_interval", &[r#""100ms""#, r#""300ms""#], always),
+    ("gossip_lan.gossip_nodes", &["2", "5"], always),
+    ("gossip_lan.probe_interval", &[r#""1200ms""#], always),
+    ("gossip_lan.probe_timeout", &[r#""300ms""#], always),
+    ("gossip_lan.retransmit_mult", &["3", "6"], always),
+    ("gossip_lan.suspicion_mult", &["5"], always),
+    ("gossip_wan.gossip_interval", &[r#""200ms""#], always),
+    ("gossip_wan.gossip_nodes", &["2"], always),
+    ("gossip_wan.probe_interval", &[r#""6s""#], always),
+    ("gossip_wan.probe_timeout", &[r#""2s""#], always),
+    ("gossip_wan.retransmit_mult", &["3", "6"], always),
+    ("gossip_wan.suspicion_mult", &["7"], always),
+    ("http_config.use_cache", &["false"], always),
+    ("limits.http_max_conns_per_client", &["0"], |plan| !has_crowd(plan)),
+    ("limits.rpc_handshake_timeout", &[r#""3s""#, r#""10s""#], always),
+    ("limits.rpc_max_burst", &["100"], always),
+    ("limits.rpc_max_conns_per_client", &["0", "20"], always),
+    ("limits.rpc_rate", &["2000"], |plan| !has_crowd(plan)),
+    ("performance.leave_drain_time", &[r#""1s""#], always),
+    ("raft_state_repair", &["false"], |plan| !plan.has_fault(|it| matches!(it, Fault::AlterState(_)))),
+    ("reconnect_timeout", &[r#""8h""#], always),
+    ("reconnect_timeout_wan", &[r#""8h""#], always),
+    ("rejoin_after_leave", &["true"], always),
+    ("rpc.enable_streaming", &["false"], always),
+    ("session_ttl_multiplier", &["1", "1.5"], always),
+    ("use_streaming_backend", &["false"], always),
+];
+
+fn always(_: &Plan) -> bool {
+    true
+}
+
+fn keeps_voters(plan: &Plan) -> bool {
+    let removes_servers = |it: &Fault| it.removes_voter() || matches!(it, Fault::Runbook(_));
+    !plan.has_fault(removes_servers)
+}
+
+/// Whether the key in the configuration stays the pool's.
+fn keeps_gossip_key(plan: &Plan) -> bool {
+    !plan.has_built_in_ca() && !plan.has_fault(|it| *it == Fault::Runbook(Runbook::RotateKey))
+}
+
+fn has_crowd(plan: &Plan) -> bool {
+    plan.has_fault(|it| matches!(it, Fault::Crowd(..)))
+}
 
 impl Plan {
     /// Call it last: the settings depend on the faults and on the clients.
@@ -21,6 +92,13 @@ impl Plan {
         let limits = self.generate_limits(is_drawn("quota"), is_drawn("rate-limit"));
         if !limits.is_empty() {
             self.settings.insert("limits".to_owned(), limits.into());
+        }
+        self.generate_knobs();
+
+        // The other workloads, and the trial of a healed quorum, need room for their writes.
+        let heals_quorum = self.has_fault(|it| matches!(it, Fault::HealQuorum(_)));
+        if self.state_max_bytes().is_some() && self.has_only_users() && !heals_quorum {
+            self.features.push(Feature::FullState);
         }
 
         if is_drawn("audit") {
@@ -45,10 +123,35 @@ impl Plan {
         }
     }
 
+    fn generate_knobs(&mut self) {
+        for (key, values, is_possible) in KNOBS {
+            let mut rng = Prng::new(self.seed, key, 0);
+            if !rng.chance(KNOB_PPM) || !is_possible(self) {
+                continue;
+            }
+
+            let text: &str = rng.pick::<&str>(values);
+            let value = serde_json::from_str(text).expect("it is JSON");
+            match key.split_once('.') {
+                Some((block, key)) => self.settings.entry(block).or_insert(json!({}))[key] = value,
+                None => drop(self.settings.insert((*key).to_owned(), value)),
+            }
+        }
+    }
+
+    fn has_only_users(&self) -> bool {
+        let mut jobs = self.programs.iter().map(|program| &program.job);
+        jobs.all(|job| matches!(job, Job::User(_)))
+    }
+
+    /// The state's budget, if the plan sets one.
+    pub fn state_max_bytes(&self) -> Option<u64> {
+        self.settings.get("limits")?["state_max_bytes"].as_u64()
+    }
+
     fn generate_limits(&self, has_quota: bool, has_rate_limit: bool) -> Map<String, Value> {
-        let has_crowd = self.has_fault(|it| matches!(it, Fault::Crowd(..)));
         let has_other_load =
-            has_crowd || self.has(Feature::PatientClients) || self.has(Feature::Migration);
+            has_crowd(self) || self.has(Feature::PatientClients) || self.has(Feature::Migration);
 
         let mut limits = Map::new();
         if has_quota && !has_other_load {
@@ -56,8 +159,7 @@ impl Plan {
         }
         if has_rate_limit {
             // The other clients take a rejection for a malformed response.
-            let mut jobs = self.programs.iter().map(|program| &program.job);
-            let may_reject = !has_other_load && jobs.all(|job| matches!(job, Job::User(_)));
+            let may_reject = !has_other_load && self.has_only_users();
 
             let rates = if may_reject {
                 json!({"mode": "enforcing", "write_rate": ENFORCED_WRITE_RATE})

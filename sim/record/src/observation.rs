@@ -1,7 +1,7 @@
 //! Observations of a run by clients and by the servers' observers. Times are virtual nanoseconds.
 
 use crate::{HostId, ImpairedSpan, InjectedFault};
-use muster_checker::{Headers, Nanos};
+use muster_checker::Nanos;
 use muster_model::{Index, NodeId, Timestamp};
 use muster_state::timers::Timer;
 use muster_state::{CatalogCommand, Command, Reply, State};
@@ -54,8 +54,6 @@ pub struct Record {
     pub gauges: Vec<Gauge>,
     /// Process starts.
     pub boots: Vec<Boot>,
-    /// Answered blocking reads of one key.
-    pub watches: Vec<Watched>,
     /// Responses that do not have Consul's shape.
     pub malformed: Vec<Malformed>,
     /// The nodes that the operator has asked to deregister, and when.
@@ -244,25 +242,6 @@ pub struct Boot {
     pub at: Nanos,
     /// The agent that started.
     pub agent: HostId,
-}
-
-/// A blocking read of one key was answered.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Watched {
-    /// The agent that received the request.
-    pub asked: HostId,
-    /// The watched key.
-    pub key: Arc<str>,
-    /// The `index=` parameter.
-    pub after: Index,
-    /// `wait=`, in nanoseconds.
-    pub wait: Nanos,
-    /// When the request was sent.
-    pub invoked: Nanos,
-    /// When the response arrived.
-    pub returned: Nanos,
-    /// The response's headers.
-    pub headers: Headers,
 }
 
 /// A response that does not have Consul's shape.

@@ -75,8 +75,7 @@ fn chosen_scenarios(args: &Args) -> Result<Vec<Scenario>, String> {
         return scenarios_of(args);
     }
 
-    let generated = scenarios::ALL.iter().filter(|it| it.profile.is_some());
-    Ok(generated.copied().collect())
+    Ok(scenarios::default_mix())
 }
 
 impl Workers<'_> {

@@ -5,6 +5,7 @@ use crate::harness::workload::{self, HistoryRecorder};
 use muster_checker::{Action, Mode, Operation, Outcome, Verdict};
 use sim_invariants::history_violation;
 use sim_invariants::{self as invariants, CheckResult};
+use sim_plan::outsiders::OLD_SERVER;
 use sim_plan::{FaultKind, FaultProfile, Feature, Plan};
 use sim_record::{Prng, Record, Violation};
 use std::collections::BTreeMap;
@@ -95,7 +96,8 @@ pub const STEADY: FaultProfile = FaultProfile {
 pub(super) fn check(plan: &Plan, recorder: &HistoryRecorder, record: &mut Record) -> Findings {
     let history = recorder.take().into_record(record);
     let mut checked = if plan.has(Feature::Migration) {
-        invariants::check_migration(record, &history)
+        let old = sim_world::with(|w| w.seen_elsewhere[&OLD_SERVER].take());
+        invariants::check_migration(record, &old, &history)
     } else {
         invariants::check(record, &history)
     };
@@ -114,7 +116,7 @@ pub(super) fn check(plan: &Plan, recorder: &HistoryRecorder, record: &mut Record
     }
 }
 
-pub(super) fn violations(checked: &CheckResult) -> Vec<Violation> {
+fn violations(checked: &CheckResult) -> Vec<Violation> {
     // The servers' apply order was verified against every response and against real time, so a legal order exists. If
     // the search gives up, only the cross-check is missing.
     let counts = checked.report.verdict() != Verdict::Unknown;

@@ -45,8 +45,6 @@ pub async fn diagnosis() -> Findings {
 
 async fn simulate() -> Result<u64, String> {
     let plan = plan(&SERVERS, &[ASKED, WORKER], &[]);
-    // A client agent explains an outage only to a token that fits into its cache.
-    muster_model::simulation::switches(|run| run.rare.remove("view-count"));
     // A removed server is another fault than an unreachable one.
     SERVERS
         .into_iter()

@@ -17,7 +17,6 @@ pub mod follower_reads;
 pub mod fresh_proof;
 pub mod gossip_scale;
 pub mod hello;
-pub mod in_doubt;
 pub mod integrity;
 mod isolation;
 pub mod joining;
@@ -30,7 +29,6 @@ pub mod proxy;
 pub mod secure;
 pub mod servers;
 pub mod services;
-pub mod suspended;
 pub mod tokens;
 pub mod voters;
 mod workloads;
@@ -50,7 +48,6 @@ use crate::harness::run::{ViewOptions, simulate_with};
 use crate::harness::{Findings, RealAgent, Report};
 use crate::scenarios::federation::{WanFault, federation};
 use crate::scenarios::promise::forgotten_promise;
-use crate::scenarios::suspended::suspended_leader;
 use muster_checker::rounds::Budget;
 use muster_checker::{self as checker, Action, History, Operation};
 use muster_model::simulation::switches;
@@ -139,9 +136,19 @@ pub const ALL: &[Scenario] = &[
             FaultKind::Partition, FaultKind::PowerLoss, FaultKind::Trap,
         ]))
         .about("servers are replaced and the cluster is recovered by peers.json, under partitions and power losses"),
-    preset("chaos-suspend", &chaos::PROFILE)
-        .with_overrides(ScenarioOverrides::only(&[FaultKind::Suspension, FaultKind::Partition, FaultKind::Delay]))
-        .about("chaos with suspended hosts, partitions and a slow network"),
+    CHAOS_SUSPEND,
+    preset("in-doubt", &chaos::PROFILE)
+        .with_overrides(ScenarioOverrides {
+            logs: Logs::Short,
+            ..ScenarioOverrides::only(&[
+                FaultKind::OneWay, FaultKind::Clog, FaultKind::Freeze, FaultKind::Reset, FaultKind::Stop, FaultKind::Transfer,
+                FaultKind::Delay,
+            ])
+        })
+        .about("chaos with the faults that leave the outcome of a write unknown: none may be applied twice"),
+    preset("dead-holder", &locks::PROFILE)
+        .with_overrides(ScenarioOverrides::only(&[FaultKind::PowerLoss, FaultKind::LongFreeze]))
+        .about("locks while hosts die or freeze for up to a minute"),
     preset("crowds", &chaos::PROFILE)
         .with_overrides(ScenarioOverrides::only(&[FaultKind::Crowd]))
         .about("chaos with abusive clients as the only fault: every other client must be served"),
@@ -163,8 +170,6 @@ pub const ALL: &[Scenario] = &[
         .about("servers are killed, retired, replaced and demoted, then recovered by peers.json: autopilot must follow"),
     with_script("networks", |_| Box::pin(crate::scenarios::networks::networks()))
         .about("slow links and disks, and lasting faults outside a quorum: requests must keep succeeding"),
-    with_script("dead-holder", |_| Box::pin(locks::dead_holder()))
-        .about("a host dies holding locks: sessions tied to its health release them to waiters, and no others do"),
     with_script("hand-over", |_| Box::pin(locks::hand_over()))
         .about("`muster lock` is killed, also while a server restarts: its guard releases the lock and a waiter gets it at once"),
     with_script("promise", |_| Box::pin(promise()))
@@ -175,11 +180,6 @@ pub const ALL: &[Scenario] = &[
         .about("concurrent consistent reads over slow links: each must wait for a round trip that began after it"),
     with_script("follower-reads", |_| Box::pin(async { second_leaders(&follower_reads::follower_reads().await) }))
         .about("every server is read while a key changes, entries are applied late and a server is cut off: reads must be linearizable"),
-    with_script("in-doubt", |_| Box::pin(in_doubt::in_doubt()))
-        .with_overrides(ScenarioOverrides { logs: Logs::Short, ..ScenarioOverrides::NONE })
-        .about("a leader fails with writes in flight, and returns before they time out: none may be applied twice"),
-    with_script("suspended", |_| Box::pin(suspended()))
-        .about("a leader's host is suspended until another is elected: on resume its lease must have expired"),
     with_script("comeback", |_| Box::pin(catalog::comeback()))
         .about("a partitioned server that declared everyone dead is elected on its return: it must mark no live node as failed"),
     with_script("half-made-change", |_| Box::pin(voters::half_made_change()))
@@ -229,8 +229,6 @@ pub const ALL: &[Scenario] = &[
     with_script("replaced-log", |_| Box::pin(disks::replaced_log()))
         .with_overrides(ScenarioOverrides { logs: Logs::Short, ..ScenarioOverrides::NONE })
         .about("a deposed leader loses power just as a snapshot replaces its uncommitted entries: it must start again"),
-    with_script("reverted-voter", |_| Box::pin(disks::reverted_voter()))
-        .about("a follower returns to an old disk, and the leader dies once it has noticed: no server without the writes may be elected"),
     with_script("thresholds", |_| Box::pin(services::thresholds()))
         .about("a check with thresholds flaps, then stays critical until its instance is deregistered"),
     with_script("stale-dns", |_| Box::pin(services::stale_dns()))
@@ -272,6 +270,35 @@ const FIRST_YEAR: Scenario = preset("first-year", &chaos::OPERATOR)
     "agents of a `-secure` cluster miss rotations or are stolen, under partitions and power losses",
 );
 
+const CHAOS_SUSPEND: Scenario = preset("chaos-suspend", &chaos::PROFILE)
+    .with_overrides(ScenarioOverrides::only(&[
+        FaultKind::Suspension,
+        FaultKind::Partition,
+        FaultKind::Delay,
+    ]))
+    .about("chaos with suspended hosts, partitions and a slow network");
+
+/// Released names of scenarios whose cases another one generates.
+const ALIASES: [Scenario; 2] = [
+    Scenario {
+        name: "suspended",
+        ..CHAOS_SUSPEND
+    },
+    Scenario {
+        name: "reverted-voter",
+        ..CORE
+    },
+];
+
+/// The share of the core tier in [`default_mix`], in places of one scenario. Its runs are the cheapest.
+const CORE_PLACES: usize = 16;
+
+/// What a search runs unless it is told otherwise: both tiers, without the scenarios that have a script.
+pub(crate) fn default_mix() -> Vec<Scenario> {
+    let generated = ALL.iter().filter(|it| it.profile.is_some()).copied();
+    generated.chain([CORE; CORE_PLACES]).collect()
+}
+
 /// Not among [`ALL`], which runs the whole agent.
 const CORE: Scenario = with_profile("core", &core::PROFILE, |plan| Box::pin(core::core(plan)))
     .about("only Raft, under dense faults and an operator's mistakes: no acknowledged write may vanish without a copy");
@@ -290,6 +317,7 @@ impl Scenario {
         ALL.iter()
             .copied()
             .chain([STEADY, PRIMARY_GONE, CORE])
+            .chain(ALIASES)
             .find(|scenario| scenario.name == name)
     }
 
@@ -413,10 +441,6 @@ async fn promise() -> Findings {
 
 async fn mixed_timers() -> Findings {
     second_leaders(&crate::scenarios::promise::mixed_timers::<RealAgent>().await)
-}
-
-async fn suspended() -> Findings {
-    second_leaders(&suspended_leader::<RealAgent>().await)
 }
 
 /// Checks the history of a run in which a deposed leader overlapped with its successor.

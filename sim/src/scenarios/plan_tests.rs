@@ -95,14 +95,14 @@ fn the_manual_has_every_word() {
 fn without_one_kind_of_fault_everything_else_stays_where_it_was() {
     let overrides =
         ScenarioOverrides::only(&[FaultKind::Freeze, FaultKind::Partition, FaultKind::Loss]);
+    let mut omitted = 0;
     for seed in 0..5 {
         let mut all = chaos(seed, overrides);
-        assert!(
-            all.scheduled_faults
-                .extract_if(.., |scheduled| matches!(scheduled.fault, Fault::Freeze(_)))
-                .count()
-                > 0
-        );
+        let faults = &mut all.scheduled_faults;
+        omitted += faults
+            .extract_if(.., |it| matches!(it.fault, Fault::Freeze(_)))
+            .count();
+
         assert_eq!(
             chaos(
                 seed,
@@ -114,6 +114,7 @@ fn without_one_kind_of_fault_everything_else_stays_where_it_was() {
             all
         );
     }
+    assert!(omitted > 0);
 }
 
 #[test]

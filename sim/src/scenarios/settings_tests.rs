@@ -43,19 +43,15 @@ const NOT_IN_PLANS: &[(&str, &[&str])] = &[
         "limits.https_handshake_timeout", "limits.kv_max_value_size", "limits.txn_*", "serf_lan_allowed_cidrs",
         "serf_wan_allowed_cidrs",
     ]),
-    ("a gap: it matters under faults, and the invariants assume its default", &[
-        "acl.enable_token_*", "acl.tokens.config_file_service_registration", "autopilot.*", "cache.*",
-        "disable_coordinates", "disable_keyring_file", "discard_check_output",
-        "discovery_max_stale", "dns_config.allow_stale", "dns_config.cache_max_age", "dns_config.recursor_*",
-        "dns_config.use_cache", "encrypt_verify_*", "gossip_lan.*", "gossip_wan.*", "http_config.use_cache",
-        "limits.http_max_conns_per_client", "limits.rpc_*", "performance.leave_drain_time", "raft_state_repair",
-        "reconnect_timeout*", "rejoin_after_leave", "retry_max*", "rpc.enable_streaming", "session_ttl_multiplier",
-        "use_streaming_backend",
+    ("it has no effect but a warning", &["acl.enable_token_replication"]),
+    ("it chooses where one agent finds a token or a recursor, which is the same under every fault", &[
+        "acl.enable_token_persistence", "acl.tokens.config_file_service_registration", "dns_config.recursor_*",
     ]),
+    ("it makes an agent exit, or send gossip in plaintext, and plans draw both", &["encrypt_verify_*", "retry_max*"]),
 ];
 
 /// The keys that have an effect.
-fn configuration_keys() -> Vec<String> {
+fn configuration_keys() -> BTreeSet<String> {
     let table = muster_config::key_reference();
     let rows = table.lines().filter_map(|row| row.strip_prefix("| `"));
     rows.filter_map(|row| Some(row.split_once('`')?.0.to_owned()))
@@ -79,25 +75,43 @@ fn matches(pattern: &str, key: &str) -> bool {
     }
 }
 
+/// Those of `names` that no pattern of `reasons` matches.
+pub(super) fn unlisted(names: &BTreeSet<String>, reasons: &[(&str, &[&str])]) -> Vec<String> {
+    let patterns = reasons.iter().flat_map(|(_, patterns)| *patterns);
+    let is_listed = |name: &&String| patterns.clone().any(|pattern| matches(pattern, name));
+    names
+        .iter()
+        .filter(|name| !is_listed(name))
+        .cloned()
+        .collect()
+}
+
+/// Asserts that `reasons` lists exactly these `names`.
+pub(super) fn assert_listed(names: &BTreeSet<String>, reasons: &[(&str, &[&str])], advice: &str) {
+    assert_eq!(unlisted(names, reasons), [""; 0], "{advice}");
+
+    let patterns = reasons.iter().flat_map(|(_, patterns)| *patterns);
+    let is_needed = |pattern: &&&str| names.iter().any(|name| matches(pattern, name));
+    let outdated: Vec<&str> = patterns.filter(|it| !is_needed(it)).copied().collect();
+    assert_eq!(outdated, [""; 0], "these reasons are outdated");
+}
+
 #[test]
 fn every_setting_is_generated_or_listed_with_a_reason() {
-    let scenario = ALL.iter().find(|it| it.name == "operator").unwrap();
+    let scenarios = ALL
+        .iter()
+        .filter(|it| ["chaos", "operator"].contains(&it.name));
     let mut generated = BTreeSet::new();
-    for plan in (0..120).map(|seed| scenario.plan(seed)) {
+    for plan in scenarios.flat_map(|scenario| (0..120).map(|seed| scenario.plan(seed))) {
         for settings in plan.agent_settings.values().chain([&plan.settings]) {
             collect_paths("", settings, &mut generated);
         }
     }
 
-    let mut keys = configuration_keys();
-    keys.retain(|key| !generated.contains(key));
-    let patterns = NOT_IN_PLANS.iter().flat_map(|(_, patterns)| *patterns);
-
-    let is_listed = |key: &&String| patterns.clone().any(|pattern| matches(pattern, key));
-    let missing: Vec<&String> = keys.iter().filter(|key| !is_listed(key)).collect();
-    assert_eq!(missing, [""; 0], "draw them in sim/plan/src/settings.rs");
-
-    let is_needed = |pattern: &&&str| keys.iter().any(|key| matches(pattern, key));
-    let outdated: Vec<&str> = patterns.filter(|it| !is_needed(it)).copied().collect();
-    assert_eq!(outdated, [""; 0], "they are generated, or are no keys");
+    let others = &configuration_keys() - &generated;
+    assert_listed(
+        &others,
+        NOT_IN_PLANS,
+        "draw them in sim/plan/src/settings.rs",
+    );
 }

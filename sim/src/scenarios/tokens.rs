@@ -6,13 +6,14 @@ use crate::harness::workload::{Connection, Reply};
 use crate::harness::{Cluster, Findings, RealAgent};
 use futures_util::future::try_join_all;
 use hyper::Method;
-use muster_model::AclId;
+use muster_model::{AclId, Timestamp};
+use muster_runtime::Runtime;
 use serde_json::{Value, json};
 use sim_invariants::availability::{Availability, since};
 use sim_plan::{FaultKind, FaultProfile, Plan, ScenarioOverrides};
 use sim_record::judgements::{judged, judges};
 use sim_record::{HostId, Prng, Violation};
-use sim_world::runtime::KernelWait;
+use sim_world::runtime::{KernelWait, Sim};
 use sim_world::{self as world, now};
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -51,6 +52,8 @@ const CUT_OFF: Duration = Duration::from_secs(12);
 const AFTERWARDS: Duration = Duration::from_secs(45);
 /// `acl.token_ttl`, in seconds.
 const TTL: u64 = 3;
+/// About when a token is used for the last time before it expires.
+const BEFORE_EXPIRY: Duration = Duration::from_millis(100);
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The probe requests, and whether the leader serves each.
@@ -78,6 +81,8 @@ const GUESSES: [&str; 7] = [
 struct TokenState {
     /// The tokens whose creation was acknowledged, with the times at which their deletion began and was acknowledged.
     tokens: Vec<(u128, Option<u64>, Option<u64>)>,
+    /// The tokens that expire within the run, with their `ExpirationTime`.
+    expiring: Vec<(u128, Timestamp)>,
     /// The operators that hold a management token.
     managers: Vec<HostId>,
     /// The secret of a token that reads all services and one node, and its first response to each of [`GUESSES`].
@@ -108,16 +113,19 @@ enum Standing {
     Living,
     /// Its deletion was acknowledged at this time.
     Revoked(u64),
+    /// Its `ExpirationTime` had come when the request was sent.
+    Expired,
 }
 
 impl TokenUse {
-    /// T2 to T4.
+    /// T2 to T5.
     fn violation(&self, availability: &Availability, denies_in_outage: bool) -> Option<Violation> {
         let is_timed = availability.is_prompt(self.agent, &since(SECOND, &self.time));
         let mut message = self.message.clone();
 
         let (id, is_due, is_wrong) = match self.standing {
             Standing::NeverCreated => ("T3-closed-stays-closed", true, self.is_honoured),
+            Standing::Expired => ("T5-expired-tokens-go", true, self.is_honoured),
             Standing::Living => (
                 "T4-living-tokens-work",
                 is_timed || self.is_called_unknown,
@@ -196,6 +204,10 @@ pub async fn tokens(plan: Arc<Plan>) -> Findings {
         cluster
             .nodes
             .spawn(plan.users[0], user(agent, vec![agent]).probe())
+    }));
+    tasks.extend(plan.agents().into_iter().map(|agent| {
+        let probing = user(agent, vec![agent]).probe_expiries();
+        cluster.nodes.spawn(plan.users[0], probing)
     }));
     cluster.inject_faults(&plan).await;
     let mut rng = Prng::new(seed, "cut off", 0);
@@ -388,14 +400,13 @@ impl TokenUser {
         }
         self.shared().managers.push(host);
         let (create, mut number) = (format!("/v1/acl/token?token={own}"), 1_000);
-        let brief = json!({"SecretID": secret(number), "ExpirationTTL": "1m"});
-        let brief_since = self
-            .ask(Method::PUT, &create, &brief)
-            .await
-            .filter(|reply| reply.status == 200)
-            .map(|_| now());
+        let brief_since = self.create_expiring(&create, number).await.then(now);
         while self.pause(1..200).await {
             number += 1;
+            if self.rng.chance(300_000) && now() < PROFILE.lasts.as_nanos() as u64 {
+                self.create_expiring(&create, number).await;
+                continue;
+            }
             self.change_hidden_rows(&own, number).await;
             if self
                 .ask(Method::PUT, &create, &spec(number))
@@ -421,6 +432,77 @@ impl TokenUser {
         if brief_since.is_some_and(|since| now() > since + 62 * SECOND) {
             self.check_expired(&secret(1_000), &own).await;
         }
+    }
+
+    /// Creates a token that lasts a minute. Returns whether that was acknowledged.
+    async fn create_expiring(&mut self, path: &str, number: u128) -> bool {
+        let mut token = spec(number);
+        token["ExpirationTTL"] = "1m".into();
+
+        let reply = self.ask(Method::PUT, path, &token).await;
+        let made = reply.and_then(|it| serde_json::from_slice::<Value>(&it.body).ok());
+        let expires = made.and_then(|it| Timestamp::parse_rfc3339(it["ExpirationTime"].as_str()?));
+
+        self.shared()
+            .expiring
+            .extend(expires.map(|at| (number, at)));
+        expires.is_some()
+    }
+
+    /// Uses each expiring token just before its end, so that the agent knows it, and at that very moment.
+    async fn probe_expiries(mut self) {
+        let mut place = 0;
+        while self.pause(1..50).await {
+            let Some((number, expires)) = self.shared().expiring.get(place).copied() else {
+                continue;
+            };
+            let left = || expires.since(Sim::wall());
+            if left() > 2 * BEFORE_EXPIRY {
+                continue;
+            }
+            place += 1;
+
+            let probe = self.rng.pick(&PROBES).clone();
+            if let Some(used) = self
+                .use_token(&probe, &secret(number), Standing::Living)
+                .await
+                && !left().is_zero()
+            {
+                self.shared().uses.push(used);
+            }
+
+            KernelWait::after(left()).await;
+            let used = self
+                .use_token(&probe, &secret(number), Standing::Expired)
+                .await;
+            self.shared().uses.extend(used);
+        }
+    }
+
+    /// `None` without a response.
+    async fn use_token(
+        &mut self,
+        (method, path, is_for_leader): &(Method, &str, bool),
+        token: &str,
+        standing: Standing,
+    ) -> Option<TokenUse> {
+        let (agent, sent, path) = (self.agents[0], now(), format!("{path}token={token}"));
+        let reply = self.ask(method.clone(), &path, &Value::Null).await?;
+
+        let is_honoured = matches!(reply.status, 200 | 404) && reply.body != "[]";
+        let count = if is_honoured { "honoured" } else { "refused" };
+        *self.shared().counts.entry(count).or_default() += 1;
+
+        let body = reply.body.escape_ascii().to_string();
+        Some(TokenUse {
+            agent,
+            time: sent..now(),
+            standing,
+            is_for_leader: *is_for_leader,
+            is_honoured,
+            is_called_unknown: reply.body.starts_with(b"ACL not found"),
+            message: format!("{agent} answered {path} with {} {body:.80}", reply.status),
+        })
     }
 
     async fn change_hidden_rows(&mut self, manager: &str, number: u128) {
@@ -524,7 +606,7 @@ impl TokenUser {
             if self.rng.chance(300_000) {
                 self.guess().await;
             }
-            let (method, path, by_leader) = self.rng.pick(&PROBES).clone();
+            let probe = self.rng.pick(&PROBES).clone();
             // Mostly the newest token, so that the agent knows it when it is revoked.
             let back = *self.rng.pick(&[1, 1, 1, 2, 2, 3, 4, 5, usize::MAX]);
             let place = self.shared().tokens.len().checked_sub(back);
@@ -533,17 +615,11 @@ impl TokenUser {
                 || stranger.to_owned(),
                 |place| secret(self.shared().tokens[place].0),
             );
-            let (sent, path) = (now(), format!("{path}token={token}"));
-            let Some(reply) = self.ask(method, &path, &Value::Null).await else {
+            let Some(used) = self.use_token(&probe, &token, Standing::Living).await else {
                 continue;
             };
-            let honoured = matches!(reply.status, 200 | 404) && reply.body != "[]";
-            let mut shared = self.shared();
-            *shared
-                .counts
-                .entry(if honoured { "honoured" } else { "refused" })
-                .or_default() += 1;
 
+            let mut shared = self.shared();
             let standing = match place.map(|place| shared.tokens[place]) {
                 None => Standing::NeverCreated,
                 Some((.., Some(at))) => Standing::Revoked(at),
@@ -551,16 +627,7 @@ impl TokenUser {
                 // Its deletion is in doubt.
                 Some(_) => continue,
             };
-            let (agent, body) = (self.agents[0], reply.body.escape_ascii().to_string());
-            shared.uses.push(TokenUse {
-                agent,
-                time: sent..now(),
-                standing,
-                is_for_leader: by_leader,
-                is_honoured: honoured,
-                is_called_unknown: reply.body.starts_with(b"ACL not found"),
-                message: format!("{agent} answered {path} with {} {body:.80}", reply.status),
-            });
+            shared.uses.push(TokenUse { standing, ..used });
         }
     }
 }

@@ -15,6 +15,7 @@ use crate::harness::workload::{self, HistoryRecorder, calls};
 use crate::harness::{Cluster, Findings, RealAgent, audit_log, backups, operator};
 use muster_logic::autopilot::DEAD_GRACE;
 use muster_model::simulation::is_planted;
+use serde_json::Value;
 use sim_invariants::Availability;
 use sim_invariants::api::{self, ApiRun, ModelHistory, PRIMARY, datacenter_of};
 use sim_plan::{FaultKind, FaultProfile, Feature, Op, Plan, ScenarioOverrides, Workload};
@@ -213,7 +214,7 @@ impl Workloads {
             findings.merge(locks.check(cluster, &record));
         }
         if let Some(changes) = self.changes {
-            findings.merge(changes.check(cluster, plan, &record, &availability));
+            findings.merge(changes.check(cluster, plan, &record));
         }
         if let Some(catalog) = self.catalog {
             findings.merge(catalog.check(cluster, &record, &availability));
@@ -246,15 +247,17 @@ fn api_run(
     let model = |(name, record): (&String, _)| (name.clone(), ModelHistory::of(record));
 
     // The workload is the same without other datacenters, and its requests for them must only do no harm.
-    let mut calls = calls::take();
+    let (mut calls, stream_waits) = calls::take();
     calls.retain(|call| records.contains_key(call.datacenter()));
 
     let mut links = plan.links.clone();
     links.retain(|(_, other), _| datacenter_of(*other) == PRIMARY);
     let round_trip = links.values().map(|link| link.round_trip).max();
+    let multiplier = plan.settings.get("session_ttl_multiplier");
 
     ApiRun {
         calls,
+        stream_waits,
         datacenters: records.iter().map(model).collect(),
         faults: cluster.faults.injected(),
         availability,
@@ -263,6 +266,8 @@ fn api_run(
         operator_removals: records[PRIMARY].operator_removals.clone(),
         round_trip: round_trip.unwrap_or_default().as_nanos() as u64,
         write_rate: plan.enforced_write_rate(),
+        state_max_bytes: plan.state_max_bytes(),
+        session_ttl_multiplier: multiplier.and_then(Value::as_f64).unwrap_or(2.0),
         end: now(),
     }
 }

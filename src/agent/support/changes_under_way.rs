@@ -1,6 +1,7 @@
 //! Counts in-flight writes from other agents. A graceful shutdown finishes them first, because their outcome would
 //! otherwise be unknown.
 
+use muster_model::simulation::takes_rare_turn;
 use muster_runtime::{Runtime, sleep, timeout};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -35,6 +36,10 @@ impl ChangesUnderWay {
     /// Waits until no write is in flight or the timeout expires, and then for [`NOTICE`] if there ever was one. New
     /// writes are refused meanwhile.
     pub(crate) async fn finished<R: Runtime>(&self, time_limit: Duration) {
+        if takes_rare_turn("write-drain", 1) {
+            return;
+        }
+
         let none_left = async {
             while self.0.count.load(Ordering::SeqCst) > 0 {
                 self.0.none_left.notified().await;

@@ -11,6 +11,7 @@ use crate::replica::ReplicaEvent;
 use crate::types::{LogId, Types, Vote};
 use crate::wire::{self, AppendReply, VoteReply, VoteRequest};
 use muster_config::RaftTuning;
+use muster_model::simulation::if_planted;
 use muster_model::{Machine, NodeId, VoterSets};
 use muster_runtime::{Runtime, timeout};
 use openraft::ServerState;
@@ -269,7 +270,8 @@ impl<R: Runtime> Raft<R> {
 
             // A server whose removal is uncommitted may be the only one that can commit it.
             let mut voter_ids = effective.voter_ids().chain(committed.voter_ids());
-            let is_voter = voter_ids.any(|id| id == own_id);
+            let mut is_voter = voter_ids.any(|id| id == own_id);
+            if_planted!("removed-too-soon" => is_voter = effective.voter_ids().any(|id| id == own_id));
 
             Candidacy {
                 vote: *state.vote_ref(),

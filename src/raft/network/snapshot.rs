@@ -95,7 +95,9 @@ impl<R: Runtime, P: PeerCalls> Peer<R, P> {
                 return Err(NetworkError::from_string(message).into());
             }
 
-            let max_length = bound("snapshot-part", self.batch.bytes() as u64, 2_048);
+            // The small parts double, so that a large snapshot still crosses a slow link in time.
+            let usual = self.batch.bytes() as u64;
+            let max_length = bound("snapshot-part", usual, offset.max(2_048).min(usual));
             length = max_length.min(bytes - offset);
             reached("snapshot-part", offset > 0);
         }

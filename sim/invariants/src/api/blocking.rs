@@ -1,8 +1,8 @@
-//! Q4: a blocking query returns promptly when its result changes.
+//! Q4: a blocking query returns promptly when its result changes, and a stream sends the change.
 
 use super::answers::answer;
 use super::history::Moment;
-use super::{ApiCall, ApiRun, MILLISECOND, SECOND, datacenter_of};
+use super::{ApiCall, ApiRun, MILLISECOND, SECOND, StreamWait, datacenter_of};
 use muster_checker::Nanos;
 use sim_record::impairment::overlap;
 use sim_record::judgements::judges;
@@ -29,9 +29,17 @@ pub(super) fn violations(run: &ApiRun) -> Vec<Violation> {
         call.url.has("index") && has_waited && !is_undated
     };
 
-    let waited = run.calls.iter().filter(is_checked);
-    waited
+    // A subscriber sends nothing, and so does not notice that its connection is dead.
+    let is_connected = |StreamWait { call, opened }: &&StreamWait| {
+        let time = *opened..call.time.end;
+        !run.availability.had(&time, |what| what.affects(call.agent))
+    };
+
+    let queries = run.calls.iter().filter(is_checked);
+    let streams = run.stream_waits.iter().filter(is_connected);
+    queries
         .filter_map(|call| missed(run, call).or_else(|| missed_at_server(run, call)))
+        .chain(streams.filter_map(|wait| missed(run, &wait.call)))
         .collect()
 }
 

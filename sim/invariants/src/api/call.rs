@@ -108,6 +108,15 @@ pub struct ApiCall {
     pub is_on_old_connection: bool,
 }
 
+/// A time in which a subscriber waited for the next event of a stream.
+#[derive(Debug, Clone, PartialEq)]
+pub struct StreamWait {
+    /// The blocking query that would have waited for the same change. It has no response.
+    pub call: ApiCall,
+    /// When the stream began.
+    pub opened: Nanos,
+}
+
 impl ApiCall {
     /// The datacenter that it is about.
     pub fn datacenter(&self) -> &str {
@@ -131,7 +140,7 @@ impl ApiCall {
     pub(super) fn is_linearizable(&self) -> bool {
         self.method != DNS
             && !self.url.path.starts_with("agent/")
-            && !["stale", "cached", "stream"]
+            && !["stale", "max_stale", "cached", "stream"]
                 .iter()
                 .any(|mode| self.url.has(mode))
     }

@@ -6,7 +6,7 @@
 use super::excuses::LAG;
 use super::{ApiCall, ApiRun, BEAT, PRIMARY};
 use crate::availability::REJOINING;
-use crate::catalog::reference::CatalogNode;
+use crate::state_model::CatalogNode;
 use muster_checker::Nanos;
 use serde_json::Value;
 use sim_record::Violation;

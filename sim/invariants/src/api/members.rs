@@ -2,7 +2,7 @@
 
 use super::{ApiRun, ModelHistory, PRIMARY, SECOND, datacenter_of};
 use crate::availability::{ELECTION, REJOINING};
-use crate::catalog::reference::CatalogNode;
+use crate::state_model::CatalogNode;
 use crate::state_model::{StateModel, Versioned};
 use muster_checker::Nanos;
 use muster_state::autopilot::AutopilotSettings;

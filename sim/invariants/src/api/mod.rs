@@ -17,15 +17,17 @@ mod local;
 mod members;
 mod names;
 pub(super) mod pattern;
+mod quota;
 mod rate_limit;
 mod reads;
 mod states;
 #[cfg(test)]
 mod tests;
 mod timers;
+mod waits;
 mod writes;
 
-pub use call::{ApiCall, ApiResponse, DNS, Url};
+pub use call::{ApiCall, ApiResponse, DNS, StreamWait, Url};
 pub use heartbeats::{BEAT, BEAT_TTL};
 pub use history::{ModelHistory, datacenter_of};
 pub use local::{GUEST, REASON};
@@ -50,6 +52,8 @@ pub const PRIMARY: &str = "dc1";
 pub struct ApiRun {
     /// The requests, in order of their responses.
     pub calls: Vec<ApiCall>,
+    /// The waits for the events of streams.
+    pub stream_waits: Vec<StreamWait>,
     /// The model of each datacenter's log.
     pub datacenters: BTreeMap<String, ModelHistory>,
     /// All faults.
@@ -66,6 +70,10 @@ pub struct ApiRun {
     pub round_trip: Nanos,
     /// The writes per second above which servers reject a request.
     pub write_rate: Option<f64>,
+    /// `limits.state_max_bytes`.
+    pub state_max_bytes: Option<u64>,
+    /// `session_ttl_multiplier`.
+    pub session_ttl_multiplier: f64,
     /// When the run ended.
     pub end: Nanos,
 }
@@ -84,7 +92,9 @@ pub fn check(run: &ApiRun) -> Vec<Violation> {
         reads::violations,
         reads::regressions,
         blocking::violations,
+        waits::violations,
         writes::violations,
+        quota::violations,
         members::violations,
         timers::violations,
     ];

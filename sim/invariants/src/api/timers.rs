@@ -3,8 +3,10 @@
 
 use super::excuses::{Duty, LAG};
 use super::history::Moment;
+use super::pattern::ModelResponse;
 use super::{ApiCall, ApiRun, ModelHistory, PRIMARY, SECOND};
 use crate::catalog::truth::{at_least, at_most};
+use crate::state_model::{Permissions, StateModel};
 use muster_checker::Nanos;
 use muster_model::{Key, SessionId};
 use muster_state::Command;
@@ -76,37 +78,32 @@ fn renewed_by(call: &ApiCall) -> Option<Timer> {
 }
 
 fn wrong_renewal(run: &ApiRun, call: &ApiCall) -> Option<Violation> {
-    let Timer::Session(id) = renewed_by(call)? else {
-        return None;
+    let timer = renewed_by(call)?;
+    let response = |model: &StateModel, may: &Option<Permissions>| match (may, &timer) {
+        (Some(may), Timer::Session(id)) => ModelResponse::status(match model.sessions.get(id) {
+            None => 404,
+            Some(session) if may.writes("session", session.spec.node.as_str()) => 200,
+            Some(_) => 403,
+        }),
+        (Some(may), Timer::Key(key)) if may.writes("key", &String::from_utf8_lossy(key)) => {
+            ModelResponse::ok(model.timers().contains_key(&timer))
+        }
+        _ => ModelResponse::status(403),
     };
+
     let permissions = run.permissions_of(call);
-    let statuses = run.states(call, call.datacenter()).flat_map(|moment| {
-        permissions
-            .iter()
-            .map(move |may| match (may, moment.model.sessions.get(&id)) {
-                (Some(_), None) => 404,
-                (Some(may), Some(session)) if may.writes("session", session.spec.node.as_str()) => {
-                    200
-                }
-                _ => 403,
-            })
-    });
-    super::reads::judge(
-        run,
-        call,
-        statuses.map(super::pattern::ModelResponse::status),
-    )
+    let states = run.states(call, call.datacenter());
+    let expected = states.flat_map(|it| permissions.iter().map(|may| response(&it.model, may)));
+    super::reads::judge(run, call, expected)
 }
 
 impl TimerRun<'_> {
-    /// A session lives for twice its TTL.
     fn life(&self) -> Nanos {
-        self.span.length.as_nanos() as Nanos
-            * if matches!(self.timer, Timer::Session(_)) {
-                2
-            } else {
-                1
-            }
+        let multiplier = match self.timer {
+            Timer::Session(_) => self.run.session_ttl_multiplier,
+            Timer::Key(_) | Timer::LockDelay(_) => 1.0,
+        };
+        self.span.length.mul_f64(multiplier).as_nanos() as Nanos
     }
 
     fn renewals(&self) -> impl Iterator<Item = &ApiCall> {

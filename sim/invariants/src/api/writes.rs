@@ -6,7 +6,7 @@ use super::answers::txn_results;
 use super::authorization::allows;
 use super::commands::{command_of, comparable};
 use super::history::{Moment, host_of_node};
-use super::{ApiCall, ApiResponse, ApiRun, PRIMARY, rate_limit};
+use super::{ApiCall, ApiResponse, ApiRun, PRIMARY, quota, rate_limit};
 use crate::state_model::{Expected, ModelRow, StateModel};
 use muster_model::{NodeName, Timestamp};
 use muster_state::acl::{AclCommand, AuthCommand};
@@ -184,6 +184,12 @@ fn violation(
         let has_cause = rate_limit::may_be_exceeded(run, call) || !run.must_succeed(call);
         judged(BY_THE_LOG, 1);
         return (!has_cause).then(|| call.violates(BY_THE_LOG, "it is rejected without a cause"));
+    }
+
+    if quota::is_refused(call) {
+        let has_cause = quota::may_be_full(run, call) || !run.must_succeed(call);
+        judged(BY_THE_LOG, 1);
+        return (!has_cause).then(|| call.violates(BY_THE_LOG, "the state has room for it"));
     }
 
     let is_open = matches!(

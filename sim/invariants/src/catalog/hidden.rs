@@ -77,9 +77,9 @@ fn violation(
     truth: &GroundTruth<'_>,
     index: u64,
     at: u64,
-    catalog_node: Option<&std::sync::Arc<super::reference::CatalogNode>>,
+    catalog_node: Option<&std::sync::Arc<crate::state_model::CatalogNode>>,
 ) -> Violation {
-    let failing = |catalog_node: &std::sync::Arc<super::reference::CatalogNode>| {
+    let failing = |catalog_node: &std::sync::Arc<crate::state_model::CatalogNode>| {
         let failing = catalog_node
             .checks
             .values()

@@ -1,23 +1,16 @@
 //! The catalog at every index according to the log, and when each server applied that index.
 
 use super::observed::CatalogWrite;
-use super::reference::{Catalog, CatalogNode};
+use crate::state_model::Catalog;
 use muster_checker::Nanos;
 use muster_model::Index;
-use sim_plan::catalog::Subject;
 use sim_record::HostId;
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
-
-/// A node before and after a change; `None`: it is not there.
-type Pair = (Option<Arc<CatalogNode>>, Option<Arc<CatalogNode>>);
+use std::collections::BTreeMap;
 
 struct CatalogStep {
     index: Index,
     /// The catalog after this command.
     catalog: Catalog,
-    /// The nodes that the command changed.
-    changed: Vec<Pair>,
 }
 
 /// The catalog's history.
@@ -51,12 +44,10 @@ impl History {
             if let Some(command) = &entry.command {
                 let before = catalog.clone();
                 catalog.apply(command);
-                let changed = difference(&before, &catalog);
-                if !changed.is_empty() {
+                if catalog != before {
                     steps.push(CatalogStep {
                         index,
                         catalog: catalog.clone(),
-                        changed,
                     });
                 }
             }
@@ -82,26 +73,9 @@ impl History {
         }
     }
 
-    /// Whether a row that the result depends on changed in `after + 1..=to`.
-    pub fn is_grounded(&self, subject: &Subject, after: Index, to: Index) -> bool {
-        let later = &self.steps[self.steps.partition_point(|step| step.index <= after)..];
-        let steps = later.iter().take_while(|step| step.index <= to);
-
-        steps
-            .flat_map(|step| &step.changed)
-            .any(|pair| grounds_differ(pair, subject))
-    }
-
     /// When an index was first applied anywhere.
     pub fn first_applied(&self, index: Index) -> Option<Nanos> {
         self.first_applied.get(&index).copied()
-    }
-
-    /// When `server` reached `index`; `Nanos::MAX` if never.
-    pub fn applied_at(&self, server: HostId, index: Index) -> Nanos {
-        let line = self.progress.get(&server).map_or(&[][..], Vec::as_slice);
-        line.get(line.partition_point(|(_, applied)| *applied < index))
-            .map_or(Nanos::MAX, |(at, _)| *at)
     }
 
     /// The applied index of `server` at a time.
@@ -112,30 +86,4 @@ impl History {
             n => line[n - 1].1,
         }
     }
-}
-
-fn grounds_differ<'a>((before, after): &'a Pair, subject: &Subject) -> bool {
-    let ground = |catalog_node: &'a Option<Arc<CatalogNode>>| {
-        catalog_node
-            .as_ref()
-            .map(|catalog_node| catalog_node.ground(subject))
-            .filter(|ground| !ground.is_empty())
-    };
-    ground(before) != ground(after)
-}
-
-fn difference(before: &Catalog, after: &Catalog) -> Vec<Pair> {
-    let names: BTreeSet<&String> = before.nodes.keys().chain(after.nodes.keys()).collect();
-    let pair = |name: &&String| {
-        (
-            before.nodes.get(*name).cloned(),
-            after.nodes.get(*name).cloned(),
-        )
-    };
-    let differs = |(one, other): &Pair| match (one, other) {
-        (Some(one), Some(other)) => !Arc::ptr_eq(one, other) && one != other,
-        (None, None) => false,
-        (Some(_), None) | (None, Some(_)) => true,
-    };
-    names.iter().map(pair).filter(differs).collect()
 }

@@ -64,7 +64,7 @@ fn in_answers(
     bad: &UnhealthySpan,
 ) -> Vec<Violation> {
     let (node, id) = (truth.instance.agent.to_string(), &truth.instance.id);
-    let begins = format!("{node}/{id}:");
+    let line = format!("{node}/{id}");
     let asks = |observed_read: &&ObservedRead| match &observed_read.subject {
         Subject::Health {
             service,
@@ -80,12 +80,7 @@ fn in_answers(
     let well = |observed_read: &&ObservedRead| {
         availability.syncs_promptly(observed_read.asked, &(bad.from..observed_read.returned))
     };
-    let shows = |observed_read: &&ObservedRead| {
-        observed_read
-            .lines
-            .iter()
-            .any(|line| line.starts_with(&begins))
-    };
+    let shows = |observed_read: &&ObservedRead| observed_read.lines.contains(&line);
     let reads = seen
         .reads
         .iter()

@@ -7,11 +7,9 @@ pub mod history;
 mod leaves;
 mod names;
 pub mod observed;
-pub mod reference;
 pub mod truth;
 mod ttl;
 mod union;
-mod wakes;
 
 pub use union::AGREED_WITHIN;
 
@@ -29,7 +27,6 @@ pub fn check(seen: &CatalogObservations, availability: &Availability) -> Vec<Vio
     violations.extend(union::violations(seen));
     violations.extend(ghosts::violations(seen, &history));
     violations.extend(ttl::violations(seen, availability));
-    violations.extend(wakes::violations(seen, &history));
     violations.extend(backwards::violations(seen));
     violations.extend(names::violations(seen, &history, availability));
     violations.extend(super::malformed(&seen.malformed, seen.reads.len()));

@@ -157,17 +157,13 @@ pub struct ObservedRead {
     pub subject: Subject,
     /// The consistency mode.
     pub staleness: Staleness,
-    /// `index=`; 0 for a non-blocking read.
-    pub after: Index,
-    /// `wait=`, in nanoseconds.
-    pub wait: Nanos,
     /// When the request was sent.
     pub invoked: Nanos,
     /// When the response arrived.
     pub returned: Nanos,
     /// `X-Consul-Index`.
     pub index: Index,
-    /// The result, in the format of [`super::reference::Catalog::answer`].
+    /// The instances in a result of the health endpoint, each as `NODE/ID`.
     pub lines: Vec<String>,
 }
 
@@ -182,7 +178,7 @@ pub struct ObservedLookup {
     pub invoked: Nanos,
     /// When the response arrived.
     pub returned: Nanos,
-    /// The result, in the format of [`super::reference::Catalog::named`].
+    /// The result, in the format of [`crate::state_model::Catalog::named`].
     pub lines: Vec<String>,
 }
 

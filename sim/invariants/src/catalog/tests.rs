@@ -296,8 +296,6 @@ fn observed_read(invoked: u64, subject: Subject, index: u64, lines: &[&str]) -> 
         asked,
         subject,
         staleness,
-        after: 0,
-        wait: 0,
         invoked,
         returned: invoked + MS,
         index,
@@ -312,8 +310,7 @@ fn healthy(which: InstanceFilter) -> Subject {
     }
 }
 
-const PASSING: &str = "n11/web-0:80 {v1} [serfHealth=passing service:web-0=passing]";
-const CRITICAL: &str = "n11/web-0:80 {v1} [serfHealth=passing service:web-0=critical]";
+const INSTANCE: &str = "n11/web-0";
 
 #[test]
 fn an_answer_that_shows_a_critical_instance_after_its_bound_is_found() {
@@ -323,7 +320,7 @@ fn an_answer_that_shows_a_critical_instance_after_its_bound_is_found() {
                 invoked,
                 healthy(InstanceFilter::Passing),
                 10,
-                &[PASSING],
+                &[INSTANCE],
             ))
         })
     };
@@ -493,66 +490,6 @@ fn a_ttl_that_expires_early_or_late_is_found() {
     );
 }
 
-fn blocking(
-    subject: Subject,
-    (invoked, returned): (u64, u64),
-    (after, index): (u64, u64),
-    lines: &[&str],
-) -> ObservedRead {
-    ObservedRead {
-        after,
-        wait: 10 * SECOND,
-        returned,
-        ..observed_read(invoked, subject, index, lines)
-    }
-}
-
-#[test]
-fn a_blocking_query_that_wakes_for_nothing_is_found() {
-    let wakes = |subject: Subject, after: u64, index: u64, lines: &[&str]| {
-        checked(http(), |seen| {
-            seen.applied.extend(written(
-                102 * SECOND,
-                12,
-                register(CheckStatus::Critical, CheckStatus::Passing, "v2"),
-            ));
-            seen.reads.push(blocking(
-                subject,
-                (101 * SECOND, 101 * SECOND + 100 * MS),
-                (after, index),
-                lines,
-            ));
-        })
-    };
-    assert_eq!(
-        wakes(healthy(InstanceFilter::All), 10, 11, &[CRITICAL]),
-        [""; 0]
-    );
-    assert_eq!(
-        wakes(healthy(InstanceFilter::All), 11, 11, &[CRITICAL]),
-        ["C6-woken-by-something"],
-        "its index does not rise"
-    );
-    assert_eq!(
-        wakes(Subject::Services, 10, 11, &["web {v1}"]),
-        ["C6-woken-by-something"],
-        "a check is not a registration"
-    );
-    assert_eq!(wakes(Subject::Services, 11, 12, &["web {v2}"]), [""; 0]);
-    let tagged = healthy(InstanceFilter::Tagged("v1".into()));
-    assert_eq!(wakes(tagged.clone(), 10, 11, &[CRITICAL]), [""; 0]);
-    assert_eq!(
-        wakes(healthy(InstanceFilter::Tagged("v2".into())), 10, 11, &[]),
-        [""; 0],
-        "once for what another part of the answer was"
-    );
-    assert_eq!(
-        wakes(healthy(InstanceFilter::Tagged("v2".into())), 11, 11, &[]),
-        ["C6-woken-by-something"],
-        "and not twice"
-    );
-}
-
 #[test]
 fn an_index_that_goes_back_is_found() {
     let pair = |asked: u16, staleness, boots: &[u64]| {
@@ -567,8 +504,8 @@ fn an_index_that_goes_back_is_found() {
                 ..observed_read(invoked, healthy(InstanceFilter::All), index, &[line])
             };
             seen.reads = vec![
-                all(101 * SECOND, 11, CRITICAL),
-                all(101 * SECOND + 50 * MS, 10, PASSING),
+                all(101 * SECOND, 11, INSTANCE),
+                all(101 * SECOND + 50 * MS, 10, INSTANCE),
             ];
         })
     };

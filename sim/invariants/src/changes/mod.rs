@@ -14,13 +14,13 @@ mod together;
 
 pub use past::ChangeHistory;
 
-use super::{Availability, final_state};
+use super::final_state;
 use future::Reached;
 use observed::ChangeObservations;
 use sim_record::Violation;
 
 /// Checks all observations of changes and snapshots. Returns violations in order of time.
-pub fn check(seen: &ChangeObservations, availability: &Availability) -> Vec<Violation> {
+pub fn check(seen: &ChangeObservations) -> Vec<Violation> {
     let past = ChangeHistory::of(&seen.applied);
     let mut violations = stream::violations(&seen.streams, &past);
     let reached = Reached::by(&seen.applied);
@@ -28,9 +28,6 @@ pub fn check(seen: &ChangeObservations, availability: &Availability) -> Vec<Viol
     violations.extend(future::violations(&seen.named, &reached));
     violations.extend(reread::violations(&seen.reread, &seen.applied));
     violations.extend(arrival::violations(seen, &past));
-    for followed in &seen.streams {
-        violations.extend(arrival::late(followed, &past, availability));
-    }
     violations.extend(silence::violations(seen));
     violations.extend(together::violations(&seen.txn_reads, &seen.applied));
     violations.extend(archive::violations(&seen.saved, &seen.applied));

@@ -48,10 +48,6 @@ pub struct FollowedStream {
     pub from: Index,
     /// When the response's headers arrived.
     pub opened: Nanos,
-    /// Whether the subscriber pauses between its reads.
-    pub is_slow: bool,
-    /// Whether the buggify point `stream-batch` shrinks the agent's pages of changes from 1,000 to two.
-    pub has_small_pages: bool,
     /// The events with their arrival times.
     pub events: Vec<(Nanos, FeedEvent)>,
     /// When the stream went idle, if the subscriber gave up because of that.
@@ -114,7 +110,7 @@ pub enum FeedEvent {
 
 impl FeedEvent {
     /// The index up to which the subscriber has, or will reread, every change.
-    pub(super) fn position(&self) -> Index {
+    pub fn position(&self) -> Index {
         match self {
             FeedEvent::Change { id, .. } | FeedEvent::Alive { id } => *id,
             FeedEvent::Gap { resume, .. } => *resume,

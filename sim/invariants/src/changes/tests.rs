@@ -3,15 +3,15 @@ use super::observed::{
     ChangeObservations, FeedEvent, FollowedStream, Freshness, KeyRow, Reread, Restored,
     ResumeRequest, ResumeResult, Saved, TxnRead,
 };
+use crate::FinalState;
 use crate::state_model::StateModel;
-use crate::{Availability, FinalState};
 use muster_checker::Nanos;
 use muster_model::{Index, Timestamp};
 use muster_state::txn::{TxnOp, TxnReply};
 use muster_state::{Command, Condition, KvCommand, Reply, RestoreCommand, Stamped, State};
-use sim_record::observation::{Applied, RoleChange, Tables};
+use sim_record::observation::{Applied, Tables};
 use sim_record::trace::digest;
-use sim_record::{HostId, ImpairedSpan, Impairment, Outcome, Record};
+use sim_record::{HostId, Outcome};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -147,8 +147,6 @@ fn followed(from: Index, events: Vec<(Nanos, FeedEvent)>) -> FollowedStream {
         prefix: "s/".to_owned(),
         from,
         opened: 0,
-        is_slow: false,
-        has_small_pages: false,
         events,
         silent: None,
         until: 9 * SECOND,
@@ -156,12 +154,7 @@ fn followed(from: Index, events: Vec<(Nanos, FeedEvent)>) -> FollowedStream {
 }
 
 fn ids(seen: &ChangeObservations) -> Vec<&'static str> {
-    // Without a leader no time limit applies.
-    ids_in(seen, &Record::default())
-}
-
-fn ids_in(seen: &ChangeObservations, world: &Record) -> Vec<&'static str> {
-    check(seen, &Availability::of(world))
+    check(seen)
         .into_iter()
         .map(|violation| violation.id)
         .collect()
@@ -659,66 +652,4 @@ fn the_log_of_these_tests_is_what_the_product_makes_of_it() {
     let log = story();
     assert!(matches!(&log.applied[3].reply, Reply::Txn(TxnReply::Done(rows)) if rows.len() == 1));
     assert_eq!(log.state.last_change(), 8);
-}
-
-/// A world in which n1 leads from the start.
-fn with_leader(impairments: Vec<ImpairedSpan>) -> Record {
-    let elected = RoleChange {
-        at: 0,
-        server: HostId(1),
-        term: 1,
-        last: (0, 0),
-    };
-    Record {
-        roles: vec![elected],
-        impairments,
-        ..Record::default()
-    }
-}
-
-#[test]
-fn an_open_stream_must_have_a_change_within_a_second_unless_its_agent_is_impaired() {
-    let checked = |events, impairments| {
-        let seen = ChangeObservations {
-            streams: vec![FollowedStream {
-                until: 12 * SECOND,
-                ..followed(1, events)
-            }],
-            applied: story().applied,
-            ..ChangeObservations::default()
-        };
-        ids_in(&seen, &with_leader(impairments))
-    };
-    let freeze = ImpairedSpan {
-        what: Impairment::Paused(HostId(1)),
-        time: 7 * SECOND..8 * SECOND,
-    };
-
-    assert_eq!(checked(vec![first(), second(), third()], vec![]), [""; 0]);
-    assert_eq!(checked(vec![first(), second()], vec![]), ["W4-arrival"]);
-    assert_eq!(checked(vec![first(), second()], vec![freeze]), [""; 0]);
-}
-
-#[test]
-fn a_backlog_in_small_pages_has_a_second_for_each() {
-    let checked = |has_small_pages, interval: Nanos| {
-        let opened = 10 * SECOND;
-        let arrivals = (1..).map(|page| opened + page * interval);
-        let events = arrivals.zip([first().1, second().1, third().1]).collect();
-        let seen = ChangeObservations {
-            streams: vec![FollowedStream {
-                opened,
-                has_small_pages,
-                until: 20 * SECOND,
-                ..followed(1, events)
-            }],
-            applied: story().applied,
-            ..ChangeObservations::default()
-        };
-        ids_in(&seen, &with_leader(Vec::new()))
-    };
-
-    assert_eq!(checked(true, SECOND / 2), [""; 0]);
-    assert_eq!(checked(false, SECOND / 2), ["W4-arrival"]);
-    assert_eq!(checked(true, 2 * SECOND), ["W4-arrival"]);
 }

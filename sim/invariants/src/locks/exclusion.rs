@@ -36,3 +36,40 @@ pub(super) fn violations(seen: &LockObservations) -> Vec<Violation> {
     }
     found
 }
+
+#[cfg(test)]
+mod tests {
+    use super::super::observed::{Fenced, Taken};
+    use super::{LockObservations, Outcome, violations};
+    use muster_model::{LockToken, SessionId};
+
+    #[test]
+    fn a_fenced_write_may_not_begin_after_the_next_holder_has_its_lock() {
+        let token = |lock_index: u64| LockToken {
+            session: SessionId::from_u128(lock_index.into()),
+            key: "lock/0".into(),
+            create_index: 12,
+            lock_index,
+        };
+        let violations_at = |invoked| {
+            let taken = Taken {
+                token: token(2),
+                returned: 15,
+            };
+            let write = Fenced {
+                token: token(1),
+                value: "v".to_owned(),
+                invoked,
+                outcome: Outcome::Ok(()),
+            };
+            let seen = LockObservations {
+                taken: vec![taken],
+                fenced: vec![write],
+                ..LockObservations::default()
+            };
+            violations(&seen).len()
+        };
+
+        assert_eq!([14, 16].map(violations_at), [0, 1]);
+    }
+}

@@ -1,36 +1,21 @@
-//! Invariants of sessions, locks and transactions, one per file.
+//! What the clients of locks can check by themselves. The laws of [`crate::api`] check each of their requests.
 
-mod atomic;
-mod delay;
-mod ended;
 mod exclusion;
-mod key_ttl;
 pub mod observed;
-mod replay;
-mod replies;
-mod verify;
-
-pub use replay::{Cause, Ended, Life, LifeEnd, Replay};
 
 use super::final_state;
 use observed::LockObservations;
-use sim_record::Violation;
+use sim_record::{Record, Violation};
 
-/// Checks all observations of sessions and locks. Returns violations in order of time.
-pub fn check(seen: &LockObservations) -> Vec<Violation> {
-    let replay = Replay::of(&seen.applied);
-    let mut violations = replies::violations(&replay);
-    violations.extend(exclusion::violations(seen));
-    violations.extend(verify::violations(seen, &replay));
-    violations.extend(delay::violations(seen, &replay));
-    violations.extend(ended::violations(seen, &replay));
-    violations.extend(atomic::violations(seen));
-    violations.extend(key_ttl::violations(seen, &replay));
-    violations.extend(final_state::violations(&seen.ends, &seen.applied, seen.end));
-    violations.extend(super::malformed(&seen.malformed, seen.sessions.len()));
+/// Checks all observations of locks. Returns violations in order of time.
+pub fn check(seen: &LockObservations, record: &Record) -> Vec<Violation> {
+    let mut violations = exclusion::violations(seen);
+    violations.extend(final_state::violations(
+        &seen.ends,
+        &record.applied,
+        seen.end,
+    ));
+    violations.extend(super::malformed(&seen.malformed, seen.fenced.len()));
     violations.sort_by_key(|violation| violation.at);
     violations
 }
-
-#[cfg(test)]
-mod tests;

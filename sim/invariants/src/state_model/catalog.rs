@@ -3,7 +3,7 @@
 //! Commands are applied to the rows first. Versions, sessions and coordinates then follow from what differs.
 
 use super::{RowVersion, StateModel};
-use crate::catalog::reference::{Catalog, CatalogNode};
+use crate::state_model::{Catalog, CatalogNode};
 use muster_model::Index;
 use muster_state::checks::{CheckSpec, SERF_HEALTH};
 use muster_state::coordinates::Located;

@@ -4,6 +4,7 @@
 mod acl;
 mod auth;
 mod catalog;
+mod catalog_rows;
 mod kv;
 mod permissions;
 mod queries;
@@ -14,10 +15,10 @@ mod txn;
 pub use acl::{AclModel, ModelToken};
 pub use auth::AuthModel;
 pub use catalog::NodeVersions;
+pub use catalog_rows::{Catalog, CatalogNode};
 pub use permissions::{AccessLevel, Permissions};
 pub use txn::ModelRow;
 
-use crate::catalog::reference::Catalog;
 use muster_checker::Nanos;
 use muster_model::{Coordinate, Index, Key, LockToken, SessionId, Timestamp};
 use muster_state::acl::{AclCommand, AuthCommand};
@@ -146,15 +147,6 @@ pub enum Expected {
     Txn(Option<Vec<ModelRow>>),
     /// A sequential key was created.
     Created(Key),
-}
-
-/// A key whose TTL expired.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Lapsed {
-    /// The expired key.
-    pub key: Key,
-    /// The index at which its TTL started.
-    pub since: Index,
 }
 
 impl Expected {
@@ -407,22 +399,6 @@ impl StateModel {
         self.touched.clear();
         self.replaced = None;
         None
-    }
-
-    /// The keys that `command` expires.
-    pub fn lapsing(&self, command: &Command) -> Vec<Lapsed> {
-        let Command::Expire(expired) = command else {
-            return Vec::new();
-        };
-        let lapsed = expired.iter().filter(|expiry| self.stands(expiry));
-        let keys = lapsed.filter_map(|expiry| match &expiry.timer {
-            Timer::Key(key) => Some(Lapsed {
-                key: key.clone(),
-                since: self.lives_since(key)?,
-            }),
-            Timer::Session(_) | Timer::LockDelay(_) => None,
-        });
-        keys.collect()
     }
 
     /// Whether the expiry refers to the timer's current run.

@@ -1,7 +1,7 @@
 //! The model of sessions.
 
 use super::{StateModel, Versioned, store};
-use crate::catalog::reference::CatalogNode;
+use crate::state_model::CatalogNode;
 use muster_model::{Index, Key, SessionId};
 use muster_state::sessions::{Behavior, MAX_LOCK_DELAY, SessionCommand, SessionSpec};
 use muster_state::timers::{Expiry, Span, Timer};

@@ -3,7 +3,7 @@
 use super::kv::holds;
 use super::restore::row_of;
 use super::{Expected, Row, RowVersion, StateModel};
-use crate::catalog::reference::CatalogNode;
+use crate::state_model::CatalogNode;
 use muster_model::{Index, Key, NodeName};
 use muster_state::txn::{CatalogOp, NodeRef, TxnOp, TxnRead, TxnReply, TxnRow};
 use muster_state::{CatalogCommand, Condition, KvCommand, NodeUpdate, Reply};

@@ -2,12 +2,11 @@ mod disks;
 mod rows;
 
 use super::{Reference, check};
-use muster_checker::{Found, Headers, History, Verdict, read_lines};
+use muster_checker::{Found, History, Verdict, read_lines};
 use muster_model::NodeId;
 use muster_state::{Command, Condition, KvCommand, Reply};
 use sim_record::observation::{
     Applied, Boot, Gauge, Granted, Installed, Liveness, LivenessProbe, Recovery, RoleChange,
-    Watched,
 };
 use sim_record::{HostId, Record, Violation};
 use std::collections::{BTreeMap, BTreeSet};
@@ -84,13 +83,6 @@ fn found(value: &str, modify: u64, create: u64) -> Option<Found> {
         modify,
         create,
     })
-}
-
-fn headers(index: u64) -> Headers {
-    Headers {
-        index,
-        ..Headers::default()
-    }
 }
 
 #[test]
@@ -230,30 +222,21 @@ fn a_term_or_index_that_goes_back_is_found() {
 
 #[test]
 fn a_server_that_answers_otherwise_than_the_reference_is_found() {
-    let refused = |reply| {
-        move |r: &mut Record| {
-            let kv = put("y", "z", Condition::At(6));
-            r.applied.push(Applied {
-                reply,
-                ..applied(1, 9, 9, kv)
-            });
-        }
+    let violated = |reply| {
+        let kv = put("y", "z", Condition::At(6));
+        let mut record = Record {
+            applied: log(),
+            ..Record::default()
+        };
+        record.applied.push(Applied {
+            reply,
+            ..applied(1, 9, 9, kv)
+        });
+        ids(&super::replicas::violations(&record))
     };
-    assert_eq!(checked(refused(Reply::Took(false))), [""; 0]);
-    assert_eq!(checked(refused(Reply::Took(true))), ["K4-index-honesty"]);
-}
 
-fn watched(after: u64, returned: u64, index: u64) -> Watched {
-    let (invoked, wait) = (5_500_000_000, 4_000_000_000);
-    Watched {
-        asked: HostId(1),
-        key: "x".into(),
-        after,
-        wait,
-        invoked,
-        returned,
-        headers: headers(index),
-    }
+    assert_eq!(violated(Reply::Took(false)), [""; 0]);
+    assert_eq!(violated(Reply::Took(true)), ["Q7-state-by-the-model"]);
 }
 
 fn recovery() -> Recovery {
@@ -275,25 +258,6 @@ fn recovery() -> Recovery {
         views: running.iter().map(|host| (*host, view.clone())).collect(),
         running,
     }
-}
-
-#[test]
-fn blocking_reads_that_sleep_too_long_or_come_back_empty_handed_are_found() {
-    let one = |watch: Watched| {
-        checked(move |r| {
-            r.recovery = Some(recovery());
-            r.watches = vec![watch];
-        })
-    };
-    assert_eq!(one(watched(5, 6_010_000_000, 6)), [""; 0]);
-    assert_eq!(one(watched(9, 9_600_000_000, 8)), [""; 0]);
-    assert_eq!(
-        one(watched(9, 9_200_000_000, 8)),
-        [""; 0],
-        "the node's clock may be fast"
-    );
-    assert_eq!(one(watched(9, 12_000_000_000, 8)), ["B2-wait-ends"]);
-    assert_eq!(one(watched(6, 6_000_000_000, 6)), ["B3-index-rises"]);
 }
 
 #[test]
@@ -416,4 +380,14 @@ fn the_reference_deletes_trees_and_keeps_what_is_the_same() {
         reference.below("", 5),
         [("x".into(), found("a", 5, 5).unwrap())]
     );
+}
+
+#[test]
+fn a_value_that_two_entries_write_is_found_across_logs() {
+    let writing = |index, value| applied(1, index, index, put("w/0", value, Condition::Always));
+    let repeated =
+        |value| super::reference::repeated_write(&[&[writing(5, "a")], &[writing(9, value)]]);
+
+    assert_eq!(repeated("b"), None);
+    assert_eq!(repeated("a").map(|it| it.id), Some("K6-at-most-once"));
 }

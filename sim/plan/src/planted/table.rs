@@ -34,7 +34,8 @@ pub const ALL: &[Planted] = &[
         .about("a restarted server votes at once, while a partitioned leader still serves reads on the lease that it granted"),
     planted("own-lease", "mixed-timers", &["K2-real-time-order", "K1-linearizable"], 60)
         .about("a leader derives its lease from its own raft_multiplier instead of what its followers granted"),
-    planted("monotonic-lease", "suspended", &["K2-real-time-order", "K1-linearizable"], 20)
+    planted("monotonic-lease", "chaos-suspend", &["K2-real-time-order", "K1-linearizable", "Q1-answer-by-the-model"], 100)
+        .with_features()
         .about("leases use a clock that stops during suspend, so a resumed leader serves stale reads"),
     planted("hasty-deaths", "comeback", &["C2-living-stays"], 20)
         .about("a new leader trusts its own gossip view at once, so one that was partitioned marks every node as failed"),
@@ -48,7 +49,7 @@ pub const ALL: &[Planted] = &[
         .about("joint consensus is never left after its leader dies, so the old voters count forever"),
     planted("votes-of-the-replaced", "second-death", &["R13-one-may-die"], 20)
         .about("a failed server keeps its vote for a minute although it has been replaced"),
-    planted("no-deaths", "dead-holder", &["L8-dead-node-lets-go"], 10)
+    planted("no-deaths", "everything", &["Q10-members-in-catalog"], 60)
         .about("the leader never marks a member as failed, so a dead host keeps its sessions and locks"),
     planted("stalled-leader-stays", "locks", &["R19-quorum-makes-progress"], 0)
         .about("a leader whose disk holds up every commit does not transfer leadership"),
@@ -103,8 +104,8 @@ pub const ALL: &[Planted] = &[
     planted("unsynced-rename", "chaos", &["R12-liveness", "R9-acknowledged-is-committed", "R8-monotonic"], 50)
         .only(&[PowerLoss])
         .about("the directory is not synced after a new log segment is renamed"),
-    planted("no-lock-delay", "locks", &["L11-lock-delay"], 20).about("a lock is granted during its lock-delay"),
-    planted("forgotten-lock-delay", "locks", &["L11-lock-delay"], 100)
+    planted("no-lock-delay", "locks", &["Q7-state-by-the-model"], 20).about("a lock is granted during its lock-delay"),
+    planted("forgotten-lock-delay", "locks", &["Q11-timers"], 100)
         .only(&[ProcessCrash, Transfer])
         .about("a new leader ends the lock-delays that it finds"),
     planted("unarmed-ttls", "locks", &["Q11-timers"], 20).about("a new leader starts no timers for the sessions that it finds"),
@@ -213,7 +214,7 @@ pub const ALL: &[Planted] = &[
     planted("unchecked-frames", "integrity", &["R18-no-false-alarm", "R3-log-matching", "K1-linearizable", "M1-no-panic"], 10)
         .only(&[FaultKind::StreamCorruption])
         .about("the checksum of an RPC frame's body is not verified"),
-    planted("forgotten-loss", "reverted-voter", &["F14-reverted-voter-abstains"], 5)
+    planted("forgotten-loss", "core", &["R4-leader-completeness", "R7-commit-stays", "H1-acknowledged-is-kept", "M1-no-panic"], 200)
         .about("a server votes although its leader has told it that it lost acknowledged entries"),
     planted("unasked-recovery", "servers", &["R17-servers-converge"], 20)
         .about("a server applies `peers.json` without asking whether its cluster has a leader"),
@@ -234,13 +235,30 @@ pub const ALL: &[Planted] = &[
     planted("hasty-ttl", "catalog", &["C5-ttl-on-time"], 200)
         .with_features()
         .about("a TTL that ran out while its agent was frozen turns critical at once, although a heartbeat is due"),
-    planted("pre-vote-beside-leader", "chaos", &["R14-leader-stays"], 0)
+    planted("pre-vote-beside-leader", "core", &["R14-leader-stays"], 400)
+        .with_features()
         .about("a follower grants pre-votes while it hears its leader, so one cut link deposes that"),
     planted("heartbeat-as-contact", "chaos", &["Q1-answer-by-the-model"], 200)
         .with_features()
         .about("heartbeats count as contact while entries are missing, so a lagging follower reports a fresh state"),
     planted("uncounted-later-term", "core", &["H4-majority-elects", "H5-deadlock-has-way-out"], 400)
+        .with_features()
         .about("a pre-vote that is refused only for a later term does not count, so the best log never campaigns"),
+    planted("removed-too-soon", "core", &["H4-majority-elects", "H5-deadlock-has-way-out"], 600)
+        .with_features()
+        .about("a server whose own removal is uncommitted does not campaign, although only it can win"),
+    planted("valid-until-reaped", "tokens", &["T5-expired-tokens-go"], 10)
+        .with_features()
+        .about("a token that has expired works until the leader deletes it"),
+    planted("unlisted-calls", "chaos", &["K6-at-most-once", "Q5-write-by-the-log"], 300)
+        .with_features()
+        .about("a graceful shutdown does not list the RPCs that it has started, so a write is sent again"),
+    planted("counted-cancelled-frame", "chaos", &["M1-no-panic"], 300)
+        .with_features()
+        .about("a cancelled frame stays counted in its connection's backlog, which in the end carries nothing"),
+    planted("repeated-forward", "operator", &["K6-at-most-once", "K1-linearizable"], 100)
+        .with_features()
+        .about("a write that was forwarded to Consul is sent again when its response is lost"),
     planted("no-scrub", "integrity", &["F12-damage-is-repaired"], 20)
         .only(&[FaultKind::Rot])
         .about("a running server never reads its files, so rot stays until it restarts"),

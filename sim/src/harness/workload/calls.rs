@@ -4,7 +4,8 @@
 //! [`sim_invariants::api`] check them.
 
 use super::Reply;
-use sim_invariants::api::{ApiCall, ApiResponse, Url};
+use crate::harness::run::current_plan;
+use sim_invariants::api::{ApiCall, ApiResponse, StreamWait, Url};
 use sim_record::HostId;
 use sim_world::{self as world, now};
 use std::cell::RefCell;
@@ -12,7 +13,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// They do not change which rows a query selects.
-const MODE_PARAMS: [&str; 4] = ["index", "wait", "stale", "consistent"];
+const MODE_PARAMS: [&str; 5] = ["index", "wait", "stale", "max_stale", "consistent"];
 
 thread_local! {
     /// `None` in a scenario with a script.
@@ -23,6 +24,7 @@ thread_local! {
 struct CallHistory {
     /// In order of their ends.
     calls: Vec<ApiCall>,
+    stream_waits: Vec<StreamWait>,
     /// Each client's last result of each query.
     results: BTreeMap<(u32, Url), Arc<ApiResponse>>,
 }
@@ -32,8 +34,9 @@ pub(crate) fn start() {
     HISTORY.set(Some(CallHistory::default()));
 }
 
-pub(crate) fn take() -> Vec<ApiCall> {
-    HISTORY.take().unwrap_or_default().calls
+pub(crate) fn take() -> (Vec<ApiCall>, Vec<StreamWait>) {
+    let history = HISTORY.take().unwrap_or_default();
+    (history.calls, history.stream_waits)
 }
 
 /// Whether a request for `path` belongs in the history. A snapshot's effect shows in the log.
@@ -42,13 +45,25 @@ pub(super) fn is_recorded(path: &str) -> bool {
     is_api && HISTORY.with_borrow(Option::is_some)
 }
 
-/// A call that begins now.
+/// A call that begins now. It names the consistency mode that the configuration gives it.
 pub(crate) fn begin(agent: HostId, method: &str, path: &str) -> ApiCall {
+    let mut url = Url::parse(path);
+    let is_discovery = ["catalog/", "health/", "internal/ui/"]
+        .iter()
+        .any(|it| url.path.starts_with(it));
+    if method == "GET"
+        && is_discovery
+        && !url.has("consistent")
+        && current_plan().settings.contains_key("discovery_max_stale")
+    {
+        url.params.push(("max_stale".to_owned(), String::new()));
+    }
+
     ApiCall {
         agent,
         process: world::with(|w| w.host(agent).process),
         method: method.to_owned(),
-        url: Url::parse(path),
+        url,
         body: String::new(),
         time: now()..now(),
         response: None,
@@ -65,6 +80,12 @@ pub(crate) fn end(call: ApiCall, response: Option<Arc<ApiResponse>>) {
         ..call
     };
     with_history(|history| history.calls.push(ended));
+}
+
+/// Records that a subscriber has waited until now for the next bytes of a stream, which it `opened` at that time.
+pub(crate) fn end_stream_wait(mut call: ApiCall, opened: u64) {
+    call.time.end = now();
+    with_history(|history| history.stream_waits.push(StreamWait { call, opened }));
 }
 
 /// Like [`end`], for an HTTP request. A blocking query is linked to the response whose index it has passed.

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use hyper::Method;
 use muster_checker::{Action, Found, Headers, Mode, Nanos, Operation, Outcome as Completion};
 use sim_record::Outcome;
-use sim_record::observation::{Malformed, Watched};
+use sim_record::observation::Malformed;
 use sim_world::now;
 use std::sync::Arc;
 use std::time::Duration;
@@ -174,7 +174,6 @@ impl KvClient {
     /// Waits for a change of `key` after index `after`.
     pub async fn watch(&mut self, key: &Arc<str>, after: u64, wait: Duration) -> RequestResult {
         let path = format!("/v1/kv/{key}?index={after}&wait={}ms", wait.as_millis());
-        let invoked = now();
         let timeout = self.timeout + wait + wait / 16;
         let Ok(reply) = self
             .connection
@@ -185,20 +184,7 @@ impl KvClient {
             return RequestResult::Failed;
         };
         match of_read(&reply, key) {
-            Ok(Outcome::Ok((found, headers))) => {
-                let (asked, wait) = (self.connection.to(), wait.as_millis() as u64 * 1_000_000);
-                let (key, returned) = (key.clone(), now());
-                self.recorder.watched(Watched {
-                    asked,
-                    key,
-                    after,
-                    wait,
-                    invoked,
-                    returned,
-                    headers,
-                });
-                RequestResult::Answered(found, headers)
-            }
+            Ok(Outcome::Ok((found, headers))) => RequestResult::Answered(found, headers),
             Ok(Outcome::Failed | Outcome::Unknown) => RequestResult::Failed,
             Err(message) => {
                 self.garbled(message);

@@ -6,6 +6,7 @@
 pub(crate) mod calls;
 mod client;
 mod connection;
+mod filler;
 mod generate;
 mod patient;
 mod recording;
@@ -23,13 +24,18 @@ pub use trial::trials;
 pub use user::action;
 
 use crate::harness::Nodes;
-use sim_plan::{Plan, Schedule, Workload};
+use sim_plan::{Feature, Plan, Schedule, Workload};
 use sim_world::runtime::JoinHandle;
 use std::sync::Arc;
 
 /// Starts all users of `plan`. Each task ends when its last request completes or times out.
 pub fn start(nodes: &Nodes, plan: &Arc<Plan>, recorder: &HistoryRecorder) -> Vec<JoinHandle<()>> {
     let keys = plan.keys(PREFIX);
+    let filler = plan.has(Feature::FullState).then(|| {
+        let client = (filler::CLIENT, plan.users[0]);
+        nodes.spawn_client(client, filler::fill_state(plan.clone()))
+    });
+
     Schedule::of(plan, Workload::Keys)
         .map(|schedule| {
             nodes.spawn(
@@ -37,6 +43,7 @@ pub fn start(nodes: &Nodes, plan: &Arc<Plan>, recorder: &HistoryRecorder) -> Vec
                 user::live(schedule, keys.clone(), recorder.clone()),
             )
         })
+        .chain(filler)
         .collect()
 }
 

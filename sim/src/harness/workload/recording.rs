@@ -2,7 +2,7 @@
 
 use muster_checker::{History, Operation};
 use sim_record::Record;
-use sim_record::observation::{Malformed, Watched};
+use sim_record::observation::Malformed;
 use std::sync::{Arc, Mutex};
 
 /// All requests and responses of the KV workload.
@@ -10,8 +10,6 @@ use std::sync::{Arc, Mutex};
 pub struct HistoryRecording {
     /// Single-key requests.
     pub history: History,
-    /// Answered blocking reads.
-    pub watches: Vec<Watched>,
     /// Responses that do not have Consul's shape.
     pub malformed: Vec<Malformed>,
 }
@@ -19,7 +17,6 @@ pub struct HistoryRecording {
 impl HistoryRecording {
     /// Returns the history and moves the rest into `record`.
     pub fn into_record(self, record: &mut Record) -> History {
-        record.watches.extend(self.watches);
         record.malformed.extend(self.malformed);
         self.history
     }
@@ -43,10 +40,6 @@ impl HistoryRecorder {
     /// Records a completed or abandoned request.
     pub fn operation(&self, operation: Operation) {
         self.lock().history.operations.push(operation);
-    }
-
-    pub(super) fn watched(&self, watched: Watched) {
-        self.lock().watches.push(watched);
     }
 
     /// Records a malformed response.

@@ -375,6 +375,5 @@ fn every_flaw_of_a_store_is_found() {
 fn a_run_repeats_with_all_its_requests() {
     let (one, again) = (run(3, Flaw::None).1, run(3, Flaw::None).1);
     assert_eq!(one.history, again.history);
-    assert_eq!(one.watches, again.watches);
-    assert!(!one.watches.is_empty());
+    assert!(!one.history.operations.is_empty());
 }

@@ -50,8 +50,6 @@ pub async fn agents() -> Findings {
 async fn simulate() -> Result<u64, String> {
     let plan = plan(&[SERVER], &[AGENTS[1], AGENTS[2], REMOTE], &[]);
     let (mut rng, mut model) = (Prng::new(plan.seed, "agents", 0), PoolModel::default());
-    // The model has agents take registrations during an outage, for which their token must fit into the cache.
-    muster_model::simulation::switches(|run| run.rare.remove("view-count"));
     world::with(|w| w.in_tls = false);
     super::everything::federate(&plan, &[REMOTE], TOKEN);
     configure(REMOTE, "translate_wan_addrs", json!(true));

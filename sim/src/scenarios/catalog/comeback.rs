@@ -11,7 +11,7 @@ use muster_model::CheckStatus;
 use muster_state::checks::SERF_HEALTH;
 use sim_invariants::catalog::history::History;
 use sim_invariants::catalog::observed::CatalogWrite;
-use sim_invariants::catalog::reference::{Catalog, CatalogNode};
+use sim_invariants::state_model::{Catalog, CatalogNode};
 use sim_plan::Plan;
 use sim_record::observation::Liveness;
 use sim_record::{Crash, HostId, Violation};

@@ -100,7 +100,7 @@ pub(in crate::scenarios) fn generate(plan: &mut Plan) {
 
 /// Pauses agents until just before or just after a TTL of theirs runs out, or well beyond it.
 fn aim_at_ttls(plan: &mut Plan, overrides: &ScenarioOverrides) {
-    if !overrides.kinds.is_empty() || !overrides.without.is_empty() {
+    if !overrides.are_faults_free() {
         return;
     }
 

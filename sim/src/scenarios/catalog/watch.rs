@@ -51,7 +51,7 @@ async fn observed_read(
         .ask(Method::GET, &path, Bytes::new(), TIMEOUT + wait + wait / 16)
         .await
         .ok()?;
-    match read(&reply, &watcher.subject) {
+    match read(&reply) {
         // The response is marked as differing from the catalog at its index. The `outage` scenario checks those.
         Ok(Some((index, _)))
             if watcher.staleness != Staleness::Fresh
@@ -62,14 +62,11 @@ async fn observed_read(
         Ok(Some((index, lines))) => {
             let (asked, subject, staleness) =
                 (watcher.asked, watcher.subject.clone(), watcher.staleness);
-            let wait = wait.as_nanos() as u64;
             recorder.observed_read(ObservedRead {
                 watcher: number,
                 asked,
                 subject,
                 staleness,
-                after,
-                wait,
                 invoked,
                 returned: now(),
                 index,

@@ -4,7 +4,7 @@
 use super::plan::RARE;
 use super::recorder::{ChangesRecorder, now};
 use super::sse::{self, SseReader};
-use crate::harness::workload::{Connection, NextChunk, ResponseStream};
+use crate::harness::workload::{Connection, NextChunk, ResponseStream, calls};
 use bytes::Bytes;
 use hyper::Method;
 use muster_checker::Nanos;
@@ -141,8 +141,6 @@ impl Follower {
             prefix: self.prefix.to_string(),
             from,
             opened: now(),
-            is_slow: false,
-            has_small_pages: self.plan.rare.contains(&"stream-batch"),
             events: Vec::new(),
             silent: None,
             until: 0,
@@ -185,7 +183,6 @@ impl Follower {
         };
         let begun = self.observations.passed();
         let slow = !self.is_late() && self.rng.chance(200_000);
-        followed.is_slow = slow;
         let mut reader = SseReader::default();
         let mut spoke = now();
         loop {
@@ -194,7 +191,14 @@ impl Follower {
             if timeout.is_zero() {
                 return;
             }
-            let bytes = match feed.more(timeout.min(SILENCE)).await {
+
+            let position = self.position.unwrap_or(followed.from);
+            let path = format!("/v1/kv/{}?stream&recurse&index={position}", self.prefix);
+            let wait = calls::begin(followed.asked, "GET", &path);
+            let chunk = feed.more(timeout.min(SILENCE)).await;
+            calls::end_stream_wait(wait, followed.opened);
+
+            let bytes = match chunk {
                 NextChunk::Bytes(bytes) => bytes,
                 NextChunk::Nothing if timeout > SILENCE && is_planted("patient-follower") => {
                     // Its planned hang-up would act as an idle timeout.

@@ -20,7 +20,7 @@ use muster_checker::rounds::Budget;
 use muster_checker::{self as checker, Verdict};
 use recorder::ChangesRecorder;
 use sim_invariants::changes::observed::{ChangeObservations, FeedEvent, ResumeResult};
-use sim_invariants::{self as invariants, Availability, history_violation};
+use sim_invariants::{self as invariants, history_violation};
 use sim_plan::{Job, Op, Plan, Schedule, Workload};
 use sim_record::{Outcome, Record, Violation};
 use sim_world::runtime::JoinHandle;
@@ -64,13 +64,7 @@ impl ChangesWorkload {
         Schedule::of(plan, Workload::Changes).map(start).collect()
     }
 
-    pub fn check(
-        self,
-        cluster: &Cluster<RealAgent>,
-        plan: &Plan,
-        record: &Record,
-        availability: &Availability,
-    ) -> Findings {
+    pub fn check(self, cluster: &Cluster<RealAgent>, plan: &Plan, record: &Record) -> Findings {
         let recording = self.history.take();
         let history = recording.history;
 
@@ -83,7 +77,7 @@ impl ChangesWorkload {
             ..self.observations.take()
         };
         seen.malformed.extend(recording.malformed);
-        let mut violations = invariants::changes::check(&seen, availability);
+        let mut violations = invariants::changes::check(&seen);
 
         // A restore brings back older indexes, so they no longer imply an order.
         let writes = if plan.steps().any(|step| step.op == Op::Restore) {

@@ -10,12 +10,15 @@ use muster_raft::peers_file::epoch_of;
 use muster_raft::{Consistency, Raft, Server};
 use muster_runtime::{sleep, timeout};
 use muster_state::{Command, Condition, KvCommand};
+use sim_plan::Feature;
 use sim_record::{Fault, HostId};
 use sim_world::runtime::Sim;
 use sim_world::{self as world, now};
 use std::time::Duration;
 
 const WRITE_INTERVAL: Duration = Duration::from_millis(150);
+/// With [`Feature::IdleLog`]. Longer than an election timeout.
+const IDLE_WRITE_INTERVAL: Duration = Duration::from_secs(3);
 /// Enough that a few seconds of writes take a while on a narrow link.
 const VALUE_BYTES: usize = 400;
 const CHANGE_INTERVAL: Duration = Duration::from_millis(250);
@@ -59,6 +62,7 @@ async fn put(raft: &Raft<Sim>, key: &str, value: Bytes) {
 }
 
 async fn keep_writing(host: HostId, raft: &Raft<Sim>) {
+    let is_idle = current_plan().has(Feature::IdleLog);
     let mut prepared_term = 0;
     loop {
         sleep::<Sim>(WRITE_INTERVAL).await;
@@ -70,6 +74,9 @@ async fn keep_writing(host: HostId, raft: &Raft<Sim>) {
         let name = format!("{host}-{}", now());
         if prepared_term == leadership.term {
             put(raft, &name, vec![b'.'; VALUE_BYTES].into()).await;
+            if is_idle {
+                sleep::<Sim>(IDLE_WRITE_INTERVAL).await;
+            }
             continue;
         }
 

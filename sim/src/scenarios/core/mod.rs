@@ -15,7 +15,10 @@ pub use plan::PROFILE;
 
 use crate::harness::{Cluster, Findings};
 use server::CoreServer;
+use sim_invariants::{Availability, steady_leader};
 use sim_plan::Plan;
+use sim_record::Fault;
+use sim_world as world;
 use std::sync::Arc;
 
 /// Runs a plan.
@@ -30,8 +33,21 @@ pub async fn core(plan: Arc<Plan>) -> Findings {
     }
     ending::settle(&cluster, &plan).await;
 
+    // After these the operator restarts servers, which no fault records.
+    let needs_operator = |it: &Fault| {
+        it.leaves_damage() || matches!(it, Fault::PeersFile(..) | Fault::ForceRevert(_))
+    };
+    let mut violations = Vec::new();
+    if !plan.has_fault(needs_operator) {
+        let record = world::with(|w| w.take_record());
+        violations.extend(steady_leader::violation(
+            &record,
+            &Availability::of(&record),
+        ));
+    }
+
     Findings {
-        violations: Vec::new(),
+        violations,
         counts: ledger::with(|ledger| ledger.counts()),
     }
 }

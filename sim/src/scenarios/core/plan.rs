@@ -1,6 +1,7 @@
 //! Generates the plans of the core tier: two lanes of random faults, and episodes of faults that belong together.
 
-use sim_plan::{FaultKind, FaultProfile, Plan, ScenarioOverrides, ScheduledFault};
+use sim_plan::{FaultKind, FaultProfile, Feature, Plan, ScenarioOverrides, ScheduledFault};
+use sim_record::fault::Strike;
 use sim_record::{Crash, Fault, FaultTarget, HostId, Prng};
 use std::time::Duration;
 
@@ -63,6 +64,10 @@ fn generate(plan: &mut Plan, overrides: &ScenarioOverrides) {
         storm: plan.storm,
         ..Plan::empty(plan.scenario, plan.seed)
     };
+    plan.generate_lan_points();
+    if Prng::new(plan.seed, "idle-log", 0).chance(250_000) {
+        plan.features.push(Feature::IdleLog);
+    }
     if !overrides.kinds.is_empty() {
         return plan.generate_faults(&PROFILE, overrides);
     }
@@ -70,8 +75,18 @@ fn generate(plan: &mut Plan, overrides: &ScenarioOverrides) {
     // The guards of damage assume that all servers vote and share one history, so each plan has one theme.
     let mut rng = Prng::new(plan.seed, "core", 0);
     let recoveries: &[Episode] = &[needless_file, recovery, recovery, rival_recoveries];
-    let (lanes, episodes): (_, &[Episode]) = match rng.below(8) {
-        _ if Prng::new(plan.seed, "turmoil", 0).chance(200_000) => (&[][..], &[turmoil]),
+    let theme = rng.below(14);
+    let (lanes, episodes): (_, &[Episode]) = match theme {
+        8 | 9 => (&[][..], &[turmoil]),
+        10 | 11 => {
+            // A cluster passes through even numbers of voters when it grows or shrinks.
+            plan.servers = (1..=*rng.pick(&[2, 2, 3, 4])).map(HostId).collect();
+            (&[][..], &[interrupted_change])
+        }
+        12 | 13 => {
+            plan.features = Vec::from_iter(rng.chance(600_000).then_some(Feature::IdleLog));
+            return plan.generate_sparse_faults(&PROFILE, &ScenarioOverrides::only(PASSING));
+        }
         0 => (PASSING, &[]),
         1 => (DAMAGE, &[]),
         2 => (TURNOVER, &[]),
@@ -150,6 +165,32 @@ fn turmoil(plan: &mut Plan, at: Duration, rng: &mut Prng) -> Duration {
         Duration::from_secs(11),
         Fault::Blackout(dead),
     )
+}
+
+/// An operator removes a server, and a fault strikes at one of the steps of that change, or of the server's return.
+fn interrupted_change(plan: &mut Plan, at: Duration, rng: &mut Prng) -> Duration {
+    let host = *rng.pick(&plan.servers);
+    let asked = at + Duration::from_millis(1);
+    add(
+        plan,
+        asked,
+        Duration::from_millis(1),
+        Fault::RemovePeer(host, host),
+    );
+
+    let point = *rng.pick(&[
+        "membership-change",
+        "joint-configuration",
+        "joint-configuration",
+    ]);
+    let lasts = rng.millis(500..6_000);
+    let trap = Fault::Trap(
+        plan.servers.clone(),
+        point.into(),
+        *rng.pick(&Strike::ALL),
+        lasts,
+    );
+    add(plan, at, lasts + Duration::from_millis(500), trap)
 }
 
 /// The leader dies while a reverted follower catches up over a narrow link.

@@ -4,13 +4,11 @@ mod cut_log;
 mod full_disk;
 mod log_recovery;
 mod replaced_log;
-mod reverted_voter;
 
 pub use cut_log::{cut_log, rotten_log};
 pub use full_disk::full_disk;
 pub use log_recovery::log_recovery;
 pub use replaced_log::replaced_log;
-pub use reverted_voter::reverted_voter;
 
 use crate::harness::script::until;
 use crate::harness::workload::{Connection, Reply};

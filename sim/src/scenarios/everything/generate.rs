@@ -76,8 +76,7 @@ fn finish(plan: &mut Plan, overrides: &ScenarioOverrides) {
     });
     let mut rng = Prng::new(plan.seed, "everything", 0);
     add_clients(plan, &mut rng);
-    let is_free = overrides.kinds.is_empty() && overrides.without.is_empty();
-    if is_free && !plan.is_dense(&PROFILE) {
+    if overrides.are_faults_free() && !plan.is_dense(&PROFILE) {
         add_faults(plan, clients[0], &mut rng);
     }
 

@@ -5,6 +5,8 @@
 
 mod auth;
 mod client;
+#[cfg(test)]
+mod coverage_tests;
 mod generate;
 mod names;
 mod placeholders;

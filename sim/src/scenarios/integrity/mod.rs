@@ -40,6 +40,7 @@ pub const PROFILE: FaultProfile = FaultProfile {
     lasts: Duration::from_secs(35),
     clients: 1,
     kinds: &[MAIN_KINDS, OTHER_KINDS],
+    runbook_ppm: 250_000,
     finish: |plan, _| workload::generate_users(plan, plan.workload_end()),
     ..chaos::PROFILE
 };

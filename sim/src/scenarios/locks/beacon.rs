@@ -1,13 +1,11 @@
 //! A client that keeps a key with a TTL alive. It writes and refreshes it, sometimes stalls until it must have expired,
 //! and sometimes makes it permanent and deletes it.
 
-use super::recorder::{LocksRecorder, now};
+use super::recorder::LocksRecorder;
 use crate::harness::workload::Connection;
 use bytes::Bytes;
 use hyper::Method;
-use muster_model::Key;
 use muster_runtime::sleep;
-use sim_invariants::locks::observed::KeyRefresh;
 use sim_plan::{Plan, Schedule};
 use sim_record::{Outcome, PlanSyntax, Prng};
 use sim_world::runtime::Sim;
@@ -121,10 +119,9 @@ impl Beacon {
     }
 
     async fn sign(&mut self, query: &str, value: Option<String>) -> Outcome {
-        let invoked = now();
         let (path, body) = (
             format!("/v1/kv/{}?{query}", self.key),
-            value.clone().unwrap_or_default(),
+            value.unwrap_or_default(),
         );
         let answered = self
             .connection
@@ -148,13 +145,6 @@ impl Beacon {
         if outcome == Outcome::Unknown {
             self.connection = Connection::new(*self.rng.pick(&self.plan.agents()));
         }
-        self.recorder.sign(KeyRefresh {
-            key: Key::from(self.key.as_str()),
-            value,
-            invoked,
-            over: now(),
-            outcome,
-        });
         outcome
     }
 }

@@ -8,7 +8,7 @@ use hyper::Method;
 use muster_model::{Key, LockToken, SessionId};
 use muster_runtime::sleep;
 use serde_json::{Value, json};
-use sim_invariants::locks::observed::{Created, Fenced, Renewal, Taken, Verified};
+use sim_invariants::locks::observed::{Fenced, Taken};
 use sim_plan::{Op, Schedule, SessionEnd};
 use sim_record::{Outcome, PlanSyntax, Prng};
 use sim_world::runtime::Sim;
@@ -80,7 +80,6 @@ impl Contender {
         if self.rng.chance(500_000) {
             body["NodeChecks"] = json!([]);
         }
-        let invoked = now();
         let reply = self
             .put("/v1/session/create", body.to_string())
             .await
@@ -98,13 +97,8 @@ impl Contender {
                 reply.body.escape_ascii()
             ));
         }
-        let id = id?;
-        self.recorder.created(Created {
-            session: id,
-            invoked,
-        });
         Some(OwnSession {
-            id,
+            id: id?,
             ttl,
             renewed: now(),
         })
@@ -218,33 +212,11 @@ impl Contender {
     }
 
     async fn verify(&mut self, token: &LockToken) {
-        let invoked = now();
         let path = format!("/v1/lock/verify?token={token}");
-        let Ok(reply) = self
+        let asking = self
             .connection
-            .ask(Method::GET, &path, Bytes::new(), TIMEOUT)
-            .await
-        else {
-            return;
-        };
-        let holds = match reply.status {
-            200 => true,
-            409 => false,
-            500 => return,
-            _ => {
-                return self.recorder.malformed(format!(
-                    "lock/verify was answered {} {}",
-                    reply.status,
-                    reply.body.escape_ascii()
-                ));
-            }
-        };
-        self.recorder.verified(Verified {
-            token: token.clone(),
-            invoked,
-            returned: now(),
-            holds,
-        });
+            .ask(Method::GET, &path, Bytes::new(), TIMEOUT);
+        let _checked_by_the_model = asking.await;
     }
 
     /// Returns whether the session may still exist.
@@ -258,26 +230,12 @@ impl Contender {
         let answered = self
             .put(&format!("/v1/session/renew/{}", mine.id), Bytes::new())
             .await;
-        let outcome = match answered.as_ref().map(|reply| reply.status) {
-            Ok(200) => Outcome::Ok(()),
-            Ok(404) => Outcome::Failed,
-            Ok(500) | Err(_) => Outcome::Unknown,
-            Ok(status) => {
-                self.recorder
-                    .malformed(format!("session/renew was answered {status}"));
-                Outcome::Unknown
-            }
-        };
-        self.recorder.renewal(Renewal {
-            session: mine.id,
-            invoked,
-            over: now(),
-            outcome,
-        });
-        if outcome == Outcome::Ok(()) {
+        let status = answered.ok().map(|reply| reply.status);
+
+        if status == Some(200) {
             mine.renewed = invoked;
         }
-        outcome != Outcome::Failed
+        status != Some(404)
     }
 
     /// Releases the lock in a random way, or not at all.

@@ -3,13 +3,11 @@
 
 mod beacon;
 mod contender;
-mod dead_holder;
 mod hand_over;
 mod plan;
 mod recorder;
 mod tuple;
 
-pub use dead_holder::dead_holder;
 pub use hand_over::hand_over;
 pub use plan::PROFILE;
 
@@ -60,9 +58,8 @@ impl LocksWorkload {
     pub fn check(self, cluster: &Cluster<RealAgent>, record: &Record) -> Findings {
         let (mut seen, history) = self.0.take();
         seen.ends = final_states(cluster);
-        seen.applied.clone_from(&record.applied);
         seen.end = sim_world::now();
-        let mut violations = invariants::locks::check(&seen);
+        let mut violations = invariants::locks::check(&seen, record);
 
         let transactions = checker::check(&history, None, Budget::default());
         sim_world::timeline::history(&history, &transactions);
@@ -100,47 +97,14 @@ fn counts(
             .filter(|write| write.outcome == outcome)
             .count() as u64
     };
-    let invariants::locks::Replay { ended, lives, .. } =
-        invariants::locks::Replay::of(&seen.applied);
-    let lapsed = lives
-        .iter()
-        .filter(|life| matches!(life.ended, Some((_, invariants::locks::LifeEnd::Expired))))
-        .count();
-    let expired = ended
-        .iter()
-        .filter(|ended| ended.cause == invariants::locks::Cause::Expired)
-        .count();
     BTreeMap::from([
         (
             "operations",
-            (history.operations.len()
-                + seen.sessions.len()
-                + seen.renewals.len()
-                + seen.fenced.len()
-                + seen.signs.len()) as u64,
-        ),
-        ("sessions", seen.sessions.len() as u64),
-        (
-            "renewals",
-            seen.renewals
-                .iter()
-                .filter(|renewal| renewal.outcome == Outcome::Ok(()))
-                .count() as u64,
+            (history.operations.len() + seen.fenced.len()) as u64,
         ),
         ("locks", seen.taken.len() as u64),
         ("fenced", fenced(Outcome::Ok(()))),
         ("fenced-off", fenced(Outcome::Failed)),
-        ("verified", seen.verified.len() as u64),
-        ("expired", expired as u64),
-        ("ended-otherwise", (ended.len() - expired) as u64),
-        (
-            "refreshed",
-            seen.signs
-                .iter()
-                .filter(|sign| sign.value.is_none() && sign.outcome == Outcome::Ok(()))
-                .count() as u64,
-        ),
-        ("lapsed", lapsed as u64),
         (
             "transactions",
             history

@@ -2,9 +2,7 @@
 
 use crate::harness::recorder;
 use muster_checker::{History, Operation};
-use sim_invariants::locks::observed::{
-    Created, Fenced, KeyRefresh, LockObservations, Renewal, Taken, Tuple, Verified,
-};
+use sim_invariants::locks::observed::{Fenced, LockObservations, Taken};
 use sim_record::Outcome;
 use sim_record::observation::Malformed;
 use sim_world::trace_line;
@@ -32,18 +30,6 @@ impl LocksRecorder {
         )
     }
 
-    /// Records a created session.
-    pub fn created(&self, created: Created) {
-        trace_line(format_args!("{created:?}"));
-        self.lock().seen.sessions.push(created);
-    }
-
-    /// Records an attempt to renew a session.
-    pub fn renewal(&self, renewal: Renewal) {
-        trace_line(format_args!("{renewal:?}"));
-        self.lock().seen.renewals.push(renewal);
-    }
-
     /// Records an acquired lock.
     pub fn taken(&self, taken: Taken) {
         trace_line(format_args!("{taken:?}"));
@@ -62,23 +48,6 @@ impl LocksRecorder {
         let mut recording = self.lock();
         recording.seen.fenced[number].outcome = outcome;
         trace_line(format_args!("{:?}", recording.seen.fenced[number]));
-    }
-
-    /// Records a `lock/verify` result.
-    pub fn verified(&self, verified: Verified) {
-        trace_line(format_args!("{verified:?}"));
-        self.lock().seen.verified.push(verified);
-    }
-
-    /// Records a read of keys that are only written together.
-    pub fn tuple(&self, tuple: Tuple) {
-        self.lock().seen.tuples.push(tuple);
-    }
-
-    /// Records a write or refresh of a key with a TTL.
-    pub fn sign(&self, sign: KeyRefresh) {
-        trace_line(format_args!("{sign:?}"));
-        self.lock().seen.signs.push(sign);
     }
 
     /// Records a finished transaction.

@@ -6,9 +6,8 @@
 use super::recorder::{LocksRecorder, now};
 use crate::harness::workload::txn::{self, TxnResponse};
 use crate::harness::workload::{Connection, action};
-use muster_checker::{Action, Found, Headers, Operation, Outcome as Completion};
+use muster_checker::{Action, Headers, Operation, Outcome as Completion};
 use serde_json::Value;
-use sim_invariants::locks::observed::Tuple;
 use sim_plan::{Schedule, Workload};
 use sim_record::{Outcome, Prng};
 use std::time::Duration;
@@ -30,14 +29,8 @@ pub async fn tuple(mut schedule: Schedule, recorder: LocksRecorder) {
         let action = action(&step.op, format!("{number}-{written}").into(), version);
         let invoked = now();
         let operations = operations(&action, &mut rng);
-        // An operation that names no key reads all of them.
-        let asked = if operations.len() == 1 {
-            KEYS.len()
-        } else {
-            operations.len()
-        };
         let response = txn::ask(&mut connection, operations, TIMEOUT).await;
-        let outcome = outcome(&action, response, asked, &recorder);
+        let outcome = outcome(&action, response, &recorder);
         if let Completion::Read { found, .. } = &outcome {
             version = found.as_ref().map_or(0, |found| found.modify);
         }
@@ -96,12 +89,7 @@ fn operations(action: &Action, rng: &mut Prng) -> Vec<Value> {
     }
 }
 
-fn outcome(
-    action: &Action,
-    response: TxnResponse,
-    asked: usize,
-    recorder: &LocksRecorder,
-) -> Completion {
+fn outcome(action: &Action, response: TxnResponse, recorder: &LocksRecorder) -> Completion {
     match (response, action.writes()) {
         (Ok(Outcome::Failed), _) => Completion::Failed,
         (Ok(Outcome::Unknown), _) => Completion::Unknown,
@@ -121,24 +109,10 @@ fn outcome(
             recorder.malformed("a transaction that only reads was refused".to_owned());
             Completion::Unknown
         }
-        (Ok(Outcome::Ok(Some(rows))), false) => read(rows, asked, recorder),
-    }
-}
-
-fn read(rows: Vec<(String, Option<Found>)>, asked: usize, recorder: &LocksRecorder) -> Completion {
-    let found = rows.first().and_then(|(_, found)| found.clone());
-    let rows = rows
-        .into_iter()
-        .map(|(_, found)| found.map(|found| (found.value.to_string(), found.modify)))
-        .collect();
-    recorder.tuple(Tuple {
-        at: now(),
-        asked,
-        rows,
-    });
-    Completion::Read {
-        at: now(),
-        found,
-        headers: Headers::default(),
+        (Ok(Outcome::Ok(Some(rows))), false) => Completion::Read {
+            at: now(),
+            found: rows.into_iter().next().and_then(|(_, found)| found),
+            headers: Headers::default(),
+        },
     }
 }

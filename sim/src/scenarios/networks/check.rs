@@ -1,4 +1,4 @@
-//! N1 to N3: requests succeed in time, blocking queries see changes, and followers catch up.
+//! N1 and N3: requests succeed in time, blocking queries among them, and followers catch up.
 
 use crate::harness::script::until;
 use crate::harness::{Cluster, Inspected, RealAgent};
@@ -14,7 +14,6 @@ use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 pub(super) const AVAILABLE: &str = "N1-available";
-const WATCH_SURVIVES: &str = "N2-watch-survives";
 pub(super) const CATCHES_UP: &str = "N3-follower-catches-up";
 
 const SECOND: Nanos = 1_000_000_000;
@@ -153,12 +152,7 @@ impl RequestLog {
                 it.time.end - it.time.start,
                 format!("{} through {}", it.what, it.agent),
             );
-            let id = if it.purpose == Purpose::Watch {
-                WATCH_SURVIVES
-            } else {
-                AVAILABLE
-            };
-            let may_fail = !judges(id, it.purpose != Purpose::Write || !was_in_flight);
+            let may_fail = !judges(AVAILABLE, it.purpose != Purpose::Write || !was_in_flight);
 
             let message = match &it.error {
                 Some(_) if may_fail => return None,
@@ -171,7 +165,7 @@ impl RequestLog {
                 None => return None,
             };
             Some(Violation {
-                id,
+                id: AVAILABLE,
                 message,
                 at: it.time.end,
             })

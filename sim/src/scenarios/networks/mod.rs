@@ -37,8 +37,6 @@ const FORMS_WITHIN: Duration = Duration::from_secs(120);
 /// Runs the scenario.
 pub async fn networks() -> Findings {
     let (plan, fsync) = generate();
-    // A snapshot would move 2 KiB in each round trip, which is slower than any supported link.
-    muster_model::simulation::switches(|run| run.rare.remove("snapshot-part"));
 
     let cluster = Cluster::<RealAgent>::start(&plan);
     let set_disks = || {

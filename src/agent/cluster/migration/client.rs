@@ -11,6 +11,7 @@ use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper_util::rt::TokioIo;
 use muster_config::TlsFiles;
 use muster_logic::migration::exchange::{ConsulIndex, ConsulRequest, ConsulResponse};
+use muster_model::simulation::if_planted;
 use muster_model::{Backoff, Instant, Secret, quote, without_credentials};
 use muster_runtime::{Runtime, sleep, timeout, watch};
 use muster_state::migration::MigrationSource;
@@ -191,8 +192,12 @@ impl<R: Runtime> ConsulClient<R> {
         let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
         loop {
             let permit = self.budget.acquire(class, deadline).await?;
-            let response = self.exchange(token, request, wait).await?;
+            let response = self.exchange(token, request, wait).await;
             drop(permit);
+
+            let is_lost = matches!(response, Err(ConsulError::Lost(_)));
+            if_planted!("repeated-forward" => if is_lost && R::now() < deadline { continue });
+            let response = response?;
 
             if !response.is_rate_limited() {
                 return Ok(response);

@@ -2,7 +2,7 @@
 
 use super::{ModelRead, ModelResponse, with_version};
 use crate::api::pattern::closed;
-use crate::catalog::reference::CatalogNode;
+use crate::state_model::CatalogNode;
 use crate::state_model::{NodeVersions, Permissions, StateModel};
 use muster_model::ServiceSpec;
 use muster_state::checks::CheckSpec;

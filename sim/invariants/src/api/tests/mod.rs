@@ -1,8 +1,10 @@
 //! Each law accepts a correct history, and rejects one that differs in a single response or entry.
 
+mod limits;
+
 use super::{
     ApiCall, ApiResponse, ApiRun, DNS, DefaultTokens, MILLISECOND, ModelHistory, PRIMARY, SECOND,
-    Url, check, check_states,
+    StreamWait, Url, check, check_states,
 };
 use muster_model::Timestamp;
 use muster_state::timers::{Expiry, Timer};
@@ -27,6 +29,9 @@ struct Story {
     faults: Vec<InjectedFault>,
     has_acls: bool,
     write_rate: Option<f64>,
+    state_max_bytes: Option<u64>,
+    stream_waits: Vec<StreamWait>,
+    has_api_clients: bool,
 }
 
 impl Story {
@@ -50,6 +55,9 @@ impl Story {
             faults: Vec::new(),
             has_acls: false,
             write_rate: None,
+            state_max_bytes: None,
+            stream_waits: Vec::new(),
+            has_api_clients: true,
         }
     }
 
@@ -175,7 +183,10 @@ impl Story {
             availability: crate::Availability::of(&self.record),
             tokens,
             operator_removals: Vec::new(),
-            has_api_clients: true,
+            has_api_clients: self.has_api_clients,
+            stream_waits: self.stream_waits,
+            state_max_bytes: self.state_max_bytes,
+            session_ttl_multiplier: 2.0,
             round_trip: 0,
             write_rate: self.write_rate,
             end: self.now,

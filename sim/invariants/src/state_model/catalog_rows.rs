@@ -1,11 +1,10 @@
-//! A reference model of the catalog: replays applied commands on plain maps, independently of the product's tables.
+//! The model of the catalog's rows.
 
 use muster_model::{NodeId, ServiceSpec};
 use muster_state::checks::CheckSpec;
 use muster_state::nodes::NodeSpec;
 use muster_state::{CatalogCommand, NodeUpdate};
-use sim_plan::catalog::{InstanceFilter, Subject};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// A node with its services and checks.
@@ -24,21 +23,6 @@ pub struct CatalogNode {
 pub struct Catalog {
     /// By lower-case name.
     pub nodes: BTreeMap<String, Arc<CatalogNode>>,
-}
-
-/// The rows of one node that a result depends on.
-#[derive(Debug, PartialEq)]
-pub struct AnswerSource<'a> {
-    node: Option<&'a NodeSpec>,
-    services: Vec<&'a ServiceSpec>,
-    checks: Vec<&'a CheckSpec>,
-}
-
-impl AnswerSource<'_> {
-    /// Whether no row of this node matters to the result.
-    pub fn is_empty(&self) -> bool {
-        self.node.is_none() && self.services.is_empty() && self.checks.is_empty()
-    }
 }
 
 impl Catalog {
@@ -167,36 +151,6 @@ impl Catalog {
             .get(id)
             .map(|spec| catalog_node.name_of(spec))
     }
-
-    /// The expected result, as one sorted line per row.
-    pub fn answer(&self, subject: &Subject) -> Vec<String> {
-        let mut lines: Vec<String> = match subject {
-            Subject::Health { .. } | Subject::Instances { .. } | Subject::Nodes => self
-                .nodes
-                .values()
-                .flat_map(|catalog_node| catalog_node.answer(subject))
-                .collect(),
-            Subject::Services => self.services(),
-        };
-        lines.sort();
-        lines
-    }
-
-    fn services(&self) -> Vec<String> {
-        let mut tags: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
-        for spec in self
-            .nodes
-            .values()
-            .flat_map(|catalog_node| catalog_node.services.values())
-        {
-            tags.entry(&spec.name)
-                .or_default()
-                .extend(spec.tags.iter().map(|tag| &**tag));
-        }
-        tags.into_iter()
-            .map(|(name, tags)| services_line(name, tags))
-            .collect()
-    }
 }
 
 impl CatalogNode {
@@ -217,7 +171,7 @@ impl CatalogNode {
             self.checks_of(&spec.id)
                 .any(|check| check.status.as_str() == "critical")
         };
-        self.instances(service, &InstanceFilter::All)
+        self.instances(service)
             .filter(move |spec| !critical(spec))
             .map(|spec| self.name_of(spec))
     }
@@ -226,133 +180,11 @@ impl CatalogNode {
         format!("{}:{}", self.node.name, spec.port)
     }
 
-    fn health_line(&self, spec: &ServiceSpec) -> String {
-        let checks = self
-            .checks_of(&spec.id)
-            .map(|check| format!("{}={}", check.id, check.status.as_str()))
-            .collect();
-        health_line(
-            self.node.name.as_str(),
-            &spec.id,
-            &spec.tags,
-            spec.port,
-            checks,
-        )
+    /// The instances of a service on this node.
+    pub fn instances(&self, service: &str) -> impl Iterator<Item = &ServiceSpec> {
+        let all = self.services.values();
+        all.filter(move |spec| spec.name.eq_ignore_ascii_case(service))
     }
-
-    fn instance_line(&self, spec: &ServiceSpec) -> String {
-        instance_line(self.node.name.as_str(), &spec.id, &spec.tags, spec.port)
-    }
-
-    /// This node's part of the result.
-    pub fn answer(&self, subject: &Subject) -> Vec<String> {
-        match subject {
-            Subject::Health { service, which } => self
-                .instances(service, which)
-                .map(|spec| self.health_line(spec))
-                .collect(),
-            Subject::Instances { service, which } => self
-                .instances(service, which)
-                .map(|spec| self.instance_line(spec))
-                .collect(),
-            Subject::Services => self
-                .services
-                .values()
-                .map(|spec| format!("{} {:?}", spec.name, spec.tags))
-                .collect(),
-            Subject::Nodes => vec![node_line(&self.node)],
-        }
-    }
-
-    /// The rows of this node whose change may wake the query, regardless of its filter.
-    pub fn ground(&self, subject: &Subject) -> AnswerSource<'_> {
-        match subject {
-            Subject::Health { service, .. } | Subject::Instances { service, .. } => {
-                let services: Vec<&ServiceSpec> =
-                    self.instances(service, &InstanceFilter::All).collect();
-                let of_any = |check: &&CheckSpec| {
-                    check.service_id.is_empty()
-                        || services.iter().any(|spec| spec.id == check.service_id)
-                };
-                let checks = if services.is_empty() {
-                    Vec::new()
-                } else {
-                    self.checks.values().filter(of_any).collect()
-                };
-                AnswerSource {
-                    node: Some(&self.node).filter(|_| !services.is_empty()),
-                    services,
-                    checks,
-                }
-            }
-            Subject::Services => AnswerSource {
-                node: None,
-                services: self.services.values().collect(),
-                checks: Vec::new(),
-            },
-            Subject::Nodes => AnswerSource {
-                node: Some(&self.node),
-                services: Vec::new(),
-                checks: Vec::new(),
-            },
-        }
-    }
-
-    fn instances(
-        &self,
-        service: &str,
-        which: &InstanceFilter,
-    ) -> impl Iterator<Item = &ServiceSpec> {
-        let of = move |spec: &&ServiceSpec| {
-            spec.name == service
-                && match which {
-                    InstanceFilter::All => true,
-                    InstanceFilter::Passing => self.all_pass(&spec.id),
-                    InstanceFilter::Tagged(tag) | InstanceFilter::Filtered(tag) => {
-                        spec.tags.iter().any(|has| **has == **tag)
-                    }
-                }
-        };
-        self.services.values().filter(of)
-    }
-}
-
-/// An instance with its checks in one line.
-pub fn health_line(
-    node: &str,
-    id: &str,
-    tags: &[String],
-    port: i64,
-    mut checks: Vec<String>,
-) -> String {
-    checks.sort();
-    format!(
-        "{} [{}]",
-        instance_line(node, id, tags, port),
-        checks.join(" ")
-    )
-}
-
-/// An instance in one line.
-pub fn instance_line(node: &str, id: &str, tags: &[String], port: i64) -> String {
-    format!("{node}/{id}:{port} {{{}}}", tags.join(","))
-}
-
-/// A service with the tags of its instances in one line.
-pub fn services_line(name: &str, tags: BTreeSet<&str>) -> String {
-    format!(
-        "{name} {{{}}}",
-        tags.into_iter().collect::<Vec<_>>().join(",")
-    )
-}
-
-fn node_line(node: &NodeSpec) -> String {
-    format!(
-        "{} {} {}",
-        node.name,
-        node.id.map_or_else(String::new, |id| id.to_string()),
-        node.address
-    )
 }
 
 fn fold(name: &str) -> String {

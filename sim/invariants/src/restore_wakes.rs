@@ -1,11 +1,13 @@
 //! B8: a restore wakes every blocking query, whatever it waits for.
 
-use super::SLACK;
 use crate::{Availability, state_model};
 use sim_record::judgements::judges;
 use sim_record::{Record, Violation};
 
 const ID: &str = "B8-restore-wakes";
+
+/// Allowance for scheduling, forwarding and replication in a healthy cluster.
+const SLACK: u64 = 1_000_000_000;
 
 pub(crate) fn violations(record: &Record, availability: &Availability) -> Vec<Violation> {
     let mut restores = Vec::new();
@@ -24,7 +26,7 @@ pub(crate) fn violations(record: &Record, availability: &Availability) -> Vec<Vi
             let is_timed = availability.has_path(*agent, &(wait.start..*at))
                 && availability.is_prompt(*agent, &(*at..at + SLACK));
             if judges(ID, is_timed) && wait.end > at + SLACK {
-                let millis = super::ms(wait.end - at);
+                let millis = (wait.end - at) / 1_000_000;
                 found.push(Violation {
                     id: ID,
                     message: format!(
