@@ -817,7 +817,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "rpc.enable_streaming",
         Bool,
         "true",
-        "stream changes from this server to the materialized views of client agents",
+        "stream changes from this server to the materialized views of client agents. Without it they cache only tokens",
     ),
     live("tls.defaults.ca_file", Text, "", "alias of `ca_file`"),
     live("tls.defaults.ca_path", Text, "", "alias of `ca_path`"),

@@ -23,6 +23,7 @@ pub struct Publisher {
     next: u64,
     /// Views that were added, removed or possibly changed since their last evaluation.
     due: BTreeSet<u64>,
+    is_for_tokens_only: bool,
 }
 
 #[derive(Debug)]
@@ -54,6 +55,12 @@ pub struct PublishedChange {
 }
 
 impl Publisher {
+    /// From now on, rejects all views but those of tokens. The agent then reads from the servers without delay.
+    #[doc(hidden)]
+    pub fn serve_only_tokens(&mut self) {
+        self.is_for_tokens_only = true;
+    }
+
     /// Adds and removes views. Invalid ones and those beyond [`MAX_VIEWS`] are rejected in the next batch.
     pub fn change(&mut self, changes: SubscriptionChanges) {
         for number in changes.remove {
@@ -65,7 +72,8 @@ impl Publisher {
             holding,
         } in changes.add
         {
-            if query.is_view() && self.views.len() < MAX_VIEWS {
+            let is_served = !self.is_for_tokens_only || matches!(query, Query::Acl(_));
+            if is_served && query.is_view() && self.views.len() < MAX_VIEWS {
                 self.views.insert(
                     number,
                     PublishedQuery {

@@ -593,3 +593,27 @@ fn a_released_view_is_dropped_at_once() {
     assert!(matches!(&outputs[..], [SubscriberOutput::Drop(view)] if *view == health("a")));
     assert_eq!(views.len(), 1);
 }
+
+#[test]
+fn a_server_without_streaming_rejects_a_view_at_once() {
+    let mut publisher = Publisher::default();
+    publisher.serve_only_tokens();
+    publisher.change(SubscriptionChanges {
+        add: vec![wanted(1, health("web"))],
+        remove: Vec::new(),
+    });
+
+    let found = publisher.look(
+        &mut AnswerCache::default(),
+        1,
+        &State::default(),
+        &Unprotected,
+    );
+    assert!(matches!(
+        found.news[..],
+        [ViewUpdate {
+            number: 1,
+            verdict: ViewState::Refused
+        }]
+    ));
+}

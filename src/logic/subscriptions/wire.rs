@@ -56,7 +56,7 @@ pub enum SubscriptionReply {
     Unknown,
     /// The server has not applied the agent's index and cannot tell whether it exists: the agent tries another.
     Behind,
-    /// The server is at its subscription limit, or serves none: the agent tries another.
+    /// The server is at its subscription limit, or stops: the agent tries another.
     Full,
 }
 

@@ -65,7 +65,10 @@ impl<R: Runtime> Subscriptions<R> {
             return !self.router.keeps_up(raft);
         }
         let freshness = self.cache.freshness(CopyTime::read::<R>());
-        self.held() > 0 && !freshness.is_current
+
+        // A pause that `cache.entry_fetch_rate` imposes is no outage.
+        let is_heard = freshness.age <= self.router.config().cache.fetch_interval;
+        self.held() > 0 && !(freshness.had_leader && is_heard)
     }
 
     /// The verdicts to overlay on the answer to `query`, if there is an outage.

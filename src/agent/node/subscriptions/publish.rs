@@ -28,11 +28,7 @@ enum WakeReason {
 impl<R: Runtime> Subscriptions<R> {
     /// Answers a subscriber's poll with the next batch of updates, or with a heartbeat.
     pub(crate) async fn publish(&self, ask: SubscriptionRequest) -> SubscriptionReply {
-        let Some(raft) = self
-            .router
-            .raft()
-            .filter(|_| self.router.config().cache.publish)
-        else {
+        let Some(raft) = self.router.raft() else {
             return SubscriptionReply::Full;
         };
         let Some(history) = catch_up(raft, ask.seen).await else {
@@ -54,6 +50,9 @@ impl<R: Runtime> Subscriptions<R> {
         else {
             return SubscriptionReply::Unknown;
         };
+        if !self.router.config().cache.publish {
+            poll.subscription.serve_only_tokens();
+        }
         poll.subscription.change(ask.changes);
         // A new subscriber, or one whose cluster was rebuilt, cannot use its cache until it learns how current it is.
         // All others wait for a change.

@@ -15,7 +15,7 @@ use super::Subscriptions;
 use super::subscription_cache::{CacheFreshness, CachedView, CopyTime, SubscriptionCache};
 use muster_logic::local::OwnVerdicts;
 use muster_model::simulation::is_planted;
-use muster_model::{FormatLevel, Index, Requester};
+use muster_model::{FormatLevel, Index, Instant, Requester};
 
 use crate::wire::{self, CacheStatus, QueryAnswer, QueryBackend, Refusal};
 use muster_logic::query::{
@@ -32,6 +32,8 @@ use std::time::Duration;
 /// How long a read waits for a new view to be filled. That takes one round trip; without a server, asking directly
 /// fails sooner.
 const FILL: Duration = Duration::from_secs(1);
+/// A wait of zero would mean the default.
+const MIN_WAIT: Duration = Duration::from_millis(1);
 
 impl<R: Runtime> Subscriptions<R> {
     /// Answers a client's read: from local data if the client allows it, otherwise from the servers.
@@ -103,6 +105,7 @@ impl<R: Runtime> Subscriptions<R> {
                 done => done,
             };
         };
+        let began = R::now();
         // Boxed: thousands of blocking queries hold this future, and few take this path.
         let held = match self.router.raft() {
             Some(raft) => Box::pin(self.read_own(raft, query, options, &policy)).await?,
@@ -110,7 +113,7 @@ impl<R: Runtime> Subscriptions<R> {
         };
         let answered = match held {
             Some(answered) => answered,
-            None => Box::pin(self.read_servers_instead(query, options, &policy)).await?,
+            None => Box::pin(self.resume_at_servers(query, options, &policy, began)).await?,
         };
         // Consul sends cache headers only with `?cached`.
         let origin = if options.cached.is_some() {
@@ -147,6 +150,27 @@ impl<R: Runtime> Subscriptions<R> {
         }
         let query_backend = self.query_backend(query, options);
         Ok(shown(answered, CacheStatus::Servers, query_backend))
+    }
+
+    /// Continues a read that `began` at the cache. A blocking query whose view was evicted has used part of its wait.
+    async fn resume_at_servers(
+        &self,
+        query: &Query,
+        options: &ReadOptions,
+        policy: &CachePolicy,
+        began: Instant,
+    ) -> Result<QueryAnswer, Refusal> {
+        let waited = R::now().since(began);
+        if options.min_index == 0 || waited.is_zero() {
+            return self.read_servers_instead(query, options, policy).await;
+        }
+
+        let left = self.router.wait_of(options).saturating_sub(waited);
+        let rest = ReadOptions {
+            wait: Some(left.max(MIN_WAIT)),
+            ..options.clone()
+        };
+        self.read_servers_instead(query, &rest, policy).await
     }
 
     /// Reads from the servers what the cache may serve next time.

@@ -182,6 +182,10 @@ impl Subscription {
         }
     }
 
+    pub(super) fn serve_only_tokens(&self) {
+        self.publisher().serve_only_tokens();
+    }
+
     /// Completes when its views change.
     pub(super) async fn changed(&self) {
         self.changed.notified().await;

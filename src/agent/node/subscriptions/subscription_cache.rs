@@ -72,6 +72,8 @@ pub(super) struct CacheFreshness {
     pub(super) server_lag: Duration,
     /// Whether the subscription is live, at a server that has a leader.
     pub(super) is_current: bool,
+    /// Whether that server had a leader when it sent its last batch.
+    pub(super) had_leader: bool,
     /// The highest index that the cluster is known to have reached.
     pub(super) reached: Index,
 }
@@ -268,6 +270,7 @@ impl SubscriptionCache {
             behind: contact.last_contact + time.now.since(contact.at),
             server_lag: contact.last_contact,
             is_current: contact.known_leader && age.is_zero(),
+            had_leader: contact.known_leader,
             reached: core.views.seen().max(self.seen()),
         }
     }
