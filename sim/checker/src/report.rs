@@ -16,8 +16,19 @@ pub enum Verdict {
     Linearizable,
     /// There is a counterexample.
     Illegal,
-    /// Undecided: the budget ran out before the search ended.
+    /// Undecided: the budget ran out before the search ended, or no operation succeeded.
     Unknown,
+}
+
+impl Verdict {
+    /// The word that all commands use for it: `passed`, `FAILED` or `undecided`.
+    pub fn word(self) -> &'static str {
+        match self {
+            Verdict::Linearizable => "passed",
+            Verdict::Illegal => "FAILED",
+            Verdict::Unknown => "undecided",
+        }
+    }
 }
 
 impl fmt::Display for Verdict {
@@ -45,6 +56,8 @@ pub struct Report {
     pub counterexample: Option<Counterexample>,
     /// Keys on which the budget ran out.
     pub undecided: Vec<Arc<str>>,
+    /// Whether a recording has no successful operation. Any system could have produced it.
+    pub lacks_evidence: bool,
 }
 
 /// Runs both checks. The index-guided one verifies the order of `log` if given, and otherwise the order that readers
@@ -84,15 +97,16 @@ pub fn check_apart_from_indexes(history: &History, budget: Budget) -> Report {
             .into_iter()
             .map(|at| problems[at].name())
             .collect(),
+        lacks_evidence: false,
     }
 }
 
 impl Report {
-    /// The verdict: illegal on any counterexample, else unknown on any undecided key.
+    /// The verdict: illegal on any counterexample, else unknown on any undecided key or without evidence.
     pub fn verdict(&self) -> Verdict {
         if self.counterexample.is_some() || self.broken.is_some() {
             Verdict::Illegal
-        } else if self.undecided.is_empty() {
+        } else if self.undecided.is_empty() && !self.lacks_evidence {
             Verdict::Linearizable
         } else {
             Verdict::Unknown
@@ -112,10 +126,13 @@ impl Report {
     pub fn in_plain_words(&self) -> &'static str {
         match self.verdict() {
             Verdict::Linearizable => {
-                "Right: one order of the operations explains every answer, as if there were a single copy."
+                "Passed: one order of the operations explains every answer, as if there were a single copy."
             }
             Verdict::Illegal => {
-                "Wrong: clients got answers that a single copy of the data could not have given."
+                "Failed: clients got answers that a single copy of the data could not have given."
+            }
+            Verdict::Unknown if self.lacks_evidence => {
+                "Undecided: no operation succeeded, so the history shows nothing."
             }
             Verdict::Unknown => "Undecided: nothing wrong was found, but the search did not end.",
         }
@@ -133,7 +150,10 @@ impl Report {
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let verdict = self.verdict();
+        let verdict = match self.verdict() {
+            Verdict::Unknown if self.lacks_evidence => "unknown".to_owned(),
+            verdict => verdict.to_string(),
+        };
         let (operations, keys) = (
             counted(self.operations, "operation"),
             counted(self.keys, "key"),

@@ -170,6 +170,7 @@ mod tests {
     fn a_search_that_gives_up_counts_only_where_the_log_was_not_verified() {
         let simulated = simulate(0, None, || async {
             let report = Report {
+                lacks_evidence: false,
                 operations: 1,
                 keys: 1,
                 steps: 1,

@@ -1,7 +1,8 @@
-//! Histories as files: our JSON lines, and Jepsen's operations as EDN or as the lines of its log.
+//! Histories as files: our JSON lines, and Jepsen's operations as EDN, as JSON or as the lines of its log.
 
 mod edn;
 mod jepsen;
+mod jepsen_json;
 mod jsonl;
 #[cfg(test)]
 mod tests;
@@ -9,7 +10,7 @@ mod tests;
 pub use jepsen::FailedCas;
 pub(crate) use jepsen::unquoted;
 
-use crate::history::{Action, Clock, History, Mode, Nanos};
+use crate::history::{Action, Clock, History, Mode, Nanos, Operation};
 use crate::initial::INITIAL_CLIENT;
 use crate::lanes::{label, printable};
 use crate::report::{Report, check};
@@ -76,6 +77,30 @@ pub struct Recording {
 /// About ten million operations.
 const MAX_FILE_BYTES: u64 = 2 << 30;
 
+/// The files of a Jepsen store directory that hold its history, the most exact first.
+const STORE_FILES: [&str; 5] = [
+    "history.edn",
+    "history.json",
+    "history.jsonl",
+    "history.txt",
+    "jepsen.log",
+];
+
+/// The history in a test's store directory, or in that of the latest test below it.
+fn history_in(directory: &Path) -> Result<PathBuf, String> {
+    let tests = [directory.to_owned(), directory.join("latest")];
+    let mut files = tests
+        .iter()
+        .flat_map(|test| STORE_FILES.map(|name| test.join(name)));
+
+    files.find(|file| file.is_file()).ok_or_else(|| {
+        format!(
+            "is a directory, and neither it nor its `latest` has any of {}",
+            STORE_FILES.join(", ")
+        )
+    })
+}
+
 /// An EDN map begins with a keyword, not with a string.
 fn begins_json_object(text: &str) -> bool {
     let inside = text.trim_start().strip_prefix('{');
@@ -95,6 +120,10 @@ impl Recording {
             return Recording::parse_as(&text.replace('\r', "\n"), failed_cas);
         }
 
+        if jepsen_json::is_its_format(text) {
+            return jepsen::read(&jepsen_json::to_edn(text)?, failed_cas);
+        }
+
         let start = text.trim_start();
         if start.strip_prefix('[').is_some_and(begins_json_object) {
             return Err(LineError {
@@ -111,15 +140,36 @@ impl Recording {
         }
     }
 
-    /// Reads a file. An empty history is an error, since its verdict would be meaningless.
+    /// Reads a file, or the history in one of Jepsen's store directories. An empty history is an error, since its
+    /// verdict would be meaningless.
     pub fn load(path: &Path, failed_cas: FailedCas) -> Result<Recording, FileError> {
         let refuse = |reason: String| FileError {
             path: path.to_owned(),
             reason,
         };
+        if path.is_dir() {
+            return Recording::load(&history_in(path).map_err(refuse)?, failed_cas);
+        }
+
+        let file = std::fs::File::open(path).map_err(|e| refuse(e.to_string()))?;
+        Recording::read(file, path, failed_cas)
+    }
+
+    /// Like [`load`](Self::load), for a stream. `path` names it in errors.
+    pub fn read(
+        from: impl Read,
+        path: &Path,
+        failed_cas: FailedCas,
+    ) -> Result<Recording, FileError> {
+        let refuse = |reason: String| FileError {
+            path: path.to_owned(),
+            reason,
+        };
+
         let mut bytes = Vec::new();
-        std::fs::File::open(path)
-            .and_then(|file| file.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes))
+        let mut bounded = from.take(MAX_FILE_BYTES + 1);
+        bounded
+            .read_to_end(&mut bytes)
             .map_err(|e| refuse(e.to_string()))?;
         match bytes[..] {
             _ if bytes.len() as u64 > MAX_FILE_BYTES => {
@@ -180,6 +230,7 @@ impl Recording {
             .iter()
             .filter(|operation| operation.client == INITIAL_CLIENT)
             .count();
+        report.lacks_evidence = !history.operations.iter().any(|it| self.is_evidence(it));
         report.broken = report.broken.or_else(|| crate::stale::invented(history));
         if let Some(broken) = &mut report.broken {
             broken.clock = self.clock;
@@ -203,6 +254,12 @@ impl Recording {
             }
         }
         report
+    }
+
+    /// Whether an operation got a successful response. Jepsen's `:fail` is none, whatever it is taken to mean.
+    fn is_evidence(&self, operation: &Operation) -> bool {
+        let is_assumed = self.has_assumed_refusals && operation.is_refused();
+        operation.client != INITIAL_CLIENT && operation.returned().is_some() && !is_assumed
     }
 
     pub(crate) fn words_of(&self, at: usize) -> String {

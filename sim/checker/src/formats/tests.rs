@@ -32,6 +32,49 @@ fn a_json_array_is_refused_with_the_remedy() {
 }
 
 #[test]
+fn jepsens_json_is_read_as_its_edn_is() {
+    let edn = r#"{:process 0 :type :invoke :f :write :value "a]"}
+        {:process :nemesis :type :info :f :start :value nil}
+        {:process 0 :type :ok :f :write :value "a]"}
+        {:process 1 :type :invoke :f :txn :value [[:r 1 nil] [:w 2 3]]}
+        {:process 1 :type :info :f :txn :value nil :error "timeout"}"#;
+    let json = r#"{"process":0,"type":"invoke","f":"write","value":"a]","index":0}
+        {"process":"nemesis","type":"info","f":"start","value":null}
+        {"process":0,"type":":ok","f":"write","value":"a]"}
+        {"process":1,"type":"invoke","f":"txn","value":[["r",1,null],["w",2,3]]}
+        {"process":1,"type":"info","f":"txn","error":"timeout"}"#;
+    let array = format!("[{}]", json.replace('\n', ",\n"));
+
+    let expected = Recording::parse(edn).unwrap();
+    assert_eq!(Recording::parse(json).unwrap(), expected);
+    assert_eq!(Recording::parse(&array).unwrap(), expected);
+
+    assert!(refusal(array.trim_end_matches(']')).contains("must be closed by ]"));
+    assert!(refusal(&json.replace("null}", "nul}")).starts_with("line 2: must be JSON"));
+    assert!(refusal(&json.replace(":ok", "done")).starts_with("line 3: :type :done must be"));
+}
+
+#[test]
+fn a_history_without_a_successful_operation_is_undecided() {
+    let failures =
+        "0 :invoke :write 1\n0 :info :write 1\n1 :invoke :cas [1 2]\n1 :fail :cas [1 2]\n";
+    let verdict = |text: &str, failed_cas| {
+        let recording = Recording::parse_as(text, failed_cas).unwrap();
+        recording.check(Default::default()).verdict()
+    };
+
+    for failed_cas in [FailedCas::Ignored, FailedCas::Refused] {
+        assert_eq!(verdict(failures, failed_cas), crate::Verdict::Unknown);
+
+        let with_read = format!("{failures}1 :invoke :read nil\n1 :ok :read nil\n");
+        assert_eq!(
+            verdict(&with_read, failed_cas),
+            crate::Verdict::Linearizable
+        );
+    }
+}
+
+#[test]
 fn what_is_written_is_what_was_read() {
     let recording = Recording::parse(&format!("\u{feff}{}", LINES.replace('\n', "\r\n"))).unwrap();
     assert_eq!(

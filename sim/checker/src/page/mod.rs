@@ -7,7 +7,7 @@ use crate::formats::{FaultSpan, Recording};
 use crate::history::{Clock, History, Nanos, Outcome};
 use crate::initial::INITIAL_CLIENT;
 use crate::lanes::{counted, label, printable};
-use crate::report::{Report, Verdict};
+use crate::report::Report;
 use crate::stale::Staleness;
 use serde::Serialize;
 use serde_json::json;
@@ -47,6 +47,14 @@ pub enum Shade {
     Candidate,
     /// A server in the leader role.
     Leader,
+    /// A session that is alive.
+    Session,
+    /// A lock that is held.
+    Held,
+    /// An instance without a critical check.
+    Healthy,
+    /// An instance with a critical check.
+    Critical,
     /// A process that is paused.
     Paused,
     /// A process that is not running.
@@ -96,6 +104,15 @@ pub struct Message {
     pub text: String,
 }
 
+/// A line of the log below the lanes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LogLine {
+    /// When it was written.
+    pub at: Nanos,
+    /// The line, with the name of its writer.
+    pub text: String,
+}
+
 /// The contents of a page.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Page {
@@ -117,18 +134,17 @@ pub struct Page {
     pub names: BTreeMap<Lane, String>,
     /// A few words under a lane's name.
     pub captions: BTreeMap<Lane, String>,
+    /// What colours mean, where that differs from the page of a history.
+    pub legend: BTreeMap<Shade, String>,
+    /// The log, in order of time.
+    pub log: Vec<LogLine>,
 }
 
 impl Page {
     /// The page of a checked recording.
     pub fn of(name: &str, recording: &Recording, report: &Report) -> Page {
-        let verdict = match report.verdict() {
-            Verdict::Linearizable => "right",
-            Verdict::Illegal => "WRONG",
-            Verdict::Unknown => "undecided",
-        };
         let mut page = Page {
-            title: format!("{name}: {verdict}"),
+            title: format!("{name}: {}", report.verdict().word()),
             text: report.to_string(),
             clock: recording.clock,
             ..Page::default()
@@ -289,7 +305,13 @@ impl Page {
         loop {
             // Escaped, so that no text of a history can close the script element.
             let content = self
-                .content(&lanes, &bars, &messages, detail)
+                .content(
+                    &lanes,
+                    &bars,
+                    &messages,
+                    self.log_around(focus, detail / 3),
+                    detail,
+                )
                 .to_string()
                 .replace('<', "\\u003c");
             let html = TEMPLATE
@@ -300,6 +322,13 @@ impl Page {
             }
             detail = detail * 2 / 3;
         }
+    }
+
+    /// At most `length` consecutive lines of the log, around the time `focus`.
+    fn log_around(&self, focus: Nanos, length: usize) -> &[LogLine] {
+        let middle = self.log.partition_point(|line| line.at < focus);
+        let end = (middle.saturating_sub(length / 2) + length).min(self.log.len());
+        &self.log[end.saturating_sub(length)..end]
     }
 
     fn lanes(&self) -> BTreeMap<&Lane, usize> {
@@ -332,6 +361,7 @@ impl Page {
         lanes: &BTreeMap<&Lane, usize>,
         bars: &[&Bar],
         messages: &[&Message],
+        log: &[LogLine],
         detail: usize,
     ) -> serde_json::Value {
         let times = || {
@@ -418,6 +448,9 @@ impl Page {
             "messages": messages.iter().take(detail).map(message).collect::<Vec<_>>(),
             "faults": self.faults.iter().take(detail / 8).map(fault).collect::<Vec<_>>(),
             "violation": self.violation.map(|(from, to)| [since(from), since(to)]),
+            "legend": self.legend,
+            "log": log.iter().map(|line| json!([since(line.at), printable(&line.text)])).collect::<Vec<_>>(),
+            "linesLeftOut": self.log.len() - log.len(),
             "summed": summed.len(),
             "hasAllMessages": messages.len() <= detail,
             "faultsLeftOut": self.faults.len().saturating_sub(detail / 8),

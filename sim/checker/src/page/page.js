@@ -5,9 +5,11 @@ const SHADES = {
   answered: ["#8fcf9b", "answered"], unjudged: ["#9fd8d8", "answered, not checked for linearizability"], outdated: ["#b08fd8", "out of date"],
   failed: ["#b4b9c1", "had no effect"], unknown: ["#f2d16b", "outcome unknown"], undecided: ["#d8c7a0", "undecided"],
   follower: ["#e9ecf1", "follower"], candidate: ["#f0b6dc", "candidate"], leader: ["#7fb0ea", "leader"],
+  session: ["#dfe7c6", "session"], held: ["#c9a7eb", "lock held"], healthy: ["#8fcf9b", "healthy"], critical: ["#f19a9a", "critical"],
   paused: ["#7d8794", "paused"], down: ["#262c35", "down"], fault: ["#f6cdb9", "fault"],
   involved: ["#ff9f43", "in the counterexample"], violation: ["#ef5350", "has no place"],
 };
+for (const [shade, meaning] of Object.entries(run.legend)) SHADES[shade][1] = meaning;
 const INK = "#1c2430", FONT = "12px system-ui, sans-serif", SMALL = "10px system-ui, sans-serif";
 // The heights of a lane without its faults and of a row of faults, and the width of a bar that has no end.
 const LANE = 28, ROW = 16, STUB = 10, MAX_ROWS = 12;
@@ -225,7 +227,15 @@ element("note").textContent = [
   run.summed && `To keep this page small, ${run.summed} operations are drawn in groups.`,
   !run.hasAllMessages && sent.length && `Messages are kept from ${moment(sent[0], 1e8)} to ${moment(sent.at(-1), 1e8)}.`,
   run.faultsLeftOut && `Only the first ${run.faults.length} faults of the cluster are drawn.`,
+  run.linesLeftOut && `The log leaves out ${run.linesLeftOut} lines.`,
 ].filter(Boolean).join(" ");
+element("log").hidden = !run.log.length;
+for (const [at, text] of run.log) {
+  const line = document.createElement("div");
+  line.textContent = `${moment(at, 1e7).padStart(10)}  ${text}`;
+  line.onclick = () => { show(at - 25e8, at + 25e8); element("lanes").scrollIntoView({ block: "nearest" }); };
+  element("log").append(line);
+}
 for (const [shade, [colour, meaning]] of Object.entries(SHADES)) {
   if (shade === "fault" ? !faults.length : !bars.some((bar) => bar[3] === shade)) continue;
   const entry = document.createElement("span"), sample = document.createElement("i");
