@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Unchanged Patroni under `muster-sim serve`. Not as root, which PostgreSQL refuses:
-#   muster-sim serve zone-cut --warm-up 40s --check 'sim/examples/patroni.sh check' -- sim/examples/patroni.sh
+#   muster-sim serve zone-cut --warm-up 40s --fail-on all --check 'sim/examples/patroni.sh check' -- sim/examples/patroni.sh
 set -euo pipefail
 PATH=$PATH:$(echo /usr/lib/postgresql/*/bin | tr ' ' :)
 

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Unchanged Vault under `muster-sim serve`, with Muster as its storage:
-#   muster-sim serve zone-cut --warm-up 20s --check 'sim/examples/vault.sh check' -- sim/examples/vault.sh
+#   muster-sim serve zone-cut --warm-up 20s --fail-on all \
+#       --check 'sim/examples/vault.sh check' --check-within 1m -- sim/examples/vault.sh
 set -euo pipefail
 keys=$MUSTER_SIM_DIR/init.json
 

@@ -257,7 +257,7 @@ fn an_agent_and_its_copy_freeze_and_die_together() {
 
     let successor = served.printed("daemon ");
     assert!(call(&client, "GET /v1/agent/version", &Value::Null).starts_with("HTTP/1.1 200"));
-    assert_eq!(served.verdict(0)["verdict"], "passed");
+    assert_eq!(served.verdict(0)["clean"], true);
     assert_eq!(state_of(&successor), None);
 }
 
@@ -322,7 +322,8 @@ fn exit_codes_and_the_check_decide_each_seed() {
     let xml = String::from_utf8(output.stdout).unwrap();
     assert_eq!(output.status.code(), Some(1), "{xml}");
     for part in [
-        r#"tests="3" failures="2""#,
+        r#"tests="3" failures="2" errors="0" skipped="1""#,
+        "sent no request",
         "copy-1 exited with code 1",
         "| &lt;bad&gt;\n",
         "check exited with code 1",
@@ -348,6 +349,12 @@ fn bad_flags_are_refused_by_name() {
         ),
         ("--only wipe", &[], "must be one of partition"),
         ("--fail-on typo", &[], "unfenced-write"),
+        (
+            "--leader-begins (",
+            &["true"],
+            "must be a regular expression",
+        ),
+        ("--check-within 1s", &["true"], "needs --check"),
         ("--port 65500", &[], "--port 65500 must be from 1 to"),
         (
             "--no-faults",
@@ -393,6 +400,8 @@ runpy.run_path(sys.argv[1])";
     for part in [
         "freeze a-client-1",
         "PUT /v1/txn: 200",
+        "lock leader: held by copy-1",
+        "of copy-1 has ended",
         "the counter went back",
         "serve --seeds 0",
     ] {
@@ -451,4 +460,124 @@ except Exception:
         "{}",
         String::from_utf8_lossy(&output.stdout)
     );
+}
+
+/// A shell command that sends one request to the copy's agent.
+const REQUEST: &str = r"exec 3<>/dev/tcp/$MUSTER_SIM_HOST/$MUSTER_SIM_HTTP_PORT &&
+    printf 'GET /v1/status/leader HTTP/1.0\r\n\r\n' >&3 && cat <&3 >/dev/null";
+
+#[test]
+fn a_copy_is_restarted_and_the_check_is_retried_and_a_pass_has_a_page() {
+    let script = format!(
+        r#"{REQUEST}; cd "$MUSTER_SIM_DIR"; [ -e ran ] || {{ touch ran; exit 3; }}; echo again"#
+    );
+    let flags = format!(
+        "--no-faults --servers 1 --copies 1 --restart on-failure --check-within 1m --html kept.html {PATIENT}"
+    );
+    let check = r#"cd "$MUSTER_SIM_DIR"; [ -e checked ] || { touch checked; exit 1; }"#;
+
+    let mut run = Command::new(env!("CARGO_BIN_EXE_sim"));
+    run.arg("serve").args(flags.split(' '));
+    run.args(["--check", check, "--", "bash", "-c", &script]);
+    let output = run.current_dir(DIRECTORY).output().unwrap();
+
+    let text = String::from_utf8(output.stdout).unwrap();
+    assert!(
+        output.status.success() && text.contains("over 2 requests, without any fault."),
+        "{text}"
+    );
+
+    let page = std::fs::read_to_string(format!("{DIRECTORY}/kept.html")).unwrap();
+    for part in [
+        "Seed 0: passed",
+        "copy-1 | again",
+        "check | [exited with code 1]",
+    ] {
+        assert!(page.contains(part), "{part}");
+    }
+}
+
+#[test]
+fn a_program_behind_a_wrapper_script_gets_its_grace_period() {
+    let program = format!(
+        "trap 'sleep 1; echo cleaned up; exit' TERM; {REQUEST}; echo ready; sleep 600 & wait"
+    );
+    let wrapper = ["sh", "-c", r#"bash -c "$0"; true"#, &program];
+    let mut served = Served::start(
+        &format!("--no-faults --servers 1 --copies 1 --for 8s {PATIENT}"),
+        &wrapper,
+    );
+
+    served.printed("ready");
+    served.printed("cleaned up");
+    served.verdict(0);
+}
+
+#[test]
+fn two_leaders_in_the_output_are_a_note_and_never_a_clean_pass() {
+    let script = format!("{REQUEST}; echo I lead; exec sleep 600");
+    let flags = format!(
+        "--no-faults --servers 1 --copies 2 --for 8s --leader-begins lead$ --max-overlap 0s {PATIENT}"
+    );
+
+    let output = command(&flags, &["bash", "-c", &script]).output().unwrap();
+    let text = String::from_utf8(output.stdout).unwrap();
+    assert!(output.status.success(), "{text}");
+    for part in [
+        "note two-leaders",
+        "Seed 0 has notes",
+        "0 of 1 seeds passed",
+    ] {
+        assert!(text.contains(part), "{part}: {text}");
+    }
+}
+
+#[test]
+fn a_copy_outlives_its_agent_and_must_back_off_meanwhile() {
+    if !skip::has_programs(&["python3"]) {
+        return;
+    }
+
+    let script = "import http.client, os, time
+while True:
+    try:
+        agent = http.client.HTTPConnection(os.environ['CONSUL_HTTP_ADDR'])
+        agent.request('GET', '/v1/status/leader')
+        agent.getresponse()
+        time.sleep(0.2)
+    except OSError:
+        time.sleep(0.005)";
+    let flags = format!(
+        "--servers 1 --copies 1 --only agent-crash --for 24s --fail-on no-backoff {PATIENT}"
+    );
+
+    let verdict = Served::start(&flags, &["python3", "-c", script]).verdict(1);
+    assert_eq!(verdict["reason"], "no-backoff by copy-1", "{verdict}");
+    assert!(
+        verdict["faults_by_kind"]["agent-crash"].as_u64() >= Some(1),
+        "{verdict}"
+    );
+}
+
+#[test]
+fn a_program_must_recover_from_a_destroyed_session() {
+    if !skip::has_programs(&["python3"]) {
+        return;
+    }
+
+    let script = "import http.client, json, os, time
+def put(path):
+    agent = http.client.HTTPConnection(os.environ['CONSUL_HTTP_ADDR'])
+    agent.request('PUT', '/v1/' + path)
+    return agent.getresponse().read()
+session = json.loads(put('session/create'))['ID']
+while True:
+    put('kv/leader?acquire=' + session)
+    time.sleep(0.5)";
+    let flags = format!(
+        "--servers 1 --copies 1 --only destroyed-session --warm-up 3s --for 16s --recover-within 2s --fail-on all {PATIENT}"
+    );
+
+    let verdict = Served::start(&flags, &["python3", "-c", script]).verdict(1);
+    assert_eq!(verdict["reason"], "no-recovery by copy-1", "{verdict}");
 }

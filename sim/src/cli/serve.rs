@@ -1,19 +1,21 @@
 //! `serve`: a simulated cluster behind real ports, with or without copies of a program.
 
 use super::args::quoted;
-use super::check::write_page;
-use super::tally::escape;
+use super::check::{page_path, write_page};
+use super::tally::{escape, under_faults};
 use super::{Args, Exit, Failure, terminal, what_if};
-use crate::tools::parallel;
 use crate::tools::serve::{
-    DNS_PORT_OFFSET, Misuse, MisuseNote, SERVED_FAULTS, ServeEvent, ServeSpec, ServeVerdict,
-    ServedRun, run_seed,
+    DNS_PORT_OFFSET, LeaderPatterns, Misuse, MisuseNote, RestartPolicy, ServeEvent, ServeSpec,
+    ServeVerdict, ServedFault, ServedRun, run_seed,
 };
 use crate::tools::what_if::WhatIf;
+use crate::tools::{fault_names, parallel};
+use muster_checker::counted;
 use muster_checker::page::Page;
+use regex::Regex;
 use serde_json::json;
-use sim_plan::FaultKind;
 use sim_record::HostId;
+use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
@@ -24,6 +26,7 @@ const DEFAULT_AGENTS: usize = 3;
 const DEFAULT_DURATION: Duration = Duration::from_secs(60);
 const MAX_DURATION: Duration = Duration::from_secs(3_600);
 const DEFAULT_MAX_LAG: Duration = Duration::from_millis(500);
+const DEFAULT_MAX_OVERLAP: Duration = Duration::from_secs(2);
 /// Each has an HTTP port below the first DNS port.
 const MAX_AGENTS: usize = DNS_PORT_OFFSET as usize;
 const HEADER: &str = "seed  verdict      faults  requests  failed  notes";
@@ -36,12 +39,31 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
     let jobs = within(args, "jobs", 1, 1..=1_024)?;
 
     if args.program.is_empty() {
-        let mut for_copies = ["copies", "check", "out", "jobs"].into_iter();
+        let mut for_copies = [
+            "copies",
+            "check",
+            "out",
+            "jobs",
+            "html",
+            "restart",
+            "leader-begins",
+            "recover-within",
+        ]
+        .into_iter();
         if let Some(flag) = for_copies.find(|flag| args.has(flag)) {
             return Err(format!("--{flag} needs a command after --").into());
         }
         if !is_one_seed || format == "junit" {
             return Err("several seeds, and --format junit, need a command after --".into());
+        }
+    }
+    for (flag, needed) in [
+        ("check-within", "check"),
+        ("leader-ends", "leader-begins"),
+        ("max-overlap", "leader-begins"),
+    ] {
+        if args.has(flag) && !args.has(needed) {
+            return Err(format!("--{flag} needs --{needed}").into());
         }
     }
     if jobs > 1 && args.has("port") {
@@ -57,7 +79,9 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
     let out = std::path::absolute(args.text("out").unwrap_or("target/serve"))
         .map_err(|e| format!("--out: {e}"))?;
 
-    let mut runs = Vec::new();
+    let html = page_path(args)?;
+
+    let mut runs: Vec<JudgedSeed> = Vec::new();
     let mut failure = None;
     let progress =
         |done: usize| terminal::progress(&[format!("{done} of {} seeds", seeds.end - seeds.start)]);
@@ -69,10 +93,15 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
 
     let serve = |seed| judge(args, &spec, seed, &out);
     parallel::each(seeds.clone(), jobs, serve, |_, judged| {
-        match judged {
-            Ok(run) => runs.push(run),
-            Err(error) => failure = Some(error),
-        }
+        let added = judged.and_then(|mut judged| {
+            let is_worst =
+                runs.is_empty() || !judged.is_clean() && runs.iter().all(JudgedSeed::is_clean);
+            let page = judged.run.page.take().filter(|_| is_worst);
+            runs.push(judged);
+            html.zip(page)
+                .map_or(Ok(()), |(path, page)| write_page(path, &page))
+        });
+        failure = added.err();
 
         let latest = runs.last().filter(|_| failure.is_none());
         match (format, latest) {
@@ -91,7 +120,7 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
 
     match format {
         "junit" => terminal::print(junit(&runs)),
-        "human" if !spec.command.is_empty() => terminal::print(summary(&runs)),
+        "human" if !spec.command.is_empty() => terminal::print(summary(&runs, html)),
         _ => {}
     }
     Ok(exit_of(&spec, &runs))
@@ -161,6 +190,29 @@ fn spec_of(args: &Args, announce: fn(ServeEvent)) -> Result<ServeSpec, Failure> 
         command: args.program.clone(),
         copies: hosts_of_copies(args, &story)?,
         check: args.text("check").map(str::to_owned),
+        check_within: time_within(
+            args,
+            "check-within",
+            Duration::ZERO,
+            Duration::ZERO..=MAX_DURATION,
+        )?,
+        restart: match args.one_of("restart", &["no", "on-failure", "always"])? {
+            "on-failure" => RestartPolicy::OnFailure,
+            "always" => RestartPolicy::Always,
+            _ => RestartPolicy::No,
+        },
+        leader_patterns: leader_patterns_of(args)?,
+        recover_within: args
+            .has("recover-within")
+            .then(|| {
+                time_within(
+                    args,
+                    "recover-within",
+                    Duration::ZERO,
+                    Duration::from_secs(1)..=MAX_DURATION,
+                )
+            })
+            .transpose()?,
         fail_on: misuses_of(args)?,
         first_port: first_port.map(|port| port as u16),
         max_lag: time_within(
@@ -227,13 +279,40 @@ fn hosts_of_copies(args: &Args, story: &WhatIf) -> Result<Vec<HostId>, String> {
     Ok(hosts[..copies].iter().map(|(_, host)| *host).collect())
 }
 
-fn kinds_of(args: &Args) -> Result<Vec<FaultKind>, String> {
+fn leader_patterns_of(args: &Args) -> Result<Option<LeaderPatterns>, String> {
+    let pattern = |flag| {
+        let compiled = args.text(flag).map(Regex::new).transpose();
+        compiled.map_err(|error| format!("--{flag} must be a regular expression: {error}"))
+    };
+    let Some(begins) = pattern("leader-begins")? else {
+        return Ok(None);
+    };
+
+    Ok(Some(LeaderPatterns {
+        begins,
+        ends: pattern("leader-ends")?,
+        max_overlap: time_within(
+            args,
+            "max-overlap",
+            DEFAULT_MAX_OVERLAP,
+            Duration::ZERO..=MAX_DURATION,
+        )?,
+    }))
+}
+
+fn kinds_of(args: &Args) -> Result<Vec<ServedFault>, String> {
+    let words = ServedFault::ALL.map(ServedFault::word);
     let [only, without] = ["only", "without"].map(|flag| {
-        let served = |word: &str| SERVED_FAULTS.into_iter().find(|kind| kind.word() == word);
-        let words = || SERVED_FAULTS.map(|kind| kind.word()).join(", ");
+        let served = |word: &str| {
+            let word = fault_names::among(word, &words);
+            ServedFault::ALL
+                .into_iter()
+                .find(|kind| kind.word() == word)
+        };
 
         let kinds = args.items(flag).map(|word| {
-            served(word).ok_or_else(|| format!("--{flag} {word:?} must be one of {}", words()))
+            served(word)
+                .ok_or_else(|| format!("--{flag} {word:?} must be one of {}", words.join(", ")))
         });
         kinds.collect::<Result<Vec<_>, _>>()
     });
@@ -243,8 +322,8 @@ fn kinds_of(args: &Args) -> Result<Vec<FaultKind>, String> {
     }
 
     let is_chosen =
-        |kind: &FaultKind| (only.is_empty() || only.contains(kind)) && !without.contains(kind);
-    Ok(SERVED_FAULTS
+        |kind: &ServedFault| (only.is_empty() || only.contains(kind)) && !without.contains(kind);
+    Ok(ServedFault::ALL
         .into_iter()
         .filter(|kind| is_chosen(kind) && !args.has("no-faults"))
         .collect())
@@ -254,11 +333,7 @@ fn misuses_of(args: &Args) -> Result<Vec<Misuse>, String> {
     let mut chosen = Vec::new();
 
     for word in args.items("fail-on") {
-        let named = Vec::from_iter(
-            Misuse::ALL
-                .into_iter()
-                .filter(|it| word == "all" || word == it.code()),
-        );
+        let named = Vec::from_iter(Misuse::ALL.into_iter().filter(|it| it.is_selected_by(word)));
         if named.is_empty() {
             return Err(format!(
                 "--fail-on {word:?} must be all, or one of {}",
@@ -351,25 +426,24 @@ fn judge(args: &Args, spec: &Arc<ServeSpec>, seed: u64, out: &Path) -> Result<Ju
     }
 
     let mut run = served.map_err(Failure::File)?;
-    let page = run.page.take().filter(|_| is_kept);
+    let page = run.page.take();
     let mut judged = JudgedSeed {
         run,
         page: None,
         again,
     };
-    if let Some(page) = page {
+    let page = page.map(|page| Page {
+        title: format!("Seed {seed}: {}", judged.word()),
+        text: judged.details(),
+        ..page
+    });
+
+    if let Some(page) = page.as_ref().filter(|_| is_kept) {
         let path = directory.join("page.html");
-        let title = format!("Seed {seed}: {}", judged.word());
-        write_page(
-            &path.to_string_lossy(),
-            &Page {
-                title,
-                text: judged.details(),
-                ..page
-            },
-        )?;
+        write_page(&path.to_string_lossy(), page)?;
         judged.page = Some(path);
     }
+    judged.run.page = page;
     Ok(judged)
 }
 
@@ -379,8 +453,13 @@ fn own_command() -> String {
 }
 
 impl JudgedSeed {
+    fn is_clean(&self) -> bool {
+        self.run.verdict == ServeVerdict::Passed && self.run.notes.is_empty()
+    }
+
     fn word(&self) -> &'static str {
         match self.run.verdict {
+            ServeVerdict::Passed if !self.run.notes.is_empty() => "has notes",
             ServeVerdict::Passed => "passed",
             ServeVerdict::Failed => "FAILED",
             ServeVerdict::Undecided => "undecided",
@@ -413,8 +492,14 @@ impl JudgedSeed {
             format!(": {}.", run.reason)
         };
 
+        if self.is_clean() {
+            let _ = write!(text, "\n{}", evidence(&[self]));
+        }
         for line in &run.output {
             let _ = write!(text, "\n  | {}", printable(line));
+        }
+        if run.reason.starts_with("copy-") && run.faults > 0 {
+            text += "\nIf a service manager would restart this program, add --restart on-failure.";
         }
         for note in &run.notes {
             let _ = write!(text, "\n{}", note_text(note));
@@ -429,6 +514,7 @@ impl JudgedSeed {
         let mut object = json!(self.run);
         object["event"] = json!("verdict");
         object["page"] = json!(self.page.as_ref().map(|page| page.to_string_lossy()));
+        object["clean"] = json!(self.is_clean());
         object["again"] = json!(self.again);
         object
     }
@@ -485,7 +571,7 @@ fn print_event(event: ServeEvent) {
     }
 }
 
-fn summary(runs: &[JudgedSeed]) -> String {
+fn summary(runs: &[JudgedSeed], html: Option<&str>) -> String {
     let mut text = match runs {
         [only] if only.run.verdict == ServeVerdict::Passed => {
             format!("\n{HEADER}\n{}\n", only.row())
@@ -496,11 +582,49 @@ fn summary(runs: &[JudgedSeed]) -> String {
         let _ = write!(text, "\n{}\n", run.details());
     }
 
-    let passed = runs
+    let clean = Vec::from_iter(runs.iter().filter(|it| it.is_clean()));
+    let not_failed = runs
         .iter()
-        .filter(|it| it.run.verdict == ServeVerdict::Passed)
-        .count();
-    format!("{text}\n{passed} of {} seeds passed.", runs.len())
+        .filter(|it| it.run.verdict == ServeVerdict::Passed);
+    let _ = write!(text, "\n{} of {} seeds passed.", clean.len(), runs.len());
+
+    let noted = not_failed.count() - clean.len();
+    if noted > 0 {
+        let _ = write!(
+            text,
+            " {} ended with notes, which --fail-on all turns into failures.",
+            counted(noted, "seed")
+        );
+    }
+    if !clean.is_empty() {
+        let _ = write!(text, "\n{}", evidence(&clean));
+    }
+    if let Some(path) = html {
+        let _ = write!(text, "\npage:  {path}");
+    }
+    text
+}
+
+/// What these runs have checked, under which faults.
+fn evidence(runs: &[&JudgedSeed]) -> String {
+    let mut faults = BTreeMap::new();
+    let mut requests = 0;
+    let mut checked = runs[0].run.checked.clone();
+
+    for JudgedSeed { run, .. } in runs {
+        for (kind, count) in &run.faults_by_kind {
+            *faults.entry(*kind).or_default() += count;
+        }
+        requests += run.requests + run.dns_queries;
+        checked.retain(|what| run.checked.contains(what));
+    }
+
+    let requests = counted(requests as usize, "request");
+    format!(
+        "Checked {} over {requests}, {}.",
+        checked.join(", "),
+        under_faults(&faults)
+    )
 }
 
 fn junit(runs: &[JudgedSeed]) -> String {

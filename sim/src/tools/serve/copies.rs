@@ -3,9 +3,10 @@
 use super::gateway::AgentPorts;
 use super::supervisor::{SIGNALLED, Supervised, SupervisorOrder};
 use crate::harness::real_agent::TOKEN;
+use muster_checker::Nanos;
 use rustix::process::Signal;
 use sim_record::HostId;
-use sim_world as world;
+use sim_world::{self as world, now};
 use std::collections::VecDeque;
 use std::fs::File;
 use std::io::{self, Write};
@@ -16,6 +17,34 @@ const CLIENT_VARIABLES: [&str; 5] = ["HTTP_", "CA", "CLIENT_", "GRPC_", "TLS_"];
 /// The lines of output that a failure shows.
 const TAIL_LINES: usize = 10;
 const MAX_LOG_BYTES: usize = 64 << 20;
+/// The pause before a copy that has exited starts again.
+const RESTART_DELAY: Nanos = 1_000_000_000;
+
+/// When a copy that has exited starts again, as with systemd's `Restart=`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum RestartPolicy {
+    No,
+    OnFailure,
+    Always,
+}
+
+/// What a copy has done since the last look.
+#[derive(Debug, Default)]
+pub(super) struct CopyNews {
+    pub output: Vec<String>,
+    /// What became of it, in brackets.
+    pub events: Vec<String>,
+    /// Whether it has exited with an error, and will be restarted.
+    pub has_crashed: bool,
+}
+
+impl CopyNews {
+    /// The lines for the run's log.
+    pub fn lines_of(&self, name: &str) -> Vec<String> {
+        let lines = self.output.iter().chain(&self.events);
+        lines.map(|line| format!("{name} | {line}")).collect()
+    }
+}
 
 /// What faults have done to a host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -29,7 +58,7 @@ pub(super) enum HostFate {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum CopyState {
-    /// Not started yet, or killed by a fault.
+    /// Not started yet, killed by a fault, or about to be restarted.
     Down,
     Running,
     Frozen,
@@ -46,6 +75,9 @@ pub(super) struct ProgramCopy {
     /// Why it has failed.
     pub failure: Option<String>,
     pub tail: VecDeque<String>,
+    pub restart: RestartPolicy,
+    /// It does not start before this.
+    starts_at: Nanos,
     command: Vec<String>,
     environment: Vec<(&'static str, String)>,
     state: CopyState,
@@ -63,6 +95,9 @@ pub(super) fn environment(
     let mut variables = vec![
         ("CONSUL_HTTP_ADDR", ports.http.to_string()),
         ("MUSTER_SIM_DNS_ADDR", ports.dns.to_string()),
+        ("MUSTER_SIM_HOST", ports.http.ip().to_string()),
+        ("MUSTER_SIM_HTTP_PORT", ports.http.port().to_string()),
+        ("MUSTER_SIM_DNS_PORT", ports.dns.port().to_string()),
         ("MUSTER_SIM_SEED", seed.to_string()),
         ("MUSTER_SIM_DIR", directory.display().to_string()),
         // Python would otherwise hold its output back, and lose it when it is killed.
@@ -89,6 +124,8 @@ impl ProgramCopy {
             agent,
             failure: None,
             tail: VecDeque::new(),
+            restart: RestartPolicy::No,
+            starts_at: 0,
             command: command.to_vec(),
             environment,
             state: CopyState::Down,
@@ -101,31 +138,34 @@ impl ProgramCopy {
         self.state == CopyState::Done
     }
 
-    /// Does to the copy what has happened to its host. Returns its new output, and what became of it in brackets.
-    pub fn follow(&mut self, fate: HostFate) -> io::Result<Vec<String>> {
+    pub fn has_process(&self) -> bool {
+        !matches!(self.state, CopyState::Down | CopyState::Done)
+    }
+
+    /// Does to the copy what has happened to its host.
+    pub fn follow(&mut self, fate: HostFate) -> io::Result<CopyNews> {
         // The fault comes first, so that a copy is not blamed for its reaction to its agent's death.
-        let event = self.suffer(fate)?;
+        let mut news = CopyNews::default();
+        news.events.extend(self.suffer(fate)?.map(str::to_owned));
 
-        let exit_code = self.process.as_mut().and_then(Supervised::exit_code);
-        let mut lines = self
-            .process
-            .as_mut()
-            .map(Supervised::new_lines)
-            .unwrap_or_default();
-        lines.extend(event.map(str::to_owned));
+        if let Some(process) = &mut self.process {
+            let exit_code = process.exit_code();
+            news.output = process.new_lines();
 
-        if let Some(code) = exit_code {
-            self.process = None;
-            lines.extend(self.judge_exit(code));
+            if let Some(code) = exit_code {
+                self.process = None;
+                self.judge_exit(code, &mut news);
+            }
         }
 
-        self.keep(&lines)?;
-        Ok(lines)
+        self.keep(&news.output)?;
+        self.keep(&news.events)?;
+        Ok(news)
     }
 
     fn suffer(&mut self, fate: HostFate) -> io::Result<Option<&'static str>> {
         let (state, event) = match (self.state, fate, &mut self.process) {
-            (CopyState::Down, HostFate::Up, None) => {
+            (CopyState::Down, HostFate::Up, None) if now() >= self.starts_at => {
                 self.process = Some(self.start()?);
                 (CopyState::Running, "[started]")
             }
@@ -167,14 +207,27 @@ impl ProgramCopy {
         })
     }
 
-    fn judge_exit(&mut self, code: i32) -> Option<String> {
-        if matches!(self.state, CopyState::Down | CopyState::Done) {
-            return None;
+    fn judge_exit(&mut self, code: i32, news: &mut CopyNews) {
+        if !self.has_process() {
+            return;
         }
+        news.events.push(format!("[exited with code {code}]"));
 
         let is_terminating = self.state == CopyState::Terminating;
+        let restarts = match self.restart {
+            RestartPolicy::No => false,
+            RestartPolicy::OnFailure => code != 0,
+            RestartPolicy::Always => true,
+        };
+        if restarts && !is_terminating {
+            self.state = CopyState::Down;
+            self.starts_at = now() + RESTART_DELAY;
+            news.has_crashed = code != 0;
+            return;
+        }
+
         let is_as_asked = is_terminating && code == SIGNALLED + Signal::TERM.as_raw();
-        if code != 0 && !is_as_asked {
+        if code != 0 && !is_as_asked && !restarts {
             let when = if is_terminating {
                 " after the final SIGTERM"
             } else {
@@ -183,7 +236,6 @@ impl ProgramCopy {
             self.failure = Some(format!("{} exited with code {code}{when}", self.name));
         }
         self.state = CopyState::Done;
-        Some(format!("[exited with code {code}]"))
     }
 
     fn keep(&mut self, lines: &[String]) -> io::Result<()> {

@@ -19,8 +19,9 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncWrite, copy_bidirectional};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, copy_bidirectional};
 use tokio::sync::Semaphore;
 use tokio::sync::mpsc::UnboundedSender;
 
@@ -37,12 +38,20 @@ const DNS_TIMEOUT: Duration = Duration::from_secs(15);
 const MAX_DATAGRAM_BYTES: usize = 65_535;
 /// So many free TCP ports are tried, to find one that is also free for UDP.
 const PORT_ATTEMPTS: usize = 8;
+/// The port of a dead agent refuses connections for this long, and then drops requests for as long.
+const STAND_IN_PERIOD: Duration = Duration::from_secs(1);
+/// So much of a request is read before it is dropped.
+const STAND_IN_BYTES: usize = 16 << 10;
 
 /// An agent's real addresses.
 #[derive(Debug)]
 pub(crate) struct AgentPorts {
     pub http: SocketAddr,
     pub dns: SocketAddr,
+    /// The DNS queries over UDP, and the connections over TCP.
+    dns_queries: AtomicU64,
+    /// Locked while the agent or its stand-in listens.
+    bound: tokio::sync::Mutex<()>,
     /// Locked while the agent listens.
     open: tokio::sync::Mutex<()>,
     /// Bound, but not listening. While the agent is dead they refuse connections, and keep the ports from other
@@ -69,6 +78,8 @@ impl AgentPorts {
         Ok(AgentPorts {
             http,
             dns,
+            dns_queries: AtomicU64::new(0),
+            bound: Default::default(),
             open: Default::default(),
             _reserved: [http_socket, dns_socket],
         })
@@ -76,6 +87,10 @@ impl AgentPorts {
 
     pub(super) fn is_open(&self) -> bool {
         self.open.try_lock().is_err()
+    }
+
+    pub(super) fn dns_queries(&self) -> u64 {
+        self.dns_queries.load(Ordering::Relaxed)
     }
 }
 
@@ -99,21 +114,80 @@ pub(super) async fn serve(
     ports: &AgentPorts,
     exchanges: UnboundedSender<HttpExchange>,
 ) -> io::Result<()> {
-    until(START_TIMEOUT, || world::with(|w| w.host(host).has_started)).await;
+    until(START_TIMEOUT, || has_started(host)).await;
 
     // The task of the previous process may not have been dropped yet.
+    let _bound = ports.bound.lock().await;
     let _open = ports.open.lock().await;
     let http = RealSocket::new(TcpListener::bind(ports.http)?)?;
     let dns_tcp = RealSocket::new(TcpListener::bind(ports.dns)?)?;
     let dns_udp = RealSocket::new(UdpSocket::bind(ports.dns)?)?;
 
+    let count_query = || _ = ports.dns_queries.fetch_add(1, Ordering::Relaxed);
+    let counted = |stream| {
+        count_query();
+        stream
+    };
     tokio::join!(
         biased;
         accept(&http, host.addr(HTTP), |stream| HttpTap::new(stream, host, exchanges.clone())),
-        accept(&dns_tcp, host.addr(DNS), |stream| stream),
-        relay_datagrams(Arc::new(dns_udp), host.addr(DNS)),
+        accept(&dns_tcp, host.addr(DNS), counted),
+        relay_datagrams(Arc::new(dns_udp), host.addr(DNS), count_query),
     );
     Ok(())
+}
+
+fn has_started(host: HostId) -> bool {
+    world::with(|w| w.host(host).has_started)
+}
+
+/// Shows how often a copy retries while its agent is dead, forever.
+///
+/// Only root can count refused connections. So every other second the HTTP port accepts them instead, and closes each
+/// after its request, as a dying agent would.
+pub(super) async fn stand_in(
+    host: HostId,
+    ports: &AgentPorts,
+    exchanges: &UnboundedSender<HttpExchange>,
+    has_copy: impl Fn() -> bool,
+) {
+    let is_needed = || !has_started(host) && has_copy();
+
+    loop {
+        until(START_TIMEOUT, is_needed).await;
+        KernelWait::after(STAND_IN_PERIOD).await;
+
+        if is_needed()
+            && let Ok(_bound) = ports.bound.try_lock()
+            && let Ok(listener) = TcpListener::bind(ports.http).and_then(RealSocket::new)
+        {
+            tokio::select! {
+                biased;
+                _ = until(STAND_IN_PERIOD, || !is_needed()) => {}
+                _ = drop_requests(host, &listener, exchanges) => {}
+            }
+        }
+    }
+}
+
+async fn drop_requests(
+    host: HostId,
+    listener: &RealSocket<TcpListener>,
+    exchanges: &UnboundedSender<HttpExchange>,
+) -> io::Result<()> {
+    loop {
+        let (stream, _) = listener
+            .when(Readiness::Readable, TcpListener::accept)
+            .await?;
+        let mut tap = HttpTap::new(RealSocket::new(stream)?, host, exchanges.clone());
+
+        drop(Sim::spawn(async move {
+            let mut request = vec![0; STAND_IN_BYTES];
+            timeout::<Sim, _>(STAND_IN_PERIOD, tap.read(&mut request))
+                .await
+                .is_ok()
+        }));
+    }
 }
 
 async fn accept<S>(
@@ -143,7 +217,7 @@ async fn accept<S>(
     }
 }
 
-async fn relay_datagrams(real: Arc<RealSocket<UdpSocket>>, to: SocketAddr) {
+async fn relay_datagrams(real: Arc<RealSocket<UdpSocket>>, to: SocketAddr, count_query: impl Fn()) {
     let permits = Arc::new(Semaphore::new(MAX_DNS_QUERIES));
     let mut buffer = vec![0; MAX_DATAGRAM_BYTES];
 
@@ -155,6 +229,7 @@ async fn relay_datagrams(real: Arc<RealSocket<UdpSocket>>, to: SocketAddr) {
             KernelWait::after(ACCEPT_BACKOFF).await;
             continue;
         };
+        count_query();
         let Ok(permit) = permits.clone().try_acquire_owned() else {
             continue;
         };

@@ -5,17 +5,29 @@
 
 mod copies;
 mod director;
+mod drawing;
+mod facts;
 mod faults;
 mod gateway;
-mod misuse;
+mod habits;
+mod judge;
+#[cfg(test)]
+mod judge_tests;
+mod leaders;
+mod locks;
 mod monitor;
+mod notes;
 mod reactor;
+mod recovery;
+mod requests;
 mod supervisor;
 mod tap;
 
-pub(crate) use faults::SERVED_FAULTS;
+pub(crate) use copies::RestartPolicy;
+pub(crate) use faults::ServedFault;
 pub(crate) use gateway::DNS_PORT_OFFSET;
-pub(crate) use misuse::{Misuse, MisuseNote};
+pub(crate) use leaders::LeaderPatterns;
+pub(crate) use notes::{Misuse, MisuseNote};
 pub(crate) use supervisor::{SUPERVISE, supervise};
 
 use super::what_if::{self, WhatIf};
@@ -23,18 +35,18 @@ use crate::harness::cluster::Sidecar;
 use crate::harness::run::{ViewOptions, simulate_with};
 use crate::harness::script::configure;
 use crate::harness::{Cluster, RealAgent};
-use director::Director;
+use director::{Director, ServeStage};
+use drawing::PageAdditions;
+use futures_util::future::join_all;
 use gateway::AgentPorts;
 use muster_checker::Nanos;
-use muster_checker::page::{Bar, Lane, Page};
+use muster_checker::page::Page;
 use muster_model::simulation::switches;
 use rustix::time::ClockId;
 use serde::Serialize;
 use serde_json::json;
-use sim_plan::FaultKind;
 use sim_record::{HostId, use_loopback};
 use sim_world::{self as world, now, timeline};
-use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -49,7 +61,7 @@ const WALL_CLOCK_HEADROOM: Nanos = 10_000_000_000;
 pub(crate) struct ServeSpec {
     pub story: Arc<WhatIf>,
     /// The kinds of faults that the seed draws. `None` for the faults of the story.
-    pub drawn_faults: Option<Vec<FaultKind>>,
+    pub drawn_faults: Option<Vec<ServedFault>>,
     /// How long the copies run before `duration` begins.
     pub warm_up: Duration,
     pub duration: Duration,
@@ -59,6 +71,12 @@ pub(crate) struct ServeSpec {
     pub copies: Vec<HostId>,
     /// A shell command whose exit code is part of the verdict.
     pub check: Option<String>,
+    /// How long a failing check is retried.
+    pub check_within: Duration,
+    pub restart: RestartPolicy,
+    pub leader_patterns: Option<LeaderPatterns>,
+    /// How long the copies may take to recover. `None` to derive it from their sessions.
+    pub recover_within: Option<Duration>,
     /// The notes that fail a run.
     pub fail_on: Vec<Misuse>,
     /// The first agent's HTTP port. `None` for any free ports.
@@ -69,6 +87,17 @@ pub(crate) struct ServeSpec {
     pub announce: fn(ServeEvent),
     /// False after Ctrl-C.
     pub should_continue: fn() -> bool,
+}
+
+impl ServeSpec {
+    fn agent_named(&self, name: &str) -> Option<HostId> {
+        let mut agents = self.story.agents.iter();
+        Some(
+            agents
+                .find(|agent| agent.name.eq_ignore_ascii_case(name))?
+                .host,
+        )
+    }
 }
 
 /// Something that happens during a run.
@@ -103,7 +132,7 @@ pub(crate) enum ServeVerdict {
     #[default]
     Passed,
     Failed,
-    /// The host did not keep pace with real time.
+    /// The host did not keep pace with real time, or the program gave no evidence.
     Undecided,
     Interrupted,
 }
@@ -119,20 +148,15 @@ pub(crate) struct ServedRun {
     pub output: Vec<String>,
     pub seconds: f64,
     pub faults: usize,
+    pub faults_by_kind: BTreeMap<&'static str, u64>,
     pub requests: u64,
+    pub dns_queries: u64,
     pub failed_requests: u64,
     pub notes: Vec<MisuseNote>,
+    /// What the run has looked for.
+    pub checked: Vec<&'static str>,
     #[serde(skip)]
     pub page: Option<Page>,
-}
-
-/// What a run adds to the simulator's page.
-#[derive(Default)]
-struct PageAdditions {
-    begin: Nanos,
-    bars: Vec<Bar>,
-    names: BTreeMap<Lane, String>,
-    violation: Option<Nanos>,
 }
 
 /// Serves one seed. The copies get `directory` for their files. An error says why the run could not take place.
@@ -165,8 +189,7 @@ pub(crate) fn run_seed(
         String::new(),
         None,
     );
-    run.page = page.map(|page| additions.add_to(page));
-    run.faults = footprint.injected.len();
+    run.page = page.map(|page| additions.add_to(page, footprint.lasted.as_nanos() as Nanos));
     Ok(run)
 }
 
@@ -193,11 +216,12 @@ async fn serve(
     // The director empties it at every tick, and simulated time cannot pass a tick, so it holds one tick's exchanges.
     let (exchanges, finished) = unbounded_channel();
     let broken_port = Arc::new(OnceLock::new());
-    let (its_ports, its_broken_port) = (ports.clone(), broken_port.clone());
+    let (its_ports, its_exchanges, its_broken_port) =
+        (ports.clone(), exchanges.clone(), broken_port.clone());
     let sidecar: Sidecar = Arc::new(move |host| {
         let (ports, exchanges, broken_port) = (
             its_ports.clone(),
-            exchanges.clone(),
+            its_exchanges.clone(),
             its_broken_port.clone(),
         );
         Box::pin(async move {
@@ -216,10 +240,24 @@ async fn serve(
     what_if::await_members(&cluster, &plan).await?;
     set_wall_clocks(&cluster, 0);
 
-    let lag = Cell::new(Duration::ZERO);
-    let director = Director::new(spec, seed, &cluster, &ports, &directory, finished, &lag);
+    let stage = &ServeStage {
+        spec,
+        cluster: &cluster,
+        ports: &ports,
+        directory: &directory,
+        lag: Default::default(),
+        copy_faults: Default::default(),
+    };
+    let director = Director::new(stage, seed, finished);
+
+    let stand_ins = spec.copies.iter().map(|&host| {
+        gateway::stand_in(host, &ports[&host], &exchanges, move || {
+            !stage.is_dead(host)
+        })
+    });
     let faults = async {
-        faults::inject(spec, &plan, &cluster).await;
+        let injection = faults::inject(spec, &plan, &cluster, &stage.copy_faults);
+        tokio::join!(biased; injection, join_all(stand_ins));
         std::future::pending().await
     };
 
@@ -228,7 +266,7 @@ async fn serve(
         biased;
         never = faults => never,
         result = director.run(&broken_port) => result,
-        error = reactor::keep_pace(&lag) => Err(format!("cannot wait for sockets: {error}")),
+        error = reactor::keep_pace(&stage.lag) => Err(format!("cannot wait for sockets: {error}")),
     }
 }
 
@@ -242,28 +280,5 @@ fn set_wall_clocks(cluster: &Cluster<RealAgent>, behind: Nanos) {
         cluster
             .nodes
             .step_wall(host, real as i64 - simulated as i64);
-    }
-}
-
-impl PageAdditions {
-    /// Also drops the formation of the cluster, so that the page has the times that were printed.
-    fn add_to(self, mut page: Page) -> Page {
-        let shift = |time: Nanos| time.saturating_sub(self.begin);
-        page.bars.extend(self.bars);
-        page.names.extend(self.names);
-        page.violation = self.violation.map(|at| (shift(at), shift(at)));
-
-        page.bars
-            .retain(|bar| bar.to.is_none_or(|to| to >= self.begin));
-        for bar in &mut page.bars {
-            (bar.from, bar.to) = (shift(bar.from), bar.to.map(shift));
-        }
-        for fault in &mut page.faults {
-            (fault.from, fault.to) = (shift(fault.from), fault.to.map(shift));
-        }
-
-        // The messages between agents say little about a program, and would crowd out its requests.
-        page.messages.clear();
-        page
     }
 }

@@ -4,7 +4,8 @@
 //! input, and kills them all when that closes. So none outlives the simulator, even if that is killed.
 
 use rustix::process::{
-    Pid, Signal, WaitOptions, getpid, kill_process, kill_process_group, set_child_subreaper, wait,
+    Pid, Signal, WaitOptions, getpgid, getpid, kill_process, kill_process_group,
+    set_child_subreaper, wait,
 };
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,6 +14,7 @@ use std::io::{self, PipeReader, Read, Write};
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::process::{Child, Command, ExitCode, Stdio};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 /// The hidden command of the simulator that runs [`supervise`].
@@ -27,6 +29,9 @@ const READ_BYTES: usize = 64 << 10;
 /// A process of another user, or one that waits for a hung disk, does not end at SIGKILL.
 const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 const KILL_POLL: Duration = Duration::from_millis(1);
+
+/// Whether the command has been sent SIGTERM.
+static IS_TERMINATING: AtomicBool = AtomicBool::new(false);
 
 #[derive(Debug, Clone, Copy)]
 pub(super) enum SupervisorOrder {
@@ -53,11 +58,28 @@ pub(crate) fn supervise(command: &[String]) -> ExitCode {
         }
     };
 
+    if IS_TERMINATING.load(Ordering::SeqCst) {
+        await_descendants(child);
+    }
+
     // A process that was forked during a scan is found by the next one, when its parent has been reaped.
     while signal_all(Signal::KILL) > 0 && wait(WaitOptions::empty()).is_ok() {}
 
     let signalled = status.terminating_signal().map(|signal| SIGNALLED + signal);
     ExitCode::from(status.exit_status().or(signalled).unwrap_or(1) as u8)
+}
+
+/// A wrapper script ends at SIGTERM, while its program still shuts down. The simulator ends the grace period.
+fn await_descendants(group: Pid) {
+    for daemon in descendants().filter(|pid| getpgid(Some(*pid)) != Ok(group)) {
+        // It may have exited.
+        let _ = kill_process(daemon, Signal::TERM);
+    }
+
+    while matches!(
+        wait(WaitOptions::empty()),
+        Ok(_) | Err(rustix::io::Errno::INTR)
+    ) {}
 }
 
 fn start(command: &[String]) -> io::Result<Pid> {
@@ -92,7 +114,10 @@ fn obey(child: Pid) {
             // The second scan finds what was forked during the first.
             Some(Freeze) => (0..2).for_each(|_| _ = signal_all(Signal::STOP)),
             Some(Thaw) => _ = signal_all(Signal::CONT),
-            Some(Terminate) => _ = kill_process_group(child, Signal::TERM),
+            Some(Terminate) => {
+                IS_TERMINATING.store(true, Ordering::SeqCst);
+                let _ = kill_process_group(child, Signal::TERM);
+            }
             None => {}
         }
     }
@@ -104,6 +129,12 @@ fn obey(child: Pid) {
 
 /// Signals all descendants of this process, and returns how many.
 fn signal_all(signal: Signal) -> usize {
+    descendants()
+        .filter(|pid| kill_process(*pid, signal).is_ok())
+        .count()
+}
+
+fn descendants() -> impl Iterator<Item = Pid> {
     let mut children: BTreeMap<i32, Vec<i32>> = BTreeMap::new();
     for entry in std::fs::read_dir("/proc").into_iter().flatten().flatten() {
         if let Some((pid, parent)) = lineage(&entry.file_name()) {
@@ -119,9 +150,7 @@ fn signal_all(signal: Signal) -> usize {
         parents.extend(found);
     }
 
-    let pids = descendants.into_iter().filter_map(Pid::from_raw);
-    pids.filter(|pid| kill_process(*pid, signal).is_ok())
-        .count()
+    descendants.into_iter().filter_map(Pid::from_raw)
 }
 
 /// The ID and the parent of the process that an entry of `/proc` names.
