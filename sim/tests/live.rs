@@ -59,13 +59,13 @@ fn history(name: &str) -> String {
 }
 
 #[test]
-fn muster_is_right_while_servers_are_killed_and_its_history_is_refused_once_a_value_is_changed() {
+fn muster_passes_while_servers_are_killed_and_its_history_is_refused_once_a_value_is_changed() {
     let (code, text) = interrupt_after(
         2,
         "--start 3 --nemesis kill,pause --workload transactions --history killed.jsonl",
     );
     assert!(
-        code == 0 && text.contains("kill s") && text.contains("Right: "),
+        code == 0 && text.contains("kill s") && text.contains("Passed: "),
         "{text}"
     );
     let lines = history("killed.jsonl");
@@ -89,6 +89,34 @@ fn muster_is_right_while_servers_are_killed_and_its_history_is_refused_once_a_va
 }
 
 #[test]
+fn a_server_that_cannot_restart_fails_the_check() {
+    let directory = format!("{FOLDER}/unrestartable-{}", std::process::id());
+    let server = format!("{directory}/server");
+    let script = format!(
+        "#!/bin/sh\n[ -e {directory}/started ] && echo cannot open the log && exit 1\n\
+         touch {directory}/started\nexec {} \"$@\"\n",
+        env!("CARGO_BIN_EXE_sim")
+    );
+    std::fs::create_dir_all(&directory).unwrap();
+
+    // Another process writes it: a file that this one has open for writing cannot be executed.
+    let install = r#"rm -f "$2/started"; printf %s "$1" >"$2/server"; chmod +x "$2/server""#;
+    let installed = Command::new("sh")
+        .args(["-c", install, "sh", &script, &directory])
+        .status();
+    assert!(installed.unwrap().success());
+
+    let (code, text) = run(&format!(
+        "check live --start 1 --binary {server} --nemesis crash --rate 40 --history dead.jsonl"
+    ));
+    assert!(
+        code == 1 && text.contains("Failed: server s1") && text.contains("cannot open the log"),
+        "{text}"
+    );
+    assert!(!text.contains("Passed"), "{text}");
+}
+
+#[test]
 fn a_leader_that_answers_without_proof_is_caught_when_it_is_cut_off() {
     if skip::has(
         "a user namespace with a bridge",
@@ -102,7 +130,7 @@ fn a_leader_that_answers_without_proof_is_caught_when_it_is_cut_off() {
             )
         });
         assert!(
-            tries.any(|(code, text)| code == 1 && text.contains("Wrong: ")),
+            tries.any(|(code, text)| code == 1 && text.contains("Failed: ")),
             "{}",
             run("check cut.jsonl").1
         );
@@ -154,7 +182,7 @@ fn the_probe_of_a_cluster_touches_no_key_of_the_clients() {
 }
 
 #[test]
-fn etcd_is_right_while_its_leader_is_paused() {
+fn etcd_passes_while_its_leader_is_paused() {
     if skip::has_programs(&["etcd"]) {
         let (code, text) =
             interrupt_after(2, "--etcd --start 3 --nemesis pause --history etcd.jsonl");

@@ -1,18 +1,29 @@
 //! `check` and `check history`: check recorded histories.
 
+use super::tally::under_faults;
 use super::{Args, Exit, Failure, json_of, terminal};
 use muster_checker::page::Page;
 use muster_checker::rounds::Budget;
 use muster_checker::{FailedCas, InitialValues, Recording, Report, Staleness, Verdict, counted};
 use serde_json::json;
+use std::collections::BTreeMap;
+use std::io::{IsTerminal, stdin};
 use std::path::Path;
+
+/// The name of standard input.
+const STDIN: &str = "-";
 
 /// Checks each file. The worst verdict sets the exit code, and the first file with it gets the HTML page. A file that
 /// cannot be read is an error, but the others are still checked.
 pub fn run(args: &Args) -> Result<Exit, Failure> {
-    if args.words.is_empty() {
-        return Err("which file?".into());
+    let mut names = Vec::from_iter(args.words.iter().map(String::as_str));
+    if names.is_empty() {
+        if stdin().is_terminal() {
+            return Err("which file?".into());
+        }
+        names.push(STDIN);
     }
+
     let failed_cas = if args.one_of("failed-cas", &["ignored", "refused"])? == "refused" {
         FailedCas::Refused
     } else {
@@ -20,19 +31,24 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
     };
     let (mut check, initial, mut are_all_read) =
         (HistoryChecker::new(args)?, initial_of(args)?, true);
-    for name in &args.words {
-        let loaded = Recording::load(Path::new(name), failed_cas)
-            .map_err(|e| e.to_string())
-            .and_then(|mut recording| {
-                initial
-                    .iter()
-                    .try_for_each(|initial| recording.start_with(initial))
-                    .map_err(|e| format!("{name}: --initial: {e}"))?;
-                Ok(recording)
-            });
+    for name in names {
+        let (name, loaded) = match name {
+            STDIN => (
+                "standard input",
+                Recording::read(stdin(), Path::new("standard input"), failed_cas),
+            ),
+            _ => (name, Recording::load(Path::new(name), failed_cas)),
+        };
+        let loaded = loaded.map_err(|e| e.to_string()).and_then(|mut recording| {
+            initial
+                .iter()
+                .try_for_each(|initial| recording.start_with(initial))
+                .map_err(|e| format!("{name}: --initial: {e}"))?;
+            Ok(recording)
+        });
         match loaded {
             Ok(recording) => {
-                check.check(name, recording, |recording, report, budget| match report.verdict() {
+                check.check(name, recording, None, |recording, report, budget| match report.verdict() {
                     Verdict::Illegal => assumptions(recording, report, initial.is_none().then_some(budget)),
                     _ if failed_cas == FailedCas::Refused || recording.failed_cas_count == 0 => String::new(),
                     _ => format!(
@@ -116,6 +132,14 @@ fn assumptions(recording: &Recording, report: &Report, budget: Option<Budget>) -
     text
 }
 
+/// Why a check cannot pass, even if its history is linearizable.
+#[derive(Debug)]
+pub struct Objection {
+    /// Not `Linearizable`.
+    pub verdict: Verdict,
+    pub reason: String,
+}
+
 /// Checks histories and prints verdicts as the flags say.
 pub struct HistoryChecker<'a> {
     json: bool,
@@ -149,6 +173,7 @@ impl<'a> HistoryChecker<'a> {
         &mut self,
         name: &str,
         mut recording: Recording,
+        objection: Option<Objection>,
         remarks: impl Fn(&Recording, &Report, Budget) -> String,
     ) -> Result<(), Failure> {
         recording.has_strict_stale_reads = self.has_strict_stale_reads;
@@ -160,8 +185,11 @@ impl<'a> HistoryChecker<'a> {
             counted(recording.history.operations.len(), "operation")
         )]);
         let (report, staleness) = (recording.check(budget), Staleness::of(&recording.history));
-        let (verdict, mut text) = (report.verdict(), report.to_string());
-        if verdict == Verdict::Unknown {
+        let (verdict, mut text) = overall(&report, objection);
+        if verdict == Verdict::Linearizable {
+            text += &format!("The history was recorded {}.\n", faults_of(&recording));
+        }
+        if report.verdict() == Verdict::Unknown && !report.undecided.is_empty() {
             text += &format!(
                 "Try --budget {}, or record fewer clients for each key.\n",
                 budget.steps.saturating_mul(4)
@@ -184,7 +212,8 @@ impl<'a> HistoryChecker<'a> {
         terminal::print(match self.json {
             false => format!("{name}: {text}"),
             true => json!({
-                "file": name, "verdict": word(verdict), "operations": report.operations, "keys": report.keys, "steps": report.steps,
+                "file": name, "verdict": word(report.verdict()), "result": verdict.word().to_lowercase(),
+                "operations": report.operations, "keys": report.keys, "steps": report.steps,
                 "counterexample": report.counterexample.iter().flat_map(|it| &it.parts).map(|part| part.at).collect::<Vec<_>>(),
                 "stale_reads": {"answered": staleness.reads, "out_of_date": staleness.outdated.len(), "median": median, "p99": p99, "max": max},
                 "text": text,
@@ -200,6 +229,7 @@ impl<'a> HistoryChecker<'a> {
                 write_page(
                     path,
                     &Page {
+                        title: format!("{name}: {}", verdict.word()),
                         text,
                         ..Page::of(name, &recording, &report)
                     },
@@ -217,6 +247,44 @@ impl<'a> HistoryChecker<'a> {
             Some(Verdict::Linearizable) | None => Exit::Success,
         }
     }
+}
+
+/// The verdict on a history and its cluster together, and its text.
+fn overall(report: &Report, objection: Option<Objection>) -> (Verdict, String) {
+    let text = report.to_string();
+    let Some(Objection { verdict, reason }) = objection else {
+        return (report.verdict(), text);
+    };
+    if report.verdict() == Verdict::Illegal {
+        return (Verdict::Illegal, format!("{text}Also, {reason}\n"));
+    }
+
+    let word = if verdict == Verdict::Illegal {
+        "Failed"
+    } else {
+        "Undecided"
+    };
+    (
+        verdict,
+        text.replacen(
+            report.in_plain_words(),
+            &format!("{word}: {}", reason.trim_end()),
+            1,
+        ),
+    )
+}
+
+fn faults_of(recording: &Recording) -> String {
+    let mut kinds = BTreeMap::new();
+    for span in &recording.faults {
+        let word = span.fault.split(' ').next().unwrap_or_default();
+        *kinds.entry(word).or_default() += 1;
+    }
+
+    if kinds.is_empty() {
+        return "without any fault that it names".to_owned();
+    }
+    under_faults(&kinds).replace(char::is_control, "?")
 }
 
 /// The path of `--html`, validated before any work: it must be writable and not an input.

@@ -1,13 +1,13 @@
 //! `check live`: records a client history on a real cluster, and checks it.
 
-use super::check::HistoryChecker;
+use super::check::{HistoryChecker, Objection};
 use super::choice::planted_of;
 use super::{Args, Exit, Failure, terminal};
 use crate::live::{
-    self, Access, Api, Endpoint, GivenServer, Launch, LiveFault, LiveWorkload, Settings,
-    StatusLine, Target,
+    self, Access, Api, Endpoint, GivenServer, Launch, LiveFault, LiveProblem, LiveWorkload,
+    Settings, StatusLine, Target,
 };
-use muster_checker::{Outcome, Recording, counted};
+use muster_checker::{Outcome, Recording, Verdict, counted};
 use muster_config::TlsFiles;
 use muster_runtime::Runtime;
 use muster_runtime::tokio::Tokio;
@@ -26,7 +26,7 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
     } else {
         Api::Consul
     };
-    let faults: Vec<LiveFault> = args.list("nemesis")?;
+    let faults: Vec<LiveFault> = args.faults("nemesis", LiveFault::WORDS)?;
     let target = if args.has("start") {
         own(args, api, &faults, seed)?
     } else {
@@ -54,7 +54,7 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
         .append(true)
         .open(&path)
         .map_err(unwritable)?;
-    let recording = live::record(&settings, target, &tell).map_err(|reason| {
+    let (recording, problem) = live::record(&settings, target, &tell).map_err(|reason| {
         is_new.then(|| std::fs::remove_file(&path));
         Failure::File(reason)
     })?;
@@ -62,17 +62,15 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
         .map(BufWriter::new)
         .and_then(|mut file| recording.write(&mut file).and_then(|()| file.flush()));
     tell(StatusLine::Remark(&summary(&recording)));
-    if recording
-        .history
-        .operations
-        .iter()
-        .all(|operation| operation.returned().is_none())
-    {
-        return Err(Failure::File(
-            "no request was answered, so there is nothing to check".to_owned(),
-        ));
-    }
-    check.check(&path, recording, |_, _, _| String::new())?;
+
+    let objection = problem.map(|problem| Objection {
+        verdict: match problem {
+            LiveProblem::Broken(_) => Verdict::Illegal,
+            LiveProblem::NoFault(_) => Verdict::Unknown,
+        },
+        reason: problem.to_string(),
+    });
+    check.check(&path, recording, objection, |_, _, _| String::new())?;
     kept.map_err(unwritable)?;
     Ok(check.ending())
 }

@@ -87,6 +87,17 @@ impl RequestError {
     }
 }
 
+/// What went wrong in a check, apart from its history.
+#[derive(Debug, thiserror::Error)]
+pub enum LiveProblem {
+    /// A server has exited by itself, or the cluster does not serve.
+    #[error("{0}")]
+    Broken(String),
+    /// A fault could not be injected or healed.
+    #[error("the nemesis could not do its work: {0}")]
+    NoFault(String),
+}
+
 /// The cluster to check.
 pub enum Target {
     /// An existing cluster. The nemesis may signal only these processes.
@@ -123,7 +134,7 @@ pub struct Settings {
 const MAX_OPERATIONS: usize = 3_000_000;
 /// The cluster is considered down after this long without a response.
 const GONE_AFTER: Duration = Duration::from_secs(30);
-/// How long a new cluster may take to serve.
+/// How long a new or healed cluster may take to serve.
 const FORMS_WITHIN: Duration = Duration::from_secs(60);
 const TICK: Duration = Duration::from_millis(50);
 
@@ -148,12 +159,12 @@ pub enum StatusLine<'a> {
     Progress(&'a str),
 }
 
-/// Runs the workload. An error means that no client has started; later failures end the run with a remark.
+/// Runs the workload. An error means that no client has started. A later problem comes with the history.
 pub fn record(
     settings: &Settings,
     target: Target,
     tell: &dyn Fn(StatusLine<'_>),
-) -> Result<Recording, String> {
+) -> Result<(Recording, Option<LiveProblem>), String> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
@@ -176,14 +187,21 @@ pub fn record(
         }
         run.began = Instant::now();
         let clients = join_all((0..settings.clients).map(|client| clients::work(&run, client)));
-        tokio::join!(biased; run.oversee(interrupted), nemesis::inject(&run, &mut victims), clients);
+        let (outage, injected, _) =
+            tokio::join!(biased; run.oversee(interrupted), nemesis::inject(&run, &mut victims), clients);
+        let mut interrupted = futures_util::future::select_all(signals.iter_mut().map(|signal| Box::pin(signal.recv())));
+        let problem = tokio::select! {
+            biased;
+            _ = &mut interrupted => None,
+            judged = run.judge_cluster(&mut victims, outage, injected) => judged.err(),
+        };
         if !run.last_failure.borrow().is_empty() {
             run.remark(&format!("the last request without an answer: {}", run.last_failure.borrow()));
         }
         if matches!(victims, Victims::Given { .. }) {
             run.remove_keys().await;
         }
-        Ok(run.recording.into_inner())
+        Ok((run.recording.into_inner(), problem))
     })
 }
 
@@ -318,24 +336,69 @@ impl LiveRun<'_> {
         Ok(())
     }
 
+    /// The reasons of the agents that do not serve.
+    async fn probe(&self) -> Vec<String> {
+        let tries = (0..self.endpoints.len()).map(|to| async move {
+            // A probe that times out may still take effect during the run, so no client uses its key.
+            let key = format!("{}probe", self.settings.prefix).into();
+            let mut connection = self.connect(to);
+
+            let failure = self.try_out(&mut connection, &key).await.err()?;
+            Some(format!("{}: {}", connection.name(), failure.reason))
+        });
+        join_all(tries).await.into_iter().flatten().collect()
+    }
+
+    /// After the last fault, every server must run, and the cluster must serve.
+    async fn judge_cluster(
+        &self,
+        victims: &mut Victims,
+        outage: Option<String>,
+        injected: Result<(), LiveProblem>,
+    ) -> Result<(), LiveProblem> {
+        injected?;
+        victims.all_run()?;
+
+        let agents = self.endpoints.len();
+        let needed = match victims {
+            Victims::Own(_) => agents,
+            // The user has asked for a fault that this cluster cannot survive.
+            Victims::Given { killed, .. } if 2 * *killed >= agents => return Ok(()),
+            Victims::Given { .. } => 1,
+        };
+        if let Some(outage) = outage {
+            return Err(LiveProblem::Broken(outage));
+        }
+
+        let healed = Instant::now();
+        loop {
+            let problems = self.probe().await;
+            victims.all_run()?;
+
+            if agents - problems.len() >= needed {
+                let serving = agents - problems.len();
+                self.remark(&format!(
+                    "{serving} of {agents} agents serve after the last fault"
+                ));
+                return Ok(());
+            }
+            if healed.elapsed() > FORMS_WITHIN {
+                let reason = format!(
+                    "the cluster does not serve {FORMS_WITHIN:?} after the last fault: {}",
+                    problems[0]
+                );
+                return Err(LiveProblem::Broken(reason));
+            }
+
+            (self.tell)(StatusLine::Progress("waiting for the cluster to serve"));
+            sleep(4 * TICK).await;
+        }
+    }
+
     /// Waits until every agent of a new cluster serves. In a running cluster, one must serve at once.
     async fn wait_for_cluster(&self, victims: &mut Victims) -> Result<(), String> {
         loop {
-            let tries = (0..self.endpoints.len()).map(|to| async move {
-                // A probe that times out may still take effect during the run, so no client uses its key.
-                let (mut connection, key) = (
-                    self.connect(to),
-                    format!("{}probe", self.settings.prefix).into(),
-                );
-                self.try_out(&mut connection, &key)
-                    .await
-                    .map_err(|failure| format!("{}: {}", connection.name(), failure.reason))
-            });
-            let problems: Vec<String> = join_all(tries)
-                .await
-                .into_iter()
-                .filter_map(Result::err)
-                .collect();
+            let problems = self.probe().await;
             let Victims::Own(servers) = victims else {
                 if problems.len() == self.endpoints.len() {
                     let advice = "Check --http, and --etcd if it is etcd. HTTPS may need --ca-file, --client-cert and --client-key. \
@@ -361,8 +424,9 @@ impl LiveRun<'_> {
         }
     }
 
-    /// Shows the progress, and ends the run.
-    async fn oversee(&self, mut interrupted: impl Future + Unpin) {
+    /// Shows the progress, and ends the run. Returns the outage that has ended it early, if any.
+    async fn oversee(&self, mut interrupted: impl Future + Unpin) -> Option<String> {
+        let mut outage = None;
         while !self.is_over.get() && self.began.elapsed() < self.settings.duration {
             let ((answered_at, answers), operations) = (
                 self.answers.get(),
@@ -381,13 +445,21 @@ impl LiveRun<'_> {
                 () = sleep(TICK) => match () {
                     () if operations > MAX_OPERATIONS => format!("{MAX_OPERATIONS} requests are the most; lower --rate for a longer run"),
                     () if self.now() - answered_at < GONE_AFTER.as_nanos() as Nanos => continue,
-                    () => format!("the cluster has not served for {GONE_AFTER:?} ({})", self.last_failure.borrow()),
+                    () => outage.insert(self.outage()).clone(),
                 },
             };
             self.remark(&format!("{reason}: checking the history so far"));
             break;
         }
         self.is_over.set(true);
+        outage
+    }
+
+    fn outage(&self) -> String {
+        format!(
+            "the cluster has not served for {GONE_AFTER:?} ({})",
+            self.last_failure.borrow()
+        )
     }
 
     async fn remove_keys(&self) {

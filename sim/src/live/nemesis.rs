@@ -1,7 +1,7 @@
 //! Faults of real processes: one at a time, with a pause between them.
 
 use super::servers::Servers;
-use super::{Api, LiveRun, consul, etcd};
+use super::{Api, LiveProblem, LiveRun, consul, etcd};
 use futures_util::future::join_all;
 use rustix::fd::OwnedFd;
 use rustix::io::Errno;
@@ -104,25 +104,53 @@ impl Victims {
             killed: 0,
         }
     }
+
+    /// Fails if a server has exited by itself. Call it while none is paused.
+    pub(super) fn all_run(&mut self) -> Result<(), LiveProblem> {
+        let checked = match self {
+            Victims::Own(servers) => servers.all_run(),
+            Victims::Given { processes, .. } => processes
+                .iter_mut()
+                .try_for_each(|it| it.signal(Signal::CONT)),
+        };
+        checked.map_err(LiveProblem::Broken)
+    }
 }
 
 /// Injects the faults in turn until the run is over. A fault that cannot be injected ends the run.
-pub async fn inject(run: &LiveRun<'_>, victims: &mut Victims) {
+pub async fn inject(run: &LiveRun<'_>, victims: &mut Victims) -> Result<(), LiveProblem> {
     let mut rng = Prng::new(run.settings.seed, "nemesis", 0);
     for (turn, harm) in run.settings.faults.iter().cycle().enumerate() {
         if !run.pause(rng.millis(CALM_MS)).await {
-            return;
+            break;
         }
-        let injected = match victims {
-            Victims::Own(servers) => strike_own(run, servers, *harm, turn, &mut rng).await,
-            Victims::Given { processes, killed } => {
-                strike_given(run, processes, killed, *harm, &mut rng).await
-            }
-        };
-        if let Err(reason) = injected {
-            run.remark(&format!("{reason}: checking the history so far"));
-            return run.is_over.set(true);
+
+        let injected = strike(run, victims, *harm, turn, &mut rng).await;
+        if injected.is_err() {
+            run.is_over.set(true);
+            return injected;
         }
+    }
+    Ok(())
+}
+
+async fn strike(
+    run: &LiveRun<'_>,
+    victims: &mut Victims,
+    harm: LiveFault,
+    turn: usize,
+    rng: &mut Prng,
+) -> Result<(), LiveProblem> {
+    victims.all_run()?;
+
+    match victims {
+        Victims::Own(servers) => strike_own(run, servers, harm, turn, rng)
+            .await
+            .map_err(LiveProblem::NoFault),
+        // These could be signalled before, so one has exited.
+        Victims::Given { processes, killed } => strike_given(run, processes, killed, harm, rng)
+            .await
+            .map_err(LiveProblem::Broken),
     }
 }
 
@@ -166,7 +194,6 @@ async fn strike_own(
     turn: usize,
     rng: &mut Prng,
 ) -> Result<(), String> {
-    servers.all_run()?;
     let count = run.endpoints.len();
     let leader = leader_among(run, 0..count).await;
     let first = leader
