@@ -67,7 +67,13 @@ fn write_example(name: &str, more: &str) {
 
 #[test]
 fn every_command_has_help_with_an_example_and_stands_in_the_manual() {
-    let help = sim("help", 0);
+    let short = sim("help", 0);
+    assert!(
+        short.contains("  shrink ") && !short.contains("  footprints "),
+        "{short}"
+    );
+
+    let help = sim("help --all", 0);
     let names: Vec<&str> = help
         .lines()
         .skip(2)
@@ -259,7 +265,7 @@ fn ctrl_c_ends_a_run_with_what_it_has_found() {
         BufReader::new(running.stdout.take().unwrap()),
         String::new(),
     );
-    while !text.contains("WRONG") {
+    while !text.contains("FAILED") {
         assert!(output.read_line(&mut text).unwrap() > 0, "{text}");
     }
     assert!(
@@ -300,14 +306,14 @@ fn a_history_is_checked_by_either_command_and_its_exit_code_is_the_verdict() {
     ] {
         std::fs::write(format!("{DIRECTORY}/{name}"), format!("{log}{end}\n")).unwrap();
     }
-    assert!(sim("check history right.log", 0).contains("Right: "));
+    assert!(sim("check history right.log", 0).contains("Passed: "));
     assert!(
         sim("check right.log wrong.log --html wrong.html", 1).contains("b has no place: :read nil")
     );
     assert!(
         std::fs::read_to_string(format!("{DIRECTORY}/wrong.html"))
             .unwrap()
-            .contains("wrong.log: WRONG")
+            .contains("wrong.log: FAILED")
     );
     assert!(sim("check history wrong.log --budget 1", 6).contains("Try --budget 4"));
     assert!(sim("check right.log --html ./right.log", 2).contains("would overwrite"));
@@ -322,6 +328,45 @@ fn a_history_is_checked_by_either_command_and_its_exit_code_is_the_verdict() {
     );
     assert!(
         sim("check history broken.log", 2).starts_with("broken.log: line 4: [ must be closed by ]")
+    );
+}
+
+#[test]
+fn a_history_comes_from_a_store_directory_or_standard_input_and_needs_a_success() {
+    let test = std::path::Path::new(DIRECTORY).join("store/latest");
+    let edn = "{:process 0 :type :invoke :f :write :value 1}\n{:process 0 :type :info :f :write :value 1}\n";
+    std::fs::create_dir_all(&test).unwrap();
+    std::fs::write(test.join("history.edn"), edn).unwrap();
+
+    for directory in ["store", "store/latest"] {
+        assert!(sim(&format!("check {directory}"), 6).contains("no operation succeeded"));
+    }
+    assert!(sim("check /proc/self/fd", 2).contains("history.edn"));
+
+    for line in ["check history -", "check history"] {
+        let input = std::fs::File::open(test.join("history.edn")).unwrap();
+        let output = command(line).stdin(input).output().unwrap();
+        assert!(
+            output.status.code() == Some(6) && output.stdout.starts_with(b"standard input: "),
+            "{output:?}"
+        );
+    }
+}
+
+#[test]
+fn the_commands_share_their_seeds_and_their_names_of_faults() {
+    let plan = sim("plan 7 --only process-crash,freeze,partition", 0);
+    assert_eq!(sim("plan --seed 7 --only kill,pause,cut", 0), plan);
+
+    let short = sim("run 7 --scenario hello", 0);
+    assert_eq!(sim("run --seed 7 --scenario hello", 0), short);
+    assert!(
+        short.starts_with("hello: 1 of 1 runs passed\nChecked ") && short.contains("replay 7"),
+        "{short}"
+    );
+    assert!(
+        !short.contains("rare paths")
+            && sim("run 7 --scenario hello --counters", 0).contains("rare paths")
     );
 }
 
@@ -461,7 +506,7 @@ fn a_scenario_is_run_with_the_users_configuration_and_held_against_its_expectati
     assert!(new_leader(10, 1) > new_leader(5, 0));
     let page = page("story.html");
     assert!(
-        page["title"] == "story.toml: as expected"
+        page["title"] == "story.toml: passed"
             && page["text"]
                 .as_str()
                 .unwrap()

@@ -1,5 +1,6 @@
 //! Flags: `--name value`, `--name=value` or `--name`, with one dash or two.
 
+use crate::tools::fault_names;
 use sim_record::PlanSyntax;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -34,7 +35,7 @@ impl Args {
             if word == "--" {
                 continue; // `cargo sim -- run` and `cargo sim run` are the same
             }
-            let Some(dashed) = word.strip_prefix('-') else {
+            let Some(dashed) = word.strip_prefix('-').filter(|name| !name.is_empty()) else {
                 args.words.push(word.clone());
                 continue;
             };
@@ -44,7 +45,8 @@ impl Args {
                 .map_or((dashed, None), |(name, value)| {
                     (name, Some(value.to_owned()))
                 });
-            let Some(flag) = flags.iter().find(|flag| flag.name == name) else {
+            let find = |name: &str| flags.iter().find(|flag| flag.name == name);
+            let Some(flag) = find(name).or_else(|| find("seeds").filter(|_| name == "seed")) else {
                 return Err(format!("unknown flag {word:?}{}", nearest(name, flags)));
             };
             let value = match (flag.value, value) {
@@ -115,11 +117,11 @@ impl Args {
         self.texts(name).flat_map(|text| text.split(','))
     }
 
-    /// [`items`](Self::items), parsed as in a plan file.
-    pub fn list<T: PlanSyntax>(&self, name: &str) -> Result<Vec<T>, String> {
-        self.items(name)
-            .map(|text| T::from_words(text).map_err(|rule| format!("--{name}: {rule}")))
-            .collect()
+    /// [`items`](Self::items) as faults, which may have any of their names. `known` are the names of a `T`.
+    pub fn faults<T: PlanSyntax>(&self, name: &str, known: &[&str]) -> Result<Vec<T>, String> {
+        let parse = |word| T::from_words(fault_names::among(word, known));
+        let faults: Result<_, _> = self.items(name).map(parse).collect();
+        faults.map_err(|rule| format!("--{name}: {rule}"))
     }
 
     /// The one of `choices` that a flag names. Default: the first.
@@ -227,8 +229,8 @@ mod tests {
     #[test]
     fn an_unknown_flag_is_named_and_the_nearest_suggested() {
         assert_eq!(
-            parse(&["--seed", "1"]).unwrap_err(),
-            "unknown flag \"--seed\"; did you mean --seeds?"
+            parse(&["--seds", "1"]).unwrap_err(),
+            "unknown flag \"--seds\"; did you mean --seeds?"
         );
         assert_eq!(parse(&["--other"]).unwrap_err(), "unknown flag \"--other\"");
         assert_eq!(
@@ -241,6 +243,10 @@ mod tests {
     #[test]
     fn seeds_are_a_range_or_one() {
         assert_eq!(parse_seeds("7"), Ok(7..8));
+        assert_eq!(
+            parse(&["--seed", "7"]).unwrap().seeds("seeds"),
+            Ok(Some(7..8))
+        );
         assert!(
             parse_seeds("5..5").is_err()
                 && parse_seeds("a..b").is_err()

@@ -11,7 +11,10 @@ use std::path::{Path, PathBuf};
 /// The scenarios of `--scenario`, with `--plant`, `--only` and `--without`. At least one.
 pub fn scenarios_of(args: &Args) -> Result<Vec<Scenario>, String> {
     let planted = planted_of(args)?;
-    let kinds = |flag| args.list::<FaultKind>(flag).map(|kinds| &*kinds.leak());
+    let kinds = |flag| {
+        args.faults::<FaultKind>(flag, FaultKind::WORDS)
+            .map(|kinds| &*kinds.leak())
+    };
     let (only, without) = (kinds("only")?, kinds("without")?);
     if let Some(kind) = only.iter().find(|kind| without.contains(kind)) {
         return Err(format!("--only and --without both name {}", kind.word()));
@@ -70,7 +73,13 @@ pub fn in_turn(scenarios: &[Scenario], seed: u64) -> &Scenario {
 
 /// The plan that `FILE|SEED` names, and its file. `--plant` overrides the file's planted fault.
 pub fn plan_of(args: &Args) -> Result<(Plan, Option<PathBuf>), Failure> {
-    let [word] = &args.words[..] else {
+    let words = Vec::from_iter(
+        args.words
+            .iter()
+            .map(String::as_str)
+            .chain(args.text("seed")),
+    );
+    let [word] = words[..] else {
         return Err("name one plan file, or one seed".into());
     };
     if let Ok(seed) = word.parse() {

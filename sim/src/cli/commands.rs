@@ -20,7 +20,7 @@ pub struct Command {
 const SEEDS: Flag = Flag {
     name: "seeds",
     value: "A..B",
-    about: "Seeds to run, excluding B.",
+    about: "Seeds to run, excluding B. --seed N runs one.",
 };
 const SCENARIO: Flag = Flag {
     name: "scenario",
@@ -118,7 +118,7 @@ const OF_HISTORY: &[Flag] = &[
 
 const OF_SERVE: &[Flag] = &[
     Flag {
-        about: "Seeds to run, excluding B. Default: 0.",
+        about: "Seeds to run, excluding B. --seed N runs one. Default: 0.",
         ..SEEDS
     },
     Flag {
@@ -132,9 +132,39 @@ const OF_SERVE: &[Flag] = &[
         about: "Runs at the end, while the copies still run. It must exit with 0.",
     },
     Flag {
+        name: "check-within",
+        value: "TIME",
+        about: "Retry a failing --check every second for this long. Default: 0s.",
+    },
+    Flag {
+        name: "restart",
+        value: "POLICY",
+        about: "Restart a copy that exits: no, on-failure or always. Default: no.",
+    },
+    Flag {
+        name: "leader-begins",
+        value: "REGEX",
+        about: "A line of output with which a copy begins to lead. Two leaders get a note.",
+    },
+    Flag {
+        name: "leader-ends",
+        value: "REGEX",
+        about: "A line with which it stops leading. Default: only its exit.",
+    },
+    Flag {
+        name: "max-overlap",
+        value: "TIME",
+        about: "How long two copies may lead by their output. Default: 2s.",
+    },
+    Flag {
+        name: "recover-within",
+        value: "TIME",
+        about: "Time to recover after the last fault. Default: 30s, two TTLs and the lock-delay.",
+    },
+    Flag {
         name: "fail-on",
         value: "NOTE,...",
-        about: "Notes about misuse that fail a run, or `all`. Default: none.",
+        about: "The notes that fail a run, or `all`. Default: none.",
     },
     Flag {
         about: "Duration of a run. Default: 1m or the file's, and 1h without COMMAND.",
@@ -183,6 +213,10 @@ const OF_SERVE: &[Flag] = &[
         ..JOBS
     },
     Flag {
+        about: "Write the page of the first seed that does not pass, or else of the first.",
+        ..HTML
+    },
+    Flag {
         about: "Directory for the pages, logs and files of runs. Default: target/serve.",
         ..OUT
     },
@@ -215,7 +249,7 @@ const OF_LIVE: &[Flag] = &[
     Flag {
         name: "nemesis",
         value: "FAULT,...",
-        about: "Faults to inject in turn: kill, pause, or (with --start) partition.",
+        about: "Faults to inject in turn: kill, freeze, or (with --start) partition.",
     },
     Flag {
         name: "pid",
@@ -292,12 +326,25 @@ const OF_LIVE: &[Flag] = &[
     FORMAT,
 ];
 
+/// The commands that only `help --all` lists.
+pub const FOR_MAINTAINERS: [&str; 9] = [
+    "regressions",
+    "planted",
+    "rare",
+    "determinism",
+    "footprints",
+    "gossip",
+    "etcd",
+    "speed",
+    "storm",
+];
+
 /// In the order of `help`.
 pub const COMMANDS: &[Command] = &[
     Command {
         name: "run",
-        words: "",
-        about: "Run simulations and check invariants. Without --seeds, uses fresh seeds.",
+        words: "[SEED|A..B]",
+        about: "Run simulations and check invariants. Without a seed, uses fresh seeds.",
         example: "--for 5m --scenario locks --without power-loss",
         flags: &[
             SEEDS,
@@ -314,6 +361,11 @@ pub const COMMANDS: &[Command] = &[
                 ..FORMAT
             },
             OUT,
+            Flag {
+                name: "counters",
+                value: "",
+                about: "Print how often each kind of request, fault and rare path occurred.",
+            },
             Flag {
                 name: "judgements",
                 value: "",
@@ -364,7 +416,7 @@ pub const COMMANDS: &[Command] = &[
         words: "FILE|SEED",
         about: "Print the plan of a seed (hosts, faults, operations) without running it.",
         example: "7 --scenario locks",
-        flags: &[SCENARIO, ONLY, WITHOUT, PLANT],
+        flags: &[SEED, SCENARIO, ONLY, WITHOUT, PLANT],
         run: replay::plan,
     },
     Command {
@@ -373,7 +425,7 @@ pub const COMMANDS: &[Command] = &[
         about: "Run one plan and print its faults, elections and requests.",
         example: "7 --until 5s --log node3=debug",
         flags: &[
-            UNTIL, LOG, TRACE, HTML, SCENARIO, ONLY, WITHOUT, PLANT, FORMAT,
+            SEED, UNTIL, LOG, TRACE, HTML, SCENARIO, ONLY, WITHOUT, PLANT, FORMAT,
         ],
         run: replay::replay,
     },
@@ -382,7 +434,7 @@ pub const COMMANDS: &[Command] = &[
         words: "FILE|SEED",
         about: "Minimize a failing plan while it violates the same invariant. Default time limit: 50 s.",
         example: "0 --plant early-acknowledgement",
-        flags: &[FOR, SCENARIO, ONLY, WITHOUT, PLANT, JOBS, FORMAT, OUT],
+        flags: &[SEED, FOR, SCENARIO, ONLY, WITHOUT, PLANT, JOBS, FORMAT, OUT],
         run: shrink::run,
     },
     Command {
@@ -390,7 +442,7 @@ pub const COMMANDS: &[Command] = &[
         words: "FILE|SEED",
         about: "Print the first violation of a run and the events that led to it.",
         example: "0 --plant early-acknowledgement",
-        flags: &[SCENARIO, ONLY, WITHOUT, PLANT],
+        flags: &[SEED, SCENARIO, ONLY, WITHOUT, PLANT],
         run: replay::explain,
     },
     Command {
@@ -494,7 +546,7 @@ pub const COMMANDS: &[Command] = &[
         name: "serve",
         words: "[FILE|NAME] [-- COMMAND]",
         about: "Put a simulated cluster behind real ports, and test any program under its faults.",
-        example: "--seeds 0..20 --copies 3 -- python3 worker.py",
+        example: "--seeds 0..20 --fail-on all -- python3 worker.py",
         flags: OF_SERVE,
         run: serve::run,
     },
@@ -509,7 +561,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "check history",
         words: "FILE...",
-        about: "Check recorded histories for linearizability: JSON lines, Jepsen's EDN or Jepsen's log.",
+        about: "Check recorded histories for linearizability: JSON lines, or Jepsen's EDN, JSON, log or store directory. `-` is standard input.",
         example: "jepsen.log --html verdict.html",
         flags: OF_HISTORY,
         run: check::run,

@@ -63,9 +63,9 @@ fn lines(bug: &Bug, seeds: &Range<u64>, wrong: &[Report]) -> String {
         Counterpart::Runs(runs) => {
             let (simulated, checks) = (seeds.end - seeds.start, runs.checked_by.join(", "));
             let verdict = if wrong.is_empty() {
-                format!("{simulated} right")
+                format!("{simulated} passed")
             } else {
-                format!("{} WRONG", wrong.len())
+                format!("{} FAILED", wrong.len())
             };
             (verdict, format!("{}, by {checks}", runs.about))
         }
@@ -101,7 +101,7 @@ mod tests {
         let of = |number| RECORD.iter().find(|bug| bug.number == number).unwrap();
         let text = lines(of(15_271), &(0..3), &[]);
         assert!(
-            text.starts_with("#15271  3 right") && text.contains("W1-stream-by-the-log"),
+            text.starts_with("#15271  3 passed") && text.contains("W1-stream-by-the-log"),
             "{text}"
         );
         assert!(lines(of(14_685), &(0..3), &[]).contains("nothing is defragmented"));

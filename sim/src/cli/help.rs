@@ -1,25 +1,35 @@
 //! Help texts: the first screen, each command's flags, and the lists that flags choose from.
 
-use super::commands::{COMMANDS, Command};
+use super::commands::{COMMANDS, Command, FOR_MAINTAINERS};
 use crate::harness::report::invocation;
 use crate::scenarios;
+use crate::tools::fault_names::SYNONYMS;
 use sim_plan::{FaultKind, planted};
 
 const WIDTH: usize = 100;
 
 /// The first screen.
 pub(super) fn usage() -> String {
+    usage_with(|command| !FOR_MAINTAINERS.contains(&command.name))
+}
+
+fn usage_with(is_listed: fn(&&Command) -> bool) -> String {
     let program = invocation();
-    let commands = table(COMMANDS.iter().map(|it| (it.name, it.about)));
+    let commands = table(
+        COMMANDS
+            .iter()
+            .filter(is_listed)
+            .map(|it| (it.name, it.about)),
+    );
 
     format!(
         "Usage: {program} COMMAND [flags]\n\n{commands}
 A seed decides the cluster, the faults and the workload of a run, so every failure can be replayed.
-Start with `run`. A failed run leaves a plan file for `replay`, `shrink` and `explain`.
+Start with `run 7`. A failed run leaves a plan file for `replay`, `shrink` and `explain`.
 
 `COMMAND -h` shows a command's flags and an example, and `version` the release.
 `help scenarios`, `help faults` and `help bugs` list the values of --scenario, --only and --plant.
-`agent [--plant FAULT] FLAGS` runs a real agent for `check live`.
+`help --all` adds the commands for Muster's maintainers. `agent FLAGS` runs a real agent.
 
 Exit codes: 0 passed, 1 a run failed, 2 bad flags or a bad file, 3 nondeterminism, 6 undecided"
     )
@@ -28,6 +38,7 @@ Exit codes: 0 passed, 1 a run failed, 2 bad flags or a bad file, 3 nondeterminis
 /// The list that `help TOPIC` prints.
 pub(super) fn list(topic: &str) -> Option<String> {
     let text = match topic {
+        "--all" | "-all" | "all" => usage_with(|_| true),
         "scenarios" => {
             let all = table(scenarios::ALL.iter().map(|it| (it.name, it.about)));
             let steady = table([(scenarios::STEADY.name, scenarios::STEADY.about)]);
@@ -40,8 +51,9 @@ pub(super) fn list(topic: &str) -> Option<String> {
             )
         }
         "faults" => format!(
-            "For --only and --without:\n{}",
-            table([("", FaultKind::WORDS.join(" ").as_str())])
+            "For --only and --without:\n{}\nEvery command takes these as the same fault:\n  {}",
+            table([("", FaultKind::WORDS.join(" ").as_str())]),
+            SYNONYMS.map(|names| names.join(", ")).join("\n  ")
         ),
         "bugs" => {
             let all = table(planted::ALL.iter().map(|it| (it.name, it.about)));
@@ -90,13 +102,13 @@ pub(super) fn usage_of(command: &Command) -> String {
     let program = invocation().replace("cargo sim", "cargo sim --");
     let codes = match command.name.split(' ').next() {
         Some("check") => {
-            "Exit codes: 0 linearizable, 1 not linearizable, 2 bad flags, a bad file or no cluster, 6 undecided"
+            "Exit codes: 0 passed, 1 not linearizable or the cluster failed, 2 bad flags, a bad file or no cluster, 6 undecided"
         }
         Some("play") => {
-            "Exit codes: 0 as expected, 1 an expectation is not met or a run failed, 2 bad flags or a bad file"
+            "Exit codes: 0 passed, 1 an expectation is not met or a run failed, 2 bad flags or a bad file"
         }
         Some("serve") => {
-            "Exit codes: 0 passed, 1 a run failed, 2 bad flags or a bad file, 6 no verdict"
+            "Exit codes: 0 passed, 1 a run failed, 2 bad flags or a bad file, 6 undecided"
         }
         Some("determinism") => "Exit codes: 0 identical, 2 bad flags, 3 nondeterminism",
         _ => "Exit codes: 0 passed, 1 a run failed, 2 bad flags or a bad file",

@@ -43,7 +43,7 @@ pub enum Exit {
     Usage,
     /// A run was not reproducible.
     Nondeterminism,
-    /// The search ran out of budget, or a served run has no verdict.
+    /// The search ran out of budget, or a run gave no evidence.
     Undecided,
 }
 

@@ -1,6 +1,6 @@
 //! `cargo sim run`.
 
-use super::args::Args;
+use super::args::{Args, parse_seeds};
 use super::choice::{in_turn, jobs_of, out_of, scenarios_of};
 use super::tally::{Tally, junit_case};
 use super::{Exit, Failure, terminal};
@@ -60,9 +60,11 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
         )
     });
     let (mut tally, mut cases, passed) = (Tally::default(), String::new(), terminal::stopwatch());
+    let mut page_command = None;
     let report = |_, mut report: Report| {
         keep_if_failed(&mut report, &out);
         tally.add(&report);
+        page_command = report.has_passed().then(|| report.page_command());
         match format {
             "json" => terminal::print(report.json()),
             "junit" => cases += &junit_case(&report),
@@ -88,6 +90,9 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
         "junit" => terminal::print(tally.junit(name, passed(), &cases)),
         _ => terminal::print(tally.summary(name)),
     }
+    if let Some(command) = page_command.filter(|_| format == "human" && tally.done == 1) {
+        terminal::print(format!("page: {command}"));
+    }
     if seeds.start + tally.done < seeds.end {
         let why = if terminal::should_continue() {
             "time limit reached"
@@ -104,6 +109,9 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
         );
     }
 
+    if args.has("counters") {
+        remark(format, &tally.counters());
+    }
     if args.has("judgements") {
         remark(format, &tally.judgement_table());
     }
@@ -138,12 +146,18 @@ fn label(names: &str) -> String {
 }
 
 fn seeds_of(args: &Args) -> Result<Option<Range<u64>>, Failure> {
-    match (args.seeds("seeds")?, args.number::<u64>("seed")?) {
-        (Some(_), Some(_)) => Err("--seed and --seeds exclude each other".into()),
-        (None, Some(seed)) => Ok(Some(
-            seed..seed.checked_add(1).ok_or("--seed is too large")?,
-        )),
-        (seeds, None) => Ok(seeds),
+    let flags = ["seeds", "seed"]
+        .into_iter()
+        .filter_map(|flag| args.text(flag));
+    let given = Vec::from_iter(args.words.iter().map(String::as_str).chain(flags));
+
+    match given[..] {
+        [] => Ok(None),
+        [file] if file.ends_with(".plan") => {
+            Err(format!("{file} is a plan file; run it with `replay`").into())
+        }
+        [seeds] => Ok(Some(parse_seeds(seeds)?)),
+        _ => Err("name one seed or one range: --seed and --seeds exclude each other".into()),
     }
 }
 

@@ -2,6 +2,7 @@
 
 use super::floors;
 use crate::harness::Report;
+use muster_checker::counted;
 use sim_invariants::table::{INVARIANTS, Invariant};
 use sim_plan::rare::{BUGGIFY_POINTS, PLACES};
 use sim_record::judgements::Judgements;
@@ -9,6 +10,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 type Sums = BTreeMap<&'static str, u64>;
+
+/// A sentence names so many kinds of faults.
+const MAX_NAMED_FAULTS: usize = 6;
 
 #[derive(Debug, Default)]
 pub struct Tally {
@@ -97,40 +101,38 @@ impl Tally {
         ]
     }
 
-    /// The final summary.
+    /// The verdict, and what it rests on.
     pub fn summary(&self, scenario: &str) -> String {
-        let counts: Vec<String> = self
-            .counts
-            .iter()
-            .map(|(name, n)| format!("{name} {n}"))
-            .collect();
-        let Tally {
-            done,
-            wrong,
-            virtual_seconds,
-            events,
-            ..
-        } = self;
-        let (right, counts) = (done - wrong.len() as u64, counts.join(", "));
+        let passed = self.done - self.wrong.len() as u64;
+        let invariants = self.judgements.values().filter(|it| it.judged > 0).count();
+        let observations: u64 = self.judgements.values().map(|it| it.judged).sum();
+
         let mut text = format!(
-            "{scenario}: {right} of {done} runs right; {virtual_seconds:.0} virtual seconds, {events} events; {counts}"
+            "{scenario}: {passed} of {} runs passed\nChecked {} against {} in {:.0} simulated seconds, {}.",
+            self.done,
+            counted(observations as usize, "observation"),
+            counted(invariants, "invariant"),
+            self.virtual_seconds,
+            under_faults(&self.faults),
         );
-        if !self.faults.is_empty() {
-            text += &format!("\nfaults: {}", by_count(&self.faults));
+        if !self.wrong.is_empty() {
+            text += &format!("\nfailed seeds: {:?}", self.wrong);
         }
-        if !self.reached.is_empty() {
-            text += &format!(
-                "\nrare paths, {} of {}: {}",
-                self.reached.len(),
-                BUGGIFY_POINTS.len() + PLACES.len(),
-                by_count(&self.reached)
-            );
-        }
-        if wrong.is_empty() {
-            text
-        } else {
-            format!("{text}\nfailed seeds: {wrong:?}")
-        }
+        text
+    }
+
+    /// How often each kind of request, fault and rare path occurred.
+    pub fn counters(&self) -> String {
+        let counts = Vec::from_iter(self.counts.iter().map(|(name, n)| format!("{name} {n}")));
+        format!(
+            "counts: events {}, {}\nfaults: {}\nrare paths, {} of {}: {}",
+            self.events,
+            counts.join(", "),
+            by_count(&self.faults),
+            self.reached.len(),
+            BUGGIFY_POINTS.len() + PLACES.len(),
+            by_count(&self.reached)
+        )
     }
 
     /// The whole document around the [`junit_case`]s of all runs.
@@ -180,11 +182,33 @@ fn add(sums: &mut Sums, more: &Sums) {
     }
 }
 
+/// The end of a sentence about a pass, such as `under 3 faults (crash 2, freeze 1)`.
+pub(super) fn under_faults(faults: &BTreeMap<&str, u64>) -> String {
+    let mut kinds = most_frequent_first(faults);
+    if kinds.is_empty() {
+        return "without any fault".to_owned();
+    }
+
+    let others = kinds.len().saturating_sub(MAX_NAMED_FAULTS);
+    if others > 0 {
+        kinds.truncate(MAX_NAMED_FAULTS);
+        kinds.push(format!("and {}", counted(others, "other kind")));
+    }
+
+    let all: u64 = faults.values().sum();
+    format!(
+        "under {} ({})",
+        counted(all as usize, "fault"),
+        kinds.join(", ")
+    )
+}
+
 fn by_count(sums: &Sums) -> String {
-    let mut all: Vec<_> = sums.iter().collect();
+    most_frequent_first(sums).join(", ")
+}
+
+fn most_frequent_first(sums: &BTreeMap<&str, u64>) -> Vec<String> {
+    let mut all = Vec::from_iter(sums);
     all.sort_by_key(|(_, n)| std::cmp::Reverse(**n));
-    all.iter()
-        .map(|(name, n)| format!("{name} {n}"))
-        .collect::<Vec<_>>()
-        .join(", ")
+    all.iter().map(|(name, n)| format!("{name} {n}")).collect()
 }

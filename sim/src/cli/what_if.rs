@@ -65,15 +65,15 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
     terminal::print(if json {
         figures.json().to_string()
     } else {
-        figures.table()
+        format!("{}\n\n{}", figures.table(), figures.verdict())
     });
     if let Some((path, page)) = html.zip(page) {
         let title = format!(
             "{word}: {}",
             if figures.is_as_expected() {
-                "as expected"
+                "passed"
             } else {
-                "NOT as expected"
+                "FAILED"
             }
         );
         write_page(

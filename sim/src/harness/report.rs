@@ -143,19 +143,14 @@ impl Report {
     /// The verdict as one word.
     pub fn verdict(&self) -> &'static str {
         match (self.has_passed(), self.is_truncated) {
-            (false, _) => "WRONG",
+            (false, _) => "FAILED",
             (true, true) => "unfinished",
-            (true, false) => "right",
+            (true, false) => "passed",
         }
     }
 
     /// A one-line summary.
     pub fn line(&self) -> String {
-        let counts: Vec<String> = self
-            .counts
-            .iter()
-            .map(|(name, n)| format!("{name}={n}"))
-            .collect();
         let Footprint {
             hash,
             events,
@@ -164,9 +159,8 @@ impl Report {
         } = &self.footprint;
         let (verdict, seconds) = (self.verdict(), lasted.as_secs_f64());
         format!(
-            "seed {:>5} {verdict} {seconds:.1} s, {events} events, hash {hash:032x} {}",
-            self.plan.seed,
-            counts.join(" ")
+            "seed {:>5} {verdict} {seconds:.1} s, {events} events, hash {hash:032x}",
+            self.plan.seed
         )
     }
 
@@ -210,11 +204,18 @@ impl Report {
             .map(|(id, it)| (*id, json!({"judged": it.judged, "excused": it.excused})))
             .collect();
 
+        // Programs depend on these values.
+        let verdict = match (self.has_passed(), self.is_truncated) {
+            (false, _) => "wrong",
+            (true, true) => "unfinished",
+            (true, false) => "right",
+        };
+
         json!({
             "seed": self.plan.seed,
             "scenario": self.plan.scenario,
             "planted": self.plan.planted,
-            "verdict": self.verdict().to_lowercase(),
+            "verdict": verdict,
             "invariant": self.main_violation().map(|violation| violation.id),
             "violations": self.violations.iter().map(ToString::to_string).collect::<Vec<_>>(),
             "virtual_seconds": self.footprint.lasted.as_secs_f64(),

@@ -192,7 +192,7 @@ fn report_abort(first_panic: &str) {
         return;
     };
     let (scenario, seed) = (plan.scenario, plan.seed);
-    eprintln!("seed {seed} of {scenario} WRONG, and aborts the process: {first_panic}");
+    eprintln!("seed {seed} of {scenario} FAILED, and aborts the process: {first_panic}");
 
     let path = std::env::temp_dir().join(format!("{scenario}-{seed}-aborted.plan"));
     match plan.save(&path) {
@@ -358,7 +358,7 @@ mod tests {
 
         let errors = String::from_utf8_lossy(&child.stderr);
         assert_eq!(child.status.code(), None, "{errors}");
-        assert!(errors.contains("seed 41 of chaos WRONG"), "{errors}");
+        assert!(errors.contains("seed 41 of chaos FAILED"), "{errors}");
         assert!(errors.contains("the first"), "{errors}");
         assert!(plan.unwrap().contains("seed 41"));
     }

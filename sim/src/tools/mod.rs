@@ -1,6 +1,7 @@
 //! Tools on top of the scenarios: parallel runs, shrinking, explanations, regression plans and measurements.
 
 pub mod explain;
+pub(crate) mod fault_names;
 pub mod mass_restart;
 pub mod parallel;
 pub mod regressions;

@@ -3,6 +3,7 @@
 use super::file::WhatIf;
 use crate::harness::fault::ActiveFault;
 use crate::harness::{Cluster, RealAgent};
+use crate::tools::fault_names;
 use sim_record::syntax::Line;
 use sim_record::{Crash, Fault, FaultTarget, HostId};
 use sim_world::runtime::KernelWait;
@@ -12,8 +13,7 @@ use std::time::Duration;
 
 /// Target names that are not zones.
 pub const GROUPS: [&str; 4] = ["leader", "servers", "clients", "all"];
-const VERBS: &str =
-    "cut, unlink, crash, power-loss, restart, freeze, slow-disk, slow-cpu, loss or delay";
+const VERBS: &str = "partition, unlink, process-crash, power-loss, stop, freeze, slow-disk, slow-cpu, loss or delay";
 
 #[derive(Debug, Clone, PartialEq)]
 enum WhatIfTarget {
@@ -60,12 +60,13 @@ impl WhatIfEvent {
         }
         let mut line = Line::new(what);
         let (verb, target) = (line.word("a fault")?, read_target(&mut line, story));
-        let kind = match verb {
-            "cut" => WhatIfFault::Cut,
+        let kind = match fault_names::among(verb, &["partition", "process-crash", "stop", "freeze"])
+        {
+            "partition" => WhatIfFault::Cut,
             "unlink" => WhatIfFault::Unlink(read_target(&mut line, story)?),
-            "crash" => WhatIfFault::Crash(Crash::Process),
+            "process-crash" => WhatIfFault::Crash(Crash::Process),
             "power-loss" => WhatIfFault::Crash(Crash::Power),
-            "restart" => WhatIfFault::Restart,
+            "stop" => WhatIfFault::Restart,
             "freeze" => WhatIfFault::Freeze,
             "slow-disk" => WhatIfFault::SlowDisk(line.read()?),
             "slow-cpu" => WhatIfFault::SlowCpu(

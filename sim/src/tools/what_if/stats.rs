@@ -119,7 +119,7 @@ pub fn annotate(page: &mut Page, story: &WhatIf, seed: u64, run: &Result<Measure
             "{leader}, {elections}, {alarms}.{}",
             run.violations
                 .first()
-                .map(|it| format!("\nWRONG by {it}"))
+                .map(|it| format!("\nFAILED by {it}"))
                 .unwrap_or_default()
         )
     });
@@ -145,7 +145,7 @@ impl<'a> WhatIfStats<'a> {
     pub fn add(&mut self, seed: u64, run: Result<Measured, String>) {
         let problem = run.as_ref().map_or_else(
             |why| Some(why.clone()),
-            |run| run.violations.first().map(|it| format!("WRONG by {it}")),
+            |run| run.violations.first().map(|it| format!("FAILED by {it}")),
         );
         self.problems
             .extend(problem.map(|problem| format!("seed {seed}: {problem}")));
@@ -266,6 +266,19 @@ impl<'a> WhatIfStats<'a> {
             ));
         }
         all
+    }
+
+    /// The verdict in a sentence.
+    pub fn verdict(&self) -> String {
+        let seeds = counted(self.runs.len(), "seed");
+        if self.is_as_expected() {
+            let expectations = counted(self.findings().len(), "expectation");
+            format!(
+                "Passed: {seeds} met {expectations} and Muster's invariants, under the scenario's faults."
+            )
+        } else {
+            "Failed: an expectation is not met, or a run went wrong.".to_owned()
+        }
     }
 
     /// The results as a table.

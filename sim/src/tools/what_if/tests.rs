@@ -130,7 +130,10 @@ fn a_mistake_is_reported_with_its_line_and_rule() {
             fault("cut b").as_str(),
             "line 5: \"b\" must be a zone (a), an agent such as a-server-1",
         ),
-        (&fault("burn a"), "line 5: \"burn\" must be cut, unlink"),
+        (
+            &fault("burn a"),
+            "line 5: \"burn\" must be partition, unlink",
+        ),
         (&fault("loss a 5"), "line 5: \"5\" must be a share"),
         (
             &fault("cut a").replace("2s", "20s"),
