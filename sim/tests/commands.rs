@@ -551,6 +551,15 @@ fn the_plans_of_0_4_0_are_read_whole_and_run() {
     for (file, plan) in plans {
         let stored = std::fs::read_to_string(&file).unwrap();
         let read = plan.to_string();
+
+        // A script's plan has no faults or programs. They are generated if its scenario has become a preset.
+        if count(&stored, "servers ") == 0 {
+            assert!(
+                stored.contains(&format!("\nseed {}\n", plan.seed)),
+                "{file:?}"
+            );
+            continue;
+        }
         for start in ["fault ", "program ", "at "] {
             assert_eq!(count(&read, start), count(&stored, start), "{file:?}");
         }
