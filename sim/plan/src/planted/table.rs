@@ -2,8 +2,8 @@
 
 use super::{Planted, planted};
 use crate::fault_kind::FaultKind::{
-    Clock, Clog, DiskErrors, DiskFull, Freeze, PowerLoss, ProcessCrash, Protocol, Rename, Reset,
-    Transfer,
+    Clock, Clog, Delay, DiskErrors, DiskFull, Freeze, PowerLoss, ProcessCrash, Protocol, Rename,
+    Reset, Stop, Transfer,
 };
 use crate::{FaultKind, Logs, ScenarioOverrides};
 
@@ -244,13 +244,14 @@ pub const ALL: &[Planted] = &[
     planted("uncounted-later-term", "core", &["H4-majority-elects", "H5-deadlock-has-way-out"], 400)
         .with_features()
         .about("a pre-vote that is refused only for a later term does not count, so the best log never campaigns"),
-    planted("removed-too-soon", "core", &["H4-majority-elects", "H5-deadlock-has-way-out"], 600)
+    planted("removed-too-soon", "core", &["R12-liveness", "H4-majority-elects", "H5-deadlock-has-way-out"], 600)
         .with_features()
         .about("a server whose own removal is uncommitted does not campaign, although only it can win"),
     planted("valid-until-reaped", "tokens", &["T5-expired-tokens-go"], 10)
         .with_features()
         .about("a token that has expired works until the leader deletes it"),
     planted("unlisted-calls", "chaos", &["K6-at-most-once", "Q5-write-by-the-log"], 300)
+        .only(&[Stop, Delay])
         .with_features()
         .about("a graceful shutdown does not list the RPCs that it has started, so a write is sent again"),
     planted("counted-cancelled-frame", "chaos", &["M1-no-panic"], 300)
