@@ -184,7 +184,7 @@ fn add(sums: &mut Sums, more: &Sums) {
 
 /// The end of a sentence about a pass, such as `under 3 faults (crash 2, freeze 1)`.
 pub(super) fn under_faults(faults: &BTreeMap<&str, u64>) -> String {
-    let mut kinds = most_frequent_first(faults);
+    let mut kinds = sorted_by_count(faults);
     if kinds.is_empty() {
         return "without any fault".to_owned();
     }
@@ -204,10 +204,10 @@ pub(super) fn under_faults(faults: &BTreeMap<&str, u64>) -> String {
 }
 
 fn by_count(sums: &Sums) -> String {
-    most_frequent_first(sums).join(", ")
+    sorted_by_count(sums).join(", ")
 }
 
-fn most_frequent_first(sums: &BTreeMap<&str, u64>) -> Vec<String> {
+fn sorted_by_count(sums: &BTreeMap<&str, u64>) -> Vec<String> {
     let mut all = Vec::from_iter(sums);
     all.sort_by_key(|(_, n)| std::cmp::Reverse(**n));
     all.iter().map(|(name, n)| format!("{name} {n}")).collect()

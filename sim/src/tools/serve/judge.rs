@@ -24,7 +24,7 @@ pub(super) struct ProgramJudge {
     client_names: BTreeMap<HostId, String>,
     patterns: Option<LeaderPatterns>,
     pub facts: ClusterFacts,
-    longest_takeover: Duration,
+    max_takeover_time: Duration,
     habits: BTreeMap<HostId, ClientHabits>,
     locks: LockWatch,
     pub leaders: LeaderWatch,
@@ -55,7 +55,7 @@ impl ProgramJudge {
                 .sessions
                 .values()
                 .map(|session| session.takeover_time());
-            self.longest_takeover = takeovers.fold(self.longest_takeover, Duration::max);
+            self.max_takeover_time = takeovers.fold(self.max_takeover_time, Duration::max);
             self.facts = facts;
         }
 
@@ -121,7 +121,7 @@ impl ProgramJudge {
 
     /// How long a program may take to recover, given the sessions that it has used.
     pub fn recovery_time(&self) -> Duration {
-        (RECOVERY_MARGIN + self.longest_takeover).min(MAX_RECOVERY_TIME)
+        (RECOVERY_MARGIN + self.max_takeover_time).min(MAX_RECOVERY_TIME)
     }
 
     /// Notes the symptoms that have outlasted both the last fault and their own start by `within`. Returns those that
