@@ -229,7 +229,7 @@ pub const INVARIANTS: &[Invariant] = &[
         "while a crowd of abusive clients is the only fault, every other client is served within 2 s"),
     unproven("O1-own-checks-count", "in an outage an agent applies its own check results"),
     unproven("O2-told-in-time", "watches resume promptly afterwards"),
-    unproven("T1-one-bootstrap", "ACL bootstrap succeeds only once"),
+    unproven("T1-one-bootstrap", "ACL bootstrap succeeds only once, and once more after a reset"),
     proven("T2-revoked-tokens-end", "a revoked token stops working"),
     unproven("T3-closed-stays-closed", "an unknown token never works"),
     unproven("T4-living-tokens-work", "a valid token works"),

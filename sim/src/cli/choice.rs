@@ -37,6 +37,7 @@ pub fn scenarios_of(args: &Args) -> Result<Vec<Scenario>, String> {
             for name in names.split(',') {
                 match name {
                     "all" => named.extend(&fitting),
+                    "mix" => named.extend(scenarios::default_mix().into_iter().filter(obeys)),
                     _ => named.push(Scenario::find(name)?),
                 }
             }

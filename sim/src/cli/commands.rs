@@ -25,7 +25,7 @@ const SEEDS: Flag = Flag {
 const SCENARIO: Flag = Flag {
     name: "scenario",
     value: "NAME",
-    about: "Scenario to run. Several (a,b) or `all` alternate by seed. `help scenarios` lists them.",
+    about: "Scenario to run. Several (a,b), `all` or `mix` alternate by seed. `help scenarios` lists them.",
 };
 const PLANT: Flag = Flag {
     name: "plant",

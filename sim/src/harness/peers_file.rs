@@ -1,6 +1,6 @@
 //! The `peers.json` that an operator puts on a server's disk.
 
-use crate::harness::script::note;
+use crate::harness::script::{note, put_file};
 use muster_model::NodeId;
 use serde_json::{Value, json};
 use sim_record::HostId;
@@ -17,14 +17,7 @@ pub(crate) fn put(host: HostId, listed: impl IntoIterator<Item = (NodeId, HostId
     let text = Value::from_iter(listed.into_iter().map(peer)).to_string();
     note(format!("{FILE} of {host} is {text}"));
 
-    world::with(|w| {
-        // The operator's own writes meet no injected error.
-        let disk = &mut w.host(host).disk_state;
-        let hardware = std::mem::take(&mut disk.hardware);
-        let written = disk.put(RAFT_DIRECTORY, FILE, text.as_bytes());
-        disk.hardware = hardware;
-        written.expect("a healthy disk with free space");
-    });
+    put_file(host, RAFT_DIRECTORY, FILE, text.as_bytes());
 }
 
 /// Whether the server on `host` has neither applied its file nor set it aside.

@@ -32,6 +32,17 @@ pub fn generated_plan() -> Plan {
     Plan { latency, ..plan }
 }
 
+/// Writes a file as an operator does, who meets no injected error.
+pub(crate) fn put_file(host: HostId, directory: &str, name: &str, content: &[u8]) {
+    world::with(|w| {
+        let disk = &mut w.host(host).disk_state;
+        let hardware = std::mem::take(&mut disk.hardware);
+        let written = disk.put(directory, name, content);
+        disk.hardware = hardware;
+        written.expect("a healthy disk with free space");
+    });
+}
+
 /// Writes a setting into the configuration that the agent of `host` starts with.
 pub fn configure(host: HostId, key: &str, value: Value) {
     world::with(|w| {

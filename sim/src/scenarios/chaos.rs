@@ -73,6 +73,14 @@ pub const NEW_KEYS: FaultProfile = FaultProfile {
     ..OPERATOR
 };
 
+/// A live migration in every plan.
+pub(crate) const MIGRATIONS: FaultProfile = FaultProfile {
+    runbooks: &[FaultKind::Migration],
+    // A migration is drawn at half of this rate.
+    runbook_ppm: 2_000_000,
+    ..OPERATOR
+};
+
 /// The simulator's benchmark: three servers under a steady load, without faults.
 pub const STEADY: FaultProfile = FaultProfile {
     kinds: &[],

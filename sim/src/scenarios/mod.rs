@@ -290,14 +290,41 @@ const ALIASES: [Scenario; 2] = [
     },
 ];
 
-/// The share of the core tier in [`default_mix`], in places of one scenario. Its runs are the cheapest.
-const CORE_PLACES: usize = 16;
+/// The places of each scenario in [`default_mix`], where it has more than one.
+///
+/// The core tier's runs are the cheapest, and get about a third of the CPU time. Most presets of `chaos` share its
+/// workload, so the other workloads get more places than each of those.
+const PLACES: [(&str, usize); 9] = [
+    ("core", 80),
+    ("catalog", 4),
+    ("chaos", 3),
+    ("in-doubt", 2),
+    ("migrations", 3),
+    ("everything", 2),
+    ("locks", 2),
+    ("changes", 2),
+    ("together", 2),
+];
 
 /// What a search runs unless it is told otherwise: both tiers, without the scenarios that have a script.
 pub(crate) fn default_mix() -> Vec<Scenario> {
     let generated = ALL.iter().filter(|it| it.profile.is_some()).copied();
-    generated.chain([CORE; CORE_PLACES]).collect()
+
+    // Each scenario's places are spread evenly, so that a short search has the same shares as a long one.
+    let mut places = Vec::new();
+    for scenario in generated.chain([MIGRATIONS, CORE]) {
+        let listed = PLACES.iter().find(|(name, _)| *name == scenario.name);
+        let count = listed.map_or(1, |(_, count)| *count);
+        let offset = places.len();
+        places.extend((0..count).map(|n| ((n * 1_000 + offset * 31 % 1_000) / count, scenario)));
+    }
+
+    places.sort_by_key(|(position, _)| *position);
+    places.into_iter().map(|(_, scenario)| scenario).collect()
 }
+
+const MIGRATIONS: Scenario = preset("migrations", &chaos::MIGRATIONS)
+    .about("chaos during a live migration, with faults in both clusters");
 
 /// Not among [`ALL`], which runs the whole agent.
 const CORE: Scenario = with_profile("core", &core::PROFILE, |plan| Box::pin(core::core(plan)))
@@ -316,7 +343,7 @@ impl Scenario {
     pub fn named(name: &str) -> Option<Scenario> {
         ALL.iter()
             .copied()
-            .chain([STEADY, PRIMARY_GONE, CORE])
+            .chain([STEADY, PRIMARY_GONE, CORE, MIGRATIONS])
             .chain(ALIASES)
             .find(|scenario| scenario.name == name)
     }

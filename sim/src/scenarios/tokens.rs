@@ -1,10 +1,11 @@
 //! ACLs under faults: several operators bootstrap at once, the winner creates and revokes tokens, and other clients try
 //! those tokens, an invented one and none at every agent.
 
-use crate::harness::script::{configure, cut, heal, insist, request};
+use crate::harness::real_agent::leader_state;
+use crate::harness::script::{configure, cut, heal, insist, put_file, request};
 use crate::harness::workload::{Connection, Reply};
 use crate::harness::{Cluster, Findings, RealAgent};
-use futures_util::future::try_join_all;
+use futures_util::future::{join_all, try_join_all};
 use hyper::Method;
 use muster_model::{AclId, Timestamp};
 use muster_runtime::Runtime;
@@ -12,7 +13,7 @@ use serde_json::{Value, json};
 use sim_invariants::availability::{Availability, since};
 use sim_plan::{FaultKind, FaultProfile, Plan, ScenarioOverrides};
 use sim_record::judgements::{judged, judges};
-use sim_record::{HostId, Prng, Violation};
+use sim_record::{Crash, Fault, FaultTarget, HostId, Prng, Violation};
 use sim_world::runtime::{KernelWait, Sim};
 use sim_world::{self as world, now};
 use std::collections::BTreeMap;
@@ -54,6 +55,8 @@ const AFTERWARDS: Duration = Duration::from_secs(45);
 const TTL: u64 = 3;
 /// About when a token is used for the last time before it expires.
 const BEFORE_EXPIRY: Duration = Duration::from_millis(100);
+/// How long the leader is down after a reset of the bootstrap, and then has to return.
+const RESET_PAUSE: Duration = Duration::from_secs(4);
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The probe requests, and whether the leader serves each.
@@ -233,10 +236,8 @@ pub async fn tokens(plan: Arc<Plan>) -> Findings {
     for task in tasks {
         task.await.expect("users' hosts have no faults");
     }
-    let state = cluster
-        .leader()
-        .and_then(|leader| Some(cluster.agent(leader)?.0.raft()?.view().state.clone()))
-        .unwrap_or_default();
+    let stored = bootstrap_tokens(&cluster);
+    let after_reset = reset_bootstrap(&cluster, &plan).await;
     let manager = shared
         .lock()
         .expect("no panic while held")
@@ -245,11 +246,6 @@ pub async fn tokens(plan: Arc<Plan>) -> Findings {
         .map(|host| secret(host.0.into()));
     let in_outage = outage(&plan, &manager.unwrap_or_default(), down_policy == "deny").await;
     let mut shared = shared.lock().expect("no panic while held");
-    let stored = state
-        .acl()
-        .tokens()
-        .filter(|token| token.spec.description.starts_with("Bootstrap"))
-        .count();
 
     judged("T1-one-bootstrap", 1);
     judged("T8-down-policy", plan.agents().len());
@@ -260,6 +256,7 @@ pub async fn tokens(plan: Arc<Plan>) -> Findings {
         );
         shared.blame("T1-one-bootstrap", message);
     }
+    after_reset.unwrap_or_else(|message| shared.blame("T1-one-bootstrap", message));
     in_outage.unwrap_or_else(|message| shared.blame("T8-down-policy", message));
 
     let record = world::with(|w| w.take_record());
@@ -275,6 +272,52 @@ pub async fn tokens(plan: Arc<Plan>) -> Findings {
     Findings {
         violations: shared.violations.clone(),
         counts: shared.counts.clone(),
+    }
+}
+
+/// How many tokens a bootstrap has created, by the leader's state.
+fn bootstrap_tokens(cluster: &Cluster<RealAgent>) -> usize {
+    let state = leader_state(cluster).unwrap_or_default();
+    let tokens = state.acl().tokens();
+    tokens
+        .filter(|token| token.spec.description.starts_with("Bootstrap"))
+        .count()
+}
+
+/// Every server gets the reset file, and every agent is asked to bootstrap, before and after the leader loses power.
+/// That must yield one more token, although the other servers keep their files.
+async fn reset_bootstrap(cluster: &Cluster<RealAgent>, plan: &Plan) -> Result<(), String> {
+    let agents = plan.agents();
+    let bootstrap =
+        async |agent: &HostId| request(*agent, Method::PUT, "acl/bootstrap", &json!({})).await;
+
+    let (_, refusal) = bootstrap(&agents[0]).await?;
+    let mut index = refusal.to_string();
+    index.retain(|it| it.is_ascii_digit());
+    for server in &plan.servers {
+        put_file(*server, "data", "acl-bootstrap-reset", index.as_bytes());
+    }
+
+    let power_loss = async {
+        let delay = Prng::new(plan.seed, "bootstrap reset", 0).millis(0..30);
+        KernelWait::after(delay).await;
+
+        let leader = FaultTarget::At(cluster.leader().unwrap_or(plan.servers[0]));
+        let injected = cluster
+            .faults
+            .inject(&Fault::Crash(leader, Crash::Power), None);
+        KernelWait::after(RESET_PAUSE).await;
+        cluster.faults.heal(injected);
+        KernelWait::after(RESET_PAUSE).await;
+    };
+    tokio::join!(biased; join_all(agents.iter().map(bootstrap)), power_loss);
+    join_all(agents.iter().map(bootstrap)).await;
+
+    match bootstrap_tokens(cluster) {
+        2 => Ok(()),
+        stored => Err(format!(
+            "after one reset {stored} bootstrap tokens are stored"
+        )),
     }
 }
 

@@ -463,6 +463,7 @@ fn acl(path: &[&str], body: &Value, is_delete: bool) -> Option<AclCommand> {
     let spec = TokenSpec {
         description: description.clone(),
         links: links(body),
+        local: body["Local"] == true,
         ..TokenSpec::default()
     };
     Some(match path {

@@ -39,6 +39,8 @@ struct ModelJoinToken {
     expires: Timestamp,
     /// Whether it has neither a number of uses nor a name pattern.
     is_plain: bool,
+    /// How many more nodes it admits, if it is reusable.
+    uses_left: Option<u32>,
     /// Whether it is used up or withdrawn.
     is_spent: bool,
 }
@@ -99,6 +101,9 @@ impl IdentityModel {
             Some(Some(token)) if token.is_spent => "its join token is spent",
             Some(Some(token)) if token.expires <= now => "its join token has expired",
             Some(Some(token)) if token.role != node.role => "its join token is for another role",
+            Some(Some(token)) if token.uses_left.is_some() && self.revoked.contains(&name) => {
+                "it is revoked, and its join token is reusable"
+            }
             Some(Some(token)) if token.is_plain && holder.is_some() => "its name is taken",
             _ => return None,
         };
@@ -130,7 +135,7 @@ impl IdentityModel {
                     token.is_spent = true;
                 }
             }
-            IdentityCommand::Enroll { node, join_token } => self.enroll(node, *join_token, server),
+            IdentityCommand::Enroll { node, join_token } => self.enroll(node, *join_token),
             IdentityCommand::RevokeNode(name) => self.revoke(lowercase(name)),
             IdentityCommand::Rotate { replaces, root, .. } => {
                 if let Some(ca) = &mut self.ca
@@ -199,7 +204,7 @@ impl IdentityModel {
         }
     }
 
-    fn enroll(&mut self, node: &EnrolledNode, join_token: Option<SecretDigest>, server: &Self) {
+    fn enroll(&mut self, node: &EnrolledNode, join_token: Option<SecretDigest>) {
         if self.is_enrolled(node) {
             return;
         }
@@ -207,11 +212,8 @@ impl IdentityModel {
         if let Some(digest) = join_token
             && let Some(token) = self.join_tokens.get_mut(&digest)
         {
-            let is_used_up = server
-                .join_tokens
-                .get(&digest)
-                .is_some_and(|it| it.is_spent);
-            token.is_spent = token.is_plain || is_used_up;
+            token.uses_left = token.uses_left.map(|left| left.saturating_sub(1));
+            token.is_spent = token.uses_left.is_none_or(|left| left == 0);
         }
 
         let name = lowercase(&node.name);
@@ -278,7 +280,10 @@ impl From<&EnrolledNode> for ModelEnrollment {
 
 impl From<&StoredJoinToken> for ModelJoinToken {
     fn from(token: &StoredJoinToken) -> ModelJoinToken {
+        let (uses, used) = (token.fields.uses, token.fields.used);
+
         ModelJoinToken {
+            uses_left: (uses > 1).then(|| uses.saturating_sub(used)),
             role: token.role,
             expires: token.expires,
             is_plain: token.fields == Default::default(),

@@ -1,6 +1,7 @@
 //! The model of a token's permissions, with the default policy `deny`. It reads rules in JSON only.
 
 use super::AclModel;
+use crate::api::PRIMARY;
 use muster_acl::{GLOBAL_MANAGEMENT, GLOBAL_READ_ONLY, PolicyTemplate};
 use muster_state::acl::AclLinks;
 use serde_json::Value;
@@ -166,10 +167,13 @@ impl Permissions {
 }
 
 impl AclModel {
-    /// The permissions of a secret in a datacenter; `None` if there is no such token.
+    /// The permissions in `datacenter` of a secret of the primary; `None` if there is no such token.
     pub fn permissions(&self, secret: &str, datacenter: &str) -> Option<Permissions> {
         let mut permissions = Permissions::default();
         match self.token_of(secret) {
+            Some((_, token)) if token.spec.local && datacenter != PRIMARY => {
+                return self.permissions("anonymous", datacenter);
+            }
             Some((_, token)) => permissions.grant_links(self, &token.spec.links, datacenter),
             None if secret == "anonymous" => {}
             None => return None,

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use sim_plan::outsiders::is_remote;
 use sim_plan::{Feature, Plan};
 use sim_record::judgements::judged;
-use sim_record::{Crash, Fault, FaultTarget, HostId};
+use sim_record::{Crash, Fault, FaultTarget, HostId, Prng};
 use sim_world as world;
 use sim_world::runtime::{JoinHandle, KernelWait};
 use std::cell::RefCell;
@@ -43,6 +43,8 @@ struct Inventory {
     agent_tokens: BTreeMap<HostId, String>,
     /// The unused join tokens that the first server has printed.
     invitations: Vec<NewJoinToken>,
+    /// The reusable join token of new client agents, until it has turned one away.
+    shared_token: Option<Value>,
     /// The host and the disk of the server that has printed them.
     inviter: Option<(HostId, u32)>,
     /// The hosts that were given one of them, until their agents have started.
@@ -160,6 +162,7 @@ pub(crate) fn note_refusal(host: HostId, error: &str) {
             "needs -join-token",
             "admits no more servers",
         ]) {
+            inventory.shared_token = None;
             inventory.turned_away.insert(host);
             inventory.started.remove(&installation);
         }
@@ -305,7 +308,9 @@ impl Operator {
         } else if has_enrolled_again(host) {
             note_readmission(host);
         } else if lacks_credentials(host) {
-            if self.plan.has(Feature::Secure) {
+            if self.shares_join_token(host) {
+                self.give_shared_token(host).await?;
+            } else if self.plan.has(Feature::Secure) {
                 self.give_join_token(host).await?;
             } else {
                 self.give_node_token(host, &installation.2).await?;
@@ -356,6 +361,31 @@ impl Operator {
 
         note(format!("{host} gets a join token"));
         configure(host, "join_token", token);
+        Ok(())
+    }
+
+    /// Whether `host` comes from an image that has a reusable join token. The previous release has none.
+    fn shares_join_token(&self, host: HostId) -> bool {
+        let plan = &self.plan;
+        let has_image = Prng::new(plan.seed, "reusable-join-token", 0).chance(400_000);
+
+        has_image
+            && plan.has(Feature::Secure)
+            && plan.older.is_empty()
+            && plan.clients.contains(&host)
+    }
+
+    /// It has fewer uses than most plans have client agents, so that they race for the last one.
+    async fn give_shared_token(&mut self, host: HostId) -> Result<(), Abandoned> {
+        if INVENTORY.with_borrow(|inventory| inventory.shared_token.is_none()) {
+            let body = json!({"Role": NodeRole::Client, "Uses": 2, "NamePattern": "*"});
+            let token = self.insist("PUT operator/join-token", &body).await?["Token"].take();
+            INVENTORY.with_borrow_mut(|inventory| _ = inventory.shared_token.get_or_insert(token));
+        }
+
+        let token = INVENTORY.with_borrow(|inventory| inventory.shared_token.clone());
+        note(format!("{host} gets the reusable join token"));
+        configure(host, "join_token", token.expect("it was just checked"));
         Ok(())
     }
 

@@ -29,6 +29,8 @@ pub const PROFILE: FaultProfile = FaultProfile {
 };
 /// How long all servers are down in runs with an outage.
 const OUTAGE: Duration = Duration::from_secs(600);
+/// When every instance has asked to be registered.
+const REGISTERED_BY: Duration = Duration::from_secs(5);
 /// One run in this many has an outage.
 const OUTAGES: u64 = 16;
 
@@ -111,8 +113,9 @@ fn aim_at_ttls(plan: &mut Plan, overrides: &ScenarioOverrides) {
         };
 
         let lasts = ttl.mul_f64(*rng.pick(&[0.7, 1.0, 1.3])) + rng.millis(0..3_000);
-        let at = rng.millis(8_000..PROFILE.lasts.as_millis() as u64);
-        if at + lasts <= plan.storm && rng.chance(400_000) {
+        let latest = plan.storm.min(PROFILE.lasts).saturating_sub(lasts);
+        if latest > REGISTERED_BY && rng.chance(500_000) {
+            let at = rng.duration(&(REGISTERED_BY..latest));
             let fault = Fault::Freeze(FaultTarget::At(agent));
             plan.scheduled_faults
                 .push(ScheduledFault { at, lasts, fault });
@@ -181,7 +184,7 @@ fn generate_failures(rng: &mut Prng, until: Duration, pace: u32) -> Vec<(Duratio
 }
 
 fn generate_orders(rng: &mut Prng, until: Duration) -> Vec<(Duration, Op)> {
-    let (mut tag, mut at) = (1, rng.millis(500..5_000));
+    let (mut tag, mut at) = (1, rng.millis(500..REGISTERED_BY.as_millis() as u64));
     let mut all = vec![(at, Op::Register(tag))];
     loop {
         at += rng.millis(8_000..40_000);

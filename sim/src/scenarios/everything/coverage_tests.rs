@@ -93,14 +93,13 @@ const EMPTY_FIELDS: &[(&str, &[&str])] = &[
     ]),
     ("the runbooks of `-secure` set it, and I8 models it", &[
         "CreateJoinToken.is_revoked", "CreateJoinToken.used_by", "JoinToken.is_revoked", "Renew.token",
+        "CreateJoinToken.fields", "JoinToken.fields", "Node.fields", "node.fields",
         "active.cross_signed", "active.not_before", "trust.previous", "trust.revoked", "trust.rotating_since",
     ]),
     ("it needs a replaced node, a large archive or a large batch, which other scenarios have", &[
         "DeregisterNode.only_id", "Piece.offset", "Replicate.number",
     ]),
-    ("a gap: no plan has a reset of the ACL bootstrap, a local token or a reusable join token", &[
-        "Bootstrap.reset", "spec.local", "CreateJoinToken.fields", "JoinToken.fields", "Node.fields", "node.fields",
-    ]),
+    ("`tokens` resets the bootstrap, and T1 checks it", &["Bootstrap.reset"]),
 ];
 
 /// The tables of the state. The model must have each that a response depends on.

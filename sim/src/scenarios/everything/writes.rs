@@ -437,12 +437,15 @@ impl RandomRequest<'_> {
         role
     }
 
-    /// The last token expires, and no client uses it.
+    /// The last token expires, and no client uses it. The one before it may be local.
     fn token(&mut self, number: u64) -> Value {
         let mut token = self.links(true);
         (token["AccessorID"], token["SecretID"]) = (accessor(number).into(), secret(number).into());
         if number == TOKENS {
             token["ExpirationTTL"] = "1m".into();
+        }
+        if number == TOKENS - 1 {
+            token["Local"] = self.one_in(2).into();
         }
         token
     }

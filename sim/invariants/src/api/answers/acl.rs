@@ -20,6 +20,7 @@ impl ModelRead<'_> {
                 "<hidden>"
             };
             let mut fields = json!({"AccessorID": accessor.to_string(), "SecretID": secret, "Description": row.spec.description});
+            fields["Local"] = json!(row.spec.local);
             if let Some(method) = acl.auth.logins.get(accessor) {
                 fields["AuthMethod"] = json!(method);
             }
