@@ -32,6 +32,8 @@ pub use assembly::handle::{Agent, ShutdownMode};
 pub use assembly::{check_start::check_start, reload::ReloadError, start::start};
 #[doc(hidden)]
 pub use cluster::migration::{ConsulClient, Rehearsal};
+#[doc(hidden)]
+pub use identity::SECURE_MARK;
 pub use identity::{CA_FILE, MANAGEMENT_TOKEN_FILE};
 pub use production::{LightAgent, run_production};
 #[doc(hidden)]

@@ -26,6 +26,8 @@ pub enum ExplainSubject {
     Cluster,
     /// What has happened within this time.
     Timeline(std::time::Duration),
+    /// The same from a time on.
+    TimelineFrom(Timestamp),
 }
 
 /// A request for a [`Diagnosis`].
@@ -73,6 +75,12 @@ pub struct Finding {
     pub since: Option<String>,
     /// What to do; may be empty.
     pub next_step: String,
+    /// The service that it is about, if it is about a whole one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub service: Option<String>,
+    /// Whether the caller has accepted it, which makes it a note.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub accepted: bool,
 }
 
 /// The answer to an [`ExplainRequest`].
@@ -121,6 +129,9 @@ pub struct TimelineEvent {
     /// The instance that it is about.
     #[serde(rename = "ServiceID")]
     pub service_id: Option<String>,
+    /// The accessor of the token that has asked for it. It needs `acl:read`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub author: Option<String>,
 }
 
 /// One server, as it describes itself.
@@ -172,7 +183,71 @@ pub struct LoadCounters {
     pub blocking_queries: u64,
 }
 
+impl Diagnosis {
+    /// Makes notes of the problems that `accepted` names, each as `CODE` or `CODE:NAME` with a node or a service.
+    /// The status and the verdict then follow from the rest.
+    #[doc(hidden)]
+    pub fn accept(&mut self, accepted: &[&str]) {
+        let is_problem = |finding: &Finding| finding.severity >= Severity::Warning;
+        // Findings are sorted, so only then can a problem be among those that were left out.
+        let may_hide_problems = self.omitted > 0 && self.findings.last().is_some_and(is_problem);
+
+        let mut count = 0;
+        for finding in &mut self.findings {
+            if is_problem(finding) && accepted.iter().any(|name| finding.is_named(name)) {
+                (finding.severity, finding.accepted) = (Severity::Ok, true);
+                count += 1;
+            }
+        }
+        if count == 0 {
+            return;
+        }
+        self.findings
+            .sort_by_key(|finding| std::cmp::Reverse(finding.severity));
+
+        let worst = self.findings.first();
+        let is_complete = self.not_asked.is_empty() && !may_hide_problems;
+        let least = if is_complete {
+            Severity::Ok
+        } else {
+            Severity::Unknown
+        };
+        self.status = worst.map_or(least, |it| it.severity.max(least));
+
+        let left = self.findings.iter().filter(|it| is_problem(it)).count();
+        self.verdict = match (worst, left) {
+            (Some(worst), 1) => format!("1 problem, and {count} accepted. {}", worst.summary),
+            (Some(worst), 2..) => {
+                format!("{left} problems, and {count} accepted. {}", worst.summary)
+            }
+            _ if self.status == Severity::Ok => {
+                format!("No problem found besides {count} accepted.")
+            }
+            _ => format!(
+                "No problem found besides {count} accepted, but not everything could be asked."
+            ),
+        };
+    }
+}
+
 impl Finding {
+    /// Whether it has the code of `CODE` or `CODE:NAME`, and is about the node or service of that name.
+    #[doc(hidden)]
+    pub fn is_named(&self, name: &str) -> bool {
+        let Some((code, subject)) = name.split_once(':') else {
+            return self.code == name;
+        };
+        let mut subjects = self.node.iter().chain(&self.service);
+        self.code == code && subjects.any(|it| it.eq_ignore_ascii_case(subject))
+    }
+
+    /// Sets the service that it is about.
+    #[doc(hidden)]
+    pub fn of_service(&mut self, name: &str) -> &mut Finding {
+        self.service = Some(name.to_owned());
+        self
+    }
+
     /// Sets what to do next.
     #[doc(hidden)]
     pub fn advise(&mut self, next_step: impl Into<String>) -> &mut Finding {
@@ -195,5 +270,38 @@ impl Finding {
     pub fn began(&mut self, at: Option<Timestamp>) -> &mut Finding {
         self.since = at.map(|at| date::rfc3339(at.as_unix_nanos() / 1_000_000_000));
         self
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_accepted_problem_is_a_note_and_hides_no_other() {
+        let warning = |code: &str, node: &str| Finding {
+            severity: Severity::Warning,
+            code: code.to_owned(),
+            node: Some(node.to_owned()),
+            ..Finding::default()
+        };
+        let status = |accepted: &[&str], omitted| {
+            let mut diagnosis = Diagnosis {
+                status: Severity::Warning,
+                findings: vec![
+                    warning("open-rpc", "s1"),
+                    warning("node-dead", "a"),
+                    warning("node-dead", "b"),
+                ],
+                omitted,
+                ..Diagnosis::default()
+            };
+            diagnosis.accept(accepted);
+            diagnosis.status
+        };
+
+        assert_eq!(status(&["open-rpc", "node-dead:A"], 0), Severity::Warning);
+        assert_eq!(status(&["open-rpc", "node-dead"], 0), Severity::Ok);
+        assert_eq!(status(&["open-rpc", "node-dead"], 1), Severity::Unknown);
     }
 }

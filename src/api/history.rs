@@ -14,6 +14,8 @@ use std::sync::Arc;
 pub enum HistoryRequest {
     /// The state as of an index (`at`).
     At(Index),
+    /// The same for a time of the leader's clock.
+    AtTime(Timestamp),
     /// The changes of one key (`history`).
     Changes,
     /// A stream of changes (`stream`), starting after an index, or from now.
@@ -38,6 +40,9 @@ impl HistoryRequest {
         };
         match given.as_slice() {
             [] => Ok(None),
+            ["at"] if let Some(time) = params.value("at").and_then(Timestamp::parse_rfc3339) => {
+                Ok(Some(HistoryRequest::AtTime(time)))
+            }
             ["at"] => Ok(Some(HistoryRequest::At(index(
                 params.given("at").unwrap_or_default(),
             )?))),
@@ -72,6 +77,16 @@ pub fn outside(at: Index, window: &HistoryWindow) -> ApiError {
             ),
         ),
     }
+}
+
+/// The error for a time before the history.
+#[doc(hidden)]
+pub fn forgotten(time: Timestamp, window: &HistoryWindow) -> ApiError {
+    let (time, oldest) = (time.rfc3339(), window.oldest);
+    ApiError::new(
+        410,
+        format!("{time} is not remembered any more: the history kept begins at index {oldest}"),
+    )
 }
 
 #[derive(Serialize)]

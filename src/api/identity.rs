@@ -100,7 +100,7 @@ impl JoinTokenBody {
             Some(text) => {
                 let is_allowed = |ttl: &Duration| (Duration::from_secs(1)..=max_ttl).contains(ttl);
                 let hours = max_ttl.as_secs() / 3600;
-                let ttl = duration::parse(&text).ok().filter(is_allowed);
+                let ttl = duration::parse_with_days(&text).ok().filter(is_allowed);
                 ttl.ok_or_else(|| format!("TTL {text:?} must be a duration from 1s to {hours}h"))?
             }
         };

@@ -159,7 +159,7 @@ fn ttl(text: &str) -> Result<Duration, ApiError> {
             muster_model::quote(text)
         ))
     };
-    let length = duration::parse(text).map_err(|error| broken(&format!("{error}; ")))?;
+    let length = duration::parse_with_days(text).map_err(|error| broken(&format!("{error}; ")))?;
     if bounds.contains(&length) {
         Ok(length)
     } else {

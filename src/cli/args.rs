@@ -4,6 +4,9 @@
 
 use muster_config::nearest_by_words;
 use muster_model::duration;
+use muster_model::past_time::{self, PastTime};
+use muster_runtime::Runtime;
+use muster_runtime::tokio::Tokio;
 use std::time::Duration;
 
 /// Whether a flag takes a value.
@@ -192,8 +195,21 @@ impl Args {
 
     pub(super) fn duration(&self, name: &str) -> Result<Option<Duration>, String> {
         let read = |text: &str| {
-            duration::parse(text)
+            duration::parse_with_days(text)
                 .map_err(|e| format!("invalid value {text:?} for flag -{name}: parse error: {e}"))
+        };
+        self.value(name).map(read).transpose()
+    }
+
+    /// A time, or a duration before now.
+    pub(super) fn past_time(&self, name: &str) -> Result<Option<PastTime>, String> {
+        let read = |text: &str| {
+            PastTime::parse(text, Tokio::wall()).ok_or_else(|| {
+                format!(
+                    "invalid value {text:?} for flag -{name}: {}",
+                    past_time::RULE
+                )
+            })
         };
         self.value(name).map(read).transpose()
     }

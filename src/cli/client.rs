@@ -330,6 +330,15 @@ pub(super) fn unanswered(agent: &dyn std::fmt::Display, error: &io::Error) -> St
         (io::ErrorKind::PermissionDenied, false) => {
             "If the agent requires a client certificate, pass one with -client-cert and -client-key"
         }
+        (
+            io::ErrorKind::ConnectionReset
+            | io::ErrorKind::BrokenPipe
+            | io::ErrorKind::UnexpectedEof,
+            _,
+        ) => {
+            "The connection was closed. An agent does that at its limits of connections and open files, and says so in its \
+             log. If that is no HTTP port, check -http-addr or CONSUL_HTTP_ADDR"
+        }
         _ => "Check -http-addr or CONSUL_HTTP_ADDR",
     };
     format!("no answer from {agent}: {error}. {advice}")

@@ -6,7 +6,8 @@ use super::client::{CLIENT_FLAGS, DATACENTER, QueryParams, decoded, path, unexpe
 use super::report::{CommandResult, FORMAT, OutputFormat, Report};
 use super::table::{header, table};
 use muster_api::explain::{Diagnosis, ServerSummary, Severity};
-use muster_model::visible;
+use muster_model::past_time::PastTime;
+use muster_model::{duration, visible};
 
 pub(super) const DOCTOR: &str = "doctor";
 pub(super) const NO_ROUTE: &str =
@@ -17,7 +18,17 @@ const TAG: FlagSpec = value(
     "A tag that the instances must have. May be repeated.",
 );
 
-const SINCE: FlagSpec = value("since", "duration", "How far to look back.").or("1h");
+const SINCE: FlagSpec = value(
+    "since",
+    "time",
+    "How far to look back: a duration, or a time with its zone.",
+)
+.or("1h");
+const ACCEPT: FlagSpec = value(
+    "accept",
+    "code",
+    "Count the findings with this code as notes. CODE:NAME does so for one node or service. May be repeated.",
+);
 
 pub(super) const COMMANDS: &[CliCommand] = &[
     CliCommand {
@@ -25,7 +36,7 @@ pub(super) const COMMANDS: &[CliCommand] = &[
         arguments: "",
         about: "Checks the whole cluster for problems, with Nagios exit codes.",
         example: "",
-        flags: || [&[FORMAT], CLIENT_FLAGS].concat(),
+        flags: || [&[ACCEPT, FORMAT], CLIENT_FLAGS].concat(),
         action: Action::Report(|call| {
             Ok(doctor(call).unwrap_or_else(|error| undiagnosed(Report::failed(error))))
         }),
@@ -47,7 +58,7 @@ pub(super) const COMMANDS: &[CliCommand] = &[
         action: Action::Report(|call| {
             call.args
                 .no_words()
-                .and_then(|()| show(call, &fetch(call, "leader")?))
+                .and_then(|()| show(call, &fetch(call, "leader")?, false))
         }),
     },
     CliCommand {
@@ -77,7 +88,7 @@ pub(super) const COMMANDS: &[CliCommand] = &[
     CliCommand {
         name: "timeline",
         arguments: "",
-        about: "Shows elections, failed nodes, removed instances, restores and repairs.",
+        about: "Shows elections, failed nodes, removed instances, changes of access, and restores.",
         example: "-since=24h",
         flags: || [&[SINCE, FORMAT], CLIENT_FLAGS].concat(),
         action: Action::Report(timeline),
@@ -102,28 +113,41 @@ fn explain(call: &Invocation<'_>, subject: &str, argument: &str) -> CommandResul
     } else {
         name
     };
-    show(call, &fetch(call, &format!("{subject}/{}", path(name)))?)
+    show(
+        call,
+        &fetch(call, &format!("{subject}/{}", path(name)))?,
+        false,
+    )
 }
 
 fn doctor(call: &Invocation<'_>) -> CommandResult {
     call.args.no_words()?;
-    let diagnosis = fetch(call, "cluster")?;
+    let accepted = Vec::from_iter(call.args.values("accept").flat_map(|list| list.split(',')));
+
+    // Here and not at the agent, which may be of an older release.
+    let mut diagnosis = fetch(call, "cluster")?;
+    diagnosis.accept(&accepted);
+
+    let is_found = |name: &&&str| diagnosis.findings.iter().any(|it| it.is_named(name));
+    let unused = accepted.iter().filter(|name| !is_found(name));
+    let unused =
+        unused.map(|name| format!("Note: -accept={} matches no finding.\n", visible(name)));
     Ok(Report {
         code: presentation(diagnosis.status).1,
-        ..show(call, &diagnosis)?
+        err: unused.collect(),
+        ..show(call, &diagnosis, true)?
     })
 }
 
 fn timeline(call: &Invocation<'_>) -> CommandResult {
     call.args.no_words()?;
-    call.args.duration("since")?;
 
     let diagnosis = fetch(call, "timeline")?;
     let code = u8::from(diagnosis.status != Severity::Ok);
     if OutputFormat::of(&call.args)? == OutputFormat::Json {
         return Ok(Report {
             code,
-            ..show(call, &diagnosis)?
+            ..show(call, &diagnosis, false)?
         });
     }
 
@@ -142,7 +166,7 @@ fn timeline(call: &Invocation<'_>) -> CommandResult {
         table(&rows) + "\n"
     };
 
-    let rest = show(call, &diagnosis)?.out;
+    let rest = show(call, &diagnosis, false)?.out;
     let rest = rest.strip_prefix(b"OK: ").unwrap_or(&rest);
     Ok(Report {
         out: [events.as_bytes(), rest].concat(),
@@ -165,7 +189,11 @@ fn fetch(call: &Invocation<'_>, subject: &str) -> Result<Diagnosis, String> {
         QueryParams::default().with_server_flags(&call.args),
         |query, tag| query.with("tag", tag),
     );
-    let query = query.with_some("since", call.args.value("since"));
+    let since = call.args.past_time("since")?.map(|since| match since {
+        PastTime::Ago(ago) => duration::format(ago),
+        PastTime::At(time) => time.rfc3339(),
+    });
+    let query = query.with_some("since", since.as_deref());
     let answer = call
         .client()?
         .send("GET", &format!("/v1/explain/{subject}"), query, Vec::new())
@@ -180,7 +208,8 @@ fn fetch(call: &Invocation<'_>, subject: &str) -> Result<Diagnosis, String> {
     answer.map_err(|why| format!("Error: {}", visible(&why)))
 }
 
-fn show(call: &Invocation<'_>, diagnosis: &Diagnosis) -> CommandResult {
+/// With `has_codes`, each problem ends with the code that accepts it.
+fn show(call: &Invocation<'_>, diagnosis: &Diagnosis, has_codes: bool) -> CommandResult {
     if OutputFormat::of(&call.args)? == OutputFormat::Json {
         // JSON may hold C1 and bidirectional controls unescaped, and their visible form is valid in it.
         let json = serde_json::to_string_pretty(diagnosis)
@@ -202,19 +231,26 @@ fn show(call: &Invocation<'_>, diagnosis: &Diagnosis) -> CommandResult {
     };
     let mut details = String::new();
     for (at, finding) in diagnosis.findings.iter().enumerate() {
-        let label = if finding.severity == Severity::Ok {
+        let label = if finding.accepted {
+            "accepted".to_owned()
+        } else if finding.severity == Severity::Ok {
             "note".to_owned()
         } else {
             presentation(finding.severity).0.to_lowercase()
         };
+        let code = if has_codes && (finding.accepted || finding.severity >= Severity::Warning) {
+            format!(" [{}]", visible(&finding.code))
+        } else {
+            String::new()
+        };
         if at > 0 || finding.summary != diagnosis.verdict {
             details += &format!(
-                "{} {}\n",
+                "{} {}{code}\n",
                 paint(finding.severity, &format!("{label:<9}")),
                 visible(&finding.summary)
             );
         }
-        if !finding.next_step.is_empty() {
+        if !finding.next_step.is_empty() && !finding.accepted {
             details += &format!("  next:   {}\n", visible(&finding.next_step));
         }
     }

@@ -4,7 +4,9 @@ use super::agent::{check, read_argument};
 use super::args::{FlagSpec, switch, value};
 use super::call::Invocation;
 use super::report::{CommandResult, Report};
+use muster_agent::SECURE_MARK;
 use muster_agent::{StartError, advice, check_start, read_certificates};
+use muster_config::{BackupSettings, IdentityMode};
 use muster_config::{Config, DefaultsProfile, SourceFormat, Sources, consul_differences};
 use muster_runtime::Runtime;
 use muster_runtime::tokio::Tokio;
@@ -93,6 +95,10 @@ fn warnings(sources: &Sources) -> Result<String, String> {
         }
         Err(refused) => return Err(failed(refused.to_string())),
     }
+    if let Some(fault) = config.backup.as_ref().and_then(BackupSettings::fault) {
+        return Err(failed(fault));
+    }
+
     let missing = missing_here(&config);
     let loaded = TlsSetup::load::<Tokio>(&config.tls, config.server, &read_certificates)
         .map_err(|error| failed(error.to_string()))?;
@@ -126,6 +132,16 @@ fn missing_here(config: &Config) -> Vec<String> {
         missing.push(format!(
             "data_dir {} is not a directory: an agent would not start on this host",
             path.display()
+        ));
+    }
+    if let Some(dir) = &config.data_dir
+        && config.identity.mode != IdentityMode::Secure
+        && dir.join(SECURE_MARK).is_file()
+    {
+        missing.push(format!(
+            "data_dir {} belongs to a secure cluster, so an agent would not start on this host without -secure: add \
+             secure = true in place of a bootstrap_secret or join_token that was removed",
+            dir.display()
         ));
     }
     let dir = config

@@ -142,6 +142,7 @@ fn read(reader: &mut SettingsReader<'_>, profile: DefaultsProfile) -> Option<Con
         log_level: log_level(reader),
         log_json: reader.switch("log_json", false),
         audit: super::audit::sinks(reader),
+        audit_scope: super::audit::scope(reader.settings),
         backup: super::backup::read(reader, role == AgentRole::Server),
         log_outputs: super::log::outputs(reader),
         services: defined.services,

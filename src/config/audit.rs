@@ -3,7 +3,7 @@
 use super::error::Problem;
 use super::log::LogFileSettings;
 use super::reader::SettingsReader;
-use super::settings::SettingValue;
+use super::settings::{SettingValue, Settings};
 use super::tree::{ConfigTree, Object};
 use muster_model::duration;
 use std::collections::BTreeMap;
@@ -21,12 +21,21 @@ pub struct AuditSinkSettings {
     pub mode: u32,
 }
 
-/// The sinks; none unless the audit log is enabled.
-pub(super) fn sinks(reader: &mut SettingsReader<'_>) -> Vec<AuditSinkSettings> {
+/// Which requests the audit log has, besides changes, denials and responses with secrets.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct AuditScope {
+    /// `include_reads`.
+    pub includes_reads: bool,
+    /// `exclude_heartbeats`: updates of TTL checks and renewals of sessions.
+    pub excludes_heartbeats: bool,
+}
+
+/// The keys of the block, and those of each sink by its name.
+fn merged(settings: &Settings) -> (Object, BTreeMap<String, Object>) {
     let mut block = Object::new();
     let mut named: BTreeMap<String, Object> = BTreeMap::new();
 
-    if let Some(SettingValue::Open(trees)) = reader.settings.at("audit") {
+    if let Some(SettingValue::Open(trees)) = settings.at("audit") {
         for (key, value) in trees.iter().flat_map(entries) {
             if key != "sink" {
                 block.insert(key, value.clone());
@@ -39,13 +48,44 @@ pub(super) fn sinks(reader: &mut SettingsReader<'_>) -> Vec<AuditSinkSettings> {
         }
     }
 
-    match block.remove("enabled") {
-        None | Some(ConfigTree::Bool(false)) => return Vec::new(),
-        Some(ConfigTree::Text(text)) if text == "false" => return Vec::new(),
-        Some(ConfigTree::Bool(true)) => {}
-        Some(ConfigTree::Text(text)) if text == "true" => {}
-        Some(other) => {
-            let problem = Problem::value("audit.enabled", other, "must be true or false");
+    (block, named)
+}
+
+/// `None` for a value that is neither true nor false.
+fn switch(block: &Object, key: &str) -> Option<bool> {
+    match block.get(key) {
+        None => Some(false),
+        Some(ConfigTree::Bool(is_on)) => Some(*is_on),
+        Some(ConfigTree::Text(text)) => text.parse().ok(),
+        Some(_) => None,
+    }
+}
+
+pub(super) fn scope(settings: &Settings) -> AuditScope {
+    let (block, _) = merged(settings);
+    AuditScope {
+        includes_reads: switch(&block, "include_reads") == Some(true),
+        excludes_heartbeats: switch(&block, "exclude_heartbeats") == Some(true),
+    }
+}
+
+/// Whether the audit log is on, and nothing says whether it has reads. That of Consul Enterprise has them.
+pub(super) fn omits_reads_unasked(settings: &Settings) -> bool {
+    let (block, _) = merged(settings);
+    switch(&block, "enabled") == Some(true) && !block.contains_key("include_reads")
+}
+
+/// The sinks; none unless the audit log is enabled.
+pub(super) fn sinks(reader: &mut SettingsReader<'_>) -> Vec<AuditSinkSettings> {
+    let (mut block, named) = merged(reader.settings);
+    if switch(&block, "enabled") == Some(false) {
+        return Vec::new();
+    }
+
+    for key in ["enabled", "include_reads", "exclude_heartbeats"] {
+        let is_valid = switch(&block, key).is_some();
+        if let Some(value) = block.remove(key).filter(|_| !is_valid) {
+            let problem = Problem::value(&format!("audit.{key}"), value, "must be true or false");
             reader.problems.push(problem);
         }
     }
@@ -142,7 +182,7 @@ fn sink(name: &str, fields: &Object) -> Result<AuditSinkSettings, Problem> {
                 sink.file.kept_files = count.map(|count| usize::try_from(count).unwrap_or(0));
             }
             "rotate_duration" => {
-                let age = duration::parse(&text)
+                let age = duration::parse_with_days(&text)
                     .map_err(|_| wrong("must be a duration, such as \"24h\""))?;
                 sink.file.rotate_after = if age.is_zero() { Duration::MAX } else { age };
             }
@@ -187,6 +227,26 @@ mod tests {
                 .audit
                 .is_empty()
         );
+    }
+
+    #[test]
+    fn reads_and_heartbeats_are_chosen_in_the_block() {
+        let text = audit(r#"path = "/a""#);
+        assert_eq!(
+            parse(&text).unwrap().audit_scope,
+            super::AuditScope::default()
+        );
+
+        let chosen = text.replace(
+            "true",
+            "true include_reads = true exclude_heartbeats = true",
+        );
+        let config = parse(&chosen).unwrap();
+        assert!(config.audit_scope.includes_reads && config.audit_scope.excludes_heartbeats);
+        assert!(config.warnings.is_empty(), "{:?}", config.warnings);
+
+        let error = parse(&text.replace("true", "true include_reads = 7")).unwrap_err();
+        assert!(error.to_string().contains("audit.include_reads"), "{error}");
     }
 
     #[test]

@@ -24,6 +24,31 @@ pub struct BackupSettings {
     pub ship_command: Option<String>,
 }
 
+impl BackupSettings {
+    /// Whether `dir` is like `s3://bucket`. Earlier releases took that for a relative path, so the agent still starts.
+    #[doc(hidden)]
+    pub fn is_dir_url(&self) -> bool {
+        let dir = self.dir.to_string_lossy();
+        let is_scheme = |text: &str| {
+            text.chars()
+                .all(|c| c.is_ascii_alphanumeric() || "+-.".contains(c))
+        };
+        dir.split_once("://")
+            .is_some_and(|(scheme, _)| is_scheme(scheme))
+    }
+
+    /// Why no backup can be kept with these settings.
+    #[doc(hidden)]
+    pub fn fault(&self) -> Option<String> {
+        self.is_dir_url().then(|| {
+            format!(
+                "backup.dir {:?} must be a local directory, not a URL: copy the files there with backup.ship_command",
+                self.dir
+            )
+        })
+    }
+}
+
 pub(super) fn read(reader: &mut SettingsReader<'_>, is_server: bool) -> Option<BackupSettings> {
     let text = |key| reader.settings.text(key).filter(|text| !text.is_empty());
     let dir = text("backup.dir");

@@ -228,6 +228,14 @@ pub fn consul_differences(sources: &Sources) -> Vec<ConsulDifference> {
             "Set certificate_ttl for their lifetime. For another CA, use cert_file and key_file.",
         );
     }
+    if super::audit::omits_reads_unasked(&settings) {
+        add(
+            Changed,
+            vec!["audit".to_owned()],
+            "Reads are off by default: the audit log has only those that are denied, or reveal a token or a gossip key.",
+            "Set audit.include_reads to true for all reads, or to false to accept that.",
+        );
+    }
     for (starts, impact, effect, advice) in MISSING {
         add(
             *impact,

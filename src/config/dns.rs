@@ -173,7 +173,7 @@ fn strategy(reader: &mut SettingsReader<'_>) -> RecursorStrategy {
 fn service_ttl(reader: &mut SettingsReader<'_>) -> BTreeMap<String, Duration> {
     let mut ttls = BTreeMap::new();
     for (service, text) in reader.settings.map("dns_config.service_ttl") {
-        match duration::parse(&text) {
+        match duration::parse_with_days(&text) {
             Ok(ttl) => drop(ttls.insert(service, ttl)),
             Err(_) => {
                 let key = format!("dns_config.service_ttl.{service}");

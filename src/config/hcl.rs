@@ -298,6 +298,12 @@ mod tests {
     }
 
     #[test]
+    fn a_heredoc_with_crlf_has_no_carriage_returns() {
+        same("a = <<EOT\r\nx\r\ny\r\nEOT\r\n", r#"{"a": "x\ny\n"}"#);
+        same("a = <<-EOT\r\n  x\r\n  EOT\r\n", r#"{"a": "x\n"}"#);
+    }
+
+    #[test]
     fn lists_given_twice_add_up_and_of_other_values_the_last_counts() {
         same(
             "a = [1]\nb = 1\na = [2, 3]\nb = 2",

@@ -238,7 +238,10 @@ impl<'a> Lexer<'a> {
         }
         let mut lines: Vec<String> = Vec::new();
         while self.peek().is_some() {
-            let line = self.run(|c| c != '\n');
+            let mut line = self.run(|c| c != '\n');
+            if line.ends_with('\r') {
+                line.pop();
+            }
             if line.trim() == anchor {
                 let indent = &line[..line.len() - line.trim_start().len()];
                 return Ok(joined(&lines, if indented { indent } else { "" }));

@@ -49,7 +49,7 @@ mod tests;
 mod tls_tests;
 
 pub use acl::{AclSettings, AgentTokenKind, DefaultPolicy, DownPolicy};
-pub use audit::AuditSinkSettings;
+pub use audit::{AuditScope, AuditSinkSettings};
 pub use backup::BackupSettings;
 pub use changed_keys::{ChangedKeys, MergedSettings};
 pub use containers::{ContainerRules, DeregisterMode, DockerTuning};
@@ -189,6 +189,8 @@ pub struct Config {
     pub log_json: bool,
     /// `audit`: the sinks of the audit log; none if it is off.
     pub audit: Vec<AuditSinkSettings>,
+    /// `audit`: which requests it has.
+    pub audit_scope: AuditScope,
     /// `backup`; `None` without `backup.dir`, and on a client agent.
     pub backup: Option<BackupSettings>,
     /// `log_file` and `enable_syslog`.

@@ -122,7 +122,7 @@ impl ProxySettings {
         };
         let time = |key, default| {
             let parsed = given(key).map_or(Some(Duration::from_secs(default)), |text| {
-                duration::parse(&text).ok()
+                duration::parse_with_days(&text).ok()
             });
             parsed.ok_or_else(|| wrong(key, "a duration, such as 30s"))
         };

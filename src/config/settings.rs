@@ -387,15 +387,15 @@ fn setting(key: &'static ConfigKey, tree: &ConfigTree) -> Result<SettingValue, P
         (ValueType::Float, _) => wrong("a number"),
         (ValueType::Text, ConfigTree::Text(text)) => Ok(SettingValue::Text(text.clone())),
         (ValueType::Text, _) => wrong("a string"),
-        (ValueType::Span, ConfigTree::Text(text)) => {
-            duration::parse(text).map(SettingValue::Span).map_err(|_| {
+        (ValueType::Span, ConfigTree::Text(text)) => duration::parse_with_days(text)
+            .map(SettingValue::Span)
+            .map_err(|_| {
                 Problem::value(
                     key.path,
                     tree,
-                    "must be a duration with a unit: \"300ms\", \"10s\" or \"1h30m\"",
+                    "must be a duration with a unit: \"300ms\", \"10s\", \"1h30m\" or \"7d\"",
                 )
-            })
-        }
+            }),
         (ValueType::Span, _) => wrong("a string with a unit, like \"10s\""),
         (ValueType::TextMap, ConfigTree::Object(object)) => text_map(key, [object]),
         (ValueType::TextMap, ConfigTree::List(blocks))
@@ -444,7 +444,7 @@ fn definitions<T>(
 
 fn is_negative(duration: &str) -> bool {
     let magnitude = duration.strip_prefix('-');
-    magnitude.is_some_and(|it| duration::parse(it).is_ok())
+    magnitude.is_some_and(|it| duration::parse_with_days(it).is_ok())
 }
 
 /// Warnings about the negative durations below `block`, which count as zero.

@@ -464,7 +464,7 @@ fn what_a_file_gets_wrong_is_told_all_at_once_with_the_nearest_known_key() {
         "failed to parse a.hcl: 7 errors occurred:\
          \n\t* invalid config key bogus\
          \n\t* invalid config key data_dri; did you mean data_dir?\
-         \n\t* max_query_time \"1\" must be a duration with a unit: \"300ms\", \"10s\" or \"1h30m\"\
+         \n\t* max_query_time \"1\" must be a duration with a unit: \"300ms\", \"10s\", \"1h30m\" or \"7d\"\
          \n\t* invalid config key ports.htp; did you mean ports.http?\
          \n\t* recursors \"a\" must be a list of strings, not a string\
          \n\t* retry_interval 10 must be a string with a unit, like \"10s\", not a number\

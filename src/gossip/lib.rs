@@ -19,6 +19,7 @@ pub mod frame;
 mod hash;
 mod intents;
 mod interface;
+mod join_failure;
 mod keyring;
 mod lamport;
 mod leave;
@@ -51,6 +52,8 @@ pub use cluster::EPOCH_TAG;
 #[doc(hidden)]
 pub use direct_query::{DIRECT_BURST, time_to_ask};
 pub use envelope::EnvelopeError;
+#[doc(hidden)]
+pub use join_failure::JoinFailureKind;
 pub use keyring::{
     Keyring, KeyringChange, KeyringError, MAX_KEYS, SealNonce, UnopenedError, is_sealed,
 };

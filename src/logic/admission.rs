@@ -104,6 +104,8 @@ fn is_control(command: &Command) -> bool {
 pub enum WriteSource {
     /// This agent itself.
     Own,
+    /// This agent, at the request of the token with this accessor.
+    OnBehalfOf(muster_model::AclId),
     /// An HTTP client.
     Client(IpAddr),
     /// Another agent, which has already ordered the writes of its own sources.

@@ -10,6 +10,8 @@ pub mod antientropy;
 pub mod audit;
 pub mod autopilot;
 #[doc(hidden)]
+pub mod backup;
+#[doc(hidden)]
 pub mod budget;
 #[doc(hidden)]
 pub mod cluster_choice;

@@ -8,6 +8,7 @@ const MILLI: u64 = 1_000_000;
 const SECOND: u64 = 1_000_000_000;
 const MINUTE: u64 = 60 * SECOND;
 const HOUR: u64 = 60 * MINUTE;
+const DAY: u64 = 24 * HOUR;
 /// The longest duration Go can hold, about 292 years.
 const MAX_NANOS: u64 = i64::MAX as u64;
 
@@ -35,6 +36,16 @@ pub enum DurationError {
 
 /// Parses a duration. Negative ones are rejected: nothing in Consul's API uses them.
 pub fn parse(text: &str) -> Result<Duration, DurationError> {
+    parse_up_to(text, HOUR)
+}
+
+/// Like [`parse`], with the unit `d` for 24 hours. It is for settings, flags and the parameters that Consul lacks.
+#[doc(hidden)]
+pub fn parse_with_days(text: &str) -> Result<Duration, DurationError> {
+    parse_up_to(text, DAY)
+}
+
+fn parse_up_to(text: &str, max_unit: u64) -> Result<Duration, DurationError> {
     let quoted = || super::quote(text);
     let (negative, body) = match text.as_bytes().first() {
         Some(b'-') => (true, &text[1..]),
@@ -50,7 +61,7 @@ pub fn parse(text: &str) -> Result<Duration, DurationError> {
     let mut total: u64 = 0;
     let mut rest = body;
     while !rest.is_empty() {
-        let (nanos, behind) = parse_part(rest, text)?;
+        let (nanos, behind) = parse_part(rest, text, max_unit)?;
         total = total
             .checked_add(nanos)
             .filter(|total| *total <= MAX_NANOS)
@@ -64,7 +75,11 @@ pub fn parse(text: &str) -> Result<Duration, DurationError> {
 }
 
 /// One number with its unit, and what follows.
-fn parse_part<'a>(rest: &'a str, text: &str) -> Result<(u64, &'a str), DurationError> {
+fn parse_part<'a>(
+    rest: &'a str,
+    text: &str,
+    max_unit: u64,
+) -> Result<(u64, &'a str), DurationError> {
     let quoted = || super::quote(text);
     let invalid = || DurationError::Invalid(quoted());
     let (whole, behind) = split_digits(rest);
@@ -87,6 +102,7 @@ fn parse_part<'a>(rest: &'a str, text: &str) -> Result<(u64, &'a str), DurationE
         "s" => SECOND,
         "m" => MINUTE,
         "h" => HOUR,
+        "d" if max_unit == DAY => DAY,
         unit => {
             return Err(DurationError::UnknownUnit {
                 unit: super::quote(unit),

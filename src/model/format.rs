@@ -16,6 +16,7 @@ use std::fmt;
 /// | 3 | 0.2.0 | prefix tombstones and reaping in slices; shared large responses; federation |
 /// | 4 | 0.3.0 | auth methods; the built-in CA; fields, check types and limits of Consul after 1.10; follower reads |
 /// | 5 | 0.4.0 | optional fields; finalized upgrades; renewals, reusable join tokens; staged switch; logins; journal |
+/// | 6 | 0.5.0 | changes of ACLs, revocations and rotations in the journal, with their authors; the history of keys by time |
 ///
 /// A level is frozen by the release that introduces it. Until then new formats are added to it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -59,12 +60,18 @@ impl FormatLevel {
     /// Required for the journal, and for the authors of changes.
     #[doc(hidden)]
     pub const JOURNAL: FormatLevel = FormatLevel(5);
+    /// Required for the journal's entries about access, and for the authors of entries.
+    #[doc(hidden)]
+    pub const AUTHORED_JOURNAL: FormatLevel = FormatLevel(6);
+    /// Required to read the history of keys by time.
+    #[doc(hidden)]
+    pub const TIMED_HISTORY: FormatLevel = FormatLevel(6);
     /// The newest level that comes into force as soon as all servers read it. In an upgraded cluster a
     /// later one waits until the upgrade is finalized.
     #[doc(hidden)]
     pub const LAST_IMMEDIATE: FormatLevel = FormatLevel(4);
     /// The newest level that this release reads.
-    pub const NEWEST: FormatLevel = FormatLevel(5);
+    pub const NEWEST: FormatLevel = FormatLevel(6);
     /// The gossip tag in which a server advertises its newest level. Without it, level 0 is assumed.
     pub const TAG: &str = "format";
 
@@ -97,7 +104,8 @@ impl FormatLevel {
             0 => "0.1.0",
             1..=3 => "0.2.0",
             4 => "0.3.0",
-            5.. => "0.4.0",
+            5 => "0.4.0",
+            6.. => "0.5.0",
         }
     }
 

@@ -30,6 +30,8 @@ mod member_tags;
 #[doc(hidden)]
 pub mod metrics;
 mod pairs;
+#[doc(hidden)]
+pub mod past_time;
 mod quote;
 mod secret;
 mod service;

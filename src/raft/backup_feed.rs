@@ -9,6 +9,7 @@ use muster_model::{Index, Timestamp};
 use muster_state::State;
 use muster_state::backup::{BackupStep, append_step};
 use std::collections::VecDeque;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
@@ -28,8 +29,26 @@ pub struct LogStretch {
     pub start: Option<StretchStart>,
     /// The content of a log file.
     pub records: Vec<u8>,
-    /// A time at which `through` was the newest index, if one is known.
-    pub until: Option<Timestamp>,
+    /// When `through` was the newest index, if that is known.
+    pub until: Option<BackupTime>,
+}
+
+/// A time at which an index was the cluster's newest.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[doc(hidden)]
+pub struct BackupTime {
+    pub time: Timestamp,
+    /// A leader of 0.4.0 does not tell its time, so this server's own stands in.
+    pub is_leaders: bool,
+}
+
+/// That this server has applied all that was committed at a time.
+#[derive(Debug, Clone, Copy)]
+#[doc(hidden)]
+pub struct BackupProof {
+    pub at: BackupTime,
+    /// [`BackupFeed::commands`] before that time was read.
+    pub commands: u64,
 }
 
 #[doc(hidden)]
@@ -51,7 +70,7 @@ impl LogStretch {
         term: u64,
         index: Index,
         start: Option<StretchStart>,
-        until: Option<Timestamp>,
+        until: Option<BackupTime>,
     ) -> LogStretch {
         LogStretch {
             term,
@@ -63,11 +82,11 @@ impl LogStretch {
         }
     }
 
-    /// Notes that `through` was the newest index at `time`.
-    fn was_current_at(&mut self, time: Timestamp) {
-        self.until = self.until.max(Some(time));
+    /// Notes when `through` was the newest index. The later note counts, even if a clock has gone back.
+    fn was_current_at(&mut self, at: BackupTime) {
+        self.until = Some(at);
         if let Some(start) = &mut self.start {
-            start.time.get_or_insert(time);
+            start.time.get_or_insert(at.time);
         }
     }
 }
@@ -78,6 +97,7 @@ impl LogStretch {
 pub struct BackupFeed {
     /// Once the state machine has started, it is never empty. Entries go to the last one.
     stretches: Mutex<VecDeque<LogStretch>>,
+    commands: AtomicU64,
     wake: Notify,
 }
 
@@ -109,14 +129,20 @@ impl BackupFeed {
     pub(super) fn push(&self, entry: FedEntry<'_>) {
         let max_bytes = bound("backup-feed", MAX_BYTES, 1_024);
         let time = entry.command.as_ref().map(|(time, _)| *time);
+        let until = time.map(|time| BackupTime {
+            time,
+            is_leaders: true,
+        });
 
         let mut stretches = self.stretches();
+        self.commands
+            .fetch_add(time.is_some().into(), Ordering::Relaxed);
         let bytes: usize = stretches.iter().map(|it| it.records.len()).sum();
         let last = stretches.back_mut().expect("the state machine has started");
 
         let is_new_epoch = last.epoch() != epoch_of(entry.term);
-        if let Some(time) = time.filter(|_| !is_new_epoch) {
-            last.was_current_at(time);
+        if let Some(until) = until.filter(|_| !is_new_epoch) {
+            last.was_current_at(until);
         }
 
         let is_restored = entry.state.restored_at() == entry.index;
@@ -130,7 +156,7 @@ impl BackupFeed {
                 time,
                 is_replacement: false,
             };
-            let next = LogStretch::at(entry.term, entry.index, Some(start), time);
+            let next = LogStretch::at(entry.term, entry.index, Some(start), until);
             return self.cut(&mut stretches, next);
         }
 
@@ -167,16 +193,23 @@ impl BackupFeed {
         self.stretches().back().map_or(0, |last| last.term)
     }
 
-    /// Takes the entries so far. The server had applied all that was committed at `current_at`, if that is given.
+    /// How many commands it has been given.
+    pub fn commands(&self) -> u64 {
+        self.commands.load(Ordering::Relaxed)
+    }
+
+    /// Takes the entries so far. The time of `proof` counts unless a command has come since, which has its own.
     ///
     /// Every stretch that is returned has its times. One without any waits for them if it is the last.
-    pub fn take(&self, current_at: Option<Timestamp>) -> Vec<LogStretch> {
+    pub fn take(&self, proof: Option<BackupProof>) -> Vec<LogStretch> {
         let mut stretches = self.stretches();
         let Some(mut last) = stretches.pop_back() else {
             return Vec::new();
         };
-        if let Some(time) = current_at {
-            last.was_current_at(time);
+        if let Some(proof) = proof
+            && (proof.commands == self.commands() || last.until.is_none())
+        {
+            last.was_current_at(proof.at);
         }
 
         let mut taken = Vec::from_iter(stretches.drain(..).filter(|it| it.until.is_some()));
@@ -239,5 +272,26 @@ mod tests {
         push(&feed, 9, 1);
         push(&feed, 10, 1);
         assert_eq!(take(&feed), [(9, 10, true)]);
+    }
+
+    #[test]
+    fn a_stretch_ends_with_its_last_time_in_the_order_of_the_log() {
+        let feed = BackupFeed::default();
+        feed.start_from(1, 5, &State::default());
+        let until = |nanos, commands| {
+            let time = Timestamp::from_unix_nanos(nanos);
+            let at = BackupTime {
+                time,
+                is_leaders: true,
+            };
+            let taken = feed.take(Some(BackupProof { at, commands }));
+            taken[0].until.unwrap().time.as_unix_nanos()
+        };
+
+        assert_eq!(until(3_600, 0), 3_600);
+        assert_eq!(until(4, 0), 4, "the clock was corrected");
+        push(&feed, 6, 1);
+        assert_eq!(until(5, 0), 6, "the command came after the proof");
+        assert_eq!(until(7, 1), 7);
     }
 }

@@ -53,7 +53,7 @@ mod wire;
 pub use active_format::ActiveFormat;
 pub use async_runtime::{RaftInstant, RaftRuntime, RaftWatch, Timeout};
 #[doc(hidden)]
-pub use backup_feed::{BackupFeed, LogStretch};
+pub use backup_feed::{BackupFeed, BackupProof, BackupTime, LogStretch};
 #[doc(hidden)]
 pub use election::MAX_LOG_DRAIN;
 pub use errors::{

@@ -524,14 +524,10 @@ impl DiskFile for Arc<File> {
         may_block(|| self.set_len(size))
     }
 
-    fn evict(&self, length: u64) {
-        // Only advice: without it the read is served from the cache.
-        let _ = rustix::fs::fadvise(
-            &**self,
-            0,
-            std::num::NonZeroU64::new(length),
-            rustix::fs::Advice::DontNeed,
-        );
+    fn evict(&self, _length: u64) {
+        // The kernel keeps a page, or a larger folio, that the range covers only in part. So the range is the whole
+        // file, in which pages that are being written stay anyway.
+        let _ = rustix::fs::fadvise(&**self, 0, None, rustix::fs::Advice::DontNeed);
     }
 
     async fn sync(&self) -> io::Result<()> {

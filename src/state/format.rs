@@ -25,7 +25,7 @@ impl Command {
             Command::Identity(command) => command.needs(),
             Command::WebLogin(_) => FormatLevel::WEB_LOGINS,
             Command::Migration(command) => command.step.needs(),
-            Command::Journal(_) => FormatLevel::JOURNAL,
+            Command::Journal(event) => event.needs(),
             Command::Kv(command) | Command::Fenced { then: command, .. } => command.needs(),
             Command::Sequence { write, .. } => write.needs().max(FormatLevel::new(2)),
             Command::Catalog(command) | Command::Ordered { command, .. } => command.needs(),

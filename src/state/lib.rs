@@ -157,6 +157,9 @@ impl State {
             at: stamped.at,
             format: self.format,
         };
+        let author = self.journal_author(stamped);
+        let access_event = self.access_event(&stamped.command);
+
         let reply = match &stamped.command {
             Command::Restore(RestoreCommand::Commit { restore }) if self.awaits_backup() => self
                 .take_over_from_backup(log, at, *restore, &mut touched)
@@ -213,7 +216,18 @@ impl State {
                 Reply::Done
             }
         };
+
         self.note_deleted_keys(at, &stamped.command, keys_before);
+        if let Some(event) = access_event
+            && !matches!(reply, Reply::Refused(_) | Reply::Denied(_))
+        {
+            self.journal.record(at, event);
+        }
+        if let Some(author) = author {
+            // A restore has raised the index.
+            self.journal.attribute(self.index_of(log), &author);
+        }
+
         sessions::update_checks(self, at, &mut touched);
         self.clear_detached(
             muster_model::simulation::bound("large-delete", CLEARED_IN_PASSING, 0),
@@ -309,12 +323,6 @@ impl State {
             .max(self.sessions.index)
             .max(self.coordinates.index)
             .max(self.restored_at())
-    }
-
-    /// The timestamp of the last command that was applied since the state was loaded.
-    #[doc(hidden)]
-    pub fn last_stamp(&self) -> Timestamp {
-        self.kv.history.now()
     }
 
     /// The ID that distinguishes clusters with the same datacenter name. A restore does not change it.

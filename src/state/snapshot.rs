@@ -20,7 +20,7 @@ use super::autopilot::AutopilotRow;
 use super::checks::StoredHistory;
 use super::coordinates::Located;
 use super::identity::IdentityRow;
-use super::journal::JournalEntry;
+use super::journal::{JournalAuthor, JournalEntry};
 use super::kv::{Entry, TreeTombstone};
 use super::migration::Migration;
 use super::nodes::fold;
@@ -85,6 +85,8 @@ enum SnapshotSection {
     WebLogins(Vec<Arc<WebLogin>>),
     /// Not in archives.
     Journal(Vec<Arc<JournalEntry>>),
+    /// In place of `Journal` from level 6 on.
+    AuthoredJournal(Vec<(Arc<JournalEntry>, Option<JournalAuthor>)>),
 }
 
 impl SnapshotSection {
@@ -115,7 +117,11 @@ impl SnapshotSection {
             SnapshotSection::Migration(_) => FormatLevel::IDENTITY,
             SnapshotSection::WebLogins(_) => FormatLevel::WEB_LOGINS,
             SnapshotSection::TreeTombstones(_) => FormatLevel::SLICED_DELETES,
-            SnapshotSection::Journal(_) => FormatLevel::JOURNAL,
+            SnapshotSection::Journal(entries) => entries
+                .iter()
+                .map(|entry| entry.event.needs())
+                .fold(FormatLevel::JOURNAL, FormatLevel::max),
+            SnapshotSection::AuthoredJournal(_) => FormatLevel::AUTHORED_JOURNAL,
             SnapshotSection::Cluster(_) | SnapshotSection::AclReplication(_) => {
                 FormatLevel::FEDERATION
             }
@@ -161,6 +167,15 @@ impl State {
         let journal = batches(self.journal.entries().cloned(), |_| {
             size_of::<JournalEntry>()
         });
+        let journal = journal.map(|entries| {
+            if self.format < FormatLevel::AUTHORED_JOURNAL {
+                return SnapshotSection::Journal(entries);
+            }
+            let authored = entries
+                .into_iter()
+                .map(|it| (it.clone(), it.author.clone()));
+            SnapshotSection::AuthoredJournal(authored.collect())
+        });
         let identity = batches(self.identity.rows(), |_| size_of::<IdentityRow>());
         // The empty batch carries the indexes of a table without rows.
         let identity = identity
@@ -180,7 +195,7 @@ impl State {
                 .chain(self.migration.clone().map(SnapshotSection::Migration))
                 .chain(logins.map(SnapshotSection::WebLogins))
                 .chain(histories)
-                .chain(journal.map(SnapshotSection::Journal))
+                .chain(journal)
                 .chain(lineage)
                 .chain(begun)
                 .chain(pieces),
@@ -325,6 +340,13 @@ impl State {
                 .into_iter()
                 .try_for_each(|login| in_order(self.web_logins.load(login))),
             SnapshotSection::Cluster(id) => in_order(self.cluster.replace(id).is_none()),
+            SnapshotSection::AuthoredJournal(entries) => {
+                for (mut entry, author) in entries {
+                    Arc::make_mut(&mut entry).author = author;
+                    self.journal.push(entry);
+                }
+                Ok(())
+            }
             SnapshotSection::Journal(entries) => {
                 entries
                     .into_iter()

@@ -7,6 +7,7 @@ use maud::{Markup, html};
 use muster_acl::Resource;
 use muster_api::ApiError;
 use muster_model::Timestamp;
+use serde_json::Value;
 
 /// A report asks every agent, so an open page repeats it only this often, in milliseconds.
 const REPORT_POLL: u64 = 60_000;
@@ -32,7 +33,7 @@ pub(super) fn page(visit: &Visit<'_>) -> Shown {
     let not_asked = items(&report["NotAsked"]);
 
     let list = html! { @if findings.len() + not_asked.len() > 0 { ul.feed.card {
-        @for one in findings { (explain::finding(one)) }
+        @for one in findings { (finding(visit, one)) }
         @if let Some(more @ 1..) = report["Omitted"].as_u64() { li.muted { (more) " more findings are not shown." } }
         @for source in not_asked { li { (mark("unknown", "unknown")) div { "Not checked: " (prose(string(source))) "." } } }
     } } };
@@ -48,6 +49,21 @@ pub(super) fn page(visit: &Visit<'_>) -> Shown {
         is_first_hand: true,
         ..Screen::new("Doctor", body)
     })
+}
+
+/// A finding with a link to the page of its service or node, which has the explanation.
+fn finding(visit: &Visit<'_>, finding: &Value) -> Markup {
+    let (service, node) = (string(&finding["Service"]), string(&finding["Node"]));
+    if service.is_empty() {
+        let link = html! { @if !node.is_empty() { " " a href=(visit.href("nodes", &[node])) { "Open the node" } } };
+        return explain::finding_with(finding, link);
+    }
+
+    // As the overview grades a service with a critical instance.
+    html! { li {
+        (mark("critical", "critical"))
+        div { (prose(string(&finding["Summary"]))) " " a href=(visit.href("services", &[service])) { "See why" } }
+    } }
 }
 
 /// The last events of the day, newest first. A page does not wait for them.

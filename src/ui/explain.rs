@@ -11,10 +11,15 @@ const MAX_INSTANCES: u32 = 1_000;
 const MAX_FINDINGS: usize = 12;
 
 pub(super) fn finding(finding: &Value) -> Markup {
+    finding_with(finding, html! {})
+}
+
+/// `link` follows the summary.
+pub(super) fn finding_with(finding: &Value, link: Markup) -> Markup {
     let (severity, next_step) = (string(&finding["Severity"]), string(&finding["NextStep"]));
     html! { li {
         @if severity == "ok" { (mark("unknown", "note")) } @else { (mark(severity, severity)) }
-        div { (prose(string(&finding["Summary"]))) @if !next_step.is_empty() { span.cause { (prose(next_step)) } } }
+        div { (prose(string(&finding["Summary"]))) (link) @if !next_step.is_empty() { span.cause { (prose(next_step)) } } }
     } }
 }
 

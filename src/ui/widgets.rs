@@ -57,7 +57,7 @@ pub(super) fn button(class: &str, href: &str, label: &str) -> Markup {
     html! { a class={ "button " (class) } href=(href) { (label) } }
 }
 
-/// In UTC. The script turns it into local time.
+/// In UTC, as `-time` takes it. The script adds the local time as a tooltip.
 pub(super) fn time(at: Timestamp) -> Markup {
     let exact = at.rfc3339();
     html! { time datetime={ (exact[..19]) "Z" } { (exact[..10]) " " (exact[11..19]) " UTC" } }

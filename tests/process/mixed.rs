@@ -196,21 +196,22 @@ fn a_cluster_is_upgraded_one_server_at_a_time_in_every_order() {
     let Some(old) = old_binary() else { return };
     for order in ORDERS {
         let mut cluster = Cluster::formed_by("upgrade", |agent| agent.program = old.clone());
-        let has_new_level = format_of(&cluster.servers[0]) < FormatLevel::NEWEST;
+        let old_level = format_of(&cluster.servers[0]);
         let load = Load::on(cluster.everyone());
 
         for server in order {
             restart(&mut cluster, server, Some(this_release()), &load);
         }
 
-        if has_new_level {
-            cluster.servers[0].await_level(4);
+        if old_level < FormatLevel::NEWEST {
+            let kept = old_level.max(FormatLevel::LAST_IMMEDIATE);
+            cluster.servers[0].await_level(kept.version() - 1);
             assert!(!is_newest_in_force(&cluster.said()), "{}", cluster.said());
         }
 
         cluster.servers[order[0]].says("operator upgrade finalize", &["exit 0"]);
         for server in &cluster.servers {
-            server.await_level(5);
+            server.await_level(6);
         }
 
         let before = load.acknowledged();

@@ -75,7 +75,7 @@ fn an_upgraded_cluster_keeps_its_formats_until_it_is_finalized() {
         "operator upgrade status",
         &[
             "Finalized:         false",
-            "4 of 5",
+            "4 of 6",
             "0.3.0",
             "Finalizes In:      23h59m",
         ],
@@ -91,7 +91,7 @@ fn an_upgraded_cluster_keeps_its_formats_until_it_is_finalized() {
 
     server.says(
         "operator upgrade finalize",
-        &["Finalized:         true", "5 of 5", "exit 0"],
+        &["Finalized:         true", "6 of 6", "exit 0"],
     );
     server.says(
         "operator upgrade finalize",
@@ -116,7 +116,7 @@ fn an_upgraded_cluster_keeps_its_formats_until_it_is_finalized() {
 
     server.kill();
     server.start();
-    server.await_level(5);
+    server.await_level(6);
     server.await_located("before", "");
     server.await_located("after", "");
 }
@@ -158,7 +158,7 @@ fn the_delay_continues_after_a_crash_and_follows_a_reload() {
 
     set_delay("1s");
     server.says("reload", &["exit 0"]);
-    server.await_level(5);
+    server.await_level(6);
     eventually(
         "the count is removed",
         LONG,
@@ -181,14 +181,14 @@ fn a_cluster_of_the_first_release_is_not_taken_for_a_new_one() {
 fn an_archive_of_level_5_waits_for_the_upgrade_to_be_finalized() {
     let site = Site::new("newer-archive");
     let new = site.agent(1, &SERVER).started();
-    new.await_level(5);
+    new.await_level(6);
     new.register_located("web");
     new.await_located("web", "");
 
     let archive = site.folder.join("new.snap").display().to_string();
     new.says(&format!("snapshot save {archive}"), &["format level 5"]);
 
-    // A client agent knows only what the servers announce, which is level 5 already.
+    // A client agent knows only what the servers announce, which is the newest level already.
     let stored = Stored::unpack(V0_3_0);
     let server = stored.start(1, "s1", "server", &SERVER, "");
     let join = format!("-retry-join={}", server.address);
@@ -212,7 +212,7 @@ fn an_archive_of_level_5_waits_for_the_upgrade_to_be_finalized() {
 fn the_catalog_refuses_reserved_metadata_keys_by_name() {
     let site = Site::new("reserved-keys");
     let server = site.agent(1, &SERVER).started();
-    server.await_level(5);
+    server.await_level(6);
 
     let meta = json!({"consul-field-owner": "ops"});
     let writes = [

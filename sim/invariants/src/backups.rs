@@ -1,9 +1,11 @@
-//! Point-in-time recovery from the servers' continuous backups gives the state that they had at that index.
+//! Point-in-time recovery from the servers' continuous backups gives the state that they had at that index or
+//! time, from their directories and from the shipped copies alone.
 
-use muster_model::Index;
+use muster_model::{Index, Timestamp};
 use muster_state::State;
 use muster_state::backup::{
-    BackupFile, RecoveryFailure, RecoveryTarget, RecoveryWindow, recover, recovery_windows,
+    BackupFile, RecoveredState, RecoveryFailure, RecoveryTarget, RecoveryWindow, recover,
+    recovery_windows,
 };
 use sim_plan::features::BACKUP_DIRECTORY as DIRECTORY;
 use sim_record::judgements::judges;
@@ -12,18 +14,88 @@ use sim_record::{HostId, Prng};
 use sim_world as world;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::Cursor;
+use std::io::{self, Cursor};
+use std::time::Duration;
 
 /// This invariant's ID.
 pub const ID: &str = "F15-backup-recovers";
 /// For each window of each server.
-const DRAWS: usize = 4;
+const DRAWS: usize = 3;
+const MILLISECOND: u64 = 1_000_000;
 /// As in `raft/peers_file`.
 const TERMS_PER_EPOCH: u64 = 1_000_000_000;
 
 thread_local! {
     /// By cluster, epoch and index: the digest of the archive. `None` where a broken assumption has made two.
     static ARCHIVES: RefCell<BTreeMap<(u64, u64, Index), Option<u128>>> = RefCell::default();
+    /// Likewise, the timestamp of each command.
+    static STAMPS: RefCell<BTreeMap<(u64, u64, Index), Option<Timestamp>>> = RefCell::default();
+}
+
+/// Where the files of a server's backup are.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum BackupCopy {
+    /// In its `backup.dir`.
+    Local,
+    /// Where its `backup.ship_command` has put them.
+    Shipped,
+}
+
+impl BackupCopy {
+    fn files(self, host: HostId) -> Vec<BackupFile> {
+        match self {
+            BackupCopy::Local => files_of(host),
+            BackupCopy::Shipped => world::with(|w| {
+                w.host(host)
+                    .shipped
+                    .keys()
+                    .filter_map(|it| BackupFile::parse(it))
+                    .collect()
+            }),
+        }
+    }
+
+    fn recover(
+        self,
+        host: HostId,
+        files: &[BackupFile],
+        target: RecoveryTarget,
+    ) -> Result<RecoveredState, RecoveryFailure> {
+        let open = |name: &str| {
+            let content = world::with(|w| match self {
+                BackupCopy::Local => w
+                    .host(host)
+                    .disk_state
+                    .content(&format!("{DIRECTORY}/{name}")),
+                BackupCopy::Shipped => w
+                    .host(host)
+                    .shipped
+                    .get(name)
+                    .cloned()
+                    .ok_or(io::ErrorKind::NotFound.into()),
+            });
+            content.map(Cursor::new)
+        };
+        recover(files, target, open)
+    }
+}
+
+/// Notes the timestamp of the command in the log entry at `log`, which has led to `state`.
+pub(super) fn observe_stamp(term: u64, log: Index, state: &State, at: Timestamp) {
+    let Some(cluster) = state.cluster() else {
+        return;
+    };
+    let place = (cluster, term / TERMS_PER_EPOCH, state.index_of(log));
+    let found = Some(Timestamp::from_unix_nanos(
+        at.as_unix_nanos() / MILLISECOND * MILLISECOND,
+    ));
+
+    STAMPS.with_borrow_mut(|stamps| {
+        let known = stamps.entry(place).or_insert(found);
+        if *known != found {
+            *known = None;
+        }
+    });
 }
 
 /// Notes what the archive of `state` would hold, after the log entry at `log`.
@@ -55,8 +127,8 @@ fn files_of(host: HostId) -> Vec<BackupFile> {
 }
 
 /// Whether the backup of `host` can recover `index` of `cluster`, or a later one.
-pub fn reaches(host: HostId, cluster: u64, index: Index) -> bool {
-    let windows = recovery_windows(&files_of(host));
+pub fn reaches(host: HostId, copy: BackupCopy, cluster: u64, index: Index) -> bool {
+    let windows = recovery_windows(&copy.files(host));
     let newest = windows.iter().rfind(|window| window.cluster == cluster);
     newest.is_some_and(|window| window.last_index >= index)
 }
@@ -75,51 +147,101 @@ pub fn unshipped(host: HostId) -> BTreeSet<String> {
     marks.map(ToString::to_string).collect()
 }
 
-/// Recovers drawn indexes of every window that the files of `host` claim.
-pub fn check(host: HostId, seed: u64) {
-    let files = files_of(host);
+/// Recovers drawn indexes and times of every window that the files of `host` claim.
+///
+/// A time may be refused as ambiguous only if a leader `may_have_stepped` its clock.
+pub fn check(host: HostId, copy: BackupCopy, seed: u64, may_have_stepped: bool) {
+    let files = copy.files(host);
     let mut rng = Prng::new(seed, "recoveries", host.0.into());
+    let fail = |target, why| {
+        world::with(|w| {
+            w.fail(
+                ID,
+                format!("the {copy:?} backup of {host} at {target}: {why}"),
+            )
+        });
+    };
 
     for window in recovery_windows(&files) {
         let RecoveryWindow { cluster, epoch, .. } = window;
         let range = (cluster, epoch, window.first_index)..=(cluster, epoch, window.last_index);
-        let known = ARCHIVES
-            .with_borrow(|all| Vec::from_iter(all.range(range).map(|(at, it)| (at.2, *it))));
-        if known.is_empty() {
-            continue;
+        let archives = ARCHIVES.with_borrow(|all| {
+            Vec::from_iter(all.range(range.clone()).map(|(at, it)| (at.2, *it)))
+        });
+        let stamps: Option<Vec<_>> = STAMPS.with_borrow(|all| {
+            all.range(range)
+                .map(|(at, it)| Some((at.2, (*it)?)))
+                .collect()
+        });
+
+        let mut files = files.clone();
+        files.retain(|file| (file.cluster(), file.chain.epoch) == (cluster, epoch));
+
+        for _ in (0..DRAWS).filter(|_| !archives.is_empty()) {
+            let (index, expected) = *rng.pick(&archives);
+            let target = RecoveryTarget::Index(index);
+            if judges(ID, expected.is_some())
+                && let Err(why) = check_state(copy.recover(host, &files, target), expected)
+            {
+                fail(target, why);
+            }
         }
 
-        let chain = format!("{cluster:016x}-{epoch}-");
-        let mut files = files.clone();
-        files.retain(|file| file.to_string().starts_with(&chain));
+        // The window's first command is in its archive, whose time may be a later one.
+        let stamps = stamps.unwrap_or_default();
+        for _ in (0..DRAWS).filter(|_| stamps.len() > 3) {
+            let at = rng.within(2..stamps.len() as u64 - 1) as usize;
+            let (from, to) = (stamps[at].1, stamps[at + 1].1);
+            let time = from.after(
+                rng.duration(&(Duration::ZERO..to.since(from).max(Duration::from_nanos(1)))),
+            );
+            if !judges(ID, from < to && window.first_time <= from) {
+                continue;
+            }
 
-        for _ in 0..DRAWS {
-            let (index, expected) = *rng.pick(&known);
-            if judges(ID, expected.is_some())
-                && let Err(why) = check_index(host, &files, index, expected.unwrap_or_default())
-            {
-                world::with(|w| {
-                    w.fail(ID, format!("the backup of {host} at index {index}: {why}"))
-                });
+            let target = RecoveryTarget::Time(time);
+            match copy.recover(host, &files, target) {
+                Err(RecoveryFailure::Ambiguous { .. }) if may_have_stepped => {}
+                Ok(recovered) if !is_index_of(time, recovered.index, (cluster, epoch)) => {
+                    fail(
+                        target,
+                        format!(
+                            "it recovers index {}, and not {}",
+                            recovered.index, stamps[at].0
+                        ),
+                    );
+                }
+                recovered => check_state(recovered, None).unwrap_or_else(|why| fail(target, why)),
             }
         }
     }
 }
 
-fn check_index(
-    host: HostId,
-    files: &[BackupFile],
-    index: Index,
-    expected: u128,
-) -> Result<(), String> {
-    let open = |name: &str| {
-        let path = format!("{DIRECTORY}/{name}");
-        world::with(|w| w.host(host).disk_state.content(&path)).map(Cursor::new)
-    };
+/// Whether the commands on the two sides of `index` were stamped on the two sides of `time`.
+fn is_index_of(time: Timestamp, index: Index, (cluster, epoch): (u64, u64)) -> bool {
+    let time = Timestamp::from_unix_nanos(time.as_unix_nanos() / MILLISECOND * MILLISECOND);
 
-    match recover(files, RecoveryTarget::Index(index), open) {
+    STAMPS.with_borrow(|all| {
+        let before = all
+            .range((cluster, epoch, 0)..=(cluster, epoch, index))
+            .next_back();
+        let after = all
+            .range((cluster, epoch, index + 1)..=(cluster, epoch, Index::MAX))
+            .next();
+        let stamp = |it: Option<(_, &Option<Timestamp>)>| it.and_then(|(_, stamp)| *stamp);
+
+        stamp(before).is_none_or(|it| it <= time) && stamp(after).is_none_or(|it| time < it)
+    })
+}
+
+/// `expected` is the digest of the state's archive, if that is known.
+fn check_state(
+    recovered: Result<RecoveredState, RecoveryFailure>,
+    expected: Option<u128>,
+) -> Result<(), String> {
+    match recovered {
         Ok(recovered) if !recovered.skipped.is_empty() => Err(recovered.skipped.join("; ")),
-        Ok(recovered) if archive_digest(&recovered.state) != expected => {
+        Ok(recovered) if expected.is_some_and(|it| it != archive_digest(&recovered.state)) => {
             Err("it recovers a state that the cluster did not have".to_owned())
         }
         Ok(_) | Err(RecoveryFailure::Migrating(_)) => Ok(()),

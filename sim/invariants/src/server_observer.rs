@@ -273,6 +273,11 @@ impl Observer for ServerObserver {
 
         let whole = changes.map(|stamped| Arc::new(stamped.command.clone()));
         let is_genuine = altered_state::follow(self.host, entry.state);
+        if let Some(stamped) = entry.command
+            && world::try_with(|w| w.has_backups).unwrap_or(false)
+        {
+            super::backups::observe_stamp(entry.term, entry.index, entry.state, stamped.at);
+        }
         let state = (is_genuine && entry.index.is_multiple_of(DIGEST_EVERY)).then(|| {
             // Every state, entry and file could have raised an alarm.
             judged(false_alarm::ID, 1);

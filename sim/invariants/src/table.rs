@@ -182,8 +182,8 @@ pub const INVARIANTS: &[Invariant] = &[
     unproven("F13-starts-after-damage",
         "a damaged agent then starts again as the same node, or names the file to restore"),
     proven("F15-backup-recovers",
-        "recovery from a server's continuous backup to a drawn index gives the archive of the state at that index, \
-         and after the faults every server's backup catches up"),
+        "recovery from a server's continuous backup, or from its shipped copies, to a drawn index or time gives the \
+         state at that point, and after the faults every server's backup catches up"),
     proven("G2-slow-member-doubts-itself", "a slow member causes no live member to be declared dead"),
     proven("G4-living-stay-alive", "nor does one that was cut off"),
     proven("G6-no-resurrection", "stale gossip revives no member and lowers no incarnation"),

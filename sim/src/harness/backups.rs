@@ -3,11 +3,11 @@
 use super::script::until;
 use super::{Cluster, RealAgent};
 use muster_state::Command;
-use sim_invariants::backups;
+use sim_invariants::backups::{self, BackupCopy};
 use sim_plan::{Plan, SHIP_COMMAND};
 use sim_record::judgements::{judged, judges};
 use sim_record::observation::Applied;
-use sim_record::{HostId, ImpairedSpan};
+use sim_record::{Fault, HostId, ImpairedSpan, InjectedFault};
 use sim_world as world;
 use sim_world::runtime::FakeProgram;
 use std::time::Duration;
@@ -39,6 +39,11 @@ pub(crate) async fn recover_from_backups(cluster: &Cluster<RealAgent>, plan: &Pl
         return;
     }
 
+    let mut copies = vec![BackupCopy::Local];
+    if plan.settings["backup"]["ship_command"] == SHIP_COMMAND {
+        copies.push(BackupCopy::Shipped);
+    }
+
     for host in &plan.servers {
         let view = cluster
             .agent(*host)
@@ -48,24 +53,48 @@ pub(crate) async fn recover_from_backups(cluster: &Cluster<RealAgent>, plan: &Pl
             continue;
         };
 
-        judged(backups::ID, 1);
-        if !until(CATCHES_UP_WITHIN, || backups::reaches(*host, id, index)).await {
-            let message =
-                format!("without faults, the backup of {host} does not reach index {index}");
-            world::with(|w| w.fail(backups::ID, message));
+        for copy in &copies {
+            let limit = match copy {
+                BackupCopy::Local => CATCHES_UP_WITHIN,
+                BackupCopy::Shipped => SHIPS_WITHIN,
+            };
+
+            judged(backups::ID, 1);
+            if !until(limit, || backups::reaches(*host, *copy, id, index)).await {
+                let message = format!(
+                    "without faults, the {copy:?} backup of {host} does not reach index {index}"
+                );
+                world::with(|w| w.fail(backups::ID, message));
+            }
         }
     }
 
     for host in &plan.servers {
-        if plan.settings["backup"]["ship_command"] == SHIP_COMMAND {
+        if copies.contains(&BackupCopy::Shipped) {
             await_shipping(*host).await;
         }
         if judges(backups::ID, !may_have_gap(*host, plan)) && backups::has_gap(*host) {
             let message = format!("the backup of {host} has a gap, which no fault explains");
             world::with(|w| w.fail(backups::ID, message));
         }
-        backups::check(*host, plan.seed);
+        for copy in &copies {
+            backups::check(*host, *copy, plan.seed, may_leader_have_stepped(plan));
+        }
     }
+}
+
+/// Whether a server that has led at some time has had a wrong wall clock. That of a follower excuses nothing.
+fn may_leader_have_stepped(plan: &Plan) -> bool {
+    let leaders = world::with(|w| {
+        w.seen
+            .with(|it| Vec::from_iter(it.roles.iter().map(|role| role.server)))
+    });
+    let moves_clock = |it: &InjectedFault| {
+        matches!(it.fault, Fault::WallStep(..) | Fault::WallRate(..))
+            && it.hosts.iter().any(|host| leaders.contains(host))
+    };
+
+    !plan.drifts.is_empty() || world::with(|w| w.injected.iter().any(moves_clock))
 }
 
 async fn await_shipping(host: HostId) {

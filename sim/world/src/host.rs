@@ -65,6 +65,8 @@ pub struct Host {
     pub listeners: BTreeMap<SocketAddr, Listening>,
     /// Fake child processes by their arguments. Scenarios install them.
     pub programs: BTreeMap<Vec<String>, FakeProgram>,
+    /// What `backup.ship_command` has copied elsewhere, by name. It outlasts the disk.
+    pub shipped: BTreeMap<String, Vec<u8>>,
     /// By program: the standard input of each of its runs that had any.
     pub program_inputs: BTreeMap<String, Vec<String>>,
     /// The listeners on its Unix sockets. Scenarios install them.
@@ -100,6 +102,7 @@ impl Host {
             mailboxes: BTreeMap::new(),
             listeners: BTreeMap::new(),
             programs: BTreeMap::new(),
+            shipped: BTreeMap::new(),
             program_inputs: BTreeMap::new(),
             unix_sockets: BTreeMap::new(),
             host_id,

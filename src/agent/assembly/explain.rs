@@ -5,7 +5,7 @@ use crate::explain::{ExplainBackend, Explainer};
 use crate::http::Backend;
 use crate::wire::{FailoverResult, RequestError};
 use futures_util::future::BoxFuture;
-use muster_logic::explain::LimitUse;
+use muster_logic::explain::{JoinFailure, LimitUse};
 use muster_logic::query::{Execution, ReadOptions};
 use muster_runtime::Runtime;
 
@@ -35,7 +35,7 @@ impl<R: Runtime> Agent<R> {
 }
 
 impl<R: Runtime> ExplainBackend for Agent<R> {
-    fn last_join_error(&self) -> Option<String> {
+    fn last_join_error(&self) -> Option<JoinFailure> {
         Agent::last_join_error(self)
     }
 

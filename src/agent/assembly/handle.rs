@@ -83,7 +83,7 @@ pub(crate) struct AgentInner<R: Runtime> {
     pub crashes: CrashLog<R>,
     pub refusals: super::limits::RecentRefusals,
     pub explain: ExplainState,
-    pub join_error: Mutex<Option<String>>,
+    pub join_error: Mutex<Option<muster_logic::explain::JoinFailure>>,
     pub has_wan_join_failed: AtomicBool,
     pub has_reload_failed: AtomicBool,
     pub backup: Option<Arc<ContinuousBackup<R>>>,

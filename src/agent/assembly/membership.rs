@@ -7,8 +7,10 @@ use crate::wire::{Operation, PoolKind};
 use futures_util::future::{OptionFuture, join_all};
 use muster_api::operator::PeerSelector;
 use muster_config::JoinEntry;
+use muster_gossip::JoinFailureKind;
 use muster_gossip::MemberStatus;
 use muster_logic::cluster_choice::JoinOrigin;
+use muster_logic::explain::JoinFailure;
 use muster_model::Backoff;
 use muster_model::simulation::if_planted;
 use muster_raft::MAX_LOG_DRAIN;
@@ -52,8 +54,9 @@ struct JoinTargets {
 /// Why a join reached no agent.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub struct JoinRefused(pub String, JoinObstacle);
+pub struct JoinRefused(pub String, JoinObstacle, JoinFailure);
 
+/// What a failed join means for this agent's own steps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum JoinObstacle {
     /// Another member has this node's name.
@@ -65,7 +68,16 @@ enum JoinObstacle {
 
 impl JoinRefused {
     pub(super) fn new(message: String) -> JoinRefused {
-        JoinRefused(message, JoinObstacle::Other)
+        JoinRefused::of(JoinFailureKind::Other, message)
+    }
+
+    fn of(kind: JoinFailureKind, message: String) -> JoinRefused {
+        let attempt = Some(message.clone());
+        let obstacle = match kind {
+            JoinFailureKind::NoClusterYet => JoinObstacle::NoClusterYet,
+            _ => JoinObstacle::Other,
+        };
+        JoinRefused(message, obstacle, JoinFailure { kind, attempt })
     }
 
     /// Whether a host refused the connection.
@@ -100,11 +112,11 @@ impl<R: Runtime> Agent<R> {
                 Ok(reached)
             }
             Err(why) => Err(match addrs.iter().find(|addr| !chosen.contains(addr)) {
-                Some(addr) => JoinRefused(
+                Some(addr) => JoinRefused::of(
+                    JoinFailureKind::NoClusterYet,
                     format!(
                         "{addr} belongs to no cluster yet, and this agent does: it waits until {addr} has a leader"
                     ),
-                    JoinObstacle::NoClusterYet,
                 ),
                 None => why,
             }),
@@ -172,7 +184,7 @@ impl<R: Runtime> Agent<R> {
         let joined = self.join_hosts(pool, targets).await;
 
         if pool == PoolKind::Lan {
-            let error = joined.as_ref().err().map(ToString::to_string);
+            let error = joined.as_ref().err().map(|refused| refused.2.clone());
             *self.0.join_error.lock().expect("no panic while held") = error;
         } else {
             self.0
@@ -194,7 +206,7 @@ impl<R: Runtime> Agent<R> {
     }
 
     /// Why the last join of a configured address has failed, if it has.
-    pub(super) fn last_join_error(&self) -> Option<String> {
+    pub(super) fn last_join_error(&self) -> Option<JoinFailure> {
         self.0
             .join_error
             .lock()
@@ -208,7 +220,10 @@ impl<R: Runtime> Agent<R> {
         targets: &JoinTargets,
     ) -> Result<usize, JoinRefused> {
         if targets.hosts.is_empty() {
-            return Err(JoinRefused::new(targets.failures.join("; ")));
+            return Err(JoinRefused::of(
+                JoinFailureKind::NoAddress,
+                targets.failures.join("; "),
+            ));
         }
         targets
             .failures
@@ -527,7 +542,10 @@ async fn resolve_all<R: Runtime>(
         }
     }
     if addrs.is_empty() {
-        return Err(JoinRefused::new(failures.join("; ")));
+        return Err(JoinRefused::of(
+            JoinFailureKind::NoAddress,
+            failures.join("; "),
+        ));
     }
     Ok((addrs, failures))
 }
@@ -547,7 +565,16 @@ async fn join_addrs<R: Runtime>(
     } else {
         JoinObstacle::Other
     };
-    let refused = JoinRefused(failures.join("; "), obstacle);
+    let attempts = others.reasons.iter().map(|(addr, reason)| JoinFailure {
+        kind: JoinFailureKind::of_reason(reason),
+        attempt: Some(format!("Failed to join {addr}: {reason}")),
+    });
+    let clearest = attempts.min_by_key(|it| it.kind).unwrap_or(JoinFailure {
+        kind: JoinFailureKind::Other,
+        attempt: None,
+    });
+
+    let refused = JoinRefused(failures.join("; "), obstacle, clearest);
     if reached > 0 {
         Ok((reached, (!failures.is_empty()).then_some(refused)))
     } else {

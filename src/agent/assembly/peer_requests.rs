@@ -142,6 +142,11 @@ impl<R: Runtime> Agent<R> {
                 .into_iter()
                 .flat_map(u64::to_le_bytes)
                 .collect()),
+            wire::LEADER_CLOCK => {
+                let leading = self.raft().filter(|raft| raft.leadership().is_us());
+                let clock = leading.map(|_| R::wall().as_unix_nanos());
+                Ok(clock.into_iter().flat_map(u64::to_le_bytes).collect())
+            }
             wire::DISTANT_SERVER => Ok(self.router().distant_server().unwrap_or_default().into()),
             _ if method::is_raft(asked) && caller.role != PeerRole::Server => {
                 Err(SERVERS_ONLY.to_owned())

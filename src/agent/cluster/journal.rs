@@ -1,12 +1,14 @@
-//! Writes the journal's entries that follow from no command: elections, changes of the servers, and incidents.
+//! Writes the journal's entries that follow from no command: elections, changes of the servers and of the keyring,
+//! and incidents.
 
 use crate::cluster::leader::LeaderTerms;
 use crate::cluster::requests::Router;
-use muster_model::{FormatLevel, NodeId, NodeName};
+use muster_gossip::KeyringChange;
+use muster_model::{FormatLevel, NodeId, NodeName, Requester};
 use muster_raft::Raft;
 use muster_runtime::{Incidents, Runtime, sleep, timeout};
 use muster_state::Command;
-use muster_state::journal::JournalEvent;
+use muster_state::journal::{AccessChange, AccessObject, JournalEvent};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -108,6 +110,33 @@ impl<R: Runtime> JournalWriter<'_, R> {
             }
         }
     }
+}
+
+/// The keyring must be changeable without a leader, so the entry is best effort.
+pub(crate) async fn journal_key_change<R: Runtime>(
+    router: &Router<R>,
+    requester: &Requester,
+    change: &KeyringChange,
+) {
+    let is_kept = |raft: &Raft<R>| {
+        raft.leadership().leader.is_some()
+            && raft.view().state.format() >= FormatLevel::AUTHORED_JOURNAL
+    };
+    if !router.raft().is_some_and(is_kept) {
+        return;
+    }
+
+    let event = JournalEvent::Access {
+        object: AccessObject::GossipKey,
+        name: "".into(),
+        change: match change {
+            KeyringChange::Install(_) => AccessChange::Created,
+            KeyringChange::Use(_) => AccessChange::Rotated,
+            KeyringChange::Remove(_) => AccessChange::Deleted,
+        },
+    };
+    let write = router.write(requester, Command::Journal(Box::new(event)), None);
+    let _ = timeout::<R, _>(INTERVAL, write).await;
 }
 
 fn servers_of<R: Runtime>(raft: &Raft<R>) -> BTreeMap<NodeId, NodeName> {

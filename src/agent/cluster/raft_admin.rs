@@ -114,7 +114,11 @@ impl<R: Runtime> Router<R> {
             Operation::Replication => AttemptEnd::Done(Ok(AgentResponse::Federation(
                 FederationResponse::Replication(self.federation().replication_status(raft)),
             ))),
-            Operation::Identity(operation) => Box::pin(self.manage_identity(raft, operation)).await,
+            Operation::Identity(operation) => {
+                let rights = self.access().rights_in(&raft.view().state, requester).ok();
+                let author = rights.and_then(|it| Some(it.grant()?.accessor));
+                Box::pin(self.manage_identity(raft, operation, author)).await
+            }
             Operation::Migration(operation) => self.manage_migration(raft, operation).await,
             Operation::Upgrade(operation) => {
                 Box::pin(self.manage_upgrade_here(raft, *operation)).await

@@ -6,7 +6,7 @@ use crate::gossip::{QueryReplies, QueryReply};
 use crate::node::events::VITALS_QUERY;
 use muster_gossip::{MAX_SAID, MemberStatus, QuestionReply, QuestionSpec, Scope, time_to_ask};
 use muster_logic::explain::{
-    AgentEvidence, AgentVitals, FLAP_WINDOW, Inquiry, UnsyncedRow, listed,
+    AgentEvidence, AgentVitals, FLAP_WINDOW, Inquiry, OwnInstances, UnsyncedRow, listed,
 };
 use muster_model::NodeName;
 use muster_runtime::{Runtime, sleep, timeout};
@@ -273,6 +273,7 @@ impl<R: Runtime> Explainer<'_, R> {
             vitals.faults = faults.unwrap_or_default();
         }
 
+        vitals.instances = Some(self.own_instances(query.service.as_deref()));
         vitals.unsynced = self.unsynced_rows(query.service.as_deref());
         let registered =
             |rows: &[UnsyncedRow]| rows.iter().filter(|row| !row.service.is_empty()).count();
@@ -282,6 +283,11 @@ impl<R: Runtime> Explainer<'_, R> {
             vitals.more_unsynced = all - registered(&vitals.unsynced);
             match serde_json::to_vec(&vitals) {
                 Ok(json) if json.len() <= MAX_SAID => return QuestionReply::Answer(json.into()),
+                _ if vitals
+                    .instances
+                    .as_mut()
+                    .and_then(|it| it.each.take())
+                    .is_some() => {}
                 _ if vitals.unsynced.pop().is_some() => {}
                 _ if vitals.incidents.pop().is_some() => {}
                 _ if vitals.limits.pop().is_some() => {}
@@ -289,6 +295,37 @@ impl<R: Runtime> Explainer<'_, R> {
                 _ => return QuestionReply::Nothing,
             }
         }
+    }
+
+    /// Those of `service`, or all.
+    fn own_instances(&self, service: Option<&str>) -> OwnInstances {
+        let view = self.local.view();
+        let wanted = service.map(fold);
+
+        let checks = view.checks.values();
+        let critical = checks.filter(|it| it.status == muster_model::CheckStatus::Critical);
+        let critical = critical
+            .map(|it| it.definition.service_id.as_str())
+            .collect();
+
+        let specs = view.services.values().map(|it| &it.spec);
+        OwnInstances::of(
+            specs.filter(|spec| wanted.as_ref().is_none_or(|it| *it == fold(&spec.name))),
+            &critical,
+        )
+    }
+
+    /// Asks `nodes` once more, without a self-test. Those that do not respond are left out.
+    pub(super) async fn ask_again(
+        &self,
+        query: &VitalsQuery,
+        nodes: BTreeSet<String>,
+    ) -> Vec<AgentEvidence> {
+        let mut responses = AgentResponses::default();
+        if let Ok(_permit) = timeout::<R, _>(QUEUE_TIMEOUT, self.state.surveys.acquire()).await {
+            self.ask_agents(query, nodes, &mut responses).await;
+        }
+        responses.agents.into_values().collect()
     }
 
     /// This agent's unsynced rows that may belong to `service`. Those that the asker is sure to see come first, so that
@@ -352,6 +389,7 @@ impl<R: Runtime> Explainer<'_, R> {
             limits: self.backend.alarming_limits(),
             logged_problems: self.hooks.log.problems(R::wall()).len(),
             lacks_rpc: self.lacks_rpc(),
+            has_undecrypted: self.lan.encryption().has_recent_unopened(),
             refutations: self.lan.stats().refutations,
             expiry: [tls.expires(), tls.ca_expires()],
             overdue: self.identity.and_then(|identity| identity.overdue_expiry()),

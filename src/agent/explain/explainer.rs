@@ -15,7 +15,7 @@ use crate::wire::{FailoverResult, RequestError};
 use arc_swap::ArcSwap;
 use futures_util::future::BoxFuture;
 use muster_config::Config;
-use muster_logic::explain::LimitUse;
+use muster_logic::explain::{JoinFailure, LimitUse};
 use muster_logic::query::{Execution, ReadOptions};
 use muster_model::{Instant, NodeId};
 use muster_runtime::{Incidents, Runtime};
@@ -68,7 +68,7 @@ impl Default for ExplainState {
 /// The evidence that no single part has.
 pub(crate) trait ExplainBackend: Sync {
     /// Why the last join of a configured address has failed, if it has.
-    fn last_join_error(&self) -> Option<String>;
+    fn last_join_error(&self) -> Option<JoinFailure>;
 
     /// Whether the last configured WAN join has failed, and no other datacenter has joined this one instead.
     fn is_wan_join_failing(&self) -> bool;

@@ -7,6 +7,7 @@ mod dns;
 mod explainer;
 mod lock;
 mod probes;
+mod rows;
 mod self_test;
 mod servers;
 
@@ -20,12 +21,13 @@ use futures_util::future::BoxFuture;
 use muster_acl::{Resource, Rights};
 use muster_api::ApiError;
 use muster_api::explain::{Diagnosis, ExplainRequest, ExplainSubject, Severity};
+use muster_config::IdentityMode;
 use muster_logic::explain::{
-    AgentEvidence, FLAP_WINDOW, Inquiry, JournalRequest, MEMORY, PortFailures, ServiceEvidence,
-    listed, suggestion,
+    AgentEvidence, FLAP_WINDOW, GossipKeySource, Inquiry, JoinFailure, JournalRequest,
+    ListedInstance, MEMORY, PortFailures, ServiceEvidence, listed, suggestion,
 };
 use muster_logic::query::{Query, ReadMode, ReadOptions, RowFilter, Rows};
-use muster_model::Requester;
+use muster_model::{Requester, Timestamp};
 use muster_runtime::{Runtime, timeout};
 use servers::ServerTopic;
 
@@ -76,7 +78,8 @@ impl<R: Runtime> Explainer<'_, R> {
             ExplainSubject::Leader
             | ExplainSubject::Cluster
             | ExplainSubject::Dns(_)
-            | ExplainSubject::Timeline(_),
+            | ExplainSubject::Timeline(_)
+            | ExplainSubject::TimelineFrom(_),
         ) = (&dc, &subject)
         {
             return Err(ApiError::bad_request(format!(
@@ -130,11 +133,7 @@ impl<R: Runtime> Explainer<'_, R> {
         let reads_log = collector
             .require(Resource::Agent, self.config.node_name.as_str())
             .is_ok();
-        collector.inquiry.join_error = self
-            .backend
-            .last_join_error()
-            .map(|error| (error, reads_log));
-        collector.inquiry.lacks_join_addresses = self.lacks_join_addresses();
+        self.note_joins(&mut collector.inquiry, reads_log);
         collector.inquiry.own_node = self.config.node_name.to_string();
         if reads_log {
             collector.inquiry.own_log = self.hooks.log.problems(R::wall());
@@ -147,7 +146,10 @@ impl<R: Runtime> Explainer<'_, R> {
             ExplainSubject::Lock(key) => collector.lock(key).boxed(),
             ExplainSubject::Dns(name) => collector.dns(name).boxed(),
             ExplainSubject::Cluster => collector.cluster().boxed(),
-            ExplainSubject::Timeline(since) => collector.timeline(since).boxed(),
+            ExplainSubject::Timeline(since) => collector.timeline(since, None).boxed(),
+            ExplainSubject::TimelineFrom(time) => collector
+                .timeline(R::wall().since(time), Some(time))
+                .boxed(),
         };
         let (conclude, mut inquiry) = (conclude.await?, collector.inquiry);
         inquiry.now = R::wall();
@@ -169,8 +171,7 @@ impl<R: Runtime> Explainer<'_, R> {
     ) -> Diagnosis {
         let mut inquiry = Inquiry::new(R::wall(), Rights::UNRESTRICTED, &[]);
         inquiry.could_not_ask(format!("the token's permissions: {error}"));
-        inquiry.join_error = self.backend.last_join_error().map(|error| (error, false));
-        inquiry.lacks_join_addresses = self.lacks_join_addresses();
+        self.note_joins(&mut inquiry, false);
 
         let servers = self.survey_servers(&mut inquiry, None, is_quick).await;
         inquiry.explain_leader(&servers, false);
@@ -185,8 +186,29 @@ impl<R: Runtime> Explainer<'_, R> {
         inquiry.finish()
     }
 
-    fn lacks_join_addresses(&self) -> bool {
-        self.config.retry_join.is_empty() && self.config.start_join.is_empty()
+    fn note_joins(&self, inquiry: &mut Inquiry, reads_log: bool) {
+        let config = self.config;
+        inquiry.lacks_join_addresses = config.retry_join.is_empty() && config.start_join.is_empty();
+        inquiry.join_failure = self.backend.last_join_error().map(|failure| JoinFailure {
+            attempt: failure.attempt.filter(|_| reads_log),
+            ..failure
+        });
+
+        let keyring = self.lan.encryption().keyring();
+        let configured = config.encryption.key.as_ref();
+        let is_overridden = keyring
+            .zip(configured)
+            .is_some_and(|(ring, key)| ring.keys().all(|it| it != key));
+
+        let identity = &config.identity;
+        inquiry.key_source = match identity.mode {
+            _ if identity.bootstrap_secret.is_some() && identity.join_token.is_none() => {
+                GossipKeySource::BootstrapSecret
+            }
+            IdentityMode::Secure | IdentityMode::AutoConfig => GossipKeySource::Enrollment,
+            _ if is_overridden => GossipKeySource::KeyringFile,
+            _ => GossipKeySource::Configuration,
+        };
     }
 }
 
@@ -296,13 +318,20 @@ impl<R: Runtime> Collector<'_, R> {
                 .ask_best_server(self.requester, topic)
                 .boxed()
                 .await;
-            self.inquiry.journal = asked.ok().and_then(|vitals| vitals.journal);
+            let vitals = asked.unwrap_or_default();
+            self.inquiry.is_migrating = vitals.is_migrating;
+            self.inquiry.journal = vitals.journal;
         }
     }
 
-    async fn timeline(&mut self, since: std::time::Duration) -> Result<Conclusion, ApiError> {
+    async fn timeline(
+        &mut self,
+        since: std::time::Duration,
+        from: Option<Timestamp>,
+    ) -> Result<Conclusion, ApiError> {
         let request = JournalRequest {
             since,
+            from,
             limit: self.is_quick.then_some(MAX_QUICK_EVENTS),
             ..JournalRequest::default()
         };
@@ -338,20 +367,19 @@ impl<R: Runtime> Collector<'_, R> {
     ) -> Option<ServiceEvidence> {
         let name = name.to_owned();
         // Before the catalog is read, so that an instance which is being synced is in one of the two.
-        let agents = self
-            .agents(VitalsQuery {
-                service: Some(name.clone()),
-                ..VitalsQuery::default()
-            })
-            .await;
+        let asked = || VitalsQuery {
+            service: Some(name.clone()),
+            ..VitalsQuery::default()
+        };
+        let agents = self.agents(asked()).await;
         agents
             .iter()
             .for_each(|agent| self.inquiry.note_truncation(agent));
         let misconfigured = agents.iter().filter(|it| !it.vitals.faults.is_empty());
         let misconfigured = Vec::from_iter(misconfigured.cloned());
         let mut unsynced: Vec<_> = agents
-            .into_iter()
-            .flat_map(|agent| agent.vitals.unsynced)
+            .iter()
+            .flat_map(|agent| agent.vitals.unsynced.clone())
             .collect();
         if self.is_quick
             && self.dc.is_none()
@@ -365,10 +393,17 @@ impl<R: Runtime> Collector<'_, R> {
             service: name.clone(),
             choice: RowFilter::default(),
         };
-        let Rows::Instances(instances) = self.read("the catalog", query).await? else {
+        let Rows::Instances(instances) = self.read("the catalog", query.clone()).await? else {
             return None;
         };
         let instances = instances.into_vec();
+
+        let rows = instances.iter().map(ListedInstance::of_instance).collect();
+        self.compare_with_agents((asked(), &agents), (query, rows))
+            .boxed()
+            .await;
+        let churning = self.find_churn(&name, &instances).boxed().await;
+
         let more = match instances.is_empty() {
             true => self.read(
                 "the catalog",
@@ -410,6 +445,7 @@ impl<R: Runtime> Collector<'_, R> {
         Some(ServiceEvidence {
             misconfigured,
             port_failures,
+            churning,
             name,
             tags,
             instances,
@@ -422,18 +458,21 @@ impl<R: Runtime> Collector<'_, R> {
 
     async fn node(&mut self, name: String) -> Result<Conclusion, ApiError> {
         self.require(Resource::Node, &name)?;
-        let Some(Rows::WholeNode(rows)) = self
-            .read("the catalog", Query::WholeNode { node: name.clone() })
-            .await
-        else {
+        let query = Query::WholeNode { node: name.clone() };
+        let Some(Rows::WholeNode(rows)) = self.read("the catalog", query.clone()).await else {
             return Ok(undecided(name));
         };
-        let agents = self
-            .agents(VitalsQuery {
-                node: Some(name.clone()),
-                ..VitalsQuery::default()
-            })
+        let asked = || VitalsQuery {
+            node: Some(name.clone()),
+            ..VitalsQuery::default()
+        };
+        let agents = self.agents(asked()).await;
+
+        let services = rows.iter().flat_map(ListedInstance::all_on).collect();
+        self.compare_with_agents((asked(), &agents), (query, services))
+            .boxed()
             .await;
+
         let others = if rows.is_none() {
             self.node_names().await
         } else {
@@ -557,10 +596,19 @@ impl<R: Runtime> Collector<'_, R> {
             .extend(of_servers.diagnosis.not_asked);
         self.inquiry.diagnosis.agent_load = of_servers.diagnosis.agent_load;
         let catalog = if let Some(Rows::WholeNodes(nodes)) = catalog {
+            let rows = nodes.iter().flat_map(ListedInstance::all_on).collect();
+            let compared = self.compare_with_agents(
+                (VitalsQuery::default(), &agents),
+                (Query::WholeCatalog, rows),
+            );
+            compared.boxed().await;
             nodes
         } else {
             Vec::new()
         };
+
+        let mut vitals = servers.iter().filter_map(|it| it.vitals.as_ref());
+        self.inquiry.is_migrating |= vitals.any(|it| it.is_migrating);
         Ok(Box::new(move |inquiry| {
             inquiry.explain_cluster(&servers, &agents, &catalog)
         }))

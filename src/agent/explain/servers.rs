@@ -394,6 +394,7 @@ impl<R: Runtime> Explainer<'_, R> {
                     }
                 }
             }
+            vitals.is_migrating = raft.view().state.is_following();
             (vitals.leader_since, vitals.behind) = (raft.leader_since(), raft.last_contact());
             serde_json::to_vec(&vitals)
                 .map(Bytes::from)

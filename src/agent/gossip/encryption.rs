@@ -69,6 +69,8 @@ pub struct PoolEncryption<R: Runtime> {
     unopened: AtomicU64,
     /// The time of the last warning, in nanoseconds; 0 is never.
     complained: AtomicU64,
+    /// The time of the last undecryptable message that followed another closely, likewise.
+    repeated: AtomicU64,
 }
 
 impl<R: Runtime> PoolEncryption<R> {
@@ -112,6 +114,7 @@ impl<R: Runtime> PoolEncryption<R> {
             changing: Mutex::default(),
             unopened: AtomicU64::new(0),
             complained: AtomicU64::new(0),
+            repeated: AtomicU64::new(0),
         })
     }
 
@@ -126,6 +129,7 @@ impl<R: Runtime> PoolEncryption<R> {
             changing: Mutex::default(),
             unopened,
             complained,
+            repeated: AtomicU64::new(0),
         }
     }
 
@@ -161,6 +165,10 @@ impl<R: Runtime> PoolEncryption<R> {
     pub(super) fn complain(&self, from: SocketAddr, why: &str) {
         let messages = self.unopened.fetch_add(1, Ordering::Relaxed) + 1;
         let (now, last) = (R::now(), self.complained.load(Ordering::Relaxed));
+        if Self::is_recent(last) {
+            self.repeated.store(now.as_nanos(), Ordering::Relaxed);
+        }
+
         if last != 0 && now.since(Instant::from_nanos(last)) < WARNING_INTERVAL {
             return;
         }
@@ -177,6 +185,16 @@ impl<R: Runtime> PoolEncryption<R> {
         {
             tracing::warn!(%from, why, messages, "gossip: cannot decrypt a message; do all agents have the same key in encrypt?");
         }
+    }
+
+    /// Whether several messages could not be decrypted lately. One alone may be a port scan.
+    pub(crate) fn has_recent_unopened(&self) -> bool {
+        Self::is_recent(self.repeated.load(Ordering::Relaxed))
+    }
+
+    /// Agents retry a join more often than that.
+    fn is_recent(nanos: u64) -> bool {
+        nanos != 0 && R::now().since(Instant::from_nanos(nanos)) < WARNING_INTERVAL * 2
     }
 
     /// How many messages could not be decrypted since startup.

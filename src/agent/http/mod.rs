@@ -5,6 +5,7 @@
 
 mod answer;
 mod audit;
+mod audited_tokens;
 mod authorize;
 mod backend;
 mod body;
@@ -96,6 +97,7 @@ pub(crate) struct SharedHttp<B> {
     wire: http1::Builder,
     web: Option<Arc<web::WebUi>>,
     audit: Option<AuditSink>,
+    audited_tokens: audited_tokens::AuditedTokens,
 }
 
 impl<R: Runtime, B: Backend> Clone for Http<R, B> {
@@ -128,6 +130,7 @@ impl<R: Runtime, B: Backend> Http<R, B> {
         wire.max_header_size(settings.max_header_bytes)
             .max_buf_size(settings.max_header_bytes.max(64 * 1024));
         let shared = SharedHttp {
+            audited_tokens: Default::default(),
             backend,
             connections: Connections::new(ConnectionLimits {
                 connections: MAX_CONNECTIONS,
@@ -382,6 +385,7 @@ impl<R: Runtime, B: Backend> Http<R, B> {
         admitted: AdmittedConnection,
     ) {
         let (shared, activity) = (&self.shared, &admitted.activity);
+        activity.set_peer_port(client.port());
         let place = ParkingSlot::new();
         let mut stream = WatchedStream::<R>::new(
             stream,

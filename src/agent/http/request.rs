@@ -1,7 +1,7 @@
 //! Takes a request from its head to its endpoint.
 
 use super::answer::AnswerBody;
-use super::audit::{AuditClass, RequestTrail, log_request};
+use super::audit::{AuditClass, RequestTrail, WebActor, log_request};
 use super::authorize::{Guard, authorize, header_token, token};
 use super::body::ApiBody;
 use super::endpoints::{self, RequestContext};
@@ -22,7 +22,7 @@ use muster_config::{AgentTokenKind, DefaultPolicy};
 use muster_model::{Requester, Secret};
 use muster_runtime::Runtime;
 use std::borrow::Cow;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 pub(crate) async fn answer<R: Runtime, B: Backend>(
@@ -39,13 +39,16 @@ pub(crate) async fn answer<R: Runtime, B: Backend>(
     let (head, body) = request.into_parts();
     let head = if waits { of_its_own(head) } else { head };
     let body = ApiBody::Left(body);
+    let peer = SocketAddr::new(client, activity.peer_port());
     let mut reply = match way(shared, &head.method, &head.uri) {
         _ if let Some(ui) = shared.web.as_ref().filter(|ui| ui.serves(&head)) => {
             let page = web::answer::<R, B>(ui, shared, activity, client, &head, body);
             let reply = Box::pin(page).await;
             // A form's writes have records of their own, with the token.
-            if head.method == Method::POST || reply.status() == StatusCode::FORBIDDEN {
-                Box::pin(record_unrouted::<R, B>(shared, client, &head, reply)).await
+            let is_read = shared.settings.audit_scope.includes_reads
+                && reply.extensions().get::<WebActor>().is_some();
+            if is_read || head.method == Method::POST || reply.status() == StatusCode::FORBIDDEN {
+                Box::pin(record_unrouted::<R, B>(shared, peer, &head, reply)).await
             } else {
                 reply
             }
@@ -62,7 +65,7 @@ pub(crate) async fn answer<R: Runtime, B: Backend>(
         PathTarget::Blocked => {
             let text = "Endpoint is blocked by agent configuration";
             let reply = reply::text(StatusCode::FORBIDDEN, text);
-            Box::pin(record_unrouted::<R, B>(shared, client, &head, reply)).await
+            Box::pin(record_unrouted::<R, B>(shared, peer, &head, reply)).await
         }
         PathTarget::Elsewhere(path) => moved(&head.method, &path, head.uri.query()),
         PathTarget::Nowhere => reply::empty(StatusCode::NOT_FOUND),
@@ -101,17 +104,17 @@ pub(crate) async fn answer<R: Runtime, B: Backend>(
 /// Writes a request that has reached no endpoint of the API to the audit log.
 async fn record_unrouted<R: Runtime, B: Backend>(
     shared: &SharedHttp<B>,
-    client: IpAddr,
+    peer: SocketAddr,
     head: &Parts,
     reply: HttpReply,
 ) -> HttpReply {
-    let Some(sink) = &shared.audit else {
+    if shared.audit.is_none() {
         return reply;
-    };
+    }
 
     let path = head.uri.path().as_bytes();
-    let trail = RequestTrail::<R>::new(Some(sink), head, path, client, AuditClass::Change);
-    trail.finish_unrouted(&shared.backend, reply).await
+    let trail = RequestTrail::<R>::new(shared, head, path, peer, AuditClass::Change);
+    trail.finish_unrouted(shared, reply).await
 }
 
 /// Copies the head, which otherwise pins the whole buffer that it arrived in.
@@ -233,21 +236,13 @@ pub(super) async fn serve<R: Runtime, B: Backend>(
     };
     let requester = Requester::from(given.and_then(Secret::given).or_else(default));
 
-    let class = AuditClass::of(route.endpoint, verb, &params);
-    let is_recorded = match class {
-        AuditClass::Read => false,
-        // A transaction may delete a prefix.
-        AuditClass::Change => shared.audit.is_some() || route.endpoint == Endpoint::Txn,
-        AuditClass::Notable => true,
-    };
+    let class = AuditClass::of(route.endpoint, verb, path, &params);
+    let is_audited = shared.audit.is_some() && class.is_within(shared.settings.audit_scope);
+    // A transaction may delete a prefix.
+    let is_recorded = is_audited || class == AuditClass::Notable || route.endpoint == Endpoint::Txn;
     let new_trail = || {
-        Box::new(RequestTrail::<R>::new(
-            shared.audit.as_ref(),
-            head,
-            path,
-            client,
-            class,
-        ))
+        let peer = SocketAddr::new(client, activity.peer_port());
+        Box::new(RequestTrail::<R>::new(shared, head, path, peer, class))
     };
     let trail = is_recorded.then(new_trail);
 
@@ -270,13 +265,13 @@ pub(super) async fn serve<R: Runtime, B: Backend>(
     };
     if let Some(trail) = &trail {
         let request = Box::pin(execute::<R, B>(&call, route, need, head, body));
-        return Box::pin(trail.follow(&shared.backend, &requester, request)).await;
+        return Box::pin(trail.follow(shared, &requester, request)).await;
     }
 
     let reply = execute::<R, B>(&call, route, need, head, body).await;
     if shared.audit.is_some() && reply.status() == StatusCode::FORBIDDEN {
         let denied = std::future::ready(reply);
-        return Box::pin(new_trail().follow(&shared.backend, &requester, denied)).await;
+        return Box::pin(new_trail().follow(shared, &requester, denied)).await;
     }
     reply
 }

@@ -23,6 +23,8 @@ pub struct HttpSettings {
     pub kv_max_value_size: u64,
     /// The maximum number of operations in a transaction.
     pub txn_max_ops: u32,
+    /// Which requests the audit log has.
+    pub audit_scope: muster_config::AuditScope,
     /// The maximum size of a transaction's body, in bytes. It is at least `kv_max_value_size`.
     pub txn_max_req_len: u64,
     /// The maximum size of a request head, in bytes.
@@ -110,6 +112,7 @@ impl HttpSettings {
             live: Arc::new(ArcSwap::from_pointee(LiveHttpSettings::of(config, config)?)),
             kv_max_value_size: config.limits.kv_max_value_size,
             txn_max_ops: config.limits.txn_max_ops,
+            audit_scope: config.audit_scope,
             txn_max_req_len: config.limits.txn_max_req_len,
             max_header_bytes: config.http.max_header_bytes,
             blocked: config.http.block_endpoints.clone(),

@@ -13,7 +13,7 @@ mod renewal;
 mod startup;
 mod upkeep;
 
-pub use credentials::{CA_FILE, MANAGEMENT_TOKEN_FILE};
+pub use credentials::{CA_FILE, MANAGEMENT_TOKEN_FILE, SECURE_MARK};
 pub(crate) use intro::IntroVerifier;
 pub(crate) use keeper::{IdentityBackend, IdentityKeeper};
 

@@ -28,7 +28,8 @@ const MAX_BACKOFF: Duration = Duration::from_secs(5);
 
 const WAS_OPEN: &str = "-secure is for new nodes, and this data directory belongs to an agent that ran without it. To secure a running \
     cluster, follow the steps in docs/secure/encryption.md and acl.md. To start over, use an empty data directory";
-const WAS_SECURE: &str = "this data directory belongs to a secure cluster, and the agent would be open without -secure: add that flag";
+const WAS_SECURE: &str = "this data directory belongs to a secure cluster, and the agent would be open without -secure: add that flag, \
+    or secure = true";
 const MAY_BE_SECURE: &str = "this data directory has identity/ca.pem but no identity/credentials. If it belongs to a secure cluster, the \
     agent would be open without -secure: add that flag. If not, remove identity/";
 const LOST_CREDENTIALS: &str = "this data directory belongs to a secure cluster, and identity/credentials is missing, as is its copy. \

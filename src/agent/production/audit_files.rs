@@ -85,7 +85,7 @@ fn open(sink: &AuditSinkSettings) -> io::Result<WriteLines> {
     }
 
     let mut file = RotatingFile::new(sink.file.clone()).with_mode(sink.mode);
-    match file.write(b"", Tokio::wall()) {
+    match file.check(Tokio::wall()) {
         Err(error) if !muster_runtime::is_no_room(&error) => Err(error),
         _ => Ok(Box::new(move |lines| file.write(lines, Tokio::wall()))),
     }

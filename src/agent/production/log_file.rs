@@ -1,14 +1,15 @@
 //! `log_file`: log rotation.
 //!
 //! As in Consul 1.10, `/var/log/muster.log` yields files such as `/var/log/muster-1700000000000000000.log`, which are
-//! never renamed. The configured name is a symlink to the newest.
+//! never renamed. The configured name is a symlink to the newest. A start continues that file, so a restart loop uses up
+//! no retention.
 
 use muster_config::LogFileSettings;
 use muster_model::Timestamp;
 use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io::{self, Write};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, symlink};
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -58,8 +59,23 @@ impl RotatingFile {
         RotatingFile { mode, ..self }
     }
 
+    /// Fails unless a file can be created. It rotates and removes nothing.
+    pub fn check(&self, now: Timestamp) -> io::Result<()> {
+        if self.earlier_times().is_empty() {
+            return self.open_next(now).map(drop);
+        }
+        Ok(rustix::fs::access(&self.dir, rustix::fs::Access::WRITE_OK)?)
+    }
+
     /// A line is never split across two files.
     pub fn write(&mut self, line: &[u8], now: Timestamp) -> io::Result<()> {
+        if line.is_empty() {
+            return Ok(());
+        }
+        if self.current.is_none() {
+            self.current = self.open_newest(now);
+        }
+
         let is_over = |open: &OpenLogFile| {
             let age = Duration::from_nanos(
                 now.as_unix_nanos()
@@ -91,6 +107,36 @@ impl RotatingFile {
             let _ = file.set_len(length);
         }
         written
+    }
+
+    /// The file that an earlier process has left, unless others may read more of it than they should.
+    fn open_newest(&self, now: Timestamp) -> Option<OpenLogFile> {
+        let time = self.earlier_times().pop()?;
+        let name = self.name_at(time);
+        let path = self.dir.join(&name);
+
+        let mut file = File::options().read(true).append(true).open(&path).ok()?;
+        let found = file.metadata().ok()?;
+        if found.mode() & 0o777 & !self.mode != 0 {
+            return None;
+        }
+
+        // A power loss may have left half a line.
+        let mut last = [b'\n'];
+        if let Some(end) = found.len().checked_sub(1) {
+            file.read_exact_at(&mut last, end).ok()?;
+        }
+        if last != [b'\n'] {
+            file.write_all(b"\n").ok()?;
+        }
+
+        let _ = self.link_to(&name);
+        Some(OpenLogFile {
+            file,
+            path,
+            inode: found.ino(),
+            made: Timestamp::from_unix_nanos(time).min(now),
+        })
     }
 
     fn open_next(&self, now: Timestamp) -> io::Result<OpenLogFile> {
@@ -261,5 +307,26 @@ mod tests {
                 "m.log"
             ]
         );
+    }
+
+    #[test]
+    fn a_restart_loop_rotates_and_removes_nothing() {
+        let dir = dir("restarts");
+        log(&dir, Some(1), &[(100, "old\n"), (101, "a")]);
+
+        let settings = LogFileSettings {
+            path: dir.join("m.log"),
+            rotate_bytes: None,
+            rotate_after: Duration::from_secs(60),
+            kept_files: Some(1),
+        };
+        for second in 102..300 {
+            let now = Timestamp::from_unix_nanos(second * 1_000_000_000);
+            let mut file = RotatingFile::new(settings.clone());
+            file.check(now).unwrap();
+            file.write(if second < 104 { b"b\n" } else { b"" }, now)
+                .unwrap();
+        }
+        assert_eq!(contents(&dir), ["old\n", "a\nb\nb\n", "a\nb\nb\n"]);
     }
 }

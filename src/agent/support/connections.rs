@@ -4,7 +4,7 @@ use muster_model::Instant;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::pin::pin;
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU16, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -64,6 +64,7 @@ pub(crate) struct ConnectionActivity {
     ordered: Notify,
     sending: AtomicBool,
     is_tls: AtomicBool,
+    peer_port: AtomicU16,
 }
 
 impl ConnectionActivity {
@@ -75,7 +76,17 @@ impl ConnectionActivity {
             ordered: Notify::new(),
             sending: AtomicBool::new(false),
             is_tls: AtomicBool::new(false),
+            peer_port: AtomicU16::new(0),
         }
+    }
+
+    pub(crate) fn set_peer_port(&self, port: u16) {
+        self.peer_port.store(port, Ordering::Relaxed);
+    }
+
+    /// 0 for a Unix socket.
+    pub(crate) fn peer_port(&self) -> u16 {
+        self.peer_port.load(Ordering::Relaxed)
     }
 
     pub(crate) fn mark_tls(&self) {

@@ -52,6 +52,9 @@ pub(crate) const DISTANT_SERVER: Method = Method(103);
 pub(crate) const MEMORY_LIMIT: Method = Method(106);
 /// Like [`AGENT_WITH_TOKEN`], for a read whose caller takes a large list in pages. 0.4.0 does not know it.
 pub(crate) const AGENT_IN_PAGES: Method = Method(107);
+/// Asks the leader for its wall clock. The reply is eight bytes of Unix nanoseconds, little-endian, or empty if the
+/// server does not lead. 0.4.0 does not know it.
+pub(crate) const LEADER_CLOCK: Method = Method(108);
 /// Asks a server about itself, for `/v1/explain/`. Request and reply are JSON.
 pub(crate) const SERVER_VITALS: Method = Method(110);
 

@@ -188,7 +188,13 @@ const METRICS: &[(&str, MetricKind, &str, &str)] = &[
         "backup.age",
         Gauge,
         "",
-        "With backup.dir: the age of this server's newest recovery point in seconds. Without one, the time since the start.",
+        "With backup.dir: the age of this server's newest recovery point in seconds. Without one, the time since 1970.",
+    ),
+    (
+        "backup.damaged",
+        Gauge,
+        "",
+        "Backup files that this server has found damaged.",
     ),
     (
         "backup.failures",
@@ -201,6 +207,18 @@ const METRICS: &[(&str, MetricKind, &str, &str)] = &[
         Gauge,
         "",
         "Gaps in this server's backup files.",
+    ),
+    (
+        "backup.oldest",
+        Gauge,
+        "",
+        "The time of this server's oldest recovery point, in Unix seconds. 0 without one.",
+    ),
+    (
+        "backup.shortened",
+        Gauge,
+        "",
+        "1 while backup.retain_bytes makes the backup shorter than backup.retain.",
     ),
     (
         "backup.unshipped",

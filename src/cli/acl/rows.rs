@@ -210,6 +210,18 @@ fn with_flags(
             row[field] = value.into();
         }
     }
+
+    // The API takes no days.
+    for (flag, field) in [
+        ("expires-ttl", "ExpirationTTL"),
+        ("max-token-ttl", "MaxTokenTTL"),
+    ] {
+        let has_days = call.args.value(flag).is_some_and(|it| it.contains('d'));
+        if has_days && let Some(time) = call.args.duration(flag)? {
+            row[field] = muster_model::duration::format(time).into();
+        }
+    }
+
     if let Some(rules) = call.args.value("rules") {
         row["Rules"] = content(call, rules)
             .map_err(|why| format!("Error loading rules: {why}"))?

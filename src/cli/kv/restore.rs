@@ -5,13 +5,16 @@
 
 use super::{KvPair, STANDARD, pairs, path, took_effect, visible_pairs, without_slash};
 use crate::args::{FlagSpec, switch, value};
-use crate::backup::{recover_from, warnings};
+use crate::backup::{recover_from, target, warnings};
 use crate::call::Invocation;
 use crate::client::{Client, QueryParams, unexpected};
 use crate::report::{CommandResult, Report};
 use crate::snapshot;
 use base64::Engine;
 use muster_model::{Key, duration, visible};
+use muster_runtime::Runtime;
+use muster_runtime::tokio::Tokio;
+use muster_state::backup::RecoveryTarget;
 use muster_state::kv::Entry;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -19,11 +22,14 @@ use std::fmt::Write;
 use std::path::Path;
 use std::time::Duration;
 
+/// How far the leader's clock may be ahead of this host's before its times are taken for a typing error.
+const MAX_CLOCK_SKEW: Duration = Duration::from_mins(5);
+
 pub(crate) const FLAGS: &[FlagSpec] = &[
     value(
         "from",
         "path",
-        "A snapshot file or a backup directory. Without it, -index selects a state in the history of keys.",
+        "A snapshot file or a backup directory. Without it, -time or -index selects a state in the history of keys.",
     ),
     switch("prune", "Also delete the keys that did not exist then."),
     switch("dry-run", "Show the difference, and write nothing."),
@@ -62,7 +68,7 @@ pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
     let mut report = Report::default();
     let then = earlier_keys(call, &client, prefix, &mut report)?;
     if then.is_empty() {
-        report.err += "Warning: no key with this prefix was found in that state. Check the prefix, and the token.\n";
+        report.err += &nothing_found(call);
     }
 
     let query = dc().with("recurse", "true").with("with-ttl", "true");
@@ -124,6 +130,19 @@ pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
     Ok(report)
 }
 
+/// The warning for an earlier state without any key of the prefix.
+fn nothing_found(call: &Invocation<'_>) -> String {
+    let is_given = |flag| call.args.value(flag).is_some();
+    let advice = match call.args.value("from") {
+        Some(dir) if Path::new(dir).is_dir() && !is_given("time") && !is_given("index") => {
+            "That is the backup's newest state. To undo a delete, give a -time or -index before it, as 'muster timeline' shows them"
+        }
+        Some(_) => "Check the prefix, or choose an earlier state",
+        None => "Check the prefix and the token, or choose an earlier state",
+    };
+    format!("Warning: no key with this prefix was found in that state. {advice}.\n")
+}
+
 /// On a terminal this shows `text`, and leaves it empty.
 fn is_confirmed(call: &Invocation<'_>, text: &mut String, count: usize) -> bool {
     if call.args.is_on("yes") {
@@ -166,13 +185,10 @@ fn earlier_keys(
             of_entries(entries.filter(|entry| entry.key.starts_with(prefix.as_bytes())))
         }
         None => {
-            if let Some(flag) = given(&["time", "cluster"]) {
-                return Err(format!("Error! -{flag} needs a backup directory in -from"));
+            if given(&["cluster"]).is_some() {
+                return Err("Error! -cluster needs a backup directory in -from".to_owned());
             }
-            let index = call.args.number("index")?;
-            let index = index
-                .ok_or("Error! Give -from, or -index with an index that 'kv history' shows")?;
-            of_history(call, client, prefix, index, report)
+            of_history(call, client, prefix, target(&call.args)?, report)
         }
     }
 }
@@ -202,15 +218,28 @@ fn of_history(
     call: &Invocation<'_>,
     client: &Client<'_>,
     prefix: &str,
-    index: u64,
+    target: RecoveryTarget,
     report: &mut Report,
 ) -> Result<EarlierKeys, String> {
+    let at = match target {
+        RecoveryTarget::Index(index) => index.to_string(),
+        RecoveryTarget::Time(time) if time.since(Tokio::wall()) > MAX_CLOCK_SKEW => {
+            return Err(format!("Error! -time {} is in the future", time.rfc3339()));
+        }
+        RecoveryTarget::Time(time) => time.rfc3339(),
+        RecoveryTarget::Latest => {
+            return Err(
+                "Error! Give -from, -time, or -index with an index that 'kv history' shows"
+                    .to_owned(),
+            );
+        }
+    };
     let query = QueryParams::default()
         .with_some("dc", call.args.value("datacenter"))
         .with("recurse", "true")
-        .with("at", index);
+        .with("at", at);
     let (found, is_filtered) = visible_pairs(client, prefix, query).map_err(|error| {
-        format!("Error reading the keys at index {index}: {error}. For an older state, use -from")
+        format!("Error reading the keys at {target}: {error}. For an older state, use -from")
     })?;
     if is_filtered {
         report.err += "Error! ACLs hide some keys of this prefix, and those are not restored. Use a token that may write all of them.\n";

@@ -125,8 +125,8 @@ fn changed(args: &Args, spec: &FlagSpec) -> Result<Option<Value>, String> {
             Ok(args.number(spec.name)?.map(Value::from))
         }
         (FlagArity::Value, "last-contact-threshold" | "server-stabilization-time") => {
-            match duration::parse(text) {
-                Ok(_) => Ok(Some(Value::from(text))),
+            match duration::parse_with_days(text) {
+                Ok(time) => Ok(Some(Value::from(duration::format(time)))),
                 Err(error) => Err(format!(
                     "invalid value {text:?} for flag -{}: {error}",
                     spec.name

@@ -96,7 +96,7 @@ struct RunPlan {
 
 fn drain(args: &Args) -> Result<Duration, String> {
     let text = args.value("drain").unwrap_or("0s");
-    match duration::parse(text) {
+    match duration::parse_with_days(text) {
         Ok(time) if time <= MAX_DRAIN => Ok(time),
         Ok(_) => Err(format!(
             "invalid value {text:?} for flag -drain: must be at most 1h"
@@ -106,7 +106,7 @@ fn drain(args: &Args) -> Result<Duration, String> {
 }
 
 fn time(args: &Args, flag: &str) -> Result<Option<Duration>, String> {
-    let read = |text: &str| match duration::parse(text) {
+    let read = |text: &str| match duration::parse_with_days(text) {
         Ok(Duration::ZERO) => Err(format!(
             "invalid value {text:?} for flag -{flag}: must be above zero"
         )),

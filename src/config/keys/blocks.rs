@@ -364,7 +364,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "audit",
         Open,
         "",
-        "the [audit log](../secure/audit.md): `enabled`, and a `sink` for each file",
+        "the [audit log](../secure/audit.md): `enabled`, `include_reads`, `exclude_heartbeats`, and a `sink` for each file",
     ),
     used(
         "backup.dir",

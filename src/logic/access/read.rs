@@ -82,7 +82,9 @@ impl RestrictedRead<'_> {
                 | AclQuery::GrantOf(..)
                 | AclQuery::Auth(AuthQuery::TokenOf(..)),
             ) => query.answer(state),
-            Query::LastChange | Query::Trust | Query::WebLogin(_) => query.answer(state),
+            Query::LastChange | Query::KvIndexAt(_) | Query::Trust | Query::WebLogin(_) => {
+                query.answer(state)
+            }
             Query::KvGet { key } | Query::KvAt { key, .. } => {
                 rights.require(Resource::Key.read(), &**key)?;
                 query.answer(state)

@@ -4,6 +4,7 @@ use super::catalog::CatalogAccess;
 use muster_acl::{Denial, Resource, Rights};
 use muster_model::SessionId;
 use muster_state::acl::{AclCommand, AuthCommand};
+use muster_state::journal::{AccessObject, JournalEvent};
 use muster_state::queries::QuerySpec;
 use muster_state::timers::Timer;
 use muster_state::txn::TxnError;
@@ -92,6 +93,17 @@ pub fn authorize_write(
             | AclCommand::DeleteRole(_),
         )
         | Command::Restore(_) => rights.require(Resource::Acl.write(), ""),
+        Command::Journal(event)
+            if matches!(
+                **event,
+                JournalEvent::Access {
+                    object: AccessObject::GossipKey,
+                    ..
+                }
+            ) =>
+        {
+            rights.require(Resource::Keyring.write(), "")
+        }
         Command::Nothing
         | Command::Expire(_)
         | Command::Locate(_)

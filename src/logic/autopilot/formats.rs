@@ -42,13 +42,6 @@ impl ClusterSnapshot {
             .unwrap_or(FormatLevel::FIRST)
     }
 
-    /// Whether a server of an older release is known, alive or not.
-    #[doc(hidden)]
-    pub fn has_older_release(&self) -> bool {
-        self.known_formats()
-            .any(|format| format < FormatLevel::NEWEST)
-    }
-
     /// Whether a server is known that reads only the first level, alive or not.
     #[doc(hidden)]
     pub fn has_first_release(&self) -> bool {

@@ -47,6 +47,14 @@ impl Inquiry {
     }
 
     fn judge_backup(&mut self, name: &str, backup: &BackupVitals) {
+        if backup.is_dir_url {
+            let summary = format!("{name} keeps no backup: its backup.dir is a URL.");
+            self.add(Severity::Critical, "backup-dir-url", summary)
+                .about(name, "")
+                .advise("Set backup.dir to a local directory, and copy the files with backup.ship_command.");
+            return;
+        }
+
         let last_good = if backup.has_backup {
             format!("Its last good one is {} old", span(backup.age))
         } else {
@@ -74,6 +82,25 @@ impl Inquiry {
             self.add(Severity::Warning, "backup-unshipped", summary)
                 .about(name, "")
                 .advise("Read its log for the output of backup.ship_command.");
+        }
+
+        if let Some(file) = &backup.last_damaged {
+            let files = counted(backup.damaged, "damaged file");
+            let summary = format!("The backup of {name} has {files}. The newest is {file}.");
+            self.add(Severity::Warning, "backup-damaged", summary)
+                .about(name, "")
+                .advise("It starts a new chain by itself. Check that disk, and run 'muster backup verify DIR' to see what is lost.");
+        }
+
+        if let Some((kept, wanted)) = backup.shortened {
+            let summary = format!(
+                "The backup of {name} goes back {}, not {}: backup.retain_bytes has removed older files.",
+                span(kept),
+                span(wanted)
+            );
+            self.add(Severity::Warning, "backup-shortened", summary)
+                .about(name, "")
+                .advise("Raise backup.retain_bytes or backup.interval, or lower backup.retain.");
         }
 
         if let Some((from, to)) = backup.last_gap {

@@ -7,10 +7,50 @@ use crate::query::browse::HealthGrade;
 use muster_api::explain::{Finding, Severity};
 use muster_model::Timestamp;
 use muster_state::checks::{Check, SERF_HEALTH};
+use muster_state::nodes::fold;
+use std::sync::Arc;
+
+const EXTERNAL_CHECK: &str = "external-check";
+const RUN_EXTERNAL: &str = "An external node has no agent to run its checks. Register the service with an agent, or have a monitor \
+    such as consul-esm update the check through /v1/catalog/register.";
 
 impl Inquiry {
     pub(super) fn is_hidden_by(&self, check: &Check) -> bool {
         check.status().is_critical() || self.only_passing && !check.status().is_passing()
+    }
+
+    /// Remembers a node as external if `checks`, which include the node's own, have none of an agent.
+    pub(super) fn note_external_node<'a>(
+        &mut self,
+        folded: &str,
+        mut checks: impl Iterator<Item = &'a Arc<Check>>,
+    ) {
+        if !self.members.contains_key(folded) && checks.all(|check| check.id() != SERF_HEALTH) {
+            self.external_nodes.insert(folded.to_owned());
+        }
+    }
+
+    fn is_external(&self, check: &Check) -> bool {
+        self.external_nodes.contains(&*fold(check.node().as_str()))
+    }
+
+    /// Notes the passing checks of an external node that look as if an agent ran them.
+    pub(super) fn note_unrun_checks<'a>(&mut self, checks: impl Iterator<Item = &'a Arc<Check>>) {
+        for check in checks {
+            let is_untouched = check.create_index() == check.modify_index();
+            if self.is_external(check)
+                && !check.kind().is_empty()
+                && check.status().is_passing()
+                && is_untouched
+            {
+                let (id, node) = (check.id(), check.node().as_str());
+                let summary =
+                    format!("The check {id} on {node} has the status that it was registered with.");
+                self.add(Severity::Ok, EXTERNAL_CHECK, summary)
+                    .about(node, check.service_id())
+                    .advise(RUN_EXTERNAL);
+            }
+        }
     }
 
     /// Adds the finding "`subject` is hidden: cause" for a check that has not passed since `began`.
@@ -64,7 +104,17 @@ impl Inquiry {
                 } else {
                     "its"
                 };
-                let (code, state, next_step) = failure(check);
+                let is_untouched = check.create_index() == check.modify_index();
+                let (code, state, next_step) =
+                    if self.is_external(check) && !check.kind().is_empty() && is_untouched {
+                        (
+                            EXTERNAL_CHECK,
+                            "is run by no agent, and has not passed",
+                            RUN_EXTERNAL.to_owned(),
+                        )
+                    } else {
+                        failure(check)
+                    };
                 (
                     code,
                     format!(
@@ -93,6 +143,9 @@ impl Inquiry {
     }
 }
 
+/// How the output of a TTL check begins when its heartbeat is late.
+pub(super) const TTL_EXPIRED: &str = "TTL expired";
+
 pub(super) fn revive(node: &str) -> String {
     format!(
         "Start the agent on {node}, or check its gossip port. If it is gone for good, run 'muster force-leave {}'.",
@@ -103,7 +156,7 @@ pub(super) fn revive(node: &str) -> String {
 fn failure(check: &Check) -> (&'static str, &'static str, String) {
     let heartbeat = || {
         format!(
-            "Check that the program on {} runs, and calls /v1/agent/check/pass/ within the TTL.",
+            "Check that the program on {} runs, and calls /v1/agent/check/pass/ within the TTL, at the agent there.",
             check.node()
         )
     };
@@ -116,7 +169,7 @@ fn failure(check: &Check) -> (&'static str, &'static str, String) {
     let is_untouched = check.output().is_empty() && check.create_index() == check.modify_index();
     match check.kind() {
         _ if !check.status().is_critical() => ("check-warning", "has warned", repair()),
-        "ttl" if check.output().starts_with("TTL expired") => {
+        "ttl" if check.output().starts_with(TTL_EXPIRED) => {
             ("ttl-expired", "has been expired", heartbeat())
         }
         "ttl" if is_untouched => (
@@ -132,7 +185,13 @@ fn failure(check: &Check) -> (&'static str, &'static str, String) {
         _ if is_untouched => (
             "check-pending",
             "has waited for its first run",
-            "Wait for one interval.".to_owned(),
+            format!("Its first result is due within one interval. If that has passed, read the log of {}.", check.node()),
+        ),
+        "alias" => (
+            "check-failing",
+            "has failed",
+            "It follows the instance whose ID is in AliasService, on the node in AliasNode. A service's name does not \
+             match there. If the ID is right, repair that instance.".to_owned(),
         ),
         _ => ("check-failing", "has failed", repair()),
     }

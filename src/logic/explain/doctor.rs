@@ -98,6 +98,8 @@ impl Inquiry {
         self.judge_agents(agents);
         self.judge_flapping_nodes();
         self.note_restores();
+        self.report_mismatches();
+        self.report_undecrypted_gossip(agents);
         self.judge_clocks(agents);
         self.judge_members(servers, catalog);
         self.note_upgrade(servers);
@@ -513,6 +515,11 @@ impl Inquiry {
     }
 
     fn judge_members(&mut self, servers: &[ServerEvidence], catalog: &[WholeNode]) {
+        let mut stranded = BTreeSet::from_iter(self.lost_since_restore());
+        let unknown = catalog.iter().filter(|rows| self.is_stranded(rows));
+        stranded.extend(unknown.filter_map(|rows| Some(rows.checks.first()?.node().to_string())));
+        self.report_stranded(&Vec::from_iter(stranded));
+
         let kept = self.kept_nodes(catalog);
         let members = self.members.clone();
         let with = |status| {
@@ -614,6 +621,7 @@ impl Inquiry {
                     counted(*all, "instance")
                 ),
             )
+            .of_service(name)
             .advise(format!("Run 'muster explain service {}'.", argument(name)));
         }
         services.len()

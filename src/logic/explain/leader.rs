@@ -275,7 +275,7 @@ impl Inquiry {
             Vec::from_iter(expected).as_slice(),
         ) {
             _ if let Some((verdict, advice)) =
-                self.join_failure().filter(|_| servers.is_empty()) =>
+                self.explain_failed_join().filter(|_| servers.is_empty()) =>
             {
                 ("no-servers", verdict, advice)
             }
@@ -714,7 +714,9 @@ mod tests {
 
     #[test]
     fn a_refused_join_explains_a_server_that_is_alone() {
-        let codes = |error: &str, own: ServerEvidence| {
+        use muster_gossip::JoinFailureKind::{ConnectionRefused, NodeIdTaken, OtherCluster};
+
+        let codes = |kind, own: ServerEvidence| {
             let lost = ServerEvidence {
                 is_alive: false,
                 opinion: Err(String::new()),
@@ -722,22 +724,22 @@ mod tests {
             };
             let mut inquiry =
                 Inquiry::new(Timestamp::from_unix_nanos(0), Rights::UNRESTRICTED, &[]);
-            inquiry.join_error = Some((error.to_owned(), true));
+            inquiry.join_failure = Some(crate::explain::JoinFailure {
+                kind,
+                attempt: None,
+            });
 
             inquiry.explain_leader(&[own, lost], true);
             Vec::from_iter(inquiry.finish().findings.into_iter().map(|it| it.code))
         };
 
+        assert_eq!(codes(NodeIdTaken, server(1, None, &[1, 2])), ["no-servers"]);
         assert_eq!(
-            codes("conflicting node ID", server(1, None, &[1, 2])),
-            ["no-servers"]
-        );
-        assert_eq!(
-            codes("connection refused", server(1, None, &[1, 2]))[0],
+            codes(ConnectionRefused, server(1, None, &[1, 2]))[0],
             "no-quorum"
         );
         assert_eq!(
-            codes("clusters do not merge", server(1, Some(1), &[1]))[0],
+            codes(OtherCluster, server(1, Some(1), &[1]))[0],
             "split-cluster"
         );
     }

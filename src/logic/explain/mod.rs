@@ -8,12 +8,14 @@ mod checks;
 mod dns;
 mod doctor;
 mod incidents;
+mod join;
 mod leader;
 mod limits;
 mod lock;
 mod log;
 mod node;
 mod own_faults;
+mod ownership;
 mod ports;
 mod reach;
 mod service;
@@ -23,6 +25,8 @@ mod words;
 
 #[doc(hidden)]
 pub use dns::DnsTarget;
+#[doc(hidden)]
+pub use join::{GossipKeySource, JoinFailure};
 #[doc(hidden)]
 pub use leader::{RaftOpinion, SLOW_LINK, ServerEvidence};
 #[doc(hidden)]
@@ -34,11 +38,13 @@ pub use log::LoggedProblem;
 #[doc(hidden)]
 pub use own_faults::OwnFault;
 #[doc(hidden)]
+pub use ownership::{InstanceDigest, ListedInstance, OwnInstances, RowMismatch, row_mismatches};
+#[doc(hidden)]
 pub use ports::{PortFailure, PortFailures, instance_address};
 #[doc(hidden)]
 pub use reach::{DialledAgent, DnsProbe};
 #[doc(hidden)]
-pub use service::ServiceEvidence;
+pub use service::{CHURN_READS, ServiceEvidence};
 pub(crate) use timeline::JournalExcerpt;
 #[doc(hidden)]
 pub use timeline::{FLAP_WINDOW, JournalRequest, MEMORY};
@@ -100,8 +106,14 @@ pub struct Inquiry {
     pub only_passing: bool,
     /// The entries about the subject, if a server has answered.
     pub journal: Option<JournalExcerpt>,
-    /// Why this agent's last join has failed, and whether the token may read its log.
-    pub join_error: Option<(String, bool)>,
+    pub join_failure: Option<JoinFailure>,
+    pub key_source: GossipKeySource,
+    /// Whether Consul's agents own nodes of the catalog.
+    pub is_migrating: bool,
+    /// Where the catalog and an agent's own list have differed twice in a row.
+    pub mismatches: Vec<RowMismatch>,
+    /// The folded names of the nodes that have no agent.
+    external_nodes: BTreeSet<String>,
     /// Whether this agent's configuration names no agent to join.
     pub lacks_join_addresses: bool,
     /// This agent's node name.
@@ -137,7 +149,11 @@ impl Inquiry {
             members,
             only_passing: false,
             journal: None,
-            join_error: None,
+            join_failure: None,
+            key_source: GossipKeySource::default(),
+            is_migrating: false,
+            mismatches: Vec::new(),
+            external_nodes: BTreeSet::new(),
             lacks_join_addresses: false,
             own_node: String::new(),
             own_log: Vec::new(),

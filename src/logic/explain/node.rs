@@ -30,6 +30,10 @@ impl Inquiry {
         let Some(rows) = rows else {
             return self.explain_unlisted_node(name, gossip, others);
         };
+        self.report_mismatches();
+        self.note_external_node(&fold(name), rows.checks.iter());
+        self.note_unrun_checks(rows.checks.iter());
+
         let failed = || {
             rows.checks
                 .iter()
@@ -79,7 +83,12 @@ impl Inquiry {
             None if rows.checks.iter().all(|check| check.id() != SERF_HEALTH) => {
                 "is an external node without an agent"
             }
-            _ => "is alive",
+            _ if self.is_stranded(rows) => {
+                self.report_stranded(&[name.to_owned()]);
+                "is in the catalog, but no member of the cluster"
+            }
+            Some(_) => "is alive",
+            None => "was alive when the catalog last heard of it",
         };
         self.hint_at_hidden(
             Resource::Service,

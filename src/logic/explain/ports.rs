@@ -35,6 +35,13 @@ fn tcp_checks(instance: &Instance) -> impl Iterator<Item = &Arc<Check>> {
     own.filter(|check| matches!(check.kind(), "http" | "tcp" | "grpc" | "h2ping"))
 }
 
+/// Whether the output of every such check names a target, and none of them is `address`.
+fn tests_elsewhere(instance: &Instance, address: SocketAddr) -> bool {
+    let address = address.to_string();
+    tcp_checks(instance)
+        .all(|check| !check.output().is_empty() && !names_ip(check.output(), &address))
+}
+
 impl Inquiry {
     /// Returns whether a connection to it has failed.
     pub(super) fn judge_port(&mut self, instance: &Instance, failures: &PortFailures) -> bool {
@@ -46,6 +53,14 @@ impl Inquiry {
 
         // Without such a check the service may use only UDP. A firewall may admit its clients, and not this agent.
         let (severity, code, summary, advice) = match failures.get(&address) {
+            Some(PortFailure::Refused) if has_tcp_check && !tests_elsewhere(instance, address) => (
+                Severity::Warning,
+                "port-closed",
+                format!(
+                    "{id} is served, but {address} refuses connections from this agent, although its check has last passed."
+                ),
+                "If the program has just stopped, its check will fail next. Otherwise look for a firewall that rejects this host.",
+            ),
             Some(PortFailure::Refused) if has_tcp_check => (
                 Severity::Warning,
                 "port-closed",

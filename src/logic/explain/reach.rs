@@ -8,85 +8,6 @@ use std::net::{IpAddr, SocketAddr};
 const NO_ERROR: u8 = 0;
 const NAME_ERROR: u8 = 3;
 
-const FOREIGN_CLUSTER: &str = "clusters do not merge";
-/// The words of a join that a running agent has refused.
-const JOIN_REFUSALS: [&str; 5] = [
-    "wrong datacenter",
-    "is taken",
-    "conflicting node ID",
-    FOREIGN_CLUSTER,
-    "decrypt",
-];
-
-/// The words of a failed join that tell its cause, and that cause for a caller who may not read the agent's log.
-const JOIN_CAUSES: [(&str, &str, &str); 13] = [
-    (
-        "members, its limit",
-        "the pool is full",
-        "Join another datacenter, or remove agents from this one.",
-    ),
-    (
-        "wrong datacenter",
-        "its datacenter differs from that of the agents that it joins",
-        "Correct datacenter or retry_join.",
-    ),
-    (
-        "is taken",
-        "another member has its node name",
-        "Give it another node_name.",
-    ),
-    (
-        "is this agent's own",
-        "the agent that it joins has its node name",
-        "Give it another node_name.",
-    ),
-    (
-        "conflicting node ID",
-        "another member has its node ID",
-        "Its data_dir is probably a copy. Remove node-id from that of a client agent, or empty that of a server, and restart it.",
-    ),
-    (
-        FOREIGN_CLUSTER,
-        "its join address belongs to another cluster",
-        "Correct retry_join.",
-    ),
-    (
-        "onnection refused",
-        "nothing listens at its join address",
-        "Start the servers, or correct retry_join.",
-    ),
-    (
-        "decrypt",
-        "the gossip keys differ",
-        "Give it the cluster's gossip key.",
-    ),
-    (
-        "encryption is not configured",
-        "the cluster encrypts gossip, and it has no key",
-        "Give it the cluster's gossip key.",
-    ),
-    (
-        "failed to lookup address",
-        "the host name in its join address does not resolve",
-        "Correct retry_join, or this host's resolver.",
-    ),
-    (
-        "a frame of",
-        "its join address is not a gossip port",
-        "In retry_join, use the gossip port (8301 by default).",
-    ),
-    (
-        "closed by the other side",
-        "its join address closes the connection, as an RPC port does",
-        "In retry_join, use the gossip port (8301 by default). If it is that, read the other agent's log.",
-    ),
-    (
-        "",
-        "its join fails",
-        "Check retry_join, the gossip key and the gossip port.",
-    ),
-];
-
 /// A live member whose gossip address was dialled.
 #[derive(Debug, Clone)]
 pub struct DialledAgent {
@@ -157,52 +78,6 @@ pub(super) fn address_fault(address: &str) -> Option<&'static str> {
 }
 
 impl Inquiry {
-    /// The verdict and the advice for an agent that knows no server, if its last join has failed.
-    pub(super) fn join_failure(&self) -> Option<(String, &'static str)> {
-        if self.lacks_join_addresses {
-            let verdict =
-                "No leader is known: this agent has no retry_join, and has joined no server.";
-            return Some((
-                verdict.to_owned(),
-                "Set retry_join to the servers' addresses, and restart it.",
-            ));
-        }
-
-        let (error, is_readable) = self.join_error.as_ref()?;
-        let (words, cause, advice) = JOIN_CAUSES
-            .into_iter()
-            .find(|(words, ..)| error.contains(words))?;
-
-        // A join's error is a list in the layout of Go's multierror.
-        let mut attempts = error
-            .lines()
-            .filter_map(|line| line.trim().strip_prefix("* "));
-        let error = attempts.find(|it| it.contains(words)).unwrap_or(error);
-        let detail = if *is_readable {
-            format!(" The last attempt: {error}.")
-        } else {
-            String::new()
-        };
-        let verdict =
-            format!("No leader is known: this agent has not joined, because {cause}.{detail}");
-        Some((verdict, advice))
-    }
-
-    /// Whether other agents run, and have refused this one. Its view of the servers then says nothing about them.
-    pub(super) fn is_shut_out(&self) -> bool {
-        JOIN_REFUSALS.iter().any(|words| self.join_error_has(words))
-    }
-
-    pub(super) fn joins_foreign_cluster(&self) -> bool {
-        self.join_error_has(FOREIGN_CLUSTER)
-    }
-
-    fn join_error_has(&self, words: &str) -> bool {
-        self.join_error
-            .as_ref()
-            .is_some_and(|(error, _)| error.contains(words))
-    }
-
     /// `agents` are those that have answered.
     pub(super) fn judge_reach(&mut self, agents: &[AgentEvidence]) {
         for node in agents
@@ -380,8 +255,8 @@ impl Inquiry {
 }
 
 pub(super) const OPEN_DNS_PORT: &str = "Open the DNS port (8600 by default) for UDP and TCP in that host's firewall, and read the agent's log.";
-pub(super) const CHECK_RECURSORS: &str =
-    "Check that the addresses in recursors run a resolver that this agent may use.";
+pub(super) const CHECK_RECURSORS: &str = "Check that the addresses in recursors run a resolver that this agent may use, and that does not forward to an agent: \
+     a loop looks the same.";
 
 #[cfg(test)]
 mod tests {

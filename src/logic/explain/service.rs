@@ -1,5 +1,6 @@
 //! Why the instances of a service are served or hidden.
 
+use super::checks::TTL_EXPIRED;
 use super::reach::address_fault;
 use super::words::{argument, counted, excerpt, listed, suggestion};
 use super::{AgentEvidence, Inquiry, PortFailures, UnsyncedRow};
@@ -21,6 +22,9 @@ use std::time::Duration;
 const FLAP_CHANGES: usize = 6;
 const FLAP_WINDOW: Duration = Duration::from_secs(600);
 
+/// How often an instance that has just changed is read within a second.
+pub const CHURN_READS: usize = 5;
+
 pub struct ServiceEvidence {
     pub name: String,
     pub tags: Vec<String>,
@@ -31,6 +35,8 @@ pub struct ServiceEvidence {
     /// The agents whose configuration may not be in effect.
     pub misconfigured: Vec<AgentEvidence>,
     pub port_failures: PortFailures,
+    /// The node and the ID of each instance that was another in each of [`CHURN_READS`] reads.
+    pub churning: Vec<(String, String)>,
     /// The names of all services, if this one has no instance.
     pub others: Vec<Arc<str>>,
     /// The rights of the agent's DNS token.
@@ -50,6 +56,10 @@ impl Inquiry {
             .iter()
             .map(|row| (row.check.place(), &row.changes[..]))
             .collect();
+        self.report_mismatches();
+        self.report_duplicates(instances);
+        self.report_churn(&evidence.churning, CHURN_READS);
+
         let mut served = self.match_tags(evidence);
         served.retain(|instance| self.judge_instance(instance, &changes));
         let mut total = instances.len();
@@ -97,7 +107,10 @@ impl Inquiry {
         let mut closed = 0;
         for instance in &served {
             self.judge_address(instance);
-            closed += usize::from(self.judge_port(instance, &evidence.port_failures));
+            // A row that its agent does not have explains a closed port.
+            if !self.is_misplaced(instance) {
+                closed += usize::from(self.judge_port(instance, &evidence.port_failures));
+            }
         }
         self.note_missing_ports(&served);
 
@@ -118,7 +131,7 @@ impl Inquiry {
         if total == 0 {
             self.judge_own_faults(&evidence.misconfigured);
             self.add(Severity::Critical, "not-registered", format!("The catalog shows no instance of {name}."))
-                .advise("Check the name and the datacenter, or register it with 'muster services register'. If a file defines it, run 'muster validate' on that agent's configuration.");
+                .advise("Check the name and the datacenter, or register it with 'muster services register'. If a file defines it, run 'muster validate' on that agent's configuration. Not checked: whether an agent has refused its registration, such as for a token without service:write.");
             let state = if is_limited {
                 "has no instance that this token may read"
             } else {
@@ -192,7 +205,8 @@ impl Inquiry {
             };
             self.add(Severity::Critical, "no-such-tag", summary)
                 .advise(format!(
-                    "Change the query or the registration. Tags in use: {in_use}."
+                    "Change the query or the registration. Tags in use: {in_use}. An agent reverts tags that are set through the \
+                     catalog, unless the service has enable_tag_override."
                 ));
         } else if !others.is_empty() {
             self.add(
@@ -210,10 +224,13 @@ impl Inquiry {
     /// Reports what is wrong with an instance, and returns whether it is served.
     fn judge_instance(&mut self, instance: &Instance, changes: &ChangesByCheck<'_>) -> bool {
         let (id, node) = (instance.service.id(), instance.service.node().as_str());
+        self.note_external_node(instance.service.folded_node(), instance.checks.iter());
+
         let is_critical = instance
             .checks
             .iter()
             .any(|check| check.status().is_critical());
+        self.note_unrun_checks(instance.checks.iter());
         let is_served = !instance.checks.iter().any(|check| self.is_hidden_by(check));
         // The other checks of a dead node show only what was last known.
         let is_dead = instance
@@ -241,6 +258,19 @@ impl Inquiry {
                     self.report_flapping_node(node, flaps / 2);
                 }
             } else if flaps >= FLAP_CHANGES {
+                let expiries = history
+                    .iter()
+                    .filter(|it| it.output.starts_with(TTL_EXPIRED));
+                let advice = if check.kind() == "ttl" && expiries.count() >= FLAP_CHANGES / 2 {
+                    "Its TTL expires between heartbeats. Send them at a third of the TTL, or raise the TTL.".to_owned()
+                } else if check.kind() == "ttl" || check.kind().is_empty() {
+                    "Its status is reported to it: look at the program that does so.".to_owned()
+                } else {
+                    let name = argument(instance.service.name());
+                    format!(
+                        "See 'muster services history {name}', and set failures_before_critical."
+                    )
+                };
                 self.add(
                     Severity::Warning,
                     "check-flapping",
@@ -250,10 +280,7 @@ impl Inquiry {
                     ),
                 )
                 .about(node, id)
-                .advise(format!(
-                    "See 'muster services history {}', and set failures_before_critical.",
-                    argument(instance.service.name())
-                ));
+                .advise(advice);
             }
         }
         if is_served

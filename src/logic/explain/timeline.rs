@@ -1,13 +1,15 @@
 //! The journal in words, and the findings that need its memory.
 
 use super::Inquiry;
-use super::words::{argument, counted, listed, rfc3339, span};
+use super::words::{argument, counted, excerpt, listed, rfc3339, span};
 use muster_acl::{Resource, Rights};
 use muster_api::explain::{Severity, TimelineEvent};
 use muster_model::{FormatLevel, IncidentKind, Index, Timestamp};
 use muster_state::State;
 use muster_state::checks::SERF_HEALTH;
-use muster_state::journal::{JournalEntry, JournalEvent, RemovalCause, SessionEnd};
+use muster_state::journal::{
+    AccessChange, AccessObject, JournalEntry, JournalEvent, RemovalCause, SessionEnd,
+};
 use muster_state::nodes::fold;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -28,12 +30,16 @@ const INSTANCE_REMOVED: &str = "instance-removed";
 const NODE_REMOVED: &str = "node-removed";
 const LOCK_LOST: &str = "lock-lost";
 const RESTORE: &str = "restore";
+/// A recovery by `peers.json` raises the term by this much, as `raft/peers_file` does.
+const TERMS_PER_EPOCH: u64 = 1_000_000_000;
 
 /// Which entries of the journal a caller wants.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct JournalRequest {
     pub since: Duration,
+    /// In place of `since`, for a server that knows it.
+    pub from: Option<Timestamp>,
     /// Only those about this service's instances.
     pub service: Option<String>,
     /// Only those about this node.
@@ -59,7 +65,10 @@ pub struct JournalExcerpt {
 impl JournalRequest {
     /// The entries that match, and that `rights` may read.
     pub fn answer(&self, state: &State, rights: &Rights, now: Timestamp) -> JournalExcerpt {
-        let is_recent = |at: Timestamp| now.since(at) <= self.since;
+        let is_recent = |at: Timestamp| match self.from {
+            Some(from) => at >= from,
+            None => now.since(at) <= self.since,
+        };
         let is_named = |wanted: &Option<String>, name: &Option<String>| {
             wanted
                 .as_deref()
@@ -76,7 +85,21 @@ impl JournalRequest {
         let visible = entries.filter(|it| {
             is_recent(it.at) && is_of_lock(&it.event) && is_visible(&it.event, rights)
         });
-        let mut events = Vec::from_iter(visible.map(|entry| describe(entry)));
+        let recoveries = recoveries(state);
+        let reads_authors = rights.allows(Resource::Acl.read(), "");
+
+        let mut events = Vec::new();
+        for entry in visible {
+            let event = describe(entry, reads_authors);
+            if recoveries.contains(&entry.index) {
+                events.push(TimelineEvent {
+                    kind: "recovery".to_owned(),
+                    summary: "The servers were recovered by peers.json. Writes that only lost servers had are gone.".to_owned(),
+                    ..event.clone()
+                });
+            }
+            events.push(event);
+        }
 
         // A restore concerns every service and node.
         events.retain(|it| {
@@ -98,6 +121,21 @@ impl JournalRequest {
     }
 }
 
+/// The indexes of the first elections after recoveries by `peers.json`.
+fn recoveries(state: &State) -> Vec<Index> {
+    let elections = state
+        .journal()
+        .entries()
+        .filter_map(|entry| match entry.event {
+            JournalEvent::Elected { term, .. } => Some((entry.index, term / TERMS_PER_EPOCH)),
+            _ => None,
+        });
+
+    let elections = Vec::from_iter(elections);
+    let steps = elections.windows(2).filter(|pair| pair[0].1 < pair[1].1);
+    steps.map(|pair| pair[1].0).collect()
+}
+
 fn is_visible(event: &JournalEvent, rights: &Rights) -> bool {
     let reads = |resource: Resource, name: &str| rights.allows(resource.read(), name);
 
@@ -116,6 +154,17 @@ fn is_visible(event: &JournalEvent, rights: &Rights) -> bool {
             rights.require(Resource::Key.read(), &**key).is_ok()
                 && reads(Resource::Session, node.as_str())
         }
+        JournalEvent::Access { object, .. } => match object {
+            AccessObject::Token
+            | AccessObject::Policy
+            | AccessObject::Role
+            | AccessObject::AuthMethod
+            | AccessObject::BindingRule => reads(Resource::Acl, ""),
+            AccessObject::Node
+            | AccessObject::JoinToken
+            | AccessObject::CaRoot
+            | AccessObject::GossipKey => reads(Resource::Operator, ""),
+        },
         JournalEvent::Elected { .. }
         | JournalEvent::Restored
         | JournalEvent::Incident { .. }
@@ -124,8 +173,16 @@ fn is_visible(event: &JournalEvent, rights: &Rights) -> bool {
     }
 }
 
-fn describe(entry: &JournalEntry) -> TimelineEvent {
-    let (kind, node, summary) = match &entry.event {
+fn describe(entry: &JournalEntry, reads_authors: bool) -> TimelineEvent {
+    let (kind, node, mut summary) = match &entry.event {
+        JournalEvent::Access {
+            object,
+            name,
+            change,
+        } => {
+            let (kind, summary) = describe_access(*object, name, *change);
+            (kind, None, summary)
+        }
         JournalEvent::Elected { leader, term } => (
             ELECTION,
             Some(leader),
@@ -204,7 +261,14 @@ fn describe(entry: &JournalEntry) -> TimelineEvent {
         _ => None,
     };
 
+    let author = entry.author.as_ref().filter(|_| reads_authors);
+    if let Some(author) = author {
+        let (accessor, description) = (author.accessor, excerpt(&author.description));
+        summary = format!("{summary} By the token {accessor}{description}.");
+    }
+
     TimelineEvent {
+        author: author.map(|it| it.accessor.to_string()),
         time: entry.at.rfc3339(),
         index: entry.index,
         kind: kind.to_owned(),
@@ -213,6 +277,62 @@ fn describe(entry: &JournalEntry) -> TimelineEvent {
         service: instance.map(|(service, _)| service.to_string()),
         service_id: instance.map(|(_, id)| id.to_string()),
     }
+}
+
+/// The kind and the summary.
+fn describe_access(
+    object: AccessObject,
+    name: &str,
+    change: AccessChange,
+) -> (&'static str, String) {
+    use AccessChange::{Created, Deleted, Rotated, RotationFinished, Updated};
+
+    let noun = match (object, change) {
+        (AccessObject::Node, _) => return ("revocation", format!("Node {name} was revoked.")),
+        (AccessObject::JoinToken, _) if name.is_empty() => {
+            return (
+                "revocation",
+                "All unused join tokens were revoked.".to_owned(),
+            );
+        }
+        (AccessObject::JoinToken, _) => {
+            return ("revocation", format!("The join token {name} was revoked."));
+        }
+        (AccessObject::CaRoot, RotationFinished) => {
+            return (
+                "ca-rotation",
+                "The CA rotation has finished: the previous root is no longer trusted.".to_owned(),
+            );
+        }
+        (AccessObject::CaRoot, _) => {
+            return (
+                "ca-rotation",
+                format!("A CA rotation to the root {name} has begun."),
+            );
+        }
+        (AccessObject::GossipKey, _) => {
+            let summary = match change {
+                Created => "A gossip key was installed.",
+                Deleted => "A gossip key was removed.",
+                Updated | Rotated | RotationFinished => {
+                    "The gossip key was rotated: another key is primary."
+                }
+            };
+            return ("key-rotation", summary.to_owned());
+        }
+        (AccessObject::Token, _) => "ACL token",
+        (AccessObject::Policy, _) => "ACL policy",
+        (AccessObject::Role, _) => "ACL role",
+        (AccessObject::AuthMethod, _) => "auth method",
+        (AccessObject::BindingRule, _) => "binding rule",
+    };
+
+    let verb = match change {
+        Created => "created",
+        Deleted => "deleted",
+        Updated | Rotated | RotationFinished => "updated",
+    };
+    ("acl-change", format!("The {noun} {name} was {verb}."))
 }
 
 const fn reason(cause: RemovalCause) -> &'static str {
@@ -274,6 +394,11 @@ impl Inquiry {
         if !self.rights.allows(Resource::Operator.read(), "") {
             self.could_not_ask(
                 "elections, restores and repairs: they need a token with operator:read".to_owned(),
+            );
+        }
+        if !self.rights.allows(Resource::Acl.read(), "") {
+            self.could_not_ask(
+                "changes of ACLs, and authors: they need a token with acl:read".to_owned(),
             );
         }
 
@@ -413,6 +538,21 @@ impl Inquiry {
             )
         })
         .unwrap_or_default()
+    }
+
+    /// The nodes that were removed after a recent restore, and are no members.
+    pub(super) fn lost_since_restore(&self) -> Vec<String> {
+        let Some(restore) = self.remembered(RESTORE, FLAP_WINDOW).next_back() else {
+            return Vec::new();
+        };
+
+        let removals = self
+            .remembered(NODE_REMOVED, FLAP_WINDOW)
+            .filter(|it| it.index > restore.index);
+        let nodes = removals.filter_map(|it| it.node.clone());
+        nodes
+            .filter(|node| !self.members.contains_key(&fold(node)))
+            .collect()
     }
 
     /// Notes the restores of the last minutes, which explain why data is older than expected.

@@ -53,6 +53,12 @@ pub struct AgentVitals {
     /// What its self-test has found.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub faults: Vec<super::OwnFault>,
+    /// `None` from 0.4.0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub instances: Option<super::OwnInstances>,
+    /// Whether it has lately received gossip that it cannot decrypt.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_undecrypted: bool,
 }
 
 fn is_zero(count: &usize) -> bool {
@@ -164,6 +170,8 @@ pub struct AgentEvidence {
 #[serde(default)]
 pub struct ServerVitals {
     pub leader_since: Option<Timestamp>,
+    /// Whether the cluster follows Consul.
+    pub is_migrating: bool,
     /// How long ago it last had everything that a leader had committed.
     pub behind: Option<Duration>,
     /// On the leader: the entries by which each server trails, by name.
@@ -212,6 +220,12 @@ pub struct BackupVitals {
     pub error: Option<String>,
     pub unshipped: usize,
     pub shipping_error: Option<String>,
+    /// How many of its files it has found damaged, and the name of the newest.
+    pub damaged: usize,
+    pub last_damaged: Option<String>,
+    /// The time that its files span and `backup.retain`, if `backup.retain_bytes` has made the first shorter.
+    pub shortened: Option<(Duration, Duration)>,
+    pub is_dir_url: bool,
 }
 
 /// What the leader knows of the built-in CA.

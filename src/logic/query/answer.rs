@@ -222,6 +222,7 @@ impl Query {
             Query::Coordinates { nodes } => near::coordinates(state, nodes.as_deref(), visible),
             Query::KvAt { key, at } => past::entry(state, key, *at),
             Query::KvListAt { prefix, at } => past::list(state, prefix, *at),
+            Query::KvIndexAt(time) => past::index_at(state, *time),
             Query::KvHistory { key } => past::of_key(state, key),
             Query::KvChanges { prefix, after } => past::changes(state, prefix, *after),
             Query::PreparedQueries { id } => prepared::list(state, id.as_deref()),

@@ -24,6 +24,7 @@ impl Query {
             Query::Acl(_) | Query::ViewOf { .. } => FormatLevel::ACL,
             Query::HealthHistory { .. } => FormatLevel::ACL,
             Query::WebLogin(_) => FormatLevel::WEB_LOGINS,
+            Query::KvIndexAt(_) => FormatLevel::TIMED_HISTORY,
             Query::Browse(browse) if browse.subject.is_of_deletions() => FormatLevel::WEB_LOGINS,
             Query::Usage | Query::Browse(_) => FormatLevel::LATER_CONSUL,
             Query::Trust => FormatLevel::IDENTITY,

@@ -46,7 +46,7 @@ pub use source::{
 };
 pub use visible::VisibleRows;
 
-use muster_model::{Index, Key, Secret, SessionId, Table, Topic};
+use muster_model::{Index, Key, Secret, SessionId, Table, Timestamp, Topic};
 use muster_state::nodes::fold;
 use muster_state::queries::ServiceQuery;
 use muster_state::web_logins::WebLoginId;
@@ -249,6 +249,8 @@ pub enum Query {
     Browse(Box<browse::Browse>),
     /// One login of the web UI. It never blocks.
     WebLogin(WebLoginId),
+    /// The index at which the keys were those of a time, by the leader's clock. It never blocks.
+    KvIndexAt(Timestamp),
 }
 
 /// The service views that a subscription supports. A separate type from [`Query`], so that queries cannot nest.
@@ -337,7 +339,9 @@ impl Query {
             Query::ExecutePrepared { .. }
             | Query::ExecuteForOther { .. }
             | Query::ExplainPrepared { .. } => Vec::new(),
-            Query::LastChange | Query::Txn { .. } | Query::WebLogin(_) => Vec::new(),
+            Query::LastChange | Query::KvIndexAt(_) | Query::Txn { .. } | Query::WebLogin(_) => {
+                Vec::new()
+            }
             Query::Acl(query) => query.topics(state),
             Query::ViewOf { token, view } => view
                 .query()

@@ -2,7 +2,7 @@
 
 use super::{Answer, Rows};
 use muster_model::simulation::{bound, reached};
-use muster_model::{Index, Key};
+use muster_model::{Index, Key, Timestamp};
 use muster_state::kv::{History, HistoryWindow};
 use muster_state::{IndexMarks, State};
 
@@ -25,6 +25,15 @@ fn as_of(state: &State, index: Index, rows: impl FnOnce(&History) -> Rows) -> An
         Rows::OutsideWindow(window)
     };
     Answer::new(IndexMarks::at(window.newest), rows)
+}
+
+/// The index of `time`, as the answer's own.
+pub(super) fn index_at(state: &State, time: Timestamp) -> Answer {
+    let window = window(state);
+    match state.kv().history().index_at(time, window.newest) {
+        Some(index) => Answer::new(IndexMarks::at(index), Rows::Absent),
+        None => Answer::new(IndexMarks::at(window.newest), Rows::OutsideWindow(window)),
+    }
 }
 
 /// A key as of `index`.

@@ -223,6 +223,7 @@ fn sleeps_through_equal_rows(query: &Query) -> bool {
         | Query::AutopilotConfiguration
         | Query::Usage
         | Query::Browse(_)
+        | Query::KvIndexAt(_)
         | Query::WebLogin(_)
         | Query::Trust
         | Query::Session { .. }

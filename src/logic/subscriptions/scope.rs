@@ -68,6 +68,7 @@ impl Query {
             | Query::AutopilotConfiguration
             | Query::Usage
             | Query::Browse(_)
+            | Query::KvIndexAt(_)
             | Query::WebLogin(_)
             | Query::Trust => None,
         }

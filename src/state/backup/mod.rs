@@ -9,18 +9,22 @@
 //! | `CHAIN-AFTER-THROUGH-TIME.log` | the commands between two indexes. No later one was committed before `TIME` |
 //!
 //! `CHAIN` is the cluster ID, the epoch and the server. Within one cluster and epoch an index names the same state on
-//! every server, so one server's files can fill the gap of another. The names alone tell what can be recovered.
+//! every server, so one server's files can fill the gap of another.
+//!
+//! The log's order is the only order. `TIME` is the leader's, and a log repeats it in its last record. A log without
+//! that record is of 0.4.0, or was written under a leader of 0.4.0, and has its own server's time.
 
 mod chain;
 mod names;
 mod recover;
 mod replay;
+mod retention;
 mod segment;
 #[cfg(test)]
 mod tests;
+mod time_search;
+mod verify;
 
-#[doc(hidden)]
-pub use chain::{BackupRetention, expired_files};
 pub use chain::{RecoveryWindow, recovery_windows};
 pub use names::BackupFile;
 pub(crate) use names::BackupFileKind;
@@ -30,4 +34,12 @@ pub use recover::{RecoveredState, RecoveryFailure, RecoveryTarget, recover};
 #[doc(hidden)]
 pub use replay::BackupStep;
 #[doc(hidden)]
-pub use segment::{append_step, encode_context, encode_segment};
+pub use retention::{BackupExpiry, BackupRetention, RetainedFile, expired_files, proven_time};
+#[doc(hidden)]
+pub use segment::{
+    append_leader_time, append_step, encode_context, encode_segment, verify_segment,
+};
+pub(crate) use time_search::MAX_DISORDER;
+pub use time_search::TimeCandidate;
+#[doc(hidden)]
+pub use verify::{BackupHole, BackupVerdict, verify};

@@ -1,7 +1,8 @@
 //! Point-in-time recovery: loads an archive, and replays the log after it.
 
 use super::names::whole_millis;
-use super::segment::{decode_records, decode_segment};
+use super::segment::{BackupRecord, LEADER_TIME, decode_records, decode_segment};
+use super::time_search::{TimeCandidate, TimeSearch, TimeVerdict};
 use super::{BackupFile, BackupFileKind, RecoveryWindow, recovery_windows};
 use crate::State;
 use crate::archive::ArchiveReader;
@@ -46,6 +47,8 @@ pub struct RecoveredState {
     pub time: Timestamp,
     /// The damaged files that others have made up for, each with its damage.
     pub skipped: Vec<String>,
+    /// Whether only a server's own clock says that this was still the state at the time that was asked for.
+    pub is_time_unconfirmed: bool,
 }
 
 /// Why a state cannot be recovered.
@@ -85,6 +88,21 @@ pub enum RecoveryFailure {
     /// The keys and sessions were in Consul at that time.
     #[error("at {0} a migration was running, and Consul had the keys: use Consul's backup")]
     Migrating(RecoveryTarget),
+    /// A step of the leader's clock has given that time to several states.
+    #[error(
+        "{target} is ambiguous, because the leader's clock was stepped. Choose an index: {}",
+        listed(candidates)
+    )]
+    Ambiguous {
+        /// What was asked for.
+        target: RecoveryTarget,
+        /// In the order of the log.
+        candidates: Vec<TimeCandidate>,
+    },
+}
+
+fn listed(candidates: &[TimeCandidate]) -> String {
+    Vec::from_iter(candidates.iter().map(TimeCandidate::to_string)).join(", ")
 }
 
 /// Recovers a state from `files`, which must be of one cluster. `open` opens one of them by name.
@@ -100,43 +118,30 @@ pub fn recover<F: Read>(
         RecoveryTarget::Time(time) => RecoveryTarget::Time(whole_millis(time)),
         other => other,
     };
-    let is_early_enough = |index, time| match target {
-        RecoveryTarget::Latest => true,
-        RecoveryTarget::Index(wanted) => index <= wanted,
-        RecoveryTarget::Time(wanted) => time <= wanted,
-    };
-
     let windows = recovery_windows(files);
     let first = *windows.first().ok_or(RecoveryFailure::NoArchive)?;
     assert!(
         files.iter().all(|file| file.cluster() == first.cluster),
         "the files are of one cluster"
     );
-    let window = windows
-        .iter()
-        .rfind(|it| is_early_enough(it.first_index, it.first_time))
-        .ok_or(RecoveryFailure::TooEarly { target, first })?;
 
-    let mut files = files.to_vec();
-    files.retain(|file| file.chain.epoch == window.epoch);
-    files.sort_by_key(|file| (file.after, file.through, file.time));
+    // A later epoch uses indexes again, and has the last word on a time too.
+    let mut epochs = Vec::from_iter(windows.iter().map(|it| it.epoch));
+    epochs.dedup();
 
-    let mut archives = files.clone();
-    archives
-        .retain(|it| it.kind == BackupFileKind::Archive && is_early_enough(it.through, it.time));
-    archives.sort_by_key(|archive| Reverse((archive.through, archive.time)));
+    let mut replay = BackupReplay::new(target, open);
+    for epoch in epochs.into_iter().rev() {
+        replay.select(files, epoch);
+        let Some(recovered) = replay.recover()? else {
+            continue;
+        };
 
-    let mut replay = BackupReplay {
-        files,
-        target,
-        open,
-        damaged: BTreeMap::new(),
-    };
-    let recovered = replay.run(&archives)?;
-    if recovered.state.is_following() {
-        return Err(RecoveryFailure::Migrating(target));
+        if recovered.state.is_following() {
+            return Err(RecoveryFailure::Migrating(target));
+        }
+        return Ok(recovered);
     }
-    Ok(recovered)
+    Err(RecoveryFailure::TooEarly { target, first })
 }
 
 /// Loads the archive that `name` stands for, and no other that was copied over it.
@@ -150,91 +155,164 @@ fn load_archive(name: BackupFile, file: impl Read) -> Result<State, String> {
     reader.load().map_err(|error| error.to_string())
 }
 
-struct BackupReplay<O> {
+pub(super) struct BackupReplay<O> {
     /// Of one cluster and epoch, by index.
     files: Vec<BackupFile>,
     target: RecoveryTarget,
     open: O,
-    damaged: BTreeMap<BackupFile, String>,
+    pub(super) damaged: BTreeMap<BackupFile, String>,
 }
 
 /// How far a replay has come.
-struct ReplayPosition {
+pub(super) struct ReplayPosition {
     state: State,
-    index: Index,
-    time: Timestamp,
-    /// The file that has led here.
-    file: BackupFile,
-    /// Whether a command after the target has been seen.
-    is_past_target: bool,
+    pub(super) index: Index,
+    pub(super) time: Timestamp,
 }
 
 impl<F: Read, O: FnMut(&str) -> io::Result<F>> BackupReplay<O> {
-    /// Starts from the first of `archives` that is intact.
-    fn run(&mut self, archives: &[BackupFile]) -> Result<RecoveredState, RecoveryFailure> {
+    pub(super) fn new(target: RecoveryTarget, open: O) -> BackupReplay<O> {
+        BackupReplay {
+            files: Vec::new(),
+            target,
+            open,
+            damaged: BTreeMap::new(),
+        }
+    }
+
+    /// Uses those of `files` that are of `epoch`.
+    pub(super) fn select(&mut self, files: &[BackupFile], epoch: u64) {
+        self.files = files.to_vec();
+        self.files.retain(|file| file.chain.epoch == epoch);
+        self.files
+            .sort_by_key(|file| (file.after, file.through, file.kind, file.time));
+    }
+
+    /// `None` if the target is before this epoch's first archive.
+    fn recover(&mut self) -> Result<Option<RecoveredState>, RecoveryFailure> {
         let target = self.target;
+        let (index, is_time_unconfirmed) = match target {
+            RecoveryTarget::Latest => {
+                let others = self
+                    .files
+                    .iter()
+                    .filter(|it| it.kind != BackupFileKind::Context);
+                (others.map(|it| it.through).max().unwrap_or_default(), false)
+            }
+            RecoveryTarget::Index(index) => (index, false),
+            RecoveryTarget::Time(time) => match self.search(time) {
+                TimeVerdict::TooEarly => return Ok(None),
+                TimeVerdict::Found {
+                    index,
+                    is_unconfirmed,
+                } => (index, is_unconfirmed),
+                TimeVerdict::Unreachable(index, time) => return Err(self.unreachable(index, time)),
+                TimeVerdict::Ambiguous(candidates) => {
+                    return Err(RecoveryFailure::Ambiguous { target, candidates });
+                }
+            },
+        };
+
+        let windows = recovery_windows(&self.files);
+        if windows.first().is_none_or(|it| index < it.first_index) {
+            return Ok(None);
+        }
+
+        let mut archives = self.files.clone();
+        archives.retain(|it| it.is_archive() && it.through <= index);
+        archives.sort_by_key(|archive| Reverse(archive.place()));
         let Some(mut position) = archives.iter().find_map(|archive| self.load(*archive)) else {
             let damage = self.damage().collect();
             return Err(RecoveryFailure::Damaged { target, damage });
         };
 
-        for at in 0..self.files.len() {
-            let file = self.files[at];
-            if self.is_reached(&position) || file.after > position.index {
-                break;
-            }
-            if file.kind == BackupFileKind::Context || file.through < position.index {
-                continue;
-            }
-
-            if file.through == position.index {
-                // Nothing was committed until then, which the name says.
-                position.time = position.time.max(file.time);
-            } else if let Err(damage) = self.apply_log(file, &mut position) {
-                self.damaged.insert(file, damage);
-            }
+        self.advance(&mut position, index);
+        if position.index < index {
+            return Err(self.unreachable(position.index, position.time));
         }
 
-        if !self.is_reached(&position) {
-            return Err(RecoveryFailure::Unreachable {
-                target,
-                cause: self.obstacle(&position),
-                index: position.index,
-                time: position.time,
-            });
-        }
-        Ok(RecoveredState {
-            index: position.index,
+        Ok(Some(RecoveredState {
+            index,
             time: match target {
                 RecoveryTarget::Time(time) => time,
                 RecoveryTarget::Latest | RecoveryTarget::Index(_) => position.time,
             },
             state: position.state,
             skipped: self.damage().collect(),
-        })
+            is_time_unconfirmed,
+        }))
     }
 
-    fn is_reached(&self, position: &ReplayPosition) -> bool {
-        match self.target {
-            RecoveryTarget::Latest => {
-                self.files.iter().rev().all(|file| {
-                    file.kind == BackupFileKind::Context || file.through <= position.index
-                })
+    /// Reads every log, because a clock step anywhere may bring `wanted` again.
+    fn search(&mut self, wanted: Timestamp) -> TimeVerdict {
+        let mut search = TimeSearch::new(wanted);
+        let mut scanned: Option<Index> = None;
+
+        for at in 0..self.files.len() {
+            let file = self.files[at];
+            if file.is_archive() && scanned < Some(file.through) {
+                search.resume(file.through, file.time);
+                scanned = Some(file.through);
             }
-            RecoveryTarget::Index(index) => position.index == index,
-            RecoveryTarget::Time(time) => {
-                // A later file may still have a command of the same millisecond.
-                let is_last = |file: &BackupFile| {
-                    file.after > position.index || file.through <= position.index
-                };
-                position.is_past_target
-                    || position.time > time
-                    || position.time == time && self.files.iter().all(is_last)
+            if !file.is_log() || scanned > Some(file.through) {
+                continue;
+            }
+            let Some(records) = self.records(file) else {
+                continue;
+            };
+
+            let mut is_joined = scanned >= Some(file.after);
+            let mut is_confirmed = false;
+            for (index, time, _) in records {
+                is_confirmed = index == LEADER_TIME;
+                if is_confirmed || scanned >= Some(index) {
+                    continue;
+                }
+
+                if std::mem::replace(&mut is_joined, true) {
+                    search.command(index, whole_millis(time));
+                } else {
+                    search.resume(index, whole_millis(time));
+                }
+            }
+            if is_joined {
+                search.quiet_until(file.through, file.time, is_confirmed);
+                scanned = Some(file.through);
+            }
+        }
+        search.finish()
+    }
+
+    /// Replays up to `wanted`, or as far as the intact files lead.
+    pub(super) fn advance(&mut self, position: &mut ReplayPosition, wanted: Index) {
+        for at in 0..self.files.len() {
+            let file = self.files[at];
+            if file.after > position.index {
+                break;
+            }
+            if !file.is_log() || file.through < position.index {
+                continue;
+            }
+
+            if file.through == position.index {
+                // Nothing was committed until then, which the name says.
+                position.time = position.time.max(file.time);
+            } else if position.index < wanted {
+                self.apply_log(file, position, wanted);
             }
         }
     }
 
-    fn load(&mut self, archive: BackupFile) -> Option<ReplayPosition> {
+    fn unreachable(&self, index: Index, time: Timestamp) -> RecoveryFailure {
+        RecoveryFailure::Unreachable {
+            target: self.target,
+            cause: self.obstacle(index),
+            index,
+            time,
+        }
+    }
+
+    pub(super) fn load(&mut self, archive: BackupFile) -> Option<ReplayPosition> {
         let context = self.read(archive.context());
         let context = self.unless_damaged(archive.context(), context)?;
 
@@ -249,33 +327,22 @@ impl<F: Read, O: FnMut(&str) -> io::Result<F>> BackupReplay<O> {
             state,
             index: archive.through,
             time: archive.time,
-            file: archive,
-            is_past_target: false,
         })
     }
 
-    fn apply_log(&mut self, file: BackupFile, position: &mut ReplayPosition) -> Result<(), String> {
-        let records = decode_records(&self.read(file)?).map_err(|damage| damage.to_string())?;
+    fn apply_log(&mut self, file: BackupFile, position: &mut ReplayPosition, wanted: Index) {
+        let Some(records) = self.records(file) else {
+            return;
+        };
 
         for (index, at, step) in records {
-            if index <= position.index {
+            if index <= position.index || index > wanted {
                 continue;
             }
             if index > file.through || index <= position.state.last_change() {
-                return Err(format!("its record {index} does not continue the state"));
-            }
-
-            position.is_past_target = match self.target {
-                RecoveryTarget::Latest => false,
-                RecoveryTarget::Index(wanted) => index > wanted,
-                RecoveryTarget::Time(wanted) => whole_millis(at) > wanted,
-            };
-            if position.is_past_target {
-                position.index = match self.target {
-                    RecoveryTarget::Index(wanted) => wanted,
-                    RecoveryTarget::Latest | RecoveryTarget::Time(_) => index - 1,
-                };
-                return Ok(());
+                let damage = format!("its record {index} does not continue the state");
+                self.damaged.insert(file, damage);
+                return;
             }
 
             position.state.replay(index, at, step);
@@ -284,15 +351,17 @@ impl<F: Read, O: FnMut(&str) -> io::Result<F>> BackupReplay<O> {
         }
 
         // Raft's own entries have an index and no record.
-        position.file = file;
-        match self.target {
-            RecoveryTarget::Index(wanted) if wanted < file.through => position.index = wanted,
-            _ => {
-                position.index = file.through;
-                position.time = position.time.max(file.time);
-            }
+        position.index = file.through.min(wanted);
+        if position.index == file.through {
+            position.time = file.time;
         }
-        Ok(())
+    }
+
+    /// `None` if the log is damaged.
+    pub(super) fn records(&mut self, log: BackupFile) -> Option<Vec<BackupRecord>> {
+        let decode = |content: Vec<u8>| decode_records(&content).map_err(|it| it.to_string());
+        let records = self.read(log).and_then(decode);
+        self.unless_damaged(log, records)
     }
 
     fn read(&mut self, file: BackupFile) -> Result<Vec<u8>, String> {
@@ -313,19 +382,24 @@ impl<F: Read, O: FnMut(&str) -> io::Result<F>> BackupReplay<O> {
         files.map(|(file, damage)| format!("{file}: {damage}"))
     }
 
-    /// Why the replay cannot go on from `position`.
-    fn obstacle(&self, position: &ReplayPosition) -> String {
+    /// Why the replay cannot go on from `index`.
+    fn obstacle(&self, index: Index) -> String {
         let mut damaged = self.damaged.iter();
-        if let Some((file, damage)) = damaged.find(|(file, _)| file.through > position.index) {
+        if let Some((file, damage)) =
+            damaged.find(|(file, _)| file.after <= index && index < file.through)
+        {
             return format!("{file}: {damage}");
         }
 
-        let last = position.file;
-        match self.files.iter().find(|file| file.after > position.index) {
-            Some(next) if next.kind == BackupFileKind::Context => {
-                let archive = BackupFile::archive(next.chain, next.through, next.time);
-                format!("there is a gap between {last} and {archive}")
-            }
+        let others = self
+            .files
+            .iter()
+            .filter(|it| it.kind != BackupFileKind::Context);
+        let reached = others.clone().filter(|file| file.after <= index);
+        let last = reached.max_by_key(|file| (file.place(), file.kind));
+        let last = last.expect("a file has led to that index");
+
+        match others.clone().find(|file| file.after > index) {
             Some(next) => format!("there is a gap between {last} and {next}"),
             None => format!("the backup ends with {last}"),
         }

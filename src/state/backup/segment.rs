@@ -14,6 +14,9 @@ const WHAT: &str = "backup log";
 /// Far more than a server collects for one file.
 const MAX_CONTENT_BYTES: usize = 1 << 30;
 
+/// The index of the record that ends a log with the leader's time. 0.4.0 skips it as one that it has applied.
+pub(super) const LEADER_TIME: Index = 0;
+
 pub(super) type BackupRecord = (Index, Timestamp, BackupStep<'static>);
 
 /// Why the bytes of a file are unusable.
@@ -31,10 +34,34 @@ pub(super) enum SegmentDamage {
 pub fn append_step(content: &mut Vec<u8>, index: Index, at: Timestamp, step: &BackupStep<'_>) {
     let start = content.len();
     content.extend_from_slice(&[0; 4]);
-    codec::encode_compact_into(content, FormatLevel::NEWEST.version(), &(index, at, step));
+    let needs = match step {
+        BackupStep::Command(command) => command.needs(),
+        BackupStep::Withheld(_) => FormatLevel::FIRST,
+    };
+    let level = needs.max(FormatLevel::OPTIONAL_FIELDS);
+    codec::encode_compact_into(content, level.version(), &(index, at, step));
 
     let length = u32::try_from(content.len() - start - 4).expect("a command fits into a frame");
     content[start..start + 4].copy_from_slice(&length.to_le_bytes());
+}
+
+/// Ends the content of a log with a time of the leader's clock, at which its last index was the newest.
+pub fn append_leader_time(content: &mut Vec<u8>, time: Timestamp) {
+    append_step(
+        content,
+        LEADER_TIME,
+        time,
+        &BackupStep::Withheld(Vec::new()),
+    );
+}
+
+/// Checks the bytes of a log or context file.
+///
+/// # Errors
+/// With its damage.
+pub fn verify_segment(file: &BackupFile, bytes: &[u8]) -> Result<(), String> {
+    let content = decode_segment(file, bytes);
+    content.map(drop).map_err(|damage| damage.to_string())
 }
 
 /// The bytes of the context file of `archive`, which holds `state`.

@@ -87,7 +87,8 @@ impl BackedUp {
 
     fn finish_log(&mut self) -> BackupFile {
         let file = BackupFile::log(CHAIN, self.after, self.index(), second(self.log));
-        let content = std::mem::take(&mut self.content);
+        let mut content = std::mem::take(&mut self.content);
+        append_leader_time(&mut content, file.time);
         self.files
             .insert(file.to_string(), encode_segment(&file, &content));
         self.after = self.index();
@@ -104,6 +105,27 @@ impl BackedUp {
             let bytes = self.files.get(name).ok_or(io::ErrorKind::NotFound)?;
             Ok(bytes.as_slice())
         })
+    }
+
+    /// The indexes of the holes, and the files that are named.
+    fn verify(&self) -> (Vec<(Index, Index)>, Vec<BackupFile>) {
+        let verdict = verify(&self.names(), |name| {
+            let bytes = self.files.get(name).ok_or(io::ErrorKind::NotFound)?;
+            Ok(bytes.as_slice())
+        });
+        let holes = verdict.holes.iter().map(|it| (it.from.0, it.to.0));
+        (holes.collect(), verdict.unusable.into_keys().collect())
+    }
+
+    /// Its files, of ten bytes each.
+    fn retained(&self) -> Vec<RetainedFile> {
+        let retained = |file| RetainedFile {
+            file,
+            bytes: 10,
+            is_damaged: false,
+            is_held: false,
+        };
+        self.names().into_iter().map(retained).collect()
     }
 
     fn keys_at(&self, target: RecoveryTarget) -> Result<usize, String> {
@@ -291,38 +313,161 @@ fn an_earlier_archive_or_another_servers_log_makes_up_for_a_damaged_one() {
 }
 
 #[test]
-fn retention_keeps_the_newest_chain_and_never_touches_another_cluster() {
-    let (server, archives, logs) = BackedUp::with_forty_keys();
-    let mut files = Vec::from_iter(server.names().into_iter().map(|file| (file, 10)));
-    for (mut file, _) in files.clone() {
-        file.chain.cluster += 1;
-        files.push((file, 1_000));
-    }
-    let expired = |age: u64, bytes: u64, now: u64| {
-        let age = Duration::from_secs(age);
-        expired_files(&files, CHAIN, BackupRetention { age, bytes }, second(now))
-    };
-    let oldest = [archives[0], archives[0].context(), logs[0], logs[1]];
+fn a_name_from_a_wrong_clock_chooses_no_index() {
+    let (mut server, ..) = BackedUp::with_forty_keys();
+    let follower = ChainName { server: 2, ..CHAIN };
+    let ahead = BackupFile::log(follower, 10, 10, second(3_600));
+    server
+        .files
+        .insert(ahead.to_string(), encode_segment(&ahead, &[]));
 
-    // The first archive is needed for as long as the second is younger than the retention.
-    assert_eq!(expired(15, 80, 40), []);
-    assert_eq!(expired(14, 80, 40), oldest);
-    assert_eq!(expired(100, 79, 40), oldest);
-    assert_eq!(expired(0, 0, 1_000_000), oldest);
+    for number in [5, 15, 35] {
+        let recovered = server
+            .recover(RecoveryTarget::Time(second(number)))
+            .unwrap();
+        assert_eq!(
+            (recovered.index, recovered.is_time_unconfirmed),
+            (number, false)
+        );
+    }
+    assert!(server.recover(RecoveryTarget::Time(second(41))).is_err());
+    assert_eq!(recovery_windows(&server.names())[0].last_time, second(40));
 }
 
 #[test]
-fn the_last_archive_of_an_earlier_epoch_goes_only_by_age() {
+fn a_quiet_end_is_unconfirmed_without_the_leaders_record() {
+    let (mut server, ..) = BackedUp::with_forty_keys();
+    let quiet = BackupFile::log(CHAIN, 40, 40, second(60));
+    let mut confirmed = Vec::new();
+    append_leader_time(&mut confirmed, quiet.time);
+
+    for content in [Vec::new(), confirmed] {
+        server
+            .files
+            .insert(quiet.to_string(), encode_segment(&quiet, &content));
+        let recovered = server.recover(RecoveryTarget::Time(second(50))).unwrap();
+        assert_eq!(
+            (recovered.index, recovered.is_time_unconfirmed),
+            (40, content.is_empty())
+        );
+    }
+}
+
+#[test]
+fn verification_finds_what_the_names_promise_in_vain() {
+    let (intact, archives, logs) = BackedUp::with_forty_keys();
+    assert_eq!(intact.verify(), (vec![], vec![]));
+
+    let with_cut = |file: BackupFile| {
+        let (mut server, ..) = BackedUp::with_forty_keys();
+        server
+            .files
+            .get_mut(&file.to_string())
+            .unwrap()
+            .truncate(20);
+        server.verify()
+    };
+    assert_eq!(with_cut(archives[1]), (vec![], vec![archives[1]]));
+    assert_eq!(with_cut(logs[1]), (vec![(10, 25)], vec![logs[1]]));
+    assert_eq!(with_cut(logs[3]), (vec![(30, 40)], vec![logs[3]]));
+    assert_eq!(with_cut(archives[0]).0, [(0, 25)]);
+
+    let (mut server, ..) = BackedUp::with_forty_keys();
+    server.files.retain(|name, _| name.ends_with(".log"));
+    assert_eq!(server.verify(), (vec![(10, 40)], logs.to_vec()));
+}
+
+fn retention(seconds: u64, bytes: u64) -> BackupRetention {
+    BackupRetention {
+        age: Duration::from_secs(seconds),
+        bytes,
+        log_interval: Duration::from_secs(10),
+    }
+}
+
+#[test]
+fn retention_keeps_the_newest_chain() {
+    let (server, archives, logs) = BackedUp::with_forty_keys();
+    let expired = |age, bytes| {
+        let expiry = expired_files(&server.retained(), CHAIN, retention(age, bytes));
+        (expiry.files, expiry.is_early)
+    };
+    let oldest = vec![archives[0], archives[0].context(), logs[0], logs[1]];
+
+    // The first archive is needed until a log after the second is older than the retention.
+    assert_eq!(expired(10, 80), (vec![], false));
+    assert_eq!(expired(9, 80), (oldest.clone(), false));
+    assert_eq!(expired(100, 79), (oldest.clone(), true));
+    assert_eq!(expired(0, 0), (oldest, false));
+}
+
+#[test]
+fn no_jump_of_a_clock_makes_a_file_older() {
     let (server, ..) = BackedUp::with_forty_keys();
-    let files = Vec::from_iter(server.names().into_iter().map(|file| (file, 10)));
-    let own = ChainName { epoch: 1, ..CHAIN };
-    let retention = BackupRetention {
-        age: Duration::from_secs(100),
-        bytes: 0,
+    let mut files = server.retained();
+    let month = 30 * 86_400;
+    for time in [month, month + 10] {
+        let file = BackupFile::log(CHAIN, 40, 40, second(time));
+        files.push(RetainedFile { file, ..files[0] });
+    }
+
+    assert_eq!(expired_files(&files, CHAIN, retention(20, 1_000)).files, []);
+    assert_eq!(
+        expired_files(&files, CHAIN, retention(19, 1_000))
+            .files
+            .len(),
+        4
+    );
+}
+
+#[test]
+fn neither_a_damaged_archive_nor_age_takes_the_last_copy() {
+    let (server, archives, logs) = BackedUp::with_forty_keys();
+    let expired = |change: &dyn Fn(&mut RetainedFile), bytes| {
+        let mut files = server.retained();
+        files.iter_mut().for_each(change);
+        expired_files(&files, CHAIN, retention(0, bytes))
+            .files
+            .len()
     };
 
-    assert_eq!(expired_files(&files, own, retention, second(140)).len(), 4);
-    assert_eq!(expired_files(&files, own, retention, second(141)).len(), 8);
+    assert_eq!(expired(&|it| it.is_damaged = it.file == archives[1], 0), 0);
+    assert_eq!(expired(&|it| it.is_held = it.file == logs[0], 80), 0);
+    assert_eq!(expired(&|it| it.is_held = it.file == logs[0], 79), 4);
+}
+
+#[test]
+fn the_last_archive_of_an_earlier_epoch_outlasts_the_byte_limit_at_first() {
+    let (server, ..) = BackedUp::with_forty_keys();
+    let own = ChainName { epoch: 1, ..CHAIN };
+    let mut files = server.retained();
+    for time in [50, 60] {
+        let file = BackupFile::log(own, 7, 7, second(time));
+        files.push(RetainedFile { file, ..files[0] });
+    }
+
+    assert_eq!(expired_files(&files, own, retention(20, 0)).files.len(), 4);
+    assert_eq!(expired_files(&files, own, retention(19, 0)).files.len(), 8);
+}
+
+#[test]
+fn the_byte_limit_takes_an_abandoned_chain_and_spares_a_running_servers() {
+    let (server, ..) = BackedUp::with_forty_keys();
+    let own = ChainName { server: 2, ..CHAIN };
+    let expired = |index, start: u64, bytes| {
+        let mut files = server.retained();
+        for round in 0..5 {
+            let file = BackupFile::log(own, index, index, second(start + 10 * round));
+            files.push(RetainedFile { file, ..files[0] });
+        }
+        expired_files(&files, own, retention(1_000, bytes))
+            .files
+            .len()
+    };
+
+    assert_eq!(expired(50, 50, 1_000), 0);
+    assert_eq!(expired(50, 50, 0), 8);
+    assert_eq!(expired(35, 35, 0), 4);
 }
 
 #[test]

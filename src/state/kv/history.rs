@@ -6,6 +6,7 @@
 
 use super::Entry;
 use super::table::EntryTable;
+use crate::backup::MAX_DISORDER;
 use imbl::{OrdMap, OrdSet};
 use muster_model::codec::optional_fields;
 use muster_model::simulation::is_at_bound;
@@ -86,6 +87,10 @@ pub struct History {
     max_bytes: Option<usize>,
     /// All changes after this index are retained.
     since: Index,
+    /// So are all changes after this time, once a command has told one.
+    known_from: Option<Timestamp>,
+    /// The changes up to this index were stamped by a clock that has been set back since.
+    stepped_after: Index,
     /// Timestamp of the command being applied.
     now: Timestamp,
     /// Its author.
@@ -107,8 +112,22 @@ impl History {
         self.since
     }
 
-    pub(crate) fn now(&self) -> Timestamp {
-        self.now
+    /// The index whose keys were those at `time`, where `newest` is the state's. `None` if it is not remembered.
+    #[doc(hidden)]
+    pub fn index_at(&self, time: Timestamp, newest: Index) -> Option<Index> {
+        if self.known_from? > time {
+            return None;
+        }
+
+        let changes = self.changes.values().rev().map(|it| (it.index, it.at));
+        let trees = self.trees.iter().rev().map(|it| (it.index, it.at));
+        let oldest = self.since.max(self.stepped_after);
+        let is_later = |(index, at): &(Index, Timestamp)| *index > oldest && *at > time;
+
+        let later = changes
+            .take_while(is_later)
+            .chain(trees.take_while(is_later));
+        Some(later.map(|(index, _)| index - 1).min().unwrap_or(newest))
     }
 
     pub(crate) fn limit_by_memory(&mut self, memory_bytes: u64) {
@@ -138,7 +157,15 @@ impl History {
 
     /// Sets the timestamp of the next command and drops expired changes.
     pub(crate) fn turn(&mut self, now: Timestamp) {
+        if self.now.since(now) > MAX_DISORDER {
+            let last_change = self.changes.get_max().map(|(_, it)| it.index);
+            let last_tree = self.trees.last().map(|it| it.index);
+            self.stepped_after = last_change.max(last_tree).unwrap_or_default();
+            self.known_from = None;
+        }
+        self.known_from.get_or_insert(now);
         self.now = now;
+
         while self
             .trees
             .first()
@@ -208,7 +235,7 @@ impl History {
     pub(crate) fn note_tree(&mut self, index: Index, prefix: &Key, rows: EntryTable) {
         // Once a transaction has overflowed the history, skip measuring its further prefixes.
         if rows.len() > MAX_CHANGES || self.since >= index {
-            self.since = self.since.max(index);
+            self.forget_through(index, self.now);
             return;
         }
         let written = self
@@ -241,9 +268,15 @@ impl History {
     }
 
     fn forget_oldest_tree(&mut self) {
-        self.since = self
-            .since
-            .max(Arc::make_mut(&mut self.trees).remove(0).index);
+        let tree = Arc::make_mut(&mut self.trees).remove(0);
+        self.forget_through(tree.index, tree.at);
+    }
+
+    fn forget_through(&mut self, index: Index, at: Timestamp) {
+        self.since = self.since.max(index);
+        if index > self.stepped_after {
+            self.known_from = self.known_from.max(Some(at));
+        }
     }
 
     fn change_in(&self, tree: &DeletedTree, row: &Arc<Entry>) -> Option<Arc<Change>> {
@@ -324,7 +357,7 @@ impl History {
         self.bytes -= bytes_of(&change);
         let (index, key) = place;
         self.by_key.remove(&(key, index));
-        self.since = self.since.max(index);
+        self.forget_through(index, change.at);
     }
 
     /// The changes, newest first, without those of bulk deletions.

@@ -108,6 +108,7 @@ impl Loader {
                 | SnapshotSection::Cluster(_)
                 | SnapshotSection::AclReplication(_)
                 | SnapshotSection::Journal(_)
+                | SnapshotSection::AuthoredJournal(_)
                     if self.origin == SnapshotOrigin::Archive =>
                 {
                     return Err(malformed("an archive holds no history of its cluster"));

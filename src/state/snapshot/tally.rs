@@ -129,6 +129,7 @@ fn table_of(section: &SnapshotSection) -> Option<(&'static str, usize)> {
         | SnapshotSection::Cluster(_)
         | SnapshotSection::AclReplication(_)
         | SnapshotSection::Journal(_)
+        | SnapshotSection::AuthoredJournal(_)
         | SnapshotSection::Format(_) => ("Index", 1),
         SnapshotSection::Restoring(..) | SnapshotSection::Piece(_) => ("Restore", 1),
         SnapshotSection::End { .. } => return None,

@@ -13,15 +13,14 @@ let searches = 0;
 let typing;
 let isSubmitting = false;
 
-function localTime(date) {
-  const time = date.toLocaleTimeString([], { hourCycle: "h23" });
-  return date.toDateString() === new Date().toDateString() ? time : `${date.toLocaleDateString([], { dateStyle: "medium" })} ${time}`;
+// Every time is in UTC, as are those within the agent's sentences.
+function utcTime(date) {
+  return `${date.toISOString().slice(0, 19).replace("T", " ")} UTC`;
 }
 
-function localise(root) {
+function addLocalTimes(root) {
   for (const time of root.querySelectorAll("time")) {
-    time.title = time.textContent;
-    time.textContent = localTime(new Date(time.dateTime));
+    time.title = new Date(time.dateTime).toLocaleString([], { dateStyle: "medium", timeStyle: "long", hourCycle: "h23" });
   }
 }
 
@@ -94,13 +93,13 @@ function freeze(cause, text) {
 
 function show(html) {
   const next = new DOMParser().parseFromString(html, "text/html");
-  localise(next);
+  addLocalTimes(next);
   const { status, rights } = next.body.dataset;
   const isDenied = status === "403" || (rights !== firstRights && next.getElementById("hidden"));
   // What the token may no longer read disappears, unless that would lose what was typed.
   if (document.body.dataset.status === "200" && status !== "200" && (!isDenied || byId("editor") || hasUnsavedInput())) {
     patch(byId("notices"), next.getElementById("notices"));
-    const [now, reason] = [localTime(new Date()), next.getElementById("reason")?.textContent];
+    const [now, reason] = [utcTime(new Date()), next.getElementById("reason")?.textContent];
     const hasOutage = document.querySelector("#notices .critical");
     const failure = () => (hasOutage ? "" : `Not updated since ${now}: ${reason.replace(/\.?$/, ".")}`);
     const cause = status === "404" ? `This was found gone${isDenied ? " or hidden by ACLs" : ""} at ${now}.` : failure();
@@ -146,7 +145,7 @@ async function copy(button) {
 worker.onmessage = ({ data: { page, html, lostSince, isPaused } }) => {
   if (lostSince) {
     indicate("critical", "offline");
-    freeze("lost", `The agent has not answered since ${localTime(new Date(lostSince))}. What you see is the last known state.`);
+    freeze("lost", `The agent has not answered since ${utcTime(new Date(lostSince))}. What you see is the last known state.`);
   } else if (isPaused) {
     indicate("maintenance", "paused");
     freeze("paused", "Too many tabs are open. This one is paused until you return to it.");
@@ -189,7 +188,7 @@ addEventListener("keydown", (event) => {
   }
 });
 
-localise(document);
+addLocalTimes(document);
 // A reload must not post the form again.
 if (isFinal) history.replaceState(null, "", location.href);
 // A reload or a bookmark must not repeat "Saved".

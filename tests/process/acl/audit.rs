@@ -71,6 +71,7 @@ fn changes_and_denials_are_recorded_without_secrets_or_values() {
     let told = payloads.iter().map(|it| {
         assert_eq!(it["auth"]["accessor_id"], token.accessor, "{it}");
         assert_eq!(string(&it["id"]).len(), 36, "{it}");
+        assert!(it["auth"]["create_time"].is_string(), "{it}");
         assert!(
             string(&it["request"]["remote_addr"]).starts_with("127."),
             "{it}"
@@ -105,6 +106,84 @@ fn changes_and_denials_are_recorded_without_secrets_or_values() {
         .permissions()
         .mode();
     assert_eq!(mode & 0o777, 0o600);
+}
+
+#[test]
+fn a_line_says_whose_token_it_was_and_secrets_are_not_read_unseen() {
+    let site = Site::new("audit-alone");
+    let dir = site.folder.join("audit");
+    let agent = server(&site, &[&audit_flag(&dir, "")]);
+    let spec =
+        json!({"Description": "nightly-deploy", "Policies": [{"Name": "global-management"}]});
+    let token = agent.must(ROOT, "PUT /v1/acl/token", &spec);
+    let (accessor, secret) = (string(&token["AccessorID"]), string(&token["SecretID"]));
+
+    for line in [
+        "GET /v1/acl/tokens",
+        "GET /v1/operator/keyring",
+        "GET /v1/acl/policies",
+    ] {
+        agent.ask(&secret, line, "");
+    }
+    agent.ask(&secret, &format!("PUT /v1/kv/a&token={ROOT}"), "");
+    agent.ask(&secret, "DELETE /v1/kv/?recurse", "");
+    agent.ask(ROOT, &format!("DELETE /v1/acl/token/{accessor}"), "");
+    agent.ask(ROOT, "PUT /v1/kv/last", "");
+
+    let mut own = payloads(&agent, &dir, "kv/last");
+    own.retain(|it| it["auth"]["description"] == "nightly-deploy");
+    assert_eq!(
+        Vec::from_iter(own.iter().map(|it| string(&it["request"]["endpoint"]))),
+        [
+            "/v1/acl/tokens",
+            "/v1/operator/keyring",
+            "/v1/kv/a&token=<hidden>",
+            "/v1/kv/"
+        ]
+    );
+    let source: std::net::SocketAddr = string(&own[0]["request"]["remote_addr"]).parse().unwrap();
+    assert!(source.port() > 0 && own[0]["request"]["host"] != "");
+    assert!(!audit_files(&dir).concat().contains(ROOT));
+
+    let by = format!("By the token {accessor} (nightly-deploy).");
+    agent.says_to(
+        ROOT,
+        "timeline -since=1d",
+        &[
+            "(nightly-deploy) was created",
+            "A recursive delete",
+            &by,
+            "was deleted",
+        ],
+    );
+    let reader = agent.token(r#"key_prefix "" { policy = "read" }"#);
+    let shown = agent.says_to(&reader.secret, "timeline", &["A recursive delete"]);
+    assert!(!shown.contains("nightly-deploy"), "{shown}");
+}
+
+#[test]
+fn settings_add_reads_and_leave_out_heartbeats() {
+    let site = Site::new("audit-scope");
+    let dir = site.folder.join("audit");
+    let scope = "-hcl=audit { include_reads = true exclude_heartbeats = true }";
+    let agent = server(&site, &[&audit_flag(&dir, ""), scope]);
+
+    agent.must(
+        ROOT,
+        "PUT /v1/agent/check/register",
+        &json!({"Name": "beat", "TTL": "1h"}),
+    );
+    agent.ask(ROOT, "PUT /v1/agent/check/pass/beat", "");
+    agent.ask("", "PUT /v1/agent/check/fail/beat", "");
+    agent.ask(ROOT, "GET /v1/kv/password", "");
+
+    let payloads = payloads(&agent, &dir, "kv/password");
+    let has = |end: &str| {
+        payloads
+            .iter()
+            .any(|it| string(&it["request"]["endpoint"]).ends_with(end))
+    };
+    assert_eq!(["pass/beat", "fail/beat"].map(has), [false, true]);
 }
 
 #[test]

@@ -4,6 +4,8 @@ use super::secure::{await_writes, first_server};
 use super::{Agent, LONG, ROOT, Site, server, string, text};
 use crate::process::muster;
 use base64::Engine;
+use muster::runtime::Runtime;
+use muster::runtime::tokio::Tokio;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use std::fs;
@@ -159,7 +161,16 @@ fn the_history_and_an_archive_restore_a_prefix_with_its_ttls() {
     let index = agent.write(ROOT, "app/lease?ttl=1h", "2");
     agent.prints(ROOT, "snapshot save", &[archive.to_str().unwrap()]);
 
+    let time = format!(
+        "-time={}",
+        Tokio::wall()
+            .rfc3339()
+            .replace('T', " ")
+            .replace('Z', " UTC")
+    );
+
     for source in [
+        time,
         format!("-index={index}"),
         format!("-from={}", archive.display()),
     ] {
@@ -178,6 +189,9 @@ fn the_history_and_an_archive_restore_a_prefix_with_its_ttls() {
         agent.prints(ROOT, "kv restore -yes", &[&source, "app/"]);
         assert!(!refreshed("app/plain"));
     }
+
+    let (code, shown) = agent.run(ROOT, "kv restore -time=2d", &["app/"]);
+    assert!(code == 1 && shown.contains("is not remembered"), "{shown}");
 
     let token = agent.token(r#"key "app/plain" { policy = "write" }"#);
     agent.must(ROOT, "DELETE /v1/kv/?recurse", &Value::Null);
@@ -355,4 +369,95 @@ fn files_are_shipped_until_that_works_and_retention_spares_other_clusters() {
         !dir.join(shipped.file_name().unwrap()).exists()
     });
     assert!(foreign.exists() && files(&dir, "snap").len() > 1);
+}
+
+#[test]
+fn a_truncated_archive_is_noticed_and_verification_names_it() {
+    let site = Site::new("backup-verify");
+    let dir = site.folder.join("backups");
+    let agent = server(&site, &[&backup_flag(&dir, "")]);
+    agent.await_backup(&dir, agent.write(ROOT, "key", "first"));
+    assert!(
+        offline("backup verify", &[&dir])
+            .unwrap()
+            .ends_with("The backup is recoverable.\n")
+    );
+
+    let archive = files(&dir, "snap").remove(0);
+    let name = archive.file_name().unwrap().to_str().unwrap();
+    fs::write(&archive, &fs::read(&archive).unwrap()[..100]).unwrap();
+    agent.says_to(
+        ROOT,
+        "doctor",
+        &[
+            "1 damaged file",
+            name,
+            "[backup-damaged]",
+            "The last good backup is",
+            "exit 1",
+        ],
+    );
+
+    let error = offline("backup verify", &[&dir]).unwrap_err();
+    assert!(
+        error.contains("gap") && error.contains(&format!("Cannot use {name}")),
+        "{error}"
+    );
+    offline("backup verify -since=0s", &[&dir]).unwrap();
+
+    agent.signal(Signal::STOP);
+    let last = files(&dir, "log").pop().unwrap();
+    fs::rename(&last, last.with_extension("log.gz")).unwrap();
+    let error = offline("backup verify", &[&dir]).unwrap_err();
+    assert!(error.contains(".log.gz: decompress"), "{error}");
+}
+
+#[test]
+fn a_new_command_ships_a_whole_chain_and_a_graceful_shutdown_the_last_file() {
+    let site = Site::new("backup-reshipped");
+    let (dir, remote) = (site.folder.join("backups"), site.folder.join("remote"));
+    fs::create_dir_all(&remote).unwrap();
+
+    let mut agent = server(&site, &[&backup_flag(&dir, "")]);
+    let first = agent.write(ROOT, "key", "first");
+    agent.await_backup(&dir, first);
+    agent.kill();
+
+    let command = format!(r#"cp "$MUSTER_BACKUP_FILE" {}/"#, remote.display());
+    agent.flags.push(format!(
+        r#"-hcl=backup {{ log_interval = "1h" ship_command = {command:?} }}"#
+    ));
+    agent.start();
+    agent.await_backup(&remote, first);
+
+    agent.until("it leads again", || agent.leader().is_some());
+    let last = agent.write(ROOT, "key", "last");
+    agent.signal(Signal::TERM);
+    assert!(agent.ended(LONG).is_some());
+
+    assert!(windows(&remote)[0]["LastIndex"].as_u64() >= Some(last));
+    offline("backup verify", &[&remote]).unwrap();
+}
+
+#[test]
+fn a_url_is_no_directory() {
+    let site = Site::new("backup-url");
+    let file = site.folder.join("server.hcl");
+    fs::write(
+        &file,
+        r#"server = true backup { dir = "s3://bucket/x" retain = "7d" }"#,
+    )
+    .unwrap();
+    assert!(
+        offline("validate", &[&file])
+            .unwrap_err()
+            .contains("not a URL")
+    );
+
+    let agent = server(&site, &[&format!("-config-file={}", file.display())]);
+    agent.says_to(
+        ROOT,
+        "doctor",
+        &["CRITICAL", "its backup.dir is a URL", "exit 2"],
+    );
 }

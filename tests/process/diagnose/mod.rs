@@ -56,7 +56,7 @@ impl Agent {
     }
 
     /// The output is followed by `exit CODE`.
-    fn says_to(&self, token: &str, line: &str, parts: &[&str]) -> String {
+    pub(super) fn says_to(&self, token: &str, line: &str, parts: &[&str]) -> String {
         shows(parts, || {
             let (code, printed) = self.run(token, line, &[]);
             format!("{printed}exit {code}")

@@ -4,6 +4,8 @@ use super::{has_free_disk, lone};
 use crate::process::Site;
 use crate::process::cluster::Cluster;
 use serde_json::{Value, json};
+use std::panic::AssertUnwindSafe;
+use std::sync::atomic::Ordering;
 
 #[test]
 fn each_hidden_instance_is_named_with_its_cause() {
@@ -87,6 +89,117 @@ fn each_hidden_instance_is_named_with_its_cause() {
     );
     client.prints("", "leave", &[]);
     asked.says("explain node n4", &["n4 has left the cluster"]);
+}
+
+#[test]
+fn mistakes_about_who_owns_a_registration_are_named() {
+    let site = Site::new("explain-owners");
+    let agent = lone(&site, &[]);
+    let register = |row: Value| drop(agent.must("", "PUT /v1/catalog/register", &row));
+
+    // Anti-entropy removes it again, sooner or later.
+    let bypass = || {
+        register(
+            json!({"Node": "n1", "SkipNodeUpdate": true, "Address": "127.0.0.1", "Service": {"Service": "web"}}),
+        )
+    };
+    for line in ["explain service web", "explain node n1", "doctor"] {
+        super::shows(
+            &["The catalog has web on n1, but the agent there does not have it"],
+            || {
+                bypass();
+                agent.run("", line, &[]).1
+            },
+        );
+    }
+
+    let own = json!({"Name": "own", "Check": {"TTL": "1h"}});
+    agent.must("", "PUT /v1/agent/service/register", &own);
+    agent.says(
+        "explain service own",
+        &["has waited for its first heartbeat"],
+    );
+    super::shows(
+        &["is critical at its agent on n1, but not in the catalog"],
+        || {
+            let check = json!({"CheckID": "service:own", "Name": "own", "ServiceID": "own", "Status": "passing"});
+            let row = json!({"Node": "n1", "SkipNodeUpdate": true, "Address": "127.0.0.1", "Check": check});
+            register(row);
+            agent.run("", "explain service own", &[]).1
+        },
+    );
+    super::shows(
+        &["The agent on n1 has an instance that the catalog lacks"],
+        || {
+            let row = json!({"Node": "n1", "ServiceID": "own"});
+            agent.must("", "PUT /v1/catalog/deregister", &row);
+            agent.run("", "doctor", &[]).1
+        },
+    );
+
+    for node in ["x1", "x2"] {
+        let check = json!({"Name": "up", "ServiceID": "db", "Type": "http", "Status": "critical"});
+        let service = json!({"Service": "db", "Address": "192.0.2.1", "Port": 5432});
+        register(json!({"Node": node, "Address": "192.0.2.9", "Service": service, "Check": check}));
+    }
+    agent.says(
+        "explain service db",
+        &[
+            "is run by no agent",
+            "192.0.2.1:5432 is registered 2 times: db on x1, db on x2",
+        ],
+    );
+
+    let is_over = std::sync::atomic::AtomicBool::new(false);
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            for port in (1..60_000).take_while(|_| !is_over.load(Ordering::Relaxed)) {
+                agent.must(
+                    "",
+                    "PUT /v1/agent/service/register",
+                    &json!({"Name": "api", "Port": port}),
+                );
+            }
+        });
+        let is_named = std::panic::catch_unwind(AssertUnwindSafe(|| {
+            agent.says("explain service api", &["api on n1 keeps changing"])
+        }));
+        is_over.store(true, Ordering::Relaxed);
+        assert!(is_named.is_ok());
+    });
+}
+
+#[test]
+fn an_accepted_finding_leaves_doctor_green() {
+    if !has_free_disk() {
+        return;
+    }
+    let site = Site::new("doctor-accept");
+    let agent = lone(&site, &[]);
+
+    agent.says(
+        "doctor",
+        &["WARNING: 1 problem.", "[no-tolerance]", "exit 1"],
+    );
+    agent.says(
+        "doctor -accept=no-tolerance",
+        &[
+            "OK: No problem found besides 1 accepted.",
+            "accepted",
+            "exit 0",
+        ],
+    );
+    agent.says(
+        "doctor -accept=no-tollerance",
+        &["matches no finding", "exit 1"],
+    );
+
+    let report = agent.must(
+        "",
+        "GET /v1/explain/cluster?accept=open-api,no-tolerance",
+        &Value::Null,
+    );
+    assert_eq!(report["Status"], "ok", "{report}");
 }
 
 #[test]

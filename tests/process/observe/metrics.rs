@@ -217,3 +217,20 @@ fn the_page_on_metrics_names_only_metrics_that_exist() {
         .into_iter()
         .for_each(|name| assert!(known.contains(name), "{name}"));
 }
+
+#[test]
+fn the_alerting_rules_use_only_declared_metrics() {
+    let docs = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference");
+    let read = |name| std::fs::read_to_string(format!("{docs}/{name}")).unwrap();
+    let declared = read("metrics.md").replace(['.', '-'], "_");
+
+    let rules = read("prometheus-rules.yml");
+    let used = names_in(&rules);
+    assert!(used.len() > 15, "{used:?}");
+    for name in used {
+        assert!(
+            declared.contains(&format!("`{}`", &name["consul_".len()..])),
+            "{name}"
+        );
+    }
+}

@@ -141,6 +141,7 @@ pub(crate) fn missed_changes(record: &Record, queries: &[Query]) -> Vec<Violatio
         _ => matches!(
             query,
             Query::KvChanges { .. }
+                | Query::KvIndexAt(_)
                 | Query::KvAt { .. }
                 | Query::KvListAt { .. }
                 | Query::KvHistory { .. }

@@ -70,6 +70,7 @@ const UNREACHED: &[(&str, &[&str])] = &[
     ("agents of this release send the `AuthQuery` that is built on it", &[
         "AclQuery::Token", "AclQuery::TokenOf", "AclQuery::Tokens",
     ]),
+    ("it turns a time into an index from one server's memory, and `Query::KvAt` then reads that", &["Query::KvIndexAt"]),
     ("it needs a second cluster, which the feature `migration` brings", &["Command::Migration"]),
 ];
 

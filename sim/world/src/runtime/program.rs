@@ -45,8 +45,31 @@ pub async fn run(command: ProgramSpec) -> io::Result<ProgramOutcome> {
         });
     }
     KernelWait::after(takes).await;
+    if exit == 0 {
+        ship_backup_file(&command);
+    }
     Ok(ProgramOutcome {
         ended: ProgramEnd::Exited(exit),
         output: tail,
     })
+}
+
+/// Copies the file, if `command` is a `backup.ship_command`.
+fn ship_backup_file(command: &ProgramSpec) {
+    let Some((_, path)) = command
+        .env
+        .iter()
+        .find(|(name, _)| name == "MUSTER_BACKUP_FILE")
+    else {
+        return;
+    };
+    let name = path.rsplit('/').next().unwrap_or(path);
+
+    let host_id = crate::me();
+    crate::with(|w| {
+        let host = w.host(host_id);
+        if let Ok(content) = host.disk_state.content(path.trim_start_matches('/')) {
+            host.shipped.insert(name.to_owned(), content);
+        }
+    });
 }

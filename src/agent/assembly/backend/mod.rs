@@ -6,6 +6,7 @@ mod metrics;
 
 use crate::assembly::handle::Agent;
 use crate::cluster::archives::SavedSnapshot;
+use crate::cluster::journal::journal_key_change;
 use crate::http::{AnswerSource, Backend, LeaveTrace};
 use crate::node::events::ask_for;
 use crate::support::log_stream::LogLines;
@@ -22,6 +23,7 @@ use muster_api::coordinate::{DatacenterMap, datacenter_maps};
 use muster_api::event::GossipAnswers;
 use muster_api::explain::{Diagnosis, ExplainRequest};
 use muster_api::identity::{IdentityOperation, IdentityOutcome, NodeRevocation};
+use muster_api::keyring::KeyringRequest;
 use muster_api::keyring::{KeyringCall, RingReport};
 use muster_api::metrics::Metric;
 use muster_api::migration::{MigrationOperation, MigrationStatus};
@@ -620,7 +622,21 @@ impl<R: Runtime> Backend for Agent<R> {
                 "keyring operations must run against a server node".to_owned(),
             ));
         }
-        Ok(self.ask_all_rings(requester, &call).await)
+
+        let own_keys = || {
+            let ring = self.lan().encryption().keyring()?;
+            Some((ring.primary().clone(), ring.keys().count()))
+        };
+        let before = own_keys();
+        let rings = self.ask_all_rings(requester, &call).await;
+
+        if let KeyringRequest::Change(change) = &call.request
+            && own_keys() != before
+            && muster_api::keyring::failure(&rings).is_none()
+        {
+            Box::pin(journal_key_change(self.router(), requester, change)).await;
+        }
+        Ok(rings)
     }
 
     async fn locate(

@@ -100,6 +100,12 @@ async fn initialize<R: Runtime>(
         if state.format() < FormatLevel::ACL {
             return false;
         }
+        if ids.is_some() && state.acl().is_bootstrapped() {
+            tracing::warn!(
+                "no token has the secret of acl.tokens.initial_management, so the leader creates it; to delete that token \
+                 for good, remove the key from every server first"
+            );
+        }
         let Ok((_, reply)) = raft
             .propose(Command::Acl(AclCommand::Initialize(ids)))
             .await

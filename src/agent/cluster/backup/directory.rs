@@ -1,40 +1,40 @@
 //! The files in `backup.dir`. Every operation runs off the tasks that serve requests, because the directory may hang.
 
+use muster_config::BackupSettings;
+use muster_logic::backup::{BackupListing, BackupSurvey, DAMAGED, UNFINISHED, UNSHIPPED};
 use muster_runtime::{Disk, DiskFile, FileCursor, Runtime};
 use muster_state::State;
 use muster_state::archive::{self, ArchiveReader, Meta, Tally};
-use muster_state::backup::{BackupFile, encode_context, encode_segment};
-use std::io::{self, BufReader};
-use std::path::PathBuf;
+use muster_state::backup::{BackupFile, ChainName, encode_context, encode_segment, verify_segment};
+use std::collections::BTreeMap;
+use std::io::{self, BufReader, Read};
 use std::sync::Arc;
 
-const UNFINISHED: &str = ".tmp";
-/// An empty file with this suffix marks a file that `backup.ship_command` has not shipped yet.
-const UNSHIPPED: &str = ".unshipped";
 const BUFFER: usize = 1 << 20;
 
+type FileSizes = BTreeMap<BackupFile, u64>;
 type OpenFile<R> = Arc<<<R as Runtime>::Disk as Disk>::File>;
 
 /// The directory, as one server uses it.
 #[derive(Clone)]
 pub(super) struct BackupDirectory<R: Runtime> {
     disk: R::Disk,
-    is_shipped: bool,
-}
-
-/// The backup files in the directory, of any cluster and server.
-#[derive(Default)]
-pub(super) struct BackupListing {
-    pub finished: Vec<BackupFile>,
-    pub unfinished: Vec<BackupFile>,
-    pub unshipped: Vec<BackupFile>,
+    settings: BackupSettings,
 }
 
 impl<R: Runtime> BackupDirectory<R> {
     /// Opens the directory, and creates it if it is missing.
-    pub(super) async fn open(path: PathBuf, is_shipped: bool) -> io::Result<BackupDirectory<R>> {
+    pub(super) async fn open(settings: &BackupSettings) -> io::Result<BackupDirectory<R>> {
+        if let Some(fault) = settings.fault() {
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, fault));
+        }
+
+        let path = settings.dir.clone();
         let disk = R::spawn_blocking(move || R::disk(&path)).await??;
-        Ok(BackupDirectory { disk, is_shipped })
+        Ok(BackupDirectory {
+            disk,
+            settings: settings.clone(),
+        })
     }
 
     async fn with_disk<T: Send + 'static>(
@@ -55,54 +55,50 @@ impl<R: Runtime> BackupDirectory<R> {
         .await
     }
 
-    pub(super) async fn list(&self) -> io::Result<BackupListing> {
-        self.with_disk(|disk| {
-            let names = disk.list("")?;
-            let with_suffix = |suffix| {
-                let stems = names.iter().filter_map(|name| name.strip_suffix(suffix));
-                stems.filter_map(BackupFile::parse).collect()
-            };
+    /// Surveys the directory for the server of `own`, and returns the files' sizes too. It reads the size of `watched`,
+    /// and of those that are not `known`.
+    pub(super) async fn survey(
+        &self,
+        own: ChainName,
+        known: Arc<FileSizes>,
+        watched: Option<BackupFile>,
+    ) -> io::Result<(BackupSurvey, FileSizes)> {
+        let settings = self.settings.clone();
 
-            Ok(BackupListing {
-                finished: with_suffix(""),
-                unfinished: with_suffix(UNFINISHED),
-                unshipped: with_suffix(UNSHIPPED),
-            })
-        })
-        .await
-    }
-
-    /// Each of `files` that can be opened, with its size.
-    pub(super) async fn sizes(&self, files: Vec<BackupFile>) -> io::Result<Vec<(BackupFile, u64)>> {
         self.with_disk(move |disk| {
-            let size_of = |file: BackupFile| {
-                let opened = disk.open(&file.to_string());
-                Some((file, opened.and_then(|it| it.size()).ok()?))
+            let listing = BackupListing::of(&disk.list("")?, own);
+            let with_size = |file: &BackupFile| {
+                let known = known.get(file).copied().filter(|_| watched != Some(*file));
+                Some((*file, known.or_else(|| size_of(disk, *file))?))
             };
-            Ok(files.into_iter().filter_map(size_of).collect())
+
+            let sizes = listing.finished.iter().filter_map(with_size).collect();
+            Ok((BackupSurvey::of(&listing, &sizes, own, &settings), sizes))
         })
         .await
     }
 
-    /// Writes a log file, and returns its size.
+    /// `None` if it cannot be opened.
+    pub(super) async fn size(&self, file: BackupFile) -> io::Result<Option<u64>> {
+        self.with_disk(move |disk| Ok(size_of(disk, file))).await
+    }
+
     pub(super) async fn write_log(
         &self,
         file: BackupFile,
         records: Arc<Vec<u8>>,
-    ) -> io::Result<u64> {
-        self.place(file, move |out| {
-            out.write_at(0, &encode_segment(&file, &records))
-        })
-        .await
+    ) -> io::Result<()> {
+        let write = move |out: OpenFile<R>| out.write_at(0, &encode_segment(&file, &records));
+        self.place(file, write).await.map(drop)
     }
 
-    /// Writes and verifies an archive of `state`, with its context file.
+    /// Writes and verifies an archive of `state`, with its context file. Returns its size.
     pub(super) async fn write_archive(
         &self,
         file: BackupFile,
         term: u64,
         state: State,
-    ) -> io::Result<()> {
+    ) -> io::Result<u64> {
         let of_context = state.clone();
         let write_context =
             move |out: OpenFile<R>| out.write_at(0, &encode_context(&file, &of_context));
@@ -114,14 +110,30 @@ impl<R: Runtime> BackupDirectory<R> {
         if placed.is_err() {
             let _ = self.remove(vec![file.context()]).await;
         }
-        placed.map(drop)
+        placed
     }
 
-    /// Reads an archive back from the device.
-    pub(super) async fn verify(&self, file: BackupFile) -> io::Result<()> {
-        self.with_disk(move |disk| verify_archive(Arc::new(disk.open(&file.to_string())?)))
-            .await
-            .map_err(|error| naming(file, &error))
+    /// Reads `files` back from the device, and marks those that are damaged. Returns these with their damage.
+    pub(super) async fn mark_damaged(
+        &self,
+        files: Vec<BackupFile>,
+    ) -> io::Result<Vec<(BackupFile, String)>> {
+        self.with_disk(move |disk| {
+            let mut damaged = Vec::new();
+            for file in files {
+                // One failure may be a network file system's.
+                match verify_file(disk, file).or_else(|_| verify_file(disk, file)) {
+                    Ok(()) => {}
+                    Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                    Err(error) => {
+                        disk.create(&format!("{file}{DAMAGED}"))?;
+                        damaged.push((file, error.to_string()));
+                    }
+                }
+            }
+            Ok(damaged)
+        })
+        .await
     }
 
     /// Creates `file` atomically and durably, and returns its size.
@@ -130,7 +142,7 @@ impl<R: Runtime> BackupDirectory<R> {
         file: BackupFile,
         write: impl FnOnce(OpenFile<R>) -> io::Result<()> + Send + 'static,
     ) -> io::Result<u64> {
-        let is_shipped = self.is_shipped;
+        let is_shipped = self.settings.ship_command.is_some();
         let unfinished = move || format!("{file}{UNFINISHED}");
 
         let placed = async {
@@ -159,17 +171,45 @@ impl<R: Runtime> BackupDirectory<R> {
 
         let placed = placed.await;
         if placed.is_err() {
-            let _ = self.remove_unfinished(vec![file]).await;
+            let _ = self.remove_names(vec![file], &[UNFINISHED]).await;
         }
         placed.map_err(|error| naming(file, &error))
     }
 
     pub(super) async fn remove(&self, files: Vec<BackupFile>) -> io::Result<()> {
-        self.remove_names(files, &["", UNSHIPPED]).await
+        self.remove_names(files, &["", UNSHIPPED, DAMAGED]).await
     }
 
-    pub(super) async fn remove_unfinished(&self, files: Vec<BackupFile>) -> io::Result<()> {
+    /// Removes the files that the server of `own` has not finished.
+    pub(super) async fn remove_left_overs(&self, own: ChainName) -> io::Result<()> {
+        let list = move |disk: &R::Disk| Ok(BackupListing::of(&disk.list("")?, own));
+        let mut files = Vec::from_iter(self.with_disk(list).await?.unfinished);
+        files.retain(|file| file.chain.server == own.server);
         self.remove_names(files, &[UNFINISHED]).await
+    }
+
+    pub(super) async fn mark_unshipped(&self, files: Vec<BackupFile>) -> io::Result<()> {
+        let names = files.iter().map(|file| format!("{file}{UNSHIPPED}"));
+        self.create_empty(names.collect()).await
+    }
+
+    pub(super) async fn set_mark(&self, name: String) -> io::Result<()> {
+        self.create_empty(vec![name]).await
+    }
+
+    pub(super) async fn clear_mark(&self, name: String) -> io::Result<()> {
+        self.with_disk(move |disk| disk.remove(&name)).await?;
+        self.disk.sync_dir("").await
+    }
+
+    async fn create_empty(&self, names: Vec<String>) -> io::Result<()> {
+        self.with_disk(move |disk| {
+            names
+                .iter()
+                .try_for_each(|name| disk.create(name).map(drop))
+        })
+        .await?;
+        self.disk.sync_dir("").await
     }
 
     pub(super) async fn mark_shipped(&self, file: BackupFile) -> io::Result<()> {
@@ -197,6 +237,23 @@ impl<R: Runtime> BackupDirectory<R> {
         })
         .await
     }
+}
+
+fn size_of(disk: &impl Disk, file: BackupFile) -> Option<u64> {
+    disk.open(&file.to_string()).and_then(|it| it.size()).ok()
+}
+
+fn verify_file(disk: &impl Disk, file: BackupFile) -> io::Result<()> {
+    let opened = Arc::new(disk.open(&file.to_string())?);
+    if file.is_archive() {
+        return verify_archive(opened);
+    }
+
+    opened.evict(opened.size()?);
+    let mut bytes = Vec::new();
+    FileCursor::start(opened).read_to_end(&mut bytes)?;
+    verify_segment(&file, &bytes)
+        .map_err(|damage| io::Error::new(io::ErrorKind::InvalidData, damage))
 }
 
 fn verify_archive<F: DiskFile>(file: Arc<F>) -> io::Result<()> {

@@ -1,28 +1,40 @@
 //! Writes the feed's entries to log files.
 
 use super::archives::PendingArchive;
+use super::directory::BackupDirectory;
 use super::{BackupTask, ContinuousBackup};
-use muster_model::Timestamp;
-use muster_raft::LogStretch;
+use crate::wire;
+use bytes::Bytes;
+use muster_logic::query::{Query, ReadOptions};
+use muster_model::{Instant, Timestamp};
+use muster_raft::{BackupProof, BackupTime, LogStretch};
+use muster_rpc::CallError;
 use muster_runtime::{Runtime, sleep, timeout};
-use muster_state::backup::BackupFile;
+use muster_state::backup::{BackupFile, append_leader_time};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// A full feed wakes the task with every entry.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// For the proof that this server is up to date. Without it, the log is written all the same.
+const PROOF_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) struct PendingLog {
     file: BackupFile,
     records: Arc<Vec<u8>>,
+    /// When it had all that was committed, if that is proven.
+    current_at: Option<Instant>,
+    /// A scheduled archive. It follows the log that leads to it, or the directory would show a gap meanwhile.
+    archive: Option<PendingArchive>,
 }
 
 impl<R: Runtime> ContinuousBackup<R> {
     pub(super) async fn keep_log(&self) {
         loop {
-            let current_at = self.prove_current().await;
-            let written = self.write_log(current_at).await;
+            let began = R::boot_time();
+            let proof = self.prove_current().await;
+            let written = self.write_log(proof.map(|it| (it, began))).await;
             let has_failed = written.is_err();
             self.report(BackupTask::Log, written);
 
@@ -35,47 +47,120 @@ impl<R: Runtime> ContinuousBackup<R> {
         }
     }
 
+    /// A recent time by which this server has applied all that was committed, unless it is cut off.
+    async fn prove_current(&self) -> Option<BackupProof> {
+        let limit = PROOF_TIMEOUT + self.router.config().raft.max_round_trip() * 3;
+
+        let proof = async {
+            if self.raft.leadership().leader.is_none() {
+                self.catch_up().await?;
+            }
+
+            let commands = self.feed.commands();
+            let at = self.leader_time(limit).await?;
+            self.catch_up().await?;
+            Some(BackupProof { at, commands })
+        };
+        timeout::<R, _>(limit, proof).await.ok().flatten()
+    }
+
+    /// Waits for a leader, and until this server has applied all that it has committed.
+    async fn catch_up(&self) -> Option<()> {
+        let options = ReadOptions::default();
+        let read = Box::pin(self.router.read(&Query::LastChange, &options, None));
+        let index = read.await.ok()?.answer.marks.index;
+        self.raft.caught_up(index).await.ok().map(drop)
+    }
+
+    async fn leader_time(&self, limit: Duration) -> Option<BackupTime> {
+        let leadership = self.raft.leadership();
+        let own = |is_leaders| BackupTime {
+            time: R::wall(),
+            is_leaders,
+        };
+        if leadership.is_us() {
+            return Some(own(true));
+        }
+
+        let leader = leadership.leader?.addr;
+        let pool = self.router.rpc_pool();
+        match pool
+            .call(leader, wire::LEADER_CLOCK, Bytes::new(), limit)
+            .await
+        {
+            Ok(reply) => Some(BackupTime {
+                time: Timestamp::from_unix_nanos(u64::from_le_bytes(reply[..].try_into().ok()?)),
+                is_leaders: true,
+            }),
+            Err(CallError::Refused(text)) if text.ends_with(wire::UNKNOWN_METHOD) => {
+                Some(own(false))
+            }
+            Err(_) => None,
+        }
+    }
+
     /// Writes all entries so far. What cannot be written is kept for the next call, and meanwhile the feed fills up.
-    pub(super) async fn write_log(&self, current_at: Option<Timestamp>) -> io::Result<()> {
+    ///
+    /// `proof` comes with the instant at which it began.
+    pub(super) async fn write_log(&self, proof: Option<(BackupProof, Instant)>) -> io::Result<()> {
         let mut backlog = self.backlog.lock().await;
-        let directory = self.open_directory().await?;
-        let listing = self.survey(&directory).await?;
+        let directory = BackupDirectory::<R>::open(&self.settings).await?;
+        self.survey(&directory).await?;
 
         let mut has_taken = false;
         loop {
             if backlog.is_empty() && !has_taken {
-                let stretches = self.feed.take(current_at).into_iter();
-                backlog.extend(stretches.map(|stretch| self.split(stretch)));
+                backlog.extend(self.take_logs(proof));
                 has_taken = true;
             }
-            let Some(PendingLog { file, records }) = backlog.front() else {
+            let Some(log) = backlog.front_mut() else {
                 break;
             };
 
-            // A restart applies entries again. An idle cluster without a leader yields the same file again.
-            let is_known = |it: &BackupFile| {
-                it.chain == file.chain
-                    && !it.is_archive()
-                    && it.through >= file.through
-                    && it.time >= file.time
-            };
-            let is_covered = self.progress().windows.iter().any(|window| {
-                window.epoch == file.chain.epoch
-                    && window.first_index <= file.after
-                    && window.last_index >= file.through
-            });
-            if !is_covered || !listing.finished.iter().any(is_known) {
-                let bytes = directory.write_log(*file, records.clone()).await?;
-                self.progress().log_bytes += bytes;
+            if self
+                .planner()
+                .needs_log(&log.file, log.current_at.is_some())
+            {
+                directory.write_log(log.file, log.records.clone()).await?;
+            }
+            if let Some(at) = log.current_at {
+                self.planner().wrote_log(log.file, at);
+            }
+            if let Some(archive) = log.archive.take() {
+                self.queue_archive(archive);
             }
             backlog.pop_front();
         }
 
-        self.survey(&directory).await.map(drop)
+        self.survey(&directory).await
+    }
+
+    fn take_logs(&self, proof: Option<(BackupProof, Instant)>) -> Vec<PendingLog> {
+        // The feed has an entry before the view has, so the last log reaches this view.
+        let view = self.raft.view();
+        let stretches = self.feed.take(proof.map(|(proof, _)| proof));
+        let term = stretches.last().map_or(0, |last| last.term);
+        let mut logs = Vec::from_iter(stretches.into_iter().map(|it| self.split(it)));
+
+        let (Some(last), Some((_, began))) = (logs.last_mut(), proof) else {
+            return logs;
+        };
+        last.current_at = Some(began);
+
+        let is_due = self.planner().is_archive_due(R::boot_time()) && !self.has_pending_archive();
+        if is_due && (last.file.after..=last.file.through).contains(&view.index) {
+            last.archive = Some(PendingArchive {
+                file: BackupFile::archive(last.file.chain, view.index, last.file.time),
+                term,
+                state: view.state.clone(),
+                is_needed: true,
+            });
+        }
+        logs
     }
 
     /// Hands the stretch's first state to the task that writes archives.
-    fn split(&self, stretch: LogStretch) -> PendingLog {
+    fn split(&self, mut stretch: LogStretch) -> PendingLog {
         let chain = self.chain(stretch.epoch());
         let until = stretch
             .until
@@ -83,15 +168,21 @@ impl<R: Runtime> ContinuousBackup<R> {
 
         if let Some(start) = stretch.start {
             self.queue_archive(PendingArchive {
-                file: BackupFile::archive(chain, stretch.after, start.time.unwrap_or(until)),
+                file: BackupFile::archive(chain, stretch.after, start.time.unwrap_or(until.time)),
                 term: stretch.term,
                 state: start.state,
                 is_needed: start.is_replacement,
             });
         }
+        if until.is_leaders {
+            append_leader_time(&mut stretch.records, until.time);
+        }
+
         PendingLog {
-            file: BackupFile::log(chain, stretch.after, stretch.through, until),
+            file: BackupFile::log(chain, stretch.after, stretch.through, until.time),
             records: Arc::new(stretch.records),
+            current_at: None,
+            archive: None,
         }
     }
 }

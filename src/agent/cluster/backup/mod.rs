@@ -1,7 +1,6 @@
-//! A server's continuous backup. `state/backup/` describes its files.
+//! A server's continuous backup. `state/backup/` describes its files, and `logic/backup/` makes its decisions.
 //!
-//! Three tasks share the directory, so that a large archive or a slow upload does not hold up the log. None keeps a
-//! position: each round lists the directory, and so repairs a deleted, replaced or remounted one too.
+//! Three tasks share the directory, so that a large archive or a slow upload does not hold up the log.
 
 mod archives;
 mod directory;
@@ -9,16 +8,17 @@ mod log;
 mod shipping;
 
 use crate::cluster::requests::Router;
-use archives::PendingArchive;
-use directory::{BackupDirectory, BackupListing};
+use archives::PendingArchives;
+use directory::BackupDirectory;
 use muster_api::metrics::Metric;
 use muster_config::BackupSettings;
+use muster_logic::backup::{BackupLoss, BackupPlanner};
 use muster_logic::explain::BackupVitals;
-use muster_logic::query::{Query, ReadOptions};
 use muster_model::{NodeId, Timestamp};
+use muster_raft::peers_file::epoch_of;
 use muster_raft::{BackupFeed, Raft};
 use muster_runtime::{Runtime, timeout};
-use muster_state::backup::{BackupFile, ChainName, RecoveryWindow, recovery_windows};
+use muster_state::backup::{BackupFile, ChainName};
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -27,8 +27,8 @@ use tokio::sync::Notify;
 
 /// A directory that hangs keeps no server from starting or stopping.
 const DIRECTORY_TIMEOUT: Duration = Duration::from_secs(3);
-/// For the proof that this server is up to date. Without it, the log is written all the same.
-const PROOF_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a graceful shutdown waits for `backup.ship_command`. The next start ships the rest.
+const LAST_SHIPPING_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum BackupTask {
@@ -49,39 +49,12 @@ impl BackupTask {
     }
 }
 
-/// What the tasks report.
+/// How the tasks' rounds have ended.
 #[derive(Default)]
-struct BackupProgress {
-    /// Of this server's files, as last listed.
-    windows: Vec<RecoveryWindow>,
-    /// The times that the files had covered when they all disappeared.
-    lost: Option<(Timestamp, Timestamp)>,
-    unshipped: usize,
-    /// The bytes of log since the last archive.
-    log_bytes: u64,
-    failures: BTreeMap<BackupTask, u64>,
+struct BackupFailures {
+    counts: BTreeMap<BackupTask, u64>,
     /// Of the tasks whose last round failed.
     errors: BTreeMap<BackupTask, String>,
-}
-
-impl BackupProgress {
-    /// Retention never removes the newest archive, so a directory without one was emptied, replaced or unmounted.
-    fn notice_loss(&mut self, before: &[RecoveryWindow]) {
-        match (self.windows.first(), before.first().zip(before.last())) {
-            (None, Some((first, last))) => {
-                self.lost = Some((first.first_time, last.last_time));
-                tracing::warn!(
-                    from = first.first_time.rfc3339(),
-                    to = last.last_time.rfc3339(),
-                    "backup: this server's files have disappeared; starting a new chain"
-                );
-            }
-            (Some(oldest), _) => {
-                self.lost.take_if(|(from, _)| oldest.first_time <= *from);
-            }
-            (None, None) => {}
-        }
-    }
 }
 
 pub(crate) struct ContinuousBackup<R: Runtime> {
@@ -91,23 +64,24 @@ pub(crate) struct ContinuousBackup<R: Runtime> {
     router: Arc<Router<R>>,
     raft: Raft<R>,
     feed: Arc<BackupFeed>,
-    started: Timestamp,
+    planner: Mutex<BackupPlanner>,
+    /// The sizes of the files, which never change. Held during a survey, so that none overtakes another.
+    sizes: tokio::sync::Mutex<Arc<BTreeMap<BackupFile, u64>>>,
     /// The entries that were taken from the feed, and are not written yet. Held while they are written.
     backlog: tokio::sync::Mutex<VecDeque<log::PendingLog>>,
-    pending_archives: Mutex<VecDeque<PendingArchive>>,
+    pending_archives: Mutex<PendingArchives>,
+    /// Held while files are shipped.
+    shipping: tokio::sync::Mutex<()>,
     wake_archives: Notify,
     wake_shipping: Notify,
-    progress: Mutex<BackupProgress>,
+    failures: Mutex<BackupFailures>,
 }
 
 /// Fails if the directory can never take a file. One that is full or hangs may recover.
 pub(crate) async fn check_backup_dir<R: Runtime>(settings: &BackupSettings) -> io::Result<()> {
     use io::ErrorKind::{AlreadyExists, NotADirectory, PermissionDenied, ReadOnlyFilesystem};
 
-    let probe = async {
-        let directory = BackupDirectory::<R>::open(settings.dir.clone(), false).await?;
-        directory.probe().await
-    };
+    let probe = async { BackupDirectory::<R>::open(settings).await?.probe().await };
     match timeout::<R, _>(DIRECTORY_TIMEOUT, probe).await {
         Ok(Err(error))
             if matches!(
@@ -130,20 +104,23 @@ impl<R: Runtime> ContinuousBackup<R> {
     ) -> Option<Arc<ContinuousBackup<R>>> {
         let raft = router.raft()?.clone();
         let server = u32::from_str_radix(&id.to_string()[..8], 16).expect("a UUID is hexadecimal");
+        let settings = router.config().backup.clone()?;
 
         Some(Arc::new(ContinuousBackup {
-            settings: router.config().backup.clone()?,
+            planner: Mutex::new(BackupPlanner::new(settings.clone(), R::boot_time())),
+            settings,
             feed: raft.backup_feed()?.clone(),
             server,
             shell: shell.to_owned(),
             router: router.clone(),
             raft,
-            started: R::wall(),
+            sizes: Default::default(),
+            shipping: Default::default(),
             backlog: Default::default(),
             pending_archives: Mutex::default(),
             wake_archives: Notify::new(),
             wake_shipping: Notify::new(),
-            progress: Mutex::default(),
+            failures: Mutex::default(),
         }))
     }
 
@@ -156,10 +133,22 @@ impl<R: Runtime> ContinuousBackup<R> {
         }
     }
 
-    /// Writes the last entries at a graceful shutdown. The next start may not apply them again.
+    /// Writes and ships the last entries at a graceful shutdown. The next start may not apply them again.
     pub(crate) async fn finish(&self) {
-        if self.raft.view().state.cluster().is_some() {
-            let _ = timeout::<R, _>(DIRECTORY_TIMEOUT, self.write_log(None)).await;
+        if self.raft.view().state.cluster().is_none() {
+            return;
+        }
+
+        let written = timeout::<R, _>(DIRECTORY_TIMEOUT, self.write_log(None)).await;
+        if let (Ok(_), Some(command)) = (written, &self.settings.ship_command) {
+            let shipped = timeout::<R, _>(LAST_SHIPPING_TIMEOUT, self.ship_all(command)).await;
+            if !matches!(shipped, Ok(Ok(()))) {
+                let files = self.planner().unshipped().len();
+                tracing::warn!(
+                    files,
+                    "backup: stopping with unshipped files; the next start ships them"
+                );
+            }
         }
     }
 
@@ -175,120 +164,101 @@ impl<R: Runtime> ContinuousBackup<R> {
         }
     }
 
-    /// Whether this server has written `file`, in any epoch.
-    fn is_own(&self, file: &BackupFile) -> bool {
-        file.chain == self.chain(file.chain.epoch)
+    fn present_chain(&self) -> ChainName {
+        self.chain(epoch_of(self.feed.term()))
     }
 
-    async fn open_directory(&self) -> io::Result<BackupDirectory<R>> {
-        let is_shipped = self.settings.ship_command.is_some();
-        BackupDirectory::open(self.settings.dir.clone(), is_shipped).await
-    }
+    /// Lists the directory for the planner.
+    async fn survey(&self, directory: &BackupDirectory<R>) -> io::Result<()> {
+        let mut sizes = self.sizes.lock().await;
+        let watched = self.planner().watched_file();
 
-    /// Lists the directory, and updates the progress from it.
-    async fn survey(&self, directory: &BackupDirectory<R>) -> io::Result<BackupListing> {
-        let listing = directory.list().await?;
-        let server = self.chain(0);
-        let is_own =
-            |it: &&BackupFile| (it.cluster(), it.chain.server) == (server.cluster, server.server);
+        let surveyed = directory.survey(self.present_chain(), sizes.clone(), watched);
+        let (survey, new_sizes) = surveyed.await?;
+        *sizes = Arc::new(new_sizes);
 
-        let own = Vec::from_iter(listing.finished.iter().filter(is_own).copied());
-        let windows = R::spawn_blocking(move || recovery_windows(&own)).await?;
-
-        let mut progress = self.progress();
-        progress.unshipped = listing.unshipped.iter().filter(is_own).count();
-        let before = std::mem::replace(&mut progress.windows, windows);
-        progress.notice_loss(&before);
-        if let [.., earlier, last] = &progress.windows[..]
-            && last.has_gap_after(earlier)
-            && before
-                .last()
-                .is_some_and(|it| it.first_index != last.first_index)
-        {
-            tracing::warn!(
-                from = earlier.last_time.rfc3339(),
-                to = last.first_time.rfc3339(),
+        let loss = self.planner().observe(R::boot_time(), R::wall(), survey);
+        match loss {
+            Some(BackupLoss::Disappeared(from, to)) => tracing::warn!(
+                from = from.rfc3339(),
+                to = to.rfc3339(),
+                "backup: this server's files have disappeared; starting a new chain"
+            ),
+            Some(BackupLoss::Gap(from, to)) => tracing::warn!(
+                from = from.rfc3339(),
+                to = to.rfc3339(),
                 "backup: this server's files have a gap; another server's may cover it"
-            );
+            ),
+            None => {}
         }
-        Ok(listing)
-    }
-
-    /// A recent time by which this server has applied all that was committed, unless it is cut off.
-    async fn prove_current(&self) -> Option<Timestamp> {
-        let began = R::wall();
-        let proof = async {
-            let options = ReadOptions::default();
-            let read = Box::pin(self.router.read(&Query::LastChange, &options, None));
-            let index = read.await.ok()?.answer.marks.index;
-            self.raft.caught_up(index).await.ok()
-        };
-
-        let limit = PROOF_TIMEOUT + self.router.config().raft.max_round_trip() * 2;
-        let view = timeout::<R, _>(limit, proof).await.ok().flatten();
-        view.map(|_| began)
+        Ok(())
     }
 
     /// Records how a round of `task` has ended. A lasting failure is logged once.
     fn report(&self, task: BackupTask, outcome: Result<(), impl ToString>) {
-        let mut progress = self.progress();
+        let mut failures = self.failures();
 
         let Err(error) = outcome else {
-            if progress.errors.remove(&task).is_some() {
+            if failures.errors.remove(&task).is_some() {
                 tracing::info!(task = task.as_str(), "backup: working again");
             }
             return;
         };
 
         let error = error.to_string();
-        *progress.failures.entry(task).or_default() += 1;
-        if progress.errors.insert(task, error.clone()).is_none() {
+        *failures.counts.entry(task).or_default() += 1;
+        if failures.errors.insert(task, error.clone()).is_none() {
             let dir = self.settings.dir.display();
             tracing::warn!(task = task.as_str(), %dir, error, "backup: failed; retrying");
         }
     }
 
-    fn progress(&self) -> MutexGuard<'_, BackupProgress> {
-        self.progress.lock().expect("no panic while held")
+    fn failures(&self) -> MutexGuard<'_, BackupFailures> {
+        self.failures.lock().expect("no panic while held")
+    }
+
+    fn planner(&self) -> MutexGuard<'_, BackupPlanner> {
+        self.planner.lock().expect("no panic while held")
     }
 
     pub(crate) fn vitals(&self) -> BackupVitals {
-        let progress = self.progress();
-        let last_good = progress.windows.last().map(|window| window.last_time);
-        let gaps = progress
-            .windows
-            .windows(2)
-            .filter(|it| it[1].has_gap_after(&it[0]));
-        let gaps = gaps.map(|it| (it[0].last_time, it[1].first_time));
-        let lost = progress
-            .lost
-            .filter(|(_, to)| R::wall().since(*to) < self.settings.retain);
-        let gaps = Vec::from_iter(lost.into_iter().chain(gaps));
-        let error_of = |task| progress.errors.get(&task).cloned();
+        let vitals = self.planner().vitals(R::boot_time());
+        let failures = self.failures();
+        let error_of = |task| failures.errors.get(&task).cloned();
 
         BackupVitals {
-            has_backup: last_good.is_some(),
-            age: R::wall().since(last_good.unwrap_or(self.started)),
-            log_interval: self.settings.log_interval,
-            gaps: gaps.len(),
-            last_gap: gaps.last().copied(),
             error: error_of(BackupTask::Log).or_else(|| error_of(BackupTask::Archive)),
-            unshipped: progress.unshipped,
             shipping_error: error_of(BackupTask::Shipping),
+            ..vitals
         }
     }
 
     pub(crate) fn metrics(&self) -> Vec<Metric> {
         let vitals = self.vitals();
+        let seconds = |time: Timestamp| time.since(Timestamp::default()).as_secs() as f64;
+        let oldest = self.planner().oldest_point().unwrap_or_default();
+
+        // The age of the process would hide a server that restarts again and again.
+        let age = if vitals.has_backup {
+            vitals.age.as_secs() as f64
+        } else {
+            seconds(R::wall())
+        };
         let mut metrics = vec![
-            Metric::gauge("backup.age", vitals.age.as_secs() as f64),
+            Metric::gauge("backup.age", age),
+            Metric::gauge("backup.damaged", vitals.damaged as f64),
             Metric::gauge("backup.gaps", vitals.gaps as f64),
+            Metric::gauge("backup.oldest", seconds(oldest)),
+            Metric::gauge(
+                "backup.shortened",
+                u8::from(vitals.shortened.is_some()).into(),
+            ),
             Metric::gauge("backup.unshipped", vitals.unshipped as f64),
         ];
 
-        let progress = self.progress();
+        let failures = self.failures();
         for task in BackupTask::ALL {
-            let count = progress.failures.get(&task).copied().unwrap_or(0);
+            let count = failures.counts.get(&task).copied().unwrap_or(0);
             metrics.push(Metric::total("backup.failures", count).labelled("task", task.as_str()));
         }
         metrics

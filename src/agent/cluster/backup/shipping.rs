@@ -5,7 +5,6 @@ use super::{BackupTask, ContinuousBackup};
 use bytes::Bytes;
 use muster_runtime::{ProgramEnd, ProgramSpec, Runtime, sleep};
 use muster_state::backup::BackupFile;
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -33,15 +32,15 @@ impl<R: Runtime> ContinuousBackup<R> {
         }
     }
 
-    async fn ship_all(&self, command: &str) -> Result<(), String> {
-        let text = |error: std::io::Error| error.to_string();
-        let directory = self.open_directory().await.map_err(text)?;
-        let listing = self.survey(&directory).await.map_err(text)?;
+    pub(super) async fn ship_all(&self, command: &str) -> Result<(), String> {
+        let _no_other_round = self.shipping.lock().await;
+        let files = self.planner().unshipped().to_vec();
+        if files.is_empty() {
+            return Ok(());
+        }
 
-        let finished = BTreeSet::from_iter(listing.finished);
-        let mut files = listing.unshipped;
-        files.retain(|file| self.is_own(file) && finished.contains(file));
-        files.sort_unstable();
+        let text = |error: std::io::Error| error.to_string();
+        let directory = BackupDirectory::open(&self.settings).await.map_err(text)?;
 
         let mut failures = Vec::new();
         for file in files {
@@ -63,11 +62,8 @@ impl<R: Runtime> ContinuousBackup<R> {
     ) -> Result<(), String> {
         let failed = |why: &dyn std::fmt::Display| format!("{file}: {why}");
 
-        let sizes = directory
-            .sizes(vec![file])
-            .await
-            .map_err(|error| failed(&error))?;
-        let Some((_, bytes)) = sizes.first() else {
+        let size = directory.size(file).await.map_err(|error| failed(&error))?;
+        let Some(bytes) = size else {
             // Retention has removed it meanwhile.
             return Ok(());
         };
@@ -105,7 +101,7 @@ impl<R: Runtime> ContinuousBackup<R> {
         let output = String::from_utf8_lossy(outcome.output.bytes())
             .trim()
             .to_owned();
-        if !self.progress().errors.contains_key(&BackupTask::Shipping) {
+        if !self.failures().errors.contains_key(&BackupTask::Shipping) {
             tracing::warn!(%file, end, output, "backup: ship_command has failed");
         }
         Err(failed(&end))

@@ -12,8 +12,10 @@ use muster_api::identity::{
 };
 use muster_config::{Config, IdentityMode};
 use muster_gossip::{Member, MemberStatus};
+use muster_logic::admission::WriteSource;
 use muster_model::{
-    JoinToken, NodeId, NodeName, NodeRole, Requester, Timestamp, TrustBundle, sha256, short_id,
+    AclId, JoinToken, NodeId, NodeName, NodeRole, Requester, Timestamp, TrustBundle, sha256,
+    short_id,
 };
 use muster_raft::Raft;
 use muster_runtime::Runtime;
@@ -115,16 +117,36 @@ impl<R: Runtime> Router<R> {
         &self,
         command: IdentityCommand,
     ) -> BoxFuture<'_, Result<Result<(), String>, Refusal>> {
+        self.change_identity_for(None, command)
+    }
+
+    fn change_identity_for(
+        &self,
+        author: Option<AclId>,
+        command: IdentityCommand,
+    ) -> BoxFuture<'_, Result<Result<(), String>, Refusal>> {
         async move {
+            let source = author.map_or(WriteSource::Own, WriteSource::OnBehalfOf);
             let command = Command::Identity(Box::new(command));
-            let (_, reply) = self.write(&Requester::Server, command, None).await?;
+            let (_, reply) = self
+                .write_for(source, &Requester::Server, command, None)
+                .await?;
             Ok(reply.settled().map(drop))
         }
         .boxed()
     }
 
     pub(super) async fn commit_identity(&self, command: IdentityCommand) -> Result<(), Refusal> {
-        self.change_identity(command)
+        self.commit_identity_for(None, command).await
+    }
+
+    /// The journal names the token of `author`, which has asked for it.
+    pub(super) async fn commit_identity_for(
+        &self,
+        author: Option<AclId>,
+        command: IdentityCommand,
+    ) -> Result<(), Refusal> {
+        self.change_identity_for(author, command)
             .await?
             .map_err(Refusal::Refused)
     }
@@ -159,6 +181,7 @@ impl<R: Runtime> Router<R> {
         &self,
         raft: &Raft<R>,
         operation: &IdentityOperation,
+        author: Option<AclId>,
     ) -> AttemptEnd<AgentResponse> {
         let is_secure = self.config().identity.mode == IdentityMode::Secure;
         let revoked = match operation {
@@ -191,7 +214,9 @@ impl<R: Runtime> Router<R> {
             }
         }
 
-        let outcome = self.execute_identity(raft, operation, seat.is_some()).await;
+        let outcome = self
+            .execute_identity(raft, operation, author, seat.is_some())
+            .await;
         AttemptEnd::Done(outcome.map(AgentResponse::Identity))
     }
 
@@ -200,6 +225,7 @@ impl<R: Runtime> Router<R> {
         &self,
         raft: &Raft<R>,
         operation: &IdentityOperation,
+        author: Option<AclId>,
         had_seat: bool,
     ) -> Result<IdentityOutcome, Refusal> {
         let table = self.current_identity(raft).await?;
@@ -233,12 +259,12 @@ impl<R: Runtime> Router<R> {
                 Ok(IdentityOutcome::Listed(listed))
             }
             IdentityOperation::RevokeJoinToken(id) => {
-                self.commit_identity(IdentityCommand::RevokeJoinToken(id.clone()))
+                self.commit_identity_for(author, IdentityCommand::RevokeJoinToken(id.clone()))
                     .await?;
                 Ok(IdentityOutcome::Done)
             }
             IdentityOperation::StartRotation => {
-                self.start_rotation(ca).await?;
+                self.start_rotation(ca, author).await?;
                 self.report_rotation(raft).await
             }
             IdentityOperation::FinishRotation => {
@@ -248,7 +274,8 @@ impl<R: Runtime> Router<R> {
             IdentityOperation::ListNodes => Ok(IdentityOutcome::Nodes(self.list_nodes(&table))),
             IdentityOperation::RevokeNode { node, force } => {
                 self.check_known(&table, node, *force || had_seat)?;
-                self.revoke(&table, node, self.warnings(&table, node)).await
+                self.revoke(&table, node, author, self.warnings(&table, node))
+                    .await
             }
             IdentityOperation::PruneNode(node) => {
                 let is_server = match table.node(node) {
@@ -260,18 +287,19 @@ impl<R: Runtime> Router<R> {
                 if !is_server && !had_seat {
                     return Ok(IdentityOutcome::Done);
                 }
-                self.revoke(&table, node, self.warnings(&table, node)).await
+                self.revoke(&table, node, author, self.warnings(&table, node))
+                    .await
             }
             IdentityOperation::RevokeCompromised { node, force } => {
                 self.check_known(&table, node, *force || had_seat)?;
-                let withdrawn = self.withdraw_known_tokens(&table, node).await?;
+                let withdrawn = self.withdraw_known_tokens(&table, node, author).await?;
 
                 let current = self.current_identity(raft).await?;
                 let tasks = withdrawn
                     .into_iter()
                     .chain(unused_tokens(&current, node, R::wall()))
                     .chain(self.remaining_tasks(&table, node));
-                self.revoke(&table, node, tasks.collect()).await
+                self.revoke(&table, node, author, tasks.collect()).await
             }
         }
     }
@@ -351,11 +379,12 @@ impl<R: Runtime> Router<R> {
         &self,
         table: &IdentityTable,
         node: &NodeName,
+        author: Option<AclId>,
         warnings: Vec<String>,
     ) -> Result<IdentityOutcome, Refusal> {
         let status = self.member_named(node).as_ref().map(status_of);
 
-        self.commit_identity(IdentityCommand::RevokeNode(node.clone()))
+        self.commit_identity_for(author, IdentityCommand::RevokeNode(node.clone()))
             .await?;
         if !table.is_revoked(node) {
             tracing::info!(%node, "revoked a node");
@@ -374,20 +403,21 @@ impl<R: Runtime> Router<R> {
         &self,
         table: &IdentityTable,
         node: &NodeName,
+        author: Option<AclId>,
     ) -> Result<Option<String>, Refusal> {
         let has_root = table
             .root_holders()
             .iter()
             .any(|name| fold(name) == fold(node.as_str()));
         if table.may_be_server(node) && (has_root || !table.is_revoked(node)) {
-            self.commit_identity(IdentityCommand::RevokeAllJoinTokens)
+            self.commit_identity_for(author, IdentityCommand::RevokeAllJoinTokens)
                 .await?;
         }
 
         let Some(id) = valid_reusable_token(table, node, R::wall()) else {
             return Ok(None);
         };
-        self.commit_identity(IdentityCommand::RevokeJoinToken(id.clone()))
+        self.commit_identity_for(author, IdentityCommand::RevokeJoinToken(id.clone()))
             .await?;
         Ok(Some(format!(
             "Replace the join token {id} in your {LAUNCH_TEMPLATE}. It was withdrawn, because {node} had it."

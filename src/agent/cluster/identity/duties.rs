@@ -69,20 +69,27 @@ impl<R: Runtime> Router<R> {
             self.advance_rotation(raft, &table).await?;
         } else if is_root_due(&ca.trust.active, R::wall()) {
             tracing::info!(root = ca.trust.active.id, "renewing the CA's root");
-            self.start_rotation(ca).await?;
+            self.start_rotation(ca, None).await?;
         }
         Ok(())
     }
 
     /// Has no effect while a rotation is in progress.
-    pub(super) async fn start_rotation(&self, ca: &BuiltInCa) -> Result<(), Refusal> {
+    pub(super) async fn start_rotation(
+        &self,
+        ca: &BuiltInCa,
+        author: Option<muster_model::AclId>,
+    ) -> Result<(), Refusal> {
         let (root, key) = generate_root::<R>(Some(&ca.key)).map_err(Refusal::Refused)?;
         let replaces = ca.trust.active.id.clone();
-        self.commit_identity(IdentityCommand::Rotate {
-            replaces,
-            root,
-            key,
-        })
+        self.commit_identity_for(
+            author,
+            IdentityCommand::Rotate {
+                replaces,
+                root,
+                key,
+            },
+        )
         .await
     }
 
@@ -108,7 +115,7 @@ impl<R: Runtime> Router<R> {
         }
 
         if reached("exposed-root", !table.root_holders().is_empty()) {
-            self.start_rotation(ca).await?;
+            self.start_rotation(ca, None).await?;
         }
         Ok(())
     }

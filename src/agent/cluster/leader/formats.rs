@@ -38,8 +38,10 @@ pub(super) struct FormatDuty {
     proposed: FormatLevel,
     /// The outdated servers that have been logged.
     reported: BTreeSet<NodeId>,
-    /// Whether no older release has ever been part of this cluster.
+    /// Whether the cluster was unused when this term began.
     is_new_cluster: bool,
+    /// The lowest level that a server has announced in this term.
+    lowest_met: Option<FormatLevel>,
     /// Until when an operator waits for the upgrade to be finalized.
     finalize_until: Option<Instant>,
 }
@@ -114,11 +116,7 @@ impl<R: Runtime> TermDuties<'_, R> {
         let snapshot = self.snapshot();
         self.report_outdated(&snapshot);
 
-        let mut level = snapshot.read_by_all();
-        if !self.may_finalize(&snapshot) {
-            level = level.min(FormatLevel::LAST_IMMEDIATE);
-        }
-
+        let level = snapshot.read_by_all().min(self.allowed_level(&snapshot));
         let active = self.leader.raft.view().state.format();
         if level <= active {
             return;
@@ -138,21 +136,36 @@ impl<R: Runtime> TermDuties<'_, R> {
         }
     }
 
-    fn may_finalize(&self, snapshot: &ClusterSnapshot) -> bool {
+    /// The highest level that ends no rollback, unless the upgrade is to be finalized.
+    fn allowed_level(&self, snapshot: &ClusterSnapshot) -> FormatLevel {
         // A server that is down may be about to return with the previous release.
         let is_delay_over = self.leader.state.finalize_delay_left() == Some(Duration::ZERO);
         let is_due = is_delay_over && snapshot.are_all_alive();
 
         let has_met_older = &self.leader.state.has_met_older_release;
         let formats = &mut self.monitor().formats;
-        if snapshot.has_older_release() || has_met_older.load(Ordering::Relaxed) {
-            formats.is_new_cluster = false;
-        }
+        let announced = snapshot
+            .servers
+            .values()
+            .filter_map(|it| Some(it.pooled.as_ref()?.format));
+        formats.lowest_met = announced.chain(formats.lowest_met).min();
+
         let is_requested = formats
             .finalize_until
             .is_some_and(|deadline| R::now() < deadline);
+        if is_requested || is_due {
+            return FormatLevel::NEWEST;
+        }
 
-        formats.is_new_cluster || is_requested || is_due
+        // A new cluster starts as its oldest release would. Of one that is gone, only the fact may be known.
+        let lowest = formats.lowest_met.unwrap_or(FormatLevel::NEWEST);
+        let is_oldest_known =
+            lowest < FormatLevel::NEWEST || !has_met_older.load(Ordering::Relaxed);
+        if formats.is_new_cluster && is_oldest_known {
+            lowest.max(FormatLevel::LAST_IMMEDIATE)
+        } else {
+            FormatLevel::LAST_IMMEDIATE
+        }
     }
 
     fn set_proposed(&self, level: FormatLevel) {

@@ -294,14 +294,7 @@ impl<R: Runtime> Router<R> {
             Command::Acl(AclCommand::Bootstrap { reset: Some(_), .. })
         );
         let acquirer = acquiring_session(&command);
-        let changes_keys = matches!(
-            command,
-            Command::Kv(_) | Command::Fenced { .. } | Command::Sequence { .. } | Command::Txn(_)
-        );
-        let author = rights
-            .grant()
-            .filter(|_| changes_keys)
-            .map(|grant| grant.accessor);
+        let author = author_of(&command, rights, source);
 
         let mut end = self.propose(raft, command, author, hold, source).await;
         match &mut end {
@@ -483,4 +476,30 @@ fn refusal_of(e: &ProposeError) -> Refusal {
         }
         ProposeError::Stopped(_) => Refusal::Unknown(e.to_string()),
     }
+}
+
+/// Whose change this is, if the history of keys or the journal keeps that.
+fn author_of(
+    command: &Command,
+    rights: &Rights,
+    source: WriteSource,
+) -> Option<muster_model::AclId> {
+    if let WriteSource::OnBehalfOf(accessor) = source {
+        return Some(accessor);
+    }
+
+    let is_kept = matches!(
+        command,
+        Command::Kv(_)
+            | Command::Fenced { .. }
+            | Command::Sequence { .. }
+            | Command::Txn(_)
+            | Command::Acl(_)
+            | Command::Restore(_)
+            | Command::Journal(_)
+    );
+    rights
+        .grant()
+        .filter(|_| is_kept)
+        .map(|grant| grant.accessor)
 }

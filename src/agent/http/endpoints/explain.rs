@@ -6,10 +6,12 @@ use crate::http::backend::Backend;
 use crate::http::reply::{self, HttpReply};
 use muster_api::ApiError;
 use muster_api::explain::{ExplainRequest, ExplainSubject};
-use muster_model::{duration, quote};
+use muster_model::past_time::{self, PastTime};
+use muster_model::{Timestamp, quote};
+use muster_runtime::Runtime;
 use std::time::Duration;
 
-pub(super) async fn answer<B: Backend>(
+pub(super) async fn answer<R: Runtime, B: Backend>(
     call: &RequestContext<'_, B>,
 ) -> Result<HttpReply, ApiError> {
     call.check_namespace()?;
@@ -22,7 +24,7 @@ pub(super) async fn answer<B: Backend>(
         "lock/" => ExplainSubject::Lock(call.needed("Missing key name")?),
         "dns/" => ExplainSubject::Dns(call.needed("Missing DNS name")?),
         "leader" => ExplainSubject::Leader,
-        "timeline" => ExplainSubject::Timeline(since(call)?),
+        "timeline" => timeline(call, R::wall())?,
         _ => ExplainSubject::Cluster,
     };
     // A client would mistake the answer for a filtered or a changed one.
@@ -31,28 +33,38 @@ pub(super) async fn answer<B: Backend>(
         .find(|name| call.params.has(name))
     {
         return Err(ApiError::bad_request(format!(
-            "?{name} is not supported here: an explanation takes dc, quick, tag for a service, and since for the timeline"
+            "?{name} is not supported here: an explanation takes dc, quick, tag for a service, since for the timeline, and accept for the cluster"
         )));
     }
+    let accepted = Vec::from_iter(call.params.all("accept").flat_map(|list| list.split(',')));
+    if !accepted.is_empty() && subject != ExplainSubject::Cluster {
+        return Err(ApiError::bad_request(
+            "?accept is only for /v1/explain/cluster",
+        ));
+    }
+
     let request = ExplainRequest {
         subject,
         is_quick: is_on(call, "quick"),
         dc: call.dc(),
     };
-    Ok(reply::json(
-        call.layout,
-        &call.backend.explain(call.requester, request).await?,
-    ))
+    let mut diagnosis = call.backend.explain(call.requester, request).await?;
+    diagnosis.accept(&accepted);
+    Ok(reply::json(call.layout, &diagnosis))
 }
 
-fn since<B>(call: &RequestContext<'_, B>) -> Result<Duration, ApiError> {
+fn timeline<B>(call: &RequestContext<'_, B>, now: Timestamp) -> Result<ExplainSubject, ApiError> {
     let Some(text) = call.params.value("since") else {
-        return Ok(Duration::from_hours(1));
+        return Ok(ExplainSubject::Timeline(Duration::from_hours(1)));
     };
-    duration::parse(text).map_err(|_| {
-        ApiError::bad_request(format!(
-            "since {} must be a duration, such as 30m or 24h",
-            quote(text)
-        ))
-    })
+
+    match PastTime::parse(text, now) {
+        Some(PastTime::Ago(ago)) => Ok(ExplainSubject::Timeline(ago)),
+        Some(PastTime::At(time)) => Ok(ExplainSubject::TimelineFrom(time)),
+        None => Err(ApiError::bad_request(format!(
+            "since {} {}",
+            quote(text),
+            past_time::RULE
+        ))),
+    }
 }

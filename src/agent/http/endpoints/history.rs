@@ -15,7 +15,7 @@ use muster_api::ApiError;
 use muster_api::history::{self, HistoryRequest};
 use muster_api::kv::{self, KvRead};
 use muster_logic::query::{Query, ReadOptions, Rows};
-use muster_model::{Index, Key};
+use muster_model::{Index, Key, Timestamp};
 use muster_runtime::{Runtime, sleep};
 use muster_state::kv::HistoryWindow;
 use std::time::Duration;
@@ -36,8 +36,24 @@ pub(super) async fn answer<R: Runtime, B: Backend>(
     };
     match asked {
         HistoryRequest::At(at) => entries::<R, B>(call, at, options).await,
+        HistoryRequest::AtTime(time) => {
+            let at = index_at(call, time, &options).await?;
+            entries::<R, B>(call, at, options).await
+        }
         HistoryRequest::Changes => changes(call, options).await,
         HistoryRequest::Stream(after) => follow::<R, B>(call, after, options).await,
+    }
+}
+
+async fn index_at<B: Backend>(
+    call: &RequestContext<'_, B>,
+    time: Timestamp,
+    options: &ReadOptions,
+) -> Result<Index, ApiError> {
+    let answered = call.read(Query::KvIndexAt(time), options.clone()).await?;
+    match &*answered.answer.rows {
+        Rows::OutsideWindow(window) => Err(history::forgotten(time, window)),
+        _ => Ok(answered.answer.marks.index),
     }
 }
 

@@ -65,7 +65,7 @@ pub(super) async fn answer<R: Runtime, B: Backend>(
 
 fn switch_options<B: Backend>(call: &RequestContext<'_, B>) -> Result<SwitchOptions, ApiError> {
     let max_pause = call.params.value("max-pause").map(|text| {
-        duration::parse(&String::from_utf8_lossy(text.as_ref()))
+        duration::parse_with_days(&String::from_utf8_lossy(text.as_ref()))
             .map_err(|error| ApiError::bad_request(format!("max-pause: {error}")))
     });
 

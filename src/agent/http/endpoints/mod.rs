@@ -180,7 +180,7 @@ async fn answer_other<R: Runtime, B: Backend>(
         Endpoint::Identity(one) => Box::pin(identity::answer::<R, B>(one, call, body)).await,
         Endpoint::Migration => Box::pin(migration::answer::<R, B>(call, body)).await,
         Endpoint::Upgrade => Box::pin(operator::upgrade(call)).await,
-        Endpoint::Explain => explain::answer(call).await,
+        Endpoint::Explain => explain::answer::<R, B>(call).await,
         Endpoint::Mesh => absent::mesh(),
         Endpoint::ConfigEntries => absent::config_entries(call),
         Endpoint::RaftConfiguration => operator::raft_configuration(call).await,

@@ -32,6 +32,7 @@ pub(super) fn settings() -> HttpSettings {
             ..TelemetryTuning::default()
         },
         kv_max_value_size: 524_288,
+        audit_scope: Default::default(),
         txn_max_ops: 128,
         txn_max_req_len: 524_288,
         live: live(|_| {}),

@@ -207,9 +207,12 @@ impl WebVisitor {
         let RoutePattern::Route(route) = find(&call.path) else {
             return Err(ApiError::internal("The API has no such route"));
         };
-        let request = hyper::Request::builder()
+        let mut request = hyper::Request::builder()
             .method(call.method)
             .uri(format!("/?{}", call.query));
+        for (name, value) in &self.headers {
+            request = request.header(*name, value);
+        }
         let request = request
             .header(
                 "x-consul-token",

@@ -191,6 +191,8 @@ impl<R: Runtime, B: Backend> WebHost for AgentHost<R, B> {
     ) -> BoxFuture<'a, HttpReply> {
         // The request may outlive the browser's, so it must not change the phase of that connection.
         let activity = Arc::new(ConnectionActivity::new(R::now()));
+        activity.set_peer_port(self.activity.peer_port());
+
         Box::pin(async move {
             request::serve::<R, B>(
                 &self.shared,

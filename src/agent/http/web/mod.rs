@@ -12,7 +12,7 @@ mod shared_logins;
 
 pub(super) use host::answer;
 
-use super::audit::WebActor;
+use super::audit::{SHOWN_HEADERS, WebActor};
 use super::authorize::header_token;
 use super::browser::{self, header};
 use super::reply::{self, HttpReply};
@@ -64,6 +64,8 @@ struct WebVisitor {
     lapse: Option<LoginLapse>,
     /// The token of its login, or else the one that a reverse proxy has added.
     token: Option<Secret>,
+    /// What the audit log shows of the browser.
+    headers: Vec<(&'static str, HeaderValue)>,
 }
 
 impl WebUi {
@@ -109,7 +111,9 @@ impl WebUi {
             .flat_map(|all| all.as_bytes().split(|byte| *byte == b';'))
             .filter_map(|cookie| str::from_utf8(cookie).ok()?.trim().strip_prefix(&name))
             .find_map(LoginCookie::parse);
+        let shown = |name: &&'static str| Some((*name, head.headers.get(*name)?.clone()));
         let mut visitor = WebVisitor {
+            headers: SHOWN_HEADERS.iter().filter_map(shown).collect(),
             ui: self.clone(),
             cookie: cookie.filter(|_| host.has_acls()),
             host,

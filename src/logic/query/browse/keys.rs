@@ -136,7 +136,14 @@ fn add(browse: &Browse, page: &mut BrowsedPage, row: impl FnOnce() -> ListedKey)
 fn deletion(changes: &[Arc<Change>]) -> ListedKey {
     let (first, last) = (&changes[0], &changes[changes.len() - 1]);
     let pairs = first.key.iter().zip(last.key.iter());
-    let shared = pairs.take_while(|(one, other)| one == other).count();
+    let mut shared = pairs.take_while(|(one, other)| one == other).count();
+    if changes.len() > 1 {
+        // Their folder, and not the letters with which all of their names begin.
+        shared = first.key[..shared]
+            .iter()
+            .rposition(|it| *it == b'/')
+            .map_or(0, |at| at + 1);
+    }
     let entries = changes.iter().filter_map(|change| change.before.as_ref());
 
     ListedKey {

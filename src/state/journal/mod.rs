@@ -3,6 +3,10 @@
 //! Most entries follow from a command's effect, so they need no write of their own. Like the identity table it
 //! describes the cluster and not its data: archives omit it, and a restore keeps it.
 
+mod access;
+
+pub use access::{AccessChange, AccessObject, JournalAuthor};
+
 use super::{AppliedAt, Command, KvCommand, State, TxnOp};
 use imbl::Vector;
 use muster_model::{FormatLevel, Index, Key, NodeName, Timestamp};
@@ -70,6 +74,24 @@ pub enum JournalEvent {
         /// Why the session has ended.
         cause: SessionEnd,
     },
+    /// A change of who may do what.
+    Access {
+        /// What kind of thing has changed.
+        object: AccessObject,
+        /// Its name or ID, never a secret. Empty if there is only one.
+        name: Arc<str>,
+        /// How.
+        change: AccessChange,
+    },
+}
+
+impl JournalEvent {
+    pub(super) fn needs(&self) -> FormatLevel {
+        match self {
+            JournalEvent::Access { .. } => FormatLevel::AUTHORED_JOURNAL,
+            _ => FormatLevel::JOURNAL,
+        }
+    }
 }
 
 /// Why a session has ended. New variants go at the end.
@@ -118,6 +140,9 @@ pub struct JournalEntry {
     pub index: Index,
     pub at: Timestamp,
     pub event: JournalEvent,
+    /// The section of level 5 has no place for it.
+    #[serde(skip)]
+    pub author: Option<JournalAuthor>,
 }
 
 /// Each class has a bound of its own, so that a deployment cannot push out an election.
@@ -128,21 +153,28 @@ enum JournalClass {
     Instances,
     Keys,
     Locks,
+    Tokens,
+    Access,
 }
 
 impl JournalClass {
-    const ALL: [JournalClass; 5] = [
+    const ALL: [JournalClass; 7] = [
         JournalClass::Servers,
         JournalClass::Nodes,
         JournalClass::Instances,
         JournalClass::Keys,
         JournalClass::Locks,
+        JournalClass::Tokens,
+        JournalClass::Access,
     ];
 
     const fn max_entries(self) -> usize {
         match self {
             JournalClass::Servers | JournalClass::Keys => 256,
-            JournalClass::Nodes | JournalClass::Locks => 1_024,
+            JournalClass::Nodes
+            | JournalClass::Locks
+            | JournalClass::Tokens
+            | JournalClass::Access => 1_024,
             JournalClass::Instances => 2_048,
         }
     }
@@ -160,6 +192,11 @@ impl JournalClass {
             JournalEvent::InstanceRemoved { .. } => JournalClass::Instances,
             JournalEvent::KeysDeleted { .. } => JournalClass::Keys,
             JournalEvent::LockLost { .. } => JournalClass::Locks,
+            JournalEvent::Access {
+                object: AccessObject::Token,
+                ..
+            } => JournalClass::Tokens,
+            JournalEvent::Access { .. } => JournalClass::Access,
         }
     }
 }
@@ -185,12 +222,29 @@ impl ClusterJournal {
 
     pub(super) fn record(&mut self, at: AppliedAt, event: JournalEvent) {
         // Older servers keep no journal, and the state must be the same on all.
-        if at.format >= FormatLevel::JOURNAL {
+        if at.format >= event.needs() {
             self.push(Arc::new(JournalEntry {
                 index: at.index,
                 at: at.at,
                 event,
+                author: None,
             }));
+        }
+    }
+
+    /// Names the author of what the command at `index` has recorded. The failures and removals that follow from a
+    /// command have none.
+    pub(super) fn attribute(&mut self, index: Index, author: &JournalAuthor) {
+        use JournalClass::{Access, Keys, Servers, Tokens};
+
+        for class in [Servers, Keys, Tokens, Access] {
+            if self.0[class as usize]
+                .back()
+                .is_some_and(|it| it.index == index)
+            {
+                let entry = Arc::make_mut(&mut self.0)[class as usize].back_mut();
+                Arc::make_mut(entry.expect("it was just read")).author = Some(author.clone());
+            }
         }
     }
 
