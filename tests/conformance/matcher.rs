@@ -21,6 +21,11 @@ pub fn differences(want: &Value, got: Sight<'_>, variables: &Variables, at: &str
     Comparison { variables, at }.compare(want, got)
 }
 
+/// Whether `text` is a time in RFC 3339.
+pub fn is_time(text: &str) -> bool {
+    found(TIME, text)
+}
+
 /// `value` as it is shown in a difference.
 pub fn brief(value: Sight<'_>, limit: usize) -> String {
     let text = value.map_or_else(|| "<absent>".to_owned(), Value::to_string);
@@ -301,7 +306,7 @@ fn is_of_kind(kind: &str, got: Sight<'_>) -> Option<bool> {
         "any" => got.is_some(),
         "absent" => got.is_none(),
         "uuid" => text.is_some_and(|t| found(UUID, t)),
-        "time" => text.is_some_and(|t| found(TIME, t)),
+        "time" => text.is_some_and(is_time),
         "dur" => text.is_some_and(|t| found(DURATION, t)),
         "index" => got
             .and_then(Value::as_u64)

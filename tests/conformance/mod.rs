@@ -8,6 +8,8 @@ mod fake;
 mod fixtures;
 mod http;
 mod matcher;
+mod openapi;
+mod openapi_tests;
 mod patience;
 mod player;
 mod pool;
@@ -19,6 +21,7 @@ mod variables;
 use corpus::Case;
 use expected::ExpectedFailures;
 use libtest_mimic::{Arguments, Failed, Trial};
+use openapi::OpenApi;
 use patience::Patience;
 use pool::Pool;
 use std::fmt;
@@ -56,8 +59,9 @@ pub fn main() -> ExitCode {
     let dir = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/conformance");
     let cases = corpus::load(&dir.join("cases"));
     let expected = ExpectedFailures::read(&dir.join("expected-fail.txt"));
-    let pool = Arc::new(Pool::new(binary()));
+    let pool = Arc::new(pool());
     let mut trials = selftest::trials();
+    trials.extend(openapi_tests::trials());
     trials.push(list_trial(&expected, &cases));
     trials.extend(cases.into_iter().map(|case| trial(case, &expected, &pool)));
     let conclusion = libtest_mimic::run(&arguments, trials);
@@ -65,13 +69,13 @@ pub fn main() -> ExitCode {
     conclusion.exit_code()
 }
 
-/// The binary under test: ours, unless `CONFORMANCE_AGENT` names another (another implementation, to validate the
-/// corpus).
-fn binary() -> PathBuf {
-    std::env::var_os("CONFORMANCE_AGENT").map_or_else(
-        || PathBuf::from(env!("CARGO_BIN_EXE_muster")),
-        PathBuf::from,
-    )
+/// The agents under test: ours, unless `CONFORMANCE_AGENT` names another binary (another implementation, to validate
+/// the corpus). The OpenAPI document describes only this build.
+fn pool() -> Pool {
+    match std::env::var_os("CONFORMANCE_AGENT") {
+        Some(binary) => Pool::new(binary.into(), None),
+        None => Pool::new(env!("CARGO_BIN_EXE_muster").into(), Some(OpenApi::read())),
+    }
 }
 
 fn list_trial(expected: &ExpectedFailures, cases: &[Case]) -> Trial {

@@ -7,13 +7,14 @@ use super::dns;
 use super::fixtures::Fixtures;
 use super::http::{self, Answer, Request};
 use super::matcher::{brief, differences};
+use super::openapi::OpenApi;
 use super::patience::Patience;
 use super::steps::{Action, Step};
 use super::variables::{Variables, six_hex_digits};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Map, Value, json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
@@ -40,9 +41,12 @@ pub struct Player<'a> {
     case: &'a Case,
     agent: &'a mut Agent,
     fixtures: &'a Fixtures,
+    openapi: Option<&'a OpenApi>,
+    /// Kept until the end of the case, so that a retry cannot hide one.
+    violations: BTreeSet<String>,
     patience: Patience,
     variables: Variables,
-    background: BTreeMap<String, JoinHandle<Result<Answer, String>>>,
+    background: BTreeMap<String, JoinHandle<Result<(Request, Answer), String>>>,
     folder: Folder,
 }
 
@@ -61,6 +65,7 @@ impl<'a> Player<'a> {
         case: &'a Case,
         agent: &'a mut Agent,
         fixtures: &'a Fixtures,
+        openapi: Option<&'a OpenApi>,
         patience: Patience,
     ) -> Player<'a> {
         let (mut variables, folder) = (agent.variables().clone(), Folder::new("case"));
@@ -70,6 +75,8 @@ impl<'a> Player<'a> {
             case,
             agent,
             fixtures,
+            openapi,
+            violations: BTreeSet::new(),
             patience,
             variables,
             background: BTreeMap::new(),
@@ -91,7 +98,24 @@ impl<'a> Player<'a> {
                 break;
             }
         }
-        played
+        played?;
+
+        if self.violations.is_empty() {
+            return Ok(());
+        }
+        let listed = Vec::from_iter(self.violations.into_iter().take(SHOWN));
+        Err(Failure::new(format!(
+            "responses differ from docs/reference/openapi.json\n      {}",
+            listed.join("\n      ")
+        )))
+    }
+
+    fn validate(&mut self, request: &Request, answer: &Answer) {
+        let Some(openapi) = self.openapi else { return };
+        for violation in openapi.violations(request, answer) {
+            self.violations
+                .insert(format!("{}: {violation}", title(request)));
+        }
     }
 
     fn play_all(&mut self, steps: &[Value], label: &str) -> Result<(), Failure> {
@@ -161,12 +185,15 @@ impl<'a> Player<'a> {
         }
     }
 
-    fn act(&self, action: &Action) -> Result<Outcome, Failure> {
+    fn act(&mut self, action: &Action) -> Result<Outcome, Failure> {
         match action {
             Action::Http(request) => {
                 let what = title(request);
                 match http::call(&self.variables.text_of("http"), request) {
-                    Ok(answer) => Ok(Outcome::Http(what, answer)),
+                    Ok(answer) => {
+                        self.validate(request, &answer);
+                        Ok(Outcome::Http(what, answer))
+                    }
                     Err(e) => Err(Failure::new(format!("{what}: {e}"))),
                 }
             }
@@ -197,8 +224,9 @@ impl<'a> Player<'a> {
     /// Sends a request in the background, and returns once it waits at the agent or has returned.
     fn start(&mut self, id: &str, request: &Request) -> Result<(), Failure> {
         let (address, request) = (self.variables.text_of("http"), request.clone());
-        let call = thread::spawn(move || {
-            http::call(&address, &request).map_err(|e| format!("{}: {e}", title(&request)))
+        let call = thread::spawn(move || match http::call(&address, &request) {
+            Ok(answer) => Ok((request, answer)),
+            Err(e) => Err(format!("{}: {e}", title(&request))),
         });
         self.background.insert(id.to_owned(), call);
         let has_arrived = || {
@@ -239,9 +267,9 @@ impl<'a> Player<'a> {
             call.join().expect("a request does not panic"),
             format!("background request {id:?}"),
         );
-        answer
-            .map(|answer| Outcome::Http(what.clone(), answer))
-            .map_err(|e| Failure::new(format!("{what}: {e}")))
+        let (request, answer) = answer.map_err(|e| Failure::new(format!("{what}: {e}")))?;
+        self.validate(&request, &answer);
+        Ok(Outcome::Http(what, answer))
     }
 
     fn pending(&mut self, id: &str) -> Result<(), Failure> {

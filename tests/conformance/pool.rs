@@ -4,6 +4,7 @@ use super::Failure;
 use super::agent::Agent;
 use super::corpus::{AgentSpec, Case};
 use super::fixtures::Fixtures;
+use super::openapi::OpenApi;
 use super::patience::Patience;
 use super::player::Player;
 use std::collections::BTreeMap;
@@ -14,6 +15,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 #[derive(Debug)]
 pub struct Pool {
     binary: PathBuf,
+    /// What the responses of these agents are validated against, if anything.
+    openapi: Option<OpenApi>,
     fixtures: Arc<Fixtures>,
     shelves: Mutex<BTreeMap<String, Shelf>>,
 }
@@ -27,9 +30,10 @@ struct Shelf {
 }
 
 impl Pool {
-    pub fn new(binary: PathBuf) -> Pool {
+    pub fn new(binary: PathBuf, openapi: Option<OpenApi>) -> Pool {
         Pool {
             binary,
+            openapi,
             fixtures: Arc::new(Fixtures::open()),
             shelves: Mutex::new(BTreeMap::new()),
         }
@@ -39,7 +43,8 @@ impl Pool {
     pub fn play(&self, case: &Case, patience: Patience) -> Result<(), Failure> {
         let shared = (!case.wants_its_own_agent()).then(|| case.agent.key());
         let mut agent = self.take(&case.agent, shared.as_deref(), patience)?;
-        let played = Player::new(case, &mut agent, &self.fixtures, patience).play();
+        let openapi = self.openapi.as_ref();
+        let played = Player::new(case, &mut agent, &self.fixtures, openapi, patience).play();
         let ended = if played.is_ok() {
             agent.ended()
         } else {

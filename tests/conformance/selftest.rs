@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-type Test = fn() -> Result<(), Failed>;
+pub type Test = fn() -> Result<(), Failed>;
 
 /// The tests, named below `runner/`.
 pub fn trials() -> Vec<Trial> {
@@ -81,7 +81,7 @@ pub fn trials() -> Vec<Trial> {
 
 /// A case with the scripted agent: configuration and steps.
 fn play(agent: Value, steps: Value) -> Result<(), Failure> {
-    let pool = Pool::new(std::env::current_exe().expect("this binary"));
+    let pool = Pool::new(std::env::current_exe().expect("this binary"), None);
     let case = Case {
         name: "runner/case".to_owned(),
         why: String::new(),
@@ -96,7 +96,7 @@ fn variables() -> Variables {
     Variables::new(Arc::new(Fixtures::open()))
 }
 
-fn ensure(holds: bool, what: impl FnOnce() -> String) -> Result<(), Failed> {
+pub fn ensure(holds: bool, what: impl FnOnce() -> String) -> Result<(), Failed> {
     if holds {
         Ok(())
     } else {
@@ -104,7 +104,7 @@ fn ensure(holds: bool, what: impl FnOnce() -> String) -> Result<(), Failed> {
     }
 }
 
-fn fails_with(played: Result<(), Failure>, parts: &[&str]) -> Result<(), Failed> {
+pub fn fails_with(played: Result<(), Failure>, parts: &[&str]) -> Result<(), Failed> {
     match played {
         Ok(()) => Err(Failed::from("the case passed")),
         Err(Failure(text)) => ensure(parts.iter().all(|part| text.contains(part)), || {
