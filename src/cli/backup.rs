@@ -238,10 +238,14 @@ fn verify_directory(call: &Invocation<'_>) -> CommandResult {
         if let Some((since, last)) = since.zip(verdict.windows.last())
             && last.last_time < since
         {
+            let millis = Tokio::wall().as_unix_nanos() / 1_000_000;
             verdict.holes.push(BackupHole {
                 epoch: last.epoch,
                 from: (last.last_index, last.last_time),
-                to: (last.last_index, Tokio::wall()),
+                to: (
+                    last.last_index,
+                    Timestamp::from_unix_nanos(millis * 1_000_000),
+                ),
             });
         }
         verdicts.insert(id, verdict);

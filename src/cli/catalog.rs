@@ -162,12 +162,12 @@ fn detailed(nodes: &[ListedNode]) -> String {
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct ListedServices {
-    services: BTreeMap<String, ListedInstance>,
+    services: BTreeMap<String, InstanceListing>,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct ListedInstance {
+struct InstanceListing {
     service: String,
     #[serde(default)]
     tags: Option<Vec<String>>,

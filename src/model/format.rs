@@ -16,7 +16,7 @@ use std::fmt;
 /// | 3 | 0.2.0 | prefix tombstones and reaping in slices; shared large responses; federation |
 /// | 4 | 0.3.0 | auth methods; the built-in CA; fields, check types and limits of Consul after 1.10; follower reads |
 /// | 5 | 0.4.0 | optional fields; finalized upgrades; renewals, reusable join tokens; staged switch; logins; journal |
-/// | 6 | 0.5.0 | changes of ACLs, revocations and rotations in the journal, with their authors; the history of keys by time |
+/// | 6 | 0.5.0 | changes of ACLs, revocations and rotations in the journal, with authors; key history by time |
 ///
 /// A level is frozen by the release that introduces it. Until then new formats are added to it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -76,7 +76,7 @@ pub trait DiskFile: Send + Sync + 'static {
     fn allocate(&self, size: u64) -> io::Result<()>;
     /// Truncates or extends the file to `size` bytes.
     fn set_size(&self, size: u64) -> io::Result<()>;
-    /// Drops at least the first `_length` bytes from the page cache, so that the next read reaches the device. Default: nothing.
+    /// Drops at least the first `_length` bytes from the page cache, so that reads reach the device. Default: nothing.
     #[doc(hidden)]
     fn evict(&self, _length: u64) {}
 

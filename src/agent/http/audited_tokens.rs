@@ -22,10 +22,10 @@ pub(super) struct TokenFacts {
 }
 
 /// When each token was last read, and what is known of it.
-type KnownTokens = BTreeMap<Secret, (Instant, Option<Arc<TokenFacts>>)>;
+type FactsBySecret = BTreeMap<Secret, (Instant, Option<Arc<TokenFacts>>)>;
 
 #[derive(Default)]
-pub(super) struct AuditedTokens(Mutex<KnownTokens>);
+pub(super) struct AuditedTokens(Mutex<FactsBySecret>);
 
 impl AuditedTokens {
     /// `None` if there is no such token, or no server has told of it yet.
@@ -65,7 +65,7 @@ impl AuditedTokens {
         facts
     }
 
-    fn known(&self) -> MutexGuard<'_, KnownTokens> {
+    fn known(&self) -> MutexGuard<'_, FactsBySecret> {
         self.0.lock().expect("no panic while held")
     }
 }

@@ -1,8 +1,8 @@
 //! `log_file`: log rotation.
 //!
 //! As in Consul 1.10, `/var/log/muster.log` yields files such as `/var/log/muster-1700000000000000000.log`, which are
-//! never renamed. The configured name is a symlink to the newest. A start continues that file, so a restart loop uses up
-//! no retention.
+//! never renamed. The configured name is a symlink to the newest. A start continues that file, so a restart loop uses
+//! up no retention.
 
 use muster_config::LogFileSettings;
 use muster_model::Timestamp;

@@ -91,11 +91,11 @@ impl BackedUpServer {
                 self.directory.insert(archive.context().to_string(), 0);
                 self.planner.wrote_archive(self.now(), archive, 100);
             }
-            self.do_chores();
+            self.carry_out_chores();
         }
     }
 
-    fn do_chores(&mut self) {
+    fn carry_out_chores(&mut self) {
         self.survey();
         while let Some(chore) = self.planner.next_chore(self.now()) {
             match chore {
@@ -189,7 +189,7 @@ fn a_truncated_archive_is_no_good_backup_and_gets_a_successor() {
     server.directory.insert(archive.to_string(), 7);
     server.rotten.insert(archive);
 
-    server.do_chores();
+    server.carry_out_chores();
     assert!(!server.vitals().has_backup);
     assert_eq!(server.vitals().last_damaged, Some(archive.to_string()));
 
@@ -246,7 +246,7 @@ fn a_new_or_changed_command_is_given_a_whole_chain() {
 
     for (command, expected) in [("one", 5), ("one", 0), ("other", 5), ("one", 5)] {
         server.restart(shipping(command));
-        server.do_chores();
+        server.carry_out_chores();
 
         let unshipped = server.planner.unshipped();
         assert_eq!(unshipped.len(), expected, "{command}");

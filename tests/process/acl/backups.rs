@@ -2,7 +2,7 @@
 
 use super::secure::{await_writes, first_server};
 use super::{Agent, LONG, ROOT, Site, server, string, text};
-use crate::process::muster;
+use crate::process::{eventually, muster};
 use base64::Engine;
 use muster::runtime::Runtime;
 use muster::runtime::tokio::Tokio;
@@ -403,9 +403,17 @@ fn a_truncated_archive_is_noticed_and_verification_names_it() {
         error.contains("gap") && error.contains(&format!("Cannot use {name}")),
         "{error}"
     );
-    offline("backup verify -since=0s", &[&dir]).unwrap();
+    let since = format!("backup verify -since={}", Tokio::wall().rfc3339());
+    let verify = || offline(&since, &[&dir]);
+    eventually(
+        "a later log",
+        LONG,
+        || verify().is_ok(),
+        || format!("{:?}", verify()),
+    );
 
     agent.signal(Signal::STOP);
+    offline("backup verify -since=0s", &[&dir]).unwrap_err();
     let last = files(&dir, "log").pop().unwrap();
     fs::rename(&last, last.with_extension("log.gz")).unwrap();
     let error = offline("backup verify", &[&dir]).unwrap_err();

@@ -1,9 +1,9 @@
 //! Findings that need the journal, an agent's own evidence, or a probe.
 
 use super::lone;
-use crate::process::Site;
 use crate::process::acl::{ROOT, server};
 use crate::process::cluster::Cluster;
+use crate::process::{LONG, Site, eventually};
 use serde_json::{Value, json};
 use std::net::UdpSocket;
 
@@ -26,7 +26,12 @@ fn the_journal_outlives_elections_and_restarts() {
     ];
     cluster.client.says("timeline", &events);
 
-    for _ in 0..4 {
+    for earlier in 1..=4 {
+        // A leader records its own election, unless it is killed first.
+        let timeline = || cluster.client.run("", "timeline", &[]).1;
+        let is_recorded = || timeline().matches("became the leader").count() >= earlier;
+        eventually("the election in the journal", LONG, is_recorded, timeline);
+
         let leader = cluster.leader();
         cluster.servers[leader].kill();
         cluster.servers[leader].start();

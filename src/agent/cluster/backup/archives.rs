@@ -95,7 +95,7 @@ impl<R: Runtime> ContinuousBackup<R> {
             let Some(chore) = self.planner().next_chore(began) else {
                 break;
             };
-            self.do_chore(&directory, chore).await?;
+            self.carry_out(&directory, chore).await?;
             self.survey(&directory).await?;
         }
         written
@@ -122,7 +122,11 @@ impl<R: Runtime> ContinuousBackup<R> {
         self.survey(directory).await
     }
 
-    async fn do_chore(&self, directory: &BackupDirectory<R>, chore: BackupChore) -> io::Result<()> {
+    async fn carry_out(
+        &self,
+        directory: &BackupDirectory<R>,
+        chore: BackupChore,
+    ) -> io::Result<()> {
         let chain = self.present_chain();
 
         match chore {
