@@ -6,6 +6,7 @@ mod bans;
 mod codecs;
 mod comments;
 mod crates;
+mod findings;
 mod layers;
 mod names;
 mod paths;
@@ -95,6 +96,12 @@ fn whatever_is_read_from_disk_or_wire_is_tried_with_all_its_values() {
         let samples = source::text(&format!("tests/released/{release}.samples"));
         assert_none(codecs::unread_samples(&files, &samples));
     }
+}
+
+#[test]
+fn the_reference_has_every_code_of_a_finding() {
+    let page = source::text("docs/reference/findings.md");
+    assert_none(findings::breaches(&source::below("src"), &page));
 }
 
 #[test]

@@ -1,0 +1,65 @@
+//! Programs match on the codes of `doctor` and `explain`, so the reference lists exactly those that exist.
+
+use crate::Breach;
+use crate::source::Source;
+
+/// Hyphenated words of the diagnostics that are no code of a finding.
+const OTHER_WORDS: [&str; 1] = ["non-voter"];
+/// Its words name limits.
+const LIMITS: &str = "src/logic/explain/limits.rs";
+
+/// The codes in `product` that `page` lacks, and those in its tables that `product` lacks.
+pub fn breaches(product: &[Source], page: &str) -> Vec<Breach> {
+    let is_diagnostic = |it: &&Source| {
+        it.path.starts_with("src/logic/explain/") && it.path != LIMITS && !it.path.contains("tests")
+    };
+    let mut found = Vec::new();
+
+    for source in product.iter().filter(is_diagnostic) {
+        let lines = source.text.lines().take_while(|it| *it != "mod tests {");
+        for (number, line) in (1..).zip(lines) {
+            for code in line.split('"').filter(|it| is_code(it)) {
+                if !page.contains(&format!("`{code}`")) && !OTHER_WORDS.contains(&code) {
+                    let what = format!("`{code}` is not in docs/reference/findings.md");
+                    found.push(Breach::at(source, number, what));
+                }
+            }
+        }
+    }
+
+    let first_cells = page
+        .lines()
+        .filter_map(|line| line.strip_prefix("| ")?.split('|').next());
+    for code in first_cells
+        .flat_map(|it| it.split('`'))
+        .filter(|it| is_code(it))
+    {
+        let literal = format!("\"{code}\"");
+        if !product.iter().any(|source| source.text.contains(&literal)) {
+            found.push(Breach {
+                place: "docs/reference/findings.md".to_owned(),
+                what: format!("no finding has the code `{code}`"),
+            });
+        }
+    }
+    found
+}
+
+fn is_code(text: &str) -> bool {
+    let is_word = |it: &str| !it.is_empty() && it.bytes().all(|byte| byte.is_ascii_lowercase());
+    text.contains('-') && text.split('-').all(is_word)
+}
+
+#[test]
+fn a_code_that_one_side_lacks_is_a_breach() {
+    let product = [Source::new(
+        "src/logic/explain/a.rs",
+        "add(\"new-code\", \"old-code\");",
+    )];
+    let found = breaches(&product, "| `old-code`, `gone-code` | text |");
+
+    let [missing, gone] = &found[..] else {
+        panic!("{found:?}");
+    };
+    assert!(missing.what.contains("new-code") && gone.what.contains("gone-code"));
+}
