@@ -13,6 +13,7 @@ use muster_logic::query::{Answer, Query};
 use muster_model::{Index, Topic, Touched};
 use muster_state::acl::AclCommand;
 use muster_state::archive::Tally;
+use muster_state::identity::IdentityCommand;
 use muster_state::{Command, Reply, Stamped, State};
 use sim_record::judgements::judged;
 use sim_record::{Record, Violation};
@@ -67,10 +68,35 @@ pub(super) fn differences(record: &Record, history: &ModelHistory) -> Vec<Violat
                 .map(|(at, server, log, state)| (*at, *server, *log, state)),
         )
         .find_map(differs);
+
+    let mut steps = history
+        .steps()
+        .filter(|(_, after)| !has_lost_join_token(history, after));
     state
         .into_iter()
-        .chain(history.steps().find_map(wrong_reply))
+        .chain(steps.find_map(wrong_reply))
         .collect()
+}
+
+/// Whether `moment` refuses an enrollment whose join token has admitted another node since the leader's own check. The
+/// identity model counts the uses, and this model does not.
+fn has_lost_join_token(history: &ModelHistory, moment: &Moment) -> bool {
+    let enrollment = |moment: &Moment| {
+        let entry = moment.entry.as_ref()?;
+        let Command::Identity(command) = entry.whole.as_deref()? else {
+            return None;
+        };
+        let IdentityCommand::Enroll { join_token, .. } = &**command else {
+            return None;
+        };
+        Some(((*join_token)?, matches!(entry.reply, Reply::Refused(_))))
+    };
+    let Some((token, true)) = enrollment(moment) else {
+        return false;
+    };
+
+    let mut earlier = history.moments.iter().filter(|it| it.at <= moment.at);
+    earlier.any(|it| enrollment(it) == Some((token, false)))
 }
 
 /// `snapshot inspect` counts the rows that the state has.

@@ -21,6 +21,8 @@ const TURN: Nanos = 30_000_000;
 
 /// An agent notices a pause by a timer that is this late.
 const NOTICED_PAUSE: Nanos = 1_000_000_000;
+/// What a TTL that has expired during a pause gets afterwards.
+const GRACE: Nanos = 1_000_000_000;
 /// A status that is this old is no longer on its way to the catalog.
 const SYNCED_WITHIN: Nanos = 3_000_000_000;
 
@@ -164,6 +166,12 @@ fn blamed_for_pause(
     let mut entries = seen.applied.iter().filter(|it| after.contains(&it.at));
     let entry = entries
         .find(|it| it.command.as_ref().is_some_and(&turns_critical) && !is_earlier(it.index))?;
+
+    // The grace is for heartbeats that are on their way. Without one, the check must expire at its end.
+    let was_sent = |beat: &Heartbeat| (pause.start..entry.at).contains(&beat.invoked);
+    if entry.at >= pause.end + at_least(GRACE) && !truth.heartbeats().any(was_sent) {
+        return None;
+    }
 
     Some(Violation {
         id: ID,
