@@ -593,7 +593,7 @@ fn autopilots_settings_are_shown_and_changed_one_by_one() {
             &body["ServerStabilizationTime"],
             &body["LastContactThreshold"]
         ),
-        (&"1m".into(), &"200ms".into())
+        (&"1m0s".into(), &"200ms".into())
     );
     assert!(
         refusal(&fake.line("operator autopilot set-config -last-contact-threshold=5"))

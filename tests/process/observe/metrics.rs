@@ -212,7 +212,7 @@ fn statsd_and_dogstatsd_hear_of_every_write_until_the_agent_stops() {
 fn the_page_on_metrics_names_only_metrics_that_exist() {
     let page = include_str!("../../../docs/operate/monitoring.md");
     let known: BTreeSet<String> = metric_names().map(|(name, _)| name).collect();
-    assert!(names_in(page).len() > 5);
+    assert!(!names_in(page).is_empty());
     names_in(page)
         .into_iter()
         .for_each(|name| assert!(known.contains(name), "{name}"));

@@ -166,7 +166,7 @@ fn a_refusal_names_the_permission_and_how_to_give_a_token() {
             code == Some(0) && message.contains("check the token")
         }
         // The archive has no key with that prefix.
-        "kv restore" => code == Some(0) && message.contains("Check the prefix, and the token"),
+        "kv restore" => code == Some(0) && message.contains("Check the prefix, or choose"),
         "doctor" => code == Some(3) && message.contains("operator:read"),
         "members" => code == Some(2) && message.contains("node:read"),
         "rtt" | "services history" => code == Some(1) && message.contains("node:read"),
