@@ -30,6 +30,8 @@ thread_local! {
     static ARCHIVES: RefCell<BTreeMap<(u64, u64, Index), Option<u128>>> = RefCell::default();
     /// Likewise, the timestamp of each command.
     static STAMPS: RefCell<BTreeMap<(u64, u64, Index), Option<Timestamp>>> = RefCell::default();
+    /// Likewise, that timestamp with the virtual time at which a server first applied the command.
+    static COMMITS: RefCell<BTreeMap<(u64, u64, Index), (Timestamp, u64)>> = RefCell::default();
 }
 
 /// Where the files of a server's backup are.
@@ -90,12 +92,32 @@ pub(super) fn observe_stamp(term: u64, log: Index, state: &State, at: Timestamp)
         at.as_unix_nanos() / MILLISECOND * MILLISECOND,
     ));
 
+    COMMITS.with_borrow_mut(|all| _ = all.entry(place).or_insert((at, world::now())));
     STAMPS.with_borrow_mut(|stamps| {
         let known = stamps.entry(place).or_insert(found);
         if *known != found {
             *known = None;
         }
     });
+}
+
+/// Whether a command with a timestamp up to `time` was committed after it, and a second later than the fastest one.
+fn was_committing(time: Timestamp, (cluster, epoch): (u64, u64)) -> bool {
+    const SLOW: i128 = 1_000_000_000;
+
+    let commits = COMMITS.with_borrow(|all| {
+        let commits = all.range((cluster, epoch, 0)..=(cluster, epoch, Index::MAX));
+        Vec::from_iter(commits.map(|(_, it)| *it))
+    });
+    let nanos = |time: Timestamp| i128::from(time.as_unix_nanos());
+    let offset = |(stamp, at): &(Timestamp, u64)| i128::from(*at) - nanos(*stamp);
+    let least = commits.iter().map(offset).min().unwrap_or_default();
+
+    commits.iter().any(|commit| {
+        let (delay, age) = (offset(commit) - least, nanos(time) - nanos(commit.0));
+        // Recovery compares whole milliseconds.
+        delay >= SLOW && (-i128::from(MILLISECOND)..delay).contains(&age)
+    })
 }
 
 /// Notes what the archive of `state` would hold, after the log entry at `log`.
@@ -149,7 +171,7 @@ pub fn unshipped(host: HostId) -> BTreeSet<String> {
 
 /// Recovers drawn indexes and times of every window that the files of `host` claim.
 ///
-/// A time may be refused as ambiguous only if a leader `may_have_stepped` its clock.
+/// A time may be refused as ambiguous only if a leader `may_have_stepped` its clock, or a slow commit spans it.
 pub fn check(host: HostId, copy: BackupCopy, seed: u64, may_have_stepped: bool) {
     let files = copy.files(host);
     let mut rng = Prng::new(seed, "recoveries", host.0.into());
@@ -201,7 +223,8 @@ pub fn check(host: HostId, copy: BackupCopy, seed: u64, may_have_stepped: bool) 
 
             let target = RecoveryTarget::Time(time);
             match copy.recover(host, &files, target) {
-                Err(RecoveryFailure::Ambiguous { .. }) if may_have_stepped => {}
+                Err(RecoveryFailure::Ambiguous { .. })
+                    if may_have_stepped || was_committing(time, (cluster, epoch)) => {}
                 Ok(recovered) if !is_index_of(time, recovered.index, (cluster, epoch)) => {
                     fail(
                         target,

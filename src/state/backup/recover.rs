@@ -88,9 +88,9 @@ pub enum RecoveryFailure {
     /// The keys and sessions were in Consul at that time.
     #[error("at {0} a migration was running, and Consul had the keys: use Consul's backup")]
     Migrating(RecoveryTarget),
-    /// A step of the leader's clock has given that time to several states.
+    /// A step of the leader's clock, or a slow commit, has given that time to several states.
     #[error(
-        "{target} is ambiguous, because the leader's clock was stepped. Choose an index: {}",
+        "{target} is ambiguous, because the leader's clock was stepped or a commit was slow. Choose an index: {}",
         listed(candidates)
     )]
     Ambiguous {

@@ -4,6 +4,7 @@ use crate::state_model::{Permissions, StateModel};
 use muster_model::{Key, NodeName, SessionId};
 use muster_state::acl::{AclCommand, AuthCommand};
 use muster_state::checks::CheckSpec;
+use muster_state::journal::{AccessObject, JournalEvent};
 use muster_state::nodes::NodeSpec;
 use muster_state::queries::QuerySpec;
 use muster_state::{
@@ -52,6 +53,7 @@ pub(super) fn allows(may: &Permissions, model: &StateModel, command: &Command) -
         // Its cookie is the credential. `grants` checks who begins it.
         Command::WebLogin(_) => true,
         Command::Acl(_) | Command::Restore(_) => may.writes("acl", ""),
+        Command::Journal(event) if is_key_change(event) => may.writes("keyring", ""),
         // No request stands for these.
         Command::Nothing
         | Command::Sequence { .. }
@@ -64,6 +66,11 @@ pub(super) fn allows(may: &Permissions, model: &StateModel, command: &Command) -
         | Command::NameCluster(_)
         | Command::Journal(_) => false,
     }
+}
+
+/// The agent that has changed the keyring records that with the caller's token.
+fn is_key_change(event: &JournalEvent) -> bool {
+    matches!(event, JournalEvent::Access { object, .. } if *object == AccessObject::GossipKey)
 }
 
 /// Conditions need a permission. The rows of plain reads are filtered instead.

@@ -29,8 +29,8 @@ struct ModelRule {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Permissions(Vec<ModelRule>);
 
-const RESOURCES: [&str; 9] = [
-    "acl", "agent", "event", "key", "node", "operator", "query", "service", "session",
+const RESOURCES: [&str; 10] = [
+    "acl", "agent", "event", "key", "keyring", "node", "operator", "query", "service", "session",
 ];
 
 impl Permissions {

@@ -95,11 +95,14 @@ const EMPTY_FIELDS: &[(&str, &[&str])] = &[
     ("the runbooks of `-secure` set it, and I8 models it", &[
         "CreateJoinToken.is_revoked", "CreateJoinToken.used_by", "JoinToken.is_revoked", "Renew.token",
         "CreateJoinToken.fields", "JoinToken.fields", "Node.fields", "node.fields",
-        "active.cross_signed", "active.not_before", "trust.previous", "trust.revoked", "trust.rotating_since",
+        "active.cross_signed", "active.not_before", "root.not_before",
+        "trust.previous", "trust.revoked", "trust.rotating_since",
     ]),
     ("it needs a replaced node, a large archive or a large batch, which other scenarios have", &[
         "DeregisterNode.only_id", "Piece.offset", "Replicate.number",
     ]),
+    ("it is the whole seconds of a duration that is shorter", &["last_contact_threshold.secs"]),
+    ("the gossip key has no name, and the state machine itself records the other changes of access", &["Access.name"]),
     ("`tokens` resets the bootstrap, and T1 checks it", &["Bootstrap.reset"]),
 ];
 
