@@ -248,7 +248,7 @@ impl BackupPlanner {
         paced.max(self.settings.log_interval * MIN_VERIFY_ROUNDS)
     }
 
-    /// The newest archive. Each survey must read its size anew, so that a truncation is noticed at once.
+    /// The newest archive. Each survey must read its size again, so that a truncation is noticed at once.
     pub fn watched_file(&self) -> Option<BackupFile> {
         self.survey.newest_archive().map(|(file, _)| file)
     }
