@@ -208,42 +208,44 @@ pub struct WatchConfig {
     pub datacenter: Option<Datacenter>,
 }
 
-static WATCH: ObjectShape = ObjectShape {
+pub(super) static WATCH: ObjectShape = ObjectShape {
     name: "Watch",
     fields: &[TARGET_FIELDS, HANDLER_FIELDS],
 };
 
 const TARGET_FIELDS: &[FieldSpec] = &[
-    field("Type", "type"),
-    field("Key", "key"),
-    field("Prefix", "prefix"),
-    field("Service", "service"),
-    field("Tag", "tag"),
-    field("PassingOnly", "passingonly"),
-    field("State", "state"),
-    field("Name", "name"),
-    field("Filter", "filter"),
+    field("Type", "type")
+        .means("[what is watched](../use/events.md#run-a-program-when-something-changes)"),
+    field("Key", "key").means("for `key`: the key"),
+    field("Prefix", "prefix").means("for `keyprefix`: the prefix"),
+    field("Service", "service").means("for `service` and `checks`: the service"),
+    field("Tag", "tag").means("for `service`: a tag that instances must have, or a list"),
+    field("PassingOnly", "passingonly")
+        .means("for `service`: only instances whose checks all pass"),
+    field("State", "state").means("for `checks`: their status, in place of a service"),
+    field("Name", "name").means("for `event` and `query`: its name"),
+    field("Filter", "filter").means("an expression that narrows the result"),
 ];
 
 const HANDLER_FIELDS: &[FieldSpec] = &[
-    field("HandlerType", "handler_type"),
-    field("Handler", "handler"),
-    field("Args", "args"),
-    field("HTTPHandlerConfig", "http_handler_config"),
-    field("Datacenter", "datacenter"),
-    field("Token", "token"),
-    field("Stale", "stale"),
-    field("Initial", "initial"),
+    field("HandlerType", "handler_type").means("`script` by default. `http` sends a request, and `serf` passes an event's payload as Serf does"),
+    field("Handler", "handler").means("a command line for the shell"),
+    field("Args", "args").means("a program and its arguments, in place of `handler`"),
+    field("HTTPHandlerConfig", "http_handler_config").means("for `http`: the request").holds(&HTTP),
+    field("Datacenter", "datacenter").means("the datacenter to read from"),
+    field("Token", "token").means("the ACL token to read with"),
+    field("Stale", "stale").means("allows stale reads"),
+    field("Initial", "initial").means("`false` skips the run at the agent's start"),
 ];
 
 static HTTP: ObjectShape = ObjectShape {
     name: "HttpHandlerConfig",
     fields: &[&[
-        field("Path", "path"),
-        field("Method", "method"),
-        field("Timeout", "timeout"),
-        field("Header", "header"),
-        field("TLSSkipVerify", "tls_skip_verify"),
+        field("Path", "path").means("its URL"),
+        field("Method", "method").means("its method"),
+        field("Timeout", "timeout").means("how long it may take"),
+        field("Header", "header").means("its headers, each with a list of values"),
+        field("TLSSkipVerify", "tls_skip_verify").means("accepts any certificate"),
     ]],
 };
 

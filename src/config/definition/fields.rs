@@ -41,15 +41,15 @@ pub struct FieldSpec {
     pub(crate) file: &'static str,
     /// Alternative names, in requests and in files.
     aliases: &'static [&'static str],
+    /// The description for `docs/reference/definitions.md`. Empty for a field that the page does not show.
+    pub(super) about: &'static str,
+    /// The shape of its value, if the page lists those fields too.
+    pub(super) inner: Option<&'static ObjectShape>,
 }
 
 /// A field whose file spelling is not accepted in requests.
 pub const fn field(name: &'static str, file: &'static str) -> FieldSpec {
-    FieldSpec {
-        name,
-        file,
-        aliases: &[],
-    }
+    aliased(name, file, &[])
 }
 
 /// A field with aliases that are accepted everywhere.
@@ -62,10 +62,23 @@ pub(crate) const fn aliased(
         name,
         file,
         aliases,
+        about: "",
+        inner: None,
     }
 }
 
 impl FieldSpec {
+    pub(crate) const fn means(self, about: &'static str) -> FieldSpec {
+        FieldSpec { about, ..self }
+    }
+
+    pub(crate) const fn holds(self, shape: &'static ObjectShape) -> FieldSpec {
+        FieldSpec {
+            inner: Some(shape),
+            ..self
+        }
+    }
+
     fn is_called(&self, given: &str, dialect: Dialect) -> bool {
         let among_aliases = self
             .aliases

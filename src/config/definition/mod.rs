@@ -12,6 +12,7 @@ mod fields;
 pub(super) mod meta;
 mod native;
 mod probe;
+mod reference;
 mod service;
 mod stored_fields;
 mod value;
@@ -24,6 +25,8 @@ pub use fields::Dialect;
 #[doc(hidden)]
 pub use fields::{FieldSpec, Fields, ObjectShape, field};
 pub use meta::fault_of_pair;
+#[doc(hidden)]
+pub use reference::field_reference;
 #[doc(hidden)]
 pub use stored_fields::{catalog_meta, node_fields, service_fields, service_port};
 #[doc(hidden)]

@@ -963,15 +963,3 @@ proptest! {
         }
     }
 }
-
-#[test]
-fn the_manual_has_every_field() {
-    use super::field_names::{CHECK, CHECK_OF_SERVICE, SERVICE};
-
-    let page = include_str!("../../../docs/reference/definitions.md");
-    for shape in [&SERVICE, &CHECK, &CHECK_OF_SERVICE] {
-        for field in shape.fields.iter().copied().flatten() {
-            assert!(page.contains(&format!("`{}`", field.file)), "{field:?}");
-        }
-    }
-}
