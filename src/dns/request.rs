@@ -130,7 +130,8 @@ impl<'a> DnsRequest<'a> {
                 reply: None,
             });
         };
-        let refused = |reason, question: &[u8]| Refused::of(reason, start, question);
+        let refused =
+            |reason, question: &[u8]| Refused::of(reason, start, question, find_opt(message));
 
         let Header { metadata, counts } = header;
         if metadata.message_type == MessageType::Response {
@@ -220,6 +221,22 @@ fn read_records(
     }
 }
 
+/// The OPT record of a message that may be invalid in other ways.
+fn find_opt(message: &[u8]) -> Option<RawRecord<'_>> {
+    let mut decoder = BinDecoder::new(message);
+    let counts = Header::read(&mut decoder).ok()?.counts;
+    for _ in 0..counts.queries {
+        Query::read(&mut decoder).ok()?;
+    }
+    for _ in 0..u32::from(counts.answers) + u32::from(counts.authorities) {
+        RawRecord::read(&mut decoder)?;
+    }
+
+    (0..counts.additionals)
+        .map_while(|_| RawRecord::read(&mut decoder))
+        .find(|record| record.kind == OPT)
+}
+
 /// The type number of OPT.
 pub(super) const OPT: u16 = 41;
 
@@ -258,7 +275,13 @@ impl<'a> RawRecord<'a> {
 }
 
 impl Refused {
-    fn of(reason: RefusalReason, header: &[u8; HEADER], question: &[u8]) -> Refused {
+    /// A reply without OPT would tell the client that this server has no EDNS (RFC 6891, section 7).
+    fn of(
+        reason: RefusalReason,
+        header: &[u8; HEADER],
+        question: &[u8],
+        opt: Option<RawRecord<'_>>,
+    ) -> Refused {
         let reply = reason.rcode().map(|rcode| {
             let mut reply = Vec::with_capacity(HEADER + question.len() + 11);
             // QR, the opcode and RD copied; AA, TC, RA, Z, AD and CD cleared.
@@ -268,7 +291,6 @@ impl Refused {
                 0x80 | header[2] & 0x79,
                 (rcode.number() & 0xF) as u8,
             ]);
-            let is_versioned = rcode.number() > 0xF;
             reply.extend_from_slice(&[
                 0,
                 u8::from(!question.is_empty()),
@@ -277,14 +299,14 @@ impl Refused {
                 0,
                 0,
                 0,
-                u8::from(is_versioned),
+                u8::from(opt.is_some()),
             ]);
             reply.extend_from_slice(question);
-            if is_versioned {
+            if let Some(opt) = opt {
                 Opt {
                     udp_size: MAX_UDP_BYTES as u16,
                     rcode: rcode.number(),
-                    dnssec_ok: false,
+                    dnssec_ok: opt.flags & 0x80 != 0,
                     subnet: None,
                     cookie: None,
                     explained: None,

@@ -125,6 +125,28 @@ fn what_is_broken_hears_the_code_for_it_and_little_more() {
 }
 
 #[test]
+fn a_refusal_has_an_opt_record_only_if_the_query_has_one() {
+    let with_do_bit = b"\0\0\x29\x10\0\0\0\x80\0\0\0";
+    // Another opcode, another class, a zone transfer and a trailing byte.
+    for (change, trailing) in [
+        ((2, 0x29), ""),
+        ((27, 5), ""),
+        ((25, 252), ""),
+        ((0, 0x12), "x"),
+    ] {
+        let plain = refused(&changed(&[change], &[trailing.as_bytes()]))
+            .1
+            .unwrap();
+        assert_eq!(plain[11], 0, "{change:?}");
+
+        let message = changed(&[change, (11, 1)], &[with_do_bit, trailing.as_bytes()]);
+        let mut expected = [&plain[..], with_do_bit].concat();
+        expected[11] = 1;
+        assert_eq!(refused(&message).1, Some(expected), "{change:?}");
+    }
+}
+
+#[test]
 fn a_newer_version_of_edns_hears_which_one_we_have() {
     let (reason, reply) = refused(&changed(
         &[(11, 1)],
