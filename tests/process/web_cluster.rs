@@ -91,6 +91,39 @@ fn await_maintenance(server: &Agent, node: &str, expected: &[&str]) {
 }
 
 #[test]
+fn clusters_at_two_ports_of_one_host_have_cookies_of_their_own() {
+    let site = Site::new("ui-cookies");
+    let usual = server(&site, &["-ui"]);
+    let other_site = Site::new("ui-cookies-other");
+    let root = format!("-hcl=acl {{ tokens {{ initial_management = {ROOT:?} }} }}");
+    let mut other = other_site.agent(
+        1,
+        &[
+            "-server",
+            "-bootstrap-expect=1",
+            "-ui",
+            "-http-port=8510",
+            CLOSED,
+            &root,
+        ],
+    );
+    other.http = format!("{}:8510", other.address);
+    other.start();
+    other.until("it has its token", || {
+        let read = other.get(&format!("/v1/acl/token/self?token={ROOT}"));
+        read.is_some_and(|answer| answer.status == 200)
+    });
+
+    let cookies = [&usual, &other].map(|agent| Browser::at(agent, ROOT).cookie);
+    assert!(cookies[0].starts_with("muster-dc1=") && cookies[1].starts_with("muster-dc1.8510="));
+
+    let browser = Browser {
+        cookie: cookies.join("; "),
+    };
+    assert!(browser.is_logged_in(&usual) && browser.is_logged_in(&other));
+}
+
+#[test]
 fn a_login_works_at_every_agent_until_it_is_ended_at_any() {
     let site = Site::new("ui-logins");
     let mut server = server(&site, &["-ui"]);

@@ -96,13 +96,21 @@ impl WebUi {
         }
     }
 
-    /// Browsers send a cookie to every port of a host, and a login is valid in one datacenter.
-    fn cookie_name(&self) -> String {
-        format!("muster-{}", self.site.datacenter)
+    /// Browsers send a cookie to every port of a host, and a login is valid in one datacenter of one cluster. So the
+    /// name has the port that the browser uses. At the usual ones it has none, as at agents of earlier releases.
+    fn cookie_name(&self, head: &Parts) -> String {
+        let first = |name| header(&head.headers, name).and_then(|list| list.split(',').next());
+        let authority = first("x-forwarded-host").or(first("host"));
+        let port = authority.and_then(|it| it.trim().rsplit_once(':')?.1.parse::<u16>().ok());
+
+        match port {
+            None | Some(80 | 443 | 8500) => format!("muster-{}", self.site.datacenter),
+            Some(port) => format!("muster-{}.{port}", self.site.datacenter),
+        }
     }
 
     async fn visitor(self: &Arc<WebUi>, host: Box<dyn WebHost>, head: &Parts) -> Arc<WebVisitor> {
-        let name = self.cookie_name() + "=";
+        let name = self.cookie_name(head) + "=";
         // A browser sends the one with the longest path first.
         let cookie = head
             .headers
@@ -267,7 +275,7 @@ async fn route(
         ),
         UiResponse::Login(token, to) => {
             let cookie = visitor.replace_login(token).await?;
-            let header = set_cookie(&ui.cookie_name(), cookie.as_ref(), is_secure);
+            let header = set_cookie(&ui.cookie_name(head), cookie.as_ref(), is_secure);
             with_header(see_other(&to), "set-cookie", &header)
         }
     };
