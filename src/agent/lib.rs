@@ -35,9 +35,11 @@ pub use cluster::migration::{ConsulClient, Rehearsal};
 #[doc(hidden)]
 pub use identity::SECURE_MARK;
 pub use identity::{CA_FILE, MANAGEMENT_TOKEN_FILE};
-pub use production::{LightAgent, run_production};
 #[doc(hidden)]
-pub use production::{LogOutputs, run_with_outputs};
+pub use production::{
+    ConsoleStream, LogOutputs, RELOAD_SOCKET, RELOAD_SUCCEEDED, run_with_outputs,
+};
+pub use production::{LightAgent, run_production};
 pub use support::certificates::read_certificates;
 #[doc(hidden)]
 pub use support::data_dir::refuse_consul_server;

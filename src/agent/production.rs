@@ -7,12 +7,15 @@ mod light_agent;
 mod log_file;
 mod log_outputs;
 mod log_queue;
+mod reload_socket;
 mod statsd;
 mod syslog;
 mod systemd;
+mod unit_status;
 
 pub use light_agent::LightAgent;
-pub use log_outputs::LogOutputs;
+pub use log_outputs::{ConsoleStream, LogOutputs};
+pub use reload_socket::{RELOAD_SOCKET, RELOAD_SUCCEEDED};
 
 use crate::assembly::handle::{Agent, ShutdownMode};
 use crate::assembly::start::start_supervised;
@@ -21,17 +24,20 @@ use crate::support::hooks::{AgentHooks, AgentNotice};
 use crate::support::host_stats::{host_stats, resource_usage};
 use crate::support::logging;
 use crate::support::start_error::StartError;
+use crate::support::start_wait::StartWait;
 use auto_reload::{FileStamps, reload_on_change};
 use exit::AgentExit;
 use muster_config::Config;
 use muster_runtime::panics::Supervisor;
 use muster_runtime::tokio::Tokio;
 use muster_runtime::{Runtime, shell};
+use reload_socket::ReloadSocket;
 use std::path::PathBuf;
 use std::process::ExitCode;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use systemd::SystemdSocket;
 use tokio::signal::unix::{Signal, SignalKind, signal};
+use unit_status::UnitActivity;
 
 /// Runs an agent until it is stopped. `started` is called once it serves requests.
 ///
@@ -44,7 +50,7 @@ pub fn run_production(
     reread: impl Fn() -> Result<Config, String> + Send + Sync + 'static,
     started: impl FnOnce(&Agent<Tokio>),
 ) -> ExitCode {
-    let outputs = LogOutputs::start(&config);
+    let outputs = LogOutputs::start(&config, ConsoleStream::Stderr);
     run_with_outputs(config, &outputs, reread, started)
 }
 
@@ -60,14 +66,23 @@ pub fn run_with_outputs(
         .as_ref()
         .map(|paths| FileStamps::of(paths, &config.tls));
     let log = logging::install(&config, outputs.clone());
-    log.count_drops_in(outputs.dropped_lines());
 
-    let exit = AgentExit::new(outputs.clone());
-    match outputs.audit_sink() {
-        Ok(sink) => sink.into_iter().for_each(|sink| log.audit_to(sink)),
-        Err(why) => return exit.finish(Err(StartError::Audit(why))),
+    let temp_file = DevDirectory::for_dev(&config);
+    let mut config = config;
+    if let Some(temp_file) = &temp_file {
+        config.data_dir = Some(temp_file.0.clone());
     }
 
+    let outputs = match outputs.with_audit(&config) {
+        Ok(outputs) => outputs,
+        Err(why) => return AgentExit::new(outputs.clone()).finish(Err(StartError::Audit(why))),
+    };
+    log.count_drops_in(outputs.dropped_lines());
+    if let Some(sink) = outputs.audit_sink() {
+        log.audit_to(sink);
+    }
+
+    let exit = AgentExit::new(outputs);
     exit.clone().watch_panics();
     let on_panic = exit.clone();
     let supervisor = Supervisor::new(move |message| {
@@ -76,14 +91,15 @@ pub fn run_with_outputs(
         ));
     });
 
-    let temp_file = DevDirectory::for_dev(&config);
-    let mut config = config;
-    if let Some(temp_file) = &temp_file {
-        config.data_dir = Some(temp_file.0.clone());
-    }
     let data_dir = config.data_dir.clone().unwrap_or_default();
     let systemd = SystemdSocket::named(std::env::var("NOTIFY_SOCKET").ok().as_deref());
-    let extension = systemd.clone().extend_startup(systemd::EXTEND_INTERVAL);
+    let wait = StartWait::default();
+    let serving = Arc::new(OnceLock::new());
+    let status = systemd.clone().report_status(log.clone(), {
+        let wait = wait.clone();
+        let serving = serving.clone();
+        move || activity_of(serving.get(), &wait)
+    });
     let on_disk_failure = exit.clone();
     let hooks = AgentHooks {
         on_fatal: Arc::new(move |why| on_disk_failure.disk_failed(why)),
@@ -99,12 +115,13 @@ pub fn run_with_outputs(
     };
     let life = async {
         // A task of its own, because recovery keeps this one busy.
-        let extension = Tokio::spawn(extension);
-        let started = |agent: &Agent<Tokio>| {
-            Tokio::abort(&extension);
+        let status = Tokio::spawn(status);
+        let started = move |agent: &Agent<Tokio>| {
+            serving.get_or_init(|| agent.clone());
             started(agent);
         };
-        let stopped = live(config, hooks, supervisor, loaded, started).await;
+        let stopped = live(config, hooks, supervisor, wait, loaded, started).await;
+        Tokio::abort(&status);
         exit.note_stopped();
         stopped
     };
@@ -112,6 +129,46 @@ pub fn run_with_outputs(
 
     drop(temp_file);
     exit.finish(stopped)
+}
+
+fn activity_of(serving: Option<&Agent<Tokio>>, wait: &StartWait) -> UnitActivity {
+    let Some(agent) = serving else {
+        return wait
+            .current()
+            .map_or(UnitActivity::Starting, UnitActivity::Blocked);
+    };
+
+    let router = agent.router();
+    match agent.raft() {
+        Some(raft) if router.known_leader(raft).is_none() => UnitActivity::WithoutLeader,
+        None if !router.directory().all().iter().any(|it| it.is_alive()) => {
+            UnitActivity::WithoutServer
+        }
+        Some(_) | None => UnitActivity::Serving,
+    }
+}
+
+/// Logs each leader that this server learns of, in the words that test fixtures for Consul wait for. Never returns.
+async fn log_leaders(agent: &Agent<Tokio>) {
+    if let Some(raft) = agent.raft() {
+        let mut leadership = raft.watch_leadership();
+        let mut logged_term = None;
+
+        loop {
+            let current = *leadership.borrow_and_update();
+            if let Some(leader) = current.leader
+                && logged_term.replace(current.term) != Some(current.term)
+            {
+                let server = agent.router().directory().find(leader.id);
+                let name = server.map_or_else(|| leader.addr.to_string(), |it| it.name.to_string());
+                tracing::info!(leader = %name, term = current.term, "New leader elected");
+            }
+            if leadership.changed().await.is_err() {
+                break;
+            }
+        }
+    }
+    std::future::pending().await
 }
 
 /// The Unix socket in `DOCKER_HOST`. Other transports are not supported.
@@ -133,6 +190,7 @@ async fn live(
     config: Config,
     hooks: AgentHooks,
     supervisor: Supervisor,
+    wait: StartWait,
     loaded: Option<FileStamps>,
     started: impl FnOnce(&Agent<Tokio>),
 ) -> Result<(), StartError> {
@@ -151,7 +209,7 @@ async fn live(
         biased;
         _ = terminate.recv() => return stopped_early("SIGTERM"),
         _ = interrupt.recv() => return stopped_early("SIGINT"),
-        agent = start_supervised::<Tokio>(config, hooks, supervisor) => agent?,
+        agent = start_supervised::<Tokio>(config, hooks, supervisor, wait) => agent?,
     };
     started(&agent);
     let statsd = statsd::start(&agent);
@@ -160,6 +218,7 @@ async fn live(
             drop(sending.await);
         }
     };
+    let reload_socket = ReloadSocket::open().await;
     notify(AgentNotice::Ready);
     let leaver = agent.clone();
     drop(Tokio::spawn(async move {
@@ -177,6 +236,8 @@ async fn live(
         _ = interrupt.recv() => farewell_of(leave_on_interrupt, "SIGINT"),
         () = reload_on_signal(&agent, &mut hang_up) => return agent.failure(),
         () = reload_on_change(&agent, loaded) => return agent.failure(),
+        () = reload_socket.serve(&agent) => return agent.failure(),
+        () = log_leaders(&agent) => return agent.failure(),
     };
     let stopped = tokio::select! {
         biased;
@@ -250,7 +311,9 @@ impl DevDirectory {
 
 impl Drop for DevDirectory {
     fn drop(&mut self) {
-        if let Err(e) = std::fs::remove_dir_all(&self.0) {
+        if let Err(e) = std::fs::remove_dir_all(&self.0)
+            && e.kind() != std::io::ErrorKind::NotFound
+        {
             tracing::warn!(path = %self.0.display(), error = %e, "cannot remove the -dev agent's directory");
         }
     }

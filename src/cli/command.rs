@@ -361,7 +361,7 @@ const COMMANDS: &[CliCommand] = &[
         arguments: "",
         about: "Reloads the agent's configuration.",
         example: "",
-        flags: || [CLIENT_FLAGS].concat(),
+        flags: || [reload::FLAGS, CLIENT_FLAGS].concat(),
         action: Action::Report(reload::run),
     },
     CliCommand {

@@ -34,6 +34,7 @@ mod members;
 mod migrate;
 mod monitor;
 mod operator;
+mod preflight;
 mod program;
 mod proxy;
 mod registrator;
@@ -66,7 +67,7 @@ use call::{Action, CliCommand, Invocation};
 use client::CommandEnvironment;
 use help::HelpTopic;
 use http::HttpAddress;
-use muster_agent::{LogOutputs, run_with_outputs};
+use muster_agent::{ConsoleStream, LogOutputs, run_with_outputs};
 use muster_config::Config;
 use muster_runtime::tokio::Tokio;
 use muster_runtime::{Runtime, sleep};
@@ -174,7 +175,12 @@ fn refuse_start(report: &Report) -> ExitCode {
 #[inline]
 fn serve(config: Config, args: &Args) -> ExitCode {
     let product = ThisProcess.program().product();
-    let outputs = LogOutputs::start(&config);
+    // Consul logs to standard output, and test fixtures wait for its lines there.
+    let stream = match ThisProcess.program() {
+        ProgramName::Muster => ConsoleStream::Stderr,
+        ProgramName::Consul => ConsoleStream::Stdout,
+    };
+    let outputs = LogOutputs::start(&config, stream);
     if !config.log_json {
         outputs.print(&format!("==> Starting {product} agent...\n"));
     }

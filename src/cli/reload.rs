@@ -1,12 +1,32 @@
 //! `reload`: reloads the agent's configuration.
 
+use super::args::{FlagSpec, value};
 use super::call::Invocation;
 use super::client::{QueryParams, unexpected};
 use super::report::{CommandResult, Report};
+use muster_agent::{RELOAD_SOCKET, RELOAD_SUCCEEDED};
 use muster_api::reload::{REPORT_REQUEST, ReloadReport};
+use rustix::process::{Pid, Signal, kill_process};
+use std::io::{ErrorKind, Read};
+use std::os::unix::net::UnixStream;
+use std::time::Duration;
+
+pub(super) const FLAGS: &[FlagSpec] = &[value(
+    "pid",
+    "n",
+    "For ExecReload: reload this process through MUSTER_RELOAD_SOCKET, or else with SIGHUP.",
+)];
+
+/// Below the 90 s after which systemd kills the command.
+const SOCKET_TIMEOUT: Duration = Duration::from_secs(80);
+const MAX_REPLY_BYTES: u64 = 1 << 20;
 
 pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
     call.args.no_words()?;
+    if let Some(pid) = call.args.number("pid")? {
+        return reload_locally(pid, call.env.var(RELOAD_SOCKET));
+    }
+
     let answer = call
         .client()?
         .send(
@@ -20,6 +40,44 @@ pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
         200 => Ok(shown(&answer.body)),
         404 => Err("Error reloading: this agent cannot read its configuration again while it runs: restart it".to_owned()),
         _ => Err(format!("Error reloading: {}", unexpected(&answer))),
+    }
+}
+
+fn reload_locally(pid: u64, socket: Option<String>) -> CommandResult {
+    let process = i32::try_from(pid).ok().and_then(Pid::from_raw);
+    let process = process.ok_or_else(|| {
+        format!("invalid value \"{pid}\" for flag -pid: must be the ID of a process")
+    })?;
+
+    let stream = match socket.map(UnixStream::connect) {
+        Some(Ok(stream)) => stream,
+        Some(Err(error))
+            if !matches!(
+                error.kind(),
+                ErrorKind::NotFound | ErrorKind::ConnectionRefused
+            ) =>
+        {
+            return Err(format!("Error reloading: {RELOAD_SOCKET}: {error}"));
+        }
+        // The agent is still starting, or it is of the release from before an upgrade of the package.
+        Some(Err(_)) | None => {
+            kill_process(process, Signal::HUP)
+                .map_err(|error| format!("Error reloading: process {pid}: {error}"))?;
+            return Ok(Report::line(
+                "Sent SIGHUP: the agent's log will have the result",
+            ));
+        }
+    };
+
+    let mut reply = Vec::new();
+    stream
+        .set_read_timeout(Some(SOCKET_TIMEOUT))
+        .and_then(|()| stream.take(MAX_REPLY_BYTES).read_to_end(&mut reply))
+        .map_err(|error| format!("Error reloading: no reply from the agent: {error}"))?;
+    match &*String::from_utf8_lossy(&reply) {
+        RELOAD_SUCCEEDED => Ok(shown(&[])),
+        "" => Err("Error reloading: the agent is stopping".to_owned()),
+        why => Err(format!("Error reloading: {why}")),
     }
 }
 

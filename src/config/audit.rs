@@ -32,23 +32,41 @@ pub struct AuditScope {
 
 /// The keys of the block, and those of each sink by its name.
 fn merged(settings: &Settings) -> (Object, BTreeMap<String, Object>) {
+    match settings.at("audit") {
+        Some(SettingValue::Open(trees)) => merged_blocks(trees),
+        _ => Default::default(),
+    }
+}
+
+fn merged_blocks(trees: &[ConfigTree]) -> (Object, BTreeMap<String, Object>) {
     let mut block = Object::new();
     let mut named: BTreeMap<String, Object> = BTreeMap::new();
 
-    if let Some(SettingValue::Open(trees)) = settings.at("audit") {
-        for (key, value) in trees.iter().flat_map(entries) {
-            if key != "sink" {
-                block.insert(key, value.clone());
-                continue;
-            }
-            for (name, sink) in entries(value) {
-                let fields = entries(sink).map(|(key, value)| (key, value.clone()));
-                named.entry(name).or_default().extend(fields);
-            }
+    for (key, value) in trees.iter().flat_map(entries) {
+        if key != "sink" {
+            block.insert(key, value.clone());
+            continue;
+        }
+        for (name, sink) in entries(value) {
+            let fields = entries(sink).map(|(key, value)| (key, value.clone()));
+            named.entry(name).or_default().extend(fields);
         }
     }
 
     (block, named)
+}
+
+/// The values of these blocks by their dotted names. A later block replaces each of them.
+pub(super) fn single_values(trees: &[ConfigTree]) -> impl Iterator<Item = (String, SettingValue)> {
+    let (mut values, named) = merged_blocks(trees);
+    for (name, fields) in named {
+        for (key, value) in fields {
+            values.insert(format!("sink.{name}.{key}"), value);
+        }
+    }
+
+    let setting = |(key, value)| (format!("audit.{key}"), SettingValue::Open(vec![value]));
+    values.into_iter().map(setting)
 }
 
 /// `None` for a value that is neither true nor false.

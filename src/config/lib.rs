@@ -28,6 +28,7 @@ mod load;
 mod log;
 mod nearest;
 mod network;
+mod overrides;
 mod proxy;
 mod reader;
 mod registration;
@@ -42,6 +43,7 @@ mod tree;
 mod tuning;
 mod ui;
 mod watch;
+mod written_paths;
 
 #[cfg(test)]
 mod tests;
@@ -86,6 +88,8 @@ pub use ui::UiSettings;
 pub use watch::{
     HandlerInput, HandlerProgram, MemberTransition, WatchConfig, WatchHandler, WatchTarget,
 };
+#[doc(hidden)]
+pub use written_paths::{PathSetting, WrittenPath};
 
 use muster_model::{CheckDefinition, Datacenter, MemberTags, NodeId, NodeName, ServiceDefinition};
 use std::collections::BTreeMap;

@@ -174,7 +174,7 @@ pub fn load(sources: &Sources, host: &Host) -> Result<Config, ConfigError> {
         );
     }
     settings.merge(flagged(sources, Flag::is_list)?);
-    for file in &sources.files {
+    for file in sources.merge_order() {
         settings.merge(file.settings(&mut warnings)?);
     }
     settings.merge(flagged(sources, |flag| !flag.is_list())?);

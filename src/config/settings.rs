@@ -198,6 +198,35 @@ impl Settings {
         }
     }
 
+    /// The values that a later source would replace, by their dotted names.
+    pub(super) fn into_single_values(self) -> Vec<(String, SettingValue)> {
+        let mut values = Vec::new();
+        for (path, setting) in self.0 {
+            match setting {
+                SettingValue::Bool(_)
+                | SettingValue::Int(_)
+                | SettingValue::Float(_)
+                | SettingValue::Text(_)
+                | SettingValue::Span(_) => values.push((path.to_owned(), setting)),
+                SettingValue::TextMap(map) => {
+                    for (name, text) in map {
+                        values.push((format!("{path}.{name}"), SettingValue::Text(text)));
+                    }
+                }
+                SettingValue::Open(trees) if path == "audit" => {
+                    values.extend(super::audit::single_values(&trees));
+                }
+                SettingValue::Texts(_)
+                | SettingValue::Services(_)
+                | SettingValue::Checks(_)
+                | SettingValue::Watches(_)
+                | SettingValue::Proxies(_)
+                | SettingValue::Open(_) => {}
+            }
+        }
+        values
+    }
+
     /// Keys that were set and have no effect, by name.
     pub(super) fn without_effect(&self) -> Vec<String> {
         let ignored =

@@ -46,6 +46,7 @@ mod registrations;
 mod restore_in_place;
 mod running;
 mod salvage;
+mod shipped;
 mod skips;
 mod slow_link;
 mod snapshots;

@@ -9,6 +9,7 @@ use crate::gossip::remembered_members;
 use crate::support::directory::Directory;
 use crate::support::hooks::AgentHooks;
 use crate::support::start_error::StartError;
+use crate::support::start_wait::{RemoteStep, StartWait};
 use crate::wire::{self, AgentResponse, Refusal};
 use bytes::Bytes;
 use futures_util::FutureExt;
@@ -40,6 +41,7 @@ pub(super) struct RaftStart<'a, R: Runtime> {
     pub directory: &'a Arc<Directory>,
     pub tls: &'a Arc<AgentTls>,
     pub incidents: &'a Incidents,
+    pub wait: &'a StartWait,
 }
 
 impl<R: Runtime> RaftStart<'_, R> {
@@ -83,7 +85,8 @@ impl<R: Runtime> RaftStart<'_, R> {
 
             drop(listeners);
             let listener = listen_for_rpc::<R>(self.config).await?;
-            if let Err(why) = Box::pin(self.rebuild(disk.clone(), listener)).await {
+            let rebuild = Box::pin(self.rebuild(disk.clone(), listener));
+            if let Err(why) = self.wait.during(RemoteStep::Repair, rebuild).await {
                 tracing::warn!("the damage cannot be repaired: {why}");
                 return Err(error);
             }

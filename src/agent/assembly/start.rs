@@ -37,6 +37,7 @@ use crate::support::directory::Directory;
 use crate::support::hooks::AgentHooks;
 use crate::support::lifecycle::Lifecycle;
 use crate::support::start_error::{StartError, check_scripts};
+use crate::support::start_wait::{RemoteStep, StartWait};
 use crate::wire::PoolKind;
 use arc_swap::ArcSwap;
 use futures_util::TryFutureExt;
@@ -74,7 +75,7 @@ pub async fn start<R: Runtime>(config: Config, hooks: AgentHooks) -> Result<Agen
     let supervisor =
         Supervisor::new(move |message| on_fatal(&format!("a task panicked: {message}")));
 
-    start_supervised(config, hooks, supervisor).await
+    start_supervised(config, hooks, supervisor, StartWait::default()).await
 }
 
 /// [`start`], with fatal panics reported to `supervisor` instead of the hooks.
@@ -82,8 +83,9 @@ pub(crate) async fn start_supervised<R: Runtime>(
     config: Config,
     hooks: AgentHooks,
     supervisor: Supervisor,
+    wait: StartWait,
 ) -> Result<Agent<R>, StartError> {
-    let opening = Box::pin(open_agent(config, hooks, supervisor.clone()));
+    let opening = Box::pin(open_agent(config, hooks, supervisor.clone(), wait));
     supervisor.scope(opening).await
 }
 
@@ -91,6 +93,7 @@ async fn open_agent<R: Runtime>(
     mut config: Config,
     hooks: AgentHooks,
     supervisor: Supervisor,
+    wait: StartWait,
 ) -> Result<Agent<R>, StartError> {
     let path = config.data_dir.clone().ok_or(StartError::NoDataDir)?;
     let settings = HttpSettings::from_config(&config)?;
@@ -106,7 +109,9 @@ async fn open_agent<R: Runtime>(
     crate::cluster::federation::check_primary(&config, &disk).await?;
     check_filters(&config).map_err(StartError::Watch)?;
     check_scripts(&config, config.check_tuning.scripts)?;
-    let identity = Box::pin(AgentIdentity::open(&mut config, &disk, &hooks))
+    let identity = Box::pin(AgentIdentity::open(&mut config, &disk, &hooks));
+    let identity = wait
+        .during(RemoteStep::Enrollment, identity)
         .await
         .map_err(StartError::Identity)?;
     assemble(
@@ -116,6 +121,7 @@ async fn open_agent<R: Runtime>(
         settings,
         (path, DataDir { disk, node_id }),
         identity,
+        wait,
     )
     .await
 }
@@ -127,6 +133,7 @@ async fn assemble<R: Runtime>(
     settings: HttpSettings,
     (path, DataDir { disk, node_id }): (PathBuf, DataDir<R::Disk>),
     identity: Option<AgentIdentity<R>>,
+    wait: StartWait,
 ) -> Result<Agent<R>, StartError> {
     let temp_files = TemporaryFiles::open(disk.clone()).map_err(|source| DataDirError::Io {
         path: path.clone(),
@@ -166,6 +173,7 @@ async fn assemble<R: Runtime>(
         directory: &directory,
         tls: &tls,
         incidents: &incidents,
+        wait: &wait,
     };
     let (raft, listeners) = Box::pin(raft_start.open(&path, listeners)).await?;
     let cluster_choice = ChoiceDriver::open(R::now(), &config, &disk);
@@ -261,7 +269,8 @@ async fn assemble<R: Runtime>(
         tasks: Mutex::default(),
     }));
     agent.open_to_clients(settings, listeners, hello);
-    agent.enter_pools(leader, &disk, heard_in_wan).await
+    let entering = Box::pin(agent.enter_pools(leader, &disk, heard_in_wan));
+    wait.during(RemoteStep::Join, entering).await
 }
 
 impl<R: Runtime> Agent<R> {

@@ -2,13 +2,14 @@
 
 use super::log_file::RotatingFile;
 use super::log_queue::{LogQueue, QueuedLog};
-use muster_config::AuditSinkSettings;
+use muster_config::{AuditSinkSettings, PathSetting};
 use muster_runtime::Runtime;
 use muster_runtime::tokio::Tokio;
 use serde_json::json;
 use std::fs::File;
 use std::io::{self, Write};
 use std::os::fd::AsFd;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -34,18 +35,13 @@ struct AuditWriter {
 /// Opens a sink and starts its thread. `dropped` counts the lines that it loses.
 pub(super) fn start(
     sink: &AuditSinkSettings,
+    data_dir: Option<&Path>,
     dropped: Arc<AtomicU64>,
 ) -> Result<Arc<LogQueue>, String> {
-    let path = sink.file.path.display().to_string();
-    let refused = |error: io::Error| {
-        format!(
-            "audit: cannot write to {path}: {error}: make its directory writable for this user, or change the sink's path"
-        )
-    };
-
+    let (write, path) = open_or_move(sink, data_dir)?;
     let mut writer = AuditWriter {
-        write: open(sink).map_err(refused)?,
-        path: path.clone(),
+        write,
+        path,
         max_write_bytes: sink
             .file
             .rotate_bytes
@@ -70,15 +66,51 @@ pub(super) fn start(
             std::thread::sleep(LINGER);
         }
     });
-    spawned.map(|_| queue).map_err(refused)
+    spawned.map_err(|error| format!("audit: cannot start a thread: {error}"))?;
+    Ok(queue)
+}
+
+/// Opens a sink at its path, or else below `data_dir`. Returns the path in use too.
+fn open_or_move(
+    sink: &AuditSinkSettings,
+    data_dir: Option<&Path>,
+) -> Result<(WriteLines, String), String> {
+    let refusal = |path: &Path, error: &io::Error| {
+        let written = PathSetting::AuditSink.at(path);
+        written.refusal(written.dir(Path::is_dir), error)
+    };
+
+    let configured = sink.file.path.display().to_string();
+    let error = match open(sink) {
+        Ok(write) => return Ok((write, configured)),
+        Err(error) => error,
+    };
+    let Some((data_dir, path)) = data_dir.and_then(|dir| Some((dir, sink.path_below(dir)?))) else {
+        return Err(refusal(&sink.file.path, &error));
+    };
+
+    let mut moved = sink.clone();
+    moved.file.path = path.clone();
+    // Only this way of creating the data directory makes it durable.
+    let opened = Tokio::disk(data_dir).and_then(|_| open(&moved));
+    let write = opened.map_err(|error| refusal(&path, &error))?;
+
+    let path = path.display().to_string();
+    tracing::warn!(
+        %error,
+        "audit: {configured} cannot be created in the working directory, so the log goes to {path}: give the sink an absolute path"
+    );
+    Ok((write, path))
 }
 
 fn open(sink: &AuditSinkSettings) -> io::Result<WriteLines> {
     // Under systemd they are sockets, which cannot be opened by name.
-    let stream = match sink.file.path.to_str() {
-        Some("/dev/stdout") => Some(io::stdout().as_fd().try_clone_to_owned()?),
-        Some("/dev/stderr") => Some(io::stderr().as_fd().try_clone_to_owned()?),
-        _ => None,
+    let stream = if sink.is_stdout() {
+        Some(io::stdout().as_fd().try_clone_to_owned()?)
+    } else if sink.is_stderr() {
+        Some(io::stderr().as_fd().try_clone_to_owned()?)
+    } else {
+        None
     };
     if let Some(mut stream) = stream.map(File::from) {
         return Ok(Box::new(move |lines| stream.write_all(lines)));

@@ -1,10 +1,14 @@
 //! The ends of the agent's process. Each reports its reason, and flushes the log unless that is stuck.
 
 use super::LogOutputs;
+use crate::support::data_dir::DataDirError;
 use crate::support::start_error::StartError;
+use muster_config::PathSetting;
 use muster_runtime::panics;
 use std::backtrace::{Backtrace, BacktraceStatus};
+use std::io::ErrorKind;
 use std::panic::PanicHookInfo;
+use std::path::Path;
 use std::process::ExitCode;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -83,7 +87,7 @@ impl AgentExit {
 
     /// The exit code of an agent that has stopped, or could not start.
     pub fn finish(&self, stopped: Result<(), StartError>) -> ExitCode {
-        let code = match stopped {
+        let code = match stopped.map_err(|error| message_of(&error)) {
             Ok(()) => ExitCode::SUCCESS,
             Err(error) if self.outputs.is_json() => {
                 tracing::error!("{error}");
@@ -104,6 +108,27 @@ impl AgentExit {
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// A path that cannot be written is reported in the words of `validate`, which has the remedies for a service.
+fn message_of(error: &StartError) -> String {
+    let (written, source) = match error {
+        StartError::DataDir(DataDirError::Io { path, source }) => {
+            (PathSetting::DataDir.at(path), source)
+        }
+        StartError::BackupDir { path, source } => (PathSetting::BackupDir.at(path), source),
+        StartError::PidFile { path, source } => (PathSetting::PidFile.at(path), source),
+        StartError::Socket { path, source }
+            if matches!(
+                source.kind(),
+                ErrorKind::ReadOnlyFilesystem | ErrorKind::NotFound
+            ) =>
+        {
+            (PathSetting::HttpSocket.at(path), source)
+        }
+        other => return other.to_string(),
+    };
+    written.refusal(written.dir(Path::is_dir), source)
 }
 
 /// The panic's place and message, with a backtrace if `RUST_BACKTRACE` asks for one.

@@ -1,7 +1,7 @@
-//! Writes each log line to stderr, and to the log file and syslog if they are configured.
+//! Writes each log line to the console, and to the log file and syslog if they are configured.
 //!
 //! Each output has a queue and a thread of its own, so one that is stuck holds up neither the agent nor the others. One
-//! that fails is retried after a delay. Stderr reports the failure, and the number of lost lines.
+//! that fails is retried after a delay. The console reports the failure, and the number of lost lines.
 
 use super::audit_files;
 use super::log_file::RotatingFile;
@@ -9,12 +9,13 @@ use super::log_queue::{LogQueue, QueuedLog};
 use super::syslog::SyslogSender;
 use crate::support::log_stream::{AuditSink, DroppedLines};
 use crate::support::logging::json_line;
-use muster_config::Config;
+use muster_config::{Config, PathSetting};
 use muster_model::Instant;
 use muster_runtime::Runtime;
 use muster_runtime::tokio::Tokio;
 use std::io::{self, Write};
 use std::os::fd::AsFd;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::thread;
@@ -27,41 +28,81 @@ const PAUSE: Duration = Duration::from_secs(5);
 /// How long an exit waits for outputs that are slow, but not stuck.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// One of the process's own streams.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[doc(hidden)]
+pub enum ConsoleStream {
+    /// Standard output.
+    Stdout,
+    /// Standard error.
+    Stderr,
+}
+
+impl ConsoleStream {
+    fn label(self) -> &'static str {
+        match self {
+            ConsoleStream::Stdout => "stdout",
+            ConsoleStream::Stderr => "stderr",
+        }
+    }
+
+    fn other(self) -> ConsoleStream {
+        match self {
+            ConsoleStream::Stdout => ConsoleStream::Stderr,
+            ConsoleStream::Stderr => ConsoleStream::Stdout,
+        }
+    }
+
+    fn write(self, text: &[u8]) -> io::Result<()> {
+        match self {
+            ConsoleStream::Stdout => {
+                let mut stdout = io::stdout().lock();
+                stdout.write_all(text).and_then(|()| stdout.flush())
+            }
+            ConsoleStream::Stderr => io::stderr().write_all(text),
+        }
+    }
+}
+
 /// The queues of the process's outputs. Clones share them.
 #[derive(Clone)]
 #[doc(hidden)]
 pub struct LogOutputs {
-    stderr: Arc<LogQueue>,
-    /// `None` if it is the same file as stderr. One queue then keeps the banner and the log in order.
-    stdout: Option<Arc<LogQueue>>,
+    /// The stream that gets the log, and its queue.
+    stream: ConsoleStream,
+    console: Arc<LogQueue>,
+    /// The other stream. `None` if both are the same file: one queue then keeps the banner and the log in order.
+    other_stream: Option<Arc<LogQueue>>,
     /// The log file and syslog, with their labels in the metric.
     further: Vec<(&'static str, Arc<LogQueue>)>,
     /// The sinks of the audit log, which get no other lines.
     audit: Vec<Arc<LogQueue>>,
-    /// Why one of them could not be opened.
-    audit_error: Option<String>,
     is_json: bool,
 }
 
 impl LogOutputs {
-    /// Starts the threads of stdout and stderr.
+    /// Starts the threads of stdout and stderr, with the log on stderr.
     pub fn console(is_json: bool) -> LogOutputs {
+        LogOutputs::on(ConsoleStream::Stderr, is_json)
+    }
+
+    fn on(stream: ConsoleStream, is_json: bool) -> LogOutputs {
         let mut outputs = LogOutputs {
-            stderr: Arc::default(),
-            stdout: None,
+            stream,
+            console: Arc::default(),
+            other_stream: None,
             further: Vec::new(),
             audit: Vec::new(),
-            audit_error: None,
             is_json,
         };
-        outputs.start_writer("stderr", outputs.stderr.clone(), LogOutput::stderr);
+        outputs.start_console_writer(stream.label());
 
         if !is_same_file(io::stdout(), io::stderr()) {
             let queue = Arc::<LogQueue>::default();
-            outputs.stdout = Some(queue.clone());
-            spawn_writer("stdout", move || {
+            outputs.other_stream = Some(queue.clone());
+            spawn_writer(stream.other().label(), move || {
                 loop {
-                    queue.write_next(|entry, _| write_to_stdout(&entry));
+                    queue.write_next(|entry, _| write_text(stream.other(), &entry));
                 }
             });
         }
@@ -69,15 +110,32 @@ impl LogOutputs {
         outputs
     }
 
-    /// Starts the threads of all outputs.
-    pub fn start(config: &Config) -> LogOutputs {
-        let mut outputs = LogOutputs::console(config.log_json);
+    /// Starts the threads of all outputs but the audit log. The log goes to `stream`, unless it would mix with the
+    /// audit log on stdout.
+    pub fn start(config: &Config, stream: ConsoleStream) -> LogOutputs {
+        let stream = if config.audit.iter().any(|sink| sink.is_stdout()) {
+            ConsoleStream::Stderr
+        } else {
+            stream
+        };
+        let mut outputs = LogOutputs::on(stream, config.log_json);
 
         if let Some(settings) = config.log_outputs.file.clone() {
             outputs.add("file", move || {
                 let name = format!("log_file {:?}", settings.path);
+                let written = PathSetting::LogFile.at(&settings.path);
+                let with_remedy = move |error: io::Error| match error.kind() {
+                    kind @ io::ErrorKind::ReadOnlyFilesystem => {
+                        let remedy = written.remedy(written.dir(Path::is_dir), kind);
+                        io::Error::new(kind, format!("{error}: {remedy}"))
+                    }
+                    _ => error,
+                };
+
                 let mut file = RotatingFile::new(settings);
-                LogOutput::new(name, PAUSE, move |line, _| file.write(line, Tokio::wall()))
+                LogOutput::new(name, PAUSE, move |line, _| {
+                    file.write(line, Tokio::wall()).map_err(&with_remedy)
+                })
             });
         }
 
@@ -89,15 +147,31 @@ impl LogOutputs {
             });
         }
 
+        outputs
+    }
+
+    /// These outputs, and the sinks of the audit log. Fails if a sink cannot be opened.
+    pub(super) fn with_audit(&self, config: &Config) -> Result<LogOutputs, String> {
+        let mut outputs = self.clone();
         let dropped = Arc::default();
         for sink in &config.audit {
-            match audit_files::start(sink, Arc::clone(&dropped)) {
-                Ok(queue) => outputs.audit.push(queue),
-                Err(error) => outputs.audit_error = Some(error),
-            }
+            let queue = audit_files::start(sink, config.data_dir.as_deref(), Arc::clone(&dropped))?;
+            outputs.audit.push(queue);
         }
 
-        outputs
+        Ok(outputs)
+    }
+
+    fn start_console_writer(&self, label: &str) {
+        let stream = self.stream;
+        self.start_writer(label, self.console.clone(), move || {
+            LogOutput::console(stream)
+        });
+    }
+
+    fn queue_of(&self, stream: ConsoleStream) -> &LogQueue {
+        let other = self.other_stream.as_ref().filter(|_| stream != self.stream);
+        other.unwrap_or(&self.console)
     }
 
     fn add(&mut self, label: &'static str, open: impl FnOnce() -> LogOutput + Send + 'static) {
@@ -146,8 +220,8 @@ impl LogOutputs {
         };
 
         let warning = self.format(Level::WARN, &update);
-        if !Arc::ptr_eq(queue, &self.stderr) {
-            self.stderr.offer(warning.clone(), Level::WARN);
+        if !Arc::ptr_eq(queue, &self.console) {
+            self.console.offer(warning.clone(), Level::WARN);
         }
         if !output.is_failing() {
             // Report the gap in the output that has it. If that fails, so will the next line.
@@ -167,10 +241,11 @@ impl LogOutputs {
         line.into_bytes().into()
     }
 
-    /// The queues of the log, with stderr last, because the others add their warnings to it.
+    /// The queues of the log, with the console last, because the others add their warnings to it.
     fn queues(&self) -> impl Iterator<Item = (&'static str, &Arc<LogQueue>)> {
         let further = self.further.iter().map(|(label, queue)| (*label, queue));
-        further.chain([("stderr", &self.stderr)])
+        // Alerts select the console by this label, whichever stream it is.
+        further.chain([("stderr", &self.console)])
     }
 
     pub(super) fn is_json(&self) -> bool {
@@ -184,30 +259,27 @@ impl LogOutputs {
             .collect()
     }
 
-    /// The audit log, if there is one. Fails if a sink could not be opened.
-    pub(super) fn audit_sink(&self) -> Result<Option<AuditSink>, String> {
-        if let Some(error) = &self.audit_error {
-            return Err(error.clone());
-        }
-
+    /// The audit log, if there is one.
+    pub(super) fn audit_sink(&self) -> Option<AuditSink> {
         let queues = self.audit.clone();
         let sink: AuditSink = Arc::new(move |line| {
             for queue in &queues {
                 queue.offer(line.clone(), Level::INFO);
             }
         });
-        Ok(Some(sink).filter(|_| !self.audit.is_empty()))
+        Some(sink).filter(|_| !self.audit.is_empty())
     }
 
     /// Writes a banner to stdout.
     pub fn print(&self, text: &str) {
-        let queue = self.stdout.as_ref().unwrap_or(&self.stderr);
+        let queue = self.queue_of(ConsoleStream::Stdout);
         queue.force(text.as_bytes().into(), Level::INFO);
     }
 
     /// Writes the reason for an exit to stderr.
     pub fn print_error(&self, text: &str) {
-        self.stderr.force(text.as_bytes().into(), Level::ERROR);
+        let queue = self.queue_of(ConsoleStream::Stderr);
+        queue.force(text.as_bytes().into(), Level::ERROR);
     }
 
     /// Logs a panic. It bypasses `tracing`, which the panic may have interrupted.
@@ -226,10 +298,11 @@ impl LogOutputs {
         }
     }
 
-    /// If this thread is the one that writes stderr, starts another, which can write the report of its panic.
+    /// If this thread is the one that writes the console, starts another, which can write the report of its panic.
     pub(super) fn replace_own_writer(&self) {
-        if thread::current().name() == Some(&writer_name("stderr")) {
-            self.start_writer("stderr-2", self.stderr.clone(), LogOutput::stderr);
+        let label = self.stream.label();
+        if thread::current().name() == Some(&writer_name(label)) {
+            self.start_console_writer(&format!("{label}-2"));
         }
     }
 
@@ -240,7 +313,7 @@ impl LogOutputs {
         for (_, queue) in self.queues() {
             queue.flush(deadline);
         }
-        for queue in self.stdout.iter().chain(&self.audit) {
+        for queue in self.other_stream.iter().chain(&self.audit) {
             queue.flush(deadline);
         }
     }
@@ -265,11 +338,10 @@ fn is_same_file(one: impl AsFd, other: impl AsFd) -> bool {
     }
 }
 
-/// Errors are ignored, because stdout may be closed.
-fn write_to_stdout(entry: &QueuedLog) {
+/// Errors are ignored, because the stream may be closed.
+fn write_text(stream: ConsoleStream, entry: &QueuedLog) {
     if let QueuedLog::Line(text, _) = entry {
-        let mut stdout = io::stdout().lock();
-        let _ = stdout.write_all(text).and_then(|()| stdout.flush());
+        let _ = stream.write(text);
     }
 }
 
@@ -300,9 +372,13 @@ impl LogOutput {
     }
 
     /// It has no retry delay, because a non-blocking pipe fails whenever it is full for a moment.
-    fn stderr() -> LogOutput {
-        LogOutput::new("standard error".to_owned(), Duration::ZERO, |line, _| {
-            io::stderr().write_all(line)
+    fn console(stream: ConsoleStream) -> LogOutput {
+        let name = match stream {
+            ConsoleStream::Stdout => "standard output",
+            ConsoleStream::Stderr => "standard error",
+        };
+        LogOutput::new(name.to_owned(), Duration::ZERO, move |line, _| {
+            stream.write(line)
         })
     }
 

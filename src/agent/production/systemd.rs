@@ -1,9 +1,11 @@
 //! sd_notify(3) for units with `Type=notify`, which HashiCorp's Consul packages use. systemd kills such a service after
 //! 90 s if it does not report readiness.
 
+use super::unit_status::{UnitActivity, UnitStatus};
 use crate::support::hooks::AgentNotice;
-use muster_runtime::sleep;
+use crate::support::log_stream::LogStream;
 use muster_runtime::tokio::Tokio;
+use muster_runtime::{Runtime, sleep};
 use rustix::time::{ClockId, clock_gettime};
 use std::io;
 use std::os::linux::net::SocketAddrExt;
@@ -13,9 +15,8 @@ use std::time::Duration;
 /// How long a notification blocks on a full socket.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How often a starting agent asks for more time, and the request: another minute.
-pub(super) const EXTEND_INTERVAL: Duration = Duration::from_secs(10);
-const EXTEND: &str = "EXTEND_TIMEOUT_USEC=60000000";
+/// How often the agent's activity is observed.
+const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// systemd's notification socket, if there is one.
 #[derive(Clone)]
@@ -40,13 +41,25 @@ impl SystemdSocket {
         }))
     }
 
-    /// Extends the unit's start timeout until it is dropped. Otherwise a long recovery would be killed.
-    pub(super) async fn extend_startup(self, interval: Duration) {
+    /// Keeps the unit's start timeout and status current, until it is dropped.
+    pub(super) async fn report_status(self, log: LogStream, activity: impl Fn() -> UnitActivity) {
         let Some(address) = self.0 else { return };
+        let mut status = UnitStatus::new(Tokio::now());
+
         loop {
-            sleep::<Tokio>(interval).await;
-            if let Err(error) = send(&address, EXTEND) {
-                tracing::warn!(%error, "cannot notify systemd");
+            sleep::<Tokio>(STATUS_INTERVAL).await;
+
+            let activity = activity();
+            let problem = match activity {
+                UnitActivity::Blocked(_) => log.problems(Tokio::wall()).into_iter().next(),
+                _ => None,
+            };
+            let problem = problem.as_ref().map(|it| it.text.as_str());
+
+            for words in status.observe(Tokio::now(), activity, problem) {
+                if let Err(error) = send(&address, &words) {
+                    tracing::warn!(%error, "cannot notify systemd");
+                }
             }
         }
     }
@@ -82,9 +95,8 @@ fn monotonic_micros() -> i64 {
 
 #[cfg(test)]
 mod tests {
-    use super::{SystemdSocket, Tokio, monotonic_micros};
+    use super::{SystemdSocket, monotonic_micros};
     use crate::support::hooks::AgentNotice;
-    use muster_runtime::Runtime;
     use std::os::linux::net::SocketAddrExt;
     use std::os::unix::net::{SocketAddr, UnixDatagram};
     use std::time::Duration;
@@ -128,23 +140,6 @@ mod tests {
             assert_eq!(heard(&listener), "STOPPING=1");
         }
         std::fs::remove_file(path).unwrap();
-    }
-
-    #[test]
-    fn a_long_start_asks_for_more_time_again_and_again() {
-        let name = format!("muster-extend-{}", std::process::id());
-        let listener =
-            UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(&name).unwrap()).unwrap();
-        Tokio::block_on(async {
-            let _starting = Tokio::spawn(
-                SystemdSocket::named(Some(&format!("@{name}")))
-                    .extend_startup(Duration::from_millis(1)),
-            );
-            assert_eq!(
-                [heard(&listener), heard(&listener)],
-                ["EXTEND_TIMEOUT_USEC=60000000"; 2]
-            );
-        });
     }
 
     #[test]

@@ -19,3 +19,4 @@ mod recent_warnings;
 pub(crate) mod response_error;
 pub(crate) mod shared_work;
 pub(crate) mod start_error;
+pub(crate) mod start_wait;

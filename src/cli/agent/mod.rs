@@ -6,7 +6,7 @@ mod sources;
 
 pub(super) use banner::banner;
 pub(super) use host::{DefaultRoute, default_route, raise_open_files};
-pub(super) use sources::{read as read_sources, read_argument};
+pub(super) use sources::{read_argument, read_with as read_sources};
 
 use super::args::{Args, FlagSpec, NO_EFFECT, switch, value};
 use muster_config::{Config, Flag, load};

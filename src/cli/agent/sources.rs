@@ -52,6 +52,14 @@ pub(super) const SOURCE_FLAGS: &[FlagSpec] = &[
 
 /// Reads everything `args` names.
 pub(crate) fn read(args: &Args) -> Result<Sources, String> {
+    read_with(args, &|name| std::env::var_os(name))
+}
+
+/// The same, with `variable` in place of this process's environment.
+pub(crate) fn read_with(
+    args: &Args,
+    variable: &dyn Fn(&str) -> Option<OsString>,
+) -> Result<Sources, String> {
     let mut sources = Sources {
         profile: if args.is_on("dev") {
             DefaultsProfile::Dev
@@ -69,9 +77,7 @@ pub(crate) fn read(args: &Args) -> Result<Sources, String> {
         match *name {
             "config-file" | "config-dir" => read_path(Path::new(given), format, &mut sources)?,
             "config-dir-shared" => read_shared_dir(Path::new(given), format, &mut sources)?,
-            "config-env" => sources
-                .files
-                .extend(read_variable(given, std::env::var_os(given))?),
+            "config-env" => sources.files.extend(read_variable(given, variable(given))?),
             "hcl" => sources.fragments.push(given.clone()),
             "config-format" | "dev" => {}
             name => {

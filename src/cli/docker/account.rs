@@ -24,11 +24,14 @@ const CONSUL: ContainerUser = ContainerUser {
     uid: 100,
     gid: 1000,
 };
+/// The user of Bitnami's image.
+const BITNAMI: ContainerUser = ContainerUser { uid: 1001, gid: 0 };
 
 /// Variables of Consul's image: the user and group to run as, and a switch that leaves users and owners alone.
 pub(super) const UID: &str = "CONSUL_UID";
 const GID: &str = "CONSUL_GID";
 const DISABLE: &str = "CONSUL_DISABLE_PERM_MGMT";
+pub(super) const VARIABLES: [&str; 3] = [UID, GID, DISABLE];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct ContainerUser {
@@ -47,8 +50,10 @@ pub(super) struct ContainerPaths {
     pub(super) config_dir: Option<PathBuf>,
     /// Configuration, certificates and keys.
     pub(super) read: Vec<PathBuf>,
-    /// The directories of log files, the pid file and Unix sockets.
+    /// The other directories that the agent writes in.
     pub(super) written: Vec<PathBuf>,
+    /// Whether the container was written for Bitnami's image.
+    pub(super) is_bitnami: bool,
 }
 
 /// If running as root, drops to the agent's user, which gets its directories, the group of the Docker socket and the
@@ -85,7 +90,7 @@ pub(super) fn settle(paths: &ContainerPaths, env: &dyn CommandEnvironment) -> Re
     Ok(())
 }
 
-/// The user that the variables name; else `consul`, if the paths were prepared for Consul's image; else `muster`.
+/// The user that the variables name, or else the one that the paths were prepared for.
 fn choose_user(
     paths: &ContainerPaths,
     env: &dyn CommandEnvironment,
@@ -100,24 +105,16 @@ fn choose_user(
         env.var(name).map(parse).transpose()
     };
     let (uid, gid) = (number(UID)?, number(GID)?);
-    let is_owned = paths
-        .dir
-        .iter()
-        .chain(&paths.written)
-        .any(|dir| fs::metadata(dir).is_ok_and(|dir| dir.uid() == CONSUL.uid));
-    let is_private = |file: Metadata| {
-        file.mode() & 0o004 == 0
-            && (file.uid() == CONSUL.uid || file.gid() == CONSUL.gid && file.mode() & 0o040 != 0)
-    };
-    let is_needed = paths
-        .read
-        .iter()
-        .flat_map(|path| path.ancestors())
-        .any(|path| fs::metadata(path).is_ok_and(is_private));
-    let usual = if is_owned || is_needed || uid.or(gid).is_some() {
+    let usual = if uid.or(gid).is_some() {
         CONSUL
     } else {
-        OWN
+        let dirs = paths.dir.iter().chain(&paths.written);
+        let read = paths.read.iter().flat_map(|path| path.ancestors());
+        intended_user(
+            &Vec::from_iter(dirs.filter_map(|dir| FileOwner::of(dir))),
+            &Vec::from_iter(read.filter_map(FileOwner::of)),
+            paths.is_bitnami,
+        )
     };
     Ok(ContainerUser {
         uid: uid.unwrap_or(usual.uid),
@@ -125,23 +122,70 @@ fn choose_user(
     })
 }
 
+#[derive(Debug, Clone, Copy)]
+struct FileOwner {
+    user: ContainerUser,
+    mode: u32,
+}
+
+impl FileOwner {
+    fn of(path: &Path) -> Option<FileOwner> {
+        let found = fs::metadata(path).ok()?;
+        Some(FileOwner {
+            user: ContainerUser {
+                uid: found.uid(),
+                gid: found.gid(),
+            },
+            mode: found.mode(),
+        })
+    }
+
+    /// Whether `user` may read it, and others may not.
+    fn is_private_to(&self, user: ContainerUser) -> bool {
+        let is_of_group = self.user.gid == user.gid && self.mode & 0o040 != 0;
+        self.mode & 0o004 == 0 && (self.user.uid == user.uid || is_of_group)
+    }
+}
+
+/// The user of the image that these directories and these files to read were prepared for.
+fn intended_user(dirs: &[FileOwner], read: &[FileOwner], is_bitnami: bool) -> ContainerUser {
+    let owns = |user: ContainerUser| dirs.iter().any(|dir| dir.user.uid == user.uid);
+    let is_needed = |user| read.iter().any(|file| file.is_private_to(user));
+
+    // 1001 is also a usual ID on hosts. It gets root's group only in a container that expects that.
+    let bitnami = ContainerUser {
+        gid: if is_bitnami { BITNAMI.gid } else { BITNAMI.uid },
+        ..BITNAMI
+    };
+
+    if owns(CONSUL) || is_needed(CONSUL) {
+        CONSUL
+    } else if !is_needed(OWN) && (is_needed(bitnami) || is_bitnami && owns(bitnami)) {
+        bitnami
+    } else {
+        OWN
+    }
+}
+
 /// Gives the user its directories. Returns warnings.
 fn hand_over(paths: &ContainerPaths, user: ContainerUser) -> Vec<String> {
     // A directory with other files in it is somebody else's, and so is one that everybody may write to.
     let is_unclaimed = |dir: &&PathBuf| {
         let is_shared = fs::metadata(dir).is_ok_and(|dir| dir.mode() & 0o002 != 0);
-        dir.is_absolute()
-            && !is_shared
-            && !fs::read_dir(dir).is_ok_and(|mut entries| entries.next().is_some())
+        let mut entries = fs::read_dir(dir).into_iter().flatten().flatten();
+        // A new ext4 volume has this entry.
+        dir.is_absolute() && !is_shared && entries.all(|entry| entry.file_name() == "lost+found")
     };
     let is_closed = |dir: &&PathBuf| {
         fs::metadata(dir).is_ok_and(|dir| dir.mode() & 0o005 != 0o005 && dir.gid() != user.gid)
     };
-    let dirs = paths
+    // Judge them all first, because one may be created inside another.
+    let dirs: Vec<&PathBuf> = paths
         .dir
         .iter()
         .chain(paths.written.iter().filter(is_unclaimed))
-        .chain(paths.config_dir.iter().filter(is_closed));
+        .chain(paths.config_dir.iter().filter(is_closed))
+        .collect();
     let failed = |dir: &PathBuf| {
         let error = fs::create_dir_all(dir)
             .and_then(|()| chown_dir(&fs::canonicalize(dir)?, user))
@@ -152,7 +196,7 @@ fn hand_over(paths: &ContainerPaths, user: ContainerUser) -> Vec<String> {
             user.uid
         ))
     };
-    dirs.filter_map(failed).collect()
+    dirs.into_iter().filter_map(failed).collect()
 }
 
 /// Chowns a directory. Recurses only if it holds the data of an agent that ran as another user, because mounted host
@@ -244,4 +288,41 @@ fn missing(paths: &ContainerPaths) -> Vec<String> {
         ));
     }
     warnings
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{ContainerUser, FileOwner, intended_user};
+
+    /// The user and group for a directory of `dir_uid`, and for files with these owners, groups and modes.
+    fn chosen(dir_uid: u32, read: &[(u32, u32, u32)], is_bitnami: bool) -> (u32, u32) {
+        let owner = |&(uid, gid, mode): &(u32, u32, u32)| FileOwner {
+            user: ContainerUser { uid, gid },
+            mode,
+        };
+        let read = Vec::from_iter(read.iter().map(owner));
+        let user = intended_user(&[owner(&(dir_uid, 0, 0o755))], &read, is_bitnami);
+        (user.uid, user.gid)
+    }
+
+    #[test]
+    fn a_container_for_bitnamis_image_gets_its_user_if_its_files_need_that() {
+        assert_eq!(chosen(0, &[(1001, 0, 0o600)], true), (1001, 0));
+        assert_eq!(chosen(0, &[(0, 0, 0o640)], true), (1001, 0));
+        assert_eq!(chosen(1001, &[], true), (1001, 0));
+        assert_eq!(chosen(0, &[(1001, 0, 0o644)], true), (8500, 8500));
+    }
+
+    #[test]
+    fn another_container_never_gets_roots_group() {
+        assert_eq!(chosen(0, &[(1001, 0, 0o600)], false), (1001, 1001));
+        assert_eq!(chosen(1001, &[(0, 0, 0o640)], false), (8500, 8500));
+    }
+
+    #[test]
+    fn files_for_the_users_of_earlier_releases_keep_them() {
+        assert_eq!(chosen(1001, &[(8500, 8500, 0o600)], true), (8500, 8500));
+        assert_eq!(chosen(1001, &[(0, 1000, 0o640)], true), (100, 1000));
+        assert_eq!(chosen(100, &[], false), (100, 1000));
+    }
 }

@@ -1,10 +1,12 @@
 //! The environment variables and paths of Bitnami's Consul image, which starts a server without any command.
 
 use super::launch::config_files;
+use super::variables::LOCAL;
 use super::volumes::{self, Volumes};
 use crate::files::read_file;
 use muster_model::decode_text;
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -23,6 +25,9 @@ const MAX_VALUE_FILE_BYTES: u64 = 64 * 1024;
 const MODE: &str = "CONSUL_AGENT_MODE";
 const ENCRYPTION: &str = "CONSUL_GOSSIP_ENCRYPTION";
 const ENCRYPTION_KEY: &str = "CONSUL_GOSSIP_ENCRYPTION_KEY";
+
+/// The variables that it shares with Consul's image. Only their suffix `_FILE` is Bitnami's.
+const SHARED: [&str; 2] = [LOCAL[0], "CONSUL_BIND_INTERFACE"];
 
 /// How a variable's text becomes a configuration value.
 #[derive(Debug, Clone, Copy)]
@@ -91,13 +96,31 @@ const VARIABLES: &[(&str, &str, ValueKind)] = &[
 /// Reads an environment variable that is set and not empty.
 type Environment<'a> = &'a dyn Fn(&str) -> Option<String>;
 
+/// The variables that only Bitnami's image has.
+pub(super) fn variable_names() -> impl Iterator<Item = String> {
+    let names = VARIABLES.iter().map(|(name, ..)| *name).chain([ENCRYPTION]);
+    names
+        .flat_map(|name| [name.to_owned(), format!("{name}_FILE")])
+        .chain(SHARED.map(|name| format!("{name}_FILE")))
+}
+
+/// The values of the variables that it shares with Consul's image, also of those that are given as files.
+///
+/// # Errors
+/// Such a file cannot be read.
+pub(super) fn shared_variables(
+    var: Environment<'_>,
+) -> Result<BTreeMap<&'static str, String>, String> {
+    let mut values = BTreeMap::new();
+    for name in SHARED {
+        values.extend(read(var, name)?.map(|value| (name, value)));
+    }
+    Ok(values)
+}
+
 /// The variables and paths of Bitnami's image that this container was given.
 pub(super) fn inputs(var: Environment<'_>, volumes: &Volumes) -> Vec<String> {
-    let names = VARIABLES.iter().map(|(name, ..)| *name).chain([ENCRYPTION]);
-    let mut found: Vec<String> = names
-        .flat_map(|name| [name.to_owned(), format!("{name}_FILE")])
-        .filter(|name| var(name).is_some())
-        .collect();
+    let mut found = Vec::from_iter(variable_names().filter(|name| var(name).is_some()));
 
     if has_volume(volumes) {
         found.push(VOLUME.to_owned());
@@ -147,7 +170,7 @@ fn settings_of(
     var: Environment<'_>,
     has_main_file: bool,
 ) -> Result<Vec<(&'static str, Value)>, String> {
-    let mut settings = std::collections::BTreeMap::new();
+    let mut settings = BTreeMap::new();
     for (name, key, kind) in VARIABLES {
         if let Some(text) = read(var, name)? {
             settings.insert(*key, parse(name, &text, *kind)?);

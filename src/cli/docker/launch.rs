@@ -14,10 +14,11 @@ use crate::program::ProgramName;
 use crate::supervise::say;
 use muster_agent::docker::USUAL_SOCKET;
 use muster_agent::refuse_consul_server;
-use muster_config::{Config, ConfigSource, SourceFormat};
+use muster_config::{Config, ConfigSource, PathSetting, SourceFormat};
 use muster_runtime::Runtime;
 use muster_runtime::tokio::Tokio;
 use rustix::fs::{StatVfsMountFlags, statvfs};
+use std::collections::BTreeMap;
 use std::fs;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
@@ -48,6 +49,8 @@ struct AgentLaunch {
     added: Vec<String>,
     args: Vec<String>,
     defaults: ImageDefaults,
+    /// Variables that replace the container's.
+    variables: BTreeMap<&'static str, String>,
 }
 
 /// The agent's command. As a side effect this process becomes the agent's user.
@@ -69,12 +72,15 @@ pub(super) fn prepare(
     let Ok(given) = Args::parse(&args, &agent::flags()) else {
         return Ok(init::own(name, &[vec!["agent".to_owned()], args].concat()));
     };
-    let (variables, volumes) = (ConsulVariables::read(env)?, Volumes::find());
+    report_unused_variables(&given);
+
+    let volumes = Volumes::find();
     let mut launch = AgentLaunch {
         form,
         added: Vec::new(),
         args,
         defaults: ImageDefaults::new(&resolvers::for_agent()),
+        variables: BTreeMap::new(),
     };
 
     let mut dirs = config_dirs(form, &given, env);
@@ -83,6 +89,13 @@ pub(super) fn prepare(
     if is_bitnami && Path::new(bitnami::CONFIG_DIR).is_dir() {
         dirs.push(bitnami::CONFIG_DIR.into());
     }
+    let variables = ConsulVariables::read(|name| {
+        launch
+            .variables
+            .get(name)
+            .cloned()
+            .or_else(|| env.var(name))
+    })?;
 
     let has_input = is_bitnami || has_files || LOCAL.iter().any(|name| env.var(name).is_some());
     let has_state = volumes.has_state() || variables.dir.as_deref().is_some_and(volumes::has_state);
@@ -123,10 +136,11 @@ pub(super) fn prepare(
         launch.review(config, dir.as_deref())?;
     }
     if form != (AgentForm::Program { by_path: true }) {
-        account::settle(
-            &launch.paths(config.as_ref(), dir.or(temp_dir.clone()), env),
-            env,
-        )?;
+        let paths = ContainerPaths {
+            is_bitnami,
+            ..launch.paths(config.as_ref(), dir.or(temp_dir.clone()), env)
+        };
+        account::settle(&paths, env)?;
     }
     let second_port = launch.choose_dns_ports(config.as_ref());
     let mut command = init::own(
@@ -140,9 +154,20 @@ pub(super) fn prepare(
     );
     command
         .env(DEFAULTS, launch.defaults.text())
+        .envs(launch.variables)
         .envs(second_port.map(|port| (SECOND_DNS_PORT, port.to_string())));
     command.envs(temp_dir.map(|dir| ("TMPDIR", dir)));
     Ok(command)
+}
+
+/// Such a variable may be meant to protect the agent. Values may be secret, so only names are shown.
+fn report_unused_variables(given: &Args) {
+    let set = std::env::vars_os().filter(|(_, value)| !value.is_empty());
+    let names = set.filter_map(|(name, _)| name.into_string().ok());
+    let unused = variables::unused(names, &Vec::from_iter(given.values("config-env")));
+    if !unused.is_empty() {
+        say(format!("==> This image does not use {}", unused.join(", ")));
+    }
 }
 
 impl AgentLaunch {
@@ -178,6 +203,7 @@ impl AgentLaunch {
         for (key, value) in bitnami::settings(&var, volumes)? {
             self.defaults.set(key, value);
         }
+        self.variables = bitnami::shared_variables(&var)?;
         Ok(true)
     }
 
@@ -284,7 +310,11 @@ impl AgentLaunch {
         let args = self
             .parsed()
             .filter(|args| named_sources(args).all(|path| path.is_file() || path.is_dir()))?;
-        let mut sources = agent::read_sources(&args).ok()?;
+        let variable = |name: &str| match self.variables.get(name) {
+            Some(value) => Some(value.into()),
+            None => std::env::var_os(name),
+        };
+        let mut sources = agent::read_sources(&args, &variable).ok()?;
         sources.files.insert(
             0,
             ConfigSource {
@@ -370,20 +400,12 @@ impl AgentLaunch {
                     .flat_map(|(certificate, key)| [certificate, key]);
                 read.extend(identity.chain(&tls.ca_file).chain(&tls.ca_path).cloned());
             }
-            let log = config.log_outputs.file.iter().map(|file| &file.path);
-            // `log_file` may name a directory.
-            let dir_of = |file: &PathBuf| {
-                if file.is_dir() || file.to_string_lossy().ends_with('/') {
-                    Some(file.clone())
-                } else {
-                    file.parent().map(Path::to_owned)
+            // The entry point chooses the data directory itself.
+            for path in config.written_paths() {
+                if path.setting != PathSetting::DataDir {
+                    written.push(path.dir(Path::is_dir).to_owned());
                 }
-            };
-            written.extend(
-                log.chain(&config.pid_file)
-                    .chain(&config.listen.http_sockets)
-                    .filter_map(dir_of),
-            );
+            }
         }
         ContainerPaths {
             dir,
@@ -391,6 +413,7 @@ impl AgentLaunch {
             config_dir: Some(variables::config_dir(env)),
             read,
             written,
+            is_bitnami: false,
         }
     }
 

@@ -1,6 +1,6 @@
 //! The environment variables of Consul's image.
 
-use super::bridge;
+use super::{account, bitnami, bridge};
 use crate::client::CommandEnvironment;
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -17,6 +17,43 @@ pub(super) const LOCAL: [&str; 2] = ["CONSUL_LOCAL_CONFIG", "MUSTER_LOCAL_CONFIG
 
 /// The file to which Consul's image writes `CONSUL_LOCAL_CONFIG`.
 pub(super) const LOCAL_FILE: &str = "local.json";
+
+/// The other variables that take effect in an agent's container, be it only for the commands of `docker exec`.
+const HONOURED: [&str; 19] = [
+    "CONSUL_ALLOW_PRIVILEGED_PORTS",
+    "CONSUL_BIND",
+    "CONSUL_BIND_ADDRESS",
+    "CONSUL_BIND_INTERFACE",
+    "CONSUL_CACERT",
+    "CONSUL_CAPATH",
+    "CONSUL_CLIENT",
+    "CONSUL_CLIENT_ADDRESS",
+    "CONSUL_CLIENT_CERT",
+    "CONSUL_CLIENT_INTERFACE",
+    "CONSUL_CLIENT_KEY",
+    "CONSUL_DATA_DIR",
+    "CONSUL_HTTP_ADDR",
+    "CONSUL_HTTP_AUTH",
+    "CONSUL_HTTP_SSL",
+    "CONSUL_HTTP_SSL_VERIFY",
+    "CONSUL_HTTP_TOKEN",
+    "CONSUL_HTTP_TOKEN_FILE",
+    "CONSUL_TLS_SERVER_NAME",
+];
+
+/// Those of the `CONSUL_*` variables among `names` that nothing in the image reads, in alphabetical order. `named` are
+/// the values of `-config-env`.
+pub(super) fn unused(names: impl Iterator<Item = String>, named: &[&str]) -> Vec<String> {
+    let elsewhere = [CONFIG_DIR_VARIABLE, LOCAL[0], "CONSUL_INTRO_TOKEN"];
+    let read = [&HONOURED[..], &elsewhere, &account::VARIABLES, named].concat();
+    let is_read =
+        |name: &str| read.contains(&name) || bitnami::variable_names().any(|it| it == name);
+
+    let mut unused =
+        Vec::from_iter(names.filter(|name| name.starts_with("CONSUL_") && !is_read(name)));
+    unused.sort();
+    unused
+}
 
 /// What the variables ask of an agent.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -35,8 +72,8 @@ pub(super) struct ConsulVariables {
 impl ConsulVariables {
     /// # Errors
     /// A named interface has no IPv4 address.
-    pub(super) fn read(env: &dyn CommandEnvironment) -> Result<ConsulVariables, String> {
-        ConsulVariables::of(|name| env.var(name), &bridge::own_addresses())
+    pub(super) fn read(var: impl Fn(&str) -> Option<String>) -> Result<ConsulVariables, String> {
+        ConsulVariables::of(var, &bridge::own_addresses())
     }
 
     fn of(
@@ -147,6 +184,14 @@ mod tests {
             read(&[("CONSUL_CLIENT_ADDRESS", "::1")]).unwrap().defaults,
             [("client_addr", "::1".to_owned())]
         );
+    }
+
+    #[test]
+    fn only_variables_that_nothing_reads_are_unused() {
+        let given = "PATH CONSUL_TLS_DIR CONSUL_UID CONSUL_HTTP_TOKEN CONSUL_OWN CONSUL_UI_FILE CONSUL_LOCAL_CONFIG_FILE \
+                     CONSUL_DATA_DIR_FILE";
+        let unused = super::unused(given.split(' ').map(str::to_owned), &["CONSUL_OWN"]);
+        assert_eq!(unused, ["CONSUL_DATA_DIR_FILE", "CONSUL_TLS_DIR"]);
     }
 
     #[test]

@@ -228,7 +228,8 @@ pub(super) fn standalone(
         fields.text("Name")?,
         fields.text("Token")?,
     );
-    if name.is_empty() {
+    // Consul asks for a name only over HTTP.
+    if name.is_empty() && (dialect == Dialect::Http || id.is_empty()) {
         return Err(fields.broken("Name", "Missing check name"));
     }
     let initial = status(&fields, "Bad check status")?;

@@ -229,8 +229,8 @@ impl Machines {
             fs::create_dir_all(root.join(folder)).expect("a folder");
         }
         fs::write(
-            root.join("etc/muster.d/muster.hcl"),
-            self.localized(host, &source("scripts/debian/muster.hcl")),
+            root.join("etc/muster.d/+defaults.hcl"),
+            self.localized(host, &source("scripts/debian/+defaults.hcl")),
         )
         .expect("written");
         for link in ["usr/bin/muster", "usr/bin/consul"].map(|name| root.join(name)) {

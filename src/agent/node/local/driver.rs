@@ -19,10 +19,10 @@ use muster_logic::query::{Query, ReadOptions, Rows, WholeNode};
 use muster_model::{CheckStatus, Index, Instant, Secret};
 use muster_runtime::{Runtime, sleep};
 use muster_state::journal::RemovalCause;
-use muster_state::{CatalogCommand, Command, Reply, WriteOrder};
+use muster_state::{CatalogCommand, Command, NodeUpdate, Reply, WriteOrder};
 use std::collections::BTreeSet;
 use std::io;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Once};
 use std::time::Duration;
 
 /// The longest delay between two rounds of writing check states. More frequent changes are coalesced.
@@ -129,6 +129,15 @@ impl<R: Runtime> LocalAgent<R> {
     }
 }
 
+fn is_in_sync(status: &antientropy::SyncStatus) -> bool {
+    status.last_full.is_some() && status.under_way + status.waiting + status.refused == 0
+}
+
+/// Test fixtures for Consul wait for these words.
+fn log_first_sync() {
+    tracing::info!("Synced node info");
+}
+
 /// Keeps the catalog, the disk and the alias checks in sync with the registrations.
 pub(crate) struct RegistrationDriver<R: Runtime> {
     pub local: LocalAgent<R>,
@@ -162,6 +171,7 @@ impl<R: Runtime> RegistrationDriver<R> {
 
     async fn drive(&self) {
         let local = &self.local;
+        let first_sync = Once::new();
         let mut under_way: FuturesUnordered<BoxFuture<'_, ()>> = FuturesUnordered::new();
         loop {
             let DueWork {
@@ -169,11 +179,15 @@ impl<R: Runtime> RegistrationDriver<R> {
                 given_up,
                 deadline,
             } = local.look();
+            // After a restart the catalog may need no write.
+            if !first_sync.is_completed() && is_in_sync(&local.sync_status()) {
+                first_sync.call_once(log_first_sync);
+            }
             // No limit is needed here: anti-entropy limits its requests, and each service is given up once.
             under_way.extend(
                 requests
                     .into_iter()
-                    .map(|request| self.run(request).boxed()),
+                    .map(|request| self.run(request, &first_sync).boxed()),
             );
             under_way.extend(
                 given_up
@@ -202,7 +216,7 @@ impl<R: Runtime> RegistrationDriver<R> {
         });
     }
 
-    async fn run(&self, request: CatalogRequest) {
+    async fn run(&self, request: CatalogRequest, first_sync: &Once) {
         let input = match request {
             CatalogRequest::Fetch(fetch) => match self.fetch_own_node().await {
                 Some(found) => {
@@ -242,6 +256,16 @@ impl<R: Runtime> RegistrationDriver<R> {
                         WriteOutcome::Unknown
                     }
                 };
+                let has_node = matches!(
+                    *command,
+                    CatalogCommand::Register {
+                        update: NodeUpdate::Apply,
+                        ..
+                    }
+                );
+                if has_node && matches!(outcome, WriteOutcome::Done) {
+                    first_sync.call_once(log_first_sync);
+                }
                 antientropy::SyncInput::Written { write, outcome }
             }
         };

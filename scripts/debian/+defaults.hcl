@@ -1,4 +1,5 @@
 # The agent reads every .hcl and .json file of this directory, in the order of their names.
+# Any other file overrides this one, so put your settings into files of your own.
 # `muster validate /etc/muster.d` checks them.
 
 data_dir = "/var/lib/muster"
