@@ -327,7 +327,7 @@ impl<R: Runtime> RpcPool<R> {
     /// The queue for a peer, and whether its connection has yet to be started.
     fn connection(&self, to: SocketAddr) -> (Arc<Queue>, bool) {
         let mut connections = self.shared.connections.lock().expect("no panic while held");
-        let generation = self.shared.side.tls.generation();
+        let generation = self.shared.side.tls.outgoing_generation();
         match connections.get(&to) {
             Some((secured, queue)) if !queue.has_ended() && *secured == generation => {
                 (queue.clone(), false)

@@ -64,6 +64,7 @@ use tokio_rustls::{LazyConfigAcceptor, TlsAcceptor, TlsConnector};
 pub struct AgentTls {
     setup: ArcSwap<TlsSetup>,
     generation: AtomicU64,
+    outgoing_generation: AtomicU64,
     issued: issued::IssuedWatch,
 }
 
@@ -103,8 +104,11 @@ impl AgentTls {
     /// Applies `setup` to new connections.
     pub fn replace(&self, setup: TlsSetup) {
         self.issued.0.send_if_modified(|issued| {
-            self.setup
-                .store(Arc::new(setup.configured(issued.as_ref())));
+            let setup = Arc::new(setup.configured(issued.as_ref()));
+            let previous = self.setup.swap(setup.clone());
+            if !setup.dials_like(&previous) {
+                self.outgoing_generation.fetch_add(1, Ordering::Release);
+            }
             false
         });
         self.generation.fetch_add(1, Ordering::Release);
@@ -155,6 +159,13 @@ impl AgentTls {
     /// Counts reloads. A connection of an older generation may use other TLS settings than a new one.
     pub fn generation(&self) -> u64 {
         self.generation.load(Ordering::Acquire)
+    }
+
+    /// Counts the reloads that have changed how this agent secures its outgoing RPC connections. A handshake takes
+    /// round trips that Raft would wait for, so other reloads keep those connections.
+    #[doc(hidden)]
+    pub fn outgoing_generation(&self) -> u64 {
+        self.outgoing_generation.load(Ordering::Acquire)
     }
 
     /// Performs the client handshake with the server at `ip`, if TLS is configured. The error is a message for

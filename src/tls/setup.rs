@@ -189,6 +189,21 @@ impl TlsSetup {
         }
     }
 
+    /// Whether outgoing RPC connections are secured in the same way under both setups.
+    pub(super) fn dials_like(&self, other: &TlsSetup) -> bool {
+        match (self.outgoing_files(), other.outgoing_files()) {
+            (Some(ours), Some(theirs)) => {
+                self.server_name == other.server_name && ours.dials_like(theirs)
+            }
+            (ours, theirs) => ours.is_none() && theirs.is_none(),
+        }
+    }
+
+    fn outgoing_files(&self) -> Option<&LoadedFiles> {
+        self.calls.as_ref()?;
+        Some(&self.sources.as_ref()?.rpc)
+    }
+
     pub(super) fn required_names(&self) -> CertificateNames {
         if self.server_name.is_some() {
             CertificateNames::Called
@@ -370,6 +385,15 @@ impl LoadedFiles {
             versions,
             verify_incoming: files.verify_incoming,
         })
+    }
+
+    fn dials_like(&self, other: &LoadedFiles) -> bool {
+        let chain = |files: &LoadedFiles| files.identity.as_ref().map(|it| it.cert.clone());
+
+        self.trusted == other.trusted
+            && chain(self) == chain(other)
+            && self.versions == other.versions
+            && self.provider.cipher_suites == other.provider.cipher_suites
     }
 
     /// Validity periods are checked by [`TlsSetup::outside_dates`].

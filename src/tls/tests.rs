@@ -191,6 +191,32 @@ fn a_new_setup_holds_for_the_next_connection() {
 }
 
 #[test]
+fn a_reload_replaces_outgoing_connections_only_if_their_settings_change() {
+    let replaces = |before: &TlsSettings, change: fn(&mut TlsSettings)| {
+        let agent = tls(before);
+        let mut after = before.clone();
+        change(&mut after);
+        agent.replace(TlsSetup::load::<Tokio>(&after, false, &read).unwrap());
+
+        assert_eq!(agent.generation(), 1);
+        agent.outgoing_generation() == 1
+    };
+    let (plain, secured) = (TlsSettings::default(), strict("server"));
+
+    assert!(!replaces(&plain, |_| {}));
+    assert!(!replaces(&secured, |_| {}));
+    assert!(!replaces(&secured, |it| it.https = TlsFiles::default()));
+
+    assert!(replaces(&plain, |it| *it = strict("server")));
+    assert!(replaces(&secured, |it| *it = strict("client")));
+    assert!(replaces(&secured, |it| *it = TlsSettings::default()));
+    assert!(replaces(&secured, |it| it.verify_server_hostname = false));
+    assert!(replaces(&secured, |it| {
+        it.rpc.min_version = muster_config::TlsVersion::Tls13
+    }));
+}
+
+#[test]
 fn a_file_that_cannot_be_used_is_named_with_its_rule_and_without_its_content() {
     let mut by_name = settings(files("ca", Some(("client", "client"))));
     (by_name.verify_server_hostname, by_name.verify_outgoing) = (true, true);
