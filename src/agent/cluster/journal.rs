@@ -5,7 +5,7 @@ use crate::cluster::leader::LeaderTerms;
 use crate::cluster::requests::Router;
 use muster_gossip::KeyringChange;
 use muster_model::{FormatLevel, NodeId, NodeName, Requester};
-use muster_raft::Raft;
+use muster_raft::{ProposeError, Raft};
 use muster_runtime::{Incidents, Runtime, sleep, timeout};
 use muster_state::Command;
 use muster_state::journal::{AccessChange, AccessObject, JournalEvent};
@@ -13,6 +13,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 const INTERVAL: Duration = Duration::from_secs(2);
+/// A new leader accepts writes once a quorum has answered its heartbeats.
+const UNSETTLED_DELAY: Duration = Duration::from_millis(100);
 /// An incident that keeps happening is written at most this often.
 const INCIDENT_INTERVAL: Duration = Duration::from_secs(600);
 
@@ -49,8 +51,13 @@ impl<R: Runtime> JournalWriter<'_, R> {
                     events.clear();
                 }
                 for event in events.drain(..) {
-                    // After an unknown outcome a second attempt could write it twice.
-                    let _ = raft.propose(Command::Journal(Box::new(event))).await;
+                    let command = Command::Journal(Box::new(event));
+                    // Only this error is retried: after an unknown outcome a second attempt could write it twice.
+                    while raft.propose(command.clone()).await == Err(ProposeError::Unsettled)
+                        && !term.is_over()
+                    {
+                        sleep::<R>(UNSETTLED_DELAY).await;
+                    }
                 }
                 let _ = timeout::<R, _>(INTERVAL, term.news()).await;
 

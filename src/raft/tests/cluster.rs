@@ -448,8 +448,25 @@ pub(super) fn value(raft: &Raft<Tokio>, key: &str) -> Option<String> {
         .map(|entry| String::from_utf8(entry.value.to_vec()).unwrap())
 }
 
-/// Writes and checks that it took effect.
+/// Writes, and retries like an agent while the leader has not heard a quorum.
 pub(super) async fn write(
+    raft: &Raft<Tokio>,
+    key: &str,
+    value: &str,
+) -> Result<Index, ProposeError> {
+    let deadline = Tokio::now() + SOON;
+    loop {
+        match write_once(raft, key, value).await {
+            Err(ProposeError::Unsettled) if Tokio::now() < deadline => {
+                sleep::<Tokio>(Duration::from_millis(10)).await
+            }
+            outcome => return outcome,
+        }
+    }
+}
+
+/// Writes and checks that it took effect.
+pub(super) async fn write_once(
     raft: &Raft<Tokio>,
     key: &str,
     value: &str,

@@ -1,6 +1,6 @@
 //! Elections, the vote fence and leadership transfer.
 
-use super::cluster::{Cluster, SOON, tuning, value, write};
+use super::cluster::{Cluster, SOON, tuning, value, write, write_once};
 use crate::types::LogId;
 use crate::wire::{self, VoteReply, VoteRequest};
 use crate::{Consistency, Raft, RaftRole, TransferError, Vote, method};
@@ -109,7 +109,7 @@ fn a_leader_whose_entries_are_lost_gives_way_although_its_heartbeats_arrive() {
         cluster.network.lose_large_messages(old);
         let large = "x".repeat(10_000);
         assert!(
-            timeout::<Tokio, _>(SOON, write(cluster.raft(old), "a", &large))
+            timeout::<Tokio, _>(SOON, write_once(cluster.raft(old), "a", &large))
                 .await
                 .expect("it gives way")
                 .is_err()
@@ -129,7 +129,7 @@ fn a_leader_that_has_only_its_heartbeat_connections_steps_down() {
         cluster.settle().await;
 
         cluster.network.block_dials(old);
-        let outcome = timeout::<Tokio, _>(SOON, write(cluster.raft(old), "a", "1")).await;
+        let outcome = timeout::<Tokio, _>(SOON, write_once(cluster.raft(old), "a", "1")).await;
         assert!(outcome.expect("it steps down").is_err());
 
         let others = (1..=3).filter(|n| *n != old).collect();
@@ -154,7 +154,7 @@ fn a_large_write_that_stalls_the_heartbeat_connections_causes_no_election() {
             staleness
         };
         let (written, staleness) =
-            tokio::join!(biased; write(cluster.raft(leader), "a", &large), congestion);
+            tokio::join!(biased; write_once(cluster.raft(leader), "a", &large), congestion);
         written.expect("the write commits");
         assert_eq!(cluster.raft(leader).leadership(), before);
         assert!(

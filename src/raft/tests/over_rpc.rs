@@ -93,8 +93,6 @@ fn servers_on_sockets_elect_agree_and_remember() {
             .iter()
             .find(|raft| Some(raft.id()) == leads.leader.map(|hint| hint.id))
             .unwrap();
-        // A new leader takes proposals once it has heard a quorum.
-        leader.read_view(Consistency::Consistent).await.unwrap();
         let writes =
             (0..100).map(|i| async move { write(leader, &format!("k{i}"), "v").await.unwrap() });
         let last = futures_util::future::join_all(writes)

@@ -1,6 +1,6 @@
 //! Leadership transfers while writes are in flight.
 
-use super::cluster::{Cluster, tuning, value, write};
+use super::cluster::{Cluster, tuning, value, write_once};
 use crate::{MAX_LOG_DRAIN, ProposeError, method};
 use muster_config::RaftTuning;
 use muster_model::NodeId;
@@ -38,10 +38,10 @@ fn a_transfer_waits_for_every_write_that_it_has_accepted() {
 
         let (before, transfer, in_first_phase, in_second_phase) = tokio::join!(
             biased;
-            write(raft, "a", &large),
+            write_once(raft, "a", &large),
             after(100, raft.transfer_leadership(Some(successor))),
-            after(2_000, write(raft, "b", &large)),
-            after(6_000, write(raft, "c", "1")),
+            after(2_000, write_once(raft, "b", &large)),
+            after(6_000, write_once(raft, "c", "1")),
         );
 
         before.unwrap();
@@ -52,7 +52,7 @@ fn a_transfer_waits_for_every_write_that_it_has_accepted() {
         // The pause has ended with the transfer.
         let leader = cluster.raft(cluster.leader().await);
         leader.transfer_leadership(Some(raft.id())).await.unwrap();
-        after(500, write(raft, "c", "1")).await.unwrap();
+        after(500, write_once(raft, "c", "1")).await.unwrap();
     });
 }
 
@@ -64,7 +64,7 @@ fn a_transfer_waits_for_the_follower_that_the_next_quorum_needs() {
         let returning = cluster.follower().await;
 
         cluster.network.isolate(returning);
-        write(raft, "a", &"x".repeat(400_000)).await.unwrap();
+        write_once(raft, "a", &"x".repeat(400_000)).await.unwrap();
         after(1_000, async { cluster.network.heal() }).await;
         cluster.network.delay_large_messages(TRANSIT);
 
@@ -88,7 +88,7 @@ fn a_transfer_goes_ahead_when_the_log_does_not_drain() {
             let _ = raft.transfer_leadership(None).await;
             Tokio::now().since(began)
         };
-        let (_, took) = tokio::join!(biased; write(raft, "a", &large), after(100, transfer));
+        let (_, took) = tokio::join!(biased; write_once(raft, "a", &large), after(100, transfer));
 
         assert!(cluster.network.count(method::TRANSFER) > 0);
         assert!(took > TRANSIT, "{took:?}");
@@ -104,7 +104,7 @@ fn a_transfer_does_not_wait_for_the_log_of_a_silent_successor() {
         let successor = cluster.follower().await;
 
         cluster.network.isolate(successor);
-        after(5_000, write(raft, "a", "1")).await.unwrap();
+        after(5_000, write_once(raft, "a", "1")).await.unwrap();
 
         let (_, announcements) = tokio::join!(
             biased;
