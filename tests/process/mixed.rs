@@ -6,7 +6,7 @@ use super::cluster::Cluster;
 use super::load::Load;
 use super::{Agent, LONG, Site, eventually, text};
 use muster::model::FormatLevel;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use test_support::skip::skip;
 
@@ -280,6 +280,17 @@ fn an_upgrade_is_rolled_back_and_repeated_under_load() {
     register_and_read(&cluster, "old");
     install(&mut cluster, this_release(), &[0, 1]);
     if has_new_level {
+        // It would answer for its own upgrade.
+        let old_server = &cluster.servers[2];
+        let id = old_server.must("", "GET /v1/agent/self", &Value::Null)["Config"]["NodeID"].take();
+        let transfer = format!(
+            "POST /v1/operator/raft/transfer-leader?id={}",
+            id.as_str().expect("an ID")
+        );
+        old_server.until("it leads", || {
+            cluster.leader() == 2 || old_server.ask("", &transfer, "").status == 200
+        });
+
         for agent in [&cluster.servers[0], &cluster.other] {
             agent.says("operator upgrade finalize", &["upgrade n3 first", "exit 1"]);
         }

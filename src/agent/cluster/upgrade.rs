@@ -33,12 +33,30 @@ impl<R: Runtime> Router<R> {
         }
 
         let federation = self.federation();
-        match federation
+        let status = match federation
             .operate_in(dc, requester, Operation::Upgrade(operation))
             .await?
         {
-            AgentResponse::Upgrade(status) => Ok(status),
-            other => Err(other.unexpected()),
+            AgentResponse::Upgrade(status) => status,
+            other => return Err(other.unexpected()),
+        };
+
+        // An outdated leader answers for the last upgrade, because it knows no later level than its own.
+        let servers = self.directory().all();
+        let has_begun = servers.iter().any(|it| it.format > status.newest_level);
+        if !is_local || !has_begun || outdated.is_empty() {
+            return Ok(status);
+        }
+
+        match operation {
+            UpgradeOperation::Finalize => Err(upgrade_first(&outdated)),
+            _ => Ok(UpgradeStatus {
+                finalized: false,
+                newest_level: FormatLevel::NEWEST,
+                outdated_servers: outdated,
+                finalizes_in_seconds: None,
+                ..status
+            }),
         }
     }
 

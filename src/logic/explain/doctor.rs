@@ -159,12 +159,14 @@ impl Inquiry {
 
     /// Notes an upgrade that is not finalized, and what it waits for.
     fn note_upgrade(&mut self, servers: &[ServerEvidence]) {
-        // The leader's count of the delay applies. A leader of an older release reports nothing.
+        // The leader's count of the delay applies. A server of an older release reports nothing, or its own
+        // upgrade.
         let reports = servers
             .iter()
             .filter_map(|server| Some((server, server.vitals.as_ref()?.upgrade.as_ref()?)));
         let best = reports.max_by_key(|(server, status)| {
-            (status.active_level, server.leader() == Some(server.id))
+            let is_leader = server.leader() == Some(server.id);
+            (status.newest_level, status.active_level, is_leader)
         });
         let Some((_, status)) = best else { return };
         // Servers that have never formed a cluster have no format level yet.
