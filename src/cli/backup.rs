@@ -112,7 +112,7 @@ impl BackupFolder<'_> {
     fn open(&self, name: &str) -> io::Result<File> {
         match self.renamed.get(name) {
             Some(longer) => Err(io::Error::other(format!(
-                "it is there only as {}: decompress or decrypt that",
+                "it is there only as {}: rename, decompress or decrypt that, or copy it again",
                 visible(longer)
             ))),
             None => File::open(Path::new(self.dir).join(name)),
@@ -146,7 +146,8 @@ fn ids_of(clusters: &BTreeMap<String, Vec<BackupFile>>) -> String {
     Vec::from_iter(clusters.keys().map(String::as_str)).join(", ")
 }
 
-/// The file that `name` is with a further suffix, unless that is one of a server's own.
+/// The file that `name` is a renamed copy of: with a further suffix that is none of a server's own, a remark as in
+/// `NAME (1).log`, or another case.
 fn original_of(name: &str) -> Option<BackupFile> {
     if [UNFINISHED, UNSHIPPED, DAMAGED]
         .iter()
@@ -154,8 +155,20 @@ fn original_of(name: &str) -> Option<BackupFile> {
     {
         return None;
     }
-    name.match_indices('.')
-        .find_map(|(at, _)| BackupFile::parse(&name[..at]))
+
+    // A server writes upper case only in the time, which ends the stem.
+    let name = name.to_ascii_lowercase();
+    let (stem, suffixes) = name.split_at(
+        [".snap", ".ctx", ".log"]
+            .iter()
+            .find_map(|it| name.find(it))?,
+    );
+    let extension = suffixes.split('.').nth(1)?;
+    let (place, time) = stem.split([' ', '(', '_']).next()?.rsplit_once('-')?;
+    BackupFile::parse(&format!(
+        "{place}-{}.{extension}",
+        time.to_ascii_uppercase()
+    ))
 }
 
 fn list(call: &Invocation<'_>) -> CommandResult {
@@ -165,7 +178,7 @@ fn list(call: &Invocation<'_>) -> CommandResult {
     let windows = recovery_windows(&BackupFolder::read(dir)?.files);
     if windows.is_empty() {
         return Err(format!(
-            "Error reading the backup: {dir} has no archive (.snap) with its context file (.ctx)"
+            "Error reading the backup: {dir} has no snapshot file (.snap) with its context file (.ctx)"
         ));
     }
     let follows_gap = |at: usize, window: &RecoveryWindow| {
@@ -401,5 +414,27 @@ pub(super) fn target(args: &Args) -> Result<RecoveryTarget, String> {
         (Some(time), None) => Ok(RecoveryTarget::Time(time.resolve(Tokio::wall()))),
         (None, Some(index)) => Ok(RecoveryTarget::Index(index)),
         (None, None) => Ok(RecoveryTarget::Latest),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::original_of;
+
+    #[test]
+    fn a_renamed_file_is_recognised() {
+        let stem = "c19c36e4ca0eb30f-0-ac2d32af-000000000010-000000000011-20270102T183406.268Z";
+        let name = format!("{stem}.log");
+
+        for renamed in [
+            format!("{name}.gz"),
+            format!("{stem} (1).log"),
+            name.to_uppercase(),
+            name.to_lowercase(),
+        ] {
+            assert_eq!(original_of(&renamed).unwrap().to_string(), name);
+        }
+        assert_eq!(original_of(&format!("{name}{}", super::UNSHIPPED)), None);
+        assert_eq!(original_of("notes.log"), None);
     }
 }

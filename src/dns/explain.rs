@@ -58,7 +58,11 @@ pub(super) fn explain(
         (_, LookupResult::Rows { .. } | LookupResult::Executed { .. })
             if rcode == Rcode::NxDomain =>
         {
-            of_none(query, why)
+            let explained = of_none(query, why);
+            if explained.is_some() && query.settings.has_acls && query.instances().is_empty() {
+                why.push_str(", or the DNS token may not read it");
+            }
+            explained
         }
         (_, LookupResult::Rows { .. } | LookupResult::Executed { .. }) => None,
     };

@@ -37,6 +37,8 @@ pub struct DnsSettings {
     /// Multiplier for SRV weights, saturating at 65535. HAProxy divides weights by 256, so a factor of 256 preserves
     /// Consul's default weight of 1.
     pub weight_factor: u16,
+    /// Whether ACLs may hide what is registered.
+    pub has_acls: bool,
 }
 
 /// Whether names outside our zones are forwarded.
@@ -192,6 +194,7 @@ impl DnsSettings {
             soa: Soa::default(),
             recursion: Recursion::Refused,
             weight_factor: 1,
+            has_acls: false,
         }
     }
 

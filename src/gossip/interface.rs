@@ -1,11 +1,13 @@
 //! Inputs and outputs of the gossip state machine.
 
+use super::join_failure::JoinFailureKind;
 use super::member::{IdentityConflict, MemberEvent, Tags};
 use super::question::{Question, QuestionReply, QuestionResult, QuestionSpec};
 use super::user_event::UserEvent;
 use bytes::Bytes;
 use muster_config::GossipTuning;
 use muster_model::{Datacenter, NodeName};
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -81,6 +83,12 @@ pub enum StreamEvent {
     /// The stream ended, or connecting failed.
     Closed {
         /// Why, for the operator.
+        reason: String,
+    },
+    /// The stream ended for a cause that the driver knows.
+    #[doc(hidden)]
+    Failed {
+        kind: JoinFailureKind,
         reason: String,
     },
 }
@@ -222,6 +230,9 @@ pub enum GossipOutput {
         contacted: usize,
         /// The addresses that failed, with reasons.
         failures: Vec<(SocketAddr, String)>,
+        /// The kinds of the failures of addresses that were dialled.
+        #[doc(hidden)]
+        kinds: BTreeMap<SocketAddr, JoinFailureKind>,
         /// Whether one failed because another member has this node's name.
         has_name_conflict: bool,
     },

@@ -1,4 +1,5 @@
-//! The kinds of failed joins. A peer of any release gives its reason as text, so that is read here, and nowhere else.
+//! The kinds of failed joins. Local errors carry their kind. The protocol has only text for a refusal, so the phrases
+//! below are part of the wire format, and are read nowhere else.
 
 /// Why a join has failed. Of several failures, the one that comes first here says the most.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -27,7 +28,7 @@ pub enum JoinFailureKind {
     Other,
 }
 
-const PHRASES: [(&str, JoinFailureKind); 13] = [
+const PHRASES: [(&str, JoinFailureKind); 10] = [
     ("members, its limit", JoinFailureKind::PoolFull),
     ("wrong datacenter", JoinFailureKind::OtherDatacenter),
     ("is taken", JoinFailureKind::NameTaken),
@@ -40,18 +41,12 @@ const PHRASES: [(&str, JoinFailureKind); 13] = [
     ),
     ("speaks gossip versions", JoinFailureKind::OtherVersions),
     ("decrypt", JoinFailureKind::OtherKey),
-    ("encryption is not configured", JoinFailureKind::NoKey),
-    ("onnection refused", JoinFailureKind::ConnectionRefused),
-    ("a frame of", JoinFailureKind::NoGossipPort),
-    (
-        "closed by the other side",
-        JoinFailureKind::ConnectionClosed,
-    ),
+    ("encryption is not configured", JoinFailureKind::OtherKey),
 ];
 
 impl JoinFailureKind {
-    /// The kind of the reason with which one gossip stream has ended.
-    pub fn of_reason(reason: &str) -> JoinFailureKind {
+    /// The kind of a refusal, as it travels between agents.
+    pub(crate) fn of_refusal(reason: &str) -> JoinFailureKind {
         let known = PHRASES
             .into_iter()
             .find(|(phrase, _)| reason.contains(phrase));
@@ -99,7 +94,7 @@ mod tests {
             (JoinRefusal::Conflict(taken), Kind::NameTaken),
             (JoinRefusal::NameHash { name: name() }, Kind::Other),
         ] {
-            assert_eq!(Kind::of_reason(&refusal.to_string()), kind, "{refusal}");
+            assert_eq!(Kind::of_refusal(&refusal.to_string()), kind, "{refusal}");
         }
     }
 }

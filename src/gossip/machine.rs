@@ -11,6 +11,7 @@ use super::intents::Intents;
 pub use super::interface::{
     Clocks, GossipInput, GossipOutput, GossipSetup, Prune, RejoinKind, StreamEvent, StreamId,
 };
+use super::join_failure::JoinFailureKind;
 use super::lamport::Lamport;
 use super::leave::LeaveProgress;
 use super::member::{Member, Profile, Versions};
@@ -282,7 +283,10 @@ impl Gossip {
         match event {
             StreamEvent::Opened => self.stream_opened(now, id),
             StreamEvent::Refused { reason } => self.stream_refused(now, id, &reason),
-            StreamEvent::Closed { reason } => self.stream_lost(now, id, &reason),
+            StreamEvent::Closed { reason } => {
+                self.stream_lost(now, id, JoinFailureKind::Other, &reason)
+            }
+            StreamEvent::Failed { kind, reason } => self.stream_lost(now, id, kind, &reason),
             StreamEvent::Frame(bytes) => self.receive_frame(now, id, &bytes),
         }
     }

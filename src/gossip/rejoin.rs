@@ -3,6 +3,7 @@
 
 use super::frame::LastingCondition;
 use super::intents::RecentIntent;
+use super::join_failure::JoinFailureKind;
 use super::machine::{Gossip, GossipOutput};
 use super::sync::StreamPurpose;
 use super::table::{MemberSlot, SlotId};
@@ -46,6 +47,7 @@ struct Join {
     pending: BTreeSet<SocketAddr>,
     contacted: usize,
     failures: Vec<(SocketAddr, String)>,
+    kinds: BTreeMap<SocketAddr, JoinFailureKind>,
     has_name_conflict: bool,
 }
 
@@ -132,7 +134,7 @@ impl Gossip {
         &mut self,
         ticket: u64,
         addr: SocketAddr,
-        outcome: Result<(), String>,
+        outcome: Result<(), (JoinFailureKind, &str)>,
     ) {
         let Some(join) = self.rejoin.joins.get_mut(&ticket) else {
             return;
@@ -140,7 +142,10 @@ impl Gossip {
         if join.pending.remove(&addr) {
             match outcome {
                 Ok(()) => join.contacted += 1,
-                Err(reason) => join.failures.push((addr, reason)),
+                Err((kind, reason)) => {
+                    join.failures.push((addr, reason.to_owned()));
+                    join.kinds.insert(addr, kind);
+                }
             }
         }
         self.settle_join(ticket);
@@ -161,6 +166,7 @@ impl Gossip {
                 contacted: join.contacted,
                 has_name_conflict: join.has_name_conflict,
                 failures,
+                kinds: join.kinds,
             });
         }
     }

@@ -22,6 +22,7 @@ use super::clones::HAS_LEFT;
 use super::difference::TableDifference;
 use super::envelope::SenderLabel;
 use super::frame::{self, BucketDigests, MemberRow, SyncFrame, SyncOpening};
+use super::join_failure::JoinFailureKind;
 use super::machine::{Gossip, GossipOutput, StreamId};
 use super::member::{IdentityConflict, JoinRefusal, MAX_TAG_BYTES, Profile, Versions};
 use super::merge::Announcement;
@@ -369,7 +370,7 @@ impl Gossip {
             .sessions
             .get(&id)
             .and_then(|session| session.purpose.clone());
-        self.stream_lost(now, id, reason);
+        self.stream_lost(now, id, JoinFailureKind::ConnectionRefused, reason);
         // A refused connection proves that the process is gone, so its name may be reassigned. A timeout could be a
         // partition.
         if let Some(StreamPurpose::AskHolder { name, addr }) = purpose {
@@ -378,14 +379,20 @@ impl Gossip {
     }
 
     /// Handles a stream that failed, or that the peer closed early.
-    pub(super) fn stream_lost(&mut self, now: Instant, id: StreamId, reason: &str) {
+    pub(super) fn stream_lost(
+        &mut self,
+        now: Instant,
+        id: StreamId,
+        kind: JoinFailureKind,
+        reason: &str,
+    ) {
         let Some(session) = self.syncs.remove(id) else {
             return;
         };
         if let Some(StreamPurpose::AskHolder { name, addr }) = &session.purpose {
             self.holder_is_silent(now, name, *addr);
         }
-        self.conclude(session, Err(reason));
+        self.conclude(session, Err((kind, reason)));
     }
 
     pub(super) fn abandon_all_streams(&mut self, reason: &str) {
@@ -396,9 +403,18 @@ impl Gossip {
 
     /// Closes a stream that is no longer needed.
     pub(super) fn abandon_stream(&mut self, id: StreamId, reason: &str) {
+        self.fail_stream(id, JoinFailureKind::Other, reason);
+    }
+
+    /// Closes a stream after one side has refused the other.
+    fn close_refused(&mut self, id: StreamId, refusal: &str) {
+        self.fail_stream(id, JoinFailureKind::of_refusal(refusal), refusal);
+    }
+
+    fn fail_stream(&mut self, id: StreamId, kind: JoinFailureKind, reason: &str) {
         if let Some(session) = self.syncs.remove(id) {
             self.output(GossipOutput::StreamClose { id });
-            self.conclude(session, Err(reason));
+            self.conclude(session, Err((kind, reason)));
         }
     }
 
@@ -409,12 +425,12 @@ impl Gossip {
         }
     }
 
-    fn conclude(&mut self, session: SyncSession, outcome: Result<(), &str>) {
+    fn conclude(&mut self, session: SyncSession, outcome: Result<(), (JoinFailureKind, &str)>) {
         let failed = u64::from(outcome.is_err());
         match session.purpose {
             Some(StreamPurpose::Join { ticket, addr }) => {
                 self.stats.syncs_failed += failed;
-                self.join_outcome(ticket, addr, outcome.map_err(str::to_owned));
+                self.join_outcome(ticket, addr, outcome);
             }
             Some(StreamPurpose::Sync | StreamPurpose::Rejoin) => self.stats.syncs_failed += failed,
             Some(
@@ -467,7 +483,7 @@ impl Gossip {
                     reason: reason.clone(),
                 },
             );
-            return self.abandon_stream(id, &reason);
+            return self.close_refused(id, &reason);
         }
 
         match frame {
@@ -578,13 +594,13 @@ impl Gossip {
                 {
                     self.succeed_original(now);
                 }
-                self.abandon_stream(id, &reason)
+                self.close_refused(id, &reason)
             }
             (SyncStage::Asked { .. }, SyncFrame::NameTaken { reason }) => {
                 if let Some(StreamPurpose::Join { ticket, .. }) = purpose {
                     self.rejoin.note_name_conflict(ticket);
                 }
-                self.abandon_stream(id, &reason)
+                self.close_refused(id, &reason)
             }
             (SyncStage::Asked { .. }, SyncFrame::Buckets { from, sums })
                 if sums.len() == BUCKETS =>
@@ -601,7 +617,7 @@ impl Gossip {
                     .find(|row| row.profile.name == peer)
                     .map(|row| self.vet_pool(&row.profile))
                 {
-                    return self.abandon_stream(id, &refusal.to_string());
+                    return self.close_refused(id, &refusal.to_string());
                 }
                 self.handle_rows(now, rows, &peer);
                 // Rows may span several frames; only the last lists the rows that the listener wants.

@@ -65,7 +65,7 @@ pub(super) async fn run<R: Runtime>(queue: Arc<Queue>, side: Arc<PoolSide>, peer
     let mut departures = side.guard.watch_departures();
     let opened = match timeout::<R, _>(side.limits.dial, open::<R>(&side, peer)).await {
         Ok(opened) => opened,
-        Err(elapsed) => Err(Cause::Dial(elapsed.to_string())),
+        Err(_) => Err(Cause::dial_timeout()),
     };
     match opened {
         Ok(wire) => {

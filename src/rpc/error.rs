@@ -46,6 +46,21 @@ pub enum Cause {
     Closed,
 }
 
+/// The released API has no variant for it.
+const DIAL_TIMEOUT: &str = "deadline elapsed";
+
+impl Cause {
+    pub(crate) fn dial_timeout() -> Cause {
+        Cause::Dial(DIAL_TIMEOUT.to_owned())
+    }
+
+    /// Whether nothing has arrived in time, not even an error.
+    #[doc(hidden)]
+    pub fn is_timeout(&self) -> bool {
+        matches!(self, Cause::Silent | Cause::Patience) || *self == Cause::dial_timeout()
+    }
+}
+
 impl fmt::Display for Cause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

@@ -80,9 +80,9 @@ impl JoinRefused {
         JoinRefused(message, obstacle, JoinFailure { kind, attempt })
     }
 
-    /// Whether a host refused the connection.
-    fn met_closed_port(&self) -> bool {
-        self.0.to_ascii_lowercase().contains("connection refused")
+    /// The kind of the failure that says the most.
+    pub(super) fn kind(&self) -> JoinFailureKind {
+        self.2.kind
     }
 }
 
@@ -382,7 +382,7 @@ impl<R: Runtime> Agent<R> {
                     return true;
                 }
                 Err(why)
-                    if why.met_closed_port()
+                    if why.kind() == JoinFailureKind::ConnectionRefused
                         && !targets.hosts.is_empty()
                         && R::now().since(began) < OTHERS_START
                         && pool == PoolKind::Lan =>
@@ -566,7 +566,11 @@ async fn join_addrs<R: Runtime>(
         JoinObstacle::Other
     };
     let attempts = others.reasons.iter().map(|(addr, reason)| JoinFailure {
-        kind: JoinFailureKind::of_reason(reason),
+        kind: others
+            .kinds
+            .get(addr)
+            .copied()
+            .unwrap_or(JoinFailureKind::Other),
         attempt: Some(format!("Failed to join {addr}: {reason}")),
     });
     let clearest = attempts.min_by_key(|it| it.kind).unwrap_or(JoinFailure {

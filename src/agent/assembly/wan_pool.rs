@@ -12,7 +12,8 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use muster_config::{Config, JoinEntry};
 use muster_gossip::{
-    CLUSTER_TAG, Member, MemberStatus, Prune, QuestionReply, Scope, Tags, UserEvent,
+    CLUSTER_TAG, JoinFailureKind, Member, MemberStatus, Prune, QuestionReply, Scope, Tags,
+    UserEvent,
 };
 use muster_logic::federation::{KnownServers, SECONDARY_TAG, WanServer};
 use muster_logic::reconcile::WAN_ADDR_TAG;
@@ -469,11 +470,11 @@ fn wan_address(member: &Member) -> Option<SocketAddr> {
 }
 
 fn with_hint(mut refused: JoinRefused) -> JoinRefused {
-    let hint = match refused.0.to_lowercase() {
-        text if text.contains("connection refused") => {
+    let hint = match refused.kind() {
+        JoinFailureKind::ConnectionRefused => {
             "nothing listens there: the server is down, or it is a client agent, which has no WAN port"
         }
-        text if text.contains("a frame of") || text.contains("closed by the other side") => {
+        JoinFailureKind::NoGossipPort | JoinFailureKind::ConnectionClosed => {
             "that may be no WAN port: give the server's ports.serf_wan (default: 8302)"
         }
         _ => "",

@@ -108,6 +108,7 @@ impl ConfiguredDns {
                 Recursion::Offered
             },
             weight_factor: dns.srv_weight_factor,
+            has_acls: started.acl.enabled,
             ..DnsSettings::new(
                 Domain::parse(&started.dns.domain)?,
                 alt_domain,

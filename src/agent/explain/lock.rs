@@ -36,7 +36,15 @@ impl<R: Runtime> Collector<'_, R> {
                     .server("the lock-delay", ServerTopic::Lock(key.clone()))
                     .await
                     .lock;
+                let query = Query::KvHistory {
+                    key: Key::from(key.as_str()),
+                };
+                let history = match self.read("the key's history", query).await {
+                    Some(Rows::Changes { changes, .. }) => changes,
+                    _ => Vec::new(),
+                };
                 found.push(LockEvidence {
+                    history,
                     key,
                     entry,
                     timers,
@@ -55,6 +63,7 @@ impl<R: Runtime> Collector<'_, R> {
             (
                 is_held || one.timers.is_some_and(|timers| timers.is_delayed),
                 one.entry.is_some(),
+                !one.history.is_empty(),
             )
         };
         let mut evidence = found.into_iter().max_by_key(relevance).unwrap_or_default();
@@ -69,17 +78,6 @@ impl<R: Runtime> Collector<'_, R> {
                 return Ok(undecided(given));
             };
             evidence.sessions = sessions;
-        }
-        if let Some(Rows::Changes { changes, .. }) = self
-            .read(
-                "the key's history",
-                Query::KvHistory {
-                    key: Key::from(evidence.key.as_str()),
-                },
-            )
-            .await
-        {
-            evidence.history = changes;
         }
         if evidence.entry.is_none() {
             evidence.others = self.similar_keys(&given).await;

@@ -10,13 +10,13 @@ use muster_api::explain::LoadCounters;
 use muster_api::metrics::{Metric, Reading};
 use muster_gossip::MemberStatus;
 use muster_logic::explain::{
-    Inquiry, JournalRequest, LockTimers, RaftOpinion, SLOW_LINK, ServerEvidence, ServerVitals,
-    release_of,
+    CallFailureKind, Inquiry, JournalRequest, LockTimers, RaftOpinion, SLOW_LINK, ServerEvidence,
+    ServerVitals, release_of,
 };
 use muster_logic::federation::NoRoute;
 use muster_model::{NodeId, Requester, Secret};
 use muster_raft::Raft;
-use muster_rpc::{CallError, Method};
+use muster_rpc::{CallError, Cause, Method};
 use muster_runtime::{Runtime, timeout};
 use muster_state::nodes::fold;
 use muster_state::timers::Timer;
@@ -45,6 +45,34 @@ pub(super) enum ServerTopic {
     Echo(String),
 }
 
+/// Why a server has not answered.
+struct ServerCallError {
+    kind: CallFailureKind,
+    text: String,
+}
+
+impl ServerCallError {
+    fn of(error: CallError) -> ServerCallError {
+        let cause = match error {
+            CallError::NotSent(cause) | CallError::Unknown(cause) => cause,
+            CallError::Refused(text) => return ServerCallError::rejected(text),
+        };
+        let kind = match &cause {
+            Cause::Tls(_) => CallFailureKind::TlsHandshake,
+            Cause::Hello(_) => CallFailureKind::Rejected,
+            cause if cause.is_timeout() => CallFailureKind::Timeout,
+            _ => CallFailureKind::Other,
+        };
+        let text = cause.to_string();
+        ServerCallError { kind, text }
+    }
+
+    fn rejected(text: String) -> ServerCallError {
+        let kind = CallFailureKind::Rejected;
+        ServerCallError { kind, text }
+    }
+}
+
 impl<R: Runtime> Explainer<'_, R> {
     fn round_trips(&self, count: u32) -> Duration {
         self.config.raft.max_round_trip() * count + Duration::from_millis(100)
@@ -64,18 +92,21 @@ impl<R: Runtime> Explainer<'_, R> {
         method: Method,
         body: Bytes,
         limit: Duration,
-    ) -> Result<Bytes, String> {
+    ) -> Result<Bytes, ServerCallError> {
         match timeout::<R, _>(limit, self.router.rpc_pool().call(to, method, body, limit)).await {
-            Ok(Ok(reply)) => Ok(reply),
-            Ok(Err(CallError::NotSent(cause) | CallError::Unknown(cause))) => {
-                Err(cause.to_string())
-            }
-            Ok(Err(CallError::Refused(text))) => Err(text),
-            Err(_) => Err(format!("no response within {limit:?}")),
+            Ok(reply) => reply.map_err(ServerCallError::of),
+            Err(_) => Err(ServerCallError {
+                kind: CallFailureKind::Timeout,
+                text: format!("no response within {limit:?}"),
+            }),
         }
     }
 
-    async fn peers_at(&self, to: SocketAddr, limit: Duration) -> Result<RaftPeers, String> {
+    async fn peers_at(
+        &self,
+        to: SocketAddr,
+        limit: Duration,
+    ) -> Result<RaftPeers, ServerCallError> {
         if self.is_own_address(to) {
             return Ok(self.router.peers_here());
         }
@@ -85,7 +116,9 @@ impl<R: Runtime> Explainer<'_, R> {
                 .await?,
         ) {
             Ok(AgentResponse::Peers(peers)) => Ok(peers),
-            _ => Err("response of another kind".to_owned()),
+            _ => Err(ServerCallError::rejected(
+                "response of another kind".to_owned(),
+            )),
         }
     }
 
@@ -105,10 +138,10 @@ impl<R: Runtime> Explainer<'_, R> {
             Bytes::from(serde_json::to_vec(&(token, topic)).map_err(|error| error.to_string())?);
         let reply = match self.is_own_address(to) {
             true => self.answer_vitals_rpc(body).await?,
-            false => {
-                self.call_server(to, wire::SERVER_VITALS, body, limit)
-                    .await?
-            }
+            false => self
+                .call_server(to, wire::SERVER_VITALS, body, limit)
+                .await
+                .map_err(|error| error.text)?,
         };
         serde_json::from_slice(&reply).map_err(|error| error.to_string())
     }
@@ -200,7 +233,8 @@ impl<R: Runtime> Explainer<'_, R> {
                     })
                     .ok()
             });
-            let opinion = peers.map(|peers| {
+            let failure = peers.as_ref().err().map(|error| error.kind);
+            let opinion = peers.map_err(|error| error.text).map(|peers| {
                 let voters = peers.voters.iter().map(|(id, _)| *id).collect();
                 let opinion = RaftOpinion {
                     leader: peers.leader.map(|leader| leader.id),
@@ -227,6 +261,7 @@ impl<R: Runtime> Explainer<'_, R> {
                 is_alive,
                 expect: server.expect,
                 opinion,
+                failure: failure.unwrap_or_default(),
                 vitals,
             });
         }
@@ -244,6 +279,7 @@ impl<R: Runtime> Explainer<'_, R> {
                     is_alive: false,
                     expect: 0,
                     opinion,
+                    failure: CallFailureKind::Other,
                     vitals: None,
                 });
             }
@@ -338,7 +374,8 @@ impl<R: Runtime> Explainer<'_, R> {
                         serde_json::to_vec(&(token, topic)).map_err(|error| error.to_string())?;
                     return self
                         .call_server(leader, wire::SERVER_VITALS, body.into(), limit)
-                        .await;
+                        .await
+                        .map_err(|error| error.text);
                 }
                 ServerTopic::Echo(_) => {}
                 ServerTopic::Journal(request) => {
@@ -498,8 +535,8 @@ impl<R: Runtime> Explainer<'_, R> {
             } else {
                 deadline.since(sent)
             };
-            if let Err(why) = self.peers_at(to, limit).await {
-                return least.ok_or(why);
+            if let Err(error) = self.peers_at(to, limit).await {
+                return least.ok_or(error.text);
             }
             least = least.into_iter().chain([R::now().since(sent)]).min();
             if least < Some(SLOW_LINK) {

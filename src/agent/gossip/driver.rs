@@ -161,9 +161,12 @@ impl<R: Runtime> Driver<R> {
         while let Some(StreamNotice { id, event, writer }) = next {
             match (&event, writer) {
                 (_, Some(writer)) => drop(self.streams.insert(id, writer)),
-                (StreamEvent::Closed { .. } | StreamEvent::Refused { .. }, None) => {
-                    drop(self.streams.remove(&id))
-                }
+                (
+                    StreamEvent::Closed { .. }
+                    | StreamEvent::Refused { .. }
+                    | StreamEvent::Failed { .. },
+                    None,
+                ) => drop(self.streams.remove(&id)),
                 (StreamEvent::Opened | StreamEvent::Frame(_), None) => {}
             }
             self.feed(GossipInput::Stream { id, event }).await;
@@ -317,10 +320,12 @@ impl<R: Runtime> Driver<R> {
                 ticket,
                 contacted,
                 failures,
+                kinds,
                 has_name_conflict,
             } => {
                 let others = JoinError {
                     reasons: failures,
+                    kinds,
                     has_name_conflict,
                 };
                 self.joined(ticket, contacted, others);

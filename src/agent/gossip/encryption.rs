@@ -4,6 +4,7 @@ use crate::support::file_sum;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use muster_config::GossipEncryption;
+use muster_gossip::JoinFailureKind;
 use muster_gossip::{Keyring, KeyringChange, KeyringError, SealNonce, UnopenedError, is_sealed};
 use muster_model::simulation::is_planted;
 use muster_model::{GossipKey, Instant};
@@ -158,6 +159,14 @@ impl<R: Runtime> PoolEncryption<R> {
                 Err(UnopenedError::Clear) if self.takes_clear => Ok(bytes),
                 Err(error) => Err(error.to_string()),
             },
+        }
+    }
+
+    /// What it means for a join that [`incoming`](Self::incoming) has rejected a message.
+    pub(super) fn kind_of_rejection(&self) -> JoinFailureKind {
+        match self.ring {
+            Some(_) => JoinFailureKind::OtherKey,
+            None => JoinFailureKind::NoKey,
         }
     }
 
@@ -363,6 +372,17 @@ mod tests {
 
     fn in_memory(setup: &GossipEncryption) -> PoolEncryption<Tokio> {
         Tokio::block_on(PoolEncryption::open(setup, None)).unwrap()
+    }
+
+    #[test]
+    fn one_undecrypted_message_is_no_finding_and_two_are() {
+        let pool = in_memory(&setup(Some(1)));
+        let from = ([127, 0, 0, 1], 8301).into();
+
+        pool.complain(from, "no key");
+        assert!(!pool.has_recent_unopened());
+        pool.complain(from, "no key");
+        assert!(pool.has_recent_unopened());
     }
 
     const HELLO: Bytes = Bytes::from_static(b"\0hello");

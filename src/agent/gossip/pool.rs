@@ -7,8 +7,8 @@ use super::query_replies::{QueryReplies, ReplySender, asker};
 use arc_swap::ArcSwap;
 use muster_api::metrics::Metric;
 use muster_gossip::{
-    ClustersByServer, Member, MemberList, Question, QuestionReply, QuestionSpec, Stats, Tags,
-    UserEvent,
+    ClustersByServer, JoinFailureKind, Member, MemberList, Question, QuestionReply, QuestionSpec,
+    Stats, Tags, UserEvent,
 };
 use muster_model::{Coordinate, NodeName};
 use muster_runtime::{Incidents, Runtime, watch};
@@ -96,6 +96,9 @@ pub use muster_gossip::Prune;
 pub struct JoinError {
     /// Each address tried and why it failed.
     pub reasons: Vec<(SocketAddr, String)>,
+    /// The kinds of the failures of addresses that were dialled.
+    #[doc(hidden)]
+    pub kinds: BTreeMap<SocketAddr, JoinFailureKind>,
     /// Whether one failed because another member has this node's name.
     pub has_name_conflict: bool,
 }
@@ -225,6 +228,7 @@ impl<R: Runtime> GossipPool<R> {
         let addrs = addrs.to_vec();
         let stopped = || JoinError {
             has_name_conflict: false,
+            kinds: BTreeMap::new(),
             reasons: addrs
                 .iter()
                 .map(|a| (*a, "the gossip pool is stopped".to_owned()))

@@ -4,7 +4,7 @@ use super::encryption::PoolEncryption;
 use super::wire::{take_frame, write_frame};
 use bytes::{Bytes, BytesMut};
 use muster_gossip::frame::{SyncFrame, encode};
-use muster_gossip::{MAX_ACCEPTED, MAX_FRAMES_AT_ONCE, StreamEvent, StreamId};
+use muster_gossip::{JoinFailureKind, MAX_ACCEPTED, MAX_FRAMES_AT_ONCE, StreamEvent, StreamId};
 use muster_runtime::{Runtime, TcpListener, TcpStream, sleep, timeout};
 use std::io;
 use std::net::SocketAddr;
@@ -177,8 +177,14 @@ async fn converse<R: Runtime>(
     mut stream: R::TcpStream,
     mut outgoing: mpsc::Receiver<Bytes>,
 ) {
+    let timed_out = || (JoinFailureKind::Other, "i/o timeout".to_owned());
+    let closed = || {
+        let reason = "connection closed by the other side".to_owned();
+        (JoinFailureKind::ConnectionClosed, reason)
+    };
+
     let mut arrived = BytesMut::new();
-    let reason = loop {
+    let (kind, reason) = loop {
         match take_frame(&mut arrived) {
             Ok(Some(frame)) => match line.encryption.incoming(frame) {
                 Ok(frame) => {
@@ -190,19 +196,19 @@ async fn converse<R: Runtime>(
                     if matches!(id, StreamId::Accepted(_)) {
                         turn_away(&line, &mut stream, &why).await;
                     }
-                    break why;
+                    break (line.encryption.kind_of_rejection(), why);
                 }
             },
             Ok(None) => {}
-            Err(reason) => break reason,
+            Err(reason) => break (JoinFailureKind::NoGossipPort, reason),
         }
         tokio::select! {
             biased;
             frame = outgoing.recv() => match frame {
                 Some(frame) => match timeout::<R, _>(line.tcp_timeout, write_frame(&mut stream, &line.encryption.outgoing(&frame))).await {
                     Ok(Ok(())) => {}
-                    Ok(Err(error)) => break error.to_string(),
-                    Err(_) => break "i/o timeout".to_owned(),
+                    Ok(Err(error)) => break (JoinFailureKind::Other, error.to_string()),
+                    Err(_) => break timed_out(),
                 },
                 None => {
                     let _lost_either_way = timeout::<R, _>(line.tcp_timeout, stream.shutdown()).await;
@@ -210,14 +216,14 @@ async fn converse<R: Runtime>(
                 }
             },
             read = timeout::<R, _>(line.tcp_timeout, stream.read_buf(&mut arrived)) => match read {
-                Ok(Ok(0)) => break "connection closed by the other side".to_owned(),
+                Ok(Ok(0)) => break closed(),
                 Ok(Ok(_)) => {}
-                Ok(Err(error)) => break error.to_string(),
-                Err(_) => break "i/o timeout".to_owned(),
+                Ok(Err(error)) => break (JoinFailureKind::Other, error.to_string()),
+                Err(_) => break timed_out(),
             },
         }
     };
-    line.tell(id, StreamEvent::Closed { reason }).await;
+    line.tell(id, StreamEvent::Failed { kind, reason }).await;
 }
 
 /// Replies to a peer with the wrong key, or with none. It cannot decrypt the reply, but can tell what is wrong, so both

@@ -310,6 +310,15 @@ mod tests {
     }
 
     #[test]
+    fn a_file_that_a_wrong_clock_has_named_is_rotated_on_time() {
+        let dir = dir("future");
+        log(&dir, None, &[(1_000_000, "a\n")]);
+
+        log(&dir, None, &[(100, "\n"), (161, "c")]);
+        assert_eq!(contents(&dir), ["a\n\n", "c", "c"]);
+    }
+
+    #[test]
     fn a_restart_loop_rotates_and_removes_nothing() {
         let dir = dir("restarts");
         log(&dir, Some(1), &[(100, "old\n"), (101, "a")]);

@@ -109,6 +109,16 @@ fn option(response: &Received, code: u16) -> Option<Vec<u8>> {
 }
 
 #[test]
+fn with_acls_an_empty_answer_does_not_claim_absence() {
+    let mut world = World::new();
+    world.settings.has_acls = true;
+
+    let response = world.ask_so("web.service.consul", RecordType::A, EDNS);
+    let why = "no instance of web is registered, or the DNS token may not read it";
+    assert_eq!(reason(&response), Some((0, why.to_owned())));
+}
+
+#[test]
 fn an_empty_answer_says_why() {
     let mut world = World::new();
     world.node("n1", "10.0.0.1", &[]);

@@ -291,6 +291,7 @@ impl BackupPlanner {
             has_backup: self.age(now).is_some(),
             age: self.age(now).unwrap_or(now.since(self.started)),
             log_interval: self.settings.log_interval,
+            has_lost_files: lost.is_some() && gaps.len() == 1,
             gaps: gaps.len(),
             last_gap: gaps.last().copied(),
             unshipped: survey.unshipped.len(),

@@ -172,6 +172,13 @@ fn neither_a_clock_step_nor_a_restart_makes_the_backup_look_fresh() {
         None,
         "the name is from the future"
     );
+    server.round += 3_600 / LOG_INTERVAL;
+    server.survey();
+    assert_eq!(
+        server.planner.age(server.now()),
+        None,
+        "the clock has reached that name"
+    );
 
     let mut server = BackedUpServer::after(2, settings());
     server.round += 6;
@@ -265,4 +272,5 @@ fn an_emptied_directory_is_a_gap() {
 
     server.run(1);
     assert_eq!((server.windows(), server.vitals().gaps), (vec![(4, 4)], 1));
+    assert!(server.planner.vitals(server.now()).has_lost_files);
 }

@@ -110,8 +110,13 @@ impl Inquiry {
             } else {
                 Severity::Ok
             };
+            let cause = if backup.has_lost_files {
+                " Its files disappeared: backup.dir was emptied, replaced or unmounted, or its snapshot files were removed."
+            } else {
+                ""
+            };
             let summary = format!(
-                "The backup of {name} has {}. The last is from {} to {}.",
+                "The backup of {name} has {}. The last is from {} to {}.{cause}",
                 counted(backup.gaps, "gap"),
                 rfc3339(from),
                 rfc3339(to)

@@ -63,7 +63,23 @@ pub struct ServerEvidence {
     pub expect: u32,
     /// Or why it did not respond.
     pub opinion: Result<RaftOpinion, String>,
+    /// The kind of the error in `opinion`.
+    #[doc(hidden)]
+    pub failure: CallFailureKind,
     pub vitals: Option<ServerVitals>,
+}
+
+/// How an RPC to a server has failed.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[doc(hidden)]
+pub enum CallFailureKind {
+    TlsHandshake,
+    /// It has answered with an error.
+    Rejected,
+    /// Neither a response nor an error has arrived.
+    Timeout,
+    #[default]
+    Other,
 }
 
 /// The leader and the voters, as one server knows them.
@@ -109,9 +125,9 @@ impl ServerEvidence {
 
     /// Whether it responds, but cannot acknowledge a write in time.
     fn is_stalled(&self) -> bool {
-        self.vitals
-            .as_ref()
-            .is_some_and(|vitals| vitals.behind.max(vitals.pending_fsync) > Some(MAX_BEHIND))
+        self.vitals.as_ref().is_some_and(|vitals| {
+            vitals.lacks_space || vitals.behind.max(vitals.pending_fsync) > Some(MAX_BEHIND)
+        })
     }
 }
 
@@ -424,16 +440,27 @@ impl Inquiry {
             } else {
                 "It has failed in gossip too"
             };
-            let advice = if why.contains("certificate") || why.contains("tls:") {
-                "It runs, but the TLS handshake fails. Check the certificates, the CA and the clocks on both sides.".to_owned()
-            } else if why.contains("silent") {
-                format!(
-                    "Check whether its process or host is frozen, or a firewall drops its packets. If it is gone for good, run 'muster force-leave {}'.",
-                    argument(name)
-                )
+            let check = match server.failure {
+                CallFailureKind::TlsHandshake => {
+                    "It runs, but the TLS handshake fails. Check the certificates, the CA and the clocks on both sides."
+                }
+                CallFailureKind::Rejected => {
+                    "Something answers at its RPC port, and rejects this agent. Correct what the error names."
+                }
+                CallFailureKind::Timeout => {
+                    "Check whether its host is down, its process is frozen, or a firewall drops its packets."
+                }
+                CallFailureKind::Other => "Start it, or check its RPC port.",
+            };
+            let has_answered = matches!(
+                server.failure,
+                CallFailureKind::TlsHandshake | CallFailureKind::Rejected
+            );
+            let advice = if has_answered {
+                check.to_owned()
             } else {
                 format!(
-                    "Start it, or check its RPC port. If it is gone for good, run 'muster force-leave {}'.",
+                    "{check} If it is gone for good, run 'muster force-leave {}'.",
                     argument(name)
                 )
             };
@@ -489,7 +516,12 @@ impl Inquiry {
                 .fsync
                 .max(vitals.pending_fsync)
                 .is_some_and(|it| it < SLOW_DISK);
-            let (cause, advice) = if has_fast_disk {
+            let (cause, advice) = if vitals.lacks_space {
+                (
+                    ", and its disk is full",
+                    "Free space on the disk with data_dir.",
+                )
+            } else if has_fast_disk {
                 (
                     ", although its disk is fast",
                     "Check the bandwidth of its link to the leader, and its CPU.",
@@ -657,6 +689,7 @@ mod tests {
                 voters,
                 index: 1,
             }),
+            failure: CallFailureKind::Other,
             vitals: Some(ServerVitals::default()),
         }
     }
@@ -710,6 +743,25 @@ mod tests {
         assert!(report(IncidentKind::RecoveryIncomplete, false, 0).is_some());
         assert_eq!(report(IncidentKind::RecoveryIncomplete, false, 60), None);
         assert_eq!(report(IncidentKind::LogReverted, true, 0), None);
+    }
+
+    #[test]
+    fn the_advice_on_an_unreachable_server_ignores_the_text_of_the_error() {
+        let advice = |failure| {
+            let lost = ServerEvidence {
+                opinion: Err("certificate-host is silent".to_owned()),
+                failure,
+                ..server(2, None, &[])
+            };
+            let mut inquiry =
+                Inquiry::new(Timestamp::from_unix_nanos(0), Rights::UNRESTRICTED, &[]);
+            inquiry.explain_leader(&[server(1, None, &[1, 2]), lost], true);
+            format!("{:?}", inquiry.finish().findings)
+        };
+
+        assert!(advice(CallFailureKind::TlsHandshake).contains("the TLS handshake fails"));
+        assert!(advice(CallFailureKind::Timeout).contains("frozen"));
+        assert!(advice(CallFailureKind::Other).contains("Start it"));
     }
 
     #[test]

@@ -109,6 +109,10 @@ impl Inquiry {
         let is_newest = handover.is_none_or(|change| self.lost_lock_at() >= Some(change.index));
         if let Some(loss) = loss.filter(|_| is_newest) {
             self.diagnosis.verdict += &format!(" {loss}");
+        } else if let Some(deletion) = handover.filter(|change| change.after.is_none()) {
+            let age = span(self.now.since(deletion.at));
+            self.diagnosis.verdict +=
+                &format!(" It was deleted {age} ago, while a session held it.");
         }
     }
 

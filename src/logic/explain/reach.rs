@@ -116,7 +116,7 @@ impl Inquiry {
                 listed(over_tcp.iter().map(|it| &it.node))
             );
             self.add(Severity::Warning, "gossip-udp-blocked", summary)
-                .advise("Open the gossip port for UDP in both directions. Ask at a third agent to see which side it is.");
+                .advise("Check that this agent's advertise_addr is an address of its host, and open the gossip port for UDP in both directions. Ask at a third agent to see which side it is.");
         } else {
             let doubt = if self.members.len() == 2 {
                 " No third agent can confirm that, so this agent's own firewall or advertise_addr may be the cause."

@@ -4,6 +4,7 @@ use super::Inquiry;
 use super::words::{argument, counted, excerpt, listed, rfc3339, span};
 use muster_acl::{Resource, Rights};
 use muster_api::explain::{Severity, TimelineEvent};
+use muster_model::SessionId;
 use muster_model::{FormatLevel, IncidentKind, Index, Timestamp};
 use muster_state::State;
 use muster_state::checks::SERF_HEALTH;
@@ -228,11 +229,23 @@ fn describe(entry: &JournalEntry, reads_authors: bool) -> TimelineEvent {
             } else {
                 String::new()
             };
-            let summary = format!(
-                "A session on {node} lost the lock {:?}{more}: {}.",
-                String::from_utf8_lossy(key),
-                end_of_session(cause)
-            );
+
+            // The key of a semaphore's contender is named after its session, and is meant to end with it.
+            let key = String::from_utf8_lossy(key);
+            let contended = key
+                .rsplit_once('/')
+                .filter(|(_, name)| SessionId::parse(name).is_ok());
+            let summary = match (contended, cause) {
+                (Some((prefix, _)), SessionEnd::Destroyed) if *others == 0 => {
+                    format!(
+                        "A session on {node} was destroyed, and so left the semaphore {prefix:?}."
+                    )
+                }
+                _ => format!(
+                    "A session on {node} lost the lock {key:?}{more}: {}.",
+                    end_of_session(cause)
+                ),
+            };
             (LOCK_LOST, Some(node), summary)
         }
         JournalEvent::Restored => (

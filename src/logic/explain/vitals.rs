@@ -226,6 +226,8 @@ pub struct BackupVitals {
     /// The time that its files span and `backup.retain`, if `backup.retain_bytes` has made the first shorter.
     pub shortened: Option<(Duration, Duration)>,
     pub is_dir_url: bool,
+    /// Whether the last gap is from files that something else has removed.
+    pub has_lost_files: bool,
 }
 
 /// What the leader knows of the built-in CA.

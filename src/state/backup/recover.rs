@@ -55,7 +55,7 @@ pub struct RecoveredState {
 #[derive(Debug, thiserror::Error)]
 pub enum RecoveryFailure {
     /// There is no archive to start from.
-    #[error("there is no archive (.snap) with its context file (.ctx) to start from")]
+    #[error("there is no snapshot file (.snap) with its context file (.ctx) to start from")]
     NoArchive,
     /// The target is older than the backup.
     #[error("{target} is before the backup, which begins at {} (index {})", first.first_time.rfc3339(), first.first_index)]
@@ -150,7 +150,7 @@ fn load_archive(name: BackupFile, file: impl Read) -> Result<State, String> {
 
     let id = &reader.meta().id;
     if !id.ends_with(&format!("-{}", name.unix_millis())) {
-        return Err(format!("it holds another archive, with the ID {id:?}"));
+        return Err(format!("it holds another snapshot, with the ID {id:?}"));
     }
     reader.load().map_err(|error| error.to_string())
 }

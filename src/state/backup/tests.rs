@@ -305,7 +305,7 @@ fn an_earlier_archive_or_another_servers_log_makes_up_for_a_damaged_one() {
     server.files.insert(archives[1].to_string(), older);
     let recovered = server.recover(RecoveryTarget::Index(33)).unwrap();
     assert_eq!(recovered.state.kv().len(), 33);
-    assert!(recovered.skipped.concat().contains("another archive"));
+    assert!(recovered.skipped.concat().contains("another snapshot"));
 
     server.files.remove(&archives[0].to_string());
     let error = server.keys_at(RecoveryTarget::Index(33)).unwrap_err();

@@ -116,7 +116,7 @@ impl BackupVerdict {
                     && log.after <= window.last_index
             };
             if !self.windows.iter().any(reaches) {
-                let reason = "no intact archive and logs lead to it".to_owned();
+                let reason = "no intact snapshot file and logs lead to it".to_owned();
                 self.unusable.entry(*log).or_insert(reason);
             }
         }

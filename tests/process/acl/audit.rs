@@ -122,6 +122,8 @@ fn a_line_says_whose_token_it_was_and_secrets_are_not_read_unseen() {
         "GET /v1/acl/tokens",
         "GET /v1/operator/keyring",
         "GET /v1/acl/policies",
+        "GET /v1/query",
+        "GET /v1/query/web/execute",
     ] {
         agent.ask(&secret, line, "");
     }
@@ -137,6 +139,7 @@ fn a_line_says_whose_token_it_was_and_secrets_are_not_read_unseen() {
         [
             "/v1/acl/tokens",
             "/v1/operator/keyring",
+            "/v1/query",
             "/v1/kv/a&token=<hidden>",
             "/v1/kv/"
         ]
@@ -159,6 +162,54 @@ fn a_line_says_whose_token_it_was_and_secrets_are_not_read_unseen() {
     let reader = agent.token(r#"key_prefix "" { policy = "read" }"#);
     let shown = agent.says_to(&reader.secret, "timeline", &["A recursive delete"]);
     assert!(!shown.contains("nightly-deploy"), "{shown}");
+}
+
+#[test]
+fn the_timeline_has_only_the_keyring_requests_that_changed_it() {
+    let site = Site::new("audit-keyring");
+    let [first, second] = ["A", "B"].map(|letter| format!("{}A=", letter.repeat(42)));
+    let agent = server(&site, &[&format!("-encrypt={first}")]);
+    agent.says_to(ROOT, "timeline", &["became the leader"]);
+
+    for flag in [
+        format!("-install={first}"),
+        format!("-use={first}"),
+        format!("-install={second}"),
+        format!("-install={second}"),
+    ] {
+        agent.prints(ROOT, "keyring", &[&flag]);
+    }
+
+    let shown = agent.says_to(ROOT, "timeline", &["A gossip key was installed"]);
+    assert_eq!(shown.matches("gossip key").count(), 1, "{shown}");
+}
+
+#[test]
+fn flags_and_settings_take_days() {
+    let site = Site::new("days");
+    let agent = server(
+        &site,
+        &[r#"-hcl=dns_config { service_ttl { web = "1d" } }"#],
+    );
+
+    let token = agent.prints(
+        ROOT,
+        "acl token create -policy-name=global-management -expires-ttl=1d",
+        &[],
+    );
+    assert!(token.contains("Expiration Time"), "{token}");
+
+    agent.prints(
+        ROOT,
+        "operator autopilot set-config -server-stabilization-time=2d",
+        &[],
+    );
+    let config = agent.must(
+        ROOT,
+        "GET /v1/operator/autopilot/configuration",
+        &Value::Null,
+    );
+    assert_eq!(config["ServerStabilizationTime"], "48h0m0s");
 }
 
 #[test]
@@ -214,6 +265,8 @@ fn a_login_to_the_web_ui_is_recorded_with_its_outcome_and_token() {
         Vec::from_iter(told),
         [json!(["denied", ""]), json!(["success", token.accessor])]
     );
+    let source = string(&logins[1]["request"]["remote_addr"]);
+    assert!(source.parse::<std::net::SocketAddr>().unwrap().port() > 0);
 
     let logs = audit_files(&dir).concat() + &agent.said();
     assert!(!logs.contains(&token.secret));

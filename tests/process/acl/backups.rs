@@ -192,6 +192,8 @@ fn the_history_and_an_archive_restore_a_prefix_with_its_ttls() {
 
     let (code, shown) = agent.run(ROOT, "kv restore -time=2d", &["app/"]);
     assert!(code == 1 && shown.contains("is not remembered"), "{shown}");
+    let (code, shown) = agent.run(ROOT, "kv restore -time=2200-01-01T00:00:00Z", &["app/"]);
+    assert!(code == 1 && shown.contains("is in the future"), "{shown}");
 
     let token = agent.token(r#"key "app/plain" { policy = "write" }"#);
     agent.must(ROOT, "DELETE /v1/kv/?recurse", &Value::Null);
@@ -417,7 +419,7 @@ fn a_truncated_archive_is_noticed_and_verification_names_it() {
     let last = files(&dir, "log").pop().unwrap();
     fs::rename(&last, last.with_extension("log.gz")).unwrap();
     let error = offline("backup verify", &[&dir]).unwrap_err();
-    assert!(error.contains(".log.gz: decompress"), "{error}");
+    assert!(error.contains(".log.gz: rename, decompress"), "{error}");
 }
 
 #[test]

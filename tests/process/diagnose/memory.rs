@@ -29,10 +29,20 @@ fn the_journal_outlives_elections_and_restarts() {
     for earlier in 1..=4 {
         // A leader records its own election, unless it is killed first.
         let timeline = || cluster.client.run("", "timeline", &[]).1;
-        let is_recorded = || timeline().matches("became the leader").count() >= earlier;
+        let mut elected = None;
+        let is_recorded = || {
+            let timeline = timeline();
+            let before = Vec::from_iter(timeline.split(" became the leader"));
+            elected = before
+                .iter()
+                .nth_back(1)
+                .and_then(|text| text.rsplit_once(" n")?.1.parse::<usize>().ok());
+            before.len() > earlier
+        };
         eventually("the election in the journal", LONG, is_recorded, timeline);
 
-        let leader = cluster.leader();
+        // The client agent may still name an earlier leader, whose end would cause no election.
+        let leader = elected.expect("the number in a server's name") - 1;
         cluster.servers[leader].kill();
         cluster.servers[leader].start();
         cluster
@@ -257,6 +267,16 @@ fn a_lost_lock_is_explained_with_the_end_of_its_session() {
         !printed.lines().next().unwrap().contains("lost"),
         "{printed}"
     );
+
+    acquire(json!({}));
+    agent.must("", "DELETE /v1/kv/job", &Value::Null);
+    agent.says(
+        "explain lock job",
+        &["job is free", "while a session held it"],
+    );
+
+    agent.says("lock -n=2 pool true", &["exit 0"]);
+    agent.says("timeline", &["and so left the semaphore \"pool\""]);
 }
 
 #[test]

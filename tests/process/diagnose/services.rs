@@ -256,7 +256,22 @@ fn missing_silent_warning_and_flapping_checks_are_told_apart() {
         update("passing");
         agent.says("explain service job", &["1 is served", "Only a TTL check"]);
     }
-    agent.says("explain service job", &["WARNING", "job-1 flaps"]);
+    agent.says(
+        "explain service job",
+        &["WARNING", "job-1 flaps", "Its status is reported to it"],
+    );
+    for _ in 0..3 {
+        let history = || agent.run("", "services history late", &[]).1;
+        let expiries = history().matches("TTL expired").count();
+        agent.must("", "PUT /v1/agent/check/pass/service:late-1", &Value::Null);
+        agent.until("it expires again", || {
+            history().matches("TTL expired").count() > expiries
+        });
+    }
+    agent.says(
+        "explain service late",
+        &["late-1 flaps", "Its TTL expires between heartbeats"],
+    );
     agent.must(
         "",
         "PUT /v1/agent/check/register",

@@ -377,7 +377,9 @@ impl GossipWorld {
             PoolEvent::Stream { id, event } => {
                 let known = self.nodes[member].streams.contains_key(&id);
                 match &event {
-                    StreamEvent::Closed { .. } | StreamEvent::Refused { .. } => {
+                    StreamEvent::Closed { .. }
+                    | StreamEvent::Refused { .. }
+                    | StreamEvent::Failed { .. } => {
                         _ = self.nodes[member].streams.remove(&id);
                     }
                     StreamEvent::Opened | StreamEvent::Frame(_) if !known => return,

@@ -118,7 +118,7 @@ impl<R: Runtime> ContinuousBackup<R> {
 
         let bytes = directory.write_archive(file, term, state).await?;
         self.planner().wrote_archive(R::boot_time(), file, bytes);
-        tracing::debug!(%file, "backup: wrote an archive");
+        tracing::debug!(%file, "backup: wrote a snapshot file");
         self.survey(directory).await
     }
 

@@ -92,6 +92,9 @@ impl<R: Runtime> ContinuousBackup<R> {
                     .await
                     .map_err(|error| error.to_string());
             }
+            ProgramEnd::Exited(127) => {
+                "exit code 127, by which the shell says that it has not found a program".to_owned()
+            }
             ProgramEnd::Exited(code) => format!("exit code {code}"),
             ProgramEnd::Signalled(signal) => format!("signal {signal}"),
             ProgramEnd::TimedOut => format!("no end within {}s", timeout.as_secs()),

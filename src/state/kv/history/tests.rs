@@ -258,3 +258,17 @@ fn reaping_frees_the_values_of_a_deletion_that_overflows_the_history() {
     apply(&mut state, index + 1, Command::Nothing);
     assert!(last.upgrade().is_none());
 }
+
+#[test]
+fn a_time_before_a_delete_that_was_too_large_to_keep_has_no_index() {
+    let second = |n: u64| muster_model::Timestamp::from_unix_nanos(n * 1_000_000_000);
+    let mut history = super::History::default();
+    history.turn(second(10));
+    history.turn(second(20));
+    assert_eq!(history.index_at(second(15), 7), Some(7));
+
+    history.since = 8;
+    history.note_tree(8, &Key::default(), super::EntryTable::default());
+    assert_eq!(history.index_at(second(15), 8), None);
+    assert_eq!(history.index_at(second(21), 8), Some(8));
+}
