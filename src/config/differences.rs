@@ -1,5 +1,7 @@
 //! What an agent does differently from Consul with a given configuration, for `validate`.
 
+use super::flags::Flag;
+use super::keys::{self, KeyEffect};
 use super::load::Sources;
 use super::settings::{SettingValue, Settings};
 use super::tree::{ConfigTree, children};
@@ -94,7 +96,7 @@ const MISSING: &[(&str, DifferenceImpact, &str, &str)] = &[
     (
         "ui_config.metrics",
         Lost,
-        "The web UI draws no metrics.",
+        "The web UI shows no metrics.",
         "Link to your dashboards with ui_config.dashboard_url_templates.",
     ),
     (
@@ -281,6 +283,50 @@ pub fn consul_differences(sources: &Sources) -> Vec<ConsulDifference> {
     found.retain(|difference| !difference.causes.is_empty());
     found.sort_by_key(|difference| difference.impact);
     found
+}
+
+/// The keys without effect in Markdown, grouped as [`consul_differences`] groups them.
+#[doc(hidden)]
+pub fn ignored_key_reference() -> String {
+    let mut ignored: BTreeSet<String> = keys::all()
+        .filter(|key| key.effect == KeyEffect::NotYet)
+        .map(|key| key.path.to_owned())
+        .collect();
+    let mesh_keys = take(&mut ignored, MESH_KEYS, |_| true);
+    let when_blank = ON_WHEN_BLANK.map(|(key, effect, advice)| (key, Changed, effect, advice));
+
+    let mut text = "| keys | impact | difference | what to do |\n|---|---|---|---|\n".to_owned();
+    for (starts, impact, effect, advice) in MISSING.iter().chain(&when_blank) {
+        let keys = take(&mut ignored, starts, |_| true);
+        let impact = format!("{impact:?}").to_ascii_lowercase();
+        let names = Vec::from_iter(keys.iter().map(|key| key_with_flag(key))).join(", ");
+        text += &format!("| {names} | {impact} | {effect} | {advice} |\n");
+    }
+
+    text += &key_list("These matter only to a service mesh:", mesh_keys);
+    text + &key_list("Nothing is lost without these:", ignored)
+}
+
+fn key_with_flag(path: &str) -> String {
+    match Flag::all().iter().find(|flag| flag.key().path == path) {
+        Some(flag) => format!("`{path}` (`-{}`)", flag.name),
+        None => format!("`{path}`"),
+    }
+}
+
+/// A paragraph that lists `keys`, wrapped as the documentation is.
+fn key_list(opening: &str, keys: impl IntoIterator<Item = String>) -> String {
+    const WIDTH: usize = 120;
+
+    let mut lines = vec![opening.to_owned()];
+    for key in keys {
+        let item = key_with_flag(&key) + ",";
+        match lines.last_mut() {
+            Some(line) if line.len() + item.len() < WIDTH => *line += &format!(" {item}"),
+            _ => lines.push(item),
+        }
+    }
+    format!("\n{}.\n", lines.join("\n").trim_end_matches(','))
 }
 
 /// Removes and returns the `keys` that begin with one of the words of `starts`, and are `chosen`.

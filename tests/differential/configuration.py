@@ -23,8 +23,9 @@ VALUES = {
 
 def key_table(root):
     """Each key and its type. The manual gives none for keys without an effect."""
-    section = (root / "docs/reference/configuration.md").read_text().split("## All keys")[1]
-    table, ignored = section.split("These are accepted and have no effect:")
+    table = (root / "docs/reference/configuration.md").read_text().split("## All keys")[1]
+    section = (root / "docs/reference/consul.md").read_text().split("## Keys without effect")[1]
+    ignored = section.split("<!--")[1]
 
     keys = dict(re.findall(r"^\| `([\w.]+)`[^|]*\| ([a-z ]+) \|", table, re.M))
     assert len(keys) > 200, "the table has changed its form"

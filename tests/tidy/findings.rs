@@ -5,13 +5,23 @@ use crate::source::Source;
 
 /// Hyphenated words of the diagnostics that are no code of a finding.
 const OTHER_WORDS: [&str; 1] = ["non-voter"];
+/// Where findings get their codes.
+const DIAGNOSTICS: [&str; 3] = [
+    "src/logic/explain/",
+    "src/agent/explain/dns.rs",
+    "src/dns/target.rs",
+];
 /// Its words name limits.
 const LIMITS: &str = "src/logic/explain/limits.rs";
+/// The table from which the page is generated. A code that stands only here belongs to no finding.
+const TABLE: &str = "src/logic/explain/codes.rs";
 
 /// The codes in `product` that `page` lacks, and those in its tables that `product` lacks.
 pub fn breaches(product: &[Source], page: &str) -> Vec<Breach> {
     let is_diagnostic = |it: &&Source| {
-        it.path.starts_with("src/logic/explain/") && it.path != LIMITS && !it.path.contains("tests")
+        DIAGNOSTICS.iter().any(|start| it.path.starts_with(start))
+            && it.path != LIMITS
+            && !it.path.contains("tests")
     };
     let mut found = Vec::new();
 
@@ -20,7 +30,8 @@ pub fn breaches(product: &[Source], page: &str) -> Vec<Breach> {
         for (number, line) in (1..).zip(lines) {
             for code in line.split('"').filter(|it| is_code(it)) {
                 if !page.contains(&format!("`{code}`")) && !OTHER_WORDS.contains(&code) {
-                    let what = format!("`{code}` is not in docs/reference/findings.md");
+                    let what =
+                        format!("`{code}` is not in docs/reference/findings.md: add it to {TABLE}");
                     found.push(Breach::at(source, number, what));
                 }
             }
@@ -35,7 +46,8 @@ pub fn breaches(product: &[Source], page: &str) -> Vec<Breach> {
         .filter(|it| is_code(it))
     {
         let literal = format!("\"{code}\"");
-        if !product.iter().any(|source| source.text.contains(&literal)) {
+        let mut users = product.iter().filter(|it| it.path != TABLE);
+        if !users.any(|source| source.text.contains(&literal)) {
             found.push(Breach {
                 place: "docs/reference/findings.md".to_owned(),
                 what: format!("no finding has the code `{code}`"),
@@ -52,10 +64,10 @@ fn is_code(text: &str) -> bool {
 
 #[test]
 fn a_code_that_one_side_lacks_is_a_breach() {
-    let product = [Source::new(
-        "src/logic/explain/a.rs",
-        "add(\"new-code\", \"old-code\");",
-    )];
+    let product = [
+        Source::new("src/logic/explain/a.rs", "add(\"new-code\", \"old-code\");"),
+        Source::new(TABLE, "warning(\"gone-code\");"),
+    ];
     let found = breaches(&product, "| `old-code`, `gone-code` | text |");
 
     let [missing, gone] = &found[..] else {

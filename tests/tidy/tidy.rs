@@ -6,6 +6,7 @@ mod bans;
 mod codecs;
 mod comments;
 mod crates;
+mod environment;
 mod findings;
 mod layers;
 mod names;
@@ -102,6 +103,12 @@ fn whatever_is_read_from_disk_or_wire_is_tried_with_all_its_values() {
 fn the_reference_has_every_code_of_a_finding() {
     let page = source::text("docs/reference/findings.md");
     assert_none(findings::breaches(&source::below("src"), &page));
+}
+
+#[test]
+fn the_reference_has_every_environment_variable() {
+    let table = source::text(environment::TABLE);
+    assert_none(environment::breaches(&source::below("src"), &table));
 }
 
 #[test]

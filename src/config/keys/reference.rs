@@ -4,24 +4,17 @@ use super::{ConfigKey, KeyEffect, ValueType, all};
 use crate::Flag;
 use std::fmt::Write;
 
-/// The line width of the documentation.
-const WIDTH: usize = 120;
-
-/// All keys in Markdown: a table of those with an effect, and a list of the others.
+/// The keys with an effect, as a Markdown table.
 pub fn key_reference() -> String {
     let mut keys: Vec<&ConfigKey> = all().collect();
     keys.sort_by_key(|key| key.path);
     let mut text =
         "| key | type | default | reload | meaning |\n|---|---|---|---|---|\n".to_owned();
-    let mut ignored = Vec::new();
     for key in keys {
         let (reload, about) = match key.effect {
             KeyEffect::Live => ("yes", key.about.to_owned()),
             KeyEffect::Used => ("", key.about.to_owned()),
-            KeyEffect::NotYet => {
-                ignored.push(key.path);
-                continue;
-            }
+            KeyEffect::NotYet => continue,
         };
         let flag = Flag::all().iter().find(|flag| flag.key().path == key.path);
         let flag = flag
@@ -39,19 +32,7 @@ pub fn key_reference() -> String {
             type_name(key.kind)
         );
     }
-    let mut line = "\nThese are accepted and have no effect:".to_owned();
-    for (at, path) in ignored.iter().enumerate() {
-        let word = format!(
-            "`{path}`{}",
-            if at + 1 == ignored.len() { '.' } else { ',' }
-        );
-        if line.len() + 1 + word.len() > WIDTH {
-            _ = writeln!(text, "{}", std::mem::replace(&mut line, word));
-        } else {
-            _ = write!(line, " {word}");
-        }
-    }
-    text + &line + "\n"
+    text
 }
 
 fn type_name(kind: ValueType) -> &'static str {

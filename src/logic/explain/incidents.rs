@@ -72,7 +72,7 @@ impl Inquiry {
         } else {
             format!("The agent on {node} {what} ({when}): {}.", report.detail)
         };
-        self.add(severity, &report.code, summary)
+        self.add_unlisted(severity, &report.code, summary)
             .about(node, "")
             .advise(advice);
     }

@@ -5,6 +5,7 @@
 
 mod backups;
 mod checks;
+mod codes;
 mod dns;
 mod doctor;
 mod incidents;
@@ -24,10 +25,14 @@ mod vitals;
 mod words;
 
 #[doc(hidden)]
+pub use codes::code_reference;
+#[doc(hidden)]
 pub use dns::DnsTarget;
 #[doc(hidden)]
 pub use join::{GossipKeySource, JoinFailure};
 #[doc(hidden)]
+#[doc(hidden)]
+pub use leader::CallFailureKind;
 pub use leader::{RaftOpinion, SLOW_LINK, ServerEvidence};
 #[doc(hidden)]
 pub use limits::{FleetLimit, LimitUse};
@@ -56,6 +61,7 @@ pub use vitals::{
 #[doc(hidden)]
 pub use words::{listed, suggestion};
 
+use codes::OUTAGES;
 use muster_acl::{Resource, Rights};
 use muster_api::explain::{Diagnosis, Finding, Severity};
 use muster_gossip::{Member, MemberStatus};
@@ -68,31 +74,9 @@ use std::time::Duration;
 
 const MAX_FINDINGS: usize = 100;
 
-/// The findings that users feel now, the worst first. All others are risks.
-const OUTAGES: [&str; 18] = [
-    "no-servers",
-    "not-bootstrapped",
-    "no-quorum",
-    "election",
-    "writes-stalled",
-    "split-cluster",
-    "service-down",
-    "dns-failing",
-    "datacenter-unreachable",
-    "rpc-unreachable",
-    "large-packets-dropped",
-    "limit-reached",
-    "recursors-failing",
-    "dns-tcp-failing",
-    "crash-loop",
-    "leader-flapping",
-    "node-flapping",
-    "node-dead",
-];
-
 /// The place of a finding among [`OUTAGES`], or after them.
 fn impact_rank(finding: &Finding) -> usize {
-    let place = OUTAGES.iter().position(|code| *code == finding.code);
+    let place = OUTAGES.iter().position(|it| it.code == finding.code);
     place.unwrap_or(OUTAGES.len())
 }
 
@@ -197,6 +181,12 @@ impl Inquiry {
     }
 
     fn add(&mut self, severity: Severity, code: &str, summary: String) -> &mut Finding {
+        debug_assert!(codes::is_listed(code), "{code} is not in codes.rs");
+        self.add_unlisted(severity, code, summary)
+    }
+
+    /// For an incident, whose code may be that of a later release.
+    fn add_unlisted(&mut self, severity: Severity, code: &str, summary: String) -> &mut Finding {
         self.diagnosis.findings.push_mut(Finding {
             severity,
             code: code.to_owned(),

@@ -1,5 +1,6 @@
 //! The pages of `docs/reference/` match the code.
 
+use super::constants::filled;
 use super::document;
 use muster::agent::http::route_permissions;
 use serde_json::Value;
@@ -7,20 +8,28 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::process::Command;
 
+const START: &str = "<!-- generated from";
 const END: &str = "<!-- end of generated text -->";
 
-fn assert_current(name: &str, generated: &str) {
+/// Compares the generated parts of a page with `generated`, in order.
+fn assert_current(name: &str, generated: &[String]) {
     let path = format!("{}/docs/reference/{name}", env!("CARGO_MANIFEST_DIR"));
     let page = fs::read_to_string(&path).expect("the page");
-    let start = page
-        .find("<!-- generated from")
-        .and_then(|at| Some(at + page[at..].find('\n')?))
-        .expect("where the text begins");
-    let current = format!(
-        "{}\n\n{generated}\n{}",
-        &page[..start],
-        &page[page.find(END).expect("where it ends")..]
-    );
+
+    let mut current = String::new();
+    let mut rest = page.as_str();
+    for text in generated {
+        let start = rest
+            .find(START)
+            .and_then(|at| Some(at + rest[at..].find('\n')?))
+            .expect("where the text begins");
+        let end = start + rest[start..].find(END).expect("where it ends");
+        current += &format!("{}\n\n{text}\n", &rest[..start]);
+        rest = &rest[end..];
+    }
+    assert!(!rest.contains(START), "nothing generates a part of {name}");
+    current += rest;
+
     match std::env::var_os("UPDATE_DOCS") {
         Some(_) => fs::write(&path, current).expect("written"),
         None => assert!(
@@ -32,12 +41,48 @@ fn assert_current(name: &str, generated: &str) {
 
 #[test]
 fn the_reference_of_keys_is_the_table_of_keys() {
-    assert_current("configuration.md", &muster::config::key_reference());
+    assert_current("configuration.md", &[muster::config::key_reference()]);
 }
 
 #[test]
 fn the_reference_of_metrics_is_the_table_of_metrics() {
-    assert_current("metrics.md", &muster::api::metrics::metric_reference());
+    assert_current("metrics.md", &[muster::api::metrics::metric_reference()]);
+}
+
+#[test]
+fn the_reference_of_definitions_is_the_tables_of_fields() {
+    assert_current(
+        "definitions.md",
+        &muster::config::definition::field_reference(),
+    );
+}
+
+#[test]
+fn the_reference_of_differences_has_the_keys_without_effect() {
+    assert_current("consul.md", &[muster::config::ignored_key_reference()]);
+}
+
+#[test]
+fn the_reference_of_findings_is_the_table_of_codes() {
+    let [outages, risks, notes, of_explain, incidents] = muster::logic::explain::code_reference();
+    let (thresholds, timeline) = (filled("thresholds.txt"), filled("timeline.txt"));
+    assert_current(
+        "findings.md",
+        &[
+            outages, risks, thresholds, notes, of_explain, incidents, timeline,
+        ],
+    );
+}
+
+#[test]
+fn the_reference_of_limits_has_the_values_of_the_constants() {
+    assert_current("limits.md", &[filled("limits.txt")]);
+}
+
+/// `tests/tidy/environment.rs` compares the page with the variables in the sources.
+#[test]
+fn the_reference_of_variables_is_their_table() {
+    assert_current("environment.md", &[filled("environment.txt")]);
 }
 
 fn help(args: &[&str]) -> String {
@@ -79,7 +124,7 @@ fn the_reference_of_commands_is_their_help() {
         shared.trim_end()
     );
     sections.insert(0, first);
-    assert_current("commands.md", &sections.join("\n"));
+    assert_current("commands.md", &[sections.join("\n")]);
 }
 
 /// Each with its method and its path.
@@ -127,7 +172,7 @@ fn the_reference_of_endpoints_is_openapi() {
     let sections = tables
         .iter()
         .map(|(tag, rows)| format!("## {tag}\n\n{head}\n{rows}"));
-    assert_current("endpoints.md", &sections.collect::<Vec<_>>().join("\n"));
+    assert_current("endpoints.md", &[sections.collect::<Vec<_>>().join("\n")]);
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Operating an agent: reloads, logs, metrics, profiles and the reference docs.
 
 mod auto_reload;
+mod constants;
 mod documents;
 mod logs;
 mod metrics;
