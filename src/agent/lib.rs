@@ -36,6 +36,8 @@ pub use cluster::migration::{ConsulClient, Rehearsal};
 pub use identity::SECURE_MARK;
 pub use identity::{CA_FILE, MANAGEMENT_TOKEN_FILE};
 #[doc(hidden)]
+pub use production::rehearse_start;
+#[doc(hidden)]
 pub use production::{
     ConsoleStream, LogOutputs, RELOAD_SOCKET, RELOAD_SUCCEEDED, run_with_outputs,
 };

@@ -7,6 +7,7 @@ mod light_agent;
 mod log_file;
 mod log_outputs;
 mod log_queue;
+mod rehearsal;
 mod reload_socket;
 mod statsd;
 mod syslog;
@@ -15,6 +16,7 @@ mod unit_status;
 
 pub use light_agent::LightAgent;
 pub use log_outputs::{ConsoleStream, LogOutputs};
+pub use rehearsal::rehearse_start;
 pub use reload_socket::{RELOAD_SOCKET, RELOAD_SUCCEEDED};
 
 use crate::assembly::handle::{Agent, ShutdownMode};

@@ -34,6 +34,10 @@ pub enum MigrationOperation {
     CancelHost(NodeName),
     /// Gives Consul up, unless it responds. The next restore of a snapshot completes the switch.
     TakeOver,
+    /// The same. These hosts or addresses count as dead, unless they answer as Consul.
+    TakeOverDespite(Vec<String>),
+    /// Changes nothing. The status has the locks that the sessions of these nodes hold.
+    ListLocks(Vec<NodeName>),
 }
 
 /// What an operator allows a switch.
@@ -60,6 +64,9 @@ impl MigrationOperation {
             | MigrationOperation::SwitchWith(_)
             | MigrationOperation::CancelHost(_)
             | MigrationOperation::TakeOver => FormatLevel::STAGED_SWITCH,
+            MigrationOperation::TakeOverDespite(_) | MigrationOperation::ListLocks(_) => {
+                FormatLevel::MIGRATION_EVIDENCE
+            }
         }
     }
 
@@ -102,6 +109,35 @@ pub struct MigrationHost {
     pub services: usize,
 }
 
+/// A key that a session holds.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+#[doc(hidden)]
+pub struct NodeLock {
+    pub key: String,
+    /// The session's node.
+    pub node: String,
+}
+
+/// What a host's new agent must fit, according to Muster's leader.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+#[doc(hidden)]
+pub struct ClusterRequirements {
+    pub datacenter: String,
+    #[serde(rename = "ACLs")]
+    pub acls: bool,
+    pub secure: bool,
+    /// Fingerprints, the primary key's first.
+    pub gossip_keys: Vec<String>,
+    pub allows_plaintext_gossip: bool,
+    /// Fingerprints of the built-in CA's roots.
+    pub roots: Vec<String>,
+    pub issues_certificates: bool,
+    /// Whether Consul has `auto_encrypt` or `auto_config`.
+    pub consul_issues_certificates: bool,
+}
+
 /// How far a migration is.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -131,12 +167,20 @@ pub struct MigrationStatus {
     /// Why the fence cannot hold, so that the switch needs `-force`.
     #[serde(default)]
     pub fence_gaps: Vec<String>,
+    /// Only in the response to [`MigrationOperation::ListLocks`].
+    #[serde(default)]
+    #[doc(hidden)]
+    pub held_locks: Vec<NodeLock>,
+    /// `None` after the switch, and from an older leader.
+    #[serde(default)]
+    #[doc(hidden)]
+    pub requirements: Option<ClusterRequirements>,
 }
 
 /// The layout of a [`MigrationStatus`] between agents, where its newer fields are optional.
 #[doc(hidden)]
 pub mod status_layout {
-    use super::{MigrationHost, MigrationPhase, MigrationStatus};
+    use super::{ClusterRequirements, MigrationHost, MigrationPhase, MigrationStatus, NodeLock};
     use muster_model::codec::optional_fields;
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -145,6 +189,8 @@ pub mod status_layout {
             1 => set_aside: Vec<String>,
             2 => warnings: Vec<String>,
             3 => fence_gaps: Vec<String>,
+            4 => held_locks: Vec<NodeLock>,
+            5 => requirements: Option<ClusterRequirements>,
         }
     }
 
@@ -179,6 +225,8 @@ pub mod status_layout {
                 set_aside: status.set_aside,
                 warnings: status.warnings,
                 fence_gaps: status.fence_gaps,
+                held_locks: status.held_locks,
+                requirements: status.requirements,
             },
         };
         layout.serialize(serializer)
@@ -200,6 +248,8 @@ pub mod status_layout {
             set_aside: layout.optional.set_aside,
             warnings: layout.optional.warnings,
             fence_gaps: layout.optional.fence_gaps,
+            held_locks: layout.optional.held_locks,
+            requirements: layout.optional.requirements,
         }))
     }
 }
@@ -210,6 +260,16 @@ impl MigrationStatus {
         self.hosts
             .iter()
             .filter(|host| host.agent != target && (!host.server || host.services > 0))
+            .map(|host| host.node.as_str())
+            .collect()
+    }
+
+    /// The nodes that the switch removes, with their sessions: the hosts without services that still run Consul.
+    #[doc(hidden)]
+    pub fn retired_by_switch(&self) -> Vec<&str> {
+        self.hosts
+            .iter()
+            .filter(|host| host.agent == HostPlace::Consul && host.services == 0)
             .map(|host| host.node.as_str())
             .collect()
     }
@@ -233,7 +293,7 @@ impl MigrationStatus {
         let next_step = match (self.phase, moving, client) {
             (None, ..) => "Run 'muster migrate check', then 'muster migrate start'.".to_owned(),
             (Some(MigrationPhase::Finishing), ..) => {
-                "Muster decides. Wait until it has taken over the copies.".to_owned()
+                "Muster is in charge. Wait until it has taken over the copies.".to_owned()
             }
             (Some(MigrationPhase::Switched), ..) if pending.is_empty() => {
                 "Stop Consul's servers.".to_owned()
@@ -252,7 +312,7 @@ impl MigrationStatus {
             (Some(MigrationPhase::Switching), ..) => {
                 "Wait for the switch, or cancel it with 'muster migrate abort'.".to_owned()
             }
-            (Some(MigrationPhase::Lifting), ..) => "Wait until the fence is lifted.".to_owned(),
+            (Some(MigrationPhase::Lifting), ..) => "Wait until the write block is lifted.".to_owned(),
             _ if self.lag_millis.is_none() => "Wait for the first copy.".to_owned(),
             (_, Some(host), _) => format!(
                 "Replace the agent of {0}, and wait until its checks have run. 'muster migrate host -cancel {0}' cancels the move.",
@@ -270,7 +330,7 @@ impl MigrationStatus {
                 host.node
             ),
             _ if !self.set_aside.is_empty() => {
-                "Fix the rows that are set aside, or run 'muster migrate switch -drop-set-aside'.".to_owned()
+                "Fix the skipped objects, or run 'muster migrate switch -drop-set-aside'.".to_owned()
             }
             _ if pending.is_empty() && !self.fence_gaps.is_empty() => format!(
                 "Keep all programs from writing to Consul, and run 'muster migrate switch -force': {}.",

@@ -7,6 +7,7 @@ use super::https::{self, Https};
 use super::program::ProgramName;
 use super::remote::RemoteAgent;
 use super::upload::FileBody;
+use muster_model::Secret;
 use muster_model::decode_text;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::DeserializeOwned;
@@ -114,6 +115,8 @@ pub(super) trait CommandEnvironment {
     ) -> io::Result<HttpResponse>;
 }
 
+const TOKEN_HEADER: &str = "X-Consul-Token";
+
 const IN_PATH: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'-')
     .remove(b'.')
@@ -186,7 +189,7 @@ impl<'a> Client<'a> {
             if token.contains(char::is_control) {
                 return Err("The token must be one line of text: check -token, -token-file and CONSUL_HTTP_TOKEN".to_owned());
             }
-            headers.push(("X-Consul-Token", token));
+            headers.push((TOKEN_HEADER, token));
         }
         if let Some(login) = var("CONSUL_HTTP_AUTH") {
             use base64::Engine;
@@ -294,6 +297,24 @@ impl<'a> Client<'a> {
         query: QueryParams,
     ) -> Result<T, String> {
         decoded(&self.succeed("GET", path, query, Vec::new())?)
+    }
+
+    /// A client of the same agent with another token.
+    pub(super) fn with_token(&self, token: &Secret) -> Client<'a> {
+        let mut headers = self.headers.clone();
+        headers.retain(|(name, _)| *name != TOKEN_HEADER);
+        headers.push((TOKEN_HEADER, token.reveal().to_owned()));
+
+        Client {
+            env: self.env,
+            endpoint: self.endpoint.clone(),
+            headers,
+        }
+    }
+
+    pub(super) fn has_token(&self, token: &Secret) -> bool {
+        let mut headers = self.headers.iter();
+        headers.any(|(name, value)| *name == TOKEN_HEADER && value == token.reveal())
     }
 
     pub(super) fn endpoint(&self) -> &HttpAddress {

@@ -12,7 +12,7 @@ const MAX_LOG_INTERVAL: Duration = Duration::from_hours(1);
 pub struct BackupSettings {
     /// `dir`: where the files go.
     pub dir: PathBuf,
-    /// `interval`: the time between archives.
+    /// `interval`: the time between snapshot files.
     pub interval: Duration,
     /// `log_interval`: the time between log files.
     pub log_interval: Duration,

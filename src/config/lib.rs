@@ -55,6 +55,8 @@ pub use audit::{AuditScope, AuditSinkSettings};
 pub use backup::BackupSettings;
 pub use changed_keys::{ChangedKeys, MergedSettings};
 pub use containers::{ContainerRules, DeregisterMode, DockerTuning};
+#[doc(hidden)]
+pub use differences::ignored_key_reference;
 pub use differences::{ConsulDifference, DifferenceImpact, consul_differences};
 pub use discover::{CloudProvider, CloudQuery, JoinEntry};
 pub use error::{ConfigError, Problem};
@@ -66,6 +68,8 @@ pub use hcl::{parse_hcl_or_json, place_of_words};
 pub use host::{Host, HostAddress};
 pub use identity::{IdentityMode, IdentitySettings, IntroAuthorizer, check_sans};
 pub use keys::key_reference;
+#[doc(hidden)]
+pub use keys::{ComparedKey, Comparison, compared_keys};
 #[doc(hidden)]
 pub use load::UNREAD_FILES;
 pub use load::{ConfigSource, DefaultsProfile, SourceFormat, Sources, load};

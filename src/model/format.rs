@@ -66,6 +66,9 @@ impl FormatLevel {
     /// Required to read the history of keys by time.
     #[doc(hidden)]
     pub const TIMED_HISTORY: FormatLevel = FormatLevel(6);
+    /// A migration lists locks, and an operator can declare Consul's addresses dead.
+    #[doc(hidden)]
+    pub const MIGRATION_EVIDENCE: FormatLevel = FormatLevel(6);
     /// The newest level that comes into force as soon as all servers read it. In an upgraded cluster a
     /// later one waits until the upgrade is finalized.
     #[doc(hidden)]

@@ -65,7 +65,7 @@ pub const INVARIANTS: &[Invariant] = &[
     unproven("R20-snapshot-round-trip", "restoring a snapshot of a state gives an equal state, in every table"),
     proven("H1-acknowledged-is-kept",
         "after any recovery, an acknowledged write is in the state or in files that `salvage` reads. Only a write that \
-         a forced revert has undone, and that no running server had, is excused"),
+         a forced revert has undone, and that no running server had, is exempt"),
     proven("H2-quorum-outranks-file", "a server sets `peers.json` aside if an undisturbed quorum has a leader"),
     proven("H3-histories-stay-apart", "independent recoveries neither overwrite nor quarantine each other"),
     proven("H4-majority-elects",
@@ -74,7 +74,7 @@ pub const INVARIANTS: &[Invariant] = &[
         "servers that do not become one cluster report why, and following that advice makes them one"),
     proven("Q1-answer-by-the-model",
         "a response over HTTP or DNS is the [model's](#the-reference-model), filtered by the token's permissions, \
-         in a state that its consistency mode allows. A server error needs an [excuse](#excuses)"),
+         in a state that its consistency mode allows. A server error needs an [exemption](#exemptions)"),
     proven("Q2-answer-at-its-index", "a response is the model's at the index that it names"),
     proven("Q3-index-never-back", "the index of a query never goes back"),
     proven("Q4-wakes-on-change", "a blocking query returns within 250 ms of a change to its result, and a stream sends it"),
@@ -210,6 +210,8 @@ pub const INVARIANTS: &[Invariant] = &[
     unproven("V3-migration-makes-progress", "every step finishes, and ACLs keep their rights"),
     proven("V4-fence-loses-nothing", "what the old cluster acknowledged before its fence is kept"),
     unproven("V5-same-responses", "forwarding, the switch and an archive in Consul's format change no response"),
+    proven("V6-acls-are-original", "a client of Muster never reads the rights that the write block has reduced"),
+    proven("V7-takeover-needs-evidence", "a takeover is refused while a server of the old cluster runs, even one that Muster cannot use"),
     unproven("Y1-faults-are-named",
         "`doctor` and `explain` name a fault while it lasts, report nothing after it, and agree with DNS and locks"),
     unproven("Y2-auto-join-forms", "agents that join through a failing cloud API form one cluster"),

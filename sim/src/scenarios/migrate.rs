@@ -5,6 +5,9 @@
 //!
 //! Like a real Consul, the old cluster has a far higher index and a policy that Muster cannot read. In some runs it has
 //! a rate limit, and in some the users abandon more watches than it has connections for.
+//!
+//! A user reads a policy and writes it back throughout. Once the old cluster is alive but of no use to Muster, and the
+//! operator tries a takeover.
 
 use super::secure::{pause, violation};
 use crate::harness::operator::aged_archive;
@@ -47,6 +50,7 @@ const WATCHED_KEYS: u32 = 140;
 /// For a read from the cache of an agent that has just forwarded a read.
 const CACHED_READ_TIME: Duration = Duration::from_secs(3);
 const STATUS: &str = "GET operator/migration";
+const EDITED_RULES: &str = r#"key_prefix "app/" { policy = "write" }"#;
 
 /// Runs the operator's steps, and checks the users' history.
 pub async fn migrate() -> Findings {
@@ -151,6 +155,7 @@ impl MigrationRun {
         }
         self.under_faults(0, self.start(&source)).await?;
         self.check_index_spaces().await?;
+        self.try_takeover(&source).await?;
 
         let running = Arc::new(());
         let watched_keys = if self.seed % 16 == 3 { WATCHED_KEYS } else { 2 };
@@ -181,6 +186,7 @@ impl MigrationRun {
             biased;
             violation = self.look_up(OLD) => return Err(violation),
             violation = self.look_up(NEW) => return Err(violation),
+            violation = self.edit_policy() => return Err(violation),
             done = self.move_and_switch(&source) => done?,
         }
         KernelWait::after(Duration::from_secs(3)).await;
@@ -232,6 +238,71 @@ impl MigrationRun {
             ));
         }
         Ok(())
+    }
+
+    /// Muster knows one address, whose server is gone. Or all servers accept connections, and are frozen.
+    async fn try_takeover(&self, source: &Value) -> Result<(), Violation> {
+        let is_frozen = self.seed % 4 == 3;
+        let mut narrow = source.clone();
+        narrow["Addresses"] = json!([OLD[0].addr(8500).to_string()]);
+        self.start(&narrow).await?;
+
+        let mut freezes = Vec::new();
+        if is_frozen {
+            let freeze = |host| Fault::Freeze(FaultTarget::At(host));
+            freezes.extend(OLD.map(|host| self.cluster.faults.inject(&freeze(host), None)));
+        } else {
+            self.cluster.nodes.crash(OLD[0], Crash::Process);
+        }
+
+        let line = "PUT operator/migration/takeover";
+        let (has_succeeded, answer) = self.ask(NEW[0], line, &json!({})).await;
+        let is_refused = answer.as_str().is_some_and(|it| it.starts_with("Consul "));
+        if judges("V7-takeover-needs-evidence", has_succeeded || is_refused) && has_succeeded {
+            let what = "Muster has given up a cluster whose servers run".to_owned();
+            return Err(violation("V7-takeover-needs-evidence", what));
+        }
+
+        for freeze in freezes {
+            self.cluster.faults.heal(freeze);
+        }
+        if !is_frozen {
+            self.cluster.nodes.restart(OLD[0]);
+        }
+        self.start(source).await
+    }
+
+    /// Reads a policy through Muster and writes it back with another description, as `acl policy update` does.
+    async fn edit_policy(&self) -> Violation {
+        if !self.has_acls {
+            return std::future::pending().await;
+        }
+        let route = loop {
+            let policy = json!({"Name": format!("edited-{}", now()), "Rules": EDITED_RULES});
+            if let (true, created) = self.ask(NEW[0], "PUT acl/policy", &policy).await {
+                break format!("acl/policy/{}", created["ID"].as_str().unwrap_or_default());
+            }
+            KernelWait::after(POLL_INTERVAL).await;
+        };
+
+        let mut rng = Prng::new(self.seed, "migrate-edit", 0);
+        loop {
+            KernelWait::after(POLL_INTERVAL / 2).await;
+            let server = *rng.pick(&NEW);
+            let (has_answered, read) = self.ask(server, &format!("GET {route}"), &json!({})).await;
+            if !judges("V6-acls-are-original", has_answered) {
+                continue;
+            }
+            if read["Rules"] != EDITED_RULES {
+                return violation("V6-acls-are-original", format!("{server} shows {read}"));
+            }
+
+            // A write waits for the switch, and this user reads nothing meanwhile.
+            if rng.chance(100_000) && !self.are_users_paused.load(Ordering::Relaxed) {
+                let edited = json!({"Name": read["Name"], "Rules": read["Rules"], "Description": now().to_string()});
+                self.ask(server, &format!("PUT {route}"), &edited).await;
+            }
+        }
     }
 
     async fn start(&self, source: &Value) -> Result<(), Violation> {

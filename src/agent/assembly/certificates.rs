@@ -5,10 +5,12 @@ use crate::assembly::start::{hello_of, rpc_limits};
 use crate::wire::{self};
 use futures_util::FutureExt;
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use muster_config::Config;
 use muster_gossip::MemberStatus;
 use muster_rpc::{CallError, Cause, RpcPool, SourceAddress};
 use muster_runtime::{Runtime, sleep};
 use muster_tls::{AgentTls, TlsSetup};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -68,37 +70,43 @@ impl<R: Runtime> Agent<R> {
 
     /// Dials the other live servers with `tls` until one answers. The error holds the reason for a rejection, if any.
     async fn call_servers(&self, tls: Arc<AgentTls>) -> Result<(), Option<String>> {
-        let config = self.config();
-        let source = SourceAddress::of(&config.listen);
-        let pool = RpcPool::<R>::anonymous(hello_of(config), rpc_limits(config), tls, source);
-
         let servers = self.router().directory().all();
         let others = servers
             .iter()
             .filter(|server| server.is_alive() && server.id != self.node_id());
-        let call = |addr| {
-            pool.call(
-                addr,
-                wire::AGENT,
-                wire::encode_peers_request(),
-                pool.limits().dial * 2,
-            )
-        };
-        let mut calls: FuturesUnordered<_> = others
-            .map(|server| call(server.addr).map(move |reply| (server, reply)))
-            .collect();
-        let mut refusal = None;
-        while let Some((server, reply)) = calls.next().await {
-            match reply {
-                Ok(_) => return Ok(()),
-                Err(CallError::NotSent(Cause::Tls(why) | Cause::Hello(why))) => {
-                    refusal = Some(format!("server {}: {why}", server.name))
-                }
-                Err(_) => {}
-            }
-        }
-        Err(refusal)
+
+        let others = Vec::from_iter(others.map(|server| (server.name.to_string(), server.addr)));
+        call_any::<R>(self.config(), tls, &others).await
     }
+}
+
+/// Dials the named `servers` as an agent with `config` and `tls`, until one answers.
+pub(crate) async fn call_any<R: Runtime>(
+    config: &Config,
+    tls: Arc<AgentTls>,
+    servers: &[(String, SocketAddr)],
+) -> Result<(), Option<String>> {
+    let source = SourceAddress::of(&config.listen);
+    let pool = RpcPool::<R>::anonymous(hello_of(config), rpc_limits(config), tls, source);
+
+    let mut calls = FuturesUnordered::new();
+    for (name, addr) in servers {
+        let request = wire::encode_peers_request();
+        let call = pool.call(*addr, wire::AGENT, request, pool.limits().dial * 2);
+        calls.push(call.map(move |reply| (name, reply)));
+    }
+
+    let mut refusal = None;
+    while let Some((name, reply)) = calls.next().await {
+        match reply {
+            Ok(_) => return Ok(()),
+            Err(CallError::NotSent(Cause::Tls(why) | Cause::Hello(why))) => {
+                refusal = Some(format!("server {name}: {why}"))
+            }
+            Err(_) => {}
+        }
+    }
+    Err(refusal)
 }
 
 fn time_left<R: Runtime>(tls: &AgentTls) -> Option<Duration> {

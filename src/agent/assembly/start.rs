@@ -22,7 +22,7 @@ use crate::containers::{ContainerRegistrar, LocalRegistry};
 use crate::dns::{self, ContainerDns, Dns};
 use crate::docker::USUAL_SOCKET;
 use crate::explain::CrashLog;
-use crate::gossip::{self, LAN_KEYRING, PoolEncryption, RejoinAfterLeave, WAN_KEYRING};
+use crate::gossip::{self, PoolEncryption, RejoinAfterLeave, WAN_KEYRING};
 use crate::http::{Http, HttpSettings};
 use crate::identity::AgentIdentity;
 use crate::node::events::{EventReceiver, RemoteJobs, UserEventStore};
@@ -634,7 +634,9 @@ async fn start_gossip<R: Runtime>(
         encryption: encryption.into(),
     };
     let bind = config.listen.serf_lan;
-    let keys = keyring::<R>(config, disk, LAN_KEYRING).await?;
+    let file = crate::identity::lan_keyring(config, disk);
+    let file = file.map_err(|why| StartError::Keyring(std::io::Error::other(why)))?;
+    let keys = keyring::<R>(config, disk, file).await?;
     let mut lan = setup(
         config.node_name.clone(),
         with_acl_tags(

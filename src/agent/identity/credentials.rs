@@ -24,6 +24,7 @@ pub const MANAGEMENT_TOKEN_FILE: &str = "identity/management-token";
 /// An empty file that repeats [`AgentCredentials::is_secure`], so that removing `identity/` opens no agent.
 #[doc(hidden)]
 pub const SECURE_MARK: &str = "secure";
+const BESIDE_CONSUL_MARK: &str = "identity/beside-consul";
 const VERSION: u8 = 1;
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -275,6 +276,15 @@ pub(super) async fn mark_secure<D: Disk>(disk: &D) -> Result<(), String> {
         return Ok(());
     }
     write(disk, SECURE_MARK, &[]).await
+}
+
+/// Whether this agent has enrolled in the directory of a Consul agent.
+pub(super) fn is_beside_consul<D: Disk>(disk: &D) -> Result<bool, String> {
+    has_file(disk, BESIDE_CONSUL_MARK)
+}
+
+pub(super) async fn mark_beside_consul<D: Disk>(disk: &D) -> Result<(), String> {
+    write(disk, BESIDE_CONSUL_MARK, &[]).await
 }
 
 /// Reads what [`write_checked`] wrote. `None` if the file is missing.

@@ -16,6 +16,7 @@ mod upkeep;
 pub use credentials::{CA_FILE, MANAGEMENT_TOKEN_FILE, SECURE_MARK};
 pub(crate) use intro::IntroVerifier;
 pub(crate) use keeper::{IdentityBackend, IdentityKeeper};
+pub(crate) use startup::{lan_keyring, rehearse_identity};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use credentials::AgentCredentials;

@@ -1,6 +1,7 @@
 //! Gets an agent's credentials before it opens any port.
 
 use super::credentials::{AgentCredentials, has_roots, is_marked_secure, mark_secure};
+use super::credentials::{is_beside_consul, mark_beside_consul};
 use super::enroll::{
     EnrollmentAttempt, EnrollmentClient, EnrollmentProof, INITIAL_BACKOFF, adopt_keys, intro_token,
     subject_of,
@@ -10,6 +11,7 @@ use super::join_record::JoinRecord;
 use super::{AgentIdentity, IntroVerifier};
 use crate::gossip::{LAN_KEYRING, PoolEncryption, WAN_KEYRING};
 use crate::support::certificates::load_certificates;
+use crate::support::data_dir::is_shared_with_consul;
 use crate::support::hooks::AgentHooks;
 use crate::wire::enrollment::{ClusterSettings, Enrollment, EnrollmentError};
 use arc_swap::{ArcSwap, ArcSwapOption};
@@ -25,6 +27,9 @@ use std::time::Duration;
 use tokio::sync::{Mutex, Notify, Semaphore};
 
 const MAX_BACKOFF: Duration = Duration::from_secs(5);
+
+/// A secure agent's keyring in Consul's directory. Consul needs its own keys if the host moves back.
+const KEYRING_BESIDE_CONSUL: &str = "identity/local.keyring";
 
 const WAS_OPEN: &str = "-secure is for new nodes, and this data directory belongs to an agent that ran without it. To secure a running \
     cluster, follow the steps in docs/secure/encryption.md and acl.md. To start over, use an empty data directory";
@@ -51,6 +56,10 @@ impl<R: Runtime> AgentIdentity<R> {
         let was_secure = check_directory(config, disk, stored.as_ref())?;
         if mode == IdentityMode::Files && !config.tls.accepts_enrollment {
             return Ok(None);
+        }
+
+        if mode == IdentityMode::Secure && !was_secure && is_shared_with_consul(disk) {
+            mark_beside_consul(disk).await?;
         }
 
         let intro = IntroVerifier::of(config)?;
@@ -208,7 +217,7 @@ impl<R: Runtime> AgentIdentity<R> {
         config: &Config,
         keys: &[GossipKey],
     ) -> Result<(), String> {
-        for file in keyring_files(config) {
+        for file in keyring_files(config, &self.disk)? {
             let ring = self.keyring(config, file, keys.first().cloned()).await?;
             adopt_keys(&ring, keys).await?;
         }
@@ -223,7 +232,7 @@ impl<R: Runtime> AgentIdentity<R> {
         };
 
         let mut from_files = None;
-        for file in keyring_files(config) {
+        for file in keyring_files(config, &self.disk)? {
             let ring = self.keyring(config, file, None).await?.keyring();
             from_files = from_files.or(ring.map(|ring| ring.primary().clone()));
         }
@@ -262,12 +271,27 @@ impl<R: Runtime> AgentIdentity<R> {
     }
 }
 
-fn keyring_files(config: &Config) -> &'static [&'static str] {
-    if config.server {
-        &[LAN_KEYRING, WAN_KEYRING]
+/// The keyring file of the LAN pool.
+pub(crate) fn lan_keyring<D: Disk>(config: &Config, disk: &D) -> Result<&'static str, String> {
+    if config.identity.mode == IdentityMode::Secure && !config.server && is_beside_consul(disk)? {
+        Ok(KEYRING_BESIDE_CONSUL)
     } else {
-        &[LAN_KEYRING]
+        Ok(LAN_KEYRING)
     }
+}
+
+fn keyring_files<D: Disk>(config: &Config, disk: &D) -> Result<Vec<&'static str>, String> {
+    let mut files = vec![lan_keyring(config, disk)?];
+    if config.server {
+        files.push(WAN_KEYRING);
+    }
+    Ok(files)
+}
+
+/// Fails if an agent with `config` would refuse this data directory for its identity.
+pub(crate) async fn rehearse_identity<D: Disk>(config: &Config, disk: &D) -> Result<(), String> {
+    let stored = AgentCredentials::load(disk).await?;
+    check_directory(config, disk, stored.as_ref()).map(drop)
 }
 
 async fn wait_for_enrollment<R: Runtime>(
@@ -330,7 +354,7 @@ fn check_directory<D: Disk>(
     Ok(was_secure)
 }
 
-/// Whether an agent has got past enrollment on this data directory.
+/// Whether a Muster agent has got past enrollment on this data directory.
 fn has_run<D: Disk>(disk: &D) -> Result<bool, String> {
     let list = |directory| {
         disk.list(directory)
@@ -338,5 +362,6 @@ fn has_run<D: Disk>(disk: &D) -> Result<bool, String> {
     };
     Ok(!list("raft/wal")?.is_empty()
         || list("")?.iter().any(|name| name == "lives")
-        || list("serf")?.iter().any(|name| name == "local.snapshot"))
+        || list("serf")?.iter().any(|name| name == "local.snapshot")
+            && !is_shared_with_consul(disk))
 }

@@ -173,7 +173,7 @@ pub async fn open<R: Runtime>(
 }
 
 /// Whether a Consul agent has run here, and may run here again.
-fn is_shared_with_consul<D: Disk>(disk: &D) -> bool {
+pub(crate) fn is_shared_with_consul<D: Disk>(disk: &D) -> bool {
     disk.read("serf/local.snapshot")
         .is_ok_and(|bytes| is_member_file(&bytes))
 }

@@ -63,6 +63,11 @@ pub(super) fn configuration(args: &Args) -> Result<Config, String> {
     Ok(super::docker::with_second_dns_port(config))
 }
 
+/// Loads the configuration that the flags in `args` name, as the agent would.
+pub(super) fn configured_by(args: &Args) -> Result<Config, String> {
+    check(&sources::read(args)?)
+}
+
 /// Loads configuration files as an agent would, for `validate`.
 pub(super) fn check(sources: &muster_config::Sources) -> Result<Config, String> {
     load(sources, &host::ask()).map_err(|e| e.to_string())

@@ -1,16 +1,19 @@
 //! `migrate check`: a rehearsal that changes nothing.
 
-use super::{request_step, source};
+use super::{request_step, source, time_limit};
 use crate::call::Invocation;
 use crate::report::{CommandResult, OutputFormat, Report};
 use crate::snapshot::inspect::import_table;
 use muster_agent::{ConsulClient, Rehearsal};
 use muster_logic::consul::ImportAction;
 use muster_model::{duration, visible};
-use muster_runtime::Runtime;
 use muster_runtime::tokio::Tokio;
+use muster_runtime::{Runtime, timeout};
 use muster_state::migration::MigrationSource;
 use serde_json::json;
+
+const SHARED_TOKEN: &str = "The migration token is also this command's own. It can still write to Consul after the switch, so \
+    create one that nothing else uses";
 
 /// What speaks against a migration.
 pub(super) struct Verdict {
@@ -23,13 +26,16 @@ pub(super) struct Verdict {
 pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
     let source = source(call)?;
     let format = OutputFormat::of(&call.args)?;
-    let mut verdict = Verdict::of_consul(&source)?;
+    let mut verdict = Verdict::of_consul(call, &source)?;
 
     match request_step(call, "check", json!(source).to_string().into()) {
         Ok((status, _)) => {
             verdict.errors.extend(status.errors);
             verdict.errors.dedup();
-            verdict.rehearsal.warnings.extend(status.warnings);
+
+            let known = &mut verdict.rehearsal.warnings;
+            known.retain(|warning| !status.warnings.contains(warning));
+            known.extend(status.warnings);
         }
         Err(why) => {
             let why = why
@@ -47,20 +53,34 @@ pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
 }
 
 impl Verdict {
-    pub fn of_consul(source: &MigrationSource) -> Result<Verdict, String> {
-        let rehearsal = Tokio::block_on(async {
-            ConsulClient::<Tokio>::new(source.clone())
-                .await?
-                .rehearse()
-                .await
-        });
-        let rehearsal = rehearsal.map_err(|why| {
+    pub fn of_consul(call: &Invocation<'_>, source: &MigrationSource) -> Result<Verdict, String> {
+        let limit = time_limit(call)?;
+        let rehearse = async {
+            let consul = ConsulClient::<Tokio>::new(source.clone()).await?;
+            consul.rehearse(limit).await
+        };
+
+        let rehearsal = Tokio::block_on(async { timeout::<Tokio, _>(limit, rehearse).await });
+        let rehearsal = rehearsal.map_err(|_| {
+            let limit = duration::format(limit);
+            format!("Error: reading all of Consul takes longer than -timeout, {limit}: raise it.")
+        })?;
+        let mut rehearsal = rehearsal.map_err(|why| {
             format!(
                 "Error reading Consul: {}{}",
                 visible(&why),
                 tls_hint(source, &why)
             )
         })?;
+
+        let client = call.client()?;
+        if source
+            .token
+            .as_ref()
+            .is_some_and(|token| client.has_token(token))
+        {
+            rehearsal.warnings.push(SHARED_TOKEN.to_owned());
+        }
 
         let errors = rehearsal.survey.check().err().into_iter().collect();
         Ok(Verdict { rehearsal, errors })
@@ -131,7 +151,7 @@ impl Verdict {
             .is_some()
         {
             lines.push(
-                "Rows that are left out do not come back if you return to Consul after the switch."
+                "Objects that are left out do not come back if you return to Consul after the switch."
                     .to_owned(),
             );
         }
@@ -142,14 +162,14 @@ impl Verdict {
                 .map(|error| format!("Error: {}", visible(error))),
         );
         lines.push(format!(
-            "The switch would hold requests for about {}.",
+            "The switch would pause requests for about {}.",
             duration::format(snapshot.pause)
         ));
 
         let conclusion = if !self.errors.is_empty() {
             "This cluster cannot be migrated until the errors are fixed."
         } else if !self.can_start() {
-            "This cluster cannot be migrated until the refused rows are changed."
+            "This cluster cannot be migrated until the refused objects are changed."
         } else if snapshot.mesh_instances > 0 {
             "This cluster cannot be migrated while it uses the service mesh."
         } else {

@@ -2,16 +2,18 @@
 //!
 //! The move must be announced: a leave looks the same when a host is retired, and its instances must then go at once.
 
-use super::step;
+use super::locks::EndingLocks;
+use super::new_agent::{NewAgent, StartRehearsal};
+use super::{step, time_limit};
 use crate::args::{FlagSpec, switch, value};
 use crate::call::Invocation;
-use crate::client::{QueryParams, decoded, path, unexpected};
+use crate::client::path;
 use crate::report::{CommandResult, OutputFormat, Report};
 use muster_api::migration::HostPlace;
 use muster_logic::local::RecordFolder;
 use muster_model::visible;
 use rustix::fs::{Access, access};
-use serde_json::{Value, json};
+use serde_json::json;
 use std::io;
 use std::path::Path;
 
@@ -22,9 +24,22 @@ pub(super) const FLAGS: &[FlagSpec] = &[
         "The host stays where it is: stop keeping its services.",
     ),
     value(
+        "config-dir",
+        "dir",
+        "The new agent's configuration, to rehearse its start. May be repeated.",
+    ),
+    value("config-file", "file", "Likewise, for one file."),
+    value(
         "data-dir",
         "path",
         "The agent's data directory, to test that this user can take it over.",
+    )
+    .or("that of the configuration"),
+    switch("force", "Announce the move although the rehearsal fails."),
+    value(
+        "hcl",
+        "string",
+        "Settings that the new agent gets from its flags. May be repeated.",
     ),
 ];
 
@@ -44,9 +59,30 @@ pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
         return Err("-back and -cancel cannot both be given".to_owned());
     }
 
-    let data_dir = call.args.value("data-dir");
-    if let Some(directory) = data_dir {
-        check_access(Path::new(directory))?;
+    let agent = NewAgent::of(&call.args)?;
+    if let Some(directory) = &agent.data_dir {
+        check_access(directory)?;
+    }
+
+    let mut rehearsal = StartRehearsal::default();
+    if !is_cancelled && !call.args.is_on("back") {
+        rehearsal = agent.rehearse(call, name)?;
+    }
+    if !rehearsal.obstacles.is_empty() && !call.args.is_on("force") {
+        let lines = rehearsal
+            .obstacles
+            .iter()
+            .map(|why| format!("\n  {}", visible(why)));
+        return Err(format!(
+            "Error: the new agent would fail on this host:{}\nNothing was changed. Keep Consul's agent running, and correct that.",
+            String::from_iter(lines)
+        ));
+    }
+
+    // Before the move is announced, because it may take much of the bridge's time.
+    let mut locks = EndingLocks::None;
+    if !is_cancelled {
+        locks = EndingLocks::of(call, &[name], time_limit(call)?);
     }
 
     let status = step(call, &format!("host/{}", path(name)), Vec::new(), |_| true)?;
@@ -55,15 +91,18 @@ pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
         .iter()
         .find(|host| host.node.eq_ignore_ascii_case(name));
     let is_moving = !is_cancelled && host.is_some_and(|host| host.agent == HostPlace::Moving);
-    let locks = if is_moving {
-        locks_of(call, name)
-    } else {
-        Ok(Vec::new())
-    };
+    if !is_moving {
+        locks = EndingLocks::None;
+    }
 
+    let warnings = [rehearsal.obstacles, rehearsal.warnings].concat();
     if format == OutputFormat::Json {
+        let keys = locks
+            .listed()
+            .map(|all| Vec::from_iter(all.iter().map(|it| &it.key)));
         let mut json = json!(status);
-        json["Locks"] = json!(locks.ok());
+        json["Locks"] = json!(keys);
+        json["Warnings"] = json!([status.warnings, warnings].concat());
         return Ok(Report::json(&json));
     }
 
@@ -78,56 +117,33 @@ pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
     let mut lines = vec![format!(
         "Both clusters keep the services of {name} for 5 minutes."
     )];
-    if data_dir.is_none() {
-        lines.push("File permissions were not tested: run this on the host, as the new agent's user, with -data-dir.".to_owned());
-    }
-    match locks {
-        Ok(locks) if locks.is_empty() => {
-            lines.push("It holds no locks. Replace its agent now.".to_owned())
-        }
-        Ok(locks) => {
-            lines.push("Its sessions end with its agent. Hand these locks over to other hosts, then replace the agent:".to_owned());
-            lines.extend(locks.iter().map(|key| format!("  {}", visible(key))));
-        }
-        Err(why) => lines.push(format!(
-            "Its locks, which end with its agent, cannot be listed: {why}"
-        )),
-    }
+    lines.extend(
+        warnings
+            .iter()
+            .map(|it| format!("Warning: {}", visible(it))),
+    );
+    lines.extend(next_step(&locks));
     Ok(Report::line(lines.join("\n")))
 }
 
-/// The keys that the sessions of `node` hold.
-fn locks_of(call: &Invocation<'_>, node: &str) -> Result<Vec<String>, String> {
-    let client = call.client()?;
-    let sessions: Vec<Value> = client.json(
-        &format!("/v1/session/node/{}", path(node)),
-        QueryParams::default(),
-    )?;
-    if sessions.is_empty() {
-        return Ok(Vec::new());
+fn next_step(locks: &EndingLocks) -> Vec<String> {
+    if let EndingLocks::Unlisted { why, .. } = locks {
+        return vec![format!(
+            "Its locks, which end with its agent, cannot be listed: {}",
+            visible(why)
+        )];
     }
 
-    // Consul has no index from a session to its keys.
-    let response = client.send(
-        "GET",
-        "/v1/kv/",
-        QueryParams::default().with("recurse", true),
-        Vec::new(),
-    )?;
-    let entries: Vec<Value> = match response.status {
-        200 => decoded(&response.body)?,
-        404 => Vec::new(),
-        _ => return Err(unexpected(&response)),
-    };
+    let keys = locks.listed().unwrap_or_default();
+    if keys.is_empty() {
+        return vec!["It holds no locks. Replace its agent now.".to_owned()];
+    }
 
-    let held = entries.iter().filter(|entry| {
-        sessions
-            .iter()
-            .any(|session| session["ID"] == entry["Session"])
-    });
-    Ok(held
-        .filter_map(|entry| Some(entry["Key"].as_str()?.to_owned()))
-        .collect())
+    let mut lines = vec![
+        "Its sessions end with its agent. Hand these locks over to other hosts, then replace the agent:".to_owned(),
+    ];
+    lines.extend(keys.iter().map(|lock| format!("  {}", visible(&lock.key))));
+    lines
 }
 
 /// Fails unless this user can read every file that an agent takes over, and write beside them.

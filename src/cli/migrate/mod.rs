@@ -2,7 +2,10 @@
 
 mod check;
 mod host;
+mod locks;
+mod new_agent;
 mod takeover;
+mod unblock;
 
 use super::args::{FlagSpec, switch, value};
 use super::call::{Action, CliCommand, Invocation};
@@ -10,6 +13,7 @@ use super::client::{CLIENT_FLAGS, QueryParams, decoded};
 use super::report::{CommandResult, FORMAT, OutputFormat, Report};
 use super::table::{header, table};
 use check::Verdict;
+use locks::EndingLocks;
 use muster_api::migration::MigrationStatus;
 use muster_model::{Instant, Secret, decode_text, duration, visible};
 use muster_runtime::tokio::Tokio;
@@ -54,14 +58,20 @@ const TIMEOUT: FlagSpec = value(
     "How long to wait for the step to complete.",
 )
 .or("2m");
+const STATUS_TIMEOUT: FlagSpec = value(
+    "timeout",
+    "duration",
+    "How long to wait for the list of locks.",
+)
+.or("20s");
 const SWITCH_FLAGS: &[FlagSpec] = &[
     switch(
         "drop-set-aside",
-        "Switch without the rows that are set aside, and list them.",
+        "Switch without the skipped objects, and list them.",
     ),
     switch(
         "force",
-        "Switch although the fence cannot hold, or hosts have not moved.",
+        "Switch although the write block cannot hold, or hosts have not moved.",
     ),
     value(
         "max-pause",
@@ -111,13 +121,13 @@ pub(super) const COMMANDS: &[CliCommand] = &[
         arguments: "",
         about: "Shows which hosts have moved, the lag and the next step.",
         example: "",
-        flags: || [&[FORMAT], CLIENT_FLAGS].concat(),
+        flags: || [&[STATUS_TIMEOUT, FORMAT], CLIENT_FLAGS].concat(),
         action: Action::Report(status),
     },
     CliCommand {
         name: "migrate switch",
         arguments: "",
-        about: "Fences Consul, and takes over its keys, sessions, ACLs and queries.",
+        about: "Blocks writes in Consul, and takes over its keys, sessions, ACLs and queries.",
         example: "",
         flags: || [SWITCH_FLAGS, &[TIMEOUT, FORMAT], CLIENT_FLAGS].concat(),
         action: Action::Report(run_switch),
@@ -127,8 +137,16 @@ pub(super) const COMMANDS: &[CliCommand] = &[
         arguments: "FILE",
         about: "Ends a migration from a backup, after Consul's servers were lost.",
         example: "backup.snap",
-        flags: || [&[TIMEOUT, FORMAT], CLIENT_FLAGS].concat(),
+        flags: || [takeover::FLAGS, &[TIMEOUT, FORMAT], CLIENT_FLAGS].concat(),
         action: Action::Report(takeover::run),
+    },
+    CliCommand {
+        name: "migrate unblock",
+        arguments: "",
+        about: "Gives Consul its ACLs back, after Muster was lost during a switch.",
+        example: "-consul-addr=10.0.0.1:8500",
+        flags: || [SOURCE_FLAGS, &[FORMAT], CLIENT_FLAGS].concat(),
+        action: Action::Report(unblock::run),
     },
 ];
 
@@ -183,13 +201,10 @@ fn start(call: &Invocation<'_>) -> CommandResult {
     let format = OutputFormat::of(&call.args)?;
 
     // Reading Consul may take minutes, so a wrong address of the agent is reported first.
-    let before: MigrationStatus = call
-        .client()?
-        .json(ROUTE, QueryParams::default())
-        .map_err(|why| format!("Error: {why}"))?;
+    let before = current_status(call)?;
 
-    // A running migration sets rows aside, and must be able to replace its token regardless.
-    let verdict = Verdict::of_consul(&source)?;
+    // A running migration skips objects, and must be able to replace its token regardless.
+    let verdict = Verdict::of_consul(call, &source)?;
     if before.phase.is_none() && !verdict.can_start() {
         return Ok(verdict.report(format));
     }
@@ -207,6 +222,14 @@ fn start(call: &Invocation<'_>) -> CommandResult {
 
 fn run_switch(call: &Invocation<'_>) -> CommandResult {
     call.args.no_words()?;
+    OutputFormat::of(&call.args)?;
+
+    // While the operator can still interrupt the command.
+    let locks = EndingLocks::at_switch(call, &current_status(call)?, time_limit(call)?);
+    for line in locks.lines() {
+        _ = writeln!(std::io::stderr(), "The switch ends {}.", visible(&line));
+    }
+
     let (first, deadline) = request_step(call, "switch", Vec::new())?;
     let dropped = first.set_aside.clone();
 
@@ -217,18 +240,18 @@ fn run_switch(call: &Invocation<'_>) -> CommandResult {
         )
     };
     match await_step(call, first, deadline, has_ended)? {
-        status if status.phase == Some(MigrationPhase::Switched) => show(
-            call,
-            &MigrationStatus {
+        status if status.phase == Some(MigrationPhase::Switched) => {
+            let status = MigrationStatus {
                 set_aside: dropped,
                 ..status
-            },
-        ),
+            };
+            show_with(call, &status, &locks)
+        }
         status if status.aborted => {
-            Err("The switch was aborted, and Consul still decides.".to_owned())
+            Err("The switch was aborted, and Consul is still in charge.".to_owned())
         }
         status => Err(format!(
-            "The switch has failed: {}\nThe fence is lifted, and Consul still decides.",
+            "The switch has failed: {}\nThe write block is lifted, and Consul is still in charge.",
             visible(&status.failure)
         )),
     }
@@ -246,13 +269,26 @@ fn abort(call: &Invocation<'_>) -> CommandResult {
 
 fn status(call: &Invocation<'_>) -> CommandResult {
     call.args.no_words()?;
-    show(
-        call,
-        &call
-            .client()?
-            .json(ROUTE, QueryParams::default())
-            .map_err(|why| format!("Error reading the migration: {why}"))?,
-    )
+    let limit = call
+        .args
+        .duration("timeout")?
+        .unwrap_or(Duration::from_secs(20));
+
+    let status = current_status(call)?;
+    show_with(call, &status, &EndingLocks::at_switch(call, &status, limit))
+}
+
+fn current_status(call: &Invocation<'_>) -> Result<MigrationStatus, String> {
+    call.client()?
+        .json(ROUTE, QueryParams::default())
+        .map_err(|why| format!("Error reading the migration: {why}"))
+}
+
+fn time_limit(call: &Invocation<'_>) -> Result<Duration, String> {
+    Ok(call
+        .args
+        .duration("timeout")?
+        .unwrap_or(Duration::from_secs(120)))
 }
 
 /// Requests a step, and polls until it `is_done`.
@@ -273,14 +309,15 @@ fn request_step(
     body: Vec<u8>,
 ) -> Result<(MigrationStatus, Instant), String> {
     OutputFormat::of(&call.args)?;
-    let limit = call
-        .args
-        .duration("timeout")?
-        .unwrap_or(Duration::from_secs(120));
+    let limit = time_limit(call)?;
     let deadline = Tokio::now() + limit;
 
     let max_pause = call.args.duration("max-pause")?.map(duration::format);
     let mut query = QueryParams::default().with_some("max-pause", max_pause);
+    let dead = Vec::from_iter(call.args.values("assume-dead"));
+    if !dead.is_empty() {
+        query = query.with("assume-dead", dead.join(","));
+    }
     for flag in ["force", "drop-set-aside", "back", "cancel"] {
         query = query.with_some(flag, call.args.is_on(flag).then_some(true));
     }
@@ -323,9 +360,20 @@ fn await_step(
 }
 
 fn show(call: &Invocation<'_>, status: &MigrationStatus) -> CommandResult {
+    show_with(call, status, &EndingLocks::None)
+}
+
+fn show_with(
+    call: &Invocation<'_>,
+    status: &MigrationStatus,
+    locks: &EndingLocks,
+) -> CommandResult {
     if OutputFormat::of(&call.args)? == OutputFormat::Json {
-        return Ok(Report::json(status));
+        let mut json = json!(status);
+        json["HeldLocks"] = json!(locks.listed());
+        return Ok(Report::json(&json));
     }
+
     let word = |value: serde_json::Value| value.as_str().unwrap_or("not started").to_owned();
     let facts = [
         (
@@ -346,7 +394,7 @@ fn show(call: &Invocation<'_>, status: &MigrationStatus) -> CommandResult {
     let has_switched = status.phase == Some(MigrationPhase::Switched);
     let set_aside = status.set_aside.iter().map(|row| {
         (
-            if has_switched { "Dropped" } else { "Set aside" },
+            if has_switched { "Dropped" } else { "Skipped" },
             row.clone(),
         )
     });
@@ -354,10 +402,17 @@ fn show(call: &Invocation<'_>, status: &MigrationStatus) -> CommandResult {
         .warnings
         .iter()
         .map(|warning| ("Warning", warning.clone()));
+    let ending = if has_switched {
+        "Ended"
+    } else {
+        "The switch ends"
+    };
+    let locks = locks.lines().into_iter().map(|line| (ending, line));
     let facts: Vec<_> = facts
         .into_iter()
         .chain(set_aside)
         .chain(warnings)
+        .chain(locks)
         .filter(|(_, text)| !text.is_empty())
         .map(|(name, text)| [format!("{name}:"), text])
         .collect();

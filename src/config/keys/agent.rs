@@ -3,7 +3,9 @@
 use super::ValueType::{
     Bool, Checks, Float, Int, Proxies, Services, Span, Text, TextMap, Texts, Watches,
 };
+use super::compared::{self, Comparison, span};
 use super::{ConfigKey, later, live, used};
+use serde_json::json;
 
 pub(super) const KEYS: &[ConfigKey] = &[
     used(
@@ -43,7 +45,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "fallback for `advertise_addr_wan` and `advertise_addr_wan_ipv4`",
     ),
     later("advertise_reconnect_timeout", Span),
-    used("alt_domain", Text, "", "additional DNS domain"),
+    used("alt_domain", Text, "", "additional DNS domain").like("DNSAltDomain", |it| json!(it.dns.alt_domain)),
     used(
         "auto_reload_config",
         Bool,
@@ -84,7 +86,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         Int,
         "4096",
         "maximum size of a check's stored output, in bytes",
-    ),
+    ).like("CheckOutputMaxSize", |it| json!(it.check_tuning.output_max_size)),
     used(
         "check_update_interval",
         Span,
@@ -109,21 +111,21 @@ pub(super) const KEYS: &[ConfigKey] = &[
         Span,
         "5m",
         "timeout of a blocking query without `?wait`",
-    ),
+    ).like("DefaultQueryTime", |it| span(it.default_query_time)),
     later("disable_anonymous_signature", Bool),
     used(
         "disable_coordinates",
         Bool,
         "false",
         "do not report this agent's network coordinate",
-    ),
+    ).like("DisableCoordinates", |it| json!(it.disable_coordinates)),
     later("disable_host_node_id", Bool),
     used(
         "disable_http_unprintable_char_filter",
         Bool,
         "false",
         "allow non-printable characters in URL paths",
-    ),
+    ).like("DisableHTTPUnprintableCharFilter", |it| json!(it.http.allow_unprintable)),
     used(
         "disable_keyring_file",
         Bool,
@@ -135,21 +137,21 @@ pub(super) const KEYS: &[ConfigKey] = &[
         Bool,
         "true",
         "set to false to run [`exec` jobs](#remote-execution) on this agent",
-    ),
+    ).like("DisableRemoteExec", |it| json!(it.disable_remote_exec)),
     later("disable_update_check", Bool),
     live(
         "discard_check_output",
         Bool,
         "false",
         "do not store the output of checks",
-    ),
+    ).like("DiscardCheckOutput", |it| json!(it.check_tuning.discard_output)),
     used(
         "discovery_max_stale",
         Span,
         "0s",
         "above 0, any server at most this stale may serve catalog and health reads",
-    ),
-    used("domain", Text, "consul", "the DNS domain"),
+    ).like("DiscoveryMaxStale", |it| span(it.discovery_max_stale)),
+    used("domain", Text, "consul", "the DNS domain").like("DNSDomain", |it| json!(it.dns.domain)),
     live(
         "enable_agent_tls_for_checks",
         Bool,
@@ -174,7 +176,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         Bool,
         "false",
         "allow script checks, including those registered over HTTP",
-    ),
+    ).like("EnableRemoteScriptChecks", |it| json!(it.check_tuning.scripts == crate::ScriptChecks::All)),
     used(
         "enable_syslog",
         Bool,
@@ -241,7 +243,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         Span,
         "10m",
         "maximum `?wait` of a blocking query",
-    ),
+    ).like("MaxQueryTime", |it| span(it.max_query_time)),
     live(
         "member_tags",
         TextMap,
@@ -372,7 +374,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         Texts,
         "",
         "upstream DNS servers for names outside the domain. A host name is resolved at startup and on reload",
-    ),
+    ).like("DNSRecursors", compared::recursors),
     used(
         "rejoin_after_leave",
         Bool,
@@ -449,7 +451,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
     later("server_rejoin_age_max", Span),
     live("service", Services, "", "a [service](../use/services.md)"),
     live("services", Services, "", "a list of services"),
-    used("session_ttl_min", Span, "10s", "minimum session TTL"),
+    used("session_ttl_min", Span, "10s", "minimum session TTL").compared(Comparison::AtMost, "SessionTTLMin", |it| span(it.sessions.ttl_min)),
     used(
         "session_ttl_multiplier",
         Float,
@@ -505,7 +507,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         Bool,
         "false",
         "return WAN addresses for nodes of other datacenters",
-    ),
+    ).like("TranslateWANAddrs", |it| json!(it.federation.translate_addresses)),
     used("ui", Bool, "", "older name of `ui_config.enabled`"),
     used(
         "ui_content_path",

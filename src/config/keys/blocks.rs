@@ -1,7 +1,9 @@
 //! Keys in blocks.
 
 use super::ValueType::{Bool, Float, Int, Open, Span, Text, TextMap, Texts};
+use super::compared::{self, Comparison, span};
 use super::{ConfigKey, later, live, used};
+use serde_json::json;
 
 pub(super) const KEYS: &[ConfigKey] = &[
     live(
@@ -21,13 +23,13 @@ pub(super) const KEYS: &[ConfigKey] = &[
         Text,
         "extend-cache",
         "policy without a leader: `extend-cache`, `async-cache`, `allow` or `deny`",
-    ),
+    ).like("ACLDownPolicy", compared::down_policy),
     live(
         "acl.enable_key_list_policy",
         Bool,
         "false",
         "listing keys needs `list` on the prefix",
-    ),
+    ).like("ACLEnableKeyListPolicy", |it| json!(it.acl.key_list_policy)),
     live(
         "acl.enable_token_persistence",
         Bool,
@@ -55,7 +57,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         Span,
         "30s",
         "how long a cached token works without the leader before `down_policy` applies",
-    ),
+    ).like("ACLTokenTTL", |it| span(it.acl.token_ttl)),
     live(
         "acl.tokens.agent",
         Text,
@@ -372,7 +374,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "",
         "directory of a server's [continuous backup](../operate/backup.md#continuous-backup)",
     ),
-    used("backup.interval", Span, "1h", "time between archives"),
+    used("backup.interval", Span, "1h", "time between snapshot files"),
     used(
         "backup.log_interval",
         Span,
@@ -414,63 +416,63 @@ pub(super) const KEYS: &[ConfigKey] = &[
         Int,
         "0",
         "maximum number of addresses in a response; 0 means no limit",
-    ),
+    ).like("DNSARecordLimit", |it| json!(it.dns.a_record_limit)),
     live(
         "dns_config.allow_stale",
         Bool,
         "true",
         "allow stale reads from any server or the agent's cache",
-    ),
+    ).like("DNSAllowStale", |it| json!(it.dns.allow_stale)),
     live(
         "dns_config.cache_max_age",
         Span,
         "0s",
         "with `use_cache`, refetch entries older than this; 0 means no limit",
-    ),
+    ).like("DNSCacheMaxAge", |it| span(it.dns.cache_max_age)),
     live(
         "dns_config.disable_compression",
         Bool,
         "false",
         "disable DNS name compression",
-    ),
+    ).like("DNSDisableCompression", |it| json!(it.dns.disable_compression)),
     live(
         "dns_config.enable_additional_node_meta_txt",
         Bool,
         "true",
         "add node metadata as TXT records to the additional section",
-    ),
+    ).like("DNSNodeMetaTXT", |it| json!(it.dns.additional_node_meta_txt)),
     live(
         "dns_config.enable_truncate",
         Bool,
         "false",
         "set the TC bit when records are omitted",
-    ),
+    ).like("DNSEnableTruncate", |it| json!(it.dns.enable_truncate)),
     live(
         "dns_config.max_stale",
         Span,
         "87600h",
         "retry at the leader if a result is staler than this",
-    ),
-    live("dns_config.node_ttl", Span, "0s", "TTL of node records"),
+    ).like("DNSMaxStale", |it| span(it.dns.max_stale)),
+    live("dns_config.node_ttl", Span, "0s", "TTL of node records").like("DNSNodeTTL", |it| span(it.dns.node_ttl)),
     live(
         "dns_config.only_passing",
         Bool,
         "false",
         "also exclude instances with a warning",
-    ),
+    ).like("DNSOnlyPassing", |it| json!(it.dns.only_passing)),
     later("dns_config.prefer_namespace", Bool),
     live(
         "dns_config.recursor_strategy",
         Text,
         "sequential",
         "order in which recursors are tried: `sequential` or `random`",
-    ),
+    ).like("DNSRecursorStrategy", compared::recursor_strategy),
     live(
         "dns_config.recursor_timeout",
         Span,
         "2s",
         "timeout for each recursor",
-    ),
+    ).like("DNSRecursorTimeout", |it| span(it.dns.recursor_timeout)),
     live(
         "dns_config.response_rate_limit",
         Int,
@@ -482,26 +484,26 @@ pub(super) const KEYS: &[ConfigKey] = &[
         TextMap,
         "",
         "TTL by service name; a trailing `*` matches a prefix",
-    ),
+    ).like("DNSServiceTTL", compared::service_ttls),
     live(
         "dns_config.soa.expire",
         Int,
         "86400",
         "SOA expire, in seconds",
-    ),
+    ).like("DNSSOA/Expire", |it| json!(it.dns.soa.expire)),
     live(
         "dns_config.soa.min_ttl",
         Int,
         "0",
         "SOA minimum (the negative caching TTL), in seconds",
-    ),
+    ).like("DNSSOA/Minttl", |it| json!(it.dns.soa.min_ttl)),
     live(
         "dns_config.soa.refresh",
         Int,
         "3600",
         "SOA refresh, in seconds",
-    ),
-    live("dns_config.soa.retry", Int, "600", "SOA retry, in seconds"),
+    ).like("DNSSOA/Refresh", |it| json!(it.dns.soa.refresh)),
+    live("dns_config.soa.retry", Int, "600", "SOA retry, in seconds").like("DNSSOA/Retry", |it| json!(it.dns.soa.retry)),
     live(
         "dns_config.srv_weight_factor",
         Int,
@@ -513,13 +515,13 @@ pub(super) const KEYS: &[ConfigKey] = &[
         Int,
         "3",
         "maximum number of records in a UDP response without EDNS",
-    ),
+    ).like("DNSUDPAnswerLimit", |it| json!(it.dns.udp_answer_limit)),
     live(
         "dns_config.use_cache",
         Bool,
         "false",
         "serve from the agent's cache even without `allow_stale`",
-    ),
+    ).like("DNSUseCache", |it| json!(it.dns.use_cache)),
     used(
         "docker.cleanup",
         Bool,
@@ -659,7 +661,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         Texts,
         "",
         "networks allowed to write over HTTP. Default: all",
-    ),
+    ).like("AllowWriteHTTPFrom", compared::writers),
     live(
         "http_config.allowed_hosts",
         Texts,
@@ -671,7 +673,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         Texts,
         "",
         "path prefixes to reject with 403",
-    ),
+    ).like("HTTPBlockEndpoints", |it| json!(it.http.block_endpoints)),
     later("http_config.idle_timeout", Span),
     later("http_config.read_header_timeout", Span),
     later("http_config.read_timeout", Span),
@@ -681,20 +683,20 @@ pub(super) const KEYS: &[ConfigKey] = &[
         Int,
         "1048576",
         "maximum size of a request's headers, in bytes",
-    ),
+    ).compared(Comparison::AtLeast, "HTTPMaxHeaderBytes", |it| json!(it.http.max_header_bytes)),
     live(
         "http_config.response_headers",
         TextMap,
         "",
         "headers added to every response",
-    ),
-    used("http_config.use_cache", Bool, "true", "honor `?cached`"),
+    ).like("HTTPResponseHeaders", |it| json!(it.http.response_headers)),
+    used("http_config.use_cache", Bool, "true", "honor `?cached`").like("HTTPUseCache", |it| json!(it.cache.http)),
     live(
         "limits.http_max_conns_per_client",
         Int,
         "200",
         "maximum HTTP connections per client address; 0 means no limit",
-    ),
+    ).compared(Comparison::AtLeastOrOff, "HTTPMaxConnsPerClient", |it| json!(it.limits.http_max_conns_per_client)),
     live(
         "limits.https_handshake_timeout",
         Span,
@@ -706,25 +708,25 @@ pub(super) const KEYS: &[ConfigKey] = &[
         Int,
         "524288",
         "maximum size of a KV value in bytes, up to 7 MiB",
-    ),
+    ).compared(Comparison::AtLeast, "KVMaxValueSize", |it| json!(it.limits.kv_max_value_size)),
     live(
         "limits.request_limits.mode",
         Text,
         "disabled",
         "what a server does with [requests above the rates](#request-limits): `disabled`, `permissive` or `enforcing`",
-    ),
+    ).like("RequestLimitsMode", compared::request_limit_mode),
     live(
         "limits.request_limits.read_rate",
         Float,
         "-1",
         "maximum reads per second at this server; less than 0 means no limit",
-    ),
+    ).like("RequestLimitsReadRate", |it| compared::request_rate(it.limits.request_limits.read_rate)),
     live(
         "limits.request_limits.write_rate",
         Float,
         "-1",
         "maximum writes per second at this server; less than 0 means no limit",
-    ),
+    ).like("RequestLimitsWriteRate", |it| compared::request_rate(it.limits.request_limits.write_rate)),
     later("limits.rpc_client_timeout", Span),
     live(
         "limits.rpc_handshake_timeout",
@@ -737,7 +739,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         Int,
         "1000",
         "burst size of `limits.rpc_rate`",
-    ),
+    ).like("RPCMaxBurst", |it| json!(it.limits.rpc_burst)),
     live(
         "limits.rpc_max_conns_per_client",
         Int,
@@ -749,7 +751,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         Float,
         "-1",
         "maximum RPCs per second from a client agent to servers; 0 or less means no limit",
-    ),
+    ).like("RPCRateLimit", |it| compared::per_second(it.limits.rpc_interval)),
     live(
         "limits.state_max_bytes",
         Int,
@@ -767,7 +769,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         Int,
         "524288",
         "maximum size of a transaction's body, in bytes",
-    ),
+    ).compared(Comparison::AtLeast, "TxnMaxReqLen", |it| json!(it.limits.txn_max_req_len)),
     later("performance.enable_xds_load_balancing", Bool),
     later("performance.grpc_keepalive_interval", Span),
     later("performance.grpc_keepalive_timeout", Span),

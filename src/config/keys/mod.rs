@@ -5,9 +5,11 @@
 
 mod agent;
 mod blocks;
+mod compared;
 mod ignored;
 mod reference;
 
+pub use compared::{ComparedKey, Comparison, compared_keys};
 pub use reference::key_reference;
 
 use super::flags::Flag;
@@ -65,6 +67,8 @@ pub(super) struct ConfigKey {
     pub(super) default: &'static str,
     /// The description for `docs/reference/configuration.md`.
     about: &'static str,
+    /// How a migration compares it with Consul's setting.
+    in_consul: Option<compared::ConsulField>,
 }
 
 const fn used(
@@ -79,6 +83,7 @@ const fn used(
         effect: KeyEffect::Used,
         default,
         about,
+        in_consul: None,
     }
 }
 
@@ -94,6 +99,7 @@ const fn live(
         effect: KeyEffect::Live,
         default,
         about,
+        in_consul: None,
     }
 }
 
@@ -104,6 +110,7 @@ const fn later(path: &'static str, kind: ValueType) -> ConfigKey {
         effect: KeyEffect::NotYet,
         default: "",
         about: "",
+        in_consul: None,
     }
 }
 

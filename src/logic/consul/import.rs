@@ -25,7 +25,7 @@ use std::sync::Arc;
 /// Consul's default limit for a value is 512 KiB.
 const MAX_RECORD_BYTES: usize = 32 << 20;
 const MAX_DEPTH: usize = 32;
-const PIECE: usize = 1 << 20;
+pub(super) const PIECE: usize = 1 << 20;
 const NO_MESH: &str = "Muster has no service mesh";
 const PROXIES: &str = "proxies and gateways";
 const NO_PEERING: &str = "Muster has no cluster peering";
@@ -127,34 +127,76 @@ pub struct ConsulSnapshot {
     /// The size of each record type.
     pub tables: Vec<TableSize>,
     has_header: bool,
+    keys: KeyImport,
+    /// The number of keys that [`KeyImport::LocksOnly`] has omitted.
+    omitted_keys: usize,
+    omitted_bytes: u64,
+}
+
+/// Which keys an import keeps.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[doc(hidden)]
+pub enum KeyImport {
+    #[default]
+    All,
+    /// Only those that a session holds, without their values. All are checked and counted.
+    LocksOnly,
+}
+
+/// Decodes the pieces of a `state.bin`.
+pub(super) struct RecordStream {
+    snapshot: ConsulSnapshot,
+    /// The beginning of a record.
+    rest: Vec<u8>,
+    /// A decoding error most likely means corruption, which the final checksum reports better.
+    decoded: Result<(), String>,
+}
+
+impl RecordStream {
+    pub(super) fn new(keys: KeyImport) -> RecordStream {
+        RecordStream {
+            snapshot: ConsulSnapshot {
+                keys,
+                ..ConsulSnapshot::default()
+            },
+            rest: Vec::new(),
+            decoded: Ok(()),
+        }
+    }
+
+    pub(super) fn take(&mut self, piece: &[u8]) {
+        if self.decoded.is_ok() {
+            self.rest.extend_from_slice(piece);
+            self.decoded = self.snapshot.take_records(&mut self.rest);
+        }
+    }
+
+    /// Takes what is left in `reader`.
+    pub(super) fn finish<R: Read>(
+        mut self,
+        mut reader: ArchiveReader<R>,
+    ) -> Result<ConsulSnapshot, ArchiveError> {
+        let index = reader.meta().index;
+        if !reader.meta().is_consul() {
+            self.snapshot.rows = reader.load()?.rows();
+            return Ok(self.snapshot.finish(index));
+        }
+
+        while let Some(piece) = reader.piece(PIECE)? {
+            self.take(&piece);
+        }
+        self.decoded
+            .and_then(|()| self.snapshot.end(&self.rest, index))
+            .map_err(|why| ArchiveError::Shape(format!("state.bin is not Consul's: {why}")))
+    }
 }
 
 /// Reads and verifies a whole archive, Consul's or Muster's.
 ///
 /// # Errors
 /// If it is corrupt. Rows that cannot be imported are in the report instead.
-pub fn import_archive<R: Read>(
-    mut reader: ArchiveReader<R>,
-) -> Result<ConsulSnapshot, ArchiveError> {
-    let index = reader.meta().index;
-    if !reader.meta().is_consul() {
-        return Ok(ConsulSnapshot {
-            rows: reader.load()?.rows(),
-            ..ConsulSnapshot::default()
-        }
-        .finish(index));
-    }
-    let (mut snapshot, mut rest, mut decoded) = (ConsulSnapshot::default(), Vec::new(), Ok(()));
-    while let Some(piece) = reader.piece(PIECE)? {
-        // A decoding error most likely means corruption, which the final checksum reports better.
-        decoded = decoded.and_then(|()| {
-            rest.extend_from_slice(&piece);
-            snapshot.take_records(&mut rest)
-        });
-    }
-    decoded
-        .and_then(|()| snapshot.end(&rest, index))
-        .map_err(|why| ArchiveError::Shape(format!("state.bin is not Consul's: {why}")))
+pub fn import_archive<R: Read>(reader: ArchiveReader<R>) -> Result<ConsulSnapshot, ArchiveError> {
+    RecordStream::new(KeyImport::All).finish(reader)
 }
 
 /// Reads a bare `state.bin`.
@@ -280,12 +322,18 @@ impl ConsulSnapshot {
         );
         let hold = sessions::read_lock(row.lock_index, row.session.unwrap_or_default())?;
         let [create_index, modify_index] = self.seen([row.create_index, row.modify_index]);
-        let value = row
-            .value
-            .map_or_else(Box::default, |value| value[..].into());
+
+        let mut value = row.value.map_or(&[][..], |value| &value[..]);
+        if self.keys == KeyImport::LocksOnly {
+            self.omitted_bytes += (key.len() + std::mem::take(&mut value).len()) as u64;
+            if row.session.is_none_or(str::is_empty) {
+                self.omitted_keys += 1;
+                return Ok(());
+            }
+        }
         self.rows.entries.push(Arc::new(Entry {
             key,
-            value,
+            value: value.into(),
             flags: row.flags,
             hold,
             create_index,
@@ -450,7 +498,7 @@ impl ConsulSnapshot {
         self.leave_out("binding rules", rules, "their auth method is left out");
         let rows = &self.rows;
         let counts = [
-            ("keys", rows.entries.len()),
+            ("keys", rows.entries.len() + self.omitted_keys),
             (
                 "held locks",
                 rows.entries
@@ -543,6 +591,12 @@ impl ConsulSnapshot {
     pub fn check(&self, datacenter: &str) -> Result<(), String> {
         self.check_datacenter(datacenter)?;
         self.report.check()
+    }
+
+    /// The size of the keys and values that [`KeyImport::LocksOnly`] has omitted.
+    #[doc(hidden)]
+    pub fn omitted_bytes(&self) -> u64 {
+        self.omitted_bytes
     }
 
     /// The number of instances that need the service mesh.

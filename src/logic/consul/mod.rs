@@ -9,6 +9,7 @@ pub mod acl;
 mod agent_files;
 pub(crate) mod catalog;
 mod export;
+mod feed;
 mod import;
 mod msgpack;
 #[doc(hidden)]
@@ -24,5 +25,9 @@ pub use agent_files::{ConsulFile, is_member_file, read_agent_file};
 #[doc(hidden)]
 pub use export::json_lines;
 pub use export::{export, only_in_muster};
+#[doc(hidden)]
+pub use feed::SnapshotFeed;
+#[doc(hidden)]
+pub use import::KeyImport;
 pub use import::{ConsulSnapshot, import_archive, import_state};
 pub use report::{ImportAction, ImportLine, ImportReport};

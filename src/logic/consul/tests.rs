@@ -1,14 +1,19 @@
 //! Records that the sample from Consul 1.10 lacks: those of later releases and of Enterprise, and malformed ones.
 
 use super::msgpack::pack;
-use super::{ConsulSnapshot, ImportAction, export, import_archive, import_state, read_agent_file};
+use super::{
+    ConsulSnapshot, ImportAction, KeyImport, SnapshotFeed, export, import_archive, import_state,
+    read_agent_file,
+};
 use crate::local::{RecordFolder, StoredRecord};
 use muster_acl::{Resource, Rights};
 use muster_config::DefaultPolicy;
 use muster_model::{Datacenter, Probe, Secret, Timestamp};
 use muster_state::State;
 use muster_state::archive::ArchiveReader;
+use muster_state::kv::Entry;
 use serde_json::{Value, json};
+use std::sync::Arc;
 
 const SAMPLE: &[u8] = include_bytes!("../../../tests/consul/sample.snap");
 const ID: &str = "11111111-1111-4111-8111-111111111111";
@@ -264,4 +269,62 @@ fn an_expired_heartbeat_is_ignored_and_an_old_h2ping_uses_tls() {
         };
         assert!(matches!(definition.probe, Probe::H2Ping { tls, .. } if tls.is_some() == has_tls));
     }
+}
+
+/// The sample with 6 MB of further keys that do not compress, so that a feed begins before the download ends.
+fn large_snapshot() -> Vec<u8> {
+    let mut rows = ArchiveReader::open(SAMPLE)
+        .and_then(import_archive)
+        .unwrap()
+        .rows;
+    let template = rows
+        .entries
+        .iter()
+        .find(|it| it.session().is_none())
+        .unwrap()
+        .clone();
+
+    let mut noise = 1_u64;
+    for number in 0..60 {
+        let value = (0..100_000).map(|_| {
+            noise = noise
+                .wrapping_mul(6_364_136_223_846_793_005)
+                .wrapping_add(1);
+            (noise >> 56) as u8
+        });
+        rows.entries.push(Arc::new(Entry {
+            key: format!("large/{number}").as_str().into(),
+            value: value.collect(),
+            ..(*template).clone()
+        }));
+    }
+
+    let mut meta = ArchiveReader::open(SAMPLE).unwrap().meta().clone();
+    meta.size = 0;
+    let mut file = std::io::Cursor::new(Vec::new());
+    muster_state::archive::write_encoded(&mut file, export(rows, "dc1"), meta).unwrap();
+    file.into_inner()
+}
+
+#[test]
+fn a_download_is_imported_as_it_arrives_and_a_scan_keeps_no_value() {
+    let file = large_snapshot();
+    let fed = |keys, file: &[u8]| {
+        let mut feed = SnapshotFeed::new(keys);
+        file.chunks(70_001).try_for_each(|part| feed.push(part))?;
+        feed.finish()
+    };
+
+    let whole = ArchiveReader::open(&file[..])
+        .and_then(import_archive)
+        .unwrap();
+    assert!(fed(KeyImport::All, &file).unwrap().rows == whole.rows);
+
+    let scan = fed(KeyImport::LocksOnly, &file).unwrap();
+    let is_bare_lock = |it: &Arc<Entry>| it.session().is_some() && it.value.is_empty();
+    assert_eq!(scan.report, whole.report);
+    assert!(!scan.rows.entries.is_empty() && scan.rows.entries.iter().all(is_bare_lock));
+    assert!(scan.omitted_bytes() > 6_000_000);
+
+    assert!(fed(KeyImport::LocksOnly, &file[..file.len() / 2]).is_err());
 }

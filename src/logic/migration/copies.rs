@@ -1,4 +1,4 @@
-//! Parses the rows of which Muster keeps copies. A row that cannot be read is *set aside*, and holds up no other.
+//! Parses the rows of which Muster keeps copies. A row that cannot be read is skipped, and holds up no other.
 
 use super::reads::AclParser;
 use crate::consul::acl::{denying_policy, denying_role, read_policy, read_role, read_token};
@@ -9,6 +9,59 @@ use muster_state::acl::{AclRow, AclRowId, AuthRow};
 use muster_state::queries::QuerySpec;
 use serde_json::Value;
 use std::collections::BTreeMap;
+use std::fmt::{self, Display};
+
+/// Further skipped objects are only counted in a list.
+const MAX_LISTED: usize = 100;
+
+/// An object that one cluster cannot take from the other.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct SkippedObject {
+    /// What contains the object, outermost first.
+    place: Vec<String>,
+    /// The import of a snapshot has the same parsers, and so gives the same reason.
+    pub reason: String,
+}
+
+impl SkippedObject {
+    pub fn new(reason: impl Into<String>) -> SkippedObject {
+        SkippedObject {
+            place: Vec::new(),
+            reason: reason.into(),
+        }
+    }
+
+    #[must_use]
+    pub fn within(mut self, place: impl Into<String>) -> SkippedObject {
+        self.place.insert(0, place.into());
+        self
+    }
+
+    /// The lines for an operator.
+    pub fn listed(all: &[SkippedObject]) -> Vec<String> {
+        let mut lines = Vec::from_iter(all.iter().take(MAX_LISTED).map(ToString::to_string));
+        if all.len() > MAX_LISTED {
+            let more = all.len() - MAX_LISTED;
+            lines.push(format!("{more} more objects, which the leader has logged"));
+        }
+        lines
+    }
+}
+
+impl From<String> for SkippedObject {
+    fn from(reason: String) -> SkippedObject {
+        SkippedObject::new(reason)
+    }
+}
+
+impl Display for SkippedObject {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for place in &self.place {
+            write!(f, "{place}: ")?;
+        }
+        f.write_str(&self.reason)
+    }
+}
 
 /// The copies of some ACL rows.
 #[derive(Debug, Default)]
@@ -50,7 +103,7 @@ impl AclCopies {
 pub struct QueryCopies {
     /// By ID, and without sessions: those are in Consul, which deletes a query with its session.
     pub specs: BTreeMap<String, QuerySpec>,
-    pub set_aside: Vec<String>,
+    pub set_aside: Vec<SkippedObject>,
 }
 
 impl QueryCopies {
@@ -71,9 +124,10 @@ impl QueryCopies {
                     copies.specs.insert(query.id, spec);
                 }
                 Ok(None) => {}
-                Err(why) => copies
-                    .set_aside
-                    .push(format!("prepared query {}: {why}", quote(row.text("ID")?))),
+                Err(why) => {
+                    let place = format!("prepared query {}", quote(row.text("ID")?));
+                    copies.set_aside.push(SkippedObject::new(why).within(place));
+                }
             }
         }
         Ok(copies)

@@ -2,17 +2,24 @@
 //!
 //! A fenced row is marked in its description, and Muster's copy of it has the original rights. So any leader can lift
 //! the fence, even from a row that a delayed request of an earlier leader has fenced.
+//!
+//! Muster may be lost meanwhile, so Consul gets a *record* of what the fence takes, as a comment in rules. A policy has
+//! its original rules there, and [`FENCE_POLICY`] the templated policies of tokens and roles.
 
 use crate::consul::acl::{legacy_twin, links_json};
 use crate::consul::record::merged;
+use crate::query::Rows;
 use muster_acl::{
     Access, Disposition, GLOBAL_MANAGEMENT, Resource, UnknownWords, parse_rules, write_rules,
 };
 use muster_model::AclId;
+use muster_model::simulation::if_planted;
 use muster_state::acl::{AclLink, AclLinks, AclRow, AclRowId, AclTables, AuthRow};
 use serde_json::{Value, json};
+use std::sync::Arc;
 
 const MARK: &str = " [fenced by muster migrate]";
+const RECORD: &str = "\n# Before muster migrate: ";
 /// Replaces the management policy, whose rules cannot change, so that its holders can still read.
 pub const FENCE_POLICY: &str = "muster-migrate-fence";
 
@@ -59,13 +66,40 @@ fn read_only(rules: &str) -> Option<String> {
     (after != before).then(|| write_rules(&after))
 }
 
+fn with_record(rules: &str, record: &Value) -> String {
+    format!("{rules}{RECORD}{record}\n")
+}
+
+/// JSON has no line breaks, so a record cannot contain the beginning of another.
+fn record_in(policy: &Value) -> Option<Value> {
+    let (_, record) = policy["Rules"].as_str()?.rsplit_once(RECORD)?;
+    serde_json::from_str(record).ok()
+}
+
 /// The body that creates [`FENCE_POLICY`].
 pub fn fence_policy(own: &AclTables) -> Value {
-    let rules = own
-        .policies()
-        .find(&GLOBAL_MANAGEMENT.into())
-        .and_then(|management| read_only(&management.spec.rules));
+    let management = own.policies().find(&GLOBAL_MANAGEMENT.into());
+    let rules = management.and_then(|it| read_only(&it.spec.rules));
+
+    let mut record = json!({});
+    for row in own.rows() {
+        if let AuthRow::Acl(row, _) = row
+            && let Some(links) = links(&row)
+            && without_writing_templates(links.clone()) != *links
+        {
+            record[path(row.id())] = links_json(links)["TemplatedPolicies"].take();
+        }
+    }
+
+    let rules = with_record(&rules.unwrap_or_default(), &record);
     json!({"Name": FENCE_POLICY, "Description": MARK, "Rules": rules})
+}
+
+fn without_writing_templates(mut links: AclLinks) -> AclLinks {
+    links
+        .templated
+        .retain(|one| read_only(&one.template.rules(&one.name)).is_none());
+    links
 }
 
 pub fn is_fence_policy(row: &AclRow) -> bool {
@@ -77,11 +111,12 @@ pub fn fenced_fields(row: &AclRow, mover: AclId, own: &AclTables) -> Option<Valu
     let fields = match row {
         AclRow::Token(token) if token.accessor == mover => return None,
         AclRow::Policy(policy) => {
-            json!({"Rules": read_only(&policy.spec.rules).filter(|_| !policy.is_built_in())?})
+            let rules = read_only(&policy.spec.rules).filter(|_| !policy.is_built_in())?;
+            json!({"Rules": with_record(&rules, &json!(*policy.spec.rules))})
         }
         AclRow::Token(_) | AclRow::Role(_) => {
             let before = own.current(links(row)?);
-            let mut after = before.clone();
+            let mut after = without_writing_templates(before.clone());
             for link in after
                 .policies
                 .iter_mut()
@@ -92,9 +127,6 @@ pub fn fenced_fields(row: &AclRow, mover: AclId, own: &AclTables) -> Option<Valu
                     name: FENCE_POLICY.to_owned(),
                 };
             }
-            after
-                .templated
-                .retain(|one| read_only(&one.template.rules(&one.name)).is_none());
             (after != before).then(|| links_json(&after))?
         }
     };
@@ -102,6 +134,11 @@ pub fn fenced_fields(row: &AclRow, mover: AclId, own: &AclTables) -> Option<Valu
         fields,
         json!({"Description": format!("{}{MARK}", description(row))}),
     ))
+}
+
+/// Whether fencing Consul's `current` row with `fields`, which come from the copy, loses no change that was made since.
+pub fn is_unchanged(current: &AclRow, fields: &Value, mover: AclId, own: &AclTables) -> bool {
+    original(current, own).is_some() || fenced_fields(current, mover, own).as_ref() == Some(fields)
 }
 
 /// The original of a fenced row.
@@ -144,6 +181,18 @@ pub fn legacy_writer(row: &AclRow) -> Option<AclId> {
     })
 }
 
+/// Gives a fenced row its original rights. Returns false for the fence's own policy.
+fn restore(row: &mut AclRow, own: &AclTables) -> bool {
+    if let Some(mut original) = original(row, own) {
+        // Consul hides the secret from a reader without acl:write, and the copy has it.
+        if let (AclRow::Token(copy), AclRow::Token(shown)) = (&mut original, &*row) {
+            Arc::make_mut(copy).secret = shown.secret.clone();
+        }
+        *row = original.with_indexes(row.version().create_index, row.version().modify_index);
+    }
+    !is_fence_policy(row)
+}
+
 /// Gives the rows of a snapshot their original rights. Returns a row that the fence has missed, if there is one.
 pub fn unfence(rows: &mut Vec<AuthRow>, mover: AclId, own: &AclTables) -> Option<AclRowId> {
     let mut missed = None;
@@ -152,10 +201,83 @@ pub fn unfence(rows: &mut Vec<AuthRow>, mover: AclId, own: &AclTables) -> Option
             return true;
         };
         missed = missed.or_else(|| fenced_fields(row, mover, own).map(|_| row.id()));
-        if let Some(original) = original(row, own) {
-            *row = original.with_indexes(row.version().create_index, row.version().modify_index);
-        }
-        !is_fence_policy(row)
+        restore(row, own)
     });
     missed
+}
+
+/// Removes the fence from what a client has read. Otherwise it could write the fenced rights back, for good.
+pub fn hide(rows: &mut Rows, own: &AclTables) {
+    if_planted!("visible-fence" => return);
+    match rows {
+        Rows::Acl(rows) => rows.retain_mut(|row| restore(row, own)),
+        Rows::Auth(rows) => rows.retain_mut(|row| match row {
+            AuthRow::Acl(row, _) => restore(row, own),
+            AuthRow::Method(_) | AuthRow::Rule(..) => true,
+        }),
+        _ => {}
+    }
+}
+
+/// How to lift a fence without Muster's copies.
+#[derive(Debug, Default, PartialEq)]
+pub struct RecordedLift {
+    /// The fields that give each row its original rights.
+    pub patches: Vec<(AclRowId, Value)>,
+    /// The fenced rows without a record.
+    pub unrecorded: Vec<AclRowId>,
+    /// To be deleted when no row is fenced any more.
+    pub fence_policy: Option<AclRowId>,
+}
+
+impl RecordedLift {
+    /// `rows` are all of Consul's tokens, roles and policies.
+    pub fn of(rows: &[(AclRowId, Value)]) -> RecordedLift {
+        let is_fence = |row: &Value| row["Name"] == FENCE_POLICY && row["Description"] == MARK;
+        let fence = rows.iter().find(|(_, row)| is_fence(row));
+        let templates = fence.and_then(|(_, row)| record_in(row));
+        let mut lift = RecordedLift {
+            fence_policy: fence.map(|(id, _)| *id),
+            ..RecordedLift::default()
+        };
+
+        for (id, row) in rows.iter().filter(|(_, row)| !is_fence(row)) {
+            let description = row["Description"].as_str().unwrap_or_default();
+            let Some(description) = description.strip_suffix(MARK) else {
+                continue;
+            };
+
+            let fields = match id {
+                AclRowId::Policy(_) => record_in(row).map(|rules| json!({"Rules": rules})),
+                _ => templates
+                    .as_ref()
+                    .map(|all| original_links(row, all.get(path(*id)))),
+            };
+            match fields {
+                Some(fields) => {
+                    let fields = merged(fields, json!({"Description": description}));
+                    lift.patches.push((*id, fields));
+                }
+                None => lift.unrecorded.push(*id),
+            }
+        }
+        lift
+    }
+}
+
+fn original_links(row: &Value, templates: Option<&Value>) -> Value {
+    let original = |link: &Value| {
+        if link["Name"] == FENCE_POLICY {
+            json!({"ID": GLOBAL_MANAGEMENT.to_string()})
+        } else {
+            link.clone()
+        }
+    };
+
+    let policies = row["Policies"].as_array().into_iter().flatten();
+    let mut fields = json!({"Policies": Value::from_iter(policies.map(original))});
+    if let Some(templates) = templates {
+        fields["TemplatedPolicies"] = templates.clone();
+    }
+    fields
 }

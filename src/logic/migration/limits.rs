@@ -1,8 +1,5 @@
-//! Consul's limits and settings: how Muster stays within them, and where its own differ.
+//! Consul's limits, and how Muster stays within them.
 
-use crate::consul::record::ConsulRow;
-use muster_config::Config;
-use muster_model::{duration, quote};
 use serde_json::Value;
 use std::time::Duration;
 
@@ -14,7 +11,6 @@ const MIN_CONNECTIONS: usize = 20;
 const MAX_CONNECTIONS: usize = 1_000;
 /// The blocking queries by which the copies follow Consul, and the heartbeat.
 const OWN_CONNECTIONS: usize = 6;
-const DEFAULT_SESSION_TTL_MIN: Duration = Duration::from_secs(10);
 
 /// A cautious rate at which a cluster stages and installs a snapshot, in bytes a second.
 const STAGING_RATE: f64 = 10e6;
@@ -46,14 +42,10 @@ impl ConnectionShares {
     }
 }
 
-/// The settings of a Consul server. A release that does not report one has `None`.
+/// The limits of a Consul server. A release that does not report one has `None`.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct ConsulLimits {
     connections: Option<usize>,
-    value_bytes: Option<u64>,
-    txn_bytes: Option<u64>,
-    session_ttl_min: Option<Duration>,
-    domain: Option<String>,
     /// Of `limits.request_limits`, if they are enforced.
     write_rate: Option<f64>,
 }
@@ -61,9 +53,6 @@ pub struct ConsulLimits {
 impl ConsulLimits {
     /// `debug` is the `DebugConfig` of `/v1/agent/self`. Its fields are no stable API, so odd ones are ignored.
     pub fn parse(debug: &Value) -> ConsulLimits {
-        let ttl = debug
-            .get("SessionTTLMin")
-            .and_then(|_| ConsulRow(debug).span("SessionTTLMin").ok());
         let is_enforced =
             debug["RequestLimitsMode"] == 2 || debug["RequestLimitsMode"] == "enforcing";
 
@@ -71,16 +60,6 @@ impl ConsulLimits {
             connections: debug["HTTPMaxConnsPerClient"]
                 .as_u64()
                 .map(|it| it as usize),
-            value_bytes: debug["KVMaxValueSize"].as_u64(),
-            txn_bytes: debug["TxnMaxReqLen"].as_u64(),
-            session_ttl_min: ttl.map(|it| {
-                if it.is_zero() {
-                    DEFAULT_SESSION_TTL_MIN
-                } else {
-                    it
-                }
-            }),
-            domain: debug["DNSDomain"].as_str().map(plain_domain),
             write_rate: debug["RequestLimitsWriteRate"]
                 .as_f64()
                 .filter(|rate| is_enforced && (0.0..1e9).contains(rate)),
@@ -105,69 +84,14 @@ impl ConsulLimits {
         }
     }
 
-    /// What works in Consul, and would not through an agent with `own` settings.
-    pub fn differences(&self, own: &Config) -> Vec<String> {
-        let mut found = Vec::new();
-        let mut differs = |key: &str, old: String, new: String| {
-            found.push(format!(
-                "Consul's {key} is {old}, and Muster's is {new}: set it on all of Muster's agents"
-            ));
-        };
-
-        for (key, old, new) in [
-            (
-                "limits.kv_max_value_size",
-                self.value_bytes,
-                own.limits.kv_max_value_size,
-            ),
-            (
-                "limits.txn_max_req_len",
-                self.txn_bytes,
-                own.limits.txn_max_req_len,
-            ),
-        ] {
-            if let Some(old) = old.filter(|old| *old > new) {
-                differs(key, old.to_string(), new.to_string());
-            }
-        }
-
-        if let Some(old) = self
-            .session_ttl_min
-            .filter(|old| *old < own.sessions.ttl_min)
-        {
-            differs(
-                "session_ttl_min",
-                duration::format(old),
-                duration::format(own.sessions.ttl_min),
-            );
-        }
-
-        let domain = plain_domain(&own.dns.domain);
-        if let Some(old) = self.domain.as_ref().filter(|old| **old != domain) {
-            differs("domain", quote(old).to_string(), quote(&domain).to_string());
-        }
-
-        let own_connections = own.limits.http_max_conns_per_client;
-        let is_higher = |old: &usize| own_connections > 0 && (*old == 0 || *old > own_connections);
-        if let Some(old) = self.connections.filter(is_higher) {
-            differs(
-                "limits.http_max_conns_per_client",
-                old.to_string(),
-                own_connections.to_string(),
-            );
-        }
-
-        if let Some(rate) = self.write_rate {
-            found.push(format!(
-                "Consul accepts {rate} writes a second (limits.request_limits), which forwarded writes, copies and the fence share"
-            ));
-        }
-        found
+    /// A limit that slows the migration.
+    pub fn warning(&self) -> Option<String> {
+        self.write_rate.map(|rate| {
+            format!(
+                "Consul accepts {rate} writes a second (limits.request_limits), which forwarded writes, copies and the write block share"
+            )
+        })
     }
-}
-
-fn plain_domain(domain: &str) -> String {
-    domain.trim_matches('.').to_lowercase()
 }
 
 /// How long a switch holds requests, if fetching and converting Consul's snapshot took `read_time`.

@@ -1,6 +1,7 @@
 //! Mirrors the two catalogs. A node belongs to the cluster that its agent is in, and the other has a marked copy.
 
 use super::bridge::{BRIDGE, BRIDGE_SUFFIX, HostBridges, TARGET_KEY};
+use super::copies::SkippedObject;
 use crate::consul::catalog::{
     drop_orphaned_checks, drop_rejected_meta, is_proxy, read_check, read_node, read_service,
 };
@@ -19,6 +20,9 @@ use std::sync::Arc;
 /// A copy's `serfHealth`. Either leader would remove a node that has that check and no agent.
 pub const STAND_IN: &str = "migrate-agent";
 const ID_KEY: &str = "migrate-node-id";
+/// The RPC port and the node ID in the copy of a Consul server. They outlast Consul, for a takeover.
+pub(super) const SERVER_PORT_KEY: &str = "migrate-server-port";
+pub(super) const SERVER_ID_KEY: &str = "migrate-server-id";
 pub(super) const CONSUL: &str = "consul";
 pub(super) const MUSTER: &str = "muster";
 
@@ -29,7 +33,7 @@ pub struct MirrorSide {
     /// Each gossip member's name, and whether it is alive or leaving.
     pub members: BTreeMap<Arc<str>, (NodeName, bool)>,
     /// The nodes and instances that could not be read, each with the reason.
-    pub set_aside: Vec<String>,
+    pub set_aside: Vec<SkippedObject>,
 }
 
 impl MirrorSide {
@@ -86,7 +90,7 @@ pub fn read_catalog(body: ConsulRow<'_>) -> Result<MirrorSide, String> {
             Err(why) => set_aside = vec![why],
         }
         side.set_aside
-            .extend(set_aside.iter().map(|why| format!("{name}: {why}")));
+            .extend(set_aside.into_iter().map(|it| it.within(&name)));
     }
 
     if !side
@@ -100,7 +104,10 @@ pub fn read_catalog(body: ConsulRow<'_>) -> Result<MirrorSide, String> {
 }
 
 /// An instance is set aside with any of its checks, and a node with any of its own, or they could pass wrongly.
-fn read_node_rows(row: ConsulRow<'_>, set_aside: &mut Vec<String>) -> Result<NodeRows, String> {
+fn read_node_rows(
+    row: ConsulRow<'_>,
+    set_aside: &mut Vec<SkippedObject>,
+) -> Result<NodeRows, SkippedObject> {
     let mut node = read_node(row, "Meta")?;
     // A client may have written back what it read in Muster. That makes no copy of the original.
     node.meta
@@ -116,19 +123,24 @@ fn read_node_rows(row: ConsulRow<'_>, set_aside: &mut Vec<String>) -> Result<Nod
             Ok(spec) => rows
                 .services
                 .extend(spec.map(|spec| (spec.id.clone(), (spec, [0; 2])))),
-            Err(why) => set_aside.push(format!("instance {}: {why}", quote(service.text("ID")?))),
+            Err(why) => {
+                let place = format!("instance {}", quote(service.text("ID")?));
+                set_aside.push(SkippedObject::new(why).within(place));
+            }
         }
     }
 
     for check in row.child("Checks").each(Ok)? {
         let (id, service) = (quote(check.text("CheckID")?), check.text("ServiceID")?);
-        match read_check(check) {
+        let read =
+            read_check(check).map_err(|why| SkippedObject::new(why).within(format!("check {id}")));
+        match read {
             Ok(spec) => drop(rows.checks.insert(spec.id.clone(), (spec, [0; 2]))),
-            Err(why) if service.is_empty() => return Err(format!("check {id}: {why}")),
+            Err(why) if service.is_empty() => return Err(why),
             Err(why) => {
                 rows.services
                     .retain(|known, _| !known.eq_ignore_ascii_case(service));
-                set_aside.push(format!("instance {}: check {id}: {why}", quote(service)));
+                set_aside.push(why.within(format!("instance {}", quote(service))));
             }
         }
     }
@@ -159,6 +171,18 @@ pub(super) fn copy_of(rows: &NodeRows, origin: &str) -> NodeRows {
         .0
         .meta
         .insert(ORIGIN_KEY.to_owned(), origin.to_owned());
+    if origin == CONSUL
+        && let Some((server, _)) = rows.services.get(SERVERS)
+    {
+        let meta = &mut copy.node.0.meta;
+        meta.insert(SERVER_PORT_KEY.to_owned(), server.port.to_string());
+        meta.extend(
+            rows.node
+                .0
+                .id
+                .map(|id| (SERVER_ID_KEY.to_owned(), id.to_string())),
+        );
+    }
     copy.services
         .retain(|id, (service, _)| id != SERVERS && !is_proxy(service));
     drop_orphaned_checks(&mut copy);
@@ -198,7 +222,9 @@ pub(super) fn copy_of(rows: &NodeRows, origin: &str) -> NodeRows {
 
 /// Turns the node of a copy back into the original.
 pub(super) fn unmark(node: &mut NodeSpec) {
-    node.meta.remove(ORIGIN_KEY);
+    for key in [ORIGIN_KEY, SERVER_PORT_KEY, SERVER_ID_KEY] {
+        node.meta.remove(key);
+    }
     node.id = node.id.or(node
         .meta
         .remove(ID_KEY)
@@ -421,7 +447,7 @@ pub fn hosts(muster: &MirrorSide, consul: &MirrorSide) -> Vec<MigrationHost> {
         Some(MigrationHost {
             node,
             agent,
-            server,
+            server: server || rows.node.0.meta.contains_key(SERVER_PORT_KEY),
             services: rows.services.len() - usize::from(server),
         })
     };

@@ -67,6 +67,15 @@ pub fn request(query: &Query) -> Option<Result<ConsulRequest, String>> {
     Some(Ok(ConsulRequest::read(target)))
 }
 
+/// Whether a token with `acl:write` sees more in the response than one that the fence has reduced to `acl:read`.
+pub fn depends_on_acl_write(query: &Query) -> bool {
+    match query {
+        Query::Acl(AclQuery::Auth(AuthQuery::TokenOf(..))) => false,
+        Query::Acl(_) | Query::PreparedQueries { .. } => true,
+        _ => false,
+    }
+}
+
 /// Permissions, and what older releases have no route for, come from the copies.
 fn acl_route(query: &AclQuery) -> Option<(String, AclParser)> {
     Some(match query {

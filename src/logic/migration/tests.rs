@@ -17,7 +17,7 @@ use muster_state::migration::{MigrationCommand, MigrationSource, MigrationStep};
 use muster_state::{CatalogCommand, Command, Condition, KvCommand, RestoreCommand, Stamped, State};
 use serde_json::{Value, json};
 
-fn apply(state: &mut State, command: Command) -> bool {
+pub(super) fn apply(state: &mut State, command: Command) -> bool {
     let reply = state
         .apply(
             state.last_change() + 1,
@@ -36,14 +36,25 @@ fn apply(state: &mut State, command: Command) -> bool {
     reply.settled().is_ok()
 }
 
-fn step(state: &mut State, epoch: u64, step: MigrationStep) -> bool {
+pub(super) fn step(state: &mut State, epoch: u64, step: MigrationStep) -> bool {
     apply(
         state,
         Command::Migration(Box::new(MigrationCommand { epoch, step })),
     )
 }
 
-fn following() -> State {
+/// The configuration of the client agent `web-1`.
+pub(super) fn config(more: &str) -> muster_config::Config {
+    let sources = muster_config::Sources {
+        fragments: vec![format!(
+            r#"node_name = "web-1" data_dir = "/data" bind_addr = "127.0.0.1" {more}"#
+        )],
+        ..muster_config::Sources::default()
+    };
+    muster_config::load(&sources, &muster_config::Host::default()).unwrap()
+}
+
+pub(super) fn following() -> State {
     let mut state = State::default();
     apply(&mut state, Command::RaiseFormat(FormatLevel::NEWEST));
     assert!(step(

@@ -77,6 +77,12 @@ impl<R: Read> ArchiveReader<R> {
         &self.meta
     }
 
+    /// The input, for a caller that appends to it as the archive arrives.
+    #[doc(hidden)]
+    pub fn input_mut(&mut self) -> &mut R {
+        self.plain.get_mut().input_mut()
+    }
+
     /// The next bytes of the state, up to `max`. `None` at the end, once verification has passed.
     ///
     /// # Errors

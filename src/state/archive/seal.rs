@@ -81,6 +81,10 @@ impl<R: Read> Sealed<R> {
         }
     }
 
+    pub(super) fn input_mut(&mut self) -> &mut R {
+        &mut self.input
+    }
+
     /// Whether the data matched the seal. Call only at the end of the input.
     pub(super) fn holds(&self) -> bool {
         self.held[self.given..] == seal(self.length, self.sum.clone())

@@ -70,7 +70,8 @@ impl StoredJoinToken {
 }
 
 /// Compares without case. `*` stands for any text.
-fn matches_pattern(pattern: &str, name: &str) -> bool {
+#[doc(hidden)]
+pub fn matches_pattern(pattern: &str, name: &str) -> bool {
     let pattern = pattern.to_lowercase();
     let name = name.to_lowercase();
 

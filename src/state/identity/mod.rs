@@ -13,6 +13,9 @@ pub(super) use agent_tokens::{apply, carry_over, token_changes_of};
 pub use command::{IdentityCommand, REVOKED_NODE};
 pub use muster_model::BuiltInCa;
 
+#[doc(hidden)]
+pub use join_tokens::matches_pattern;
+
 use super::acl::TokenIds;
 use super::nodes::fold;
 use imbl::{OrdMap, OrdSet};

@@ -124,8 +124,17 @@ impl TwoClusters {
             return;
         }
         let data_dir = self.site.folder.join("n5");
+        let config_dir = self.site.folder.join("muster.d");
+        let config = json!({
+            "node_name": "n5", "data_dir": data_dir, "bind_addr": self.site.address(5), "retry_join": [self.new.address],
+            "acl": {"enabled": true, "tokens": {"agent": ROOT}},
+        });
+        fs::create_dir_all(&config_dir).expect("a directory");
+        fs::write(config_dir.join("agent.json"), config.to_string()).expect("written");
+
         let line = line
             .trim_start_matches("sudo -E -u consul ")
+            .replace("/etc/muster.d", config_dir.to_str().expect("UTF-8"))
             .replace("/opt/consul", data_dir.to_str().expect("UTF-8"));
         let line = (1..=3).fold(line.replace("web-1", "n5"), |line, number| {
             line.replace(&format!("consul-{number}"), &self.site.address(number))
@@ -152,8 +161,8 @@ impl TwoClusters {
         );
 
         // The next line would run sooner than a person can type it, and a follower may lack the token until then.
-        if line.ends_with("> mover.token") {
-            let token = fs::read_to_string(self.site.folder.join("mover.token"));
+        if line.ends_with("> migration.token") {
+            let token = fs::read_to_string(self.site.folder.join("migration.token"));
             let token = token.expect("the token");
             for server in &self.old {
                 server.until("it has applied the token", || {
@@ -392,6 +401,7 @@ fn with_a_short_stop(both: &TwoClusters) {
         &[both.site.folder.join("lost").to_str().expect("UTF-8")],
     );
     assert!(lost.contains("Only in Muster: TTLs of keys (1)"), "{lost}");
+    fs::write(both.site.folder.join("migration.token"), ROOT).expect("written");
     commands("After the switch")
         .into_iter()
         .for_each(|line| both.run(line));
@@ -486,7 +496,7 @@ fn writes_are_forwarded(TwoClusters { old, new, .. }: &TwoClusters) {
 
 /// With fewer rights, the mover is shown no prepared queries. Their copies must stay.
 fn a_weakened_mover_deletes_nothing(both: &TwoClusters) {
-    let secret = fs::read_to_string(both.site.folder.join("mover.token")).expect("the token");
+    let secret = fs::read_to_string(both.site.folder.join("migration.token")).expect("the token");
     let line = format!(
         "PUT /v1/acl/token/{}",
         string(&both.old[0].must(secret.trim(), "GET /v1/acl/token/self", NOTHING)["AccessorID"])
@@ -675,7 +685,7 @@ fn other_settings_are_refused_and_a_cluster_without_acls_needs_force() {
             && new
                 .run("", "migrate switch", &[])
                 .1
-                .contains("the fence cannot hold: Consul has no ACLs")
+                .contains("the write block cannot hold: Consul has no ACLs")
     );
     new.until("the status advises -force", || {
         new.prints("", "migrate status", &[])

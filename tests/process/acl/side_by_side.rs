@@ -201,14 +201,13 @@ fn a_watch_leaves_a_frozen_server() {
 }
 
 /// For each test of the fence: whether the relay has seen one, and whether it holds back changes of ACLs.
-static HAS_FENCE: [AtomicBool; 2] = [const { AtomicBool::new(false) }; 2];
-static HOLDS_ACLS: [AtomicBool; 2] = [const { AtomicBool::new(false) }; 2];
+static HAS_FENCE: [AtomicBool; 4] = [const { AtomicBool::new(false) }; 4];
+static HOLDS_ACLS: [AtomicBool; 4] = [const { AtomicBool::new(false) }; 4];
 
-/// A relay holds back the snapshot, and then the lifting of the fence.
-fn abort_behind_the_fence<const TEST: usize>(pair: &ServerPair) {
-    let ServerPair { old, new, .. } = pair;
+/// Returns the address of a relay to the old server, which holds back the snapshot behind a fence.
+fn fence_relay<const TEST: usize>(pair: &ServerPair) -> String {
     let address = format!("{}:8500", pair.site.address(9));
-    relay(&address, old.http.clone(), |bytes| {
+    relay(&address, pair.old.http.clone(), |bytes| {
         if bytes.starts_with(b"PUT /v1/acl/") {
             HAS_FENCE[TEST].store(true, Ordering::SeqCst);
             while HOLDS_ACLS[TEST].load(Ordering::SeqCst) {
@@ -219,11 +218,37 @@ fn abort_behind_the_fence<const TEST: usize>(pair: &ServerPair) {
             bytes.starts_with(b"GET /v1/snapshot") && HAS_FENCE[TEST].load(Ordering::SeqCst);
         if is_held { LONG } else { Duration::ZERO }
     });
+    address
+}
+
+/// What a program would write back: each policy with its rules, and the secrets and links of the tokens.
+fn acls(agent: &Agent) -> Vec<String> {
+    let read = |route: &str| agent.must(ROOT, &format!("GET /v1/acl/{route}"), NOTHING);
+    let mut lines = Vec::new();
+
+    for listed in read("policies").as_array().expect("a list") {
+        let policy = read(&format!("policy/{}", string(&listed["ID"])));
+        lines.push(json!([policy["Name"], policy["Description"], policy["Rules"]]).to_string());
+    }
+    for listed in read("tokens").as_array().expect("a list") {
+        let token = read(&format!("token/{}", string(&listed["AccessorID"])));
+        lines.push(json!([token["SecretID"], token["Description"], token["Policies"]]).to_string());
+    }
+    lines.sort();
+    lines
+}
+
+/// The relay also holds back the lifting of the fence.
+fn abort_behind_the_fence<const TEST: usize>(pair: &ServerPair) {
+    let ServerPair { old, new, .. } = pair;
+    let address = fence_relay::<TEST>(pair);
 
     let app = old.token(APP_RULES).secret;
     let reader = old.token(r#"key_prefix "" { policy = "read" }"#).secret;
     old.must(ROOT, "PUT /v1/kv/secret", &json!(1));
     pair.start(&address);
+    let auditor = new.token(r#"acl = "read""#).secret;
+    let before = acls(new);
     let renewal = format!(
         "PUT /v1/session/renew/{}",
         lock(new, &app, &json!({"TTL": "10m"}))
@@ -268,6 +293,14 @@ fn abort_behind_the_fence<const TEST: usize>(pair: &ServerPair) {
         "{results}"
     );
     assert_eq!(direct_writes(), [403; 2]);
+    assert_eq!(acls(new), before);
+    let tokens = new
+        .must(&auditor, "GET /v1/acl/tokens", NOTHING)
+        .to_string();
+    assert!(
+        !tokens.contains(ROOT) && !tokens.contains("fence"),
+        "{tokens}"
+    );
 
     HOLDS_ACLS[TEST].store(false, Ordering::SeqCst);
     new.prints(ROOT, "migrate abort", &[]);
@@ -291,6 +324,60 @@ fn real_consul_is_fenced_and_gets_its_rights_back() {
     with_real_consul(|consul| {
         abort_behind_the_fence::<1>(&ServerPair::new("beside-consul-fence", consul, &[]))
     });
+}
+
+fn lose_muster_behind_the_fence<const TEST: usize>(consul: &PathBuf, test: &str) {
+    let mut pair = ServerPair::new(test, consul, &[]);
+    let app = pair.old.token(APP_RULES).secret;
+    let before = acls(&pair.old);
+    let writes = |old: &Agent| [ROOT, &app].map(|token| old.ask(token, "PUT /v1/kv/a", "").status);
+
+    pair.start(&fence_relay::<TEST>(&pair));
+    pair.new
+        .must(ROOT, "PUT /v1/operator/migration/switch", NOTHING);
+    pair.old
+        .until("the fence is set", || writes(&pair.old) == [403; 2]);
+    let unblock = format!("migrate unblock {}", pair.source(&pair.old.http));
+    pair.refuses(&unblock, "'muster migrate abort' lifts");
+
+    pair.new.kill();
+    HAS_FENCE[TEST].store(false, Ordering::SeqCst);
+    fs::write(pair.site.folder.join("migration.token"), &pair.mover).expect("written");
+    for line in commands("If Muster is lost during the switch") {
+        run_line(
+            &pair.site,
+            consul,
+            &pair.new,
+            &line.replace("consul-1", &pair.old.address),
+        );
+    }
+
+    assert_eq!(writes(&pair.old), [200; 2]);
+    assert_eq!(acls(&pair.old), before);
+    assert!(
+        pair.new
+            .prints(ROOT, &unblock, &[])
+            .contains("no write block")
+    );
+
+    // It must not take up the switch again.
+    pair.new.start();
+    await_leader(&pair.new);
+    pair.new.until("the switch has failed", || {
+        let status = pair.new.must(ROOT, "GET /v1/operator/migration", NOTHING);
+        status["Phase"] == "following" && string(&status["Failure"]).contains("no write block now")
+    });
+    assert_eq!(writes(&pair.old), [200; 2]);
+}
+
+#[test]
+fn the_fence_can_be_lifted_without_muster() {
+    lose_muster_behind_the_fence::<2>(&MUSTER.into(), "beside-unblock");
+}
+
+#[test]
+fn real_consul_gets_its_rights_back_without_muster() {
+    with_real_consul(|consul| lose_muster_behind_the_fence::<3>(consul, "beside-consul-unblock"));
 }
 
 fn take_over(consul: &PathBuf, test: &str) {
@@ -351,6 +438,35 @@ fn take_over(consul: &PathBuf, test: &str) {
         "muster migrate takeover",
     );
 
+    let staging = agent(&pair.site, 3, consul, &SERVER);
+    await_server(&staging);
+    run_line(
+        &pair.site,
+        consul,
+        &staging,
+        &format!("consul snapshot save {format} staging.snap"),
+    );
+    let foreign = backup.replace("backup.snap", "staging.snap");
+    for flag in ["", "-dry-run "] {
+        pair.refuses(
+            &format!("migrate takeover {flag}{foreign}"),
+            "may be another cluster's",
+        );
+    }
+
+    // Only the copies know this port.
+    let rpc_port = format!("{}:8300", pair.old.address);
+    let stranger = std::net::TcpListener::bind(&rpc_port).expect("it is free");
+    pair.refuses(
+        &format!("migrate takeover {backup}"),
+        &format!("add -assume-dead={rpc_port}"),
+    );
+    pair.refuses(
+        &format!("migrate takeover -assume-dead=elsewhere {backup}"),
+        "is none of Consul's addresses",
+    );
+    drop(stranger);
+
     for line in commands("If Consul is lost before the switch") {
         run_line(&pair.site, consul, &pair.new, line);
     }
@@ -388,10 +504,9 @@ fn real_consul_has_rows_that_are_set_aside_and_statuses_of_its_own() {
         );
         let ServerPair { old, new, .. } = &pair;
         let check = format!("migrate check {}", pair.source(&old.http));
-        assert!(
-            new.prints(ROOT, &check, &[])
-                .contains("limits.kv_max_value_size is 2000000")
-        );
+        let checked = new.prints(ROOT, &check, &[]);
+        assert!(checked.contains("limits.kv_max_value_size is 2000000"));
+        assert_eq!(checked.matches("and Muster's is").count(), 1, "{checked}");
         pair.start(&old.http);
 
         let moved = new.ask(ROOT, "GET /v1/kv/app//port?raw", "");
@@ -419,13 +534,10 @@ fn real_consul_has_rows_that_are_set_aside_and_statuses_of_its_own() {
                 .map(|token| new.ask(token, "GET /v1/agent/self", "").status)
         };
 
-        pair.refuses("migrate switch", r#"rows are set aside: policy "odd""#);
+        pair.refuses("migrate switch", r#"objects are skipped: policy "odd""#);
         assert_eq!(rights(), [200, 403]);
-        assert!(
-            new.prints(ROOT, "migrate status", &[])
-                .contains("Set aside:")
-        );
-        pair.refuses(&check, "until the refused rows are changed");
+        assert!(new.prints(ROOT, "migrate status", &[]).contains("Skipped:"));
+        pair.refuses(&check, "until the refused objects are changed");
 
         assert!(
             new.prints(ROOT, "migrate switch -drop-set-aside", &[])
@@ -472,7 +584,138 @@ fn a_move_lists_the_locks_and_can_be_cancelled() {
             .iter()
             .all(|it| !it.has("/v1/catalog/nodes", "n3-moving"))
     );
-    new.prints(ROOT, "migrate switch -force", &[]);
+
+    let ending = r#"the lock "lock" of a session on n3"#;
+    for command in ["migrate status", "migrate switch -force"] {
+        let printed = new.prints(ROOT, command, &[]);
+        assert!(printed.contains(ending), "{printed}");
+    }
+    new.until("the lock has ended", || {
+        new.must(ROOT, "GET /v1/kv/lock", NOTHING)[0]["Session"].is_null()
+    });
+}
+
+#[test]
+fn a_move_is_refused_while_the_new_agent_would_fail() {
+    let pair = ServerPair::new("beside-rehearsal", &MUSTER.into(), &[]);
+    let ServerPair { old, new, site, .. } = &pair;
+    let _host = agent(
+        site,
+        3,
+        &MUSTER.into(),
+        &[&format!("-retry-join={}", old.address)],
+    );
+    old.until("the host is there", || {
+        old.has("/v1/health/node/n3", "serfHealth")
+    });
+    let reader = old.token(r#"node_prefix "" { policy = "read" }"#).secret;
+    pair.start(&old.http);
+
+    let data_dir = site.folder.join("moved");
+    fs::create_dir_all(data_dir.join("serf")).expect("a directory");
+    let file = site.folder.join("moved.json");
+    let configure = |more: Value| {
+        let mut config = json!({
+            "node_name": "n3", "data_dir": data_dir, "bind_addr": site.address(3), "retry_join": [new.address],
+            "acl": {"enabled": true, "tokens": {"agent": ROOT}},
+        });
+        config
+            .as_object_mut()
+            .expect("an object")
+            .extend(more.as_object().expect("an object").clone());
+        fs::write(&file, config.to_string()).expect("written");
+    };
+    let line = format!("migrate host -config-file={} n3", file.display());
+
+    run_line(site, Path::new(MUSTER), new, "muster tls ca create");
+    let key = "c2ltdWxhdGVkIGdvc3NpcA==";
+    for (more, why) in [
+        (json!({"node_name": "n4"}), r#"node_name is "n4""#),
+        (
+            json!({"retry_join": [old.address]}),
+            "retry_join names none of Muster's agents",
+        ),
+        (json!({"encrypt": key}), "encrypt is not the gossip key"),
+        (
+            json!({"acl": {"tokens": {"agent": reader}}}),
+            "lacks node:write on n3",
+        ),
+        (json!({"pid_file": "/nonexistent/pid"}), "/nonexistent"),
+        (
+            json!({"verify_outgoing": true, "ca_file": site.folder.join("consul-agent-ca.pem")}),
+            "check its TLS settings",
+        ),
+    ] {
+        configure(more);
+        pair.refuses(&line, why);
+    }
+
+    configure(json!({}));
+    let keyring = data_dir.join("serf/local.keyring");
+    fs::write(&keyring, json!([key]).to_string()).expect("written");
+    pair.refuses(&line, "serf/local.keyring has gossip keys");
+    assert!(!old.has("/v1/catalog/nodes", "n3-moving"));
+
+    fs::remove_file(keyring).expect("removed");
+    let printed = new.prints(ROOT, &line, &[]);
+    assert!(
+        printed.contains("Replace its agent now") && !printed.contains("Warning"),
+        "{printed}"
+    );
+}
+
+#[test]
+fn real_consul_host_moves_into_a_secure_cluster_and_back() {
+    with_real_consul(|consul| {
+        let site = Site::new("beside-consul-secure");
+        let key = "-encrypt=c2ltdWxhdGVkIGdvc3NpcA==";
+        let old = agent(&site, 1, consul, &[SERVER[0], SERVER[1], key]);
+        let root = format!("-hcl=acl {{ tokens {{ initial_management = {ROOT:?} }} }}");
+        let new = site
+            .agent(2, &[SERVER[0], SERVER[1], "-secure", &root])
+            .started();
+        [&old, &new].into_iter().for_each(await_server);
+
+        let of_consul = [key, &format!("-retry-join={}", old.address)];
+        let mut host = agent(&site, 3, consul, &of_consul);
+        await_leader(&host);
+        host.must(
+            ROOT,
+            "PUT /v1/agent/service/register",
+            &json!({"Name": "web"}),
+        );
+        old.until("it has the service", || {
+            old.has("/v1/health/node/n3", "serfHealth") && old.has("/v1/catalog/services", "web")
+        });
+
+        let source = format!("-consul-addr={} -consul-token={ROOT}", old.http);
+        new.prints(ROOT, &format!("migrate start {source}"), &[]);
+        let token = string(&new.must(ROOT, "PUT /v1/operator/join-token", &json!({}))["Token"]);
+        let settings = format!(
+            r#"-hcl=node_name = "n3" secure = true join_token = {token:?} bind_addr = {:?} retry_join = [{:?}]"#,
+            host.address, new.address
+        );
+        let data_dir = format!("-data-dir={}", site.folder.join("n3").display());
+        new.prints(ROOT, "migrate host", &[&settings, &data_dir, "n3"]);
+
+        let has_moved = |place: &str| {
+            let status = new.must(ROOT, "GET /v1/operator/migration", NOTHING);
+            let host = json!({"Node": "n3", "Agent": place, "Server": false, "Services": 1});
+            status["Hosts"]
+                .as_array()
+                .is_some_and(|hosts| hosts.contains(&host))
+        };
+        host.signal(Signal::INT);
+        assert_eq!(host.ended(LONG), Some(0));
+        host = site.agent(3, &[&settings]).started();
+        host.until("it has moved with its service", || has_moved("muster"));
+
+        new.prints(ROOT, "migrate host -back n3", &[]);
+        host.signal(Signal::INT);
+        assert_eq!(host.ended(LONG), Some(0));
+        host = agent(&site, 3, consul, &of_consul);
+        host.until("it is back with its service", || has_moved("consul"));
+    });
 }
 
 #[test]

@@ -137,7 +137,7 @@ fn an_agent_that_is_not_there_is_named_with_how_to_name_another() {
     let site = furnished("unreachable");
     let address = format!("http://{}:8500", site.address(1));
     let wrong = wrong(&site, |name, code, message| match name {
-        "acl translate-rules" | "migrate check" => code == Some(0),
+        "acl translate-rules" | "migrate check" | "migrate unblock" => code == Some(0),
         "doctor" => code == Some(3) && message.contains(&address),
         _ => {
             code == Some(1)

@@ -150,6 +150,10 @@ pub const ALL: &[Planted] = &[
         .about("the old cluster accepts writes after its snapshot"),
     planted("undrained-fence", "migrate", &["V4-fence-loses-nothing", "K1-linearizable"], 20)
         .about("the snapshot does not wait for writes that were authorized before the fence"),
+    planted("visible-fence", "migrate", &["V6-acls-are-original"], 20)
+        .about("reads of ACLs show the write block, so a client can write it back for good"),
+    planted("takeover-asks-given-servers", "migrate", &["V7-takeover-needs-evidence"], 20)
+        .about("a takeover probes only the addresses that the migration was started with"),
     planted("forwarding-during-switch", "migrate", &["K1-linearizable", "K2-real-time-order", "K4-cas-honesty"], 200)
         .about("writes are forwarded while the snapshot is staged"),
     planted("backup-without-agent-tokens", "first-year", &["F15-backup-recovers"], 100)

@@ -1,23 +1,36 @@
 //! The leader's side of `muster migrate`.
 
 use super::copies::CopyKind;
-use super::{ConsulClient, Migrator, QUORUM_TIMEOUT, commit_step};
+use super::takeover::give_consul_up;
+use super::{ConsulClient, Migrator, OPERATOR_WAIT, QUORUM_TIMEOUT, commit_step};
 use crate::cluster::requests::{AttemptEnd, Router};
 use crate::wire::{AgentResponse, Refusal};
-use futures_util::future::{BoxFuture, join_all};
-use muster_api::migration::{MigrationOperation, MigrationStatus, SwitchOptions};
+use futures_util::future::BoxFuture;
+use muster_api::migration::{ClusterRequirements, MigrationOperation, MigrationStatus, NodeLock};
+use muster_config::IdentityMode;
 use muster_logic::migration::bridge::{announce, cancel};
+use muster_logic::migration::host_start::{fingerprint, key_fingerprint};
 use muster_logic::migration::mirror::{MirrorSide, hosts};
-use muster_model::{FormatLevel, NodeName, quote};
+use muster_logic::migration::steering::{OperatorStep, step_for};
+use muster_model::{FormatLevel, Instant, NodeName, quote, sha256};
 use muster_raft::{Consistency, Raft};
 use muster_runtime::{Runtime, timeout};
 use muster_state::State;
 use muster_state::migration::{Migration, MigrationPhase, MigrationSource, MigrationStep};
 use muster_state::nodes::fold;
+use muster_tls::ServerTrust;
+use std::collections::BTreeSet;
 
 const KEEP_FEDERATED: &str = "Keep Consul's servers until the other datacenters have moved: those still use them (docs/operate/migrate.md).";
 const AWAITS_BACKUP: &str =
     "Run 'muster migrate takeover BACKUP' again, or 'muster migrate abort' if Consul is back.";
+const MAX_LISTED_LOCKS: usize = 1_000;
+
+/// All locks in Consul.
+pub(super) struct ConsulLocks {
+    locks: Result<Vec<NodeLock>, String>,
+    ended: Instant,
+}
 
 impl<R: Runtime> Router<R> {
     pub(crate) fn manage_migration<'a>(
@@ -80,51 +93,61 @@ impl<R: Runtime> Router<R> {
         migrator: Option<&Migrator<R>>,
         operation: &MigrationOperation,
     ) -> Result<MigrationStatus, String> {
-        let following = migrator.filter(|_| migration.phase == MigrationPhase::Following);
+        let leading = || migrator.ok_or("this server has lost its leadership");
         let mut dropped = None;
+        let mut held_locks = Vec::new();
 
-        match (operation, following) {
-            (MigrationOperation::Abort, _) => {
+        match step_for(migration, operation)? {
+            OperatorStep::Abort => {
                 commit_step(raft, 0, MigrationStep::Abort).await?;
                 if let Some(migrator) = migrator {
                     _ = timeout::<R, _>(QUORUM_TIMEOUT, migrator.refresh(CopyKind::Catalog)).await;
                 }
             }
-            (MigrationOperation::TakeOver, _) => give_consul_up(raft, migration).await?,
-            (MigrationOperation::Switch { force }, Some(migrator)) => {
-                let options = SwitchOptions {
-                    force: *force,
-                    ..SwitchOptions::default()
-                };
-                migrator.begin_switch(options).await?;
+            OperatorStep::TakeOver(dead) => give_consul_up(raft, migration, dead).await?,
+            OperatorStep::Switch(options) => {
+                dropped = Some(leading()?.begin_switch(options).await?)
             }
-            (MigrationOperation::SwitchWith(options), Some(migrator)) => {
-                dropped = Some(migrator.begin_switch(*options).await?)
-            }
-            (MigrationOperation::Host { node, back }, Some(migrator)) => {
-                migrator.announce(node, *back).await?
-            }
-            (MigrationOperation::CancelHost(node), Some(migrator)) => {
-                migrator.cancel_move(node).await?
-            }
-            _ if migration.phase == MigrationPhase::Lifting => {
-                return Err("the fence of the last switch is still being lifted: see 'muster migrate status'".to_owned());
-            }
-            (MigrationOperation::Host { .. } | MigrationOperation::CancelHost(_), None) => {
-                return Err("the switch has begun: just replace the host's agent".to_owned());
-            }
-            // The switch has begun already.
-            _ => {}
+            OperatorStep::Announce { node, back } => leading()?.announce(node, back).await?,
+            OperatorStep::CancelMove(node) => leading()?.cancel_move(node).await?,
+            OperatorStep::ListLocks(nodes) => held_locks = leading()?.list_locks(nodes).await?,
+            OperatorStep::Report => {}
         }
 
         let status = self.migration_status(&raft.view().state);
-        Ok(match dropped {
-            Some(set_aside) => MigrationStatus {
-                set_aside,
-                ..status
-            },
-            None => status,
+        Ok(MigrationStatus {
+            set_aside: dropped.unwrap_or(status.set_aside),
+            held_locks,
+            ..status
         })
+    }
+
+    fn requirements(&self, state: &State, migrator: &Migrator<R>) -> ClusterRequirements {
+        let config = self.config();
+        let keyring = migrator.lan.encryption().keyring();
+        let keys = keyring.iter().flat_map(|ring| ring.keys());
+        let roots = state
+            .identity()
+            .ca()
+            .into_iter()
+            .flat_map(|ca| ca.trust.roots());
+
+        ClusterRequirements {
+            datacenter: config.datacenter.to_string(),
+            acls: self.access().is_enabled(),
+            secure: config.identity.mode == IdentityMode::Secure,
+            gossip_keys: keys.map(key_fingerprint).collect(),
+            allows_plaintext_gossip: !config.encryption.verify_incoming
+                && !config.encryption.verify_outgoing,
+            roots: roots
+                .map(|root| fingerprint(&sha256(&root.certificate)))
+                .collect(),
+            issues_certificates: config.tls.accepts_enrollment,
+            consul_issues_certificates: migrator
+                .survey
+                .get()
+                .is_some_and(|it| it.issues_certificates),
+        }
     }
 
     fn migration_status(&self, state: &State) -> MigrationStatus {
@@ -140,7 +163,7 @@ impl<R: Runtime> Router<R> {
             .map(|it| it.copies.report(R::now()))
             .unwrap_or_default();
         if let Some(survey) = migrator.as_ref().and_then(|it| it.survey.get()) {
-            status.warnings = survey.limits.differences(self.config());
+            status.warnings = survey.warnings(self.config());
             status.fence_gaps = survey.fence_gaps(state.acl().rows());
         }
         if status.hosts.is_empty() {
@@ -156,6 +179,7 @@ impl<R: Runtime> Router<R> {
             aborted: migration.is_aborted,
             addresses: migration.source.addresses.clone(),
             failure: migration.failure.clone(),
+            requirements: migrator.map(|it| self.requirements(state, &it)),
             ..status
         }
         .advised();
@@ -205,11 +229,10 @@ impl<R: Runtime> Router<R> {
 
         let mut differences = Vec::new();
         for address in &source.addresses {
-            let survey = ConsulClient::<R>::at(source, address)
-                .await?
-                .survey()
-                .await?;
+            let server = ConsulClient::<R>::at(source, address, ServerTrust::Verified).await?;
+            let survey = server.survey().await?;
             survey.check()?;
+            server.check_writable().await?;
 
             if !survey.datacenter.eq_ignore_ascii_case(datacenter) {
                 let [old, new] = [&survey.datacenter, datacenter].map(quote);
@@ -225,7 +248,12 @@ impl<R: Runtime> Router<R> {
                     "Consul has {old}, and Muster has {new}: give Muster's agents Consul's acl block"
                 ));
             }
-            differences = survey.limits.differences(self.config());
+
+            for warning in survey.warnings(self.config()) {
+                if !differences.contains(&warning) {
+                    differences.push(warning);
+                }
+            }
         }
 
         let catalog = consul.catalog().await?.nodes;
@@ -249,30 +277,6 @@ impl<R: Runtime> Router<R> {
     }
 }
 
-/// A server without a quorum counts as alive too: it could regain one, and two clusters would then grant each lock.
-async fn give_consul_up<R: Runtime>(raft: &Raft<R>, migration: &Migration) -> Result<(), String> {
-    if !migration.is_following() {
-        return Err(
-            "the switch is done: restore backups with 'muster snapshot restore'".to_owned(),
-        );
-    }
-
-    let source = &migration.source;
-    let pings = source.addresses.iter().map(|address| async move {
-        Ok::<_, String>(ConsulClient::<R>::at(source, address).await?.ping().await)
-    });
-    for (address, responds) in source.addresses.iter().zip(join_all(pings).await) {
-        if responds? {
-            return Err(format!(
-                "Consul still responds at {address}. If it has a leader, run 'muster migrate switch', which loses nothing. \
-                 Otherwise stop its remaining servers first"
-            ));
-        }
-    }
-
-    commit_step(raft, migration.epoch, MigrationStep::AwaitBackup).await
-}
-
 impl<R: Runtime> Migrator<R> {
     /// Returns once both clusters have the host's bridge.
     async fn announce(&self, node: &NodeName, back: bool) -> Result<(), String> {
@@ -292,6 +296,26 @@ impl<R: Runtime> Migrator<R> {
             self.refresh(CopyKind::Catalog).await?;
         }
         Ok(())
+    }
+
+    /// A request shares the listing that is running when it arrives. Its caller may be gone by its turn, and a listing
+    /// for each would keep Consul busy.
+    async fn list_locks(&self, nodes: &[NodeName]) -> Result<Vec<NodeLock>, String> {
+        let arrived = R::now();
+        let mut last = self.lock_listing.lock().await;
+
+        let listing = match last.take().filter(|it| it.ended > arrived) {
+            Some(shared) => shared,
+            None => ConsulLocks {
+                locks: self.consul.held_locks(OPERATOR_WAIT).await,
+                ended: R::now(),
+            },
+        };
+        let all = last.insert(listing).locks.as_ref().map_err(String::clone)?;
+
+        let nodes = BTreeSet::from_iter(nodes.iter().map(|name| fold(name.as_str())));
+        let theirs = all.iter().filter(|lock| nodes.contains(&fold(&lock.node)));
+        Ok(theirs.take(MAX_LISTED_LOCKS).cloned().collect())
     }
 
     async fn cancel_move(&self, node: &NodeName) -> Result<(), String> {

@@ -7,7 +7,7 @@ use arc_swap::ArcSwap;
 use futures_util::future::{BoxFuture, join_all};
 use futures_util::{FutureExt, StreamExt, stream};
 use muster_api::migration::{HostPlace, MigrationHost, MigrationStatus};
-use muster_logic::migration::copies::QueryCopies;
+use muster_logic::migration::copies::{QueryCopies, SkippedObject};
 use muster_logic::migration::exchange::ConsulRequest;
 use muster_logic::migration::mirror::CatalogMirror;
 use muster_model::{Instant, Table, Topic};
@@ -24,8 +24,6 @@ const WATCH_WAIT: Duration = Duration::from_secs(20);
 const MIN_PAUSE: Duration = Duration::from_millis(50);
 /// Concurrent writes to Consul, which can commit them together.
 const MAX_PARALLEL: usize = 8;
-/// Further rows that are set aside are only counted in the status.
-const MAX_LISTED: usize = 100;
 
 /// What a round copies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -60,7 +58,7 @@ struct RoundProgress {
     behind_since: Option<Instant>,
     error: Option<String>,
     /// As of the last round that succeeded.
-    set_aside: Vec<String>,
+    set_aside: Vec<SkippedObject>,
 }
 
 impl CopyRounds {
@@ -68,19 +66,24 @@ impl CopyRounds {
         self.progress.lock().expect("no panic while held")
     }
 
+    pub fn skipped(&self) -> Vec<SkippedObject> {
+        let progress = self.progress();
+        progress
+            .iter()
+            .flat_map(|one| &one.set_aside)
+            .cloned()
+            .collect()
+    }
+
     pub fn report(&self, now: Instant) -> MigrationStatus {
+        let set_aside = SkippedObject::listed(&self.skipped());
+
         let progress = self.progress();
         let lag = progress
             .iter()
             .filter_map(|one| one.behind_since)
             .min()
             .map_or(0, |since| now.since(since).as_millis() as u64);
-
-        let mut set_aside = Vec::from_iter(progress.iter().flat_map(|one| &one.set_aside).cloned());
-        if set_aside.len() > MAX_LISTED {
-            let more = set_aside.split_off(MAX_LISTED).len();
-            set_aside.push(format!("{more} more rows, which the leader has logged"));
-        }
 
         MigrationStatus {
             set_aside,
@@ -141,8 +144,8 @@ impl<R: Runtime> Migrator<R> {
             match &copied {
                 Ok(set_aside) => {
                     let known = BTreeSet::from_iter(&progress.set_aside);
-                    for row in set_aside.iter().filter(|row| !known.contains(row)) {
-                        tracing::warn!(row, "migration: a row is set aside");
+                    for object in set_aside.iter().filter(|it| !known.contains(it)) {
+                        tracing::warn!(%object, "migration: an object is skipped");
                     }
                     progress.set_aside.clone_from(set_aside);
                     progress.completed = progress.begun;
@@ -233,8 +236,8 @@ impl<R: Runtime> Migrator<R> {
         }
     }
 
-    /// Muster executes prepared queries itself. Returns those that are set aside.
-    async fn copy_queries(&self) -> Result<Vec<String>, String> {
+    /// Muster executes prepared queries itself. Returns those that are skipped.
+    async fn copy_queries(&self) -> Result<Vec<SkippedObject>, String> {
         let QueryCopies {
             specs: mut wanted,
             mut set_aside,
@@ -263,7 +266,7 @@ impl<R: Runtime> Migrator<R> {
             .await?;
         for (change, why) in rejected {
             if let QueryCommand::Create { id, .. } = change {
-                set_aside.push(format!("prepared query {id:?}: {why}"));
+                set_aside.push(SkippedObject::new(why).within(format!("prepared query {id:?}")));
             }
         }
         Ok(set_aside)

@@ -6,7 +6,7 @@ use super::{Migrator, commit_step};
 use futures_util::FutureExt;
 use muster_logic::consul::acl::legacy_twin;
 use muster_logic::consul::record::{ConsulRow, compact, merged};
-use muster_logic::migration::copies::AclCopies;
+use muster_logic::migration::copies::{AclCopies, SkippedObject};
 use muster_logic::migration::exchange::{ConsulIndex, ConsulRequest};
 use muster_logic::migration::fence;
 use muster_model::AclId;
@@ -25,7 +25,7 @@ type RowVersions = BTreeMap<AclRowId, ConsulIndex>;
 pub(super) struct AclMemory {
     /// Without the rows that are set aside, so that every round tries them again.
     versions: RowVersions,
-    set_aside: Vec<String>,
+    set_aside: Vec<SkippedObject>,
 }
 
 impl<R: Runtime> ConsulClient<R> {
@@ -51,6 +51,38 @@ impl<R: Runtime> ConsulClient<R> {
         let Some(row) = self.fetch_row(id).await? else {
             return Ok(Ok(()));
         };
+        self.write_fields(id, row, fields).await
+    }
+
+    /// Fences a row with `fields`, unless it differs from its copy in `own`.
+    pub(super) async fn fence_row(
+        &self,
+        id: AclRowId,
+        fields: Value,
+        mover: AclId,
+        own: &AclTables,
+    ) -> Result<(), String> {
+        let Some(row) = self.fetch_row(id).await? else {
+            return Ok(());
+        };
+
+        let parsed = AclCopies::parse(&[(id, row.clone())])?.rows;
+        let current = parsed.iter().find(|it| it.id() == id);
+        if !current.is_some_and(|it| fence::is_unchanged(it, &fields, mover, own)) {
+            return Err(format!(
+                "/v1/{} was written in Consul during the switch: try again",
+                fence::path(id)
+            ));
+        }
+        self.write_fields(id, row, fields).await?
+    }
+
+    async fn write_fields(
+        &self,
+        id: AclRowId,
+        row: Value,
+        fields: Value,
+    ) -> Result<Result<(), String>, String> {
         let request = ConsulRequest::put(fence::path(id), &compact(merged(row, fields)));
         let written = self.write_row(&request).await?;
         Ok(written.map_err(|why| format!("/v1/{}: {why}", fence::path(id))))
@@ -74,7 +106,36 @@ impl<R: Runtime> ConsulClient<R> {
         }
         Ok(lifted
             .err()
-            .map(|why| (id, format!("the fence stays on {why}"))))
+            .map(|why| (id, format!("the write block stays on {why}"))))
+    }
+
+    /// Lifts a fence by its record in Consul, for which no Muster server is needed. Returns how many rows it has
+    /// restored, and why it could not restore the others.
+    pub async fn lift_recorded_fence(&self) -> Result<(usize, Vec<String>), String> {
+        if self.survey().await?.default_policy.is_none() {
+            return Ok((0, Vec::new()));
+        }
+
+        let (_, rows) = self.unfiltered(self.read_acls(&RowVersions::new())).await?;
+        let lift = fence::RecordedLift::of(&rows);
+
+        let patches = lift.patches.into_iter();
+        let patches = patches.map(|(id, fields)| self.patch_row(id, fields).boxed());
+        let outcomes = in_parallel(patches.collect()).await?;
+        let restored = outcomes.iter().filter(|it| it.is_ok()).count();
+
+        let mut failures = Vec::from_iter(outcomes.into_iter().filter_map(Result::err));
+        for id in lift.unrecorded {
+            failures.push(format!(
+                "/v1/{}: its original rights are not recorded",
+                fence::path(id)
+            ));
+        }
+        if let Some(id) = lift.fence_policy.filter(|_| failures.is_empty()) {
+            self.json(ConsulRequest::new("DELETE", fence::path(id)))
+                .await?;
+        }
+        Ok((restored, failures))
     }
 
     /// The versions of all rows, and the rows whose version is not `known`, each after those that it links.
@@ -125,7 +186,10 @@ impl<R: Runtime> ConsulClient<R> {
 impl<R: Runtime> Migrator<R> {
     /// Copies what has changed, and returns the rows that are set aside. A fenced row is not copied, but gets its
     /// original rights back.
-    pub(super) async fn copy_acls(&self, memory: &mut AclMemory) -> Result<Vec<String>, String> {
+    pub(super) async fn copy_acls(
+        &self,
+        memory: &mut AclMemory,
+    ) -> Result<Vec<SkippedObject>, String> {
         let (view, migration) = self.current().await?;
         if !migration.has_acls || migration.phase == MigrationPhase::Switching {
             return Ok(memory.set_aside.clone());
@@ -208,7 +272,7 @@ impl<R: Runtime> Migrator<R> {
         versions.retain(|id, _| !set_aside.contains_key(id));
         *memory = AclMemory {
             versions,
-            set_aside: set_aside.into_values().collect(),
+            set_aside: set_aside.into_values().map(SkippedObject::new).collect(),
         };
         Ok(memory.set_aside.clone())
     }

@@ -5,7 +5,8 @@
 //! the pause of a switch began is in that switch's snapshot.
 //!
 //! While a fence may be in place, Consul denies the caller's token. Muster's copies have its original rights, so the
-//! leader then authorizes the request itself, and sends it again with the mover's token.
+//! leader then authorizes the request itself, and sends it again with the mover's token. Reads show those original
+//! rights too.
 
 use super::client::ConsulError;
 use super::connections::RequestClass;
@@ -23,10 +24,10 @@ use muster_logic::access::{authorize_write, filter_txn};
 use muster_logic::consul::record::ConsulRow;
 use muster_logic::expiry::RenewalResult;
 use muster_logic::migration::exchange::{ConsulIndex, ConsulRequest, ConsulResponse};
-use muster_logic::migration::{reads, writes};
-use muster_logic::query::Query;
+use muster_logic::migration::{fence, reads, writes};
+use muster_logic::query::{Answer, Query};
 use muster_model::simulation::is_planted;
-use muster_model::{Index, Instant, NodeName, Requester, SessionId};
+use muster_model::{Index, Instant, NodeName, Requester, Secret, SessionId};
 use muster_runtime::{Runtime, timeout};
 use muster_state::checks::SERF_HEALTH;
 use muster_state::migration::{Migration, MigrationPhase, SwitchStage};
@@ -117,14 +118,11 @@ impl<R: Runtime> Router<R> {
                 forwarding.deadline = forwarding.deadline.max(end);
             }
 
-            let response = tokio::select! {
+            let answer = tokio::select! {
                 biased;
-                response = forwarding.read(&request, watch) => response?,
+                answer = forwarding.read(query, &request, watch) => answer?,
                 () = self.stopping() => return Some(Err(Refusal::NotLeader(None))),
             };
-            let answer = response.and_then(|response| {
-                reads::answer(query, &response).map_err(|message| refusal(&response, message))
-            });
 
             Some(answer.map(|answer| Answered {
                 answer,
@@ -271,7 +269,7 @@ impl<R: Runtime> Forwarding<'_, R> {
                 may_use.map_err(|error| ConsulError::NotSent(error.to_string()))
             }
             Command::Txn(ops) => Ok(is_allowed && !ops.iter().any(hides)),
-            Command::Kv(_) | Command::Session(_) => Ok(is_allowed),
+            Command::Kv(_) | Command::Session(_) | Command::Catalog(_) => Ok(is_allowed),
             // The copy of an unnamed query lacks the session that decides on it.
             Command::Query(QueryCommand::Create { query, .. }) => {
                 Ok(is_allowed && query.is_named())
@@ -295,9 +293,10 @@ impl<R: Runtime> Forwarding<'_, R> {
         };
         let migration = migrator.current().await.ok()?.1;
 
-        // The copied ACLs must stay the original rights.
+        // The copied ACLs must stay the original rights. Lifting the fence would undo the write, and a clone of a
+        // fenced token would keep that token's rights for good.
         let changes_fence =
-            copied_kind == Some(CopyKind::Acls) && migration.phase == MigrationPhase::Switching;
+            copied_kind == Some(CopyKind::Acls) && migration.phase != MigrationPhase::Following;
         if !is_open(&migration) || changes_fence {
             drop(pass);
             return self.hold(&migration).await;
@@ -340,8 +339,8 @@ impl<R: Runtime> Forwarding<'_, R> {
         let is_current = now.as_ref().is_some_and(|now| now.epoch == migration.epoch);
 
         // These need rights that only Consul can judge, once its fence is gone.
-        let is_fenced = migration.phase != MigrationPhase::Following
-            && matches!(command, Command::Acl(_) | Command::Query(_));
+        let is_fenced =
+            migration.phase != MigrationPhase::Following && matches!(command, Command::Query(_));
         if response.is_forbidden() && (is_fenced || !is_current) {
             return self.hold(&migration).await;
         }
@@ -374,28 +373,51 @@ impl<R: Runtime> Forwarding<'_, R> {
         }
     }
 
-    /// Sends a request that can be repeated. With `watch` it blocks on that index until that time.
+    /// The token for `query`. The fence takes `acl:write`, which also shows secrets, so the mover's stands in for it.
+    fn reading_token(&self, migration: &Migration, query: &Query) -> Option<&Secret> {
+        let own = self.requester.secret()?;
+        if migration.phase == MigrationPhase::Following || !reads::depends_on_acl_write(query) {
+            return Some(own);
+        }
+
+        let state = &self.migrator.raft.view().state;
+        let rights = self.router.access().rights_in(state, self.requester);
+        if migration.has_acls && rights.is_ok_and(|it| it.allows(Resource::Acl.write(), "")) {
+            self.migrator.consul.source.token.as_ref()
+        } else {
+            Some(own)
+        }
+    }
+
+    /// Sends `request` for `query`. With `watch` it blocks on that index until that time.
     async fn read(
         &self,
+        query: &Query,
         request: &ConsulRequest,
         watch: Option<(ConsulIndex, Instant)>,
-    ) -> ForwardedAttempt<ConsulResponse> {
+    ) -> ForwardedAttempt<Answer> {
         let migrator = &self.migrator;
         let migration = migrator.current().await.ok()?.1;
         if !is_open(&migration) {
             return self.hold(&migration).await;
         }
 
+        let token = self.reading_token(&migration, query);
+        let consul = &migrator.consul;
         let exchange = async {
             match watch {
                 Some((index, end)) => {
-                    let token = self.requester.secret();
                     migrator
                         .watches
-                        .wait(&migrator.consul, token, request, index, end)
+                        .wait(consul, token, request, index, end)
                         .await
                 }
-                None => self.send(request, RequestClass::Ordinary).await,
+                None => {
+                    let class = RequestClass::Ordinary;
+                    consul
+                        .send_as(token, request, class, Duration::ZERO, self.deadline)
+                        .await
+                }
             }
         };
         let response = tokio::select! {
@@ -405,16 +427,24 @@ impl<R: Runtime> Forwarding<'_, R> {
             () = migrator.ended() => return None,
         };
 
-        match response {
-            Ok(response) => migrator
-                .is_still(migration.epoch)
-                .await
-                .then_some(Ok(response)),
-            Err(ConsulError::Lost(_)) => None,
+        let response = match response {
+            Ok(response) => response,
+            Err(ConsulError::Lost(_)) => return None,
             Err(error @ (ConsulError::NotSent(_) | ConsulError::Busy)) => {
-                Some(Err(Refusal::Full(error.to_string())))
+                return Some(Err(Refusal::Full(error.to_string())));
             }
+        };
+        let (view, now) = migrator.current().await.ok()?;
+        if now.epoch != migration.epoch {
+            return None;
         }
+
+        // In any phase, because a delayed request of an earlier leader may have fenced a row.
+        let answer = reads::answer(query, &response).map(|mut answer| {
+            fence::hide(&mut answer.rows, view.state.acl());
+            answer
+        });
+        Some(answer.map_err(|message| refusal(&response, message)))
     }
 
     /// A renewal is sent even during the pause. It changes no row, and the activation restarts every TTL.

@@ -5,6 +5,7 @@ use super::copies::in_parallel;
 use futures_util::FutureExt;
 use muster_gossip::{MemberStatus, Prune};
 use muster_logic::consul::record::ConsulRow;
+use muster_logic::migration::copies::SkippedObject;
 use muster_logic::migration::exchange::{ConsulRequest, escaped};
 use muster_logic::migration::mirror::{CatalogMirror, MirrorSide, SideChanges, hosts};
 use muster_logic::migration::writes::catalog_request;
@@ -17,11 +18,11 @@ use muster_state::nodes::fold;
 use std::collections::BTreeSet;
 
 impl<R: Runtime> Migrator<R> {
-    /// Returns the rows that are set aside.
+    /// Returns the rows that are skipped.
     pub(super) async fn mirror_catalogs(
         &self,
         mirror: &mut CatalogMirror,
-    ) -> Result<Vec<String>, String> {
+    ) -> Result<Vec<SkippedObject>, String> {
         let mut consul = self.consul.catalog().await?;
         let mut set_aside = std::mem::take(&mut consul.set_aside);
         self.copies.in_consul.store(consul.lasting_copies().into());
@@ -84,7 +85,7 @@ impl<R: Runtime> Migrator<R> {
         set_aside.extend(
             rejected
                 .iter()
-                .map(|(change, why)| format!("{}: {why}", name_of(change))),
+                .map(|(change, why)| SkippedObject::new(why).within(name_of(change))),
         );
 
         set_aside.extend(self.change_consul(there).await?);
@@ -92,7 +93,7 @@ impl<R: Runtime> Migrator<R> {
     }
 
     /// Returns the rows that Consul rejects.
-    async fn change_consul(&self, changes: SideChanges) -> Result<Vec<String>, String> {
+    async fn change_consul(&self, changes: SideChanges) -> Result<Vec<SkippedObject>, String> {
         let mut pruned = Ok(());
         for name in changes.prunes {
             let target = format!("agent/force-leave/{}?prune=1", escaped(name.as_str()));
@@ -114,7 +115,10 @@ impl<R: Runtime> Migrator<R> {
         pruned.map(|()| rejected)
     }
 
-    async fn change_node(&self, commands: Vec<CatalogCommand>) -> Result<Vec<String>, String> {
+    async fn change_node(
+        &self,
+        commands: Vec<CatalogCommand>,
+    ) -> Result<Vec<SkippedObject>, String> {
         let mut rejected = Vec::new();
 
         for command in commands {
@@ -122,7 +126,7 @@ impl<R: Runtime> Migrator<R> {
             let Err(why) = written.map_err(|why| format!("{}: {why}", name_of(&command)))? else {
                 continue;
             };
-            rejected.push(format!("{}: {why}", name_of(&command)));
+            rejected.push(SkippedObject::new(why).within(name_of(&command)));
 
             match command {
                 // An older copy would keep its health for ever.

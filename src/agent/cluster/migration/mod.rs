@@ -13,6 +13,7 @@ mod mirror;
 mod rehearsal;
 mod survey;
 mod switch;
+mod takeover;
 mod watches;
 
 pub use client::ConsulClient;
@@ -35,6 +36,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 const UNSETTLED_DELAY: Duration = Duration::from_millis(20);
 /// For a quorum to confirm this leader or commit a step.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long Consul may take for a snapshot that only an operator waits for.
+const OPERATOR_WAIT: Duration = Duration::from_secs(550);
 
 /// A server's part in migrations.
 pub(crate) struct MigratorSlot<R: Runtime> {
@@ -65,6 +68,8 @@ pub(crate) struct Migrator<R: Runtime> {
     copies: copies::CopyRounds,
     /// What the operator has allowed the switch that this leader began. A new leader allows nothing.
     allowance: Mutex<switch::SwitchAllowance>,
+    /// The last one. It is locked while another is made.
+    lock_listing: tokio::sync::Mutex<Option<admin::ConsulLocks>>,
     has_ended: watch::Sender<bool>,
 }
 
@@ -167,7 +172,7 @@ impl<R: Runtime> Router<R> {
         migration: &Migration,
     ) -> Result<(), String> {
         if !migration.is_following() {
-            return switch::finish(raft, migration.epoch).await;
+            return switch::run_epoch(raft, None, migration).await;
         }
 
         let ledger = self.migrator().ledger.clone();
@@ -181,6 +186,7 @@ impl<R: Runtime> Router<R> {
             watches: watches::SharedWatches::default(),
             copies: copies::CopyRounds::default(),
             allowance: Mutex::default(),
+            lock_listing: tokio::sync::Mutex::default(),
             has_ended: watch::channel(false).0,
         });
         self.migrator().current.store(Some(migrator.clone()));
@@ -197,7 +203,7 @@ impl<R: Runtime> Router<R> {
 }
 
 impl<R: Runtime> Migrator<R> {
-    /// Learns Consul's limits, and watches for a dead server.
+    /// Learns Consul's limits, and which of its servers work.
     async fn keep_in_touch(&self) {
         let learn = async {
             while self.survey.get().is_none() {
@@ -208,7 +214,7 @@ impl<R: Runtime> Migrator<R> {
                 }
             }
         };
-        tokio::join!(biased; learn, self.consul.keep_heartbeat());
+        tokio::join!(biased; learn, self.consul.keep_probing());
     }
 
     /// Completes when this server no longer leads with this source.

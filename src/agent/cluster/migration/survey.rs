@@ -2,23 +2,26 @@
 
 use super::client::ConsulClient;
 use muster_acl::GLOBAL_MANAGEMENT;
+use muster_config::Config;
 use muster_logic::consul::record::ConsulRow;
-use muster_logic::consul::{ConsulSnapshot, import_archive};
+use muster_logic::consul::{ConsulSnapshot, KeyImport, SnapshotFeed};
 use muster_logic::migration::copies::QueryCopies;
 use muster_logic::migration::exchange::{ConsulIndex, ConsulRequest};
 use muster_logic::migration::fence::{FENCE_POLICY, legacy_writer};
 use muster_logic::migration::limits::ConsulLimits;
 use muster_logic::migration::mirror::{MirrorSide, read_catalog};
-use muster_model::{AclId, NodeName, quote};
+use muster_logic::migration::settings::ConsulSettings;
+use muster_model::{AclId, NodeName, Timestamp, quote};
 use muster_runtime::Runtime;
 use muster_state::acl::AuthRow;
-use muster_state::archive::ArchiveReader;
+use muster_state::archive::ArchiveError;
 use muster_state::nodes::fold;
 use serde::Serialize;
+use serde_json::json;
 use std::time::Duration;
 
-/// Consul writes a whole snapshot to disk before it responds.
-const SNAPSHOT_WAIT: Duration = Duration::from_secs(50);
+/// A snapshot is decoded in parts of this size, off the tasks that serve requests.
+const SNAPSHOT_PART_BYTES: usize = 1 << 20;
 pub(super) const CATALOG: &str = "internal/ui/nodes";
 
 /// The settings of the old cluster that matter to a migration.
@@ -36,6 +39,22 @@ pub struct ConsulSurvey {
     pub primary: Option<String>,
     #[serde(skip)]
     pub limits: ConsulLimits,
+    #[serde(skip)]
+    pub settings: ConsulSettings,
+    /// Whether it has `auto_encrypt` or `auto_config`.
+    #[serde(skip)]
+    pub issues_certificates: bool,
+    /// When the mover's token expires.
+    #[serde(skip)]
+    pub token_expires: Option<Timestamp>,
+}
+
+/// The token with which Muster acts in Consul.
+#[derive(PartialEq, Eq)]
+pub(super) struct MoverToken {
+    pub accessor: AclId,
+    version: ConsulIndex,
+    expires: Option<Timestamp>,
 }
 
 impl ConsulSurvey {
@@ -48,6 +67,23 @@ impl ConsulSurvey {
             ));
         }
         self.limits.check()
+    }
+
+    /// What would work differently, or stop working, for a leader with `own` settings.
+    pub(super) fn warnings(&self, own: &Config) -> Vec<String> {
+        let mut warnings = self.settings.differences(own);
+        warnings.extend(self.limits.warning());
+        warnings.extend(self.expiry_warning());
+        warnings
+    }
+
+    pub(super) fn expiry_warning(&self) -> Option<String> {
+        self.token_expires.map(|time| {
+            format!(
+                "The migration token expires at {}, and the migration stops then: give 'muster migrate start' one without a TTL",
+                time.rfc3339()
+            )
+        })
     }
 
     /// Why a fence cannot hold, given the cluster's ACL rows.
@@ -81,8 +117,8 @@ impl ConsulSurvey {
 }
 
 impl<R: Runtime> ConsulClient<R> {
-    /// Shows that the mover's token has management rights, and returns its accessor and version. `None` without ACLs.
-    pub(super) async fn mover(&self) -> Result<Option<(AclId, ConsulIndex)>, String> {
+    /// Shows that the mover's token has management rights. `None` without ACLs.
+    pub(super) async fn mover(&self) -> Result<Option<MoverToken>, String> {
         let response = self
             .send(&ConsulRequest::read("acl/token/self"), Duration::ZERO)
             .await?;
@@ -100,10 +136,11 @@ impl<R: Runtime> ConsulClient<R> {
         if policies? != [GLOBAL_MANAGEMENT] || !roles?.is_empty() {
             return Err(rule.to_owned());
         }
-        Ok(Some((
-            token.id("AccessorID", AclId::parse)?,
-            token.field("ModifyIndex")?,
-        )))
+        Ok(Some(MoverToken {
+            accessor: token.id("AccessorID", AclId::parse)?,
+            version: token.field("ModifyIndex")?,
+            expires: token.time("ExpirationTime")?,
+        }))
     }
 
     /// Runs `read`, and shows that the mover had management rights throughout. Older releases do not mark a response
@@ -121,7 +158,8 @@ impl<R: Runtime> ConsulClient<R> {
     }
 
     pub async fn survey(&self) -> Result<ConsulSurvey, String> {
-        let has_acls = self.mover().await?.is_some();
+        let mover = self.mover().await?;
+        let has_acls = mover.is_some();
         let response = self
             .send(&ConsulRequest::new("GET", "agent/self"), Duration::ZERO)
             .await?;
@@ -142,7 +180,8 @@ impl<R: Runtime> ConsulClient<R> {
             .json(ConsulRequest::new("GET", "catalog/datacenters"))
             .await?;
 
-        let limits = ConsulLimits::parse(&agent["DebugConfig"]);
+        let debug = &agent["DebugConfig"];
+        let limits = ConsulLimits::parse(debug);
         self.budget.grow_to(limits.shares());
 
         let datacenter: String = config.field("Datacenter")?;
@@ -155,6 +194,10 @@ impl<R: Runtime> ConsulClient<R> {
         Ok(ConsulSurvey {
             primary: primary.map(str::to_owned),
             limits,
+            settings: ConsulSettings::parse(debug),
+            issues_certificates: debug["AutoEncryptAllowTLS"] == true
+                || debug["AutoConfig"]["Authorizer"]["Enabled"] == true,
+            token_expires: mover.and_then(|token| token.expires),
             datacenter,
             version: config.field("Version")?,
             default_policy: has_acls
@@ -164,20 +207,46 @@ impl<R: Runtime> ConsulClient<R> {
         })
     }
 
-    /// The only read that has sessions, locks and indexes, and all at one index.
-    pub async fn snapshot(&self) -> Result<ConsulSnapshot, String> {
-        let response = self
-            .send(&ConsulRequest::new("GET", "snapshot"), SNAPSHOT_WAIT)
-            .await?;
-        if response.status != 200 {
-            return Err(format!("GET /v1/snapshot: {}", response.error()));
+    /// The only read that has sessions, locks and indexes, and all at one index. Consul writes all of it to disk before
+    /// it responds, for which it has `wait`.
+    pub(super) async fn snapshot(
+        &self,
+        keys: KeyImport,
+        wait: Duration,
+    ) -> Result<ConsulSnapshot, String> {
+        let failed = |why: String| format!("GET /v1/snapshot: {why}");
+        let request = ConsulRequest::new("GET", "snapshot");
+        let mut download = self.download(&request, wait).await.map_err(failed)?;
+
+        let mut feed = Box::new(SnapshotFeed::new(keys));
+        let mut part = Vec::new();
+        while let Some(bytes) = download.next_bytes::<R>().await.map_err(failed)? {
+            part.extend_from_slice(&bytes);
+            if part.len() >= SNAPSHOT_PART_BYTES {
+                let part = std::mem::take(&mut part);
+                feed = decode::<R, _>(move || feed.push(&part).map(|()| feed)).await?;
+            }
         }
-        let read = R::spawn_blocking(move || {
-            ArchiveReader::open(&response.body[..]).and_then(import_archive)
-        })
-        .await;
-        read.map_err(|error| error.to_string())?
-            .map_err(|error| error.to_string())
+
+        drop(download);
+        decode::<R, _>(move || feed.push(&part).and_then(|()| feed.finish())).await
+    }
+
+    /// Fails if Consul takes no writes from this host. A transaction that only reads meets the same rule.
+    pub(super) async fn check_writable(&self) -> Result<(), String> {
+        let read = json!([{"KV": {"Verb": "get-tree", "Key": FENCE_POLICY}}]);
+        let response = self
+            .send(&ConsulRequest::put("txn", &read), Duration::ZERO)
+            .await?;
+
+        if response.status == 403 {
+            return Err(format!(
+                "Consul refuses writes from Muster's leader ({}): add all of Muster's servers to its http_config.allow_write_http_from, \
+                 and check its block_endpoints",
+                response.error()
+            ));
+        }
+        Ok(())
     }
 
     pub async fn catalog(&self) -> Result<MirrorSide, String> {
@@ -239,4 +308,13 @@ impl<R: Runtime> ConsulClient<R> {
             _ => Ok(Err(second.error())),
         }
     }
+}
+
+async fn decode<R: Runtime, T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, ArchiveError> + Send + 'static,
+) -> Result<T, String> {
+    let decoded = R::spawn_blocking(work)
+        .await
+        .map_err(|error| error.to_string())?;
+    decoded.map_err(|error| error.to_string())
 }

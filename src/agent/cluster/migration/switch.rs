@@ -2,24 +2,27 @@
 //!
 //! The fence takes two requests for each policy, so it is set before the pause. Keys cannot be copied earlier: only a
 //! snapshot has them all at one index, together with their sessions.
+//!
+//! [`PhaseRun`] decides what comes next. This file carries out its actions.
 
 use super::copies::{CopyKind, in_batches, in_parallel};
-use super::{Migrator, RETRY_INTERVAL, commit, commit_step, until};
+use super::{Migrator, OPERATOR_WAIT, RETRY_INTERVAL, commit, commit_step, until};
 use crate::cluster::archives::restore_pieces;
 use futures_util::FutureExt;
-use muster_api::migration::{HostPlace, SwitchOptions};
-use muster_logic::consul::ImportAction;
+use muster_api::migration::{MigrationStatus, SwitchOptions};
 use muster_logic::consul::record::ConsulRow;
+use muster_logic::consul::{ImportAction, KeyImport};
 use muster_logic::migration::exchange::ConsulRequest;
 use muster_logic::migration::fence;
 use muster_logic::migration::mirror::{STAND_IN, release, rename_check};
-use muster_model::simulation::{if_planted, is_planted};
-use muster_model::{AclId, FormatLevel, duration};
+use muster_logic::migration::phases::{PhaseAction, PhaseEvent, PhaseProgress, PhaseRun};
+use muster_logic::migration::steering::{check_switch, check_trial, refusals};
+use muster_model::{AclId, FormatLevel};
 use muster_raft::Raft;
 use muster_runtime::{Runtime, sleep, timeout};
-use muster_state::acl::{AclRow, AclTables, AuthRow};
+use muster_state::acl::{AclRow, AclRowId, AclTables, AuthRow};
 use muster_state::checks::SERF_HEALTH;
-use muster_state::migration::{Migration, MigrationPhase, MigrationStep, SwitchStage};
+use muster_state::migration::{Migration, MigrationStep};
 use muster_state::{Command, RestoreCommand, SessionCommand};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -31,7 +34,11 @@ const GATE_TIMEOUT: Duration = Duration::from_secs(5);
 const COPY_FACTOR: u32 = 3;
 /// How long Consul's leader may take from authorizing a write to queueing it for its log.
 const DRAIN_TIME: Duration = Duration::from_millis(200);
-const MAX_NAMES_IN_ERROR: usize = 10;
+/// How long requests are paused while Consul prepares its snapshot, besides the time that a trial has taken.
+const PAUSED_SNAPSHOT_WAIT: Duration = Duration::from_secs(50);
+
+/// Muster may have been down for long, and the operator has then gone back to Consul.
+const UNBLOCKED: &str = "the switch was interrupted, and Consul has no write block now: try again";
 
 /// What an operator has allowed one switch.
 #[derive(Default, Clone)]
@@ -39,84 +46,118 @@ pub(super) struct SwitchAllowance {
     /// The reasons of the snapshot's rows that may be dropped.
     dropped: BTreeSet<String>,
     max_pause: Option<Duration>,
+    expected_pause: Duration,
+    /// Whether this leader has begun the switch.
+    is_own: bool,
 }
 
-fn some_of(mut names: Vec<&str>, separator: &str) -> String {
-    if names.len() > MAX_NAMES_IN_ERROR {
-        names.truncate(MAX_NAMES_IN_ERROR);
-        names.push("…");
+/// Does the work of the epoch of `migration`. `migrator` is there while Consul decides.
+pub(super) async fn run_epoch<R: Runtime>(
+    raft: &Raft<R>,
+    migrator: Option<&Migrator<R>>,
+    migration: &Migration,
+) -> Result<(), String> {
+    let max_pause = migrator.and_then(|it| it.allowance().max_pause);
+    let Some(mut run) = PhaseRun::of(migration, R::now(), max_pause) else {
+        return Ok(());
+    };
+
+    loop {
+        let action = match run.progress() {
+            PhaseProgress::Perform(action) => action.clone(),
+            PhaseProgress::Ended(outcome) => return outcome.clone().map_err(|it| it.to_string()),
+        };
+
+        let performed = perform(raft, migrator, migration, action).boxed();
+        let event = match run.deadline() {
+            Some(deadline) => timeout::<R, _>(deadline.since(R::now()), performed)
+                .await
+                .unwrap_or(Ok(PhaseEvent::TimedOut)),
+            None => performed.await,
+        };
+        run.handle(R::now(), event.unwrap_or_else(PhaseEvent::Failed));
     }
-    names.join(separator)
+}
+
+async fn perform<R: Runtime>(
+    raft: &Raft<R>,
+    migrator: Option<&Migrator<R>>,
+    migration: &Migration,
+    action: PhaseAction,
+) -> Result<PhaseEvent, String> {
+    let migrator = || migrator.expect("only a phase in which Consul decides has this action");
+    let epoch = migration.epoch;
+
+    match action {
+        PhaseAction::FindMover => return migrator().find_mover().await.map(PhaseEvent::Mover),
+        PhaseAction::StageSnapshot(mover) => {
+            let staged = migrator().stage_snapshot(migration, mover).await;
+            return staged.map(PhaseEvent::Staged);
+        }
+        PhaseAction::SetFence(mover) => migrator().set_fence(migration, mover).await?,
+        PhaseAction::DrainWrites => {
+            // Consul checks rights before a write enters its log. So writes can follow the fence there, and a snapshot
+            // does not wait for them.
+            sleep::<R>(DRAIN_TIME).await;
+            migrator().consul.barrier().await?;
+        }
+        PhaseAction::Pause => {
+            let kinds = [CopyKind::Catalog];
+            migrator()
+                .enter_stage(epoch, &kinds, MigrationStep::Pause)
+                .await?;
+        }
+        PhaseAction::LiftFence => migrator().refresh(CopyKind::Acls).await?,
+        PhaseAction::EndFailedSessions => end_failed_sessions(raft).await?,
+        PhaseAction::ReleaseCopies => {
+            let changes = release(&raft.view().state);
+            for batch in in_batches(changes) {
+                commit_step(raft, epoch, MigrationStep::Mirror(batch)).await?;
+            }
+            tracing::info!("migration: switched; stop Consul's servers");
+        }
+        PhaseAction::Commit(step) => {
+            if let MigrationStep::Lift(error) = &step {
+                tracing::warn!(
+                    error,
+                    "migration: the switch has failed; lifting the write block"
+                );
+            }
+            commit_step(raft, epoch, step).await?;
+        }
+    }
+    Ok(PhaseEvent::Done)
 }
 
 impl<R: Runtime> Migrator<R> {
-    /// Rehearses the switch, and begins it. Returns the rows that it drops.
+    fn allowance(&self) -> SwitchAllowance {
+        self.allowance.lock().expect("no panic while held").clone()
+    }
+
+    /// Rehearses the switch, and begins it. Returns the objects that it drops.
     pub(super) async fn begin_switch(&self, options: SwitchOptions) -> Result<Vec<String>, String> {
         let survey = self.consul.survey().await?;
         let kinds = [CopyKind::Acls, CopyKind::Queries, CopyKind::Catalog];
         in_parallel(kinds.map(|kind| self.refresh(kind)).into()).await?;
 
         let (view, migration) = self.current().await?;
-        let status = self.copies.report(R::now());
-        let gaps = survey.fence_gaps(view.state.acl().rows());
-        let pending = status.pending(HostPlace::Muster);
+        let status = MigrationStatus {
+            fence_gaps: survey.fence_gaps(view.state.acl().rows()),
+            ..self.copies.report(R::now())
+        };
+        check_switch(&status, options)?;
 
-        if let Some(host) = status
-            .hosts
-            .iter()
-            .find(|host| host.agent == HostPlace::Moving)
-        {
-            return Err(format!(
-                "{0} is still moving: replace its agent and wait until its checks have run, or run 'muster migrate host -cancel {0}'",
-                host.node
-            ));
-        }
-        if !options.force && !pending.is_empty() {
-            return Err(format!(
-                "hosts have not moved ({}): move them, or use -force, which freezes their health",
-                some_of(pending, ", ")
-            ));
-        }
-        if !options.force && !gaps.is_empty() {
-            return Err(format!(
-                "the fence cannot hold: {}. Keep all programs from writing to Consul, such as by a firewall, and use -force",
-                gaps.join("; ")
-            ));
-        }
-
-        let trial = self.consul.try_snapshot(&survey).await?;
-        let refused = trial
-            .report
-            .0
-            .iter()
-            .filter(|line| line.action == ImportAction::Refused);
-        let dropped = BTreeSet::from_iter(refused.map(|line| line.reason.clone()));
-
-        let mut set_aside = status.set_aside;
-        for reason in &dropped {
-            if !set_aside.iter().any(|row| row.ends_with(reason)) {
-                set_aside.push(reason.clone());
-            }
-        }
-        if !options.drop_set_aside && !set_aside.is_empty() {
-            return Err(format!(
-                "rows are set aside: {}. Fix them, or use -drop-set-aside",
-                some_of(set_aside.iter().map(String::as_str).collect(), "; ")
-            ));
-        }
-        if let Some(max) = options.max_pause.filter(|max| trial.pause > *max) {
-            return Err(format!(
-                "the pause would last about {}, and -max-pause is {}: nothing was changed",
-                duration::format(trial.pause),
-                duration::format(max)
-            ));
-        }
+        let trial = self.consul.try_snapshot(&survey, OPERATOR_WAIT).await?;
+        let refused = refusals(&trial.report);
+        let dropped = check_trial(&self.copies.skipped(), &refused, trial.pause, options)?;
 
         *self.allowance.lock().expect("no panic while held") = SwitchAllowance {
-            dropped,
+            dropped: refused,
             max_pause: options.max_pause,
+            expected_pause: trial.pause,
+            is_own: true,
         };
-        let is_forced = options.force && !gaps.is_empty();
+        let is_forced = !status.fence_gaps.is_empty();
         if view.state.format() >= FormatLevel::STAGED_SWITCH {
             let step = MigrationStep::Fence {
                 is_forced,
@@ -128,7 +169,7 @@ impl<R: Runtime> Migrator<R> {
             self.enter_stage(migration.epoch, &kinds, MigrationStep::Freeze(is_forced))
                 .await?;
         }
-        Ok(set_aside)
+        Ok(dropped)
     }
 
     /// Commits `step` when no forwarded write is in flight, and the copies of these `kinds` are current.
@@ -159,92 +200,62 @@ impl<R: Runtime> Migrator<R> {
     /// Completes each switch, or lifts its fence.
     pub(super) async fn run_switches(&self) {
         loop {
-            let migration = until(&self.raft, |now| {
-                now.phase == MigrationPhase::Lifting
-                    || now
-                        .stage()
-                        .is_some_and(|it| it != SwitchStage::AwaitingBackup)
-            })
-            .await;
-            let step = async {
-                if migration.phase == MigrationPhase::Lifting {
-                    self.refresh(CopyKind::Acls).await?;
-                    return commit_step(&self.raft, migration.epoch, MigrationStep::Follow).await;
-                }
-                let Err(why) = self.complete_stage(&migration).await else {
-                    return Ok(());
-                };
-                tracing::warn!(
-                    error = why,
-                    "migration: the switch has failed; lifting the fence"
-                );
-                // If the activation was committed after all, this is rejected.
-                commit_step(&self.raft, migration.epoch, MigrationStep::Lift(why)).await
-            };
+            let has_work =
+                |now: &Migration| now.is_following() && PhaseRun::of(now, R::now(), None).is_some();
+            let migration = until(&self.raft, has_work).await;
+
+            let run = run_epoch(&self.raft, Some(self), &migration);
             tokio::select! {
                 biased;
                 _ = until(&self.raft, |now| now.epoch != migration.epoch) => {}
-                _ = step.then(|_| sleep::<R>(RETRY_INTERVAL)) => {}
+                () = run.then(|_| sleep::<R>(RETRY_INTERVAL)) => {}
             }
         }
     }
 
-    async fn complete_stage(&self, migration: &Migration) -> Result<(), String> {
-        let own = self
-            .current()
-            .await
-            .ok()
-            .filter(|(_, now)| now.epoch == migration.epoch)
-            .ok_or("the leader has changed")?
-            .0
-            .state
-            .acl()
-            .clone();
-        // A fence would also stop the writers of the other datacenters.
-        let mover = if self.consul.survey().await?.federated {
-            None
-        } else {
-            self.consul.mover().await?.map(|(accessor, _)| accessor)
-        };
-        let mover = mover.filter(|_| !is_planted("switch-without-fence"));
-
-        let stage = migration.optional.stage;
-        if let Some(mover) = mover.filter(|_| stage != SwitchStage::Paused) {
-            self.fence(migration, mover, &own).await?;
-        }
-        if stage == SwitchStage::Fencing {
-            return self
-                .enter_stage(migration.epoch, &[CopyKind::Catalog], MigrationStep::Pause)
-                .await;
-        }
-
-        let allowance = self.allowance.lock().expect("no panic while held").clone();
-        let activation = self.activate(migration, mover, own, &allowance.dropped);
-        match allowance.max_pause {
-            None => activation.await,
-            Some(max) => timeout::<R, _>(max, activation).await.map_err(|_| {
-                format!(
-                    "the pause has reached -max-pause, {}",
-                    duration::format(max)
-                )
-            })?,
+    /// The original rights, if this server still leads in the epoch of `migration`.
+    async fn original_acls(&self, migration: &Migration) -> Result<AclTables, String> {
+        match self.current().await {
+            Ok((view, now)) if now.epoch == migration.epoch => Ok(view.state.acl().clone()),
+            _ => Err("the leader has changed".to_owned()),
         }
     }
 
-    /// Stages Consul's snapshot with the rights in `own`, and activates it.
-    async fn activate(
+    async fn find_mover(&self) -> Result<Option<AclId>, String> {
+        // A fence would also stop the writers of the other datacenters.
+        if self.consul.survey().await?.federated {
+            return Ok(None);
+        }
+        Ok(self.consul.mover().await?.map(|token| token.accessor))
+    }
+
+    /// Stages Consul's snapshot with the original rights, and returns the ID of that restore.
+    async fn stage_snapshot(
         &self,
         migration: &Migration,
         mover: Option<AclId>,
-        own: AclTables,
-        dropped: &BTreeSet<String>,
-    ) -> Result<(), String> {
-        let mut snapshot = self.consul.snapshot().await?;
+    ) -> Result<u128, String> {
+        let own = self.original_acls(migration).await?;
+        let SwitchAllowance {
+            dropped,
+            expected_pause,
+            ..
+        } = self.allowance();
+
+        let wait = PAUSED_SNAPSHOT_WAIT + expected_pause;
+        let mut snapshot = self.consul.snapshot(KeyImport::All, wait).await?;
         snapshot
             .report
             .0
             .retain(|line| line.action != ImportAction::Refused || !dropped.contains(&line.reason));
         snapshot.check(&self.datacenter)?;
+
+        let is_fence =
+            |row: &AuthRow| matches!(row, AuthRow::Acl(row, _) if fence::is_fence_policy(row));
+        if mover.is_some() && !snapshot.rows.acl.iter().any(is_fence) {
+            return Err(UNBLOCKED.to_owned());
+        }
+
         snapshot
             .report
             .texts(ImportAction::LeftOut)
@@ -262,7 +273,7 @@ impl<R: Runtime> Migrator<R> {
                 .filter(|_| !is_forced)
             {
                 return Err(format!(
-                    "/v1/{} was written in Consul while the fence was set: try again",
+                    "/v1/{} was written in Consul while the write block was set: try again",
                     fence::path(missed)
                 ));
             }
@@ -298,60 +309,39 @@ impl<R: Runtime> Migrator<R> {
             .await?;
             offset += length;
         }
-        commit_step(
-            &self.raft,
-            migration.epoch,
-            MigrationStep::Activate(restore),
-        )
-        .await
+        Ok(restore)
     }
 
-    async fn fence(
-        &self,
-        migration: &Migration,
-        mover: AclId,
-        own: &AclTables,
-    ) -> Result<(), String> {
+    async fn set_fence(&self, migration: &Migration, mover: AclId) -> Result<(), String> {
+        let own = &self.original_acls(migration).await?;
+
+        // That of an earlier switch has an outdated record.
         let policies = self
             .consul
             .json(ConsulRequest::read("acl/policies"))
             .await?;
-        if !ConsulRow(&policies)
-            .each(|policy| policy.text("Name"))?
-            .contains(&fence::FENCE_POLICY)
-        {
-            self.consul
-                .json(ConsulRequest::put("acl/policy", &fence::fence_policy(own)))
-                .await?;
-        }
-        let patches = migration
-            .copied
+        let policies = ConsulRow(&policies).each(Ok)?;
+        let earlier = policies
             .iter()
-            .filter_map(|id| {
-                let fields = fence::fenced_fields(&own.row(*id)?, mover, own)?;
-                Some(
-                    self.consul
-                        .patch_row(*id, fields)
-                        .map(Result::flatten)
-                        .boxed(),
-                )
-            })
-            .collect();
-        in_parallel(patches).await?;
-        if_planted!("undrained-fence" => return Ok(()));
-        // Consul checks rights before a write enters its log. So writes can follow the fence there, and a snapshot does
-        // not wait for them.
-        sleep::<R>(DRAIN_TIME).await;
-        self.consul.barrier().await
+            .find(|it| it.0["Name"] == fence::FENCE_POLICY);
+        let target = match earlier {
+            Some(policy) => fence::path(AclRowId::Policy(policy.id("ID", AclId::parse)?)),
+            None if self.allowance().is_own => "acl/policy".to_owned(),
+            None => return Err(UNBLOCKED.to_owned()),
+        };
+        let request = ConsulRequest::put(target, &fence::fence_policy(own));
+        self.consul.json(request).await?;
+
+        let patches = migration.copied.iter().filter_map(|id| {
+            let fields = fence::fenced_fields(&own.row(*id)?, mover, own)?;
+            Some(self.consul.fence_row(*id, fields, mover, own).boxed())
+        });
+        in_parallel(patches.collect()).await.map(drop)
     }
 }
 
-/// Releases the copies, and ends the sessions whose checks failed before Consul learned of it.
-pub(super) async fn finish<R: Runtime>(raft: &Raft<R>, epoch: u64) -> Result<(), String> {
+async fn end_failed_sessions<R: Runtime>(raft: &Raft<R>) -> Result<(), String> {
     let state = raft.view().state.clone();
-    for batch in in_batches(release(&state)) {
-        commit_step(raft, epoch, MigrationStep::Mirror(batch)).await?;
-    }
     let mut failed = Vec::new();
     for session in state
         .sessions()
@@ -376,6 +366,5 @@ pub(super) async fn finish<R: Runtime>(raft: &Raft<R>, epoch: u64) -> Result<(),
     for id in failed {
         commit(raft, Command::Session(SessionCommand::Destroy { id })).await?;
     }
-    tracing::info!("migration: switched; stop Consul's servers");
-    commit_step(raft, epoch, MigrationStep::Finish).await
+    Ok(())
 }

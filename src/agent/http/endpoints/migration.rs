@@ -12,28 +12,39 @@ use muster_api::migration::{MigrationOperation, SwitchOptions};
 use muster_model::{NodeName, duration, quote};
 use muster_runtime::Runtime;
 use muster_state::Reply;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
 
 /// A system's bundle of root CAs fits.
 const MAX_BODY: BodyLimit = BodyLimit::fixed(512 * 1_024);
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "PascalCase")]
+struct LockRequest {
+    nodes: Vec<String>,
+}
 
 pub(super) async fn answer<R: Runtime, B: Backend>(
     call: &RequestContext<'_, B>,
     body: ApiBody,
 ) -> Result<HttpReply, ApiError> {
     let body = call.body::<R>(body, MAX_BODY).await?;
-    let source = || {
-        serde_json::from_slice(&body)
-            .map_err(|error| ApiError::bad_request(format!("Request decode failed: {error}")))
-    };
 
     let step = call.name();
     let operation = match (&*step, step.strip_prefix("host/")) {
         _ if call.verb == Verb::Get => MigrationOperation::Status,
-        ("check", _) => MigrationOperation::Check(source()?),
-        ("start", _) => MigrationOperation::Start(source()?),
+        ("check", _) => MigrationOperation::Check(decode(&body)?),
+        ("start", _) => MigrationOperation::Start(decode(&body)?),
         ("switch", _) => MigrationOperation::switch(switch_options(call)?),
         ("abort", _) => MigrationOperation::Abort,
-        ("takeover", _) => MigrationOperation::TakeOver,
+        ("takeover", _) => takeover(call),
+        ("locks", _) => {
+            let request: LockRequest = decode(&body)?;
+            let nodes = request.nodes.iter().map(|name| NodeName::parse(name));
+            let nodes =
+                Result::from_iter(nodes).map_err(|it| ApiError::bad_request(it.to_string()));
+            MigrationOperation::ListLocks(nodes?)
+        }
         (_, Some(name)) => {
             let node =
                 NodeName::parse(name).map_err(|error| ApiError::bad_request(error.to_string()))?;
@@ -48,7 +59,7 @@ pub(super) async fn answer<R: Runtime, B: Backend>(
         }
         (other, None) => {
             return Err(ApiError::bad_request(format!(
-                "the step {} must be check, start, host/NAME, switch, abort or takeover",
+                "the step {} must be check, start, host/NAME, locks, switch, abort or takeover",
                 quote(other)
             )));
         }
@@ -61,6 +72,22 @@ pub(super) async fn answer<R: Runtime, B: Backend>(
             .manage_migration(call.requester, operation, call.dc())
             .await?,
     ))
+}
+
+fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
+    serde_json::from_slice(body)
+        .map_err(|error| ApiError::bad_request(format!("Request decode failed: {error}")))
+}
+
+/// In the form that older servers read, if that can express it.
+fn takeover<B: Backend>(call: &RequestContext<'_, B>) -> MigrationOperation {
+    match call.params.value("assume-dead") {
+        Some(list) => {
+            let list = String::from_utf8_lossy(list.as_ref());
+            MigrationOperation::TakeOverDespite(list.split(',').map(str::to_owned).collect())
+        }
+        None => MigrationOperation::TakeOver,
+    }
 }
 
 fn switch_options<B: Backend>(call: &RequestContext<'_, B>) -> Result<SwitchOptions, ApiError> {
