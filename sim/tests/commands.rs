@@ -210,7 +210,7 @@ fn a_run_can_require_that_every_invariant_judges() {
 
     let output = sim(&format!("{line} --require-judged"), 1);
     assert!(
-        output.contains("judged nothing: R1-election-safety"),
+        output.contains("checked nothing: R1-election-safety"),
         "{output}"
     );
 }

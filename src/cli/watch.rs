@@ -15,7 +15,7 @@ pub(super) const FLAGS: &[FlagSpec] = &[
     value(
         "filter",
         "expression",
-        "Watch only rows that match this filter (-type=services, nodes, service or checks).",
+        "Watch only results that match this filter (-type=services, nodes, service or checks).",
     ),
     value("key", "key", "Key to watch (-type=key)."),
     value("name", "name", "Event to watch (-type=event).").or("all events"),

@@ -100,7 +100,7 @@ incident_kinds! {
         "replaced its state by that of another server",
         CHECK_MEMORY;
     RecoveryRefused "recovery-refused":
-        "set raft/peers.json aside, because its cluster has a leader",
+        "did not apply raft/peers.json, because its cluster has a leader",
         "No recovery is needed. To remove a server, use 'muster operator raft remove-peer'.";
     RecoveryIncomplete "recovery-incomplete":
         "found that only some servers have applied a raft/peers.json",

@@ -201,5 +201,5 @@ fn the_older_snapshot_stands_in_for_a_damaged_one() {
 
     fs::remove_dir_all(site.folder.join("n1/raft/snapshots")).unwrap();
     let refused = salvage(&site, "-data-dir=n1 d.snap").unwrap_err();
-    assert!(refused.contains("no archive was made"), "{refused}");
+    assert!(refused.contains("no snapshot file was made"), "{refused}");
 }

@@ -369,12 +369,12 @@ pub const COMMANDS: &[Command] = &[
             Flag {
                 name: "judgements",
                 value: "",
-                about: "Print how many observations each invariant has judged and excused.",
+                about: "Print how many observations each invariant has checked, and how many were exempt.",
             },
             Flag {
                 name: "require-judged",
                 value: "",
-                about: "Fail if any invariant has judged nothing. It needs --scenario all.",
+                about: "Fail if any invariant has checked nothing. It needs --scenario all.",
             },
             Flag {
                 name: "require-floors",
@@ -465,7 +465,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "planted",
         words: "",
-        about: "Check that every planted fault is detected, and write docs/internals/planted.md.",
+        about: "Check that every planted bug is detected, and write docs/internals/planted.md.",
         example: "--plant unproven-reads --seeds 0..20",
         flags: &[
             PLANT,
@@ -513,7 +513,7 @@ pub const COMMANDS: &[Command] = &[
         flags: &[
             SEEDS,
             Flag {
-                about: "Gossip scenario to run. Default: all of them.",
+                about: "Gossip scenario to run. Default: those with up to 1,000 members.",
                 ..SCENARIO
             },
             JOBS,

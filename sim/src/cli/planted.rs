@@ -12,9 +12,9 @@ use sim_plan::planted::{ALL, Planted};
 use sim_record::PlanSyntax;
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/internals/planted.md");
-const HEAD: &str = "# Planted faults
+const HEAD: &str = "# Planted bugs
 
-A planted fault is a deliberate bug that can be enabled in the [simulator](simulator.md), to prove that an invariant detects it.
+A planted bug is a deliberate error that can be enabled in the [simulator](simulator.md), to prove that an invariant detects it.
 `cargo sim -- planted` runs seeds from 0 until each bug is detected, fails if that exceeds the seed limit, and writes this page.
 Where a scenario lists kinds of faults, its runs inject only those.
 

@@ -120,7 +120,7 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
         let ids = vacuous.join(", ");
         remark(
             format,
-            &format!("error: these invariants have judged nothing: {ids}"),
+            &format!("error: these invariants have checked nothing: {ids}"),
         );
         return Ok(Exit::Violation);
     }

@@ -73,7 +73,7 @@ impl Tally {
 
     /// A table of what each invariant has judged and excused.
     pub fn judgement_table(&self) -> String {
-        let mut text = format!("{:<32} {:>10} {:>10}", "invariant", "judged", "excused");
+        let mut text = format!("{:<32} {:>10} {:>10}", "invariant", "checked", "exempt");
         for Invariant { id, .. } in INVARIANTS {
             let count = self.judgements.get(id).copied().unwrap_or_default();
             text += &format!("\n{id:<32} {:>10} {:>10}", count.judged, count.excused);

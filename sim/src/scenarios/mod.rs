@@ -157,7 +157,7 @@ pub const ALL: &[Scenario] = &[
         .about("chaos with failing syncs and writes, and power losses"),
     preset("traps", &chaos::PROFILE)
         .with_overrides(ScenarioOverrides::only(&[FaultKind::Trap, FaultKind::HealQuorum]))
-        .about("chaos with faults that strike within short windows, and with quorums that are healed alone"),
+        .about("chaos with faults in short windows, and with quorums that are healed alone"),
     preset("integrity", &integrity::PROFILE)
         .about("chaos with rot, bad sectors, old disks, flipped bits, altered states, clones and a second cluster: nothing may be lost"),
     with_profile("tokens", &tokens::PROFILE, |plan| Box::pin(tokens::tokens(plan)))
@@ -203,7 +203,7 @@ pub const ALL: &[Scenario] = &[
     with_script("auto-join", |_| Box::pin(joining::auto_join()))
         .about("agents find each other through cloud APIs that page, throttle and fail"),
     with_script("diagnosis", |_| Box::pin(diagnosis::diagnosis()))
-        .about("doctor and explain name each drawn fault, and nothing once it has ended"),
+        .about("doctor and explain name each generated fault, and nothing once it has ended"),
     with_script("outage", |_| Box::pin(outage::outage()))
         .about("servers are down for a minute: an agent's own checks still apply, and a watch fires as soon as they are back"),
     with_script("lost-by-gossip", |_| Box::pin(isolation::lost_by_gossip()))

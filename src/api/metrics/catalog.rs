@@ -200,7 +200,7 @@ const METRICS: &[(&str, MetricKind, &str, &str)] = &[
         "backup.failures",
         Counter,
         "task",
-        "Rounds in which a log file or an archive could not be written, or a file not be shipped.",
+        "Rounds in which a log file or a snapshot file could not be written, or a file not be shipped.",
     ),
     (
         "backup.gaps",
@@ -1041,7 +1041,7 @@ const METRICS: &[(&str, MetricKind, &str, &str)] = &[
         "work.rows_visited",
         Counter,
         "",
-        "Rows scanned for list queries and subscriptions.",
+        "Objects scanned for list queries and subscriptions.",
     ),
 ];
 

@@ -88,7 +88,7 @@ fn make_archive<'a>(
     let index = salvaged.state.last_change();
     let Some(last) = salvaged.last.filter(|_| index > 0) else {
         return Err(format!(
-            "no write can be recovered, so no archive was made\n{}",
+            "no write can be recovered, so no snapshot file was made\n{}",
             findings(&account).join("\n")
         ));
     };

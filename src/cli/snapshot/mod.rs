@@ -18,7 +18,7 @@ pub(super) const COMMANDS: &[CliCommand] = &[
     CliCommand {
         name: "snapshot decode",
         arguments: "FILE",
-        about: "Prints the rows of a snapshot file as JSON lines, secrets included.",
+        about: "Prints the contents of a snapshot file as JSON lines, secrets included.",
         example: "backup.snap",
         flags: Vec::new,
         action: Action::Report(decode::run),
@@ -98,7 +98,7 @@ fn check(
             .iter()
             .for_each(|entry| each(entry));
         if let Err(why) = rows.encode() {
-            report.add(ImportAction::Refused, "conflicting rows", 1, &why);
+            report.add(ImportAction::Refused, "conflicting objects", 1, &why);
         }
         return Ok((meta, tables, report));
     }

@@ -14,7 +14,7 @@ use std::io::{self, Read, Seek, SeekFrom, Write};
 /// The largest archive that a server accepts.
 const MAX_PIPED_BYTES: u64 = 16 << 30;
 
-const TOKEN_GONE: &str = "Warning: the archive's ACL tokens apply now, and this command's token is not among them. Use a management \
+const TOKEN_GONE: &str = "Warning: the snapshot's ACL tokens apply now, and this command's token is not among them. Use a management \
     token of the cluster that made the backup.\n";
 
 /// Verifies a snapshot and uploads it. The servers verify it again.

@@ -24,7 +24,7 @@ pub(super) const FLAGS: &[FlagSpec] = &[
     value(
         "format",
         "name",
-        "The archive's format: muster, or consul for one that Consul restores.",
+        "The file's format: muster, or consul for one that Consul restores.",
     )
     .or("muster"),
 ];

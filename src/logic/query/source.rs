@@ -1,5 +1,5 @@
-//! Routing of reads. The decisions here are pure; `agent/subscriptions/read.rs` and `agent/requests/read.rs` carry them
-//! out.
+//! Routing of reads. The decisions here are pure; `agent/node/subscriptions/read.rs` and
+//! `agent/cluster/requests/read.rs` carry them out.
 //!
 //! The agent that receives the request first checks whether its local data may serve it ([`CachePolicy::decide`]). If
 //! not, each agent on the path picks the server ([`ReadSource::choose`]); a client agent forwards to its current

@@ -49,7 +49,7 @@ pub enum LogDamage {
         sequence: u64,
     },
     /// A record has a valid checksum but breaks an invariant.
-    #[error("{file}: record {sequence} at offset {offset} breaks a law of the log: {law}")]
+    #[error("{file}: record {sequence} at offset {offset} breaks an invariant of the log: {law}")]
     Law {
         /// The segment's file name.
         file: String,

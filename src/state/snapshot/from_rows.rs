@@ -62,7 +62,7 @@ pub(crate) fn encode_rows(rows: StateRows, acl: AclTables) -> Result<Vec<Vec<u8>
     });
     for (what, section) in catalog.into_iter().chain(others) {
         state.add(section, SnapshotOrigin::Archive).map_err(|_| {
-            format!("two {what} have the same ID or name, or one belongs to a missing row")
+            format!("two {what} have the same ID or name, or one belongs to a missing object")
         })?;
     }
     state.autopilot.row = autopilot;
@@ -70,7 +70,9 @@ pub(crate) fn encode_rows(rows: StateRows, acl: AclTables) -> Result<Vec<Vec<u8>
         .iter()
         .for_each(|entry| sessions::bind(&mut state, entry));
     if !state.is_whole() {
-        return Err("a lock, prepared query or binding rule belongs to a missing row".to_owned());
+        return Err(
+            "a lock, prepared query or binding rule belongs to a missing object".to_owned(),
+        );
     }
     let entries = batches(entries.into_iter(), |entry| {
         entry.key.len() + entry.value.len()

@@ -93,7 +93,7 @@ impl Planted {
         if !RETIRED.contains(&name) {
             return Planted::find(name).map(Some);
         }
-        eprintln!("note: the planted fault {name} is retired; running without it");
+        eprintln!("note: the planted bug {name} is retired; running without it");
         Ok(None)
     }
 

@@ -82,7 +82,7 @@ impl<R: Runtime> SnapshotArchives<R> {
                 tracing::info!(id = meta.id, index, "the snapshot is restored");
                 if in_force < FormatLevel::FENCED_RESTORES {
                     tracing::warn!(
-                        "the upgrade is not finalized, so the archive's locks and fencing tokens are valid again: restart the programs that hold locks"
+                        "the upgrade is not finalized, so the snapshot's locks and fencing tokens are valid again: restart the programs that hold locks"
                     );
                 }
                 Ok(())

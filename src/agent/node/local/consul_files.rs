@@ -23,7 +23,7 @@ pub(super) type TakenFiles = BTreeMap<String, (u32, String)>;
 pub(super) fn read_taken<D: Disk>(disk: &D) -> io::Result<Option<TakenFiles>> {
     let invalid = |error| {
         io::Error::other(format!(
-            "{TAKEN_FILE}: {error}: delete it to take up all of Consul's files again"
+            "{TAKEN_FILE}: {error}: delete it to import all of Consul's files again"
         ))
     };
     let bytes = records::existing(disk, TAKEN_FILE)?;
