@@ -331,10 +331,9 @@ fn an_upgrade_is_rolled_back_and_repeated_under_load() {
         "{}",
         cluster.said()
     );
+    let too_new = format!("is newer than {}", old_level.version());
     assert!(
-        cluster.servers[0]
-            .said()
-            .contains("version 6 is newer than 5"),
+        cluster.servers[0].said().contains(&too_new),
         "{}",
         cluster.said()
     );

@@ -25,7 +25,7 @@ pub fn rehearse_start(
     Tokio::block_on(async {
         let outcomes = [
             try_directory(config).await,
-            try_join_addresses(config, members).await,
+            try_join_addresses(config, servers, members).await,
             try_servers(config, servers).await,
         ];
         outcomes.into_iter().filter_map(Result::err).collect()
@@ -33,7 +33,11 @@ pub fn rehearse_start(
 }
 
 /// An entry that runs a program or queries a service is not tried.
-async fn try_join_addresses(config: &Config, members: &[SocketAddr]) -> Result<(), String> {
+async fn try_join_addresses(
+    config: &Config,
+    servers: &[SocketAddr],
+    members: &[SocketAddr],
+) -> Result<(), String> {
     let entries = [&config.retry_join[..], &config.start_join].concat();
     // An agent that enrolls learns the gossip port from a server.
     let enrolls = matches!(
@@ -47,9 +51,10 @@ async fn try_join_addresses(config: &Config, members: &[SocketAddr]) -> Result<(
         };
         let found = addresses_of::<Tokio>(&host, config.listen.serf_lan.port()).await;
         let is_member = |addr: SocketAddr| {
-            members
-                .iter()
-                .any(|it| *it == addr || enrolls && it.ip() == addr.ip())
+            let has_ip = |all: &[SocketAddr]| all.iter().any(|it| it.ip() == addr.ip());
+            // ACLs may hide members, but not the servers' addresses.
+            let is_hidden_server = has_ip(servers) && !has_ip(members);
+            members.contains(&addr) || is_hidden_server || enrolls && has_ip(members)
         };
         if found.unwrap_or_default().into_iter().any(is_member) {
             return Ok(());

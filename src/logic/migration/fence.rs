@@ -138,7 +138,24 @@ pub fn fenced_fields(row: &AclRow, mover: AclId, own: &AclTables) -> Option<Valu
 
 /// Whether fencing Consul's `current` row with `fields`, which come from the copy, loses no change that was made since.
 pub fn is_unchanged(current: &AclRow, fields: &Value, mover: AclId, own: &AclTables) -> bool {
-    original(current, own).is_some() || fenced_fields(current, mover, own).as_ref() == Some(fields)
+    if original(current, own).is_some() {
+        return true;
+    }
+
+    // The switch takes the whole row from the copy. Its hash and the names in its links may differ without a change.
+    let has_same_rest = match (current, &own.row(current.id())) {
+        (AclRow::Policy(now), Some(AclRow::Policy(copy))) => {
+            now.spec.name == copy.spec.name && now.spec.datacenters == copy.spec.datacenters
+        }
+        (AclRow::Role(now), Some(AclRow::Role(copy))) => {
+            now.spec.name == copy.spec.name && now.spec.links.templated == copy.spec.links.templated
+        }
+        (AclRow::Token(now), Some(AclRow::Token(copy))) => {
+            now.spec.links.templated == copy.spec.links.templated
+        }
+        _ => false,
+    };
+    has_same_rest && fenced_fields(current, mover, own).as_ref() == Some(fields)
 }
 
 /// The original of a fenced row.

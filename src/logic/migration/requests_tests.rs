@@ -183,4 +183,10 @@ fn a_row_that_was_edited_in_consul_is_not_fenced_from_its_copy() {
         r#"key_prefix "new/" { policy = "write" }"#
     )));
     assert!(!is_unchanged(policy("app", "")));
+
+    for (field, value) in [("Name", json!("renamed")), ("Datacenters", json!(["dc2"]))] {
+        let mut edited = before.clone();
+        edited[0].1[field] = value;
+        assert!(!is_unchanged(parsed(&edited)), "{field}");
+    }
 }

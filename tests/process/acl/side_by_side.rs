@@ -246,8 +246,8 @@ fn abort_behind_the_fence<const TEST: usize>(pair: &ServerPair) {
     let app = old.token(APP_RULES).secret;
     let reader = old.token(r#"key_prefix "" { policy = "read" }"#).secret;
     old.must(ROOT, "PUT /v1/kv/secret", &json!(1));
+    let auditor = old.token(r#"acl = "read""#).secret;
     pair.start(&address);
-    let auditor = new.token(r#"acl = "read""#).secret;
     let before = acls(new);
     let renewal = format!(
         "PUT /v1/session/renew/{}",

@@ -135,11 +135,19 @@ impl<R: Runtime> Migrator<R> {
                 progress.begun += 1;
                 progress.behind_since.get_or_insert(R::now());
             }
+            let epoch = || self.raft.view().state.migration().map(|it| it.epoch);
+            let began_in = epoch();
             let copied = match kind {
                 CopyKind::Acls => self.copy_acls(&mut memory.acls).await,
                 CopyKind::Queries => self.copy_queries().await,
                 CopyKind::Catalog => self.mirror_catalogs(&mut memory.mirror).await,
             };
+
+            // A round that a new phase has overtaken is repeated, and is no error for the operator.
+            if copied.is_err() && epoch() != began_in {
+                return copied.map(drop);
+            }
+
             let progress = &mut self.copies.progress()[at];
             match &copied {
                 Ok(set_aside) => {
