@@ -46,7 +46,7 @@ const UNSENT: &[(&str, &[&str])] = &[
         "GET agent/health/*", "GET agent/service/*", "GET agent/tags", "GET operator/autopilot/state",
         "GET operator/join-tokens", "GET operator/nodes", "GET operator/upgrade", "GET operator/usage/state",
         "GET acl/replication", "POST internal/acl/authorize", "GET catalog/datacenters", "GET coordinate/datacenters",
-        "?authmethod", "?expanded", "?global", "?limit", "?raw", "?with-ttl",
+        "?authmethod", "?expanded", "?global", "?limit", "?policy", "?raw", "?role", "?servicename", "?with-ttl",
     ]),
     ("it concerns one process, and no other agent sees it", &[
         "GET /", "GET /debug/*", "GET agent/host", "GET agent/log-level", "PUT agent/log-level", "GET agent/metrics",
@@ -120,7 +120,7 @@ const TABLES: &[(&str, &[&str])] = &[
     ("no response about another table depends on it, and R5 and R20 compare the replicas", &[
         "web_logins", "cluster", "journal",
     ]),
-    ("it exists only in a migration, whose runs are checked by K1 and V1 to V5", &["migration"]),
+    ("it exists only in a migration, whose runs are checked by K1 and V1 to V7", &["migration"]),
 ];
 
 #[test]
