@@ -8,8 +8,9 @@ use super::claimants::Claimants;
 use super::envelope::SenderLabel;
 use super::frame::{LastingCondition, SyncFrame, SyncOpening};
 use super::intents::Intents;
+use super::join_failure::{JoinFailureKind, Refusal};
 use super::machine::{Gossip, RejoinKind};
-use super::member::{IdentityConflict, Profile};
+use super::member::{IdentityConflict, JoinRefusal, Profile, Versions};
 use super::order::CausalOrder;
 use super::packet::{Claim, ClaimKind, Rumor};
 use super::recent::RecentEvents;
@@ -54,6 +55,15 @@ impl SyncOpening {
                 .own
                 .as_ref()
                 .is_some_and(|own| own.profile.versions.reads_labels())
+    }
+
+    /// The newest gossip version that the dialer reads.
+    pub(super) fn newest_version(&self) -> u8 {
+        if self.offers_labels() {
+            self.versions.max.max(Versions::LABELS)
+        } else {
+            self.versions.max
+        }
     }
 }
 
@@ -128,19 +138,17 @@ impl Gossip {
     }
 
     /// Why the sender of `frame` is rejected, if it belongs to another cluster.
-    pub(super) fn reason_to_refuse(
+    pub(super) fn refusal_of(
         &mut self,
         now: Instant,
         label: Option<SenderLabel>,
         frame: &SyncFrame,
-    ) -> Option<String> {
+    ) -> Option<Refusal> {
         let theirs = label.and_then(|label| label.cluster);
         let conflict = match frame {
             SyncFrame::Open(open) if !open.offers_labels() && self.is_former_member(open) => {
-                return Some(format!(
-                    "'{}' has moved to another cluster",
-                    self.setup.name
-                ));
+                let reason = format!("'{}' has moved to another cluster", self.setup.name);
+                return Some(Refusal::new(JoinFailureKind::Other, reason));
             }
             // The listener's refusal of the repeated opening ends this stream, so that both sides report it.
             SyncFrame::Introduction { profile, .. } => {
@@ -152,7 +160,9 @@ impl Gossip {
                 }
                 return None;
             }
-            SyncFrame::Refused { .. } | SyncFrame::NameTaken { .. } => return None,
+            SyncFrame::Refused { .. }
+            | SyncFrame::NameTaken { .. }
+            | SyncFrame::Rejected { .. } => return None,
             SyncFrame::Open(open) => {
                 let conflict = self.cluster_conflict(theirs, &format_args!("'{}'", open.from))?;
                 // A wrong datacenter is the better explanation.
@@ -161,16 +171,16 @@ impl Gossip {
                     && let Err(refusal) = self.vet(&own.profile)
                 {
                     self.report(now, &refusal);
-                    return Some(self.reason_for_joiner(refusal));
+                    return Some(self.refusal_for_joiner(refusal));
                 }
                 conflict
             }
             _ => self.cluster_conflict(theirs, &"an agent")?,
         };
 
-        let reason = conflict.to_string();
-        self.report(now, &conflict.into());
-        Some(reason)
+        let refusal = JoinRefusal::from(conflict);
+        self.report(now, &refusal);
+        Some(Refusal::from(&refusal))
     }
 
     fn is_former_member(&self, open: &SyncOpening) -> bool {

@@ -83,6 +83,14 @@ pub enum SyncFrame {
         /// Why, for the operator.
         reason: String,
     },
+    /// The dialer is rejected. It replaces `Refused` and `NameTaken` for a dialer of version 6 or later.
+    #[doc(hidden)]
+    Rejected {
+        /// The kind of the refusal.
+        code: u8,
+        /// Why, for the operator.
+        reason: String,
+    },
 }
 
 /// Summary of the user events that a member has seen.
@@ -195,6 +203,7 @@ pub fn decode(bytes: &[u8]) -> Result<SyncFrame, DecodeError> {
         | SyncFrame::Same
         | SyncFrame::Refused { .. }
         | SyncFrame::NameTaken { .. }
+        | SyncFrame::Rejected { .. }
         | SyncFrame::Buckets { .. }
         | SyncFrame::Identify
         | SyncFrame::Introduction { .. }

@@ -1,5 +1,7 @@
-//! The kinds of failed joins. Local errors carry their kind. The protocol has only text for a refusal, so the phrases
-//! below are part of the wire format, and are read nowhere else.
+//! The kinds of failed joins, and the refusals that carry one between agents.
+
+use super::frame::SyncFrame;
+use super::member::{IdentityConflict, JoinRefusal, Versions};
 
 /// Why a join has failed. Of several failures, the one that comes first here says the most.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -28,40 +30,134 @@ pub enum JoinFailureKind {
     Other,
 }
 
-const PHRASES: [(&str, JoinFailureKind); 10] = [
-    ("members, its limit", JoinFailureKind::PoolFull),
-    ("wrong datacenter", JoinFailureKind::OtherDatacenter),
-    ("is taken", JoinFailureKind::NameTaken),
-    ("is this agent's own", JoinFailureKind::SameName),
-    ("conflicting node ID", JoinFailureKind::NodeIdTaken),
-    ("clusters do not merge", JoinFailureKind::OtherCluster),
+/// The kinds that a refusal can have: the code on the wire, and the phrase in the text of a peer that sends no code.
+const WIRE_KINDS: [(JoinFailureKind, u8, &str); 10] = [
+    (JoinFailureKind::PoolFull, 1, "members, its limit"),
+    (JoinFailureKind::OtherDatacenter, 2, "wrong datacenter"),
+    (JoinFailureKind::NameTaken, 3, "is taken"),
+    (JoinFailureKind::SameName, 4, "is this agent's own"),
+    (JoinFailureKind::NodeIdTaken, 5, "conflicting node ID"),
+    (JoinFailureKind::OtherCluster, 6, "clusters do not merge"),
     (
-        "is outside serf_lan_allowed_cidrs",
         JoinFailureKind::AddressNotAllowed,
+        7,
+        "outside serf_lan_allowed",
     ),
-    ("speaks gossip versions", JoinFailureKind::OtherVersions),
-    ("decrypt", JoinFailureKind::OtherKey),
-    ("encryption is not configured", JoinFailureKind::OtherKey),
+    (JoinFailureKind::OtherVersions, 8, "speaks gossip versions"),
+    (JoinFailureKind::OtherKey, 9, "decrypt"),
+    (JoinFailureKind::OtherKey, 9, "encryption is not configured"),
 ];
 
-impl JoinFailureKind {
-    /// The kind of a refusal, as it travels between agents.
-    pub(crate) fn of_refusal(reason: &str) -> JoinFailureKind {
-        let known = PHRASES
+/// Why one side of a stream refuses the other.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Refusal {
+    pub(crate) kind: JoinFailureKind,
+    /// For the operator. Nothing is decided by it.
+    pub(crate) reason: String,
+}
+
+impl Refusal {
+    pub(crate) fn new(kind: JoinFailureKind, reason: impl Into<String>) -> Refusal {
+        let reason = reason.into();
+        Refusal { kind, reason }
+    }
+
+    /// Decodes [`SyncFrame::Rejected`]. A code of a later release is [`JoinFailureKind::Other`].
+    pub(crate) fn of_code(code: u8, reason: String) -> Refusal {
+        let known = WIRE_KINDS.into_iter().find(|(_, it, _)| *it == code);
+        let kind = known.map_or(JoinFailureKind::Other, |(kind, ..)| kind);
+        Refusal { kind, reason }
+    }
+
+    /// Decodes [`SyncFrame::Refused`], which is from release 0.4.0 or earlier, or from a peer that could not read our
+    /// version.
+    pub(crate) fn of_text(reason: String) -> Refusal {
+        let known = WIRE_KINDS
             .into_iter()
-            .find(|(phrase, _)| reason.contains(phrase));
-        known.map_or(JoinFailureKind::Other, |(_, kind)| kind)
+            .find(|(.., phrase)| reason.contains(phrase));
+        let kind = known.map_or(JoinFailureKind::Other, |(kind, ..)| kind);
+        Refusal { kind, reason }
+    }
+
+    /// The newest frame that a peer can decode which reads gossip version `version`.
+    pub(crate) fn frame(&self, version: u8) -> SyncFrame {
+        let reason = self.reason.clone();
+
+        if version >= Versions::REFUSAL_KINDS {
+            let known = WIRE_KINDS.into_iter().find(|(it, ..)| *it == self.kind);
+            let code = known.map_or(0, |(_, code, _)| code);
+            SyncFrame::Rejected { code, reason }
+        } else if version >= Versions::LABELS && self.kind == JoinFailureKind::NameTaken {
+            SyncFrame::NameTaken { reason }
+        } else {
+            SyncFrame::Refused { reason }
+        }
+    }
+}
+
+impl From<&JoinRefusal> for Refusal {
+    fn from(refusal: &JoinRefusal) -> Refusal {
+        let kind = match refusal {
+            JoinRefusal::Full { .. } => JoinFailureKind::PoolFull,
+            JoinRefusal::Datacenter { .. } => JoinFailureKind::OtherDatacenter,
+            JoinRefusal::Versions { .. } => JoinFailureKind::OtherVersions,
+            JoinRefusal::NotAllowed { .. } => JoinFailureKind::AddressNotAllowed,
+            JoinRefusal::Conflict(conflict) => match conflict {
+                IdentityConflict::Name { .. } | IdentityConflict::Cloned { .. } => {
+                    JoinFailureKind::NameTaken
+                }
+                IdentityConflict::Id { .. } => JoinFailureKind::NodeIdTaken,
+                IdentityConflict::Cluster { .. } => JoinFailureKind::OtherCluster,
+                IdentityConflict::Datacenter { .. } => JoinFailureKind::Other,
+            },
+            JoinRefusal::NoServer { .. }
+            | JoinRefusal::LanPort { .. }
+            | JoinRefusal::WanPort { .. }
+            | JoinRefusal::Address { .. }
+            | JoinRefusal::NameHash { .. } => JoinFailureKind::Other,
+        };
+        Refusal::new(kind, refusal.to_string())
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::JoinFailureKind as Kind;
-    use crate::member::{IdentityConflict, JoinRefusal};
+    use super::{JoinFailureKind as Kind, Refusal, WIRE_KINDS};
+    use crate::frame::SyncFrame;
+    use crate::member::{IdentityConflict, JoinRefusal, Versions};
     use muster_model::NodeName;
 
+    fn received(frame: SyncFrame) -> Refusal {
+        match frame {
+            SyncFrame::Rejected { code, reason } => Refusal::of_code(code, reason),
+            SyncFrame::Refused { reason } => Refusal::of_text(reason),
+            other => panic!("{other:?}"),
+        }
+    }
+
     #[test]
-    fn the_refusals_of_this_release_have_their_kinds() {
+    fn a_kind_arrives_whatever_the_text_says() {
+        let kinds = WIRE_KINDS.map(|(kind, ..)| kind);
+
+        for kind in kinds.into_iter().chain([Kind::Other]) {
+            let refusal = Refusal::new(kind, "Member 'decrypt' part of wrong datacenter");
+            assert_eq!(received(refusal.frame(Versions::OURS.max)), refusal);
+        }
+        assert_eq!(Refusal::of_code(200, "is taken".into()).kind, Kind::Other);
+    }
+
+    #[test]
+    fn an_older_peer_gets_a_frame_that_it_knows() {
+        let taken = Refusal::new(Kind::NameTaken, "no");
+        let full = Refusal::new(Kind::PoolFull, "no");
+
+        assert!(matches!(taken.frame(5), SyncFrame::NameTaken { .. }));
+        assert!(matches!(taken.frame(4), SyncFrame::Refused { .. }));
+        assert!(matches!(full.frame(5), SyncFrame::Refused { .. }));
+    }
+
+    #[test]
+    fn the_texts_that_older_peers_exchange_keep_their_kinds() {
         let name = || NodeName::parse("a").unwrap();
         let addr = ([10, 0, 0, 1], 8301).into();
         let taken = IdentityConflict::Name {
@@ -94,7 +190,9 @@ mod tests {
             (JoinRefusal::Conflict(taken), Kind::NameTaken),
             (JoinRefusal::NameHash { name: name() }, Kind::Other),
         ] {
-            assert_eq!(Kind::of_refusal(&refusal.to_string()), kind, "{refusal}");
+            let sent = Refusal::from(&refusal);
+            assert_eq!(sent.kind, kind, "{refusal}");
+            assert_eq!(received(sent.frame(4)), sent);
         }
     }
 }

@@ -79,12 +79,15 @@ pub struct Versions {
 
 impl Versions {
     /// The versions of this release. Versions 1 and 2 were never released.
-    pub const OURS: Versions = Versions { min: 3, max: 5 };
+    pub const OURS: Versions = Versions { min: 3, max: 6 };
     /// The first version that reads datagrams with a checksum. It changes only the envelope: the content stays at 3.
     pub const CHECKSUMS: u8 = 4;
 
     /// The first version that reads labels: the sender's cluster and a checksum, on datagrams and frames.
     pub(crate) const LABELS: u8 = 5;
+
+    /// The first version that reads the kind of a refusal.
+    pub(crate) const REFUSAL_KINDS: u8 = 6;
 
     #[doc(hidden)]
     pub fn reads_labels(self) -> bool {

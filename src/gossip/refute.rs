@@ -1,6 +1,7 @@
 //! Messages about the local node, and their refutation. Only a node itself raises its incarnation.
 
 use super::frame::LastingCondition;
+use super::join_failure::Refusal;
 use super::machine::{Gossip, GossipOutput, Prune};
 use super::member::{EventKind, IdentityConflict, JoinRefusal, Profile, Tags};
 use super::packet::{Alive, Claim, ClaimKind, MAX_INCARNATION};
@@ -151,15 +152,15 @@ impl Gossip {
     }
 
     /// Words a rejection from the joiner's point of view, in which this member is the one in the wrong datacenter.
-    pub(super) fn reason_for_joiner(&self, refusal: JoinRefusal) -> String {
-        match (refusal, &self.setup.datacenter) {
+    pub(super) fn refusal_for_joiner(&self, refusal: JoinRefusal) -> Refusal {
+        let reworded = match (refusal, &self.setup.datacenter) {
             (JoinRefusal::Datacenter { .. }, Some(ours)) => JoinRefusal::Datacenter {
                 name: self.setup.name.clone(),
                 datacenter: ours.to_string(),
-            }
-            .to_string(),
-            (refusal, _) => refusal.to_string(),
-        }
+            },
+            (refusal, _) => refusal,
+        };
+        Refusal::from(&reworded)
     }
 
     /// Reports a rejection, rate-limited.

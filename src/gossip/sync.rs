@@ -22,9 +22,9 @@ use super::clones::HAS_LEFT;
 use super::difference::TableDifference;
 use super::envelope::SenderLabel;
 use super::frame::{self, BucketDigests, MemberRow, SyncFrame, SyncOpening};
-use super::join_failure::JoinFailureKind;
+use super::join_failure::{JoinFailureKind, Refusal};
 use super::machine::{Gossip, GossipOutput, StreamId};
-use super::member::{IdentityConflict, JoinRefusal, MAX_TAG_BYTES, Profile, Versions};
+use super::member::{IdentityConflict, MAX_TAG_BYTES, Profile, Versions};
 use super::merge::Announcement;
 use super::probe::AckPath;
 use super::table::{BUCKETS, MAX_MEMBERS, SlotId};
@@ -407,8 +407,18 @@ impl Gossip {
     }
 
     /// Closes a stream after one side has refused the other.
-    fn close_refused(&mut self, id: StreamId, refusal: &str) {
-        self.fail_stream(id, JoinFailureKind::of_refusal(refusal), refusal);
+    fn close_refused(&mut self, id: StreamId, refusal: &Refusal) {
+        self.fail_stream(id, refusal.kind, &refusal.reason);
+    }
+
+    /// Closes an outbound stream whose listener has refused us.
+    fn accept_refusal(&mut self, id: StreamId, purpose: Option<&StreamPurpose>, refusal: &Refusal) {
+        if let Some(StreamPurpose::Join { ticket, .. }) = purpose
+            && refusal.kind == JoinFailureKind::NameTaken
+        {
+            self.rejoin.note_name_conflict(*ticket);
+        }
+        self.close_refused(id, refusal);
     }
 
     fn fail_stream(&mut self, id: StreamId, kind: JoinFailureKind, reason: &str) {
@@ -476,14 +486,14 @@ impl Gossip {
         session.is_labelled |= label.is_some() || offers_labels;
 
         let theirs = label.and_then(|label| label.cluster);
-        if let Some(reason) = self.reason_to_refuse(now, label, &frame) {
-            self.send_frame(
-                id,
-                &SyncFrame::Refused {
-                    reason: reason.clone(),
-                },
-            );
-            return self.close_refused(id, &reason);
+        if let Some(refusal) = self.refusal_of(now, label, &frame) {
+            // Only an opening says which versions its sender reads.
+            let version = match &frame {
+                SyncFrame::Open(open) => open.newest_version(),
+                _ => Versions::OURS.min,
+            };
+            self.send_frame(id, &refusal.frame(version));
+            return self.close_refused(id, &refusal);
         }
 
         match frame {
@@ -594,13 +604,14 @@ impl Gossip {
                 {
                     self.succeed_original(now);
                 }
-                self.close_refused(id, &reason)
+                self.close_refused(id, &Refusal::of_text(reason))
             }
             (SyncStage::Asked { .. }, SyncFrame::NameTaken { reason }) => {
-                if let Some(StreamPurpose::Join { ticket, .. }) = purpose {
-                    self.rejoin.note_name_conflict(ticket);
-                }
-                self.close_refused(id, &reason)
+                let refusal = Refusal::new(JoinFailureKind::NameTaken, reason);
+                self.accept_refusal(id, purpose.as_ref(), &refusal)
+            }
+            (SyncStage::Asked { .. }, SyncFrame::Rejected { code, reason }) => {
+                self.accept_refusal(id, purpose.as_ref(), &Refusal::of_code(code, reason))
             }
             (SyncStage::Asked { .. }, SyncFrame::Buckets { from, sums })
                 if sums.len() == BUCKETS =>
@@ -617,7 +628,7 @@ impl Gossip {
                     .find(|row| row.profile.name == peer)
                     .map(|row| self.vet_pool(&row.profile))
                 {
-                    return self.close_refused(id, &refusal.to_string());
+                    return self.close_refused(id, &Refusal::from(&refusal));
                 }
                 self.handle_rows(now, rows, &peer);
                 // Rows may span several frames; only the last lists the rows that the listener wants.
@@ -658,12 +669,15 @@ impl Gossip {
     fn handle_open(&mut self, now: Instant, id: StreamId, open: SyncOpening) {
         let newcomer = self.is_newcomer();
         // `own` is set only on a join. A plain sync can be rejected only for its version.
-        let refused = |reason: &str| SyncFrame::Refused {
-            reason: reason.to_owned(),
-        };
         let refusal = match (&open.own, Versions::OURS.newest_shared(open.versions)) {
-            (_, None) => Some(refused("the gossip protocol versions do not meet")),
-            _ if !self.departure.takes_part() => Some(refused("this agent is leaving")),
+            (_, None) => Some(Refusal::new(
+                JoinFailureKind::OtherVersions,
+                "the gossip protocol versions do not meet",
+            )),
+            _ if !self.departure.takes_part() => Some(Refusal::new(
+                JoinFailureKind::Other,
+                "this agent is leaving",
+            )),
             (Some(own), _)
                 if own.profile.name == self.setup.name
                     && !own.profile.same_place(&self.table.own().profile) =>
@@ -673,13 +687,13 @@ impl Gossip {
                     self.correct(now, SlotId::SELF, own.profile.addr);
                 }
                 let reason = format!("node name {} is this agent's own", self.setup.name);
-                Some(refused(&reason))
+                Some(Refusal::new(JoinFailureKind::SameName, reason))
             }
             (Some(own), Some(_)) => self.admit_joiner(now, own, &open).err(),
             (None, Some(_)) => None,
         };
         if let Some(refusal) = refusal {
-            self.send_frame(id, &refusal);
+            self.send_frame(id, &refusal.frame(open.newest_version()));
             return self.finish(id);
         }
 
@@ -695,30 +709,20 @@ impl Gossip {
         self.send_frame(id, &SyncFrame::Buckets { from, sums });
     }
 
-    /// Takes the row of a member that joins. The error is the frame that rejects it.
+    /// Takes the row of a member that joins.
     fn admit_joiner(
         &mut self,
         now: Instant,
         own: &MemberRow,
         open: &SyncOpening,
-    ) -> Result<(), SyncFrame> {
+    ) -> Result<(), Refusal> {
         let Err(refusal) = self.handle_row(now, own.clone(), &open.from, Announcement::Broadcast)
         else {
             return Ok(());
         };
         self.claimants.note_direct(&own.profile);
         self.report(now, &refusal);
-
-        let is_name_taken = matches!(
-            refusal,
-            JoinRefusal::Conflict(IdentityConflict::Name { .. } | IdentityConflict::Cloned { .. })
-        );
-        let reason = self.reason_for_joiner(refusal);
-        if is_name_taken && open.offers_labels() {
-            Err(SyncFrame::NameTaken { reason })
-        } else {
-            Err(SyncFrame::Refused { reason })
-        }
+        Err(self.refusal_for_joiner(refusal))
     }
 
     fn compare_buckets(&mut self, id: StreamId, peer: NodeName, sums: &[u64]) {

@@ -333,6 +333,7 @@ fn stream_frame() -> impl Strategy<Value = SyncFrame> {
             SyncFrame::Told(MissingEvents { clock, questions, events })
         }),
         1 => "[a-z ]{0,20}".prop_map(|reason| SyncFrame::Refused { reason }),
+        1 => (0..12u8, "[a-z ]{0,20}").prop_map(|(code, reason)| SyncFrame::Rejected { code, reason }),
         1 => (names(), vec(any::<u64>(), 0..300)).prop_map(|(from, sums)| SyncFrame::Buckets { from, sums }),
         2 => vec(bucket, 0..5).prop_map(|buckets| SyncFrame::Digests { buckets }),
         3 => (vec(row(), 0..5), vec(any::<u64>(), 0..5), 0..3u32).prop_map(|(rows, wanted, more)| SyncFrame::Rows { rows, wanted, more }),

@@ -493,7 +493,9 @@ fn frame_in_words(frame: &SyncFrame) -> String {
         SyncFrame::Told(reported) => {
             format!("it is {}, {} events", reported.clock, reported.events.len())
         }
-        SyncFrame::Refused { reason } | SyncFrame::NameTaken { reason } => {
+        SyncFrame::Refused { reason }
+        | SyncFrame::NameTaken { reason }
+        | SyncFrame::Rejected { reason, .. } => {
             format!("refused: {reason}")
         }
         SyncFrame::Buckets { .. } => "my buckets".to_owned(),

@@ -137,6 +137,10 @@ fn frames() -> Vec<SyncFrame> {
         SyncFrame::Refused {
             reason: "no".to_owned(),
         },
+        SyncFrame::Rejected {
+            code: 3,
+            reason: "no".to_owned(),
+        },
         SyncFrame::Open(SyncOpening {
             from: name(1),
             versions: Versions::OURS,
