@@ -130,7 +130,7 @@ impl<R: Runtime> Raft<R> {
     /// reply confirms is already durable.
     pub(crate) async fn follow_append(
         &self,
-        append: AppendEntriesRequest<Types<R>>,
+        mut append: AppendEntriesRequest<Types<R>>,
     ) -> Result<AppendReply<R>, RaftError<Types<R>>> {
         let vote = append.vote;
         let last = wire::last_of::<R>(&append).map(LogPoint::of::<R>);
@@ -138,6 +138,12 @@ impl<R: Runtime> Raft<R> {
         let committed = append.leader_commit.map(LogPoint::of::<R>);
 
         let promised = self.promise(&vote).await;
+        // openraft takes the commit index even from a request that it rejects. If a quorum has lost those entries, it
+        // would apply others in their place.
+        if promised.is_none() {
+            append.leader_commit = None;
+        }
+
         let mut pending = pin!(self.0.core.append_entries(append));
         let Some(epoch) = promised else {
             // The sender is deposed, which openraft tells it.

@@ -156,9 +156,10 @@ impl<R: Runtime> ReplicaDriver<R> {
         self.feed(ReplicaEvent::Witnessed { history, own });
     }
 
-    /// Notes that another server has refused this one, because its history continues to `epoch`.
-    pub(crate) fn witness_epoch(&self, epoch: u64) {
-        self.witness(self.history().at(epoch));
+    /// Notes that another server has refused an RPC of `epoch`, because that history continues to `newest`.
+    pub(crate) fn note_superseded(&self, epoch: u64, newest: u64) {
+        let own = self.position();
+        self.feed(ReplicaEvent::RefusedAsSuperseded { epoch, newest, own });
     }
 
     /// Makes the current standing durable.

@@ -30,6 +30,7 @@ mod succession;
 pub(super) use driver::ReplicaDriver;
 pub(super) use outline::{LogOutline, LogPoint};
 pub(super) use peers::PeerClient;
+pub(crate) use rebuild::UNKNOWN_CANDIDATE;
 pub use rebuild::{LogRebuild, RebuildError};
 
 use super::handle::{Raft, RaftInner};

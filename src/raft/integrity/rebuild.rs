@@ -37,7 +37,7 @@ const SNAPSHOT_PAUSE: Duration = Duration::from_secs(3);
 const REBUILDING: &str = "this server is rebuilding its log";
 
 /// Whom a server counts as having voted for if that vote is lost.
-pub(super) const UNKNOWN_CANDIDATE: NodeId = NodeId::from_u128(0);
+pub(crate) const UNKNOWN_CANDIDATE: NodeId = NodeId::from_u128(0);
 
 /// Why a rebuild has ended without a log.
 #[derive(Debug, thiserror::Error)]

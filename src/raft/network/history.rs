@@ -6,7 +6,7 @@
 use super::{PeerCalls, PeerError};
 use crate::integrity::ReplicaDriver;
 use crate::method;
-use crate::replica::newest_epoch_in;
+use crate::replica::epochs_in;
 use bytes::Bytes;
 use muster_model::{Instant, NodeId, RaftHistory, codec};
 use muster_rpc::Method;
@@ -142,9 +142,9 @@ impl<R: Runtime, P: PeerCalls> HistoryPeers<R, P> {
     fn learn_from(&self, response: &Result<Bytes, PeerError>) {
         if let HistorySource::Replica(replica) = &self.source
             && let Err(PeerError::Refused(text) | PeerError::Unreachable(text)) = response
-            && let Some(epoch) = newest_epoch_in(text)
+            && let Some((epoch, newest)) = epochs_in(text)
         {
-            replica.witness_epoch(epoch);
+            replica.note_superseded(epoch, newest);
         }
     }
 }

@@ -13,11 +13,11 @@ pub use rpc::{AddressBook, RpcPeers};
 
 use super::active_format::ActiveFormat;
 use super::contacts::Contacts;
-use super::integrity::Integrity;
+use super::integrity::{Integrity, UNKNOWN_CANDIDATE};
 use super::leadership::Leadership;
 use super::recent_proof::RecentProof;
 use super::snapshot::SnapshotFile;
-use super::types::{LogId, Server, Types};
+use super::types::{LogId, Server, Types, Vote};
 use super::wire::{self, RaftMessage, TransferReply, TransferRequest, VoteReply, VoteRequest};
 use super::{config, method};
 use append::{AppendReplies, Appending};
@@ -289,11 +289,18 @@ impl<R: Runtime, P: PeerCalls> RaftNetworkV2<Types<R>> for Peer<R, P> {
         _option: RPCOption,
     ) -> Result<VoteResponse<Types<R>>, RPCError<Types<R>>> {
         let request = VoteRequest::from(request);
-        let reply: VoteReply<R> = self
+        let mut reply: VoteReply<R> = self
             .call_urgently(method::VOTE, &request, config::VOTE_TIMEOUT)
             .await?;
 
-        let term = request.vote.leader_id.term;
+        // A disk that went back has forgotten a later campaign of this server. openraft would adopt that vote as its
+        // own without ending this campaign, and then lead in a term that is over.
+        let (ours, theirs) = (request.vote.leader_id, reply.vote.leader_id);
+        if theirs.term > ours.term && theirs.voted_for == ours.voted_for {
+            reply.vote = Vote::<R>::new(theirs.term, UNKNOWN_CANDIDATE);
+        }
+
+        let term = ours.term;
         let mut shared = self
             .shared
             .shared_entries

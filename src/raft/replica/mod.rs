@@ -48,7 +48,7 @@ mod standing;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use refusal::{ReplicaRefusal, newest_epoch_in};
+pub(crate) use refusal::{ReplicaRefusal, epochs_in};
 pub(crate) use rival_vote::RivalVote;
 pub(crate) use standing::{ReplicaStanding, load_history, store_history};
 
@@ -156,6 +156,12 @@ pub(crate) enum ReplicaEvent {
     /// A server of this cluster has, or had, a leader in `history`.
     Witnessed {
         history: RaftHistory,
+        own: LogPosition,
+    },
+    /// A server has refused an RPC of `epoch`, because that history continues to `newest`.
+    RefusedAsSuperseded {
+        epoch: u64,
+        newest: u64,
         own: LogPosition,
     },
     /// It follows a leader of this history, which [`Replica::admit`] has accepted.
@@ -524,6 +530,15 @@ impl Replica {
         }
     }
 
+    fn accept_refusal(&mut self, epoch: u64, newest: u64, own: LogPosition) {
+        // It has joined another recovery since that RPC. `newest` may continue a rival of that one, and the refusal
+        // has no IDs to tell.
+        let is_outdated = epoch < self.history.epoch() && self.open_recovery(own).is_none();
+        if !is_outdated {
+            self.witness(self.history.at(newest), own);
+        }
+    }
+
     fn join(&mut self, now: Instant, history: RaftHistory) {
         assert!(
             history.epoch() >= self.history.epoch(),
@@ -639,6 +654,9 @@ impl Machine for Replica {
             }
             ReplicaEvent::LeaderContact(_) => self.end_deadlock(),
             ReplicaEvent::Witnessed { history, own } => self.witness(history, own),
+            ReplicaEvent::RefusedAsSuperseded { epoch, newest, own } => {
+                self.accept_refusal(epoch, newest, own)
+            }
             ReplicaEvent::Joined(history) => self.join(now, history),
             ReplicaEvent::HistorySaved => self.is_history_unsaved = false,
         }

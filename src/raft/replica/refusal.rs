@@ -15,7 +15,7 @@ pub(crate) enum ReplicaRefusal {
     Pending,
     #[error("the candidate has applied a raft/peers.json that this server has not")]
     NotApplied,
-    /// [`newest_epoch_in`] reads this text.
+    /// [`epochs_in`] reads this text.
     #[error(
         "the cluster was recovered with peers.json without a server whose log is of epoch {epoch} and not {newest}: it \
          cannot lead until the new leader has replaced its data"
@@ -32,9 +32,10 @@ pub(crate) enum ReplicaRefusal {
     StaleVoters,
 }
 
-/// The epoch that has superseded the caller's, if `refusal` says so. Release 0.4.0 uses the same words.
-pub(crate) fn newest_epoch_in(refusal: &str) -> Option<u64> {
+/// The caller's epoch and the one that has superseded it, if `refusal` says so. Release 0.4.0 uses the same words.
+pub(crate) fn epochs_in(refusal: &str) -> Option<(u64, u64)> {
     let (_, rest) = refusal.split_once("whose log is of epoch ")?;
-    let (_, rest) = rest.split_once(" and not ")?;
-    rest.split_once(':')?.0.parse().ok()
+    let (epoch, rest) = rest.split_once(" and not ")?;
+    let (newest, _) = rest.split_once(':')?;
+    epoch.parse().ok().zip(newest.parse().ok())
 }

@@ -308,7 +308,7 @@ fn a_descendant_fences_its_ancestors_until_they_have_its_log() {
             newest: 2
         }
     );
-    assert_eq!(newest_epoch_in(&refusal.to_string()), Some(2));
+    assert_eq!(epochs_in(&refusal.to_string()), Some((1, 2)));
 
     assert_eq!(lost.hear_leader(&[1, 2]), Ok(true));
     assert_eq!(lost.hear_leader(&[1, 2]), Ok(false));
@@ -338,6 +338,25 @@ fn nothing_reaches_openraft_before_the_joined_history_is_on_disk() {
 
     let admission = lost.admit(CallKind::Leader(epochs(1, 1).term), Some(&theirs));
     assert_eq!(admission, Ok(Some(theirs)));
+}
+
+#[test]
+fn a_refusal_from_before_a_join_does_not_fence_the_joined_history() {
+    let state_after_refusal = |epoch| {
+        let mut server = Server::member(&[1]);
+        assert_eq!(server.hear_leader(&[1, 2]), Ok(true));
+        server.own = epochs(2, 2);
+
+        server.feed(ReplicaEvent::RefusedAsSuperseded {
+            epoch,
+            newest: 3,
+            own: server.own,
+        });
+        server.replica.history_state(server.own)
+    };
+
+    assert_eq!(state_after_refusal(1), HistoryState::Member);
+    assert_eq!(state_after_refusal(2), HistoryState::Superseded(3));
 }
 
 #[test]
