@@ -149,6 +149,7 @@ fn admit<R: Runtime, H: Handler>(
     let Some(place) = ConnectionSlot::take(side, peer.ip()) else {
         count(&side.counters.over_limit);
         return turn_away(
+            &side.tls,
             stream,
             format!(
                 "too many connections from one address (limit {})",
@@ -162,7 +163,7 @@ fn admit<R: Runtime, H: Handler>(
             Ok(kept) => Some(kept),
             Err(_) => {
                 count(&side.counters.out_of_files);
-                return turn_away(stream, NO_FILES_LEFT.to_owned());
+                return turn_away(&side.tls, stream, NO_FILES_LEFT.to_owned());
             }
         },
     };
@@ -216,7 +217,12 @@ impl<H> Drop for ConnectionSlot<H> {
 }
 
 /// Sends the reason and closes, without waiting. A new stream has buffer space for one frame.
-fn turn_away<S: AsyncRead + AsyncWrite + Unpin>(stream: S, why: String) {
+fn turn_away<S: AsyncRead + AsyncWrite + Unpin>(tls: &AgentTls, stream: S, why: String) {
+    // The peer would take the plaintext for a failed handshake, and blame the certificates.
+    if tls.refuses_plaintext() {
+        return;
+    }
+
     let mut wire = FrameStream::new(stream, hello::MAX_HELLO_BYTES);
     wire.push(&Frame::plain(FrameKind::Refusal, 0, why.into()));
     let _ = wire.poll_write(&mut Context::from_waker(Waker::noop()));

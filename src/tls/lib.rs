@@ -197,6 +197,12 @@ impl AgentTls {
         )))
     }
 
+    /// Whether the RPC port takes only TLS.
+    #[doc(hidden)]
+    pub fn refuses_plaintext(&self) -> bool {
+        self.setup.load().refuses_plain
+    }
+
     /// Accepts an RPC connection from another agent.
     pub async fn accept_agent<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
