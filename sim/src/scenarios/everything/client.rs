@@ -209,6 +209,7 @@ impl ApiClient {
         let Ok(mut stream) = Connection::follow(opened.agent, path, &[], TIMEOUT).await else {
             return;
         };
+        let mut is_marked = false;
         while let NextChunk::Bytes(bytes) = stream
             .more(Duration::from_nanos(end.saturating_sub(now())))
             .await
@@ -216,6 +217,8 @@ impl ApiClient {
             text.push_str(&String::from_utf8_lossy(&bytes));
             while let Some(length) = text.find("\n\n") {
                 let block: String = text.drain(..length + 2).collect();
+                let has_own_checks =
+                    std::mem::replace(&mut is_marked, block.starts_with(": own checks"));
                 let event = block
                     .split_once("data: ")
                     .filter(|_| block.contains("event: change"));
@@ -246,6 +249,7 @@ impl ApiClient {
                             status: 200,
                             index,
                             body: rows.clone(),
+                            has_own_checks,
                             ..ApiResponse::default()
                         }),
                     );

@@ -23,6 +23,9 @@ use muster_runtime::{Runtime, sleep};
 use muster_state::kv::HistoryWindow;
 use std::sync::Arc;
 
+/// Precedes an event that a response would mark with `X-Muster-Own-Checks`.
+const OWN_CHECKS: &[u8] = b": own checks\n\n";
+
 struct ListFollower<B> {
     backend: B,
     datacenter: Datacenter,
@@ -96,7 +99,11 @@ impl<B: Backend> ListFollower<B> {
                     .await
             }
         };
-        let QueryAnswer { answer, .. } = match read {
+        let QueryAnswer {
+            answer,
+            has_own_verdicts,
+            ..
+        } = match read {
             Ok(answered) => answered,
             Err(RequestError::Denied(_)) => return None,
             Err(error) => {
@@ -132,6 +139,10 @@ impl<B: Backend> ListFollower<B> {
         self.cursor = index;
         if !is_news {
             return Some(history::alive(index).into());
+        }
+
+        if has_own_verdicts {
+            part.extend_from_slice(OWN_CHECKS);
         }
 
         let context = RowContext {
