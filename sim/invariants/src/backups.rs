@@ -165,13 +165,18 @@ pub fn has_gap(host: HostId) -> bool {
 /// The files of `host` that wait for `backup.ship_command`.
 pub fn unshipped(host: HostId) -> BTreeSet<String> {
     let paths = world::with(|w| w.host(host).disk_state.paths());
-    let marks = paths.iter().filter(|path| path.ends_with(".unshipped"));
+    // A marker is created before its file, so a failure in between leaves one that marks nothing.
+    let is_file = |name: &str| paths.iter().any(|path| **path == *name);
+    let marks = paths
+        .iter()
+        .filter(|path| path.strip_suffix(".unshipped").is_some_and(is_file));
     marks.map(ToString::to_string).collect()
 }
 
 /// Recovers drawn indexes and times of every window that the files of `host` claim.
 ///
-/// A time may be refused as ambiguous only if a leader `may_have_stepped` its clock, or a slow commit spans it.
+/// A time may be refused as ambiguous only if a leader `may_have_stepped` its clock, or a slow commit spans it. A
+/// clock that was behind may also have shown a time before the backup's first, which is refused as too early.
 pub fn check(host: HostId, copy: BackupCopy, seed: u64, may_have_stepped: bool) {
     let files = copy.files(host);
     let mut rng = Prng::new(seed, "recoveries", host.0.into());
@@ -225,6 +230,8 @@ pub fn check(host: HostId, copy: BackupCopy, seed: u64, may_have_stepped: bool) 
             match copy.recover(host, &files, target) {
                 Err(RecoveryFailure::Ambiguous { .. })
                     if may_have_stepped || was_committing(time, (cluster, epoch)) => {}
+                Err(RecoveryFailure::TooEarly { first, .. })
+                    if may_have_stepped && time < first.first_time => {}
                 Ok(recovered) if !is_index_of(time, recovered.index, (cluster, epoch)) => {
                     fail(
                         target,

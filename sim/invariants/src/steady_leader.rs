@@ -7,7 +7,7 @@ use muster_checker::Nanos;
 use sim_record::impairment::overlap;
 use sim_record::judgements::judges;
 use sim_record::observation::RoleChange;
-use sim_record::{Fault, InjectedFault, Record, Runbook, Violation};
+use sim_record::{Fault, Impairment, InjectedFault, Record, Runbook, Violation};
 use std::ops::Range;
 
 const ID: &str = "R14-leader-stays";
@@ -22,7 +22,9 @@ pub fn violation(record: &Record, availability: &Availability) -> Option<Violati
     let end = record.gauges.last().map_or(0, |gauge| gauge.at);
 
     record.roles.iter().enumerate().find_map(|(place, old)| {
-        let causes = causes(old, injected, availability);
+        let mut causes = causes(old, injected, availability);
+        causes.extend(returns_of_candidates(old, record, availability));
+
         let has_cause = |at: Nanos| {
             let campaign = since(CAMPAIGN, &(at..at));
             causes.iter().any(|cause| overlap(cause, &campaign))
@@ -77,6 +79,37 @@ fn causes(
     causes
 }
 
+/// When a server returns that voted in a later term while faults kept `leader` from a quorum, and was struck before
+/// that was over. Its term then deposes the leader.
+fn returns_of_candidates(
+    leader: &RoleChange,
+    record: &Record,
+    availability: &Availability,
+) -> Vec<Range<Nanos>> {
+    let threats = availability.threats_to(leader.server);
+    let mut later = Vec::from_iter(record.gauges.iter().filter(|it| it.term > leader.term));
+    later.sort_by_key(|it| (it.server, it.at));
+    later.dedup_by_key(|it| it.server);
+
+    let mut returns = Vec::new();
+    for gauge in later {
+        // A server that went down right after its vote shows the term only at its restart.
+        let mut downs = availability.times_of(|what| what == Impairment::Down(gauge.server));
+        let down =
+            downs.find(|time| (time.start..time.end.saturating_add(SECOND)).contains(&gauge.at));
+        let voted_at = down.map_or(gauge.at, |time| time.start);
+
+        let Some(threat) = threats.iter().find(|it| it.contains(&voted_at)) else {
+            continue;
+        };
+
+        let faults = availability.times_of(|what| what.affects(gauge.server));
+        let struck = faults.filter(|time| overlap(time, &(voted_at..threat.end)));
+        returns.extend(struck.map(|time| time.end..with_recovery(time.clone()).end));
+    }
+    returns
+}
+
 /// The restarts of the other runbooks are faults of their own.
 fn moves_leadership(runbook: Runbook) -> bool {
     runbook.changes_members() || matches!(runbook, Runbook::Compromise(_))
@@ -85,6 +118,7 @@ fn moves_leadership(runbook: Runbook) -> bool {
 #[cfg(test)]
 mod tests {
     use super::{Availability, Record, RoleChange, SECOND, violation};
+    use sim_record::observation::Gauge;
     use sim_record::{HostId, ImpairedSpan, Impairment};
 
     /// n1 leads until n2 is elected at second 30. The impairment begins at second 28.
@@ -113,5 +147,50 @@ mod tests {
         assert!(is_violated(Impairment::Down(HostId(3))));
         assert!(is_violated(Impairment::Paused(HostId(2))));
         assert!(!is_violated(Impairment::Down(HostId(1))));
+    }
+
+    #[test]
+    fn a_candidate_that_was_cut_off_explains_one_election_at_its_return() {
+        let is_violated = |voted_at: u64, struck_at: u64| {
+            let elected = |server, term, second| RoleChange {
+                at: second * SECOND,
+                server: HostId(server),
+                term,
+                last: (0, 0),
+            };
+            let span = |what, from: u64, to: u64| ImpairedSpan {
+                what,
+                time: from * SECOND..to * SECOND,
+            };
+            let record = Record {
+                roles: vec![
+                    elected(2, 1, 1),
+                    elected(3, 2, 2),
+                    elected(1, 3, 3),
+                    elected(1, 5, 41),
+                ],
+                gauges: vec![Gauge {
+                    at: voted_at * SECOND,
+                    server: HostId(2),
+                    process: 1,
+                    term: 4,
+                    snapshot: 0,
+                    applied: 0,
+                    committed: 0,
+                }],
+                injected: Some(Vec::new()),
+                impairments: vec![
+                    span(Impairment::Paused(HostId(1)), 20, 22),
+                    span(Impairment::Down(HostId(2)), struck_at, 40),
+                ],
+                ..Record::default()
+            };
+            violation(&record, &Availability::of(&record)).is_some()
+        };
+
+        assert!(!is_violated(21, 22));
+        assert!(!is_violated(40, 22), "its restart shows the term");
+        assert!(is_violated(15, 22), "its campaign had no cause");
+        assert!(is_violated(21, 30), "it had heard from the leader again");
     }
 }

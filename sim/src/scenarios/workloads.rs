@@ -268,6 +268,7 @@ fn api_run(
         write_rate: plan.enforced_write_rate(),
         state_max_bytes: plan.state_max_bytes(),
         session_ttl_multiplier: multiplier.and_then(Value::as_f64).unwrap_or(2.0),
+        has_single_expiries: plan.rare.contains(&"expiry-batch"),
         end: now(),
     }
 }

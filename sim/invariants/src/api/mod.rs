@@ -74,6 +74,8 @@ pub struct ApiRun {
     pub state_max_bytes: Option<u64>,
     /// `session_ttl_multiplier`.
     pub session_ttl_multiplier: f64,
+    /// Whether a buggify point limits an entry of expiries to one timer.
+    pub has_single_expiries: bool,
     /// When the run ended.
     pub end: Nanos,
 }

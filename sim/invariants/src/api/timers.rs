@@ -185,7 +185,9 @@ impl TimerRun<'_> {
             Timer::Session(_) => MAX_SESSION_DELAY,
             Timer::Key(_) | Timer::LockDelay(_) => LAG,
         };
-        let allowed = at_most(self.life()) + margin + 2 * self.run.round_trip;
+        // Each entry takes a leadership check and a commit.
+        let entries = 1 + self.full_entries(renewed + at_least(self.life())..end);
+        let allowed = at_most(self.life()) + margin + entries * 2 * self.run.round_trip;
         let Some(start) = end.checked_sub(allowed).filter(|start| *start > renewed) else {
             judged(ID, 1);
             return None;
@@ -200,6 +202,21 @@ impl TimerRun<'_> {
             message,
             at: end,
         })
+    }
+
+    /// How many entries of expiries had no room for this timer in `time`.
+    fn full_entries(&self, time: Range<Nanos>) -> u64 {
+        if !self.run.has_single_expiries {
+            return 0;
+        }
+
+        let moments = self.history.moments.iter();
+        let commands = moments
+            .filter(|moment| time.contains(&moment.at))
+            .filter_map(|moment| moment.entry.as_ref()?.whole.as_deref());
+        commands
+            .filter(|it| matches!(it, Command::Expire(_)))
+            .count() as u64
     }
 
     /// Whether one leader could commit without delay throughout `time`. A new one starts all timers again.

@@ -74,6 +74,10 @@ impl Operator {
         LOGBOOK.with_borrow_mut(|log| log.has_stray_file = true);
         self.commit_to_finish();
         let stopped = self.stop_and_list(host, &self.plan.servers);
+        let (id, snapshot) = (
+            node_id(host).expect("it is a voter"),
+            snapshot_of_recovery(host),
+        );
         self.faults.heal(stopped);
 
         // It is replaced before it serves the state that the file has made of its log.
@@ -84,6 +88,7 @@ impl Operator {
             .await?;
 
         if is_applying() {
+            record_stray_recovery(id, snapshot);
             let loss = self.destroy(host);
             self.start_new_server(loss).await;
         }
@@ -188,28 +193,50 @@ pub(super) fn rename(host: HostId) {
 
 /// A recovery turns the log into a snapshot and changes the voters, without an entry that an observer would see.
 fn record_recovery(server: HostId, voters: BTreeSet<NodeId>) {
-    let (term, index) = last_applied();
+    let snapshot = snapshot_of_recovery(server);
     let id = node_id(server).expect("it is a voter");
-    let (at, disk, process) =
-        world::with(|w| (w.now(), w.host(server).disk, w.host(server).process));
+    let disk = world::with(|w| w.host(server).disk);
 
-    let audited = Records::default();
-    world::with(|w| w.raft_audit.processes.push(audited.clone()));
-
-    for records in [seen(), audited] {
+    for records in [seen(), new_audit()] {
         records.with(|record| {
             record.identities.insert((server, disk), id);
-            record.voters.insert(index + 1, vec![voters.clone()]);
-            record.installed.push(Installed {
-                at,
-                server,
-                process,
-                index,
-                term,
-                state: None,
-            });
+            record
+                .voters
+                .insert(snapshot.index + 1, vec![voters.clone()]);
+            record.installed.push(snapshot);
         });
     }
+}
+
+/// The same for a recovery that only this server has applied. The cluster's voters stay.
+fn record_stray_recovery(id: NodeId, snapshot: Installed) {
+    let server = snapshot.server;
+    let disk = world::with(|w| w.host(server).disk);
+
+    new_audit().with(|record| {
+        record.identities.insert((server, disk), id);
+        record.installed.push(snapshot);
+    });
+}
+
+fn snapshot_of_recovery(server: HostId) -> Installed {
+    let (term, index) = last_applied();
+    let (at, process) = world::with(|w| (w.now(), w.host(server).process));
+
+    Installed {
+        at,
+        server,
+        process,
+        index,
+        term,
+        state: None,
+    }
+}
+
+fn new_audit() -> Records {
+    let audited = Records::default();
+    world::with(|w| w.raft_audit.processes.push(audited.clone()));
+    audited
 }
 
 fn seen() -> Records {

@@ -159,11 +159,22 @@ impl<R: Runtime> BackupDirectory<R> {
                     verify_archive(out)?;
                 }
                 // First, so that a crash leaves no file that is never shipped.
+                let marker = format!("{file}{UNSHIPPED}");
                 if is_shipped {
-                    disk.create(&format!("{file}{UNSHIPPED}"))?;
+                    disk.create(&marker)?;
                 }
-                disk.rename(&unfinished(), &file.to_string())?;
-                Ok(size)
+
+                let renamed = disk.rename(&unfinished(), &file.to_string());
+                if renamed.is_err()
+                    && is_shipped
+                    && disk
+                        .open(&file.to_string())
+                        .is_err_and(|it| it.kind() == io::ErrorKind::NotFound)
+                {
+                    // If this fails too, the marker stays, and marks nothing.
+                    let _ = disk.remove(&marker);
+                }
+                renamed.map(|()| size)
             });
             let size = renamed.await?;
             self.disk.sync_dir("").await.map(|()| size)

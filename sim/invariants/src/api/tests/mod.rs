@@ -187,6 +187,7 @@ impl Story {
             stream_waits: self.stream_waits,
             state_max_bytes: self.state_max_bytes,
             session_ttl_multiplier: 2.0,
+            has_single_expiries: false,
             round_trip: 0,
             write_rate: self.write_rate,
             end: self.now,
