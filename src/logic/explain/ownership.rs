@@ -337,3 +337,84 @@ impl Inquiry {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::{AgentEvidence, ListedInstance, MismatchKind, OwnInstances, row_mismatches};
+    use muster_model::{NodeName, ServiceSpec, Timestamp};
+    use muster_state::nodes::NodeSpec;
+    use muster_state::{CatalogCommand, Command, NodeUpdate, Stamped, State};
+    use std::collections::BTreeSet;
+
+    fn web(port: i64) -> ServiceSpec {
+        ServiceSpec {
+            port,
+            ..ServiceSpec::new("web-1", "web")
+        }
+    }
+
+    /// The catalog has a passing `web` on port 80.
+    fn mismatches(own: &[ServiceSpec], critical: &[&str], unsynced: usize) -> Vec<MismatchKind> {
+        let register = CatalogCommand::Register {
+            node: NodeSpec {
+                id: None,
+                name: NodeName::parse("n1").unwrap(),
+                address: "10.0.0.1".to_owned(),
+                tagged_addresses: Default::default(),
+                meta: Default::default(),
+                optional: Default::default(),
+            },
+            update: NodeUpdate::Apply,
+            service: Some(web(80)),
+            checks: Vec::new(),
+        };
+        let entry = Stamped {
+            optional: Default::default(),
+            checksum: None,
+            at: Timestamp::default(),
+            command: Command::Catalog(register),
+        };
+        let mut state = State::default();
+        let _ = state.apply(1, &entry);
+        let rows = state.services().iter().map(|row| ListedInstance {
+            row: row.clone(),
+            is_critical: false,
+        });
+
+        let mut agent = AgentEvidence {
+            node: "n1".to_owned(),
+            ..AgentEvidence::default()
+        };
+        let critical = BTreeSet::from_iter(critical.iter().copied());
+        agent.vitals.instances = Some(OwnInstances::of(own.iter(), &critical));
+        agent.vitals.more_unsynced = unsynced;
+
+        let found = row_mismatches([&agent].into_iter(), &Vec::from_iter(rows));
+        found.into_iter().map(|it| it.kind).collect()
+    }
+
+    #[test]
+    fn each_difference_from_the_catalog_has_its_kind() {
+        let other = ServiceSpec::new("web-2", "web");
+
+        assert_eq!(mismatches(&[web(80)], &[], 0), []);
+        assert_eq!(mismatches(&[], &[], 0), [MismatchKind::OnlyInCatalog]);
+        assert_eq!(mismatches(&[web(81)], &[], 0), [MismatchKind::Address]);
+        assert_eq!(
+            mismatches(&[web(80)], &["web-1"], 0),
+            [MismatchKind::Status]
+        );
+        assert_eq!(
+            mismatches(&[web(80), other], &[], 0),
+            [MismatchKind::OnlyAtAgent]
+        );
+    }
+
+    #[test]
+    fn an_agent_that_cannot_sync_is_not_blamed_for_what_it_could_not_write() {
+        let other = ServiceSpec::new("web-2", "web");
+
+        assert_eq!(mismatches(&[web(80), other], &["web-1"], 1), []);
+        assert_eq!(mismatches(&[web(81)], &[], 1), [MismatchKind::Address]);
+    }
+}

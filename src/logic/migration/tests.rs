@@ -4,16 +4,18 @@ use super::bridge::{announce, cancel};
 use super::copies::{AclCopies, QueryCopies};
 use super::exchange::{ConsulIndex, ConsulResponse};
 use super::limits::ConsulLimits;
-use super::mirror::{CatalogMirror, MirrorSide, read_catalog};
+use super::mirror::{CatalogMirror, MirrorSide, read_catalog, register};
 use super::reads;
 use crate::consul::acl::read_rule;
 use crate::consul::record::ConsulRow;
 use crate::query::Query;
 use muster_acl::{UnknownWords, parse_rules};
 use muster_model::AclId;
-use muster_model::{FormatLevel, Instant, Key, NodeName, Timestamp};
+use muster_model::{FormatLevel, Instant, Key, NodeId, NodeName, Timestamp};
 use muster_state::acl::{AclRow, AclRowId, AuthRow};
+use muster_state::checks::CheckSpec;
 use muster_state::migration::{MigrationCommand, MigrationSource, MigrationStep};
+use muster_state::nodes::NodeSpec;
 use muster_state::{CatalogCommand, Command, Condition, KvCommand, RestoreCommand, Stamped, State};
 use serde_json::{Value, json};
 
@@ -175,8 +177,6 @@ fn the_bridge_of_a_host_that_never_returns_ends() {
     let bridge = announce(&state, &NodeName::parse("web").unwrap(), false, at(0))
         .unwrap()
         .unwrap();
-    // With the host's ID it would rename the host.
-    assert!(matches!(&bridge, CatalogCommand::Register { node, .. } if node.id.is_none()));
     step(&mut state, 0, MigrationStep::Mirror(vec![bridge]));
     assert_eq!(round(&mut state, 1, &["consul", "web"]), "web web-moving");
     assert_eq!(round(&mut state, 299, &["consul"]), "web-moving");
@@ -187,6 +187,26 @@ fn the_bridge_of_a_host_that_never_returns_ends() {
     assert_eq!(round(&mut cancelled, 299, &["consul", "web"]), "web");
 
     assert_eq!(round(&mut state, 300, &["consul"]), "");
+}
+
+/// With the host's ID it would rename the host.
+#[test]
+fn a_bridge_has_no_node_id() {
+    let mut state = following();
+    let name = NodeName::parse("web").unwrap();
+    let host = NodeSpec {
+        id: Some(NodeId::from_u128(7)),
+        name: name.clone(),
+        address: "10.0.0.1".to_owned(),
+        tagged_addresses: Default::default(),
+        meta: Default::default(),
+        optional: Default::default(),
+    };
+    let agent = register(host, vec![CheckSpec::serf_alive()]);
+    assert!(apply(&mut state, Command::Catalog(agent)));
+
+    let bridge = announce(&state, &name, true, Timestamp::default());
+    assert!(matches!(bridge, Ok(Some(CatalogCommand::Register { node, .. })) if node.id.is_none()));
 }
 
 /// A node with a passing agent. Each instance is its ID, its tag, and its check's status and output.
