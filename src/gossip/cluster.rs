@@ -8,7 +8,7 @@ use super::claimants::Claimants;
 use super::envelope::SenderLabel;
 use super::frame::{LastingCondition, SyncFrame, SyncOpening};
 use super::intents::Intents;
-use super::join_failure::{JoinFailureKind, Refusal};
+use super::join_failure::{JoinFailureKind, SyncRefusal};
 use super::machine::{Gossip, RejoinKind};
 use super::member::{IdentityConflict, JoinRefusal, Profile, Versions};
 use super::order::CausalOrder;
@@ -143,12 +143,12 @@ impl Gossip {
         now: Instant,
         label: Option<SenderLabel>,
         frame: &SyncFrame,
-    ) -> Option<Refusal> {
+    ) -> Option<SyncRefusal> {
         let theirs = label.and_then(|label| label.cluster);
         let conflict = match frame {
             SyncFrame::Open(open) if !open.offers_labels() && self.is_former_member(open) => {
                 let reason = format!("'{}' has moved to another cluster", self.setup.name);
-                return Some(Refusal::new(JoinFailureKind::Other, reason));
+                return Some(SyncRefusal::new(JoinFailureKind::Other, reason));
             }
             // The listener's refusal of the repeated opening ends this stream, so that both sides report it.
             SyncFrame::Introduction { profile, .. } => {
@@ -180,7 +180,7 @@ impl Gossip {
 
         let refusal = JoinRefusal::from(conflict);
         self.report(now, &refusal);
-        Some(Refusal::from(&refusal))
+        Some(SyncRefusal::from(&refusal))
     }
 
     fn is_former_member(&self, open: &SyncOpening) -> bool {

@@ -50,33 +50,33 @@ const WIRE_KINDS: [(JoinFailureKind, u8, &str); 10] = [
 
 /// Why one side of a stream refuses the other.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Refusal {
+pub(crate) struct SyncRefusal {
     pub(crate) kind: JoinFailureKind,
     /// For the operator. Nothing is decided by it.
     pub(crate) reason: String,
 }
 
-impl Refusal {
-    pub(crate) fn new(kind: JoinFailureKind, reason: impl Into<String>) -> Refusal {
+impl SyncRefusal {
+    pub(crate) fn new(kind: JoinFailureKind, reason: impl Into<String>) -> SyncRefusal {
         let reason = reason.into();
-        Refusal { kind, reason }
+        SyncRefusal { kind, reason }
     }
 
     /// Decodes [`SyncFrame::Rejected`]. A code of a later release is [`JoinFailureKind::Other`].
-    pub(crate) fn of_code(code: u8, reason: String) -> Refusal {
+    pub(crate) fn of_code(code: u8, reason: String) -> SyncRefusal {
         let known = WIRE_KINDS.into_iter().find(|(_, it, _)| *it == code);
         let kind = known.map_or(JoinFailureKind::Other, |(kind, ..)| kind);
-        Refusal { kind, reason }
+        SyncRefusal { kind, reason }
     }
 
     /// Decodes [`SyncFrame::Refused`], which is from release 0.4.0 or earlier, or from a peer that could not read our
     /// version.
-    pub(crate) fn of_text(reason: String) -> Refusal {
+    pub(crate) fn of_text(reason: String) -> SyncRefusal {
         let known = WIRE_KINDS
             .into_iter()
             .find(|(.., phrase)| reason.contains(phrase));
         let kind = known.map_or(JoinFailureKind::Other, |(kind, ..)| kind);
-        Refusal { kind, reason }
+        SyncRefusal { kind, reason }
     }
 
     /// The newest frame that a peer can decode which reads gossip version `version`.
@@ -95,8 +95,8 @@ impl Refusal {
     }
 }
 
-impl From<&JoinRefusal> for Refusal {
-    fn from(refusal: &JoinRefusal) -> Refusal {
+impl From<&JoinRefusal> for SyncRefusal {
+    fn from(refusal: &JoinRefusal) -> SyncRefusal {
         let kind = match refusal {
             JoinRefusal::Full { .. } => JoinFailureKind::PoolFull,
             JoinRefusal::Datacenter { .. } => JoinFailureKind::OtherDatacenter,
@@ -116,21 +116,21 @@ impl From<&JoinRefusal> for Refusal {
             | JoinRefusal::Address { .. }
             | JoinRefusal::NameHash { .. } => JoinFailureKind::Other,
         };
-        Refusal::new(kind, refusal.to_string())
+        SyncRefusal::new(kind, refusal.to_string())
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{JoinFailureKind as Kind, Refusal, WIRE_KINDS};
+    use super::{JoinFailureKind as Kind, SyncRefusal, WIRE_KINDS};
     use crate::frame::SyncFrame;
     use crate::member::{IdentityConflict, JoinRefusal, Versions};
     use muster_model::NodeName;
 
-    fn received(frame: SyncFrame) -> Refusal {
+    fn received(frame: SyncFrame) -> SyncRefusal {
         match frame {
-            SyncFrame::Rejected { code, reason } => Refusal::of_code(code, reason),
-            SyncFrame::Refused { reason } => Refusal::of_text(reason),
+            SyncFrame::Rejected { code, reason } => SyncRefusal::of_code(code, reason),
+            SyncFrame::Refused { reason } => SyncRefusal::of_text(reason),
             other => panic!("{other:?}"),
         }
     }
@@ -140,16 +140,19 @@ mod tests {
         let kinds = WIRE_KINDS.map(|(kind, ..)| kind);
 
         for kind in kinds.into_iter().chain([Kind::Other]) {
-            let refusal = Refusal::new(kind, "Member 'decrypt' part of wrong datacenter");
+            let refusal = SyncRefusal::new(kind, "Member 'decrypt' part of wrong datacenter");
             assert_eq!(received(refusal.frame(Versions::OURS.max)), refusal);
         }
-        assert_eq!(Refusal::of_code(200, "is taken".into()).kind, Kind::Other);
+        assert_eq!(
+            SyncRefusal::of_code(200, "is taken".into()).kind,
+            Kind::Other
+        );
     }
 
     #[test]
     fn an_older_peer_gets_a_frame_that_it_knows() {
-        let taken = Refusal::new(Kind::NameTaken, "no");
-        let full = Refusal::new(Kind::PoolFull, "no");
+        let taken = SyncRefusal::new(Kind::NameTaken, "no");
+        let full = SyncRefusal::new(Kind::PoolFull, "no");
 
         assert!(matches!(taken.frame(5), SyncFrame::NameTaken { .. }));
         assert!(matches!(taken.frame(4), SyncFrame::Refused { .. }));
@@ -190,7 +193,7 @@ mod tests {
             (JoinRefusal::Conflict(taken), Kind::NameTaken),
             (JoinRefusal::NameHash { name: name() }, Kind::Other),
         ] {
-            let sent = Refusal::from(&refusal);
+            let sent = SyncRefusal::from(&refusal);
             assert_eq!(sent.kind, kind, "{refusal}");
             assert_eq!(received(sent.frame(4)), sent);
         }

@@ -1,7 +1,7 @@
 //! Messages about the local node, and their refutation. Only a node itself raises its incarnation.
 
 use super::frame::LastingCondition;
-use super::join_failure::Refusal;
+use super::join_failure::SyncRefusal;
 use super::machine::{Gossip, GossipOutput, Prune};
 use super::member::{EventKind, IdentityConflict, JoinRefusal, Profile, Tags};
 use super::packet::{Alive, Claim, ClaimKind, MAX_INCARNATION};
@@ -152,7 +152,7 @@ impl Gossip {
     }
 
     /// Words a rejection from the joiner's point of view, in which this member is the one in the wrong datacenter.
-    pub(super) fn refusal_for_joiner(&self, refusal: JoinRefusal) -> Refusal {
+    pub(super) fn refusal_for_joiner(&self, refusal: JoinRefusal) -> SyncRefusal {
         let reworded = match (refusal, &self.setup.datacenter) {
             (JoinRefusal::Datacenter { .. }, Some(ours)) => JoinRefusal::Datacenter {
                 name: self.setup.name.clone(),
@@ -160,7 +160,7 @@ impl Gossip {
             },
             (refusal, _) => refusal,
         };
-        Refusal::from(&reworded)
+        SyncRefusal::from(&reworded)
     }
 
     /// Reports a rejection, rate-limited.

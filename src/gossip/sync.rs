@@ -22,7 +22,7 @@ use super::clones::HAS_LEFT;
 use super::difference::TableDifference;
 use super::envelope::SenderLabel;
 use super::frame::{self, BucketDigests, MemberRow, SyncFrame, SyncOpening};
-use super::join_failure::{JoinFailureKind, Refusal};
+use super::join_failure::{JoinFailureKind, SyncRefusal};
 use super::machine::{Gossip, GossipOutput, StreamId};
 use super::member::{IdentityConflict, MAX_TAG_BYTES, Profile, Versions};
 use super::merge::Announcement;
@@ -407,12 +407,17 @@ impl Gossip {
     }
 
     /// Closes a stream after one side has refused the other.
-    fn close_refused(&mut self, id: StreamId, refusal: &Refusal) {
+    fn close_refused(&mut self, id: StreamId, refusal: &SyncRefusal) {
         self.fail_stream(id, refusal.kind, &refusal.reason);
     }
 
     /// Closes an outbound stream whose listener has refused us.
-    fn accept_refusal(&mut self, id: StreamId, purpose: Option<&StreamPurpose>, refusal: &Refusal) {
+    fn accept_refusal(
+        &mut self,
+        id: StreamId,
+        purpose: Option<&StreamPurpose>,
+        refusal: &SyncRefusal,
+    ) {
         if let Some(StreamPurpose::Join { ticket, .. }) = purpose
             && refusal.kind == JoinFailureKind::NameTaken
         {
@@ -604,14 +609,14 @@ impl Gossip {
                 {
                     self.succeed_original(now);
                 }
-                self.close_refused(id, &Refusal::of_text(reason))
+                self.close_refused(id, &SyncRefusal::of_text(reason))
             }
             (SyncStage::Asked { .. }, SyncFrame::NameTaken { reason }) => {
-                let refusal = Refusal::new(JoinFailureKind::NameTaken, reason);
+                let refusal = SyncRefusal::new(JoinFailureKind::NameTaken, reason);
                 self.accept_refusal(id, purpose.as_ref(), &refusal)
             }
             (SyncStage::Asked { .. }, SyncFrame::Rejected { code, reason }) => {
-                self.accept_refusal(id, purpose.as_ref(), &Refusal::of_code(code, reason))
+                self.accept_refusal(id, purpose.as_ref(), &SyncRefusal::of_code(code, reason))
             }
             (SyncStage::Asked { .. }, SyncFrame::Buckets { from, sums })
                 if sums.len() == BUCKETS =>
@@ -628,7 +633,7 @@ impl Gossip {
                     .find(|row| row.profile.name == peer)
                     .map(|row| self.vet_pool(&row.profile))
                 {
-                    return self.close_refused(id, &Refusal::from(&refusal));
+                    return self.close_refused(id, &SyncRefusal::from(&refusal));
                 }
                 self.handle_rows(now, rows, &peer);
                 // Rows may span several frames; only the last lists the rows that the listener wants.
@@ -670,11 +675,11 @@ impl Gossip {
         let newcomer = self.is_newcomer();
         // `own` is set only on a join. A plain sync can be rejected only for its version.
         let refusal = match (&open.own, Versions::OURS.newest_shared(open.versions)) {
-            (_, None) => Some(Refusal::new(
+            (_, None) => Some(SyncRefusal::new(
                 JoinFailureKind::OtherVersions,
                 "the gossip protocol versions do not meet",
             )),
-            _ if !self.departure.takes_part() => Some(Refusal::new(
+            _ if !self.departure.takes_part() => Some(SyncRefusal::new(
                 JoinFailureKind::Other,
                 "this agent is leaving",
             )),
@@ -687,7 +692,7 @@ impl Gossip {
                     self.correct(now, SlotId::SELF, own.profile.addr);
                 }
                 let reason = format!("node name {} is this agent's own", self.setup.name);
-                Some(Refusal::new(JoinFailureKind::SameName, reason))
+                Some(SyncRefusal::new(JoinFailureKind::SameName, reason))
             }
             (Some(own), Some(_)) => self.admit_joiner(now, own, &open).err(),
             (None, Some(_)) => None,
@@ -715,7 +720,7 @@ impl Gossip {
         now: Instant,
         own: &MemberRow,
         open: &SyncOpening,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), SyncRefusal> {
         let Err(refusal) = self.handle_row(now, own.clone(), &open.from, Announcement::Broadcast)
         else {
             return Ok(());
