@@ -213,7 +213,7 @@ async fn print_while_it_comes(
         let head = timeout::<Tokio, _>(RESPONSE_TIMEOUT, sender.send_request(message))
             .await
             .map_err(|_| late("the answer"))?;
-        let (head, mut body) = head.map_err(io::Error::other)?.into_parts();
+        let (head, mut body) = head.map_err(cause)?.into_parts();
         let response = HttpResponse::headed(&head);
         if !head.status.is_success() {
             let body = Limited::new(body, MAX_RESPONSE_BYTES)
@@ -309,7 +309,7 @@ where
         let (head, body) = sender
             .send_request(message)
             .await
-            .map_err(io::Error::other)?
+            .map_err(cause)?
             .into_parts();
         let body = Limited::new(body, MAX_RESPONSE_BYTES)
             .collect()
@@ -334,7 +334,11 @@ fn cause(ended: hyper::Error) -> io::Error {
         Some(error) if is_of_tls(error) => {
             io::Error::new(io::ErrorKind::PermissionDenied, handshake_text(error))
         }
-        Some(_) | None => io::Error::other(ended),
+        Some(error) => io::Error::new(error.kind(), ended),
+        None if ended.is_canceled() || ended.is_incomplete_message() => {
+            io::Error::new(io::ErrorKind::UnexpectedEof, ended)
+        }
+        None => io::Error::other(ended),
     }
 }
 

@@ -147,6 +147,10 @@ pub(super) fn why_no_issuer(ca: &[u8], chain: &[CertificateDer<'_>]) -> Option<S
     })
 }
 
+pub(super) fn is_self_issued(certificate: &[u8]) -> bool {
+    X509Certificate::from_der(certificate).is_ok_and(|(_, it)| it.issuer() == it.subject())
+}
+
 /// The certificate's `SubjectPublicKeyInfo`.
 pub(super) fn public_key<'a>(certificate: &'a CertificateDer<'_>) -> &'a [u8] {
     X509Certificate::from_der(certificate)

@@ -233,8 +233,17 @@ impl ServerCertVerifier for ServersCertificate {
         _: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        self.authorities
-            .vouch(certificate, between, TlsRole::Server, now)?;
+        let verified = self
+            .authorities
+            .vouch(certificate, between, TlsRole::Server, now);
+        // `openssl req -x509` sets CA:TRUE, which webpki refuses first. Trusting the certificate would make it pass.
+        if matches!(verified, Err(CertificateError::Other(_)))
+            && super::certificate::is_self_issued(certificate)
+        {
+            return Err(CertificateError::UnknownIssuer.into());
+        }
+        verified?;
+
         if self.names == CertificateNames::Called {
             verify_server_name(&ParsedCertificate::try_from(certificate)?, name)?;
         }

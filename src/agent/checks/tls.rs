@@ -326,7 +326,7 @@ mod tests {
             (
                 AUTHORITY,
                 "",
-                "x509: the certificate is a CA certificate, not a server certificate",
+                "x509: certificate signed by unknown authority",
             ),
         ] {
             let acceptor = acceptor(SELF_SIGNED, &[]);

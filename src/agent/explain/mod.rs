@@ -23,8 +23,8 @@ use muster_api::ApiError;
 use muster_api::explain::{Diagnosis, ExplainRequest, ExplainSubject, Severity};
 use muster_config::IdentityMode;
 use muster_logic::explain::{
-    AgentEvidence, FLAP_WINDOW, GossipKeySource, Inquiry, JoinFailure, JournalRequest,
-    ListedInstance, MEMORY, PortFailures, ServiceEvidence, listed, suggestion,
+    AgentEvidence, DialledPorts, FLAP_WINDOW, GossipKeySource, Inquiry, JoinFailure,
+    JournalRequest, ListedInstance, MEMORY, ServiceEvidence, listed, suggestion,
 };
 use muster_logic::query::{Query, ReadMode, ReadOptions, RowFilter, Rows};
 use muster_model::{Requester, Timestamp};
@@ -433,8 +433,8 @@ impl<R: Runtime> Collector<'_, R> {
         })
         .await;
 
-        let port_failures = if self.is_quick {
-            PortFailures::new()
+        let ports = if self.is_quick {
+            DialledPorts::default()
         } else {
             self.explainer
                 .dial_instances(&self.inquiry, &instances)
@@ -444,7 +444,7 @@ impl<R: Runtime> Collector<'_, R> {
 
         Some(ServiceEvidence {
             misconfigured,
-            port_failures,
+            ports,
             churning,
             name,
             tags,

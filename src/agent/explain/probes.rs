@@ -4,8 +4,9 @@ use super::Explainer;
 use crate::checks::query_dns;
 use futures_util::future::join_all;
 use muster_dns::Transport;
+use muster_gossip::MemberStatus;
 use muster_logic::explain::{
-    AgentEvidence, DialledAgent, DnsProbe, Inquiry, PortFailure, PortFailures, instance_address,
+    AgentEvidence, DialledAgent, DialledPorts, DnsProbe, Inquiry, PortFailure, instance_address,
 };
 use muster_logic::query::Instance;
 use muster_runtime::{Runtime, timeout};
@@ -75,39 +76,50 @@ impl<R: Runtime> Explainer<'_, R> {
         inquiry.dialled = dialled;
     }
 
-    /// Dials the healthy instances on the hosts of members. Anyone who registers a service chooses its address, so no
-    /// other host is dialled.
+    /// Dials the instances on the hosts of members, the healthy ones first. Anyone who registers a service chooses its
+    /// address, so no other host is dialled.
     pub(super) async fn dial_instances(
         &self,
         inquiry: &Inquiry,
         instances: &[Instance],
-    ) -> PortFailures {
+    ) -> DialledPorts {
         let limit = self.config.raft.max_round_trip() * 2;
         let hosts = BTreeSet::from_iter(inquiry.members.values().map(|member| member.addr().ip()));
 
-        let healthy = instances
+        let (healthy, failing): (Vec<_>, Vec<_>) = instances
             .iter()
-            .filter(|it| it.checks.iter().all(|check| !check.status().is_critical()));
+            .partition(|it| it.checks.iter().all(|check| !check.status().is_critical()));
+        // A dead host would only delay the answer.
+        let failing = failing.into_iter().filter(|it| {
+            let member = inquiry.members.get(it.service.folded_node());
+            member.is_some_and(|member| member.status == MemberStatus::Alive)
+        });
         let addresses = healthy
+            .into_iter()
+            .chain(failing)
             .filter_map(instance_address)
             .filter(|it| hosts.contains(&it.ip()));
         let addresses = BTreeSet::from_iter(addresses.take(MAX_DIALLED));
 
         let dials = addresses.into_iter().map(|address| async move {
             let failure = match timeout::<R, _>(limit, R::tcp_connect(address)).await {
-                Ok(Ok(_)) => return None,
+                Ok(Ok(_)) => None,
                 Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => {
-                    PortFailure::Refused
+                    Some(PortFailure::Refused)
                 }
-                Ok(Err(_)) | Err(_) => PortFailure::Unreachable,
+                Ok(Err(_)) | Err(_) => Some(PortFailure::Unreachable),
             };
-            Some((address, failure))
+            (address, failure)
         });
-        join_all(Vec::from_iter(dials))
-            .await
-            .into_iter()
-            .flatten()
-            .collect()
+
+        let mut ports = DialledPorts::default();
+        for (address, failure) in join_all(Vec::from_iter(dials)).await {
+            match failure {
+                Some(failure) => _ = ports.failures.insert(address, failure),
+                None => _ = ports.open.insert(address),
+            }
+        }
+        ports
     }
 
     /// Whether this is a client agent without a working connection to any server. It then dials a few, so that the

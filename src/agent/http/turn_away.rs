@@ -12,6 +12,8 @@ use tokio::sync::Semaphore;
 const MAX_CONNECTIONS: usize = 64;
 /// How long a client has to read the response.
 const TIMEOUT: Duration = Duration::from_secs(2);
+/// How long the response waits for the request. HTTP clients discard a response that arrives before they have sent one.
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(250);
 
 const TOO_MANY_OF_CLIENT: &[u8] =
     b"HTTP/1.1 429 Too Many Requests\r\nContent-Type: text/plain\r\nContent-Length: 65\r\nConnection: close\r\n\r\n\
@@ -87,9 +89,14 @@ impl Rejector {
             return;
         };
         let telling = async move {
+            let mut rest = [0; 1_024];
+            // A plaintext request on the HTTPS port has been read already.
+            if reason != RejectReason::PlainToHttps {
+                let _may_be_silent = timeout::<R, _>(REQUEST_TIMEOUT, stream.read(&mut rest)).await;
+            }
+
             stream.write_all(answer).await?;
             stream.shutdown().await?;
-            let mut rest = [0; 1_024];
             while stream.read(&mut rest).await? > 0 {}
             std::io::Result::Ok(())
         };

@@ -280,6 +280,25 @@ pub struct ExplainedPolicy {
     pub rule: Option<String>,
 }
 
+/// A hint at an exact rule for a folder of `name`, which no rule matches.
+fn mistaken_prefix(
+    grant: &Grant,
+    permission: Permission,
+    name: &str,
+) -> Result<Option<String>, RulesError> {
+    const MAX_FOLDERS: usize = 8;
+
+    for (end, _) in name.match_indices('/').take(MAX_FOLDERS) {
+        if let Some(found) = grant.matches(permission.resource, &name[..=end])?.first() {
+            return Ok(Some(format!(
+                ". Policy \"{}\" says {}, which matches only that exact name: use a _prefix rule for the names below it",
+                found.policy.name, found.rule
+            )));
+        }
+    }
+    Ok(None)
+}
+
 impl Explanation {
     /// Explains a decision, using the same authorizer as real requests.
     pub fn of(
@@ -294,7 +313,7 @@ impl Explanation {
         let allowed = rights
             .as_ref()
             .is_ok_and(|rights| rights.allows(permission, name));
-        let reason = match (&rights, matches.first()) {
+        let mut reason = match (&rights, matches.first()) {
             (Err(expired), _) => expired.to_string(),
             (Ok(_), Some(first)) => format!("policy \"{}\" says {}", first.policy.name, first.rule),
             (Ok(_), None) if !allowed && default == DefaultPolicy::Allow => {
@@ -305,6 +324,10 @@ impl Explanation {
                 default.as_str()
             ),
         };
+        if rights.is_ok() && !allowed && matches.is_empty() {
+            reason.extend(mistaken_prefix(grant, permission, name)?);
+        }
+
         let explained = |of: &muster_acl::GrantedPolicy, rule| ExplainedPolicy {
             policy: of.name.clone(),
             role: of.role.clone(),

@@ -299,6 +299,10 @@ const NOTES: &[FindingCode] = &[
         "the connection to an instance times out, as behind a firewall",
     ),
     detail(
+        "port-open",
+        "an instance accepts connections, while its check fails at another address",
+    ),
+    detail(
         "untested-address",
         "an instance was not probed: its address is no member's, and no check's output names it",
     ),
@@ -344,6 +348,10 @@ const OF_EXPLAIN: &[FindingCode] = &[
         "the address is loopback, so other hosts cannot use it",
     ),
     detail("no-port", "no port is registered"),
+    detail(
+        "default-id",
+        "an instance without an ID of its own was registered again with other values",
+    ),
     detail(
         "dotted-name",
         "DNS takes a part of the service's name for a tag",

@@ -306,7 +306,12 @@ impl Inquiry {
                     "No leader is known: 0 of {} respond to this agent.",
                     counted(servers.len(), "server")
                 ),
-                "Start the servers. If they run, check this agent's TLS settings and its path to their RPC port.",
+                if joined > 0 {
+                    "Gossip still shows a server alive. Check the TLS settings on both sides and the path to its RPC port, and \
+                     that it still runs."
+                } else {
+                    "Start the servers. If they run, check this agent's TLS settings and its path to their RPC port."
+                },
             ),
             (responding, _) if voters == 0 && responding < joined => (
                 "not-bootstrapped",

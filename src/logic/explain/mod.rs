@@ -45,7 +45,7 @@ pub use own_faults::OwnFault;
 #[doc(hidden)]
 pub use ownership::{InstanceDigest, ListedInstance, OwnInstances, RowMismatch, row_mismatches};
 #[doc(hidden)]
-pub use ports::{PortFailure, PortFailures, instance_address};
+pub use ports::{DialledPorts, PortFailure, instance_address};
 #[doc(hidden)]
 pub use reach::{DialledAgent, DnsProbe};
 #[doc(hidden)]

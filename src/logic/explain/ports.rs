@@ -4,12 +4,19 @@ use super::Inquiry;
 use crate::query::Instance;
 use muster_api::explain::Severity;
 use muster_state::checks::Check;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 /// The addresses of instances to which this agent could not connect.
-pub type PortFailures = BTreeMap<SocketAddr, PortFailure>;
+type PortFailures = BTreeMap<SocketAddr, PortFailure>;
+
+/// The addresses of instances that this agent has dialled.
+#[derive(Debug, Default)]
+pub struct DialledPorts {
+    pub open: BTreeSet<SocketAddr>,
+    pub failures: PortFailures,
+}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PortFailure {
@@ -98,6 +105,27 @@ impl Inquiry {
             .about(instance.service.node().as_str(), id)
             .advise(advice);
         failures.contains_key(&address)
+    }
+
+    /// Notes an instance that accepts connections, while its check fails at another address.
+    pub(super) fn note_open_port(&mut self, instance: &Instance, ports: &DialledPorts) {
+        let Some(address) = instance_address(instance).filter(|it| ports.open.contains(it)) else {
+            return;
+        };
+        let has_failed = tcp_checks(instance).any(|check| check.status().is_critical());
+        if !has_failed || !tests_elsewhere(instance, address) {
+            return;
+        }
+
+        let id = instance.service.id();
+        let summary = format!(
+            "{id} accepts TCP connections at {address}, and its failing check does not name that address."
+        );
+        self.add(Severity::Ok, "port-open", summary)
+            .about(instance.service.node().as_str(), id)
+            .advise(format!(
+                "If the program listens only on {address}, let the check test that address."
+            ));
     }
 
     /// The catalog has no check's definition, but its output names the target.

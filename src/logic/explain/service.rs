@@ -3,7 +3,7 @@
 use super::checks::TTL_EXPIRED;
 use super::reach::address_fault;
 use super::words::{argument, counted, excerpt, listed, suggestion};
-use super::{AgentEvidence, Inquiry, PortFailures, UnsyncedRow};
+use super::{AgentEvidence, DialledPorts, Inquiry, UnsyncedRow};
 use crate::antientropy::SyncObstacle;
 use crate::local::{Lint, lint_kinds};
 use crate::query::{CheckHistory, Instance};
@@ -34,7 +34,7 @@ pub struct ServiceEvidence {
     pub unsynced: Vec<UnsyncedRow>,
     /// The agents whose configuration may not be in effect.
     pub misconfigured: Vec<AgentEvidence>,
-    pub port_failures: PortFailures,
+    pub ports: DialledPorts,
     /// The node and the ID of each instance that was another in each of [`CHURN_READS`] reads.
     pub churning: Vec<(String, String)>,
     /// The names of all services, if this one has no instance.
@@ -109,10 +109,14 @@ impl Inquiry {
             self.judge_address(instance);
             // A row that its agent does not have explains a closed port.
             if !self.is_misplaced(instance) {
-                closed += usize::from(self.judge_port(instance, &evidence.port_failures));
+                closed += usize::from(self.judge_port(instance, &evidence.ports.failures));
             }
         }
         self.note_missing_ports(&served);
+        self.note_replaced_instances(instances);
+        for instance in instances {
+            self.note_open_port(instance, &evidence.ports);
+        }
 
         let removal = self.report_removals(|node, id| places.contains(&(&*fold(node), id)));
         if let Some(removal) = removal.filter(|_| total == 0) {
@@ -130,13 +134,24 @@ impl Inquiry {
         }
         if total == 0 {
             self.judge_own_faults(&evidence.misconfigured);
-            self.add(Severity::Critical, "not-registered", format!("The catalog shows no instance of {name}."))
-                .advise("Check the name and the datacenter, or register it with 'muster services register'. If a file defines it, run 'muster validate' on that agent's configuration. Not checked: whether an agent has refused its registration, such as for a token without service:write.");
-            let state = if is_limited {
-                "has no instance that this token may read"
+            let (state, advice) = if is_limited {
+                (
+                    "has no instance that this token may read",
+                    "Ask again with a token that has node:read on every node. Not checked: whether it is registered on a node \
+                     that this token may not read.",
+                )
             } else {
-                "is not registered"
+                (
+                    "is not registered",
+                    "Check the name and the datacenter, or register it with 'muster services register'. If a file defines it, run \
+                     'muster validate' on that agent's configuration. Not checked: whether an agent has refused its \
+                     registration, such as for a token without service:write.",
+                )
             };
+            let summary = format!("The catalog shows no instance of {name}.");
+            self.add(Severity::Critical, "not-registered", summary)
+                .advise(advice);
+
             let hint = match suggestion(name, &evidence.others) {
                 none if none.is_empty() => self.restore_hint(),
                 similar => similar,
@@ -311,6 +326,26 @@ impl Inquiry {
                 format!("No port is registered, so SRV records have port 0: {ids}."),
             )
             .advise("If clients take the port from SRV records or the API, register it as Port.");
+        }
+    }
+
+    /// Two programs on one node that register without IDs replace each other.
+    fn note_replaced_instances(&mut self, instances: &[Instance]) {
+        let rows = instances.iter().map(|it| &it.service);
+        let replaced = rows.filter(|row| {
+            *row.id() == **row.name()
+                && row.id() != SERVERS
+                && row.modify_index() > row.create_index()
+        });
+        let nodes = listed(replaced.map(|row| row.node().as_str()));
+
+        if !nodes.is_empty() {
+            let summary = format!(
+                "The service's name is the instance's ID, and a later registration has replaced the first, on: {nodes}."
+            );
+            self.add(Severity::Ok, "default-id", summary).advise(
+                "If several instances run on one node, give each its own ID. Not checked: whether one program or two have registered.",
+            );
         }
     }
 

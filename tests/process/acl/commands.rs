@@ -10,7 +10,7 @@ fn policies_roles_and_tokens_are_printed_in_consuls_columns() {
     let site = Site::new("acl-commands");
     let server = server(&site, &[]);
     let acl = |line: &str| server.prints(ROOT, &format!("acl {line}"), &[]);
-    let rules = r#"key_prefix "app/" { policy = "write" } key "app/x" { policy = "read" }"#;
+    let rules = r#"key_prefix "app/" { policy = "write" } key "app/x" { policy = "read" } key "job/" { policy = "write" }"#;
     let made = server.prints(
         ROOT,
         "acl policy create -name=p1 -valid-datacenter=dc1 -valid-datacenter=dc2 -rules",
@@ -81,6 +81,11 @@ fn policies_roles_and_tokens_are_printed_in_consuls_columns() {
         server
             .prints(&secret, "acl why key:write app/y", &[])
             .starts_with("Allowed")
+    );
+    let why = acl(&format!("why -accessor={accessor} key:write job/1"));
+    assert!(
+        why.contains("key \"job/\" { policy = \"write\" }, which matches only that exact name"),
+        "{why}"
     );
 
     // Nothing is dropped without a warning.

@@ -37,6 +37,34 @@ fn an_instance_whose_check_tests_something_else_is_not_plainly_ok() {
 }
 
 #[test]
+fn a_check_of_another_address_and_a_replaced_instance_are_named() {
+    let site = Site::new("explain-registrations");
+    let agent = lone(&site, &[]);
+    let register = |service| agent.must("", "PUT /v1/agent/service/register", &service);
+
+    let port = &agent.must("", "GET /v1/agent/self", &json!(null))["Member"]["Port"];
+    let check = json!({"TCP": format!("{}:1", agent.address), "Interval": "1s"});
+    register(json!({"Name": "web", "Port": port, "Check": check}));
+    let first = agent.says(
+        "explain service web",
+        &["CRITICAL", "web accepts TCP connections at"],
+    );
+    assert!(!first.contains("has replaced the first"), "{first}");
+
+    register(json!({"Name": "web", "Port": 2}));
+    agent.says("explain service web", &["has replaced the first, on: n1"]);
+}
+
+#[test]
+fn a_command_at_the_limit_of_connections_names_that_limit() {
+    let site = Site::new("explain-connections");
+    let agent = lone(&site, &["-hcl=limits { http_max_conns_per_client = 4 }"]);
+    let _held = [(); 4].map(|()| std::net::TcpStream::connect(&agent.http).expect("accepted"));
+
+    agent.says("doctor", &["Too many connections from your address"]);
+}
+
+#[test]
 fn configuration_that_is_not_in_effect_is_named() {
     let site = Site::new("explain-configuration");
     let config = site.folder.join("config");
