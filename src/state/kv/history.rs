@@ -7,7 +7,7 @@
 use super::Entry;
 use super::table::EntryTable;
 use crate::backup::MAX_DISORDER;
-use imbl::{OrdMap, OrdSet};
+use imbl::OrdMap;
 use muster_model::codec::optional_fields;
 use muster_model::simulation::is_at_bound;
 use muster_model::{AclId, Index, Key, Timestamp};
@@ -75,11 +75,20 @@ struct DeletedTree {
     bytes: usize,
 }
 
+/// A change, linked to the one before it of the same key. That may have expired.
+#[derive(Debug, Clone)]
+struct LinkedChange {
+    change: Arc<Change>,
+    previous: Option<Index>,
+}
+
 /// The changes of the last minutes.
 #[derive(Debug, Clone, Default)]
 pub struct History {
-    changes: OrdMap<(Index, Key), Arc<Change>>,
-    by_key: OrdSet<(Key, Index)>,
+    /// A queue: it changes only at its two ends, so a write copies little of what the published states share.
+    changes: OrdMap<(Index, Key), LinkedChange>,
+    /// The newest change of each key.
+    newest: OrdMap<Key, Index>,
     /// Oldest first. [`MAX_CHANGES`] and [`MAX_BYTES`] apply to them separately.
     trees: Arc<Vec<DeletedTree>>,
     bytes: usize,
@@ -119,7 +128,8 @@ impl History {
             return None;
         }
 
-        let changes = self.changes.values().rev().map(|it| (it.index, it.at));
+        let changes = self.changes.values().rev();
+        let changes = changes.map(|it| (it.change.index, it.change.at));
         let trees = self.trees.iter().rev().map(|it| (it.index, it.at));
         let oldest = self.since.max(self.stepped_after);
         let is_later = |(index, at): &(Index, Timestamp)| *index > oldest && *at > time;
@@ -158,7 +168,7 @@ impl History {
     /// Sets the timestamp of the next command and drops expired changes.
     pub(crate) fn turn(&mut self, now: Timestamp) {
         if self.now.since(now) > MAX_DISORDER {
-            let last_change = self.changes.get_max().map(|(_, it)| it.index);
+            let last_change = self.changes.get_max().map(|((index, _), _)| *index);
             let last_tree = self.trees.last().map(|it| it.index);
             self.stepped_after = last_change.max(last_tree).unwrap_or_default();
             self.known_from = None;
@@ -179,8 +189,8 @@ impl History {
     /// Drops up to `most` changes that are too old, or before the window.
     pub(crate) fn forget_expired(&mut self, most: usize) {
         for _ in 0..most {
-            if !self.changes.get_min().is_some_and(|(_, change)| {
-                change.index <= self.since || self.now.since(change.at) > LIFE
+            if !self.changes.get_min().is_some_and(|(_, oldest)| {
+                oldest.change.index <= self.since || self.now.since(oldest.change.at) > LIFE
             }) {
                 break;
             }
@@ -315,7 +325,15 @@ impl History {
         before: Option<Arc<Entry>>,
         after: Option<Arc<Entry>>,
     ) {
-        let earlier = self.changes.remove(&(index, key.clone()));
+        let mut previous = self.newest.insert(key.clone(), index);
+        let mut earlier = None;
+        if previous == Some(index) {
+            let replaced = self.changes.remove(&(index, key.clone()));
+            let replaced = replaced.expect("the newest change of a key is retained");
+            previous = replaced.previous;
+            earlier = Some(replaced.change);
+        }
+
         let before = match earlier {
             Some(earlier) => {
                 self.bytes -= bytes_of(&earlier);
@@ -340,8 +358,10 @@ impl History {
         };
         self.note_author(index);
         self.bytes += bytes_of(&change);
-        self.by_key.insert((key.clone(), index));
-        self.changes.insert((index, key.clone()), Arc::new(change));
+        let change = Arc::new(change);
+        self.changes
+            .insert((index, key.clone()), LinkedChange { change, previous });
+
         while is_at_bound("change-history", self.changes.len(), MAX_CHANGES + 1, 32)
             || self.bytes > self.max_bytes()
         {
@@ -350,14 +370,43 @@ impl History {
     }
 
     fn forget_oldest(&mut self) {
-        let Some((place, change)) = self.changes.get_min().cloned() else {
+        let Some((place, LinkedChange { change, .. })) = self.changes.get_min().cloned() else {
             return;
         };
         self.changes.remove(&place);
         self.bytes -= bytes_of(&change);
-        let (index, key) = place;
-        self.by_key.remove(&(key, index));
-        self.forget_through(index, change.at);
+
+        if self.newest.get(&change.key) == Some(&change.index) {
+            self.newest.remove(&change.key);
+        }
+        self.forget_through(change.index, change.at);
+    }
+
+    /// The changes of `key` after `index`, newest first, without those of bulk deletions.
+    fn changes_after<'a>(
+        &'a self,
+        key: &'a Key,
+        index: Index,
+    ) -> impl Iterator<Item = &'a Arc<Change>> {
+        let find = move |at: Option<Index>| {
+            let at = at.filter(|at| *at > index)?;
+            self.changes.get(&(at, key.clone()))
+        };
+
+        let newest = find(self.newest.get(key).copied());
+        std::iter::successors(newest, move |later| find(later.previous)).map(|it| &it.change)
+    }
+
+    /// The changes under `prefix` after `index`, oldest first, without those of bulk deletions.
+    fn changes_below<'a>(
+        &'a self,
+        prefix: &'a Key,
+        index: Index,
+    ) -> impl Iterator<Item = &'a Arc<Change>> {
+        self.changes
+            .range((index.saturating_add(1), Key::default())..)
+            .filter(move |((_, key), _)| key.starts_with(prefix))
+            .map(|(_, it)| &it.change)
     }
 
     /// The changes, newest first, without those of bulk deletions.
@@ -365,6 +414,7 @@ impl History {
         self.changes
             .values()
             .rev()
+            .map(|it| &it.change)
             .take_while(|change| change.index > self.since)
     }
 
@@ -372,28 +422,25 @@ impl History {
     #[doc(hidden)]
     pub fn proves_untouched(&self, prefix: &Key, index: Index) -> bool {
         let mut changed = self
-            .by_key
-            .range((prefix.clone(), 0)..)
+            .newest
+            .range(prefix.clone()..)
             .take_while(|(key, _)| key.starts_with(prefix));
 
         index >= self.since
-            && changed.all(|(_, changed_at)| *changed_at <= index)
+            && changed.all(|(_, newest)| *newest <= index)
             && self.tree_changes(prefix, index).next().is_none()
     }
 
     /// The changes of one key, the oldest first.
     pub fn of_key(&self, key: &Key) -> impl Iterator<Item = Arc<Change>> {
-        let places = self
-            .by_key
-            .range((key.clone(), 0)..)
-            .take_while(move |(changed, _)| changed == key);
-        let single =
-            places.filter_map(|(key, index)| self.changes.get(&(*index, key.clone())).cloned());
-        let with_trees = self
-            .trees
-            .iter()
-            .filter_map(|tree| self.change_in(tree, tree.rows.get(key)?));
-        merged(single, with_trees).filter(|change| change.index > self.since)
+        self.of_key_after(key, self.since)
+    }
+
+    fn of_key_after(&self, key: &Key, index: Index) -> impl Iterator<Item = Arc<Change>> {
+        let single: Vec<Arc<Change>> = self.changes_after(key, index).cloned().collect();
+        let trees = self.trees.iter().filter(move |tree| tree.index > index);
+        let with_trees = trees.filter_map(|tree| self.change_in(tree, tree.rows.get(key)?));
+        merged(single.into_iter().rev(), with_trees)
     }
 
     /// The entry of `key` as of `index`, which must be in the window. `now` is the current entry.
@@ -403,7 +450,7 @@ impl History {
         index: Index,
         now: Option<&Arc<Entry>>,
     ) -> Option<Arc<Entry>> {
-        match self.of_key(key).find(|change| change.index > index) {
+        match self.of_key_after(key, index.max(self.since)).next() {
             Some(change) => change.before.clone(),
             None => now.cloned(),
         }
@@ -419,25 +466,19 @@ impl History {
         let mut entries: BTreeMap<Key, Arc<Entry>> = now
             .map(|entry| (entry.key.clone(), entry.clone()))
             .collect();
-        let mut last: Option<&Key> = None;
-        let changed = self
-            .by_key
-            .range((prefix.clone(), 0)..)
-            .take_while(|(key, _)| key.starts_with(prefix));
-        for (key, changed_at) in changed.filter(|(_, changed_at)| *changed_at > index) {
-            // The first change after `index` holds the entry as it was then.
-            if last.replace(key) == Some(key) {
-                continue;
-            }
-            match self
-                .changes
-                .get(&(*changed_at, key.clone()))
-                .and_then(|change| change.before.clone())
-            {
-                Some(before) => entries.insert(key.clone(), before),
+
+        // The first change after `index` holds the entry as it was then.
+        let mut first_changes: BTreeMap<&Key, &Change> = BTreeMap::new();
+        for change in self.changes_below(prefix, index) {
+            first_changes.entry(&change.key).or_insert(change);
+        }
+        for (&key, change) in &first_changes {
+            match &change.before {
+                Some(before) => entries.insert(key.clone(), before.clone()),
                 None => entries.remove(key),
             };
         }
+
         // Likewise for deleted trees, unless a single change came first. The oldest is applied last.
         for tree in self
             .trees
@@ -446,10 +487,8 @@ impl History {
             .take_while(|tree| tree.index > index)
         {
             let is_unchanged = |key: &Key| {
-                self.by_key
-                    .range((key.clone(), index + 1)..=(key.clone(), tree.index))
-                    .next()
-                    .is_none()
+                let first = first_changes.get(key);
+                first.is_none_or(|change| change.index > tree.index)
             };
             entries.extend(
                 tree.rows
@@ -465,15 +504,8 @@ impl History {
     /// boundary after `most` changes.
     pub fn after(&self, prefix: &Key, index: Index, most: usize) -> (Vec<Arc<Change>>, bool) {
         let mut found: Vec<Arc<Change>> = Vec::new();
-        let single = self
-            .changes
-            .range((index.saturating_add(1), Key::default())..)
-            .filter(|((_, key), _)| key.starts_with(prefix));
-        let mut changes = merged(
-            single.map(|(_, change)| change.clone()),
-            self.tree_changes(prefix, index),
-        )
-        .peekable();
+        let single = self.changes_below(prefix, index).cloned();
+        let mut changes = merged(single, self.tree_changes(prefix, index)).peekable();
         while let Some(change) = changes.next_if(|next| {
             found.len() < most || found.last().is_none_or(|last| last.index == next.index)
         }) {
