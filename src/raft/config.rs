@@ -24,11 +24,14 @@ pub(super) fn lease(tuning: &RaftTuning) -> Duration {
     tuning.election_timeout().1
 }
 
-/// The leader's lease for default reads: the promise of every follower, less a margin for 5 % clock drift. This
-/// server's own setting says nothing about theirs.
+/// The promise of every follower, less a margin for 5 % clock drift.
+pub(super) const READ_LEASE: Duration =
+    Duration::from_millis(MIN_PROMISE.as_millis() as u64 * 9 / 10);
+
+/// The leader's lease for default reads. This server's own setting says nothing about its followers' promises.
 pub(super) fn read_lease(tuning: &RaftTuning) -> Duration {
     if_planted!("own-lease" => return lease(tuning) * 9 / 10);
-    MIN_PROMISE * 9 / 10
+    READ_LEASE
 }
 
 /// How long default reads reuse a leadership proof: 10 ms. It is subtracted from [`read_lease`].

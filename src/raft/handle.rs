@@ -10,8 +10,11 @@ use super::integrity::{Integrity, ReplicaDriver};
 use super::leadership::{Leadership, RaftRole};
 use super::log_disk::{DiskSpace, LogDisk};
 use super::meters::RaftMeters;
+use super::network::LeadershipProbe;
 use super::observe::Observer;
+use super::proposal_batches::ProposalBatcher;
 use super::read::{ReadProof, Rounds};
+use super::read_index;
 use super::recent_proof::RecentProof;
 use super::snapshot::{IncomingSnapshot, SnapshotStore};
 use super::state_machine::StateMachine;
@@ -23,8 +26,7 @@ use muster_config::RaftTuning;
 use muster_model::simulation::{if_planted, reached};
 use muster_model::{Index, NodeId, Topic};
 use muster_runtime::{Elapsed, Runtime, watch};
-use openraft::LinearizerOption;
-use openraft::errors::{ForwardReason, ForwardToLeader, LinearizableReadError, RaftError};
+use openraft::errors::ForwardToLeader;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -60,10 +62,12 @@ pub(super) struct RaftInner<R: Runtime> {
     pub(super) compaction: ArcSwap<RaftTuning>,
     pub(super) published: Arc<PublishedViews>,
     pub(super) proposals: Arc<Semaphore>,
+    pub(super) batcher: ProposalBatcher<R>,
     /// How many leadership transfers are holding back new proposals.
     pub(super) proposal_pauses: AtomicU64,
     pub(super) default_reads: Arc<Rounds>,
     pub(super) consistent_reads: Arc<Rounds>,
+    pub(super) probe: LeadershipProbe<R>,
     pub(super) recent_proof: Arc<RecentProof>,
     pub(super) space: Arc<dyn LogDisk>,
     /// See [`LogDisk::under_way`].
@@ -197,7 +201,7 @@ impl<R: Runtime> Raft<R> {
                     None => {
                         self.0
                             .default_reads
-                            .join(|| self.prove_by_lease().boxed())
+                            .join::<R>(|| self.prove_by_lease().boxed())
                             .await?
                     }
                 }
@@ -207,7 +211,7 @@ impl<R: Runtime> Raft<R> {
                 let index = self
                     .0
                     .consistent_reads
-                    .join(|| prove(self.0.core.clone(), Duration::ZERO).boxed())
+                    .join::<R>(|| self.prove_by_quorum().boxed())
                     .await?;
                 self.0.meters.consistent_reads.since::<R>(began);
                 index
@@ -234,6 +238,11 @@ impl<R: Runtime> Raft<R> {
         }
     }
 
+    fn prove_by_quorum(&self) -> impl Future<Output = ReadProof> + use<R> {
+        let (core, probe) = (self.0.core.clone(), self.0.probe.clone());
+        read_index::by_quorum(core, probe, self.watch_leadership())
+    }
+
     fn prove_by_lease(&self) -> impl Future<Output = ReadProof> + use<R> {
         let (core, recent, reuse) = (
             self.0.core.clone(),
@@ -243,7 +252,7 @@ impl<R: Runtime> Raft<R> {
         let age = config::read_lease(&self.0.tuning) - reuse;
         async move {
             let (ticket, began) = (recent.ticket(), R::boot_time());
-            let index = prove(core, age).await?;
+            let index = read_index::by_lease::<R>(&core, age).await?;
             recent.keep(ticket, index, began + reuse);
             Ok(index)
         }
@@ -281,32 +290,6 @@ impl<R: Runtime> Raft<R> {
             tracing::warn!(error = %e, "Raft did not shut down cleanly");
         }
         self.0.recent_proof.revoke();
-    }
-}
-
-/// Gets the read index from openraft, which alone knows when a quorum last responded.
-async fn prove<R: Runtime>(core: OpenRaft<R>, age: Duration) -> ReadProof {
-    match core
-        .get_read_linearizer(
-            LinearizerOption::new(Some(age), true).with_wait_timeout(config::PROOF_TIMEOUT),
-        )
-        .await
-    {
-        Ok(linearizer) => Ok(linearizer.read_log_id().index()),
-        Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_))) => {
-            Err(ReadError::Unsettled)
-        }
-        Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(forward))) => {
-            Err(match forward.reason {
-                ForwardReason::NotLeader => ReadError::NotLeader {
-                    leader: hint(&forward),
-                },
-                ForwardReason::LeadershipTransfer | ForwardReason::LeaseExpired => {
-                    ReadError::Unsettled
-                }
-            })
-        }
-        Err(RaftError::Fatal(fatal)) => Err(ReadError::Stopped(fatal.to_string())),
     }
 }
 

@@ -144,6 +144,7 @@ impl<R: Runtime> Raft<R> {
             cut_off: cut_off.collect(),
             hears_quorum,
             is_starting: now.since(contacts.since) < contacts.election_took * 2,
+            has_committed: committed.is_some_and(|id| id.committed_leader_id().term == term),
             loses_batches: contacts.cannot_replicate(&followers.voters),
             is_quarantined: self.is_quarantined(),
             is_removed,

@@ -29,12 +29,15 @@ mod network;
 mod observe;
 #[doc(hidden)]
 pub mod peers_file;
+mod proposal_batches;
 mod propose;
 mod raft_requests;
 mod read;
+mod read_index;
 mod recent_proof;
 mod replaced_files;
 mod replica;
+mod round_pacer;
 #[doc(hidden)]
 pub mod salvage;
 mod setup;
@@ -69,6 +72,8 @@ pub use log_disk::{DiskSpace, LogDisk};
 pub use meters::SharedMeter;
 pub use network::{AddressBook, PeerCalls, PeerError, RpcPeers};
 pub use observe::{AppliedEntry, Observer};
+#[doc(hidden)]
+pub use round_pacer::RoundPacer;
 pub use setup::{LogSetup, OnFatal, PROPOSALS, WAITERS};
 pub use snapshot::SnapshotFile;
 pub use state_machine::StateMachine;

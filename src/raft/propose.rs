@@ -97,14 +97,9 @@ impl<R: Runtime> Raft<R> {
         }
 
         let (answer, outcome) = oneshot::channel();
-        let sent = self
-            .0
-            .core
-            .client_write_ff(
-                stamped,
-                Some(ProposalResponder::new(answer, place, reservation)),
-            )
-            .await;
+        let responder = ProposalResponder::new(answer, place, reservation);
+        let in_flight = PROPOSALS - self.0.proposals.available_permits();
+        let sent = self.0.batcher.submit(stamped, responder, in_flight).await;
         sent.map_err(|fatal| ProposeError::Stopped(fatal.to_string()))?;
         if answers_early {
             return Ok((self.view().index, Reply::Took(true)));

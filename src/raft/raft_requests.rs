@@ -13,11 +13,11 @@ use super::wire::{
     VoteReply, VoteRequest,
 };
 use bytes::Bytes;
-use muster_model::simulation::{TRAP_PAUSE, springs_trap};
+use muster_model::simulation::{TRAP_PAUSE, springs_trap, takes_rare_turn};
 use muster_model::{IncidentKind, RaftHistory};
 use muster_rpc::Method;
 use muster_runtime::panics::ChangeInProgress;
-use muster_runtime::{Runtime, is_no_room, sleep};
+use muster_runtime::{Runtime, is_no_room, sleep, without_forced_yields};
 use openraft::alias::SnapshotOf;
 use openraft::raft::AppendEntriesRequest;
 use openraft::rt::watch::WatchReceiver as _;
@@ -27,6 +27,7 @@ use std::cmp::Ordering;
 use std::fmt::Display;
 use std::io;
 use std::sync::atomic::Ordering as Atomic;
+use std::time::Duration;
 use tokio::sync::OwnedMutexGuard;
 
 /// An append up to this size is accepted as long as there is any disk space.
@@ -59,10 +60,12 @@ impl<R: Runtime> Raft<R> {
         } = HistoryCall::open(method, body)?;
         let history = history.as_ref();
 
+        // Appends and chunks are pipelined, so they should reach openraft and the file in the order of their arrival.
         match method {
             method::APPEND => {
                 let request = wire::open_append(me, &body).map_err(text)?;
-                encode(self.append(history, request, body.len()).await)
+                let appending = self.append(history, request, body.len());
+                encode(without_forced_yields(appending).await)
             }
             method::VOTE => {
                 let request = wire::open_request(me, "vote", &body).map_err(text)?;
@@ -74,7 +77,7 @@ impl<R: Runtime> Raft<R> {
             }
             method::SNAPSHOT => {
                 let part = wire::open_request(me, "snapshot", &body).map_err(text)?;
-                encode(self.take_part(history, part).await)
+                encode(without_forced_yields(self.take_part(history, part)).await)
             }
             method::TRANSFER => {
                 let request = wire::open_request(me, "transfer", &body).map_err(text)?;
@@ -129,6 +132,9 @@ impl<R: Runtime> Raft<R> {
 
         if !append.entries.is_empty() && self.has_no_room_for(bytes) {
             return Err("no space left on the disk that holds this server's log: it takes no entries until there is".to_owned());
+        }
+        if !append.entries.is_empty() && takes_rare_turn("late-append", 8) {
+            sleep::<R>(Duration::from_millis(10)).await;
         }
         self.follow_append(append).await.map_err(text)
     }

@@ -1,76 +1,137 @@
 //! Batches the leadership proofs of linearizable reads.
 //!
 //! A read may share a proof only if that started after the read arrived. So all reads that arrive during one proof
-//! share the next: at most one is running and one waiting, however many readers there are.
+//! share the next: at most one is waiting, however many readers there are.
 
 use super::errors::ReadError;
+use super::round_pacer::RoundPacer;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared};
-use muster_model::Index;
-use std::sync::{Arc, Mutex};
+use muster_model::{Index, Instant};
+use muster_runtime::Runtime;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
 
 /// The read index, or why there is none.
 pub(super) type ReadProof = Result<Index, ReadError>;
 /// One proof, awaited by all who share it.
 pub(super) type ProofRound = Shared<BoxFuture<'static, ReadProof>>;
 
-/// The running and the waiting round of one consistency mode.
+/// The rounds of one consistency mode. By default one runs at a time.
 #[derive(Default)]
 pub(super) struct Rounds {
     rounds: Mutex<ProofRounds>,
+    /// `Some` if rounds may overlap.
+    pacer: Option<Arc<Mutex<RoundPacer>>>,
 }
 
 #[derive(Default)]
 struct ProofRounds {
+    /// The one that began last.
     running: Option<ProofRound>,
     next: Option<ProofRound>,
 }
 
+/// Counts a round as running until it is dropped.
+struct PacedRound {
+    pacer: Arc<Mutex<RoundPacer>>,
+    took: Option<Duration>,
+}
+
+impl Drop for PacedRound {
+    fn drop(&mut self) {
+        lock(&self.pacer).ended(self.took);
+    }
+}
+
 impl Rounds {
+    /// Rounds that need not wait for each other.
+    pub(super) fn overlapping() -> Rounds {
+        Rounds {
+            rounds: Mutex::default(),
+            pacer: Some(Arc::default()),
+        }
+    }
+
     /// Joins a proof that starts after this call. `ask` is used only if no round is waiting yet.
     ///
     /// Waiters drive the round, and the one before it if needed, so a round is not lost when its first reader is
     /// dropped.
-    pub(super) fn join(
+    pub(super) fn join<R: Runtime>(
         self: &Arc<Self>,
         ask: impl FnOnce() -> BoxFuture<'static, ReadProof>,
     ) -> ProofRound {
-        let mut rounds = self.rounds.lock().expect("no panic while held");
+        let mut rounds = lock(&self.rounds);
         if let Some(next) = &rounds.next {
             return next.clone();
         }
-        let running = rounds
-            .running
-            .take()
-            .filter(|running| running.peek().is_none());
+
+        let proof = paced::<R>(self.pacer.clone(), ask());
+        let running = rounds.running.clone().filter(|it| it.peek().is_none());
         let Some(running) = running else {
-            let round = ask().shared();
+            let round = proof.boxed().shared();
             rounds.running = Some(round.clone());
             return round;
         };
-        rounds.running = Some(running.clone());
-        let (all, ask) = (self.clone(), ask());
+
+        let all = self.clone();
         let round = async move {
-            let _ = running.await;
+            tokio::select! {
+                biased;
+                _ = running => {}
+                Some(()) = all.overlap::<R>() => {}
+            }
             all.advance();
-            ask.await
+            proof.await
         };
         let round = round.boxed().shared();
         rounds.next = Some(round.clone());
         round
     }
 
+    /// Waits until a round may begin beside the running ones. `None` at once if it may not.
+    async fn overlap<R: Runtime>(&self) -> Option<()> {
+        let due: Instant = lock(self.pacer.as_ref()?).next_due()?;
+        if R::now() < due {
+            R::sleep_until(due).await;
+        }
+        Some(())
+    }
+
     /// Starts the waiting round, which closes it to new readers.
     fn advance(&self) {
-        let mut rounds = self.rounds.lock().expect("no panic while held");
+        let mut rounds = lock(&self.rounds);
         rounds.running = rounds.next.take();
     }
+}
+
+async fn paced<R: Runtime>(
+    pacer: Option<Arc<Mutex<RoundPacer>>>,
+    proof: BoxFuture<'static, ReadProof>,
+) -> ReadProof {
+    let Some(pacer) = pacer else {
+        return proof.await;
+    };
+
+    let began = R::now();
+    lock(&pacer).began(began);
+    let mut round = PacedRound { pacer, took: None };
+
+    let index = proof.await?;
+    round.took = Some(R::now().since(began));
+    drop(round);
+    Ok(index)
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().expect("no panic while held")
 }
 
 #[cfg(test)]
 mod tests {
     use super::{ReadProof, Rounds};
     use futures_util::FutureExt;
+    use muster_runtime::tokio::Tokio;
     use std::future::Future;
     use std::pin::{Pin, pin};
     use std::sync::atomic::{AtomicU64, Ordering};
@@ -94,7 +155,7 @@ mod tests {
                 answers.lock().unwrap().push(tx);
                 Ok(rx.await.unwrap())
             };
-            Box::pin(rounds.join(|| proof.boxed()))
+            Box::pin(rounds.join::<Tokio>(|| proof.boxed()))
         }
 
         fn answer(&self, index: u64) {

@@ -8,8 +8,12 @@ use super::integrity::{Integrity, PeerClient, ReplicaDriver, Safeguards};
 use super::leader_restore;
 use super::leadership::Leadership;
 use super::log_disk::LogDisk;
-use super::network::{HistoryPeers, HistorySource, PeerCalls, PeerNetwork, SharedByPeers};
+use super::network::{
+    HistoryPeers, HistorySource, LeadershipProbe, PeerCalls, PeerNetwork, SharedByPeers,
+};
 use super::observe::Observer;
+use super::proposal_batches::ProposalBatcher;
+use super::read::Rounds;
 use super::recent_proof::RecentProof;
 use super::replica::{LogPosition, Replica, ReplicaStanding, load_history};
 use super::snapshot::{SnapshotRecovery, SnapshotStore};
@@ -159,6 +163,8 @@ impl<R: Runtime> Raft<R> {
         if_planted!("leader-restore" => leader_restore::resume(&core, restored).await);
 
         let raft = Raft(Arc::new(RaftInner {
+            batcher: ProposalBatcher::start(core.clone()),
+            probe: LeadershipProbe::new(shared),
             core,
             id: setup.id,
             compaction: ArcSwap::from_pointee(setup.tuning.clone()),
@@ -169,7 +175,7 @@ impl<R: Runtime> Raft<R> {
             proposals: Arc::new(Semaphore::new(PROPOSALS)),
             proposal_pauses: AtomicU64::new(0),
             default_reads: Arc::default(),
-            consistent_reads: Arc::default(),
+            consistent_reads: Arc::new(Rounds::overlapping()),
             recent_proof,
             under_way: setup.space.under_way(),
             stays_short: AtomicBool::new(false),

@@ -1,7 +1,7 @@
 //! Raft's background tasks: tracking leadership, campaigning, heartbeats and compaction.
 
 use super::election::ElectionEvent;
-use super::handle::Raft;
+use super::handle::{OpenRaft, Raft};
 use super::leadership::{self, Leadership};
 use super::network::PeerCalls;
 use super::setup::OnFatal;
@@ -53,19 +53,25 @@ pub(super) async fn start<R: Runtime, P: PeerCalls>(
     Ok(())
 }
 
+/// Runs `look` on openraft's core state. Its own `with_raft_state` logs an error if the caller has stopped waiting,
+/// which happens whenever an RPC is cancelled.
+pub(super) async fn inspect<R: Runtime, T: Send + 'static>(
+    core: &OpenRaft<R>,
+    look: impl FnOnce(&openraft::RaftState<Types<R>>) -> T + Send + 'static,
+) -> Result<T, Fatal<Types<R>>> {
+    let (tell, reported) = tokio::sync::oneshot::channel();
+    core.external_request(move |state| drop(tell.send(look(state))))
+        .await?;
+    reported.await.map_err(|_| Fatal::Stopped)
+}
+
 impl<R: Runtime> Raft<R> {
-    /// Runs `look` on openraft's core state. Its own `with_raft_state` logs an error if the caller has stopped waiting,
-    /// which happens whenever an RPC is cancelled.
+    /// See [`inspect`].
     pub(super) async fn inspect_core<T: Send + 'static>(
         &self,
         look: impl FnOnce(&openraft::RaftState<Types<R>>) -> T + Send + 'static,
     ) -> Result<T, Fatal<Types<R>>> {
-        let (tell, reported) = tokio::sync::oneshot::channel();
-        self.0
-            .core
-            .external_request(move |state| drop(tell.send(look(state))))
-            .await?;
-        reported.await.map_err(|_| Fatal::Stopped)
+        inspect::<R, T>(&self.0.core, look).await
     }
 
     /// Lifts the vote fence if this server is the only voter. Returns whether it is.

@@ -270,7 +270,7 @@ impl<'a, R: Runtime, S: AsyncRead + AsyncWrite + Unpin> ConnectionDriver<'a, R, 
             return Ok(true);
         }
         let wire = &mut self.wire;
-        let taken = self.queue.take(cx, now, |frame| {
+        let taken = self.queue.take(cx, now, |frame, lane| {
             let cluster = self.side.guard.cluster();
             if wire.reads_credentials()
                 && self.announced.replace(cluster) != Some(cluster)
@@ -281,7 +281,7 @@ impl<'a, R: Runtime, S: AsyncRead + AsyncWrite + Unpin> ConnectionDriver<'a, R, 
             if frame.kind == FrameKind::Cancel {
                 wire.withdraw(frame.id);
             }
-            wire.push(frame);
+            wire.push_in(lane, frame);
             !is_full(wire)
         });
         match taken {

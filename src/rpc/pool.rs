@@ -3,7 +3,7 @@
 use super::conn::{self, PoolSide};
 use super::counters::{CounterValues, count};
 use super::guard::ClusterGuard;
-use super::queue::{Call, PeerCondition, Queue};
+use super::queue::{Call, CallOrder, PeerCondition, Queue};
 use super::source::SourceAddress;
 use super::{CallError, Cause, Hello, Method, PeerRole, RpcLimits};
 use bytes::Bytes;
@@ -147,8 +147,8 @@ impl<R: Runtime> RpcPool<R> {
 
     /// Calls `method` at `to` and waits up to `time_limit` for the reply, including the time to connect.
     ///
-    /// Calls to one peer are sent in order, and may be handled and answered in any order. Dropping the future cancels
-    /// the call.
+    /// A small call overtakes large ones, and calls may be handled and answered in any order. Dropping the future
+    /// cancels the call.
     ///
     /// # Errors
     /// [`CallError::NotSent`] is safe to retry, [`CallError::Unknown`] is not, and [`CallError::Refused`] is the
@@ -172,6 +172,32 @@ impl<R: Runtime> RpcPool<R> {
         body: Bytes,
         limit: CallTimeout,
     ) -> Result<Bytes, CallError> {
+        self.exchange(to, method, body, limit, CallOrder::Any).await
+    }
+
+    /// [`call`](RpcPool::call) for a pipeline: on one connection, the peer starts these calls in the order in which
+    /// they were first polled.
+    #[doc(hidden)]
+    pub async fn call_in_order(
+        &self,
+        to: SocketAddr,
+        method: Method,
+        body: Bytes,
+        time_limit: Duration,
+    ) -> Result<Bytes, CallError> {
+        let limit = CallTimeout::Fixed(time_limit);
+        self.exchange(to, method, body, limit, CallOrder::Sequential)
+            .await
+    }
+
+    async fn exchange(
+        &self,
+        to: SocketAddr,
+        method: Method,
+        body: Bytes,
+        limit: CallTimeout,
+        order: CallOrder,
+    ) -> Result<Bytes, CallError> {
         let (CallTimeout::Fixed(time_limit)
         | CallTimeout::WhileAlive(time_limit)
         | CallTimeout::WhileResponsive(time_limit)) = limit;
@@ -185,7 +211,7 @@ impl<R: Runtime> RpcPool<R> {
         let until = R::now() + time_limit;
         let mut call = loop {
             let (queue, is_new) = self.connection(to);
-            let begun = queue.begin(limits, method, body.clone(), (limit, until));
+            let begun = queue.begin(limits, method, body.clone(), order, (limit, until));
             // Only after queueing: a dial that fails before that would be retried without limit.
             if is_new {
                 drop(R::spawn(conn::run::<R>(

@@ -13,6 +13,28 @@ use tokio::sync::oneshot;
 /// that, a call is not delayed.
 const GATHER_FROM: usize = 4;
 
+/// Ordered calls are sent without flow control while at most this many of their bytes await a reply: 65 ms at 1 Mbit/s.
+const MAX_UNPACED_BYTES: usize = 8 << 10;
+
+/// Whether a call may overtake the large ones before it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum CallOrder {
+    Any,
+    /// It may not. Many such calls can fill a link like one large body, so they get the same flow control.
+    Sequential,
+}
+
+/// How a frame goes on the wire.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum FrameLane {
+    /// At once, unless it is large.
+    BySize,
+    /// The same, but never before a large frame.
+    InOrder,
+    /// Like a large frame.
+    Paced,
+}
+
 /// The calls of one connection.
 pub(super) struct Queue(Mutex<PendingCalls>);
 
@@ -53,6 +75,8 @@ struct Waiter {
     reply: oneshot::Sender<Result<Bytes, CallError>>,
     sent: bool,
     timeout: CallTimeout,
+    /// The size of its body, if it is [sequential](CallOrder::Sequential).
+    ordered_bytes: Option<usize>,
 }
 
 struct Unsent {
@@ -90,6 +114,7 @@ impl Queue {
         limits: &RpcLimits,
         method: Method,
         body: Bytes,
+        order: CallOrder,
         (timeout, until): (CallTimeout, Instant),
     ) -> Result<Option<Call>, CallError> {
         let (reply, answer) = oneshot::channel();
@@ -112,6 +137,7 @@ impl Queue {
                 reply,
                 sent: false,
                 timeout,
+                ordered_bytes: (order == CallOrder::Sequential).then_some(body.len()),
             },
         );
         calls.unsent_bytes += body.len();
@@ -137,7 +163,7 @@ impl Queue {
         &self,
         cx: &mut Context<'_>,
         now: Instant,
-        mut send: impl FnMut(&Frame) -> bool,
+        mut send: impl FnMut(&Frame, FrameLane) -> bool,
     ) -> TakenCall {
         let mut calls = self.calls();
         if let Some(cause) = &calls.ended {
@@ -158,7 +184,8 @@ impl Queue {
         let cancelled = std::mem::take(&mut calls.given_up);
         let mut room = true;
         for &id in &cancelled {
-            room = send(&Frame::plain(FrameKind::Cancel, id, Bytes::new()));
+            let cancel = Frame::plain(FrameKind::Cancel, id, Bytes::new());
+            room = send(&cancel, FrameLane::BySize);
         }
         while room
             && let Some(Unsent {
@@ -169,17 +196,19 @@ impl Queue {
             }) = calls.unsent.pop_front()
         {
             calls.unsent_bytes -= body.len();
-            if let Some(waiter) = calls.waiting.get_mut(&id) {
-                waiter.sent = true;
-                requests += 1;
-                room = send(&Frame {
-                    kind: FrameKind::Request,
-                    method,
-                    id,
-                    patience: millis(until.since(now)),
-                    body,
-                });
-            }
+            let Some(lane) = calls.mark_sent(id) else {
+                continue;
+            };
+
+            let request = Frame {
+                kind: FrameKind::Request,
+                method,
+                id,
+                patience: millis(until.since(now)),
+                body,
+            };
+            requests += 1;
+            room = send(&request, lane);
         }
         if requests + cancelled.len() == 0 {
             TakenCall::Nothing
@@ -325,6 +354,22 @@ impl Waiter {
 }
 
 impl PendingCalls {
+    /// Returns how call `id` is sent, or `None` if it has been cancelled.
+    fn mark_sent(&mut self, id: u64) -> Option<FrameLane> {
+        let waiter = self.waiting.get_mut(&id)?;
+        waiter.sent = true;
+        let Some(bytes) = waiter.ordered_bytes else {
+            return Some(FrameLane::BySize);
+        };
+
+        let earlier = self.waiting.range(..id);
+        let ahead: usize = earlier.filter_map(|(_, it)| it.ordered_bytes).sum();
+        if ahead > 0 && ahead + bytes > MAX_UNPACED_BYTES {
+            return Some(FrameLane::Paced);
+        }
+        Some(FrameLane::InOrder)
+    }
+
     /// True every other time, while many calls are in flight and one is unsent.
     fn waits_to_gather(&mut self) -> bool {
         self.gathering =

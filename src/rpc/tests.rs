@@ -105,6 +105,11 @@ async fn a_small_call_passes_large_ones() {
     suite::a_small_call_passes_large_ones::<Tokio>(HOST).await;
 }
 
+#[tokio::test]
+async fn ordered_calls_are_not_overtaken() {
+    suite::ordered_calls_are_not_overtaken::<Tokio>(HOST).await;
+}
+
 fn hello() -> Hello {
     Hello {
         role: PeerRole::Server,

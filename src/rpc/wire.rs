@@ -6,6 +6,7 @@ use super::frame::{self, Frame, FrameError, FrameKind, HEADER};
 use super::frame::{CHUNKS_PROTOCOL, OPTIONAL_FIELDS_PROTOCOL};
 use super::limits::MIN_RATE;
 use super::parts::{self, PartReceiver, PartSender};
+use super::queue::FrameLane;
 use bytes::{Buf, Bytes, BytesMut};
 use muster_model::{FormatLevel, Instant};
 use muster_tls::MaybeTls;
@@ -120,9 +121,23 @@ impl<S: AsyncRead + AsyncWrite + Unpin> FrameStream<S> {
 
     /// Queues a frame. Its body must fit the limit of the other side.
     pub(super) fn push(&mut self, frame: &Frame) {
-        match self.is_upgraded() && parts::is_large(frame) {
-            true => self.large_out.push(frame.clone()),
-            false => self.output.push(frame),
+        self.push_in(FrameLane::BySize, frame);
+    }
+
+    /// The same in any lane.
+    pub(super) fn push_in(&mut self, lane: FrameLane, frame: &Frame) {
+        let is_held_back = match lane {
+            FrameLane::BySize => false,
+            FrameLane::InOrder => self.large_out.unfinished().next().is_some(),
+            FrameLane::Paced => true,
+        };
+
+        // An empty chunk would withdraw the frame, so a body needs two bytes to be split.
+        let is_chunked = parts::is_large(frame) || (is_held_back && frame.body.len() > 1);
+        if self.is_upgraded() && is_chunked {
+            self.large_out.push(frame.clone());
+        } else {
+            self.output.push(frame);
         }
     }
 

@@ -45,6 +45,8 @@ pub use own_wakes::own_wakes_let_others_run;
 pub use profile::CpuSamples;
 pub use tail::OutputTail;
 pub use timeout::{Elapsed, sleep, timeout};
+#[doc(hidden)]
+pub use timeout::{without_forced_yields, yield_now};
 
 use ::tokio::io::{AsyncRead, AsyncWrite};
 use ::tokio::sync::mpsc;

@@ -101,15 +101,7 @@ impl<F: Future, Y: Fn() -> bool> Future for Repolled<F, Y> {
 pub async fn own_wakes_let_others_run() -> bool {
     let other = <super::tokio::Tokio as super::Runtime>::spawn(async {});
     for _ in 1..ROUNDS {
-        let mut has_woken = false;
-        std::future::poll_fn(|cx| {
-            if std::mem::replace(&mut has_woken, true) {
-                return Poll::Ready(());
-            }
-            cx.waker().wake_by_ref();
-            Poll::Pending
-        })
-        .await;
+        super::yield_now().await;
     }
     other.is_finished()
 }

@@ -1,4 +1,4 @@
-//! Sleeps and timeouts on the runtime's clock.
+//! Sleeps and timeouts on the runtime's clock, and yielding.
 
 use super::Runtime;
 use std::fmt;
@@ -22,6 +22,26 @@ impl std::error::Error for Elapsed {}
 /// Waits for `duration`.
 pub fn sleep<R: Runtime>(duration: Duration) -> R::Sleep {
     R::sleep_until(R::now() + duration)
+}
+
+/// Lets the tasks that are ready run first.
+#[doc(hidden)]
+pub async fn yield_now() {
+    let mut has_yielded = false;
+    std::future::poll_fn(|cx| {
+        if std::mem::replace(&mut has_yielded, true) {
+            return Poll::Ready(());
+        }
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
+}
+
+/// Exempts `future` from tokio's cooperative budget. Futures that run out of that resume in reverse order.
+#[doc(hidden)]
+pub fn without_forced_yields<F: Future>(future: F) -> impl Future<Output = F::Output> {
+    ::tokio::task::coop::unconstrained(future)
 }
 
 /// Runs `future` for at most `duration`, then drops it. If both are ready, the future wins.

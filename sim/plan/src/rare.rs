@@ -33,6 +33,7 @@ pub const BUGGIFY_POINTS: &[(&str, &str)] = &[
         "large-delete",
         "a prefix is deleted as a whole, and its rows are cleared later",
     ),
+    ("late-append", "a follower handles an append late"),
     ("late-apply", "committed entries are applied late"),
     ("late-sync", "the log is synced late"),
     (
@@ -63,6 +64,15 @@ pub const BUGGIFY_POINTS: &[(&str, &str)] = &[
     (
         "pending-upgrade",
         "the cluster starts at format level 4, and waits 12 s for the next",
+    ),
+    (
+        "pipelined-append",
+        "an append is sent while earlier entries are in flight",
+    ),
+    ("proposal-batch", "proposals are gathered into one batch"),
+    (
+        "rejected-raise",
+        "a new leader's first attempt to raise the format level fails",
     ),
     ("reply-buffer", "RPC replies wait for buffer space"),
     ("restore-piece", "an archive is restored in several entries"),
@@ -160,6 +170,14 @@ pub const PLACES: &[(&str, &str)] = &[
     (
         "missed-gossip-key",
         "an agent replaces its gossip keys by those of a server",
+    ),
+    (
+        "overlapping-proofs",
+        "a round of linearizable reads begins before the last has ended",
+    ),
+    (
+        "overtaking-append",
+        "an append reaches a follower's log before its predecessor",
     ),
     (
         "replaced-agent-token",

@@ -4,17 +4,17 @@
 //! follower, receives the other's promise, and is partitioned from that one too, which restarts at that moment. The
 //! first follower then requests its vote. If the restarted one has forgotten its promise, it elects a second leader,
 //! which accepts writes while the first still serves older reads. The same happens without a restart if the leader
-//! overestimates the promise.
+//! overestimates the promise, or dates it too late.
 
-use crate::harness::script::{configure, cut, heal};
+use crate::harness::script::{configure, cut, heal, note};
 use crate::harness::workload::{Connection, HistoryRecorder, KvClient, RequestResult};
 use crate::harness::{Agent, Cluster};
 use muster_checker::{Action, History, Mode, Nanos};
 use muster_runtime::sleep;
 use sim_plan::Plan;
 use sim_record::{Crash, HostId};
-use sim_world::now;
 use sim_world::runtime::{KernelWait, Sim};
+use sim_world::{self as world, NetworkConfig, now};
 use std::time::Duration;
 
 const ROUNDS: u32 = 6;
@@ -39,14 +39,14 @@ pub async fn forgotten_promise<A: Agent>() -> History {
 }
 
 /// Like [`forgotten_promise`], but with different timers per server. In some runs the follower restarts with other
-/// timers.
+/// timers, and in some its last replies arrive late.
 pub async fn mixed_timers<A: Agent>() -> History {
     let mut plan = on_three();
     plan.generate_agent_settings();
-    let promiser = if plan.seed.is_multiple_of(4) {
-        Promiser::RestartsFaster
-    } else {
-        Promiser::Stays
+    let promiser = match plan.seed % 4 {
+        0 => Promiser::RestartsFaster,
+        1 => Promiser::RepliesLate,
+        _ => Promiser::Stays,
     };
     rounds::<A>(plan, promiser).await
 }
@@ -58,6 +58,8 @@ enum Promiser {
     Restarts,
     /// Restarts with the shortest timers.
     RestartsFaster,
+    /// Its last replies reach the leader about when its promise has ended. The leader goes on sending appends.
+    RepliesLate,
 }
 
 async fn rounds<A: Agent>(plan: Plan, promiser: Promiser) -> History {
@@ -135,7 +137,11 @@ async fn simulate<A: Agent>(
 ) {
     cut(leader, &[rival]);
     KernelWait::after(DEAF).await;
-    cut(leader, &[promiser]);
+    if outcome == Promiser::RepliesLate {
+        delay_last_replies(cluster, recorder, round, leader, promiser).await;
+    } else {
+        cut(leader, &[promiser]);
+    }
     if outcome == Promiser::RestartsFaster {
         configure(
             promiser,
@@ -143,7 +149,7 @@ async fn simulate<A: Agent>(
             serde_json::json!({"raft_multiplier": 1}),
         );
     }
-    if outcome != Promiser::Stays {
+    if matches!(outcome, Promiser::Restarts | Promiser::RestartsFaster) {
         cluster.nodes.crash(promiser, Crash::Process);
         cluster.nodes.restart(promiser);
     }
@@ -159,6 +165,42 @@ async fn simulate<A: Agent>(
     }
     heal(leader, &[rival]);
     heal(leader, &[promiser]);
+}
+
+/// Cuts the link between `leader` and `promiser` while replies to appends are in flight, and delays those.
+async fn delay_last_replies<A: Agent>(
+    cluster: &Cluster<A>,
+    recorder: &HistoryRecorder,
+    round: u32,
+    leader: HostId,
+    promiser: HostId,
+) {
+    let set_clogged = |clogged| {
+        world::with(|w| {
+            let config = w.network.config.clone();
+            w.reconfigure_network(NetworkConfig { clogged, ..config });
+        });
+    };
+
+    let mut writer = kv_client(4, leader, recorder, Duration::from_millis(20));
+    drop(cluster.nodes.spawn(WRITER, async move {
+        for number in 0..40 {
+            let value = format!("{round}-{number}").into();
+            writer.single(&"other".into(), Action::Put { value }).await;
+            sleep::<Sim>(Duration::from_millis(5)).await;
+        }
+    }));
+
+    note(format!("the replies of {promiser} are held"));
+    set_clogged(vec![(Some(promiser), Some(leader))]);
+    KernelWait::after(Duration::from_millis(50)).await;
+    cut(leader, &[promiser]);
+
+    let held = Duration::from_millis(450 + 50 * u64::from(round));
+    drop(cluster.nodes.spawn(WRITER, async move {
+        sleep::<Sim>(held).await;
+        set_clogged(Vec::new());
+    }));
 }
 
 /// Reads the key from `leader` until `until`, as client number `client`.

@@ -5,10 +5,11 @@
 //! vote. So openraft never sees a vote within the promise that follows an append.
 
 use super::machine::{Election, ElectionAction, ElectionEvent};
-use crate::handle::Raft;
+use crate::handle::{OpenRaft, Raft};
 use crate::integrity::LogPoint;
 use crate::replica::ReplicaEvent;
 use crate::types::{LogId, Types, Vote};
+use crate::upkeep::inspect;
 use crate::wire::{self, AppendReply, VoteReply, VoteRequest};
 use muster_config::RaftTuning;
 use muster_model::simulation::if_planted;
@@ -72,8 +73,8 @@ impl<R: Runtime> ElectionDriver<R> {
     }
 }
 
-/// The part of openraft's state that an election needs.
-pub(super) struct Candidacy<R: Runtime> {
+/// The part of openraft's state that an election needs, or a proof of its outcome.
+pub(crate) struct Candidacy<R: Runtime> {
     pub vote: Vote<R>,
     pub last_log_id: Option<LogId<R>>,
     /// The last entry that a leader has called committed. This server may lack it.
@@ -266,32 +267,38 @@ impl<R: Runtime> Raft<R> {
         self.0.core.server_metrics().borrow_watched().vote
     }
 
-    /// Reads openraft's core state, because its metrics lag while it syncs a vote.
     pub(super) async fn candidacy(&self) -> Result<Candidacy<R>, Fatal<Types<R>>> {
-        let own_id = self.0.id;
-
-        self.inspect_core(move |state| {
-            let effective = state.membership_state.effective();
-            let committed = state.membership_state.committed();
-
-            // A server whose removal is uncommitted may be the only one that can commit it.
-            let mut voter_ids = effective.voter_ids().chain(committed.voter_ids());
-            let mut is_voter = voter_ids.any(|id| id == own_id);
-            if_planted!("removed-too-soon" => is_voter = effective.voter_ids().any(|id| id == own_id));
-
-            Candidacy {
-                vote: *state.vote_ref(),
-                last_log_id: state.log_ids.last().copied(),
-                committed: state.cluster_committed().copied(),
-                is_leader: state.server_state == ServerState::Leader,
-                is_voter,
-                voters: VoterSets::new(effective.get_joint_config().clone()),
-                addresses: effective
-                    .nodes()
-                    .map(|(id, server)| (*id, server.addr))
-                    .collect(),
-            }
-        })
-        .await
+        candidacy_of::<R>(&self.0.core).await
     }
+}
+
+/// Reads openraft's core state, because its metrics lag while it syncs a vote.
+pub(crate) async fn candidacy_of<R: Runtime>(
+    core: &OpenRaft<R>,
+) -> Result<Candidacy<R>, Fatal<Types<R>>> {
+    let own_id = *core.node_id();
+
+    inspect::<R, _>(core, move |state| {
+        let effective = state.membership_state.effective();
+        let committed = state.membership_state.committed();
+
+        // A server whose removal is uncommitted may be the only one that can commit it.
+        let mut voter_ids = effective.voter_ids().chain(committed.voter_ids());
+        let mut is_voter = voter_ids.any(|id| id == own_id);
+        if_planted!("removed-too-soon" => is_voter = effective.voter_ids().any(|id| id == own_id));
+
+        Candidacy {
+            vote: *state.vote_ref(),
+            last_log_id: state.log_ids.last().copied(),
+            committed: state.cluster_committed().copied(),
+            is_leader: state.server_state == ServerState::Leader,
+            is_voter,
+            voters: VoterSets::new(effective.get_joint_config().clone()),
+            addresses: effective
+                .nodes()
+                .map(|(id, server)| (*id, server.addr))
+                .collect(),
+        }
+    })
+    .await
 }

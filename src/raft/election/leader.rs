@@ -45,6 +45,8 @@ pub(crate) struct LeaderReport {
     pub hears_quorum: bool,
     /// Whether the followers may still be syncing its vote and its first entry, before which they do not answer.
     pub is_starting: bool,
+    /// Whether an entry of its own term is committed.
+    pub has_committed: bool,
     /// Whether every quorum has a follower that gets heartbeats but no entries.
     pub loses_batches: bool,
     pub is_quarantined: bool,
@@ -178,9 +180,10 @@ impl LeadingTerm {
             statuses.insert(id, status);
         }
 
-        // If this leader is cut off itself, the followers only echo its status.
+        // If this leader is cut off itself, the followers only echo its status. Until its first commit, which may wait
+        // for a large entry, they cannot know that they are current.
         let evidence = Undialable::from_reports(voters, &statuses)
-            .filter(|_| report.hears_quorum && !report.is_quarantined);
+            .filter(|_| report.hears_quorum && report.has_committed && !report.is_quarantined);
         self.while_undialable = count_while(evidence.is_some(), self.while_undialable);
 
         (self.while_undialable >= MAX_WHILE_UNDIALABLE).then_some(LeaderProblem {

@@ -125,6 +125,7 @@ fn report(cut_off: &[bool]) -> LeaderReport {
             .collect(),
         hears_quorum: !cut_off.is_empty(),
         is_starting: false,
+        has_committed: true,
         loses_batches: false,
         is_quarantined: false,
         is_removed: false,
@@ -332,6 +333,15 @@ fn a_quarantined_leader_does_not_blame_the_firewall_for_followers_that_echo_it()
         ..report(&[true, true])
     };
     assert_eq!(Server::new().beat(0, 300, &quarantined), []);
+}
+
+#[test]
+fn a_new_leader_does_not_blame_the_firewall_before_its_first_commit() {
+    let starting = LeaderReport {
+        has_committed: false,
+        ..report(&[true, true])
+    };
+    assert_eq!(Server::new().beat(0, 300, &starting), []);
 }
 
 #[test]

@@ -1,34 +1,34 @@
 //! The stream of appends to one follower.
 //!
-//! One request with entries is in flight at a time. Later proposals are batched into the next, and no request can
-//! overtake one that it depends on. An empty request, which only carries the commit index, does not block the next: it
-//! depends only on confirmed entries, so the two may arrive in any order.
+//! Appends are pipelined within a [window](super::window), and their replies are settled in the order of the requests.
+//!
+//! The transport and the follower try to keep that order. An append that overtakes its predecessor all the same gets a
+//! conflict, which says nothing about the follower's log. The stream then just ends, and openraft opens another after
+//! the last confirmed entry.
 //!
 //! openraft counts every success and conflict as contact, and extends the leader's lease from the time at which it made
 //! the request. So each of them must come from an RPC that was sent after that, never from what the leader knows.
 
 use super::matching::{Matching, likely_match};
-use super::{Peer, PeerCalls};
-use super::{PeerError, rpc_error};
-use crate::method;
-use crate::types::{LogId, Types};
+use super::window::{AppendWindow, WindowOpening};
+use super::{Peer, PeerCalls, PeerError, SentBatch, disowned, rpc_error};
+use crate::types::{LogId, Types, Vote};
 use crate::wire::{self, AppendReply};
+use crate::{config, method};
+use bytes::Bytes;
 use futures_util::stream::{FuturesOrdered, StreamExt, unfold};
 use futures_util::{FutureExt, Stream};
 use muster_model::Instant;
-use muster_model::simulation::takes_rare_turn;
+use muster_model::simulation::{if_planted, reached, takes_rare_turn};
 use muster_runtime::Runtime;
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::RPCError;
 use openraft::raft::{AppendEntriesRequest, AppendResult};
-use std::future::Future;
 use std::sync::MutexGuard;
 use std::time::Duration;
 
 /// Entries up to this size are included even if the follower may lack their predecessor.
 const MAX_PROBE_BYTES: usize = 16 << 10;
-/// Requests in flight to one follower, including empty ones.
-const MAX_IN_FLIGHT: usize = 4;
 
 /// How long a new commit index waits to be piggybacked on the next entries.
 const COMMIT_LINGER: Duration = Duration::from_millis(1);
@@ -50,22 +50,54 @@ pub(super) fn impossible_conflict<R: Runtime>() -> RPCError<Types<R>> {
     ))
 }
 
+/// What is needed to settle the reply to an append.
+struct SentAppend<R: Runtime> {
+    vote: Vote<R>,
+    prev: Option<LogId<R>>,
+    last: Option<LogId<R>>,
+    /// The entry to try after a conflict.
+    hint: Option<LogId<R>>,
+    /// Whether it was sent while the entries before it were in flight.
+    is_pipelined: bool,
+}
+
 impl<R: Runtime, P: PeerCalls> Peer<R, P> {
-    /// Sends the entries of one request, up to the batch size, and waits for the reply.
-    pub(super) fn append(
+    /// Encodes the entries of one request, up to the batch size.
+    fn prepare(
         &self,
-        append: AppendEntriesRequest<Types<R>>,
-    ) -> impl Future<Output = Appended<R>> + Send + use<R, P> {
+        mut append: AppendEntriesRequest<Types<R>>,
+        is_pipelined: bool,
+    ) -> Result<(SentAppend<R>, Bytes), RPCError<Types<R>>> {
         self.announce_commit_index(&append);
+        self.check_readable(&append)?;
 
-        let peer = self.clone();
-        async move {
-            peer.check_readable(&append)?;
-            let reversions = peer.shared.integrity.reversions_of(peer.id);
-            peer.matching().follow_reversions(reversions);
+        let reversions = self.shared.integrity.reversions_of(self.id);
+        self.matching().follow_reversions(reversions);
 
-            peer.exchange(append).await
+        let prev = append.prev_log_id;
+        let requested = wire::last_of::<R>(&append);
+        let shared = self.shared_entry(append.vote.leader_id.term);
+        let hint = likely_match(&append, shared);
+        let is_probe = !is_pipelined && prev != shared && !self.matching().holds(prev);
+
+        let layout = self.shared.format.layout();
+        let mut body = wire::append(self.id, &mut append, layout, self.batch.bytes());
+        if is_probe && body.len() > MAX_PROBE_BYTES {
+            append.entries.clear();
+            body = wire::empty_append(self.id, &append);
         }
+
+        let last = wire::last_of::<R>(&append);
+        assert!(last <= requested, "an append is only ever shortened");
+
+        let sent = SentAppend {
+            vote: append.vote,
+            prev,
+            last,
+            hint,
+            is_pipelined,
+        };
+        Ok((sent, body))
     }
 
     /// Fails if `append` is empty because the next entry is damaged here. openraft purges no entry that a stream is
@@ -84,41 +116,34 @@ impl<R: Runtime, P: PeerCalls> Peer<R, P> {
         Ok(())
     }
 
-    async fn exchange(&self, mut append: AppendEntriesRequest<Types<R>>) -> Appended<R> {
-        let prev = append.prev_log_id;
-        let requested = wire::last_of::<R>(&append);
-        let shared = self.shared_entry(append.vote.leader_id.term);
-        let hint = likely_match(&append, shared);
-        let is_probe = prev != shared && !self.matching().holds(prev);
+    /// The result of an append whose predecessors have all succeeded. `None` if it has overtaken one.
+    async fn settle(
+        &self,
+        append: &SentAppend<R>,
+        batch: SentBatch,
+    ) -> Result<Option<AppendResult<Types<R>>>, RPCError<Types<R>>> {
+        let mut reply: AppendReply<R> = self.settle_batch(batch)?;
 
-        let layout = self.shared.format.layout();
-        let mut body = wire::append(self.id, &mut append, layout, self.batch.bytes());
-        if is_probe && body.len() > MAX_PROBE_BYTES {
-            append.entries.clear();
-            body = wire::empty_append(self.id, &append);
+        let is_overtaking = append.is_pipelined && reply == AppendReply::Conflict;
+        if reached("overtaking-append", is_overtaking) {
+            if_planted!("counted-after-gap" => return Ok(Some(Ok(append.last))));
+            return Ok(None);
         }
 
-        let last = wire::last_of::<R>(&append);
-        assert!(last <= requested, "an append is only ever shortened");
-        drop(append);
-
-        let reply: AppendReply<R> = self
-            .send_batch(method::APPEND, body, Duration::ZERO)
-            .await?;
-        match reply {
-            AppendReply::Success => self.matching().accepted(last),
+        match &mut reply {
+            AppendReply::Success => self.matching().accepted(append.last),
             AppendReply::Conflict => {
-                let lost = self.matching().lost_with(prev);
+                let lost = self.matching().lost_with(append.prev);
                 if let Some(last) = lost {
                     self.report_loss(last).await?;
                 }
             }
-            AppendReply::PartialSuccess(_) | AppendReply::HigherVote(_) => {}
+            AppendReply::HigherVote(vote) => *vote = disowned::<R>(*vote, &append.vote),
+            AppendReply::PartialSuccess(_) => {}
         }
 
-        reply
-            .into_openraft(prev, last, hint)
-            .ok_or_else(impossible_conflict)
+        let result = reply.into_openraft(append.prev, append.last, append.hint);
+        result.map(Some).ok_or_else(impossible_conflict)
     }
 
     fn shared_entry(&self, term: u64) -> Option<LogId<R>> {
@@ -135,21 +160,19 @@ impl<R: Runtime, P: PeerCalls> Peer<R, P> {
     }
 }
 
-/// A request that has ended.
-struct FinishedAppend<R: Runtime> {
-    had_entries: bool,
-    result: Appended<R>,
-    /// Whether the follower holds all of it. Later requests depend on that.
-    is_complete: bool,
-}
+/// A request that has ended, or why it could not be sent.
+type FinishedAppend<R> = Result<(SentAppend<R>, SentBatch), RPCError<Types<R>>>;
 
 struct AppendStream<'s, R: Runtime, P, S> {
     peer: &'s Peer<R, P>,
     /// `None` once the input has ended or must not continue.
     input: Option<S>,
     in_flight: FuturesOrdered<BoxFuture<'static, FinishedAppend<R>>>,
-    /// Whether a request with entries is in flight.
-    is_sending_entries: bool,
+    window: AppendWindow,
+    /// The term of its requests.
+    term: u64,
+    /// When the last one was sent, by the clock of leases.
+    last_sent: Instant,
     /// An empty request that is sent only if no entries follow soon.
     lingering: Option<AppendEntriesRequest<Types<R>>>,
     /// Entries that arrive before this time count as following soon.
@@ -173,7 +196,9 @@ where
         peer,
         input: Some(input),
         in_flight: FuturesOrdered::new(),
-        is_sending_entries: false,
+        window: AppendWindow::default(),
+        term: 0,
+        last_sent: Instant::default(),
         lingering: None,
         linger_until: Instant::default(),
         busy_streak: 0,
@@ -193,13 +218,15 @@ where
 {
     async fn next(&mut self) -> Option<Appended<R>> {
         loop {
-            let has_room = !self.is_sending_entries && self.in_flight.len() < MAX_IN_FLIGHT;
+            let max_bytes = self.peer.batch.window_bytes();
+            let opening = self.window.opening(R::now(), max_bytes);
+            let has_room = opening == WindowOpening::Now;
             let linger_until = self.linger_until;
 
             tokio::select! {
                 biased;
                 Some(finished) = self.in_flight.next(), if !self.in_flight.is_empty() => {
-                    return Some(self.finish(finished));
+                    return self.finish(finished).await;
                 }
                 Some(request) = pull(self.input.as_mut()), if has_room => match request {
                     Some(request) => self.send_or_linger(request),
@@ -210,6 +237,7 @@ where
                     self.busy_streak = 0;
                     self.send(request);
                 }
+                Some(()) = spacing::<R>(opening) => {}
                 else => return None,
             }
         }
@@ -244,55 +272,97 @@ where
 
     fn send(&mut self, request: AppendEntriesRequest<Types<R>>) {
         assert!(
-            !self.is_sending_entries,
-            "a request could overtake the entries that it depends on"
-        );
-        assert!(
             self.lingering.is_none(),
             "a request overtakes the lingering one"
         );
-        assert!(self.in_flight.len() < MAX_IN_FLIGHT);
+        self.term = request.vote.leader_id.term;
+        if_planted!("lease-from-later-append" => self.last_sent = R::boot_time());
 
-        let had_entries = !request.entries.is_empty();
-        let last = wire::last_of::<R>(&request);
-
-        let peer = self.peer.clone();
-        let term = request.vote.leader_id.term;
-
-        let finished = self.peer.append(request).map(move |result| {
-            match &result {
-                Ok(Ok(_)) => peer.note_outcome(term, Ok(())),
-                Ok(Err(_)) => {}
-                Err(error) => peer.note_outcome(term, Err(error)),
+        let requested = wire::last_of::<R>(&request);
+        let is_pipelined = reached("pipelined-append", self.window.has_entries());
+        let (append, body) = match self.peer.prepare(request, is_pipelined) {
+            Ok(prepared) => prepared,
+            Err(error) => {
+                self.input = None;
+                let failed = std::future::ready(Err(error));
+                self.in_flight.push_back(failed.boxed());
+                return;
             }
+        };
 
-            let is_complete = matches!(result, Ok(Ok(held)) if held == last);
-            FinishedAppend {
-                had_entries,
-                result,
-                is_complete,
-            }
-        });
+        // The next request would begin after the entries that were left out.
+        if append.last != requested {
+            self.input = None;
+        }
 
-        self.is_sending_entries = had_entries;
+        let ahead = self.window.bytes();
+        let has_entries = append.last != append.prev;
+        self.window.sent(R::now(), body.len(), has_entries);
+
+        let sending = self
+            .peer
+            .send_batch(method::APPEND, body, ahead, Duration::ZERO);
+        let finished = sending.map(move |batch| Ok((append, batch)));
         self.in_flight.push_back(finished.boxed());
     }
 
-    fn finish(&mut self, finished: FinishedAppend<R>) -> Appended<R> {
-        if finished.had_entries {
-            assert!(self.in_flight.is_empty(), "nothing is sent behind entries");
-            self.is_sending_entries = false;
-            self.linger_until = R::now() + COMMIT_LINGER;
+    async fn finish(&mut self, finished: FinishedAppend<R>) -> Option<Appended<R>> {
+        let (append, batch) = match finished {
+            Ok(finished) => finished,
+            Err(error) => return Some(self.fail(error)),
+        };
+
+        let now = R::now();
+        self.window.answered(now, batch.took);
+        if append.last != append.prev {
+            self.linger_until = now + COMMIT_LINGER;
         }
 
-        if !finished.is_complete {
-            self.input = None;
-            self.in_flight.clear();
-            self.lingering = None;
+        let result = match self.peer.settle(&append, batch).await.transpose()? {
+            Ok(result) => result,
+            Err(error) => return Some(self.fail(error)),
+        };
+        if result.is_ok() {
+            self.peer.note_outcome(self.term, Ok(()));
+            if_planted!("lease-from-later-append" => self.renew_lease_from_last_request());
         }
 
-        finished.result
+        // Later requests depend on all of this one.
+        if !matches!(result, Ok(held) if held == append.last) {
+            self.close();
+        }
+        Some(Ok(result))
     }
+
+    fn fail(&mut self, error: RPCError<Types<R>>) -> Appended<R> {
+        self.peer.note_outcome(self.term, Err(&error));
+        self.close();
+        Err(error)
+    }
+
+    /// Cancels the requests in flight, and sends no more.
+    fn close(&mut self) {
+        self.input = None;
+        self.in_flight.clear();
+        self.window = AppendWindow::default();
+        self.lingering = None;
+    }
+
+    /// A planted bug: a reply shows only that the follower was there after its own request was sent.
+    fn renew_lease_from_last_request(&self) {
+        let proof = &self.peer.shared.recent_proof;
+        let until = self.last_sent + config::READ_LEASE;
+        proof.keep(proof.ticket(), proof.announced(), until);
+    }
+}
+
+/// Waits until the window opens by itself. `None` at once if it does not.
+async fn spacing<R: Runtime>(opening: WindowOpening) -> Option<()> {
+    let WindowOpening::At(due) = opening else {
+        return None;
+    };
+    R::sleep_until(due).await;
+    Some(())
 }
 
 /// The next request: `None` without an input, `Some(None)` at its end.

@@ -12,6 +12,8 @@ const MIN_BYTES: usize = 128 << 10;
 const TARGET: Duration = Duration::from_secs(2);
 /// The factor by which one fast RPC may grow the batch.
 const MAX_GROWTH: usize = 4;
+/// With two batches in flight the link is never idle while one is confirmed.
+const WINDOW_BATCHES: usize = 2;
 /// An RPC's time besides the transfer: round trips and the follower's disk.
 const HANDLING: Duration = Duration::from_secs(10);
 
@@ -30,7 +32,12 @@ impl BatchSize {
         self.0.load(Ordering::Relaxed)
     }
 
-    /// Adapts to an RPC of `bytes` that succeeded after `took`.
+    /// No further batch is sent while this many bytes await a reply.
+    pub(super) fn window_bytes(&self) -> usize {
+        self.bytes() * WINDOW_BATCHES
+    }
+
+    /// Adapts to an RPC that succeeded after `took`. `bytes` includes those that were in flight before it.
     pub(super) fn succeeded(&self, bytes: usize, took: Duration) {
         // A small RPC says little about bandwidth.
         if bytes < self.bytes() / 2 {

@@ -9,7 +9,7 @@
 //! duplicates also go over the batch's connection, between its chunks.
 
 use super::append::{Appended, impossible_conflict};
-use super::{Peer, PeerCalls};
+use super::{Peer, PeerCalls, disowned};
 use crate::config::HEARTBEAT_TIMEOUT;
 use crate::method;
 use crate::types::{LogId, Types};
@@ -56,7 +56,10 @@ impl<R: Runtime, P: PeerCalls> Peer<R, P> {
 
             if let Ok(reply) = timeout::<R, _>(self.shared.heartbeat_interval, &mut first).await {
                 let prev = request.prev_log_id;
-                let reply = reply?;
+                let mut reply = reply?;
+                if let AppendReply::HigherVote(vote) = &mut reply {
+                    *vote = disowned::<R>(*vote, &request.vote);
+                }
 
                 let is_cut_off = self.shared.urgent.is_cut_off(self.id, self.addr);
                 self.shared.contacts.note_status(self.id, is_cut_off);
@@ -84,14 +87,14 @@ impl<R: Runtime, P: PeerCalls> Peer<R, P> {
 
     /// The last committed entry, if it is of `term`. Any other may come from a successor's log, and would make the
     /// follower commit entries that this log has lost.
-    fn committed_in(&self, term: u64) -> Option<LogId<R>> {
+    pub(super) fn committed_in(&self, term: u64) -> Option<LogId<R>> {
         let metrics = self.shared.metrics.get()?;
         let committed = metrics.borrow_watched().cluster_committed;
         committed.filter(|id| id.committed_leader_id().term == term)
     }
 
     /// Sends one heartbeat, and records its reply as contact.
-    fn send_heartbeat(
+    pub(super) fn send_heartbeat(
         &self,
         transport: &P,
         term: u64,
@@ -112,10 +115,14 @@ impl<R: Runtime, P: PeerCalls> Peer<R, P> {
     }
 
     fn send_duplicate(&self, transport: &P, term: u64, body: Bytes) {
-        // Duplicates from a leader that has stepped down would keep the followers from electing.
-        let leadership = *self.shared.leadership.borrow();
-        if leadership.is_us() && leadership.term == term {
+        if self.leads_in(term) {
             drop(R::spawn(self.send_heartbeat(transport, term, body)));
         }
+    }
+
+    /// Heartbeats from a leader that has stepped down would keep the followers from electing.
+    pub(super) fn leads_in(&self, term: u64) -> bool {
+        let leadership = *self.shared.leadership.borrow();
+        leadership.is_us() && leadership.term == term
     }
 }

@@ -116,26 +116,36 @@ impl<R: Runtime, P: PeerCalls> HistoryPeers<R, P> {
         }
     }
 
-    /// Returns `None` if the server is of an older release.
-    async fn call_wrapped(
+    /// Sends an RPC with its history through `send`. It is sent again without, if the server is of an older release.
+    async fn call_through<F: Future<Output = Result<Bytes, PeerError>>>(
         &self,
-        to: NodeId,
         known: SocketAddr,
+        method: Method,
         body: Bytes,
-        time_limit: Duration,
-    ) -> Option<Result<Bytes, PeerError>> {
-        let transport = &self.transport;
-        let response = transport
-            .call(to, known, method::IN_HISTORY, body, time_limit)
-            .await;
+        send: impl Fn(Method, Bytes) -> F,
+    ) -> Result<Bytes, PeerError> {
+        let mut response = None;
+        if let Some(history) = self.history_for(method)?
+            && !self.older().contains_key(&known)
+        {
+            // Boxed, so that the futures of a cluster without recoveries stay small.
+            let wrapped = wrap(&history, method, &body);
+            response = Some(Box::pin(send(method::IN_HISTORY, wrapped)).await);
+        }
 
-        if let Err(PeerError::Refused(text)) = &response
+        if let Some(Err(PeerError::Refused(text))) = &response
             && OLDER_RELEASE_REFUSALS.iter().any(|it| text.contains(it))
         {
             self.older().insert(known, R::now() + OLDER_RELEASE_TTL);
-            return None;
+            response = None;
         }
-        Some(response)
+
+        let response = match response {
+            Some(response) => response,
+            None => send(method, body).await,
+        };
+        self.learn_from(&response);
+        response
     }
 
     /// Lets a lost server learn of the recovery from the survivors' refusals, even where gossip does not reach it.
@@ -158,25 +168,21 @@ impl<R: Runtime, P: PeerCalls> PeerCalls for HistoryPeers<R, P> {
         body: Bytes,
         time_limit: Duration,
     ) -> Result<Bytes, PeerError> {
-        let mut response = None;
-        if let Some(history) = self.history_for(method)?
-            && !self.older().contains_key(&known)
-        {
-            // Boxed, so that the futures of a cluster without recoveries stay small.
-            let wrapped = wrap(&history, method, &body);
-            response = Box::pin(self.call_wrapped(to, known, wrapped, time_limit)).await;
-        }
+        let send = |method, body| self.transport.call(to, known, method, body, time_limit);
+        self.call_through(known, method, body, send).await
+    }
 
-        let response = match response {
-            Some(response) => response,
-            None => {
-                self.transport
-                    .call(to, known, method, body, time_limit)
-                    .await
-            }
-        };
-        self.learn_from(&response);
-        response
+    async fn call_in_order(
+        &self,
+        to: NodeId,
+        known: SocketAddr,
+        method: Method,
+        body: Bytes,
+        time_limit: Duration,
+    ) -> Result<Bytes, PeerError> {
+        let transport = &self.transport;
+        let send = |method, body| transport.call_in_order(to, known, method, body, time_limit);
+        self.call_through(known, method, body, send).await
     }
 
     fn urgent(&self) -> HistoryPeers<R, P> {

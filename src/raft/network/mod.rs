@@ -5,10 +5,13 @@ mod batch;
 mod heartbeat;
 mod history;
 mod matching;
+mod probe;
 mod rpc;
 mod snapshot;
+mod window;
 
 pub(crate) use history::{HistoryCall, HistoryPeers, HistorySource};
+pub(crate) use probe::LeadershipProbe;
 pub use rpc::{AddressBook, RpcPeers};
 
 use super::active_format::ActiveFormat;
@@ -74,6 +77,20 @@ pub trait PeerCalls: Clone + Send + Sync + 'static {
         time_limit: Duration,
     ) -> impl Future<Output = Result<Bytes, PeerError>> + Send;
 
+    /// [`call`](PeerCalls::call) for a pipeline: such RPCs should arrive in the order in which they were first polled.
+    /// Another order only costs time. Default: `call`.
+    #[doc(hidden)]
+    fn call_in_order(
+        &self,
+        to: NodeId,
+        known: SocketAddr,
+        method: Method,
+        body: Bytes,
+        time_limit: Duration,
+    ) -> impl Future<Output = Result<Bytes, PeerError>> + Send {
+        self.call(to, known, method, body, time_limit)
+    }
+
     /// A transport for heartbeats and votes, which never queue behind entries or snapshots. Default: the same
     /// transport.
     fn urgent(&self) -> Self {
@@ -121,14 +138,7 @@ impl<R: Runtime, P: PeerCalls> RaftNetworkFactory<Types<R>> for PeerNetwork<R, P
     type Network = Peer<R, P>;
 
     async fn new_client(&mut self, target: NodeId, server: &Server) -> Peer<R, P> {
-        Peer {
-            id: target,
-            addr: server.addr,
-            shared: self.0.clone(),
-            batch: Arc::default(),
-            matching: Arc::default(),
-            is_for_heartbeats: false,
-        }
+        Peer::new(self.0.clone(), target, server.addr)
     }
 
     async fn new_heartbeat_client(&mut self, target: NodeId, server: &Server) -> Peer<R, P> {
@@ -150,7 +160,26 @@ pub(super) struct Peer<R: Runtime, P> {
     is_for_heartbeats: bool,
 }
 
+/// An append or a snapshot chunk whose RPC has ended.
+struct SentBatch {
+    response: Result<Bytes, PeerError>,
+    /// Its bytes, and those that were in flight before it.
+    carried: usize,
+    took: Duration,
+}
+
 impl<R: Runtime, P: PeerCalls> Peer<R, P> {
+    fn new(shared: Arc<SharedByPeers<R, P>>, id: NodeId, addr: SocketAddr) -> Peer<R, P> {
+        Peer {
+            id,
+            addr,
+            shared,
+            batch: Arc::default(),
+            matching: Arc::default(),
+            is_for_heartbeats: false,
+        }
+    }
+
     /// Sends an RPC when the future is first polled, and decodes its reply.
     fn call<A: RaftMessage>(
         &self,
@@ -169,35 +198,45 @@ impl<R: Runtime, P: PeerCalls> Peer<R, P> {
         }
     }
 
-    /// Sends entries or a snapshot chunk, and adapts the batch size to the result.
-    async fn send_batch<A: RaftMessage>(
+    /// Sends entries or a snapshot chunk when the future is first polled, behind `ahead` bytes of earlier ones.
+    fn send_batch(
         &self,
         method: Method,
         body: Bytes,
+        ahead: usize,
         extra_time: Duration,
-    ) -> Result<A, RPCError<Types<R>>> {
-        let bytes = body.len();
-        let timeout = batch::timeout_for(bytes) + extra_time;
-        let sent = R::now();
+    ) -> impl Future<Output = SentBatch> + Send + use<R, P> {
+        let shared = self.shared.clone();
+        let (id, addr) = (self.id, self.addr);
+        let carried = ahead + body.len();
+        let timeout = batch::timeout_for(carried) + extra_time;
 
-        let in_transit = self.shared.contacts.send(bytes);
-        let response = self
-            .shared
-            .bulk
-            .call(self.id, self.addr, method, body, timeout)
-            .await;
-        drop(in_transit);
+        async move {
+            let sent = R::now();
+            let _in_transit = shared.contacts.send(body.len());
+            let calling = shared.bulk.call_in_order(id, addr, method, body, timeout);
 
+            SentBatch {
+                response: calling.await,
+                carried,
+                took: R::now().since(sent),
+            }
+        }
+    }
+
+    /// Decodes a batch's reply, and adapts the batch size to it. The caller stops at the first error: the batches behind
+    /// it share its fate, and must not count as further losses.
+    fn settle_batch<A: RaftMessage>(&self, batch: SentBatch) -> Result<A, RPCError<Types<R>>> {
         let contacts = &self.shared.contacts;
-        match &response {
+        match &batch.response {
             Err(PeerError::Silent(_)) => contacts.lost_batch(self.id, R::boot_time()),
             Err(PeerError::Unreachable(_)) => contacts.unsent_batch(self.id, R::boot_time()),
             Ok(_) | Err(PeerError::Refused(_)) => {}
         }
 
-        let reply = decode_reply(response);
+        let reply = decode_reply(batch.response);
         match &reply {
-            Ok(_) => self.batch.succeeded(bytes, R::now().since(sent)),
+            Ok(_) => self.batch.succeeded(batch.carried, batch.took),
             Err(_) => self.batch.failed(),
         }
         reply
@@ -243,6 +282,18 @@ impl<R: Runtime, P: PeerCalls> Peer<R, P> {
     }
 }
 
+/// The vote in a reply to a request with the vote `ours`, unless it is for a later campaign of this server.
+///
+/// A disk that went back has forgotten that campaign. openraft would adopt its vote as its own, and then lead in a term
+/// that is over.
+fn disowned<R: Runtime>(theirs: Vote<R>, ours: &Vote<R>) -> Vote<R> {
+    let (ours, claim) = (ours.leader_id, theirs.leader_id);
+    if claim.term > ours.term && claim.voted_for == ours.voted_for {
+        return Vote::<R>::new(claim.term, UNKNOWN_CANDIDATE);
+    }
+    theirs
+}
+
 fn decode_reply<R: Runtime, A: RaftMessage>(
     response: Result<Bytes, PeerError>,
 ) -> Result<A, RPCError<Types<R>>> {
@@ -266,7 +317,9 @@ impl<R: Runtime, P: PeerCalls> RaftNetworkV2<Types<R>> for Peer<R, P> {
         append: AppendEntriesRequest<Types<R>>,
         _option: RPCOption,
     ) -> append::Appended<R> {
-        self.append(append).await
+        let input = futures_util::stream::iter([append]);
+        let mut replies = pin!(append::stream(self, input));
+        replies.next().await.expect("a first append has a reply")
     }
 
     fn stream_append<'s, S>(&'s mut self, input: S, _option: RPCOption) -> Appending<'s, R>
@@ -293,14 +346,9 @@ impl<R: Runtime, P: PeerCalls> RaftNetworkV2<Types<R>> for Peer<R, P> {
             .call_urgently(method::VOTE, &request, config::VOTE_TIMEOUT)
             .await?;
 
-        // A disk that went back has forgotten a later campaign of this server. openraft would adopt that vote as its
-        // own without ending this campaign, and then lead in a term that is over.
-        let (ours, theirs) = (request.vote.leader_id, reply.vote.leader_id);
-        if theirs.term > ours.term && theirs.voted_for == ours.voted_for {
-            reply.vote = Vote::<R>::new(theirs.term, UNKNOWN_CANDIDATE);
-        }
+        reply.vote = disowned::<R>(reply.vote, &request.vote);
 
-        let term = ours.term;
+        let term = request.vote.leader_id.term;
         let mut shared = self
             .shared
             .shared_entries

@@ -59,12 +59,20 @@ impl<R: Runtime> PeerCalls for RpcPeers<R> {
     ) -> Result<Bytes, PeerError> {
         let addr = self.current_addr(to, known);
         let response = self.pool.call(addr, method, body, timeout).await;
+        response.map_err(peer_error)
+    }
 
-        response.map_err(|error| match error {
-            CallError::NotSent(_) => PeerError::Unreachable(error.to_string()),
-            CallError::Unknown(_) => PeerError::Silent(error.to_string()),
-            CallError::Refused(text) => PeerError::Refused(text),
-        })
+    async fn call_in_order(
+        &self,
+        to: NodeId,
+        known: SocketAddr,
+        method: Method,
+        body: Bytes,
+        timeout: Duration,
+    ) -> Result<Bytes, PeerError> {
+        let addr = self.current_addr(to, known);
+        let response = self.pool.call_in_order(addr, method, body, timeout).await;
+        response.map_err(peer_error)
     }
 
     fn connect(&self, id: NodeId, known: SocketAddr) {
@@ -81,5 +89,13 @@ impl<R: Runtime> PeerCalls for RpcPeers<R> {
 
     fn urgent(&self) -> RpcPeers<R> {
         RpcPeers::new(self.forwarding.clone(), self.address_book.clone())
+    }
+}
+
+fn peer_error(error: CallError) -> PeerError {
+    match error {
+        CallError::NotSent(_) => PeerError::Unreachable(error.to_string()),
+        CallError::Unknown(_) => PeerError::Silent(error.to_string()),
+        CallError::Refused(text) => PeerError::Refused(text),
     }
 }

@@ -2,10 +2,11 @@
 
 use super::cluster::{Cluster, SOON, put, tuning, value, write};
 use crate::{Consistency, DiskSpace, ProposeError, RaftRole, ReadError, Retry, method};
+use futures_util::future::join_all;
 use muster_model::simulation::switches;
 use muster_model::{Key, NodeId, Topic};
 use muster_runtime::tokio::{Tokio, virtual_time};
-use muster_runtime::{sleep, timeout};
+use muster_runtime::{Runtime, sleep, timeout};
 use std::time::Duration;
 
 #[test]
@@ -103,6 +104,91 @@ fn a_default_read_under_the_lease_asks_no_other_server() {
             cluster.network.count(method::APPEND) > before,
             "a consistent read asks a quorum"
         );
+    });
+}
+
+/// The longest time that a request takes, of twenty that begin 10 ms apart.
+async fn slowest<F: Future<Output = ()>>(request: impl Fn() -> F) -> Duration {
+    let timed = async |number: u32| {
+        sleep::<Tokio>(Duration::from_millis(10) * number).await;
+        let began = Tokio::now();
+        request().await;
+        Tokio::now().since(began)
+    };
+    join_all((0..20).map(timed))
+        .await
+        .into_iter()
+        .max()
+        .unwrap()
+}
+
+#[test]
+fn concurrent_writes_and_consistent_reads_take_one_round_trip() {
+    virtual_time::block_on(async {
+        let round_trip = Duration::from_millis(100);
+        let cluster = Cluster::of(3).await;
+        let raft = cluster.raft(cluster.leader().await);
+        cluster.settle().await;
+        cluster.network.set_round_trip(round_trip);
+
+        let write = async || drop(raft.propose(put("a", "1")).await.unwrap());
+        let read = async || drop(raft.read_view(Consistency::Consistent).await.unwrap());
+
+        // Both have to measure the new round trip.
+        sleep::<Tokio>(Duration::from_secs(4)).await;
+        write().await;
+        read().await;
+
+        for took in [slowest(write).await, slowest(read).await] {
+            assert!(took >= round_trip && took < round_trip * 5 / 4, "{took:?}");
+        }
+    });
+}
+
+#[test]
+fn a_consistent_read_fails_without_a_quorum_although_the_lease_holds() {
+    virtual_time::block_on(async {
+        let cluster = Cluster::of(5).await;
+        let leader = cluster.leader().await;
+        let raft = cluster.raft(leader);
+        cluster.settle().await;
+
+        cluster.network.split(&[leader, cluster.follower().await]);
+        assert!(raft.read_view(Consistency::Default).await.is_ok());
+        let read = raft.read_view(Consistency::Consistent).await;
+        assert_eq!(read.unwrap_err(), ReadError::Unsettled);
+    });
+}
+
+#[test]
+fn consistent_reads_do_not_flood_a_slow_follower() {
+    virtual_time::block_on(async {
+        let cluster = Cluster::of(3).await;
+        let raft = cluster.raft(cluster.leader().await);
+        cluster.settle().await;
+        cluster.network.mute(cluster.follower().await);
+
+        let before = cluster.network.count(method::APPEND);
+        for _ in 0..200 {
+            raft.read_view(Consistency::Consistent).await.unwrap();
+        }
+        let heartbeats = cluster.network.count(method::APPEND) - before;
+        assert!((200..250).contains(&heartbeats), "{heartbeats}");
+    });
+}
+
+#[test]
+fn batched_proposals_keep_their_order() {
+    virtual_time::block_on(async {
+        let cluster = Cluster::of(3).await;
+        let raft = cluster.raft(cluster.leader().await);
+        cluster.settle().await;
+
+        let proposals = (0..20).map(|number| raft.propose(put("a", &number.to_string())));
+        let outcomes = join_all(proposals).await;
+        let indexes = outcomes.into_iter().map(|outcome| outcome.unwrap().0);
+        assert!(indexes.is_sorted());
+        assert_eq!(value(raft, "a").as_deref(), Some("19"));
     });
 }
 

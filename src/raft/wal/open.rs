@@ -6,7 +6,7 @@ use super::format::{HEADER, NEXT_NOTE, RECORDS, SegmentSeal, file_name, number_o
 use super::recover::LogDamage;
 use super::recover::{LogScan, Recovered};
 use super::shared::{DIR, LogState, Segment, SharedLog, path};
-use super::spare::{IN_THE_MAKING, SPARES, make, tidy_until_closed};
+use super::spare::{IN_THE_MAKING, SPARES, SegmentSpace, make, tidy_until_closed};
 use super::write::Wal;
 use crate::replaced_files::{self, ReplacedLog};
 use muster_model::simulation::{bound, if_planted, is_planted, reached};
@@ -70,7 +70,8 @@ impl<R: Runtime, D: Disk> Wal<R, D> {
                     number: 1,
                     secret: R::random(),
                 };
-                let made = make(&disk, seal, options.segment_bytes.max(minimum), None).await;
+                let size = options.segment_bytes.max(minimum);
+                let made = make(&disk, seal, size, SegmentSpace::Allocated, None).await;
                 (
                     Arc::new(made.map_err(disk_error("making its first segment"))?),
                     RECORDS,

@@ -24,13 +24,46 @@ pub(super) const SPARES: usize = 2;
 
 pub(super) const FULL_DISK_BACKOFF: Duration = Duration::from_millis(500);
 
+/// A segment with this many records was filled by small writes.
+const MANY_RECORDS: u64 = 4_096;
+const ZEROS_BYTES: usize = 256 << 10;
+
+/// How a new segment gets its space.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum SegmentSpace {
+    Allocated,
+    /// Also written, so that no later `fsync` has to record that blocks are in use. That writes the segment twice, which
+    /// pays only where it takes many `fsync` calls to fill one.
+    Zeroed,
+}
+
+/// Tells small writes from large ones by the records between two spares.
+struct RecordCount {
+    at_last_spare: u64,
+}
+
+impl RecordCount {
+    fn next_spare(&mut self, written: u64) -> SegmentSpace {
+        let records = written - std::mem::replace(&mut self.at_last_spare, written);
+        if records >= MANY_RECORDS {
+            SegmentSpace::Zeroed
+        } else {
+            SegmentSpace::Allocated
+        }
+    }
+}
+
 /// Creates spares and frees segments, until the log fails or closes.
 pub(super) async fn tidy_until_closed<R: Runtime, D: Disk>(
     shared: Arc<SharedLog<D>>,
     segment_bytes: u64,
 ) {
+    let mut records = RecordCount {
+        at_last_spare: shared.state().written,
+    };
+
     loop {
-        let outcome = tidy::<D, R>(&shared, segment_bytes).await;
+        let outcome = tidy::<D, R>(&shared, segment_bytes, &mut records).await;
         let is_full = matches!(&outcome, Err(e) if is_no_room(e));
         if is_full != shared.is_short.swap(is_full, Ordering::AcqRel) {
             match is_full {
@@ -62,7 +95,11 @@ pub(super) async fn tidy_until_closed<R: Runtime, D: Disk>(
     }
 }
 
-async fn tidy<D: Disk, R: Runtime>(shared: &SharedLog<D>, segment_bytes: u64) -> io::Result<()> {
+async fn tidy<D: Disk, R: Runtime>(
+    shared: &SharedLog<D>,
+    segment_bytes: u64,
+    records: &mut RecordCount,
+) -> io::Result<()> {
     let mut unneeded = {
         let mut state = shared.state();
         let durable = shared.durable.load(Ordering::Acquire);
@@ -105,7 +142,8 @@ async fn tidy<D: Disk, R: Runtime>(shared: &SharedLog<D>, segment_bytes: u64) ->
             number,
             secret: R::random(),
         };
-        let made = make(&shared.disk, seal, segment_bytes, old.take()).await;
+        let space = records.next_spare(shared.state().written);
+        let made = make(&shared.disk, seal, segment_bytes, space, old.take()).await;
         if made.is_err() {
             // Frees the partial file on a full disk. It may not exist, if even creating it failed.
             let _ = shared.disk.remove(&path(IN_THE_MAKING));
@@ -174,6 +212,7 @@ pub(super) async fn make<D: Disk>(
     disk: &D,
     seal: SegmentSeal,
     size: u64,
+    space: SegmentSpace,
     old: Option<u64>,
 ) -> io::Result<Segment<D::File>> {
     let beside = path(IN_THE_MAKING);
@@ -188,10 +227,58 @@ pub(super) async fn make<D: Disk>(
     };
     let size = size.max(file.size()?);
     file.allocate(size)?;
+    if space == SegmentSpace::Zeroed && old.is_none() {
+        write_zeros(&file, size)?;
+    }
     file.write_at(0, &seal.front(size))?;
     file.sync().await?;
     disk.rename(&beside, &path(&file_name(seal.number)))?;
     if_planted!("unsynced-rename" => return Ok(Segment { seal, file, size }));
     disk.sync_dir(DIR).await?;
     Ok(Segment { seal, file, size })
+}
+
+fn write_zeros(file: &impl DiskFile, size: u64) -> io::Result<()> {
+    let zeros = vec![0; ZEROS_BYTES];
+    for offset in (0..size).step_by(ZEROS_BYTES) {
+        let length = (size - offset).min(ZEROS_BYTES as u64);
+        file.write_at(offset, &zeros[..length as usize])?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{RecordCount, SegmentSeal, SegmentSpace, file_name, make, path};
+    use crate::tests::folder::TestDirectory;
+    use muster_runtime::tokio::Tokio;
+    use muster_runtime::{Disk, Runtime};
+
+    #[test]
+    fn only_small_writes_get_zeroed_segments() {
+        let mut records = RecordCount {
+            at_last_spare: 50_000,
+        };
+        let spaces = [50_000, 70_000, 70_040].map(|written| records.next_spare(written));
+
+        use SegmentSpace::{Allocated, Zeroed};
+        assert_eq!(spaces, [Allocated, Zeroed, Allocated]);
+    }
+
+    #[test]
+    fn a_zeroed_segment_has_the_bytes_of_an_allocated_one() {
+        let seal = SegmentSeal {
+            number: 1,
+            secret: 7,
+        };
+        let content = |space| {
+            let folder = TestDirectory::new();
+            let disk = folder.disk();
+            disk.create_dir(super::DIR).unwrap();
+            Tokio::block_on(make(&disk, seal, 600_000, space, None)).unwrap();
+            disk.read(&path(&file_name(1))).unwrap()
+        };
+
+        assert!(content(SegmentSpace::Zeroed) == content(SegmentSpace::Allocated));
+    }
 }

@@ -25,6 +25,8 @@ pub use hostile::{
     connections_of_an_address_are_bounded, expired_work_is_dropped_without_being_told,
     garbage_closes_its_connection_and_no_other,
 };
+#[doc(hidden)]
+pub use progress::ordered_calls_are_not_overtaken;
 pub use progress::{
     a_living_peer_gets_overtime, a_request_on_its_way_is_answered_with_signs_of_life,
     a_server_tells_when_it_is_cut_off, a_short_silence_fails_only_calls_that_can_go_elsewhere,
@@ -75,6 +77,7 @@ pub async fn every_law<R: Runtime>(host: IpAddr) {
     connections_of_an_address_are_bounded::<R>(host).await;
     expired_work_is_dropped_without_being_told::<R>(host).await;
     a_small_call_passes_large_ones::<R>(host).await;
+    ordered_calls_are_not_overtaken::<R>(host).await;
     a_request_on_its_way_is_answered_with_signs_of_life::<R>(host).await;
     a_living_peer_gets_overtime::<R>(host).await;
     a_short_silence_fails_only_calls_that_can_go_elsewhere::<R>(host).await;
@@ -91,6 +94,8 @@ const REFUSE: Method = Method(2);
 const GATED: Method = Method(3);
 /// Replies with as many zeros as the body has bytes, times 1024.
 const SWELL: Method = Method(4);
+/// Replies with the number of calls that have begun before it, and the size of its body.
+const TURN: Method = Method(5);
 
 /// A handler whose every step a test can observe.
 #[derive(Clone, Default)]
@@ -170,6 +175,7 @@ impl Handler for Watched {
                 Ok(body)
             }
             SWELL => Ok(vec![0; body.len() << 10].into()),
+            TURN => Ok(format!("{}: {}", self.counts().begun - 1, body.len()).into()),
             REFUSE => Err(String::from_utf8_lossy(&body).into_owned()),
             Method(unknown) => Err(format!("no method {unknown}")),
         }

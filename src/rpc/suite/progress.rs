@@ -1,7 +1,7 @@
 //! Peers that are slow, leaderless or shutting down.
 
 use super::{
-    ECHO, Frame, FrameKind, FrameStream, GATED, LONG, SWELL, Server, hello, met, pool, soon,
+    ECHO, Frame, FrameKind, FrameStream, GATED, LONG, SWELL, Server, TURN, hello, met, pool, soon,
     spawn_call,
 };
 use crate::{CallError, CallTimeout, Cause, RpcLimits, ServerStatus};
@@ -30,6 +30,24 @@ pub async fn a_small_call_passes_large_ones<R: Runtime>(host: IpAddr) {
             .map(|body| body.len()),
         Ok(5_000 << 10)
     );
+}
+
+/// Ordered calls of any size are started in order, and arrive whole.
+#[doc(hidden)]
+pub async fn ordered_calls_are_not_overtaken<R: Runtime>(host: IpAddr) {
+    let server = Server::<R>::start(host, RpcLimits::default()).await;
+    let pool = pool::<R>(RpcLimits::default());
+
+    let sizes = [100, 1_000_000, 2, 5_000, 5_000, 40_000, 100];
+    let calls = sizes.map(|size| {
+        let body = Bytes::from(vec![7; size]);
+        pool.call_in_order(server.addr, TURN, body, LONG)
+    });
+    let replies = futures_util::future::join_all(calls).await;
+
+    for (turn, (reply, size)) in replies.into_iter().zip(sizes).enumerate() {
+        assert_eq!(reply, Ok(format!("{turn}: {size}").into()));
+    }
 }
 
 /// A server sends keepalives while a request is still arriving, which is all that an older client relies on.

@@ -84,6 +84,10 @@ pub const ALL: &[Planted] = &[
     planted("wall-clock-lease", "chaos", &["K2-real-time-order"], 500)
         .only(&[Clock, Protocol])
         .about("leases use the wall clock, so a backward step extends a deposed leader's lease"),
+    planted("lease-from-later-append", "mixed-timers", &["K2-real-time-order", "K1-linearizable"], 200)
+        .about("the reply to an append renews the lease from the send time of the newest one in flight"),
+    planted("counted-after-gap", "chaos", &["R6-durable-quorum", "R9-acknowledged-is-committed", "R18-no-false-alarm"], 100)
+        .about("an append that has overtaken its predecessor counts as acknowledged, although the follower has rejected it"),
     planted("unsynced-vote", "chaos", &["F6-vote-is-durable"], 20).about("a vote is granted before it is synced"),
     planted("vote-in-two-writes", "chaos", &["F6-vote-is-durable"], 20).about("the term is written first and the candidate afterwards"),
     planted("snapshot-without-lock-delays", "locks", &["R11-snapshot-is-the-log"], 50)

@@ -98,8 +98,11 @@ impl<R: Runtime> TermDuties<'_, R> {
     /// just elected may not hear its quorum yet, or may not have seen every server in gossip.
     pub(super) async fn raise_format_first(&self, term: &LeaderTerm<'_, R>) {
         let deadline = R::now() + FIRST_RAISE_TIMEOUT;
+        let mut is_rejected = takes_rare_turn("rejected-raise", 1);
         loop {
-            self.raise_format().await;
+            if !std::mem::take(&mut is_rejected) {
+                self.raise_format().await;
+            }
             if_planted!("single-first-raise" => return);
 
             let is_pending =

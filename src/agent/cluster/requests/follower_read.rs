@@ -1,13 +1,14 @@
 //! Linearizable reads from a follower's own state (Ongaro's dissertation, section 6.4).
 //!
 //! The follower asks the leader for a *read index*, and answers once it has applied that entry. Reads that arrive
-//! during one request share the next. Whenever that fails, they are forwarded to the leader.
+//! after one request share the next. Whenever that fails, they are forwarded to the leader.
 
 use super::{AttemptEnd, Repeat, RouteTarget, Router};
 use crate::wire::{AclEnforcement, AgentRequest, AgentResponse, ReadIndexRequest, Refusal, Relay};
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use muster_model::simulation::{if_planted, reached};
-use muster_model::{FormatLevel, Index, Requester};
-use muster_raft::{Consistency, Raft};
+use muster_model::{FormatLevel, Index, Instant, Requester};
+use muster_raft::{Consistency, Raft, RoundPacer};
 use muster_runtime::{Runtime, timeout};
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -41,6 +42,28 @@ impl ReadIndexQueue {
     }
 }
 
+/// A request for a read index that has ended.
+struct FollowerRound {
+    readers: Vec<oneshot::Sender<()>>,
+    /// The read index, and how long the leader took to send it.
+    granted: Option<(Index, Duration)>,
+    is_applied: bool,
+}
+
+/// Moves the reads that wait into `readers`, no earlier than `due`. Returns whether the queue is still open.
+async fn gather<R: Runtime>(
+    queue: &mut mpsc::Receiver<oneshot::Sender<()>>,
+    readers: &mut Vec<oneshot::Sender<()>>,
+    due: Option<Instant>,
+) -> bool {
+    match due {
+        None => std::future::pending().await,
+        Some(due) if R::now() < due => R::sleep_until(due).await,
+        Some(_) => {}
+    }
+    queue.recv_many(readers, MAX_QUEUED).await > 0
+}
+
 impl<R: Runtime> Router<R> {
     /// Whether this server is a follower that may try to answer linearizable reads.
     pub(super) fn reads_as_follower(&self, raft: &Raft<R>) -> bool {
@@ -58,31 +81,66 @@ impl<R: Runtime> Router<R> {
         self.read_index_queues[consistency as usize].join().await
     }
 
-    /// Requests read indexes for waiting reads, one at a time.
+    /// Requests read indexes for waiting reads.
     pub(crate) async fn serve_follower_reads(&self, raft: &Raft<R>, consistency: Consistency) {
-        let (mut queue, mut readers, mut last_index) = (
-            self.read_index_queues[consistency as usize].open(),
-            Vec::new(),
-            0,
-        );
-        while queue.recv_many(&mut readers, MAX_QUEUED).await > 0 {
-            // A follower that has not even reached the last read index would only delay these reads.
-            if raft.view().log >= last_index
-                && let Some(index) = self.request_read_index(raft, consistency).await
-            {
-                last_index = index;
-                if_planted!("early-follower-read" => last_index = 0);
-                if_planted!("shared-read-index" => readers.extend(std::iter::from_fn(|| queue.try_recv().ok())));
-                let is_applied = matches!(
-                    timeout::<R, _>(CATCH_UP, raft.applied(last_index)).await,
-                    Ok(Ok(()))
-                );
-                reached("lagging-follower-read", !is_applied);
-                if reached("follower-read", is_applied) {
-                    readers.drain(..).for_each(|reader| _ = reader.send(()));
+        let mut queue = self.read_index_queues[consistency as usize].open();
+        let mut readers = Vec::new();
+        let mut rounds = FuturesUnordered::new();
+        let mut pacer = RoundPacer::default();
+        let mut last_index = 0;
+
+        loop {
+            tokio::select! {
+                biased;
+                Some(round) = rounds.next() => {
+                    let FollowerRound { mut readers, granted, is_applied } = round;
+                    pacer.ended(granted.map(|(_, took)| took));
+                    last_index = granted.map_or(last_index, |(index, _)| index);
+                    if_planted!("early-follower-read" => last_index = 0);
+
+                    if reached("follower-read", is_applied) {
+                        if_planted!("shared-read-index" => readers.extend(std::iter::from_fn(|| queue.try_recv().ok())));
+                        readers.into_iter().for_each(|reader| _ = reader.send(()));
+                    }
+                }
+                is_open = gather::<R>(&mut queue, &mut readers, pacer.next_due()) => {
+                    if !is_open {
+                        return;
+                    }
+
+                    // A follower that has not even reached the last read index would only delay these reads.
+                    let readers = std::mem::take(&mut readers);
+                    if raft.view().log >= last_index {
+                        pacer.began(R::now());
+                        rounds.push(self.follower_round(raft, consistency, readers));
+                    }
                 }
             }
-            readers.clear();
+        }
+    }
+
+    async fn follower_round(
+        &self,
+        raft: &Raft<R>,
+        consistency: Consistency,
+        readers: Vec<oneshot::Sender<()>>,
+    ) -> FollowerRound {
+        let began = R::now();
+        let index = self.request_read_index(raft, consistency).await;
+        let granted = index.map(|index| (index, R::now().since(began)));
+
+        let mut is_applied = false;
+        if let Some(mut index) = index {
+            if_planted!("early-follower-read" => index = 0);
+            let applying = timeout::<R, _>(CATCH_UP, raft.applied(index));
+            is_applied = matches!(applying.await, Ok(Ok(())));
+            reached("lagging-follower-read", !is_applied);
+        }
+
+        FollowerRound {
+            readers,
+            granted,
+            is_applied,
         }
     }
 

@@ -126,14 +126,7 @@ impl Bench {
             shared_entries: Mutex::default(),
             format: Default::default(),
         });
-        let peer = Peer {
-            id: NodeId::from(2),
-            addr,
-            shared,
-            batch: Arc::default(),
-            matching: Arc::default(),
-            is_for_heartbeats: false,
-        };
+        let peer = Peer::new(shared, NodeId::from(2), addr);
         Bench {
             follower,
             peer,
@@ -165,7 +158,7 @@ fn matched(reply: Poll<Option<Appended<Tokio>>>) -> u64 {
 }
 
 #[test]
-fn entries_wait_for_the_reply_to_those_before_them() {
+fn the_first_entries_of_a_stream_go_alone() {
     let bench = Bench::new();
     let mut replies = bench.send(vec![request(0, 2), request(2, 1)]);
     assert!(poll(&mut replies).is_pending());
@@ -176,6 +169,83 @@ fn entries_wait_for_the_reply_to_those_before_them() {
     assert_eq!(bench.follower.asked(), 1);
     bench.follower.answer(0, AppendReply::Success);
     assert_eq!(matched(poll(&mut replies)), 3);
+}
+
+/// A stream whose first append has succeeded, with three more in flight. They end at the entries 3, 4 and 5.
+fn pipeline(bench: &Bench) -> Pin<Box<dyn Stream<Item = Appended<Tokio>> + Send + '_>> {
+    muster_model::simulation::switches(|run| run.rare.insert("pipelined-append"));
+    let mut replies = bench.send((1..5).map(|prev| request(prev, 1)).collect());
+    assert!(poll(&mut replies).is_pending());
+    bench.follower.answer(0, AppendReply::Success);
+    assert_eq!(matched(poll(&mut replies)), 2);
+
+    assert!(poll(&mut replies).is_pending());
+    assert_eq!(bench.follower.asked(), 3);
+    replies
+}
+
+/// openraft dates the lease from the first request that ends at the entry which a reply names.
+#[test]
+fn each_pipelined_reply_confirms_only_its_own_request() {
+    let bench = Bench::new();
+    let mut replies = pipeline(&bench);
+
+    bench.follower.answer(2, AppendReply::Success);
+    assert!(poll(&mut replies).is_pending());
+    bench.follower.answer(0, AppendReply::Success);
+    assert_eq!(matched(poll(&mut replies)), 3);
+    assert!(poll(&mut replies).is_pending());
+
+    bench.follower.answer(0, AppendReply::Success);
+    assert_eq!(matched(poll(&mut replies)), 4);
+    assert_eq!(matched(poll(&mut replies)), 5);
+}
+
+#[test]
+fn the_conflict_of_an_overtaking_append_is_neither_counted_nor_a_lost_log() {
+    let bench = Bench::new();
+    let mut replies = pipeline(&bench);
+
+    bench.follower.answer(1, AppendReply::Conflict);
+    bench.follower.answer(0, AppendReply::Success);
+    assert_eq!(matched(poll(&mut replies)), 3);
+
+    assert!(matches!(poll(&mut replies), Poll::Ready(None)));
+    assert!(!bench.peer.matching().holds(Some(id(4))));
+    assert_eq!(bench.peer.shared.integrity.reversions_of(bench.peer.id), 0);
+}
+
+#[test]
+fn a_broken_connection_is_one_lost_batch_however_many_were_in_flight() {
+    let bench = Bench::new();
+    let contacts = &bench.peer.shared.contacts;
+    let mut replies = pipeline(&bench);
+
+    let later = Tokio::boot_time() + Duration::from_secs(3_600);
+    contacts.answered(1, bench.peer.id, later, later);
+    bench.follower.lose();
+    assert!(matches!(poll(&mut replies), Poll::Ready(Some(Err(_)))));
+    assert!(matches!(poll(&mut replies), Poll::Ready(None)));
+
+    let voters = muster_model::VoterSets::uniform([1, 2].map(NodeId::from).into());
+    assert!(!contacts.of(1, later).cannot_replicate(&voters));
+    assert_eq!(contacts.bytes_in_transit(), 0);
+}
+
+#[test]
+fn a_later_vote_for_this_server_is_not_taken_for_its_own() {
+    let bench = Bench::new();
+    let mut replies = bench.send(vec![request(0, 1)]);
+    assert!(poll(&mut replies).is_pending());
+
+    let forgotten = Vote::<Tokio>::new_committed(5, NodeId::from(1));
+    bench.follower.answer(0, AppendReply::HigherVote(forgotten));
+    let reply = poll(&mut replies);
+    let Poll::Ready(Some(Ok(Err(AppendError::HigherVote(vote))))) = reply else {
+        panic!("{reply:?}")
+    };
+    assert_eq!(vote.leader_id.term, 5);
+    assert_ne!(vote.leader_id.voted_for, NodeId::from(1));
 }
 
 #[test]
