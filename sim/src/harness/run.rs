@@ -238,9 +238,11 @@ where
         }));
         // Taken only now, because tasks that were ready when the scenario ended still ran.
         let (footprint, nodes) = world::with(|w| (footprint(w), w.nodes()));
-        clear(runtime, nodes);
+        let cleared = clear(runtime, nodes);
         drop(world::end());
-        let value = value.map_err(|payload| caught_panic(&*payload));
+        let value = value
+            .and_then(|value| cleared.map(|()| value))
+            .map_err(|payload| caught_panic(&*payload));
         FinishedRun { value, footprint }
     });
     drop(PANIC.take());
@@ -269,15 +271,26 @@ pub(crate) fn evaluated_queries() -> Vec<Query> {
 
 /// Drops the remaining tasks. Tasks that wait for each other form reference cycles and would leak megabytes per run.
 /// The world stays, because their destructors still use its disks and sockets.
-fn clear(runtime: Runtime, nodes: Vec<NodeId>) {
+///
+/// After a panic, other tasks that were ready may meet the same bug. The result is the first of those panics.
+fn clear(runtime: Runtime, nodes: Vec<NodeId>) -> std::thread::Result<()> {
     world::with(|w| w.trace = Trace::new(None));
-    runtime.block_on(async move {
-        nodes
-            .into_iter()
-            .for_each(|node| Handle::current().kill(node));
+    let kill_all = || async {
+        for node in &nodes {
+            Handle::current().kill(*node);
+        }
         // Each task is dropped when it is next scheduled.
         madsim::time::sleep(Duration::from_millis(1)).await;
-    });
+    };
+
+    let mut cleared = Ok(());
+    for _ in 0..=nodes.len() {
+        match catch_unwind(AssertUnwindSafe(|| runtime.block_on(kill_all()))) {
+            Ok(()) => break,
+            Err(panic) => cleared = cleared.and(Err(panic)),
+        }
+    }
+    cleared
 }
 
 fn footprint(world: &World) -> Footprint {

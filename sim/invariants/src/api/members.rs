@@ -7,6 +7,8 @@ use crate::state_model::{StateModel, Versioned};
 use muster_checker::Nanos;
 use muster_state::autopilot::AutopilotSettings;
 use muster_state::checks::SERF_HEALTH;
+use sim_plan::outsiders::WANDERER;
+use sim_record::fault::Encounter;
 use sim_record::judgements::{judged, judges};
 use sim_record::observation::VoterChange;
 use sim_record::{Fault, HostId, InjectedFault, PlanSyntax, Violation};
@@ -62,14 +64,21 @@ pub(super) fn violations(run: &ApiRun) -> Vec<Violation> {
     found
 }
 
-/// Whether the leader may take `host` for gone: it has lately had no path, was removed, or came from an archive.
+/// Whether the leader may take `host` for gone: it has lately had no path, was removed, was sent to another cluster, or
+/// came from an archive.
 fn may_fail(run: &ApiRun, host: HostId, at: Nanos) -> bool {
     let lately = at.saturating_sub(REJOINING)..at;
     let removes_it = |it: &InjectedFault| {
         it.fault.removes_voter() && it.hosts.contains(&host) && it.disturbs(lately.start, at)
     };
 
+    let moves_it = |it: &InjectedFault| {
+        let is_join = matches!(it.fault, Fault::Meet(_, Encounter::ClientJoin));
+        host == WANDERER && is_join && (lately.start..=at).contains(&it.from)
+    };
+
     run.availability.may_seem_dead(host, at)
+        || run.faults.iter().any(moves_it)
         || run.faults.iter().any(removes_it)
         || run.was_restored(lately)
 }

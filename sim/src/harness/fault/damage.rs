@@ -50,6 +50,8 @@ struct LogRecord {
     sequence: u64,
     /// The last sequence that it marks as durable.
     confirms: u64,
+    /// The first index that it does not mark as committed.
+    committed: Index,
     entry: Option<Position>,
 }
 
@@ -323,11 +325,16 @@ fn place_in_log(w: &World, host: HostId, flaw: Flaw, rng: &mut Prng) -> Option<P
 
     // A torn tail is cut off as a whole.
     let lost = first_hit..=if is_in_tail { last.sequence } else { last_hit };
-    let indexes: BTreeSet<Index> = records
-        .iter()
-        .filter(|record| lost.contains(&record.sequence))
-        .filter_map(|record| Some(record.entry?.1))
-        .collect();
+    let in_gap = || records.iter().filter(|it| lost.contains(&it.sequence));
+    let mut indexes: BTreeSet<Index> = in_gap().filter_map(|it| Some(it.entry?.1)).collect();
+
+    // A gap of several kinds of records may have held a truncation, so the uncommitted entries before it are in doubt.
+    if !is_in_tail && first_hit < last_hit && in_gap().any(|it| it.entry.is_none()) {
+        let before = || records.iter().filter(|it| it.sequence < first_hit);
+        let committed = before().map(|it| it.committed).max().unwrap_or(0);
+        let entries = before().filter_map(|it| Some(it.entry?.1));
+        indexes.extend(entries.filter(|index| *index >= committed));
+    }
 
     Some(Place {
         path: chosen.path.clone(),
@@ -378,6 +385,7 @@ fn log_records(w: &World, host: HostId) -> Vec<LogRecord> {
                 bytes: offset..end,
                 sequence: header.sequence,
                 confirms: header.durable,
+                committed: header.committed,
                 entry: (header.kind == RecordKind::Entry).then_some((header.term, header.index)),
             });
             offset = end;

@@ -192,7 +192,8 @@ async fn restore_archive(cluster: &Core, leader: CoreServer) {
     ));
 
     let archived = Vec::from_iter(leader.raft.view().state.archived().flatten());
-    let restore = u128::from(now());
+    let saved_at = now();
+    let restore = u128::from(saved_at);
     let steps = [
         RestoreCommand::Begin {
             restore,
@@ -214,6 +215,7 @@ async fn restore_archive(cluster: &Core, leader: CoreServer) {
         }
     });
     let _ = restoring.await;
+    ledger::with(|ledger| ledger.restores.push(saved_at..now()));
 }
 
 /// Salvages the servers that do not replicate from `leader`, and starts them with new disks.
@@ -326,11 +328,12 @@ async fn check_writes(cluster: &Core, plan: &Plan) {
     let undone = forced::undone();
     ledger::with(|ledger| {
         let is_lost = |(key, time): &(&Key, &std::ops::Range<u64>)| {
+            let overlaps = |it: &std::ops::Range<u64>| it.start <= time.end && time.start <= it.end;
+
             // No server can know of a write that every disk has forgotten.
-            let is_undone = undone
-                .iter()
-                .any(|it| it.start <= time.end && time.start <= it.end);
-            let applies = time.end < judged_at && (!is_undone || ledger.overwritten.contains(*key));
+            let is_undone = undone.iter().any(overlaps) && !ledger.overwritten.contains(*key);
+            let is_discarded = ledger.restores.iter().any(overlaps);
+            let applies = time.end < judged_at && !is_undone && !is_discarded;
             judges(KEPT, applies) && !found.contains(*key) && !ledger.salvaged.contains(*key)
         };
 

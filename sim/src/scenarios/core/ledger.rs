@@ -33,6 +33,8 @@ pub(super) struct Ledger {
     pub overwritten: BTreeSet<Key>,
     /// Keys that an operator has salvaged before wiping a server.
     pub salvaged: BTreeSet<Key>,
+    /// The times from an operator's archive to the end of its restore, which discards the writes in between.
+    pub restores: Vec<Range<u64>>,
     pub incidents: Vec<(u64, HostId, IncidentKind)>,
     /// The marks that each server has had on its present disk.
     marks: BTreeMap<(HostId, u32, Key), Box<[u8]>>,
