@@ -89,6 +89,29 @@ fn what_is_sorted_by_distance_was_not_told_by_a_stream() {
 }
 
 #[test]
+fn a_stream_marks_the_events_that_have_the_agents_own_check_results() {
+    serve(settings(), async |served| {
+        served.put("/v1/catalog/register", WEB).await;
+        let first_event = async || {
+            let mut client = served.connect().await;
+            let request = b"GET /v1/health/service/web?stream HTTP/1.1\r\nHost: x\r\n\r\n";
+            client.send(request).await;
+            client.reply("GET").await;
+
+            let mut text = String::new();
+            while !text.contains("web-1") {
+                text += &client.chunk().await.unwrap();
+            }
+            text
+        };
+
+        assert!(!first_event().await.contains(": own checks\n"));
+        served.backend.amend_answers();
+        assert!(first_event().await.contains(": own checks\n"));
+    });
+}
+
+#[test]
 fn no_node_lies_in_a_named_segment() {
     serve(settings(), async |served| {
         let located = br#"{"Node":"n1","Coord":{"Vec":[0,0,0,0,0,0,0,0],"Error":1.5,"Adjustment":0,"Height":0.00001}}"#;

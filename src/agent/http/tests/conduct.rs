@@ -1,7 +1,7 @@
 use super::wire::{live, serve, settings};
 use crate::http::HttpSettings;
 use muster_model::Key;
-use muster_runtime::{timeout, tokio::Tokio};
+use muster_runtime::{Runtime, timeout, tokio::Tokio};
 use muster_state::{Command, Condition, KvCommand};
 use std::time::Duration;
 use tokio::net::TcpStream;
@@ -142,6 +142,25 @@ fn one_connection_more_than_allowed_is_told_429_and_closed() {
             assert_eq!(one.ask("GET", "/v1/status/leader", b"").await.status, 200);
         },
     );
+}
+
+/// A client discards a response that arrives before its request.
+#[test]
+fn the_429_waits_for_the_request() {
+    let settings = HttpSettings {
+        live: live(|live| live.max_connections_per_client = 1),
+        ..settings()
+    };
+
+    serve(settings, async |served| {
+        let mut held = served.connect().await;
+        held.ask("GET", "/v1/status/leader", b"").await;
+
+        let began = Tokio::now();
+        let mut silent = served.connect().await;
+        assert_eq!(silent.reply("GET").await.status, 429);
+        assert!(Tokio::now().since(began) >= Duration::from_millis(200));
+    });
 }
 
 #[test]

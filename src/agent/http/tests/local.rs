@@ -67,6 +67,7 @@ struct Store {
     watches: Watches<oneshot::Sender<()>>,
     leader: bool,
     healthy: bool,
+    has_own_verdicts: bool,
     calls: Vec<String>,
     change_refused: Option<LocalError>,
 }
@@ -90,6 +91,7 @@ impl Local {
             watches,
             leader: true,
             healthy: true,
+            has_own_verdicts: false,
             calls: vec![],
             change_refused: None,
         };
@@ -119,6 +121,11 @@ impl Local {
 
     pub(super) fn lose_the_leader(&self) {
         self.store().leader = false;
+    }
+
+    /// From now on its answers count as amended by its own check results.
+    pub(super) fn amend_answers(&self) {
+        self.store().has_own_verdicts = true;
     }
 
     pub(super) fn fall_ill(&self) {
@@ -265,8 +272,9 @@ impl Backend for Local {
             Ok(answer) => answer,
             Err(_) => query.answer(&self.store().state),
         };
+        let has_own_verdicts = self.store().has_own_verdicts;
         Ok(QueryAnswer {
-            has_own_verdicts: false,
+            has_own_verdicts,
             answer,
             known_leader: true,
             last_contact: AGE,
