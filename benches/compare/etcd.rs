@@ -1,11 +1,13 @@
 //! An etcd cluster with default settings, and a client for its gRPC API.
 
 use crate::agent::{Connection, wait_until};
+use crate::link::Links;
 use bytes::Bytes;
 use h2::client::SendRequest;
 use serde_json::Value;
 use std::net::SocketAddr;
 use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicU8, Ordering};
 
 /// The members are killed when it is dropped.
 pub struct Etcd {
@@ -14,30 +16,31 @@ pub struct Etcd {
 }
 
 impl Etcd {
-    pub fn start(size: u8) -> Etcd {
-        let directory = format!(
-            "{}/etcd-{}-{size}",
-            env!("CARGO_TARGET_TMPDIR"),
-            std::process::id()
-        );
-        let address = |member: u8, port| {
-            SocketAddr::from((
-                [127, 231, std::process::id() as u8, size * 10 + member],
-                port,
-            ))
-        };
-        let peers: Vec<String> = (0..size)
-            .map(|member| format!("m{member}=http://{}", address(member, 2380)))
+    /// With `links`, its members reach each other through relays.
+    pub fn start(size: u8, links: Option<&Links>) -> Etcd {
+        static NEXT: AtomicU8 = AtomicU8::new(1);
+        let first = NEXT.fetch_add(size, Ordering::Relaxed);
+        let process = std::process::id();
+        let directory = format!("{}/etcd-{process}-{first}", env!("CARGO_TARGET_TMPDIR"));
+        let address =
+            |member: u8, port| SocketAddr::from(([127, 231, process as u8, first + member], port));
+
+        let advertised: Vec<SocketAddr> = (0..size)
+            .map(|member| address(member, 2380))
+            .map(|peer| links.map_or(peer, |links| links.relay(peer)))
             .collect();
+        let peers: Vec<String> = (0..size)
+            .zip(&advertised)
+            .map(|(member, address)| format!("m{member}=http://{address}"))
+            .collect();
+        let peers = peers.join(",");
+
         let start = |member| {
-            let (client, peer, peers) = (
-                address(member, 2379),
-                address(member, 2380),
-                peers.join(","),
-            );
+            let (client, peer) = (address(member, 2379), address(member, 2380));
+            let advertised = advertised[usize::from(member)];
             let flags = format!(
                 "--name=m{member} --listen-client-urls=http://{client} --advertise-client-urls=http://{client} \
-                 --listen-peer-urls=http://{peer} --initial-advertise-peer-urls=http://{peer} --initial-cluster={peers}"
+                 --listen-peer-urls=http://{peer} --initial-advertise-peer-urls=http://{advertised} --initial-cluster={peers}"
             );
             let mut command = Command::new("etcd");
             command
@@ -68,6 +71,12 @@ impl Etcd {
         let find = || self.members.iter().map(|(_, address)| *address).find(leads);
         wait_until("etcd has a leader", || find().is_some());
         find().expect("it keeps its leader")
+    }
+
+    pub fn follower(&self) -> SocketAddr {
+        let leader = self.leader();
+        let mut members = self.members.iter().map(|(_, address)| *address);
+        members.find(|it| *it != leader).expect("a second member")
     }
 }
 

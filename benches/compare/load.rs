@@ -14,6 +14,22 @@ pub enum Target {
     Grpc(SocketAddr),
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Operation {
+    Write,
+    /// A linearizable read in each product's default mode.
+    Read,
+    /// One that depends on no clock, as all of etcd's.
+    ConsistentRead,
+}
+
+/// What one load has achieved in one turn.
+pub struct Turn {
+    /// Requests per second.
+    pub rate: f64,
+    pub latencies: Vec<Duration>,
+}
+
 enum Client {
     Http(BufReader<TcpStream>),
     Grpc(h2::client::SendRequest<Bytes>),
@@ -37,22 +53,30 @@ impl Load {
         }
     }
 
-    /// Writes `value`, or reads if it is empty. Returns the requests per second.
-    pub fn rate(&mut self, value: &str, length: Duration) -> f64 {
+    /// Each connection sends one request after the other, for `length`.
+    pub fn run(&mut self, operation: Operation, length: Duration) -> Turn {
+        let value = match operation {
+            Operation::Write => "x".repeat(crate::VALUE_BYTES),
+            Operation::Read | Operation::ConsistentRead => String::new(),
+        };
+
         let start = Instant::now();
-        let clients = self
-            .clients
-            .iter_mut()
-            .enumerate()
-            .map(async |(number, client)| {
-                let (key, mut count) = (format!("key{number}"), 0.0);
-                while start.elapsed() < length {
-                    client.call(&key, value).await;
-                    count += 1.0;
-                }
-                count
-            });
-        self.runtime.block_on(join_all(clients)).iter().sum::<f64>() / start.elapsed().as_secs_f64()
+        let clients = self.clients.iter_mut().enumerate();
+        let clients = clients.map(async |(number, client)| {
+            let (key, mut latencies) = (format!("key{number}"), Vec::new());
+            while start.elapsed() < length {
+                let sent = Instant::now();
+                client.call(operation, &key, &value).await;
+                latencies.push(sent.elapsed());
+            }
+            latencies
+        });
+
+        let latencies = self.runtime.block_on(join_all(clients)).concat();
+        Turn {
+            rate: latencies.len() as f64 / start.elapsed().as_secs_f64(),
+            latencies,
+        }
     }
 }
 
@@ -71,14 +95,18 @@ impl Client {
         Client::Grpc(channel)
     }
 
-    async fn call(&mut self, key: &str, value: &str) {
+    async fn call(&mut self, operation: Operation, key: &str, value: &str) {
         let stream = match self {
             Client::Grpc(channel) => return crate::etcd::call(channel, key, value).await,
             Client::Http(stream) => stream,
         };
-        let method = if value.is_empty() { "GET" } else { "PUT" };
+        let (method, query) = match operation {
+            Operation::Write => ("PUT", ""),
+            Operation::Read => ("GET", ""),
+            Operation::ConsistentRead => ("GET", "?consistent"),
+        };
         let request = format!(
-            "{method} /v1/kv/{key} HTTP/1.1\r\nHost: agent\r\nContent-Length: {}\r\n\r\n{value}",
+            "{method} /v1/kv/{key}{query} HTTP/1.1\r\nHost: agent\r\nContent-Length: {}\r\n\r\n{value}",
             value.len()
         );
         stream

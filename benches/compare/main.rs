@@ -1,5 +1,7 @@
-//! Muster against etcd, against bare servers and against itself: `cargo bench --bench compare [-- PART...]`. It needs
-//! `etcd`, `wrk` and `dnsperf`.
+//! Muster against etcd or an earlier Muster, against bare servers and against itself. It needs `etcd`, `wrk` and
+//! `dnsperf`.
+//!
+//! `cargo bench --bench compare -- [--peer=BINARY] [--results=FILE] [PART...]`
 //!
 //! The two sides of a ratio take short turns, because the speed of a virtual machine changes within seconds.
 #![allow(
@@ -11,63 +13,65 @@
 #[expect(dead_code, reason = "shared with the growth tables")]
 mod agent;
 mod bare;
+mod clusters;
 mod etcd;
+mod link;
 mod load;
 mod restart;
+mod results;
 
 use agent::{Agent, cluster, first_number};
 use bytes::Bytes;
-use etcd::Etcd;
+use clusters::Product;
 use http_body_util::Full;
 use hyper_util::rt::TokioIo;
-use load::{Load, Target};
+use results::Results;
 use serde_json::json;
 use std::net::SocketAddr;
 use std::process::Command;
-use std::time::Duration;
 
-const PARTS: [(&str, fn()); 7] = [
-    ("writer", writer),
-    ("etcd", busy_cluster),
-    ("gets", gets),
-    ("follower", follower),
-    ("dns", dns),
-    ("restart", restart::restart),
-    ("memory", memory),
+type Part = fn(&mut Results, &Product);
+
+const PARTS: [(&str, Part); 8] = [
+    ("delay", clusters::delay),
+    ("busy", clusters::busy),
+    ("writer", clusters::writer),
+    ("gets", |results, _| gets(results)),
+    ("follower", |results, _| follower(results)),
+    ("dns", |results, _| dns(results)),
+    ("restart", |results, _| restart::restart(results)),
+    ("memory", |results, _| memory(results)),
 ];
+const RESULTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/benches/compare/results.json");
 const CONNECTIONS: usize = 64;
 const VALUE_BYTES: usize = 100;
 /// Turns of about a second.
 const TURNS: usize = 5;
 
 fn main() {
-    let chosen: Vec<String> = std::env::args()
-        .skip(1)
-        .filter(|arg| arg.starts_with(char::is_alphabetic))
-        .collect();
+    let mut peer = Product::Etcd;
+    let mut path = RESULTS.to_owned();
+    let mut chosen = Vec::new();
     let names = PARTS.map(|(name, _)| name);
-    assert!(
-        chosen.iter().all(|name| names.contains(&name.as_str())),
-        "the parts are {names:?}"
-    );
-    println!("| what | Muster | against | its figure | ratio |\n|---|---|---|---|---|");
-    PARTS
-        .iter()
-        .filter(|(name, _)| chosen.is_empty() || chosen.iter().any(|it| it == name))
-        .for_each(|(_, run)| run());
-}
 
-/// Prints the medians of both sides, and of their ratio in each turn.
-fn row(what: &str, against: &str, turns: impl IntoIterator<Item = [f64; 2]>) {
-    let mut turns: Vec<[f64; 3]> = turns
-        .into_iter()
-        .map(|[ours, theirs]| [ours, theirs, ours / theirs])
-        .collect();
-    let [ours, theirs, ratio] = [0, 1, 2].map(|column| {
-        turns.sort_by(|one, other| one[column].total_cmp(&other[column]));
-        turns[turns.len() / 2][column]
-    });
-    println!("| {what} | {ours:.0} | {against} | {theirs:.0} | {ratio:.2} |");
+    for argument in std::env::args().skip(1) {
+        match argument.split_once('=') {
+            Some(("--peer", binary)) => peer = Product::Muster(binary.into()),
+            Some(("--results", file)) => path = file.to_owned(),
+            None if names.contains(&argument.as_str()) => chosen.push(argument),
+            // cargo adds the flag, and a number is the size of `restart`.
+            None if argument == "--bench" || argument.parse::<usize>().is_ok() => {}
+            _ => panic!("{argument:?} must be --peer=BINARY, --results=FILE or one of {names:?}"),
+        }
+    }
+
+    let mut results = Results::open(path.into());
+    for (name, run) in PARTS {
+        if chosen.is_empty() || chosen.iter().any(|it| it == name) {
+            results.begin(name);
+            run(&mut results, &peer);
+        }
+    }
 }
 
 fn http_address(agent: &Agent) -> SocketAddr {
@@ -121,64 +125,8 @@ fn put_key(server: &Agent) {
         .ok();
 }
 
-fn writer() {
-    for (size, name) in [(1, "one server"), (3, "three servers")] {
-        let (servers, etcd, value) = (
-            cluster(size),
-            Etcd::start(size as u8),
-            "x".repeat(VALUE_BYTES),
-        );
-        let targets = [
-            Target::Http(http_address(&servers[0])),
-            Target::Grpc(etcd.leader()),
-            Target::Http(bare::bare_cluster(size - 1)),
-        ];
-        let mut loads = targets.map(|target| Load::on(target, 1));
-        let turn = |load: &mut Load| {
-            // Not counted: caches are cold, and a leader needs a few writes to notice a busy client.
-            load.rate(&value, Duration::from_millis(15));
-            load.rate(&value, Duration::from_millis(60))
-        };
-        let turns: Vec<[f64; 3]> = (0..TURNS * 8).map(|_| loads.each_mut().map(turn)).collect();
-        row(
-            &format!("writes per second, one writer, {name}"),
-            "etcd",
-            turns.iter().map(|turn| [turn[0], turn[1]]),
-        );
-        row(
-            "the same",
-            "bare servers",
-            turns.iter().map(|turn| [turn[0], turn[2]]),
-        );
-    }
-}
-
-fn busy_cluster() {
-    let (servers, etcd) = (cluster(3), Etcd::start(3));
-    let mut loads = [
-        Target::Http(http_address(&servers[0])),
-        Target::Grpc(etcd.leader()),
-    ]
-    .map(|target| Load::on(target, CONNECTIONS));
-    for (what, value) in [
-        ("writes", "x".repeat(VALUE_BYTES)),
-        ("linearizable reads", String::new()),
-    ] {
-        let turns = (0..TURNS).map(|_| {
-            loads
-                .each_mut()
-                .map(|load| load.rate(&value, Duration::from_secs(1)))
-        });
-        row(
-            &format!("{what} per second, {CONNECTIONS} connections, three servers"),
-            "etcd",
-            turns,
-        );
-    }
-}
-
 /// Against `hyper` on tokio, which returns the same body from memory.
-fn gets() {
+fn gets(results: &mut Results) {
     let (server, runtime) = (
         Agent::server(),
         tokio::runtime::Runtime::new().expect("a runtime"),
@@ -202,7 +150,7 @@ fn gets() {
         }
     });
     let turns = (0..TURNS).map(|_| addresses.map(|address| wrk(address).0));
-    row(
+    results.ratio(
         &format!("reads per second, {CONNECTIONS} connections, one server"),
         "a bare HTTP server",
         turns,
@@ -210,7 +158,7 @@ fn gets() {
 }
 
 /// A client agent sends its only server the same RPC as a follower that forwards a read.
-fn follower() {
+fn follower(results: &mut Results) {
     let (servers, alone) = (cluster(3), Agent::server());
     let client = Agent::client_of(&alone);
     let cost = |(leader, asked): (&Agent, &Agent)| {
@@ -228,7 +176,7 @@ fn follower() {
     .into_iter()
     .enumerate()
     {
-        row(
+        results.ratio(
             what,
             "forwarded reads",
             turns.iter().map(|turn| turn.map(|side| side[column])),
@@ -245,7 +193,7 @@ fn register(server: &Agent, count: usize, service: impl Fn(usize) -> String) {
     });
 }
 
-fn dns() {
+fn dns(results: &mut Results) {
     let server = Agent::server();
     for count in [100, 3] {
         register(&server, count, |_| format!("web{count}"));
@@ -270,7 +218,7 @@ fn dns() {
         };
 
         let with = if edns.is_some() { "with" } else { "without" };
-        row(
+        results.ratio(
             &format!("{kind} queries per second {with} EDNS, 100 instances"),
             "3 instances",
             (0..TURNS).map(|_| [100, 3].map(rate)),
@@ -278,7 +226,7 @@ fn dns() {
     }
 }
 
-fn memory() {
+fn memory(results: &mut Results) {
     const WATCHERS: usize = 5_000;
     let server = Agent::server();
     let client = Agent::client_of(&server);
@@ -293,15 +241,14 @@ fn memory() {
     server.settle();
     let status = std::fs::read_to_string(format!("/proc/{}/status", client.process.id()))
         .expect("a running agent");
-    println!("\n| what | measure | KiB |\n|---|---|---|");
-    println!(
-        "| an idle blocking query, each on another service | `RssAnon` | {:.1} |",
-        (server.memory() - before) / 1024.0 / WATCHERS as f64
-    );
+
+    let watcher = (server.memory() - before) / 1024.0 / WATCHERS as f64;
+    results.figure("KiB of `RssAnon` for an idle blocking query", watcher);
     for measure in ["RssAnon", "VmRSS"] {
-        println!(
-            "| an idle client agent | `{measure}` | {} |",
-            number_after(&status, &format!("{measure}:"))
+        let kib = number_after(&status, &format!("{measure}:"));
+        results.figure(
+            &format!("MiB of `{measure}` for an idle client agent"),
+            kib / 1024.0,
         );
     }
 }

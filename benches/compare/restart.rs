@@ -1,14 +1,14 @@
 //! The CPU time of a restart with a large catalog, against that of its snapshots.
 
 use crate::agent::{Agent, wait_until};
-use crate::row;
+use crate::results::Results;
 use serde_json::{Value, json};
 use std::fs;
 
 const PER_NODE: usize = 10;
 const SERVICES: usize = 1_000;
 
-pub fn restart() {
+pub fn restart(results: &mut Results) {
     let instances: usize = std::env::args()
         .find_map(|arg| arg.parse().ok())
         .unwrap_or(1_000_000);
@@ -51,13 +51,15 @@ pub fn restart() {
             > 3
     );
     let restart = server.cpu_time().as_secs_f64();
-    row(
-        &format!("ms of CPU time to restart with {instances} instances"),
+
+    let what = format!("ms of CPU time to restart with {instances} instances");
+    results.ratio(
+        &what,
         "their Raft snapshot",
         [[restart * 1e3, snapshot * 1e3]],
     );
-    row(
-        "the same",
+    results.ratio(
+        &what,
         "`snapshot save`",
         [[restart * 1e3, (archived - before) * 1e3]],
     );

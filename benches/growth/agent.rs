@@ -5,12 +5,20 @@ use serde_json::Value;
 use std::fs;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::{Duration, Instant};
 
 const TIMEOUT: Duration = Duration::from_secs(120);
+
+type FlagsFor<'a> = dyn Fn(&str) -> Vec<String> + 'a;
+
+/// The binary that `AGENT_BIN` names, or else this build.
+pub fn own_binary() -> PathBuf {
+    let named = std::env::var_os("AGENT_BIN");
+    named.unwrap_or(env!("CARGO_BIN_EXE_muster").into()).into()
+}
 
 /// A running agent. It is killed when dropped.
 pub struct Agent {
@@ -51,8 +59,13 @@ impl Agent {
         Agent::start(&["-retry-join", &server.address])
     }
 
-    /// Starts the binary that `AGENT_BIN` names, or else this build.
+    /// Starts [`own_binary`].
     pub fn start(flags: &[&str]) -> Agent {
+        Agent::start_binary(&own_binary(), flags, &|_| Vec::new())
+    }
+
+    /// `flags_for` gets the agent's address, and returns further flags.
+    pub fn start_binary(binary: &Path, flags: &[&str], flags_for: &FlagsFor) -> Agent {
         static NEXT: AtomicU8 = AtomicU8::new(1);
         let address = format!(
             "127.230.{}.{}",
@@ -61,9 +74,7 @@ impl Agent {
         );
         let folder = PathBuf::from(env!("CARGO_TARGET_TMPDIR"))
             .join(format!("growth-{address}-{}", std::process::id()));
-        let mut command = Command::new(
-            std::env::var_os("AGENT_BIN").unwrap_or(env!("CARGO_BIN_EXE_muster").into()),
-        );
+        let mut command = Command::new(binary);
         command.args([
             "agent",
             "-log-level=err",
@@ -78,7 +89,8 @@ impl Agent {
             .args(["-hcl", "limits { http_max_conns_per_client = 20000 }"])
             .arg("-data-dir")
             .arg(&folder)
-            .args(flags);
+            .args(flags)
+            .args(flags_for(&address));
         let agent = Agent {
             process: command
                 .stdout(Stdio::null())
@@ -262,14 +274,17 @@ impl Drop for Agent {
 /// `size` voters, of which the first is the leader.
 #[allow(dead_code, reason = "the growth tables have one server")]
 pub fn cluster(size: usize) -> Vec<Agent> {
-    let mut servers = vec![Agent::server()];
+    cluster_of(&own_binary(), size, &|_| Vec::new())
+}
+
+/// The same with the arguments of [`Agent::start_binary`].
+pub fn cluster_of(binary: &Path, size: usize, flags_for: &FlagsFor) -> Vec<Agent> {
+    let start = |flags: &[&str]| Agent::start_binary(binary, flags, flags_for);
+    let mut servers = vec![start(&["-server", "-bootstrap"])];
     while servers.len() < size {
-        servers.push(Agent::start(&[
-            "-server",
-            "-retry-join",
-            &servers[0].address,
-        ]));
+        servers.push(start(&["-server", "-retry-join", &servers[0].address]));
     }
+
     let peers = || {
         String::from_utf8_lossy(
             &servers[0]
