@@ -47,7 +47,10 @@ impl<R: Runtime> TransferInFlight<'_, R> {
 
 impl<R: Runtime> Drop for TransferInFlight<'_, R> {
     fn drop(&mut self) {
-        self.0.feed(ElectionEvent::TransferEnded);
+        // A second panic would abort the process before the first is reported.
+        if !self.0.has_panicked() {
+            self.0.feed(ElectionEvent::TransferEnded);
+        }
     }
 }
 

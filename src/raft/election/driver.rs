@@ -49,6 +49,11 @@ impl<R: Runtime> ElectionDriver<R> {
         self.machine.lock().expect("no panic while held")
     }
 
+    /// Whether an assertion of the machine has failed. Every further use of it panics.
+    pub(crate) fn has_panicked(&self) -> bool {
+        self.machine.is_poisoned()
+    }
+
     /// Returns the actions, which the caller must carry out.
     pub(crate) fn feed(&self, event: ElectionEvent) -> Vec<ElectionAction> {
         let mut machine = self.machine();

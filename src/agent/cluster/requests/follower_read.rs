@@ -90,6 +90,9 @@ impl<R: Runtime> Router<R> {
         let mut last_index = 0;
 
         loop {
+            let mut due = pacer.next_due();
+            if_planted!("shared-read-index" => due = due.filter(|_| rounds.is_empty()));
+
             tokio::select! {
                 biased;
                 Some(round) = rounds.next() => {
@@ -103,7 +106,7 @@ impl<R: Runtime> Router<R> {
                         readers.into_iter().for_each(|reader| _ = reader.send(()));
                     }
                 }
-                is_open = gather::<R>(&mut queue, &mut readers, pacer.next_due()) => {
+                is_open = gather::<R>(&mut queue, &mut readers, due) => {
                     if !is_open {
                         return;
                     }
