@@ -548,7 +548,9 @@ fn a_holder_whose_agent_is_silent_ends_its_command_in_time() {
 #[test]
 fn a_semaphore_has_as_many_holders_as_it_says() {
     let court = Court::sitting("several");
-    let line = "touch $J.held.$$; ls $J.held.* | wc -l >> $J; sleep 0.1; rm $J.held.$$; sleep 0.01";
+    // The first holder waits for a second, however slowly that starts.
+    let line = "touch $J.held.$$; until [ -s $J ] || [ $(ls $J.held.* | wc -l) -gt 1 ]; do sleep 0.01; done; \
+        ls $J.held.* | wc -l >> $J; sleep 0.1; rm $J.held.$$; sleep 0.01";
     thread::scope(|scope| {
         for _ in 0..4 {
             scope.spawn(|| {

@@ -90,7 +90,8 @@ const EMPTY_FIELDS: &[(&str, &[&str])] = &[
         "templated.name", "UpdateToken.secret",
     ]),
     ("it is the fraction of a duration that has whole seconds", &[
-        "length.nanos", "lock_delay.nanos", "max_token_ttl.nanos", "server_stabilization_time.nanos", "ttl.nanos",
+        "length.nanos", "life.nanos", "lock_delay.nanos", "max_token_ttl.nanos", "server_stabilization_time.nanos",
+        "ttl.nanos",
     ]),
     ("the runbooks of `-secure` set it, and I8 models it", &[
         "CreateJoinToken.is_revoked", "CreateJoinToken.used_by", "JoinToken.is_revoked", "Renew.token",
