@@ -79,7 +79,7 @@ pub const ALL: &[Planted] = &[
         .about("snapshots are triggered by entry count alone, so a few hundred large values fill a small disk for good"),
     planted("any-length", "cut-log", &["F2-cut-log-is-refused"], 10)
         .about("log segments may have any length, so truncation passes for a torn write"),
-    planted("replaced-log", "replaced-log", &["F3-starts-again"], 40)
+    planted("replaced-log", "replaced-log", &["F3-starts-again"], 200)
         .about("entries that a power loss restores below a newer snapshot count as corruption, so the server never starts again"),
     planted("wall-clock-lease", "chaos", &["K2-real-time-order"], 500)
         .only(&[Clock, Protocol])
