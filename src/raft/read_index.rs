@@ -75,8 +75,8 @@ async fn confirm_term<R: Runtime>(
     Ok(())
 }
 
-/// The entry that a read must wait for, which is of this leader's term. Without `age`, any contact within openraft's own
-/// lease will do, which is a minute long and proves nothing.
+/// The entry that a read must wait for, which is of this leader's term. Without `age`, any contact within openraft's
+/// own lease will do, which is a minute long and proves nothing.
 async fn read_entry<R: Runtime>(
     core: &OpenRaft<R>,
     age: Option<Duration>,

@@ -29,6 +29,8 @@ mod timeout;
 pub mod tokio;
 pub mod watch;
 
+#[doc(hidden)]
+pub use self::tokio::without_forced_yields;
 pub use command::{ProgramEnd, ProgramOutcome, ProgramSpec, shell};
 #[doc(hidden)]
 pub use disk::is_media_error;
@@ -44,9 +46,9 @@ pub use own_wakes::absorb_own_wakes;
 pub use own_wakes::own_wakes_let_others_run;
 pub use profile::CpuSamples;
 pub use tail::OutputTail;
-pub use timeout::{Elapsed, sleep, timeout};
 #[doc(hidden)]
-pub use timeout::{without_forced_yields, yield_now};
+pub use timeout::yield_now;
+pub use timeout::{Elapsed, sleep, timeout};
 
 use ::tokio::io::{AsyncRead, AsyncWrite};
 use ::tokio::sync::mpsc;

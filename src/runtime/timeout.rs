@@ -38,12 +38,6 @@ pub async fn yield_now() {
     .await;
 }
 
-/// Exempts `future` from tokio's cooperative budget. Futures that run out of that resume in reverse order.
-#[doc(hidden)]
-pub fn without_forced_yields<F: Future>(future: F) -> impl Future<Output = F::Output> {
-    ::tokio::task::coop::unconstrained(future)
-}
-
 /// Runs `future` for at most `duration`, then drops it. If both are ready, the future wins.
 pub fn timeout<R: Runtime, F: Future>(
     duration: Duration,

@@ -482,6 +482,12 @@ fn files_in(dir: &Path) -> io::Result<Vec<String>> {
     Ok(names)
 }
 
+/// Exempts `future` from tokio's cooperative budget. Futures that run out of that resume in reverse order.
+#[doc(hidden)]
+pub fn without_forced_yields<F: Future>(future: F) -> impl Future<Output = F::Output> {
+    tokio::task::coop::unconstrained(future)
+}
+
 /// Extends a file to `size` bytes by writing zeros.
 fn fill_with_zeros(file: &File, size: u64) -> io::Result<()> {
     let zeros = vec![0; 64 * 1024];

@@ -224,8 +224,8 @@ impl<R: Runtime, P: PeerCalls> Peer<R, P> {
         }
     }
 
-    /// Decodes a batch's reply, and adapts the batch size to it. The caller stops at the first error: the batches behind
-    /// it share its fate, and must not count as further losses.
+    /// Decodes a batch's reply, and adapts the batch size to it. The caller stops at the first error: the batches
+    /// behind it share its fate, and must not count as further losses.
     fn settle_batch<A: RaftMessage>(&self, batch: SentBatch) -> Result<A, RPCError<Types<R>>> {
         let contacts = &self.shared.contacts;
         match &batch.response {

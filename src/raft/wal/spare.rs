@@ -32,8 +32,8 @@ const ZEROS_BYTES: usize = 256 << 10;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum SegmentSpace {
     Allocated,
-    /// Also written, so that no later `fsync` has to record that blocks are in use. That writes the segment twice, which
-    /// pays only where it takes many `fsync` calls to fill one.
+    /// Also written, so that no later `fsync` has to record that blocks are in use. That writes the segment twice,
+    /// which pays only where it takes many `fsync` calls to fill one.
     Zeroed,
 }
 
