@@ -415,3 +415,40 @@ impl Drop for Call {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::FrameLane::{BySize, InOrder, Paced};
+    use super::{Arc, CallOrder, CallTimeout, Context, Instant, Method, Queue, RpcLimits, Waker};
+    use std::time::Duration;
+
+    #[test]
+    fn ordered_calls_get_flow_control_while_many_of_their_bytes_await_a_reply() {
+        let queue = Arc::new(Queue::new());
+        let mut calls = Vec::new();
+        let mut send = |order, bytes| {
+            let timeout = (CallTimeout::Fixed(Duration::ZERO), Instant::ZERO);
+            let body = vec![0; bytes].into();
+            calls.push(queue.begin(&RpcLimits::default(), Method(1), body, order, timeout));
+
+            // The queue may first wait for further calls.
+            let mut lane = None;
+            while lane.is_none() {
+                let mut context = Context::from_waker(Waker::noop());
+                queue.take(&mut context, Instant::ZERO, |_, taken| {
+                    lane = Some(taken);
+                    true
+                });
+            }
+            lane.unwrap()
+        };
+
+        assert_eq!(send(CallOrder::Sequential, 5_000), InOrder);
+        assert_eq!(send(CallOrder::Any, 5_000), BySize);
+        assert_eq!(send(CallOrder::Sequential, 3_000), InOrder);
+        assert_eq!(send(CallOrder::Sequential, 300), Paced);
+
+        queue.answer(1, Ok(Default::default()));
+        assert_eq!(send(CallOrder::Sequential, 300), InOrder);
+    }
+}

@@ -2,7 +2,7 @@
 //!
 //! Appends are pipelined within a [window](super::window), and their replies are settled in the order of the requests.
 //!
-//! The transport and the follower try to keep that order. An append that overtakes its predecessor all the same gets a
+//! The transport and the follower try to keep that order. If an append still overtakes its predecessor, it gets a
 //! conflict, which says nothing about the follower's log. The stream then just ends, and openraft opens another after
 //! the last confirmed entry.
 //!
@@ -171,7 +171,7 @@ struct AppendStream<'s, R: Runtime, P, S> {
     window: AppendWindow,
     /// The term of its requests.
     term: u64,
-    /// When the last one was sent, by the clock of leases.
+    /// When the last one was sent, by the clock of leases. Only a planted bug uses it.
     last_sent: Instant,
     /// An empty request that is sent only if no entries follow soon.
     lingering: Option<AppendEntriesRequest<Types<R>>>,

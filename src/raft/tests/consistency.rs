@@ -6,7 +6,7 @@ use futures_util::future::join_all;
 use muster_model::simulation::switches;
 use muster_model::{Key, NodeId, Topic};
 use muster_runtime::tokio::{Tokio, virtual_time};
-use muster_runtime::{Runtime, sleep, timeout};
+use muster_runtime::{Runtime, sleep, timeout, yield_now};
 use std::time::Duration;
 
 #[test]
@@ -174,6 +174,38 @@ fn consistent_reads_do_not_flood_a_slow_follower() {
         }
         let heartbeats = cluster.network.count(method::APPEND) - before;
         assert!((200..250).contains(&heartbeats), "{heartbeats}");
+    });
+}
+
+#[test]
+fn proposals_that_arrive_one_after_the_other_share_appends_to_the_log() {
+    const WRITERS: usize = 60;
+
+    virtual_time::block_on(async {
+        let cluster = Cluster::of(3).await;
+        let leader = cluster.leader().await;
+        cluster.settle().await;
+        cluster.network.set_round_trip(Duration::from_millis(10));
+
+        let appends = || cluster.nodes[&leader].log.content().appends;
+        let before = appends();
+
+        // Each writer becomes ready one turn of the scheduler after the last.
+        let writers = (0..WRITERS).map(|turns| {
+            let raft = cluster.raft(leader).clone();
+            Tokio::spawn(async move {
+                for _ in 0..turns {
+                    yield_now().await;
+                }
+                raft.propose(put("a", "1")).await.unwrap();
+            })
+        });
+        for written in join_all(writers).await {
+            written.unwrap();
+        }
+
+        let count = appends() - before;
+        assert!(count < WRITERS * 2 / 3, "{count} appends");
     });
 }
 

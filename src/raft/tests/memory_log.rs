@@ -17,6 +17,8 @@ pub(crate) struct Content {
     pub(crate) vote: Option<Vote<Tokio>>,
     pub(crate) entries: BTreeMap<u64, LogEntry<Tokio>>,
     pub(crate) purged: Option<LogId<Tokio>>,
+    /// The number of calls to `append`.
+    pub(crate) appends: usize,
     /// The error for the next append.
     pub(crate) fault: Option<io::ErrorKind>,
 }
@@ -84,6 +86,7 @@ impl RaftLogStorage<C> for MemoryLog {
             if let Some(kind) = content.fault.take() {
                 return Err(io::Error::new(kind, "planted"));
             }
+            content.appends += 1;
             content.entries.extend(
                 entries
                     .into_iter()

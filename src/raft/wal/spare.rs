@@ -249,10 +249,7 @@ fn write_zeros(file: &impl DiskFile, size: u64) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use super::{RecordCount, SegmentSeal, SegmentSpace, file_name, make, path};
-    use crate::tests::folder::TestDirectory;
-    use muster_runtime::tokio::Tokio;
-    use muster_runtime::{Disk, Runtime};
+    use super::{RecordCount, SegmentSpace};
 
     #[test]
     fn only_small_writes_get_zeroed_segments() {
@@ -263,22 +260,5 @@ mod tests {
 
         use SegmentSpace::{Allocated, Zeroed};
         assert_eq!(spaces, [Allocated, Zeroed, Allocated]);
-    }
-
-    #[test]
-    fn a_zeroed_segment_has_the_bytes_of_an_allocated_one() {
-        let seal = SegmentSeal {
-            number: 1,
-            secret: 7,
-        };
-        let content = |space| {
-            let folder = TestDirectory::new();
-            let disk = folder.disk();
-            disk.create_dir(super::DIR).unwrap();
-            Tokio::block_on(make(&disk, seal, 600_000, space, None)).unwrap();
-            disk.read(&path(&file_name(1))).unwrap()
-        };
-
-        assert!(content(SegmentSpace::Zeroed) == content(SegmentSpace::Allocated));
     }
 }

@@ -93,6 +93,7 @@ impl Naming {
 
 #[derive(Default)]
 struct World {
+    written_bytes: usize,
     files: Vec<Content>,
     names: BTreeMap<String, usize>,
     durable_names: BTreeMap<String, usize>,
@@ -116,6 +117,11 @@ pub struct ModelFile {
 }
 
 impl ModelDisk {
+    /// The bytes of all writes so far.
+    pub fn written_bytes(&self) -> usize {
+        self.raw().written_bytes
+    }
+
     pub fn new() -> ModelDisk {
         ModelDisk {
             world: Arc::default(),
@@ -348,6 +354,7 @@ impl DiskFile for ModelFile {
     }
 
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        self.disk.world()?.written_bytes += bytes.len();
         self.change(Change::Write(offset as usize, bytes.to_vec()))
     }
 

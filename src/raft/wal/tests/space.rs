@@ -3,8 +3,11 @@
 use super::disk::{Draws, ModelDisk};
 use super::{OPTIONS, append, bodies, id, open, spares};
 use crate::LogDisk;
+use crate::wal::format::{SegmentSeal, file_name};
+use crate::wal::shared::{DIR, path};
+use crate::wal::spare::{SegmentSpace, make};
 use muster_runtime::tokio::Tokio;
-use muster_runtime::{Disk, sleep, timeout};
+use muster_runtime::{Disk, Runtime, sleep, timeout};
 use std::io::ErrorKind;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -164,4 +167,24 @@ async fn a_purge_gives_a_full_disk_back() {
         wal.reader().bytes_after(next + 27),
         2 * (49 + format!("entry {next} of term 1").len() as u64)
     );
+}
+
+#[test]
+fn a_zeroed_segment_is_written_whole_and_has_the_content_of_an_allocated_one() {
+    const BYTES: usize = 600_000;
+    let seal = SegmentSeal {
+        number: 1,
+        secret: 7,
+    };
+
+    let [allocated, zeroed] = [SegmentSpace::Allocated, SegmentSpace::Zeroed].map(|space| {
+        let disk = ModelDisk::new();
+        disk.create_dir(DIR).unwrap();
+        Tokio::block_on(make(&disk, seal, BYTES as u64, space, None)).unwrap();
+        let content = disk.read(&path(&file_name(1))).unwrap();
+        (content, disk.written_bytes())
+    });
+
+    assert!(zeroed.0 == allocated.0);
+    assert_eq!(zeroed.1, allocated.1 + BYTES);
 }
