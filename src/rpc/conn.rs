@@ -24,6 +24,9 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 
+/// How much longer than a client agent a server goes without a probe. Its leader's heartbeats show that the link works,
+/// but they arrive on another connection. This one is half-open if the peer's host has rebooted since its last use.
+const SERVER_PROBE_FACTOR: u32 = 5;
 /// The limit on buffered outgoing bytes. Further requests stay in the queue, where they can still be cancelled.
 const AHEAD: usize = 256 << 10;
 
@@ -249,6 +252,16 @@ impl<'a, R: Runtime, S: AsyncRead + AsyncWrite + Unpin> ConnectionDriver<'a, R, 
         None
     }
 
+    /// Whether a write must wait for a probe.
+    fn may_be_dead(&self, now: Instant) -> bool {
+        let (silence, unprobed) = (now.since(self.heard), self.side.limits.unprobed);
+        if self.side.hello.role == PeerRole::Client {
+            self.may_be_deaf || silence > unprobed
+        } else {
+            silence > unprobed.saturating_mul(SERVER_PROBE_FACTOR)
+        }
+    }
+
     /// Moves queued calls to the stream while it has space. Returns whether there were any.
     fn take_calls(&mut self, cx: &mut Context<'_>) -> Result<bool, Cause> {
         let is_full = |wire: &AgentFrames<S>| {
@@ -258,10 +271,7 @@ impl<'a, R: Runtime, S: AsyncRead + AsyncWrite + Unpin> ConnectionDriver<'a, R, 
         if is_full(&self.wire) || self.is_probing {
             return Ok(false);
         }
-        if self.side.hello.role == PeerRole::Client
-            && (self.may_be_deaf || now.since(self.heard) > self.side.limits.unprobed)
-            && self.queue.has_unsent_patient_call()
-        {
+        if self.may_be_dead(now) && self.queue.has_unsent_patient_call() {
             // A ping: every release answers a cancel with a keepalive, and no call has ID 0.
             self.wire
                 .push(&Frame::plain(FrameKind::Cancel, 0, Bytes::new()));

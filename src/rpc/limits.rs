@@ -48,7 +48,7 @@ pub struct RpcLimits {
     /// at a third of this, or at half while only blocking queries wait.
     pub unresponsive: Duration,
     /// After this much silence a client agent probes its server before it sends a write, whose outcome on a dead link
-    /// would be unknown. Servers rely on their leader's heartbeats instead.
+    /// would be unknown. A server does so after five times as much.
     pub unprobed: Duration,
     /// How long a peer that owes a reply may be silent before the connection is dropped. It outlasts packets held for 2
     /// s at a round trip of 500 ms. After a partition a new connection is faster than TCP's retransmission backoff.

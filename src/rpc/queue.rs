@@ -5,7 +5,7 @@ use super::{CallError, CallTimeout, Cause, Method, RpcLimits};
 use bytes::Bytes;
 use muster_model::Instant;
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Waker};
 use tokio::sync::oneshot;
 
@@ -105,7 +105,8 @@ impl Queue {
     }
 
     fn calls(&self) -> MutexGuard<'_, PendingCalls> {
-        self.0.lock().expect("no panic while held")
+        // Destructors come here. A second panic in one would abort the process, and hide the first.
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Queues a call. `Ok(None)` means that this connection has closed.

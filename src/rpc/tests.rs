@@ -99,6 +99,39 @@ async fn a_write_is_not_sent_to_a_server_that_reports_being_cut_off_and_receives
     assert_eq!(outcome, Err(CallError::NotSent(Cause::Silent)));
 }
 
+#[tokio::test]
+async fn a_server_sends_no_write_on_an_idle_connection_that_its_peer_has_forgotten() {
+    let listener = Tokio::tcp_listen(SocketAddr::new(HOST, 0)).await.unwrap();
+    let addr = TcpListener::local_addr(&listener).unwrap();
+    let unprobed = Duration::from_millis(10);
+    let limits = RpcLimits {
+        unprobed,
+        ..RpcLimits::default()
+    };
+    let pool = RpcPool::<Tokio>::new(hello(), limits, Arc::default());
+    pool.connect(addr);
+
+    let (stream, _) = TcpListener::accept(&listener).await.unwrap();
+    let mut wire = FrameStream::new(stream, 1 << 10);
+    assert_eq!(wire.receive().await.unwrap().kind, FrameKind::Hello);
+    let greeting = Frame::plain(FrameKind::Hello, 0, hello().encode());
+    wire.send(&greeting).await.unwrap();
+    while !pool.is_connected(addr) {
+        tokio::task::yield_now().await;
+    }
+    muster_runtime::sleep::<Tokio>(unprobed * 6).await;
+
+    // Like a host after a power loss, the peer ends the connection only when something arrives on it.
+    let peer = async move {
+        let _ = wire.receive().await;
+        drop(wire);
+    };
+    let limit = CallTimeout::WhileAlive(Duration::from_secs(9));
+    let write = pool.call_with(addr, Method(1), Bytes::new(), limit);
+    let (outcome, ()) = tokio::join!(biased; write, peer);
+    assert!(matches!(outcome, Err(CallError::NotSent(_))), "{outcome:?}");
+}
+
 /// On one thread, because a caller that the kernel has preempted would find both replies ready.
 #[tokio::test]
 async fn a_small_call_passes_large_ones() {
