@@ -118,7 +118,7 @@ incident_kinds! {
         "waits for disk space, to take the recovered state without deleting its own",
         "Free space on its disk. Or stop it, save its writes with 'muster operator raft salvage', and start it with a new data_dir.";
     AddressLost "address-lost":
-        "is delisted, because its host no longer has its advertised address",
+        "is hidden, because its host no longer has its advertised address",
         "Give the host that address back, or restart the agent so that it advertises the new one.";
 }
 

@@ -181,7 +181,7 @@ pub(super) fn offset(visit: &Visit<'_>, name: &str) -> Shown<u32> {
     visit.params.value(name).map_or(Ok(0), |given| {
         given
             .parse()
-            .or_else(|_| bad_parameter(name, given, "a number of rows"))
+            .or_else(|_| bad_parameter(name, given, "a number of entries"))
     })
 }
 

@@ -372,7 +372,7 @@ task("mistype a path", async (me) => {
     await me.click(offer);
   }
   await me.open("dc1/services?from=-1", 400);
-  await me.sees("must be a number of rows");
+  await me.sees("must be a number of entries");
 });
 
 task("read, search and save without JavaScript", async (me) => {

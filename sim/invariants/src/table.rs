@@ -66,7 +66,7 @@ pub const INVARIANTS: &[Invariant] = &[
     proven("H1-acknowledged-is-kept",
         "after any recovery, an acknowledged write is in the state or in files that `salvage` reads. Only a write that \
          a forced revert has undone, and that no running server had, is exempt"),
-    proven("H2-quorum-outranks-file", "a server sets `peers.json` aside if an undisturbed quorum has a leader"),
+    proven("H2-quorum-outranks-file", "a server ignores `peers.json` if an undisturbed quorum has a leader"),
     proven("H3-histories-stay-apart", "independent recoveries neither overwrite nor quarantine each other"),
     proven("H4-majority-elects",
         "a connected majority elects a leader within 10 s, if one of them has a log for which all may vote"),
@@ -83,7 +83,7 @@ pub const INVARIANTS: &[Invariant] = &[
     proven("Q6-write-authorized",
         "a write is denied if and only if its token lacks a permission. Every command in the log is also authorized \
          against every other token"),
-    proven("Q7-state-by-the-model", "the servers' states and replies are the model's, also in snapshots and archives"),
+    proven("Q7-state-by-the-model", "the servers' states and replies are the model's, also in Raft snapshots and snapshot files"),
     proven("Q8-change-announced", "when the result of any query changes, its index rises and one of its topics fires"),
     proven("Q9-own-registrations",
         "an agent keeps what it has acknowledged of its own services and checks, also across a power loss, and the \
@@ -132,7 +132,7 @@ pub const INVARIANTS: &[Invariant] = &[
     proven("P1-healthy-instances",
         "while an instance passes, no connection through a proxy fails, or reaches one that has been critical for 1 \
          s (10 s after servers were cut off)"),
-    proven("S1-archive-is-its-index", "an archive is the state at its index"),
+    proven("S1-archive-is-its-index", "a snapshot file is the state at its index"),
     proven("S2-restore", "a restore is atomic, and happens at most once"),
     proven("S3-state-by-the-log", "the final state matches the log, `LockIndex` included"),
     proven("L2-mutual-exclusion", "a write with an old fencing token is rejected"),
@@ -208,8 +208,8 @@ pub const INVARIANTS: &[Invariant] = &[
     proven("V1-instances-stay", "during a migration no healthy instance disappears from either cluster"),
     unproven("V2-lock-stays", "a lock keeps its holder"),
     unproven("V3-migration-makes-progress", "every step finishes, and ACLs keep their rights"),
-    proven("V4-fence-loses-nothing", "what the old cluster acknowledged before its fence is kept"),
-    unproven("V5-same-responses", "forwarding, the switch and an archive in Consul's format change no response"),
+    proven("V4-fence-loses-nothing", "what the old cluster acknowledged before its write block is kept"),
+    unproven("V5-same-responses", "forwarding, the switch and a snapshot in Consul's format change no response"),
     proven("V6-acls-are-original", "a client of Muster never reads the rights that the write block has reduced"),
     proven("V7-takeover-needs-evidence", "a takeover is refused while a server of the old cluster runs, even one that Muster cannot use"),
     unproven("Y1-faults-are-named",
@@ -224,7 +224,7 @@ pub const INVARIANTS: &[Invariant] = &[
     proven("J7-clone-takes-nothing", "a clone never replaces an original that answers, nor makes it leave"),
     proven("U1-blocked-gossip", "a node that only gossip has lost stays healthy, unless it has lost its address"),
     unproven("U2-noisy-neighbour", "a flood of writes delays neither a check result nor a bystander"),
-    unproven("U3-death-without-leader", "a new leader soon delists a dead node"),
+    unproven("U3-death-without-leader", "a new leader soon hides a dead node"),
     unproven("U4-slow-reader", "an agent on a slow link delays nobody else's large reads"),
     unproven("U5-hung-disk", "an agent whose disk hangs stays a member and answers DNS"),
     proven("U6-bystander-is-served",

@@ -186,11 +186,11 @@ const OF_SERVE: &[Flag] = &[
         about: "Client agents, without a file. Default: --copies, or 3.",
     },
     Flag {
-        about: "Draw only these kinds of faults (a,b).",
+        about: "Generate only these kinds of faults (a,b).",
         ..ONLY
     },
     Flag {
-        about: "Draw all other kinds of faults.",
+        about: "Generate all other kinds of faults.",
         ..WITHOUT
     },
     Flag {

@@ -57,7 +57,7 @@ pub(super) fn list(topic: &str) -> Option<String> {
         ),
         "bugs" => {
             let all = table(planted::ALL.iter().map(|it| (it.name, it.about)));
-            format!("Planted faults (deliberate bugs) for --plant:\n{all}")
+            format!("Planted bugs for --plant:\n{all}")
         }
         _ => return None,
     };

@@ -119,7 +119,7 @@ impl Simulation {
                 || **kind == FaultKind::Crowd
         }) {
             return Err(format!(
-                "`faults` has {kind:?}, which only the simulator's own scenarios draw"
+                "`faults` has {kind:?}, which only the simulator's own scenarios generate"
             ));
         }
         let mut taken = BTreeSet::from(["test", "localhost"]);

@@ -461,7 +461,7 @@ impl MigrationRun {
         acknowledged
     }
 
-    /// Keeps the writes that were authorized before the fence from committing for a while.
+    /// Keeps the writes that were authorized before the write block from committing for a while.
     async fn stall_old_disks(&self) {
         let faults = &self.cluster.faults;
         let stalls = OLD.map(|host| faults.inject(&Fault::StallDisk(FaultTarget::At(host)), None));

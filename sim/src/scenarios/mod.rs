@@ -173,7 +173,7 @@ pub const ALL: &[Scenario] = &[
     with_script("hand-over", |_| Box::pin(locks::hand_over()))
         .about("`muster lock` is killed, also while a server restarts: its guard releases the lock and a waiter gets it at once"),
     with_script("promise", |_| Box::pin(promise()))
-        .about("a follower restarts right after extending its leader's lease: the vote fence must keep default reads fresh"),
+        .about("a follower restarts right after extending its leader's lease: the vote delay must keep default reads fresh"),
     with_script("mixed-timers", |_| Box::pin(mixed_timers()))
         .about("servers differ in raft_multiplier and the leader is partitioned: its lease must not outlast what followers granted"),
     with_script("fresh-proof", |_| Box::pin(fresh_proof::fresh_proof()))

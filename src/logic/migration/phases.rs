@@ -21,7 +21,7 @@ pub enum PhaseAction {
     FindMover,
     /// Fence every ACL row but this token.
     SetFence(AclId),
-    /// Wait for the writes that Consul has authorized before the fence.
+    /// Wait for the writes that Consul has authorized before the write block.
     DrainWrites,
     /// Commit [`MigrationStep::Pause`] when no forwarded write is in flight.
     Pause,

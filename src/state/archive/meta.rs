@@ -74,7 +74,7 @@ impl Meta {
         let mut document = serde_json::to_vec(self).expect("numbers and texts are JSON");
         assert!(
             document.len() < ROOM,
-            "{} bytes of an archive's account of itself",
+            "{} bytes of a snapshot file's metadata",
             document.len()
         );
         document.resize(ROOM - 1, b' ');

@@ -111,7 +111,7 @@ impl Loader {
                 | SnapshotSection::AuthoredJournal(_)
                     if self.origin == SnapshotOrigin::Archive =>
                 {
-                    return Err(malformed("an archive holds no history of its cluster"));
+                    return Err(malformed("a snapshot file holds no history of its cluster"));
                 }
                 section => self.state.add(section, self.origin)?,
             }

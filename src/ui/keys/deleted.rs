@@ -38,7 +38,7 @@ pub(super) fn deletions(visit: &Visit<'_>, page: &BrowsedPage) -> Markup {
 pub(super) fn page(visit: &Visit<'_>, prefix: &Key) -> Shown {
     let page = list(visit, prefix)?;
     let body = html! {
-        p.muted { "Servers keep the changes of about the last ten minutes in memory. Each row is one deletion." }
+        p.muted { "Servers keep the changes of about the last ten minutes in memory. Each entry is one deletion." }
         (deletions(visit, page))
         (widgets::list_end(visit, page.total, "remembered deletions", &[Resource::Key]))
     };

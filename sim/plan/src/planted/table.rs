@@ -153,7 +153,7 @@ pub const ALL: &[Planted] = &[
     planted("switch-without-fence", "migrate", &["V4-fence-loses-nothing", "K1-linearizable"], 20)
         .about("the old cluster accepts writes after its snapshot"),
     planted("undrained-fence", "migrate", &["V4-fence-loses-nothing", "K1-linearizable"], 20)
-        .about("the snapshot does not wait for writes that were authorized before the fence"),
+        .about("the snapshot does not wait for writes that were authorized before the write block"),
     planted("visible-fence", "migrate", &["V6-acls-are-original"], 20)
         .about("reads of ACLs show the write block, so a client can write it back for good"),
     planted("takeover-asks-given-servers", "migrate", &["V7-takeover-needs-evidence"], 20)
@@ -174,7 +174,7 @@ pub const ALL: &[Planted] = &[
     planted("rotation-readmits", "first-year", &["I8-identities-by-the-model"], 50)
         .about("the end of a CA rotation forgets which names are revoked"),
     planted("archived-agent-tokens", "changes", &["I9-agent-tokens-follow"], 0)
-        .about("a restore brings back the agent tokens of the archive, and drops newer ones"),
+        .about("a restore brings back the agent tokens of the snapshot file, and drops newer ones"),
     planted("finalize-without-the-failed", "rolling-upgrade", &["E4-finalize-waits"], 0)
         .about("a failed server of the previous release does not hold up finalizing"),
     planted("container-without-check", "containers", &["D1-what-runs"], 300)
