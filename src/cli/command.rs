@@ -82,6 +82,20 @@ pub(super) const INTERNAL: [&str; 5] = [
     supervise::parent_death::NAME,
 ];
 
+/// Commands that must end all processes of a program, or that set up a Linux host or container.
+pub(super) const LINUX_ONLY: [&str; 10] = [
+    "docker dns-setup",
+    "docker entrypoint",
+    "docker health",
+    "docker run-line",
+    supervise::guard::NAME,
+    "lock",
+    "lock-guard",
+    "migrate host",
+    "run",
+    supervise::parent_death::NAME,
+];
+
 /// All commands except the [`INTERNAL`] ones.
 pub(super) fn public_commands() -> impl Iterator<Item = &'static CliCommand> + Clone {
     commands().filter(|command| !INTERNAL.contains(&command.name))

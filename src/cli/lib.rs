@@ -70,6 +70,7 @@ use http::HttpAddress;
 use muster_agent::{ConsoleStream, LogOutputs, run_with_outputs};
 use muster_config::Config;
 use muster_runtime::tokio::Tokio;
+use muster_runtime::tokio::sys::{require_linux, system};
 use muster_runtime::{Runtime, sleep};
 use program::ProgramName;
 use report::Report;
@@ -134,6 +135,13 @@ fn call(command: &CliCommand, args: &[String], env: &dyn CommandEnvironment) -> 
             });
         }
     };
+
+    if command::LINUX_ONLY.contains(&command.name)
+        && let Err(error) = require_linux(&format!("'{program} {}'", command.name))
+    {
+        return CommandEnd::Report(Report::failed(error.to_string()));
+    }
+
     match command.action {
         Action::Report(run) => {
             let call = Invocation { args, env };
@@ -194,6 +202,12 @@ fn serve(config: Config, args: &Args) -> ExitCode {
         &outputs,
         move || agent::configuration(&again),
         |agent| {
+            if !system().is_linux() {
+                tracing::warn!(
+                    "Muster is experimental on this system: use Linux in production, see docs/start/platforms.md"
+                );
+            }
+
             outputs.print(&identity::founding_notice(
                 agent.config(),
                 agent.invitations(),

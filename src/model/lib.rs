@@ -2,9 +2,9 @@
 //!
 //! This crate may use no other crate of Muster.
 
-#[cfg(not(target_os = "linux"))]
+#[cfg(not(any(target_os = "linux", target_os = "macos")))]
 compile_error!(
-    "Muster runs only on Linux. Use its image: `docker build -t muster .`, see docs/operate/docker.md"
+    "Muster runs only on Linux and macOS. Use its image: `docker build -t muster .`, see docs/operate/docker.md"
 );
 
 mod backoff;

@@ -193,7 +193,8 @@ impl<R: Runtime> Raft<R> {
         }
 
         let index = match consistency {
-            Consistency::Default => {
+            // A leader that has slept would take its lease for valid, unless its clock ran on.
+            Consistency::Default if R::boot_time_counts_sleep() => {
                 let recent = self.0.recent_proof.at(R::boot_time());
                 reached("reused-proof", recent.is_some());
                 match recent {
@@ -206,7 +207,7 @@ impl<R: Runtime> Raft<R> {
                     }
                 }
             }
-            Consistency::Consistent => {
+            Consistency::Default | Consistency::Consistent => {
                 let began = R::now();
                 let index = self
                     .0

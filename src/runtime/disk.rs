@@ -98,7 +98,9 @@ pub fn is_media_error(error: &io::Error) -> bool {
     use rustix::io::Errno;
 
     match Errno::from_io_error(error) {
-        Some(errno) => [Errno::IO, Errno::BADMSG, Errno::UCLEAN, Errno::NODATA].contains(&errno),
+        #[cfg(target_os = "linux")]
+        Some(Errno::UCLEAN) => true,
+        Some(errno) => [Errno::IO, Errno::BADMSG, Errno::NODATA].contains(&errno),
         None => {
             matches!(
                 error.kind(),

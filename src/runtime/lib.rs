@@ -94,6 +94,11 @@ pub trait Runtime:
     /// leases, and the age of their last message. Timers do not use it, and its instants are not comparable with those
     /// of [`now`](Runtime::now).
     fn boot_time() -> Instant;
+    /// Whether [`boot_time`](Runtime::boot_time) keeps that promise on this system. If not, reads use no lease.
+    #[doc(hidden)]
+    fn boot_time_counts_sleep() -> bool {
+        true
+    }
     /// This node's wall clock. It may be wrong and may jump.
     fn wall() -> Timestamp;
     /// Waits until the monotonic clock reaches `deadline`.

@@ -4,10 +4,13 @@ mod blocking;
 mod command;
 pub mod descendants;
 mod descriptors;
-mod memory;
 mod ownership;
 mod profile;
+#[doc(hidden)]
+pub mod resolver;
 mod sync_thread;
+#[doc(hidden)]
+pub mod sys;
 mod udp;
 mod unix;
 #[cfg(any(test, feature = "testing"))]
@@ -24,7 +27,7 @@ use descriptors::opened;
 use futures_util::future::{BoxFuture, LocalBoxFuture};
 use muster_config::SocketAccess;
 use muster_model::{Instant, Timestamp};
-use rustix::fs::{FallocateFlags, FlockOperation};
+use rustix::fs::FlockOperation;
 use std::fs::{File, OpenOptions, Permissions};
 use std::future::Future;
 use std::io;
@@ -34,6 +37,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
+use sys::system;
 
 /// [`Runtime`] on tokio.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -45,7 +49,6 @@ pub struct Tokio;
 )]
 mod clock {
     use super::{Instant, OnceLock, Timestamp};
-    use rustix::time::{ClockId, clock_gettime};
 
     /// The clock's origin: one second before its first use, so that slightly earlier instants exist.
     fn start() -> std::time::Instant {
@@ -74,12 +77,7 @@ mod clock {
             return now();
         }
 
-        let time = clock_gettime(ClockId::Boottime);
-        let (seconds, nanos) = (
-            u64::try_from(time.tv_sec).unwrap_or(0),
-            u64::try_from(time.tv_nsec).unwrap_or(0),
-        );
-        Instant::from_nanos(seconds.saturating_mul(1_000_000_000).saturating_add(nanos))
+        super::system().boot_time()
     }
 
     pub fn std_instant(at: Instant) -> std::time::Instant {
@@ -121,6 +119,10 @@ impl Runtime for Tokio {
 
     fn boot_time() -> Instant {
         clock::boot_time()
+    }
+
+    fn boot_time_counts_sleep() -> bool {
+        system().is_linux()
     }
 
     fn wall() -> Timestamp {
@@ -179,7 +181,7 @@ impl Runtime for Tokio {
     }
 
     fn memory_limit() -> Option<u64> {
-        memory::limit()
+        system().memory_limit()
     }
 
     fn cores() -> usize {
@@ -244,8 +246,12 @@ impl Runtime for Tokio {
     }
 
     async fn resolve(host: &str) -> io::Result<Vec<IpAddr>> {
-        let found = tokio::net::lookup_host((host, 0)).await?;
-        Ok(found.map(|addr| addr.ip()).collect())
+        if let Ok(ip) = host.parse() {
+            return Ok(vec![ip]);
+        }
+
+        let host = host.to_owned();
+        Tokio::spawn_blocking(move || resolver::resolve(&host)).await?
     }
 
     async fn unix_listen(path: &Path) -> io::Result<UnixConnections<tokio::net::UnixStream>> {
@@ -518,11 +524,10 @@ impl DiskFile for Arc<File> {
     }
 
     fn allocate(&self, size: u64) -> io::Result<()> {
-        let allocate = || rustix::fs::fallocate(&**self, FallocateFlags::empty(), 0, size);
-        may_block(|| match rustix::io::retry_on_intr(allocate) {
-            // Some network and overlay file systems lack `fallocate`, so only writing reserves space.
-            Err(rustix::io::Errno::OPNOTSUPP) => fill_with_zeros(self, size),
-            done => Ok(done?),
+        may_block(|| match system().allocate(self, size) {
+            // Some network and overlay file systems lack `fallocate` too, so only writing reserves space.
+            Err(error) if error.kind() == io::ErrorKind::Unsupported => fill_with_zeros(self, size),
+            done => done,
         })
     }
 
@@ -531,9 +536,7 @@ impl DiskFile for Arc<File> {
     }
 
     fn evict(&self, _length: u64) {
-        // The kernel keeps a page, or a larger folio, that the range covers only in part. So the range is the whole
-        // file, in which pages that are being written stay anyway.
-        let _ = rustix::fs::fadvise(&**self, 0, None, rustix::fs::Advice::DontNeed);
+        system().evict(self);
     }
 
     async fn sync(&self) -> io::Result<()> {

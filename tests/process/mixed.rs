@@ -122,7 +122,7 @@ fn restart(cluster: &mut Cluster, server: usize, program: Option<&Path>, load: &
 }
 
 /// Stops the load and verifies every acknowledged write on every server.
-fn check(mut cluster: Cluster, load: Load) {
+pub(super) fn check(mut cluster: Cluster, load: Load) {
     let written = load.stop();
     assert!(!written.is_empty(), "no write was acknowledged");
     // The write that was acknowledged last need not be the last in the log.

@@ -38,6 +38,7 @@ mod operate;
 mod panics;
 mod partition;
 mod patroni;
+mod platforms;
 mod preload;
 mod proxy;
 mod rebuilt;

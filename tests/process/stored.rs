@@ -1,6 +1,7 @@
 //! This release reads the data of every earlier one: data directories, archives, a backup and an export,
 //! compared with the responses that the earlier release gave. `tests/released/` has both.
 
+use super::platforms::cross_binary;
 use super::{Agent, LONG, Site, eventually, text};
 use crate::http::{Request, call};
 use serde_json::{Value, json};
@@ -18,6 +19,11 @@ const APP_TOKEN: &str = "11111111-2222-3333-4444-555555555555";
 const GOSSIP_KEY: &str = "c2FtcGxlIGtleSBvbmUgIQ==";
 
 pub(super) const SERVER: [&str; 2] = ["-server", "-bootstrap-expect=1"];
+
+/// The binary that opens the data.
+fn program() -> PathBuf {
+    cross_binary().unwrap_or_else(|| env!("CARGO_BIN_EXE_muster").into())
+}
 
 /// The data of one release, unpacked.
 pub(super) struct Stored {
@@ -56,6 +62,7 @@ impl Stored {
         token: &str,
     ) -> Agent {
         let mut agent = self.site.agent(host, flags);
+        agent.program = program();
         agent
             .flags
             .retain(|flag| !flag.starts_with("-node=") && !flag.starts_with("-data-dir="));
@@ -277,7 +284,7 @@ fn backup_recovers_whole(stored: &Stored) {
     let recorded = &stored.record["backup"];
     let archive = stored.path("recovered.snap");
 
-    let mut recover = Command::new(env!("CARGO_BIN_EXE_muster"));
+    let mut recover = Command::new(program());
     recover
         .args(["backup", "recover"])
         .arg(format!("-index={}", recorded["index"]))

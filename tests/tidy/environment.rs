@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 /// `docs/reference/environment.md` is generated from it.
 pub const TABLE: &str = "tests/process/observe/templates/environment.txt";
 
-/// The beginnings of literals that look like a variable, and are none.
-const OTHER_WORDS: [&str; 3] = ["CARGO_", "IFF_", "TLS_"];
+/// The beginnings of literals that look like a variable, and are none of a released binary.
+const OTHER_WORDS: [&str; 4] = ["CARGO_", "IFF_", "MUSTER_TEST_", "TLS_"];
 
 /// The calls that take a variable. Only they tell a name of one word from a word such as `GET`.
 const CALLS: [&str; 5] = ["var(", "var_os(", "variable(", "env(", "env_remove("];

@@ -11,6 +11,7 @@ use muster_checker::{Outcome, Recording, Verdict, counted};
 use muster_config::TlsFiles;
 use muster_runtime::Runtime;
 use muster_runtime::tokio::Tokio;
+use muster_runtime::tokio::sys::require_linux;
 use muster_tls::{ServerTrust, https_client};
 use std::fs::File;
 use std::io::{BufWriter, Write};
@@ -27,6 +28,10 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
         Api::Consul
     };
     let faults: Vec<LiveFault> = args.faults("nemesis", LiveFault::WORDS)?;
+    for flag in ["start", "pid"].into_iter().filter(|flag| args.has(flag)) {
+        require_linux(&format!("'check live --{flag}'")).map_err(|error| error.to_string())?;
+    }
+
     let target = if args.has("start") {
         own(args, api, &faults, seed)?
     } else {

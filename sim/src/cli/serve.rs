@@ -12,6 +12,7 @@ use crate::tools::what_if::WhatIf;
 use crate::tools::{fault_names, parallel};
 use muster_checker::counted;
 use muster_checker::page::Page;
+use muster_runtime::tokio::sys::require_linux;
 use regex::Regex;
 use serde_json::json;
 use sim_record::HostId;
@@ -33,6 +34,8 @@ const HEADER: &str = "seed  verdict      faults  requests  failed  notes";
 
 /// Serves each seed in turn, and prints the verdicts.
 pub fn run(args: &Args) -> Result<Exit, Failure> {
+    require_linux("'serve'").map_err(|error| error.to_string())?;
+
     let format = args.one_of("format", &["human", "json", "junit"])?;
     let seeds = args.seeds("seeds")?.unwrap_or(0..1);
     let is_one_seed = seeds.end - seeds.start == 1;

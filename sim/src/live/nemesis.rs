@@ -3,13 +3,13 @@
 use super::servers::Servers;
 use super::{Api, LiveProblem, LiveRun, consul, etcd};
 use futures_util::future::join_all;
-use rustix::fd::OwnedFd;
+use muster_runtime::tokio::sys::system;
+use rustix::fd::{AsFd, OwnedFd};
 use rustix::io::Errno;
-use rustix::process::{
-    Pid, PidfdFlags, Signal, getpid, pidfd_open, pidfd_send_signal, test_kill_process,
-};
+use rustix::process::{Pid, Signal, getpid, test_kill_process};
 use sim_record::Prng;
 use sim_record::syntax::words;
+use std::io;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -51,8 +51,9 @@ impl GivenServer {
         let id =
             id.ok_or_else(|| format!("--pid {text:?} must be the ID of a server's process"))?;
         let handle = test_kill_process(id)
-            .and_then(|()| pidfd_open(id, PidfdFlags::empty()))
-            .map_err(|e| refusal(id, e))?;
+            .map_err(io::Error::from)
+            .and_then(|()| system().open_process(id))
+            .map_err(|e| refusal(id, &e))?;
         Ok(GivenServer {
             id,
             handle,
@@ -62,7 +63,9 @@ impl GivenServer {
 
     fn signal(&mut self, signal: Signal) -> Result<(), String> {
         self.is_paused = signal == Signal::STOP;
-        pidfd_send_signal(&self.handle, signal).map_err(|e| refusal(self.id, e))
+        system()
+            .signal_process(self.handle.as_fd(), signal)
+            .map_err(|e| refusal(self.id, &e))
     }
 }
 
@@ -75,13 +78,13 @@ impl Drop for GivenServer {
     }
 }
 
-fn refusal(id: Pid, error: Errno) -> String {
-    match error {
-        Errno::PERM => {
+fn refusal(id: Pid, error: &io::Error) -> String {
+    match Errno::from_io_error(error) {
+        Some(Errno::PERM) => {
             format!("process {id} may not be signalled; run this as the user who owns it")
         }
-        Errno::SRCH => format!("there is no process {id} on this host"),
-        other => format!("process {id}: {other}"),
+        Some(Errno::SRCH) => format!("there is no process {id} on this host"),
+        _ => format!("process {id}: {error}"),
     }
 }
 

@@ -1,11 +1,10 @@
 //! `enable_syslog`: sends the log to the local syslog daemon, like syslog(3).
 
 use muster_config::SyslogSettings;
+use muster_runtime::tokio::sys::system;
 use rustix::io::Errno;
 use rustix::net::sockopt::{Timeout, set_socket_timeout};
-use rustix::net::{
-    AddressFamily, SendFlags, SocketAddrUnix, SocketFlags, SocketType, connect, send, socket_with,
-};
+use rustix::net::{AddressFamily, SendFlags, SocketAddrUnix, SocketType, connect, send};
 use std::io;
 use std::os::fd::OwnedFd;
 use std::path::Path;
@@ -68,7 +67,9 @@ impl SyslogSender {
             return Ok(());
         }
         let socket = match self.connect(SocketType::DGRAM) {
-            Err(Errno::PROTOTYPE) => self.connect(SocketType::STREAM),
+            Err(error) if Errno::from_io_error(&error) == Some(Errno::PROTOTYPE) => {
+                self.connect(SocketType::STREAM)
+            }
             connected => connected,
         }?;
         send_whole(&socket, &message)?;
@@ -76,8 +77,8 @@ impl SyslogSender {
         Ok(())
     }
 
-    fn connect(&self, kind: SocketType) -> Result<OwnedFd, Errno> {
-        let socket = socket_with(AddressFamily::UNIX, kind, SocketFlags::CLOEXEC, None)?;
+    fn connect(&self, kind: SocketType) -> io::Result<OwnedFd> {
+        let socket = system().socket(AddressFamily::UNIX, kind)?;
         set_socket_timeout(&socket, Timeout::Send, Some(TIMEOUT))?;
         connect(&socket, &SocketAddrUnix::new(&self.settings.socket)?)?;
         Ok(socket)
@@ -85,7 +86,7 @@ impl SyslogSender {
 }
 
 fn send_whole(socket: &OwnedFd, message: &str) -> io::Result<()> {
-    let sent = rustix::io::retry_on_intr(|| send(socket, message.as_bytes(), SendFlags::NOSIGNAL))?;
+    let sent = rustix::io::retry_on_intr(|| send(socket, message.as_bytes(), SendFlags::empty()))?;
     if sent == message.len() {
         Ok(())
     } else {

@@ -5,10 +5,10 @@ use super::unit_status::{UnitActivity, UnitStatus};
 use crate::support::hooks::AgentNotice;
 use crate::support::log_stream::LogStream;
 use muster_runtime::tokio::Tokio;
+use muster_runtime::tokio::sys::system;
 use muster_runtime::{Runtime, sleep};
 use rustix::time::{ClockId, clock_gettime};
 use std::io;
-use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
 
@@ -29,7 +29,7 @@ impl SystemdSocket {
             variable
                 .filter(|name| !name.is_empty())
                 .map(|name| match name.strip_prefix('@') {
-                    Some(name) => SocketAddr::from_abstract_name(name),
+                    Some(name) => system().abstract_socket(name),
                     None => SocketAddr::from_pathname(name),
                 });
         SystemdSocket(address.and_then(|address| match address {

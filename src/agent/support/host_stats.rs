@@ -3,29 +3,36 @@
 use crate::support::hooks::ResourceUsage;
 use muster_api::agent::{Cpu, DiskUsage, HostFacts, HostShape, MemoryShape};
 use muster_runtime::Runtime;
+use muster_runtime::tokio::sys::{require_linux, system};
 use muster_runtime::tokio::{Tokio, cpu_time};
 use std::path::Path;
 use std::time::Duration;
 
 /// Statistics of the host and of the disk with `data_dir`. Unreadable values are omitted or zero.
 pub(crate) fn host_stats(data_dir: &Path) -> HostShape {
-    let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
+    let release = std::fs::read_to_string("/etc/os-release").unwrap_or_default();
     let now = Tokio::wall().as_unix_nanos();
+    let missing = require_linux("reporting memory and CPUs").err();
+
     HostShape {
-        memory: memory(&read("/proc/meminfo")),
-        cpu: cores(&read("/proc/cpuinfo")),
-        host: facts(&read("/etc/os-release"), now / 1_000_000_000),
+        memory: memory(&table("/proc/meminfo")),
+        cpu: cores(&table("/proc/cpuinfo")),
+        host: facts(&release, now / 1_000_000_000),
         disk: disk(data_dir),
         collection_time: now,
-        errors: None,
+        errors: missing.map(|error| vec![error.to_string()]),
     }
+}
+
+fn table(path: &str) -> String {
+    system().kernel_file(Path::new(path)).unwrap_or_default()
 }
 
 /// Statistics of this process. Unreadable values are zero.
 pub(crate) fn resource_usage() -> ResourceUsage {
     ResourceUsage {
         cpu: cpu_time(),
-        ..footprint(&std::fs::read_to_string("/proc/self/status").unwrap_or_default())
+        ..footprint(&table("/proc/self/status"))
     }
 }
 
@@ -90,8 +97,8 @@ fn cores(table: &str) -> Vec<Cpu> {
 }
 
 fn facts(release: &str, now: u64) -> HostFacts {
-    let (name, machine) = (rustix::system::uname(), rustix::system::sysinfo());
-    let uptime = u64::try_from(machine.uptime).unwrap_or(0);
+    let name = rustix::system::uname();
+    let uptime = Tokio::boot_time().as_nanos() / 1_000_000_000;
     let platform = release
         .lines()
         .find_map(|line| line.strip_prefix("ID="))
@@ -102,12 +109,18 @@ fn facts(release: &str, now: u64) -> HostFacts {
         hostname: text(name.nodename()),
         uptime,
         boot_time: now.saturating_sub(uptime),
-        procs: u64::from(machine.procs),
+        procs: tasks(&table("/proc/loadavg")).unwrap_or(0),
         os: std::env::consts::OS.to_owned(),
         platform: platform.to_owned(),
         kernel_version: text(name.release()),
         kernel_arch: text(name.machine()),
     }
+}
+
+/// The number of processes and threads: the 270 of `0.10 0.20 0.30 1/270 4711`.
+fn tasks(loadavg: &str) -> Option<u64> {
+    let (_, rest) = loadavg.split_once('/')?;
+    rest.split_whitespace().next()?.parse().ok()
 }
 
 fn disk(path: &Path) -> Option<DiskUsage> {
@@ -185,6 +198,7 @@ mod tests {
         assert!(
             host.memory.total > 0
                 && !host.cpu.is_empty()
+                && host.host.procs > 0
                 && host.disk.is_some_and(|disk| disk.total > 0)
         );
     }

@@ -3,9 +3,12 @@
 use crate::docker::of_host;
 use if_addrs::IfAddr;
 use muster_config::{Host, HostAddress};
+use muster_runtime::tokio::resolver;
+use muster_runtime::tokio::sys::system;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, ToSocketAddrs};
+use std::net::{IpAddr, Ipv4Addr};
+use std::path::Path;
 
 /// The desired limit of open files, capped by the hard limit.
 const OPEN_FILES: u64 = 65_536;
@@ -29,15 +32,15 @@ pub(crate) fn raise_open_files() {
 
 /// An address of a host name: IPv4 if it has one, as in Consul.
 pub(super) fn resolve(name: &str) -> io::Result<IpAddr> {
-    let addresses = (name, 0).to_socket_addrs()?.map(|addr| addr.ip());
-    addresses
+    resolver::resolve(name)?
+        .into_iter()
         .min_by_key(IpAddr::is_ipv6)
         .ok_or_else(|| io::Error::other("it has no address"))
 }
 
 /// The hostname and addresses. Anything undetectable is omitted; the configuration reports an error if it needs it.
 pub(super) fn ask() -> Host {
-    let table = |path| std::fs::read_to_string(path).unwrap_or_default();
+    let table = |path| system().kernel_file(Path::new(path)).unwrap_or_default();
     let over_v4 = default_route(&table("/proc/net/route")).map(|route| route.interface);
     // Without an IPv6 default route, use the IPv4 default interface for IPv6 too.
     let over_v6 = default_interface_v6(&table("/proc/net/ipv6_route")).or_else(|| over_v4.clone());
@@ -74,7 +77,7 @@ pub(super) fn ask() -> Host {
 /// The flags of an interface, which Linux shows as `0x1003`. `eth0:1` is another name of `eth0`.
 fn flags_of(interface: &str) -> Option<u32> {
     let name = interface.split(':').next()?;
-    let flags = std::fs::read_to_string(format!("/sys/class/net/{name}/flags")).ok()?;
+    let flags = system().kernel_file(Path::new(&format!("/sys/class/net/{name}/flags")))?;
     u32::from_str_radix(flags.trim().strip_prefix("0x")?, 16).ok()
 }
 

@@ -3,13 +3,9 @@
 use super::volumes::STATE_FILES;
 use crate::client::CommandEnvironment;
 use crate::supervise::say;
+use muster_runtime::tokio::sys::system;
 use rustix::fs::{Access, access};
 use rustix::process::{Gid, Uid, geteuid, getgroups};
-use rustix::thread::{
-    CapabilitySet, CapabilitySets, capabilities, configure_capability_in_ambient_set,
-    set_capabilities, set_keep_capabilities, set_thread_groups, set_thread_res_gid,
-    set_thread_res_uid,
-};
 use std::fs::{self, Metadata};
 use std::io;
 use std::os::unix::fs::{MetadataExt, lchown};
@@ -241,26 +237,11 @@ fn chown(path: &Path, user: ContainerUser) -> io::Result<Metadata> {
 
 /// Permanently drops root. One capability is kept, and is inherited by child processes.
 fn drop_privileges(user: ContainerUser, group: Option<u32>) -> io::Result<()> {
-    let (user, own) = (Uid::from_raw(user.uid), Gid::from_raw(user.gid));
-    let kept = capabilities(None)?.permitted & CapabilitySet::NET_BIND_SERVICE;
     // Those of `--group-add` stay.
     let added = getgroups()?.into_iter().filter(|group| !group.is_root());
-    set_thread_groups(&added.chain(group.map(Gid::from_raw)).collect::<Vec<_>>())?;
-    set_thread_res_gid(own, own, own)?;
-    set_keep_capabilities(true)?;
-    set_thread_res_uid(user, user, user)?;
-    set_capabilities(
-        None,
-        CapabilitySets {
-            effective: kept,
-            permitted: kept,
-            inheritable: kept,
-        },
-    )?;
-    if !kept.is_empty() {
-        configure_capability_in_ambient_set(kept, true)?;
-    }
-    Ok(())
+    let others = Vec::from_iter(added.chain(group.map(Gid::from_raw)));
+
+    system().drop_privileges(Uid::from_raw(user.uid), Gid::from_raw(user.gid), &others)
 }
 
 /// Warnings about missing permissions, with their fixes.

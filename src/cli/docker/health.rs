@@ -8,6 +8,7 @@ use crate::call::Invocation;
 use crate::http::{HttpAddress, HttpRequest};
 use crate::report::{CommandResult, Report};
 use muster_config::Config;
+use muster_runtime::tokio::resolver;
 use serde::{Deserialize, Serialize};
 use std::fs;
 use std::io::{ErrorKind, Write};
@@ -56,6 +57,12 @@ impl HealthTarget {
         let text = serde_json::to_vec(self).unwrap_or_default();
         let _ = fs::File::create_new(path).and_then(|mut file| file.write_all(&text));
     }
+}
+
+fn connect(host: &str, port: u16) -> std::io::Result<TcpStream> {
+    let addresses = resolver::resolve(host)?.into_iter();
+    let addresses = Vec::from_iter(addresses.map(|ip| SocketAddr::new(ip, port)));
+    TcpStream::connect(&addresses[..])
 }
 
 /// The note's path. Containers may share the directory, so its name identifies the PID namespace. The kernel reuses
@@ -113,7 +120,7 @@ pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
         },
         HealthTarget::Unix(path) => HttpAddress::Unix(path),
         HealthTarget::Tcp(host, port) => {
-            TcpStream::connect((host.as_str(), port))
+            connect(&host, port)
                 .map_err(|error| format!("No answer from {host}, port {port}: {error}"))?;
             return Ok(Report::line(format!(
                 "The agent accepts connections at {host}, port {port}"

@@ -13,9 +13,9 @@ use muster_logic::migration::takeover::{BackupOrigin, sampled_tokens, shared_nod
 use muster_model::{Timestamp, duration, visible};
 use muster_runtime::Runtime;
 use muster_runtime::tokio::Tokio;
+use muster_runtime::tokio::sys::system;
 use muster_state::archive::{ArchiveReader, Meta, write_encoded};
 use muster_state::migration::MigrationPhase;
-use rustix::fs::{MemfdFlags, memfd_create};
 use serde_json::{Value, json};
 use std::fs::File;
 use std::io::{self, BufReader, Seek, Write};
@@ -191,7 +191,7 @@ fn convert(mut snapshot: ConsulSnapshot, meta: &Meta) -> Result<FileBody, String
     let sections = snapshot.rows.encode()?;
 
     let write = || -> io::Result<FileBody> {
-        let mut copy = File::from(memfd_create("backup", MemfdFlags::CLOEXEC)?);
+        let mut copy = system().anonymous_file("backup")?;
         write_encoded(&copy, sections.into_iter(), Meta::new(index, meta.term, 0))?;
         copy.rewind()?;
         FileBody::of_rest(copy)

@@ -7,7 +7,7 @@ use crate::report::{CommandResult, Report};
 use crate::upload::FileBody;
 use muster_logic::consul::ImportAction;
 use muster_model::{ErrorKind, visible};
-use rustix::fs::{MemfdFlags, memfd_create};
+use muster_runtime::tokio::sys::system;
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom, Write};
 
@@ -28,11 +28,12 @@ pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
         (.., report) = check(file, &opened, &mut |_| ()).map_err(refused)?;
     } else {
         // A pipe can be read only once. The copy stays in memory, since a backup that is piped is often kept off disks.
-        let copy = memfd_create("snapshot", MemfdFlags::CLOEXEC)
+        let copy = system()
+            .anonymous_file("snapshot")
             .map_err(|e| refused(format!("{file}: {e}")))?;
         let mut pipe = CopyingReader {
             from: opened.take(MAX_PIPED_BYTES),
-            copy: copy.into(),
+            copy,
         };
         (.., report) = check(file, &mut pipe, &mut |_| ()).map_err(refused)?;
         opened = pipe.copy;

@@ -5,17 +5,12 @@
 use muster_model::Instant;
 use muster_runtime::Runtime;
 use muster_runtime::tokio::Tokio;
-use rustix::time::{
-    Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create,
-    timerfd_settime,
-};
+use muster_runtime::tokio::sys::system;
 use std::io;
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd, OwnedFd};
 use std::time::Duration;
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
-
-const SECOND: u64 = 1_000_000_000;
 
 /// The time since boot, which all processes of the host share.
 pub(crate) fn now() -> Instant {
@@ -32,10 +27,7 @@ impl BoottimeTimer {
         reason = "sound for a descriptor that is owned; the constructor that replaces it is unsafe to call"
     )]
     pub(crate) fn new() -> io::Result<BoottimeTimer> {
-        let timer = timerfd_create(
-            TimerfdClockId::Boottime,
-            TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC,
-        )?;
+        let timer = system().boot_timer()?;
         Ok(BoottimeTimer(AsyncFd::with_interest(
             timer,
             Interest::READABLE,
@@ -44,25 +36,7 @@ impl BoottimeTimer {
 
     /// Waits until [`now`] reaches `deadline`.
     pub(crate) async fn at(&self, deadline: Instant) -> io::Result<()> {
-        // Arming clears earlier expirations. A deadline of zero would disarm the timer.
-        let nanos = deadline.as_nanos().max(1);
-        let clipped = |number: u64| number.try_into().unwrap_or(i64::MAX);
-        let it_value = Timespec {
-            tv_sec: clipped(nanos / SECOND),
-            tv_nsec: clipped(nanos % SECOND),
-        };
-        let never = Timespec {
-            tv_sec: 0,
-            tv_nsec: 0,
-        };
-        timerfd_settime(
-            self.0.get_ref(),
-            TimerfdTimerFlags::ABSTIME,
-            &Itimerspec {
-                it_interval: never,
-                it_value,
-            },
-        )?;
+        system().arm_boot_timer(self.0.as_fd(), deadline)?;
         while now() < deadline {
             self.0.readable().await?.clear_ready();
         }

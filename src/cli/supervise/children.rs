@@ -7,9 +7,7 @@
 use super::{BoottimeTimer, ChildExit, now};
 use muster_runtime::tokio::descendants::descendants;
 use rustix::io::Errno;
-use rustix::process::{
-    Pid, Signal, WaitOptions, getpid, kill_process, kill_process_group, set_child_subreaper, wait,
-};
+use rustix::process::{Pid, Signal, WaitOptions, getpid, kill_process, kill_process_group, wait};
 use std::io;
 use std::time::Duration;
 
@@ -17,11 +15,6 @@ use std::time::Duration;
 const POLL: Duration = Duration::from_millis(20);
 /// The poll interval after SIGKILL. Survivors are stuck in the kernel, or were forked at that moment.
 const POLL_KILLED: Duration = Duration::from_millis(100);
-
-/// Makes this process a subreaper.
-pub(super) fn adopt_orphans() -> io::Result<()> {
-    Ok(set_child_subreaper(Some(getpid()))?)
-}
 
 /// Signals all descendants. Those in the process group `command`, if it still exists, are signaled atomically.
 pub(super) fn signal_all(command: Option<Pid>, signal: Signal) {

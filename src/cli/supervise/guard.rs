@@ -23,6 +23,7 @@ use crate::report::{CommandResult, Report};
 use muster_model::Instant;
 use muster_runtime::Runtime;
 use muster_runtime::tokio::Tokio;
+use muster_runtime::tokio::sys::system;
 use rustix::process::{Pid, Signal, kill_process_group};
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
@@ -57,7 +58,7 @@ pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
 
 /// Returns once all of the command's processes have exited, with the lock to release if the holder is gone.
 async fn guard(grace: Duration) -> io::Result<Option<LockHandoff>> {
-    children::adopt_orphans()?;
+    system().adopt_orphans()?;
     let socket = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
     let stdin = take_over(&socket)?;
     let mut line = GuardChannel::over(socket)?;

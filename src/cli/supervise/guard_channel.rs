@@ -5,10 +5,11 @@ use crate::lock::LockHandoff;
 use muster_model::Instant;
 use muster_runtime::Runtime;
 use muster_runtime::tokio::Tokio;
+use muster_runtime::tokio::sys::system;
 use rustix::cmsg_space;
 use rustix::net::{
-    RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer,
-    SendAncillaryMessage, SendFlags, recvmsg, sendmsg,
+    RecvAncillaryBuffer, RecvAncillaryMessage, SendAncillaryBuffer, SendAncillaryMessage,
+    SendFlags, recvmsg, sendmsg,
 };
 use rustix::process::Signal;
 use serde::de::DeserializeOwned;
@@ -134,7 +135,7 @@ pub(super) fn take_over(socket: &impl AsFd) -> io::Result<OwnedFd> {
         socket,
         &mut [IoSliceMut::new(&mut [0])],
         &mut control,
-        RecvFlags::CMSG_CLOEXEC,
+        system().receive_privately()?,
     )?;
     let files = control.drain().find_map(|message| match message {
         RecvAncillaryMessage::ScmRights(mut files) => files.next(),

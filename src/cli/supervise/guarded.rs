@@ -5,12 +5,13 @@ use super::guard_channel::{GuardChannel, GuardOrder, GuardReport, hand_over};
 use super::{ChildExit, GRACE, children, now, parent_death};
 use crate::lock::LockHandoff;
 use muster_model::Instant;
+use muster_runtime::tokio::sys::system;
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs::File;
 use std::io::{self, IsTerminal};
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixStream;
-use std::os::unix::process::CommandExt;
+use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::process::{Child, Command};
 use std::time::Duration;
 
@@ -46,12 +47,12 @@ impl GuardedCommand {
         grace: Duration,
     ) -> io::Result<GuardedCommand> {
         parent_death::check(command)?;
-        children::adopt_orphans()?;
+        system().adopt_orphans()?;
         let (ours, theirs) = UnixStream::pair()?;
         let is_poised = stdin.is_none();
         let stdin = stdin.map_or_else(|| File::open("/dev/null").map(OwnedFd::from), Ok)?;
         hand_over(&ours, stdin.as_fd())?;
-        let mut own = Command::new(parent_death::OWN);
+        let mut own = Command::new(system().own_executable()?);
         own.arg(NAME)
             .arg(format!("-grace-millis={}", grace.as_millis()))
             .stdin(OwnedFd::from(theirs))
@@ -159,7 +160,26 @@ pub(crate) fn our_stdin() -> io::Result<OwnedFd> {
     Ok(reader.into())
 }
 
-/// Runs a command to completion with `input` on its standard input. It is terminated if we are.
+/// Blocks until the command exits. It stays in our process group, so that Ctrl-C reaches it.
+fn run_unguarded(
+    command: &[String],
+    variables: &[(&str, String)],
+    stdin: OwnedFd,
+) -> io::Result<ChildExit> {
+    parent_death::check(command)?;
+    let status = Command::new(&command[0])
+        .args(&command[1..])
+        .envs(variables.iter().cloned())
+        .stdin(stdin)
+        .status()?;
+
+    Ok(match status.signal() {
+        Some(signal) => ChildExit::Signal(signal),
+        None => ChildExit::Code(status.code().unwrap_or(1)),
+    })
+}
+
+/// Runs a command to completion with `input` on its standard input. On Linux it is terminated if we are.
 pub(crate) async fn run_to_end(
     command: &[String],
     variables: &[(&str, String)],
@@ -167,11 +187,16 @@ pub(crate) async fn run_to_end(
     grace: Duration,
 ) -> io::Result<ChildExit> {
     let (reader, mut writer) = io::pipe()?;
-    let mut guarded = GuardedCommand::start(command, Some(reader.into()), grace)?;
-    guarded.run(variables)?;
     let input = input.to_vec();
     // The program need not read all of its input.
     std::thread::Builder::new().spawn(move || io::Write::write_all(&mut writer, &input))?;
+
+    if !system().is_linux() {
+        return run_unguarded(command, variables, reader.into());
+    }
+
+    let mut guarded = GuardedCommand::start(command, Some(reader.into()), grace)?;
+    guarded.run(variables)?;
     let mut ended = None;
     loop {
         match (guarded.next().await, ended) {

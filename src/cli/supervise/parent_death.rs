@@ -7,9 +7,10 @@
 use crate::args::{FlagSpec, switch, value};
 use crate::call::Invocation;
 use crate::report::{CommandResult, Report};
+use muster_runtime::tokio::sys::system;
 use rustix::fs::{Access, access};
 use rustix::io::Errno;
-use rustix::process::{Signal, getpid, getppid, set_parent_process_death_signal};
+use rustix::process::{Signal, getpid, getppid};
 use std::io::{self, Read, Write};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -25,9 +26,6 @@ pub(crate) const FLAGS: &[FlagSpec] = &[
         "Read the command's environment from standard input before starting it.",
     ),
 ];
-
-/// This executable, even if its path has been replaced since.
-pub(super) const OWN: &str = "/proc/self/exe";
 
 /// The search path if `PATH` is not set.
 const PATH: &str = "/bin:/usr/bin";
@@ -51,15 +49,15 @@ pub(super) fn check(command: &[String]) -> io::Result<()> {
 }
 
 /// Builds a process that runs `command` in its own process group and gets SIGTERM when this process dies.
-fn tethered(command: &[String], flags: &[&str]) -> Command {
-    let mut own = Command::new(OWN);
+fn tethered(command: &[String], flags: &[&str]) -> io::Result<Command> {
+    let mut own = Command::new(system().own_executable()?);
     own.arg(NAME)
         .arg(format!("-parent={}", getpid().as_raw_nonzero()))
         .args(flags)
         .arg("--")
         .args(command);
     own.process_group(0);
-    own
+    Ok(own)
 }
 
 /// Starts `command` with the additional environment `variables`.
@@ -68,7 +66,7 @@ pub(super) fn start(
     variables: &[(String, String)],
     stdin: Stdio,
 ) -> io::Result<Child> {
-    tethered(command, &[])
+    tethered(command, &[])?
         .envs(variables.iter().map(|(name, value)| (name, value)))
         .stdin(stdin)
         .spawn()
@@ -83,7 +81,7 @@ impl ReadyCommand {
     /// Spawns the process that will exec `command`.
     pub(super) fn start(command: &[String]) -> io::Result<ReadyCommand> {
         Ok(ReadyCommand {
-            child: tethered(command, &["-poised"])
+            child: tethered(command, &["-poised"])?
                 .stdin(Stdio::piped())
                 .spawn()?,
         })
@@ -144,7 +142,8 @@ pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
         .number("parent")?
         .ok_or("tethered is for the guard of a command to start")?;
     let (program, args) = call.args.words.split_first().ok_or("no program is named")?;
-    set_parent_process_death_signal(Some(Signal::TERM))
+    system()
+        .signal_at_parent_death(Signal::TERM)
         .map_err(|e| format!("Error tying {program} to its parent: {e}"))?;
     // The parent may have died before the signal was set up.
     let stands =

@@ -1,5 +1,6 @@
 //! Signal handling for commands that supervise another process.
 
+use muster_runtime::tokio::sys::system;
 use rustix::process::{Signal, getpid, kill_process};
 use std::io;
 use tokio::signal::unix::{self, SignalKind, signal};
@@ -36,8 +37,7 @@ impl Notices {
     /// Installs the signal handlers.
     pub(crate) fn take() -> io::Result<Notices> {
         let named = |kind: SignalKind, name: Signal| signal(kind).map(|stream| (stream, name));
-        let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-        let hangup = match ignores(&status, Signal::HUP) {
+        let hangup = match system().ignores_hangup() {
             // Keep ignoring it, as under nohup(1), so that the command inherits that.
             true => None,
             false => Some(named(SignalKind::hangup(), Signal::HUP)?),
@@ -80,10 +80,9 @@ pub(crate) fn interruption() -> Result<impl Future<Output = ()> + Send + 'static
 
 /// Like [`interruption`], and also for SIGQUIT and a hangup. For commands that must clean up.
 pub(crate) fn termination() -> Result<impl Future<Output = ()> + Send + 'static, String> {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let names = [Signal::TERM, Signal::INT, Signal::QUIT]
         .into_iter()
-        .chain((!ignores(&status, Signal::HUP)).then_some(Signal::HUP));
+        .chain((!system().ignores_hangup()).then_some(Signal::HUP));
     first_of(names.collect())
 }
 
@@ -95,15 +94,6 @@ fn first_of(names: Vec<Signal>) -> Result<impl Future<Output = ()> + Send + 'sta
         .collect::<io::Result<Vec<_>>>()
         .map_err(|e| format!("Error catching signals: {e}"))?;
     Ok(async move { _ = any(&mut ends).await })
-}
-
-/// Whether the process of this `/proc/<id>/status` ignores a signal.
-fn ignores(status: &str, signal: Signal) -> bool {
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    let mask = mask
-        .and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok())
-        .unwrap_or(0);
-    mask >> (signal.as_raw() - 1) & 1 == 1
 }
 
 async fn any(streams: &mut [(unix::Signal, Signal)]) -> Signal {
@@ -121,17 +111,4 @@ async fn any(streams: &mut [(unix::Signal, Signal)]) -> Signal {
 pub(crate) fn pause() {
     // Signaling our own process cannot fail.
     let _ = kill_process(getpid(), Signal::STOP);
-}
-
-#[cfg(test)]
-mod tests {
-    use super::ignores;
-    use rustix::process::Signal;
-
-    #[test]
-    fn what_nohup_asks_for_is_seen() {
-        let status = "Name:\tmuster\nSigBlk:\tffffffffffffffff\nSigIgn:\t0000000000001001\n";
-        assert!(ignores(status, Signal::HUP) && ignores(status, Signal::PIPE));
-        assert!(!ignores(status, Signal::INT) && !ignores("", Signal::HUP));
-    }
 }

@@ -1,7 +1,8 @@
 //! UDP sockets that share an address.
 
+use super::sys::system;
 use crate::UdpSocket;
-use rustix::net::{AddressFamily, SocketFlags, SocketType};
+use rustix::net::{AddressFamily, SocketType};
 use std::collections::BTreeSet;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -58,8 +59,8 @@ fn shared_socket(addr: SocketAddr) -> io::Result<tokio::net::UdpSocket> {
     } else {
         AddressFamily::INET6
     };
-    let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
-    let socket = rustix::net::socket_with(family, SocketType::DGRAM, flags, None)?;
+    let socket = system().socket(family, SocketType::DGRAM)?;
+    rustix::io::ioctl_fionbio(&socket, true)?;
     rustix::net::sockopt::set_socket_reuseport(&socket, true)?;
     rustix::net::bind(&socket, &addr)?;
     tokio::net::UdpSocket::from_std(socket.into())

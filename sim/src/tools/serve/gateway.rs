@@ -10,8 +10,9 @@ use crate::harness::real_agent::HTTP;
 use crate::harness::script::until;
 use mio::net::{TcpListener, TcpStream, UdpSocket};
 use muster_model::Probe;
+use muster_runtime::tokio::sys::system;
 use muster_runtime::{Runtime, TcpListener as _, UdpSocket as _, timeout};
-use rustix::net::{AddressFamily, SocketFlags, SocketType, sockopt};
+use rustix::net::{AddressFamily, SocketType, sockopt};
 use sim_record::HostId;
 use sim_world::runtime::{KernelWait, Sim, tcp, udp};
 use sim_world::{self as world, RealDial};
@@ -95,12 +96,7 @@ impl AgentPorts {
 }
 
 fn reserve_port(port: u16) -> io::Result<(SocketAddr, OwnedFd)> {
-    let socket = rustix::net::socket_with(
-        AddressFamily::INET,
-        SocketType::STREAM,
-        SocketFlags::CLOEXEC,
-        None,
-    )?;
+    let socket = system().socket(AddressFamily::INET, SocketType::STREAM)?;
     sockopt::set_socket_reuseaddr(&socket, true)?;
     rustix::net::bind(&socket, &SocketAddr::from((Ipv4Addr::LOCALHOST, port)))?;
 

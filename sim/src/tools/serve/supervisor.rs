@@ -3,13 +3,11 @@
 //! It is their subreaper, so a daemon that leaves its process group is still found. It takes orders on its standard
 //! input, and kills them all when that closes. So none outlives the simulator, even if that is killed.
 
+use muster_runtime::tokio::sys::system;
 use rustix::process::{
-    Pid, Signal, WaitOptions, getpgid, getpid, kill_process, kill_process_group,
-    set_child_subreaper, wait,
+    Pid, Signal, WaitOptions, getpgid, getpid, kill_process, kill_process_group, wait,
 };
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
-use std::collections::{BTreeMap, BTreeSet};
-use std::ffi::OsStr;
 use std::io::{self, PipeReader, Read, Write};
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::process::{Child, Command, ExitCode, Stdio};
@@ -84,7 +82,7 @@ fn await_descendants(group: Pid) {
 
 fn start(command: &[String]) -> io::Result<Pid> {
     let (program, arguments) = command.split_first().ok_or(io::ErrorKind::InvalidInput)?;
-    set_child_subreaper(Some(getpid()))?;
+    system().adopt_orphans()?;
 
     // `pkill muster-sim` reaches this process too, which must outlive the simulator to clean up.
     for signal in [SIGHUP, SIGINT, SIGTERM] {
@@ -135,33 +133,8 @@ fn signal_all(signal: Signal) -> usize {
 }
 
 fn descendants() -> impl Iterator<Item = Pid> {
-    let mut children: BTreeMap<i32, Vec<i32>> = BTreeMap::new();
-    for entry in std::fs::read_dir("/proc").into_iter().flatten().flatten() {
-        if let Some((pid, parent)) = lineage(&entry.file_name()) {
-            children.entry(parent).or_default().push(pid);
-        }
-    }
-
-    let mut descendants = BTreeSet::new();
-    let mut parents = vec![getpid().as_raw_nonzero().get()];
-    while let Some(parent) = parents.pop() {
-        let found = children.remove(&parent).unwrap_or_default();
-        descendants.extend(found.iter().copied());
-        parents.extend(found);
-    }
-
-    descendants.into_iter().filter_map(Pid::from_raw)
-}
-
-/// The ID and the parent of the process that an entry of `/proc` names.
-fn lineage(entry: &OsStr) -> Option<(i32, i32)> {
-    let pid = entry.to_str()?.parse().ok()?;
-    let stat = std::fs::read(format!("/proc/{pid}/stat")).ok()?;
-
-    // The program's name comes first, and may hold anything.
-    let stat = String::from_utf8_lossy(&stat);
-    let (_, fields) = stat.rsplit_once(')')?;
-    Some((pid, fields.split_whitespace().nth(1)?.parse().ok()?))
+    let found = muster_runtime::tokio::descendants::descendants(getpid());
+    found.into_iter().map(|process| process.id)
 }
 
 /// A command under a supervisor, as the simulator sees it. Dropping it kills the command.
@@ -178,8 +151,8 @@ impl Supervised {
         let (output, writer) = io::pipe()?;
         rustix::io::ioctl_fionbio(&output, true)?;
 
-        // This path still works after the binary has been replaced. Ctrl-C does not reach a process group of its own.
-        let mut supervisor = Command::new("/proc/self/exe");
+        // Ctrl-C does not reach a process group of its own.
+        let mut supervisor = Command::new(system().own_executable()?);
         supervisor
             .arg0("muster-sim")
             .arg(SUPERVISE)

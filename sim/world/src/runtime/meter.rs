@@ -3,6 +3,7 @@
 //! CPU time cannot be attributed to hosts, because every clock here returns virtual time. Polls approximate the work,
 //! and the process's CPU time is that of all hosts together.
 
+use muster_runtime::tokio::sys::{require_linux, system};
 use sim_record::{Entry, HostId};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -78,8 +79,10 @@ pub(crate) fn note(host_id: HostId, entry: &Entry) {
 
 /// CPU time of this process in seconds, from `/proc/self/stat` (fields 14 and 15, in ticks of 10 ms).
 pub fn cpu_seconds() -> Result<f64, String> {
-    let stat =
-        std::fs::read_to_string("/proc/self/stat").map_err(|e| format!("/proc/self/stat: {e}"))?;
+    require_linux("measuring CPU time").map_err(|error| error.to_string())?;
+    let stat = system()
+        .kernel_file("/proc/self/stat".as_ref())
+        .unwrap_or_default();
     let fields: Vec<&str> = stat
         .rsplit_once(')')
         .map(|(_, rest)| rest.split_whitespace().collect())

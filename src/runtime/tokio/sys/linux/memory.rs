@@ -2,11 +2,7 @@
 
 use std::path::Path;
 
-pub(super) fn limit() -> Option<u64> {
-    limit_by(|path| std::fs::read_to_string(path).ok())
-}
-
-fn limit_by(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
+pub(super) fn limit_by(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
     let meminfo = read(Path::new("/proc/meminfo")).unwrap_or_default();
     let total = meminfo.lines().find_map(|line| {
         let kibibytes = line.strip_prefix("MemTotal:")?.split_whitespace().next()?;
