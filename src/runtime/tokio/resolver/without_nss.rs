@@ -1,8 +1,10 @@
 //! What glibc does for `hosts: files dns`, with hickory's resolver.
+//!
+//! hickory gets one name and one server at a time. By itself it would not ask the next server after a refusal or a
+//! timeout, and would search the host's own domain before an explicit search list.
 
-use hickory_resolver::config::{
-    LookupIpStrategy, ResolveHosts, ResolverConfig, ResolverOpts, ServerOrderingStrategy,
-};
+use hickory_resolver::config::{LookupIpStrategy, ResolveHosts, ResolverConfig, ResolverOpts};
+use hickory_resolver::net::NetError;
 use hickory_resolver::net::runtime::TokioRuntimeProvider;
 use hickory_resolver::proto::op::Query;
 use hickory_resolver::proto::rr::{Name, RecordType};
@@ -32,7 +34,11 @@ pub(super) fn resolve(host: &str) -> io::Result<Vec<IpAddr>> {
         }
 
         let (config, options) = settings(&read(RESOLV_CONF)?)?;
-        query(config, options, name)
+        let mut builder = tokio::runtime::Builder::new_current_thread();
+        builder
+            .enable_all()
+            .build()?
+            .block_on(search(&config, &options, &name))
     })?;
 
     found.sort_by_cached_key(|ip| (!has_route(*ip), ip.is_ipv6()));
@@ -59,7 +65,6 @@ fn read(path: &str) -> io::Result<String> {
     }
 }
 
-/// hickory would first send the name with each search domain to the DNS servers.
 fn in_hosts(text: &str, name: &Name) -> io::Result<Vec<IpAddr>> {
     let mut hosts = Hosts::default();
     hosts.read_hosts_conf(text.as_bytes())?;
@@ -75,42 +80,85 @@ fn in_hosts(text: &str, name: &Name) -> io::Result<Vec<IpAddr>> {
 
 fn settings(resolv_conf: &str) -> io::Result<(ResolverConfig, ResolverOpts)> {
     // Without a server, the default is the local one (resolv.conf(5)).
-    let (config, mut options) = parse_resolv_conf(resolv_conf)
+    parse_resolv_conf(resolv_conf)
         .or_else(|_| parse_resolv_conf(format!("{resolv_conf}\nnameserver 127.0.0.1")))
-        .map_err(|error| io::Error::other(format!("{RESOLV_CONF}: {error}")))?;
-
-    options.ip_strategy = LookupIpStrategy::Ipv4AndIpv6;
-    options.use_hosts_file = ResolveHosts::Never;
-    // The servers are tried in order: the first may know names that the others deny.
-    options.num_concurrent_reqs = 1;
-    options.server_ordering_strategy = ServerOrderingStrategy::UserProvidedOrder;
-    // glibc counts all attempts, and hickory those after the first.
-    options.attempts = options.attempts.saturating_sub(1);
-
-    // hickory would try the host's own domain even before an explicit search list.
-    let (domain, search, servers) = config.into_parts();
-    let domain = domain.filter(|_| search.is_empty());
-    Ok((ResolverConfig::from_parts(domain, search, servers), options))
+        .map_err(|error| io::Error::other(format!("{RESOLV_CONF}: {error}")))
 }
 
-fn query(config: ResolverConfig, options: ResolverOpts, name: Name) -> io::Result<Vec<IpAddr>> {
-    let lookup = async {
-        let builder = Resolver::builder_with_config(config, TokioRuntimeProvider::default());
-        let resolver = builder.with_options(options).build()?;
-        resolver.lookup_ip(name).await
+/// The absolute names that `name` may stand for, in the order in which they are tried.
+fn candidates(config: &ResolverConfig, ndots: usize, name: &Name) -> Vec<Name> {
+    let domains = match config.search() {
+        _ if name.is_fqdn() => Vec::new(),
+        [] => Vec::from_iter(config.domain()),
+        listed => Vec::from_iter(listed),
     };
 
-    let mut builder = tokio::runtime::Builder::new_current_thread();
-    match builder.enable_all().build()?.block_on(lookup) {
-        Ok(found) => Ok(found.iter().collect()),
-        Err(error) if error.is_no_records_found() => Err(io::Error::new(
+    let below = |domain| name.clone().append_domain(domain).ok();
+    let mut names = Vec::from_iter(domains.into_iter().filter_map(below));
+
+    let mut itself = name.clone();
+    itself.set_fqdn(true);
+    let has_enough_dots = usize::from(name.num_labels()) > ndots;
+    names.insert(if has_enough_dots { 0 } else { names.len() }, itself);
+    names
+}
+
+async fn search(
+    config: &ResolverConfig,
+    options: &ResolverOpts,
+    name: &Name,
+) -> io::Result<Vec<IpAddr>> {
+    let mut failure = None;
+    for name in candidates(config, options.ndots, name) {
+        match query(config, options, &name).await {
+            Ok(found) => return Ok(found),
+            Err(error) if error.is_no_records_found() => {}
+            // A refusal concerns one name. Silence would be the same for all.
+            Err(error @ NetError::Dns(_)) => failure = Some(error),
+            Err(error) => {
+                failure = Some(error);
+                break;
+            }
+        }
+    }
+
+    Err(match failure {
+        None => io::Error::new(
             io::ErrorKind::NotFound,
             format!("no such host in {HOSTS} or in DNS"),
-        )),
-        Err(error) => Err(io::Error::other(format!(
+        ),
+        Some(error) => io::Error::other(format!(
             "DNS lookup failed: {error}; check the servers in {RESOLV_CONF}"
-        ))),
+        )),
+    })
+}
+
+/// Asks the servers in order, until one knows whether the name exists.
+async fn query(
+    config: &ResolverConfig,
+    options: &ResolverOpts,
+    name: &Name,
+) -> Result<Vec<IpAddr>, NetError> {
+    let mut once = options.clone();
+    once.attempts = 0;
+    once.ip_strategy = LookupIpStrategy::Ipv4AndIpv6;
+    once.use_hosts_file = ResolveHosts::Never;
+
+    let mut failure = NetError::NoConnections;
+    for server in (0..options.attempts.max(1)).flat_map(|_| config.name_servers()) {
+        let alone = ResolverConfig::from_parts(None, Vec::new(), vec![server.clone()]);
+        let builder = Resolver::builder_with_config(alone, TokioRuntimeProvider::default());
+        let resolver = builder.with_options(once.clone()).build()?;
+
+        match resolver.lookup_ip(name.clone()).await {
+            Ok(found) => return Ok(found.iter().collect()),
+            Err(error) if error.is_no_records_found() => return Err(error),
+            // A server's response says more than another's silence.
+            Err(_) if matches!(failure, NetError::Dns(_)) => {}
+            Err(error) => failure = error,
+        }
     }
+    Err(failure)
 }
 
 /// The first rule by which `getaddrinfo` sorts (RFC 6724). Connecting a UDP socket sends nothing.
@@ -124,7 +172,7 @@ fn has_route(ip: IpAddr) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{IpAddr, Name, RecordType, ResolverConfig, UdpSocket, in_hosts, query, settings};
+    use super::{IpAddr, Name, RecordType, ResolverConfig, UdpSocket, in_hosts, search, settings};
     use hickory_resolver::proto::op::{Message, ResponseCode};
     use hickory_resolver::proto::rr::{RData, Record};
     use std::io;
@@ -133,41 +181,69 @@ mod tests {
         Name::from_str_relaxed(text).unwrap()
     }
 
-    /// Looks `host` up at a DNS server with one address for each of `zone`: 127.0.0.1, 127.0.0.2 and so on.
-    fn look_up(resolv_conf: &str, zone: &[&str], host: &str) -> io::Result<Vec<IpAddr>> {
-        let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
-        let addr = socket.local_addr().unwrap();
+    #[derive(Clone, Copy)]
+    enum MockServer<'a> {
+        Silent,
+        Refusing,
+        /// Its names have the addresses 127.0.0.1, 127.0.0.2 and so on.
+        Zone(&'a [&'a str]),
+    }
 
+    fn look_up(resolv_conf: &str, mocks: &[MockServer<'_>], host: &str) -> io::Result<Vec<IpAddr>> {
         let (config, options) = settings(resolv_conf).unwrap();
-        let (domain, search, mut servers) = config.into_parts();
-        assert_eq!(Vec::from_iter(servers.iter().map(|it| it.ip)), [addr.ip()]);
-        for connection in &mut servers[0].connections {
-            connection.port = addr.port();
-        }
+        let (domain, domains, defaults) = config.into_parts();
+        assert_eq!(defaults[0].ip, IpAddr::from([127, 0, 0, 1]));
+
+        let sockets = Vec::from_iter(
+            mocks
+                .iter()
+                .map(|_| UdpSocket::bind("127.0.0.1:0").unwrap()),
+        );
+        let servers = sockets.iter().map(|socket| {
+            let mut server = defaults[0].clone();
+            for connection in &mut server.connections {
+                connection.port = socket.local_addr().unwrap().port();
+            }
+            server
+        });
+        let config = ResolverConfig::from_parts(domain, domains, servers.collect());
 
         std::thread::scope(|scope| {
-            scope.spawn(|| serve(&socket, zone));
-            let config = ResolverConfig::from_parts(domain, search, servers);
-            let found = query(config, options, name(host));
-            socket.send_to(&[], addr).unwrap();
+            for (socket, mock) in sockets.iter().zip(mocks) {
+                scope.spawn(move || serve(socket, *mock));
+            }
+
+            let mut builder = tokio::runtime::Builder::new_current_thread();
+            let runtime = builder.enable_all().build().unwrap();
+            let found = runtime.block_on(search(&config, &options, &name(host)));
+
+            for socket in &sockets {
+                socket.send_to(&[], socket.local_addr().unwrap()).unwrap();
+            }
             found
         })
     }
 
-    /// Answers until an empty datagram arrives.
-    fn serve(socket: &UdpSocket, zone: &[&str]) {
+    /// Serves until an empty datagram arrives.
+    fn serve(socket: &UdpSocket, mock: MockServer<'_>) {
         let mut bytes = [0; 512];
         while let Ok((length @ 1.., from)) = socket.recv_from(&mut bytes) {
             let mut message = Message::from_vec(&bytes[..length]).unwrap().into_response();
             let asked = message.queries[0].clone();
 
-            match zone.iter().position(|it| name(it) == *asked.name()) {
-                None => message.metadata.response_code = ResponseCode::NXDomain,
-                Some(at) if asked.query_type() == RecordType::A => {
-                    let data = RData::from(IpAddr::from([127, 0, 0, at as u8 + 1]));
-                    message.add_answer(Record::from_rdata(asked.name().clone(), 0, data));
+            match mock {
+                MockServer::Silent => continue,
+                MockServer::Refusing => message.metadata.response_code = ResponseCode::Refused,
+                MockServer::Zone(zone) => {
+                    match zone.iter().position(|it| name(it) == *asked.name()) {
+                        None => message.metadata.response_code = ResponseCode::NXDomain,
+                        Some(at) if asked.query_type() == RecordType::A => {
+                            let data = RData::from(IpAddr::from([127, 0, 0, at as u8 + 1]));
+                            message.add_answer(Record::from_rdata(asked.name().clone(), 0, data));
+                        }
+                        Some(_) => {}
+                    }
                 }
-                Some(_) => {}
             }
             socket.send_to(&message.to_vec().unwrap(), from).unwrap();
         }
@@ -194,18 +270,37 @@ mod tests {
             "web_1.a.svc.cluster.local.",
             "web_1.svc.cluster.local.",
             "web_1.own.example.",
+            "a.b.c.",
+            "a.b.c.svc.cluster.local.",
         ];
-        let last_byte = |host| match look_up(conf, &zone, host).unwrap()[..] {
+        let last_byte = |host| match look_up(conf, &[MockServer::Zone(&zone)], host).unwrap()[..] {
             [IpAddr::V4(ip)] => ip.octets()[3],
             ref other => panic!("{other:?}"),
         };
 
-        assert_eq!(["db.b", "db.b.", "web_1"].map(last_byte), [1, 2, 3]);
+        assert_eq!(
+            ["db.b", "db.b.", "web_1", "a.b.c"].map(last_byte),
+            [1, 2, 3, 6]
+        );
     }
 
     #[test]
-    fn an_unknown_name_is_not_found() {
-        let error = look_up("", &[], "nobody.example").unwrap_err();
-        assert_eq!(error.kind(), io::ErrorKind::NotFound, "{error}");
+    fn the_next_server_is_asked_after_silence_or_a_refusal() {
+        let mocks = [
+            MockServer::Silent,
+            MockServer::Refusing,
+            MockServer::Zone(&["s1.example."]),
+        ];
+        let found = look_up("options timeout:2", &mocks, "s1.example");
+        assert_eq!(found.unwrap(), [IpAddr::from([127, 0, 0, 1])]);
+    }
+
+    #[test]
+    fn a_name_is_not_found_only_if_a_server_says_so() {
+        let kind = |mocks: &[MockServer<'_>]| look_up("", mocks, "s1.example").unwrap_err().kind();
+
+        let (denying, knowing) = (MockServer::Zone(&[]), MockServer::Zone(&["s1.example."]));
+        assert_eq!(kind(&[denying, knowing]), io::ErrorKind::NotFound);
+        assert_eq!(kind(&[MockServer::Refusing]), io::ErrorKind::Other);
     }
 }
