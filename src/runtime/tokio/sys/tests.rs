@@ -7,6 +7,7 @@ use rustix::net::{AddressFamily, SocketType};
 use rustix::process::{getpgrp, getpid, getppid};
 use std::io::{Read, Seek, Write};
 use std::os::unix::fs::MetadataExt;
+use std::process::Command;
 
 fn variants() -> [&'static dyn System; 2] {
     [system(), &Portable]
@@ -54,6 +55,20 @@ fn a_socket_is_closed_at_exec() {
 }
 
 #[test]
-fn both_variants_agree_on_whether_a_hangup_is_ignored() {
-    assert_eq!(system().ignores_hangup(), Portable.ignores_hangup());
+fn an_ignored_hangup_is_seen() {
+    const UNDER_NOHUP: &str = "MUSTER_TEST_UNDER_NOHUP";
+
+    let [own, portable] = variants().map(|it| it.ignores_hangup());
+    assert_eq!(own, portable);
+    if std::env::var_os(UNDER_NOHUP).is_some() {
+        assert!(portable);
+        return;
+    }
+
+    let mut again = Command::new("nohup");
+    again.arg(std::env::current_exe().unwrap());
+    again.arg("an_ignored_hangup_is_seen").env(UNDER_NOHUP, "1");
+
+    let printed = String::from_utf8(again.output().unwrap().stdout).unwrap();
+    assert!(printed.contains("ok. 1 passed"), "{printed}");
 }
