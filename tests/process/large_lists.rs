@@ -101,6 +101,54 @@ fn a_list_whose_server_dies_lacks_its_last_chunk() {
     await_no_pending_response(&client);
 }
 
+#[test]
+fn a_list_outlives_its_server_unless_it_has_changed() {
+    const KEYS: usize = 40;
+
+    let site = Site::new("resumed-list");
+    let patience = "-hcl=performance { rpc_hold_timeout = \"50s\" }";
+    let mut server = site
+        .agent(1, &["-server", "-bootstrap-expect=1", patience])
+        .started();
+    let join = format!("-retry-join={}", server.address);
+    let client = site.agent(2, &[&join, patience]).started();
+    fill(&client, KEYS);
+
+    let mut list_across_a_crash = |key: &str| {
+        // HTTP/1.0 has no chunks.
+        let mut stream = TcpStream::connect(&client.http).unwrap();
+        stream.set_read_timeout(Some(LONG)).unwrap();
+        stream
+            .write_all(b"GET /v1/kv/big/?recurse HTTP/1.0\r\n\r\n")
+            .unwrap();
+        let mut status = [0; 12];
+        stream.read_exact(&mut status).unwrap();
+        assert_eq!(&status, b"HTTP/1.0 200");
+
+        assert!(client.put(key, "1"));
+        server.kill();
+        server.start();
+
+        let mut rest = String::new();
+        stream.read_to_string(&mut rest).unwrap();
+        serde_json::from_str::<Vec<Value>>(rest.split_once("\r\n\r\n").unwrap().1).ok()
+    };
+
+    let entries = list_across_a_crash("elsewhere").expect("the whole list");
+    let names = entries.iter().map(|entry| entry["Key"].as_str().unwrap());
+    let expected = Vec::from_iter((0..KEYS).map(|number| format!("big/{number:02}")));
+    assert_eq!(Vec::from_iter(names), expected);
+
+    assert!(list_across_a_crash("big/39").is_none());
+    assert!(
+        client.said().contains("its index has changed"),
+        "{}",
+        client.said()
+    );
+    await_no_pending_response(&client);
+    await_no_pending_response(&server);
+}
+
 fn bytes_below(folder: &Path) -> u64 {
     let entries = fs::read_dir(folder).into_iter().flatten().flatten();
     let sizes = entries.map(|entry| match entry.metadata() {

@@ -10,8 +10,8 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use futures_util::{StreamExt, stream};
 use muster_api::ApiError;
-use muster_logic::query::{ListCursor, Rows, SharedRows};
-use muster_model::Instant;
+use muster_logic::query::{ListCursor, Query, ReadOptions, Rows, SentRows, SharedRows};
+use muster_model::{Index, Instant};
 use muster_runtime::Runtime;
 use std::io::{self, Write};
 use std::net::IpAddr;
@@ -20,13 +20,28 @@ use std::sync::Arc;
 /// Encodes some rows as if they were the whole list. `None` for an unexpected kind of rows.
 pub(super) type ListEncoder = Arc<dyn Fn(&Rows) -> Option<Vec<u8>> + Send + Sync>;
 
+/// How often one response may change its server.
+const MAX_RESUMES: u32 = 3;
+
+/// How to get a list of keys again, if the server that holds it fails.
+pub(super) struct ListSource {
+    pub(super) query: Query,
+    pub(super) options: ReadOptions,
+    /// The index in the response's header. A list with another one is no copy.
+    pub(super) index: Index,
+}
+
 /// A response that is being sent. Its connection counts as busy, and its list as pending, until this is dropped.
 pub(super) struct PagedBody<B> {
     backend: B,
     documents: Arc<Documents>,
     activity: Arc<ConnectionActivity>,
     now: fn() -> Instant,
+    client: IpAddr,
     list: u128,
+    source: Option<Box<ListSource>>,
+    sent: SentRows,
+    resumes: u32,
 }
 
 enum NextPage {
@@ -49,7 +64,7 @@ impl<B: Backend> PagedBody<B> {
     pub(super) async fn open<R: Runtime>(
         (backend, documents): (&B, &Arc<Documents>),
         (client, activity): (IpAddr, &Arc<ConnectionActivity>),
-        rows: SharedRows,
+        (rows, source): (SharedRows, Option<Box<ListSource>>),
         encode: ListEncoder,
         is_compressed: bool,
     ) -> Result<AnswerBody, ApiError> {
@@ -67,6 +82,10 @@ impl<B: Backend> PagedBody<B> {
             documents: documents.clone(),
             activity: activity.clone(),
             now: R::now,
+            client,
+            source,
+            sent: SentRows::default(),
+            resumes: 0,
         };
         let joiner = PageJoiner {
             encode,
@@ -75,7 +94,7 @@ impl<B: Backend> PagedBody<B> {
         };
 
         let chunks = stream::try_unfold(Some((body, joiner, first)), move |state| async move {
-            let Some((body, joiner, page)) = state else {
+            let Some((mut body, joiner, page)) = state else {
                 return Ok(None);
             };
             match body.chunk::<R>(joiner, page).await {
@@ -90,11 +109,12 @@ impl<B: Backend> PagedBody<B> {
     }
 
     async fn chunk<R: Runtime>(
-        &self,
+        &mut self,
         mut joiner: PageJoiner,
         page: NextPage,
     ) -> Result<(Bytes, PageJoiner, Option<NextPage>), String> {
-        let (rows, next) = self.fetch::<R>(page).await?;
+        let (rows, next) = self.fetch_or_resume::<R>(page).await?;
+        self.sent.note(&rows);
         let is_last = next.is_none();
 
         let documents = self.documents.clone();
@@ -107,6 +127,26 @@ impl<B: Backend> PagedBody<B> {
 
         self.documents.responses.note_progress(R::now(), self.list);
         Ok((chunk, joiner, next))
+    }
+
+    async fn fetch_or_resume<R: Runtime>(
+        &mut self,
+        mut page: NextPage,
+    ) -> Result<(Rows, Option<NextPage>), String> {
+        loop {
+            let is_remote = matches!(page, NextPage::Remote(_));
+            let reason = match self.fetch::<R>(page).await {
+                Err(reason) if is_remote => reason,
+                fetched => return fetched,
+            };
+
+            let resumed = Box::pin(self.resume::<R>()).await;
+            match resumed.map_err(|obstacle| format!("{reason}, and {obstacle}"))? {
+                // The last sent row has filled its page alone.
+                (rows, Some(next)) if rows.count() == 0 => page = next,
+                unsent => return Ok(unsent),
+            }
+        }
     }
 
     async fn fetch<R: Runtime>(&self, page: NextPage) -> Result<(Rows, Option<NextPage>), String> {
@@ -127,6 +167,72 @@ impl<B: Backend> PagedBody<B> {
 
         let (rows, next) = received.into_page();
         Ok((rows, next.map(NextPage::Remote)))
+    }
+
+    /// Reads the list again, and returns its first unsent page if it has not changed.
+    async fn resume<R: Runtime>(&mut self) -> Result<(Rows, Option<NextPage>), String> {
+        let Some((source, row)) = self.source.as_ref().zip(self.sent.resumes_at()) else {
+            return Err("such a list cannot be resumed".to_owned());
+        };
+        if self.resumes == MAX_RESUMES {
+            return Err(format!("it has been resumed {MAX_RESUMES} times"));
+        }
+        self.resumes += 1;
+
+        let reading = self
+            .backend
+            .read(source.query.clone(), source.options.clone());
+        let answered = reading
+            .await
+            .map_err(|error| format!("reading it again failed: {error}"))?;
+        let copy = answered.answer.rows;
+        if answered.answer.marks.index != source.index {
+            if let Rows::Partial(partial) = &*copy {
+                self.release(partial.next.clone()).await;
+            }
+            return Err("its index has changed".to_owned());
+        }
+
+        let page = self.page_of_copy::<R>(copy, row).await?;
+        let (rows, next) = self.fetch::<R>(page).await?;
+        let rest = self.sent.rest_of(rows);
+        if let Some(rows) = rest.filter(|rows| rows.count() > 0 || next.is_some()) {
+            return Ok((rows, next));
+        }
+
+        if let Some(NextPage::Remote(cursor)) = next {
+            self.release(cursor).await;
+        }
+        Err("it has other keys now".to_owned())
+    }
+
+    /// Makes a server drop a list. If the request is lost, the list's stall timeout does that.
+    async fn release(&self, cursor: ListCursor) {
+        let beyond_the_end = ListCursor {
+            row: u64::MAX,
+            ..cursor
+        };
+        drop(self.backend.read_page(beyond_the_end).await);
+    }
+
+    /// Where `row` of `copy` is. A whole copy becomes the pending list.
+    async fn page_of_copy<R: Runtime>(
+        &mut self,
+        copy: SharedRows,
+        row: u64,
+    ) -> Result<NextPage, String> {
+        if let Rows::Partial(partial) = &*copy {
+            return Ok(NextPage::Remote(ListCursor {
+                row,
+                ..partial.next.clone()
+            }));
+        }
+
+        let responses = &self.documents.responses;
+        responses.close(self.list);
+        let opening = responses.open::<R>(self.client, copy, Some(self.activity.clone()));
+        self.list = opening.await.map_err(|refusal| refusal.to_string())?;
+        Ok(NextPage::Own(row))
     }
 }
 

@@ -20,6 +20,7 @@ mod past;
 mod prepared;
 mod records;
 mod selection;
+mod sent_rows;
 mod service_list;
 mod sharing;
 mod source;
@@ -38,6 +39,7 @@ pub use node_scan::NodeScan;
 pub use pages::{ListCursor, PAGE_BYTES, PageRows, PartialList, PinnedSample};
 pub use prepared::{Execution, NotExecuted, PreparedResult, ResolvedQuery};
 pub use selection::{ROW_BYTES, RowVerdict, Selection};
+pub use sent_rows::SentRows;
 pub use service_list::{ListPlan, ListSubject, ServiceList};
 pub use sharing::{LONG_FROM, ListExtent, RowsIdentity, SharedRows, is_long, is_worth_sharing};
 pub use source::{

@@ -1,8 +1,8 @@
 //! Large lists of keys travel between agents in pages.
 //!
 //! The server that has evaluated a list holds its rows, and returns the first page with a cursor. Each agent on the way
-//! adds the address that it has asked, so the next page takes the same route and no relay keeps any state. No other
-//! server has these rows: if that one fails, the response breaks off.
+//! adds the address that it has asked, so the next page takes the same route and no relay keeps any state. If that
+//! server fails, the HTTP agent tries to resume from another one's copy (`http/paged_body.rs`).
 
 use super::{AttemptEnd, Repeat, Router};
 use crate::support::leader_wait::LeaderWait;
@@ -75,8 +75,10 @@ impl<R: Runtime> Router<R> {
         }
     }
 
+    /// Closes the list at its last page, and when a page beyond that is asked for.
     fn own_page(&self, list: u128, first: u64) -> Result<Rows, Refusal> {
-        let (rows, next) = self.responses.page(R::now(), list, first)?;
+        let page = self.responses.page(R::now(), list, first);
+        let (rows, next) = page.inspect_err(|_| self.responses.close(list))?;
         let Some(row) = next.filter(|_| rows.is_of_keys()) else {
             self.responses.close(list);
             return Ok(rows);

@@ -83,7 +83,7 @@ async fn entries<R: Runtime, B: Backend>(
     }
     let reply = match lookup {
         KvRead::Entry { form } => one(call.layout, form, &answered),
-        KvRead::Entries | KvRead::Keys { .. } => list::<R, B>(call, &answered).await?,
+        KvRead::Entries | KvRead::Keys { .. } => list::<R, B>(call, &answered, None).await?,
     };
     Ok(reply::mark(reply, &answered))
 }

@@ -2,6 +2,7 @@
 
 use super::{RequestContext, history};
 use crate::http::body::ApiBody;
+use crate::http::paged_body::ListSource;
 use crate::http::reply::{self, HttpReply};
 use crate::http::routes::Verb;
 use crate::http::{Backend, QueryAnswer};
@@ -48,16 +49,7 @@ async fn lookup<R: Runtime, B: Backend>(
     let asked = kv::lookup(call.segment, call.params)?;
     options.takes_pages = !matches!(asked, KvRead::Entry { .. });
 
-    let key = Key::new(call.segment);
-    let query = match &asked {
-        KvRead::Entry { .. } => Query::KvGet { key },
-        KvRead::Entries => Query::KvList { prefix: key },
-        KvRead::Keys { separator } => Query::KvKeys {
-            prefix: key,
-            separator: separator.clone(),
-        },
-    };
-    let answered = read(call, query, options).await?;
+    let answered = read(call, query_of(call, &asked), options).await?;
 
     if !has_keys(&answered)
         && let Some(cleaned) = kv::cleaned_key(call.segment)
@@ -67,9 +59,49 @@ async fn lookup<R: Runtime, B: Backend>(
 
     let reply = match asked {
         KvRead::Entry { form } => one(call.layout, form, &answered),
-        KvRead::Entries | KvRead::Keys { .. } => list::<R, B>(call, &answered).await?,
+        KvRead::Entries | KvRead::Keys { .. } => {
+            let source = source_of(call, query_of(call, &asked), &answered)?;
+            list::<R, B>(call, &answered, source).await?
+        }
     };
     Ok(reply::mark(reply, &answered))
+}
+
+fn query_of<B: Backend>(call: &RequestContext<'_, B>, asked: &KvRead) -> Query {
+    let key = Key::new(call.segment);
+    match asked {
+        KvRead::Entry { .. } => Query::KvGet { key },
+        KvRead::Entries => Query::KvList { prefix: key },
+        KvRead::Keys { separator } => Query::KvKeys {
+            prefix: key,
+            separator: separator.clone(),
+        },
+    }
+}
+
+/// How to repeat `query`, if the rest of its list is at another agent.
+fn source_of<B: Backend>(
+    call: &RequestContext<'_, B>,
+    query: Query,
+    answered: &QueryAnswer,
+) -> Result<Option<Box<ListSource>>, ApiError> {
+    if !matches!(*answered.answer.rows, Rows::Partial(_)) {
+        return Ok(None);
+    }
+
+    let options = ReadOptions {
+        min_index: 0,
+        cached: None,
+        requester: call.requester.clone(),
+        takes_pages: true,
+        ..call.read_options()?
+    };
+    let index = answered.answer.marks.index;
+    Ok(Some(Box::new(ListSource {
+        query,
+        options,
+        index,
+    })))
 }
 
 fn has_keys(answered: &QueryAnswer) -> bool {
@@ -152,6 +184,7 @@ fn raw(entry: Arc<Entry>) -> HttpReply {
 pub(super) async fn list<R: Runtime, B: Backend>(
     call: &RequestContext<'_, B>,
     answered: &QueryAnswer,
+    source: Option<Box<ListSource>>,
 ) -> Result<HttpReply, ApiError> {
     let rows = &answered.answer.rows;
     // At the root, no keys is an empty list and not a 404.
@@ -164,7 +197,7 @@ pub(super) async fn list<R: Runtime, B: Backend>(
     } else {
         plain_entry
     };
-    let reply = call.write_list::<R>(rows.clone(), move |rows, context| match rows {
+    let reply = call.write_list_from::<R>(rows.clone(), source, move |rows, context| match rows {
         Rows::Entries(entries) => Some(to_vec(
             context.layout,
             &entries.iter().map(|entry| shape(entry)).collect::<Vec<_>>(),

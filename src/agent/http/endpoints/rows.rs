@@ -4,7 +4,7 @@ use super::RequestContext;
 use crate::http::answer::AnswerBody;
 use crate::http::documents::DocumentForm;
 use crate::http::finish::takes_gzip;
-use crate::http::paged_body::{ListEncoder, PagedBody};
+use crate::http::paged_body::{ListEncoder, ListSource, PagedBody};
 use crate::http::reply::{self, HttpReply};
 use crate::http::{Backend, QueryAnswer, QueryBackend};
 use http::header::{CONTENT_ENCODING, HeaderValue};
@@ -271,10 +271,20 @@ impl<B: Backend> RequestContext<'_, B> {
         rows: SharedRows,
         document: impl Fn(&Rows, &RowContext) -> Option<Vec<u8>> + Send + Sync + 'static,
     ) -> Result<HttpReply, ApiError> {
+        self.write_list_from::<R>(rows, None, document).await
+    }
+
+    /// The same for a list that can be resumed from its `source`.
+    pub(super) async fn write_list_from<R: Runtime>(
+        &self,
+        rows: SharedRows,
+        source: Option<Box<ListSource>>,
+        document: impl Fn(&Rows, &RowContext) -> Option<Vec<u8>> + Send + Sync + 'static,
+    ) -> Result<HttpReply, ApiError> {
         let context = RowContext::of(self);
         let document = move |rows: &Rows| document(rows, &context);
         if matches!(*rows, Rows::Partial(_)) || rows.exceeds(PAGE_BYTES) {
-            return Box::pin(self.write_large_list::<R>(rows, Arc::new(document))).await;
+            return Box::pin(self.write_large_list::<R>(rows, source, Arc::new(document))).await;
         }
 
         let is_compressed = rows.identity().is_some() && takes_gzip(self.headers);
@@ -286,6 +296,7 @@ impl<B: Backend> RequestContext<'_, B> {
     async fn write_large_list<R: Runtime>(
         &self,
         rows: SharedRows,
+        source: Option<Box<ListSource>>,
         encode: ListEncoder,
     ) -> Result<HttpReply, ApiError> {
         let is_compressed = takes_gzip(self.headers);
@@ -302,7 +313,8 @@ impl<B: Backend> RequestContext<'_, B> {
         }
 
         let (agent, client) = ((self.backend, self.documents), (self.peer, self.activity));
-        let body = PagedBody::open::<R>(agent, client, rows, encode, is_compressed).await?;
+        let body =
+            PagedBody::open::<R>(agent, client, (rows, source), encode, is_compressed).await?;
         Ok(list_reply(body, is_compressed))
     }
 
