@@ -10,11 +10,14 @@ use hickory_resolver::proto::op::Query;
 use hickory_resolver::proto::rr::{Name, RecordType};
 use hickory_resolver::system_conf::parse_resolv_conf;
 use hickory_resolver::{Hosts, Resolver};
-use std::io;
+use std::fs::File;
+use std::io::{self, Read};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 
 const HOSTS: &str = "/etc/hosts";
 const RESOLV_CONF: &str = "/etc/resolv.conf";
+/// Block lists make a hosts file of several MiB.
+const MAX_FILE_BYTES: u64 = 32 << 20;
 
 /// Reads both files for each lookup and caches nothing, so that a change takes effect at once.
 pub(super) fn resolve(host: &str) -> io::Result<Vec<IpAddr>> {
@@ -58,16 +61,34 @@ fn on_quiet_thread<T: Send>(work: impl FnOnce() -> io::Result<T> + Send) -> io::
 
 /// A missing file counts as empty.
 fn read(path: &str) -> io::Result<String> {
-    match std::fs::read(path) {
-        Ok(bytes) => Ok(String::from_utf8_lossy(&bytes).into_owned()),
+    let mut bytes = Vec::new();
+    let length =
+        File::open(path).and_then(|file| file.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes));
+
+    match length {
+        Ok(length) if length as u64 > MAX_FILE_BYTES => Err(io::Error::new(
+            io::ErrorKind::FileTooLarge,
+            format!(
+                "{path} is larger than {} MiB; shorten it, or use an IP address",
+                MAX_FILE_BYTES >> 20
+            ),
+        )),
+        Ok(_) => Ok(String::from_utf8_lossy(&bytes).into_owned()),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(String::new()),
         Err(error) => Err(io::Error::new(error.kind(), format!("{path}: {error}"))),
     }
 }
 
 fn in_hosts(text: &str, name: &Name) -> io::Result<Vec<IpAddr>> {
+    // hickory builds records for every line, which takes too long for a block list.
+    let wanted = name.to_ascii().to_ascii_lowercase();
+    let text = text.to_ascii_lowercase();
+    let lines = text
+        .lines()
+        .filter(|line| line.contains(wanted.trim_end_matches('.')));
+
     let mut hosts = Hosts::default();
-    hosts.read_hosts_conf(text.as_bytes())?;
+    hosts.read_hosts_conf(Vec::from_iter(lines).join("\n").as_bytes())?;
 
     let mut found = Vec::new();
     for kind in [RecordType::A, RecordType::AAAA] {
@@ -258,6 +279,17 @@ mod tests {
         assert_eq!(found("s_1"), both);
         assert_eq!(found("S1.example"), both[..1]);
         assert!(found("s3").is_empty());
+    }
+
+    #[test]
+    fn a_file_without_an_end_is_an_error() {
+        let error = super::read("/dev/zero").unwrap_err();
+        assert!(
+            error
+                .to_string()
+                .starts_with("/dev/zero is larger than 32 MiB"),
+            "{error}"
+        );
     }
 
     #[test]
