@@ -130,7 +130,7 @@ fn own_command(
     } else if env.var(account::UID).is_some() {
         account::settle(&ContainerPaths::default(), env)?;
     }
-    Ok(init::own(name, words))
+    init::own(name, words)
 }
 
 #[cfg(test)]

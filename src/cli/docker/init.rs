@@ -4,6 +4,7 @@
 
 use crate::program::ProgramName;
 use crate::supervise::{ChildExit, Notices, RemainingChildren, SignalNotice, reap};
+use muster_runtime::tokio::sys::system;
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use rustix::termios::tcsetpgrp;
 use std::io::{self, IsTerminal};
@@ -11,14 +12,15 @@ use std::os::unix::process::CommandExt;
 use std::process::Command;
 use tokio::signal::unix::{SignalKind, signal};
 
-/// This program, whatever its file is called.
-const OWN: &str = "/proc/self/exe";
-
 /// This program under a name, with these arguments.
-pub(super) fn own(name: ProgramName, args: &[String]) -> Command {
-    let mut command = Command::new(OWN);
+pub(super) fn own(name: ProgramName, args: &[String]) -> Result<Command, String> {
+    let program = system()
+        .own_executable()
+        .map_err(|error| format!("cannot find this program's file: {error}"))?;
+
+    let mut command = Command::new(program);
     command.arg0(name.to_string()).args(args);
-    command
+    Ok(command)
 }
 
 /// Runs a command until it exits.
@@ -29,7 +31,7 @@ pub(super) async fn run(mut command: Command) -> io::Result<ChildExit> {
     let mut notices = Notices::take()?;
     let mut ended = signal(SignalKind::child())?;
     // `sh -c` does not pass signals on, so another program gets them with its whole group.
-    let send = if command.get_program() == OWN {
+    let send = if command.get_program() == system().own_executable()? {
         kill_process
     } else {
         kill_process_group

@@ -70,7 +70,7 @@ pub(super) fn prepare(
     };
     // The agent itself prints help and reports invalid flags.
     let Ok(given) = Args::parse(&args, &agent::flags()) else {
-        return Ok(init::own(name, &[vec!["agent".to_owned()], args].concat()));
+        return init::own(name, &[vec!["agent".to_owned()], args].concat());
     };
     report_unused_variables(&given);
 
@@ -151,7 +151,7 @@ pub(super) fn prepare(
             launch.args,
         ]
         .concat(),
-    );
+    )?;
     command
         .env(DEFAULTS, launch.defaults.text())
         .envs(launch.variables)
