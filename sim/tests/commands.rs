@@ -208,11 +208,16 @@ fn a_run_can_require_that_every_invariant_judges() {
     let line = "run --scenario hello --seed 0";
     sim(line, 0);
 
-    let output = sim(&format!("{line} --require-judged"), 1);
-    assert!(
-        output.contains("checked nothing: R1-election-safety"),
-        "{output}"
-    );
+    for flags in [
+        "--checked --require-checked",
+        "--judgements --require-judged",
+    ] {
+        let output = sim(&format!("{line} {flags}"), 1);
+        assert!(
+            output.contains("checked nothing: R1-election-safety"),
+            "{output}"
+        );
+    }
 }
 
 #[test]

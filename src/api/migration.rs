@@ -330,7 +330,7 @@ impl MigrationStatus {
                 host.node
             ),
             _ if !self.set_aside.is_empty() => {
-                "Fix the skipped objects, or run 'muster migrate switch -drop-set-aside'.".to_owned()
+                "Fix the skipped objects, or run 'muster migrate switch -drop-skipped'.".to_owned()
             }
             _ if pending.is_empty() && !self.fence_gaps.is_empty() => format!(
                 "Keep all programs from writing to Consul, and run 'muster migrate switch -force': {}.",

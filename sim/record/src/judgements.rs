@@ -1,6 +1,6 @@
 //! Counts, for each invariant, the observations that a run has judged and those that it has excused.
 //!
-//! An invariant that excuses everything passes every run. These counts show that, and `run --require-judged` fails on
+//! An invariant that excuses everything passes every run. These counts show that, and `run --require-checked` fails on
 //! it. Each run has its own thread, and so its own counts.
 
 use std::cell::RefCell;

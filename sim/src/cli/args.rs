@@ -6,6 +6,13 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::str::FromStr;
 
+/// Other names of flags, which help does not show.
+const ALIASES: [(&str, &str); 3] = [
+    ("seed", "seeds"),
+    ("judgements", "checked"),
+    ("require-judged", "require-checked"),
+];
+
 /// A flag that a command takes.
 #[derive(Debug, Clone, Copy)]
 pub struct Flag {
@@ -46,7 +53,8 @@ impl Args {
                     (name, Some(value.to_owned()))
                 });
             let find = |name: &str| flags.iter().find(|flag| flag.name == name);
-            let Some(flag) = find(name).or_else(|| find("seeds").filter(|_| name == "seed")) else {
+            let alias = ALIASES.iter().find(|(alias, _)| *alias == name);
+            let Some(flag) = find(name).or_else(|| find(alias?.1)) else {
                 return Err(format!("unknown flag {word:?}{}", nearest(name, flags)));
             };
             let value = match (flag.value, value) {

@@ -367,12 +367,12 @@ pub const COMMANDS: &[Command] = &[
                 about: "Print how often each kind of request, fault and rare path occurred.",
             },
             Flag {
-                name: "judgements",
+                name: "checked",
                 value: "",
                 about: "Print how many observations each invariant has checked, and how many were exempt.",
             },
             Flag {
-                name: "require-judged",
+                name: "require-checked",
                 value: "",
                 about: "Fail if any invariant has checked nothing. It needs --scenario all.",
             },

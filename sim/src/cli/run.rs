@@ -112,11 +112,11 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
     if args.has("counters") {
         remark(format, &tally.counters());
     }
-    if args.has("judgements") {
+    if args.has("checked") {
         remark(format, &tally.judgement_table());
     }
     let vacuous = tally.vacuous();
-    if args.has("require-judged") && !vacuous.is_empty() {
+    if args.has("require-checked") && !vacuous.is_empty() {
         let ids = vacuous.join(", ");
         remark(
             format,

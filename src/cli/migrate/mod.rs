@@ -66,9 +66,10 @@ const STATUS_TIMEOUT: FlagSpec = value(
 .or("20s");
 const SWITCH_FLAGS: &[FlagSpec] = &[
     switch(
-        "drop-set-aside",
+        "drop-skipped",
         "Switch without the skipped objects, and list them.",
     ),
+    switch("drop-set-aside", "Alias of -drop-skipped."),
     switch(
         "force",
         "Switch although the write block cannot hold, or hosts have not moved.",
@@ -318,9 +319,11 @@ fn request_step(
     if !dead.is_empty() {
         query = query.with("assume-dead", dead.join(","));
     }
-    for flag in ["force", "drop-set-aside", "back", "cancel"] {
+    for flag in ["force", "back", "cancel"] {
         query = query.with_some(flag, call.args.is_on(flag).then_some(true));
     }
+    let drops = call.args.is_on("drop-skipped") || call.args.is_on("drop-set-aside");
+    query = query.with_some("drop-set-aside", drops.then_some(true));
 
     let agent = call.client()?.remote(&call.args);
     let target = format!("{ROUTE}/{name}");

@@ -53,7 +53,7 @@ fn summary(budget: &BudgetStatus) -> String {
 }
 
 fn listed(kind: &str, rows: &[UsageRow]) -> String {
-    let mut cells = vec![header([kind, "Rows", "Size"])];
+    let mut cells = vec![header([kind, "Objects", "Size"])];
     for row in rows {
         cells.push([
             visible(&row.name).to_string(),

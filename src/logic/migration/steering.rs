@@ -49,7 +49,7 @@ pub enum StepObstacle {
         .0.join("; ")
     )]
     FenceCannotHold(Vec<String>),
-    #[error("objects are skipped: {}. Fix them, or use -drop-set-aside", some_of(.0, "; "))]
+    #[error("objects are skipped: {}. Fix them, or use -drop-skipped", some_of(.0, "; "))]
     ObjectsAreSkipped(Vec<String>),
     #[error(
         "the pause would last about {}, and -max-pause is {}: nothing was changed",

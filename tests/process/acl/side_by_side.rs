@@ -540,7 +540,7 @@ fn real_consul_has_rows_that_are_set_aside_and_statuses_of_its_own() {
         pair.refuses(&check, "until the refused objects are changed");
 
         assert!(
-            new.prints(ROOT, "migrate switch -drop-set-aside", &[])
+            new.prints(ROOT, "migrate switch -drop-skipped", &[])
                 .contains("Dropped:")
         );
         assert_eq!(rights(), [200, 403]);
