@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 const MAX_SINKS: usize = 8;
+const DEFAULT_MODE: u32 = 0o600;
 const SINK_KEYS: &str = "type, format, path, delivery_guarantee, mode, rotate_bytes, rotate_duration or rotate_max_files";
 
 /// One destination of the audit log.
@@ -155,7 +156,7 @@ fn sink(name: &str, fields: &Object) -> Result<AuditSinkSettings, Problem> {
             rotate_after: Duration::from_hours(24),
             kept_files: None,
         },
-        mode: 0o600,
+        mode: DEFAULT_MODE,
     };
 
     for (key, value) in fields {

@@ -181,6 +181,67 @@ const ON_WHEN_BLANK: [(&str, &str, &str); 2] = [
     ),
 ];
 
+/// A key that has an effect, but another one than in Consul.
+struct ChangedKey {
+    /// When it applies, in Markdown.
+    when: &'static str,
+    /// The keys that cause it. Empty if it does not apply.
+    causes: fn(&Settings) -> Vec<&'static str>,
+    effect: &'static str,
+    advice: &'static str,
+}
+
+const CHANGED_KEYS: [ChangedKey; 4] = [
+    ChangedKey {
+        when: "`connect.ca_provider`, `connect.ca_config`",
+        causes: other_ca,
+        effect: "Agents get certificates from the built-in CA, with a key that it generates.",
+        advice: "Set certificate_ttl for their lifetime. For another CA, use cert_file and key_file.",
+    },
+    ChangedKey {
+        when: "`audit` without `include_reads`",
+        causes: |settings| {
+            Vec::from_iter(super::audit::omits_reads_unasked(settings).then_some("audit"))
+        },
+        effect: "Reads are off by default: the audit log has only those that are denied, or reveal a token or a gossip key.",
+        advice: "Set audit.include_reads to true for all reads, or to false to accept that.",
+    },
+    ChangedKey {
+        when: "`start_join`, `start_join_wan`",
+        causes: |settings| with_entry(settings, ["start_join", "start_join_wan"], ""),
+        effect: "The agent exits if no entry responds at startup and none is the agent itself. Consul 1.15 and later retry.",
+        advice: "Use retry_join and retry_join_wan.",
+    },
+    ChangedKey {
+        when: "`provider=` in `retry_join` or `retry_join_wan`",
+        causes: |settings| with_entry(settings, ["retry_join", "retry_join_wan"], "provider="),
+        effect: "Cloud auto-join follows each provider's published API, but was tested against mocks only. validate contacts nobody.",
+        advice: "Start one agent first, and look for \"discovered agents to join\" in its log.",
+    },
+];
+
+fn other_ca(settings: &Settings) -> Vec<&'static str> {
+    let sets_ca = |block| {
+        ["caprovider", "caconfig"]
+            .iter()
+            .flat_map(|key| children(block, key))
+            .any(|value| *value != ConfigTree::Text("consul".into()))
+    };
+
+    match settings.at("connect") {
+        Some(SettingValue::Open(blocks)) if blocks.iter().any(sets_ca) => {
+            vec!["connect.ca_provider", "connect.ca_config"]
+        }
+        _ => Vec::new(),
+    }
+}
+
+/// Those of `keys` that have an entry with `part` in it.
+fn with_entry(settings: &Settings, keys: [&'static str; 2], part: &str) -> Vec<&'static str> {
+    let has_entry = |key: &&str| settings.texts(key).iter().any(|entry| entry.contains(part));
+    keys.into_iter().filter(has_entry).collect()
+}
+
 /// The differences that `sources` cause, worst first. It skips invalid keys, so it also works for sources that do not
 /// load. After a syntax error it returns none, since that file may define anything.
 pub fn consul_differences(sources: &Sources) -> Vec<ConsulDifference> {
@@ -212,31 +273,10 @@ pub fn consul_differences(sources: &Sources) -> Vec<ConsulDifference> {
             advice,
         })
     };
-    let sets_ca = |block| {
-        ["caprovider", "caconfig"]
-            .iter()
-            .flat_map(|key| children(block, key))
-            .any(|value| *value != ConfigTree::Text("consul".into()))
-    };
-    if matches!(settings.at("connect"), Some(SettingValue::Open(blocks)) if blocks.iter().any(sets_ca))
-    {
-        add(
-            Changed,
-            vec![
-                "connect.ca_provider".to_owned(),
-                "connect.ca_config".to_owned(),
-            ],
-            "Agents get certificates from the built-in CA, with a key that it generates.",
-            "Set certificate_ttl for their lifetime. For another CA, use cert_file and key_file.",
-        );
-    }
-    if super::audit::omits_reads_unasked(&settings) {
-        add(
-            Changed,
-            vec!["audit".to_owned()],
-            "Reads are off by default: the audit log has only those that are denied, or reveal a token or a gossip key.",
-            "Set audit.include_reads to true for all reads, or to false to accept that.",
-        );
+
+    for changed in &CHANGED_KEYS {
+        let causes = (changed.causes)(&settings).into_iter().map(str::to_owned);
+        add(Changed, causes.collect(), changed.effect, changed.advice);
     }
     for (starts, impact, effect, advice) in MISSING {
         add(
@@ -256,24 +296,6 @@ pub fn consul_differences(sources: &Sources) -> Vec<ConsulDifference> {
             advice,
         );
     }
-    let with_entry = |keys: &[&str], part: &str| {
-        keys.iter()
-            .filter(|key| settings.texts(key).iter().any(|entry| entry.contains(part)))
-            .map(|key| (*key).to_owned())
-            .collect::<Vec<_>>()
-    };
-    add(
-        Changed,
-        with_entry(&["start_join", "start_join_wan"], ""),
-        "The agent exits if no entry responds at startup and none is the agent itself. Consul 1.15 and later retry.",
-        "Use retry_join and retry_join_wan.",
-    );
-    add(
-        Changed,
-        with_entry(&["retry_join", "retry_join_wan"], "provider="),
-        "Cloud auto-join follows each provider's published API, but was tested against mocks only. validate contacts nobody.",
-        "Start one agent first, and look for \"discovered agents to join\" in its log.",
-    );
     add(
         Harmless,
         ignored.into_iter().collect(),
@@ -283,6 +305,19 @@ pub fn consul_differences(sources: &Sources) -> Vec<ConsulDifference> {
     found.retain(|difference| !difference.causes.is_empty());
     found.sort_by_key(|difference| difference.impact);
     found
+}
+
+/// The keys with another effect in Markdown, as [`consul_differences`] reports them.
+#[doc(hidden)]
+pub fn changed_key_reference() -> String {
+    let mut text = "| keys | difference | what to do |\n|---|---|---|\n".to_owned();
+    for changed in &CHANGED_KEYS {
+        text += &format!(
+            "| {} | {} | {} |\n",
+            changed.when, changed.effect, changed.advice
+        );
+    }
+    text
 }
 
 /// The keys without effect in Markdown, grouped as [`consul_differences`] groups them.

@@ -55,9 +55,9 @@ pub use audit::{AuditScope, AuditSinkSettings};
 pub use backup::BackupSettings;
 pub use changed_keys::{ChangedKeys, MergedSettings};
 pub use containers::{ContainerRules, DeregisterMode, DockerTuning};
-#[doc(hidden)]
-pub use differences::ignored_key_reference;
 pub use differences::{ConsulDifference, DifferenceImpact, consul_differences};
+#[doc(hidden)]
+pub use differences::{changed_key_reference, ignored_key_reference};
 pub use discover::{CloudProvider, CloudQuery, JoinEntry};
 pub use error::{ConfigError, Problem};
 pub use federation::FederationSettings;

@@ -54,9 +54,8 @@ pub const INVARIANTS: &[Invariant] = &[
         "a change of the voters leaves a live quorum, promotes no dead server, and removes none that had no fault"),
     unproven("R16-configuration-kept", "a snapshot carries the last Raft configuration that it covers"),
     unproven("R17-servers-converge",
-        "Raft's configuration and autopilot's report converge to the servers that run; a new server votes only \
-         after the stabilization time; no server is removed after it has returned, or while `CleanupDeadServers` is \
-         off; catching up wakes blocking queries; recovery by `peers.json` keeps every key"),
+        "Raft's configuration converges to the servers that run, as autopilot's settings allow. Catching up wakes \
+         blocking queries. Recovery by `peers.json` keeps every key"),
     proven("R18-no-false-alarm",
         "a server reports a differing state, a corrupt entry, a damaged file or a lost log only if a fault has \
          caused it"),
@@ -182,7 +181,7 @@ pub const INVARIANTS: &[Invariant] = &[
     unproven("F13-starts-after-damage",
         "a damaged agent then starts again as the same node, or names the file to restore"),
     proven("F15-backup-recovers",
-        "recovery from a server's continuous backup, or from its shipped copies, to a drawn index or time gives the \
+        "recovery from a server's continuous backup, or from its shipped copies, to a random index or time gives the \
          state at that point, and after the faults every server's backup catches up"),
     proven("G2-slow-member-doubts-itself", "a slow member causes no live member to be declared dead"),
     proven("G4-living-stay-alive", "nor does one that was cut off"),

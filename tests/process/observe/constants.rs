@@ -79,6 +79,9 @@ fn evaluate(expression: &str) -> Option<ConstantValue> {
     if let Some(text) = expression.strip_prefix('"') {
         return Some(ConstantValue::Text(text.strip_suffix('"')?.to_owned()));
     }
+    if let Some(digits) = expression.strip_prefix("0o") {
+        return Some(ConstantValue::Text(format!("0{digits}")));
+    }
     match expression
         .strip_suffix(')')
         .and_then(|it| it.split_once('('))

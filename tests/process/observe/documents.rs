@@ -58,8 +58,27 @@ fn the_reference_of_definitions_is_the_tables_of_fields() {
 }
 
 #[test]
-fn the_reference_of_differences_has_the_keys_without_effect() {
-    assert_current("consul.md", &[muster::config::ignored_key_reference()]);
+fn the_reference_of_differences_is_openapi_and_the_tables_of_validate() {
+    let openapi = document("openapi.json");
+    let mut by_area = BTreeMap::<&str, BTreeSet<String>>::new();
+    for (_, path, operation) in operations(&openapi) {
+        if operation["x-not-in-consul"] == true {
+            let area = path.split('/').nth(2).expect("a path below /v1/");
+            by_area.entry(area).or_default().insert(format!("`{path}`"));
+        }
+    }
+    let added = by_area
+        .into_values()
+        .map(|paths| format!("- {}\n", Vec::from_iter(paths).join(", ")));
+
+    assert_current(
+        "consul.md",
+        &[
+            added.collect(),
+            muster::config::changed_key_reference(),
+            muster::config::ignored_key_reference(),
+        ],
+    );
 }
 
 #[test]
@@ -149,6 +168,7 @@ fn the_reference_of_endpoints_is_openapi() {
     };
 
     let mut tables = BTreeMap::<String, String>::new();
+    let mut notes = BTreeMap::<String, String>::new();
     let mut ids = BTreeSet::new();
     for (method, path, operation) in operations(&openapi) {
         let id = operation["operationId"].as_str();
@@ -157,21 +177,30 @@ fn the_reference_of_endpoints_is_openapi() {
             "{method} {path} needs its own operationId"
         );
 
+        let endpoint = format!("`{} {path}`", method.to_uppercase());
+        let tag = text(&operation["tags"][0]);
+        if let Some(description) = operation["description"].as_str() {
+            *notes.entry(tag.clone()).or_default() += &format!("\n{endpoint}: {description}\n");
+        }
+
+        let mut summary = text(&operation["summary"]);
+        if operation["x-not-in-consul"] == true {
+            summary += " Not in Consul.";
+        }
         let parameters = operation["parameters"].as_array().into_iter().flatten();
         let row = format!(
-            "| `{} {path}` | {} | {} | {} |\n",
-            method.to_uppercase(),
-            text(&operation["summary"]),
+            "| {endpoint} | {summary} | {} | {} |\n",
             parameters.map(name_of).collect::<Vec<_>>().join(", "),
             text(&operation["x-permission"]),
         );
-        *tables.entry(text(&operation["tags"][0])).or_default() += &row;
+        *tables.entry(tag).or_default() += &row;
     }
 
     let head = "| endpoint | what it does | parameters | permission |\n|---|---|---|---|";
-    let sections = tables
-        .iter()
-        .map(|(tag, rows)| format!("## {tag}\n\n{head}\n{rows}"));
+    let sections = tables.iter().map(|(tag, rows)| {
+        let notes = notes.remove(tag).unwrap_or_default();
+        format!("## {tag}\n\n{head}\n{rows}{notes}")
+    });
     assert_current("endpoints.md", &[sections.collect::<Vec<_>>().join("\n")]);
 }
 
