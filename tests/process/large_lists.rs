@@ -106,12 +106,12 @@ fn a_list_outlives_its_server_unless_it_has_changed() {
     const KEYS: usize = 40;
 
     let site = Site::new("resumed-list");
-    let patience = "-hcl=performance { rpc_hold_timeout = \"50s\" }";
+    let hold_timeout = "-hcl=performance { rpc_hold_timeout = \"50s\" }";
     let mut server = site
-        .agent(1, &["-server", "-bootstrap-expect=1", patience])
+        .agent(1, &["-server", "-bootstrap-expect=1", hold_timeout])
         .started();
     let join = format!("-retry-join={}", server.address);
-    let client = site.agent(2, &[&join, patience]).started();
+    let client = site.agent(2, &[&join, hold_timeout]).started();
     fill(&client, KEYS);
 
     let mut list_across_a_crash = |key: &str| {
