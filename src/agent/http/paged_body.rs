@@ -10,7 +10,9 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use futures_util::{StreamExt, stream};
 use muster_api::ApiError;
-use muster_logic::query::{ListCursor, Query, ReadOptions, Rows, SentRows, SharedRows};
+use muster_logic::query::{
+    ListCursor, Query, ReadOptions, ResumeError, Rows, SentRows, SharedRows,
+};
 use muster_model::{Index, Instant};
 use muster_runtime::Runtime;
 use std::io::{self, Write};
@@ -19,9 +21,6 @@ use std::sync::Arc;
 
 /// Encodes some rows as if they were the whole list. `None` for an unexpected kind of rows.
 pub(super) type ListEncoder = Arc<dyn Fn(&Rows) -> Option<Vec<u8>> + Send + Sync>;
-
-/// How often one response may change its server.
-const MAX_RESUMES: u32 = 3;
 
 /// How to get a list of keys again, if the server that holds it fails.
 pub(super) struct ListSource {
@@ -41,7 +40,6 @@ pub(super) struct PagedBody<B> {
     list: u128,
     source: Option<Box<ListSource>>,
     sent: SentRows,
-    resumes: u32,
 }
 
 enum NextPage {
@@ -85,7 +83,6 @@ impl<B: Backend> PagedBody<B> {
             client,
             source,
             sent: SentRows::default(),
-            resumes: 0,
         };
         let joiner = PageJoiner {
             encode,
@@ -171,13 +168,10 @@ impl<B: Backend> PagedBody<B> {
 
     /// Reads the list again, and returns its first unsent page if it has not changed.
     async fn resume<R: Runtime>(&mut self) -> Result<(Rows, Option<NextPage>), String> {
-        let Some((source, row)) = self.source.as_ref().zip(self.sent.resumes_at()) else {
-            return Err("such a list cannot be resumed".to_owned());
+        let Some(source) = &self.source else {
+            return Err(ResumeError::Unsupported.to_string());
         };
-        if self.resumes == MAX_RESUMES {
-            return Err(format!("it has been resumed {MAX_RESUMES} times"));
-        }
-        self.resumes += 1;
+        let row = self.sent.resume().map_err(|error| error.to_string())?;
 
         let reading = self
             .backend

@@ -39,7 +39,7 @@ pub use node_scan::NodeScan;
 pub use pages::{ListCursor, PAGE_BYTES, PageRows, PartialList, PinnedSample};
 pub use prepared::{Execution, NotExecuted, PreparedResult, ResolvedQuery};
 pub use selection::{ROW_BYTES, RowVerdict, Selection};
-pub use sent_rows::SentRows;
+pub use sent_rows::{ResumeError, SentRows};
 pub use service_list::{ListPlan, ListSubject, ServiceList};
 pub use sharing::{LONG_FROM, ListExtent, RowsIdentity, SharedRows, is_long, is_worth_sharing};
 pub use source::{

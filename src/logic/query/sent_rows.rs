@@ -3,6 +3,21 @@
 use super::Rows;
 use muster_model::Key;
 
+/// How often one response may change its server.
+const MAX_RESUMES: u32 = 3;
+
+/// Why a response breaks off with its server.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[doc(hidden)]
+pub enum ResumeError {
+    /// It is no list of keys, or none has been sent.
+    #[error("such a list cannot be resumed")]
+    Unsupported,
+    /// It has reached `MAX_RESUMES`.
+    #[error("it has been resumed {MAX_RESUMES} times")]
+    TooOften,
+}
+
 /// How much of a list of keys has been sent.
 ///
 /// A copy with the same index has the same keys, but the reader's ACLs may have changed which of them it sees. So the
@@ -12,6 +27,7 @@ use muster_model::Key;
 pub struct SentRows {
     count: u64,
     last_key: Option<Key>,
+    resumes: u32,
 }
 
 impl SentRows {
@@ -23,12 +39,20 @@ impl SentRows {
         }
     }
 
-    /// The row at which to begin in a copy. `None` unless a key has been sent.
-    pub fn resumes_at(&self) -> Option<u64> {
-        self.last_key.as_ref().map(|_| self.count - 1)
+    /// Counts an attempt to resume, and returns the row at which to begin in a copy.
+    pub fn resume(&mut self) -> Result<u64, ResumeError> {
+        if self.last_key.is_none() {
+            return Err(ResumeError::Unsupported);
+        }
+        if self.resumes == MAX_RESUMES {
+            return Err(ResumeError::TooOften);
+        }
+
+        self.resumes += 1;
+        Ok(self.count - 1)
     }
 
-    /// The unsent rows of a `page` that begins [there](Self::resumes_at). `None` if it is of another list.
+    /// The unsent rows of a `page` that begins [there](Self::resume). `None` if it is of another list.
     pub fn rest_of(&self, mut page: Rows) -> Option<Rows> {
         if key_at(&page, 0)? != self.last_key.as_ref()? {
             return None;
@@ -53,7 +77,7 @@ fn key_at(page: &Rows, row: usize) -> Option<&Key> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Key, Rows, SentRows};
+    use super::{Key, MAX_RESUMES, ResumeError, Rows, SentRows};
 
     fn keys(names: &[&str]) -> Rows {
         Rows::Keys(names.iter().copied().map(Key::from).collect())
@@ -62,16 +86,29 @@ mod tests {
     #[test]
     fn a_copy_continues_a_list_only_if_the_last_key_is_in_the_same_row() {
         let mut sent = SentRows::default();
-        assert_eq!(sent.resumes_at(), None);
+        assert_eq!(sent.resume(), Err(ResumeError::Unsupported));
 
         sent.note(&keys(&["a", "b"]));
         sent.note(&keys(&["c"]));
-        assert_eq!(sent.resumes_at(), Some(2));
+        assert_eq!(sent.resume(), Ok(2));
 
         assert_eq!(sent.rest_of(keys(&["c", "d"])), Some(keys(&["d"])));
         assert_eq!(sent.rest_of(keys(&["c"])), Some(keys(&[])));
         for shifted in [&["b", "c", "d"][..], &["d"], &[]] {
             assert_eq!(sent.rest_of(keys(shifted)), None);
         }
+    }
+
+    #[test]
+    fn progress_between_resumes_does_not_lift_their_limit() {
+        let mut sent = SentRows::default();
+
+        for row in 0..u64::from(MAX_RESUMES) {
+            sent.note(&keys(&[&row.to_string()]));
+            assert_eq!(sent.resume(), Ok(row));
+        }
+
+        sent.note(&keys(&["last"]));
+        assert_eq!(sent.resume(), Err(ResumeError::TooOften));
     }
 }
