@@ -66,6 +66,25 @@ impl<R: Runtime> ContinuousBackup<R> {
 
     /// Waits for a leader, and until this server has applied all that it has committed.
     async fn catch_up(&self) -> Option<()> {
+        if self.reach_read_index().await {
+            return Some(());
+        }
+
+        // This waits for a leader, who may grant a read index then. An older one, or one with other ACLs, never does.
+        self.reach_last_change().await?;
+        self.reach_read_index().await;
+        Some(())
+    }
+
+    /// Commands may follow the last change. If they came after the proof, their times would look like a clock step.
+    async fn reach_read_index(&self) -> bool {
+        match Box::pin(self.router.read_index(&self.raft)).await {
+            Some(index) => self.raft.applied(index).await.is_ok(),
+            None => false,
+        }
+    }
+
+    async fn reach_last_change(&self) -> Option<()> {
         let options = ReadOptions::default();
         let read = Box::pin(self.router.read(&Query::LastChange, &options, None));
         let index = read.await.ok()?.answer.marks.index;

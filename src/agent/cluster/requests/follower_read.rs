@@ -81,6 +81,15 @@ impl<R: Runtime> Router<R> {
         self.read_index_queues[consistency as usize].join().await
     }
 
+    /// The log index up to which the leader had committed when this was called. `None` on the leader, and if it grants
+    /// none.
+    pub(crate) async fn read_index(&self, raft: &Raft<R>) -> Option<Index> {
+        if raft.view().state.format() < FormatLevel::FOLLOWER_READS {
+            return None;
+        }
+        self.request_read_index(raft, Consistency::Default).await
+    }
+
     /// Requests read indexes for waiting reads.
     pub(crate) async fn serve_follower_reads(&self, raft: &Raft<R>, consistency: Consistency) {
         let mut queue = self.read_index_queues[consistency as usize].open();
