@@ -2,8 +2,13 @@
 //! lock-delays, TTLs, tokens, policies and roles.
 
 use super::state_model::{self, StateModel};
+use muster_model::Index;
 use muster_state::State;
 use sim_record::{Record, Violation};
+use std::collections::BTreeMap;
+
+/// A recovery with `peers.json` skips a multiple of this, as in `raft/peers_file`. No run has so many entries.
+const INDEXES_SKIPPED: Index = 1_000_000;
 
 /// The ACL rows of a state, as text.
 pub(super) fn acl_rows(state: &State) -> Vec<String> {
@@ -25,6 +30,16 @@ pub(super) fn acl_rows(state: &State) -> Vec<String> {
         .collect()
 }
 
+/// The rows after the last change up to `index`. The servers that a recovery left behind may have gone on into the
+/// indexes that it skipped, and their changes are no part of its log.
+fn acl_rows_at(changes: &BTreeMap<Index, Vec<String>>, index: Index) -> &[String] {
+    let is_of_its_log = |change: Index| change % INDEXES_SKIPPED <= index % INDEXES_SKIPPED;
+    let last = changes
+        .range(..=index)
+        .rfind(|(change, _)| is_of_its_log(**change));
+    last.map_or(&[][..], |(_, rows)| rows)
+}
+
 pub(crate) fn violations(record: &Record) -> Vec<Violation> {
     let mut found = Vec::new();
     if record.loaded.is_empty() {
@@ -32,11 +47,7 @@ pub(crate) fn violations(record: &Record) -> Vec<Violation> {
     }
     for (at, server, index, state) in &record.loaded {
         let rows = acl_rows(state);
-        let expected = record
-            .acls
-            .range(..=index)
-            .next_back()
-            .map_or(&[][..], |(_, rows)| rows);
+        let expected = acl_rows_at(&record.acls, *index);
         let lacking = expected
             .iter()
             .find(|row| !rows.contains(row))
@@ -76,4 +87,20 @@ pub(crate) fn violations(record: &Record) -> Vec<Violation> {
         }
     });
     found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{BTreeMap, acl_rows_at};
+
+    #[test]
+    fn a_recovered_log_has_no_change_from_the_indexes_that_it_skipped() {
+        let change = |index: u64| (index, vec![index.to_string()]);
+        let changes = BTreeMap::from([700, 849, 3_000_800].map(change));
+
+        assert!(acl_rows_at(&changes, 699).is_empty());
+        assert_eq!(acl_rows_at(&changes, 900), ["849"]);
+        assert_eq!(acl_rows_at(&changes, 3_000_795), ["700"]);
+        assert_eq!(acl_rows_at(&changes, 3_000_900), ["3000800"]);
+    }
 }

@@ -36,6 +36,8 @@ use std::time::Duration;
 
 /// Asks a server for its leader, before `peers.json` is applied.
 const TESTIFY: Method = Method(100);
+/// The same question, from a follower to its leader. It goes no further.
+const CONFIRM: Method = Method(101);
 const TESTIMONY_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_REBUILDS: usize = 3;
 const CONTACTS_INTERVAL: Duration = Duration::from_millis(200);
@@ -89,6 +91,7 @@ enum ServerPhase {
 struct RpcHandler {
     phase: Arc<Mutex<ServerPhase>>,
     status: watch::Receiver<ServerStatus>,
+    pool: RpcPool<Sim>,
 }
 
 impl RpcHandler {
@@ -104,7 +107,10 @@ impl Handler for RpcHandler {
             ServerPhase::Running(raft) if method::is_raft(called) => {
                 raft.handle_rpc(called, body).await
             }
-            ServerPhase::Running(raft) => Ok(json!(testify(&raft).await).to_string().into()),
+            ServerPhase::Running(raft) => {
+                let pool = (called == TESTIFY).then_some(&self.pool);
+                Ok(json!(testify(&raft, pool).await).to_string().into())
+            }
             ServerPhase::Rebuilding(rebuild) => rebuild.handle_rpc(called, body).await,
             ServerPhase::Opening => Err("this server is starting".to_owned()),
         }
@@ -115,29 +121,37 @@ impl Handler for RpcHandler {
     }
 }
 
-async fn testify(raft: &Raft<Sim>) -> Testimony {
-    let is_confirmed = raft.read_view(Consistency::Consistent).await.is_ok();
+/// With a `pool`, a follower has its leader confirm, as an agent does by forwarding a consistent read.
+async fn testify(raft: &Raft<Sim>, pool: Option<&RpcPool<Sim>>) -> Testimony {
+    let leadership = raft.leadership();
+    let is_follower = !leadership.is_us();
+    let is_confirmed = match leadership.leader.zip(pool) {
+        Some((leader, pool)) if is_follower => ask(pool, leader.addr, CONFIRM).await.is_confirmed,
+        _ => raft.read_view(Consistency::Consistent).await.is_ok(),
+    };
+
     let leader = raft.leadership().leader.map(|leader| leader.addr);
     let voters = raft.configuration().voter_sets.everyone();
     (voters, leader, is_confirmed && leader.is_some())
 }
 
+async fn ask(pool: &RpcPool<Sim>, server: SocketAddr, question: Method) -> PeerTestimony {
+    let calling = pool.call(server, question, Bytes::new(), TESTIMONY_TIMEOUT);
+    let reply = calling.await.ok();
+
+    let testimony = reply.and_then(|it| serde_json::from_slice(&it).ok());
+    let (voters, leader, is_confirmed): Testimony = testimony.unwrap_or_default();
+    PeerTestimony {
+        voters,
+        leader,
+        is_confirmed,
+    }
+}
+
 fn leader_probe(pool: RpcPool<Sim>) -> LeaderProbe {
-    Box::new(move |addr| {
+    Box::new(move |server| {
         let pool = pool.clone();
-        let asking = async move {
-            let reply = pool
-                .call(addr, TESTIFY, Bytes::new(), TESTIMONY_TIMEOUT)
-                .await;
-            let testimony = reply.ok().and_then(|it| serde_json::from_slice(&it).ok());
-            let (voters, leader, is_confirmed): Testimony = testimony.unwrap_or_default();
-            PeerTestimony {
-                voters,
-                leader,
-                is_confirmed,
-            }
-        };
-        asking.boxed()
+        async move { ask(&pool, server, TESTIFY).await }.boxed()
     })
 }
 
@@ -258,18 +272,20 @@ impl Agent for CoreServer {
             node: config.node_name.clone(),
         };
         let tls = Arc::<AgentTls>::default();
+        let pool = RpcPool::new(hello.clone(), RpcLimits::default(), tls.clone());
 
         let (announce, status) = watch::channel(ServerStatus::Serving);
         let handler = RpcHandler {
             phase: Arc::new(Mutex::new(ServerPhase::Opening)),
             status,
+            pool: pool.clone(),
         };
         let listener = Sim::tcp_listen(host.addr(RPC_PORT)).await;
         drop(Sim::spawn(muster_rpc::serve::<Sim, _>(
             listener.map_err(|error| error.to_string())?,
-            hello.clone(),
+            hello,
             handler.clone(),
-            (RpcLimits::default(), tls.clone()),
+            (RpcLimits::default(), tls),
             Arc::default(),
         )));
 
@@ -280,7 +296,7 @@ impl Agent for CoreServer {
 
         let starting = Starting {
             disk: Sim::disk(Path::new(RAFT_DIRECTORY)).map_err(|error| error.to_string())?,
-            pool: RpcPool::new(hello, RpcLimits::default(), tls),
+            pool,
             incidents: incidents.clone(),
             observer: observer.clone(),
             member,
@@ -322,6 +338,8 @@ impl Agent for CoreServer {
 /// Feeds the ledger, and Raft's invariants for as long as their assumptions hold.
 struct CoreObserver {
     host: HostId,
+    /// When this process started.
+    started: u64,
     audited: Option<ServerObserver>,
     /// The last state of this process.
     state: Mutex<State>,
@@ -332,6 +350,7 @@ impl CoreObserver {
         let records = world::with(|w| w.seen.clone());
         CoreObserver {
             host,
+            started: world::now(),
             audited: is_intact()
                 .then(|| ServerObserver::take(host, &records).of_server(node_id(host))),
             state: Mutex::default(),
@@ -407,10 +426,10 @@ impl Observer for CoreObserver {
     }
 
     fn incident(&self, kind: IncidentKind) {
-        // Some recur with every RPC.
+        // Some recur with every RPC. What an earlier process has reported is no repetition.
         let since = world::now().saturating_sub(Duration::from_secs(1).as_nanos() as u64);
         let is_same = |host, reported| (host, reported) == (self.host, kind);
-        if ledger::with(|ledger| ledger.has_reported(since, is_same)) {
+        if ledger::with(|ledger| ledger.has_reported(since.max(self.started), is_same)) {
             return;
         }
 
