@@ -22,6 +22,11 @@ const SEEDS: Flag = Flag {
     value: "A..B",
     about: "Seeds to run, excluding B. --seed N runs one.",
 };
+const FIRST: Flag = Flag {
+    name: "first",
+    value: "N",
+    about: "Run these seeds (a,b) before the others.",
+};
 const SCENARIO: Flag = Flag {
     name: "scenario",
     value: "NAME",
@@ -486,7 +491,7 @@ pub const COMMANDS: &[Command] = &[
         words: "",
         about: "Check that a fixed set of seeds covers every rare code path (buggify point).",
         example: "--format json",
-        flags: &[SEEDS, JOBS, FORMAT, OUT],
+        flags: &[SEEDS, FIRST, JOBS, FORMAT, OUT],
         run: rare::run,
     },
     Command {
