@@ -3,12 +3,16 @@
 use super::election::ElectionEvent;
 use super::handle::{OpenRaft, Raft};
 use super::leadership::{self, Leadership};
+use super::meters::RaftMeters;
 use super::network::PeerCalls;
 use super::setup::OnFatal;
 use super::types::Types;
+use super::wal::WalHandle;
 use super::{compaction, election, heartbeats};
+use muster_model::simulation::if_planted;
 use muster_runtime::{Runtime, watch};
 use openraft::errors::Fatal;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -23,13 +27,13 @@ pub(super) async fn start<R: Runtime, P: PeerCalls>(
         raft.0.election.feed(ElectionEvent::CampaignNow);
     }
     super::integrity::start(&raft.0, on_fatal.clone());
-    let (core, meters, inner) = (
-        raft.0.core.clone(),
-        raft.0.meters.clone(),
-        Arc::downgrade(&raft.0),
-    );
+
+    let core = raft.0.core.clone();
+    let wal = raft.0.integrity.wal.clone();
+    let meters = raft.0.meters.clone();
+    let inner = Arc::downgrade(&raft.0);
     drop(R::spawn(async move {
-        let why = leadership::follow::<R>(core, leading, &meters).await;
+        let why = follow_until_stopped(core, wal, leading, &meters).await;
         let asked = inner
             .upgrade()
             .is_none_or(|inner| inner.closing.load(Ordering::Acquire));
@@ -37,6 +41,7 @@ pub(super) async fn start<R: Runtime, P: PeerCalls>(
             on_fatal(&why);
         }
     }));
+
     let (urgent, bulk) = peers;
     drop(R::spawn(election::campaign_when_due(
         Arc::downgrade(&raft.0),
@@ -51,6 +56,33 @@ pub(super) async fn start<R: Runtime, P: PeerCalls>(
         &raft.0,
     ))));
     Ok(())
+}
+
+/// Publishes leadership changes until openraft stops, and returns the reason. Stops it if the log fails.
+///
+/// openraft learns of a failure only from its next write. The log also writes for its maintenance, and a follower that
+/// waits for that to succeed may never get another entry.
+async fn follow_until_stopped<R: Runtime>(
+    core: OpenRaft<R>,
+    wal: Option<WalHandle<R>>,
+    leading: watch::Sender<Leadership>,
+    meters: &RaftMeters,
+) -> String {
+    let mut following = pin!(leadership::follow::<R>(core.clone(), leading, meters));
+    if_planted!("unnoticed-log-failure" => return following.await);
+    let Some(wal) = wal else {
+        return following.await;
+    };
+
+    let error = tokio::select! {
+        biased;
+        why = &mut following => return why,
+        error = wal.failure() => error,
+    };
+
+    let _ = core.shutdown().await;
+    following.await;
+    error.to_string()
 }
 
 /// Runs `look` on openraft's core state. Its own `with_raft_state` logs an error if the caller has stopped waiting,

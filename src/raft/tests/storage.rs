@@ -4,11 +4,12 @@ use super::cluster::{Cluster, SOON, tuning, value, write};
 use super::folder::TestDirectory;
 use super::memory_log::MemoryLog;
 use crate::types::{LogEntry, LogId, Payload};
-use crate::{DiskSpace, LogSetup, OpenError, ProposeError, Raft};
+use crate::wal::{Options, Wal, WalStorage};
+use crate::{DiskSpace, LogSetup, OpenError, ProposeError, Raft, RaftRole, Safeguards};
 use muster_config::RaftTuning;
 use muster_model::{FormatLevel, NodeId};
 use muster_runtime::tokio::{Tokio, virtual_time};
-use muster_runtime::{Disk, DiskFile, timeout};
+use muster_runtime::{Disk, DiskFile, Incidents, timeout};
 use muster_state::Command;
 use std::sync::Arc;
 
@@ -243,6 +244,49 @@ fn a_disk_that_fails_stops_the_log_and_is_reported_once() {
         let fatal = cluster.nodes[&1].fatal.lock().unwrap().clone();
         assert_eq!(fatal.len(), 1);
         assert!(fatal[0].contains("planted"), "{fatal:?}");
+    });
+}
+
+#[test]
+fn a_log_that_fails_outside_of_a_write_stops_raft_too() {
+    virtual_time::block_on(async {
+        let folder = TestDirectory::new();
+        let opened = Wal::<Tokio>::open(folder.disk(), Options::default()).await;
+        let log = WalStorage::new(opened.unwrap());
+        let wal = log.handle();
+
+        let (report, mut reasons) = tokio::sync::mpsc::channel(2);
+        let setup = LogSetup {
+            id: NodeId::from(1),
+            tuning: tuning(),
+            disk: folder.disk(),
+            space: log.log_disk(),
+            log,
+            peers: super::cluster::Network::default().wire(1),
+            on_fatal: Arc::new(move |why: &str| report.try_send(why.to_owned()).unwrap()),
+        };
+        let safeguards = Safeguards {
+            backup: None,
+            leader_probe: None,
+            observer: None,
+            incidents: Incidents::new::<Tokio>(),
+            wal: Some(wal.clone()),
+        };
+        let raft = Raft::open_guarded(setup, safeguards).await.unwrap();
+
+        // The log has no directory for the segments after those that it has prepared.
+        std::fs::rename(folder.path().join("wal"), folder.path().join("moved")).unwrap();
+        let is_failed = async { while wal.close_segment().await.is_ok() {} };
+        timeout::<Tokio, _>(SOON, is_failed).await.unwrap();
+
+        let reported = timeout::<Tokio, _>(SOON, reasons.recv()).await;
+        let why = reported.unwrap().unwrap();
+        assert!(
+            why.starts_with("write-ahead log: making a segment"),
+            "{why}"
+        );
+        assert_eq!(raft.leadership().role, RaftRole::Stopped);
+        assert!(reasons.try_recv().is_err());
     });
 }
 

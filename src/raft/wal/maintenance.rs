@@ -1,5 +1,6 @@
 //! Access to an open log beside openraft's: scrubbing it, reading around damage, and retiring damaged segments.
 
+use super::errors::WalError;
 use super::format::{HEADER, NEXT_NOTE, RECORDS, SegmentSeal, file_name, number_of};
 use super::live::EntryId;
 use super::read::StoredEntry;
@@ -66,6 +67,17 @@ impl<R: Runtime> WalHandle<R> {
     pub async fn closed(self) {
         while Arc::strong_count(self.shared()) > 1 {
             sleep::<R>(Duration::from_millis(10)).await;
+        }
+    }
+
+    /// Waits until the log has failed. Only one task may wait.
+    pub(crate) async fn failure(&self) -> WalError {
+        loop {
+            let failed = self.shared().state().failed.clone();
+            if let Some(error) = failed {
+                return error;
+            }
+            self.shared().has_failed.notified().await;
         }
     }
 

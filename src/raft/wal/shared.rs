@@ -71,6 +71,8 @@ pub(super) struct SharedLog<D: Disk> {
     pub(super) to_tidy: Notify,
     /// Signals that a spare is ready, or that none will come.
     pub(super) spare_ready: Notify,
+    /// Signals that the log has failed.
+    pub(super) has_failed: Notify,
     /// Signals that the log rolled over to a new segment, or had no space for one.
     pub(super) grown: Arc<Notify>,
     /// How long each group commit took.
@@ -119,6 +121,7 @@ impl<D: Disk> SharedLog<D> {
             to_flush: Notify::new(),
             to_tidy: Notify::new(),
             spare_ready: Notify::new(),
+            has_failed: Notify::new(),
             grown: Arc::default(),
             syncs: SharedMeter::default(),
         }
@@ -152,6 +155,7 @@ impl<D: Disk> SharedLog<D> {
             done(Err(error.clone()));
         }
         self.wake_all();
+        self.has_failed.notify_one();
         error
     }
 

@@ -240,6 +240,8 @@ pub const ALL: &[Planted] = &[
         .about("a server that has lost entries votes for nobody, not even for a server that has them"),
     planted("unkept-files", "core", &["H1-acknowledged-is-kept"], 100)
         .about("a server deletes its log and its snapshots when a recovery replaces them"),
+    planted("unnoticed-log-failure", "core", &["H5-deadlock-has-way-out"], 0)
+        .about("a server runs on after its log has failed in maintenance, so it never gets a recovery's snapshot"),
     planted("hasty-ttl", "catalog", &["C5-ttl-on-time"], 200)
         .with_features()
         .about("a TTL that ran out while its agent was frozen turns critical at once, although a heartbeat is due"),
