@@ -162,6 +162,8 @@ pub const ALL: &[Planted] = &[
         .about("writes are forwarded while the snapshot is staged"),
     planted("backup-without-agent-tokens", "first-year", &["F15-backup-recovers"], 100)
         .about("a backup's log omits the tokens of enrolled nodes with the CA's secrets"),
+    planted("backup-at-last-change", "migrations", &["F15-backup-recovers"], 0)
+        .about("a follower's backup counts as up to date while it lacks commands that change no data"),
     planted("reusable-join-token", "secure", &["I2-single-use"], 10).about("a join token is not marked as used"),
     planted("unsaved-enrollment", "secure", &["I2-single-use"], 100)
         .about("the first server records the use of a join token only in memory"),

@@ -6,6 +6,7 @@ use super::{BackupTask, ContinuousBackup};
 use crate::wire;
 use bytes::Bytes;
 use muster_logic::query::{Query, ReadOptions};
+use muster_model::simulation::if_planted;
 use muster_model::{Instant, Timestamp};
 use muster_raft::{BackupProof, BackupTime, LogStretch};
 use muster_rpc::CallError;
@@ -78,6 +79,8 @@ impl<R: Runtime> ContinuousBackup<R> {
 
     /// Commands may follow the last change. If they came after the proof, their times would look like a clock step.
     async fn reach_read_index(&self) -> bool {
+        if_planted!("backup-at-last-change" => return false);
+
         match Box::pin(self.router.read_index(&self.raft)).await {
             Some(index) => self.raft.applied(index).await.is_ok(),
             None => false,
