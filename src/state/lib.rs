@@ -311,7 +311,7 @@ impl State {
         }
     }
 
-    /// The index of the last command that changed anything.
+    /// The index of the last command that changed data. Some commands change none, such as the steps of a migration.
     pub fn last_change(&self) -> Index {
         self.kv
             .index

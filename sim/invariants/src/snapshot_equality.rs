@@ -3,12 +3,10 @@
 
 use super::state_model::{self, StateModel};
 use muster_model::Index;
+use muster_raft::peers_file::INDEXES_SKIPPED;
 use muster_state::State;
 use sim_record::{Record, Violation};
 use std::collections::BTreeMap;
-
-/// A recovery with `peers.json` skips a multiple of this, as in `raft/peers_file`. No run has so many entries.
-const INDEXES_SKIPPED: Index = 1_000_000;
 
 /// The ACL rows of a state, as text.
 pub(super) fn acl_rows(state: &State) -> Vec<String> {
@@ -31,7 +29,7 @@ pub(super) fn acl_rows(state: &State) -> Vec<String> {
 }
 
 /// The rows after the last change up to `index`. The servers that a recovery left behind may have gone on into the
-/// indexes that it skipped, and their changes are no part of its log.
+/// indexes that it skipped, and their changes are no part of its log. No run has as many entries as it skips.
 fn acl_rows_at(changes: &BTreeMap<Index, Vec<String>>, index: Index) -> &[String] {
     let is_of_its_log = |change: Index| change % INDEXES_SKIPPED <= index % INDEXES_SKIPPED;
     let last = changes
