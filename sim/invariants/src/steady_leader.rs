@@ -23,6 +23,7 @@ pub fn violation(record: &Record, availability: &Availability) -> Option<Violati
 
     record.roles.iter().enumerate().find_map(|(place, old)| {
         let mut causes = causes(old, injected, availability);
+        causes.extend(operator_work(record, availability));
         causes.extend(returns_of_candidates(old, record, availability));
 
         let has_cause = |at: Nanos| {
@@ -65,13 +66,15 @@ fn causes(
     causes.extend(struck.map(|time| time.end..with_recovery(time.clone()).end));
 
     for fault in injected {
+        let strikes_server = fault.hosts.iter().any(|it| availability.is_server(*it));
+        let settled = fault.to.map_or(Nanos::MAX, |to| to + ELECTION);
+
         let end = match &fault.fault {
-            // A leader steps down when it finds its damage, and an operator finishes a runbook after the faults.
+            // A leader steps down whenever it finds its damage.
             it if it.leaves_damage() && fault.hosts.contains(&leader.server) => Nanos::MAX,
-            Fault::Runbook(runbook) if moves_leadership(*runbook) => Nanos::MAX,
-            it if it.removes_voter() || matches!(it, Fault::TransferLeader(_)) => {
-                fault.to.map_or(Nanos::MAX, |to| to + ELECTION)
-            }
+            Fault::Runbook(_) => continue,
+            Fault::TransferLeader(_) => settled,
+            it if it.removes_voter() && strikes_server => settled,
             _ => continue,
         };
         causes.push(fault.from..end);
@@ -110,35 +113,80 @@ fn returns_of_candidates(
     returns
 }
 
-/// The restarts of the other runbooks are faults of their own.
-fn moves_leadership(runbook: Runbook) -> bool {
-    runbook.changes_members() || matches!(runbook, Runbook::Compromise(_))
+/// When an operator was changing the servers. The restarts of the other runbooks are faults of their own.
+fn operator_work(record: &Record, availability: &Availability) -> Vec<Range<Nanos>> {
+    let changes_servers = |runbook: Runbook| match runbook {
+        Runbook::Revoke(host) | Runbook::Absence(host) | Runbook::Compromise(host) => {
+            availability.is_server(host)
+        }
+        _ => runbook.changes_members(),
+    };
+
+    let work = record.operator_work.iter();
+    work.filter(|(runbook, _)| changes_servers(*runbook))
+        .map(|(_, time)| time.start..time.end.saturating_add(ELECTION))
+        .collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::{Availability, Record, RoleChange, SECOND, violation};
     use sim_record::observation::Gauge;
-    use sim_record::{HostId, ImpairedSpan, Impairment};
+    use sim_record::{Fault, HostId, ImpairedSpan, Impairment, InjectedFault, Runbook};
 
-    /// n1 leads until n2 is elected at second 30. The impairment begins at second 28.
-    fn is_violated(what: Impairment) -> bool {
+    /// n1 leads until n2 is elected at second 30.
+    fn is_violated_with(add_cause: impl FnOnce(&mut Record)) -> bool {
         let elected = |server, term, second| RoleChange {
             at: second * SECOND,
             server: HostId(server),
             term,
             last: (0, 0),
         };
-        let record = Record {
+        let mut record = Record {
             roles: vec![elected(3, 1, 1), elected(1, 2, 2), elected(2, 3, 30)],
             injected: Some(Vec::new()),
-            impairments: vec![ImpairedSpan {
-                what,
-                time: 28 * SECOND..35 * SECOND,
-            }],
             ..Record::default()
         };
+
+        add_cause(&mut record);
         violation(&record, &Availability::of(&record)).is_some()
+    }
+
+    /// The impairment begins at second 28.
+    fn is_violated(what: Impairment) -> bool {
+        let time = 28 * SECOND..35 * SECOND;
+        is_violated_with(|record| record.impairments.push(ImpairedSpan { what, time }))
+    }
+
+    #[test]
+    fn a_runbook_explains_an_election_only_while_it_changes_the_servers() {
+        let is_violated = |runbook, until: u64| {
+            let work = (runbook, 6 * SECOND..until * SECOND);
+            is_violated_with(|record| record.operator_work.push(work))
+        };
+
+        assert!(!is_violated(Runbook::ReplaceServer(HostId(3)), 25));
+        assert!(!is_violated(Runbook::Compromise(HostId(3)), 25));
+        assert!(is_violated(Runbook::ReplaceServer(HostId(3)), 10));
+        assert!(is_violated(Runbook::Compromise(HostId(11)), 35));
+        assert!(is_violated(Runbook::Revoke(HostId(11)), 35));
+        assert!(is_violated(Runbook::RotateKey, 35));
+    }
+
+    #[test]
+    fn the_removal_of_a_client_agent_explains_no_election() {
+        let is_violated = |host| {
+            let removal = InjectedFault {
+                fault: Fault::ForceLeave(host, HostId(1)),
+                hosts: vec![host],
+                from: 28 * SECOND,
+                to: Some(29 * SECOND),
+            };
+            is_violated_with(|record| record.injected = Some(vec![removal]))
+        };
+
+        assert!(!is_violated(HostId(3)));
+        assert!(is_violated(HostId(11)));
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Observations of a run by clients and by the servers' observers. Times are virtual nanoseconds.
 
-use crate::{HostId, ImpairedSpan, InjectedFault};
+use crate::{HostId, ImpairedSpan, InjectedFault, Runbook};
 use muster_checker::Nanos;
 use muster_model::{Index, NodeId, Timestamp};
 use muster_state::timers::Timer;
@@ -58,6 +58,8 @@ pub struct Record {
     pub malformed: Vec<Malformed>,
     /// The nodes that the operator has asked to deregister, and when.
     pub operator_removals: Vec<(Nanos, String)>,
+    /// When an operator was following a runbook. That can outlast its fault, and resume after the last one.
+    pub operator_work: Vec<(Runbook, Range<Nanos>)>,
     /// The recovery phase; `None` if the run ended before it.
     pub recovery: Option<Recovery>,
 }

@@ -111,6 +111,12 @@ async fn await_shipping(host: HostId) {
 /// Whether `host` may have missed entries, or its state was replaced.
 fn may_have_gap(host: HostId, plan: &Plan) -> bool {
     let is_struck = |span: &ImpairedSpan| span.what.affects(host) && span.time.end > STARTED_BY;
+    // A leader with a damaged entry sends a snapshot in its place.
+    let forces_snapshot = |it: &InjectedFault| {
+        let strikes_server = it.hosts.iter().any(|other| plan.servers.contains(other));
+        let is_removal = it.fault.removes_voter() && it.hosts.contains(&host);
+        is_removal || (it.fault.leaves_damage() && strikes_server)
+    };
     let replaces_state = |it: &Applied| {
         matches!(
             it.whole.as_deref(),
@@ -119,7 +125,7 @@ fn may_have_gap(host: HostId, plan: &Plan) -> bool {
     };
 
     plan.rare.contains(&"backup-feed")
-        || plan.has_fault(|it| it.removes_voter() || it.leaves_damage())
+        || world::with(|w| w.injected.iter().any(forces_snapshot))
         || world::with(|w| w.impairments.iter().any(is_struck))
         || world::with(|w| w.seen.with(|it| it.applied.iter().any(replaces_state)))
 }

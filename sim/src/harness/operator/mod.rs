@@ -78,7 +78,7 @@ pub(crate) fn begin(faults: &Faults, runbook: Runbook, lasts: Duration) {
     let mut operator = Operator::new(faults, lasts);
 
     let task = JoinHandle::spawn_local(async move {
-        let outcome = operator.follow(runbook).await;
+        let outcome = record_work(runbook, operator.follow(runbook)).await;
         match &outcome {
             Ok(()) => note(format!("the operator has finished {}", runbook.words())),
             Err(step) => note(format!("the operator abandons {}: {step}", runbook.words())),
@@ -91,7 +91,7 @@ pub(crate) fn begin(faults: &Faults, runbook: Runbook, lasts: Duration) {
 /// After the last fault: completes each runbook that was abandoned, and waits until every agent is provisioned.
 pub(crate) async fn finish(faults: &Faults) {
     let mut abandoned = Vec::new();
-    let mut has_replaced_servers = false;
+    let mut replacement = None;
 
     for (runbook, task) in LOGBOOK.with_borrow_mut(|log| std::mem::take(&mut log.begun)) {
         let has_finished = task.await.expect("the operator's host has no faults");
@@ -101,7 +101,7 @@ pub(crate) async fn finish(faults: &Faults) {
             Runbook::ReplaceServer(_)
             | Runbook::RecoverByPeers
             | Runbook::NeedlessRecovery(_)
-            | Runbook::AbandonedRecovery => has_replaced_servers = true,
+            | Runbook::AbandonedRecovery => replacement = Some(runbook),
             // They are abandoned only before their first step.
             Runbook::Absence(_) | Runbook::Compromise(_) => {}
             _ if has_finished || abandoned.contains(&runbook) => {}
@@ -110,15 +110,37 @@ pub(crate) async fn finish(faults: &Faults) {
     }
 
     provisioning::await_agents().await;
-    if has_replaced_servers {
+    if let Some(runbook) = replacement {
         let mut operator = Operator::new(faults, FINISHES_WITHIN);
-        require("replacing servers", operator.seat_new_servers().await);
+        let outcome = record_work(runbook, operator.seat_new_servers()).await;
+        require("replacing servers", outcome);
     }
     for runbook in abandoned {
         let mut operator = Operator::new(faults, FINISHES_WITHIN);
-        require(&runbook.words(), operator.follow(runbook).await);
+        let outcome = record_work(runbook, operator.follow(runbook)).await;
+        require(&runbook.words(), outcome);
         provisioning::await_agents().await;
     }
+}
+
+/// Records how long the `steps` of `runbook` take, because only then can they explain an election.
+async fn record_work<T>(runbook: Runbook, steps: impl Future<Output = T>) -> T {
+    let began = now();
+    let place = world::with(|w| {
+        w.seen.with(|record| {
+            record.operator_work.push((runbook, began..u64::MAX));
+            record.operator_work.len() - 1
+        })
+    });
+
+    let outcome = steps.await;
+
+    let ended = now();
+    world::with(|w| {
+        w.seen
+            .with(|record| record.operator_work[place].1.end = ended)
+    });
+    outcome
 }
 
 fn require(what: &str, outcome: Result<(), Abandoned>) {
