@@ -53,22 +53,32 @@ impl Tally {
         }
     }
 
+    fn has_core_tier(&self) -> bool {
+        self.judgements.contains_key("H1-acknowledged-is-kept")
+    }
+
     /// The invariants that have judged nothing.
     pub fn vacuous(&self) -> Vec<&'static str> {
         let is_of_core_tier = |id: &&str| id.starts_with('H');
-        let has_core_tier = self.judgements.contains_key("H1-acknowledged-is-kept");
 
         let ids = INVARIANTS.iter().map(|invariant| invariant.id);
-        ids.filter(|id| has_core_tier || !is_of_core_tier(id))
+        ids.filter(|id| self.has_core_tier() || !is_of_core_tier(id))
             .filter(|id| self.judgements.get(id).is_none_or(|it| it.judged == 0))
             .collect()
     }
 
     /// What lies below its floor, one sentence each.
     pub fn shortfalls(&self) -> Vec<String> {
-        let mean = |all: &[u64]| all.iter().sum::<u64>() / all.len().max(1) as u64;
-        let shares = self.shares.iter().map(|(id, all)| (*id, mean(all)));
-        floors::shortfalls(self.done, &self.faults, &self.reached, &shares.collect())
+        let floors = if self.has_core_tier() {
+            floors::CORE
+        } else {
+            floors::AGENTS
+        };
+
+        let mean = |all: &[u64]| all.iter().sum::<u64>().checked_div(all.len() as u64);
+        let shares = self.shares.iter();
+        let shares = shares.filter_map(|(id, all)| Some((*id, mean(all)?)));
+        floors.shortfalls(self.done, &self.faults, &self.reached, &shares.collect())
     }
 
     /// A table of what each invariant has judged and excused.
