@@ -171,6 +171,12 @@ impl Plan {
         limits
     }
 
+    /// How many TTLs a session lasts after its last renewal.
+    pub fn session_ttl_multiplier(&self) -> f64 {
+        let configured = self.settings.get("session_ttl_multiplier");
+        configured.and_then(Value::as_f64).unwrap_or(2.0)
+    }
+
     /// The writes per second above which servers reject a request.
     pub fn enforced_write_rate(&self) -> Option<f64> {
         let limits = &self.settings.get("limits")?["request_limits"];

@@ -2,6 +2,7 @@
 //! Sometimes it stalls until it must have lost the lock, and keeps writing to test the fence.
 
 use super::recorder::{LocksRecorder, now};
+use crate::harness::run::current_plan;
 use crate::harness::workload::{Connection, NoReply, Reply};
 use bytes::Bytes;
 use hyper::Method;
@@ -16,6 +17,8 @@ use std::time::Duration;
 
 /// A write waits up to 7 s for a leader.
 const TIMEOUT: Duration = Duration::from_secs(9);
+/// How far before or after a session's deadline a renewal that aims at it is sent.
+const AIM_SPREAD: Duration = Duration::from_millis(20);
 
 struct Contender {
     number: u32,
@@ -167,9 +170,7 @@ impl Contender {
     async fn work(&mut self, lock: u64, mine: &mut OwnSession, token: &LockToken) {
         for _ in 0..self.rng.within(2..12) {
             if self.rng.chance(120_000) {
-                // Stalls until the session has expired, and then writes without checking.
-                let stall = mine.ttl * 2 + Duration::from_millis(self.rng.within(0..8_000));
-                sleep::<Sim>(stall).await;
+                self.stall(mine).await;
             } else if !self.renew_if_due(mine).await && self.rng.chance(500_000) {
                 return;
             }
@@ -179,6 +180,22 @@ impl Contender {
             }
             self.pause(20, 900).await;
         }
+    }
+
+    /// Usually until the session has expired. Otherwise until about its deadline, where a renewal races the expiry.
+    async fn stall(&mut self, mine: &mut OwnSession) {
+        let late = Duration::from_millis(self.rng.within(0..8_000));
+        if late < Duration::from_secs(6) {
+            return sleep::<Sim>(mine.ttl * 2 + late).await;
+        }
+
+        let life = mine.ttl.mul_f64(current_plan().session_ttl_multiplier());
+        let window = life.saturating_sub(AIM_SPREAD)..life + AIM_SPREAD;
+        let renew_after = self.rng.duration(&window);
+        let passed = Duration::from_nanos(now() - mine.renewed);
+
+        sleep::<Sim>(renew_after.saturating_sub(passed)).await;
+        self.renew_if_due(mine).await;
     }
 
     async fn write(&mut self, lock: u64, token: &LockToken) {
