@@ -295,6 +295,25 @@ fn a_healed_quorum_loses_its_faults_and_the_others_keep_theirs() {
 }
 
 #[test]
+fn requests_are_checked_whatever_the_number_of_their_agent() {
+    let text = SMALL.replace("users", "clients n21\nusers");
+    let plan = Plan::parse(&text.replace("n3 get", "n21 get"), lookup).unwrap();
+
+    let report = simulate(plan, ViewOptions::default());
+
+    assert!(report.has_passed(), "{:?}", report.violations);
+    assert!(report.footprint.judgements["Q1-answer-by-the-model"].judged > 0);
+}
+
+#[test]
+fn half_of_the_generated_plans_are_dense() {
+    let plans = (0..100).map(|seed| chaos(seed, ScenarioOverrides::NONE));
+    let dense = plans.filter(|plan| plan.is_dense(&scenarios::chaos::PROFILE));
+
+    assert!((40..=60).contains(&dense.count()));
+}
+
+#[test]
 fn a_black_hole_drops_only_large_packets() {
     let answer_under = |bytes: u16| {
         let (journal, _) = journal_of(&format!(

@@ -15,7 +15,6 @@ use crate::harness::workload::{self, HistoryRecorder, calls};
 use crate::harness::{Cluster, Findings, RealAgent, audit_log, backups, operator};
 use muster_logic::autopilot::DEAD_GRACE;
 use muster_model::simulation::is_planted;
-use serde_json::Value;
 use sim_invariants::Availability;
 use sim_invariants::api::{self, ApiRun, ModelHistory, PRIMARY, datacenter_of};
 use sim_plan::{FaultKind, FaultProfile, Feature, Op, Plan, ScenarioOverrides, Workload};
@@ -225,9 +224,8 @@ impl Workloads {
             records.extend(everything::take_remote_records());
         }
 
-        // The model knows no migration, and takes hosts from n20 to n39 for other datacenters.
-        let is_remote = |host| !records.contains_key(datacenter_of(host));
-        if !plan.has(Feature::Migration) && !plan.agents().into_iter().any(is_remote) {
+        // The model knows no migration.
+        if !plan.has(Feature::Migration) {
             let run = api_run(cluster, plan, &records, availability, self.api);
             findings.merge(check_calls(&run, plan, &records));
         }
@@ -246,14 +244,21 @@ fn api_run(
 ) -> ApiRun {
     let model = |(name, record): (&String, _)| (name.clone(), ModelHistory::of(record));
 
+    // Without other datacenters, the hosts with their numbers are ordinary agents.
+    let (mut calls, mut stream_waits) = calls::take();
+    let awaited = stream_waits.iter_mut().map(|wait| &mut wait.call);
+    for call in calls.iter_mut().chain(awaited) {
+        if !records.contains_key(call.local_datacenter) {
+            call.local_datacenter = PRIMARY;
+        }
+    }
+
     // The workload is the same without other datacenters, and its requests for them must only do no harm.
-    let (mut calls, stream_waits) = calls::take();
     calls.retain(|call| records.contains_key(call.datacenter()));
 
     let mut links = plan.links.clone();
-    links.retain(|(_, other), _| datacenter_of(*other) == PRIMARY);
+    links.retain(|(_, other), _| api.is_none() || datacenter_of(*other) == PRIMARY);
     let round_trip = links.values().map(|link| link.round_trip).max();
-    let multiplier = plan.settings.get("session_ttl_multiplier");
 
     ApiRun {
         calls,
@@ -267,7 +272,7 @@ fn api_run(
         round_trip: round_trip.unwrap_or_default().as_nanos() as u64,
         write_rate: plan.enforced_write_rate(),
         state_max_bytes: plan.state_max_bytes(),
-        session_ttl_multiplier: multiplier.and_then(Value::as_f64).unwrap_or(2.0),
+        session_ttl_multiplier: plan.session_ttl_multiplier(),
         has_single_expiries: plan.rare.contains(&"expiry-batch"),
         end: now(),
     }

@@ -2,7 +2,7 @@
 
 use super::answers::answer;
 use super::history::Moment;
-use super::{ApiCall, ApiRun, MILLISECOND, SECOND, StreamWait, datacenter_of};
+use super::{ApiCall, ApiRun, MILLISECOND, SECOND, StreamWait};
 use muster_checker::Nanos;
 use sim_record::impairment::overlap;
 use sim_record::judgements::judges;
@@ -64,7 +64,7 @@ fn missed(run: &ApiRun, call: &ApiCall) -> Option<Violation> {
 fn missed_at_server(run: &ApiRun, call: &ApiCall) -> Option<Violation> {
     let is_local = call.url.has("stale")
         && call.secret().is_none()
-        && call.datacenter() == datacenter_of(call.agent);
+        && call.datacenter() == call.local_datacenter;
     let last_second = call.time.end.checked_sub(SECOND)?..call.time.end;
     if !is_local || last_second.start <= call.time.start || call.status() == Some(500) {
         return None;

@@ -1,6 +1,5 @@
 //! A recorded request with its response.
 
-use super::datacenter_of;
 use muster_checker::Nanos;
 use muster_model::Index;
 use serde_json::Value;
@@ -90,6 +89,8 @@ pub struct ApiResponse {
 pub struct ApiCall {
     /// The agent that received it.
     pub agent: HostId,
+    /// That agent's datacenter.
+    pub local_datacenter: &'static str,
     /// The agent's process number when the request was sent.
     pub process: u64,
     /// An HTTP method, or [`DNS`].
@@ -127,7 +128,7 @@ impl ApiCall {
             .find(|label| self.method == DNS && label.starts_with("dc"));
         of_name
             .or(self.url.param("dc"))
-            .unwrap_or(datacenter_of(self.agent))
+            .unwrap_or(self.local_datacenter)
     }
 
     /// Its ACL token; `None` for the management token.

@@ -1,6 +1,6 @@
 //! What a request was owed, given the state of the world. The laws take all their excuses from here.
 
-use super::{ApiCall, ApiRun, DNS, MILLISECOND, PRIMARY, SECOND, datacenter_of};
+use super::{ApiCall, ApiRun, DNS, MILLISECOND, PRIMARY, SECOND};
 use crate::availability::{ELECTION, REJOINING, STARTUP, since};
 use muster_checker::Nanos;
 use muster_model::duration;
@@ -43,7 +43,7 @@ impl ApiRun {
         }
 
         let world = &self.availability;
-        let mut involved = [datacenter, datacenter_of(agent)].into_iter();
+        let mut involved = [datacenter, self.datacenter_of(agent)].into_iter();
         if involved.clone().all(|name| name == PRIMARY) {
             return match duty {
                 Duty::AnswerReads => world.is_available(agent, time),
@@ -105,8 +105,9 @@ impl ApiRun {
 
     /// Whether every server of the primary datacenter knew the only server of `datacenter` to be alive.
     fn is_federated(&self, datacenter: &str, time: &Range<Nanos>) -> bool {
-        let is_server = |host| self.availability.is_server(host) || datacenter_of(host) != PRIMARY;
-        let is_its = |host| datacenter_of(host) == datacenter;
+        let is_server =
+            |host| self.availability.is_server(host) || self.datacenter_of(host) != PRIMARY;
+        let is_its = |host| self.datacenter_of(host) == datacenter;
         let separates = |what| match what {
             Impairment::Cut(one, other) => {
                 is_its(one) && is_server(other) || is_its(other) && is_server(one)

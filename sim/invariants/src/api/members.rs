@@ -1,6 +1,6 @@
 //! Q10: a member that has left or died leaves the healthy results in time, and a reachable one never does.
 
-use super::{ApiRun, ModelHistory, PRIMARY, SECOND, datacenter_of};
+use super::{ApiRun, ModelHistory, PRIMARY, SECOND};
 use crate::availability::{ELECTION, REJOINING};
 use crate::state_model::CatalogNode;
 use crate::state_model::{StateModel, Versioned};
@@ -117,7 +117,7 @@ fn ghost(run: &ApiRun, datacenter: &str, history: &ModelHistory) -> Option<Viola
         .filter(|since| history.elections.iter().all(|role| role.at < *since))?;
     let is_ghost = |name: &str, model: &StateModel| {
         let is_member =
-            HostId::from_words(name).is_ok_and(|host| datacenter_of(host) == datacenter);
+            HostId::from_words(name).is_ok_and(|host| run.datacenter_of(host) == datacenter);
         !is_member
             && model.replaced().is_none()
             && model
@@ -169,7 +169,7 @@ fn lingering(run: &ApiRun, fault: &InjectedFault) -> Option<Violation> {
         (due - fault.from) / SECOND,
         fault.fault.words()
     );
-    (fault.to? > due && datacenter_of(host) == PRIMARY && judges(ID, is_alone) && lingers)
+    (fault.to? > due && run.datacenter_of(host) == PRIMARY && judges(ID, is_alone) && lingers)
         .then_some(Violation {
             id: ID,
             message,

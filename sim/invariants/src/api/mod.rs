@@ -38,7 +38,7 @@ use super::Availability;
 use super::state_model::Permissions;
 use history::Moment;
 use muster_checker::Nanos;
-use sim_record::{InjectedFault, Record, Violation};
+use sim_record::{HostId, InjectedFault, Record, Violation};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
@@ -118,6 +118,16 @@ pub fn check_states(record: &Record, history: &ModelHistory) -> Vec<Violation> {
 }
 
 impl ApiRun {
+    /// A host's number counts only if the run has that datacenter.
+    fn datacenter_of(&self, host: HostId) -> &'static str {
+        let by_number = datacenter_of(host);
+        if self.datacenters.contains_key(by_number) {
+            by_number
+        } else {
+            PRIMARY
+        }
+    }
+
     fn was_restored(&self, time: Range<Nanos>) -> bool {
         self.datacenters
             .values()
@@ -157,7 +167,7 @@ impl ApiRun {
             return vec![Some(Permissions::all())];
         };
         let is_current =
-            call.is_linearizable() && datacenter == PRIMARY && datacenter_of(call.agent) == PRIMARY;
+            call.is_linearizable() && datacenter == PRIMARY && call.local_datacenter == PRIMARY;
         let mut time = if is_current {
             call.time.clone()
         } else {

@@ -5,7 +5,7 @@
 
 use super::Reply;
 use crate::harness::run::current_plan;
-use sim_invariants::api::{ApiCall, ApiResponse, StreamWait, Url};
+use sim_invariants::api::{ApiCall, ApiResponse, StreamWait, Url, datacenter_of};
 use sim_record::HostId;
 use sim_world::{self as world, now};
 use std::cell::RefCell;
@@ -61,6 +61,7 @@ pub(crate) fn begin(agent: HostId, method: &str, path: &str) -> ApiCall {
 
     ApiCall {
         agent,
+        local_datacenter: datacenter_of(agent),
         process: world::with(|w| w.host(agent).process),
         method: method.to_owned(),
         url,

@@ -119,6 +119,7 @@ impl Story {
         );
         self.calls.push(ApiCall {
             agent: SERVER,
+            local_datacenter: PRIMARY,
             process: 0,
             method: method.into(),
             url,
