@@ -53,6 +53,7 @@ pub(crate) fn run(config: &Config) -> Preflight {
             found.warnings.extend(refusal(config, &written));
         }
     }
+    found.warnings.extend(closed_subdirectory(config));
     found.warnings.extend(foreign_state(config));
     found.warnings.extend(foreign_addresses(config));
     found
@@ -121,7 +122,7 @@ fn refusal(config: &Config, written: &WrittenPath) -> Option<String> {
 }
 
 /// Fails as creating a file in `dir` would. With `is_created`, missing directories would be created first.
-fn check_dir(dir: &Path, is_created: bool) -> io::Result<()> {
+pub(crate) fn check_dir(dir: &Path, is_created: bool) -> io::Result<()> {
     match fs::metadata(dir) {
         Ok(found) if found.is_dir() => check_access(dir, Access::WRITE_OK | Access::EXEC_OK),
         Ok(_) => Err(Errno::NOTDIR.into()),
@@ -138,6 +139,20 @@ fn check_dir(dir: &Path, is_created: bool) -> io::Result<()> {
 
 fn check_access(path: &Path, access: Access) -> io::Result<()> {
     Ok(accessat(CWD, path, access, AtFlags::EACCESS)?)
+}
+
+/// A start as root leaves directories that the agent's user cannot write.
+fn closed_subdirectory(config: &Config) -> Option<String> {
+    let data_dir = config.data_dir.as_deref()?;
+    check_dir(data_dir, false).ok()?;
+
+    let of_server = ["raft", "raft/wal", "raft/snapshots"].into_iter();
+    let mut names = of_server.filter(|_| config.server).chain(["serf"]);
+    names.find_map(|name| {
+        let dir = data_dir.join(name);
+        let error = check_dir(&dir, true).err()?;
+        Some(PathSetting::DataDir.at(&dir).refusal(&dir, &error))
+    })
 }
 
 /// Why the contents of the data directory are not for this agent.
@@ -233,6 +248,8 @@ mod tests {
         let dir = TestDir::new("lacking");
         fs::create_dir_all(dir.0.join("consul/raft")).unwrap();
         fs::write(dir.0.join("consul/raft/raft.db"), "").unwrap();
+        fs::create_dir_all(dir.0.join("used")).unwrap();
+        fs::write(dir.0.join("used/serf"), "").unwrap();
         std::os::unix::fs::symlink("nowhere", dir.0.join("link")).unwrap();
 
         for (text, part) in [
@@ -249,6 +266,7 @@ mod tests {
             ),
             (r#"addresses { http = "unix://~/file" }"#, "File exists"),
             (r#"ca_file = "~/none.pem""#, "none.pem"),
+            (r#"data_dir = "~/used""#, "used/serf"),
             (r#"data_dir = "~/consul""#, "the state of a Consul server"),
         ] {
             let found = run(&dir.config(text));

@@ -87,7 +87,7 @@ pub enum AgentTokenKind {
 }
 
 /// Each kind with its keys, the newest first. The last part of an `acl` key is its name in `/v1/agent/token/`.
-const TOKEN_KEYS: [(AgentTokenKind, &[&str]); 7] = [
+pub(super) const TOKEN_KEYS: [(AgentTokenKind, &[&str]); 7] = [
     (
         AgentTokenKind::Default,
         &["acl.tokens.default", "acl_token"],

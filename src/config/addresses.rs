@@ -6,7 +6,7 @@ use super::reader::SettingsReader;
 use super::template;
 use super::{Listen, SocketAccess};
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 const ANY: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
@@ -84,9 +84,8 @@ fn bind(reader: &mut SettingsReader<'_>) -> IpAddr {
     };
     match template::expand(reader.host, "bind_addr", text) {
         Ok(found) if found.trim().is_empty() && text.contains("{{") => {
-            reader.broken(format!(
-                "bind_addr cannot be empty: {text} finds no address on this host"
-            ));
+            let rule = format!("bind_addr cannot be empty: {text} finds no address on this host");
+            reader.broken_here(Problem::Rule(rule));
         }
         Ok(text) if text.trim().is_empty() => reader.broken("bind_addr cannot be empty"),
         Ok(text) => match text
@@ -124,13 +123,15 @@ fn advertise(reader: &mut SettingsReader<'_>, bind: IpAddr) -> IpAddr {
             ip
         }
         Some(ip) => ip,
-        None if bind == ANY => {
-            let found = reader.host.private_ipv4();
-            reader.or(found, LOOPBACK)
-        }
-        None if bind == IpAddr::V6(Ipv6Addr::UNSPECIFIED) => {
-            let found = reader.host.public_ipv6();
-            reader.or(found, LOOPBACK)
+        None if bind.is_unspecified() => {
+            let found = match bind {
+                IpAddr::V4(_) => reader.host.private_ipv4(),
+                IpAddr::V6(_) => reader.host.public_ipv6(),
+            };
+            found.unwrap_or_else(|problem| {
+                reader.broken_here(problem);
+                LOOPBACK
+            })
         }
         None => bind,
     }

@@ -32,6 +32,7 @@ pub(super) fn config(
         settings,
         host,
         is_part,
+        may_run_elsewhere: profile == DefaultsProfile::Files,
         problems: Vec::new(),
         warnings: Vec::new(),
     };

@@ -1,5 +1,6 @@
 //! The order of configuration files, and the values that one of them takes from another.
 
+use super::acl::TOKEN_KEYS;
 use super::settings::{SettingValue, Settings};
 use super::{ConfigSource, Sources};
 use std::collections::BTreeMap;
@@ -7,6 +8,34 @@ use std::path::Path;
 
 /// The package's file. It is merged before all other files, also those of directories that were named earlier.
 const DEFAULTS_FILE: &str = "+defaults.hcl";
+
+/// The keys of one setting, besides those of the agent's tokens. The first that is set wins, whichever file is later.
+const SPELLINGS: &[&[&str]] = &[
+    &["acl.default_policy", "acl_default_policy"],
+    &["acl.down_policy", "acl_down_policy"],
+    &["acl.enable_key_list_policy", "acl_enable_key_list_policy"],
+    &["acl.token_ttl", "acl_ttl"],
+    &[
+        "acl.tokens.initial_management",
+        "acl.tokens.master",
+        "acl_master_token",
+    ],
+    &["tls.defaults.ca_file", "ca_file"],
+    &["tls.defaults.ca_path", "ca_path"],
+    &["tls.defaults.cert_file", "cert_file"],
+    &["tls.defaults.key_file", "key_file"],
+    &["tls.defaults.verify_incoming", "verify_incoming"],
+    &["tls.defaults.verify_outgoing", "verify_outgoing"],
+    &[
+        "tls.internal_rpc.verify_server_hostname",
+        "verify_server_hostname",
+    ],
+    &["ui_config.content_path", "ui_content_path"],
+    &["ui_config.enabled", "ui"],
+];
+
+/// Each key's value, and the file that it comes from.
+type ValuesInEffect<'a> = BTreeMap<String, (&'a str, SettingValue)>;
 
 impl Sources {
     /// The files in the order in which they are merged.
@@ -17,10 +46,10 @@ impl Sources {
         files
     }
 
-    /// One message for each value that a later file replaces by another. Values may be secret, so they are not shown.
+    /// One message for each value that another file replaces. Values may be secret, so they are not shown.
     #[doc(hidden)]
     pub fn overridden_values(&self) -> Vec<String> {
-        let mut in_effect: BTreeMap<String, (&str, SettingValue)> = BTreeMap::new();
+        let mut in_effect = ValuesInEffect::new();
         let mut messages = Vec::new();
 
         for file in self.merge_order() {
@@ -39,8 +68,31 @@ impl Sources {
                 in_effect.insert(key, (&file.name, value));
             }
         }
+
+        let of_tokens = TOKEN_KEYS.iter().map(|(_, keys)| keys);
+        for keys in SPELLINGS.iter().chain(of_tokens) {
+            messages.extend(overridden_spellings(keys, &in_effect));
+        }
         messages
     }
+}
+
+fn overridden_spellings(keys: &[&str], in_effect: &ValuesInEffect<'_>) -> Vec<String> {
+    let unset = SettingValue::Text(String::new());
+    let mut given = keys
+        .iter()
+        .filter_map(|key| in_effect.get_key_value(*key))
+        .filter(|(_, (_, value))| *value != unset);
+    let Some((key, (file, value))) = given.next() else {
+        return Vec::new();
+    };
+
+    given
+        .filter(|(_, (other_file, other_value))| other_file != file && other_value != value)
+        .map(|(other_key, (other_file, _))| {
+            format!("{key} comes from {file}, which overrides {other_key} in {other_file}")
+        })
+        .collect()
 }
 
 #[cfg(test)]
@@ -81,6 +133,22 @@ mod tests {
                 "node_meta.b comes from b.hcl, which overrides the value in a.hcl",
             ]
         );
+    }
+
+    #[test]
+    fn a_newer_key_overrides_its_older_name_in_any_other_file() {
+        let old = r#"acl_default_policy = "deny" acl_token = "one" ui = true"#;
+        let new = r#"acl { default_policy = "allow" tokens { default = "two" } } ui_config { enabled = true }"#;
+
+        for files in [[("old", old), ("new", new)], [("new", new), ("old", old)]] {
+            assert_eq!(
+                sources(&files).overridden_values(),
+                [
+                    "acl.default_policy comes from new, which overrides acl_default_policy in old",
+                    "acl.tokens.default comes from new, which overrides acl_token in old",
+                ]
+            );
+        }
     }
 
     #[test]

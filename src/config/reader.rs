@@ -39,6 +39,8 @@ pub(super) struct SettingsReader<'a> {
     pub(super) host: &'a Host,
     /// Whether this is a partial configuration, which unknown flags may complete.
     pub(super) is_part: bool,
+    /// Whether the files are only validated, and so may be meant for another host.
+    pub(super) may_run_elsewhere: bool,
     pub(super) problems: Vec<Problem>,
     pub(super) warnings: Vec<String>,
 }
@@ -50,6 +52,16 @@ impl SettingsReader<'_> {
             self.problems.push(problem);
             instead
         })
+    }
+
+    /// Records a problem that another host may not have.
+    pub(super) fn broken_here(&mut self, problem: Problem) {
+        if self.may_run_elsewhere {
+            let warning = format!("would not start here: {problem}");
+            self.warnings.push(warning);
+        } else {
+            self.problems.push(problem);
+        }
     }
 
     /// Records a violated rule that spans several keys.

@@ -226,12 +226,23 @@ fn files_without_a_directory_for_data_lack_what_the_command_line_may_say() {
     };
     assert!(of("service { name = \"w\" }").unwrap().warnings.is_empty());
     assert!(of("ports { http = \"8500\" }").unwrap().warnings[0].contains("-data-dir"));
-    assert!(
-        of("data_dir = \"/d\"")
-            .unwrap_err()
-            .to_string()
-            .starts_with("Multiple private IPv4 addresses found")
-    );
+
+    // Another host may have the address.
+    for (text, obstacle) in [
+        ("", "Multiple private IPv4 addresses found"),
+        (
+            r#"bind_addr = "{{ GetInterfaceIP \"ens5\" }}""#,
+            "bind_addr cannot be empty",
+        ),
+    ] {
+        let warnings = of(&format!(r#"data_dir = "/d" {text}"#)).unwrap().warnings;
+        let expected = format!("would not start here: {obstacle}");
+        assert!(
+            matches!(&warnings[..], [only] if only.starts_with(&expected)),
+            "{warnings:?}"
+        );
+    }
+    assert!(of(r#"data_dir = "/d" bind_addr = "nonsense""#).is_err());
 }
 
 #[test]
