@@ -39,7 +39,7 @@ pub use identity::{CA_FILE, MANAGEMENT_TOKEN_FILE};
 pub use production::rehearse_start;
 #[doc(hidden)]
 pub use production::{
-    ConsoleStream, LogOutputs, RELOAD_SOCKET, RELOAD_SUCCEEDED, run_with_outputs,
+    ConsoleStream, LogOutputs, RELOAD_POSTPONED, RELOAD_SOCKET, RELOAD_SUCCEEDED, run_with_outputs,
 };
 pub use production::{LightAgent, run_production};
 pub use support::certificates::read_certificates;

@@ -17,7 +17,7 @@ mod unit_status;
 pub use light_agent::LightAgent;
 pub use log_outputs::{ConsoleStream, LogOutputs};
 pub use rehearsal::rehearse_start;
-pub use reload_socket::{RELOAD_SOCKET, RELOAD_SUCCEEDED};
+pub use reload_socket::{RELOAD_POSTPONED, RELOAD_SOCKET, RELOAD_SUCCEEDED};
 
 use crate::assembly::handle::{Agent, ShutdownMode};
 use crate::assembly::start::start_supervised;
@@ -163,7 +163,7 @@ async fn log_leaders(agent: &Agent<Tokio>) {
             {
                 let server = agent.router().directory().find(leader.id);
                 let name = server.map_or_else(|| leader.addr.to_string(), |it| it.name.to_string());
-                tracing::info!(leader = %name, term = current.term, "New leader elected");
+                tracing::info!(leader = %name, term = current.term, "agent.server: New leader elected");
             }
             if leadership.changed().await.is_err() {
                 break;
@@ -207,12 +207,20 @@ async fn live(
     drop(config.data_dir.as_deref().map(Tokio::disk));
     let pid_file = config.pid_file.clone().map(PidFile::write).transpose()?;
     let notify = hooks.notify.clone();
+
+    // The unit counts as active while the start waits for other hosts, so reloads are answered from now on.
+    let running = OnceLock::new();
+    let reload_socket = ReloadSocket::open().await;
+    let mut reloads = Box::pin(reload_socket.serve(&running, hooks.reread.clone()));
+
     let agent = tokio::select! {
         biased;
         _ = terminate.recv() => return stopped_early("SIGTERM"),
         _ = interrupt.recv() => return stopped_early("SIGINT"),
         agent = start_supervised::<Tokio>(config, hooks, supervisor, wait) => agent?,
+        () = &mut reloads => unreachable!("it never returns"),
     };
+    running.get_or_init(|| agent.clone());
     started(&agent);
     let statsd = statsd::start(&agent);
     let last_metrics = async {
@@ -220,7 +228,6 @@ async fn live(
             drop(sending.await);
         }
     };
-    let reload_socket = ReloadSocket::open().await;
     notify(AgentNotice::Ready);
     let leaver = agent.clone();
     drop(Tokio::spawn(async move {
@@ -238,7 +245,7 @@ async fn live(
         _ = interrupt.recv() => farewell_of(leave_on_interrupt, "SIGINT"),
         () = reload_on_signal(&agent, &mut hang_up) => return agent.failure(),
         () = reload_on_change(&agent, loaded) => return agent.failure(),
-        () = reload_socket.serve(&agent) => return agent.failure(),
+        () = reloads => return agent.failure(),
         () = log_leaders(&agent) => return agent.failure(),
     };
     let stopped = tokio::select! {

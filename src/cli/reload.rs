@@ -4,7 +4,7 @@ use super::args::{FlagSpec, value};
 use super::call::Invocation;
 use super::client::{QueryParams, unexpected};
 use super::report::{CommandResult, Report};
-use muster_agent::{RELOAD_SOCKET, RELOAD_SUCCEEDED};
+use muster_agent::{RELOAD_POSTPONED, RELOAD_SOCKET, RELOAD_SUCCEEDED};
 use muster_api::reload::{REPORT_REQUEST, ReloadReport};
 use rustix::process::{Pid, Signal, kill_process};
 use std::io::{ErrorKind, Read};
@@ -49,6 +49,12 @@ fn reload_locally(pid: u64, socket: Option<String>) -> CommandResult {
         format!("invalid value \"{pid}\" for flag -pid: must be the ID of a process")
     })?;
 
+    let hang_up = |message: &str| -> CommandResult {
+        kill_process(process, Signal::HUP)
+            .map_err(|error| format!("Error reloading: process {pid}: {error}"))?;
+        Ok(Report::line(message))
+    };
+
     let stream = match socket.map(UnixStream::connect) {
         Some(Ok(stream)) => stream,
         Some(Err(error))
@@ -59,14 +65,8 @@ fn reload_locally(pid: u64, socket: Option<String>) -> CommandResult {
         {
             return Err(format!("Error reloading: {RELOAD_SOCKET}: {error}"));
         }
-        // The agent is still starting, or it is of the release from before an upgrade of the package.
-        Some(Err(_)) | None => {
-            kill_process(process, Signal::HUP)
-                .map_err(|error| format!("Error reloading: process {pid}: {error}"))?;
-            return Ok(Report::line(
-                "Sent SIGHUP: the agent's log will have the result",
-            ));
-        }
+        // The agent may be of the release from before an upgrade of the package.
+        Some(Err(_)) | None => return hang_up("Sent SIGHUP: the agent's log will have the result"),
     };
 
     let mut reply = Vec::new();
@@ -76,6 +76,7 @@ fn reload_locally(pid: u64, socket: Option<String>) -> CommandResult {
         .map_err(|error| format!("Error reloading: no reply from the agent: {error}"))?;
     match &*String::from_utf8_lossy(&reply) {
         RELOAD_SUCCEEDED => Ok(shown(&[])),
+        RELOAD_POSTPONED => hang_up("The files are valid. The agent reloads once it has started"),
         "" => Err("Error reloading: the agent is stopping".to_owned()),
         why => Err(format!("Error reloading: {why}")),
     }

@@ -46,9 +46,9 @@ fn fixtures_find_consuls_lines_on_standard_output_at_every_start() {
     for _ in 0..2 {
         let stdout = start_as_consul(&site, &mut agent);
         for line in [
-            "cluster leadership acquired",
-            "New leader elected",
-            "Synced node info",
+            "agent.server: cluster leadership acquired",
+            "agent.server: New leader elected",
+            "agent: Synced node info",
         ] {
             eventually(line, LONG, || stdout().contains(line), &stdout);
             assert_eq!(stdout().matches("Synced node info").nth(1), None);
@@ -180,11 +180,34 @@ fn an_agent_that_cannot_enroll_says_so_and_lets_the_boot_go_on() {
     client
         .variables
         .push(("NOTIFY_SOCKET", path.display().to_string()));
+    let socket = site.folder.join("reload");
+    client
+        .variables
+        .push(("MUSTER_RELOAD_SOCKET", socket.display().to_string()));
     client.start();
     let heard = heard_until("READY=1");
     assert!(
         heard.contains("STATUS=Waiting for a server to enroll this agent"),
         "{heard}"
+    );
+
+    let pid = format!("-pid={}", client.process.as_ref().expect("started").id());
+    let reload_with = |config: String| -> Output {
+        fs::write(&file, config).expect("written");
+        let mut command = muster();
+        command
+            .args(["reload", &pid])
+            .env("MUSTER_RELOAD_SOCKET", &socket);
+        command.output().expect("the binary runs")
+    };
+    let valid = fs::read_to_string(&file).expect("a file");
+    let refused = reload_with(format!("{valid}\nbogus = 1"));
+    assert_eq!(refused.status.code(), Some(1), "{refused:?}");
+    assert!(text(&refused.stderr).contains("bogus"), "{refused:?}");
+    let postponed = reload_with(valid);
+    assert!(
+        text(&postponed.stdout).contains("once it has started"),
+        "{postponed:?}"
     );
 
     server.start();

@@ -59,7 +59,11 @@ impl<R: Runtime> LeaderDuties<R> {
     pub async fn keep_cluster_in_order(&self) {
         let mut terms = LeaderTerms::of(&self.raft);
         while let Some(mut term) = terms.next().await {
-            tracing::info!(term = term.number, "cluster leadership acquired");
+            // Test fixtures for Consul wait for these words.
+            tracing::info!(
+                term = term.number,
+                "agent.server: cluster leadership acquired"
+            );
             let mut duties = TermDuties {
                 leader: self,
                 reconciler: self.reconciler(),
@@ -74,7 +78,7 @@ impl<R: Runtime> LeaderDuties<R> {
             *self.state.autopilot.lock().expect("no panic while held") =
                 AutopilotMonitor::default();
             self.report_blocked_gossip(&KeptMembers::default());
-            tracing::info!(term = term.number, "cluster leadership lost");
+            tracing::info!(term = term.number, "agent.server: cluster leadership lost");
         }
     }
 

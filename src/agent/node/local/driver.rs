@@ -133,9 +133,9 @@ fn is_in_sync(status: &antientropy::SyncStatus) -> bool {
     status.last_full.is_some() && status.under_way + status.waiting + status.refused == 0
 }
 
-/// Test fixtures for Consul wait for these words.
+/// Test fixtures for Consul wait for these words, some with the name of its logger.
 fn log_first_sync() {
-    tracing::info!("Synced node info");
+    tracing::info!("agent: Synced node info");
 }
 
 /// Keeps the catalog, the disk and the alias checks in sync with the registrations.
