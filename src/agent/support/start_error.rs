@@ -20,7 +20,7 @@ pub enum StartError {
     DataDir(#[from] DataDirError),
     /// A socket could not be bound.
     #[error(
-        "cannot listen on {addr} for {what}: {source}: is another agent running? {setting} changes it"
+        "cannot listen on {addr} for {what}: {source}: {} {setting} changes it", port_hint(.source)
     )]
     Port {
         /// The address to bind.
@@ -216,4 +216,11 @@ pub struct HeaderRefused {
     pub(crate) name: String,
     pub(crate) value: String,
     pub(crate) rule: &'static str,
+}
+
+fn port_hint(error: &io::Error) -> &'static str {
+    match error.kind() {
+        io::ErrorKind::PermissionDenied => "a port below 1024 needs CAP_NET_BIND_SERVICE.",
+        _ => "is another agent running?",
+    }
 }

@@ -2,6 +2,7 @@
 
 use super::volumes::STATE_FILES;
 use crate::client::CommandEnvironment;
+use crate::preflight::check_dir;
 use crate::supervise::say;
 use muster_runtime::tokio::sys::system;
 use rustix::fs::{Access, access};
@@ -251,7 +252,7 @@ fn missing(paths: &ContainerPaths) -> Vec<String> {
     if let Some(dir) = paths
         .dir
         .as_deref()
-        .filter(|dir| access(*dir, Access::WRITE_OK | Access::EXEC_OK).is_err())
+        .filter(|dir| check_dir(dir, true).is_err())
     {
         warnings.push(format!(
             "the user {who} cannot write to {}: mount a directory that it owns",

@@ -170,6 +170,26 @@ fn report_unused_variables(given: &Args) {
     }
 }
 
+/// From the working directory `/`, the relative path in Consul's manual leads into `/data`. Unless the agent's state is
+/// there, that is an anonymous volume.
+fn report_stray_audit_logs(config: &Config, data_dir: Option<&Path>) {
+    if data_dir.is_some_and(|dir| dir.starts_with(volumes::OWN)) {
+        return;
+    }
+
+    let paths = config.audit.iter().map(|sink| &sink.file.path);
+    for path in paths.filter(|path| path.is_relative()) {
+        if let Ok(absolute) = std::path::absolute(path)
+            && absolute.starts_with(volumes::OWN)
+        {
+            say(format!(
+                "==> The audit log goes to {}, outside the data directory's volume: give the sink an absolute path on a volume that you keep",
+                absolute.display()
+            ));
+        }
+    }
+}
+
 impl AgentLaunch {
     /// Takes the defaults of Bitnami's image if the container was written for it, and returns whether it was.
     ///
@@ -368,6 +388,7 @@ impl AgentLaunch {
                 own.unwrap_or(Ipv4Addr::LOCALHOST.into()).to_string(),
             );
         }
+        report_stray_audit_logs(config, dir);
         health::watch(config);
         Ok(())
     }

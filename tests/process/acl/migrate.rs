@@ -133,7 +133,7 @@ impl TwoClusters {
         fs::write(config_dir.join("agent.json"), config.to_string()).expect("written");
 
         let line = line
-            .trim_start_matches("sudo -E -u consul ")
+            .trim_start_matches("sudo -E -u consul -g muster ")
             .replace("/etc/muster.d", config_dir.to_str().expect("UTF-8"))
             .replace("/opt/consul", data_dir.to_str().expect("UTF-8"));
         let line = (1..=3).fold(line.replace("web-1", "n5"), |line, number| {
