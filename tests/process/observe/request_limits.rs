@@ -89,6 +89,10 @@ fn a_server_keeps_to_the_mode_and_the_rates_of_a_reload() {
 fn clients_are_refused_through_any_agent_and_the_clusters_own_work_goes_on() {
     let site = Site::new("request-limits-client");
     let server = serving(&site, "");
+    server.wait_until("the catalog has the session's node", || {
+        let nodes = server.answer_to("GET", "/v1/catalog/nodes", "");
+        text(&nodes.body).contains(r#""n1""#)
+    });
     let created = server.answer_to(
         "PUT",
         "/v1/session/create",
