@@ -2,13 +2,15 @@
 //!
 //! Ports and the lock of the data directory are not tried, because the agent that is to be replaced holds them.
 
+use crate::agent::resolve_recursor;
 use muster_agent::{SECURE_MARK, StartError, check_start, read_certificates, refuse_consul_server};
 use muster_config::{Config, IdentityMode, PathSetting, WrittenPath};
 use muster_runtime::Runtime;
-use muster_runtime::tokio::Tokio;
+use muster_runtime::tokio::{Tokio, unix};
 use muster_tls::{TlsFileError, TlsSetup};
 use rustix::fs::{Access, AtFlags, CWD, accessat};
 use rustix::io::Errno;
+use rustix::process::{getegid, geteuid, getgroups};
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -56,6 +58,10 @@ pub(crate) fn run(config: &Config) -> Preflight {
     found.warnings.extend(closed_subdirectory(config));
     found.warnings.extend(foreign_state(config));
     found.warnings.extend(foreign_addresses(config));
+    found.warnings.extend(foreign_socket_owner(config));
+    for name in &config.dns.unresolved_recursors {
+        found.warnings.extend(resolve_recursor(name).err());
+    }
     found
 }
 
@@ -91,9 +97,7 @@ fn is_unreadable_here(error: &TlsFileError) -> bool {
 fn refusal(config: &Config, written: &WrittenPath) -> Option<String> {
     let dir = written.dir(Path::is_dir);
     let data_dir = config.data_dir.as_deref();
-    // The data directory is created first.
-    let is_created =
-        written.setting.creates_dir() || data_dir.is_some_and(|it| it.starts_with(dir));
+    let is_created = written.setting.creates_dir() || is_created_first(config, dir);
 
     let writable = match (written.setting, fs::metadata(&written.path)) {
         (PathSetting::PidFile, Ok(found)) if found.is_dir() => Err(Errno::ISDIR.into()),
@@ -119,6 +123,14 @@ fn refusal(config: &Config, written: &WrittenPath) -> Option<String> {
         }
     }
     Some(written.refusal(dir, &error))
+}
+
+/// Whether the start has created `dir` for another setting by the time that it writes its pid file and its sockets.
+fn is_created_first(config: &Config, dir: &Path) -> bool {
+    config.written_paths().iter().any(|other| {
+        matches!(other.setting, PathSetting::DataDir | PathSetting::AuditSink)
+            && other.dir(Path::is_dir).starts_with(dir)
+    })
 }
 
 /// Fails as creating a file in `dir` would. With `is_created`, missing directories would be created first.
@@ -194,9 +206,45 @@ fn foreign_addresses(config: &Config) -> Vec<String> {
         .collect()
 }
 
+/// Why this user cannot give a socket to the owner in `unix_sockets`.
+fn foreign_socket_owner(config: &Config) -> Option<String> {
+    if config.listen.http_sockets.is_empty() {
+        return None;
+    }
+    let owner = match unix::owner_of(&config.listen.socket_access) {
+        Ok(owner) => owner,
+        Err(unknown) => return Some(unknown.to_string()),
+    };
+
+    let added = getgroups().unwrap_or_default();
+    let groups = Vec::from_iter(added.into_iter().chain([getegid()]).map(|it| it.as_raw()));
+    chown_refusal(owner, geteuid().as_raw(), &groups)
+}
+
+/// The rule of chown(2) for a process without `CAP_CHOWN`.
+fn chown_refusal(
+    (user, group): (Option<u32>, Option<u32>),
+    own_user: u32,
+    own_groups: &[u32],
+) -> Option<String> {
+    if own_user == 0 {
+        return None;
+    }
+    if let Some(user) = user.filter(|user| *user != own_user) {
+        return Some(format!(
+            "unix_sockets.user: the user {own_user} cannot give a socket to the user {user}: set only group and mode"
+        ));
+    }
+
+    let group = group.filter(|group| !own_groups.contains(group))?;
+    Some(format!(
+        "unix_sockets.group: the user {own_user} is not in the group {group}: add the agent's user to it"
+    ))
+}
+
 #[cfg(test)]
 mod tests {
-    use super::{path_advice, run};
+    use super::{chown_refusal, path_advice, run};
     use muster_config::{Config, Sources};
     use std::fs;
     use std::path::PathBuf;
@@ -234,12 +282,17 @@ mod tests {
     #[test]
     fn what_the_start_would_create_is_no_obstacle_and_is_not_created() {
         let dir = TestDir::new("created");
-        let found = run(&dir.config(r#"backup { dir = "~/a/b" } pid_file = "~/new/data/pid""#));
-
-        assert!(
-            found.errors.is_empty() && found.warnings.is_empty(),
-            "{found:?}"
-        );
+        for text in [
+            r#"backup { dir = "~/a/b" } pid_file = "~/new/data/pid""#,
+            r#"audit { enabled = true sink "a" { path = "~/a/b/log" } } pid_file = "~/a/pid""#,
+            r#"recursors = ["localhost"] unix_sockets { user = "no such user" }"#,
+        ] {
+            let found = run(&dir.config(text));
+            assert!(
+                found.errors.is_empty() && found.warnings.is_empty(),
+                "{text}: {found:?}"
+            );
+        }
         assert_eq!(fs::read_dir(&dir.0).unwrap().count(), 1);
     }
 
@@ -265,6 +318,10 @@ mod tests {
                 "does not exist",
             ),
             (r#"addresses { http = "unix://~/file" }"#, "File exists"),
+            (
+                r#"addresses { http = "unix://~/s" } unix_sockets { group = "no such group" }"#,
+                "unix_sockets.group",
+            ),
             (r#"ca_file = "~/none.pem""#, "none.pem"),
             (r#"data_dir = "~/used""#, "used/serf"),
             (r#"data_dir = "~/consul""#, "the state of a Consul server"),
@@ -273,6 +330,32 @@ mod tests {
             let is_named = matches!(&found.warnings[..], [only] if only.contains(part));
             assert!(is_named && found.errors.is_empty(), "{text}: {found:?}");
         }
+    }
+
+    #[test]
+    fn a_recursor_without_an_address_is_a_warning() {
+        let dir = TestDir::new("recursor");
+        let mut config = dir.config("");
+        // No resolver sends a query for a name with a label of this length.
+        config.dns.unresolved_recursors.push("x".repeat(64));
+
+        let found = run(&config);
+        let is_named =
+            matches!(&found.warnings[..], [only] if only.starts_with("recursors: cannot resolve"));
+        assert!(is_named && found.errors.is_empty(), "{found:?}");
+    }
+
+    #[test]
+    fn only_root_gives_a_socket_to_another_user_or_group() {
+        let key = |owner, own_user| {
+            let refusal = chown_refusal(owner, own_user, &[7, 8])?;
+            Some(refusal.split_once(':')?.0.to_owned())
+        };
+
+        assert_eq!(key((Some(6), Some(9)), 0), None);
+        assert_eq!(key((Some(5), Some(8)), 5), None);
+        assert_eq!(key((Some(6), None), 5).unwrap(), "unix_sockets.user");
+        assert_eq!(key((None, Some(9)), 5).unwrap(), "unix_sockets.group");
     }
 
     #[test]

@@ -12,7 +12,8 @@ mod sync_thread;
 #[doc(hidden)]
 pub mod sys;
 mod udp;
-mod unix;
+#[doc(hidden)]
+pub mod unix;
 #[cfg(any(test, feature = "testing"))]
 #[doc(hidden)]
 pub mod virtual_time;

@@ -204,7 +204,7 @@ fn an_agent_that_cannot_enroll_says_so_and_lets_the_boot_go_on() {
     let refused = reload_with(format!("{valid}\nbogus = 1"));
     assert_eq!(refused.status.code(), Some(1), "{refused:?}");
     assert!(text(&refused.stderr).contains("bogus"), "{refused:?}");
-    let postponed = reload_with(valid);
+    let postponed = reload_with(format!("{valid}\nnode_meta {{ rack = \"b\" }}"));
     assert!(
         text(&postponed.stdout).contains("once it has started"),
         "{postponed:?}"
@@ -213,5 +213,6 @@ fn an_agent_that_cannot_enroll_says_so_and_lets_the_boot_go_on() {
     server.start();
     heard_until("STATUS=");
     await_log(&client, "agent running");
+    await_log(&client, r#"changed="node_meta""#);
     fs::remove_file(path).expect("removed");
 }

@@ -224,3 +224,25 @@ fn port_hint(error: &io::Error) -> &'static str {
         _ => "is another agent running?",
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::StartError;
+    use std::io::ErrorKind;
+
+    #[test]
+    fn only_a_port_that_is_forbidden_names_the_capability() {
+        let message = |kind: ErrorKind| {
+            let error = StartError::Port {
+                addr: ([127, 0, 0, 1], 53).into(),
+                what: "DNS",
+                setting: "ports.dns",
+                source: kind.into(),
+            };
+            error.to_string()
+        };
+
+        assert!(message(ErrorKind::PermissionDenied).contains("CAP_NET_BIND_SERVICE"));
+        assert!(message(ErrorKind::AddrInUse).contains("is another agent running?"));
+    }
+}

@@ -53,14 +53,17 @@ pub(super) fn configuration(args: &Args) -> Result<Config, String> {
 
     if !config.dns.unresolved_recursors.is_empty() {
         for name in config.dns.unresolved_recursors {
-            let address = host::resolve(&name)
-                .map_err(|error| format!("recursors: cannot resolve {name:?}: {error}"))?;
+            let address = resolve_recursor(&name)?;
             host.resolved.insert(name, address);
         }
         config = load(&sources, &host).map_err(|e| e.to_string())?;
     }
 
     Ok(super::docker::with_second_dns_port(config))
+}
+
+pub(super) fn resolve_recursor(name: &str) -> Result<std::net::IpAddr, String> {
+    host::resolve(name).map_err(|error| format!("recursors: cannot resolve {name:?}: {error}"))
 }
 
 /// Loads the configuration that the flags in `args` name, as the agent would.

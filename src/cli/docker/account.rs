@@ -274,7 +274,24 @@ fn missing(paths: &ContainerPaths) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::{ContainerUser, FileOwner, intended_user};
+    use super::{ContainerPaths, ContainerUser, FileOwner, intended_user, missing};
+    use std::path::PathBuf;
+
+    #[test]
+    fn a_data_directory_that_the_agent_can_create_needs_no_warning() {
+        let warnings = |dir: PathBuf| {
+            missing(&ContainerPaths {
+                dir: Some(dir),
+                ..ContainerPaths::default()
+            })
+        };
+
+        assert_eq!(
+            warnings(std::env::temp_dir().join("muster-absent/data")),
+            [""; 0]
+        );
+        assert_eq!(warnings("/dev/null/data".into()).len(), 1);
+    }
 
     /// The user and group for a directory of `dir_uid`, and for files with these owners, groups and modes.
     fn chosen(dir_uid: u32, read: &[(u32, u32, u32)], is_bitnami: bool) -> (u32, u32) {

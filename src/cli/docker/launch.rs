@@ -172,22 +172,17 @@ fn report_unused_variables(given: &Args) {
 
 /// From the working directory `/`, the relative path in Consul's manual leads into `/data`. Unless the agent's state is
 /// there, that is an anonymous volume.
-fn report_stray_audit_logs(config: &Config, data_dir: Option<&Path>) {
-    if data_dir.is_some_and(|dir| dir.starts_with(volumes::OWN)) {
-        return;
-    }
+fn stray_audit_log(sink: &Path, working_dir: &Path, data_dir: Option<&Path>) -> Option<String> {
+    let absolute = working_dir.join(sink);
+    let has_state = data_dir.is_some_and(|dir| dir.starts_with(volumes::OWN));
+    let is_stray = sink.is_relative() && absolute.starts_with(volumes::OWN) && !has_state;
 
-    let paths = config.audit.iter().map(|sink| &sink.file.path);
-    for path in paths.filter(|path| path.is_relative()) {
-        if let Ok(absolute) = std::path::absolute(path)
-            && absolute.starts_with(volumes::OWN)
-        {
-            say(format!(
-                "==> The audit log goes to {}, outside the data directory's volume: give the sink an absolute path on a volume that you keep",
-                absolute.display()
-            ));
-        }
-    }
+    is_stray.then(|| {
+        format!(
+            "==> The audit log goes to {}, outside the data directory's volume: give the sink an absolute path on a volume that you keep",
+            absolute.display()
+        )
+    })
 }
 
 impl AgentLaunch {
@@ -388,7 +383,12 @@ impl AgentLaunch {
                 own.unwrap_or(Ipv4Addr::LOCALHOST.into()).to_string(),
             );
         }
-        report_stray_audit_logs(config, dir);
+        let working_dir = std::env::current_dir().unwrap_or_default();
+        for sink in &config.audit {
+            if let Some(notice) = stray_audit_log(&sink.file.path, &working_dir, dir) {
+                say(notice);
+            }
+        }
         health::watch(config);
         Ok(())
     }
@@ -501,4 +501,22 @@ fn is_same(one: &Path, other: &Path) -> bool {
 
 fn is_read_only(dir: &Path) -> bool {
     statvfs(dir).is_ok_and(|found| found.f_flag.contains(StatVfsMountFlags::RDONLY))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::stray_audit_log;
+    use std::path::Path;
+
+    #[test]
+    fn an_audit_log_that_falls_into_an_anonymous_volume_is_reported() {
+        let is_reported = |sink: &str, data_dir: &str| {
+            stray_audit_log(Path::new(sink), Path::new("/"), Some(Path::new(data_dir))).is_some()
+        };
+
+        assert!(is_reported("data/audit/audit.json", "/consul/data"));
+        assert!(!is_reported("data/audit/audit.json", "/data"));
+        assert!(!is_reported("/data/audit/audit.json", "/consul/data"));
+        assert!(!is_reported("logs/audit.json", "/consul/data"));
+    }
 }

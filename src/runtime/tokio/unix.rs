@@ -52,7 +52,8 @@ pub(super) async fn listen(
     Ok(unfold((file, socket.listen(BACKLOG)?), accept).boxed())
 }
 
-fn grant(path: &Path, access: &SocketAccess) -> io::Result<()> {
+/// The IDs of the user and the group that `access` names.
+pub fn owner_of(access: &SocketAccess) -> io::Result<(Option<u32>, Option<u32>)> {
     let user = access
         .user
         .as_deref()
@@ -63,6 +64,11 @@ fn grant(path: &Path, access: &SocketAccess) -> io::Result<()> {
         .as_deref()
         .map(|name| number_of("unix_sockets.group", name, "/etc/group"))
         .transpose()?;
+    Ok((user, group))
+}
+
+fn grant(path: &Path, access: &SocketAccess) -> io::Result<()> {
+    let (user, group) = owner_of(access)?;
     if user.is_some() || group.is_some() {
         let reported = |error: io::Error| {
             io::Error::new(
