@@ -9,7 +9,7 @@
 //! | steady | the path does not change | writes succeed |
 //! | prompt | and no server that the agent may use lags | time limits |
 
-use super::state_model;
+use super::{migration, state_model};
 use muster_checker::Nanos;
 use muster_model::NodeId;
 use sim_record::impairment::overlap;
@@ -28,6 +28,9 @@ pub(crate) const STARTUP: Nanos = 5 * SECOND;
 pub(crate) const REJOINING: Nanos = 45 * SECOND;
 /// An election, and all agents finding the new leader.
 pub(crate) const ELECTION: Nanos = 12 * SECOND;
+
+/// Gossip declares no member dead sooner.
+pub(crate) const SUSPICION: Nanos = 3 * SECOND;
 
 /// How long anti-entropy backs off after a failed write.
 const SYNC_BACKOFF: Nanos = 8 * SECOND;
@@ -50,6 +53,10 @@ pub struct Availability {
     stretches: Vec<Stretch>,
     /// When a leader was elected, or began to change the voters.
     raft_changes: Vec<Nanos>,
+    /// When the old cluster of a migration had the keys, and a fault.
+    forwarding_outages: Vec<Range<Nanos>>,
+    /// When the switch of a migration could pause requests.
+    pauses: Vec<Range<Nanos>>,
     paths: RefCell<BTreeMap<HostId, Rc<PathHistory>>>,
 }
 
@@ -59,6 +66,8 @@ struct Stretch {
     impaired: BTreeSet<Impairment>,
     /// A quorum is a majority of each. `None` is a voter whose disk has been replaced.
     voter_sets: Vec<Vec<Option<HostId>>>,
+    /// The read replicas that have had time to join, or to return after an outage.
+    read_replicas: BTreeSet<HostId>,
     /// The last server that was elected.
     leader: Option<HostId>,
 }
@@ -88,6 +97,8 @@ impl Availability {
             spans: record.impairments.clone(),
             servers,
             raft_changes,
+            forwarding_outages: migration::forwarding_outages(record),
+            pauses: migration::pauses(record),
             paths: RefCell::default(),
         }
     }
@@ -105,7 +116,10 @@ impl Availability {
 
         let resets_client = |what| what == Impairment::BrokenConnections(agent);
 
-        self.has_path(agent, time) && breaks.count() <= 1 && !self.had(time, resets_client)
+        self.has_path(agent, time)
+            && breaks.count() <= 1
+            && !self.had(time, resets_client)
+            && self.can_forward(time)
     }
 
     /// Whether a write must succeed. One that meets a failover is not retried, since it may have had an effect.
@@ -116,11 +130,19 @@ impl Availability {
         self.has_path(agent, time)
             && !meets(&self.path(agent).breaks, &since(FAILOVER, time))
             && !self.raft_changes.iter().any(|at| around.contains(at))
+            && self.can_forward(time)
+    }
+
+    /// Whether the old cluster of a migration worked throughout `time`, if it was needed.
+    pub(crate) fn can_forward(&self, time: &Range<Nanos>) -> bool {
+        !meets(&self.forwarding_outages, time)
     }
 
     /// Whether time limits apply, as in a cluster without faults.
     pub fn is_prompt(&self, agent: HostId, time: &Range<Nanos>) -> bool {
-        self.is_steady(agent, &since(SECOND, time)) && !meets(&self.path(agent).lags, time)
+        self.is_steady(agent, &since(SECOND, time))
+            && !meets(&self.path(agent).lags, time)
+            && !meets(&self.pauses, time)
     }
 
     /// Whether `agent` also had no failed write to back off from, so that its changes reach the catalog in time.
@@ -338,6 +360,10 @@ impl Stretch {
         self.voter_sets.iter().all(|set| set.contains(&Some(host)))
     }
 
+    fn is_replicated_to(&self, host: HostId) -> bool {
+        self.votes(host) || self.read_replicas.contains(&host)
+    }
+
     fn is_quorum(&self, hosts: &[HostId]) -> bool {
         let is_majority = |set: &Vec<Option<HostId>>| {
             let among = set.iter().flatten().filter(|voter| hosts.contains(voter));
@@ -386,7 +412,7 @@ impl Stretch {
             || self
                 .leader
                 .is_some_and(|leader| self.runs(leader) && !self.works(leader));
-        let is_removed_server = servers.contains(&agent) && !self.votes(agent);
+        let is_removed_server = servers.contains(&agent) && !self.is_replicated_to(agent);
         if has_degraded_leader
             || self.leader.is_none()
             || is_removed_server
@@ -410,7 +436,9 @@ impl Stretch {
         let is_usable = |server: &&HostId| self.runs(**server) && self.are_linked(agent, **server);
         let keeps_up = |server: &HostId| {
             let follows = |leader| self.runs(leader) && self.are_linked(*server, leader);
-            self.works(*server) && self.votes(*server) && self.leader.is_some_and(follows)
+            self.works(*server)
+                && self.is_replicated_to(*server)
+                && self.leader.is_some_and(follows)
         };
 
         self.has(Impairment::Slow) || !servers.iter().filter(is_usable).all(keeps_up)
@@ -432,6 +460,16 @@ fn stretches(record: &Record, servers: &BTreeSet<HostId>, raft_changes: &[Nanos]
     for span in &record.impairments {
         bounds.extend([span.time.start, span.time.end]);
     }
+
+    let absences = absences_of_replicas(record);
+    bounds.extend(absences.iter().map(|(_, time)| time.end));
+    let read_replicas_at = |now: Nanos| {
+        let mut present = record.read_replicas.clone();
+        for (host, _) in absences.iter().filter(|(_, time)| time.contains(&now)) {
+            present.remove(host);
+        }
+        present
+    };
 
     let voter_sets_at = |now: Nanos| {
         let Some((since, sets)) = committed.iter().rfind(|(at, _)| *at <= now) else {
@@ -459,6 +497,7 @@ fn stretches(record: &Record, servers: &BTreeSet<HostId>, raft_changes: &[Nanos]
             time: start..end,
             impaired: lasting.map(|span| span.what).collect(),
             voter_sets: voter_sets_at(start),
+            read_replicas: read_replicas_at(start),
             leader: elected.max_by_key(|role| role.term).map(|role| role.server),
         }
     };
@@ -467,6 +506,24 @@ fn stretches(record: &Record, servers: &BTreeSet<HostId>, raft_changes: &[Nanos]
         .zip(bounds.iter().skip(1))
         .map(stretch)
         .collect()
+}
+
+/// When each read replica may be outside Raft's configuration: before the first leader has added it, and after a fault
+/// for which autopilot may have removed it.
+fn absences_of_replicas(record: &Record) -> Vec<(HostId, Range<Nanos>)> {
+    let first_election = record.roles.first().map_or(Nanos::MAX, |role| role.at);
+
+    let mut absences = Vec::new();
+    for &host in &record.read_replicas {
+        absences.push((host, 0..first_election.saturating_add(STARTUP)));
+
+        for ImpairedSpan { what, time } in &record.impairments {
+            if what.affects(host) && time.end - time.start > SUSPICION {
+                absences.push((host, time.start..time.end.saturating_add(REJOINING)));
+            }
+        }
+    }
+    absences
 }
 
 /// The host of a server, unless that host has got a new disk.

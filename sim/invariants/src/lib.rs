@@ -32,6 +32,7 @@ pub mod leftovers;
 mod liveness;
 pub mod locks;
 mod membership;
+mod migration;
 mod monotonic;
 mod new_disk;
 mod one_log;
@@ -124,10 +125,22 @@ impl CheckResult {
 /// Checks the KV and recovery invariants, those that need the injected faults, and linearizability.
 /// [`raft::audit`] has Raft's.
 pub fn check(record: &Record, history: &History) -> CheckResult {
-    let reference = Reference::of(&record.applied);
+    check_after(None, record, history)
+}
+
+/// Like [`check`], for a run whose keys may have been in an `old` cluster at first.
+pub fn check_after(old: Option<&Record>, record: &Record, history: &History) -> CheckResult {
+    let old_log = old.map_or(&[][..], |old| &old.applied);
+    let reference = Reference::continuing(old_log, &record.applied);
     let availability = Availability::of(record);
 
+    let indexed = old.map(|old| migration::with_indexed_deletes(history, old, record));
+    let history = indexed.as_ref().unwrap_or(history);
+
     let mut violations = Vec::new();
+    if old.is_some() {
+        violations.extend(reference::repeated_write(&[old_log, &record.applied]));
+    }
     violations.extend(quorum_margin::violations(record));
     violations.extend(steady_leader::violation(record, &availability));
     violations.extend(first_format::violation(record));
@@ -147,23 +160,6 @@ pub fn check(record: &Record, history: &History) -> CheckResult {
     let report = checker::check(history, Some(reference.log()), Budget::default());
     count_operations(history);
 
-    sim_world::timeline::history(history, &report);
-    CheckResult { violations, report }
-}
-
-/// Like [`check`], for a run whose keys were in another cluster's log at first. Only the search can judge its history.
-pub fn check_migration(record: &Record, old: &Record, history: &History) -> CheckResult {
-    let mut violations = quorum_margin::violations(record);
-    violations.extend(reference::repeated_write(&[&old.applied, &record.applied]));
-    violations.extend(steady_leader::violation(record, &Availability::of(record)));
-    violations.extend(malformed(&record.malformed, history.operations.len()));
-    if let Some(recovery) = &record.recovery {
-        violations.extend(liveness::violations(recovery));
-        violations.extend(membership::violations(recovery));
-    }
-    violations.sort_by_key(|violation| violation.at);
-
-    let report = checker::check(history, None, Budget::default());
     sim_world::timeline::history(history, &report);
     CheckResult { violations, report }
 }

@@ -1,5 +1,5 @@
-//! R15: a change of the voters never makes a quorum harder to reach. It leaves a live quorum, promotes no dead server,
-//! and removes no server that had no fault.
+//! R15: a change of the voters never makes a quorum harder to reach. It leaves a live quorum, promotes no dead server
+//! and no read replica, and removes no server that had no fault.
 
 use muster_checker::Nanos;
 use muster_model::NodeId;
@@ -69,6 +69,10 @@ fn harm(record: &Record, injected: &[InjectedFault], change: &VoterChange) -> Op
     {
         return Some(format!("promotes {host}, which is down"));
     }
+    let mut voters = change.after.iter().filter_map(host_of);
+    if let Some(host) = voters.find(|host| record.read_replicas.contains(host)) {
+        return Some(format!("promotes {host}, which is a read replica"));
+    }
     let had_fault = |host: &HostId| {
         injected
             .iter()
@@ -93,7 +97,8 @@ mod tests {
     fn while_n3_is_down_only_its_removal_is_harmless() {
         let id = |host: &u16| NodeId::from_u128((*host).into());
         let record = Record {
-            identities: (1..=4).map(|host| ((HostId(host), 0), id(&host))).collect(),
+            identities: (1..=5).map(|host| ((HostId(host), 0), id(&host))).collect(),
+            read_replicas: [HostId(5)].into(),
             ..Record::default()
         };
         let down = InjectedFault {
@@ -118,6 +123,10 @@ mod tests {
         assert_eq!(
             change(&[1, 2], &[1, 2, 3]).unwrap(),
             "promotes n3, which is down"
+        );
+        assert_eq!(
+            change(&[1, 2], &[1, 2, 5]).unwrap(),
+            "promotes n5, which is a read replica"
         );
         assert_eq!(
             change(&[1, 2, 4], &[1, 2]).unwrap(),

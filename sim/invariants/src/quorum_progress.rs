@@ -10,7 +10,8 @@ const ID: &str = "R19-quorum-makes-progress";
 pub(super) fn violation(trial: &QuorumTrial, availability: &Availability) -> Option<Violation> {
     let is_due = judges(
         ID,
-        availability.is_working_quorum(&trial.quorum, &trial.time),
+        availability.is_working_quorum(&trial.quorum, &trial.time)
+            && availability.can_forward(&trial.time),
     );
     if !is_due || trial.unserved.is_empty() {
         return None;

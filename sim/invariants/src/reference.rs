@@ -1,5 +1,6 @@
 //! The model's keys at every index, in the form that the checker takes.
 
+use super::migration;
 use super::state_model::{self, StateModel};
 use muster_checker::Found;
 use muster_checker::witness::{Change, Law, Log, Written};
@@ -19,10 +20,34 @@ pub struct Reference {
 impl Reference {
     /// Replays the applied entries. The first record of each index counts; `one_log` compares the others.
     pub fn of(applied: &[Applied]) -> Reference {
+        Reference::continuing(&[], applied)
+    }
+
+    /// Like [`of`](Self::of), for a cluster whose keys were in the `old` log until the switch of a migration.
+    pub(super) fn continuing(old: &[Applied], applied: &[Applied]) -> Reference {
+        let (mut written, _) = Reference::replay(old);
+        let (own, switch) = Reference::replay(applied);
+
+        written.retain(|it| switch.is_none_or(|switch| it.index < switch));
+        written.extend(own);
+        Reference {
+            log: Log::whole(&written),
+        }
+    }
+
+    /// The writes of one log, and the index of a migration's switch.
+    fn replay(applied: &[Applied]) -> (Vec<Written>, Option<Index>) {
         let mut written = Vec::new();
+        let mut switch = None;
         state_model::replay_log(applied, |entry, after, _| {
             let Some(command) = &entry.whole else { return };
             let index = after.index_of(entry.index);
+            if migration::is_switch(entry) {
+                switch = Some(index);
+                // They were refused, because the old cluster had the keys.
+                written.clear();
+            }
+
             written.extend(after.touched().iter().map(|key| changed(index, key, after)));
             written.extend(
                 asked(command)
@@ -35,9 +60,7 @@ impl Reference {
                     }),
             );
         });
-        Reference {
-            log: Log::whole(&written),
-        }
+        (written, switch)
     }
 
     /// The log for the checker.

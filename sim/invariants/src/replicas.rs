@@ -5,7 +5,7 @@
 
 use super::state_model::{self, StateModel};
 use muster_state::Reply;
-use sim_record::judgements::{judged, judges};
+use sim_record::judgements::judged;
 use sim_record::observation::Applied;
 use sim_record::{Record, Violation};
 
@@ -18,9 +18,10 @@ pub(super) fn violations(record: &Record) -> Vec<Violation> {
 
     let mut first = None;
     state_model::replay_log(&record.applied, |entry, model, expected| {
-        if first.is_some() || !judges(BY_THE_MODEL, model.is_complete()) {
+        if first.is_some() {
             return;
         }
+        judged(BY_THE_MODEL, 1);
 
         let is_superseded = matches!(entry.reply, Reply::Superseded { .. });
         let wrong_reply = expected

@@ -337,6 +337,17 @@ impl Observer for ServerObserver {
                 format!("{} loads a snapshot of index {index}", self.host),
             )
         });
+
+        // The audit tells a server's cluster by its voters, of which a snapshot shows a read replica none.
+        let voters_of_replica = |r: &mut Record| {
+            r.read_replicas
+                .contains(&self.host)
+                .then(|| r.voters.clone())
+        };
+        if let Some(voters) = self.records.with(voters_of_replica) {
+            self.audited.with(|r| r.voters.extend(voters));
+        }
+
         let is_genuine = altered_state::follow(self.host, state);
         if is_genuine {
             self.record(|r| r.loaded.push((now(), self.host, index, state.clone())));

@@ -64,11 +64,6 @@ pub(crate) fn violations(record: &Record) -> Vec<Violation> {
     }
 
     state_model::replay_log(&record.applied, |entry, model, _| {
-        // The ACL rows above and R5 still apply.
-        if !model.is_complete() {
-            return;
-        }
-
         for (at, server, index, state) in record
             .loaded
             .iter()

@@ -51,7 +51,7 @@ pub const INVARIANTS: &[Invariant] = &[
     proven("R13-one-may-die", "three voters tolerate any one failure"),
     proven("R14-leader-stays", "every election but the first has a cause in a fault or in an operator's step"),
     proven("R15-quorum-margin",
-        "a change of the voters leaves a live quorum, promotes no dead server, and removes none that had no fault"),
+        "a change of the voters leaves a live quorum, promotes no dead server and no read replica, and removes none that had no fault"),
     unproven("R16-configuration-kept", "a snapshot carries the last Raft configuration that it covers"),
     unproven("R17-servers-converge",
         "Raft's configuration converges to the servers that run, as autopilot's settings allow. Catching up wakes \

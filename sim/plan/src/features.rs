@@ -1,7 +1,7 @@
 //! The features of a run. A seed draws them like its faults, so that each meets the others.
 
 use super::outsiders::{ABANDONED_SERVER, is_remote};
-use super::{FaultKind, Job, Op, Plan, ScenarioOverrides, ScheduledFault};
+use super::{FaultKind, Job, Op, Plan, ScenarioOverrides, ScheduledFault, Workload};
 use serde_json::json;
 use sim_record::fault::RottingFile;
 use sim_record::syntax::words;
@@ -48,13 +48,15 @@ pub enum Feature {
     FullState,
     /// The servers of the core tier write seldom, so that their logs are mostly equal.
     IdleLog,
+    /// Further clients read at a leader when its lease ends.
+    LeaseReads,
 }
 
 words!(Feature, "a feature";
     "gossip-key" => GossipKey, "tls" => Tls, "acls" => Acls, "secure" => Secure, "auto-encrypt" => AutoEncrypt,
     "auto-config" => AutoConfig, "node-tokens" => NodeTokens, "logins" => Logins, "ipv6" => Ipv6, "migration" => Migration,
     "bootstrap-secret" => BootstrapSecret, "patient-clients" => PatientClients,
-    "full-state" => FullState, "idle-log" => IdleLog,
+    "full-state" => FullState, "idle-log" => IdleLog, "lease-reads" => LeaseReads,
 );
 
 impl Feature {
@@ -195,6 +197,14 @@ impl Plan {
         self.scheduled_faults.sort_by_key(|scheduled| scheduled.at);
     }
 
+    /// Gives half of the plans with users the clients that aim at the end of a lease.
+    pub(super) fn generate_lease_reads(&mut self) {
+        let is_drawn = Prng::new(self.seed, "lease-reads", 0).chance(500_000);
+        if is_drawn && self.has_workload(Workload::Keys) {
+            self.features.push(Feature::LeaseReads);
+        }
+    }
+
     /// Gives the servers of some plans a continuous backup, with periods that end many times within the run.
     pub(super) fn generate_backups(&mut self) {
         let mut rng = Prng::new(self.seed, "backups", 0);
@@ -234,6 +244,7 @@ impl Plan {
             | Feature::Ipv6
             | Feature::PatientClients
             | Feature::FullState
+            | Feature::LeaseReads
             | Feature::IdleLog => true,
         });
 

@@ -167,6 +167,7 @@ impl Plan {
         plan.drop_conflicts();
         plan.generate_faults_of_old_cluster(overrides);
         plan.generate_settings();
+        plan.generate_lease_reads();
         plan.generate_lan_points();
         plan
     }

@@ -68,7 +68,7 @@ pub(super) fn features(
     let is_supported = |feature: &Feature| match (feature, profile) {
         _ if Feature::BASIC.contains(feature) => true,
         (Feature::Migration, Some(profile)) => profile.runbooks.contains(&FaultKind::Migration),
-        (Feature::PatientClients | Feature::FullState, Some(profile)) => {
+        (Feature::PatientClients | Feature::FullState | Feature::LeaseReads, Some(profile)) => {
             profile.jobs.contains(&"user")
         }
         (Feature::IdleLog, Some(profile)) => profile.jobs == FaultProfile::JOBS_OF_CORE,

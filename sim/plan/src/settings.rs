@@ -1,8 +1,9 @@
 //! Draws the settings that change what a server does beside serving: quotas, rate limits, audit, shipping and tuning.
 
+use crate::outsiders::is_remote;
 use crate::{Feature, Job, Plan, Workload};
 use serde_json::{Map, Value, json};
-use sim_record::{Fault, Prng, Runbook};
+use sim_record::{Fault, HostId, Prng, Runbook};
 
 /// The `backup.ship_command` of generated plans. The harness installs it on every host.
 pub const SHIP_COMMAND: &str = "ship";
@@ -28,6 +29,7 @@ const KNOBS: &[Knob] = &[
     ("autopilot.server_stabilization_time", &[r#""1s""#, r#""4s""#], always),
     ("cache.entry_fetch_max_burst", &["1", "10"], always),
     ("cache.entry_fetch_rate", &["50"], always),
+    ("check_update_interval", &[r#""0s""#, r#""2s""#], always),
     // The model expects coordinates.
     ("disable_coordinates", &["true"], |plan| !plan.has_workload(Workload::Api)),
     ("disable_keyring_file", &["true"], keeps_gossip_key),
@@ -36,6 +38,7 @@ const KNOBS: &[Knob] = &[
     ("discovery_max_stale", &[r#""1s""#, r#""5s""#], |plan| !plan.has_workload(Workload::Catalog)),
     ("dns_config.allow_stale", &["false"], always),
     ("dns_config.cache_max_age", &[r#""1s""#], always),
+    ("dns_config.max_stale", &[r#""1s""#, r#""5s""#], always),
     ("dns_config.use_cache", &["true"], always),
     ("gossip_lan.gossip_interval", &[r#""100ms""#, r#""300ms""#], always),
     ("gossip_lan.gossip_nodes", &["2", "5"], always),
@@ -94,6 +97,9 @@ impl Plan {
             self.settings.insert("limits".to_owned(), limits.into());
         }
         self.generate_knobs();
+        if is_drawn("read-replica") {
+            self.generate_read_replica();
+        }
 
         // The other workloads, and the trial of a healed quorum, need room for their writes.
         let heals_quorum = self.has_fault(|it| matches!(it, Fault::HealQuorum(_)));
@@ -139,6 +145,35 @@ impl Plan {
         }
     }
 
+    /// Turns a client agent into a read replica, unless the harness would treat it as a client agent.
+    fn generate_read_replica(&mut self) {
+        let needs_role = |it: &Fault| it.brings_outsiders() || matches!(it, Fault::Runbook(_));
+        let is_possible = !self.has_fault(needs_role)
+            && !self.has_built_in_ca()
+            && !self.has(Feature::NodeTokens)
+            && !self.has(Feature::Migration)
+            && !self.clients.iter().copied().any(is_remote);
+
+        if let Some(host) = self.clients.last().filter(|_| is_possible) {
+            let settings = self.agent_settings.entry(*host).or_default();
+            settings.insert("read_replica".to_owned(), json!(true));
+        }
+    }
+
+    /// The hosts among [`Plan::clients`] that run a server without a vote.
+    pub fn read_replicas(&self) -> Vec<HostId> {
+        let is_replica = |host: &HostId| {
+            let settings = self.agent_settings.get(host);
+            settings.and_then(|it| it.get("read_replica")) == Some(&json!(true))
+        };
+        self.clients.iter().copied().filter(is_replica).collect()
+    }
+
+    /// The hosts of all servers, with and without a vote.
+    pub fn all_servers(&self) -> Vec<HostId> {
+        [self.servers.clone(), self.read_replicas()].concat()
+    }
+
     fn has_only_users(&self) -> bool {
         let mut jobs = self.programs.iter().map(|program| &program.job);
         jobs.all(|job| matches!(job, Job::User(_)))
@@ -175,6 +210,17 @@ impl Plan {
     pub fn session_ttl_multiplier(&self) -> f64 {
         let configured = self.settings.get("session_ttl_multiplier");
         configured.and_then(Value::as_f64).unwrap_or(2.0)
+    }
+
+    /// Whether an agent that cannot confirm a token refuses it.
+    pub fn denies_in_outage(&self) -> bool {
+        let acl = self.settings.get("acl");
+        acl.is_some_and(|acl| acl["down_policy"] == "deny")
+    }
+
+    /// The writes per second above which the old cluster of a migration rejects a request.
+    pub fn old_write_rate(&self) -> Option<f64> {
+        (self.has(Feature::Migration) && self.seed % 5 == 1).then_some(15.0)
     }
 
     /// The writes per second above which servers reject a request.

@@ -30,6 +30,8 @@ pub struct Record {
     pub voters: BTreeMap<Index, Vec<BTreeSet<NodeId>>>,
     /// Changes of the voters by the index of their joint configuration, committed or not.
     pub voter_changes: BTreeMap<Index, VoterChange>,
+    /// The servers that are configured never to vote.
+    pub read_replicas: BTreeSet<HostId>,
     /// Log records that became durable.
     pub disks: Vec<DiskEvent>,
     /// Disks that were replaced by empty ones.

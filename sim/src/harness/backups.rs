@@ -44,7 +44,7 @@ pub(crate) async fn recover_from_backups(cluster: &Cluster<RealAgent>, plan: &Pl
         copies.push(BackupCopy::Shipped);
     }
 
-    for host in &plan.servers {
+    for host in &plan.all_servers() {
         let view = cluster
             .agent(*host)
             .and_then(|agent| Some(agent.0.raft()?.view()));
@@ -69,7 +69,7 @@ pub(crate) async fn recover_from_backups(cluster: &Cluster<RealAgent>, plan: &Pl
         }
     }
 
-    for host in &plan.servers {
+    for host in &plan.all_servers() {
         if copies.contains(&BackupCopy::Shipped) {
             await_shipping(*host).await;
         }

@@ -125,8 +125,12 @@ impl<A: Agent> Cluster<A> {
                 crate::harness::script::configure(*host, key, value.clone())
             });
         }
+        world::with(|w| {
+            w.seen
+                .with(|it| it.read_replicas.extend(plan.read_replicas()))
+        });
         let own = plan.agents().into_iter().map(|host| {
-            let role = if plan.servers.contains(&host) {
+            let role = if plan.all_servers().contains(&host) {
                 Role::Server
             } else {
                 Role::Client

@@ -31,10 +31,17 @@ pub const HTTP: u16 = 8500;
 /// The token of agents and users in runs with ACLs.
 pub const TOKEN: &str = "simulated-token";
 
+tokio::task_local! {
+    /// The token that this task's requests have in place of [`TOKEN`].
+    pub(crate) static OWN_TOKEN: String;
+}
+
 /// A request builder with the ACL token, if the run has ACLs.
 pub fn user_request() -> hyper::http::request::Builder {
     let request = hyper::Request::builder();
-    if world::with(|w| w.with_acls) {
+    if let Ok(token) = OWN_TOKEN.try_with(String::clone) {
+        request.header("x-consul-token", token)
+    } else if world::with(|w| w.with_acls) {
         request.header("x-consul-token", TOKEN)
     } else {
         request

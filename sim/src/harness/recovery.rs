@@ -99,10 +99,8 @@ async fn await_equal_states<A: Inspected>(cluster: &Cluster<A>, plan: &Plan) -> 
 }
 
 fn servers<A: Inspected>(cluster: &Cluster<A>, plan: &Plan) -> Option<Vec<A>> {
-    plan.servers
-        .iter()
-        .map(|host| cluster.agent(*host))
-        .collect()
+    let hosts = plan.all_servers().into_iter();
+    hosts.map(|host| cluster.agent(host)).collect()
 }
 
 fn has_one_leader<A: Inspected>(cluster: &Cluster<A>, plan: &Plan) -> bool {

@@ -5,7 +5,6 @@ use crate::harness::workload::{self, HistoryRecorder};
 use muster_checker::{Action, Mode, Operation, Outcome, Verdict};
 use sim_invariants::history_violation;
 use sim_invariants::{self as invariants, CheckResult};
-use sim_plan::outsiders::OLD_SERVER;
 use sim_plan::{FaultKind, FaultProfile, Feature, Plan};
 use sim_record::{Prng, Record, Violation};
 use std::collections::BTreeMap;
@@ -101,14 +100,14 @@ pub const STEADY: FaultProfile = FaultProfile {
 };
 
 /// Checks the history of keys, and the invariants of the cluster that need no other workload.
-pub(super) fn check(plan: &Plan, recorder: &HistoryRecorder, record: &mut Record) -> Findings {
+pub(super) fn check(
+    plan: &Plan,
+    recorder: &HistoryRecorder,
+    record: &mut Record,
+    old: Option<&Record>,
+) -> Findings {
     let history = recorder.take().into_record(record);
-    let mut checked = if plan.has(Feature::Migration) {
-        let old = sim_world::with(|w| w.seen_elsewhere[&OLD_SERVER].take());
-        invariants::check_migration(record, &old, &history)
-    } else {
-        invariants::check(record, &history)
-    };
+    let mut checked = invariants::check_after(old, record, &history);
     if plan.links.is_empty() {
         let faults = record.injected.as_deref().unwrap_or_default();
         let unserved = invariants::bystander::violation(&history.operations, faults);

@@ -1,9 +1,13 @@
 //! Every key of the configuration is generated, or is listed here. So a new one cannot stay outside the simulator
 //! unnoticed.
 
-use super::ALL;
+use super::{ALL, Scenario, prepare_world};
+use crate::harness::run::simulate;
+use futures_util::FutureExt;
 use serde_json::{Map, Value};
+use sim_plan::Plan;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 /// Keys that no plan sets, by reason. A final `*` matches any end.
 #[rustfmt::skip]
@@ -15,16 +19,13 @@ const NOT_IN_PLANS: &[(&str, &[&str])] = &[
         "key_file", "node_name", "primary_datacenter", "retry_interval*", "retry_join*", "secure", "server",
         "session_ttl_min", "ui_config.enabled", "verify_incoming", "verify_server_hostname",
     ]),
-    ("a scenario with a script sets it", &[
-        "acl.down_policy", "acl.token_ttl", "check", "checks", "check_update_interval", "dns_config.max_stale",
-        "docker.*", "member_tags", "proxy", "read_replica", "recursors", "service", "services", "watches",
-    ]),
     ("it is another spelling of a key above", &[
-        "acl_*", "acl.tokens.master", "bootstrap", "ca_path", "non_voting_server", "start_join*", "tls.*", "ui",
-        "verify_incoming_*", "verify_outgoing",
+        "acl_*", "acl.tokens.master", "bootstrap", "ca_path", "check", "non_voting_server", "service",
+        "start_join*", "tls.*", "ui", "verify_incoming_*", "verify_outgoing",
     ]),
     ("it chooses a name, an address or a port, and no path of the code that faults can reach", &[
-        "addresses.*", "advertise_addr*", "alt_domain", "domain", "locality.*", "node_id", "node_meta", "ports.*",
+        "addresses.*", "advertise_addr*", "alt_domain", "docker.dns", "docker.use_ip_from_label", "domain",
+        "locality.*", "node_id", "node_meta", "ports.*",
         "serf_lan", "serf_wan", "tagged_addresses", "tls_cipher_suites", "tls_min_version", "translate_wan_addrs",
         "ui_config.content_path", "ui_config.dashboard_url_templates", "ui_content_path",
     ]),
@@ -46,9 +47,27 @@ const NOT_IN_PLANS: &[(&str, &[&str])] = &[
     ("it has no effect but a warning", &["acl.enable_token_replication"]),
     ("it chooses where one agent finds a token or a recursor, which is the same under every fault", &[
         "acl.enable_token_persistence", "acl.tokens.config_file_service_registration", "dns_config.recursor_*",
+        "docker.token",
     ]),
     ("it makes an agent exit, or send gossip in plaintext, and plans draw both", &["encrypt_verify_*", "retry_max*"]),
 ];
+
+/// The scenarios that need more than agents and clients, such as an engine, upstreams or handlers. Each configures
+/// those itself, and has its own model of them under faults: C14, D1, P1 and D4.
+const WITH_OWN_SETTINGS: [&str; 4] = ["agents", "containers", "proxy", "recursors"];
+
+/// What a scenario has configured by the time that its agents start.
+fn configured_by(plan: Plan) -> Vec<Map<String, Value>> {
+    let run = Scenario::find(plan.scenario).unwrap().run;
+    let plan = Arc::new(plan);
+
+    let simulated = simulate(plan.seed, None, move || async move {
+        prepare_world(&plan);
+        _ = run(plan).now_or_never();
+        sim_world::with(|w| w.settings.values().cloned().collect())
+    });
+    simulated.value.unwrap()
+}
 
 /// The keys that have an effect.
 fn configuration_keys() -> BTreeSet<String> {
@@ -100,11 +119,17 @@ pub(super) fn assert_listed(names: &BTreeSet<String>, reasons: &[(&str, &[&str])
 fn every_setting_is_generated_or_listed_with_a_reason() {
     let scenarios = ALL
         .iter()
-        .filter(|it| ["chaos", "operator"].contains(&it.name));
+        .filter(|it| ["chaos", "operator", "tokens"].contains(&it.name));
     let mut generated = BTreeSet::new();
     for plan in scenarios.flat_map(|scenario| (0..120).map(|seed| scenario.plan(seed))) {
         for settings in plan.agent_settings.values().chain([&plan.settings]) {
             collect_paths("", settings, &mut generated);
+        }
+    }
+    for name in WITH_OWN_SETTINGS {
+        let scenario = Scenario::find(name).unwrap();
+        for settings in (0..24).flat_map(|seed| configured_by(scenario.plan(seed))) {
+            collect_paths("", &settings, &mut generated);
         }
     }
 

@@ -9,20 +9,26 @@ use super::everything::{self, ApiWorkload};
 use super::joining::is_one_cluster;
 use super::locks::{self, LocksWorkload};
 use super::{Scenario, chaos, integrity};
+use crate::harness::real_agent::OWN_TOKEN;
 use crate::harness::recovery::{sees_everyone, settle};
 use crate::harness::script::until;
 use crate::harness::workload::{self, HistoryRecorder, calls};
 use crate::harness::{Cluster, Findings, RealAgent, audit_log, backups, operator};
 use muster_logic::autopilot::DEAD_GRACE;
+use muster_model::Timestamp;
 use muster_model::simulation::is_planted;
+use muster_runtime::Runtime;
 use sim_invariants::Availability;
-use sim_invariants::api::{self, ApiRun, ModelHistory, PRIMARY, datacenter_of};
+use sim_invariants::api::{
+    self, ANONYMOUS, ApiRun, DefaultTokens, ModelHistory, PRIMARY, datacenter_of,
+};
+use sim_plan::outsiders::OLD_SERVER;
 use sim_plan::{FaultKind, FaultProfile, Feature, Op, Plan, ScenarioOverrides, Workload};
 use sim_record::judgements::judged;
 use sim_record::observation::{LivenessProbe, Recovery};
 use sim_record::{Prng, Record};
 use sim_world::runtime::disk::FsyncMode;
-use sim_world::runtime::{JoinHandle, KernelWait};
+use sim_world::runtime::{JoinHandle, KernelWait, Sim};
 use sim_world::{self as world, now};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -75,12 +81,14 @@ fn generate_together(plan: &mut Plan, _: &ScenarioOverrides) {
 }
 
 /// The workloads of a run. That of keys is always there, because the trials of the recovery phase belong to it.
-struct Workloads {
+pub(super) struct Workloads {
     keys: HistoryRecorder,
     locks: Option<LocksWorkload>,
     changes: Option<ChangesWorkload>,
     catalog: Option<CatalogWorkload>,
     api: Option<ApiWorkload>,
+    /// The management token of a cluster whose clients have bootstrapped its ACLs.
+    pub(super) bootstrap_token: Option<String>,
 }
 
 /// Runs a plan.
@@ -90,7 +98,7 @@ pub async fn run(plan: Arc<Plan>) -> Findings {
 
 /// Like [`run`], and also returns the record of each datacenter.
 pub(super) async fn observe(plan: Arc<Plan>) -> (Findings, BTreeMap<String, Record>) {
-    let mut workloads = Workloads::prepare(&plan);
+    let workloads = Workloads::prepare(&plan);
     let sidecar = workloads.catalog.as_ref().map(CatalogWorkload::sidecar);
     let cluster = Arc::new(Cluster::<RealAgent>::launch(&plan, sidecar));
 
@@ -111,16 +119,12 @@ pub(super) async fn observe(plan: Arc<Plan>) -> (Findings, BTreeMap<String, Reco
     let timing = workload::time_requests(&plan, || cluster.leader());
     let (clients, (), ()) = tokio::join!(biased; start, faults, timing);
 
-    let recovery = workloads.recover(&cluster, &plan, clients).await;
-    let mut record = world::with(|w| w.take_record());
-    record.recovery = Some(recovery);
-
-    workloads.check(&cluster, &plan, record)
+    workloads.finish(&cluster, &plan, clients).await
 }
 
 impl Workloads {
     /// Call it before the agents start.
-    fn prepare(plan: &Arc<Plan>) -> Workloads {
+    pub(super) fn prepare(plan: &Arc<Plan>) -> Workloads {
         calls::start();
 
         // Its other datacenters are there even if shrinking has removed all clients.
@@ -134,6 +138,7 @@ impl Workloads {
             changes: has(Workload::Changes).then(ChangesWorkload::prepare),
             catalog: has(Workload::Catalog).then(|| CatalogWorkload::prepare(plan)),
             api: has_api.then(|| ApiWorkload::prepare(plan)),
+            bootstrap_token: None,
         }
     }
 
@@ -141,11 +146,26 @@ impl Workloads {
         let nodes = &cluster.nodes;
 
         let mut clients = workload::start(nodes, plan, &self.keys);
+        clients.extend(workload::aim_at_leases(cluster, plan, &self.keys));
         clients.extend(self.locks.iter().flat_map(|it| it.start(nodes, plan)));
         clients.extend(self.changes.iter().flat_map(|it| it.start(nodes, plan)));
         clients.extend(self.catalog.iter().flat_map(|it| it.start(cluster)));
         clients.extend(self.api.iter().flat_map(|it| it.start(nodes, plan)));
         clients
+    }
+
+    /// Runs the recovery phase, in which `clients` end, and all checks.
+    pub(super) async fn finish(
+        mut self,
+        cluster: &Cluster<RealAgent>,
+        plan: &Plan,
+        clients: Vec<JoinHandle<()>>,
+    ) -> (Findings, BTreeMap<String, Record>) {
+        let recovery = self.recover(cluster, plan, clients).await;
+        let mut record = world::with(|w| w.take_record());
+        record.recovery = Some(recovery);
+
+        self.check(cluster, plan, record)
     }
 
     /// Waits until the cluster and every workload have converged.
@@ -170,7 +190,7 @@ impl Workloads {
             if may_lose_trials {
                 return Vec::new();
             }
-            prove(cluster, &primary, &self.keys).await
+            self.prove(cluster, &primary, &self.keys).await
         };
         let mut recovery = settle(cluster, &primary, early_trials).await;
 
@@ -178,7 +198,7 @@ impl Workloads {
             client.await.expect("users' hosts have no faults");
         }
         if may_lose_trials {
-            recovery.trials = prove(cluster, &primary, &HistoryRecorder::new()).await;
+            recovery.trials = self.prove(cluster, &primary, &HistoryRecorder::new()).await;
         }
 
         if let Some(catalog) = &mut self.catalog {
@@ -194,6 +214,24 @@ impl Workloads {
         recovery
     }
 
+    /// Runs the liveness trials on a user's host.
+    async fn prove(
+        &self,
+        cluster: &Cluster<RealAgent>,
+        plan: &Plan,
+        recorder: &HistoryRecorder,
+    ) -> Vec<LivenessProbe> {
+        let (agents, recorder) = (plan.agents(), recorder.clone());
+        let trials = async move { workload::trials(&agents, &recorder).await };
+
+        let (nodes, host) = (&cluster.nodes, plan.users[0]);
+        let trying = match self.bootstrap_token.clone() {
+            Some(token) => nodes.spawn(host, OWN_TOKEN.scope(token, trials)),
+            None => nodes.spawn(host, trials),
+        };
+        trying.await.expect("users' hosts have no faults")
+    }
+
     fn check(
         self,
         cluster: &Cluster<RealAgent>,
@@ -202,7 +240,10 @@ impl Workloads {
     ) -> (Findings, BTreeMap<String, Record>) {
         let availability = Availability::of(&record);
 
-        let mut findings = chaos::check(plan, &self.keys, &mut record);
+        let take_old = || world::with(|w| w.seen_elsewhere[&OLD_SERVER].take());
+        let old = plan.has(Feature::Migration).then(take_old);
+
+        let mut findings = chaos::check(plan, &self.keys, &mut record, old.as_ref());
         findings.counts.extend(integrity::counts());
         findings.counts.extend([
             ("elections", record.roles.len() as u64),
@@ -224,11 +265,14 @@ impl Workloads {
             records.extend(everything::take_remote_records());
         }
 
-        // The model knows no migration.
-        if !plan.has(Feature::Migration) {
-            let run = api_run(cluster, plan, &records, availability, self.api);
-            findings.merge(check_calls(&run, plan, &records));
+        let mut run = api_run(cluster, plan, &records, availability, self.api);
+        if self.bootstrap_token.is_some() {
+            run.tokens = Some(DefaultTokens {
+                http: ANONYMOUS.to_owned(),
+                dns: ANONYMOUS.to_owned(),
+            });
         }
+        findings.merge(check_calls(run, plan, &records, old.as_ref()));
 
         findings.violations.sort_by_key(|violation| violation.at);
         (findings, records)
@@ -270,17 +314,24 @@ fn api_run(
         tokens: api.and_then(|api| api.tokens),
         operator_removals: records[PRIMARY].operator_removals.clone(),
         round_trip: round_trip.unwrap_or_default().as_nanos() as u64,
-        write_rate: plan.enforced_write_rate(),
+        write_rate: plan.enforced_write_rate().or(plan.old_write_rate()),
         state_max_bytes: plan.state_max_bytes(),
         session_ttl_multiplier: plan.session_ttl_multiplier(),
         has_single_expiries: plan.rare.contains(&"expiry-batch"),
+        denies_in_outage: plan.denies_in_outage(),
+        wall_at_start: Timestamp::from_unix_nanos(Sim::wall().as_unix_nanos() - now()),
         end: now(),
     }
 }
 
 /// Checks every request of every workload against the model.
-fn check_calls(run: &ApiRun, plan: &Plan, records: &BTreeMap<String, Record>) -> Findings {
-    let mut violations = api::check(run);
+fn check_calls(
+    mut run: ApiRun,
+    plan: &Plan,
+    records: &BTreeMap<String, Record>,
+    old: Option<&Record>,
+) -> Findings {
+    let mut violations = api::check(&mut run, old);
 
     if run.has_api_clients {
         for (name, record) in records {
@@ -296,21 +347,8 @@ fn check_calls(run: &ApiRun, plan: &Plan, records: &BTreeMap<String, Record>) ->
 
     Findings {
         violations,
-        counts: everything::counts(run),
+        counts: everything::counts(&run),
     }
-}
-
-/// Runs the liveness trials on a user's host.
-async fn prove(
-    cluster: &Cluster<RealAgent>,
-    plan: &Plan,
-    recorder: &HistoryRecorder,
-) -> Vec<LivenessProbe> {
-    let (agents, recorder) = (plan.agents(), recorder.clone());
-    let trying = cluster.nodes.spawn(plan.users[0], async move {
-        workload::trials(&agents, &recorder).await
-    });
-    trying.await.expect("users' hosts have no faults")
 }
 
 /// Waits for the agents that have left or were removed.

@@ -10,6 +10,9 @@ use std::sync::Arc;
 /// The method of a DNS query. Its path is the name, and its status the response code.
 pub const DNS: &str = "DNS";
 
+/// The secret of a request without a token.
+pub const ANONYMOUS: &str = "anonymous";
+
 /// A violation shows this much of a body.
 const MAX_SHOWN: usize = 700;
 
@@ -133,9 +136,11 @@ impl ApiCall {
 
     /// Its ACL token; `None` for the management token.
     pub(super) fn secret(&self) -> Option<&str> {
-        self.url
-            .param("token")
-            .filter(|_| self.url.path != "lock/verify")
+        match self.url.param("token")? {
+            _ if self.url.path == "lock/verify" => None,
+            "" => Some(ANONYMOUS),
+            secret => Some(secret),
+        }
     }
 
     pub(super) fn is_linearizable(&self) -> bool {

@@ -1,7 +1,7 @@
 //! What a request was owed, given the state of the world. The laws take all their excuses from here.
 
 use super::{ApiCall, ApiRun, DNS, MILLISECOND, PRIMARY, SECOND};
-use crate::availability::{ELECTION, REJOINING, STARTUP, since};
+use crate::availability::{ELECTION, REJOINING, STARTUP, SUSPICION, since};
 use muster_checker::Nanos;
 use muster_model::duration;
 use sim_record::impairment::overlap;
@@ -16,8 +16,6 @@ const UNNOTICED: Nanos = 5 * SECOND;
 const APPLIED_WITHIN: Nanos = 1_500 * MILLISECOND;
 /// A client that gives up sooner may not have waited for a failover.
 const MIN_TIMEOUT: Nanos = 8 * SECOND;
-/// Gossip declares no member dead sooner.
-const SUSPICION: Nanos = 3 * SECOND;
 /// The resolution of the search for the last moment at which all copies were current.
 const SEARCH_STEP: usize = 500 * MILLISECOND as usize;
 

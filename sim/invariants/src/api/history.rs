@@ -1,5 +1,6 @@
 //! The model after every entry of one datacenter's log, and when clients could first see it.
 
+use crate::migration;
 use crate::state_model::{self, Expected, StateModel};
 use muster_checker::Nanos;
 use muster_model::Index;
@@ -134,6 +135,24 @@ impl ModelHistory {
             progress,
             restores,
         }
+    }
+
+    /// Replaces the states before the switch of a migration by those of the `old` cluster, which had the keys.
+    pub(super) fn continue_from(&mut self, old: ModelHistory) {
+        let is_switch = |moment: &Moment| moment.entry.as_ref().is_some_and(migration::is_switch);
+        let switch = self.moments.iter().position(is_switch);
+        let own = self.moments.split_off(switch.unwrap_or(self.moments.len()));
+
+        // A later write to the old cluster is not in its snapshot, and must not have been acknowledged.
+        self.moments = old.moments;
+        if let Some(switch) = own.first() {
+            self.moments
+                .retain(|it| it.index < switch.index && it.at <= switch.at);
+        }
+        self.moments.extend(own);
+
+        // No server answers from its own state before the switch.
+        self.progress.clear();
     }
 
     /// The states that were current at some point of `time`, oldest first. Never empty.

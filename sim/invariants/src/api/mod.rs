@@ -27,7 +27,7 @@ mod timers;
 mod waits;
 mod writes;
 
-pub use call::{ApiCall, ApiResponse, DNS, StreamWait, Url};
+pub use call::{ANONYMOUS, ApiCall, ApiResponse, DNS, StreamWait, Url};
 pub use heartbeats::{BEAT, BEAT_TTL};
 pub use history::{ModelHistory, datacenter_of};
 pub use local::{GUEST, REASON};
@@ -38,6 +38,7 @@ use super::Availability;
 use super::state_model::Permissions;
 use history::Moment;
 use muster_checker::Nanos;
+use muster_model::Timestamp;
 use sim_record::{HostId, InjectedFault, Record, Violation};
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -76,6 +77,10 @@ pub struct ApiRun {
     pub session_ttl_multiplier: f64,
     /// Whether a buggify point limits an entry of expiries to one timer.
     pub has_single_expiries: bool,
+    /// Whether `acl.down_policy` is `deny`.
+    pub denies_in_outage: bool,
+    /// What a correct wall clock showed when the run began.
+    pub wall_at_start: Timestamp,
     /// When the run ended.
     pub end: Nanos,
 }
@@ -88,8 +93,14 @@ pub struct DefaultTokens {
     pub dns: String,
 }
 
-/// Checks the responses of a run.
-pub fn check(run: &ApiRun) -> Vec<Violation> {
+/// Checks the responses of a run. In a migration, `old` is the record of the cluster that had the keys at first.
+pub fn check(run: &mut ApiRun, old: Option<&Record>) -> Vec<Violation> {
+    let mut found = members::violations(run);
+    found.extend(timers::violations(run));
+
+    if let Some((old, history)) = old.zip(run.datacenters.get_mut(PRIMARY)) {
+        history.continue_from(ModelHistory::of(old));
+    }
     let laws = [
         reads::violations,
         reads::regressions,
@@ -97,10 +108,8 @@ pub fn check(run: &ApiRun) -> Vec<Violation> {
         waits::violations,
         writes::violations,
         quota::violations,
-        members::violations,
-        timers::violations,
     ];
-    let mut found: Vec<Violation> = laws.into_iter().flat_map(|law| law(run)).collect();
+    found.extend(laws.into_iter().flat_map(|law| law(run)));
 
     // These rest on the unique values in the registrations of those clients.
     if run.has_api_clients {
@@ -185,9 +194,19 @@ impl ApiRun {
             .collect();
         tables.dedup_by(|one, other| std::sync::Arc::ptr_eq(one, other));
         let mut all: Vec<_> = tables
-            .into_iter()
+            .iter()
             .map(|acl| acl.permissions(secret, datacenter))
             .collect();
+
+        // A token is refused before the log deletes it. T5 requires that.
+        let wall = self.wall_at_start.as_unix_nanos() + call.time.end;
+        let mut expiries = tables
+            .iter()
+            .filter_map(|acl| acl.token_of(secret)?.1.spec.expires);
+        let has_expired = expiries.any(|at| at.as_unix_nanos() <= wall);
+        if has_expired || self.denies_in_outage && !self.is_timed(call) {
+            all.push(None);
+        }
         all.dedup();
         all
     }

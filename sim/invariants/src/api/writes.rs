@@ -8,6 +8,7 @@ use super::commands::{command_of, comparable};
 use super::history::{Moment, host_of_node};
 use super::{ApiCall, ApiResponse, ApiRun, PRIMARY, quota, rate_limit};
 use crate::state_model::{Expected, ModelRow, StateModel};
+use muster_logic::migration::fence::FENCE_POLICY;
 use muster_model::{NodeName, Timestamp};
 use muster_state::acl::{AclCommand, AuthCommand};
 use muster_state::checks::SERF_HEALTH;
@@ -142,6 +143,12 @@ fn is_internal(command: &Command, before: &StateModel) -> bool {
             CatalogCommand::DeregisterService { node, .. }
             | CatalogCommand::DeregisterCheck { node, .. },
         ) => is_member(node),
+        // A migration tries whether its fence holds, with a write that can have no effect.
+        Command::Kv(KvCommand::Put {
+            key,
+            condition: Condition::At(1),
+            ..
+        }) if **key == *FENCE_POLICY.as_bytes() => true,
         // The trials of the recovery phase.
         Command::Kv(KvCommand::Put { key, .. } | KvCommand::Delete { key, .. }) => {
             key.starts_with(b"trial/")

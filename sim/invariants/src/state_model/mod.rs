@@ -6,6 +6,7 @@ mod auth;
 mod catalog;
 mod catalog_rows;
 mod kv;
+mod migration;
 mod permissions;
 mod queries;
 mod restore;
@@ -19,10 +20,12 @@ pub use catalog_rows::{Catalog, CatalogNode};
 pub use permissions::{AccessLevel, Permissions};
 pub use txn::ModelRow;
 
+use migration::KeyOwner;
 use muster_checker::Nanos;
 use muster_model::{Coordinate, Index, Key, LockToken, SessionId, Timestamp};
 use muster_state::acl::{AclCommand, AuthCommand};
 use muster_state::autopilot::AutopilotSettings;
+use muster_state::migration::MigrationStep;
 use muster_state::queries::QuerySpec;
 use muster_state::sessions::SessionSpec;
 use muster_state::timers::{Expiry, Span, Timer};
@@ -129,9 +132,9 @@ pub struct StateModel {
     touched: BTreeSet<Key>,
     /// The index and the state digest of the last command, if it was a restore.
     replaced: Option<(Index, u128)>,
-    /// Whether a migration has begun, whose commands it does not know.
-    has_migrated: bool,
-    has_built_in_ca: bool,
+    key_owner: KeyOwner,
+    /// Whether the built-in CA or a migration has added ACL rows, which outlast a restore.
+    adopts_acls: bool,
 }
 
 /// The reply that a command must produce.
@@ -197,7 +200,7 @@ pub fn replay_log(
         };
 
         if entry.whole.as_deref().is_some_and(has_unknown_tokens)
-            && (model.has_built_in_ca || model.replaced.is_none())
+            && (model.adopts_acls || model.replaced.is_none())
             && let Some(state) = state_after(entry, applied)
         {
             model.acl = Arc::new(AclModel::of(state.acl()));
@@ -217,10 +220,15 @@ fn state_after<'a>(entry: &'a Applied, applied: &'a [Applied]) -> Option<&'a Sta
 }
 
 /// Whether the model takes the ACL tables after this command from a server. It knows neither the built-in CA, whose
-/// agent tokens also outlast a restore, nor the claims of a login that does not repeat them in its `Meta`.
+/// agent tokens also outlast a restore, nor a migration's copies, nor the claims of a login that does not repeat them in
+/// its `Meta`.
 pub(crate) fn has_unknown_tokens(command: &Command) -> bool {
     match command {
         Command::Identity(_) | Command::Restore(RestoreCommand::Commit { .. }) => true,
+        Command::Migration(command) => matches!(
+            command.step,
+            MigrationStep::CopyAcls(..) | MigrationStep::Activate(_)
+        ),
         Command::Acl(AclCommand::Auth(AuthCommand::IssueToken(login))) => {
             AuthModel::meta_of(login).is_empty()
         }
@@ -237,11 +245,6 @@ fn is_known(command: &Command) -> bool {
 }
 
 impl StateModel {
-    /// Whether it knows the effect of every command so far.
-    pub fn is_complete(&self) -> bool {
-        !self.has_migrated
-    }
-
     /// The live sessions.
     pub fn sessions(&self) -> BTreeSet<SessionId> {
         self.sessions.keys().copied().collect()
@@ -344,6 +347,10 @@ impl StateModel {
     /// accepted.
     pub fn apply(&mut self, log: Index, now: Timestamp, command: &Command) -> Option<Expected> {
         self.rest();
+        if let Some(expected) = self.intercept(log, command) {
+            return Some(expected);
+        }
+
         let index = self.index_of(log);
         match command {
             Command::Fenced { token, .. }
@@ -383,8 +390,8 @@ impl StateModel {
             Command::Locate(located) => located.iter().for_each(|one| self.locate(one)),
             Command::Query(command) => self.change_query(index, command),
             Command::Acl(command) => Arc::make_mut(&mut self.acl).apply(index, now, command),
-            Command::Migration(_) => self.has_migrated = true,
-            Command::Identity(_) => self.has_built_in_ca = true,
+            Command::Migration(command) => self.migrate(log, &command.step),
+            Command::Identity(_) => self.adopts_acls = true,
             // No index and no response of the API depends on these.
             Command::Nothing
             | Command::NameCluster(_)

@@ -44,6 +44,29 @@ impl Restores {
         self.was_in_place && created < self.at
     }
 
+    /// The bytes that have arrived for `restore`, which is then no longer in progress.
+    pub(super) fn take_staged(&mut self, restore: u128) -> Option<Vec<u8>> {
+        let (.., bytes) = self.under_way.take_if(|(number, ..)| *number == restore)?;
+        Some(bytes)
+    }
+
+    pub(super) fn forget_staged(&mut self) {
+        self.under_way = None;
+    }
+
+    /// Notes that the entry at `log` has replaced the state, with changes at the index `at`.
+    pub(super) fn complete(&mut self, restore: u128, log: Index, at: Index, is_in_place: bool) {
+        *self = Restores {
+            under_way: None,
+            last: restore,
+            ahead: at - log,
+            at,
+            was_in_place: is_in_place,
+            format: self.format,
+            is_used: true,
+        };
+    }
+
     fn is_under_way(&self, restore: u128) -> bool {
         self.under_way
             .as_ref()
@@ -84,18 +107,13 @@ impl StateModel {
                 }
             },
             RestoreCommand::Commit { restore } if restores.last == *restore => Expected::Took(true),
-            RestoreCommand::Commit { restore } => {
-                match restores.under_way.take_if(|(number, ..)| number == restore) {
-                    Some((number, _, bytes)) => self.replace(log, number, &bytes),
-                    None => Expected::Refused,
-                }
+            RestoreCommand::Commit { restore } => match restores.take_staged(*restore) {
+                Some(bytes) => self.replace(log, *restore, &bytes),
+                None => Expected::Refused,
+            },
+            RestoreCommand::Forget { restore } => {
+                Expected::Took(restores.take_staged(*restore).is_some())
             }
-            RestoreCommand::Forget { restore } => Expected::Took(
-                restores
-                    .under_way
-                    .take_if(|(number, ..)| number == restore)
-                    .is_some(),
-            ),
         }
     }
 
@@ -105,18 +123,12 @@ impl StateModel {
         };
         let at = self.index_of(log).max(state.last_change() + 1);
         let old = std::mem::replace(self, StateModel::of(&state));
-        self.has_migrated = old.has_migrated;
-        self.has_built_in_ca = old.has_built_in_ca;
-        self.restores = Restores {
-            under_way: None,
-            last: restore,
-            ahead: at - log,
-            at,
-            was_in_place: old.restores.is_used && old.restores.format >= FormatLevel::new(5),
-            format: old.restores.format,
-            is_used: true,
-        };
-        if self.restores.was_in_place {
+        self.adopts_acls = old.adopts_acls;
+        self.restores.format = old.restores.format;
+        let is_in_place = old.restores.is_used && old.restores.format >= FormatLevel::new(5);
+        self.restores.complete(restore, log, at, is_in_place);
+
+        if is_in_place {
             self.delay_freed_locks(&old, at);
             self.settle_lost_locks(&old, at);
         } else if old.restores.format >= FormatLevel::new(5) {

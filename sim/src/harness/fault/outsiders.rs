@@ -47,8 +47,8 @@ pub(crate) fn agents(plan: &Plan) -> Vec<(HostId, Role, Vec<HostId>)> {
 
 /// Keeps the outsiders out of the scenario's record, and the clones' hosts off until they are needed.
 pub(crate) fn prepare(nodes: &Nodes, plan: &Plan) {
-    if plan.has(Feature::Migration) && plan.seed % 5 == 1 {
-        let limits = json!({"request_limits": {"mode": "enforcing", "write_rate": 15}});
+    if let Some(rate) = plan.old_write_rate() {
+        let limits = json!({"request_limits": {"mode": "enforcing", "write_rate": rate}});
         configure(OLD_SERVER, "limits", limits);
     }
 

@@ -4,6 +4,7 @@
 //! [`sim_invariants::api`] check them.
 
 use super::Reply;
+use crate::harness::real_agent::OWN_TOKEN;
 use crate::harness::run::current_plan;
 use sim_invariants::api::{ApiCall, ApiResponse, StreamWait, Url, datacenter_of};
 use sim_record::HostId;
@@ -57,6 +58,10 @@ pub(crate) fn begin(agent: HostId, method: &str, path: &str) -> ApiCall {
         && current_plan().settings.contains_key("discovery_max_stale")
     {
         url.params.push(("max_stale".to_owned(), String::new()));
+    }
+
+    if let Ok(token) = OWN_TOKEN.try_with(String::clone) {
+        url.params.push(("token".to_owned(), token));
     }
 
     ApiCall {

@@ -54,7 +54,7 @@ pub async fn time_requests(plan: &Plan, leader: impl Fn() -> Option<HostId>) {
             _ => vec![(Method::GET, "?stale", 0)],
         };
 
-        let deadline = deadlines::deadline(hold_timeout(plan), plan.servers.contains(&agent));
+        let deadline = deadlines::deadline(hold_timeout(plan), plan.all_servers().contains(&agent));
         join_all(
             requests
                 .into_iter()

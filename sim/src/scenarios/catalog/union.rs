@@ -56,7 +56,7 @@ pub fn differences(cluster: &Cluster<RealAgent>, plan: &Plan) -> Vec<String> {
         match cluster.agent(host) {
             Some(agent) => found.extend(of_agent(
                 host,
-                plan.servers.contains(&host),
+                plan.all_servers().contains(&host),
                 &agent.0.local(),
                 &state,
             )),

@@ -10,11 +10,12 @@ use crate::harness::{Cluster, Findings, RealAgent};
 use bytes::Bytes;
 use engine::{Engine, SOCKET};
 use hyper::Method;
-use muster_config::ContainerRules;
+use muster_config::{ContainerRules, DeregisterMode};
 use muster_logic::containers::{
-    Container, HostScripts, RegistrarOptions, docker_check_id, services_of,
+    CONTAINER_KEY, Container, HostScripts, RegistrarOptions, docker_check_id, services_of,
 };
 use serde_json::{Value, json};
+use sim_plan::agent_config::load;
 use sim_record::judgements::judged;
 use sim_record::{Crash, HostId, Prng, Violation};
 use sim_world::runtime::KernelWait;
@@ -53,7 +54,9 @@ type Registrations = BTreeMap<String, (String, Option<String>)>;
 /// Randomly starts and stops containers, engine and agent, then compares the registrations.
 pub async fn containers() -> Findings {
     let mut rng = Prng::new(world::with(|w| w.seed), "containers", 0);
-    configure(AGENT, "docker", json!({"enabled": true, "socket": SOCKET}));
+    let settings = generate_settings();
+    let rules = rules_of(&settings);
+    configure(AGENT, "docker", settings);
     let cluster = Cluster::<RealAgent>::start(&plan(&[AGENT], &[], &[]));
     let engine = Engine::new(AGENT, Prng::new(world::with(|w| w.seed), "engine", 0));
     engine.start();
@@ -82,7 +85,9 @@ pub async fn containers() -> Findings {
 
     let mut violations = Vec::new();
     loop {
-        let expected = cluster.agent(AGENT).map(|agent| expected(&engine, &agent));
+        let expected = cluster
+            .agent(AGENT)
+            .map(|agent| expected(&engine, &agent, &rules));
         if expected.is_some() && registered == expected {
             break;
         }
@@ -96,13 +101,48 @@ pub async fn containers() -> Findings {
             break;
         }
         KernelWait::after(Duration::from_millis(500)).await;
-        registered = ask(&mut connection).await;
+        registered = ask(&mut connection, &retained(&engine, &rules)).await;
     }
     let running = registered.map_or(0, |registered| registered.len() as u64);
     Findings {
         violations,
         counts: BTreeMap::from([("changes", changes), ("registered", running)]),
     }
+}
+
+fn generate_settings() -> Value {
+    let mut rng = Prng::new(world::with(|w| w.seed), "docker", 0);
+    let mut settings = json!({"enabled": true, "socket": SOCKET});
+
+    for (key, value) in [
+        ("cleanup", json!(true)),
+        ("deregister", json!("on-success")),
+        ("explicit", json!(true)),
+        ("internal", json!(true)),
+        ("ip", json!("192.0.2.1")),
+        ("resync", json!("5s")),
+        ("tags", json!("a,b")),
+    ] {
+        if rng.chance(200_000) {
+            settings[key] = value;
+        }
+    }
+    note(format!("docker is {settings}"));
+    settings
+}
+
+fn rules_of(settings: &Value) -> ContainerRules {
+    let config = load(AGENT, &json!({"data_dir": "/data", "docker": settings}));
+    config.expect("the settings are valid").docker.rules
+}
+
+/// The IDs of the containers that have failed and keep their services, if the agent has seen them run.
+fn retained(engine: &Engine, rules: &ContainerRules) -> Vec<String> {
+    let mut containers = engine.containers();
+    containers.retain(|_, container| {
+        rules.deregister == DeregisterMode::OnSuccess && container["State"]["ExitCode"] == 1
+    });
+    containers.into_keys().collect()
 }
 
 /// In half of the runs, one of two cases that a later change of the container would hide.
@@ -202,9 +242,9 @@ fn container(id: &str, state: Value, rng: &mut Prng) -> Value {
     container
 }
 
-fn expected(engine: &Engine, agent: &RealAgent) -> Registrations {
+fn expected(engine: &Engine, agent: &RealAgent, rules: &ContainerRules) -> Registrations {
     let options = RegistrarOptions {
-        rules: ContainerRules::default(),
+        rules: rules.clone(),
         host: AGENT.to_string(),
         host_address: AGENT.ip(),
         registrar: agent.0.node_id().to_string(),
@@ -230,11 +270,20 @@ fn expected(engine: &Engine, agent: &RealAgent) -> Registrations {
     shown.collect()
 }
 
-/// The agent's registrations; `None` if it does not respond.
-async fn ask(connection: &mut Connection) -> Option<Registrations> {
+/// The agent's registrations, without those of the `retained` containers; `None` if it does not respond.
+async fn ask(connection: &mut Connection, retained: &[String]) -> Option<Registrations> {
     let services = json_of(connection, "/v1/agent/services").await?;
     let checks = json_of(connection, "/v1/agent/checks").await?;
-    let shown = services.as_object()?.iter().map(|(id, service)| {
+    let is_retained = |service: &Value| {
+        retained
+            .iter()
+            .any(|id| service["Meta"][CONTAINER_KEY] == *id)
+    };
+    let compared = services
+        .as_object()?
+        .iter()
+        .filter(|(_, it)| !is_retained(it));
+    let shown = compared.map(|(id, service)| {
         let signature = service["Meta"]["docker-registration"]
             .as_str()
             .unwrap_or_default()

@@ -57,7 +57,7 @@ fn check_whole(cluster: &Cluster<RealAgent>, plan: &Plan) -> Result<(), String> 
 
     let mut progress = Vec::new();
     let mut altered = Vec::new();
-    for &host in &plan.servers {
+    for host in plan.all_servers() {
         let agent = cluster.agent(host).expect("all agents run");
         let raft = agent
             .0
@@ -73,7 +73,7 @@ fn check_whole(cluster: &Cluster<RealAgent>, plan: &Plan) -> Result<(), String> 
     }
 
     // Snapshots may carry an altered state to a majority before it is noticed. Then that one prevails.
-    if !altered.is_empty() && altered != plan.servers {
+    if !altered.is_empty() && altered != plan.all_servers() {
         return Err(format!("{} still has an altered state", altered[0]));
     }
     if let Some((last, first)) = progress.iter().min().zip(progress.iter().max())

@@ -1,6 +1,7 @@
 //! Each law accepts a correct history, and rejects one that differs in a single response or entry.
 
 mod limits;
+mod migration;
 
 use super::{
     ApiCall, ApiResponse, ApiRun, DNS, DefaultTokens, MILLISECOND, ModelHistory, PRIMARY, SECOND,
@@ -25,6 +26,8 @@ struct Story {
     now: u64,
     state: State,
     record: Record,
+    /// The cluster that it migrates from.
+    old: Option<Record>,
     calls: Vec<ApiCall>,
     faults: Vec<InjectedFault>,
     has_acls: bool,
@@ -53,6 +56,7 @@ impl Story {
             record,
             calls: Vec::new(),
             faults: Vec::new(),
+            old: None,
             has_acls: false,
             write_rate: None,
             state_max_bytes: None,
@@ -177,7 +181,7 @@ impl Story {
             dns: "admin".into(),
         });
         let datacenters = [(PRIMARY.to_owned(), ModelHistory::of(&self.record))].into();
-        let run = ApiRun {
+        let mut run = ApiRun {
             calls: self.calls,
             datacenters,
             faults: self.faults,
@@ -191,10 +195,12 @@ impl Story {
             has_single_expiries: false,
             round_trip: 0,
             write_rate: self.write_rate,
+            denies_in_outage: false,
+            wall_at_start: Timestamp::default(),
             end: self.now,
         };
         let found = [
-            check(&run),
+            check(&mut run, self.old.as_ref()),
             check_states(&self.record, &run.datacenters[PRIMARY]),
         ]
         .concat();
