@@ -9,25 +9,22 @@ use sim_plan::Plan;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Keys that no plan sets, by reason. A final `*` matches any end.
+/// Keys that no seed generates, by reason. A final `*` matches any end.
 #[rustfmt::skip]
 const NOT_IN_PLANS: &[(&str, &[&str])] = &[
     ("the harness sets it, by the plan's hosts and features", &[
-        "acl.default_policy", "acl.enabled", "acl.tokens.agent", "acl.tokens.dns", "acl.tokens.initial_management",
-        "acl.tokens.replication", "auto_config.*", "auto_encrypt.*", "bind_addr", "bootstrap_expect",
-        "bootstrap_secret", "ca_file", "cert_file", "client_addr", "data_dir", "datacenter", "encrypt", "join_token",
-        "key_file", "node_name", "primary_datacenter", "retry_interval*", "retry_join*", "secure", "server",
-        "session_ttl_min", "ui_config.enabled", "verify_incoming", "verify_server_hostname",
+        "auto_config.*", "auto_encrypt.*", "bind_addr", "bootstrap_secret", "ca_file", "cert_file", "client_addr",
+        "data_dir", "encrypt", "join_token", "key_file", "node_name", "retry_interval*", "secure", "session_ttl_min",
+        "ui_config.enabled", "verify_incoming", "verify_server_hostname",
     ]),
-    ("it is another spelling of a key above", &[
-        "acl_*", "acl.tokens.master", "bootstrap", "ca_path", "check", "non_voting_server", "service",
-        "start_join*", "tls.*", "ui", "verify_incoming_*", "verify_outgoing",
+    ("it is another spelling of a key that is generated or listed", &[
+        "acl_*", "acl.tokens.master", "bootstrap", "ca_path", "check", "non_voting_server", "service", "start_join*",
+        "tls.*", "ui", "verify_incoming_*", "verify_outgoing",
     ]),
     ("it chooses a name, an address or a port, and no path of the code that faults can reach", &[
         "addresses.*", "advertise_addr*", "alt_domain", "docker.dns", "docker.use_ip_from_label", "domain",
-        "locality.*", "node_id", "node_meta", "ports.*",
-        "serf_lan", "serf_wan", "tagged_addresses", "tls_cipher_suites", "tls_min_version", "translate_wan_addrs",
-        "ui_config.content_path", "ui_config.dashboard_url_templates", "ui_content_path",
+        "locality.*", "node_id", "ports.*", "serf_lan", "serf_wan", "tagged_addresses", "tls_cipher_suites",
+        "tls_min_version", "ui_config.content_path", "ui_config.dashboard_url_templates", "ui_content_path",
     ]),
     ("only the production runtime reads it", &[
         "auto_reload_config", "enable_debug", "enable_syslog", "leave_on_terminate", "log_*", "pid_file",
@@ -36,10 +33,9 @@ const NOT_IN_PLANS: &[(&str, &[&str])] = &[
     ("it admits or shapes one request at one agent, whatever the cluster's state", &[
         "acl.enable_key_list_policy", "acl.lenient_rules", "acl.tokens.agent_master", "acl.tokens.agent_recovery",
         "acl.tokens.default", "check_output_max_size", "default_query_time", "disable_http_unprintable_char_filter",
-        "disable_remote_exec", "dns_config.a_record_limit", "dns_config.disable_compression",
-        "dns_config.enable_*", "dns_config.node_ttl", "dns_config.only_passing", "dns_config.response_rate_limit",
-        "dns_config.service_ttl", "dns_config.soa.*", "dns_config.srv_weight_factor", "dns_config.udp_answer_limit",
-        "enable_agent_tls_for_checks", "enable_local_script_checks", "enable_script_checks", "http_config.allow*",
+        "disable_remote_exec", "dns_config.a_record_limit", "dns_config.disable_compression", "dns_config.enable_*",
+        "dns_config.response_rate_limit", "dns_config.soa.*", "dns_config.udp_answer_limit",
+        "enable_agent_tls_for_checks", "enable_local_script_checks", "http_config.allow*",
         "http_config.block_endpoints", "http_config.max_header_bytes", "http_config.response_headers",
         "limits.https_handshake_timeout", "limits.kv_max_value_size", "limits.txn_*", "serf_lan_allowed_cidrs",
         "serf_wan_allowed_cidrs",
