@@ -1,5 +1,5 @@
-//! The model of a live migration. Until the switch the old cluster has the keys and sessions, and this one has copies of
-//! its other rows.
+//! The model of a live migration. Until the switch the old cluster has the keys and sessions, and this one has copies
+//! of its other rows.
 
 use super::{Expected, StateModel};
 use muster_model::Index;

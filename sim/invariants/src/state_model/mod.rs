@@ -220,8 +220,8 @@ fn state_after<'a>(entry: &'a Applied, applied: &'a [Applied]) -> Option<&'a Sta
 }
 
 /// Whether the model takes the ACL tables after this command from a server. It knows neither the built-in CA, whose
-/// agent tokens also outlast a restore, nor a migration's copies, nor the claims of a login that does not repeat them in
-/// its `Meta`.
+/// agent tokens also outlast a restore, nor a migration's copies, nor the claims of a login that does not repeat them
+/// in its `Meta`.
 pub(crate) fn has_unknown_tokens(command: &Command) -> bool {
     match command {
         Command::Identity(_) | Command::Restore(RestoreCommand::Commit { .. }) => true,
