@@ -219,19 +219,29 @@ pub async fn tokens(mut plan: Arc<Plan>) -> Findings {
     findings
 }
 
-/// Partitions a server and a client agent for [`CUT_OFF`].
+/// Cuts a server and a client agent off from the other agents for [`CUT_OFF`]. Users still reach both.
 async fn cut_off_minority(cluster: &Cluster<RealAgent>, plan: &Plan) {
     let mut rng = Prng::new(plan.seed, "cut off", 0);
-    let minority = [&plan.servers, &plan.clients]
+    let minority: Vec<HostId> = [&plan.servers, &plan.clients]
         .into_iter()
         .filter(|all| !all.is_empty())
-        .map(|all| *rng.pick(all));
+        .map(|all| *rng.pick(all))
+        .collect();
 
-    let active = cluster
-        .faults
-        .inject(&Fault::Split(minority.collect()), None);
+    let mut cuts = Vec::new();
+    for other in plan
+        .agents()
+        .into_iter()
+        .filter(|it| !minority.contains(it))
+    {
+        for host in &minority {
+            cuts.push(cluster.faults.inject(&Fault::Unlink(*host, other), None));
+        }
+    }
     KernelWait::after(CUT_OFF).await;
-    cluster.faults.heal(active);
+    for active in cuts {
+        cluster.faults.heal(active);
+    }
 
     let injected = cluster.faults.injected();
     world::with(|w| w.seen.with(|record| record.injected = Some(injected)));
