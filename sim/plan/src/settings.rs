@@ -145,7 +145,7 @@ impl Plan {
         }
     }
 
-    /// Turns a client agent into a read replica, unless the harness would treat it as a client agent.
+    /// Turns a client agent into a read replica. Not where runbooks or credentials depend on a host's role.
     fn generate_read_replica(&mut self) {
         let needs_role = |it: &Fault| it.brings_outsiders() || matches!(it, Fault::Runbook(_));
         let is_possible = !self.has_fault(needs_role)

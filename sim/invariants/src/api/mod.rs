@@ -204,7 +204,8 @@ impl ApiRun {
             .iter()
             .filter_map(|acl| acl.token_of(secret)?.1.spec.expires);
         let has_expired = expiries.any(|at| at.as_unix_nanos() <= wall);
-        if has_expired || self.denies_in_outage && !self.is_timed(call) {
+        let may_be_unconfirmed = self.denies_in_outage && !self.is_timed(call);
+        if has_expired || may_be_unconfirmed {
             all.push(None);
         }
         all.dedup();
