@@ -108,14 +108,14 @@ fn every_command_has_help_with_an_example_and_stands_in_the_manual() {
 
 #[test]
 fn a_wrong_run_leaves_a_plan_that_runs_the_same() {
-    let run = json("run --plant damage-as-tail --seed 1 --out left", 1);
+    let run = json("run --plant any-length --seed 1 --out left", 1);
     let file = run["plan"].as_str().unwrap();
     assert_eq!(
         json(&format!("replay {file}"), 1)["trace_hash"],
         run["trace_hash"]
     );
     sim(&format!("replay {file} --plant none"), 0);
-    let told = sim("run --plant damage-as-tail --seed 1 --out left", 1);
+    let told = sim("run --plant any-length --seed 1 --out left", 1);
     let hint = told
         .lines()
         .find_map(|line| line.strip_prefix("  page:   cargo sim "))
@@ -129,12 +129,12 @@ fn a_wrong_run_leaves_a_plan_that_runs_the_same() {
             .any(|bar| bar[3] == "down")
     );
     let junit = sim(
-        "run --plant damage-as-tail --seeds 1..3 --format junit --out left",
+        "run --plant any-length --seeds 1..3 --format junit --out left",
         1,
     );
     assert!(
         junit.contains(r#"tests="2" failures="2""#)
-            && junit.contains(r#"<failure type="F9-damage-is-refused""#),
+            && junit.contains(r#"<failure type="F2-cut-log-is-refused""#),
         "{junit}"
     );
 }

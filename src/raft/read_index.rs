@@ -3,7 +3,7 @@
 //! openraft keeps one heartbeat in flight to each follower, so a proof of its own would first wait for that reply. A
 //! consistent read therefore takes only the index from openraft, and asks the voters itself.
 
-use super::config::PROOF_TIMEOUT;
+use super::config::{PROOF_TIMEOUT, READ_LEASE};
 use super::election::candidacy_of;
 use super::errors::ReadError;
 use super::handle::{OpenRaft, hint};
@@ -13,6 +13,7 @@ use super::read::ReadProof;
 use super::types::Types;
 use futures_util::FutureExt;
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use muster_model::simulation::if_planted;
 use muster_runtime::{Runtime, timeout, watch};
 use openraft::LinearizerOption;
 use openraft::errors::{ForwardReason, LinearizableReadError, RaftError};
@@ -31,6 +32,8 @@ pub(super) async fn by_quorum<R: Runtime>(
     probe: LeadershipProbe<R>,
     mut leadership: watch::Receiver<Leadership>,
 ) -> ReadProof {
+    if_planted!("leased-proof" => return by_lease::<R>(&core, READ_LEASE).await);
+
     let entry = read_entry::<R>(&core, None).await?;
     let term = entry.committed_leader_id().term;
 

@@ -32,6 +32,11 @@ pub(crate) const ELECTION: Nanos = 12 * SECOND;
 /// Gossip declares no member dead sooner.
 pub(crate) const SUSPICION: Nanos = 3 * SECOND;
 
+/// How long a client agent with a silent server may take itself for current.
+pub(crate) const UNNOTICED: Nanos = 5 * SECOND;
+/// How long a server may take itself for current: a commit's way to its state, or a leader's lease without a quorum.
+pub(crate) const APPLIED_WITHIN: Nanos = 3 * SECOND / 2;
+
 /// How long anti-entropy backs off after a failed write.
 const SYNC_BACKOFF: Nanos = 8 * SECOND;
 /// After an outage of any length: an election, and a new connection.

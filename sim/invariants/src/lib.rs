@@ -27,6 +27,7 @@ pub mod federation;
 mod final_state;
 mod finalized;
 mod first_format;
+pub mod fresh_proof;
 mod identity;
 pub mod leftovers;
 mod liveness;

@@ -6,19 +6,12 @@ use super::{
     finalized, monotonic, new_disk, one_log, one_vote, replicas, snapshot_equality, voter_changes,
 };
 use muster_logic::query::Query;
-use sim_record::judgements::{excuse_all, judged};
+use sim_record::judgements::judged;
 use sim_record::observation::OnDisk;
 use sim_record::{RaftAudit, Record, Violation};
 
-/// The violations in all clusters of a run, except those that a broken assumption explains. `queries` are those
-/// that its servers have evaluated.
+/// The violations in all clusters of a run. `queries` are those that its servers have evaluated.
 pub fn audit(audit: RaftAudit, queries: &[Query]) -> Vec<Violation> {
-    let broken = audit.broken.clone();
-    let is_excused = |violation: &Violation| {
-        let mut in_effect = broken.iter().filter(|(_, since)| *since <= violation.at);
-        in_effect.any(|(assumption, _)| assumption.needed_by().contains(&violation.id))
-    };
-
     let mut found = Vec::new();
     for cluster in audit.into_clusters() {
         found.extend(violations(&cluster));
@@ -28,15 +21,6 @@ pub fn audit(audit: RaftAudit, queries: &[Query]) -> Vec<Violation> {
         count_observations(&cluster);
     }
 
-    // The counts have no times, so they err towards excused.
-    for id in broken
-        .iter()
-        .flat_map(|(assumption, _)| assumption.needed_by())
-    {
-        excuse_all(id);
-    }
-
-    found.retain(|violation| !is_excused(violation));
     found.sort_by_key(|violation| violation.at);
     found
 }
@@ -73,7 +57,7 @@ pub(super) fn violations(record: &Record) -> Vec<Violation> {
     found
 }
 
-/// While its assumptions hold, each of these invariants judges all observations of its kind.
+/// Each of these invariants judges all observations of its kind.
 fn count_observations(record: &Record) {
     let on_disks = |is_counted: fn(&OnDisk) -> bool| {
         record
@@ -114,7 +98,7 @@ mod tests {
     use super::audit;
     use muster_model::NodeId;
     use sim_record::observation::{DiskEvent, Installed, OnDisk, RoleChange};
-    use sim_record::{HostId, RaftAssumption, RaftAudit, Records};
+    use sim_record::{HostId, RaftAudit, Records};
 
     /// The server `host`, which has these voters, leads term 1, and has its own state at index 8.
     fn leader(host: u16, voters: &[u128]) -> Records {
@@ -148,7 +132,7 @@ mod tests {
         records
     }
 
-    fn ids(processes: Vec<Records>, broken: Vec<(RaftAssumption, u64)>) -> Vec<&'static str> {
+    fn ids(processes: Vec<Records>) -> Vec<&'static str> {
         let own_vote = |host: u16| DiskEvent {
             at: 0,
             server: HostId(host),
@@ -162,7 +146,6 @@ mod tests {
             RaftAudit {
                 processes,
                 disks: (1..=4).map(own_vote).collect(),
-                broken,
                 ..RaftAudit::default()
             },
             &[],
@@ -173,25 +156,11 @@ mod tests {
     #[test]
     fn each_cluster_is_judged_by_itself() {
         let apart = vec![leader(1, &[1, 2]), leader(3, &[3, 4])];
-        assert_eq!(ids(apart, Vec::new()), [""; 0]);
+        assert_eq!(ids(apart), [""; 0]);
 
         let second_is_split = vec![leader(1, &[1]), leader(2, &[2, 3]), leader(4, &[3, 4])];
         assert_eq!(
-            ids(second_is_split, Vec::new()),
-            ["R1-election-safety", "R5-state-machine-safety"]
-        );
-    }
-
-    #[test]
-    fn a_broken_assumption_excuses_only_its_own_invariants_and_only_from_then_on() {
-        let with_recovery_at = |at| {
-            let processes = vec![leader(1, &[1, 2]), leader(2, &[1, 2])];
-            ids(processes, vec![(RaftAssumption::NoForcedRecovery, at)])
-        };
-
-        assert_eq!(with_recovery_at(2), ["R1-election-safety"]);
-        assert_eq!(
-            with_recovery_at(3),
+            ids(second_is_split),
             ["R1-election-safety", "R5-state-machine-safety"]
         );
     }

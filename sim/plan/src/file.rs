@@ -16,12 +16,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The scenarios that had a script in a release. Their plans of that time name no nodes.
-const FORMER_SCRIPTS: [&str; 5] = [
+const FORMER_SCRIPTS: [&str; 16] = [
     "new-keys",
     "suspended",
     "in-doubt",
     "dead-holder",
     "reverted-voter",
+    "promise",
+    "mixed-timers",
+    "fresh-proof",
+    "follower-reads",
+    "comeback",
+    "stale-dns",
+    "half-made-change",
+    "servers",
+    "founding",
+    "secure",
+    "rotten-log",
 ];
 
 /// Far larger than the plan of any run.

@@ -327,7 +327,9 @@ impl Plan {
                 ("max_query_time".to_owned(), max_query_time),
             ];
             self.agent_settings
-                .insert(host, settings.into_iter().collect());
+                .entry(host)
+                .or_default()
+                .extend(settings);
         }
     }
 

@@ -248,7 +248,7 @@ pub const RUNS: (&[&str], Range<u64>) = (
 );
 
 /// With this point a follower may apply an entry before its leader. K6 dates an entry by the first server that
-/// applies it, so only `everything`, whose laws go by the leader, and `follower-reads` enable it.
+/// applies it, so only `everything`, whose laws go by the leader, and `core` enable it.
 pub const LATE_APPLY: &str = "late-apply";
 
 /// These cost round trips or fail a write, which the time limits of scripts and of long links do not allow for.

@@ -166,7 +166,14 @@ pub(super) fn scheduled_fault(
                 plan.scenario
             ));
         }
-        Fault::Crowd(..) | Fault::Rename(_) | Fault::Leave(_) | Fault::Runbook(_) if is_core => {
+        Fault::Crowd(..)
+        | Fault::Rename(_)
+        | Fault::Leave(_)
+        | Fault::Prune(..)
+        | Fault::Demote(_)
+        | Fault::Runbook(_)
+            if is_core =>
+        {
             false
         }
         ref fault if is_core => !fault.brings_outsiders(),
@@ -224,7 +231,9 @@ pub(super) fn scheduled_fault(
         Fault::WallStep(_, millis) => within("the step", millis, -86_400_000..=86_400_000),
         Fault::Bandwidth(bytes) => within("the bandwidth", bytes, 1_000..=u32::MAX),
         Fault::SlowCpu(_, times) => within("the factor", times, 2..=1_000),
-        Fault::Meet(host, Encounter::OurJoin) => among("servers", &[host], &plan.servers),
+        Fault::Meet(host, Encounter::OurJoin) | Fault::Demote(host) => {
+            among("servers", &[host], &plan.servers)
+        }
         Fault::Trap(ref hosts, ..) if hosts.is_empty() => {
             Err("a trap must name at least one agent".to_owned())
         }

@@ -4,6 +4,7 @@ use crate::outsiders::is_remote;
 use crate::{Feature, Job, Plan, Workload};
 use serde_json::{Map, Value, json};
 use sim_record::{Fault, HostId, Prng, Runbook};
+use std::time::Duration;
 
 /// The `backup.ship_command` of generated plans. The harness installs it on every host.
 pub const SHIP_COMMAND: &str = "ship";
@@ -210,6 +211,12 @@ impl Plan {
     pub fn session_ttl_multiplier(&self) -> f64 {
         let configured = self.settings.get("session_ttl_multiplier");
         configured.and_then(Value::as_f64).unwrap_or(2.0)
+    }
+
+    /// How old a DNS answer may be, if the plan limits that.
+    pub fn dns_max_stale(&self) -> Option<Duration> {
+        let text = self.settings.get("dns_config")?["max_stale"].as_str()?;
+        muster_model::duration::parse(text).ok()
     }
 
     /// Whether an agent that cannot confirm a token refuses it.

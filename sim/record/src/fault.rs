@@ -162,6 +162,10 @@ pub enum Fault {
     ForceRevert(HostId),
     /// The host's advertised address is on none of its interfaces. Gossip fails, and its own RPCs still work.
     LoseAddress(FaultTarget),
+    /// Like [`ForceLeave`](Fault::ForceLeave), with `-prune`.
+    Prune(HostId, HostId),
+    /// The server restarts as a read replica, and as a voter again when healed.
+    Demote(HostId),
 }
 
 words!(Fault, "a fault";
@@ -185,7 +189,7 @@ words!(Fault, "a fault";
     "stall-connection" => StallConnection(target, choice), "heal-quorum" => HealQuorum(choice),
     "trap" => Trap(hosts "at", point "then", strike "for", lasts), "runbook" => Runbook(runbook),
     "peers-file" => PeersFile(host "lists", listed), "force-revert" => ForceRevert(host),
-    "lose-address" => LoseAddress(target),
+    "lose-address" => LoseAddress(target), "prune" => Prune(host "via", via), "demote" => Demote(host),
 );
 words!(Crash, "a kind of crash"; "process" => Process, "power" => Power);
 words!(Traffic, "a kind of traffic"; "udp" => Udp, "syn" => Syn, "port" => Port(port), "larger-than" => LargerThan(bytes));
@@ -212,7 +216,10 @@ impl Fault {
     pub fn hosts(&self, leader: Option<HostId>) -> Vec<HostId> {
         match self {
             Fault::TransferLeader(via) => vec![leader.unwrap_or(*via)],
-            Fault::ForceLeave(host, _) | Fault::RemovePeer(host, _) | Fault::PeersFile(host, _) => {
+            Fault::ForceLeave(host, _)
+            | Fault::Prune(host, _)
+            | Fault::RemovePeer(host, _)
+            | Fault::PeersFile(host, _) => {
                 vec![*host]
             }
             _ => self.resolved(leader).named_hosts(),
@@ -264,6 +271,8 @@ impl Fault {
             Fault::Wipe(_)
                 | Fault::Leave(_)
                 | Fault::ForceLeave(..)
+                | Fault::Prune(..)
+                | Fault::Demote(_)
                 | Fault::RemovePeer(..)
                 | Fault::Rename(_)
         )

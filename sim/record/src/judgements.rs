@@ -37,34 +37,7 @@ pub fn judges(id: &'static str, applies: bool) -> bool {
     applies
 }
 
-/// Counts everything that the invariant `id` has judged so far as excused.
-pub fn excuse_all(id: &'static str) {
-    COUNTS.with_borrow_mut(|counts| {
-        let count = counts.entry(id).or_default();
-        count.excused += std::mem::take(&mut count.judged);
-    });
-}
-
 /// Takes the counts of this thread's run.
 pub fn take() -> Judgements {
     COUNTS.take()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::{excuse_all, judged, judges, take};
-
-    #[test]
-    fn excusing_an_invariant_moves_its_counts_and_no_others() {
-        judged("exempt", 2);
-        judges("exempt", false);
-        judged("other", 5);
-
-        excuse_all("exempt");
-
-        let counts = take();
-        let of = |id: &str| (counts[id].judged, counts[id].excused);
-        assert_eq!(of("exempt"), (0, 3));
-        assert_eq!(of("other"), (5, 0));
-    }
 }

@@ -34,7 +34,7 @@ pub use impairment::{ImpairedSpan, Impairment};
 pub use observation::{Record, Records};
 pub use outcome::Outcome;
 pub use prng::Prng;
-pub use raft_audit::{RaftAssumption, RaftAudit};
+pub use raft_audit::RaftAudit;
 pub use runbook::Runbook;
 pub use syntax::PlanSyntax;
 pub use trace::Entry;

@@ -7,30 +7,6 @@ use muster_checker::Nanos;
 use muster_model::NodeId;
 use std::collections::BTreeSet;
 
-/// An assumption of Raft that a scenario can break on purpose.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum RaftAssumption {
-    /// Only Raft changes a server's log and configuration. A recovery by `peers.json` rewrites both.
-    NoForcedRecovery,
-}
-
-impl RaftAssumption {
-    /// The invariants that do not hold without it.
-    pub fn needed_by(self) -> &'static [&'static str] {
-        match self {
-            RaftAssumption::NoForcedRecovery => &[
-                "R3-log-matching",
-                "R5-state-machine-safety",
-                "R6-durable-quorum",
-                "R7-commit-stays",
-                "R10-voters-overlap",
-                "Q7-state-by-the-model",
-                "Q8-change-announced",
-            ],
-        }
-    }
-}
-
 /// The observations of all servers.
 #[derive(Debug, Default)]
 pub struct RaftAudit {
@@ -40,8 +16,6 @@ pub struct RaftAudit {
     pub disks: Vec<DiskEvent>,
     /// When a host got an empty disk.
     pub wipes: Vec<(Nanos, HostId)>,
-    /// The assumptions that the scenario has broken, and since when.
-    pub broken: Vec<(RaftAssumption, Nanos)>,
 }
 
 impl RaftAudit {

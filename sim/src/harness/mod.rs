@@ -21,6 +21,7 @@ pub mod run;
 #[cfg(test)]
 mod runtime_tests;
 pub mod script;
+mod secure_start;
 pub mod workload;
 
 pub use cluster::{Agent, Cluster};

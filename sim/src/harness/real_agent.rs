@@ -4,7 +4,9 @@ use crate::harness::cluster::{Member, Role};
 use crate::harness::operator::{provisioning, releases};
 use crate::harness::recovery::RaftStatus;
 use crate::harness::run::current_plan;
-use crate::harness::{Agent, Cluster, Inspected, audit_log, certificates, identities};
+use crate::harness::{
+    Agent, Cluster, Inspected, audit_log, certificates, identities, secure_start,
+};
 use muster_agent::{AgentHooks, LogStream, ShutdownMode, StartError};
 use muster_api::agent::{HostFacts, HostShape as HostReport, MemoryShape};
 use muster_config::{self as config, Config, ConfigError};
@@ -111,6 +113,7 @@ impl Agent for RealAgent {
             .inspect_err(|error| provisioning::note_refusal(host, &error.to_string()))?;
 
         provisioning::note_start(host, agent.invitations());
+        secure_start::check(host, &agent);
         if let Some(raft) = agent.raft().filter(|_| is_observed) {
             drop(Sim::spawn(observer.follow(raft.clone())));
         }

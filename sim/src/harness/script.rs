@@ -6,7 +6,7 @@ use hyper::Method;
 use muster_runtime::Runtime;
 use serde_json::Value;
 use sim_plan::Plan;
-use sim_record::{HostId, PlanSyntax};
+use sim_record::{HostId, PlanSyntax, Prng};
 use sim_world::runtime::{KernelWait, Sim};
 use sim_world::{self as world, Topic, now};
 use std::time::Duration;
@@ -74,6 +74,12 @@ pub(crate) async fn poll_until(
     true
 }
 
+/// A random delay. It is mostly short, so that faults also fall between the steps of one operation.
+pub(crate) fn pause(rng: &mut Prng) -> Duration {
+    let max = Duration::from_millis(*rng.pick(&[30, 300, 2_000, 6_000]));
+    rng.duration(&(Duration::ZERO..max))
+}
+
 /// Partitions one host from the others, in both directions.
 pub fn cut(one: HostId, others: &[HostId]) {
     relink(one, others, world::Network::cut, "is cut off from");
@@ -107,16 +113,6 @@ fn relink(
 /// Adds a line to the journal.
 pub fn note(text: String) {
     world::with(|w| w.note(Topic::Script, text));
-}
-
-/// Declares that the script breaks `assumption` from now on, which excuses the invariants that need it.
-pub fn break_assumption(assumption: sim_record::RaftAssumption) {
-    note(format!(
-        "the script breaks Raft's assumption {assumption:?}"
-    ));
-
-    let now = world::now();
-    world::with(|w| w.raft_audit.broken.push((assumption, now)));
 }
 
 /// Retries a request for up to 30 s until it returns 200, and returns its JSON body.

@@ -221,7 +221,8 @@ impl Simulation {
     /// The kinds of faults to draw; `[]` for none. By default `Partition`, `OneWay`, `Loss`, `Delay`, `Reset`,
     /// `ProcessCrash`, `PowerLoss`, `Freeze` and `Clock`.
     ///
-    /// `Leave`, `Wipe`, `Rename`, `Removal`, `Autopilot` and `Crowd` are only for the simulator's own scenarios.
+    /// `Crowd`, runbooks, damage and changes of the members, such as `Leave`, are only for the simulator's own
+    /// scenarios.
     pub fn faults(self, kinds: impl IntoIterator<Item = FaultKind>) -> Simulation {
         let faults = Vec::from_iter(kinds).leak();
         Simulation {

@@ -112,6 +112,9 @@ pub(super) fn check(
         let faults = record.injected.as_deref().unwrap_or_default();
         let unserved = invariants::bystander::violation(&history.operations, faults);
         checked.violations.extend(unserved);
+    } else {
+        let too_fast = invariants::fresh_proof::violation(plan, record, &history.operations);
+        checked.violations.extend(too_fast);
     }
 
     let mut counts = counts(&history.operations);

@@ -9,9 +9,8 @@
 //! A user reads a policy and writes it back throughout. Once the old cluster is alive but of no use to Muster, and the
 //! operator tries a takeover.
 
-use super::secure::{pause, violation};
 use crate::harness::operator::aged_archive;
-use crate::harness::script::{configure, cut, heal, note, plan, until};
+use crate::harness::script::{configure, cut, heal, note, pause, plan, until};
 use crate::harness::workload::{Connection, HistoryRecorder, KvClient, RequestResult};
 use crate::harness::{Cluster, Findings, RealAgent};
 use bytes::Bytes;
@@ -649,6 +648,14 @@ impl MigrationRun {
             }
             KernelWait::after(POLL_INTERVAL).await;
         }
+    }
+}
+
+fn violation(id: &'static str, message: String) -> Violation {
+    Violation {
+        id,
+        message,
+        at: now(),
     }
 }
 

@@ -1,7 +1,5 @@
 //! All scenarios, and their registry.
 
-use crate::harness::run::set_plan;
-use sim_invariants::history_violation;
 pub mod agents;
 pub mod catalog;
 pub mod changes;
@@ -13,21 +11,18 @@ pub mod disks;
 pub mod etcd;
 pub mod everything;
 pub mod federation;
-pub mod follower_reads;
-pub mod fresh_proof;
+mod founding;
 pub mod gossip_scale;
 pub mod hello;
 pub mod integrity;
 mod isolation;
 pub mod joining;
 pub mod locks;
+mod membership;
 pub mod migrate;
 pub mod networks;
 pub mod outage;
-pub mod promise;
 pub mod proxy;
-pub mod secure;
-pub mod servers;
 pub mod services;
 pub mod tokens;
 pub mod voters;
@@ -44,12 +39,9 @@ mod plan_tests;
 #[cfg(test)]
 mod settings_tests;
 
-use crate::harness::run::{ViewOptions, simulate_with};
-use crate::harness::{Findings, RealAgent, Report};
+use crate::harness::run::{ViewOptions, set_plan, simulate_with};
+use crate::harness::{Findings, Report};
 use crate::scenarios::federation::{WanFault, federation};
-use crate::scenarios::promise::forgotten_promise;
-use muster_checker::rounds::Budget;
-use muster_checker::{self as checker, Action, History, Operation};
 use muster_model::simulation::switches;
 use sim_plan::planted::Planted;
 use sim_plan::{FaultKind, FaultProfile, Feature, Job, Logs, Plan, ScenarioOverrides};
@@ -101,6 +93,15 @@ const fn preset(name: &'static str, profile: &'static FaultProfile) -> Scenario 
     with_profile(name, profile, |plan| Box::pin(workloads::run(plan)))
 }
 
+/// A preset with only these kinds of faults.
+const fn narrowed(
+    name: &'static str,
+    profile: &'static FaultProfile,
+    kinds: &'static [FaultKind],
+) -> Scenario {
+    preset(name, profile).with_overrides(ScenarioOverrides::only(kinds))
+}
+
 /// The scenarios of `--scenario all`.
 pub const ALL: &[Scenario] = &[
     preset("chaos", &chaos::PROFILE)
@@ -117,24 +118,31 @@ pub const ALL: &[Scenario] = &[
         .about("the workloads of chaos, catalog, locks and changes in one run"),
     preset("turnover", &chaos::TURNOVER)
         .about("chaos with membership changes: agents leave, are removed or renamed, and return with empty disks"),
+    narrowed("servers", &chaos::TURNOVER, FaultKind::MEMBERSHIP)
+        .about("agents leave, and are removed, pruned, wiped and demoted: autopilot must follow"),
+    narrowed("promise", &chaos::PROFILE, &[FaultKind::LostFollowers])
+        .about("a leader loses its followers, and the last restarts or replies late: default reads must stay fresh"),
+    narrowed("comeback", &catalog::PROFILE, &[FaultKind::Comeback])
+        .about("a server whose gossip has declared everyone dead is elected: it must mark no live node as failed"),
+    preset("founding", &founding::PROFILE)
+        .about("servers with and without bootstrap_expect start in any order, partly partitioned: exactly one cluster must form"),
+    preset("secure", &founding::SECURE)
+        .about("a -secure cluster forms under crashes and partitions, rotates its CA and revokes a node"),
     preset("operator", &chaos::OPERATOR)
         .about("chaos while two operators replace servers, recover by peers.json, rotate secrets, revoke, upgrade and migrate"),
-    preset("rolling-upgrade", &chaos::OPERATOR)
-        .with_overrides(ScenarioOverrides::only(&[FaultKind::Upgrade, FaultKind::Partition, FaultKind::PowerLoss, FaultKind::Trap]))
+    narrowed("rolling-upgrade", &chaos::OPERATOR, &[FaultKind::Upgrade, FaultKind::Partition, FaultKind::PowerLoss, FaultKind::Trap])
         .about("agents of the previous release are upgraded, rolled back and finalized, under partitions and power losses"),
     preset("new-keys", &chaos::NEW_KEYS)
         .about("gossip keys are rotated while agents crash and are partitioned: the pool must not split"),
-    preset("rotations", &chaos::OPERATOR)
-        .with_overrides(ScenarioOverrides::only(&[
+    narrowed("rotations", &chaos::OPERATOR, &[
             FaultKind::KeyRotation, FaultKind::CaRotation, FaultKind::Revocation, FaultKind::Partition, FaultKind::PowerLoss,
-        ]))
+        ])
         .about("the gossip key and the CA are rotated and nodes are revoked, under partitions and power losses"),
     FIRST_YEAR,
-    preset("replacements", &chaos::OPERATOR)
-        .with_overrides(ScenarioOverrides::only(&[
+    narrowed("replacements", &chaos::OPERATOR, &[
             FaultKind::ServerReplacement, FaultKind::PeersRecovery, FaultKind::NeedlessRecovery, FaultKind::AbandonedRecovery,
             FaultKind::Partition, FaultKind::PowerLoss, FaultKind::Trap,
-        ]))
+        ])
         .about("servers are replaced and the cluster is recovered by peers.json, under partitions and power losses"),
     CHAOS_SUSPEND,
     preset("in-doubt", &chaos::PROFILE)
@@ -146,17 +154,13 @@ pub const ALL: &[Scenario] = &[
             ])
         })
         .about("chaos with the faults that leave the outcome of a write unknown: none may be applied twice"),
-    preset("dead-holder", &locks::PROFILE)
-        .with_overrides(ScenarioOverrides::only(&[FaultKind::PowerLoss, FaultKind::LongFreeze]))
+    narrowed("dead-holder", &locks::PROFILE, &[FaultKind::PowerLoss, FaultKind::LongFreeze])
         .about("locks while hosts die or freeze for up to a minute"),
-    preset("crowds", &chaos::PROFILE)
-        .with_overrides(ScenarioOverrides::only(&[FaultKind::Crowd]))
+    narrowed("crowds", &chaos::PROFILE, &[FaultKind::Crowd])
         .about("chaos with abusive clients as the only fault: every other client must be served"),
-    preset("failing-disks", &chaos::PROFILE)
-        .with_overrides(ScenarioOverrides::only(&[FaultKind::DiskErrors, FaultKind::PowerLoss]))
+    narrowed("failing-disks", &chaos::PROFILE, &[FaultKind::DiskErrors, FaultKind::PowerLoss])
         .about("chaos with failing syncs and writes, and power losses"),
-    preset("traps", &chaos::PROFILE)
-        .with_overrides(ScenarioOverrides::only(&[FaultKind::Trap, FaultKind::HealQuorum]))
+    narrowed("traps", &chaos::PROFILE, &[FaultKind::Trap, FaultKind::HealQuorum])
         .about("chaos with faults in short windows, and with quorums that are healed alone"),
     preset("integrity", &integrity::PROFILE)
         .about("chaos with rot, bad sectors, old disks, flipped bits, altered states, clones and a second cluster: nothing may be lost"),
@@ -165,29 +169,12 @@ pub const ALL: &[Scenario] = &[
         .about("ACL bootstrap, token creation and revocation under faults: one management token, and none accepted past its limit"),
     with_script("agents", |_| Box::pin(agents::agents()))
         .about("registrations, files, checks, tags and events change under faults: every interface must converge to the model"),
-    with_script("servers", |_| Box::pin(servers::servers()))
-        .with_overrides(ScenarioOverrides { logs: Logs::Short, ..ScenarioOverrides::NONE })
-        .about("servers are killed, retired, replaced and demoted, then recovered by peers.json: autopilot must follow"),
     with_script("networks", |_| Box::pin(crate::scenarios::networks::networks()))
         .about("slow links and disks, and lasting faults outside a quorum: requests must keep succeeding"),
     with_script("hand-over", |_| Box::pin(locks::hand_over()))
         .about("`muster lock` is killed, also while a server restarts: its guard releases the lock and a waiter gets it at once"),
-    with_script("promise", |_| Box::pin(promise()))
-        .about("a follower restarts right after extending its leader's lease: the vote delay must keep default reads fresh"),
-    with_script("mixed-timers", |_| Box::pin(mixed_timers()))
-        .about("servers differ in raft_multiplier and the leader is partitioned: its lease must not outlast what followers granted"),
-    with_script("fresh-proof", |_| Box::pin(fresh_proof::fresh_proof()))
-        .about("concurrent consistent reads over slow links: each must wait for a round trip that began after it"),
-    with_script("follower-reads", |_| Box::pin(async { second_leaders(&follower_reads::follower_reads().await) }))
-        .about("every server is read while a key changes, entries are applied late and a server is cut off: reads must be linearizable"),
-    with_script("comeback", |_| Box::pin(catalog::comeback()))
-        .about("a partitioned server that declared everyone dead is elected on its return: it must mark no live node as failed"),
-    with_script("half-made-change", |_| Box::pin(voters::half_made_change()))
-        .about("a leader dies in joint consensus, then a server that both voter sets need: writes must continue"),
     with_script("second-death", |_| Box::pin(voters::second_death()))
         .about("one of three servers is replaced, and a second dies 30 s later: writes must continue"),
-    with_script("founding", |_| Box::pin(joining::founding()))
-        .about("servers with and without bootstrap_expect start in any order, partly partitioned: exactly one cluster must form"),
     with_script("replaced", |_| Box::pin(joining::replaced()))
         .about("agents return with empty disks at new addresses, and the names of partitioned agents are claimed by others"),
     with_script("moves", |_| Box::pin(joining::moves()))
@@ -198,8 +185,6 @@ pub const ALL: &[Scenario] = &[
         .about("random writes during a migration: reads must agree before and after the switch, and back through Consul's format"),
     with_script("logins", |_| Box::pin(services::logins()))
         .about("an issuer rotates its keys and goes down: a login must succeed exactly if it vouched for the JWT"),
-    with_script("secure", |_| Box::pin(secure::secure()))
-        .about("a -secure cluster forms, rotates its CA and revokes a node, under crashes, power loss and partitions"),
     with_script("auto-join", |_| Box::pin(joining::auto_join()))
         .about("agents find each other through cloud APIs that page, throttle and fail"),
     with_script("diagnosis", |_| Box::pin(diagnosis::diagnosis()))
@@ -224,15 +209,11 @@ pub const ALL: &[Scenario] = &[
         .about("the write-ahead log alone crashes hundreds of times: it must keep every record that it reported durable"),
     with_script("cut-log", |_| Box::pin(disks::cut_log()))
         .about("a log segment is truncated while its server is down: the server must refuse to start"),
-    with_script("rotten-log", |_| Box::pin(disks::rotten_log()))
-        .about("a bit or sector of the log is corrupted while its server is down: the server must refuse to start"),
     with_script("replaced-log", |_| Box::pin(disks::replaced_log()))
         .with_overrides(ScenarioOverrides { logs: Logs::Short, ..ScenarioOverrides::NONE })
         .about("a deposed leader loses power just as a snapshot replaces its uncommitted entries: it must start again"),
     with_script("thresholds", |_| Box::pin(services::thresholds()))
         .about("a check with thresholds flaps, then stays critical until its instance is deregistered"),
-    with_script("stale-dns", |_| Box::pin(services::stale_dns()))
-        .about("a server with max_stale is partitioned while an instance fails: its DNS must stop returning the instance"),
     with_script("recursors", |_| Box::pin(services::recursors()))
         .about("a recursor is silent, or its answers are wrong, stale, truncated or garbled"),
     with_script("events", |_| Box::pin(services::events()))
@@ -259,27 +240,33 @@ const PRIMARY_GONE: Scenario = with_script("primary-gone", |_| {
 })
 .about("a federation whose primary is cut off for an hour");
 
-const FIRST_YEAR: Scenario = preset("first-year", &chaos::OPERATOR)
-.with_overrides(ScenarioOverrides::only(&[
-    FaultKind::Absence,
-    FaultKind::Compromise,
-    FaultKind::Partition,
-    FaultKind::PowerLoss,
-]))
+const FIRST_YEAR: Scenario = narrowed(
+    "first-year",
+    &chaos::OPERATOR,
+    &[
+        FaultKind::Absence,
+        FaultKind::Compromise,
+        FaultKind::Partition,
+        FaultKind::PowerLoss,
+    ],
+)
 .about(
     "agents of a `-secure` cluster miss rotations or are stolen, under partitions and power losses",
 );
 
-const CHAOS_SUSPEND: Scenario = preset("chaos-suspend", &chaos::PROFILE)
-    .with_overrides(ScenarioOverrides::only(&[
+const CHAOS_SUSPEND: Scenario = narrowed(
+    "chaos-suspend",
+    &chaos::PROFILE,
+    &[
         FaultKind::Suspension,
         FaultKind::Partition,
         FaultKind::Delay,
-    ]))
-    .about("chaos with suspended hosts, partitions and a slow network");
+    ],
+)
+.about("chaos with suspended hosts, partitions and a slow network");
 
-/// Released names of scenarios whose cases another one generates.
-const ALIASES: [Scenario; 2] = [
+/// Released names of scripts whose cases another scenario generates.
+const ALIASES: [Scenario; 8] = [
     Scenario {
         name: "suspended",
         ..CHAOS_SUSPEND
@@ -288,6 +275,24 @@ const ALIASES: [Scenario; 2] = [
         name: "reverted-voter",
         ..CORE
     },
+    narrowed("mixed-timers", &chaos::PROFILE, &[FaultKind::LostFollowers]),
+    narrowed("fresh-proof", &chaos::PROFILE, &[FaultKind::Delay]),
+    narrowed(
+        "follower-reads",
+        &chaos::PROFILE,
+        &[FaultKind::Delay, FaultKind::Partition],
+    ),
+    narrowed("rotten-log", &integrity::PROFILE, &[FaultKind::Rot]),
+    narrowed(
+        "stale-dns",
+        &catalog::PROFILE,
+        &[FaultKind::Partition, FaultKind::Protocol],
+    ),
+    narrowed(
+        "half-made-change",
+        &chaos::TURNOVER,
+        &[FaultKind::InterruptedChange],
+    ),
 ];
 
 /// The places of each scenario in [`default_mix`], where it has more than one.
@@ -460,37 +465,6 @@ fn prepare_world(plan: &Arc<Plan>) {
         sim_record::use_ipv6();
     }
     set_plan(plan.clone());
-}
-
-async fn promise() -> Findings {
-    second_leaders(&forgotten_promise::<RealAgent>().await)
-}
-
-async fn mixed_timers() -> Findings {
-    second_leaders(&crate::scenarios::promise::mixed_timers::<RealAgent>().await)
-}
-
-/// Checks the history of a run in which a deposed leader overlapped with its successor.
-fn second_leaders(history: &History) -> Findings {
-    let report = checker::check(history, None, Budget::default());
-    sim_world::timeline::history(history, &report);
-    let violations = history_violation(&report).into_iter().collect();
-    let after = |o: &&Operation| {
-        matches!(&o.action, Action::Put { value } if value.starts_with("after"))
-            && o.returned().is_some()
-    };
-    let (all, second) = (
-        history.operations.len() as u64,
-        history.operations.iter().filter(after).count() as u64,
-    );
-    Findings {
-        violations,
-        counts: BTreeMap::from([
-            ("operations", all),
-            ("requests", all),
-            ("second-leader-writes", second),
-        ]),
-    }
 }
 
 /// At least half of the requests must be answered despite the faults.

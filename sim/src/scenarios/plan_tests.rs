@@ -168,7 +168,7 @@ fn an_overdue_operation_is_left_out_and_the_plan_without_it_runs_the_same() {
 fn a_mistake_is_reported_with_its_line_and_its_rule() {
     let cases = [
         ("scenario chaos", "", 3, "must begin with `scenario NAME`"),
-        ("scenario chaos", "scenario promise", 4, "has a script"),
+        ("scenario chaos", "scenario migrate", 4, "has a script"),
         ("seed 3", "seed -3", 3, "\"-3\" must be a whole number"),
         ("seed 3", "sead 3", 3, "\"sead\" must be a statement"),
         ("seed 3", "storm 1s", 6, "stands in line 3 too"),

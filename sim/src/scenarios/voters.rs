@@ -1,19 +1,14 @@
-//! The set of voters must track the live servers, so that any one of three may die.
-//!
-//! In the first case a leader dies in joint consensus: unless its successor completes the change, the old and the new
-//! voters count forever. In the second a server fails and is replaced, and half a minute later another fails: unless
+//! R13: any one of three voters may die. A server fails and is replaced, and half a minute later another fails. Unless
 //! the first has lost its vote by then, only two of four are left.
 
 use crate::harness::workload::{Connection, HistoryRecorder, KvClient, RequestResult};
 use crate::harness::{Cluster, Findings, Inspected, RealAgent};
 use muster_checker::Action;
 use muster_model::NodeId;
-use muster_raft::ChangeError;
-use muster_runtime::sleep;
 use sim_record::judgements::judged;
 use sim_record::observation::Liveness;
 use sim_record::{Crash, HostId, Violation};
-use sim_world::runtime::{KernelWait, Sim};
+use sim_world::runtime::KernelWait;
 use sim_world::{self as world, now};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -21,66 +16,20 @@ use std::time::Duration;
 const ROUNDS: usize = 2;
 const TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Shorter than the network's latency, to catch a leader in the middle of a change.
-const FAST_POLL_INTERVAL: Duration = Duration::from_micros(50);
 /// How long the cluster has until the next server dies.
 const UNTIL_THE_NEXT: Duration = Duration::from_secs(30);
 /// How long writes may stall after a death.
 const FAILOVER: Duration = Duration::from_secs(20);
 const WRITER: HostId = HostId(101);
 
-/// A leader dies between the two steps of a change of voters and comes back; then a server dies that the old and the
-/// new voters both need.
-pub async fn half_made_change() -> Findings {
-    let mut trial = VoterTest::begin(3);
-    for _ in 0..ROUNDS {
-        if !trial.until(POLL_INTERVAL, VoterTest::everyone_votes).await {
-            break;
-        }
-        let Some(leader) = trial.cluster.leader() else {
-            break;
-        };
-        let [outvoted, staying] = trial.others(leader)[..] else {
-            break;
-        };
-        let Some(id) = trial.id(outvoted) else { break };
-        let agent = trial.cluster.agent(leader).expect("it leads");
-        let removing = async move {
-            let raft = agent.0.raft().expect("a server");
-            // A leader that was just elected commits the configuration that it found before it changes it.
-            while matches!(
-                raft.remove_server(id).await,
-                Err(ChangeError::InProgress { .. })
-            ) {
-                sleep::<Sim>(POLL_INTERVAL).await;
-            }
-        };
-        drop(trial.cluster.nodes.spawn(leader, removing));
-        // The new voters are the leader and this server, so the change cannot commit without its response.
-        let begun = trial
-            .until(FAST_POLL_INTERVAL, |trial| {
-                trial.voter_sets(staying) == Some(2)
-            })
-            .await;
-        trial.cluster.nodes.crash(leader, Crash::Process);
-        trial.cluster.nodes.restart(leader);
-        trial.cases += u64::from(begun);
-        KernelWait::after(UNTIL_THE_NEXT).await;
-        if !trial.survives(staying).await {
-            break;
-        }
-    }
-    trial.end()
-}
-
 /// A voter dies and a spare replaces it, then another voter dies. Dead servers return as spares.
 pub async fn second_death() -> Findings {
     let mut trial = VoterTest::begin(4);
-    let formed = trial.until(POLL_INTERVAL, VoterTest::everyone_votes).await;
+    let formed = trial.until(VoterTest::everyone_votes).await;
     let mut spare = HostId(4);
     trial.cluster.nodes.crash(spare, Crash::Power);
     for round in 0..ROUNDS {
-        if !formed || !trial.until(POLL_INTERVAL, VoterTest::everyone_votes).await {
+        if !formed || !trial.until(VoterTest::everyone_votes).await {
             break;
         }
         let Some(leader) = trial.cluster.leader() else {
@@ -132,13 +81,13 @@ impl VoterTest {
         }
     }
 
-    async fn until(&self, backoff: Duration, condition: impl Fn(&VoterTest) -> bool) -> bool {
+    async fn until(&self, condition: impl Fn(&VoterTest) -> bool) -> bool {
         let end = now() + TIMEOUT.as_nanos() as u64;
         while !condition(self) {
             if now() > end {
                 return false;
             }
-            KernelWait::after(backoff).await;
+            KernelWait::after(POLL_INTERVAL).await;
         }
         true
     }
@@ -154,16 +103,6 @@ impl VoterTest {
             .into_keys()
             .filter(|other| *other != host)
             .collect()
-    }
-
-    /// The number of voter sets in a server's configuration: 2 during joint consensus.
-    fn voter_sets(&self, host: HostId) -> Option<usize> {
-        let configuration = self.cluster.agent(host)?.0.raft()?.configuration();
-        Some(if configuration.voter_sets.is_joint() {
-            2
-        } else {
-            1
-        })
     }
 
     /// Whether exactly the running servers are voters, and all know each other.
@@ -257,41 +196,5 @@ impl VoterTest {
             violations,
             counts: BTreeMap::from([("cases", self.cases), ("writes", self.written)]),
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use crate::scenarios::Scenario;
-    use sim_plan::planted::Planted;
-
-    /// A run passes, and with the planted fault it violates the expected invariant.
-    fn is_noticed(planted: &str) {
-        let planted = Planted::find(planted).expect("it is listed");
-        let scenario = Scenario::named(planted.scenario).expect("it is listed");
-        let right = scenario.simulate(1);
-        assert!(
-            right.has_passed() && right.counts["cases"] > 0,
-            "{:?} {:?}",
-            right.violations,
-            right.counts
-        );
-        let wrong = scenario.planting(planted).simulate(1);
-        assert!(
-            planted.catch(&wrong.violations).is_some(),
-            "{:?}",
-            wrong.violations
-        );
-    }
-
-    #[test]
-    fn a_change_of_voters_that_nobody_finishes_is_noticed() {
-        is_noticed("half-made-change");
-    }
-
-    #[test]
-    #[ignore = "slow: the gate runs it"]
-    fn a_replaced_server_that_keeps_its_vote_is_noticed() {
-        is_noticed("votes-of-the-replaced");
     }
 }

@@ -6,15 +6,12 @@
 use super::catalog::{self, CatalogWorkload};
 use super::changes::{self, ChangesWorkload};
 use super::everything::{self, ApiWorkload};
-use super::joining::is_one_cluster;
 use super::locks::{self, LocksWorkload};
-use super::{Scenario, chaos, integrity};
+use super::{Scenario, chaos, integrity, membership};
 use crate::harness::real_agent::OWN_TOKEN;
-use crate::harness::recovery::{sees_everyone, settle};
-use crate::harness::script::until;
+use crate::harness::recovery::settle;
 use crate::harness::workload::{self, HistoryRecorder, calls};
 use crate::harness::{Cluster, Findings, RealAgent, audit_log, backups, operator};
-use muster_logic::autopilot::DEAD_GRACE;
 use muster_model::Timestamp;
 use muster_model::simulation::is_planted;
 use muster_runtime::Runtime;
@@ -24,19 +21,14 @@ use sim_invariants::api::{
 };
 use sim_plan::outsiders::OLD_SERVER;
 use sim_plan::{FaultKind, FaultProfile, Feature, Op, Plan, ScenarioOverrides, Workload};
-use sim_record::judgements::judged;
 use sim_record::observation::{LivenessProbe, Recovery};
 use sim_record::{Prng, Record};
 use sim_world::runtime::disk::FsyncMode;
-use sim_world::runtime::{JoinHandle, KernelWait, Sim};
+use sim_world::runtime::{JoinHandle, Sim};
 use sim_world::{self as world, now};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-
-/// How long a server may take to get its vote back: a dead member's name is free after a minute, and autopilot watches
-/// a new server for a while.
-const SEATED_WITHIN: Duration = Duration::from_secs(120);
 
 /// The plans of `together`, with the faults that every workload tolerates.
 pub const TOGETHER: FaultProfile = FaultProfile {
@@ -181,7 +173,7 @@ impl Workloads {
                 .clients
                 .retain(|host| datacenter_of(*host) == PRIMARY);
         }
-        await_returns(cluster, &primary).await;
+        membership::await_members(cluster, &primary).await;
         integrity::await_repairs(cluster, &primary).await;
 
         // The trials wait for clients that could delete their keys.
@@ -348,23 +340,5 @@ fn check_calls(
     Findings {
         violations,
         counts: everything::counts(&run),
-    }
-}
-
-/// Waits for the agents that have left or were removed.
-async fn await_returns(cluster: &Cluster<RealAgent>, plan: &Plan) {
-    let mut faults = plan.scheduled_faults.iter();
-    if !faults.any(|it| it.fault.removes_voter() || it.lasts > DEAD_GRACE) {
-        return;
-    }
-    // An operator's last request may still be waiting for a leader.
-    KernelWait::after(Duration::from_secs(8)).await;
-
-    judged("J4-everyone-comes-back", 1);
-    let is_whole = || is_one_cluster(cluster, &plan.servers) && sees_everyone(cluster, plan);
-    if !until(SEATED_WITHIN, is_whole).await {
-        let message =
-            format!("{SEATED_WITHIN:?} after the faults an agent or a vote is still missing");
-        world::with(|w| w.fail("J4-everyone-comes-back", message));
     }
 }

@@ -1,7 +1,9 @@
 //! What a request was owed, given the state of the world. The laws take all their excuses from here.
 
 use super::{ApiCall, ApiRun, DNS, MILLISECOND, PRIMARY, SECOND};
-use crate::availability::{ELECTION, REJOINING, STARTUP, SUSPICION, since};
+use crate::availability::{
+    APPLIED_WITHIN, ELECTION, REJOINING, STARTUP, SUSPICION, UNNOTICED, since,
+};
 use muster_checker::Nanos;
 use muster_model::duration;
 use sim_record::impairment::overlap;
@@ -10,10 +12,6 @@ use std::ops::Range;
 
 /// How far followers, caches and replicas may lag while time limits apply.
 pub(super) const LAG: Nanos = 1_500 * MILLISECOND;
-/// How long a client agent with a silent server may take itself for current.
-const UNNOTICED: Nanos = 5 * SECOND;
-/// How long a server may take itself for current: a commit's way to its state, or a leader's lease without a quorum.
-const APPLIED_WITHIN: Nanos = 1_500 * MILLISECOND;
 /// A client that gives up sooner may not have waited for a failover.
 const MIN_TIMEOUT: Nanos = 8 * SECOND;
 /// The resolution of the search for the last moment at which all copies were current.

@@ -3,15 +3,20 @@
 //! agent's own instances are exempt, since its local checks decide about them.
 //!
 //! D2: a critical instance is not returned after its time limit; see [`super::leaves`].
+//!
+//! D3: that index was current within `max_stale`.
 
 use super::history::History;
 use super::observed::{CatalogObservations, ObservedLookup};
 use super::truth::GroundTruth;
 use crate::Availability;
+use crate::availability::{APPLIED_WITHIN, UNNOTICED};
 use muster_checker::Nanos;
 use muster_model::{CheckStatus, Index};
 use sim_record::Violation;
 use sim_record::judgements::{judged, judges};
+
+const MAX_STALE: &str = "D3-max-stale";
 
 pub(super) fn violations(
     seen: &CatalogObservations,
@@ -37,7 +42,53 @@ fn disagreement(
     availability: &Availability,
     lookup: &ObservedLookup,
 ) -> Option<Violation> {
-    let from = least_index(seen, history, lookup);
+    let differs = |id, from: Index| {
+        (!agrees_from(from, history, availability, lookup)).then(|| Violation {
+            id,
+            message: format!(
+                "{} at {} is {:?}, which it is at no index from {from} on",
+                lookup.service, lookup.asked, lookup.lines
+            ),
+            at: lookup.returned,
+        })
+    };
+
+    differs("D1-names-agree", least_index(seen, history, lookup)).or_else(|| {
+        let oldest = oldest_index(seen, history, availability, lookup)?;
+        judged(MAX_STALE, 1);
+        differs(MAX_STALE, oldest)
+    })
+}
+
+/// The index of the oldest catalog that `max_stale` allows.
+fn oldest_index(
+    seen: &CatalogObservations,
+    history: &History,
+    availability: &Availability,
+    lookup: &ObservedLookup,
+) -> Option<Index> {
+    let contact = lookup.invoked.saturating_sub(seen.max_stale?);
+    let allowance = if seen.servers.contains(&lookup.asked) {
+        APPLIED_WITHIN
+    } else {
+        UNNOTICED
+    };
+    let oldest = availability
+        .earliest_sent(lookup.asked, contact)
+        .saturating_sub(allowance);
+
+    let indexes = history.states().map(|(index, _)| index);
+    indexes
+        .filter(|index| history.first_applied(*index) <= Some(oldest))
+        .last()
+}
+
+fn agrees_from(
+    from: Index,
+    history: &History,
+    availability: &Availability,
+    lookup: &ObservedLookup,
+) -> bool {
     let known = |index: Index| {
         history
             .first_applied(index)
@@ -53,20 +104,12 @@ fn disagreement(
     let own = format!("{}:", lookup.asked);
     let counts = |line: &&String| is_synced || !line.starts_with(&own);
     let mut catalogs = std::iter::once(history.at(from)).chain(later);
-    let agrees = catalogs.any(|catalog| {
+    catalogs.any(|catalog| {
         catalog
             .named(&lookup.service)
             .iter()
             .filter(counts)
             .eq(lookup.lines.iter().filter(counts))
-    });
-    (!agrees).then(|| Violation {
-        id: "D1-names-agree",
-        message: format!(
-            "{} at {} is {:?}, which it is at no index from {from} on",
-            lookup.service, lookup.asked, lookup.lines
-        ),
-        at: lookup.returned,
     })
 }
 

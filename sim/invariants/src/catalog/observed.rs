@@ -14,6 +14,8 @@ use std::sync::Arc;
 pub struct CatalogObservations {
     /// Server agents.
     pub servers: BTreeSet<HostId>,
+    /// `dns_config.max_stale`, if the plan sets it.
+    pub max_stale: Option<Nanos>,
     /// Commands to the catalog that took effect, by every server that applied them.
     pub applied: Vec<CatalogWrite>,
     /// The instances that clients registered on agents.

@@ -2,8 +2,8 @@
 
 use super::{Planted, planted};
 use crate::fault_kind::FaultKind::{
-    Clock, Clog, Delay, DiskErrors, DiskFull, Freeze, PowerLoss, ProcessCrash, Protocol, Rename,
-    Reset, Stop, Transfer,
+    Clock, Clog, Comeback, Delay, DiskErrors, DiskFull, Freeze, InterruptedChange, LostFollowers,
+    Partition, PowerLoss, ProcessCrash, Protocol, Rename, Reset, Stop, Transfer,
 };
 use crate::{FaultKind, Logs, ScenarioOverrides};
 
@@ -14,12 +14,17 @@ pub const ALL: &[Planted] = &[
     planted("unrevoked-proof", "chaos", &["K2-real-time-order", "K1-linearizable"], 0)
         .only(&[Transfer])
         .about("a leader that transferred leadership or voted for another keeps serving default reads on its old lease"),
-    planted("early-follower-read", "follower-reads", &["K2-real-time-order", "K1-linearizable"], 20)
+    planted("early-follower-read", "chaos", &["K2-real-time-order", "K1-linearizable"], 100)
+        .with_features()
         .about("a follower answers before it has applied the read index"),
-    planted("shared-read-index", "follower-reads", &["K2-real-time-order", "K1-linearizable"], 20)
+    planted("shared-read-index", "chaos", &["K2-real-time-order", "K1-linearizable", "K8-fresh-proof"], 100)
+        .with_features()
         .about("a follower uses a read index for reads that arrived after it was requested"),
-    planted("leader-behind-follower", "follower-reads", &["K2-real-time-order", "K1-linearizable"], 20)
+    planted("leader-behind-follower", "core", &["K2-real-time-order"], 200)
+        .with_features()
         .about("a leader answers without an entry that a follower has already applied and shown"),
+    planted("leased-proof", "chaos", &["K8-fresh-proof"], 50)
+        .about("a consistent read relies on the lease, instead of a round trip of its own"),
     planted("lying-fsync", "chaos", &["R6-durable-quorum"], 30)
         .about("`fsync` returns without persisting, so a power loss erases a server's state and identity"),
     planted(
@@ -30,14 +35,19 @@ pub const ALL: &[Planted] = &[
     )
     .only(&[PowerLoss])
     .about("a restarted leader that lost its log's tail continues in its old term and overwrites committed indexes"),
-    planted("no-vote-fence", "promise", &["K2-real-time-order", "K1-linearizable"], 20)
+    planted("no-vote-fence", "core", &["K2-real-time-order"], 200)
+        .only(&[LostFollowers])
+        .with_features()
         .about("a restarted server votes at once, while a partitioned leader still serves reads on the lease that it granted"),
-    planted("own-lease", "mixed-timers", &["K2-real-time-order", "K1-linearizable"], 60)
+    planted("own-lease", "core", &["K2-real-time-order"], 400)
+        .only(&[Partition, Transfer])
+        .with_features()
         .about("a leader derives its lease from its own raft_multiplier instead of what its followers granted"),
     planted("monotonic-lease", "chaos-suspend", &["K2-real-time-order", "K1-linearizable", "Q1-answer-by-the-model"], 100)
         .with_features()
         .about("leases use a clock that stops during suspend, so a resumed leader serves stale reads"),
-    planted("hasty-deaths", "comeback", &["C2-living-stays"], 20)
+    planted("hasty-deaths", "chaos", &["Q10-members-in-catalog"], 100)
+        .only(&[Comeback])
         .about("a new leader trusts its own gossip view at once, so one that was partitioned marks every node as failed"),
     planted("lying-agents", "catalog", &["C1-critical-leaves", "C3-catalog-is-union", "C4-registration-kept"], 60)
         .only(&[PowerLoss])
@@ -45,7 +55,8 @@ pub const ALL: &[Planted] = &[
     planted("unproven-feeds", "changes", &["S1-archive-is-its-index", "K1-linearizable", "K6-one-state", "W3-read-anew"], 60)
         .by_switch("unproven-reads")
         .about("default reads skip the leadership check, so a deposed leader serves stale rereads and snapshots"),
-    planted("half-made-change", "half-made-change", &["R13-one-may-die"], 20)
+    planted("half-made-change", "turnover", &["J4-everyone-comes-back"], 50)
+        .only(&[InterruptedChange])
         .about("joint consensus is never left after its leader dies, so the old voters count forever"),
     planted("votes-of-the-replaced", "second-death", &["R13-one-may-die"], 20)
         .about("a failed server keeps its vote for a minute although it has been replaced"),
@@ -84,7 +95,9 @@ pub const ALL: &[Planted] = &[
     planted("wall-clock-lease", "chaos", &["K2-real-time-order"], 500)
         .only(&[Clock, Protocol])
         .about("leases use the wall clock, so a backward step extends a deposed leader's lease"),
-    planted("lease-from-later-append", "mixed-timers", &["K2-real-time-order", "K1-linearizable"], 200)
+    planted("lease-from-later-append", "core", &["K2-real-time-order"], 200)
+        .only(&[LostFollowers])
+        .with_features()
         .about("the reply to an append renews the lease from the send time of the newest one in flight"),
     planted("counted-after-gap", "chaos", &["R6-durable-quorum", "R9-acknowledged-is-committed", "R18-no-false-alarm"], 100)
         .about("an append that has overtaken its predecessor counts as acknowledged, although the follower has rejected it"),
@@ -103,7 +116,8 @@ pub const ALL: &[Planted] = &[
     planted("trusted-page-cache", "chaos", &["R6-durable-quorum"], 100)
         .only(&[DiskErrors])
         .about("startup treats records as durable that a failed `fsync` left in the page cache"),
-    planted("damage-as-tail", "rotten-log", &["F9-damage-is-refused"], 10)
+    planted("damage-as-tail", "core", &["R8-monotonic", "R18-no-false-alarm", "H1-acknowledged-is-kept"], 20)
+        .only(&[FaultKind::Rot, PowerLoss])
         .about("a bad checksum in the middle of the log is treated as a torn tail"),
     planted("unsynced-rename", "chaos", &["R12-liveness", "R9-acknowledged-is-committed", "R8-monotonic"], 50)
         .only(&[PowerLoss])
@@ -135,7 +149,9 @@ pub const ALL: &[Planted] = &[
     planted("forgotten-event-clock", "events", &["G11-events-once"], 10).about("a restarted agent does not restore its Lamport clock"),
     planted("deregister-by-id", "catalog", &["C8-own-rows"], 20).about("an instance is deregistered by its ID alone, on every node"),
     planted("rename-keeps-row", "turnover", &["C10-one-name"], 20).only(&[Rename]).about("a node that is renamed keeps its old row"),
-    planted("unbounded-stale-dns", "stale-dns", &["D3-max-stale"], 10).about("DNS ignores max_stale"),
+    planted("unbounded-stale-dns", "catalog", &["D3-max-stale"], 100)
+        .only(&[Partition, Protocol])
+        .about("DNS ignores max_stale"),
     planted("repeated-writes", "chaos", &["K6-at-most-once"], 100).only(&[Reset, Clog]).about("a write whose response was lost is retried"),
     planted("spinning-hold", "chaos", &["M1-no-panic"], 10).about("a request that waits for a leader retries without a delay"),
     planted("endless-admission", "chaos", &["N4-deadline"], 100)
@@ -164,8 +180,11 @@ pub const ALL: &[Planted] = &[
         .about("a backup's log omits the tokens of enrolled nodes with the CA's secrets"),
     planted("backup-at-last-change", "migrations", &["F15-backup-recovers"], 0)
         .about("a follower's backup counts as up to date while it lacks commands that change no data"),
-    planted("reusable-join-token", "secure", &["I2-single-use"], 10).about("a join token is not marked as used"),
+    planted("reusable-join-token", "secure", &["I2-single-use", "I8-identities-by-the-model"], 20)
+        .with_features()
+        .about("a join token is not marked as used"),
     planted("unsaved-enrollment", "secure", &["I2-single-use"], 100)
+        .with_features()
         .about("the first server records the use of a join token only in memory"),
     planted("secrets-for-the-revoked", "first-year", &["I7-revoked-learns-nothing"], 20)
         .about("a server issues a certificate to the key of a revoked node"),
@@ -226,11 +245,8 @@ pub const ALL: &[Planted] = &[
         .about("the checksum of an RPC frame's body is not verified"),
     planted("forgotten-loss", "core", &["R4-leader-completeness", "R7-commit-stays", "H1-acknowledged-is-kept", "M1-no-panic"], 200)
         .about("a server votes although its leader has told it that it lost acknowledged entries"),
-    planted("unasked-recovery", "servers", &["R17-servers-converge"], 20)
+    planted("unasked-recovery", "core", &["H2-quorum-outranks-file"], 100)
         .about("a server applies `peers.json` without asking whether its cluster has a leader"),
-    planted("unasked-core-recovery", "core", &["H2-quorum-outranks-file"], 100)
-        .by_switch("unasked-recovery")
-        .about("a server applies `peers.json` without asking whether its cluster has a leader, in the core tier"),
     planted("one-history", "core", &["H3-histories-stay-apart"], 100)
         .about("recoveries are told apart only by their epochs, so an abandoned one takes over the running cluster"),
     planted("one-agent-history", "replacements", &["K1-linearizable", "K2-real-time-order", "R9-acknowledged-is-committed"], 20)

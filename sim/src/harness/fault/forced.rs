@@ -50,7 +50,6 @@ fn end_raft_audit() {
         processes: std::mem::take(&mut w.raft_audit.processes),
         disks: w.raft_audit.disks.clone(),
         wipes: w.raft_audit.wipes.clone(),
-        broken: Vec::new(),
     });
     let violations = sim_invariants::raft::audit(audit, &evaluated_queries());
     world::with(|w| w.failures.extend(violations));

@@ -15,9 +15,10 @@ use crate::harness::Nodes;
 use crate::harness::nodes::Condition;
 use crate::harness::peers_file::RPC_PORT;
 use crate::harness::run::current_plan;
+use crate::harness::script::configure;
 use muster_agent::ShutdownMode;
 use sim_record::fault::{CloneEnd, Crowd, Traffic};
-use sim_record::{Crash, Entry, Fault, HostId, Impairment, InjectedFault, PlanSyntax};
+use sim_record::{Crash, Entry, Fault, FaultTarget, HostId, Impairment, InjectedFault, PlanSyntax};
 use sim_world::runtime::disk::{DiskConfig, Flaw};
 use sim_world::runtime::{JoinHandle, KernelWait, tcp};
 use sim_world::{self as world, NetworkConfig, Topic, now};
@@ -39,6 +40,7 @@ enum Undo {
     Drift(HostId),
     Space(HostId),
     Abort(Vec<JoinHandle<()>>),
+    Promote(HostId),
     Revert(HostId),
     ForceRevert(HostId),
     SpareState,
@@ -123,12 +125,12 @@ impl Faults {
                 return undo;
             }
             Fault::Rename(_) => {
-                crate::harness::script::configure(
-                    host,
-                    "node_name",
-                    format!("{host}-renamed-{number}").into(),
-                );
+                configure(host, "node_name", format!("{host}-renamed-{number}").into());
                 return self.crash(hosts, Crash::Process);
+            }
+            Fault::Demote(_) => {
+                self.set_read_replica(host, true);
+                return Undo::Promote(host);
             }
             Fault::Stop(_) | Fault::Leave(_) => {
                 self.nodes.stop(
@@ -244,6 +246,8 @@ impl Faults {
             Undo::Space(host) if is_under(host, &["fill-disk"]) => {}
             Undo::Space(host) => set_capacity(host, |_| DiskConfig::default().capacity),
             Undo::Abort(tasks) => tasks.iter().for_each(JoinHandle::abort),
+            Undo::Promote(host) if is_under(host, &["demote"]) => {}
+            Undo::Promote(host) => self.set_read_replica(host, false),
             Undo::Revert(host) => {
                 damage::revert_disk(host);
                 if !is_under(host, DEATHS) {
@@ -312,6 +316,14 @@ impl Faults {
             }
         }
         cut_all(ways)
+    }
+
+    /// The restart is a fault of its own, so that the invariants know of it.
+    fn set_read_replica(&self, host: HostId, is_replica: bool) {
+        configure(host, "read_replica", is_replica.into());
+
+        let restart = Fault::Crash(FaultTarget::At(host), Crash::Process);
+        self.heal(self.inject(&restart, None));
     }
 
     fn crash(&self, all: &[HostId], crash: Crash) -> Undo {

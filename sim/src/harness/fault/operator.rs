@@ -21,6 +21,11 @@ pub(super) fn act(fault: &Fault, host: HostId) {
             "/v1/operator/raft/transfer-leader".to_owned(),
         ),
         Fault::ForceLeave(_, via) => (via, Method::PUT, format!("/v1/agent/force-leave/{host}")),
+        Fault::Prune(_, via) => (
+            via,
+            Method::PUT,
+            format!("/v1/agent/force-leave/{host}?prune"),
+        ),
         Fault::RemovePeer(_, via) => (
             via,
             Method::DELETE,

@@ -43,6 +43,8 @@ struct Inventory {
     agent_tokens: BTreeMap<HostId, String>,
     /// The unused join tokens that the first server has printed.
     invitations: Vec<NewJoinToken>,
+    /// The printed join token of a client agent, which the next one gets too by mistake.
+    pasted_token: Option<Value>,
     /// The reusable join token of new client agents, until it has turned one away.
     shared_token: Option<Value>,
     /// The host and the disk of the server that has printed them.
@@ -59,6 +61,29 @@ struct Inventory {
     revoking: Vec<HostId>,
     /// The hosts whose revocation has begun, until they have a join token for their return.
     revoked: BTreeSet<HostId>,
+}
+
+impl Inventory {
+    /// Hands out a join token that the first server has printed.
+    fn invite(&mut self, host: HostId, role: NodeRole) -> Option<Value> {
+        let is_client = role == NodeRole::Client;
+        let token = match self.invitations.iter().position(|it| it.role == role) {
+            Some(place) => {
+                let token = json!(self.invitations.remove(place).token.reveal());
+                if is_client && Prng::new(current_plan().seed, "pasted-token", 0).chance(500_000) {
+                    self.pasted_token = Some(token.clone());
+                }
+                token
+            }
+            None => {
+                let is_new = !self.provisioned.iter().any(|(known, ..)| *known == host);
+                self.pasted_token.take_if(|_| is_client && is_new)?
+            }
+        };
+
+        self.invited.insert(host);
+        Some(token)
+    }
 }
 
 fn installation(host: HostId) -> Installation {
@@ -343,16 +368,9 @@ impl Operator {
             NodeRole::Client
         };
 
-        let printed = INVENTORY.with_borrow_mut(|inventory| {
-            let place = inventory
-                .invitations
-                .iter()
-                .position(|it| it.role == role)?;
-            inventory.invited.insert(host);
-            Some(inventory.invitations.remove(place))
-        });
+        let printed = INVENTORY.with_borrow_mut(|inventory| inventory.invite(host, role));
         let token = match printed {
-            Some(invitation) => json!(invitation.token.reveal()),
+            Some(token) => token,
             None => {
                 let body = json!({"Role": role});
                 self.insist("PUT operator/join-token", &body).await?["Token"].take()

@@ -1,6 +1,7 @@
 //! Generates the workload of `catalog`: registrations, failures of endpoints and services, and watchers.
 
 use super::plan::SERVICES;
+use serde_json::json;
 use sim_plan::catalog::{EndpointBehavior, InstanceFilter, Probe, Staleness, Subject};
 use sim_plan::{
     FaultKind, FaultProfile, Feature, Job, Op, Pacing, Plan, ScenarioOverrides, ScheduledFault,
@@ -94,6 +95,10 @@ pub(in crate::scenarios) fn generate(plan: &mut Plan) {
             ),
             Vec::new(),
         );
+    }
+    if Prng::new(plan.seed, "max-stale", 0).chance(300_000) {
+        let dns = json!({"max_stale": "1s"});
+        plan.settings.insert("dns_config".to_owned(), dns);
     }
     for _ in 0..rng.within(2..5) {
         plan.add_program(Job::Resolver(*rng.pick(&agents)), Vec::new());

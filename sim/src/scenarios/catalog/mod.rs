@@ -2,7 +2,6 @@
 //!
 //! After the faults the catalog must converge to the union of the agents' registrations.
 
-mod comeback;
 mod deploy;
 mod generate;
 mod inside;
@@ -14,7 +13,6 @@ mod sidecar;
 mod union;
 mod watch;
 
-pub use comeback::comeback;
 pub use generate::PROFILE;
 pub use plan::CatalogPlan;
 pub use union::differences;

@@ -31,6 +31,7 @@ impl CatalogRecorder {
     pub fn new(plan: &CatalogPlan) -> CatalogRecorder {
         let seen = CatalogObservations {
             servers: plan.base.servers.iter().copied().collect(),
+            max_stale: plan.base.dns_max_stale().map(|it| it.as_nanos() as u64),
             instances: plan.instances.clone(),
             ..CatalogObservations::default()
         };

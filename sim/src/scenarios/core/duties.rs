@@ -8,7 +8,7 @@ use bytes::Bytes;
 use muster_model::{FormatLevel, Key, NodeId, NodeName};
 use muster_raft::peers_file::epoch_of;
 use muster_raft::{Consistency, Raft, Server};
-use muster_runtime::{sleep, timeout};
+use muster_runtime::{Runtime, sleep, timeout};
 use muster_state::{Command, Condition, KvCommand};
 use sim_plan::Feature;
 use sim_record::{Fault, HostId};
@@ -73,7 +73,12 @@ async fn keep_writing(host: HostId, raft: &Raft<Sim>) {
 
         let name = format!("{host}-{}", now());
         if prepared_term == leadership.term {
-            put(raft, &name, vec![b'.'; VALUE_BYTES].into()).await;
+            // Without waiting, so that appends are in flight together, and a deposed leader has a long tail.
+            let raft = raft.clone();
+            drop(Sim::spawn(async move {
+                put(&raft, &name, vec![b'.'; VALUE_BYTES].into()).await;
+            }));
+
             if is_idle {
                 sleep::<Sim>(IDLE_WRITE_INTERVAL).await;
             }

@@ -9,6 +9,7 @@ mod ending;
 mod ledger;
 mod liveness;
 mod plan;
+mod reads;
 mod server;
 
 pub use plan::PROFILE;
@@ -28,6 +29,7 @@ pub async fn core(plan: Arc<Plan>) -> Findings {
     tokio::select! {
         biased;
         () = cluster.inject_faults(&plan) => {}
+        () = reads::watch_leases(&cluster) => {}
         () = liveness::watch_elections(&cluster) => {}
         () = liveness::watch_needless_files(&cluster) => {}
     }

@@ -1,7 +1,7 @@
 //! Generates the plans of the core tier: two lanes of random faults, and episodes of faults that belong together.
 
+use sim_plan::rare::LATE_APPLY;
 use sim_plan::{FaultKind, FaultProfile, Feature, Plan, ScenarioOverrides, ScheduledFault};
-use sim_record::fault::Strike;
 use sim_record::{Crash, Fault, FaultTarget, HostId, Prng};
 use std::time::Duration;
 
@@ -10,6 +10,7 @@ const PASSING: &[FaultKind] = &[
     FaultKind::Partition,
     FaultKind::OneWay,
     FaultKind::Bridge,
+    FaultKind::LostFollowers,
     FaultKind::Minority,
     FaultKind::Loss,
     FaultKind::Reset,
@@ -68,6 +69,12 @@ fn generate(plan: &mut Plan, overrides: &ScenarioOverrides) {
     if Prng::new(plan.seed, "idle-log", 0).chance(250_000) {
         plan.features.push(Feature::IdleLog);
     }
+    if Prng::new(plan.seed, LATE_APPLY, 0).chance(250_000) {
+        plan.rare.push(LATE_APPLY);
+    }
+    if Prng::new(plan.seed, "mixed-timers", 0).chance(400_000) {
+        plan.generate_agent_settings();
+    }
     if !overrides.kinds.is_empty() {
         return plan.generate_faults(&PROFILE, overrides);
     }
@@ -81,6 +88,8 @@ fn generate(plan: &mut Plan, overrides: &ScenarioOverrides) {
         10 | 11 => {
             // A cluster passes through even numbers of voters when it grows or shrinks.
             plan.servers = (1..=*rng.pick(&[2, 2, 3, 4])).map(HostId).collect();
+            plan.agent_settings
+                .retain(|host, _| plan.servers.contains(host));
             (&[][..], &[interrupted_change])
         }
         12 | 13 => {
@@ -167,30 +176,12 @@ fn turmoil(plan: &mut Plan, at: Duration, rng: &mut Prng) -> Duration {
     )
 }
 
-/// An operator removes a server, and a fault strikes at one of the steps of that change, or of the server's return.
 fn interrupted_change(plan: &mut Plan, at: Duration, rng: &mut Prng) -> Duration {
-    let host = *rng.pick(&plan.servers);
-    let asked = at + Duration::from_millis(1);
-    add(
-        plan,
-        asked,
-        Duration::from_millis(1),
-        Fault::RemovePeer(host, host),
-    );
-
-    let point = *rng.pick(&[
-        "membership-change",
-        "joint-configuration",
-        "joint-configuration",
-    ]);
-    let lasts = rng.millis(500..6_000);
-    let trap = Fault::Trap(
-        plan.servers.clone(),
-        point.into(),
-        *rng.pick(&Strike::ALL),
-        lasts,
-    );
-    add(plan, at, lasts + Duration::from_millis(500), trap)
+    let faults = FaultKind::InterruptedChange.generate(plan, at, rng);
+    let ends = faults
+        .into_iter()
+        .map(|it| add(plan, it.at, it.lasts, it.fault));
+    ends.fold(at, Duration::max)
 }
 
 /// The leader dies while a reverted follower catches up over a narrow link.

@@ -254,7 +254,9 @@ impl Starting {
 
 fn configure(host: HostId) -> Result<Config, String> {
     let mut text = json!({"node_name": host.to_string(), "data_dir": "/data", "server": true});
-    for (key, value) in &current_plan().settings {
+    let plan = current_plan();
+    let own = plan.agent_settings.get(&host).into_iter().flatten();
+    for (key, value) in plan.settings.iter().chain(own) {
         text[key] = value.clone();
     }
     sim_plan::agent_config::load(host, &text).map_err(|error| error.to_string())

@@ -5,7 +5,7 @@ mod full_disk;
 mod log_recovery;
 mod replaced_log;
 
-pub use cut_log::{cut_log, rotten_log};
+pub use cut_log::cut_log;
 pub use full_disk::full_disk;
 pub use log_recovery::log_recovery;
 pub use replaced_log::replaced_log;

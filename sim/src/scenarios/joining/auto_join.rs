@@ -68,7 +68,7 @@ pub async fn auto_join() -> Findings {
             .for_each(|host| cluster.nodes.crash(host, Crash::Process));
         let mut waiting = HOSTS.to_vec();
         while !waiting.is_empty() {
-            KernelWait::after(crate::scenarios::secure::pause(&mut rng)).await;
+            KernelWait::after(crate::harness::script::pause(&mut rng)).await;
             cluster
                 .nodes
                 .restart(waiting.swap_remove(rng.below(waiting.len() as u64) as usize));

@@ -1,12 +1,10 @@
-//! Scenarios about joining: bootstrap, replaced nodes and moved disks.
+//! Scenarios about joining: cloud APIs, replaced nodes and moved disks.
 
 mod auto_join;
-mod founding;
 mod moves;
 mod replaced;
 
 pub use auto_join::auto_join;
-pub use founding::founding;
 pub use moves::moves;
 pub use replaced::replaced;
 
@@ -25,6 +23,10 @@ pub fn is_one_cluster(cluster: &Cluster<RealAgent>, servers: &[HostId]) -> bool 
             .values()
             .filter_map(voter)
             .collect();
+        if raft.configuration().voter_sets.is_joint() {
+            return None;
+        }
+
         let leadership = raft.leadership();
         Some((leadership.leader?.id, leadership.term, voters))
     };

@@ -3,13 +3,11 @@
 mod events;
 mod logins;
 mod recursors;
-mod stale_dns;
 mod thresholds;
 
 pub use events::events;
 pub use logins::logins;
 pub use recursors::recursors;
-pub use stale_dns::stale_dns;
 pub use thresholds::thresholds;
 
 use sim_record::Prng;
