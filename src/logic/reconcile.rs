@@ -13,7 +13,7 @@ pub use pool_view::{DeathDoubt, PoolView, SETTLING, WITNESSED};
 pub use row::{SERF_PROTOCOL, SERVERS, WAN_ADDR_TAG};
 
 use muster_gossip::{EventKind, Member, MemberEvent, MemberList, MemberStatus};
-use muster_model::{Datacenter, Instant, NodeId, NodeName};
+use muster_model::{Datacenter, Instant, NodeId, NodeName, VoterSets};
 use muster_state::checks::{CheckSpec, SERF_HEALTH};
 use muster_state::nodes::{Node, NodeSpec, fold};
 use muster_state::{CatalogCommand, Command, NodeUpdate, State};
@@ -56,10 +56,12 @@ pub struct Reconciler {
     pool: usize,
     /// Whether a failure is being withheld because it is not trusted yet.
     withheld: bool,
-    /// Those of the withheld failures whose agents would send heartbeats if they were alive.
+    /// Those of the withheld failures that the other servers can decide.
     unconfirmed: BTreeSet<NodeId>,
     /// The failures that the other servers have confirmed for the next pass.
     confirmed: BTreeSet<NodeId>,
+    /// Whether there are other servers to ask.
+    has_witnesses: bool,
     /// The nodes whose agents send heartbeats.
     reachable: BTreeSet<NodeId>,
     /// Nodes that should be members and are not, and since when. At most one for each node of the catalog.
@@ -81,6 +83,7 @@ impl Reconciler {
             withheld: false,
             unconfirmed: BTreeSet::new(),
             confirmed: BTreeSet::new(),
+            has_witnesses: false,
             reachable: BTreeSet::new(),
             absent: BTreeMap::new(),
             is_address_lost: false,
@@ -119,6 +122,37 @@ impl Reconciler {
         self.confirmed = nodes;
     }
 
+    /// Sets whether there are other servers to ask. A failure that only this one has seen then waits for them.
+    #[doc(hidden)]
+    pub fn set_has_witnesses(&mut self, has_witnesses: bool) {
+        self.has_witnesses = has_witnesses;
+    }
+
+    /// Weighs the other servers' answers about `suspects` and this server. Each has those that have failed in that
+    /// server's pool. Returns whether the next pass will trust a failure.
+    #[doc(hidden)]
+    pub fn weigh_answers(
+        &mut self,
+        now: Instant,
+        mut suspects: BTreeSet<NodeId>,
+        answers: &BTreeMap<NodeId, BTreeSet<NodeId>>,
+        voters: &VoterSets,
+    ) -> bool {
+        let has_failed_for_all = |node: &NodeId| answers.values().all(|it| it.contains(node));
+
+        // Behind a blocked gossip port every probe fails, and those of the voters may come last.
+        if !answers.is_empty() && has_failed_for_all(&self.own.id) {
+            self.majority = self.majority.restarted(now);
+        }
+
+        let is_settled = self.settles().is_some_and(|at| at <= now);
+        let is_quorum = voters.has_majority(|id| id == self.own.id || answers.contains_key(&id));
+        suspects.retain(|node| is_settled || is_quorum && has_failed_for_all(node));
+
+        self.set_confirmed(suspects);
+        !self.confirmed.is_empty()
+    }
+
     /// Whether a decision depends on heartbeats that may stop, or on a confirmation.
     #[doc(hidden)]
     pub fn awaits_evidence(&self) -> bool {
@@ -139,10 +173,13 @@ impl Reconciler {
         self.majority.lasts(settling(self.pool))
     }
 
+    fn is_witnessed(&self, by: &[NodeName]) -> bool {
+        by.iter().any(|name| *name != self.own.name)
+    }
+
     /// Whether to trust a failure reported by these accusers.
     fn believes(&self, now: Instant, by: &[NodeName]) -> bool {
-        let witnessed = by.iter().any(|name| *name != self.own.name);
-        let needed = if witnessed {
+        let needed = if self.is_witnessed(by) {
             WITNESSED
         } else {
             settling(self.pool)
@@ -343,15 +380,21 @@ impl Reconciler {
         {
             return None;
         }
+
         let is_confirmed = node.spec.id.is_some_and(|id| self.confirmed.contains(&id));
-        if !is_confirmed && !self.believes(now, by) {
+        let is_believed = self.believes(now, by);
+        let can_ask =
+            self.has_witnesses && node.spec.id.is_some() && self.death_doubt == DeathDoubt::Kept;
+        let is_trusted = is_confirmed || is_believed && (self.is_witnessed(by) || !can_ask);
+        if !is_trusted {
             self.withheld = true;
-            // An older release sends no heartbeats, so its silence proves nothing.
-            if member.profile.versions.reads_labels() {
+            // An older release sends no heartbeats, so its silence proves nothing before the pool has settled.
+            if is_believed || member.profile.versions.reads_labels() {
                 self.unconfirmed.extend(node.spec.id);
             }
             return None;
         }
+
         let (node, update) = (node.spec.clone(), NodeUpdate::Skip);
         Some(Command::Catalog(CatalogCommand::Register {
             node,

@@ -87,6 +87,14 @@ impl MajoritySince {
         }
     }
 
+    /// The state after evidence that the view was wrong until `now`.
+    pub(super) fn restarted(self, now: Instant) -> MajoritySince {
+        match self {
+            MajoritySince::None => self,
+            MajoritySince::Since(_) => MajoritySince::Since(now),
+        }
+    }
+
     /// When the pool will have been connected for `long`, barring changes.
     pub(super) fn lasts(self, long: Duration) -> Option<Instant> {
         match self {

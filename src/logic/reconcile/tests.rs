@@ -18,6 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const OURS: NodeId = NodeId::from_u128(1);
+const WEB: NodeId = NodeId::from_u128(2);
 
 fn member(name: &str, id: u128, status: MemberStatus) -> Member {
     let pairs = [
@@ -124,6 +125,19 @@ impl Leader {
             .into_iter()
             .map(|command| self.apply(command))
             .count()
+    }
+
+    /// Asks about the withheld failures, and gets these answers from the other two voters.
+    fn ask(&mut self, answers: &[&[NodeId]]) -> bool {
+        let others = [101, 102].map(NodeId::from_u128);
+        let voters = VoterSets::uniform([OURS, others[0], others[1]].into());
+        let answers = answers.iter().map(|it| it.iter().copied().collect());
+        let answers = others.into_iter().zip(answers).collect();
+
+        let suspects = self.reconciler.to_confirm(self.now);
+        assert_eq!(suspects, [WEB].into());
+        self.reconciler
+            .weigh_answers(self.now, suspects, &answers, &voters)
     }
 
     fn health(&self, name: &str) -> Option<(CatalogStatus, String)> {
@@ -822,10 +836,46 @@ fn a_new_leader_trusts_a_failure_that_the_other_servers_confirm() {
     assert!(leader.reconciler.to_confirm(leader.now).is_empty());
 
     leader.now += super::CONFIRM_AFTER;
-    let suspects = leader.reconciler.to_confirm(leader.now);
-    assert_eq!(suspects, [NodeId::from_u128(2)].into());
     assert_eq!(leader.pass(&pool, PoolView::Connected), 0);
 
-    leader.reconciler.set_confirmed(suspects);
+    assert!(!leader.ask(&[]), "a quorum must answer");
+    assert!(!leader.ask(&[&[WEB], &[]]), "all of them must agree");
+    assert!(leader.ask(&[&[WEB]]));
+    assert_eq!(leader.pass(&pool, PoolView::Connected), 1);
+}
+
+/// A settled leader of three servers, whose own probes alone have failed [`WEB`]; and its pool.
+fn lone_accuser() -> (Leader, [Member; 1]) {
+    let mut leader = Leader::new();
+    leader.reconciler.set_has_witnesses(true);
+    leader.hear(EventKind::Joined, member("web", 2, MemberStatus::Alive));
+
+    let failed = member("web", 2, MemberStatus::Failed);
+    assert_eq!(leader.hear(EventKind::Failed, failed.clone()), 0);
+    (leader, [failed])
+}
+
+#[test]
+fn a_settled_leader_trusts_its_own_probes_unless_it_has_failed_for_all_who_answer() {
+    let cases: [&[&[NodeId]]; 3] = [&[], &[&[], &[]], &[&[OURS], &[]]];
+    for answers in cases {
+        let (mut leader, pool) = lone_accuser();
+
+        assert!(leader.ask(answers), "{answers:?}");
+        assert_eq!(leader.pass(&pool, PoolView::Connected), 1);
+    }
+}
+
+#[test]
+fn a_leader_whose_gossip_is_blocked_fails_only_nodes_that_have_failed_for_the_others() {
+    let (mut leader, pool) = lone_accuser();
+    for _ in 0..5 {
+        assert!(!leader.ask(&[&[OURS], &[OURS]]));
+        leader.now += super::CONFIRM_AFTER;
+        assert_eq!(leader.pass(&pool, PoolView::Connected), 0);
+    }
+
+    assert!(!leader.ask(&[&[], &[]]), "its view has yet to recover");
+    assert!(leader.ask(&[&[OURS, WEB], &[OURS, WEB]]));
     assert_eq!(leader.pass(&pool, PoolView::Connected), 1);
 }

@@ -214,6 +214,9 @@ impl<R: Runtime> TermDuties<'_, R> {
             if self.reconciler.awaits_evidence() {
                 due = due.min(R::now() + WEIGH_INTERVAL);
             }
+            if !self.reconciler.to_confirm(R::now()).is_empty() {
+                due = due.min(self.next_inquiry);
+            }
             tokio::select! {
                 biased;
                 () = term.news() => if term.is_over() { return },
@@ -251,16 +254,23 @@ impl<R: Runtime> TermDuties<'_, R> {
 
     /// Asks the other servers about the failures that are withheld. Returns whether they have confirmed any.
     async fn confirm_failures(&mut self) -> bool {
+        let has_witnesses = self.leader.raft.configuration().servers.len() > 1;
+        self.reconciler.set_has_witnesses(has_witnesses);
+
         let suspects = self.reconciler.to_confirm(R::now());
         if suspects.is_empty() || R::now() < self.next_inquiry {
             return false;
         }
 
-        let confirmed = self.leader.confirmed_failures(suspects).await;
-        self.next_inquiry = R::now() + AGAIN;
+        let answers = self.leader.ask_witnesses(&suspects).await;
+        let voters = &self.leader.raft.configuration().voter_sets;
+        let has_confirmed = self
+            .reconciler
+            .weigh_answers(R::now(), suspects, &answers, voters);
 
-        let has_confirmed = !confirmed.is_empty();
-        self.reconciler.set_confirmed(confirmed);
+        if !has_confirmed {
+            self.next_inquiry = R::now() + AGAIN;
+        }
         has_confirmed
     }
 

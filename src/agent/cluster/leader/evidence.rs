@@ -1,7 +1,8 @@
 //! What the leader knows about failed members besides its own gossip.
 //!
 //! A node whose heartbeats arrive is alive, whatever gossip says. And a failure that every server has seen needs no
-//! time to settle, although a new leader has missed the event that named its witnesses.
+//! time to settle, although a new leader has missed the event that named its witnesses. And a leader that has failed
+//! for the other servers cannot trust its own probes.
 
 use super::LeaderDuties;
 use crate::wire::liveness;
@@ -116,15 +117,22 @@ impl<R: Runtime> LeaderDuties<R> {
         incidents.open(IncidentKind::GossipBlocked, detail);
     }
 
-    /// Those of `suspects` that have failed for every server that answers, if these are a quorum.
-    pub(super) async fn confirmed_failures(&self, suspects: BTreeSet<NodeId>) -> BTreeSet<NodeId> {
-        let configuration = self.raft.configuration();
-        let request = liveness::encode(&suspects);
+    /// For each other server that answers: which of `suspects` and this server have failed in its pool.
+    pub(super) async fn ask_witnesses(
+        &self,
+        suspects: &BTreeSet<NodeId>,
+    ) -> BTreeMap<NodeId, BTreeSet<NodeId>> {
+        let mut asked = suspects.clone();
+        asked.insert(self.node_id);
+        let request = liveness::encode(&asked);
 
+        // A call to a failed server would only wait for its timeout.
+        let configuration = self.raft.configuration();
+        let members = self.lan.member_list();
         let others = configuration
             .servers
             .iter()
-            .filter(|(id, _)| **id != self.node_id);
+            .filter(|(id, _)| **id != self.node_id && members.failed(**id).is_none());
         let calls = others.map(|(id, configured)| {
             let addr = configured.server.addr;
             let call = self.rpc_pool.call(
@@ -138,15 +146,6 @@ impl<R: Runtime> LeaderDuties<R> {
                 Some((*id, failed))
             }
         });
-        let answers: BTreeMap<_, _> = join_all(calls).await.into_iter().flatten().collect();
-
-        let has_answered = |id| id == self.node_id || answers.contains_key(&id);
-        if !configuration.voter_sets.has_majority(has_answered) {
-            return BTreeSet::new();
-        }
-        suspects
-            .into_iter()
-            .filter(|node| answers.values().all(|failed| failed.contains(node)))
-            .collect()
+        join_all(calls).await.into_iter().flatten().collect()
     }
 }
