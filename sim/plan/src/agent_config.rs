@@ -7,8 +7,8 @@ use serde_json::{Map, Value, json};
 use sim_record::HostId;
 
 /// Whether an agent would accept these settings of a plan.
-pub fn check_settings(settings: &Map<String, Value>) -> Result<(), String> {
-    let mut text = json!({"data_dir": "/data"});
+pub fn check_settings(settings: &Map<String, Value>, is_server: bool) -> Result<(), String> {
+    let mut text = json!({"data_dir": "/data", "server": is_server});
     settings
         .iter()
         .for_each(|(key, value)| text[key] = value.clone());

@@ -267,13 +267,15 @@ impl Plan {
                     .map(|name| rare::find(name))
                     .collect::<Result<_, _>>()?
             }
-            "set" => return set(&mut self.settings, rest),
+            "set" => return set(&mut self.settings, rest, false),
             "set-on" if profile.is_some() => {
                 let host = rules::agent(self, line.read()?)?;
+                let is_server = self.servers.contains(&host);
                 return set(
                     self.agent_settings.entry(host).or_default(),
                     rest.split_once(char::is_whitespace)
                         .map_or("", |(_, rest)| rest.trim()),
+                    is_server,
                 );
             }
             "servers" | "clients" | "users" | "older" | "link" | "set-on" | "drift" | "storm"
@@ -371,6 +373,7 @@ impl Plan {
 fn set(
     settings: &mut serde_json::Map<String, serde_json::Value>,
     statement: &str,
+    is_server: bool,
 ) -> Result<(), String> {
     let key = Line::new(without_comment(statement)).word("a key of the configuration")?;
     let text = statement[key.len()..].trim();
@@ -379,7 +382,7 @@ fn set(
         key.to_owned(),
         value.map_err(|_| format!("{text:?} must be a JSON value such as 32 or \"5s\""))?,
     );
-    agent_config::check_settings(settings)
+    agent_config::check_settings(settings, is_server)
 }
 
 fn without_comment(text: &str) -> &str {

@@ -9,6 +9,7 @@ use muster_runtime::Runtime;
 use muster_state::acl::{AclCommand, TokenIds};
 use muster_state::{Command, Reply};
 use serde_json::Value;
+use sim_invariants::api::PROBE_SECRET;
 use sim_plan::Feature;
 use sim_record::judgements::judged;
 use sim_record::{Fault, HostId};
@@ -45,8 +46,8 @@ pub(super) fn check(host: HostId, agent: &Agent<Sim>) {
             starts.invitations.entry(token).or_default();
         }
 
-        // Later it starts with the certificate on its disk.
-        if starts.hosts.insert(host) {
+        // Later it starts with the certificate on its disk, as does an outsider with a copy of that disk.
+        if current_plan().agents().contains(&host) && starts.hosts.insert(host) {
             starts.check_join_token(host);
         }
         starts.check_root(host, agent);
@@ -100,7 +101,7 @@ impl SecureStarts {
 async fn call_without_token(host: HostId, agent: Agent<Sim>) {
     let ids = TokenIds {
         accessor: AclId::from_random([7; 16]),
-        secret: Secret::new("the-first-caller"),
+        secret: Secret::new(PROBE_SECRET),
     };
     let bootstrap = Command::Acl(AclCommand::Bootstrap { ids, reset: None });
     let query = Query::KvGet {

@@ -138,7 +138,8 @@ impl Simulation {
                 ));
             }
         }
-        agent_config::check_settings(&self.config).map_err(|rule| format!("`config`: {rule}"))
+        agent_config::check_settings(&self.config, false)
+            .map_err(|rule| format!("`config`: {rule}"))
     }
 
     /// The hosts of the programs, in their order.

@@ -32,7 +32,7 @@ pub use heartbeats::{BEAT, BEAT_TTL};
 pub use history::{ModelHistory, datacenter_of};
 pub use local::{GUEST, REASON};
 pub(super) use states::missed_changes;
-pub use writes::AGENT_TOKEN_DESCRIPTION;
+pub use writes::{AGENT_TOKEN_DESCRIPTION, PROBE_SECRET};
 
 use super::Availability;
 use super::state_model::Permissions;

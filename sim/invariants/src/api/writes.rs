@@ -21,6 +21,8 @@ pub(super) const AUTHORIZED: &str = "Q6-write-authorized";
 
 /// Marks the tokens that the operator creates for agents.
 pub const AGENT_TOKEN_DESCRIPTION: &str = "provisioned agent token";
+/// Marks the attempts to bootstrap ACLs by which I1 is checked.
+pub const PROBE_SECRET: &str = "the-first-caller";
 
 /// An entry of the log, and whether a request accounts for it.
 struct LoggedWrite<'a> {
@@ -35,7 +37,7 @@ pub(super) fn violations(run: &ApiRun) -> Vec<Violation> {
         let logged = |moment| {
             Some(LoggedWrite {
                 moment,
-                command: comparable(moment_command(moment)?),
+                command: comparable(moment_command(moment).filter(|it| !is_probe(it))?),
                 is_claimed: false,
             })
         };
@@ -105,6 +107,10 @@ fn moment_command(moment: &Moment) -> Option<&Command> {
             (Command::Acl(_), Reply::Took(false))
         )
     })
+}
+
+fn is_probe(command: &Command) -> bool {
+    matches!(command, Command::Acl(AclCommand::Bootstrap { ids, .. }) if ids.secret.reveal() == PROBE_SECRET)
 }
 
 /// Whether the operator or a crowd has sent it. Their requests are not recorded.

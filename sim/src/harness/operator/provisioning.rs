@@ -213,6 +213,7 @@ pub(super) fn begin_revocation(host: HostId) {
     INVENTORY.with_borrow_mut(|inventory| {
         inventory.revoking.push(host);
         inventory.revoked.insert(host);
+        inventory.turned_away.remove(&host);
         inventory.started.remove(&installation);
     });
     set_revoked(host, true);
@@ -328,8 +329,11 @@ impl Operator {
             INVENTORY.with_borrow_mut(|inventory| inventory.name_conflicts.remove(&host));
         } else if is_turned_away {
             self.give_join_token(host).await?;
-            INVENTORY.with_borrow_mut(|inventory| inventory.turned_away.remove(&host));
-            note_readmission(host);
+
+            // Meanwhile it may have enrolled with an earlier token, and been revoked again.
+            if INVENTORY.with_borrow_mut(|inventory| inventory.turned_away.remove(&host)) {
+                note_readmission(host);
+            }
         } else if has_enrolled_again(host) {
             note_readmission(host);
         } else if lacks_credentials(host) {
