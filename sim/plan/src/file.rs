@@ -270,13 +270,15 @@ impl Plan {
             "set" => return set(&mut self.settings, rest, false),
             "set-on" if profile.is_some() => {
                 let host = rules::agent(self, line.read()?)?;
-                let is_server = self.servers.contains(&host);
-                return set(
-                    self.agent_settings.entry(host).or_default(),
-                    rest.split_once(char::is_whitespace)
-                        .map_or("", |(_, rest)| rest.trim()),
-                    is_server,
-                );
+                let setting = rest
+                    .split_once(char::is_whitespace)
+                    .map_or("", |(_, rest)| rest.trim());
+
+                // A plan lists a read replica among its client agents.
+                let is_server =
+                    self.all_servers().contains(&host) || setting.starts_with("read_replica ");
+                let settings = self.agent_settings.entry(host).or_default();
+                return set(settings, setting, is_server);
             }
             "servers" | "clients" | "users" | "older" | "link" | "set-on" | "drift" | "storm"
             | "afterwards" | "fault" | "program" | "at" => {

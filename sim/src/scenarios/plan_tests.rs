@@ -66,6 +66,14 @@ fn drawn_plans_read_back_as_they_are_and_use_every_word() {
 }
 
 #[test]
+fn a_plan_with_a_read_replica_reads_back() {
+    let mut plans = (0..200).map(|seed| chaos(seed, ScenarioOverrides::NONE));
+    let plan = plans.find(|it| !it.read_replicas().is_empty()).unwrap();
+
+    assert_eq!(Plan::parse(&plan.to_string(), lookup), Ok(plan));
+}
+
+#[test]
 fn the_manual_has_every_word() {
     let page = include_str!("../../../docs/internals/plans.md");
     let is_missing =
