@@ -2,6 +2,7 @@
 
 use crate::harness::fault::forced;
 use muster_model::{IncidentKind, Key};
+use muster_raft::peers_file::epoch_of;
 use muster_state::State;
 use sim_record::HostId;
 use sim_record::judgements::judges;
@@ -88,6 +89,19 @@ impl Ledger {
                 format!("{host} reports {}, and no disk went back", kind.code()),
             );
         }
+    }
+
+    /// Notes that the log of `host` ends in `last_term` at a start.
+    ///
+    /// A follower may apply an entry before it has synced it. If a power loss takes all entries of an epoch, it has
+    /// nothing left of that history, and may follow another.
+    pub(super) fn note_start(&mut self, host: HostId, last_term: u64) {
+        let is_lost = |key: &Key| {
+            let epoch = String::from_utf8_lossy(&key[MARKS.len()..]).parse::<u64>();
+            last_term > 0 && epoch.is_ok_and(|it| it > epoch_of(last_term))
+        };
+        self.marks
+            .retain(|(owner, _, key), _| *owner != host || !is_lost(key));
     }
 
     /// Checks that the server on `host` has not taken over the state of a rival.

@@ -307,6 +307,10 @@ impl Agent for CoreServer {
         let raft = Box::pin(starting.open(&handler)).await?;
         handler.enter(ServerPhase::Running(raft.clone()));
 
+        let stats = raft.stats();
+        let last_term = stats.last_log_term.max(stats.snapshot_term);
+        ledger::with(|ledger| ledger.note_start(host, last_term));
+
         drop(Sim::spawn(observer.follow(raft.clone())));
         let working = duties::work(host, raft.clone());
         drop(Sim::spawn(async move {
