@@ -531,22 +531,31 @@ fn a_scenario_is_run_with_the_users_configuration_and_held_against_its_expectati
     );
 }
 
-/// The archive has generated and shrunk plans that together use every word of that release's format.
 #[test]
 fn the_plans_of_0_4_0_are_read_whole_and_run() {
-    let archive = concat!(
-        env!("CARGO_MANIFEST_DIR"),
-        "/../tests/released/017b93f.plans.tar.gz"
-    );
-    let directory = format!("{DIRECTORY}/released");
+    assert_read_whole("017b93f", 147);
+    sim("replay 017b93f/leader-restore-2.plan --plant none", 0);
+}
+
+#[test]
+fn the_plans_of_0_5_0_are_read_whole_and_run() {
+    assert_read_whole("2bb0d52", 177);
+    sim("replay 2bb0d52/unproven-reads-1.plan --plant none", 0);
+}
+
+/// Unpacks and reads a release's generated and shrunk plans, which together use every word of its format.
+fn assert_read_whole(release: &str, number: usize) {
+    let root = env!("CARGO_MANIFEST_DIR");
+    let archive = format!("{root}/../tests/released/{release}.plans.tar.gz");
+    let directory = format!("{DIRECTORY}/{release}");
     std::fs::create_dir_all(&directory).unwrap();
 
     let mut tar = Command::new("tar");
-    tar.args(["-xzf", archive, "--strip-components=1", "-C", &directory]);
+    tar.args(["-xzf", &archive, "--strip-components=1", "-C", &directory]);
     assert!(tar.status().unwrap().success());
 
     let plans = sim::tools::regressions::load(directory.as_ref()).unwrap();
-    assert_eq!(plans.len(), 147);
+    assert_eq!(plans.len(), number);
 
     let count = |text: &str, start| {
         text.lines()
@@ -569,6 +578,4 @@ fn the_plans_of_0_4_0_are_read_whole_and_run() {
             assert_eq!(count(&read, start), count(&stored, start), "{file:?}");
         }
     }
-
-    sim("replay released/leader-restore-2.plan --plant none", 0);
 }

@@ -14,7 +14,7 @@ use std::time::Duration;
 #[doc(hidden)]
 pub const TRAP_PAUSE: Duration = Duration::from_micros(1);
 
-/// The level before the newest, which a simulated older release reads.
+/// The level that a simulated older release reads: the last that comes into force without a finalized upgrade.
 const OLDER_LEVEL: FormatLevel = FormatLevel::new(4);
 
 /// The switches of a run, and their counters.

@@ -12,6 +12,7 @@ pub(super) const V0_1_0: &str = "fbae89b";
 const V0_2_0: &str = "5d270ed";
 pub(super) const V0_3_0: &str = "56b40a3";
 const V0_4_0: &str = "017b93f";
+const V0_5_0: &str = "2bb0d52";
 
 // The secrets in the stored data were made up for it, and protect nothing.
 const MANAGEMENT_TOKEN: &str = "sample-root-secret";
@@ -324,6 +325,16 @@ fn what_0_3_0_stored_opens_whole() {
 #[test]
 fn what_0_4_0_stored_opens_whole() {
     let stored = Stored::unpack(V0_4_0);
+
+    open_cluster_opens_whole(&stored);
+    closed_cluster_opens_whole(&stored);
+    secure_cluster_opens_whole(&stored);
+    backup_recovers_whole(&stored);
+}
+
+#[test]
+fn what_0_5_0_stored_opens_whole() {
+    let stored = Stored::unpack(V0_5_0);
 
     open_cluster_opens_whole(&stored);
     closed_cluster_opens_whole(&stored);

@@ -16,7 +16,7 @@ use serde::{Serialize, forward_to_deserialize_any};
 use std::collections::BTreeMap;
 
 /// What each release wrote of each type: a line is the type's name and a sample in hexadecimal digits.
-const RELEASED: [(&str, &str); 4] = [
+const RELEASED: [(&str, &str); 5] = [
     (
         "0.1.0",
         include_str!("../../../tests/released/fbae89b.samples"),
@@ -32,6 +32,10 @@ const RELEASED: [(&str, &str); 4] = [
     (
         "0.4.0",
         include_str!("../../../tests/released/017b93f.samples"),
+    ),
+    (
+        "0.5.0",
+        include_str!("../../../tests/released/2bb0d52.samples"),
     ),
 ];
 /// The depth from which optional parts stay empty, since some types are recursive.

@@ -152,12 +152,14 @@ fn a_client_agent_of_the_old_release_passes_the_refusal_on_and_syncs() {
     client.start();
     client.wait_until("it knows the leader", || client.leader().is_some());
 
-    for method in ["GET", "PUT"] {
+    for (method, status) in [("GET", 429), ("PUT", 503)] {
         let refused = client.answer_to(method, "/v1/kv/a", "");
+        let body = text(&refused.body);
 
-        // Release 0.1.0 has no status for it, and shows the message.
-        let is_passed_on = refused.status == 429 || text(&refused.body) == RPC_RATE_EXCEEDED;
-        assert!(is_passed_on, "{}: {}", refused.status, text(&refused.body));
+        // Releases 0.2.0 and 0.3.0 have one status for both limits. 0.1.0 has none, and shows the message.
+        let is_as_documented = refused.status == status && body.starts_with("rate limit exceeded");
+        let is_passed_on = is_as_documented || refused.status == 429 || body == RPC_RATE_EXCEEDED;
+        assert!(is_passed_on, "{method}: {}: {body}", refused.status);
     }
     sync_a_check(&client, &server);
 }
