@@ -6,7 +6,8 @@ use std::process::ExitCode;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-fn main() -> ExitCode {
+/// Runs the command line.
+pub fn main() -> ExitCode {
     if cfg!(all(target_env = "gnu", target_feature = "crt-static")) {
         muster::runtime::tokio::resolver::avoid_nss();
     }

@@ -2,7 +2,7 @@
 
 use super::args::{Args, FlagSpec, switch, value};
 use super::call::Invocation;
-use super::client::{QueryParams, path};
+use super::client::{QueryParams, ServerFlags, path};
 use super::report::{CommandResult, FORMAT, OutputFormat, Report};
 use super::table::{header, table};
 use muster_model::visible;

@@ -5,15 +5,17 @@ use super::files::read_file;
 use super::http::{HttpAddress, HttpRequest, HttpResponse, SinkError};
 use super::https::{self, Https};
 use super::program::ProgramName;
-use super::remote::RemoteAgent;
+use super::remote::HttpAgent;
 use super::upload::FileBody;
 use muster_model::Secret;
 use muster_model::decode_text;
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::DeserializeOwned;
 use std::io;
 use std::net::Ipv6Addr;
 use std::time::Duration;
+
+pub(super) use muster_client::message::{decoded, unanswered, unexpected};
+pub(super) use muster_client::target::{QueryParams, path};
 
 /// Flags of every command that talks to an agent.
 pub(super) const CLIENT_FLAGS: &[FlagSpec] = &[
@@ -117,51 +119,14 @@ pub(super) trait CommandEnvironment {
 
 const TOKEN_HEADER: &str = "X-Consul-Token";
 
-const IN_PATH: &AsciiSet = &NON_ALPHANUMERIC
-    .remove(b'-')
-    .remove(b'.')
-    .remove(b'_')
-    .remove(b'~')
-    .remove(b'/');
-const IN_QUERY: &AsciiSet = &IN_PATH.add(b'/');
-const IN_NO_SEGMENT: &AsciiSet = &IN_QUERY.add(b'.');
-
-/// Escapes `text` for a URL path. Slashes are kept, unless there are empty or dot segments, which the agent would clean
-/// and redirect.
-pub(super) fn path(text: &str) -> String {
-    let mut segments = text.split('/').rev();
-    // A trailing slash is significant, so an empty last segment is fine.
-    let detour = segments
-        .next()
-        .is_some_and(|last| matches!(last, "." | ".."))
-        || segments.any(|one| matches!(one, "" | "." | ".."));
-    utf8_percent_encode(text, if detour { IN_NO_SEGMENT } else { IN_PATH }).to_string()
+/// The query parameters that come from flags.
+pub(super) trait ServerFlags {
+    /// Adds `dc` and `stale` as the flags say.
+    fn with_server_flags(self, args: &Args) -> Self;
 }
 
-/// Query parameters, in the order given.
-#[derive(Debug, Clone, Default)]
-pub(super) struct QueryParams(pub(super) String);
-
-impl QueryParams {
-    pub(super) fn with(mut self, name: &str, value: impl ToString) -> QueryParams {
-        self.0.push(if self.0.is_empty() { '?' } else { '&' });
-        self.0.push_str(name);
-        self.0.push('=');
-        self.0
-            .extend(utf8_percent_encode(&value.to_string(), IN_QUERY));
-        self
-    }
-
-    /// Adds `name=value` if there is a value.
-    pub(super) fn with_some(self, name: &str, value: Option<impl ToString>) -> QueryParams {
-        match value {
-            Some(value) => self.with(name, value),
-            None => self,
-        }
-    }
-
-    /// Adds `dc` and `stale` as the flags say.
-    pub(super) fn with_server_flags(self, args: &Args) -> QueryParams {
+impl ServerFlags for QueryParams {
+    fn with_server_flags(self, args: &Args) -> QueryParams {
         self.with_some("dc", args.value("datacenter"))
             .with_some("stale", args.is_on("stale").then_some("true"))
     }
@@ -322,8 +287,8 @@ impl<'a> Client<'a> {
     }
 
     /// An async client for the same agent, for commands that wait on several things at once.
-    pub(super) fn remote(&self, args: &Args) -> RemoteAgent {
-        RemoteAgent::new(
+    pub(super) fn remote(&self, args: &Args) -> HttpAgent {
+        HttpAgent::new(
             self.endpoint.clone(),
             self.headers.clone(),
             args.value("datacenter").map(str::to_owned),
@@ -333,55 +298,6 @@ impl<'a> Client<'a> {
     fn unreachable(&self, error: &io::Error) -> String {
         unanswered(&self.endpoint, error)
     }
-}
-
-/// The error message for an unreachable agent, with a hint.
-pub(super) fn unanswered(agent: &dyn std::fmt::Display, error: &io::Error) -> String {
-    let agent = agent.to_string();
-    let advice = match (error.kind(), agent.starts_with("unix://")) {
-        (io::ErrorKind::ConnectionRefused, _) | (io::ErrorKind::NotFound, true) => {
-            "Is the agent running? If it serves HTTP elsewhere, give -http-addr or CONSUL_HTTP_ADDR"
-        }
-        (io::ErrorKind::TimedOut, false) => {
-            "Is the agent's host up, and no firewall in between? -http-addr or CONSUL_HTTP_ADDR names another"
-        }
-        (io::ErrorKind::PermissionDenied, true) => {
-            "This user must be allowed to write to the socket: see the agent's unix_sockets"
-        }
-        (io::ErrorKind::PermissionDenied, false) => {
-            "If the agent requires a client certificate, pass one with -client-cert and -client-key"
-        }
-        (
-            io::ErrorKind::ConnectionReset
-            | io::ErrorKind::BrokenPipe
-            | io::ErrorKind::UnexpectedEof,
-            _,
-        ) => {
-            "The connection was closed. An agent does that at its limits of connections and open files, and says so in its \
-             log. If that is no HTTP port, check -http-addr or CONSUL_HTTP_ADDR"
-        }
-        _ => "Check -http-addr or CONSUL_HTTP_ADDR",
-    };
-    format!("no answer from {agent}: {error}. {advice}")
-}
-
-/// The error message for an unexpected response.
-pub(super) fn unexpected(response: &HttpResponse) -> String {
-    let body = String::from_utf8_lossy(&response.body);
-    let why = match (response.status, body.trim_end()) {
-        (429, "") => {
-            "the agent's rate limit exceeded: try again later, or raise its limits.rpc_rate"
-        }
-        (_, text) => text,
-    };
-    format!("Unexpected response code: {} ({why})", response.status)
-}
-
-/// Reads a JSON answer.
-pub(super) fn decoded<T: DeserializeOwned>(body: &[u8]) -> Result<T, String> {
-    serde_json::from_slice(body).map_err(|e| {
-        format!("the answer is not what an agent sends: {e}. Check -http-addr or CONSUL_HTTP_ADDR")
-    })
 }
 
 fn token(args: &Args, env: &dyn CommandEnvironment) -> Result<Option<String>, String> {
@@ -498,7 +414,7 @@ fn endpoint(address: &str) -> Result<GivenAddress, String> {
 
 #[cfg(test)]
 mod tests {
-    use super::{QueryParams, endpoint, path};
+    use super::endpoint;
 
     #[test]
     fn an_address_may_have_a_scheme_and_a_port() {
@@ -518,29 +434,5 @@ mod tests {
         for text in ["ftp://x", "x:port", "", ":8500", "http://user@x", "x/y"] {
             assert!(endpoint(text).is_err(), "{text}");
         }
-    }
-
-    #[test]
-    fn paths_keep_their_slashes_and_queries_do_not() {
-        assert_eq!(path("a/b c?\u{e9}"), "a/b%20c%3F%C3%A9");
-        assert_eq!(
-            (path(""), path("a/"), path("a/.b/")),
-            (String::new(), "a/".to_owned(), "a/.b/".to_owned())
-        );
-        for (text, written) in [
-            ("a//b", "a%2F%2Fb"),
-            ("../up", "%2E%2E%2Fup"),
-            ("a/.", "a%2F%2E"),
-            ("/a", "%2Fa"),
-        ] {
-            assert_eq!(path(text), written);
-        }
-        assert_eq!(
-            QueryParams::default()
-                .with("dc", "a/b&c")
-                .with("flags", 7)
-                .0,
-            "?dc=a%2Fb%26c&flags=7"
-        );
     }
 }

@@ -2,7 +2,9 @@
 
 use super::args::{FlagSpec, value};
 use super::call::{Action, CliCommand, Invocation};
-use super::client::{CLIENT_FLAGS, DATACENTER, QueryParams, decoded, path, unexpected};
+use super::client::{
+    CLIENT_FLAGS, DATACENTER, QueryParams, ServerFlags, decoded, path, unexpected,
+};
 use super::report::{CommandResult, FORMAT, OutputFormat, Report};
 use super::table::{header, table};
 use muster_api::explain::{Diagnosis, ServerSummary, Severity};

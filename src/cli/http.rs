@@ -19,6 +19,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 
+pub(super) use muster_client::{HttpRequest, HttpResponse};
+
 /// Timeout for connecting.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for the response. Long, because a leaving server responds only after its drain time.
@@ -69,60 +71,17 @@ impl fmt::Display for HttpAddress {
     }
 }
 
-/// A buffered HTTP request to an agent.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct HttpRequest {
-    /// `GET`, `PUT`, ...
-    pub method: &'static str,
-    /// Path and query, percent-encoded.
-    pub target: String,
-    /// Header names and values.
-    pub headers: Vec<(&'static str, String)>,
-    /// The whole body.
-    pub body: Vec<u8>,
-}
-
-/// A buffered HTTP response from an agent.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct HttpResponse {
-    /// The status code.
-    pub status: u16,
-    /// `X-Consul-Index`, for the next blocking query.
-    pub index: Option<u64>,
-    /// The fencing token of the lock that was just taken.
-    pub lock_token: Option<String>,
-    /// `X-Muster-Error`, which Consul and releases up to 0.3.0 do not send.
-    pub error_name: Option<String>,
-    /// Whether ACLs have hidden some of the results.
-    pub is_filtered: bool,
-    /// The whole body.
-    pub body: Vec<u8>,
-}
-
-impl HttpResponse {
-    /// Why the request failed. The message counts only if the agent names no kind.
-    pub(super) fn error_kind(&self) -> Option<ErrorKind> {
-        match &self.error_name {
-            Some(name) => ErrorKind::of_name(name),
-            None if self.status >= 500 => {
-                ErrorKind::of_older_text(&String::from_utf8_lossy(&self.body))
-            }
-            None => None,
-        }
-    }
-
-    /// A response from this head, with an empty body.
-    fn headed(head: &::http::response::Parts) -> HttpResponse {
-        let text = |name: &str| head.headers.get(name).and_then(|value| value.to_str().ok());
-        let index = text("x-consul-index").and_then(|text| text.parse().ok());
-        HttpResponse {
-            status: head.status.as_u16(),
-            index,
-            error_name: text(ErrorKind::HEADER).map(str::to_owned),
-            lock_token: text(TOKEN_HEADER).map(str::to_owned),
-            is_filtered: text("x-consul-results-filtered-by-acls") == Some("true"),
-            body: Vec::new(),
-        }
+/// A response from this head, with an empty body.
+fn response_of(head: &::http::response::Parts) -> HttpResponse {
+    let text = |name: &str| head.headers.get(name).and_then(|value| value.to_str().ok());
+    let index = text("x-consul-index").and_then(|text| text.parse().ok());
+    HttpResponse {
+        status: head.status.as_u16(),
+        index,
+        error_name: text(ErrorKind::HEADER).map(str::to_owned),
+        lock_token: text(TOKEN_HEADER).map(str::to_owned),
+        is_filtered: text("x-consul-results-filtered-by-acls") == Some("true"),
+        body: Vec::new(),
     }
 }
 
@@ -214,7 +173,7 @@ async fn print_while_it_comes(
             .await
             .map_err(|_| late("the answer"))?;
         let (head, mut body) = head.map_err(cause)?.into_parts();
-        let response = HttpResponse::headed(&head);
+        let response = response_of(&head);
         if !head.status.is_success() {
             let body = Limited::new(body, MAX_RESPONSE_BYTES)
                 .collect()
@@ -317,7 +276,7 @@ where
             .map_err(io::Error::other)?;
         Ok(HttpResponse {
             body: body.to_bytes().to_vec(),
-            ..HttpResponse::headed(&head)
+            ..response_of(&head)
         })
     };
     match future::join(answer, connection).await {

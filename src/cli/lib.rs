@@ -58,9 +58,7 @@ mod watch;
 #[cfg(test)]
 mod tests;
 
-pub use http::{HttpRequest, HttpResponse};
-pub use lock::LockContender;
-pub use remote::AgentTransport;
+pub use muster_client::{AgentTransport, HttpRequest, HttpResponse, LockContender};
 
 use args::{Args, ArgsError};
 use call::{Action, CliCommand, Invocation};
@@ -216,6 +214,9 @@ fn serve(config: Config, args: &Args) -> ExitCode {
 
             if agent.config().log_json {
                 tracing::info!(version = muster_model::VERSION, "{product} agent running!");
+                if let Some(notice) = agent::BUILD_NOTICE {
+                    tracing::info!("{notice}");
+                }
             } else {
                 let banner = agent::banner(agent.config(), agent.node_id());
                 outputs.print(&banner.replacen("Muster", product, 1));

@@ -39,7 +39,7 @@ pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
                 .write_all(bytes)
                 .and_then(|()| io::stdout().flush())
         };
-        match agent.follow("/v1/agent/monitor", query, print).await {
+        match crate::remote::follow(&agent, "/v1/agent/monitor", query, print).await {
             Ok(answer) if answer.status == 200 => Ok(Report::nothing(
                 "the agent ended the monitor: it was stopped, or cannot be reached any more",
             )),

@@ -2,7 +2,7 @@
 
 use super::args::{FlagArity, FlagSpec, switch, value};
 use super::call::Invocation;
-use super::client::{Client, QueryParams, path, unexpected};
+use super::client::{Client, QueryParams, ServerFlags, path, unexpected};
 use super::report::{CommandResult, Report};
 use muster_api::watch::{LastEvent, key, keys};
 use muster_config::WatchTarget;

@@ -38,7 +38,7 @@ const LAYERINGS: [Layering; 2] = [
             "tools",
             "library live",
             "cli",
-            "bin main",
+            "bin dev main",
             "lib",
         ],
     },

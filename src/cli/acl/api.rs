@@ -2,7 +2,7 @@
 
 use crate::args::Args;
 use crate::call::Invocation;
-use crate::client::{Client, QueryParams, decoded, unexpected};
+use crate::client::{Client, QueryParams, ServerFlags, decoded, unexpected};
 use crate::report::OutputFormat;
 use muster_acl::ANONYMOUS_TOKEN;
 use muster_model::decode_text;

@@ -3,7 +3,7 @@
 use super::api::{AclApi, AclKind};
 use crate::args::{FlagSpec, value};
 use crate::call::Invocation;
-use crate::client::QueryParams;
+use crate::client::{QueryParams, ServerFlags};
 use crate::report::{CommandResult, FORMAT, OutputFormat, Report};
 use muster_api::acl::{ExplainedPolicy, Explanation};
 use muster_model::quote;

@@ -4,7 +4,7 @@ mod banner;
 mod host;
 mod sources;
 
-pub(super) use banner::banner;
+pub(super) use banner::{BUILD_NOTICE, banner};
 pub(super) use host::{DefaultRoute, default_route, raise_open_files};
 pub(super) use sources::{read_argument, read_with as read_sources};
 

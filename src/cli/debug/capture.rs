@@ -4,7 +4,7 @@
 use super::{DebugPlan, MEMBERS, unix_seconds};
 use crate::client::{QueryParams, unanswered, unexpected};
 use crate::http::SinkError;
-use crate::remote::RemoteAgent;
+use crate::remote::HttpAgent;
 use futures_util::future::try_join_all;
 use muster_runtime::tokio::Tokio;
 use muster_runtime::{Runtime, sleep};
@@ -23,7 +23,7 @@ const MAX_PROFILE_DURATION: Duration = Duration::from_secs(60);
 
 pub(super) struct DebugCapture<'a> {
     plan: &'a DebugPlan,
-    agent: &'a RemoteAgent,
+    agent: &'a HttpAgent,
     dir: &'a Path,
     /// The current interval's log file and its size.
     log: RefCell<Option<(File, u64)>>,
@@ -34,7 +34,7 @@ pub(super) struct DebugCapture<'a> {
 impl<'a> DebugCapture<'a> {
     pub(super) fn new(
         plan: &'a DebugPlan,
-        agent: &'a RemoteAgent,
+        agent: &'a HttpAgent,
         dir: &'a Path,
     ) -> DebugCapture<'a> {
         DebugCapture {
@@ -183,14 +183,13 @@ impl<'a> DebugCapture<'a> {
 
     /// Streams the log. One request spans all intervals, so no line is lost between them. Returns only on a disk error.
     async fn follow_log(&self) -> io::Error {
-        let followed = self
-            .agent
-            .follow(
-                "/v1/agent/monitor",
-                QueryParams::default().with("loglevel", "debug"),
-                |lines| self.keep(lines),
-            )
-            .await;
+        let followed = crate::remote::follow(
+            self.agent,
+            "/v1/agent/monitor",
+            QueryParams::default().with("loglevel", "debug"),
+            |lines| self.keep(lines),
+        )
+        .await;
         let why = match followed {
             Ok(answer) if answer.status == 200 => {
                 "The agent ended its log before the time was over".to_owned()

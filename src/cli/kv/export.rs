@@ -3,7 +3,7 @@
 use super::{pairs, without_slash};
 use crate::args::too_many;
 use crate::call::Invocation;
-use crate::client::QueryParams;
+use crate::client::{QueryParams, ServerFlags};
 use crate::report::{CommandResult, Report};
 use serde::Serialize;
 

@@ -3,7 +3,7 @@
 use super::{KvPair, STANDARD, decoded, pairs, path, unexpected, without_slash};
 use crate::args::{Args, FlagSpec, switch, too_many, value};
 use crate::call::Invocation;
-use crate::client::{Client, QueryParams};
+use crate::client::{Client, QueryParams, ServerFlags};
 use crate::report::{CommandResult, FORMAT, OutputFormat, Report};
 use base64::Engine;
 use muster_model::visible;

@@ -3,7 +3,7 @@
 use super::{STANDARD, path, without_slash};
 use crate::args::FlagSpec;
 use crate::call::Invocation;
-use crate::client::{Client, QueryParams, decoded, unexpected};
+use crate::client::{Client, QueryParams, ServerFlags, decoded, unexpected};
 use crate::report::{CommandResult, FORMAT, OutputFormat, Report};
 use base64::Engine;
 use muster_model::visible;

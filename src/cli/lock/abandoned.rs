@@ -2,17 +2,12 @@
 //! lock-delay.
 
 use super::LockPlan;
-use super::claim::LockClaim;
 use crate::args::Args;
 use crate::client::{CLIENT_FLAGS, Client, CommandEnvironment, DATACENTER};
-use crate::remote::{AgentTransport, RemoteAgent, RemoteError};
+use muster_client::lock::claim::release_abandoned;
 use muster_runtime::Runtime;
 use muster_runtime::tokio::Tokio;
 use serde::{Deserialize, Serialize};
-use std::time::Duration;
-
-/// How long the guard retries: enough for a leader election or an agent restart.
-const TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Everything a guard needs to release a lock. It contains the ACL token, so it is sent over the guard's socket, never
 /// on a command line.
@@ -56,8 +51,13 @@ impl LockHandoff {
         let args = Args::parse(&self.agent_flags, &[CLIENT_FLAGS, DATACENTER].concat());
         let args = args.map_err(|_| failed("the holder's flags were not understood".to_owned()))?;
         let agent = Client::new(&args, env).map_err(failed)?.remote(&args);
-        Tokio::block_on(release(agent, &self.prefix, self.limit, &self.session))
-            .map_err(|error| failed(error.to_string()))
+        Tokio::block_on(release_abandoned(
+            agent,
+            &self.prefix,
+            self.limit,
+            &self.session,
+        ))
+        .map_err(|error| failed(error.to_string()))
     }
 }
 
@@ -68,20 +68,4 @@ pub(super) fn agent_flags(args: &Args) -> Vec<String> {
         .chain(DATACENTER)
         .filter_map(|flag| Some(format!("-{}={}", flag.name, args.value(flag.name)?)))
         .collect()
-}
-
-/// Releases `session`'s hold on the lock. Does nothing if another session holds it by now.
-pub(super) async fn release<T: AgentTransport>(
-    agent: RemoteAgent<T>,
-    prefix: &str,
-    limit: u64,
-    session: &str,
-) -> Result<(), RemoteError> {
-    match LockClaim::new(agent, prefix, limit, "", session)
-        .give_up(TIMEOUT)
-        .await
-    {
-        Err(RemoteError::SessionGone) => Ok(()),
-        released => released,
-    }
 }

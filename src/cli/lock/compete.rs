@@ -2,12 +2,13 @@
 
 use super::LockPlan;
 use super::abandoned::LockHandoff;
-use super::claim::{LockClaim, SessionWaitEnd};
-use super::hold::RETRY;
-use super::place::HeldPlace;
-use super::session::{EndBehavior, LockSession, node_and_address};
+use crate::http::HttpAddress;
 use crate::remote::RemoteError;
 use crate::supervise::{BoottimeTimer, GuardedCommand, Notices, SignalNotice, now, pause};
+use muster_client::lock::claim::{LockClaim, SessionWaitEnd};
+use muster_client::lock::place::HeldPlace;
+use muster_client::lock::session::{EndBehavior, LockSession, node_and_address};
+use muster_client::lock::terms::RETRY;
 use muster_model::Instant;
 use muster_runtime::tokio::Tokio;
 use muster_runtime::{sleep, timeout};
@@ -25,8 +26,8 @@ pub(super) enum WaitEnd {
 }
 
 pub(super) struct AcquiredLock {
-    pub(super) session: LockSession,
-    pub(super) claim: LockClaim,
+    pub(super) session: LockSession<HttpAddress>,
+    pub(super) claim: LockClaim<HttpAddress>,
     pub(super) held: HeldPlace,
 }
 
@@ -80,7 +81,7 @@ pub(super) async fn compete(
 }
 
 /// The value to store in the lock's key.
-async fn value(plan: &LockPlan, session: &LockSession) -> String {
+async fn value(plan: &LockPlan, session: &LockSession<HttpAddress>) -> String {
     if let Some(value) = &plan.value {
         return value.clone();
     }
@@ -93,7 +94,7 @@ async fn value(plan: &LockPlan, session: &LockSession) -> String {
     found.ok().flatten().unwrap_or_else(|| plan.name.clone())
 }
 
-async fn create(plan: &LockPlan) -> Result<LockSession, RemoteError> {
+async fn create(plan: &LockPlan) -> Result<LockSession<HttpAddress>, RemoteError> {
     LockSession::create(
         plan.agent.clone(),
         &plan.name,
@@ -106,7 +107,7 @@ async fn create(plan: &LockPlan) -> Result<LockSession, RemoteError> {
 async fn create_again(
     plan: &LockPlan,
     give_up: Option<Instant>,
-) -> Result<LockSession, RemoteError> {
+) -> Result<LockSession<HttpAddress>, RemoteError> {
     loop {
         match create(plan).await {
             Err(RemoteError::Passing(why)) if give_up.is_none_or(|at| now() < at) => {
@@ -120,8 +121,8 @@ async fn create_again(
 
 async fn heat(
     plan: &LockPlan,
-    session: &LockSession,
-    claim: &LockClaim,
+    session: &LockSession<HttpAddress>,
+    claim: &LockClaim<HttpAddress>,
     give_up: Option<Instant>,
     notices: &mut Notices,
 ) -> Result<SessionWaitEnd, String> {
@@ -149,7 +150,7 @@ async fn interrupted(notices: &mut Notices) {
 }
 
 /// Renews the session until it is gone.
-async fn keep_alive(session: &LockSession) -> std::io::Result<()> {
+async fn keep_alive(session: &LockSession<HttpAddress>) -> std::io::Result<()> {
     let alarm = BoottimeTimer::new()?;
     let mut next = session.due();
     loop {

@@ -9,48 +9,9 @@
 //! A session bound to its node's health may end sooner, when gossip declares the node failed. The lock-delay then
 //! separates the holders, so a session is bound only if the lock-delay is at least the TTL.
 
-use crate::supervise::GRACE;
+use muster_client::lock::terms::{HoldTerms, RETRY};
 use muster_model::Instant;
 use rustix::process::Signal;
-use std::time::Duration;
-
-/// Delay before retrying after a failure.
-pub(super) const RETRY: Duration = Duration::from_secs(1);
-
-/// The timing parameters of a held lock.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct HoldTerms {
-    /// The TTL of the session that holds the lock.
-    pub(super) ttl: Duration,
-    /// How long the lock stays unavailable after the session is invalidated. Zero for a semaphore, whose slots are
-    /// freed immediately.
-    pub(super) lock_delay: Duration,
-    /// Consecutive failures to tolerate when checking that the lock is still held.
-    pub(super) monitor_retry: u64,
-}
-
-impl HoldTerms {
-    /// The renewal interval. It leaves time for a retry before the command must be terminated.
-    pub(super) fn renewal(&self) -> Duration {
-        self.ttl / 3
-    }
-
-    /// The grace period between SIGTERM and SIGKILL.
-    pub(super) fn grace(&self) -> Duration {
-        GRACE.min(self.ttl / 3)
-    }
-
-    /// When to send SIGTERM if the last successful renewal was sent at `asked`, so that the command is dead before
-    /// anyone else can get the lock.
-    pub(super) fn lapse(&self, asked: Instant) -> Instant {
-        asked + (self.ttl - self.grace())
-    }
-
-    /// Whether the session may end with its node's health.
-    pub(super) fn is_bound_to_node(&self) -> bool {
-        self.lock_delay >= self.ttl
-    }
-}
 
 /// Inputs of the state machine.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,12 +1,9 @@
 //! Holding a lock while a command runs.
 
 use super::LockPlan;
-use super::claim::WAIT;
 use super::compete::AcquiredLock;
 use super::hold::{EndCause, HolderAction, HolderEvent, LockHold};
-use super::place::LockPlace;
-use super::roster::ContenderRole;
-use super::session::LockSession;
+use crate::http::HttpAddress;
 use crate::remote::RemoteError;
 use crate::report::{CommandResult, Report};
 use crate::supervise::{
@@ -14,6 +11,10 @@ use crate::supervise::{
     pause, say,
 };
 use futures_util::future::{LocalBoxFuture, join};
+use muster_client::lock::claim::WAIT;
+use muster_client::lock::place::LockPlace;
+use muster_client::lock::roster::ContenderRole;
+use muster_client::lock::session::LockSession;
 use muster_model::Instant;
 use muster_runtime::Runtime;
 use muster_runtime::tokio::Tokio;
@@ -129,8 +130,8 @@ async fn run(
 
 /// The state of [`run`].
 struct LockHolder<'a> {
-    session: &'a LockSession,
-    place: &'a LockPlace,
+    session: &'a LockSession<HttpAddress>,
+    place: &'a LockPlace<HttpAddress>,
     hold: &'a mut LockHold,
     guarded: GuardedCommand,
     /// The command's exit status. Its descendants may still be running.
@@ -220,7 +221,7 @@ impl<'a> LockHolder<'a> {
 }
 
 /// Checks with a blocking query that we still hold the lock.
-async fn see(place: &LockPlace, index: Option<u64>) -> (HolderEvent, Option<u64>) {
+async fn see(place: &LockPlace<HttpAddress>, index: Option<u64>) -> (HolderEvent, Option<u64>) {
     match place.observe(index, WAIT).await {
         Ok(seen) if seen.ours => (HolderEvent::StillOurs, Some(seen.index)),
         Ok(seen) => {

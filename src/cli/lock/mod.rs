@@ -5,29 +5,21 @@
 //! has moved on.
 
 mod abandoned;
-mod claim;
 mod compete;
-mod contender;
 mod hold;
 mod keep;
-mod mutex;
-mod place;
-mod roster;
-mod semaphore;
-mod session;
 mod who;
 
 pub(super) use abandoned::LockHandoff;
-pub use contender::LockContender;
 
 use super::args::{Args, FlagSpec, switch, value};
 use super::call::Invocation;
-use super::remote::RemoteAgent;
+use super::remote::HttpAgent;
 use super::report::{CommandResult, Report};
 use super::supervise::{GuardedCommand, Notices, our_stdin};
 use compete::{WaitEnd, compete};
-use hold::HoldTerms;
 use keep::keep;
+use muster_client::lock::terms::{HoldTerms, MONITOR_RETRY};
 use muster_runtime::Runtime;
 use muster_runtime::tokio::Tokio;
 use std::time::Duration;
@@ -84,14 +76,11 @@ pub(super) const FLAGS: &[FlagSpec] = &[
 /// The default session TTL and lock-delay.
 const DEFAULT_DURATION: Duration = Duration::from_secs(15);
 
-/// The default of `-monitor-retry`.
-const MONITOR_RETRY: u64 = 3;
-
 /// Maximum size of `-value` in bytes: each waiter stores it, and all contenders read it.
 const MAX_VALUE_BYTES: usize = 4096;
 
 struct LockPlan {
-    agent: RemoteAgent,
+    agent: HttpAgent,
     /// How the guard reaches the same agent.
     agent_flags: Vec<String>,
     prefix: String,

@@ -1,15 +1,16 @@
 //! `lock -who`: who holds a lock, since when, and who waits.
 
-use super::place::{KeyRow, conflict, rows, wait_query};
-use super::roster::{self, ContenderRole, RosterEntry};
-use super::session::node_of;
-use super::{checked_prefix, mutex, semaphore};
+use super::checked_prefix;
 use crate::call::Invocation;
 use crate::client::path;
-use crate::remote::{RemoteAgent, RemoteError};
+use crate::remote::{HttpAgent, RemoteError};
 use crate::report::{CommandResult, OutputFormat, Report};
 use crate::table::{header, table};
 use futures_util::{StreamExt, stream};
+use muster_client::lock::place::{KeyRow, conflict, rows, wait_query};
+use muster_client::lock::roster::{self, ContenderRole, RosterEntry};
+use muster_client::lock::session::node_of;
+use muster_client::lock::{mutex, semaphore};
 use muster_runtime::Runtime;
 use muster_runtime::tokio::Tokio;
 use serde::Serialize;
@@ -52,7 +53,7 @@ pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
     })
 }
 
-async fn read(agent: &RemoteAgent, prefix: &str) -> Result<LockListing, RemoteError> {
+async fn read(agent: &HttpAgent, prefix: &str) -> Result<LockListing, RemoteError> {
     let (dir, query) = (
         format!("/v1/kv/{}/", path(prefix)),
         wait_query(None, Duration::ZERO),

@@ -2,7 +2,7 @@
 
 use crate::args::{Args, FlagArity, FlagSpec, NO_EFFECT, switch, value};
 use crate::call::Invocation;
-use crate::client::{QueryParams, decoded};
+use crate::client::{QueryParams, ServerFlags, decoded};
 use crate::report::{CommandResult, OutputFormat, Report};
 use muster_model::duration;
 use serde_json::{Map, Value};

@@ -2,7 +2,7 @@
 
 use crate::args::{FlagSpec, value};
 use crate::call::Invocation;
-use crate::client::QueryParams;
+use crate::client::{QueryParams, ServerFlags};
 use crate::report::{CommandResult, OutputFormat, Report};
 use crate::table::{header, table};
 use serde::{Deserialize, Serialize};

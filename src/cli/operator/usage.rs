@@ -2,7 +2,7 @@
 
 use crate::args::{FlagSpec, switch};
 use crate::call::Invocation;
-use crate::client::QueryParams;
+use crate::client::{QueryParams, ServerFlags};
 use crate::report::{CommandResult, OutputFormat, Report};
 use crate::table::{header, table};
 use muster_api::usage::{CatalogUsage, UsageReport};

@@ -2,7 +2,7 @@
 
 use crate::HttpResponse;
 use crate::client::{QueryParams, decoded, path, unexpected};
-use crate::remote::{RemoteAgent, RemoteError};
+use crate::remote::{HttpAgent, RemoteError};
 use muster_agent::proxy::{InstanceSource, ProxyListener, ServiceProxy};
 use muster_config::{ListenAddress, ProxySettings};
 use muster_logic::proxy::{ProxiedInstance, Upstream, upstreams, worst_status};
@@ -26,7 +26,7 @@ const MAX_REPORTED: usize = 500;
 /// Starts a proxy that runs until the process exits, and returns its listen address. `flag` names the flag that set the
 /// address.
 pub(crate) async fn start(
-    agent: &RemoteAgent,
+    agent: &HttpAgent,
     settings: ProxySettings,
     flag: &str,
 ) -> Result<ListenAddress, String> {
@@ -56,7 +56,7 @@ pub(crate) async fn start(
     Ok(listen)
 }
 
-async fn keep_reporting(agent: RemoteAgent, proxy: Arc<ServiceProxy>) {
+async fn keep_reporting(agent: HttpAgent, proxy: Arc<ServiceProxy>) {
     loop {
         let mut status = proxy.status();
         status.instances.truncate(MAX_REPORTED);
@@ -82,7 +82,7 @@ async fn keep_reporting(agent: RemoteAgent, proxy: Arc<ServiceProxy>) {
 }
 
 struct InstancesOverHttp {
-    agent: RemoteAgent,
+    agent: HttpAgent,
     /// The agent's node and datacenter, or null if the token may not read them.
     config: OnceLock<Value>,
 }

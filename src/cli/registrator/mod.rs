@@ -5,7 +5,7 @@ mod registry;
 use super::args::{Args, FlagSpec, switch, value};
 use super::call::Invocation;
 use super::client::CommandEnvironment;
-use super::remote::RemoteAgent;
+use super::remote::HttpAgent;
 use super::report::{CommandResult, Report};
 use super::supervise::{Notices, say};
 use muster_agent::containers::ContainerRegistrar;
@@ -87,7 +87,7 @@ pub(super) const FLAGS: &[FlagSpec] = &[
 ];
 
 struct RegistratorPlan {
-    agent: RemoteAgent,
+    agent: HttpAgent,
     socket: PathBuf,
     host: String,
     rules: ContainerRules,

@@ -1,7 +1,7 @@
 //! Registers containers with an agent over HTTP.
 
 use crate::client::{QueryParams, path};
-use crate::remote::{RemoteAgent, RemoteError};
+use crate::remote::{HttpAgent, RemoteError};
 use futures_util::stream::{self, StreamExt};
 use muster_agent::containers::ServiceRegistry;
 use muster_api::definition::service_to_json;
@@ -19,7 +19,7 @@ const MAX_BATCH_SIZE: usize = 8;
 
 #[derive(Clone)]
 pub(super) struct HttpRegistry {
-    pub agent: RemoteAgent,
+    pub agent: HttpAgent,
     /// See [`muster_logic::containers::RegistrarOptions::registrar`].
     pub registrar: String,
 }

@@ -1,7 +1,7 @@
 //! `-connect db=5432`: a proxy for as long as the program runs, and its address in `DB_ADDR`.
 
 use crate::args::Args;
-use crate::remote::RemoteAgent;
+use crate::remote::HttpAgent;
 use muster_config::ProxySettings;
 use std::collections::BTreeMap;
 
@@ -41,7 +41,7 @@ pub(super) fn wanted(args: &Args) -> Result<BTreeMap<String, ProxySettings>, Str
 
 /// Starts the proxies and returns the program's environment variables.
 pub(super) async fn open<'a>(
-    agent: &RemoteAgent,
+    agent: &HttpAgent,
     wanted: &'a BTreeMap<String, ProxySettings>,
 ) -> Result<Vec<(&'a str, String)>, String> {
     let mut variables = Vec::new();

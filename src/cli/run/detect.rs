@@ -5,7 +5,7 @@
 //! observed is required later.
 
 use crate::client::{QueryParams, decoded};
-use crate::remote::{RemoteAgent, RemoteError};
+use crate::remote::{HttpAgent, RemoteError};
 use crate::supervise::say;
 use muster_model::duration;
 use muster_runtime::tokio::Tokio;
@@ -128,7 +128,7 @@ impl CheckDetector {
     }
 
     /// Probes once, within the timeout, and returns the TTL update's body.
-    pub(super) async fn probe_once(&self, agent: &RemoteAgent) -> Value {
+    pub(super) async fn probe_once(&self, agent: &HttpAgent) -> Value {
         let beat = self.beats.replace(self.beats.get().saturating_add(1));
         let (before, started) = (self.found.get(), Tokio::now());
         let found = match before {
@@ -180,7 +180,7 @@ impl CheckDetector {
     }
 
     /// Finds the address at which the port is open, and the initial check.
-    async fn search(&self, agent: &RemoteAgent) -> Option<(SocketAddr, DetectedCheck)> {
+    async fn search(&self, agent: &HttpAgent) -> Option<(SocketAddr, DetectedCheck)> {
         let candidates: Vec<IpAddr> = if self.host.is_empty() {
             [Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()]
                 .into_iter()
@@ -206,7 +206,7 @@ impl CheckDetector {
     }
 
     /// The address of the agent's node, if the token may read it.
-    async fn node_address(&self, agent: &RemoteAgent) -> Option<IpAddr> {
+    async fn node_address(&self, agent: &HttpAgent) -> Option<IpAddr> {
         if let Some(known) = self.node_address.get() {
             return *known;
         }

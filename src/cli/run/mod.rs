@@ -13,7 +13,7 @@ pub(super) use detect::detected_kind;
 
 use super::args::{Args, FlagSpec, value};
 use super::call::Invocation;
-use super::remote::RemoteAgent;
+use super::remote::HttpAgent;
 use super::report::CommandResult;
 use super::supervise::Notices;
 use muster_model::duration;
@@ -86,7 +86,7 @@ const DEFAULT_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 const MAX_DRAIN: Duration = Duration::from_secs(3600);
 
 struct RunPlan {
-    agent: RemoteAgent,
+    agent: HttpAgent,
     /// `None` for a program that only connects to others.
     registration: Option<Registration>,
     command: Vec<String>,

@@ -4,7 +4,7 @@ use super::RunPlan;
 use super::detect::announce;
 use super::registration::{HeartbeatMethod, Registration};
 use crate::client::{QueryParams, path, unexpected};
-use crate::remote::{RemoteAgent, RemoteError};
+use crate::remote::{HttpAgent, RemoteError};
 use crate::report::{CommandResult, Report};
 use crate::supervise::{
     BoottimeTimer, ChildExit, CommandEvent, GRACE, GuardedCommand, Notices, SignalNotice, finished,
@@ -91,7 +91,7 @@ pub(super) async fn serve(
 /// Sends heartbeats and forwards signals until the command exits, and returns its status. After a signal, also waits
 /// for its descendants.
 async fn supervise_service(
-    agent: &RemoteAgent,
+    agent: &HttpAgent,
     mut heartbeat_plan: Option<Heartbeats<'_>>,
     guarded: &mut GuardedCommand,
     notices: &mut Notices,
@@ -176,7 +176,7 @@ enum RegistrationState {
 
 /// The heartbeats of a service.
 struct Heartbeats<'a> {
-    agent: &'a RemoteAgent,
+    agent: &'a HttpAgent,
     registration: &'a Registration,
     known: RegistrationState,
 }
@@ -218,7 +218,7 @@ impl Heartbeats<'_> {
 }
 
 async fn beat(
-    agent: &RemoteAgent,
+    agent: &HttpAgent,
     registration: &Registration,
     known: RegistrationState,
 ) -> Result<(), RemoteError> {
@@ -302,7 +302,7 @@ async fn probe_once(command: &[String], timeout: Duration) -> serde_json::Value 
     json!({"Status": status, "Output": output})
 }
 
-async fn register(agent: &RemoteAgent, registration: &Registration) -> Result<(), RemoteError> {
+async fn register(agent: &HttpAgent, registration: &Registration) -> Result<(), RemoteError> {
     let query = QueryParams::default().with("replace-existing-checks", "true");
     taken(
         agent
@@ -324,7 +324,7 @@ fn taken(response: crate::http::HttpResponse) -> Result<(), RemoteError> {
     }
 }
 
-async fn deregister(agent: &RemoteAgent, registration: Option<&Registration>) {
+async fn deregister(agent: &HttpAgent, registration: Option<&Registration>) {
     let Some(Registration { id, .. }) = registration else {
         return;
     };

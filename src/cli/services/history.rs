@@ -1,7 +1,7 @@
 //! `services history`: the status changes of a service's checks, with their output.
 
 use crate::call::Invocation;
-use crate::client::{QueryParams, path};
+use crate::client::{QueryParams, ServerFlags, path};
 use crate::report::{CommandResult, OutputFormat, Report};
 use crate::table::{header, table};
 use muster_api::check_history::CheckHistoryShape;

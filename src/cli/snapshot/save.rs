@@ -3,7 +3,7 @@
 use super::{check, open};
 use crate::args::{FlagSpec, value};
 use crate::call::Invocation;
-use crate::client::{Client, QueryParams, unexpected};
+use crate::client::{Client, QueryParams, ServerFlags, unexpected};
 use crate::report::{CommandResult, Report};
 use muster_logic::consul::{export, only_in_muster};
 

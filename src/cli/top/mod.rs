@@ -7,7 +7,7 @@ use super::args::{FlagSpec, value};
 use super::call::{Action, CliCommand, Invocation};
 use super::client::{CLIENT_FLAGS, QueryParams, decoded, path};
 use super::explain::NO_ROUTE;
-use super::remote::RemoteAgent;
+use super::remote::HttpAgent;
 use super::report::{CommandResult, Report};
 use super::supervise::termination;
 use board::Board;
@@ -46,7 +46,7 @@ pub(super) const COMMANDS: &[CliCommand] = &[CliCommand {
 
 /// An agent, and what it has reported.
 struct Poller {
-    agent: RemoteAgent,
+    agent: HttpAgent,
     interval: Duration,
     board: Mutex<Board>,
 }

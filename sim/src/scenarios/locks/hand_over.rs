@@ -4,7 +4,7 @@
 
 use crate::harness::workload::Connection;
 use crate::harness::{Cluster, Findings, RealAgent};
-use muster_cli::{AgentTransport, HttpRequest, HttpResponse, LockContender};
+use muster_client::{AgentTransport, HttpRequest, HttpResponse, LockContender};
 use muster_runtime::sleep;
 use sim_plan::Plan;
 use sim_record::judgements::judged;

@@ -1,10 +1,9 @@
 //! The requests of `muster lock` and its guard without their processes, for the simulator.
 
-use super::claim::{LockClaim, SessionWaitEnd};
-use super::hold::HoldTerms;
+use super::claim::{LockClaim, SessionWaitEnd, release_abandoned};
 use super::roster::ContenderRole;
 use super::session::{EndBehavior, LockSession};
-use super::{MONITOR_RETRY, abandoned};
+use super::terms::{HoldTerms, MONITOR_RETRY};
 use crate::remote::{AgentTransport, RemoteAgent};
 use muster_runtime::Runtime;
 use std::time::Duration;
@@ -60,7 +59,7 @@ impl<T: AgentTransport> LockContender<T> {
     /// Releases the lock as a guard does after its holder was killed, using only what a guard knows.
     pub async fn abandon(self) -> Result<(), String> {
         let roster = self.claim.roster;
-        abandoned::release(roster.agent, &roster.prefix, self.limit, &roster.session)
+        release_abandoned(roster.agent, &roster.prefix, self.limit, &roster.session)
             .await
             .map_err(|e| e.to_string())
     }

@@ -1,9 +1,9 @@
 //! The session that a lock is held with.
 
-use super::hold::HoldTerms;
-use crate::client::{QueryParams, decoded, path, unexpected};
-use crate::http::HttpAddress;
+use super::terms::HoldTerms;
+use crate::message::{decoded, unexpected};
 use crate::remote::{AgentTransport, RemoteAgent, RemoteError};
+use crate::target::{QueryParams, path};
 use muster_model::{Instant, duration};
 use muster_runtime::Runtime;
 use serde::Deserialize;
@@ -12,7 +12,7 @@ use std::cell::Cell;
 
 /// What happens to a session's keys when it is invalidated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum EndBehavior {
+pub enum EndBehavior {
     /// Other sessions may lock them.
     Release,
     /// They are deleted.
@@ -21,7 +21,7 @@ pub(super) enum EndBehavior {
 
 impl EndBehavior {
     /// What Consul's clients choose for a lock with `limit` holders.
-    pub(super) fn of(limit: u64) -> EndBehavior {
+    pub fn of(limit: u64) -> EndBehavior {
         if limit == 1 {
             EndBehavior::Release
         } else {
@@ -31,7 +31,7 @@ impl EndBehavior {
 }
 
 /// The node that a session belongs to, if the token may read the session.
-pub(super) async fn node_of(agent: &RemoteAgent, session: &str) -> Option<String> {
+pub async fn node_of<T: AgentTransport>(agent: &RemoteAgent<T>, session: &str) -> Option<String> {
     text_at(
         agent,
         &format!("/v1/session/info/{}", path(session)),
@@ -41,7 +41,10 @@ pub(super) async fn node_of(agent: &RemoteAgent, session: &str) -> Option<String
 }
 
 /// The name of a session's node, and its address if the token may read the node.
-pub(super) async fn node_and_address(agent: &RemoteAgent, session: &str) -> Option<String> {
+pub async fn node_and_address<T: AgentTransport>(
+    agent: &RemoteAgent<T>,
+    session: &str,
+) -> Option<String> {
     let node = node_of(agent, session).await?;
     match text_at(
         agent,
@@ -55,7 +58,11 @@ pub(super) async fn node_and_address(agent: &RemoteAgent, session: &str) -> Opti
     }
 }
 
-async fn text_at(agent: &RemoteAgent, target: &str, pointer: &str) -> Option<String> {
+async fn text_at<T: AgentTransport>(
+    agent: &RemoteAgent<T>,
+    target: &str,
+    pointer: &str,
+) -> Option<String> {
     let response = agent
         .ask("GET", target, QueryParams::default(), Vec::new())
         .await
@@ -68,16 +75,16 @@ async fn text_at(agent: &RemoteAgent, target: &str, pointer: &str) -> Option<Str
 }
 
 /// A session that this process created.
-pub(super) struct LockSession<T = HttpAddress> {
+pub struct LockSession<T> {
     agent: RemoteAgent<T>,
     terms: HoldTerms,
-    pub(super) id: String,
+    pub id: String,
     asked: Cell<Instant>,
 }
 
 impl<T: AgentTransport> LockSession<T> {
     /// Creates the session on the servers.
-    pub(super) async fn create(
+    pub async fn create(
         agent: RemoteAgent<T>,
         name: &str,
         behavior: EndBehavior,
@@ -122,12 +129,12 @@ impl<T: AgentTransport> LockSession<T> {
     }
 
     /// When the last successful renewal was sent.
-    pub(super) fn asked(&self) -> Instant {
+    pub fn asked(&self) -> Instant {
         self.asked.get()
     }
 
     /// Renews the session once, and returns when the request was sent.
-    pub(super) async fn renew(&self) -> Result<Instant, RemoteError> {
+    pub async fn renew(&self) -> Result<Instant, RemoteError> {
         let asked = T::Runtime::boot_time();
         let response = self
             .agent
@@ -146,7 +153,7 @@ impl<T: AgentTransport> LockSession<T> {
     }
 
     /// When the next renewal is due.
-    pub(super) fn due(&self) -> Instant {
+    pub fn due(&self) -> Instant {
         self.asked() + self.terms.renewal()
     }
 

@@ -2,16 +2,16 @@
 //! ours exclude each other.
 
 use super::place::{AcquireResult, HeldPlace, LockObservation, conflict, rows, wait_query};
-use crate::client::{QueryParams, path};
-use crate::http::HttpResponse;
+use crate::HttpResponse;
 use crate::remote::{AgentTransport, RemoteAgent, RemoteError, took_effect};
+use crate::target::{QueryParams, path};
 use std::time::Duration;
 
 /// The KV flags that mark a key as a lock.
-pub(super) const FLAGS: u64 = 0x2ddc_cbc0_58a5_0c18;
+pub const FLAGS: u64 = 0x2ddc_cbc0_58a5_0c18;
 
 /// The lock as one session sees it.
-pub(super) struct Mutex<T> {
+pub struct Mutex<T> {
     pub(super) agent: RemoteAgent<T>,
     pub(super) key: String,
     /// Identifies the holder; stored as the key's value.

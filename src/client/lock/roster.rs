@@ -4,20 +4,20 @@
 //! gets the lock, so clients that do not know them compete as before.
 
 use super::place::rows;
-use crate::client::{QueryParams, path};
 use crate::remote::{AgentTransport, RemoteAgent, RemoteError};
+use crate::target::{QueryParams, path};
 use muster_model::Timestamp;
 use serde::{Deserialize, Serialize};
 
 /// The KV flags that mark a key as a roster entry.
-pub(super) const FLAGS: u64 = 0x6d75_7374_6572;
+pub const FLAGS: u64 = 0x6d75_7374_6572;
 
 /// Maximum number of stale entries that one contender removes.
 const SWEPT: usize = 16;
 
 /// Whether a contender holds the lock or waits for it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum ContenderRole {
+pub enum ContenderRole {
     Holder,
     Waiter,
 }
@@ -25,33 +25,29 @@ pub(super) enum ContenderRole {
 /// A contender's entry.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(super) struct RosterEntry {
-    pub(super) role: ContenderRole,
+pub struct RosterEntry {
+    pub role: ContenderRole,
     /// RFC 3339, by the contender's clock.
-    pub(super) since: String,
-    pub(super) value: String,
+    pub since: String,
+    pub value: String,
 }
 
 /// The key of a session's entry.
-pub(super) fn key(prefix: &str, session: &str) -> String {
+pub fn key(prefix: &str, session: &str) -> String {
     format!("{prefix}/.contenders/{session}")
 }
 
 /// The roster as one session writes it.
-pub(super) struct LockRoster<T> {
-    pub(super) agent: RemoteAgent<T>,
-    pub(super) prefix: String,
-    pub(super) value: String,
-    pub(super) session: String,
+pub struct LockRoster<T> {
+    pub agent: RemoteAgent<T>,
+    pub prefix: String,
+    pub value: String,
+    pub session: String,
 }
 
 impl<T: AgentTransport> LockRoster<T> {
     /// Writes our entry. The session holds its key, so that it counts only while the session lives.
-    pub(super) async fn enter(
-        &self,
-        role: ContenderRole,
-        since: Timestamp,
-    ) -> Result<(), RemoteError> {
+    pub async fn enter(&self, role: ContenderRole, since: Timestamp) -> Result<(), RemoteError> {
         let since = muster_api::date::rfc3339(since.as_unix_nanos() / 1_000_000_000);
         let body = serde_json::to_vec(&RosterEntry {
             role,
@@ -74,7 +70,7 @@ impl<T: AgentTransport> LockRoster<T> {
     }
 
     /// Removes our entry, and stale ones left by contenders that died.
-    pub(super) async fn leave(&self) -> Result<(), RemoteError> {
+    pub async fn leave(&self) -> Result<(), RemoteError> {
         let all = QueryParams::default().with("recurse", "true");
         let mut entries = rows(
             &self

@@ -3,16 +3,16 @@
 
 use super::place::{AcquireResult, HeldPlace, KeyRow, LockObservation, conflict, rows, wait_query};
 use super::{mutex, roster};
-use crate::client::{QueryParams, path};
-use crate::http::HttpResponse;
+use crate::HttpResponse;
 use crate::remote::{AgentTransport, RemoteAgent, RemoteError, took_effect};
+use crate::target::{QueryParams, path};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
 use std::time::Duration;
 
 /// The KV flags that mark a key as part of a semaphore.
-pub(super) const FLAGS: u64 = 0xe0f6_9a2b_aa41_4de0;
+pub const FLAGS: u64 = 0xe0f6_9a2b_aa41_4de0;
 
 /// Maximum attempts of a release when its check-and-set conflicts.
 const TRIES: usize = 64;
@@ -92,10 +92,7 @@ impl SemaphoreState {
 }
 
 /// The limit of the semaphore whose record is `lock`, and the live sessions that hold it.
-pub(super) fn holders(
-    rows: &[KeyRow],
-    lock: &KeyRow,
-) -> Result<(u64, BTreeSet<String>), RemoteError> {
+pub fn holders(rows: &[KeyRow], lock: &KeyRow) -> Result<(u64, BTreeSet<String>), RemoteError> {
     let SemaphoreRecord { limit, .. } =
         serde_json::from_slice(&lock.bytes()?).map_err(|_| conflict(&lock.key, "a semaphore"))?;
     Ok((
@@ -109,7 +106,7 @@ pub(super) fn holders(
 }
 
 /// The semaphore as one session sees it.
-pub(super) struct Semaphore<T> {
+pub struct Semaphore<T> {
     pub(super) agent: RemoteAgent<T>,
     pub(super) prefix: String,
     pub(super) limit: u64,

@@ -1,20 +1,22 @@
 //! One session's claim to a lock, from the first attempt to the session's end. Holder, guard and simulator share it.
 
-use super::hold::RETRY;
 use super::place::{AcquireResult, HeldPlace, LockPlace};
 use super::roster::{ContenderRole, LockRoster};
-use crate::client::{QueryParams, path};
-use crate::http::HttpAddress;
+use super::terms::RETRY;
 use crate::remote::{AgentTransport, RemoteAgent, RemoteError};
+use crate::target::{QueryParams, path};
 use muster_model::Instant;
 use muster_runtime::{Runtime, sleep};
 use std::time::Duration;
 
 /// The wait time of blocking queries.
-pub(super) const WAIT: Duration = Duration::from_secs(15);
+pub const WAIT: Duration = Duration::from_secs(15);
+
+/// How long a guard retries: enough for a leader election or an agent restart.
+const GUARD_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// How waiting with one session ended.
-pub(super) enum SessionWaitEnd {
+pub enum SessionWaitEnd {
     Ours(HeldPlace),
     TimedOut,
     SessionGone,
@@ -23,14 +25,14 @@ pub(super) enum SessionWaitEnd {
 }
 
 /// A session that holds a lock or waits for it.
-pub(super) struct LockClaim<T = HttpAddress> {
-    pub(super) place: LockPlace<T>,
-    pub(super) roster: LockRoster<T>,
+pub struct LockClaim<T> {
+    pub place: LockPlace<T>,
+    pub roster: LockRoster<T>,
 }
 
 impl<T: AgentTransport> LockClaim<T> {
     /// The claim to the lock below `prefix` for `limit` holders.
-    pub(super) fn new(
+    pub fn new(
         agent: RemoteAgent<T>,
         prefix: &str,
         limit: u64,
@@ -50,11 +52,7 @@ impl<T: AgentTransport> LockClaim<T> {
     }
 
     /// Retries until the lock is acquired or `give_up` is reached. `tell` receives the reasons for waiting.
-    pub(super) async fn acquire(
-        &self,
-        give_up: Option<Instant>,
-        tell: impl Fn(String),
-    ) -> SessionWaitEnd {
+    pub async fn acquire(&self, give_up: Option<Instant>, tell: impl Fn(String)) -> SessionWaitEnd {
         let (mut index, mut is_listed, since) = (None, false, T::Runtime::wall());
         loop {
             let left = give_up.map_or(WAIT, |at| at.since(T::Runtime::boot_time()));
@@ -88,7 +86,7 @@ impl<T: AgentTransport> LockClaim<T> {
 
     /// Releases the lock if held, retrying for `timeout`, then destroys the session. The reverse order would make the
     /// next holder wait for the lock-delay.
-    pub(super) async fn give_up(&self, timeout: Duration) -> Result<(), RemoteError> {
+    pub async fn give_up(&self, timeout: Duration) -> Result<(), RemoteError> {
         let deadline = T::Runtime::boot_time() + timeout;
         let mut released = self.place.release().await;
         while matches!(released, Err(RemoteError::Passing(_))) && T::Runtime::boot_time() < deadline
@@ -107,6 +105,22 @@ impl<T: AgentTransport> LockClaim<T> {
             .ask("PUT", &destroy, QueryParams::default(), Vec::new())
             .await;
         released
+    }
+}
+
+/// Releases `session`'s hold on the lock. Does nothing if another session holds it by now.
+pub async fn release_abandoned<T: AgentTransport>(
+    agent: RemoteAgent<T>,
+    prefix: &str,
+    limit: u64,
+    session: &str,
+) -> Result<(), RemoteError> {
+    match LockClaim::new(agent, prefix, limit, "", session)
+        .give_up(GUARD_TIMEOUT)
+        .await
+    {
+        Err(RemoteError::SessionGone) => Ok(()),
+        released => released,
     }
 }
 

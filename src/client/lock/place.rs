@@ -2,9 +2,10 @@
 
 use super::mutex::Mutex;
 use super::semaphore::Semaphore;
-use crate::client::{QueryParams, decoded};
-use crate::http::{HttpAddress, HttpResponse};
+use crate::HttpResponse;
+use crate::message::decoded;
 use crate::remote::{AgentTransport, RemoteAgent, RemoteError};
+use crate::target::QueryParams;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::Deserialize;
@@ -14,18 +15,18 @@ use std::time::Duration;
 /// A KV entry from the HTTP API.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(super) struct KeyRow {
-    pub(super) key: String,
-    pub(super) flags: u64,
+pub struct KeyRow {
+    pub key: String,
+    pub flags: u64,
     #[serde(default)]
-    pub(super) session: Option<String>,
-    pub(super) value: Option<String>,
-    pub(super) modify_index: u64,
+    pub session: Option<String>,
+    pub value: Option<String>,
+    pub modify_index: u64,
 }
 
 impl KeyRow {
     /// The decoded value.
-    pub(super) fn bytes(&self) -> Result<Vec<u8>, RemoteError> {
+    pub fn bytes(&self) -> Result<Vec<u8>, RemoteError> {
         let decoded = STANDARD.decode(self.value.as_deref().unwrap_or(""));
         decoded.map_err(|e| {
             RemoteError::Lasting(format!("the value of {} is not base64: {e}", self.key))
@@ -34,7 +35,7 @@ impl KeyRow {
 }
 
 /// The entries of a response; empty for a 404.
-pub(super) fn rows(response: &HttpResponse) -> Result<Vec<KeyRow>, RemoteError> {
+pub fn rows(response: &HttpResponse) -> Result<Vec<KeyRow>, RemoteError> {
     if response.status == 404 {
         Ok(Vec::new())
     } else {
@@ -43,7 +44,7 @@ pub(super) fn rows(response: &HttpResponse) -> Result<Vec<KeyRow>, RemoteError> 
 }
 
 /// A linearizable blocking query that returns after a change past `index`.
-pub(super) fn wait_query(index: Option<u64>, wait: Duration) -> QueryParams {
+pub fn wait_query(index: Option<u64>, wait: Duration) -> QueryParams {
     let wait = index.map(|_| format!("{}ms", wait.as_millis()));
     QueryParams::default()
         .with("consistent", "true")
@@ -52,7 +53,7 @@ pub(super) fn wait_query(index: Option<u64>, wait: Duration) -> QueryParams {
 }
 
 /// The error for an unrelated key at the lock's path.
-pub(super) fn conflict(key: &str, what: &str) -> RemoteError {
+pub fn conflict(key: &str, what: &str) -> RemoteError {
     RemoteError::Lasting(format!(
         "the key {key} exists and is not {what}: choose another prefix, or delete it if nobody uses it"
     ))
@@ -60,16 +61,16 @@ pub(super) fn conflict(key: &str, what: &str) -> RemoteError {
 
 /// A slot that we hold.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct HeldPlace {
+pub struct HeldPlace {
     /// The key that our session holds.
-    pub(super) key: String,
+    pub key: String,
     /// The fencing token, if the agent issues them.
-    pub(super) token: Option<String>,
+    pub token: Option<String>,
 }
 
 /// The outcome of an attempt to acquire.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum AcquireResult {
+pub enum AcquireResult {
     /// Acquired.
     Ours(HeldPlace),
     /// All slots are taken. Holds the index to block on.
@@ -80,17 +81,17 @@ pub(super) enum AcquireResult {
 
 /// The result of reading a lock.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct LockObservation {
+pub struct LockObservation {
     /// Whether we hold it.
-    pub(super) ours: bool,
+    pub ours: bool,
     /// The holder of a mutex.
-    pub(super) holder: Option<String>,
+    pub holder: Option<String>,
     /// The index to block on.
-    pub(super) index: u64,
+    pub index: u64,
 }
 
 /// A mutex or semaphore, as one session sees it.
-pub(super) enum LockPlace<T = HttpAddress> {
+pub enum LockPlace<T> {
     Mutex(Mutex<T>),
     /// A lock with several holders at once.
     Semaphore(Semaphore<T>),
@@ -98,7 +99,7 @@ pub(super) enum LockPlace<T = HttpAddress> {
 
 impl<T: AgentTransport> LockPlace<T> {
     /// The lock below `prefix` for `limit` holders.
-    pub(super) fn new(
+    pub fn new(
         agent: RemoteAgent<T>,
         prefix: &str,
         limit: u64,
@@ -125,7 +126,7 @@ impl<T: AgentTransport> LockPlace<T> {
     }
 
     /// Tries to acquire it; see [`Mutex::attempt`] and [`Semaphore::attempt`].
-    pub(super) async fn attempt(
+    pub async fn attempt(
         &self,
         index: Option<u64>,
         wait: Duration,
@@ -137,7 +138,7 @@ impl<T: AgentTransport> LockPlace<T> {
     }
 
     /// Reads whether we hold it.
-    pub(super) async fn observe(
+    pub async fn observe(
         &self,
         index: Option<u64>,
         wait: Duration,
@@ -149,7 +150,7 @@ impl<T: AgentTransport> LockPlace<T> {
     }
 
     /// Releases it if we hold it.
-    pub(super) async fn release(&self) -> Result<(), RemoteError> {
+    pub async fn release(&self) -> Result<(), RemoteError> {
         match self {
             LockPlace::Mutex(mutex) => mutex.release().await,
             LockPlace::Semaphore(semaphore) => semaphore.release().await,

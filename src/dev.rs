@@ -1,0 +1,8 @@
+//! `cargo dev`: the `muster` program, built with the libraries of the tests.
+
+#[path = "main.rs"]
+mod program;
+
+fn main() -> std::process::ExitCode {
+    program::main()
+}
