@@ -140,7 +140,7 @@ fn a_wrong_run_leaves_a_plan_that_runs_the_same() {
 }
 
 #[test]
-#[ignore = "slow: the gate runs it"]
+#[ignore = "long tier"]
 fn a_plan_is_shrunk_to_its_cause_which_is_explained() {
     write_example(
         "noisy.plan",
@@ -168,22 +168,125 @@ fn a_plan_is_shrunk_to_its_cause_which_is_explained() {
     );
 }
 
+/// Its commands, word for word.
+#[test]
+#[ignore = "long tier"]
+fn the_readmes_failure_shrinks_to_one_fault_and_the_harm() {
+    let lines = include_str!("../../README.md").lines();
+    let commands = lines.filter_map(|line| line.strip_prefix("$ cargo sim-dev "));
+    let commands = Vec::from_iter(commands.filter(|line| line.contains("unproven-reads")));
+    let [run, shrink, replay] = commands[..] else {
+        panic!("{commands:?}");
+    };
+
+    let reported = sim(run, 1);
+    let first = reported.lines().nth(1).unwrap();
+    assert!(first.contains("K2-real-time-order"), "{reported}");
+
+    // A busy host must not cut the search short.
+    let shrunk = sim(&format!("{shrink} --for 10m"), 1);
+    let size = "after:  agents 3, faults 1, programs 1, operations 2";
+    assert!(shrunk.contains(size), "{shrunk}");
+
+    let summary = sim(replay, 1);
+    assert!(summary.ends_with("\npage: run.html\n"), "{summary}");
+    assert!(summary.lines().count() <= 14, "{summary}");
+
+    let page = page("run.html");
+    let text = page["text"].as_str().unwrap();
+    for part in ["Planted: ", "fault: freeze", "is stale", "PUT /v1/kv/"] {
+        assert!(text.contains(part), "{part}: {text}");
+    }
+    assert!(lanes_with(&page, "paused").is_subset(&lanes_with(&page, "leader")));
+    assert_eq!(lanes_with(&page, "paused").len(), 1);
+    assert_eq!(lanes_with(&page, "violation").len(), 1);
+}
+
+/// Writes a plan in which writes are acknowledged before they are committed. It ends with `rest`.
+fn write_early_acknowledgement(name: &str, seed: u64, rest: &str) {
+    let head = "scenario chaos\nplant early-acknowledgement\nlatency 100us..3.9ms\nusers n101\nafterwards 8s\n";
+    std::fs::write(
+        format!("{DIRECTORY}/{name}"),
+        format!("{head}seed {seed}\n{rest}"),
+    )
+    .unwrap();
+}
+
+#[test]
+fn a_write_is_not_lost_because_the_run_ends_with_it() {
+    write_early_acknowledgement(
+        "last-write.plan",
+        0,
+        "servers n1\nstorm 0s\nprogram 4 on n101 user 6s patience\nat 3.218s n1 put w/1\n",
+    );
+
+    let violations = json("replay last-write.plan", 1)["violations"].to_string();
+    assert!(!violations.contains("R9-"), "{violations}");
+
+    // The early response itself is wrong, and its message shows a command.
+    assert!(violations.contains("for kv put (key "), "{violations}");
+}
+
+#[test]
+fn a_lost_write_is_explained_up_to_its_loss_and_without_probes() {
+    let rest = "servers n1\nstorm 5s\nfault 3s for 1.5s stall-disk n1\nfault 4s for 1s crash n1 power\n\
+                program 4 on n101 user 6s patience\nat 3.2s n1 put w/1\n";
+
+    // The seed decides whether the disk keeps the write that was never synced.
+    let mut explanations = (0..10).map(|seed| {
+        write_early_acknowledgement("lost-write.plan", seed, rest);
+        sim("explain lost-write.plan", 1)
+    });
+    let told = explanations.find(|it| it.contains("by R9-")).unwrap();
+
+    let (_, events) = told.split_once("What led to it").unwrap();
+    let (_, later) = events.split_once("PUT /v1/kv/w/1").unwrap();
+
+    assert!(
+        later.contains("fault: crash") && later.contains("leads term"),
+        "{told}"
+    );
+    assert!(!events.contains("trial/"), "{told}");
+
+    // Other invariants fail earlier, at the response.
+    let reported = sim("replay lost-write.plan", 1);
+    let (_, report) = reported.split_once("FAILED").unwrap();
+    assert!(report.lines().nth(1).unwrap().contains("R9-"), "{report}");
+}
+
+#[test]
+fn a_task_that_spins_is_reported_in_the_product() {
+    let told = sim("run 0 --plant spinning-hold --out left", 1);
+
+    assert!(told.contains("panic at src/agent/"), "{told}");
+    assert!(
+        told.contains("in muster_agent::cluster::requests"),
+        "{told}"
+    );
+}
+
+#[test]
+fn a_few_seeds_of_whole_clusters_pass() {
+    let told = sim("run --scenario chaos,catalog,locks,core --seeds 0..4", 0);
+    assert!(told.contains("4 of 4 runs passed"), "{told}");
+}
+
 #[test]
 fn a_search_keeps_one_plan_for_each_cause_and_resumes() {
     let directory = std::path::Path::new(DIRECTORY).join("search");
     let _ = std::fs::remove_dir_all(&directory);
 
-    // The time is over after the first run, whose bug needs no fault.
+    // A script fails at once, and leaves nothing to shrink.
     let search = |seed: u64| {
         let line = format!(
-            "search --plant early-acknowledgement --seed {seed} --for 1s --jobs 1 --out search --format json"
+            "search --plant any-length --seed {seed} --for 1s --jobs 1 --out search --format json"
         );
         let output = sim(&line, 1);
         let lines = output.lines().map(|it| serde_json::from_str(it).unwrap());
         lines.collect::<Vec<Value>>()
     };
 
-    let first = search(0);
+    let first = search(1);
     let plan = first[0]["plan"].as_str().unwrap();
     assert_eq!(
         json(&format!("replay {plan}"), 1)["invariant"],
@@ -192,7 +295,7 @@ fn a_search_keeps_one_plan_for_each_cause_and_resumes() {
 
     // An earlier search has died during a run that does no harm.
     write_example("search/running/chaos-7.plan", "");
-    let second = search(0);
+    let second = search(1);
     assert_eq!(second.len(), 1, "the cause is known: {second:?}");
     assert!(second[0]["runs"].as_u64() > first.last().unwrap()["runs"].as_u64());
     assert_eq!(
@@ -291,6 +394,7 @@ fn ctrl_c_ends_a_run_with_what_it_has_found() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn runs_repeat_from_their_plan_files_and_in_another_process() {
     assert_eq!(
         sim("determinism --scenario hello,events --seeds 0..6", 0)
@@ -448,7 +552,9 @@ fn a_replay_is_drawn_with_roles_messages_and_its_violation_and_runs_the_same() {
 fn every_client_of_a_plan_has_its_own_name_and_lane() {
     for scenario in ["catalog", "locks", "changes", "everything"] {
         let text = sim(
-            &format!("replay 2 --scenario {scenario} --until 3s --html {scenario}.html"),
+            &format!(
+                "replay 2 --scenario {scenario} --until 3s --log error --html {scenario}.html"
+            ),
             0,
         );
         assert!(

@@ -20,6 +20,8 @@ impl fmt::Display for Elapsed {
 impl std::error::Error for Elapsed {}
 
 /// Waits for `duration`.
+// The simulator reports a loop that spins at the place where it reads the clock.
+#[track_caller]
 pub fn sleep<R: Runtime>(duration: Duration) -> R::Sleep {
     R::sleep_until(R::now() + duration)
 }

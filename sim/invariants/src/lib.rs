@@ -32,6 +32,7 @@ mod identity;
 pub mod leftovers;
 mod liveness;
 pub mod locks;
+mod lost_write;
 mod membership;
 mod migration;
 mod monotonic;
@@ -158,7 +159,10 @@ pub fn check_after(old: Option<&Record>, record: &Record, history: &History) -> 
         violations.extend(membership::violations(recovery));
     }
     violations.sort_by_key(|v| v.at);
-    let report = checker::check(history, Some(reference.log()), Budget::default());
+    let mut report = checker::check(history, Some(reference.log()), Budget::default());
+    if let Some(broken) = &mut report.broken {
+        lost_write::date(broken, record);
+    }
     count_operations(history);
 
     sim_world::timeline::history(history, &report);

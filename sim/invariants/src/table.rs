@@ -39,7 +39,9 @@ pub const INVARIANTS: &[Invariant] = &[
     proven("R6-durable-quorum", "an entry that is applied is on the simulated disks of a quorum of the voters"),
     proven("R7-commit-stays", "a committed entry is never dropped"),
     proven("R8-monotonic", "terms and indexes never decrease"),
-    proven("R9-acknowledged-is-committed", "an acknowledged write is committed"),
+    proven("R9-acknowledged-is-committed",
+        "an acknowledged write is committed. It is judged once the log is quiet, and a loss is dated at the next \
+         election"),
     proven("R10-voters-overlap",
         "the quorums before and after a membership change overlap, and a leader's first entry does not change the \
          voters"),

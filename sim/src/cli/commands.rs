@@ -427,7 +427,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "replay",
         words: "FILE|SEED",
-        about: "Run one plan and print its faults, elections and requests.",
+        about: "Run one plan and print its faults, elections and requests; with --html, a summary.",
         example: "7 --until 5s --log node3=debug",
         flags: &[
             SEED, UNTIL, LOG, TRACE, HTML, SCENARIO, ONLY, WITHOUT, PLANT, FORMAT,
@@ -437,8 +437,8 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "shrink",
         words: "FILE|SEED",
-        about: "Minimize a failing plan while it violates the same invariant. Default time limit: 50 s.",
-        example: "0 --plant early-acknowledgement",
+        about: "Minimize a failing plan while it shows the same violation. Default time limit: 50 s.",
+        example: "350 --plant unproven-reads --only freeze",
         flags: &[SEED, FOR, SCENARIO, ONLY, WITHOUT, PLANT, JOBS, FORMAT, OUT],
         run: shrink::run,
     },
@@ -446,7 +446,7 @@ pub const COMMANDS: &[Command] = &[
         name: "explain",
         words: "FILE|SEED",
         about: "Print the first violation of a run and the events that led to it.",
-        example: "0 --plant early-acknowledgement",
+        example: "350 --plant unproven-reads --only freeze",
         flags: &[SEED, SCENARIO, ONLY, WITHOUT, PLANT],
         run: replay::explain,
     },

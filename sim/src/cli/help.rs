@@ -99,7 +99,10 @@ pub(super) fn usage_of(command: &Command) -> String {
             flag.about
         ));
     }
-    let program = invocation().replace("cargo sim", "cargo sim --");
+    let program = match invocation() {
+        alias if alias.starts_with("cargo ") => format!("{alias} --"),
+        installed => installed.to_owned(),
+    };
     let codes = match command.name.split(' ').next() {
         Some("check") => {
             "Exit codes: 0 passed, 1 not linearizable or the cluster failed, 2 bad flags, a bad file or no cluster, 6 undecided"

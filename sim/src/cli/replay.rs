@@ -5,8 +5,9 @@ use super::check::{page_path, write_page};
 use super::choice::{json_of, plan_of};
 use super::{Exit, Failure, terminal};
 use crate::harness::Report;
-use crate::harness::run::ViewOptions;
+use crate::harness::run::{Footprint, ViewOptions};
 use crate::scenarios::simulate;
+use crate::tools::explain::explain as explanation_of;
 use sim_plan::Plan;
 use sim_record::{HostId, PlanSyntax};
 use sim_world::log::Capture;
@@ -19,59 +20,86 @@ pub fn plan(args: &Args) -> Result<Exit, Failure> {
     Ok(Exit::Success)
 }
 
-/// Runs a plan, and prints what happens.
+/// Runs a plan, and prints what happens. With a page, which has every request, it prints only a summary.
 pub fn replay(args: &Args) -> Result<Exit, Failure> {
-    let ((plan, file), json) = (plan_of(args)?, json_of(args)?);
-    let (traces, mut logs) = (args.has("trace"), logs_of(args, &plan)?);
-    let text: Option<Box<dyn Write + Send>> = match json {
-        false => Some(Box::new(BufWriter::new(stdout()))),
-        true if traces || args.has("log") => Some(Box::new(BufWriter::new(stderr()))),
-        true => None,
-    };
+    let (plan, file) = plan_of(args)?;
+    let json = json_of(args)?;
+    let page = page_path(args)?;
+
+    let traces = args.has("trace");
+    let mut logs = logs_of(args, &plan)?;
     if traces && logs.0.is_empty() {
         logs.0.insert(None, Level::DEBUG);
     }
+
+    let wants_events = traces || args.has("log") || !json && page.is_none();
+    let text: Option<Box<dyn Write + Send>> = match (wants_events, json) {
+        (false, _) => None,
+        (true, false) => Some(Box::new(BufWriter::new(stdout()))),
+        (true, true) => Some(Box::new(BufWriter::new(stderr()))),
+    };
     let options = ViewOptions {
-        requests: text.is_some(),
+        requests: text.is_some() || page.is_some(),
         text,
         traces,
         logs,
-        timeline: page_path(args)?.is_some(),
+        timeline: page.is_some(),
         until: args.value("until")?,
     };
     let report = Report {
         file,
         ..simulate(plan, options)
     };
-    match (json, report.has_passed()) {
-        (true, _) => terminal::print(report.json()),
-        (false, true) => terminal::print(report.line()),
-        (false, false) => terminal::print(format!(
+
+    if json {
+        terminal::print(report.json());
+    } else if report.has_passed() {
+        terminal::print(report.line());
+    } else if page.is_some() {
+        terminal::print(format!(
             "{}\n{}",
             report.line(),
-            report.explanation().trim_end()
-        )),
+            explanation_of(&report).join("\n")
+        ));
+    } else {
+        let explanation = report.explanation();
+        terminal::print(format!("{}\n{}", report.line(), explanation.trim_end()));
     }
-    if let Some(path) = args.text("html") {
-        let title = format!(
-            "Scenario {}, seed {}: {}",
-            report.plan.scenario,
-            report.plan.seed,
-            report.verdict()
-        );
-        let text = report
-            .main_violation()
-            .map_or_else(|| report.line(), ToString::to_string);
-        sim_world::timeline::page(
-            report.footprint.timeline.as_ref(),
-            &report.footprint.injected,
-            title,
-            text,
-            report.main_violation(),
-        )
-        .map_or(Ok(()), |page| write_page(path, &page))?;
+
+    if let Some(path) = page {
+        draw(&report, path)?;
+        if !json {
+            terminal::print(format!("page: {path}"));
+        }
     }
     Ok(Exit::of(report.has_passed()))
+}
+
+/// Writes the page of a run that has recorded its timeline.
+fn draw(report: &Report, path: &str) -> Result<(), Failure> {
+    let Plan { scenario, seed, .. } = &report.plan;
+    let title = format!("Scenario {scenario}, seed {seed}: {}", report.verdict());
+
+    let violation = report.main_violation();
+    let text = match violation {
+        None => report.line(),
+        Some(violation) => {
+            // The title has what the first line of the explanation says.
+            let story = explanation_of(report)[1..].join("\n");
+            match violation.message.split_once('\n') {
+                // The page draws the operations that these list.
+                Some(_) if violation.id.starts_with('K') => story,
+                Some((_, details)) => format!("{story}\n{details}"),
+                None => story,
+            }
+        }
+    };
+
+    let Footprint {
+        timeline, injected, ..
+    } = &report.footprint;
+    sim_world::timeline::page(timeline.as_ref(), injected, title, text, violation)
+        .map_or(Ok(()), |page| write_page(path, &page))
 }
 
 /// Parses `node3=debug,n1=info`. A bare level applies to all other nodes.
@@ -111,6 +139,6 @@ pub fn explain(args: &Args) -> Result<Exit, Failure> {
             ..ViewOptions::default()
         },
     );
-    terminal::print(crate::tools::explain::explain(&report).join("\n"));
+    terminal::print(explanation_of(&report).join("\n"));
     Ok(Exit::of(report.has_passed()))
 }

@@ -5,6 +5,7 @@ use super::choice::{in_turn, jobs_of, out_of, scenarios_of};
 use super::tally::{Tally, junit_case};
 use super::{Exit, Failure, terminal};
 use crate::harness::Report;
+use crate::harness::report::{DEV_INVOCATION, invocation};
 use crate::harness::run::ViewOptions;
 use crate::scenarios::simulate;
 use crate::tools::parallel;
@@ -15,6 +16,8 @@ use std::time::Duration;
 
 /// Runs of each scenario when neither seeds nor a time are given.
 const DEFAULT_SEEDS: u64 = 20;
+/// With more seeds than this, the unoptimised build names the fast one.
+const MAX_DEV_SEEDS: u64 = 20;
 
 /// Runs seeds and reports them, or prints the trace of one.
 pub fn run(args: &Args) -> Result<Exit, Failure> {
@@ -59,6 +62,12 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
             format,
         )
     });
+    if invocation() == DEV_INVOCATION && seeds.end - seeds.start > MAX_DEV_SEEDS {
+        eprintln!(
+            "note: this build is not optimised; `cargo sim-batch` runs many seeds about ten times as fast"
+        );
+    }
+
     let (mut tally, mut cases, passed) = (Tally::default(), String::new(), terminal::stopwatch());
     let mut page_command = None;
     let report = |_, mut report: Report| {

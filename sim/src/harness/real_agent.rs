@@ -223,6 +223,7 @@ impl Inspected for RealAgent {
         Some(RaftStatus {
             term: stats.term,
             leads: self.leads().is_some(),
+            logged: stats.last_log_index,
             applied: stats.applied_index,
         })
     }

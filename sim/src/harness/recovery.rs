@@ -23,6 +23,8 @@ pub struct RaftStatus {
     pub term: u64,
     /// Whether it is the leader.
     pub leads: bool,
+    /// The index of the last entry in its log.
+    pub logged: u64,
     /// Last index applied.
     pub applied: u64,
 }
@@ -80,6 +82,23 @@ where
             .map(|(host, agent)| (host, agent.view()))
             .collect(),
     }
+}
+
+/// Waits until the leader has applied all that it has accepted. Otherwise the checks would take an entry that is still
+/// on its way for a lost one.
+pub async fn await_quiet_log<A: Inspected>(cluster: &Cluster<A>, plan: &Plan) {
+    let leader = || {
+        let hosts = plan.all_servers().into_iter();
+        let statuses = hosts.filter_map(|host| cluster.agent(host)?.raft_status());
+        statuses.filter(|it| it.leads).max_by_key(|it| it.term)
+    };
+
+    // A proposal takes a moment to reach the log.
+    KernelWait::after(POLL_INTERVAL).await;
+
+    // Agents never stop writing, so later entries do not count. Without a leader nothing is on its way.
+    let Some(first) = leader() else { return };
+    until(|| leader().is_some_and(|it| it.applied >= first.logged.min(it.logged))).await;
 }
 
 /// Returns when the servers' states converged, or `None` if they never did.

@@ -5,25 +5,58 @@ use crate::harness::run::{FinishedRun, Footprint};
 use serde_json::json;
 use sim_plan::Plan;
 use sim_plan::planted::Planted;
-use sim_record::Violation;
-use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use sim_record::{Violation, prose};
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 
 /// The scenario that is run when none is named.
 pub const DEFAULT_SCENARIO: &str = "chaos";
+/// The command that runs the unoptimised simulator.
+pub(crate) const DEV_INVOCATION: &str = "cargo sim-dev";
 /// Violations shown in text output. Later ones mostly follow from the first.
-const SHOWN: usize = 5;
+const SHOWN: usize = 3;
+/// The invariants whose messages quote a panic or a line of the log.
+const QUOTING: [&str; 2] = ["M1-no-panic", "M2-no-errors"];
+/// The length of the part of a cause that comes from a message.
+const MAX_CAUSE_WORDS: usize = 8;
 
-/// The command's name for messages: `cargo sim` in a checkout, `muster-sim` when installed.
+/// The command's name for messages, so that following them starts no other build.
 pub fn invocation() -> &'static str {
-    if std::env::args_os()
-        .next()
-        .is_some_and(|program| Path::new(&program).ends_with("muster-sim"))
-    {
-        "muster-sim"
-    } else {
-        "cargo sim"
+    let program = PathBuf::from(std::env::args_os().next().unwrap_or_default());
+
+    match program.file_name().and_then(|name| name.to_str()) {
+        Some("muster-sim") => "muster-sim",
+        Some("sim-dev") => DEV_INVOCATION,
+        _ => "cargo sim",
     }
+}
+
+/// A name for the failures that probably have one bug in common. It is also a file name.
+///
+/// That is the invariant, except that panics and logged errors differ by their place and their first words.
+pub(crate) fn cause_of(violation: &Violation) -> String {
+    if !QUOTING.contains(&violation.id) {
+        return violation.id.to_owned();
+    }
+
+    let words = violation
+        .message
+        .split(|c: char| !c.is_ascii_alphanumeric())
+        .filter(|word| word.len() > 2 && word.len() < 20)
+        .filter(|word| word.chars().all(|c| c.is_ascii_alphabetic()));
+
+    let parts = std::iter::once(violation.id).chain(words.take(MAX_CAUSE_WORDS));
+    parts.collect::<Vec<_>>().join("-")
+}
+
+/// Puts the values in an invariant's message into words. Panics, log lines and the failures of a user's program, which
+/// have IDs in lower case, stay as people search for them.
+fn in_prose(mut violation: Violation) -> Violation {
+    let is_of_invariant = violation.id.starts_with(|c: char| c.is_ascii_uppercase());
+    if is_of_invariant && !QUOTING.contains(&violation.id) {
+        violation.message = prose(&violation.message);
+    }
+    violation
 }
 
 /// A checked run.
@@ -62,7 +95,12 @@ impl Report {
             },
             Option::unwrap_or_default,
         );
-        let mut violations = [footprint.failures.clone(), findings.violations].concat();
+        let found = footprint
+            .failures
+            .iter()
+            .cloned()
+            .chain(findings.violations);
+        let mut violations: Vec<Violation> = found.map(in_prose).collect();
         violations.sort_by_key(|violation| violation.at);
         footprint
             .left_out
@@ -174,18 +212,27 @@ impl Report {
         )
     }
 
-    /// The first violations, and the commands to replay, draw and shrink the run.
+    /// The main violation, the first ones of other invariants, and the commands to replay, draw and shrink the run.
     pub fn explanation(&self) -> String {
-        let mut lines: Vec<String> = self
-            .violations
-            .iter()
-            .take(SHOWN)
-            .map(|it| format!("  seed {}: {it}\n", self.plan.seed))
-            .collect();
-        lines.extend(
-            (self.violations.len() > SHOWN)
-                .then(|| format!("  and {} more\n", self.violations.len() - SHOWN)),
-        );
+        let seed = self.plan.seed;
+        let main = self.main_violation();
+        let mut lines = Vec::from_iter(main.map(|it| format!("  seed {seed}: {it}\n")));
+
+        let mut seen = BTreeSet::from_iter(main.map(|it| it.id));
+        let others = self.violations.iter().filter(|it| seen.insert(it.id));
+        for other in others.take(SHOWN - 1) {
+            let whole = other.to_string();
+            let sentence = whole.lines().next().unwrap_or_default();
+            lines.push(format!("  also:   {sentence}\n"));
+        }
+
+        let left_out = self.violations.len() - lines.len();
+        if left_out > 0 {
+            lines.push(format!(
+                "  and {left_out} more, which --format json lists\n"
+            ));
+        }
+
         format!(
             "{}  repeat: {sim} replay {run}\n  page:   {}\n  next:   {sim} shrink {run}\n",
             lines.concat(),
@@ -229,5 +276,27 @@ impl Report {
             "plan": self.file.as_ref().map(|file| file.display().to_string()),
             "repeat": format!("{} replay {} --trace", invocation(), self.arguments()),
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Violation, cause_of};
+
+    #[test]
+    fn errors_are_grouped_by_their_words_and_not_by_their_numbers() {
+        let cause = |message: &str| {
+            cause_of(&Violation {
+                id: "M2-no-errors",
+                message: message.to_owned(),
+                at: 0,
+            })
+        };
+
+        assert_eq!(
+            cause("n1 logged cannot open ../7"),
+            "M2-no-errors-logged-cannot-open"
+        );
+        assert_eq!(cause("n1 logged gap at 7"), cause("n12 logged gap at 1234"));
     }
 }

@@ -9,7 +9,7 @@ use super::everything::{self, ApiWorkload};
 use super::locks::{self, LocksWorkload};
 use super::{Scenario, chaos, integrity, membership};
 use crate::harness::real_agent::OWN_TOKEN;
-use crate::harness::recovery::settle;
+use crate::harness::recovery::{await_quiet_log, settle};
 use crate::harness::workload::{self, HistoryRecorder, calls};
 use crate::harness::{Cluster, Findings, RealAgent, audit_log, backups, operator};
 use muster_model::Timestamp;
@@ -193,6 +193,7 @@ impl Workloads {
             recovery.trials = self.prove(cluster, &primary, &HistoryRecorder::new()).await;
         }
 
+        await_quiet_log(cluster, &primary).await;
         if let Some(catalog) = &mut self.catalog {
             catalog.settle(cluster).await;
         }

@@ -107,7 +107,7 @@ fn causes(report: &Report, violation: &Violation, room: usize) -> (Vec<(u64, Str
         .footprint
         .journal
         .iter()
-        .find(|entry| entry.topic == Topic::Request && entry.at == violation.at);
+        .find(|entry| is_request(entry) && entry.at == violation.at);
     let end = request.map_or(violation.at, |request| request.until);
     let mut faults = Vec::new();
     for injected in report
@@ -133,7 +133,7 @@ fn causes(report: &Report, violation: &Violation, room: usize) -> (Vec<(u64, Str
     }
     let weight = |entry: &JournalEntry| match entry.topic {
         // A violation has the time of the request that shows it, or of the response.
-        Topic::Request => {
+        Topic::Request | Topic::Probe => {
             shares(&entry.text)
                 + usize::from([entry.at, entry.until].contains(&violation.at)) * (named.len() + 1)
         }
@@ -141,7 +141,7 @@ fn causes(report: &Report, violation: &Violation, room: usize) -> (Vec<(u64, Str
         Topic::Fault | Topic::Script | Topic::Vote | Topic::Log => 0,
     };
     let of = |topic: Topic| {
-        let end = if topic == Topic::Request {
+        let end = if matches!(topic, Topic::Request | Topic::Probe) {
             violation.at
         } else {
             end
@@ -160,7 +160,14 @@ fn causes(report: &Report, violation: &Violation, room: usize) -> (Vec<(u64, Str
     } else {
         Topic::Request
     };
-    let mut groups = [faults, of(Topic::Cluster).collect(), of(details).collect()];
+    // A probe matters only if the violation is about it, or about its key.
+    let shows_it = |(_, at, text): &(usize, u64, String)| {
+        let is_named_key = |name: &String| name.contains('/') && text.contains(&format!("/{name}"));
+        *at == violation.at || named.iter().any(is_named_key)
+    };
+    let details = of(details).chain(of(Topic::Probe).filter(shows_it));
+
+    let mut groups = [faults, of(Topic::Cluster).collect(), details.collect()];
     groups
         .iter_mut()
         .for_each(|group| group.sort_by_key(|(weight, at, _)| (*weight, *at)));
@@ -177,6 +184,10 @@ fn causes(report: &Report, violation: &Violation, room: usize) -> (Vec<(u64, Str
     chosen.reverse();
     chosen.sort_by_key(|(at, _)| *at);
     (chosen, all)
+}
+
+fn is_request(entry: &JournalEntry) -> bool {
+    matches!(entry.topic, Topic::Request | Topic::Probe)
 }
 
 /// What may be nodes, keys, values, IDs, indexes or clients: `n3`, `w/1`, `4-17`, `index 7`, `client 2`.

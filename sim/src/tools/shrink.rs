@@ -4,12 +4,15 @@
 //! for as long as one of them makes progress, and then under other seeds.
 
 use crate::harness::Report;
+use crate::harness::report::cause_of;
 use crate::harness::run::ViewOptions;
 use crate::scenarios::{Scenario, lookup, simulate};
 use crate::tools::parallel;
 use sim_plan::{Plan, Step};
 use sim_record::{Fault, HostId, PlanSyntax};
+use std::collections::BTreeSet;
 use std::ops::Range;
+use std::sync::Mutex;
 use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -53,17 +56,37 @@ pub(crate) fn shrink_run(
     jobs: usize,
     should_continue: &dyn Fn(&Plan) -> bool,
 ) -> Report {
-    let id = failed.main_violation().expect("the run has failed").id;
+    let reported = failed.main_violation().expect("the run has failed");
+    let (id, cause) = (reported.id, cause_of(reported));
+
     let failing = |report: Report| {
+        // All panics violate one invariant, and a smaller plan may well cause another.
+        let violation = report.breaks(id).filter(|it| cause_of(it) == cause)?;
         Some(Failing {
-            at: Duration::from_nanos(report.breaks(id)?.at),
+            at: Duration::from_nanos(violation.at),
             plan: report.plan,
         })
     };
 
+    // A round repeats the attempts that the one before has made since its last progress.
+    let passed = Mutex::new(BTreeSet::new());
+    let passed = || passed.lock().expect("no panic while held");
+    let fails = |plan: Plan| {
+        let text = plan.to_string();
+        if passed().contains(&text) {
+            return None;
+        }
+
+        let failed = failing(simulate(plan, ViewOptions::default()));
+        if failed.is_none() {
+            passed().insert(text);
+        }
+        failed
+    };
+
     let shrinker = Shrinker {
         best: failing(failed.clone()).expect("it is what this run breaks"),
-        fails: &|plan| failing(simulate(plan, ViewOptions::default())),
+        fails: &fails,
         should_continue,
         jobs,
         idle_rounds: 0,
@@ -459,6 +482,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "long tier"]
     fn only_what_the_bug_needs_is_left_however_many_plans_are_tried_at_once() {
         for seed in 0..3 {
             let plan = shrunk(seed, 1, &|_| true);

@@ -16,6 +16,8 @@ pub enum Topic {
     Vote,
     /// A client's request has finished. Only recorded on demand.
     Request,
+    /// Likewise, a request by which the harness probes the cluster. It is no part of the plan.
+    Probe,
     /// A user's program logs a line.
     Log,
 }

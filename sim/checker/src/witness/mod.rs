@@ -182,16 +182,18 @@ fn settle(
             )
         });
         let by = by.unwrap_or_else(|| "the beginning".to_owned());
-        broken(
-            history,
-            at,
-            Law::RealTime,
+        let subject = if operation.action.writes() {
+            format!("{} stands at", told(operation))
+        } else {
+            let label = super::lanes::label(operation);
             format!(
-                "{} stands at index {stands}, but before it was asked, {by}",
-                told(operation)
-            ),
-        )
-        .naming(history, floor.by)
+                "client {}'s read ({label}) is stale: it is from",
+                operation.client
+            )
+        };
+
+        let says = format!("{subject} index {stands}, but before it was sent, {by}");
+        broken(history, at, Law::RealTime, says).naming(history, floor.by)
     };
     match positions.place(at) {
         Place::Anywhere => Ok(0),

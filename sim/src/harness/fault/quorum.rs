@@ -87,7 +87,7 @@ pub(super) fn try_writes(plan: &Plan, quorum: Vec<HostId>, lasts: Duration) {
 async fn write(server: HostId, method: &Method, deadline: u64) -> bool {
     while now() < deadline {
         let left = Duration::from_nanos(deadline - now());
-        let mut connection = Connection::new(server);
+        let mut connection = Connection::for_probes(server);
         let request = connection.ask(
             method.clone(),
             "/v1/kv/trial/quorum",

@@ -257,7 +257,11 @@ impl Operator {
         };
 
         let timeout = REQUEST_TIMEOUT.min(self.time_left());
-        let reply = Connection::new(agent)
+        let mut connection = match method {
+            Method::GET => Connection::for_probes(agent),
+            _ => Connection::new(agent),
+        };
+        let reply = connection
             .ask(method, &format!("/v1/{path}"), body.into(), timeout)
             .await
             .map_err(|_| format!("{agent} does not answer {line}"))?;

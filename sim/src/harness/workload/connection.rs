@@ -87,6 +87,8 @@ pub struct Connection {
     port: u16,
     /// The number under which a history has its requests.
     client: Option<u32>,
+    /// What the journal lists its requests as.
+    topic: Topic,
     open: Option<SendRequest<Full<Bytes>>>,
     /// When it last sent a request.
     last_used: u64,
@@ -146,8 +148,17 @@ impl Connection {
             to,
             port,
             client: CLIENT.try_with(|client| *client).ok(),
+            topic: Topic::Request,
             open: None,
             last_used: now(),
+        }
+    }
+
+    /// Like [`new`](Self::new), for the harness's own requests, which explanations leave out.
+    pub(crate) fn for_probes(to: HostId) -> Connection {
+        Connection {
+            topic: Topic::Probe,
+            ..Connection::new(to)
         }
     }
 
@@ -273,7 +284,7 @@ impl Connection {
                     status,
                     format!("{text}: {answer}"),
                 );
-                w.note_since(sent, Topic::Request, line);
+                w.note_since(sent, self.topic, line);
             });
         }
         match &answered {

@@ -76,7 +76,7 @@ fn hold_timeout(plan: &Plan) -> Duration {
 }
 
 async fn time(agent: HostId, (method, query, bytes): (Method, &str, usize), deadline: Duration) {
-    let mut connection = Connection::new(agent);
+    let mut connection = Connection::for_probes(agent);
     let path = format!("{PATH}{query}");
     let what = format!("{method} {path}");
 

@@ -25,7 +25,7 @@ pub async fn trials(agents: &[HostId], recorder: &HistoryRecorder) -> Vec<Livene
     let mut trials = Vec::new();
     for number in 0..EACH * 2 {
         let key: Arc<str> = format!("trial/{}", number / 2).into();
-        let connection = Connection::new(agents[number % agents.len()]);
+        let connection = Connection::for_probes(agents[number % agents.len()]);
         let kv_client = KvClient {
             client: CLIENT,
             connection,

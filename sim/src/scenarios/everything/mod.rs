@@ -179,7 +179,7 @@ pub(super) async fn await_sync(cluster: &Cluster<RealAgent>, plan: &Plan) {
             KernelWait::after(Duration::from_secs(2)).await;
         }
 
-        let mut connection = Connection::new(host);
+        let mut connection = Connection::for_probes(host);
         for path in ["/v1/agent/services", "/v1/agent/checks"] {
             let recorded = connection.of_client(0);
             _ = recorded

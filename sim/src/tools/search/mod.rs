@@ -7,14 +7,12 @@ mod directory;
 pub(crate) use directory::SearchDirectory;
 
 use crate::harness::Report;
+use crate::harness::report::cause_of;
 use crate::scenarios::Scenario;
 use serde::{Deserialize, Serialize};
 use sim_plan::Plan;
-use sim_record::{Prng, Violation};
+use sim_record::Prng;
 use std::collections::BTreeMap;
-
-/// The length of the part of a cause that comes from a message.
-const MAX_CAUSE_WORDS: usize = 8;
 
 /// What a search has found so far, over all its invocations.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -73,45 +71,5 @@ impl Search {
         let count = self.progress.failures.entry(cause.to_owned()).or_default();
         *count += 1;
         *count == 1
-    }
-}
-
-/// A name for the failures that probably have one bug in common. It is also a file name.
-///
-/// That is the invariant, except that panics and logged errors differ by their place and their first words.
-fn cause_of(violation: &Violation) -> String {
-    if !["M1-no-panic", "M2-no-errors"].contains(&violation.id) {
-        return violation.id.to_owned();
-    }
-
-    let words = violation
-        .message
-        .split(|c: char| !c.is_ascii_alphanumeric())
-        .filter(|word| word.len() > 2 && word.len() < 20)
-        .filter(|word| word.chars().all(|c| c.is_ascii_alphabetic()));
-
-    let parts = std::iter::once(violation.id).chain(words.take(MAX_CAUSE_WORDS));
-    parts.collect::<Vec<_>>().join("-")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::{Violation, cause_of};
-
-    #[test]
-    fn errors_are_grouped_by_their_words_and_not_by_their_numbers() {
-        let cause = |message: &str| {
-            cause_of(&Violation {
-                id: "M2-no-errors",
-                message: message.to_owned(),
-                at: 0,
-            })
-        };
-
-        assert_eq!(
-            cause("n1 logged cannot open ../7"),
-            "M2-no-errors-logged-cannot-open"
-        );
-        assert_eq!(cause("n1 logged gap at 7"), cause("n12 logged gap at 1234"));
     }
 }

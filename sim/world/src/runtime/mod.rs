@@ -12,6 +12,7 @@ pub mod meter;
 pub mod packet_size;
 mod program;
 mod sleep;
+mod spinning;
 mod task;
 pub mod tcp;
 pub mod udp;
@@ -24,11 +25,9 @@ pub use task::{JoinError, JoinHandle};
 pub use unix::UnixStream;
 
 use crate::World;
-use muster_model::simulation::is_planted;
+use muster_model::simulation::if_planted;
 use muster_model::{Instant, Timestamp};
 use muster_runtime::{ProgramOutcome, ProgramSpec, Runtime, UnixConnections};
-use std::cell::Cell;
-
 use std::future::Future;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -53,17 +52,6 @@ fn here<T>(f: impl FnOnce(&mut World, crate::HostId) -> T) -> T {
     })
 }
 
-/// Time only passes between two polls, so a task that waits for it without yielding would hang the run.
-fn watch_for_spinning(now: u64) {
-    thread_local!(static LOOKS: Cell<(u64, u32)> = const { Cell::new((0, 0)) });
-    let (then, looks) = LOOKS.get();
-    LOOKS.set((now, if then == now { looks + 1 } else { 0 }));
-    assert!(
-        looks != 1_000_000,
-        "a task spins: it has read the clock a million times without yielding"
-    );
-}
-
 impl Runtime for Sim {
     type JoinError = JoinError;
     type JoinHandle<T: Send + 'static> = JoinHandle<T>;
@@ -74,28 +62,29 @@ impl Runtime for Sim {
     type UnixStream = UnixStream;
     type Disk = disk::SimDisk;
 
+    #[track_caller]
     fn now() -> Instant {
-        here(|w, host_id| {
+        let (now, reading) = here(|w, host_id| {
             let now = w.now();
-            watch_for_spinning(now);
-            Instant::from_nanos(w.host(host_id).clock.monotonic(now))
-        })
+            (now, w.host(host_id).clock.monotonic(now))
+        });
+
+        spinning::count_reading(now);
+        Instant::from_nanos(reading)
     }
 
+    #[track_caller]
     fn boot_time() -> Instant {
-        here(|w, host_id| {
+        let (now, reading) = here(|w, host_id| {
             let now = w.now();
-            watch_for_spinning(now);
             let clock = &w.hosts[&host_id].clock;
-            if is_planted("wall-clock-lease") {
-                return Instant::from_nanos(clock.wall(now));
-            }
-            Instant::from_nanos(if is_planted("monotonic-lease") {
-                clock.monotonic(now)
-            } else {
-                clock.boot_time(now)
-            })
-        })
+            if_planted!("wall-clock-lease" => return (now, clock.wall(now)));
+            if_planted!("monotonic-lease" => return (now, clock.monotonic(now)));
+            (now, clock.boot_time(now))
+        });
+
+        spinning::count_reading(now);
+        Instant::from_nanos(reading)
     }
 
     fn wall() -> Timestamp {
@@ -109,6 +98,8 @@ impl Runtime for Sim {
         Sleep::until(deadline)
     }
 
+    // madsim names this place when the task panics.
+    #[track_caller]
     fn spawn<F>(task: F) -> JoinHandle<F::Output>
     where
         F: Future + Send + 'static,

@@ -27,6 +27,7 @@ pub struct JoinHandle<T>(madsim::task::JoinHandle<T>);
 
 impl<T: Send + 'static> JoinHandle<T> {
     /// Starts a task of the running task's node.
+    #[track_caller]
     pub fn spawn(task: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
         JoinHandle(madsim::task::spawn(stoppable(metered(Box::pin(task)))))
     }

@@ -131,6 +131,7 @@ fn what_operators_ask_for_is_done() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn crowds_get_to_their_agent() {
     changes("crowd 20 watchers at n1", |_| {
         told("/v1/health/service/crowd", 60)
