@@ -16,7 +16,7 @@ mod dimensions;
 use std::time::Duration;
 
 #[test]
-#[ignore = "slow: the gate runs it"]
+#[ignore = "long tier"]
 fn ten_times_as_much_takes_no_more_for_each_unit_or_change() {
     for dimension in dimensions::DIMENSIONS {
         let [small, large] = dimension.measure(
@@ -55,6 +55,7 @@ fn a_large_prefix_goes_at_once_beside_a_reader() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn watchers_share_one_answer_wherever_they_ask() {
     for (path, at_client) in [
         ("/v1/health/service/web", false),
@@ -71,6 +72,7 @@ fn watchers_share_one_answer_wherever_they_ask() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_change_after_a_quiet_time_costs_no_scan_and_each_token_keeps_its_own_rows() {
     let (server, token) = dimensions::server_with_acls();
     server.put_all(2_000, |number| dimensions::instance("s0", number, 1));

@@ -145,8 +145,8 @@ fn assert_known(line: &str) {
 fn every_muster_command_and_flag_is_known() {
     let lines = all_commands();
     let ours = lines.iter().filter_map(|line| {
-        line.strip_prefix("muster ")
-            .or_else(|| line.strip_prefix("cargo run --release -- "))
+        let programs = ["muster ", "cargo dev ", "cargo run --release -- "];
+        programs.iter().find_map(|it| line.strip_prefix(it))
     });
     let tried = ours.map(assert_known).count();
     assert!(tried >= 45, "only {tried} commands were tried");
@@ -158,7 +158,10 @@ fn every_simulator_command_is_declared() {
     let lines = all_commands();
     let tried = lines
         .iter()
-        .filter_map(|line| line.strip_prefix("cargo sim -- "))
+        .filter_map(|line| {
+            line.strip_prefix("cargo sim -- ")
+                .or_else(|| line.strip_prefix("cargo sim-dev "))
+        })
         .map(|line| {
             let (words, flags) = parts(line);
             for name in words.iter().take(1).chain(&flags) {
@@ -186,8 +189,7 @@ fn the_first_commands_are_smoked() {
         assert!(script.contains(&quoted), ".ci/smoke does not run{quoted}");
     }
     assert!(
-        lines.contains(&"cargo run --release -- agent -dev".to_owned())
-            && script.contains(r#""$@" agent -dev"#)
+        lines.contains(&"cargo dev agent -dev".to_owned()) && script.contains(r#""$@" agent -dev"#)
     );
 }
 

@@ -1,5 +1,5 @@
 //! A leader election that is wrong without fencing tokens, and right with them.
-//! `docs/internals/simulator.md` begins with it.
+//! `docs/test/simulation-library.md` shows it.
 //!
 //! `cargo run -p sim --example leader_election` prints the report of the wrong one.
 
@@ -63,6 +63,7 @@ fn election(fenced: bool) -> Simulation {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn only_a_fenced_leader_issues_each_invoice_once() {
     election(true).run();
     assert!(
@@ -82,11 +83,10 @@ fn main() {
 }
 
 #[test]
-fn the_manual_begins_with_this_test() {
-    let shown = include_str!("../../docs/internals/simulator.md")
+fn the_manual_shows_this_test() {
+    let shown = include_str!("../../docs/test/simulation-library.md")
         .split("```")
-        .nth(1)
-        .and_then(|block| block.strip_prefix("rust\n"))
+        .find_map(|block| block.strip_prefix("rust\n"))
         .unwrap();
     let source = include_str!("leader_election.rs");
     assert_eq!(

@@ -59,6 +59,7 @@ fn history(name: &str) -> String {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn muster_passes_while_servers_are_killed_and_its_history_is_refused_once_a_value_is_changed() {
     let (code, text) = interrupt_after(
         2,
@@ -138,6 +139,7 @@ fn a_leader_that_answers_without_proof_is_caught_when_it_is_cut_off() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn stale_reads_go_on_at_a_server_that_is_cut_off_and_fail_a_strict_check() {
     if skip::has(
         "a user namespace with a bridge",

@@ -225,6 +225,7 @@ fn the_ports_serve_blocking_queries_the_ui_dns_and_checks_of_real_services() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn an_agent_and_its_copy_freeze_and_die_together() {
     let faults = [
         ("2s", "4s", "freeze a-client-1"),
@@ -372,6 +373,7 @@ fn bad_flags_are_refused_by_name() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn the_example_election_needs_its_fence() {
     if !skip::has_programs(&["python3"]) {
         return;
@@ -412,6 +414,7 @@ runpy.run_path(sys.argv[1])";
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_copy_never_sees_its_host_die_and_a_stopping_server_makes_no_query_spin() {
     if !skip::has_programs(&["python3"]) {
         return;
@@ -533,6 +536,7 @@ fn two_leaders_in_the_output_are_a_note_and_never_a_clean_pass() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_copy_outlives_its_agent_and_must_back_off_meanwhile() {
     if !skip::has_programs(&["python3"]) {
         return;
@@ -560,6 +564,7 @@ while True:
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_program_must_recover_from_a_destroyed_session() {
     if !skip::has_programs(&["python3"]) {
         return;

@@ -87,6 +87,7 @@ fn a_server_never_joins_another_cluster_even_if_its_cluster_file_is_damaged() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_client_agent_follows_a_changed_retry_join_and_its_operator_without_its_members() {
     let site = Site::new("moved-client");
     let production = lone_server(&site, 1, "production");
@@ -112,6 +113,7 @@ fn a_client_agent_follows_a_changed_retry_join_and_its_operator_without_its_memb
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_client_agent_follows_new_servers_and_returns_to_its_former_ones_after_a_restart() {
     let site = Site::new("returning-client");
     let mut former = lone_server(&site, 1, "former");
@@ -144,6 +146,7 @@ fn a_client_agent_follows_new_servers_and_returns_to_its_former_ones_after_a_res
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_client_agent_stays_with_the_cluster_that_was_restored_from_its_former_one() {
     let site = Site::new("restored-client");
     let mut former = lone_server(&site, 1, "former");
@@ -213,6 +216,7 @@ fn an_empty_server_bootstraps_only_if_its_join_addresses_lead_to_no_cluster() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_clone_of_the_leader_does_not_take_its_seat() {
     let cluster = Cluster::formed("cloned-leader");
     let leader = cluster.leader();
@@ -262,6 +266,7 @@ fn a_clone_of_the_leader_does_not_take_its_seat() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_lost_majority_that_returns_after_a_recovery_gets_the_data_of_the_survivor() {
     let mut cluster = Cluster::formed("returning-majority");
     assert!(cluster.client.put("env", "lost"));
@@ -327,6 +332,7 @@ fn a_lost_majority_that_returns_after_a_recovery_gets_the_data_of_the_survivor()
 }
 
 #[test]
+#[ignore = "long tier"]
 fn an_abandoned_recovery_gets_neither_the_servers_nor_the_clients_of_the_running_one() {
     let mut cluster = Cluster::formed("rival-recoveries");
     let folder = cluster.site.folder.clone();
@@ -384,6 +390,7 @@ fn list_in_peers_file(cluster: &Cluster, count: usize) {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_peers_file_on_one_server_costs_the_quorum_no_write() {
     let mut cluster = Cluster::formed("needless-recovery");
     let raft = cluster.site.folder.join("n1/raft");

@@ -232,6 +232,7 @@ fn beside_an_engine(test: &str) -> Option<(Agent, DockerEngine, Site)> {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_container_is_a_service_with_its_health_as_long_as_it_runs() {
     let Some((agent, engine, _site)) = beside_an_engine("container") else {
         return;
@@ -317,6 +318,7 @@ fn a_container_is_a_service_with_its_health_as_long_as_it_runs() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn whatever_is_killed_the_catalog_ends_as_what_runs() {
     let Some((mut agent, mut engine, _site)) = beside_an_engine("churn") else {
         return;

@@ -145,6 +145,7 @@ fn definitions_follow_their_files_at_every_reload() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_wrong_file_stops_a_start_and_leaves_a_reload_on_what_was() {
     let wrong =
         r#"{"services":[{"name":"a"},{"name":"b","check":{"http":"http://x","interval":5}}]}"#;

@@ -166,6 +166,7 @@ fn a_service_whose_address_is_the_name_of_a_query_is_where_the_query_finds_it() 
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_length_that_lies_and_a_question_that_never_ends_close_the_connection() {
     let site = Site::new("dns-lies");
     let mut agent = serving(&site, &[]);
@@ -263,6 +264,7 @@ fn garbage_is_answered_with_its_code_or_not_at_all_and_counted() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn recursors_are_asked_for_foreign_names_alone_and_a_reload_changes_them() {
     let site = Site::new("dns-recursor");
     let upstream = UdpSocket::bind((site.address(9).as_str(), 5353)).expect("a port");
@@ -339,6 +341,7 @@ fn recursors_are_asked_for_foreign_names_alone_and_a_reload_changes_them() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn silent_recursors_do_not_delay_names_of_ours() {
     let site = Site::new("dns-silent");
     let silent = UdpSocket::bind((site.address(9).as_str(), 5353)).expect("a port");
@@ -378,6 +381,7 @@ fn silent_recursors_do_not_delay_names_of_ours() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_client_agent_answers_what_it_knew_last_while_servers_are_away() {
     let site = Site::new("dns-away");
     let mut server = serving(&site, &[]);

@@ -104,6 +104,7 @@ fn dig_reads_every_kind_of_answer_without_a_warning() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn dnsmasq_forwards_the_zone() {
     let Some(dnsmasq) = program(&["dnsmasq"]).filter(|_| has_programs(&["dig"])) else {
         return;
@@ -131,6 +132,7 @@ fn dnsmasq_forwards_the_zone() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn unbound_forwards_the_zone() {
     let Some(unbound) = program(&["unbound"]).filter(|_| has_programs(&["dig"])) else {
         return;
@@ -213,6 +215,7 @@ fn shares(address: &str, names: [&str; 2]) -> [usize; 2] {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn haproxy_balances_by_weight_drops_a_failing_instance_and_takes_it_back() {
     let Some(haproxy) = program(&["haproxy"]) else {
         return;

@@ -53,6 +53,7 @@ fn serve_web(host: &Engine) {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn three_lines_form_a_cluster_that_gives_containers_their_names() {
     let Some(engines) = engines("lines", 3) else {
         return;
@@ -138,6 +139,7 @@ fn three_lines_form_a_cluster_that_gives_containers_their_names() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_container_made_again_is_the_same_node_at_another_address() {
     let Some(engines) = engines("again", 1) else {
         return;
@@ -214,6 +216,7 @@ fn a_container_made_again_is_the_same_node_at_another_address() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_client_agent_has_left_when_its_container_stops_and_that_is_soon() {
     let Some(engines) = engines("leave", 1) else {
         return;
@@ -246,6 +249,7 @@ fn a_client_agent_has_left_when_its_container_stops_and_that_is_soon() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_directory_of_the_host_is_used_and_what_else_is_in_it_left_alone() {
     let Some(engines) = engines("folder", 1) else {
         return;
@@ -299,6 +303,7 @@ impl Drop for HostAgent {
 
 /// The agent runs on the host, where port 53 of each bridge is free.
 #[test]
+#[ignore = "long tier"]
 fn an_agent_of_the_host_answers_in_every_bridge() {
     let Some(engines) = engines("bridges", 1) else {
         return;
@@ -345,6 +350,7 @@ fn an_agent_of_the_host_answers_in_every_bridge() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn the_demo_shows_it_all() {
     if !(has_programs(&["docker-compose"]) && has_docker()) {
         return;
@@ -420,6 +426,7 @@ fn zombies(inside: u32) -> usize {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn the_first_process_of_a_container_reaps_what_checks_leave_behind() {
     // What `docker run --user` starts, without an engine: the first process of a PID namespace.
     let user = [
@@ -433,7 +440,8 @@ fn the_first_process_of_a_container_reaps_what_checks_leave_behind() {
     if !(has_programs(&["setpriv"]) && has_namespaces()) {
         return;
     }
-    let site = Site::new("reaped");
+    // That user may not enter the checkout, as in root's home directory.
+    let site = Site::below(&std::env::temp_dir(), "muster-reaped");
     fs::set_permissions(&site.folder, fs::Permissions::from_mode(0o777)).expect("our own folder");
     let (file, runs) = (site.folder.join("checks.hcl"), site.folder.join("runs"));
     let script = format!("echo >> {}; setsid sleep 0.1 & exit 1", runs.display());

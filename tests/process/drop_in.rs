@@ -107,6 +107,7 @@ fn a_read_with_a_doubled_slash_names_the_key_that_the_token_may_read() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn rpc_connections_come_from_the_bind_address() {
     let site = Site::new("rpc-source");
     // The server advertises an address at which only its gossip is its own.

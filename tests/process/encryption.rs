@@ -142,6 +142,7 @@ fn keys_are_changed_while_everybody_stays_and_outlive_a_restart() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_rotation_waits_for_every_member_and_cleans_up_after_an_interrupted_one() {
     let site = Site::new("rotate");
     let (old, left_over) = (new_key(), new_key());
@@ -179,7 +180,7 @@ fn a_rotation_waits_for_every_member_and_cleans_up_after_an_interrupted_one() {
 
 /// The steps of docs/secure/encryption.md, one server after the other, while a client writes through those that are up.
 #[test]
-#[ignore = "slow: the gate runs it"]
+#[ignore = "long tier"]
 fn encryption_is_turned_on_in_a_running_cluster_without_a_failed_request() {
     let site = Site::new("turn-on");
     let join = format!("-retry-join={}", site.address(1));

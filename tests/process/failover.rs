@@ -22,6 +22,7 @@ fn more(load: &Load, cluster: &Cluster) {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_leader_killed_under_load_loses_no_acknowledged_write_and_catches_up() {
     let mut cluster = Cluster::formed("kill");
     let leader = cluster.leader();

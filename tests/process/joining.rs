@@ -30,6 +30,7 @@ fn one_server_that_expects_three_and_two_that_only_join_form_a_cluster() {
 
 /// If the old address is silent, a name is free after 30 s. With the failure detection time, that exceeds `LONG`.
 #[test]
+#[ignore = "long tier"]
 fn a_client_agent_and_a_server_that_were_killed_are_back_under_their_names_at_new_addresses() {
     let mut cluster = Cluster::formed("replaced");
     let joins: Vec<String> = [1, 3]

@@ -26,6 +26,7 @@ fn await_no_pending_response(agent: &Agent) {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn every_agent_streams_the_document_that_single_reads_add_up_to() {
     let cluster = Cluster::formed("large-lists");
     fill(&cluster.client, 7);
@@ -102,6 +103,7 @@ fn a_list_whose_server_dies_lacks_its_last_chunk() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_list_outlives_its_server_unless_it_has_changed() {
     const KEYS: usize = 40;
 
@@ -161,6 +163,7 @@ fn bytes_below(folder: &Path) -> u64 {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn deleting_most_of_the_state_frees_its_memory_and_its_snapshots() {
     let site = Site::new("shrunk-state");
     let interval = "-hcl=raft_snapshot_interval = \"1s\"";

@@ -100,6 +100,7 @@ fn a_script_check_cannot_speak_to_systemd() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn clients_beyond_the_shells_limit_of_open_files_are_served() {
     let site = Site::new("open-files");
     let mut agent = site.agent(
@@ -130,6 +131,7 @@ fn clients_beyond_the_shells_limit_of_open_files_are_served() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn whoever_leaves_is_out_of_the_pool_and_the_configuration_and_ends_well() {
     let mut cluster = Cluster::formed("leave");
     let left = cluster.client.command(&["leave"], &[]);
@@ -185,6 +187,7 @@ fn whoever_leaves_is_out_of_the_pool_and_the_configuration_and_ends_well() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_failed_member_can_be_declared_gone() {
     let mut cluster = Cluster::formed("force-leave");
     cluster.client.kill();
@@ -212,6 +215,7 @@ fn a_failed_member_can_be_declared_gone() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_whole_cluster_that_restarts_keeps_its_data_even_at_new_addresses() {
     let mut cluster = Cluster::formed("restart");
     for n in 0..20 {
@@ -260,6 +264,7 @@ fn a_whole_cluster_that_restarts_keeps_its_data_even_at_new_addresses() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn signals_reload_and_stop_an_agent_and_it_says_so() {
     let site = Site::new("signals");
     let file = site.folder.join("a.json");
@@ -330,6 +335,7 @@ fn an_agent_can_be_stopped_while_it_starts() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn an_agent_that_may_not_go_on_trying_to_join_ends_badly() {
     let site = Site::new("retry-max");
     let nobody = format!("-retry-join={}", site.address(9));
@@ -346,6 +352,7 @@ fn an_agent_that_may_not_go_on_trying_to_join_ends_badly() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_new_server_with_a_full_disk_warns_once_and_forms_the_cluster_when_there_is_space() {
     let site = Site::new("full-at-first");
     let folder = site.folder.join("n1/raft");

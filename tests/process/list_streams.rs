@@ -154,6 +154,7 @@ fn every_read_names_the_mode_that_answered_it() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn verdicts_of_an_outage_reach_clients_that_were_away_when_they_changed() {
     const WEB: &str = "/v1/health/service/web?passing";
     let mut cluster = Cluster::formed("away");

@@ -94,6 +94,7 @@ fn one_of_those_who_are_woken_gets_the_lock_at_once() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_lock_delay_is_kept_to_its_end_and_who_comes_early_is_refused_at_once() {
     let site = Site::new("lock-delay");
     let agent = server(&site);

@@ -358,6 +358,7 @@ fn a_lock_given_back_is_the_next_ones_at_once() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn the_guard_of_a_killed_holder_releases_the_lock_once_the_command_has_ended() {
     let court = Court::sitting("killed");
     // No session expires in this test. The first command leaves a child behind that runs until SIGKILL.
@@ -380,6 +381,7 @@ fn the_guard_of_a_killed_holder_releases_the_lock_once_the_command_has_ended() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn holders_and_waiters_are_listed_and_leave_nothing_behind_when_killed() {
     let court = Court::sitting("who");
     let own = format!("n1 {}", court.agent.address);
@@ -444,6 +446,7 @@ fn a_consul_client_is_listed_and_the_entry_of_an_ended_session_is_removed() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_command_whose_holder_and_guard_are_killed_together_is_told_too() {
     let court = Court::sitting("orphaned");
     let first = court.worker("first");
@@ -466,6 +469,7 @@ fn a_command_whose_holder_and_guard_are_killed_together_is_told_too() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_holder_that_is_frozen_alone_has_no_command_any_more_when_it_wakes() {
     let court = Court::sitting("frozen");
     let first = court.worker("first");
@@ -487,6 +491,7 @@ fn a_holder_that_is_frozen_alone_has_no_command_any_more_when_it_wakes() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_command_that_was_frozen_with_its_holder_and_guard_hears_that_the_lock_is_lost_before_it_works_again()
  {
     let court = Court::sitting("stopped");
@@ -519,6 +524,7 @@ fn a_command_that_was_frozen_with_its_holder_and_guard_hears_that_the_lock_is_lo
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_holder_whose_agent_is_silent_ends_its_command_in_time() {
     let court = Court::sitting("silent");
     // Long enough to leave a busy host a third of it as slack.
@@ -546,6 +552,7 @@ fn a_holder_whose_agent_is_silent_ends_its_command_in_time() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_semaphore_has_as_many_holders_as_it_says() {
     let court = Court::sitting("several");
     // The first holder waits for a second, however slowly that starts.
@@ -581,6 +588,7 @@ fn a_semaphore_has_as_many_holders_as_it_says() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn what_ends_a_lock_is_in_its_exit_code() {
     let court = Court::sitting("codes");
     let code = |flags: &[&str], line: &str| done(&mut court.lock(flags, line)).status.code();

@@ -131,11 +131,13 @@ fn without_a_majority(test: &str, survives: impl Fn(usize) -> usize) {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_follower_without_a_majority_refuses_promptly_and_says_how_old_its_stale_reads_are() {
     without_a_majority("minority", |leader| (leader + 1) % 3);
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_leader_without_a_majority_refuses_promptly_and_says_how_old_its_stale_reads_are() {
     without_a_majority("deposed", |leader| leader);
 }

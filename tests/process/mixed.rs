@@ -167,6 +167,7 @@ pub(super) fn check(mut cluster: Cluster, load: Load) {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn one_server_of_the_old_release_and_two_of_this_are_restarted_in_every_order() {
     let Some(old) = old_binary() else { return };
     let is_old = |agent: &Agent| agent.address.ends_with(".1") || agent.address.ends_with(".4");
@@ -192,6 +193,7 @@ fn one_server_of_the_old_release_and_two_of_this_are_restarted_in_every_order() 
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_cluster_is_upgraded_one_server_at_a_time_in_every_order() {
     let Some(old) = old_binary() else { return };
     for order in ORDERS {
@@ -226,6 +228,7 @@ fn a_cluster_is_upgraded_one_server_at_a_time_in_every_order() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn an_upgrade_is_rolled_back_and_repeated_under_load() {
     let Some(old) = old_binary() else { return };
     // Frequent snapshots, so that each release also starts from those of the other.
@@ -344,6 +347,7 @@ fn an_upgrade_is_rolled_back_and_repeated_under_load() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_server_of_the_old_release_that_joins_later_is_added_only_if_it_reads_the_format_in_force() {
     let Some(old) = old_binary() else { return };
     let site = Site::new("late");
@@ -395,6 +399,7 @@ fn a_server_of_the_old_release_that_joins_later_is_added_only_if_it_reads_the_fo
 }
 
 #[test]
+#[ignore = "long tier"]
 fn tokens_are_read_across_releases_and_auth_methods_wait_for_the_servers() {
     let Some(old) = old_binary() else { return };
     let site = Site::new("mixed-logins");
@@ -476,6 +481,7 @@ fn tokens_are_read_across_releases_and_auth_methods_wait_for_the_servers() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_large_list_comes_whole_between_the_releases() {
     let Some(old) = old_binary() else { return };
 

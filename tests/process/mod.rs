@@ -89,12 +89,16 @@ struct Site {
 
 impl Site {
     fn new(test: &str) -> Site {
+        Site::below(Path::new(env!("CARGO_TARGET_TMPDIR")), test)
+    }
+
+    fn below(parent: &Path, test: &str) -> Site {
         static NEXT: AtomicU32 = AtomicU32::new(0);
         let number = std::process::id()
             .wrapping_mul(16)
             .wrapping_add(NEXT.fetch_add(1, Ordering::Relaxed));
         let network = [(number / 250 % 200 + 20) as u8, (number % 250 + 1) as u8];
-        let folder = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(format!("{test}-{number}"));
+        let folder = parent.join(format!("{test}-{number}"));
         fs::create_dir_all(&folder).expect("a folder");
         Site { network, folder }
     }

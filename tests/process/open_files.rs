@@ -95,11 +95,13 @@ fn connections_of_http_clients_leave_a_server_the_files_it_needs() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_server_that_may_open_256_files_goes_on_too() {
     goes_on("files-few", "-n 256", 8500);
 }
 
 #[test]
+#[ignore = "long tier"]
 fn connections_to_dns_rpc_and_gossip_leave_a_server_the_files_it_needs() {
     for (name, port) in [
         ("files-dns", 8600),
@@ -111,6 +113,7 @@ fn connections_to_dns_rpc_and_gossip_leave_a_server_the_files_it_needs() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_client_for_whom_there_is_no_file_is_told_and_costs_nothing() {
     let site = Site::new("files-told");
     let agent = server(&site, "-n 256");

@@ -155,6 +155,7 @@ impl Observer for PoisonedApply {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn an_embedded_agent_reports_a_panic_in_apply_with_its_index() {
     let site = Site::new("panic-embedded");
     let api = site.agent(1, &[]);

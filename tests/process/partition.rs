@@ -212,6 +212,7 @@ fn cut_off(test: &str, lock_delay: Duration) {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn the_lock_of_a_holder_that_is_cut_off_moves_when_its_session_is_over_and_not_before_its_command_is_dead()
  {
     cut_off("cut", Duration::ZERO);

@@ -336,6 +336,7 @@ impl Drop for Over<'_> {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn patroni_replaces_a_killed_primary_within_its_ttl_and_never_has_two() {
     let Some(bin) = installed() else { return };
     let kills = std::env::var("MUSTER_PATRONI_KILLS").map_or(2, |text| {
@@ -427,6 +428,7 @@ fn patroni_replaces_a_killed_primary_within_its_ttl_and_never_has_two() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn patroni_finds_the_shortest_ttl_where_it_looks_for_it() {
     if !(has_programs(&["patroni"])
         && has(

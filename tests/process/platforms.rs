@@ -102,6 +102,7 @@ fn the_portable_variant_restores_from_a_pipe_and_runs_a_handler() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn servers_of_two_architectures_agree_on_their_state() {
     let Some(cross) = cross_binary() else {
         return skip("CROSS_BIN does not name a binary of another architecture");

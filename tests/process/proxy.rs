@@ -215,6 +215,7 @@ fn the_next_instance_is_tried_but_gets_a_request_twice_only_if_asked_to() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_client_that_reads_nothing_holds_the_sender_back_and_loses_nothing() {
     let site = Site::new("proxy-pressure");
     let agent = agent_with(&site, &[(7001, "wait = \"1m\"\n proxy_protocol = \"v1\"")]);
@@ -310,6 +311,7 @@ impl Drop for KilledAtTheEnd {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn commands_open_ports_and_go_on_without_their_agent() {
     let site = Site::new("proxy-commands");
     let mut agent = agent_with(&site, &[]);

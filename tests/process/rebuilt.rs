@@ -26,6 +26,7 @@ const READS: [&str; 12] = [
 ];
 
 #[test]
+#[ignore = "long tier"]
 fn a_watcher_of_a_former_cluster_is_answered_at_once_by_every_agent_in_every_mode() {
     let cluster = Cluster::formed("rebuilt");
     assert!(cluster.client.put("setting", "new"));

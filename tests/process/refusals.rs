@@ -119,6 +119,7 @@ fn a_port_or_directory_in_use_is_named() {
 
 /// A changed byte in the durable middle of the log is corruption, not a torn tail.
 #[test]
+#[ignore = "long tier"]
 fn a_log_damaged_in_the_middle_refuses_the_start_and_names_file_and_offset() {
     let site = Site::new("damage");
     let mut agent = site.agent(1, &["-server", "-bootstrap-expect=1"]).started();

@@ -136,6 +136,7 @@ fn a_service_is_seen_everywhere_while_its_endpoint_answers_and_nowhere_when_it_d
 }
 
 #[test]
+#[ignore = "long tier"]
 fn an_agent_that_is_killed_comes_back_with_what_was_registered_and_how_it_stood() {
     let mut cluster = Cluster::formed("registered");
     cluster.client.change(
@@ -198,6 +199,7 @@ fn an_agent_that_is_killed_comes_back_with_what_was_registered_and_how_it_stood(
 }
 
 #[test]
+#[ignore = "long tier"]
 fn agents_go_on_while_no_server_is_there_and_servers_hear_of_it_when_they_return() {
     let mut cluster = Cluster::formed("outage");
     let endpoint = Endpoint::new(&cluster.client.address);
@@ -236,6 +238,7 @@ fn agents_go_on_while_no_server_is_there_and_servers_hear_of_it_when_they_return
 }
 
 #[test]
+#[ignore = "long tier"]
 fn what_is_taken_out_of_the_catalog_by_hand_is_put_back() {
     let mut cluster = Cluster::formed("wiped");
     cluster
@@ -269,6 +272,7 @@ fn what_is_taken_out_of_the_catalog_by_hand_is_put_back() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn heartbeats_that_say_the_same_are_not_in_the_log() {
     let site = Site::new("heartbeats");
     let agent = site.agent(1, &["-server", "-bootstrap-expect=1"]).started();

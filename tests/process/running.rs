@@ -42,6 +42,7 @@ fn serving(test: &str) -> (Agent, Site) {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_service_is_healthy_while_it_runs_and_gone_when_it_has_ended() {
     if !has_programs(&["curl"]) {
         return;
@@ -124,6 +125,7 @@ fn a_program_tells_how_the_service_is() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn an_agent_that_comes_late_or_forgets_is_told_what_runs() {
     let (mut agent, _site) = serving("late");
     agent.kill();
@@ -262,6 +264,7 @@ fn what_cannot_become_the_service_is_told_and_not_registered() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_frozen_http_service_turns_critical_without_a_check_option() {
     let (agent, site) = serving("detected");
     // Another agent is an HTTP server that can be frozen.

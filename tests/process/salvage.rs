@@ -157,6 +157,7 @@ fn damaged_logs_fill_each_others_gaps() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn the_older_snapshot_stands_in_for_a_damaged_one() {
     let site = Site::new("salvage-snapshots");
     let mut server = lone_server(

@@ -140,6 +140,7 @@ fn a_reload_for_systemd_fails_on_an_invalid_file_and_needs_no_token() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn an_agent_that_cannot_enroll_says_so_and_lets_the_boot_go_on() {
     let site = Site::new("enrolling-boot");
     let mut server = site.agent(1, &[SERVER[0], SERVER[1], "-secure"]).started();

@@ -170,6 +170,7 @@ fn restored_young_cluster() -> (Cluster, PathBuf, [String; 2]) {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_restore_on_another_cluster_tells_every_client_that_is_connected() {
     let (cluster, file, [of_agent, of_ext]) = restored_young_cluster();
     assert!(cluster.client.put("app/a", "young") && cluster.client.put("app/young", "1"));
@@ -292,6 +293,7 @@ fn catalog_is_of_this_cluster(cluster: &Cluster, of_agent: &str, of_ext: &str) {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_holder_whose_lock_a_restore_takes_away_is_told() {
     let (cluster, file, _) = restored_young_cluster();
     let log_stream = cluster.site.folder.join("journal");

@@ -14,7 +14,7 @@ const STOPPED: Duration = Duration::from_secs(15);
 
 /// Eight writers, so that some writes are in flight whenever a server is stopped.
 #[test]
-#[ignore = "slow: the gate runs it"]
+#[ignore = "long tier"]
 fn servers_that_are_stopped_in_turn_fail_no_write_of_client_agents() {
     let site = Site::new("stopping");
     let joins = [1, 2, 3].map(|n| format!("-retry-join={}", site.address(n)));

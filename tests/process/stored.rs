@@ -306,6 +306,7 @@ fn what_0_1_0_stored_opens_whole() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn what_0_2_0_stored_opens_whole() {
     let stored = Stored::unpack(V0_2_0);
 
@@ -314,6 +315,7 @@ fn what_0_2_0_stored_opens_whole() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn what_0_3_0_stored_opens_whole() {
     let stored = Stored::unpack(V0_3_0);
 
@@ -323,6 +325,7 @@ fn what_0_3_0_stored_opens_whole() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn what_0_4_0_stored_opens_whole() {
     let stored = Stored::unpack(V0_4_0);
 

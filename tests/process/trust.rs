@@ -142,6 +142,7 @@ fn certificates_that_go_takes_work() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn only_a_ca_that_was_named_vouches_and_only_within_its_limits() {
     let site = Site::new("trust-limits");
     let Some(pki) = Pki::new(&site) else { return };
@@ -165,6 +166,7 @@ fn only_a_ca_that_was_named_vouches_and_only_within_its_limits() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn validate_names_the_cause_of_a_certificate_that_cannot_work() {
     let site = Site::new("trust-causes");
     let Some(pki) = Pki::new(&site) else { return };
@@ -229,6 +231,7 @@ fn validate_names_the_cause_of_a_certificate_that_cannot_work() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_certificate_outside_its_dates_stops_no_start_and_replaces_no_other() {
     let site = Site::new("trust-dates");
     let Some(pki) = Pki::new(&site) else { return };
@@ -272,6 +275,7 @@ fn a_certificate_outside_its_dates_stops_no_start_and_replaces_no_other() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_reload_that_would_cut_the_agent_off_is_refused() {
     let site = Site::new("trust-reload");
     let Some(pki) = Pki::new(&site) else { return };
@@ -321,6 +325,7 @@ fn a_reload_that_would_cut_the_agent_off_is_refused() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn checks_use_the_agents_certificate_only_when_told_to() {
     let site = Site::new("trust-checks");
     let Some(pki) = Pki::new(&site) else { return };

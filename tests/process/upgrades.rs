@@ -122,6 +122,7 @@ fn an_upgraded_cluster_keeps_its_formats_until_it_is_finalized() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn the_delay_continues_after_a_crash_and_follows_a_reload() {
     let stored = Stored::unpack(V0_3_0);
     let file = stored.path("delay.hcl");
@@ -178,6 +179,7 @@ fn a_cluster_of_the_first_release_is_not_taken_for_a_new_one() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn an_archive_of_level_5_waits_for_the_upgrade_to_be_finalized() {
     let site = Site::new("newer-archive");
     let new = site.agent(1, &SERVER).started();
@@ -246,6 +248,7 @@ fn the_catalog_refuses_reserved_metadata_keys_by_name() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_failed_write_names_its_outcome() {
     let cluster = super::cluster::Cluster::formed("outcomes");
     let outcome = |agent: &Agent, line: &str, body: &str| {

@@ -111,6 +111,7 @@ fn a_copy_tells_no_lower_index_than_the_servers_did_in_its_place() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_clients_view_is_fetched_once_follows_every_change_and_wakes_who_waits_for_it() {
     let cluster = Cluster::formed("views");
     let client = &cluster.client;
@@ -172,6 +173,7 @@ fn a_clients_view_is_fetched_once_follows_every_change_and_wakes_who_waits_for_i
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_view_moves_to_another_server_and_without_any_answers_with_its_age() {
     let mut cluster = Cluster::formed("orphan");
     register(&cluster.client, instance(1, "passing"));

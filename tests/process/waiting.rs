@@ -207,6 +207,7 @@ fn commands_that_wait_outlive_a_restart_of_their_agent() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn commands_that_wait_outlive_the_loss_of_their_leader() {
     let cluster = Cluster::formed("waiting-leader");
     let leader = cluster.leader();

@@ -124,6 +124,7 @@ fn clusters_at_two_ports_of_one_host_have_cookies_of_their_own() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_login_works_at_every_agent_until_it_is_ended_at_any() {
     let site = Site::new("ui-logins");
     let mut server = server(&site, &["-ui"]);
@@ -163,6 +164,7 @@ fn a_login_works_at_every_agent_until_it_is_ended_at_any() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn logins_and_logouts_without_a_leader_reach_the_others_later() {
     let site = Site::new("ui-outage");
     let mut server = server(&site, &["-ui"]);
@@ -185,6 +187,7 @@ fn logins_and_logouts_without_a_leader_reach_the_others_later() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn maintenance_from_another_agents_ui_is_the_nodes_own() {
     let site = Site::new("ui-maintenance");
     let server = server(&site, &["-ui"]);
@@ -241,6 +244,7 @@ fn maintenance_from_another_agents_ui_is_the_nodes_own() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_token_for_one_service_cannot_request_maintenance_of_its_node() {
     let site = Site::new("ui-maintenance-acl");
     let server = server(&site, &["-ui"]);
@@ -266,6 +270,7 @@ fn a_token_for_one_service_cannot_request_maintenance_of_its_node() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_deleted_folder_comes_back_without_overwriting_a_key() {
     let site = Site::new("ui-folder");
     let server = server(&site, &["-ui"]);
@@ -294,6 +299,7 @@ fn a_deleted_folder_comes_back_without_overwriting_a_key() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn pages_show_all_of_an_object_and_who_uses_it() {
     let site = Site::new("ui-objects");
     let server = server(

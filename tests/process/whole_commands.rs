@@ -115,6 +115,7 @@ fn works(id: Pid) -> bool {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn whatever_signal_ends_a_lock_nothing_of_its_command_works_when_the_next_has_it() {
     let scene = Scene::of("whole-lock");
     let signals = [
@@ -179,6 +180,7 @@ fn a_service_that_a_command_started_outlives_its_peaceful_end() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn whatever_signal_ends_a_service_nothing_of_it_is_left() {
     let scene = Scene::of("whole-run");
     for signal in [Signal::TERM, Signal::HUP, Signal::QUIT, Signal::KILL] {
@@ -198,6 +200,7 @@ fn whatever_signal_ends_a_service_nothing_of_it_is_left() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_handler_ends_with_its_watch() {
     let scene = Scene::of("whole-watch");
     assert!(scene.agent.put("a", "1"));

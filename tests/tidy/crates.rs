@@ -2,24 +2,28 @@
 
 use super::source;
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::process::Command;
 
 /// The folders of `src/` whose crates may wait. All others are sans-IO.
-pub const ASYNC_LAYERS: [&str; 6] = ["runtime", "tls", "rpc", "raft", "agent", "cli"];
+pub const ASYNC_LAYERS: [&str; 7] = ["runtime", "tls", "rpc", "raft", "agent", "client", "cli"];
 
-/// The packages of the workspace that depend on `package`, directly or not, along these kinds of edges.
-fn dependents(package: &str, edges: &str) -> BTreeSet<String> {
+fn cargo_tree(arguments: &[&str]) -> String {
     let mut tree = Command::new(env!("CARGO"));
-    tree.args(["tree", "--frozen", "--workspace", "--prefix=none"])
-        .args(["--invert", package, "--edges", edges]);
-    let output = tree.output().expect("cargo runs");
+    tree.args(["tree", "--frozen", "--prefix=none"]);
+
+    let output = tree.args(arguments).output().expect("cargo runs");
     assert!(
         output.status.success(),
         "{}",
         String::from_utf8_lossy(&output.stderr)
     );
+    String::from_utf8_lossy(&output.stdout).into_owned()
+}
 
-    String::from_utf8_lossy(&output.stdout)
+/// The packages of the workspace that depend on `package`, directly or not, along these kinds of edges.
+fn dependents(package: &str, edges: &str) -> BTreeSet<String> {
+    cargo_tree(&["--workspace", "--invert", package, "--edges", edges])
         .lines()
         .filter_map(|line| Some(line.split_once(' ')?.0.to_owned()))
         .collect()
@@ -46,12 +50,42 @@ fn the_product_does_not_depend_on_the_simulator() {
     }
 }
 
-/// A crate without examples sets `doctest = false`, so that testing it compiles it only once.
+/// Only the tests and `cargo dev` get them, through the dev-dependencies.
+#[test]
+fn a_plain_build_has_none_of_the_simulators_hooks() {
+    let tree = cargo_tree(&["--package=muster", "--edges=normal", "--format={p}:{f}"]);
+    let ours: Vec<&str> = tree.lines().filter(|it| it.starts_with("muster")).collect();
+
+    assert!(ours.iter().any(|it| it.starts_with("muster-model ")));
+    for line in ours {
+        assert!(line.trim_end_matches(" (*)").ends_with(':'), "{line}");
+    }
+}
+
+#[test]
+fn the_simulators_library_needs_no_real_agent_and_no_command_line() {
+    let tree = cargo_tree(&[
+        "--package=sim",
+        "--no-default-features",
+        "--features=commands",
+        "--edges=normal",
+    ]);
+
+    for package in ["muster ", "muster-cli "] {
+        assert!(!tree.lines().any(|it| it.starts_with(package)), "{tree}");
+    }
+}
+
+/// Every crate sets `doctest = false`, and the gate runs the examples of those that it lists.
 #[test]
 fn no_example_is_left_untested() {
-    for file in source::below("src") {
-        let Some(layer) = file.layer() else { continue };
+    let script = source::text(".ci/lib");
+    let list = script
+        .lines()
+        .find_map(|it| it.strip_prefix("WITH_EXAMPLES=("));
+    let listed: Vec<&str> = list.expect("a list").split([' ', ')']).collect();
 
+    for file in ["src", "sim"].into_iter().flat_map(source::below) {
         let has_example = file
             .text
             .lines()
@@ -61,12 +95,24 @@ fn no_example_is_left_untested() {
             .any(|(_, language)| language != "text");
 
         if has_example {
-            let manifest = source::text(&format!("src/{layer}/Cargo.toml"));
+            let package = package_of(&file.path);
             assert!(
-                !manifest.contains("doctest = false"),
-                "{} has an example: remove `doctest = false` from its manifest",
+                listed.contains(&package.as_str()),
+                "{} has an example: add {package} to WITH_EXAMPLES in .ci/lib",
                 file.path
             );
         }
     }
+}
+
+/// The name of the package that the file at `path` belongs to.
+fn package_of(path: &str) -> String {
+    let manifest = Path::new(path)
+        .ancestors()
+        .map(|dir| dir.join("Cargo.toml"))
+        .find_map(|file| std::fs::read_to_string(source::root().join(file)).ok())
+        .expect("the root has a manifest");
+
+    let name = manifest.lines().find_map(|it| it.strip_prefix("name = "));
+    name.expect("a name").trim_matches('"').to_owned()
 }

@@ -14,6 +14,7 @@ mod paths;
 mod sizes;
 mod skips;
 mod source;
+mod tiers;
 mod unique;
 
 #[cfg(test)]
@@ -63,6 +64,7 @@ fn assert_none(mut breaches: Vec<Breach>) {
 
 /// One test for all rules that need syntax trees, because parsing takes most of the time.
 #[test]
+#[ignore = "long tier"]
 fn layers_bans_names_and_sizes_hold() {
     let product = source::below("src");
     let mut simulator = source::below("sim");

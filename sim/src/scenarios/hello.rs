@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    #[ignore = "slow: the gate runs it"]
+    #[ignore = "long tier"]
     fn twenty_seeds_repeat_byte_for_byte_one_after_the_other_and_four_at_once() {
         let first: Vec<_> = (0..20).map(|seed| run(seed).footprint).collect();
         let mut again = Vec::new();

@@ -27,7 +27,7 @@ fn chaos(seed: u64, overrides: ScenarioOverrides) -> Plan {
 }
 
 #[test]
-#[ignore = "slow: the gate runs it"]
+#[ignore = "long tier"]
 fn drawn_plans_read_back_as_they_are_and_use_every_word() {
     let mut used = BTreeSet::new();
     let core = scenarios::Scenario::find("core").unwrap();

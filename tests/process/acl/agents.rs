@@ -13,6 +13,7 @@ fn status(agent: &Agent, token: &str) -> u16 {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_revocation_ends_what_waits_and_holds_through_an_outage() {
     let site = Site::new("acl-outage");
     let mut server = server(&site, &[]);
@@ -122,6 +123,7 @@ fn a_copy_follows_the_rights_of_its_token() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn each_registration_reaches_the_catalog_with_the_token_that_may_write_it() {
     let site = Site::new("acl-sync");
     let server = server(&site, &[]);
@@ -264,6 +266,7 @@ fn a_policy_lists_its_datacenters_as_they_were_sent() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn an_instance_that_fails_after_its_token_was_revoked_leaves_the_catalog() {
     let site = Site::new("acl-orphan");
     let (server, client) = (server(&site, &[]), client(&site, 2, &[CLOSED]));
@@ -298,6 +301,7 @@ fn an_instance_that_fails_after_its_token_was_revoked_leaves_the_catalog() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn without_a_majority_a_client_agent_learns_tokens_from_the_server_that_is_left() {
     let site = Site::new("acl-minority");
     let quick = r#"-hcl=autopilot { server_stabilization_time = "100ms" }"#;

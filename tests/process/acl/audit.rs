@@ -109,6 +109,7 @@ fn changes_and_denials_are_recorded_without_secrets_or_values() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_line_says_whose_token_it_was_and_secrets_are_not_read_unseen() {
     let site = Site::new("audit-alone");
     let dir = site.folder.join("audit");
@@ -165,6 +166,7 @@ fn a_line_says_whose_token_it_was_and_secrets_are_not_read_unseen() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn the_timeline_has_only_the_keyring_requests_that_changed_it() {
     let site = Site::new("audit-keyring");
     let [first, second] = ["A", "B"].map(|letter| format!("{}A=", letter.repeat(42)));
@@ -307,6 +309,7 @@ fn it_rotates_and_a_sink_that_cannot_be_written_refuses_the_start() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn without_any_setting_a_recursive_delete_is_logged_and_the_history_names_its_author() {
     let site = Site::new("audit-default");
     let agent = server(&site, &["-log-level=info"]);

@@ -51,6 +51,7 @@ fn await_writes(agent: &Agent) {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn auto_encrypt_needs_node_write_and_the_certificate_outlives_a_restart() {
     if !test_support::skip::has_programs(&["curl"]) {
         return;
@@ -184,6 +185,7 @@ fn authorization(key: &KeyPair) -> String {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn auto_config_gives_the_gossip_key_a_token_and_a_certificate_for_a_valid_jwt() {
     let site = Site::new("auto-config");
     let [key, other] = [(); 2].map(|()| KeyPair::generate_for(&PKCS_ED25519).expect("a key"));

@@ -152,6 +152,7 @@ fn a_deleted_prefix_comes_back_as_it_was_a_moment_before() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn the_history_and_an_archive_restore_a_prefix_with_its_ttls() {
     let site = Site::new("backup-history");
     let agent = server(&site, &[]);
@@ -204,6 +205,7 @@ fn the_history_and_an_archive_restore_a_prefix_with_its_ttls() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_time_is_recovered_across_a_restore_and_damage_is_named() {
     let site = Site::new("backup-time");
     let (dir, out) = (site.folder.join("backups"), site.folder.join("out.snap"));
@@ -268,6 +270,7 @@ fn a_time_is_recovered_across_a_restore_and_damage_is_named() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_secure_clusters_backup_replays_to_its_archive_without_the_ca() {
     let site = Site::new("backup-secure");
     let dir = site.folder.join("backups");
@@ -306,6 +309,7 @@ fn a_secure_clusters_backup_replays_to_its_archive_without_the_ca() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_lost_directory_delays_no_write_and_is_reported_until_it_is_back() {
     let site = Site::new("backup-lost");
     let dir = site.folder.join("backups");
@@ -349,6 +353,7 @@ fn a_directory_that_cannot_be_one_refuses_the_start() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn files_are_shipped_until_that_works_and_retention_spares_other_clusters() {
     let site = Site::new("backup-shipped");
     let (dir, remote) = (site.folder.join("backups"), site.folder.join("remote"));
@@ -374,6 +379,7 @@ fn files_are_shipped_until_that_works_and_retention_spares_other_clusters() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_truncated_archive_is_noticed_and_verification_names_it() {
     let site = Site::new("backup-verify");
     let dir = site.folder.join("backups");
@@ -423,6 +429,7 @@ fn a_truncated_archive_is_noticed_and_verification_names_it() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_new_command_ships_a_whole_chain_and_a_graceful_shutdown_the_last_file() {
     let site = Site::new("backup-reshipped");
     let (dir, remote) = (site.folder.join("backups"), site.folder.join("remote"));

@@ -126,6 +126,7 @@ fn policies_roles_and_tokens_are_printed_in_consuls_columns() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn an_archive_brings_tokens_back_and_a_reset_file_allows_one_more_bootstrap() {
     let site = Site::new("acl-recovery");
     let (server, archive) = (

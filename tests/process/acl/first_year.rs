@@ -45,6 +45,7 @@ fn key_of(site: &Site, host: u8) -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn the_first_server_returns_by_itself_after_all_secrets_were_replaced() {
     let site = Site::new("year-absent");
     let (mut agents, root) = cluster(&site, "-log-level=info");
@@ -80,6 +81,7 @@ fn the_first_server_returns_by_itself_after_all_secrets_were_replaced() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_server_that_was_down_during_a_restart_of_all_others_can_be_forced_to_leave() {
     let site = Site::new("year-forgotten");
     let (mut agents, root) = cluster(&site, "-log-level=info");
@@ -107,6 +109,7 @@ fn a_server_that_was_down_during_a_restart_of_all_others_can_be_forced_to_leave(
 }
 
 #[test]
+#[ignore = "long tier"]
 fn one_command_replaces_what_a_stolen_server_knew() {
     let site = Site::new("year-stolen");
     let (mut agents, root) = cluster(&site, "-log-level=info");
@@ -174,6 +177,7 @@ fn one_command_replaces_what_a_stolen_server_knew() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_rotation_that_a_pruned_server_has_seen_is_followed_by_another() {
     let site = Site::new("year-pruned");
     let (mut agents, root) = cluster(&site, "-log-level=info");
@@ -210,6 +214,7 @@ fn a_rotation_that_a_pruned_server_has_seen_is_followed_by_another() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn any_one_file_of_the_identity_is_repaired_and_more_open_nothing() {
     let site = Site::new("year-files");
     let (mut server, root, lines) = first_server(&site, 1, &["-bootstrap"]);
@@ -335,6 +340,7 @@ fn a_client_agent_without_an_acl_block_hides_what_the_servers_hide() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn the_documented_alerts_are_quiet_and_containers_have_a_token_of_their_own() {
     let site = Site::new("year-product");
     let (server, root, lines) = first_server(&site, 1, &["-bootstrap"]);

@@ -103,6 +103,7 @@ fn a_follower_answers_with_the_last_write_and_the_leaders_permissions() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_blocking_query_waits_at_a_follower_as_long_as_that_has_a_leader() {
     let site = Site::new("follower-waits");
     let [leader, follower, open] = three(&site);

@@ -24,6 +24,7 @@ fn identity_file(site: &Site, host: u8, name: &str) -> Option<String> {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn one_file_forms_one_cluster_and_admits_nobody_afterwards() {
     let site = Site::new("founders");
     let foreign = founder(&site, 4, &SECRET.replace('a', "b")).started();
@@ -114,6 +115,7 @@ fn a_server_that_is_reinstalled_before_the_quorum_gets_another_token() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_launch_template_admits_its_names_and_their_identities_expire() {
     let site = Site::new("founders-template");
     let periods = r#"-hcl=certificate_ttl = "10s" client_identity_ttl = "10s""#;

@@ -28,6 +28,7 @@ fn without_index(body: &[u8]) -> String {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn hidden_rows_change_the_answer_of_no_route() {
     let site = Site::new("acl-hiding");
     let server = server(&site, &[]);

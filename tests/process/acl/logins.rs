@@ -185,6 +185,7 @@ fn a_login_gets_what_its_rules_bind_until_it_or_its_method_ends() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn keys_are_cached_and_fetched_again_at_a_limited_rate() {
     let site = Site::new("acl-jwks");
     let server = server(&site, &[]);

@@ -619,12 +619,13 @@ fn a_cluster_moves_with_a_short_stop_and_back() {
 }
 
 #[test]
-#[ignore = "slow: the gate runs it"]
+#[ignore = "long tier"]
 fn a_cluster_moves_without_downtime() {
     without_downtime(&TwoClusters::start("migrate-live", MUSTER.into()));
 }
 
 #[test]
+#[ignore = "long tier"]
 fn real_consul_moves_with_a_short_stop_and_back() {
     let Some(consul) = test_support::skip::program(&["consul"]) else {
         return;
@@ -633,6 +634,7 @@ fn real_consul_moves_with_a_short_stop_and_back() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn real_consul_moves_without_downtime() {
     let Some(consul) = test_support::skip::program(&["consul"]) else {
         return;
@@ -697,6 +699,7 @@ fn other_settings_are_refused_and_a_cluster_without_acls_needs_force() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_catalog_that_takes_seconds_to_read_does_not_prevent_the_switch() {
     let site = Site::new("migrate-slow");
     let [old, new] = [1, 2].map(|host| {

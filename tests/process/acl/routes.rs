@@ -200,6 +200,7 @@ fn try_routes(server: &Agent, agent: &Agent, is_tried: impl Fn(&str, &str) -> bo
 }
 
 #[test]
+#[ignore = "long tier"]
 fn every_route_of_a_server_needs_its_permission() {
     let site = Site::new("acl-routes");
     let server = server(&site, &[]);
@@ -207,6 +208,7 @@ fn every_route_of_a_server_needs_its_permission() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn every_route_of_a_client_agent_needs_its_permission() {
     let site = Site::new("acl-client-routes");
     let server = server(&site, &[]);
@@ -214,6 +216,7 @@ fn every_route_of_a_client_agent_needs_its_permission() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn servers_authorize_the_calls_of_an_agent_that_checks_nothing() {
     let site = Site::new("acl-calls");
     let (server, careless) = (server(&site, &[]), client(&site, 2, &[]));

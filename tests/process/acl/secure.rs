@@ -163,6 +163,7 @@ fn the_first_server_remembers_a_use_before_the_quorum_and_may_be_lost_after_it()
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_client_agent_restarts_without_the_server_in_its_command() {
     let site = Site::new("secure-restart");
     let (mut agents, root) = cluster(&site, "-log-level=info");
@@ -178,6 +179,7 @@ fn a_client_agent_restarts_without_the_server_in_its_command() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_foreign_server_among_the_addresses_stops_no_enrollment() {
     let site = Site::new("secure-foreign");
     let (_foreign, ..) = first_server(&site, 1, &["-bootstrap"]);
@@ -196,6 +198,7 @@ fn a_foreign_server_among_the_addresses_stops_no_enrollment() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn each_unusable_join_token_gets_its_own_error() {
     let site = Site::new("secure-tokens");
     let ((server, root, lines), (_other, _, foreign)) = (
@@ -240,6 +243,7 @@ fn each_unusable_join_token_gets_its_own_error() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_data_directory_changes_between_open_and_secure_in_neither_direction() {
     let site = Site::new("secure-directories");
     drop(first_server(&site, 1, &["-bootstrap-expect=3"]));
@@ -282,6 +286,7 @@ fn a_data_directory_changes_between_open_and_secure_in_neither_direction() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn renewals_and_rotations_under_load_fail_no_request() {
     if !test_support::skip::has_programs(&["curl"]) {
         return;
@@ -323,6 +328,7 @@ fn renewals_and_rotations_under_load_fail_no_request() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_rotation_names_who_is_down_and_that_agent_catches_up_later() {
     let site = Site::new("secure-absent");
     let (server, root, lines) = first_server(&site, 1, &["-bootstrap"]);
@@ -352,6 +358,7 @@ fn a_rotation_names_who_is_down_and_that_agent_catches_up_later() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_revoked_node_is_cut_off_until_it_has_a_new_join_token() {
     let site = Site::new("secure-revoke");
     let (mut agents, root) = cluster(&site, "-log-level=info");

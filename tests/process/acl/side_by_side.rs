@@ -119,6 +119,7 @@ fn with_real_consul(test: impl FnOnce(&PathBuf)) {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn watches_share_their_queries_and_stay_within_the_limit() {
     let pair = ServerPair::new("beside-watches", &MUSTER.into(), &[]);
     let ServerPair { old, new, .. } = &pair;
@@ -167,6 +168,7 @@ fn watches_share_their_queries_and_stay_within_the_limit() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_watch_leaves_a_frozen_server() {
     let site = Site::new("beside-frozen");
     let join = format!("-retry-join={}", site.address(1));
@@ -315,11 +317,13 @@ fn abort_behind_the_fence<const TEST: usize>(pair: &ServerPair) {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn requests_pass_the_fence_with_their_own_rights() {
     abort_behind_the_fence::<0>(&ServerPair::new("beside-fence", &MUSTER.into(), &[]));
 }
 
 #[test]
+#[ignore = "long tier"]
 fn real_consul_is_fenced_and_gets_its_rights_back() {
     with_real_consul(|consul| {
         abort_behind_the_fence::<1>(&ServerPair::new("beside-consul-fence", consul, &[]))
@@ -376,6 +380,7 @@ fn the_fence_can_be_lifted_without_muster() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn real_consul_gets_its_rights_back_without_muster() {
     with_real_consul(|consul| lose_muster_behind_the_fence::<3>(consul, "beside-consul-unblock"));
 }
@@ -485,16 +490,19 @@ fn take_over(consul: &PathBuf, test: &str) {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_backup_replaces_a_lost_cluster_and_revives_no_token() {
     take_over(&MUSTER.into(), "beside-takeover");
 }
 
 #[test]
+#[ignore = "long tier"]
 fn real_consul_is_replaced_by_its_backup() {
     with_real_consul(|consul| take_over(consul, "beside-consul-takeover"));
 }
 
 #[test]
+#[ignore = "long tier"]
 fn real_consul_has_rows_that_are_set_aside_and_statuses_of_its_own() {
     with_real_consul(|consul| {
         let pair = ServerPair::new(
@@ -548,6 +556,7 @@ fn real_consul_has_rows_that_are_set_aside_and_statuses_of_its_own() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_move_lists_the_locks_and_can_be_cancelled() {
     let pair = ServerPair::new("beside-cancel", &MUSTER.into(), &[]);
     let ServerPair { old, new, site, .. } = &pair;
@@ -596,6 +605,7 @@ fn a_move_lists_the_locks_and_can_be_cancelled() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_move_is_refused_while_the_new_agent_would_fail() {
     let pair = ServerPair::new("beside-rehearsal", &MUSTER.into(), &[]);
     let ServerPair { old, new, site, .. } = &pair;
@@ -665,6 +675,7 @@ fn a_move_is_refused_while_the_new_agent_would_fail() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn real_consul_host_moves_into_a_secure_cluster_and_back() {
     with_real_consul(|consul| {
         let site = Site::new("beside-consul-secure");
@@ -762,6 +773,7 @@ fn files_in_consuls_directory_stay_readable_for_its_user() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn real_consul_starts_again_with_the_current_health() {
     with_real_consul(|consul| {
         let site = Site::new("beside-consul-back");
@@ -855,6 +867,7 @@ fn servers_alone_move_in_place() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn real_consul_servers_alone_move_in_place() {
     with_real_consul(|consul| move_servers_alone(consul, "beside-consul-alone"));
 }
@@ -910,11 +923,13 @@ fn move_federation(consul: &PathBuf, test: &str) {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_federation_moves_with_a_short_stop() {
     move_federation(&MUSTER.into(), "beside-federation");
 }
 
 #[test]
+#[ignore = "long tier"]
 fn real_consul_federation_moves_with_a_short_stop() {
     with_real_consul(|consul| move_federation(consul, "beside-consul-federation"));
 }

@@ -186,6 +186,7 @@ fn srv_records_give_hosts_and_ports() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn an_agent_that_lists_itself_starts_alone_and_finds_the_others_later() {
     for (flag, query) in [
         ("-join", ""),

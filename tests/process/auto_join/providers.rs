@@ -236,6 +236,7 @@ fn azure_is_asked_with_a_secret_or_a_managed_identity() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn kubernetes_is_asked_over_tls_with_the_kubeconfigs_ca_and_plugin() {
     let mut scene = Scene::new("join-k8s");
     let rules: Vec<Rule> = vec![
@@ -286,6 +287,7 @@ fn kubernetes_is_asked_over_tls_with_the_kubeconfigs_ca_and_plugin() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn digitalocean_linode_and_hetzner_are_asked_page_by_page() {
     let mut scene = Scene::new("join-hosting");
     let seed = scene.seed.address.clone();
@@ -382,6 +384,7 @@ fn a_refusal_is_logged_without_the_token_and_counts_for_retry_max() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn https_goes_through_the_proxy_of_the_environment() {
     let scene = Scene::new("join-proxy");
     let proxy = MockCloud::start(

@@ -19,6 +19,7 @@ fn rows(agent: &Agent) -> [Option<Value>; 2] {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn every_load_reaches_the_agent_and_is_cleaned_up() {
     let site = Site::new("bench-kinds");
     let agent = lone(&site, &[]);
@@ -143,6 +144,7 @@ fn with_one_stall(seconds: u64, load: &str) -> Value {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_stall_counts_for_every_request_that_it_delayed() {
     let [closed, paced] =
         [0, 100].map(|rate| with_one_stall(1, &format!("kv -keys=1 -value-size=0 -rate={rate}")));
@@ -159,6 +161,7 @@ fn a_stall_counts_for_every_request_that_it_delayed() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn the_timeout_grows_with_the_size_of_the_responses() {
     assert_eq!(
         with_one_stall(16, "health -instances=1000 -rate=1")["Errors"],

@@ -35,6 +35,7 @@ fn the_wrong_clock_is_named_whichever_agent_is_asked() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_slow_disk_is_named() {
     if !has("strace", "strace -o /dev/null true") {
         return;
@@ -56,6 +57,7 @@ fn a_slow_disk_is_named() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_hung_disk_is_named_although_no_fsync_ends() {
     if !has(
         "strace on a running process",
@@ -121,6 +123,7 @@ fn a_nearly_full_disk_is_named() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn open_ports_are_named_unless_they_are_protected() {
     if !has_namespaces() || !has_free_disk() {
         return;

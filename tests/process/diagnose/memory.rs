@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use std::net::UdpSocket;
 
 #[test]
+#[ignore = "long tier"]
 fn the_journal_outlives_elections_and_restarts() {
     let mut cluster = Cluster::formed("journal");
 
@@ -114,6 +115,7 @@ fn the_timeline_shows_only_what_the_token_may_read() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_failed_join_is_explained_by_its_own_error() {
     let site = Site::new("explain-join");
     let _server = lone(&site, &[]);
@@ -129,6 +131,7 @@ fn a_failed_join_is_explained_by_its_own_error() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_name_is_ok_only_if_a_real_query_gets_an_address() {
     let site = Site::new("explain-lookups");
     let silent = UdpSocket::bind((site.address(9), 0)).unwrap();
@@ -186,6 +189,7 @@ fn a_restart_that_gossip_has_missed_is_noted() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn three_crashes_are_a_crash_loop_until_a_graceful_shutdown() {
     let site = Site::new("explain-crash-loop");
     let mut agent = lone(&site, &[]);
@@ -227,6 +231,7 @@ fn three_crashes_are_a_crash_loop_until_a_graceful_shutdown() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_lost_lock_is_explained_with_the_end_of_its_session() {
     let site = Site::new("explain-lost-lock");
     let agent = lone(&site, &[]);
@@ -280,6 +285,7 @@ fn a_lost_lock_is_explained_with_the_end_of_its_session() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn an_idle_client_reports_its_deleted_token_and_its_dead_recursor() {
     let site = Site::new("explain-self-test");
     let server = server(&site, &[]);
@@ -310,6 +316,7 @@ fn an_idle_client_reports_its_deleted_token_and_its_dead_recursor() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_refusal_at_a_limit_is_a_finding_and_a_metric() {
     let site = Site::new("doctor-limits");
     let agent = lone(&site, &["-hcl=limits { http_max_conns_per_client = 3 }"]);
@@ -336,6 +343,7 @@ fn a_refusal_at_a_limit_is_a_finding_and_a_metric() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn what_a_query_or_a_registration_lacks_is_named() {
     let site = Site::new("explain-lacks");
     let agent = lone(&site, &[]);
@@ -361,6 +369,7 @@ fn what_a_query_or_a_registration_lacks_is_named() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_name_resolves_if_only_the_first_recursor_is_silent() {
     let site = Site::new("explain-second-recursor");
     let [silent, working] = [8, 9].map(|host| UdpSocket::bind((site.address(host), 0)).unwrap());
@@ -387,6 +396,7 @@ fn a_name_resolves_if_only_the_first_recursor_is_silent() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn servers_that_lost_their_disks_are_not_called_unreachable() {
     let mut cluster = Cluster::formed("explain-new-ids");
     cluster.servers[1..]
@@ -407,6 +417,7 @@ fn servers_that_lost_their_disks_are_not_called_unreachable() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_failed_reload_an_unwritable_directory_a_rate_limit_and_a_failing_wan_join_are_named() {
     let site = Site::new("explain-own-faults");
     let [config, data] = ["config", "data"].map(|name| site.folder.join(name));

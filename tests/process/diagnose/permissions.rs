@@ -5,6 +5,7 @@ use crate::process::acl::{CLOSED, ROOT, client, server};
 use serde_json::{Value, json};
 
 #[test]
+#[ignore = "long tier"]
 fn a_registration_or_dns_token_that_lacks_a_permission_is_named() {
     let site = Site::new("explain-tokens");
     let server = server(&site, &[]);

@@ -37,6 +37,7 @@ fn an_instance_whose_check_tests_something_else_is_not_plainly_ok() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_check_of_another_address_and_a_replaced_instance_are_named() {
     let site = Site::new("explain-registrations");
     let agent = lone(&site, &[]);
@@ -65,6 +66,7 @@ fn a_command_at_the_limit_of_connections_names_that_limit() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn configuration_that_is_not_in_effect_is_named() {
     let site = Site::new("explain-configuration");
     let config = site.folder.join("config");
@@ -90,6 +92,7 @@ fn configuration_that_is_not_in_effect_is_named() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn the_log_is_quoted_by_its_own_agent_and_counted_by_others() {
     let site = Site::new("explain-log");
     let server = lone(&site, &[]);
@@ -127,6 +130,7 @@ fn the_log_is_quoted_by_its_own_agent_and_counted_by_others() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_server_that_joined_as_a_client_agent_is_named() {
     let site = Site::new("explain-no-server");
     let server = site.agent(1, &["-server", "-bootstrap-expect=2"]).started();
@@ -145,6 +149,7 @@ fn a_server_that_joined_as_a_client_agent_is_named() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_lost_datacenter_is_named() {
     let site = Site::new("doctor-datacenter");
     let near = lone(&site, &[]);

@@ -9,6 +9,7 @@ use serde_json::Value;
 use std::time::Duration;
 
 #[test]
+#[ignore = "long tier"]
 fn the_loss_of_each_further_server_is_explained() {
     let mut cluster = Cluster::formed("explain-quorum");
     let client = &cluster.client;
@@ -80,6 +81,7 @@ fn the_loss_of_each_further_server_is_explained() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_cluster_that_has_not_formed_says_why() {
     let site = Site::new("explain-unformed");
     site.agent(3, &[]).started().says(

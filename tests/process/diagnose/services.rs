@@ -92,6 +92,7 @@ fn each_hidden_instance_is_named_with_its_cause() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn mistakes_about_who_owns_a_registration_are_named() {
     let site = Site::new("explain-owners");
     let agent = lone(&site, &[]);
@@ -203,6 +204,7 @@ fn an_accepted_finding_leaves_doctor_green() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn missing_silent_warning_and_flapping_checks_are_told_apart() {
     if !has_free_disk() {
         return;
@@ -284,6 +286,7 @@ fn missing_silent_warning_and_flapping_checks_are_told_apart() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn the_verdict_on_a_name_agrees_with_dns_and_offers_the_nearest() {
     let site = Site::new("explain-names");
     let agent = lone(&site, &[]);
@@ -364,6 +367,7 @@ fn the_verdict_on_a_name_agrees_with_dns_and_offers_the_nearest() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_lock_is_explained_while_it_is_held_delayed_and_free() {
     let site = Site::new("explain-locks");
     let agent = lone(&site, &[]);

@@ -104,6 +104,7 @@ fn top_follows_changes_and_survives_resizes_and_a_lost_agent() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn without_a_terminal_top_prints_one_plain_frame() {
     let site = Site::new("top-plain");
     let agent = lone(&site, &[]);

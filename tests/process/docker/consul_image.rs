@@ -52,6 +52,7 @@ fn refusal(host: &Engine, arguments: &str) -> String {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn usual_commands_give_a_healthy_server() {
     let Some(engines) = engines("commands", 1) else {
         return;
@@ -91,6 +92,7 @@ fn usual_commands_give_a_healthy_server() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn state_is_kept_where_the_user_mounted_it() {
     let Some(engines) = engines("state", 1) else {
         return;
@@ -142,6 +144,7 @@ fn state_is_kept_where_the_user_mounted_it() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn files_variables_and_ports_are_honoured() {
     let Some(engines) = engines("honoured", 1) else {
         return;
@@ -243,6 +246,7 @@ fn files_variables_and_ports_are_honoured() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn bitnamis_variables_and_paths_give_a_cluster_that_keeps_its_state() {
     let Some(engines) = engines("bitnami", 1) else {
         return;
@@ -326,6 +330,7 @@ fn bitnamis_variables_and_paths_give_a_cluster_that_keeps_its_state() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn the_default_image_runs_shell_commands() {
     let Some(engines) = engines("variant", 1) else {
         return;

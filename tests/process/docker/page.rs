@@ -98,6 +98,7 @@ fn try_the_images(page: &mut DockerPage, engines: &Engines) {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn the_page_works_from_top_to_bottom_and_its_cluster_survives_restarts() {
     if !has_docker() {
         return;

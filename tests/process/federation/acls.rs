@@ -127,6 +127,7 @@ fn a_secondary_copies_global_acls_and_goes_on_without_the_primary() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_secondary_without_a_replication_token_resolves_tokens_in_the_primary() {
     let site = Site::new("wan-lookups");
     let mut east = server(&site, 1, "east", &[SETTINGS]);
@@ -234,6 +235,7 @@ fn a_secondary_without_a_replication_token_resolves_tokens_in_the_primary() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn auth_methods_belong_to_one_datacenter_and_only_the_primary_issues_global_tokens() {
     let site = Site::new("wan-logins");
     let east = server(&site, 1, "east", &[SETTINGS]);

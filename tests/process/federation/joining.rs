@@ -84,6 +84,7 @@ fn wrong_joins_are_refused_with_their_reason() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_datacenter_is_remembered_at_any_address_until_it_is_pruned() {
     let site = Site::new("wan-memory");
     let (mut home, mut far) = (server(&site, 1, "dc1", &[]), server(&site, 2, "dc2", &[]));
@@ -123,6 +124,7 @@ fn a_datacenter_is_remembered_at_any_address_until_it_is_pruned() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_datacenter_that_is_rebuilt_at_its_old_address_federates_after_one_command() {
     let site = Site::new("wan-rebuilt");
     let home = server(&site, 1, "dc1", &[]);
@@ -152,6 +154,7 @@ fn a_datacenter_that_is_rebuilt_at_its_old_address_federates_after_one_command()
 }
 
 #[test]
+#[ignore = "long tier"]
 fn keys_change_in_all_datacenters_over_calls_in_tls() {
     const KEYS: [&str; 2] = ["MDEyMzQ1Njc4OWFiY2RlZg==", "ZmVkY2JhOTg3NjU0MzIxMA=="];
     let site = Site::new("wan-keys");

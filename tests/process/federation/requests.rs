@@ -177,6 +177,7 @@ fn a_query_that_is_replaced_before_its_failover_finds_local_instances() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_query_fails_over_past_a_frozen_datacenter_and_a_dead_one_comes_back() {
     let site = Site::new("wan-failover");
     let [home, second, mut third] =

@@ -59,6 +59,7 @@ fn files_that_are_swapped_added_broken_and_removed_are_reloaded() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn certificates_and_cas_that_are_swapped_are_reloaded() {
     let site = Site::new("auto-reload-tls");
     let pem = |name: &str| {

@@ -20,6 +20,7 @@ fn a_single_server_warns_of_nothing_at_its_first_start() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn files_follow_one_another_and_only_the_newest_stay() {
     let site = Site::new("log-file");
     let folder = site.folder.join("logs");

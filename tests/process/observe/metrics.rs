@@ -159,6 +159,7 @@ fn requests_move_the_metrics_that_consul_has_for_them() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn statsd_and_dogstatsd_hear_of_every_write_until_the_agent_stops() {
     let site = Site::new("statsd");
     let statsd = UdpSocket::bind((site.address(9), 0)).expect("a port");

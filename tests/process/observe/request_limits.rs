@@ -139,6 +139,7 @@ fn a_write_through_a_follower_meets_its_limit_and_then_the_leaders() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_client_agent_of_the_old_release_passes_the_refusal_on_and_syncs() {
     let Some(old) = old_binary() else {
         return;

@@ -122,6 +122,7 @@ fn a_stuck_stderr_drops_and_counts_lines_and_silences_no_other_output() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_stuck_log_file_holds_up_neither_stderr_nor_the_exit() {
     let site = Site::new("stuck-file");
 
@@ -151,6 +152,7 @@ fn a_stuck_log_file_holds_up_neither_stderr_nor_the_exit() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn no_exit_waits_for_a_stuck_console() {
     let site = Site::new("stuck-exit");
 

@@ -133,6 +133,7 @@ fn wrong(site: &Site, is_right: impl Fn(&str, Option<i32>, &str) -> bool) -> Vec
 }
 
 #[test]
+#[ignore = "long tier"]
 fn an_agent_that_is_not_there_is_named_with_how_to_name_another() {
     let site = furnished("unreachable");
     let address = format!("http://{}:8500", site.address(1));
@@ -149,6 +150,7 @@ fn an_agent_that_is_not_there_is_named_with_how_to_name_another() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_refusal_names_the_permission_and_how_to_give_a_token() {
     let site = furnished("refused");
     let _server = lone_server(&site, &[CLOSED, r#"-hcl=service { name = "web" }"#]);

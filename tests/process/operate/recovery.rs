@@ -28,7 +28,7 @@ fn a_lost_server_is_replaced() {
 }
 
 #[test]
-#[ignore = "slow: the gate runs it"]
+#[ignore = "long tier"]
 fn all_original_servers_are_replaced_with_secure() {
     let mut machines = Machines::secured("replace");
     let replace = steps("Replace a lost server");
@@ -72,11 +72,13 @@ fn all_original_servers_are_replaced_with_secure() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn the_last_server_of_three_becomes_a_cluster_again() {
     recover_majority(Machines::installed("majority"));
 }
 
 #[test]
+#[ignore = "long tier"]
 fn the_last_server_of_three_becomes_a_cluster_again_with_secure() {
     recover_majority(Machines::secured("majority"));
 }
@@ -115,6 +117,7 @@ fn a_needless_recovery_is_refused_with_secure() {
 
 /// `s1` has missed a write, `s2` has it, and `s3` is not reconfigured and comes back later.
 #[test]
+#[ignore = "long tier"]
 fn of_several_survivors_the_newest_data_count_and_a_wrong_file_changes_nothing() {
     let mut machines = Machines::installed("survivors");
     machines.run("s1", "sudo systemctl stop muster");
@@ -169,6 +172,7 @@ fn of_several_survivors_the_newest_data_count_and_a_wrong_file_changes_nothing()
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_backup_is_restored_into_a_new_cluster() {
     let mut machines = Machines::installed("restore");
     for typed in steps("Check cluster health")
@@ -193,6 +197,7 @@ fn a_backup_is_restored_into_a_new_cluster() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_backup_is_restored_into_a_new_cluster_with_secure() {
     let mut machines = Machines::secured("restore");
     machines.run("s1", "muster snapshot save backup.snap");
@@ -207,11 +212,13 @@ fn a_backup_is_restored_into_a_new_cluster_with_secure() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_cluster_moves_to_new_addresses() {
     move_cluster(Machines::installed("move"));
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_cluster_moves_to_new_addresses_with_secure() {
     move_cluster(Machines::secured("move"));
 }

@@ -134,7 +134,7 @@ fn the_steps_lose_no_write() {
 }
 
 #[test]
-#[ignore = "slow: the gate runs it"]
+#[ignore = "long tier"]
 fn the_steps_lose_no_write_with_secure() {
     let mut machines = Machines::secured("restarts");
 
@@ -148,6 +148,7 @@ fn the_steps_lose_no_write_with_secure() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn from_the_old_release_no_write_is_lost_and_every_read_is_answered() {
     let Some(old) = old_binary() else { return };
     let machines = Machines::installed_from("rolling", old);

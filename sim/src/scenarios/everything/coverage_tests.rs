@@ -259,7 +259,7 @@ impl Reach {
 }
 
 #[test]
-#[ignore = "slow: the gate runs it"]
+#[ignore = "long tier"]
 fn every_command_query_and_field_is_reached_or_listed_with_a_reason() {
     // These plans have the rarer requests and faults, which saves time.
     let is_rich = |plan: &Plan| {

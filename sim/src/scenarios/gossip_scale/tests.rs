@@ -22,13 +22,13 @@ fn nobody_is_called_dead_without_faults() {
 }
 
 #[test]
-#[ignore = "slow: the gate runs it"]
+#[ignore = "long tier"]
 fn nobody_alive_stays_failed_through_loss_and_pauses() {
     reaches("stress", 0..1);
 }
 
 #[test]
-#[ignore = "slow: the gate runs it"]
+#[ignore = "long tier"]
 fn a_pool_cut_in_halves_for_an_hour_grows_together_within_a_minute() {
     reaches("partition-hour", 0..1);
 }
@@ -39,7 +39,7 @@ fn members_restarted_at_once_without_memory_are_alive_to_all_again() {
 }
 
 #[test]
-#[ignore = "slow: the gate runs it"]
+#[ignore = "long tier"]
 fn events_reach_everybody_once_and_soon() {
     reaches("events-80", 0..1);
 }

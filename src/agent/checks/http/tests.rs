@@ -209,6 +209,7 @@ fn never_ending(answer: &'static [u8], expect: Option<HttpExpectation>) -> Check
 }
 
 #[test]
+#[ignore = "long tier"]
 fn an_answer_that_never_ends_is_critical() {
     const SAID: &str = "HTTP GET http://SERVER/: 200 OK (the body did not end within the timeout) Output: half\n... (context deadline exceeded \
                         (Client.Timeout or context cancellation while reading body))";
