@@ -52,15 +52,15 @@ pub fn restart(results: &mut Results) {
     );
     let restart = server.cpu_time().as_secs_f64();
 
-    let what = format!("ms of CPU time to restart with {instances} instances");
+    let what = format!("ms of CPU time for a server to restart and load {instances} instances");
     results.ratio(
         &what,
-        "their Raft snapshot",
+        "writing a Raft snapshot of them",
         [[restart * 1e3, snapshot * 1e3]],
     );
     results.ratio(
         &what,
-        "`snapshot save`",
+        "serving `snapshot save` of them",
         [[restart * 1e3, (archived - before) * 1e3]],
     );
     fs::remove_file(settings).expect("it is ours");
