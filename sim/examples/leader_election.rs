@@ -88,7 +88,7 @@ fn the_manual_shows_this_test() {
         .split("```")
         .find_map(|block| block.strip_prefix("rust\n"))
         .unwrap();
-    let source = include_str!("leader_election.rs");
+    let source = include_str!("leader_election.rs").replace("#[ignore = \"long tier\"]\n", "");
     assert_eq!(
         shown,
         &source[source.find("use sim").unwrap()..source.find("\nfn main").unwrap()]

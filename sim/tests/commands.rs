@@ -146,7 +146,7 @@ fn a_plan_is_shrunk_to_its_cause_which_is_explained() {
         "noisy.plan",
         "fault 1s for 1s duplicate 9000 ppm\nprogram 2 on n101 user 1s patience\nat 1s n1 put w/7\nat 2s n2 list\n",
     );
-    let small = json("shrink noisy.plan --out . --for 10m", 1);
+    let small = json("shrink noisy.plan --out . --for 10m --jobs 1", 1);
     assert_eq!(small["invariant"], "K2-real-time-order");
     assert!(
         small["shrunk"]["to"]["faults"].as_u64() <= Some(1)
@@ -184,7 +184,7 @@ fn the_readmes_failure_shrinks_to_one_fault_and_the_harm() {
     assert!(first.contains("K2-real-time-order"), "{reported}");
 
     // A busy host must not cut the search short.
-    let shrunk = sim(&format!("{shrink} --for 10m"), 1);
+    let shrunk = sim(&format!("{shrink} --for 10m --jobs 1"), 1);
     let size = "after:  agents 3, faults 1, programs 1, operations 2";
     assert!(shrunk.contains(size), "{shrunk}");
 

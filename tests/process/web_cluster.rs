@@ -124,7 +124,6 @@ fn clusters_at_two_ports_of_one_host_have_cookies_of_their_own() {
 }
 
 #[test]
-#[ignore = "long tier"]
 fn a_login_works_at_every_agent_until_it_is_ended_at_any() {
     let site = Site::new("ui-logins");
     let mut server = server(&site, &["-ui"]);
@@ -299,7 +298,6 @@ fn a_deleted_folder_comes_back_without_overwriting_a_key() {
 }
 
 #[test]
-#[ignore = "long tier"]
 fn pages_show_all_of_an_object_and_who_uses_it() {
     let site = Site::new("ui-objects");
     let server = server(

@@ -29,5 +29,6 @@ fn main() {
     if let Ok(cases) = std::env::var("PROPTEST_CASES") {
         println!("  all but {cases} cases of each property test");
     }
-    println!("To run all tests: .ci/run test long");
+    println!("Tests that need Docker, Patroni or an older release are steps of .ci/full.");
+    println!("To run both tiers in full: .ci/run test long");
 }

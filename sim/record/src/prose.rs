@@ -147,10 +147,10 @@ fn tuple(name: &str, elements: &[String]) -> String {
     }
 }
 
-/// Fields without a value are left out.
+/// Missing fields are left out. Empty ones stay, because a message may be about that difference.
 fn record(name: &str, fields: &[String]) -> String {
     let shown = |field: &String| match field.split_once(": ") {
-        Some((_, NONE | "[]" | "\"\"")) => None,
+        Some((_, NONE)) => None,
         Some((name, value)) => Some(format!("{} {value}", name.replace('_', " "))),
         None => Some(field.clone()),
     };
@@ -179,7 +179,7 @@ mod tests {
             ),
             (
                 "Gauge { server: HostId(3), last: (1, 2), tags: [], meta: {\"a\": Err(Busy)}, .. } (twice)",
-                "gauge (server n3, last (1, 2), meta [\"a\": the error busy]) (twice)",
+                "gauge (server n3, last (1, 2), tags [], meta [\"a\": the error busy]) (twice)",
             ),
             ("Fields { locality: None }", "fields"),
             ("Lock(NoSession, 2)", "lock (no session, 2)"),

@@ -502,7 +502,8 @@ impl JudgedSeed {
             let _ = write!(text, "\n  | {}", printable(line));
         }
         if run.reason.starts_with("copy-") && run.faults > 0 {
-            text += "\nIf a service manager would restart this program, add --restart on-failure.";
+            text += "\nIf it exits on purpose and a service manager would restart it, add --restart on-failure. \
+                     That would also hide a failed assertion.";
         }
         for note in &run.notes {
             let _ = write!(text, "\n{}", note_text(note));

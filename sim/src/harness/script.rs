@@ -112,7 +112,7 @@ fn relink(
 
 /// Adds a line to the journal.
 pub fn note(text: String) {
-    world::with(|w| w.note(Topic::Script, text));
+    world::with(|w| w.note(Topic::Script, sim_record::prose(&text)));
 }
 
 /// Retries a request for up to 30 s until it returns 200, and returns its JSON body.

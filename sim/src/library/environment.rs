@@ -141,10 +141,20 @@ impl Environment {
         let package = std::env::var("CARGO_PKG_NAME")
             .map(|name| format!(" -p {name}"))
             .unwrap_or_default();
+
+        // Without the flag, the command would pass and run nothing.
+        let may_be_ignored =
+            std::env::args().any(|it| it == "--ignored" || it == "--include-ignored");
+        let flag = if may_be_ignored {
+            " --include-ignored"
+        } else {
+            ""
+        };
+
         match &self.test {
             Some(test) => {
                 format!(
-                    "{variable}={value} cargo test{package}{} -- --exact {test} --nocapture",
+                    "{variable}={value} cargo test{package}{} -- --exact {test} --nocapture{flag}",
                     target_flag().unwrap_or_default()
                 )
             }

@@ -9,7 +9,7 @@ use crate::harness::run::ViewOptions;
 use crate::scenarios::{Scenario, lookup, simulate};
 use crate::tools::parallel;
 use sim_plan::{Plan, Step};
-use sim_record::{Fault, HostId, PlanSyntax};
+use sim_record::{Fault, HostId, PlanSyntax, Violation};
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Mutex;
@@ -57,11 +57,15 @@ pub(crate) fn shrink_run(
     should_continue: &dyn Fn(&Plan) -> bool,
 ) -> Report {
     let reported = failed.main_violation().expect("the run has failed");
-    let (id, cause) = (reported.id, cause_of(reported));
+    let id = reported.id;
+    let is_reported = |violation: &&Violation| {
+        cause_of(violation) == cause_of(reported)
+            && place_of_panic(violation) == place_of_panic(reported)
+    };
 
     let failing = |report: Report| {
         // All panics violate one invariant, and a smaller plan may well cause another.
-        let violation = report.breaks(id).filter(|it| cause_of(it) == cause)?;
+        let violation = report.breaks(id).filter(is_reported)?;
         Some(Failing {
             at: Duration::from_nanos(violation.at),
             plan: report.plan,
@@ -101,6 +105,12 @@ pub(crate) fn shrink_run(
         ..ViewOptions::default()
     };
     simulate(plan, options)
+}
+
+/// `FILE:LINE`, if the violation is a panic.
+fn place_of_panic(violation: &Violation) -> Option<&str> {
+    let rest = violation.message.strip_prefix("panic at ")?;
+    Some(rest.split_once(": ")?.0)
 }
 
 impl Shrinker<'_> {

@@ -124,7 +124,6 @@ fn a_datacenter_is_remembered_at_any_address_until_it_is_pruned() {
 }
 
 #[test]
-#[ignore = "long tier"]
 fn a_datacenter_that_is_rebuilt_at_its_old_address_federates_after_one_command() {
     let site = Site::new("wan-rebuilt");
     let home = server(&site, 1, "dc1", &[]);

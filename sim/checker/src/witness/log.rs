@@ -205,9 +205,15 @@ impl Log {
                 let at = reads(history)
                     .find(|(_, of, found)| *of == key && second.is(found))
                     .map_or(0, |(at, ..)| at);
+                let content = |version: &Version| match &version.value {
+                    Some(value) => format!("{value:?} with CreateIndex {}", version.create),
+                    None => "no key".to_owned(),
+                };
                 let says = format!(
-                    "{key} has two contents at ModifyIndex {}: {first:?} and {second:?}",
-                    first.modify
+                    "{key} has two contents at ModifyIndex {}: {}, and {}",
+                    first.modify,
+                    content(first),
+                    content(second)
                 );
                 return Err(broken(history, at, Law::IndexHonesty, says));
             }

@@ -364,6 +364,31 @@ fn the_clients_history_is_held_against_what_was_applied() {
 }
 
 #[test]
+fn a_write_is_lost_at_the_first_election_after_its_acknowledgement_that_commits() {
+    let lines = r#"{"client":1,"asked":"n1","key":"x","op":"put","value":"lost","invoked":1,"outcome":"ok","returned":20}"#;
+    let role = |at, term| RoleChange {
+        at,
+        server: HostId(1),
+        term,
+        last: (1, 8),
+    };
+    let of_third_term = Applied {
+        term: 3,
+        ..applied(1, 50, 9, put("y", "later", Condition::Always))
+    };
+    let record = Record {
+        applied: [log(), vec![of_third_term]].concat(),
+        roles: vec![role(10, 1), role(30, 2), role(40, 3)],
+        ..Record::default()
+    };
+
+    let checked = check(&record, &read_lines(lines.as_bytes()).unwrap());
+    let lost = checked.report.broken.unwrap();
+    assert_eq!(lost.at, 40);
+    assert!(lost.says.ends_with("n1 leads term 3 without it"), "{lost}");
+}
+
+#[test]
 fn the_reference_deletes_trees_and_keeps_what_is_the_same() {
     let mut entries = log();
     entries.push(applied(1, 9, 9, put("y", "c", Condition::Always)));

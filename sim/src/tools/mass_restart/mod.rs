@@ -185,6 +185,6 @@ async fn put(connection: &mut Connection, path: &str, body: Bytes) -> Result<(),
             reply.status,
             reply.body.escape_ascii()
         )),
-        Err(silence) => Err(format!("{} {path}: {silence:?}", connection.to())),
+        Err(_) => Err(format!("{} {path}: no response", connection.to())),
     }
 }

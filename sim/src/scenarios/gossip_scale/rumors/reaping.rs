@@ -25,8 +25,9 @@ pub(super) fn simulate(seed: u64) -> Result<(), String> {
         let listed =
             [LEFT, FAILED].map(|member| world.machine(OBSERVER).member(&name_of(member)).is_some());
         if listed != [*hours < 24, *hours < 72] {
+            let [left, failed] = listed.map(|it| if it { "listed" } else { "gone" });
             return Err(format!(
-                "after {hours} hours, the member that left and the one that failed are listed: {listed:?}"
+                "after {hours} hours, the member that left is {left}, and the one that failed is {failed}"
             ));
         }
     }
