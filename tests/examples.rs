@@ -241,6 +241,7 @@ fn curl_version() -> Option<(u32, u32)> {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn the_script_of_three_reads_prints_what_its_page_shows_and_leaves_nothing() {
     if probe("bash", &["--version"]).is_none() || curl_version() < Some((7, 84)) {
         return skip("bash with curl 7.84 or newer is not installed");

@@ -90,6 +90,7 @@ fn muster_passes_while_servers_are_killed_and_its_history_is_refused_once_a_valu
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_server_that_cannot_restart_fails_the_check() {
     let directory = format!("{FOLDER}/unrestartable-{}", std::process::id());
     let server = format!("{directory}/server");

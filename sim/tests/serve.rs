@@ -501,6 +501,7 @@ fn a_copy_is_restarted_and_the_check_is_retried_and_a_pass_has_a_page() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_program_behind_a_wrapper_script_gets_its_grace_period() {
     let program = format!(
         "trap 'sleep 1; echo cleaned up; exit' TERM; {REQUEST}; echo ready; sleep 600 & wait"

@@ -102,6 +102,7 @@ fn reload(site: &Site, agent: &Agent, host: usize, settings: &str) {
 
 /// The steps of docs/secure/encryption.md, while a client reads and writes through all agents.
 #[test]
+#[ignore = "long tier"]
 fn tls_is_turned_on_in_a_running_cluster_without_a_failed_request() {
     let site = Site::new("tls");
     let certificates = Certificates::new(&site);

@@ -68,9 +68,15 @@ use sim_record::{Record, Violation};
 
 /// The checker's finding as a violation; `None` if the history is linearizable.
 pub fn history_violation(report: &Report) -> Option<Violation> {
+    // The two checks may fail far apart, and a picture of another key would mislead.
+    let is_involved = |key: &str| {
+        let broken = report.broken.as_ref();
+        broken.is_none_or(|it| it.parts.iter().any(|part| *part.operation.key == *key))
+    };
     let picture = report
         .counterexample
         .as_ref()
+        .filter(|example| is_involved(&example.key))
         .map(|example| format!("\n{example}"))
         .unwrap_or_default();
     let (id, message, at) = match (&report.broken, &report.counterexample) {

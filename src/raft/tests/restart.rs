@@ -88,6 +88,7 @@ async fn open(folder: &TestDirectory) -> Raft<Tokio> {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_long_log_is_replayed_whole() {
     Tokio::block_on(async {
         let folder = TestDirectory::new();

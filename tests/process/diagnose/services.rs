@@ -8,6 +8,7 @@ use std::panic::AssertUnwindSafe;
 use std::sync::atomic::Ordering;
 
 #[test]
+#[ignore = "long tier"]
 fn each_hidden_instance_is_named_with_its_cause() {
     if !has_free_disk() {
         return;

@@ -19,6 +19,7 @@ fn resolve(agent: &Agent, name: &str) -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn one_join_lets_every_agent_use_the_other_datacenter() {
     let cluster = Cluster::formed("wan-requests");
     let (client, far) = (&cluster.client, server(&cluster.site, 9, "dc2", &[]));

@@ -17,6 +17,7 @@ fn a_killed_member_of_thirty_is_known_to_all_in_time() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn nobody_is_called_dead_without_faults() {
     reaches("quiet", 0..1);
 }

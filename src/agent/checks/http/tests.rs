@@ -235,6 +235,7 @@ fn an_answer_that_never_ends_is_critical() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_stream_of_events_counts_by_its_status() {
     const EVENTS: &[u8] =
         b"HTTP/1.1 200 OK\r\nContent-Type: Text/Event-Stream; charset=utf-8\r\n\r\ndata: up\n\n";

@@ -80,6 +80,7 @@ fn family(how: &str, file: &std::path::Path) -> String {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_timeout_kills_all_that_was_started_and_leaves_no_zombie() {
     for (how, name) in [("", "timeout"), ("setsid", "timeout-session")] {
         let file = numbers(name);

@@ -71,6 +71,7 @@ fn is_backed_up(_: &Cluster<RealAgent>) -> Option<bool> {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn agents_stop_leave_and_come_back_as_others() {
     changes("stop n11", |_| {
         Some(told("n11 has stopped", 1)? && told("n11 starts", 1)?)
