@@ -119,22 +119,33 @@ impl Authorizer {
         if !self.allows_by_prefix(permission, prefix) {
             return Some(prefix);
         }
+        self.key_rules_below(prefix)
+            .find(|(_, disposition)| !disposition.allows(permission.access))
+            .map(|(name, _)| name)
+    }
+
+    /// Whether some key with `prefix` may be read.
+    pub(super) fn reads_any_below(&self, prefix: &[u8]) -> bool {
+        let mut rules = self.key_rules_below(prefix);
+        self.allows_by_prefix(Resource::Key.read(), prefix)
+            || rules.any(|(_, disposition)| disposition.allows(Access::Read))
+    }
+
+    fn key_rules_below<'a>(
+        &'a self,
+        prefix: &'a [u8],
+    ) -> impl Iterator<Item = (&'a [u8], Disposition)> {
         let table = &self.tables[Resource::Key as usize];
         let exact = table
             .exact
             .iter()
             .map(|(name, disposition)| (&**name, *disposition));
-        let mut rules = exact.chain(
-            table
-                .prefixes
-                .iter()
-                .map(|rule| (&*rule.prefix, rule.disposition)),
-        );
-        rules
-            .find(|(name, disposition)| {
-                name.starts_with(prefix) && !disposition.allows(permission.access)
-            })
-            .map(|(name, _)| name)
+        let prefixes = table.prefixes.iter();
+        let prefixes = prefixes.map(|rule| (&*rule.prefix, rule.disposition));
+
+        exact
+            .chain(prefixes)
+            .filter(move |(name, _)| name.starts_with(prefix))
     }
 
     fn allows_by_prefix(&self, permission: Permission, name: &[u8]) -> bool {

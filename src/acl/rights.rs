@@ -239,6 +239,14 @@ impl Rights {
         })
     }
 
+    /// Whether a key with `prefix` could be readable.
+    #[doc(hidden)]
+    pub fn reads_part_of_tree(&self, prefix: &[u8]) -> bool {
+        self.0
+            .as_ref()
+            .is_none_or(|restriction| restriction.authorizer.reads_any_below(prefix))
+    }
+
     /// Fails unless every key with `prefix` is writable.
     pub fn require_tree(&self, prefix: &[u8]) -> Result<(), Denial> {
         let Some(restriction) = &self.0 else {

@@ -1,5 +1,7 @@
 //! The agent as a process: tokio, signals, exit codes.
 
+#[cfg(test)]
+mod amplification;
 mod audit_files;
 mod auto_reload;
 mod exit;

@@ -1,15 +1,27 @@
 //! Writes Go-compatible JSON directly into one buffer. Used for large list responses, where serde's per-field calls
 //! would dominate the cost.
 
-use super::json::Layout;
+mod parts;
+mod pretty;
+
+pub use parts::DocumentParts;
+
+use super::json::{Layout, write_compact};
 use muster_model::{NodeId, Pairs};
+use parts::PartCursor;
+use pretty::PrettyPrinter;
+use serde::Serialize;
 use std::collections::BTreeMap;
 
 /// A document under construction. What is written is compact; [`Document::finish`] lays it out.
 #[derive(Debug, Default)]
 pub struct Document {
     out: Vec<u8>,
+    cursor: PartCursor,
 }
+
+/// A longer string is written in pieces, between which a [part](DocumentParts) can end.
+const TEXT_PIECE_BYTES: usize = 32 << 10;
 
 /// Bytes that need escaping: 1 if JSON or Go always escapes it, 2 if it may start U+2028 or U+2029.
 const SPECIAL: [u8; 256] = {
@@ -33,6 +45,7 @@ impl Document {
     pub fn with_capacity(bytes: usize) -> Document {
         Document {
             out: Vec::with_capacity(bytes),
+            cursor: PartCursor::default(),
         }
     }
 
@@ -41,9 +54,28 @@ impl Document {
         self.out.extend_from_slice(json.as_bytes());
     }
 
+    /// Writes a value through serde. No part ends within it, so it should be one row.
+    #[doc(hidden)]
+    pub fn value<T: Serialize + ?Sized>(&mut self, value: &T) {
+        write_compact(&mut self.out, value);
+    }
+
     /// Writes a quoted, escaped string.
     pub fn text(&mut self, text: &str) {
         self.out.push(b'"');
+        if text.len() <= TEXT_PIECE_BYTES {
+            self.escaped(text);
+        } else {
+            let start_of = |piece: usize| text.floor_char_boundary(piece * TEXT_PIECE_BYTES);
+            let pieces = 0..text.len().div_ceil(TEXT_PIECE_BYTES);
+            self.sequence(pieces, "", |to, piece| {
+                to.escaped(&text[start_of(piece)..start_of(piece + 1)]);
+            });
+        }
+        self.out.push(b'"');
+    }
+
+    fn escaped(&mut self, text: &str) {
         let bytes = text.as_bytes();
         let mut from = 0;
         for (at, &byte) in bytes.iter().enumerate() {
@@ -56,7 +88,6 @@ impl Document {
             from = at + self.escape(special, bytes.get(at + 2).copied());
         }
         self.out.extend_from_slice(&bytes[from..]);
-        self.out.push(b'"');
     }
 
     /// Escapes the character that starts with `byte` and returns its length. `third` distinguishes U+2028 from U+2029.
@@ -133,15 +164,10 @@ impl Document {
     pub fn list<T>(
         &mut self,
         items: impl IntoIterator<Item = T>,
-        mut write: impl FnMut(&mut Document, T),
+        write: impl FnMut(&mut Document, T),
     ) {
         self.out.push(b'[');
-        for (at, item) in items.into_iter().enumerate() {
-            if at > 0 {
-                self.out.push(b',');
-            }
-            write(self, item);
-        }
+        self.sequence(items, ",", write);
         self.out.push(b']');
     }
 
@@ -157,14 +183,11 @@ impl Document {
         mut write: impl FnMut(&mut Document, T),
     ) {
         self.out.push(b'{');
-        for (at, (key, value)) in fields.into_iter().enumerate() {
-            if at > 0 {
-                self.out.push(b',');
-            }
-            self.text(key);
-            self.out.push(b':');
-            write(self, value);
-        }
+        self.sequence(fields, ",", |to, (key, value)| {
+            to.text(key);
+            to.out.push(b':');
+            write(to, value);
+        });
         self.out.push(b'}');
     }
 
@@ -189,61 +212,7 @@ impl Document {
     pub fn finish(self, layout: Layout) -> Vec<u8> {
         match layout {
             Layout::Compact => self.out,
-            Layout::Pretty => spread(&self.out),
-        }
-    }
-}
-
-/// Pretty-prints compact JSON with four-space indentation and a final newline.
-fn spread(compact: &[u8]) -> Vec<u8> {
-    let mut out = Vec::with_capacity(compact.len() * 2);
-    let mut depth = 0;
-    let mut bytes = compact.iter().copied().peekable();
-    while let Some(byte) = bytes.next() {
-        match byte {
-            b'"' => {
-                out.push(byte);
-                copy_text(&mut bytes, &mut out);
-            }
-            b'{' | b'[' => {
-                out.push(byte);
-                if let Some(close) = bytes.next_if(|next| matches!(next, b'}' | b']')) {
-                    out.push(close);
-                } else {
-                    depth += 1;
-                    line(&mut out, depth);
-                }
-            }
-            b'}' | b']' => {
-                depth -= 1;
-                line(&mut out, depth);
-                out.push(byte);
-            }
-            b',' => {
-                out.push(byte);
-                line(&mut out, depth);
-            }
-            b':' => out.extend_from_slice(b": "),
-            byte => out.push(byte),
-        }
-    }
-    out.push(b'\n');
-    out
-}
-
-fn line(out: &mut Vec<u8>, depth: usize) {
-    out.push(b'\n');
-    out.resize(out.len() + 4 * depth, b' ');
-}
-
-/// Copies the rest of a string, after its opening quote and including its closing one.
-fn copy_text(bytes: &mut impl Iterator<Item = u8>, out: &mut Vec<u8>) {
-    while let Some(byte) = bytes.next() {
-        out.push(byte);
-        match byte {
-            b'"' => return,
-            b'\\' => out.extend(bytes.next()),
-            _ => {}
+            Layout::Pretty => PrettyPrinter::default().print(&self.out, true),
         }
     }
 }

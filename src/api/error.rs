@@ -27,12 +27,13 @@ impl From<Denial> for ApiError {
 }
 
 impl ApiError {
-    /// The error with Consul's status for `kind`: 500, except for ACLs and rate limiting.
+    /// The error with Consul's status for `kind`: 500, except for ACLs and limits.
     #[doc(hidden)]
     pub fn of_kind(kind: ErrorKind, text: impl Into<Cow<'static, str>>) -> ApiError {
         let (status, text) = match kind {
             ErrorKind::RateLimited => (429, Cow::Borrowed("")),
             ErrorKind::Overloaded => (503, text.into()),
+            ErrorKind::TooLarge => (413, text.into()),
             ErrorKind::AclDisabled => (401, text.into()),
             ErrorKind::TokenNotFound | ErrorKind::TokenInvalid | ErrorKind::PermissionDenied => {
                 (403, text.into())

@@ -1,5 +1,6 @@
 //! KV history: parameters, JSON responses and server-sent events.
 
+use super::document::Document;
 use super::json::{Layout, to_vec};
 use super::kv::EntryShape;
 use super::params::Params;
@@ -106,14 +107,6 @@ struct ChangeShape<'a> {
 
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct HistoryShape<'a> {
-    oldest: Index,
-    newest: Index,
-    changes: Vec<ChangeShape<'a>>,
-}
-
-#[derive(Serialize)]
-#[serde(rename_all = "PascalCase")]
 struct ChangeEventShape<'a> {
     index: Index,
     changes: Vec<ChangeShape<'a>>,
@@ -155,19 +148,27 @@ fn shape(change: &Change) -> ChangeShape<'_> {
 
 /// The changes of a key as a document.
 pub fn document(layout: Layout, window: &HistoryWindow, changes: &[Arc<Change>]) -> Vec<u8> {
-    let changes = changes.iter().map(|change| ChangeShape {
-        index: Some(change.index),
-        time: Some(change.at),
-        ..shape(change)
+    let mut to = Document::default();
+    write_document(&mut to, window, changes);
+    to.finish(layout)
+}
+
+/// Writes that document.
+#[doc(hidden)]
+pub fn write_document(to: &mut Document, window: &HistoryWindow, changes: &[Arc<Change>]) {
+    to.raw("{\"Oldest\":");
+    to.index(window.oldest);
+    to.raw(",\"Newest\":");
+    to.index(window.newest);
+    to.raw(",\"Changes\":");
+    to.list(changes, |to, change| {
+        to.value(&ChangeShape {
+            index: Some(change.index),
+            time: Some(change.at),
+            ..shape(change)
+        });
     });
-    to_vec(
-        layout,
-        &HistoryShape {
-            oldest: window.oldest,
-            newest: window.newest,
-            changes: changes.collect(),
-        },
-    )
+    to.raw("}");
 }
 
 /// Encodes changes as server-sent events, one per command, so that an event's ID covers all changes at that index.
@@ -219,9 +220,15 @@ pub fn waiting(why: &str) -> Vec<u8> {
 
 /// Appends one event.
 pub fn event(out: &mut Vec<u8>, kind: &str, id: Index, document: &[u8]) {
-    out.extend(format!("event: {kind}\nid: {id}\ndata: ").into_bytes());
+    out.extend(event_head(kind, id).into_bytes());
     out.extend_from_slice(document);
     out.extend(b"\n\n");
+}
+
+/// What precedes the document of an event. An empty line follows it.
+#[doc(hidden)]
+pub fn event_head(kind: &str, id: Index) -> String {
+    format!("event: {kind}\nid: {id}\ndata: ")
 }
 
 #[cfg(test)]

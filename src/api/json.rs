@@ -17,21 +17,24 @@ pub enum Layout {
 /// Serializes `value` as Go would.
 pub fn to_vec<T: Serialize + ?Sized>(layout: Layout, value: &T) -> Vec<u8> {
     let mut out = Vec::with_capacity(256);
-    let written = match layout {
-        Layout::Compact => value.serialize(&mut serde_json::Serializer::with_formatter(
-            &mut out,
-            GoFormatter(CompactFormatter),
-        )),
+    match layout {
+        Layout::Compact => write_compact(&mut out, value),
         Layout::Pretty => {
-            let lines = GoFormatter(PrettyFormatter::with_indent(b"    "));
-            let written =
-                value.serialize(&mut serde_json::Serializer::with_formatter(&mut out, lines));
+            write_with(PrettyFormatter::with_indent(b"    "), &mut out, value);
             out.push(b'\n');
-            written
         }
-    };
-    written.expect("our own shapes have text for keys, and a Vec takes every byte");
+    }
     out
+}
+
+pub(crate) fn write_compact<T: Serialize + ?Sized>(out: &mut Vec<u8>, value: &T) {
+    write_with(CompactFormatter, out, value);
+}
+
+fn write_with<T: Serialize + ?Sized>(formatter: impl Formatter, out: &mut Vec<u8>, value: &T) {
+    let mut serializer = serde_json::Serializer::with_formatter(out, GoFormatter(formatter));
+    let written = value.serialize(&mut serializer);
+    written.expect("our own shapes have text for keys, and a Vec takes every byte");
 }
 
 /// Serializes bytes as base64 (RFC 4648 section 4), empty as `null`: Go's `[]byte`.

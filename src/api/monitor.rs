@@ -149,7 +149,7 @@ impl LogLine {
             seconds.trim_end_matches('Z'),
             nanos / 1_000_000 % 1_000,
             self.module,
-            on_one_line(&self.message)
+            escape_controls(&self.message)
         );
         for (at, (name, value)) in self.fields.iter().enumerate() {
             text.push_str(if at == 0 && !self.message.is_empty() {
@@ -173,9 +173,20 @@ impl LogLine {
     }
 }
 
-/// Keeps a multi-line message from looking like several log lines.
-fn on_one_line(text: &str) -> String {
-    text.replace('\n', "\\n").replace('\r', "\\r")
+/// Escapes what could forge a log line or steer a terminal.
+#[doc(hidden)]
+pub fn escape_controls(text: &str) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for c in text.chars() {
+        // Line and paragraph separators, and the marks that reorder text.
+        let is_layout = matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+        if c.is_control() || is_layout {
+            escaped.extend(c.escape_default());
+        } else {
+            escaped.push(c);
+        }
+    }
+    escaped
 }
 
 /// The line as a JSON object: metadata under keys that start with `@`, then its fields.

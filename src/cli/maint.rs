@@ -67,15 +67,16 @@ fn switch_mode(
         ("disabling", "disabled")
     };
     let answer = call.client()?.succeed("PUT", &target, query, Vec::new());
-    answer.map_err(|e| {
+    let answer = answer.map_err(|e| {
         format!(
             "Error {doing} {} maintenance: {e}",
             what.to_ascii_lowercase()
         )
     })?;
-    Ok(Report::line(format!(
-        "{what} maintenance is now {done}{of}"
-    )))
+
+    let mut report = Report::line(format!("{what} maintenance is now {done}{of}"));
+    report.warn_of(&answer);
+    Ok(report)
 }
 
 #[derive(Deserialize)]

@@ -57,6 +57,15 @@ impl Report {
         Report::text(format!("{text}\n"))
     }
 
+    /// Passes on the body of a response that has one only if the agent warns.
+    pub(super) fn warn_of(&mut self, body: &[u8]) {
+        if !body.is_empty() {
+            let warning = String::from_utf8_lossy(body);
+            self.err
+                .push_str(&format!("Warning: {}\n", warning.trim_end()));
+        }
+    }
+
     /// Success, printing `value` as indented JSON.
     pub(super) fn json(value: &impl Serialize) -> Report {
         Report::line(serde_json::to_string_pretty(value).expect("results have text for keys"))

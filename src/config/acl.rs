@@ -153,11 +153,17 @@ pub(super) fn acl(reader: &mut SettingsReader<'_>, is_primary: bool) -> AclSetti
         ("allow", DefaultPolicy::Allow),
         ("deny", DefaultPolicy::Deny),
     ];
-    let default_policy = choice(
-        reader,
-        &["acl.default_policy", "acl_default_policy"],
-        &default_policies,
-    );
+    let keys = ["acl.default_policy", "acl_default_policy"];
+    let default_policy = choice(reader, &keys, &default_policies);
+    // A template with an unset variable writes this, and the default would allow everything.
+    if first_text(reader, &keys).is_none()
+        && let Some(key) = keys
+            .into_iter()
+            .find(|key| reader.settings.text(key).is_some())
+    {
+        let empty = Problem::value(key, "\"\"", "must be one of allow, deny");
+        reader.or(Err(empty), ());
+    }
     if !enabled && default_policy == DefaultPolicy::Deny {
         reader.warnings.push("the default ACL policy is \"deny\", but everything is allowed until acl.enabled is true".to_owned());
     }

@@ -777,6 +777,22 @@ fn the_old_acl_keys_mean_what_the_block_means() {
 }
 
 #[test]
+fn an_empty_default_policy_does_not_open_the_cluster() {
+    for (text, key) in [
+        (
+            r#"acl { enabled = true default_policy = "" }"#,
+            "acl.default_policy",
+        ),
+        (r#"acl_default_policy = """#, "acl_default_policy"),
+    ] {
+        assert_eq!(
+            parse(text).unwrap_err(),
+            format!("{key} \"\" must be one of allow, deny")
+        );
+    }
+}
+
+#[test]
 fn no_refusal_shows_a_secret() {
     for text in [
         "encrypt = s3cr3t",

@@ -269,7 +269,8 @@ pub enum IdentityConflict {
     },
     /// One node id, two names.
     #[error(
-        "Member '{claimant}' has conflicting node ID '{id}' with member '{holder}': remove node-id from one data directory and restart it"
+        "Member '{claimant}' has conflicting node ID '{id}' with member '{holder}': after a rename, wait until the old \
+         name has failed. If both run, one is a copy: give it a new data_dir"
     )]
     Id {
         /// The contested ID.

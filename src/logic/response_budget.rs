@@ -4,6 +4,8 @@
 //! the values that the state replaces meanwhile, which grows without its doing. So a list is *refused* if the former do
 //! not fit, and *cut off* if the latter no longer do. One reader may take half of the budget, and the documents that
 //! readers share a quarter.
+//!
+//! A reply that travels between agents whole takes its encoded size, which is measured first.
 
 use muster_model::Instant;
 use std::collections::BTreeMap;
@@ -13,6 +15,23 @@ use std::net::IpAddr;
 const MEMORY_SHARE: u64 = 8;
 const MIN_BYTES: u64 = 8 << 20;
 const BYTES_WITHOUT_LIMIT: u64 = 1 << 30;
+
+/// The budget of an agent with this memory limit.
+pub fn max_response_bytes(memory_limit: Option<u64>) -> u64 {
+    let bytes = memory_limit.map_or(BYTES_WITHOUT_LIMIT, |bytes| bytes / MEMORY_SHARE);
+    bytes.max(MIN_BYTES)
+}
+
+/// A result that would never fit the budget. It was measured, and not built.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "the result is too large: it would take more than {} MiB of this agent's memory; ask for fewer rows, or raise the \
+     agent's memory limit",
+    max_bytes >> 20
+)]
+pub struct ResultTooLarge {
+    pub max_bytes: usize,
+}
 
 /// Why a list was cut off.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -29,6 +48,10 @@ pub struct ResponseBudget<T> {
     max_bytes: u64,
     document_bytes: u64,
     lists: BTreeMap<u128, BudgetedList<T>>,
+    /// The bytes of whole replies, by reader.
+    replies: BTreeMap<IpAddr, u64>,
+    /// The rows that wait for room, by identity: how many readers wait with them, and the bytes that they hold.
+    waiting: BTreeMap<usize, (usize, u64)>,
 }
 
 #[derive(Debug)]
@@ -45,9 +68,10 @@ struct BudgetedList<T> {
 
 impl<T> ResponseBudget<T> {
     pub fn new(memory_limit: Option<u64>) -> ResponseBudget<T> {
-        let max_bytes = memory_limit.map_or(BYTES_WITHOUT_LIMIT, |bytes| bytes / MEMORY_SHARE);
         ResponseBudget {
-            max_bytes: max_bytes.max(MIN_BYTES),
+            max_bytes: max_response_bytes(memory_limit),
+            replies: BTreeMap::new(),
+            waiting: BTreeMap::new(),
             document_bytes: 0,
             lists: BTreeMap::new(),
         }
@@ -58,7 +82,7 @@ impl<T> ResponseBudget<T> {
     }
 
     pub fn used_bytes(&self) -> u64 {
-        self.document_bytes + self.bytes_of(|_| true)
+        self.document_bytes + self.replies.values().sum::<u64>() + self.bytes_of(|_| true)
     }
 
     pub fn is_empty(&self) -> bool {
@@ -85,6 +109,47 @@ impl<T> ResponseBudget<T> {
         self.document_bytes = self.document_bytes - before + after;
     }
 
+    /// Makes room for a whole reply, if there is any. A reader's only response may exceed its share.
+    pub fn reserve_reply(&mut self, reader: IpAddr, bytes: u64) -> bool {
+        let of_reader = self.bytes_of_reader(reader);
+        let is_within_share = of_reader == 0 || of_reader + bytes <= self.share();
+
+        let fits = is_within_share && self.used_bytes() + bytes <= self.max_bytes;
+        if fits {
+            *self.replies.entry(reader).or_default() += bytes;
+        }
+        fits
+    }
+
+    pub fn release_reply(&mut self, reader: IpAddr, bytes: u64) {
+        let reserved = self.replies.entry(reader).or_default();
+        *reserved -= bytes;
+        if *reserved == 0 {
+            self.replies.remove(&reader);
+        }
+    }
+
+    /// Returns whether a reader may wait for room with these `rows`, which hold `bytes` meanwhile. All waiting rows
+    /// together may hold as much as the budget.
+    pub fn begin_wait(&mut self, rows: usize, bytes: u64) -> bool {
+        let held: u64 = self.waiting.values().map(|(_, bytes)| bytes).sum();
+        if held > 0 && held + bytes > self.max_bytes && !self.waiting.contains_key(&rows) {
+            return false;
+        }
+
+        let (readers, _) = self.waiting.entry(rows).or_insert((0, bytes));
+        *readers += 1;
+        true
+    }
+
+    pub fn end_wait(&mut self, rows: usize) {
+        let (readers, _) = self.waiting.get_mut(&rows).expect("a wait ends once");
+        *readers -= 1;
+        if *readers == 0 {
+            self.waiting.remove(&rows);
+        }
+    }
+
     /// Opens a list, or returns its content. One that exceeds a reader's share counts as that share, so that a list of
     /// any size can be read.
     pub fn open(
@@ -96,7 +161,7 @@ impl<T> ResponseBudget<T> {
         content: T,
     ) -> Result<(), T> {
         let bytes = bytes.min(self.share());
-        let of_reader = self.bytes_of(|list| list.reader == reader);
+        let of_reader = self.bytes_of_reader(reader);
         if of_reader + bytes > self.share() || self.used_bytes() + bytes > self.max_bytes {
             return Err(content);
         }
@@ -171,6 +236,11 @@ impl<T> ResponseBudget<T> {
         self.max_bytes / 2
     }
 
+    fn bytes_of_reader(&self, reader: IpAddr) -> u64 {
+        let replies = self.replies.get(&reader).copied().unwrap_or_default();
+        replies + self.bytes_of(|list| list.reader == reader)
+    }
+
     fn bytes_of(&self, counts: impl Fn(&BudgetedList<T>) -> bool) -> u64 {
         let lists = self.lists.values().filter(|list| counts(list));
         lists.map(|list| list.bytes + list.growth).sum()
@@ -216,6 +286,29 @@ mod tests {
         assert!(open(&mut budget, 2, 3, 1));
         assert_eq!(budget.close(0), Some(0));
         assert_eq!(budget.used_bytes(), 31 * MIB);
+    }
+
+    #[test]
+    fn whole_replies_count_in_full_and_only_a_single_one_exceeds_a_readers_share() {
+        let mut budget = budget();
+        let [one, other] = [1, 2].map(|host| IpAddr::from([10, 0, 0, host]));
+        assert!(!budget.reserve_reply(one, 101 * MIB));
+        assert!(budget.reserve_reply(one, 70 * MIB));
+        assert!(!budget.reserve_reply(one, MIB) && !open(&mut budget, 0, 1, 1));
+        assert!(!budget.reserve_reply(other, 31 * MIB) && budget.reserve_reply(other, 30 * MIB));
+
+        budget.release_reply(one, 70 * MIB);
+        assert_eq!(budget.used_bytes(), 30 * MIB);
+    }
+
+    #[test]
+    fn waiting_rows_are_bounded_and_shared_ones_count_once() {
+        let mut budget = budget();
+        assert!((0..50).all(|_| budget.begin_wait(1, 60 * MIB)));
+        assert!(!budget.begin_wait(2, 60 * MIB) && budget.begin_wait(3, 40 * MIB));
+
+        (0..50).for_each(|_| budget.end_wait(1));
+        assert!(budget.begin_wait(2, 60 * MIB));
     }
 
     #[test]

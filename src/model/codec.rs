@@ -54,6 +54,20 @@ pub fn encoded_length<T: Serialize + ?Sized>(value: &T) -> u64 {
         .expect("every value can be encoded")
 }
 
+/// The length that [`encode`] would give, or `None` as soon as that is known to exceed `max`.
+#[doc(hidden)]
+pub fn encoded_length_up_to<T: Serialize + ?Sized>(
+    version: u8,
+    value: &T,
+    max: usize,
+) -> Option<usize> {
+    let _layout = LayoutScope::enter(version);
+
+    let limited = options().with_limit(max.checked_sub(1)? as u64);
+    let length = limited.serialized_size(value).ok()?;
+    Some(1 + length as usize)
+}
+
 fn options() -> impl Options + Copy {
     bincode::DefaultOptions::new().with_fixint_encoding()
 }

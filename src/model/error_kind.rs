@@ -33,6 +33,8 @@ pub enum ErrorKind {
     MembersUnreached = 11,
     /// The client has more writes waiting than there is room for. The request had no effect.
     Overloaded = 12,
+    /// The write is larger than the servers can replicate. It had no effect.
+    TooLarge = 13,
 }
 
 /// What became of a request that failed.
@@ -52,7 +54,7 @@ impl ErrorKind {
     #[doc(hidden)]
     pub const HEADER: &str = "x-muster-error";
 
-    const ALL: [ErrorKind; 12] = [
+    const ALL: [ErrorKind; 13] = [
         ErrorKind::Unavailable,
         ErrorKind::UnknownOutcome,
         ErrorKind::Rejected,
@@ -65,6 +67,7 @@ impl ErrorKind {
         ErrorKind::SessionNotFound,
         ErrorKind::MembersUnreached,
         ErrorKind::Overloaded,
+        ErrorKind::TooLarge,
     ];
 
     #[doc(hidden)]
@@ -94,6 +97,7 @@ impl ErrorKind {
             ErrorKind::SessionNotFound => "session-not-found",
             ErrorKind::MembersUnreached => "members-unreached",
             ErrorKind::Overloaded => "overloaded",
+            ErrorKind::TooLarge => "too-large",
         }
     }
 
@@ -125,6 +129,7 @@ impl ErrorKind {
             | ErrorKind::UnknownRemoteOutcome
             | ErrorKind::MembersUnreached => RequestOutcome::Unknown,
             ErrorKind::Rejected
+            | ErrorKind::TooLarge
             | ErrorKind::SessionNotFound
             | ErrorKind::AclDisabled
             | ErrorKind::TokenNotFound

@@ -17,6 +17,7 @@ use std::fmt;
 /// | 4 | 0.3.0 | auth methods; the built-in CA; fields, check types and limits of Consul after 1.10; follower reads |
 /// | 5 | 0.4.0 | optional fields; finalized upgrades; renewals, reusable join tokens; staged switch; logins; journal |
 /// | 6 | 0.5.0 | changes of ACLs, revocations and rotations in the journal, with authors; key history by time |
+/// | 7 | 0.6.0 | log entries that are larger than an RPC frame |
 ///
 /// A level is frozen by the release that introduces it. Until then new formats are added to it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -69,12 +70,15 @@ impl FormatLevel {
     /// A migration lists locks, and an operator can declare Consul's addresses dead.
     #[doc(hidden)]
     pub const MIGRATION_EVIDENCE: FormatLevel = FormatLevel(6);
+    /// Required for a log entry that is larger than an RPC frame, unless there is only one server.
+    #[doc(hidden)]
+    pub const LARGE_ENTRIES: FormatLevel = FormatLevel(7);
     /// The newest level that comes into force as soon as all servers read it. In an upgraded cluster a
     /// later one waits until the upgrade is finalized.
     #[doc(hidden)]
     pub const LAST_IMMEDIATE: FormatLevel = FormatLevel(4);
     /// The newest level that this release reads.
-    pub const NEWEST: FormatLevel = FormatLevel(6);
+    pub const NEWEST: FormatLevel = FormatLevel(7);
     /// The gossip tag in which a server advertises its newest level. Without it, level 0 is assumed.
     pub const TAG: &str = "format";
 
@@ -108,7 +112,8 @@ impl FormatLevel {
             1..=3 => "0.2.0",
             4 => "0.3.0",
             5 => "0.4.0",
-            6.. => "0.5.0",
+            6 => "0.5.0",
+            7.. => "0.6.0",
         }
     }
 

@@ -148,6 +148,18 @@ impl<R: Runtime, F: Future> Future for Timeout<R, F> {
     }
 }
 
+/// openraft does not name its tasks, but their types tell them apart. Those that replicate or apply may read the disk.
+fn disk_free_name<F>() -> Option<&'static str> {
+    let task = std::any::type_name::<F>();
+    if task.contains("::RaftCore<") {
+        Some("Raft's core")
+    } else if task.contains("::HeartbeatWorker<") {
+        Some("Raft's heartbeats")
+    } else {
+        None
+    }
+}
+
 impl<R: Runtime> AsyncRuntime for RaftRuntime<R> {
     type JoinError = R::JoinError;
     type JoinHandle<T: OptionalSend + 'static> = R::JoinHandle<T>;
@@ -166,7 +178,8 @@ impl<R: Runtime> AsyncRuntime for RaftRuntime<R> {
         F: Future + OptionalSend + 'static,
         F::Output: OptionalSend + 'static,
     {
-        R::spawn(absorb_own_wakes(|| false, task))
+        let task = absorb_own_wakes(|| false, task);
+        R::spawn(muster_runtime::without_disk(disk_free_name::<F>(), task))
     }
 
     fn sleep(duration: Duration) -> Pause<R> {

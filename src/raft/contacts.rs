@@ -6,7 +6,7 @@
 
 use super::catch_up::CatchUps;
 use muster_model::{Instant, NodeId, VoterSets};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -49,6 +49,8 @@ pub(super) struct TermContacts {
     campaigned: Option<(u64, Instant)>,
     pub(super) followers: BTreeMap<NodeId, Contact>,
     pub(super) catch_ups: CatchUps,
+    /// The followers that have refused the last entries or snapshot chunk that they answered.
+    refusing: BTreeSet<NodeId>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -134,6 +136,16 @@ impl Contacts {
         }
     }
 
+    /// Records a follower's reply to entries or a snapshot chunk.
+    pub(super) fn answered_batch(&self, follower: NodeId, is_refused: bool) {
+        let mut contacts = self.term.lock().expect("no panic while held");
+        if is_refused {
+            contacts.refusing.insert(follower);
+        } else {
+            contacts.refusing.remove(&follower);
+        }
+    }
+
     /// Records a batch without a reply. It counts only if heartbeats get through.
     pub(super) fn lost_batch(&self, follower: NodeId, now: Instant) {
         if let Some(contact) = self
@@ -187,6 +199,10 @@ impl TermContacts {
     ) -> Option<bool> {
         let contact = self.followers.get(&follower)?;
         (now.since(contact.at) < max_silence).then_some(contact.is_cut_off)
+    }
+
+    pub(super) fn is_refusing(&self, follower: NodeId) -> bool {
+        self.refusing.contains(&follower)
     }
 
     /// Called after a commit, which proves that entries get through.

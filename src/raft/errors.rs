@@ -58,6 +58,24 @@ pub enum ProposeError {
         /// The level that every server reads.
         in_force: FormatLevel,
     },
+    /// Not every server can receive an entry of this size. Not proposed.
+    #[error(
+        "the write takes {bytes} bytes in the log, and the servers replicate at most {max_bytes}: split it{}",
+        if *awaits_upgrade { ", or upgrade every server and run 'muster operator upgrade finalize'" } else { "" }
+    )]
+    TooLarge {
+        /// The size of the command.
+        bytes: u64,
+        /// The limit in force.
+        max_bytes: u64,
+        /// Whether a finalized upgrade raises that limit.
+        awaits_upgrade: bool,
+    },
+    /// This leader's disk has not stored its earlier entries. Not proposed.
+    #[error(
+        "the leader's disk does not keep up with its log, or hangs: retry later, and run 'muster doctor'"
+    )]
+    DiskStalled,
     /// Leadership was lost. The command may or may not take effect.
     #[error("leadership was lost before the outcome was known")]
     Unknown,
@@ -75,6 +93,8 @@ impl ProposeError {
             ProposeError::NoSpace
             | ProposeError::Busy { .. }
             | ProposeError::TooNew { .. }
+            | ProposeError::TooLarge { .. }
+            | ProposeError::DiskStalled
             | ProposeError::Unknown
             | ProposeError::Stopped(_) => Retry::Never,
         }

@@ -24,9 +24,10 @@ use arc_swap::ArcSwap;
 use futures_util::FutureExt;
 use muster_config::RaftTuning;
 use muster_model::simulation::{if_planted, reached};
-use muster_model::{Index, NodeId, Topic};
+use muster_model::{Index, Instant, NodeId, Topic};
 use muster_runtime::{Elapsed, Runtime, watch};
 use openraft::errors::ForwardToLeader;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -34,6 +35,9 @@ use tokio::sync::Semaphore;
 
 /// openraft with our types.
 pub(super) type OpenRaft<R> = openraft::Raft<Types<R>, StateMachine<R>>;
+
+/// See [`PeerCalls::chunk_acknowledged`](super::PeerCalls::chunk_acknowledged).
+type ChunkAcknowledged = dyn Fn(NodeId, SocketAddr) -> Option<Instant> + Send + Sync;
 
 /// The consistency of a linearizable read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -82,6 +86,7 @@ pub(super) struct RaftInner<R: Runtime> {
     pub(super) election: ElectionDriver<R>,
     pub(super) replica: Arc<ReplicaDriver<R>>,
     pub(super) contacts: Arc<Contacts>,
+    pub(super) chunk_acknowledged: Box<ChunkAcknowledged>,
     /// See [`Raft::watch_cut_off`].
     pub(super) cut_off: watch::Sender<bool>,
     /// See [`Raft::is_lagging`].

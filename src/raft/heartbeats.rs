@@ -9,6 +9,7 @@ use super::handle::{Raft, RaftInner};
 use super::leadership::{Leadership, RaftRole, is_leader_of_nobody};
 use super::network::PeerCalls;
 use muster_runtime::{Runtime, sleep, watch};
+use muster_state::{Command, KvCommand};
 use openraft::rt::watch::WatchReceiver as _;
 use std::sync::Weak;
 use std::sync::atomic::Ordering;
@@ -168,6 +169,11 @@ impl<R: Runtime> Raft<R> {
             ElectionAction::PollQuarantines => {
                 let raft = self.clone();
                 drop(R::spawn(async move { raft.poll_quarantines().await }));
+            }
+            ElectionAction::ProbeDisks => {
+                // Reaping is harmless at any time.
+                let (raft, probe) = (self.clone(), Command::Kv(KvCommand::ReapTombstones));
+                drop(R::spawn(async move { raft.propose(probe).await.is_ok() }));
             }
             ElectionAction::Transfer(reason) => self.transfer_in_background(reason),
             ElectionAction::CompleteRemoval => self.complete_removal().await?,

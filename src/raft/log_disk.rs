@@ -32,10 +32,23 @@ pub trait LogDisk: Send + Sync {
     /// Whether there is space for more entries.
     fn space(&self) -> DiskSpace;
 
-    /// Whether a leader's next entries may not fit even in the preallocated space. Accepting them would stop openraft,
-    /// and with it the snapshot that frees the disk.
+    /// Whether a leader's next entries may not fit even in the preallocated space. They would hold up the purge that
+    /// frees the disk.
     fn is_exhausted(&self) -> bool {
         false
+    }
+
+    /// Whether an entry fits that is larger than the preallocated space. One that does not would hold up all records
+    /// after it, even the purge that frees the disk.
+    #[doc(hidden)]
+    fn can_grow_by(&self, _bytes: u64) -> bool {
+        true
+    }
+
+    /// The bytes that wait in memory for the disk.
+    #[doc(hidden)]
+    fn unsynced_bytes(&self) -> u64 {
+        0
     }
 
     /// Bytes of the entries after `index`.

@@ -8,11 +8,11 @@ use super::meters::MeteredCommand;
 use super::setup::PROPOSALS;
 use super::types::{ProposalResponder, Types};
 use muster_model::simulation::{is_planted, takes_rare_turn};
-use muster_model::{AclId, FormatLevel, Index, codec};
-use muster_rpc::{FRAME_BYTES, transfer_time};
-use muster_runtime::{Elapsed, Runtime, timeout};
+use muster_model::{AclId, FormatLevel, Index, Instant, codec};
+use muster_rpc::{FRAME_BYTES, MAX_REPLY_BYTES};
+use muster_runtime::{Elapsed, Runtime, sleep, timeout};
 use muster_state::acl::AclCommand;
-use muster_state::{Command, Condition, KvCommand, Reply, Stamped, TxnOp};
+use muster_state::{Command, Condition, KvCommand, Reply, Stamped};
 use openraft::errors::{ClientWriteError, ForwardReason};
 use openraft::raft::ClientWriteResult;
 use std::pin::pin;
@@ -23,8 +23,21 @@ use tokio::sync::oneshot;
 
 /// The timeout of a proposal. A partitioned leader learns the outcome only when it reconnects.
 const TIMEOUT: Duration = Duration::from_secs(15);
-/// How long a leader with a quorum may commit nothing, besides the transfer time of the entries in flight.
+/// How long a leader with a quorum may neither commit nor deliver anything.
 const MAX_STALL: Duration = Duration::from_secs(7);
+
+/// What the RPCs that carry an entry add to its command.
+const ENTRY_OVERHEAD: usize = 64 << 10;
+/// The largest command that fits one frame, which every release can receive.
+const MAX_FRAMED_COMMAND_BYTES: u64 = (FRAME_BYTES - ENTRY_OVERHEAD) as u64;
+/// The largest that a server can fetch to repair its log.
+const MAX_COMMAND_BYTES: u64 = (MAX_REPLY_BYTES - ENTRY_OVERHEAD) as u64;
+
+/// Followers can commit without the leader's disk, so what waits for that disk needs a bound of its own.
+const MAX_UNSYNCED_BYTES: u64 = 16 << 20;
+const UNSYNCED_POLL_INTERVAL: Duration = Duration::from_millis(2);
+/// How long a proposal waits at that bound.
+const MAX_UNSYNCED_WAIT: Duration = Duration::from_secs(3);
 
 impl<R: Runtime> Raft<R> {
     /// Proposes a command, stamped with this server's wall clock, and waits until it is applied here. Returns its index
@@ -32,10 +45,12 @@ impl<R: Runtime> Raft<R> {
     ///
     /// If the future is dropped, the command may still take effect.
     pub async fn propose(&self, command: Command) -> Result<(Index, Reply), ProposeError> {
-        self.propose_holding(command, None, None).await
+        let (index, reply) = self.propose_holding(command, None, None).await?;
+        Ok((index, reply.listed()))
     }
 
-    /// The same, and keeps `reservation` until the entry is applied or discarded, even if the future is dropped.
+    /// The same, and keeps `reservation` until the entry is applied or discarded, even if the future is dropped. The
+    /// trees that a transaction reads are not listed.
     #[doc(hidden)]
     pub async fn propose_holding(
         &self,
@@ -53,6 +68,17 @@ impl<R: Runtime> Raft<R> {
         // The caller that raises the level has checked all servers.
         if !matches!(command, Command::RaiseFormat(_)) {
             self.is_read_by_all(command.needs())?;
+        }
+        let bytes = codec::encoded_length(&command);
+        self.is_replicable(bytes)?;
+        if self.is_too_large_for_disk(bytes) {
+            return Err(ProposeError::NoSpace);
+        }
+        // The probe of the followers' disks must pass.
+        if self.0.space.unsynced_bytes() > MAX_UNSYNCED_BYTES
+            && !matches!(command, Command::Kv(KvCommand::ReapTombstones))
+        {
+            Box::pin(self.await_own_disk()).await?;
         }
         if takes_rare_turn("unsettled-leader", 16)
             || self.leadership().is_us() && !self.hears_quorum()
@@ -83,7 +109,7 @@ impl<R: Runtime> Raft<R> {
             .clone()
             .try_acquire_owned()
             .map_err(|_| ProposeError::Busy { limit: PROPOSALS })?;
-        let _under_way = ProposalInFlight::begin(&self.0.under_way, &command);
+        let _under_way = ProposalInFlight::begin(&self.0.under_way, bytes);
         let (kind, began) = (MeteredCommand::of(&command), R::now());
 
         let mut stamped = Stamped::new(R::wall(), command);
@@ -118,31 +144,54 @@ impl<R: Runtime> Raft<R> {
         }
     }
 
-    /// Waits `time` for `proposal`, and longer while this leader has a quorum and the log may still be advancing. On a
-    /// narrow link the entry may be queued behind large ones. So may a read, which needs a new leader's first entry.
+    /// Waits `time` for `proposal`, and longer while this leader has a quorum and sees progress: it commits entries, or
+    /// a quorum receives them. On a narrow link the entry may be queued behind large ones. So may a read, which needs a
+    /// new leader's first entry.
     pub async fn commit_timeout<F: Future>(
         &self,
         time: Duration,
         proposal: F,
     ) -> Result<F::Output, Elapsed> {
-        let (mut proposal, mut wait, mut bytes) = (pin!(proposal), time, 0);
-        let mut progress = (*self.0.published.applied().borrow(), R::now());
+        let mut proposal = pin!(proposal);
+        let mut wait = time;
+        let mut applied = *self.0.published.applied().borrow();
+        let mut progressed = R::now();
+
         loop {
             if let Ok(outcome) = timeout::<R, _>(wait, &mut proposal).await {
                 return Ok(outcome);
             }
-            let (applied, now) = (*self.0.published.applied().borrow(), R::now());
-            progress = if applied > progress.0 {
-                (applied, now)
-            } else {
-                progress
-            };
-            bytes = self.bytes_in_flight().clamp(bytes, FRAME_BYTES);
-            if !self.leads_quorum() || now.since(progress.1) >= MAX_STALL + transfer_time(bytes) {
+
+            let now = R::now();
+            let applied_before =
+                std::mem::replace(&mut applied, *self.0.published.applied().borrow());
+            if applied > applied_before {
+                progressed = now;
+            }
+            progressed = progressed.max(self.quorum_received().unwrap_or(progressed));
+
+            if !self.leads_quorum() || now.since(progressed) >= MAX_STALL {
                 return Err(Elapsed);
             }
             wait = MAX_STALL / 7;
         }
+    }
+
+    /// When the followers that the next commit waits for have last received a chunk. One that refuses its entries
+    /// receives the same ones over and over, which is no progress.
+    fn quorum_received(&self) -> Option<Instant> {
+        let servers = self.configuration().servers;
+        let followers = self.followers();
+        let contacts = self.0.contacts.of(self.leadership().term, R::boot_time());
+
+        let receivers = servers.iter().filter(|(id, _)| !contacts.is_refusing(**id));
+        let received = receivers.filter_map(|(id, configured)| {
+            Some((
+                *id,
+                (self.0.chunk_acknowledged)(*id, configured.server.addr)?,
+            ))
+        });
+        followers.quorum_received(&received.collect())
     }
 
     /// The size of the pending proposals, or of the entries that are being sent if that is more.
@@ -153,6 +202,43 @@ impl<R: Runtime> Raft<R> {
 
     pub(super) fn leads_quorum(&self) -> bool {
         self.leadership().is_us() && !*self.0.cut_off.borrow()
+    }
+
+    /// Refuses a command of `bytes` that another server could not receive.
+    fn is_replicable(&self, bytes: u64) -> Result<(), ProposeError> {
+        if bytes <= MAX_FRAMED_COMMAND_BYTES || self.configuration().servers.len() <= 1 {
+            return Ok(());
+        }
+
+        let awaits_upgrade = self.view().state.format() < FormatLevel::LARGE_ENTRIES;
+        let max_bytes = if awaits_upgrade {
+            MAX_FRAMED_COMMAND_BYTES
+        } else {
+            MAX_COMMAND_BYTES
+        };
+        if bytes <= max_bytes {
+            return Ok(());
+        }
+        Err(ProposeError::TooLarge {
+            bytes,
+            max_bytes,
+            awaits_upgrade,
+        })
+    }
+
+    /// Whether entries of this size need more than the preallocated space, and the disk lacks that.
+    pub(super) fn is_too_large_for_disk(&self, bytes: u64) -> bool {
+        bytes > MAX_FRAMED_COMMAND_BYTES && !self.0.space.can_grow_by(bytes)
+    }
+
+    async fn await_own_disk(&self) -> Result<(), ProposeError> {
+        let draining = async {
+            while self.0.space.unsynced_bytes() > MAX_UNSYNCED_BYTES && self.leads_quorum() {
+                sleep::<R>(UNSYNCED_POLL_INTERVAL).await;
+            }
+        };
+        let drained = timeout::<R, _>(MAX_UNSYNCED_WAIT, draining).await;
+        drained.map_err(|_| ProposeError::DiskStalled)
     }
 
     /// Refuses a command that an older server could not apply.
@@ -176,22 +262,7 @@ struct ProposalInFlight<'a> {
 }
 
 impl ProposalInFlight<'_> {
-    fn begin<'a>(all: &'a AtomicU64, command: &Command) -> ProposalInFlight<'a> {
-        let bytes = match command {
-            Command::Kv(change) | Command::Fenced { then: change, .. } => value_bytes(change),
-            Command::Txn(ops) => ops
-                .iter()
-                .map(|op| {
-                    if let TxnOp::Kv(change) = op {
-                        value_bytes(change)
-                    } else {
-                        0
-                    }
-                })
-                .sum(),
-            // Negligible beside the minimum free space.
-            _ => 0,
-        };
+    fn begin(all: &AtomicU64, bytes: u64) -> ProposalInFlight<'_> {
         all.fetch_add(bytes, Ordering::AcqRel);
         ProposalInFlight { all, bytes }
     }
@@ -200,14 +271,6 @@ impl ProposalInFlight<'_> {
 impl Drop for ProposalInFlight<'_> {
     fn drop(&mut self) {
         self.all.fetch_sub(self.bytes, Ordering::AcqRel);
-    }
-}
-
-fn value_bytes(change: &KvCommand) -> u64 {
-    if let KvCommand::Put { value, .. } = change {
-        value.len() as u64
-    } else {
-        0
     }
 }
 

@@ -17,7 +17,7 @@ use muster_model::simulation::{TRAP_PAUSE, springs_trap, takes_rare_turn};
 use muster_model::{IncidentKind, RaftHistory};
 use muster_rpc::Method;
 use muster_runtime::panics::ChangeInProgress;
-use muster_runtime::{Runtime, is_no_room, sleep, without_forced_yields};
+use muster_runtime::{Runtime, is_no_room, sleep, timeout, without_forced_yields};
 use openraft::alias::SnapshotOf;
 use openraft::raft::AppendEntriesRequest;
 use openraft::rt::watch::WatchReceiver as _;
@@ -32,6 +32,13 @@ use tokio::sync::OwnedMutexGuard;
 
 /// An append up to this size is accepted as long as there is any disk space.
 const FEW_BYTES: usize = 64 * 1024;
+
+/// How long an append waits for this server's disk. It is below the leader's timeout, so that a disk that hangs is not
+/// taken for a link that loses entries.
+const MAX_DISK_WAIT: Duration = Duration::from_secs(7);
+
+/// The snapshot that is being received, locked.
+type SnapshotSlot<R> = OwnedMutexGuard<Option<IncomingSnapshot<R>>>;
 
 /// Formats an error for the caller's log.
 fn text(error: impl Display) -> String {
@@ -92,11 +99,13 @@ impl<R: Runtime> Raft<R> {
     }
 
     /// Whether entries of this size must wait: until the next snapshot has freed the log's space or, if it cannot, as
-    /// long as they could stop openraft. A small append, such as a new leader's first entry, is always accepted.
+    /// long as they could hold up the purge. A small append, such as a new leader's first entry, is always accepted.
     fn has_no_room_for(&self, bytes: usize) -> bool {
         let is_short =
             || self.space() == DiskSpace::Short && !self.0.stays_short.load(Atomic::Acquire);
-        self.0.space.is_exhausted() || (bytes > FEW_BYTES && is_short())
+        self.0.space.is_exhausted()
+            || (bytes > FEW_BYTES && is_short())
+            || self.is_too_large_for_disk(bytes as u64)
     }
 
     async fn append(
@@ -136,7 +145,15 @@ impl<R: Runtime> Raft<R> {
         if !append.entries.is_empty() && takes_rare_turn("late-append", 8) {
             sleep::<R>(Duration::from_millis(10)).await;
         }
-        self.follow_append(append).await.map_err(text)
+        if append.entries.is_empty() {
+            return self.follow_append(append).await.map_err(text);
+        }
+
+        let stored = timeout::<R, _>(MAX_DISK_WAIT, self.follow_append(append)).await;
+        let stored = stored.map_err(|_| {
+            format!("its disk has not stored the entries within {MAX_DISK_WAIT:?}: check that disk")
+        })?;
+        stored.map_err(text)
     }
 
     /// Rejects a vote that no leader would send. Accepting it could make this server leader without an election.
@@ -252,7 +269,7 @@ impl<R: Runtime> Raft<R> {
         }
 
         // One snapshot at a time. A retry of its last chunk waits here for the install's result.
-        let mut slot = self.0.incoming.clone().lock_owned().await;
+        let slot = self.0.incoming.clone().lock_owned().await;
         if self
             .0
             .snapshots
@@ -261,22 +278,37 @@ impl<R: Runtime> Raft<R> {
         {
             return self.follow(part.vote).await.map(PartReply::Settled);
         }
-        let gathered = slot.take().filter(|incoming| incoming.is(&part.offer));
-        let mut incoming = match gathered {
-            Some(incoming) => incoming,
-            None => self.begin_to_gather(part.offer).map_err(failed)?,
-        };
-        match incoming.take(part.offset, &part.bytes).map_err(failed)? {
-            PartOutcome::Wants(offset) => {
-                *slot = Some(incoming);
-                Ok(PartReply::Wants(offset))
-            }
+
+        // The slot stays locked until the disk returns, even if the caller gives up.
+        let (raft, vote) = (self.clone(), part.vote);
+        let storing = R::spawn_blocking(move || raft.store_part(slot, part));
+        let (outcome, mut slot) = storing.await.map_err(text)?.map_err(failed)?;
+        match outcome {
+            PartOutcome::Wants(offset) => Ok(PartReply::Wants(offset)),
             PartOutcome::Whole => {
+                let incoming = slot.take().expect("the chunk was just stored");
                 // Spawned, because the caller may give up but the install must not stop midway.
-                let done = R::spawn(self.clone().install(incoming, part.vote, slot));
+                let done = R::spawn(self.clone().install(incoming, vote, slot));
                 done.await.map_err(text)?
             }
         }
+    }
+
+    /// Writes a chunk to the file of its snapshot. It blocks.
+    fn store_part(
+        &self,
+        mut slot: SnapshotSlot<R>,
+        part: SnapshotPart<R>,
+    ) -> io::Result<(PartOutcome, SnapshotSlot<R>)> {
+        let gathered = slot.take().filter(|incoming| incoming.is(&part.offer));
+        let mut incoming = match gathered {
+            Some(incoming) => incoming,
+            None => self.begin_to_gather(part.offer)?,
+        };
+
+        let outcome = incoming.take(part.offset, &part.bytes)?;
+        *slot = Some(incoming);
+        Ok((outcome, slot))
     }
 
     fn begin_to_gather(&self, offer: SnapshotOffer<R>) -> io::Result<IncomingSnapshot<R>> {
@@ -312,7 +344,7 @@ impl<R: Runtime> Raft<R> {
         self,
         incoming: IncomingSnapshot<R>,
         vote: Vote<R>,
-        slot: OwnedMutexGuard<Option<IncomingSnapshot<R>>>,
+        slot: SnapshotSlot<R>,
     ) -> Result<PartReply<R>, String> {
         let checked = incoming
             .check(self.0.snapshots.disk())

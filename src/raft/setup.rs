@@ -162,7 +162,9 @@ impl<R: Runtime> Raft<R> {
         replica.follow(&core);
         if_planted!("leader-restore" => leader_restore::resume(&core, restored).await);
 
+        let transport = bulk.clone();
         let raft = Raft(Arc::new(RaftInner {
+            chunk_acknowledged: Box::new(move |id, addr| transport.chunk_acknowledged(id, addr)),
             batcher: ProposalBatcher::start(core.clone()),
             probe: LeadershipProbe::new(shared),
             core,

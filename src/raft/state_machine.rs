@@ -163,7 +163,7 @@ impl<R: Runtime> StateMachine<R> {
                     .backup
                     .is_some()
                     .then(|| self.state.backup_step(&stamped));
-                let (reply, changed) = self.state.apply(index, &stamped);
+                let (reply, changed) = self.state.apply_unlisted(index, &stamped);
                 touched.merge(changed);
                 self.back_up(term, index, step.map(|step| (stamped.at, step)));
 
@@ -196,7 +196,7 @@ impl<R: Runtime> StateMachine<R> {
                 term,
                 index,
                 command,
-                reply: &reply,
+                reply: &reply.clone().listed(),
                 state: &self.state,
             });
         }
@@ -330,9 +330,10 @@ impl<R: Runtime> RaftStateMachine<Types<R>> for StateMachine<R> {
         } = snapshot;
         let state = match state {
             Some(state) => *state,
-            None => self.snapshots.read(&name).await?,
+            None => when_there_is_room::<R, _, _>(|| self.snapshots.read(&name)).await?,
         };
-        let file = self.snapshots.disk().open(&name)?;
+        let open = || std::future::ready(self.snapshots.disk().open(&name));
+        let file = when_there_is_room::<R, _, _>(open).await?;
         let kept = SnapshotFile {
             name: final_name::<R>(meta),
             bytes,
@@ -341,17 +342,11 @@ impl<R: Runtime> RaftStateMachine<Types<R>> for StateMachine<R> {
         };
 
         reached("snapshot-received", true);
-        while let Err(e) = self
-            .snapshots
-            .adopt(&name, &file, meta.clone(), kept.clone())
-            .await
-        {
-            if !is_no_room(&e) {
-                return Err(e);
-            }
-            tracing::warn!(error = %e, "no space to install a snapshot, trying again in {NO_SPACE_BACKOFF:?}");
-            sleep::<R>(NO_SPACE_BACKOFF).await;
-        }
+        let adopt = || {
+            self.snapshots
+                .adopt(&name, &file, meta.clone(), kept.clone())
+        };
+        when_there_is_room::<R, _, _>(adopt).await?;
         reached("snapshot-installed", true);
         self.last = meta.last_log_id;
         self.membership = meta.last_membership.clone();
@@ -365,6 +360,21 @@ impl<R: Runtime> RaftStateMachine<Types<R>> for StateMachine<R> {
             .snapshots
             .current()
             .map(|(meta, snapshot)| Snapshot { meta, snapshot }))
+    }
+}
+
+/// Repeats a step of a snapshot's install while the disk is full, because any error is fatal to openraft.
+async fn when_there_is_room<R: Runtime, T, F: Future<Output = io::Result<T>>>(
+    step: impl Fn() -> F,
+) -> io::Result<T> {
+    loop {
+        match step().await {
+            Err(error) if is_no_room(&error) => {
+                tracing::warn!(%error, "no space to install a snapshot, trying again in {NO_SPACE_BACKOFF:?}");
+            }
+            done => return done,
+        }
+        sleep::<R>(NO_SPACE_BACKOFF).await;
     }
 }
 

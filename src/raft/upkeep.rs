@@ -10,7 +10,7 @@ use super::types::Types;
 use super::wal::WalHandle;
 use super::{compaction, election, heartbeats};
 use muster_model::simulation::if_planted;
-use muster_runtime::{Runtime, watch};
+use muster_runtime::{Runtime, watch, without_disk};
 use openraft::errors::Fatal;
 use std::pin::pin;
 use std::sync::Arc;
@@ -43,15 +43,10 @@ pub(super) async fn start<R: Runtime, P: PeerCalls>(
     }));
 
     let (urgent, bulk) = peers;
-    drop(R::spawn(election::campaign_when_due(
-        Arc::downgrade(&raft.0),
-        bulk,
-        urgent.clone(),
-    )));
-    drop(R::spawn(heartbeats::keep_in_contact(
-        Arc::downgrade(&raft.0),
-        urgent,
-    )));
+    let elections = election::campaign_when_due(Arc::downgrade(&raft.0), bulk, urgent.clone());
+    drop(R::spawn(without_disk("Raft's elections", elections)));
+    let heartbeats = heartbeats::keep_in_contact(Arc::downgrade(&raft.0), urgent);
+    drop(R::spawn(without_disk("Raft's heartbeats", heartbeats)));
     drop(R::spawn(compaction::keep_log_short(Arc::downgrade(
         &raft.0,
     ))));
@@ -106,11 +101,20 @@ impl<R: Runtime> Raft<R> {
         inspect::<R, T>(&self.0.core, look).await
     }
 
-    /// Lifts the vote fence if this server is the only voter. Returns whether it is.
+    /// Lifts the vote fence if no other server can hold a lease from this one. Returns whether it has.
+    ///
+    /// Being the only voter is not enough: the leader that appended this configuration serves reads until it is
+    /// committed.
     pub(super) async fn free_if_alone(&self) -> Result<bool, Fatal<Types<R>>> {
         let id = self.0.id;
         let alone = move |state: &openraft::RaftState<Types<R>>| {
-            state.membership_state.effective().voter_ids().eq([id])
+            let memberships = &state.membership_state;
+            let is_alone = memberships.effective().voter_ids().eq([id]);
+            if_planted!("unfenced-sole-voter" => return is_alone);
+
+            let is_committed = memberships.committed().log_id() == memberships.effective().log_id();
+            let voted = state.vote_ref().leader_id;
+            is_alone && (is_committed || voted.term == 0 || voted.voted_for == id)
         };
         let is_alone = self.inspect_core(alone).await?;
         if is_alone {

@@ -6,6 +6,7 @@ use super::frame::{Frame, FrameKind};
 use super::guard::{ClusterGuard, ClusterMark};
 use super::hello::{self, Hello};
 use super::queue::{Queue, TakenCall};
+use super::round_trips::RoundTrips;
 use super::serve::AgentFrames;
 use super::tls_record::PartialRecord;
 use super::wire::FrameStream;
@@ -15,11 +16,11 @@ use muster_model::Instant;
 use muster_model::simulation::is_at_bound;
 use muster_runtime::{Runtime, os_text, timeout, watch};
 use muster_tls::{AgentTls, PeekedStream, handshake_text, is_of_tls};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::future::Future;
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -30,11 +31,6 @@ const SERVER_PROBE_FACTOR: u32 = 5;
 /// The limit on buffered outgoing bytes. Further requests stay in the queue, where they can still be cancelled.
 const AHEAD: usize = 256 << 10;
 
-/// Round trips of at least this are remembered, to explain failures.
-const LONG_ROUND_TRIP: Duration = Duration::from_millis(100);
-/// Peers whose round trip is remembered.
-const MAX_ROUND_TRIPS: usize = 64;
-
 /// State shared by all connections of a pool.
 pub(super) struct PoolSide {
     pub(super) hello: Hello,
@@ -43,18 +39,14 @@ pub(super) struct PoolSide {
     pub(super) tls: Arc<AgentTls>,
     pub(super) source: super::SourceAddress,
     pub(super) counters: Counters,
-    pub(super) round_trips: Mutex<BTreeMap<SocketAddr, Duration>>,
+    pub(super) round_trips: Mutex<RoundTrips>,
     /// Signals that a peer has reported its status.
     pub(super) statuses: watch::Sender<()>,
 }
 
 impl PoolSide {
-    fn note_round_trip(&self, peer: SocketAddr, took: Duration) {
-        let mut known = self.round_trips.lock().expect("no panic while held");
-        known.remove(&peer);
-        if took >= LONG_ROUND_TRIP && known.len() < MAX_ROUND_TRIPS {
-            known.insert(peer, took);
-        }
+    pub(super) fn round_trips(&self) -> MutexGuard<'_, RoundTrips> {
+        self.round_trips.lock().expect("no panic while held")
     }
 }
 
@@ -110,7 +102,8 @@ async fn open<R: Runtime>(
         .connect::<R>(peer)
         .await
         .map_err(|e| Cause::Dial(e.to_string()))?;
-    side.note_round_trip(peer, R::now().since(began));
+    side.round_trips()
+        .note(peer, R::now(), R::now().since(began));
     let stream = side
         .tls
         .call(
@@ -129,8 +122,12 @@ async fn open<R: Runtime>(
     wire.send(&checked_hello(side.hello.encode()))
         .await
         .map_err(lost)?;
+    let greeted = R::now();
     let answer = wire.receive().await.map_err(lost)?;
-    wire.set_limit(side.limits.reply);
+    // A dial may have waited for a partition to end, and this exchange has not.
+    side.round_trips()
+        .note(peer, R::now(), R::now().since(greeted));
+    wire.set_reply_limit(side.limits.reply);
     match answer.kind {
         FrameKind::Hello => {
             let is_checked = verify_hello(&answer).map_err(|error| {
@@ -280,7 +277,12 @@ impl<'a, R: Runtime, S: AsyncRead + AsyncWrite + Unpin> ConnectionDriver<'a, R, 
             return Ok(true);
         }
         let wire = &mut self.wire;
-        let taken = self.queue.take(cx, now, |frame, lane| {
+        let max_bytes = if wire.reads_long_requests() {
+            usize::MAX
+        } else {
+            self.side.limits.frame
+        };
+        let taken = self.queue.take(cx, now, max_bytes, |frame, lane| {
             let cluster = self.side.guard.cluster();
             if wire.reads_credentials()
                 && self.announced.replace(cluster) != Some(cluster)
@@ -331,7 +333,7 @@ impl<'a, R: Runtime, S: AsyncRead + AsyncWrite + Unpin> ConnectionDriver<'a, R, 
                 .ok()
                 .and_then(|frame| Some(frame.as_ref()?.kind));
             if let Some(took) = round_trip(self.pinged.take(), kind, self.used) {
-                self.side.note_round_trip(self.peer, took);
+                self.side.round_trips().note(self.peer, self.used, took);
             }
 
             match next {
@@ -345,9 +347,10 @@ impl<'a, R: Runtime, S: AsyncRead + AsyncWrite + Unpin> ConnectionDriver<'a, R, 
         }
         let is_transferring =
             self.wire.is_receiving() || self.wire.large_out().waits_since().is_some();
-        let is_owed = self
-            .queue
-            .note(|peer| peer.is_transferring = is_transferring);
+        let is_owed = self.queue.note(|peer| {
+            peer.is_transferring = is_transferring;
+            peer.chunk_acknowledged = self.wire.large_out().last_acknowledged();
+        });
         (self.owed_since, self.has_given_up) = (is_owed.then_some(self.used), false);
         self.wire.check_rate(self.used).map_err(Cause::Lost)
     }

@@ -16,6 +16,22 @@ pub enum CallError {
     Refused(String),
 }
 
+/// How every release begins the error that replaces a reply.
+const LONG_REPLY: &str = "the reply of ";
+
+/// The error for a reply that exceeds [`RpcLimits::reply`](super::RpcLimits::reply).
+pub(super) fn long_reply(length: usize, limit: usize) -> String {
+    format!("{LONG_REPLY}{length} bytes is longer than {limit}")
+}
+
+impl CallError {
+    /// Whether the handler has succeeded, and only its reply was too long.
+    #[doc(hidden)]
+    pub fn is_after_effect(&self) -> bool {
+        matches!(self, CallError::Refused(text) if text.starts_with(LONG_REPLY))
+    }
+}
+
 /// Why a call was not sent or not answered.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Cause {

@@ -23,8 +23,11 @@ pub(super) const CHUNKS_PROTOCOL: u8 = 2;
 /// A peer of this protocol reads bodies with optional fields, checksums and credentials.
 pub(super) const OPTIONAL_FIELDS_PROTOCOL: u8 = 3;
 
+/// A server of this protocol reads a request of another server that is larger than a frame, in chunks.
+pub(super) const LONG_REQUESTS_PROTOCOL: u8 = 4;
+
 /// The newest protocol that this release speaks.
-pub(super) const NEWEST_PROTOCOL: u8 = 3;
+pub(super) const NEWEST_PROTOCOL: u8 = 4;
 
 /// The size of a frame's header.
 pub(super) const HEADER: usize = 20;

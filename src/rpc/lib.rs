@@ -23,6 +23,7 @@ mod limits;
 mod parts;
 mod pool;
 mod queue;
+mod round_trips;
 mod serve;
 mod serving;
 mod source;
@@ -44,7 +45,7 @@ pub use frame::{Frame, FrameError, FrameKind, read_frame};
 #[doc(hidden)]
 pub use guard::{ClusterGuard, ClusterMark, NodeClaim};
 pub use hello::{Hello, PeerRole};
-pub use limits::{FRAME_BYTES, ListenerLimits, RpcLimits, transfer_time};
+pub use limits::{FRAME_BYTES, ListenerLimits, MAX_REPLY_BYTES, RpcLimits, transfer_time};
 pub use pool::{CallTimeout, RpcPool};
 pub use serve::serve;
 #[doc(hidden)]

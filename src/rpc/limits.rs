@@ -1,11 +1,16 @@
 //! The limits and timeouts of RPC, and what happens when each is reached.
 
+use super::PeerRole;
 use arc_swap::ArcSwap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The default of [`RpcLimits::frame`]. Every request between agents must fit.
+/// The default of [`RpcLimits::frame`]. Every request of a client agent must fit.
 pub const FRAME_BYTES: usize = 8 << 20;
+
+/// The default of [`RpcLimits::reply`].
+#[doc(hidden)]
+pub const MAX_REPLY_BYTES: usize = 256 << 20;
 
 /// A transfer below this many bytes per second is aborted. It is an eighth of the slowest supported link, which several
 /// transfers may share.
@@ -21,7 +26,11 @@ pub fn transfer_time(bytes: usize) -> Duration {
 pub struct RpcLimits {
     /// The maximum size of a request body. A larger call is not sent, and a larger frame closes the connection.
     pub frame: usize,
-    /// The maximum size of a reply body, which may list a whole prefix. A larger reply is replaced by an error.
+    /// If this is more than [`frame`](RpcLimits::frame), the maximum size of a request between two servers. It is sent
+    /// in chunks, and only to a peer that reads them.
+    pub long_request: usize,
+    /// The maximum size of a reply body, which may list a whole prefix. A larger reply is replaced by an error, by
+    /// its sender or by its receiver.
     pub reply: usize,
     /// Calls in flight to one peer. Further ones fail with [`Cause::QueueFull`](super::Cause::QueueFull).
     pub calls: usize,
@@ -63,6 +72,16 @@ pub struct RpcLimits {
     pub stalled: Duration,
 }
 
+impl RpcLimits {
+    /// The maximum size of a request from an agent with this role.
+    pub(super) fn max_request(&self, caller: PeerRole) -> usize {
+        match caller {
+            PeerRole::Server => self.frame.max(self.long_request),
+            PeerRole::Client => self.frame,
+        }
+    }
+}
+
 /// A listener's reloadable limits, shared between clones.
 #[derive(Debug, Clone)]
 pub struct ListenerLimits(Arc<ArcSwap<RpcLimits>>);
@@ -88,7 +107,8 @@ impl Default for RpcLimits {
     fn default() -> RpcLimits {
         RpcLimits {
             frame: FRAME_BYTES,
-            reply: 256 << 20,
+            long_request: 0,
+            reply: MAX_REPLY_BYTES,
             calls: 270_000,
             queue_bytes: 32 << 20,
             in_flight: 1_024,

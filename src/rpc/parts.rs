@@ -5,6 +5,7 @@
 //! each chunk, and the sender limits the unacknowledged bytes to what adds little delay (as in LEDBAT, RFC 6817). The
 //! acknowledgements also serve as keepalives.
 
+use super::error::long_reply;
 use super::frame::{Frame, FrameError, FrameKind};
 use bytes::{Bytes, BytesMut};
 use muster_model::Instant;
@@ -96,6 +97,12 @@ impl PartSender {
         self.unacknowledged.front().map(|(sent, ..)| *sent)
     }
 
+    /// When a chunk was last acknowledged.
+    pub(super) fn last_acknowledged(&self) -> Option<Instant> {
+        let (at, _) = self.last;
+        (at != Instant::default()).then_some(at)
+    }
+
     /// Drops the frame of call `id`. If it was partly sent, returns an empty chunk that tells the receiver.
     pub(super) fn withdraw(&mut self, id: u64) -> Option<Frame> {
         let at = self.frames.iter().position(|frame| frame.id == id)?;
@@ -170,7 +177,17 @@ impl PartSender {
 /// Reassembles chunked frames.
 #[derive(Default)]
 pub(super) struct PartReceiver {
-    begun: Option<(u64, BytesMut)>,
+    begun: Option<PartialBody>,
+    /// Whether a body beyond the limit fails only its call, and not the connection.
+    pub(super) skips_long_replies: bool,
+}
+
+#[derive(Default)]
+struct PartialBody {
+    id: u64,
+    /// The bytes received. They are kept only while they are within the limit.
+    length: usize,
+    bytes: BytesMut,
 }
 
 /// The result of passing a frame to a [`PartReceiver`].
@@ -191,43 +208,47 @@ impl PartReceiver {
     /// Handles any frame. A reassembled body may have up to `limit` bytes.
     pub(super) fn take(&mut self, frame: Frame, limit: usize) -> Result<Received, FrameError> {
         let is_last =
-            ends_parts(frame.kind) && self.begun.as_ref().is_some_and(|(id, _)| *id == frame.id);
+            ends_parts(frame.kind) && self.begun.as_ref().is_some_and(|body| body.id == frame.id);
         if frame.kind != FrameKind::Part && !is_last {
             return Ok(Received {
                 whole: Some(frame),
                 is_part: false,
             });
         }
-        let mut body = self
-            .begun
-            .take()
-            .filter(|(id, _)| *id == frame.id)
-            .map(|(_, body)| body)
-            .unwrap_or_default();
+        let begun = self.begun.take().filter(|body| body.id == frame.id);
+        let mut body = begun.unwrap_or_default();
         if frame.body.is_empty() && !is_last {
             return Ok(Received {
                 whole: None,
                 is_part: false,
             });
         }
-        let length = body.len() + frame.body.len();
-        if length > limit {
-            return Err(FrameError::Length {
-                length: u32::try_from(length).unwrap_or(u32::MAX),
-                limit,
-            });
+
+        body.id = frame.id;
+        body.length += frame.body.len();
+        if body.length <= limit {
+            body.bytes.extend_from_slice(&frame.body);
+        } else if self.skips_long_replies {
+            body.bytes = BytesMut::new();
+        } else {
+            let length = u32::try_from(body.length).unwrap_or(u32::MAX);
+            return Err(FrameError::Length { length, limit });
         }
-        body.extend_from_slice(&frame.body);
+
         if is_last {
+            let whole = if body.length <= limit {
+                let body = body.bytes.freeze();
+                Frame { body, ..frame }
+            } else {
+                let text = long_reply(body.length, limit);
+                Frame::plain(FrameKind::Refusal, frame.id, text.into())
+            };
             return Ok(Received {
-                whole: Some(Frame {
-                    body: body.freeze(),
-                    ..frame
-                }),
+                whole: Some(whole),
                 is_part: true,
             });
         }
-        self.begun = Some((frame.id, body));
+        self.begun = Some(body);
         Ok(Received {
             whole: None,
             is_part: true,

@@ -8,6 +8,7 @@ use super::source::SourceAddress;
 use super::{CallError, Cause, Hello, Method, PeerRole, RpcLimits};
 use bytes::Bytes;
 use muster_model::Datacenter;
+use muster_model::Instant;
 use muster_runtime::Incidents;
 use muster_runtime::{Runtime, timeout, watch};
 use muster_tls::AgentTls;
@@ -202,10 +203,11 @@ impl<R: Runtime> RpcPool<R> {
         | CallTimeout::WhileAlive(time_limit)
         | CallTimeout::WhileResponsive(time_limit)) = limit;
         let limits = &self.shared.side.limits;
-        if body.len() > limits.frame {
+        let max_bytes = limits.max_request(self.shared.side.hello.role);
+        if body.len() > max_bytes {
             return Err(CallError::NotSent(Cause::TooLong {
                 length: body.len(),
-                limit: limits.frame,
+                limit: max_bytes,
             }));
         }
         let until = R::now() + time_limit;
@@ -283,6 +285,12 @@ impl<R: Runtime> RpcPool<R> {
         self.condition(peer).is_unresponsive
     }
 
+    /// When `peer` last acknowledged a chunk of a large request on the present connection.
+    #[doc(hidden)]
+    pub fn last_chunk_acknowledged(&self, peer: SocketAddr) -> Option<Instant> {
+        self.condition(peer).chunk_acknowledged
+    }
+
     /// Whether `peer` is connected and has reported that it has no leader.
     pub fn is_cut_off(&self, peer: SocketAddr) -> bool {
         self.condition(peer).is_cut_off
@@ -303,15 +311,9 @@ impl<R: Runtime> RpcPool<R> {
         self.shared.side.statuses.subscribe()
     }
 
-    /// The last round trip measured to `peer`, if it was above 100 ms.
+    /// The round trip to `peer`, if the last few that were measured were all above 100 ms, and recent.
     pub fn long_round_trip(&self, peer: SocketAddr) -> Option<Duration> {
-        self.shared
-            .side
-            .round_trips
-            .lock()
-            .expect("no panic while held")
-            .get(&peer)
-            .copied()
+        self.shared.side.round_trips().long(peer, R::now())
     }
 
     /// The limit behind [`Cause::Busy`] from `peer`.

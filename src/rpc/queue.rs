@@ -69,6 +69,8 @@ pub(super) struct PeerCondition {
     pub(super) is_cut_off: bool,
     /// A large frame is in transit, in either direction.
     pub(super) is_transferring: bool,
+    /// When it last acknowledged a chunk.
+    pub(super) chunk_acknowledged: Option<Instant>,
 }
 
 struct Waiter {
@@ -164,6 +166,7 @@ impl Queue {
         &self,
         cx: &mut Context<'_>,
         now: Instant,
+        max_bytes: usize,
         mut send: impl FnMut(&Frame, FrameLane) -> bool,
     ) -> TakenCall {
         let mut calls = self.calls();
@@ -197,6 +200,11 @@ impl Queue {
             }) = calls.unsent.pop_front()
         {
             calls.unsent_bytes -= body.len();
+            if body.len() > max_bytes {
+                let (length, limit) = (body.len(), max_bytes);
+                calls.refuse_unsent(id, Cause::TooLong { length, limit });
+                continue;
+            }
             let Some(lane) = calls.mark_sent(id) else {
                 continue;
             };
@@ -371,6 +379,14 @@ impl PendingCalls {
         Some(FrameLane::InOrder)
     }
 
+    /// Fails call `id`, which was never sent.
+    fn refuse_unsent(&mut self, id: u64, cause: Cause) {
+        if let Some(waiter) = self.waiting.remove(&id) {
+            // The caller may have given up.
+            let _ = waiter.reply.send(Err(CallError::NotSent(cause)));
+        }
+    }
+
     /// True every other time, while many calls are in flight and one is unsent.
     fn waits_to_gather(&mut self) -> bool {
         self.gathering =
@@ -436,7 +452,7 @@ mod tests {
             let mut lane = None;
             while lane.is_none() {
                 let mut context = Context::from_waker(Waker::noop());
-                queue.take(&mut context, Instant::ZERO, |_, taken| {
+                queue.take(&mut context, Instant::ZERO, usize::MAX, |_, taken| {
                     lane = Some(taken);
                     true
                 });

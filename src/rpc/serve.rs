@@ -257,6 +257,7 @@ async fn converse<R: Runtime, H: Handler, S: AsyncRead + AsyncWrite + Unpin>(
         };
     count(&side.counters.connected);
     wire.set_limit(limits.frame);
+    wire.set_chunked_limit(limits.max_request(them.role));
     let caller = Caller {
         address: peer,
         role: them.role,

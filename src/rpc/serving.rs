@@ -2,6 +2,7 @@
 
 use super::backpressure::ReplyGate;
 use super::counters::{Counters, count};
+use super::error::long_reply;
 use super::frame::{Frame, FrameKind};
 use super::guard::{ClusterGuard, PeerCredentials};
 use super::serve::AgentFrames;
@@ -281,11 +282,7 @@ where
         }
         let frame = match outcome {
             Ok(body) if body.len() > self.limits.reply => {
-                let text = format!(
-                    "the reply of {} bytes is longer than {}",
-                    body.len(),
-                    self.limits.reply
-                );
+                let text = long_reply(body.len(), self.limits.reply);
                 Frame::plain(FrameKind::Refusal, id, text.into())
             }
             Ok(body) => Frame::plain(FrameKind::Reply, id, body),

@@ -3,7 +3,7 @@
 use super::Hello;
 use super::checksum::{CHECKSUMS, CheckedReader, checksums};
 use super::frame::{self, Frame, FrameError, FrameKind, HEADER};
-use super::frame::{CHUNKS_PROTOCOL, OPTIONAL_FIELDS_PROTOCOL};
+use super::frame::{CHUNKS_PROTOCOL, LONG_REQUESTS_PROTOCOL, OPTIONAL_FIELDS_PROTOCOL};
 use super::limits::MIN_RATE;
 use super::parts::{self, PartReceiver, PartSender};
 use super::queue::FrameLane;
@@ -35,6 +35,9 @@ pub(super) struct FrameStream<S> {
     stream: S,
     /// The maximum body size.
     limit: usize,
+    /// The same for a body that arrives in chunks.
+    chunked_limit: usize,
+    reads_long_requests: bool,
     input: BytesMut,
     output: OutgoingBytes,
     unflushed: bool,
@@ -58,6 +61,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> FrameStream<S> {
         FrameStream {
             stream,
             limit,
+            chunked_limit: limit,
+            reads_long_requests: false,
             input,
             output,
             unflushed: false,
@@ -114,9 +119,25 @@ impl<S: AsyncRead + AsyncWrite + Unpin> FrameStream<S> {
         self.receiving = self.receiving.filter(|_| is_reading);
     }
 
+    /// [`set_limit`](Self::set_limit) for the side that calls. A longer reply that comes in chunks becomes an error.
+    pub(super) fn set_reply_limit(&mut self, limit: usize) {
+        self.set_limit(limit);
+        self.large_in.skips_long_replies = true;
+    }
+
     /// Allows bodies up to `limit` bytes from here on.
     pub(super) fn set_limit(&mut self, limit: usize) {
-        self.limit = limit;
+        (self.limit, self.chunked_limit) = (limit, limit);
+    }
+
+    /// Allows a body that arrives in chunks to have up to `limit` bytes.
+    pub(super) fn set_chunked_limit(&mut self, limit: usize) {
+        self.chunked_limit = limit;
+    }
+
+    /// Whether the peer reads a server's request that is larger than a frame.
+    pub(super) fn reads_long_requests(&self) -> bool {
+        self.reads_long_requests
     }
 
     /// Queues a frame. Its body must fit the limit of the other side.
@@ -239,7 +260,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> FrameStream<S> {
                 self.large_out.acknowledged(clock());
                 continue;
             }
-            let received = self.large_in.take(frame, self.limit)?;
+            let received = self.large_in.take(frame, self.chunked_limit)?;
             if received.is_part {
                 self.output
                     .push(&Frame::plain(FrameKind::PartRead, 0, Bytes::new()));
@@ -298,6 +319,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> FrameStream<MaybeTls<S>> {
 
         self.adapt_to(newest, clock);
         self.reads_credentials = true;
+        self.reads_long_requests = newest >= LONG_REQUESTS_PROTOCOL;
         if matches!(self.stream, MaybeTls::Plain(_)) {
             self.checked = Some(CheckedReader::default());
             self.output.has_checksums = true;

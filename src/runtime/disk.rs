@@ -1,5 +1,6 @@
 //! The disk interface: files written in place, with explicit durability.
 
+use bytes::Bytes;
 use std::future::Future;
 use std::io;
 
@@ -48,6 +49,24 @@ pub trait Disk: Clone + Send + Sync + 'static {
 pub trait FileSyncer<F>: Send {
     /// The same as [`DiskFile::sync`].
     fn sync(&mut self, file: &F) -> impl Future<Output = io::Result<()>> + Send;
+
+    /// Writes each of `writes` at its offset, in order, and then syncs. The calling task may block meanwhile.
+    #[doc(hidden)]
+    fn write_and_sync(
+        &mut self,
+        file: &F,
+        writes: Vec<(u64, Bytes)>,
+    ) -> impl Future<Output = io::Result<()>> + Send
+    where
+        F: DiskFile,
+    {
+        async move {
+            for (offset, bytes) in writes {
+                file.write_at(offset, &bytes)?;
+            }
+            self.sync(file).await
+        }
+    }
 }
 
 struct PlainSyncer;
@@ -66,7 +85,7 @@ pub trait DiskFile: Send + Sync + 'static {
     fn read_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<()>;
     /// Writes all of `bytes` at `offset`, growing the file as needed. Not durable yet.
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()>;
-    /// [`write_at`](Self::write_at) for the records of Raft's log, which are on the path of every write.
+    /// The same as [`write_at`](Self::write_at). It is released, and nothing here calls it.
     #[doc(hidden)]
     fn write_log_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
         self.write_at(offset, bytes)

@@ -14,6 +14,7 @@
 pub mod checked_file;
 mod command;
 mod disk;
+mod disk_free;
 mod file_cursor;
 mod incidents;
 mod net;
@@ -36,6 +37,8 @@ pub use command::{ProgramEnd, ProgramOutcome, ProgramSpec, shell};
 pub use disk::is_media_error;
 pub use disk::{Disk, DiskFile, FileSyncer, is_no_room, replace_file};
 #[doc(hidden)]
+pub use disk_free::{DiskFree, disk_free_task, without_disk};
+#[doc(hidden)]
 pub use file_cursor::{FileCursor, FileHolder};
 #[doc(hidden)]
 pub use incidents::Incidents;
@@ -44,6 +47,8 @@ pub use open_files::OpenFiles;
 pub use own_wakes::absorb_own_wakes;
 #[cfg(any(test, feature = "testing"))]
 pub use own_wakes::own_wakes_let_others_run;
+#[doc(hidden)]
+pub use panics::contain_with_disk;
 pub use profile::CpuSamples;
 pub use tail::OutputTail;
 #[doc(hidden)]
@@ -113,8 +118,7 @@ pub trait Runtime:
     where
         F: FnOnce() -> T + Send + 'static,
         T: Send + 'static;
-    /// Runs `work` to completion even if the caller is dropped. The default runs it inline and so does not, because an
-    /// extra task would change the order of every recorded simulation.
+    /// Runs `work` to completion even if the caller is dropped. The default runs it inline, and so does not.
     fn run_to_end<T: Send + 'static>(
         work: impl Future<Output = T> + Send + 'static,
     ) -> impl Future<Output = io::Result<T>> + Send {

@@ -11,6 +11,7 @@
 //! Only the production runtime passes the supervisor on to new tasks. Elsewhere nothing is caught.
 
 use super::tokio::is_unwinding;
+use crate::Runtime;
 use muster_model::Index;
 use std::any::Any;
 use std::cell::{Cell, RefCell};
@@ -174,9 +175,31 @@ pub(super) fn supervise_blocking<T>(work: impl FnOnce() -> T) -> impl FnOnce() -
 #[error("internal error: the request's handler panicked; see the agent's log")]
 pub struct RequestPanic;
 
-/// Runs a request's handler, so that its panic fails only that request.
+/// Runs a request's handler, so that its panic fails only that request. It must [not call a disk](crate::without_disk).
 pub fn contain<F: Future>(future: F) -> Contained<F> {
-    Contained { future }
+    let disk_free = Some("a request's task");
+    Contained { future, disk_free }
+}
+
+/// Runs a part of a request that calls the disk, on a task of its own. Dropping the result cancels it.
+#[doc(hidden)]
+pub async fn contain_with_disk<R: Runtime, T: Send + 'static>(
+    future: impl Future<Output = T> + Send + 'static,
+) -> Result<T, RequestPanic> {
+    let contained = Contained {
+        future,
+        disk_free: None,
+    };
+    let mut task = AbortOnDrop::<R, _>(R::spawn(contained));
+    (&mut task.0).await.unwrap_or(Err(RequestPanic))
+}
+
+struct AbortOnDrop<R: Runtime, T: Send + 'static>(R::JoinHandle<T>);
+
+impl<R: Runtime, T: Send + 'static> Drop for AbortOnDrop<R, T> {
+    fn drop(&mut self) {
+        R::abort(&self.0);
+    }
 }
 
 /// [`contain`], for a handler that does not wait.
@@ -202,6 +225,7 @@ pin_project_lite::pin_project! {
     pub struct Contained<F> {
         #[pin]
         future: F,
+        disk_free: Option<&'static str>,
     }
 }
 
@@ -209,7 +233,8 @@ impl<F: Future> Future for Contained<F> {
     type Output = Result<F::Output, RequestPanic>;
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        match contain_now(|| self.project().future.poll(cx)) {
+        let this = self.project();
+        match contain_now(|| crate::disk_free::marked(*this.disk_free, || this.future.poll(cx))) {
             Ok(polled) => polled.map(Ok),
             Err(panic) => Poll::Ready(Err(panic)),
         }

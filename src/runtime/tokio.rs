@@ -24,6 +24,8 @@ use super::{
     Runtime, TcpListener, TcpStream, UnixConnections,
 };
 use blocking::may_block;
+#[doc(hidden)]
+pub use blocking::statvfs_unless_hung;
 use descriptors::opened;
 use futures_util::future::{BoxFuture, LocalBoxFuture};
 use muster_config::SocketAccess;
@@ -104,6 +106,11 @@ pub(super) fn is_unwinding() -> bool {
     std::thread::panicking()
 }
 
+/// Replaces the memory limit of a test's process.
+#[cfg(feature = "testing")]
+#[doc(hidden)]
+pub static PRETENDED_MEMORY_LIMIT: std::sync::OnceLock<u64> = std::sync::OnceLock::new();
+
 impl Runtime for Tokio {
     type JoinError = tokio::task::JoinError;
     type JoinHandle<T: Send + 'static> = tokio::task::JoinHandle<T>;
@@ -182,6 +189,10 @@ impl Runtime for Tokio {
     }
 
     fn memory_limit() -> Option<u64> {
+        #[cfg(feature = "testing")]
+        if let Some(bytes) = PRETENDED_MEMORY_LIMIT.get() {
+            return Some(*bytes);
+        }
         system().memory_limit()
     }
 
@@ -354,6 +365,10 @@ impl TcpStream for tokio::net::TcpStream {
     fn reset_on_close(&self) {
         let _ = self.set_zero_linger();
     }
+
+    fn close_in_order(&self) {
+        let _ = rustix::net::sockopt::set_socket_linger(self, None);
+    }
 }
 
 impl TcpListener for tokio::net::TcpListener {
@@ -518,10 +533,6 @@ impl DiskFile for Arc<File> {
 
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
         may_block(|| self.write_all_at(bytes, offset))
-    }
-
-    fn write_log_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        blocking::rarely_blocks(|| self.write_all_at(bytes, offset))
     }
 
     fn allocate(&self, size: u64) -> io::Result<()> {

@@ -141,9 +141,7 @@ impl CatalogEdit<'_> {
         if let Some(service) = service {
             self.put_service(&home, service);
         }
-        for check in checks {
-            self.put_check(&home, check);
-        }
+        self.put_checks(&home, checks);
         Ok(())
     }
 
@@ -179,7 +177,7 @@ impl CatalogEdit<'_> {
         {
             return Err("Missing service registration".to_owned());
         }
-        self.put_check(&home, spec);
+        self.put_checks(&home, std::slice::from_ref(spec));
         Ok(())
     }
 
@@ -402,23 +400,34 @@ impl CatalogEdit<'_> {
             .of(&home.folded, service.id())
             .cloned()
             .collect();
-        for row in checks {
-            self.state
-                .checks
-                .put(Arc::new(row.relabelled(service, self.index)));
-            self.note_check(&row);
-            let place = (&home.folded, Some(service.id()));
-            self.state.services.note_health(
-                service.folded_name(),
-                place,
-                self.index,
-                CheckOwner::Instance,
-                self.touched,
-            );
+        if checks.is_empty() {
+            return;
         }
+
+        for row in &checks {
+            let relabelled = row.relabelled(service, self.index);
+            self.state.checks.put(Arc::new(relabelled));
+        }
+        self.note_checks(&checks);
+        self.state.services.note_health(
+            service.folded_name(),
+            (&home.folded, Some(service.id())),
+            self.index,
+            CheckOwner::Instance,
+            self.touched,
+        );
     }
 
-    fn put_check(&mut self, home: &Arc<NodeKey>, spec: &CheckSpec) {
+    fn put_checks(&mut self, home: &Arc<NodeKey>, specs: &[CheckSpec]) {
+        let mut changed = Vec::new();
+        for spec in specs {
+            self.put_check(home, spec, &mut changed);
+        }
+        self.note_checks(&changed);
+    }
+
+    /// Adds the rows that must be [noted](Self::note_checks) to `changed`.
+    fn put_check(&mut self, home: &Arc<NodeKey>, spec: &CheckSpec, changed: &mut Vec<Arc<Check>>) {
         let existing = self.state.checks.at(&home.folded, &spec.id).cloned();
         if existing.as_ref().is_some_and(|row| row.is_as(spec)) {
             return;
@@ -464,12 +473,12 @@ impl CatalogEdit<'_> {
             self.state.checks.take(&old);
             // The check now belongs to another instance. Without it the old one may be healthy again.
             if old.service_id() != row.service_id() {
-                self.note_check(&old);
+                changed.push(old);
             }
         }
         let row = Arc::new(row);
         self.state.checks.put(row.clone());
-        self.note_check(&row);
+        changed.push(row.clone());
         // In the same command, so that no reader sees the check critical while its lock is still held.
         if *row.status() == CheckStatus::Critical {
             self.end_sessions_on(&row, SessionEnd::CheckFailed);
@@ -482,6 +491,17 @@ impl CatalogEdit<'_> {
         if !ids.is_empty() {
             let cause = cause(bounded_text(&row.id));
             sessions::end_all(self.state, self.at, ids, &cause, self.touched);
+        }
+    }
+
+    /// Notes changed checks of one node, once for each instance. Noting one visits all checks of its instance, or all
+    /// instances of its node.
+    fn note_checks(&mut self, rows: &[Arc<Check>]) {
+        let mut noted = BTreeSet::new();
+        for row in rows {
+            if noted.insert((row.service_id(), row.service_name())) {
+                self.note_check(row);
+            }
         }
     }
 
@@ -545,7 +565,7 @@ impl CatalogEdit<'_> {
         }
 
         let checks: Vec<Arc<Check>> = self.state.checks.of(folded, "").cloned().collect();
-        checks.iter().for_each(|row| self.remove_check(row));
+        self.remove_checks(&checks);
         // Removing the checks already invalidated their sessions. These depend only on the node.
         let left = self.state.sessions.on(folded);
         sessions::end_all(
@@ -598,7 +618,7 @@ impl CatalogEdit<'_> {
             .of(&row.home.folded, row.id())
             .cloned()
             .collect();
-        checks.iter().for_each(|check| self.remove_check(check));
+        self.remove_checks(&checks);
         let listed = self.release(row);
         self.state.services.take(row, self.index);
         self.state.services.note_rows(
@@ -617,16 +637,18 @@ impl CatalogEdit<'_> {
 
     pub(super) fn deregister_check(&mut self, node: &NodeName, id: &str) {
         if let Some(row) = self.state.checks.at(&fold(node.as_str()), id).cloned() {
-            self.remove_check(&row);
+            self.remove_checks(&[row]);
         }
     }
 
-    fn remove_check(&mut self, row: &Arc<Check>) {
-        row.release(&mut self.state.pools);
-        self.state.checks.take(row);
-        self.state.histories.forget(row);
-        self.note_check(row);
-        self.end_sessions_on(row, SessionEnd::CheckRemoved);
+    fn remove_checks(&mut self, rows: &[Arc<Check>]) {
+        for row in rows {
+            row.release(&mut self.state.pools);
+            self.state.checks.take(row);
+            self.state.histories.forget(row);
+            self.end_sessions_on(row, SessionEnd::CheckRemoved);
+        }
+        self.note_checks(rows);
     }
 }
 

@@ -334,9 +334,23 @@ pub enum Reply {
     /// Rejected because of a token. The leader turns it into the request's error, so it is never sent.
     #[serde(skip)]
     Denied(muster_acl::Denial),
+    /// The result of a transaction that reads trees, from [`State::apply_unlisted`](crate::State::apply_unlisted). The
+    /// leader lists them, so it is never sent.
+    #[serde(skip)]
+    #[doc(hidden)]
+    UnlistedTxn(crate::txn::TxnResult),
 }
 
 impl Reply {
+    /// This reply with all rows of a transaction's trees.
+    #[doc(hidden)]
+    pub fn listed(self) -> Reply {
+        match self {
+            Reply::UnlistedTxn(result) => Reply::Txn(TxnReply::Done(result.into_rows())),
+            other => other,
+        }
+    }
+
     /// Converts [`Reply::Done`] or [`Reply::Took`] to whether the command took effect.
     ///
     /// # Errors
@@ -352,7 +366,7 @@ impl Reply {
             Reply::Superseded { life } => Err(format!(
                 "the write was superseded: life {life} of its agent is over"
             )),
-            Reply::Txn(_) => Err("answer of another kind".to_owned()),
+            Reply::Txn(_) | Reply::UnlistedTxn(_) => Err("answer of another kind".to_owned()),
         }
     }
 }

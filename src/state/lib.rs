@@ -143,6 +143,14 @@ impl State {
     /// Applies the command of the log entry at `log`, which must be greater than that of any command before. Its
     /// changes have [the index](State::index_of) of that entry.
     pub fn apply(&mut self, log: Index, stamped: &Stamped) -> (Reply, Touched) {
+        let (reply, touched) = self.apply_unlisted(log, stamped);
+        (reply.listed(), touched)
+    }
+
+    /// The same in a time that depends only on the command and on what it changes: the trees that a transaction reads
+    /// are not listed.
+    #[doc(hidden)]
+    pub fn apply_unlisted(&mut self, log: Index, stamped: &Stamped) -> (Reply, Touched) {
         let index = self.index_of(log);
         assert!(
             index > self.last_change(),
@@ -301,12 +309,7 @@ impl State {
     fn seat_checks(&mut self, folded: &str, service_id: &str) {
         let own: checks::OwnChecks = self.checks.of(folded, service_id).cloned().collect();
         match service_id {
-            "" => self
-                .nodes
-                .rows
-                .get_mut(folded)
-                .into_iter()
-                .for_each(|slot| slot.own = own.clone()),
+            "" => self.nodes.set_own(folded, own),
             id => self.services.set_own(folded, id, own),
         }
     }

@@ -111,6 +111,17 @@ pub struct Nodes {
     pub(super) gone: RemovedNames,
     /// Index of the last change.
     pub(super) index: Index,
+    max_own_checks: HighWaterMark,
+}
+
+/// An upper bound that never falls. It depends on the past, so it is no part of a state's identity.
+#[derive(Debug, Clone, Copy, Default)]
+struct HighWaterMark(usize);
+
+impl PartialEq for HighWaterMark {
+    fn eq(&self, _: &HighWaterMark) -> bool {
+        true
+    }
 }
 
 /// Another node holds the name.
@@ -270,6 +281,19 @@ impl Nodes {
             services,
             checks,
         });
+    }
+
+    /// No node has more checks of its own than this.
+    #[doc(hidden)]
+    pub fn max_own_checks(&self) -> usize {
+        self.max_own_checks.0
+    }
+
+    pub(super) fn set_own(&mut self, folded: &str, own: OwnChecks) {
+        self.max_own_checks.0 = self.max_own_checks.0.max(own.as_slice().len());
+        if let Some(slot) = self.rows.get_mut(folded) {
+            slot.own = own;
+        }
     }
 
     /// Inserts or replaces a node.

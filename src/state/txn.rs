@@ -2,8 +2,11 @@
 
 mod catalog;
 mod kv;
+mod result;
 #[cfg(test)]
 mod tests;
+
+pub use result::{TreeView, TxnResult, TxnResultPart};
 
 use super::checks::{Check, CheckSpec};
 use super::kv::Entry;
@@ -206,31 +209,48 @@ pub(super) fn apply(
     touched: &mut Touched,
 ) -> Reply {
     let before = state.clone();
-    let reply = run(ops, |op, rows| step(state, at, op, touched, rows));
-    if matches!(reply, TxnReply::Failed(_)) {
-        *state = before;
-        *touched = Touched::default();
+    match run(ops, |op, rows| step(state, at, op, touched, rows)) {
+        Ok(result) if result.has_trees() => Reply::UnlistedTxn(result),
+        Ok(result) => Reply::Txn(TxnReply::Done(result.into_rows())),
+        Err(errors) => {
+            *state = before;
+            *touched = Touched::default();
+            Reply::Txn(TxnReply::Failed(errors))
+        }
     }
-    Reply::Txn(reply)
 }
 
 /// Runs a read-only transaction on a view.
 pub fn read(state: &State, ops: &[TxnRead]) -> TxnReply {
+    match read_unlisted(state, ops) {
+        Ok(result) => TxnReply::Done(result.into_rows()),
+        Err(errors) => TxnReply::Failed(errors),
+    }
+}
+
+/// The same, without listing its trees.
+#[doc(hidden)]
+pub fn read_unlisted(state: &State, ops: &[TxnRead]) -> Result<TxnResult, Vec<TxnError>> {
     run(ops, |op, rows| look(state, op, rows))
 }
 
 /// Runs every operation, even after a failure, so that the client gets all errors.
-fn run<T>(ops: &[T], mut step: impl FnMut(&T, &mut Vec<TxnRow>) -> Result<(), String>) -> TxnReply {
-    let (mut rows, mut errors) = (Vec::with_capacity(ops.len()), Vec::new());
+fn run<T>(
+    ops: &[T],
+    mut step: impl FnMut(&T, &mut TxnResult) -> Result<(), String>,
+) -> Result<TxnResult, Vec<TxnError>> {
+    let mut result = TxnResult::default();
+    let mut errors = Vec::new();
     for (place, op) in (0..).zip(ops) {
-        if let Err(what) = step(op, &mut rows) {
+        if let Err(what) = step(op, &mut result) {
             errors.push(TxnError { op: place, what });
         }
     }
+
     if errors.is_empty() {
-        TxnReply::Done(rows)
+        Ok(result)
     } else {
-        TxnReply::Failed(errors)
+        Err(errors)
     }
 }
 
@@ -239,7 +259,7 @@ fn step(
     at: AppliedAt,
     op: &TxnOp,
     touched: &mut Touched,
-    rows: &mut Vec<TxnRow>,
+    rows: &mut TxnResult,
 ) -> Result<(), String> {
     match op {
         TxnOp::Read(op) => look(state, op, rows),
@@ -259,15 +279,13 @@ fn step(
     }
 }
 
-fn look(state: &State, op: &TxnRead, rows: &mut Vec<TxnRow>) -> Result<(), String> {
+fn look(state: &State, op: &TxnRead, rows: &mut TxnResult) -> Result<(), String> {
     match op {
         TxnRead::Get { key } => rows.push(TxnRow::Entry(kv::entry(state.kv(), key)?)),
         TxnRead::GetOrEmpty { key } => rows.push(TxnRow::Entry(
             kv::entry(state.kv(), key).unwrap_or_else(|_| kv::nothing(key)),
         )),
-        TxnRead::GetTree { prefix } => {
-            rows.extend(state.kv().below(prefix).cloned().map(TxnRow::Entry))
-        }
+        TxnRead::GetTree { prefix } => rows.push_tree(state.kv(), prefix),
         TxnRead::CheckIndex { key, index } => kv::check_index(state.kv(), key, *index)?,
         TxnRead::CheckSession { key, session } => kv::check_session(state.kv(), key, session)?,
         TxnRead::CheckNotExists { key } => kv::check_absent(state.kv(), key)?,

@@ -33,6 +33,15 @@ impl<S> MaybeTls<S> {
 }
 
 impl<S> MaybeTls<PeekedStream<S>> {
+    /// The stream below TLS.
+    #[doc(hidden)]
+    pub fn socket(&self) -> &S {
+        match self {
+            MaybeTls::Plain(stream) => &stream.stream,
+            MaybeTls::Tls(stream) => &stream.get_ref().0.stream,
+        }
+    }
+
     /// The bytes of TLS records that have been read so far, including those of an incomplete one.
     #[doc(hidden)]
     pub fn ciphertext_bytes(&self) -> u64 {

@@ -132,8 +132,9 @@ fn a_list_outlives_its_server_unless_it_has_changed() {
         server.start();
 
         let mut rest = String::new();
-        stream.read_to_string(&mut rest).unwrap();
-        serde_json::from_str::<Vec<Value>>(rest.split_once("\r\n\r\n").unwrap().1).ok()
+        // A list that breaks off ends with a reset.
+        stream.read_to_string(&mut rest).ok()?;
+        Some(serde_json::from_str::<Vec<Value>>(rest.split_once("\r\n\r\n").unwrap().1).unwrap())
     };
 
     let entries = list_across_a_crash("elsewhere").expect("the whole list");

@@ -213,7 +213,7 @@ fn a_cluster_is_upgraded_one_server_at_a_time_in_every_order() {
 
         cluster.servers[order[0]].says("operator upgrade finalize", &["exit 0"]);
         for server in &cluster.servers {
-            server.await_level(6);
+            server.await_level(FormatLevel::NEWEST.version() - 1);
         }
 
         let before = load.acknowledged();

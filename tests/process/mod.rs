@@ -6,6 +6,7 @@ mod auto_join;
 mod certificates;
 mod cluster;
 mod containers;
+mod containment;
 mod definitions;
 mod detour;
 mod diagnose;

@@ -180,6 +180,10 @@ pub const PLACES: &[(&str, &str)] = &[
         "an append reaches a follower's log before its predecessor",
     ),
     (
+        "planned-segment",
+        "the log rolls over before the file of its next segment exists",
+    ),
+    (
         "replaced-agent-token",
         "a renewal replaces an agent token that is deleted or exposed",
     ),

@@ -6,6 +6,7 @@
 //! - U3: a node that died without a leader is delisted soon after the election.
 //! - U4: the large reads of an agent on a slow link delay nobody else's.
 //! - U5: an agent whose disk hangs for a minute stays a member, and answers DNS.
+//! - U8: while the disks of all servers hang for a minute, only writes wait.
 
 use crate::harness::dns::{self, DNS, DnsTransport};
 use crate::harness::run::current_plan;
@@ -68,6 +69,17 @@ pub(super) async fn hung_disk() -> Findings {
     let mut rng = Prng::new(seed, "isolation", 0);
 
     findings("U5-hung-disk", hang_disks(&cluster, &mut rng).await)
+}
+
+/// U8.
+pub(super) async fn stalled_storage() -> Findings {
+    let (cluster, seed) = start();
+    let mut rng = Prng::new(seed, "isolation", 0);
+
+    findings(
+        "U8-stalled-storage",
+        hang_all_servers(&cluster, &mut rng).await,
+    )
 }
 
 fn start() -> (Cluster<RealAgent>, u64) {
@@ -312,6 +324,61 @@ async fn hang_disks(cluster: &Cluster<RealAgent>, rng: &mut Prng) -> Result<(), 
         world::with(|w| w.host(host).disk_state.hardware.is_hung = false);
     }
     eventually(Duration::from_secs(10), async || write(hung[1]).await).await
+}
+
+async fn hang_all_servers(cluster: &Cluster<RealAgent>, rng: &mut Prng) -> Result<(), String> {
+    register_instance(CLIENT).await?;
+    let session = insist(
+        CLIENT,
+        Method::PUT,
+        "/v1/session/create",
+        &json!({"TTL": "10s"}),
+    )
+    .await?;
+    let renew = format!(
+        "session/renew/{}",
+        session["ID"].as_str().unwrap_or_default()
+    );
+
+    note("the disks of all servers hang".to_owned());
+    let set_hung = |is_hung| {
+        for host in SERVERS {
+            world::with(|w| w.host(host).disk_state.hardware.is_hung = is_hung);
+        }
+    };
+    set_hung(true);
+
+    // Enough to fill a segment of the log.
+    let value = json!("x".repeat(rng.within(1..100_000) as usize));
+    for _ in 0..60 {
+        let value = value.clone();
+        let writing = async move { request(OTHER_CLIENT, Method::PUT, "kv/waits", &value).await };
+        drop(cluster.nodes.spawn(NOISY, writing));
+        KernelWait::after(Duration::from_secs(1)).await;
+
+        let agent = *rng.pick(&[CLIENT, SERVERS[0], SERVERS[1], SERVERS[2]]);
+        expect_dns_answer(agent, rng).await?;
+        expect_prompt(agent, Method::GET, "kv/ready").await?;
+        expect_prompt(agent, Method::GET, "kv/ready?consistent").await?;
+        expect_prompt(agent, Method::PUT, &renew).await?;
+    }
+
+    set_hung(false);
+    eventually(Duration::from_secs(10), async || write(CLIENT).await).await?;
+    expect_prompt(CLIENT, Method::PUT, &renew).await
+}
+
+async fn expect_prompt(agent: HostId, method: Method, path: &str) -> Result<(), String> {
+    let began = world::now();
+    let (status, body) = request(agent, method, path, &Value::Null).await?;
+    let took = Duration::from_nanos(world::now() - began);
+
+    if status != 200 || took > Duration::from_secs(1) {
+        return Err(format!(
+            "{path} at {agent} gets {status} after {took:?}: {body}"
+        ));
+    }
+    Ok(())
 }
 
 async fn expect_dns_answer(agent: HostId, rng: &mut Prng) -> Result<(), String> {

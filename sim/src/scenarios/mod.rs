@@ -24,6 +24,7 @@ pub mod networks;
 pub mod outage;
 pub mod proxy;
 pub mod services;
+mod sole_voter;
 pub mod tokens;
 pub mod voters;
 mod workloads;
@@ -197,6 +198,10 @@ pub const ALL: &[Scenario] = &[
         .about("a client floods the log, or an agent reads over a slow link: nobody else may be delayed"),
     with_script("hung-disk", |_| Box::pin(isolation::hung_disk()))
         .about("every file operation of two agents hangs for a minute: gossip and DNS must go on"),
+    with_script("stalled-storage", |_| Box::pin(isolation::stalled_storage()))
+        .about("every file operation of all servers hangs for a minute: only writes may wait"),
+    with_script("sole-voter", |_| Box::pin(sole_voter::sole_voter()))
+        .about("a server restarts while the removal of its leader makes it the only voter: the leader's reads must stay linearizable"),
     with_script("federation", |_| Box::pin(federation(None)))
         .about("three datacenters: links are cut or flap, one freezes or moves, leaders die during ACL replication"),
     with_script("proxy", |_| Box::pin(crate::scenarios::proxy::proxy()))

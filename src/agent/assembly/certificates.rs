@@ -87,7 +87,7 @@ pub(crate) async fn call_any<R: Runtime>(
     servers: &[(String, SocketAddr)],
 ) -> Result<(), Option<String>> {
     let source = SourceAddress::of(&config.listen);
-    let pool = RpcPool::<R>::anonymous(hello_of(config), rpc_limits(config), tls, source);
+    let pool = RpcPool::<R>::anonymous(hello_of(config), rpc_limits::<R>(config), tls, source);
 
     let mut calls = FuturesUnordered::new();
     for (name, addr) in servers {

@@ -3,18 +3,22 @@
 use crate::assembly::handle::Agent;
 use crate::assembly::maintenance;
 use crate::support::meters::AgentCount;
+use crate::support::pending_responses::PendingResponses;
 use crate::wire::{self, AgentRequest, AgentResponse, CallAccess, Refusal, liveness};
 use bytes::Bytes;
 use futures_util::TryFutureExt;
 use muster_logic::admission::WriteSource;
 use muster_logic::query::ReadOptions;
+use muster_logic::response_budget::ResultTooLarge;
 use muster_model::{FormatLevel, Requester};
 use muster_raft::method;
 use muster_rpc::{Caller, Handler, Method, PeerRole, ServerStatus, room_for_reply};
+use muster_runtime::contain_with_disk;
 use muster_runtime::panics::{RequestPanic, contain};
 use muster_runtime::{Runtime, watch};
 use muster_tls::PublicPoint;
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 /// The error for a client agent that sends a Raft RPC.
 const SERVERS_ONLY: &str = "only servers take part in Raft";
@@ -36,14 +40,30 @@ impl<R: Runtime> Handler for Agent<R> {
         key: PublicPoint,
         body: Bytes,
     ) -> Result<Bytes, String> {
-        self.identity_keeper()
-            .answer_enrollment(peer, key, body)
-            .await
+        let agent = self.clone();
+        let enrolling = async move {
+            agent
+                .identity_keeper()
+                .answer_enrollment(peer, key, body)
+                .await
+        };
+        let enrolled = contain_with_disk::<R, _>(enrolling).await;
+        enrolled.map_err(|panic| panic.to_string())?
     }
 
     fn status(&self) -> watch::Receiver<ServerStatus> {
         self.0.status.subscribe()
     }
+}
+
+/// The response to a request about the claim of a bootstrap, which is on disk.
+async fn claimed<R: Runtime>(
+    decision: impl Future<Output = bool> + Send + 'static,
+) -> Result<AgentResponse, Refusal> {
+    let decided = contain_with_disk::<R, _>(decision).await;
+    decided
+        .map(AgentResponse::Claimed)
+        .map_err(|panic| Refusal::Unknown(panic.to_string()))
 }
 
 /// An `Err` would tell the caller that its request had no effect, and a write may have had one.
@@ -131,7 +151,8 @@ impl<R: Runtime> Agent<R> {
                         self.respond(caller, requester, request, takes_pages).await
                     }
                 };
-                encode_for::<R>(caller, response.unwrap_or_else(AgentResponse::Refused)).await
+                let response = response.unwrap_or_else(AgentResponse::Refused);
+                encode_for::<R>(self.router().responses(), caller, response).await
             }
             wire::SERVER_VITALS => self.explainer().answer_vitals_rpc(body).await,
             liveness::HEARTBEAT => Box::pin(self.answer_heartbeat(&body)).await,
@@ -162,6 +183,7 @@ impl<R: Runtime> Agent<R> {
 
 /// Encodes `response` in the layout that `caller` reads.
 async fn encode_for<R: Runtime>(
+    responses: &PendingResponses,
     caller: Caller,
     mut response: AgentResponse,
 ) -> Result<Bytes, String> {
@@ -177,12 +199,43 @@ async fn encode_for<R: Runtime>(
     }
 
     room_for_reply().await;
-    if response.is_large() {
-        let encode = move || wire::encode_response(caller.layout, &response);
-        let encoded = Box::pin(R::spawn_blocking(encode)).await;
-        return encoded.map_err(|error| error.to_string());
+    let layout = caller.layout;
+    if let Some(length) = response.length_up_to(layout, wire::LARGE_RESPONSE_BYTES) {
+        return Ok(wire::encode_measured_response(layout, &response, length));
     }
-    Ok(wire::encode_response(caller.layout, &response))
+
+    let has_had_effect = matches!(response, AgentResponse::Written { .. });
+    let refusal = match Box::pin(encode_large::<R>(responses, caller, response)).await {
+        Ok(reply) => return Ok(reply),
+        Err(refusal) if has_had_effect => refusal.after_effect(),
+        Err(refusal) => refusal,
+    };
+    Ok(wire::encode_response(
+        layout,
+        &AgentResponse::Refused(refusal),
+    ))
+}
+
+/// Measures `response`, waits for that much room in the budget, and only then encodes it.
+async fn encode_large<R: Runtime>(
+    responses: &PendingResponses,
+    caller: Caller,
+    response: AgentResponse,
+) -> Result<Bytes, Refusal> {
+    let stopping = |error: std::io::Error| Refusal::Full(error.to_string());
+    let (layout, max_bytes) = (caller.layout, responses.max_reply_bytes());
+    let response = Arc::new(response);
+
+    let measured = response.clone();
+    let measuring = R::spawn_blocking(move || measured.length_up_to(layout, max_bytes));
+    let length = measuring.await.map_err(stopping)?;
+    let length = length.ok_or(ResultTooLarge { max_bytes })?;
+
+    let reserving = responses.reserve_reply::<R>(caller.address.ip(), length, response.rows());
+    let room = reserving.await?;
+
+    let encode = move || room.fill(wire::encode_measured_response(layout, &response, length));
+    R::spawn_blocking(encode).await.map_err(stopping)
 }
 
 impl<R: Runtime> Agent<R> {
@@ -267,14 +320,18 @@ impl<R: Runtime> Agent<R> {
             AgentRequest::SaveSnapshot { mode } => {
                 Box::pin(self.0.archives.offer_snapshot(mode)).await
             }
-            AgentRequest::SnapshotPart { id, offset } => self.0.archives.snapshot_part(id, offset),
+            AgentRequest::SnapshotPart { id, offset } => {
+                self.0.archives.snapshot_part(id, offset).await
+            }
             AgentRequest::Peers => Ok(AgentResponse::Peers(router.peers_here())),
-            AgentRequest::ClaimStands { servers } => Ok(AgentResponse::Claimed(
-                self.0.bootstrap.claim_stands(&servers).await,
-            )),
-            AgentRequest::Claim { by, servers } => Ok(AgentResponse::Claimed(
-                self.0.bootstrap.grant_claim(by, &servers).await,
-            )),
+            AgentRequest::ClaimStands { servers } => {
+                let agent = self.clone();
+                claimed::<R>(async move { agent.0.bootstrap.claim_stands(&servers).await }).await
+            }
+            AgentRequest::Claim { by, servers } => {
+                let agent = self.clone();
+                claimed::<R>(async move { agent.0.bootstrap.grant_claim(by, &servers).await }).await
+            }
         }
     }
 }

@@ -132,7 +132,7 @@ impl<R: Runtime> RaftStart<'_, R> {
         let guard = Arc::new(self.calls.guard().without_node_id());
         rpc::RpcPool::guarded(
             hello_of(self.config),
-            rpc_limits(self.config),
+            rpc_limits::<R>(self.config),
             self.tls.clone(),
             rpc::SourceAddress::of(&self.config.listen),
             guard,
@@ -164,7 +164,7 @@ impl<R: Runtime> RaftStart<'_, R> {
 
         let serving = async {
             let Some(listener) = listener else { return };
-            let limits = (rpc_limits(self.config), self.tls.clone());
+            let limits = (rpc_limits::<R>(self.config), self.tls.clone());
             rpc::serve_guarded::<R, _>(
                 listener,
                 hello_of(self.config),

@@ -219,7 +219,7 @@ impl<R: Runtime> Agent<R> {
             self.local()
                 .set_node_meta(self.config(), self.node_id(), &config.node_meta);
         }
-        self.0.rpc_limits.replace(rpc_limits(config));
+        self.0.rpc_limits.replace(rpc_limits::<R>(config));
         if (config.limits.rpc_interval, config.limits.rpc_burst)
             != (before.limits.rpc_interval, before.limits.rpc_burst)
         {

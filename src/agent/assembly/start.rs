@@ -36,6 +36,7 @@ use crate::support::data_dir::{self, DataDir, DataDirError};
 use crate::support::directory::Directory;
 use crate::support::hooks::AgentHooks;
 use crate::support::lifecycle::Lifecycle;
+use crate::support::pending_responses::max_received_reply_bytes;
 use crate::support::start_error::{StartError, check_scripts};
 use crate::support::start_wait::{RemoteStep, StartWait};
 use crate::wire::PoolKind;
@@ -50,6 +51,7 @@ use muster_model::{NodeId, NodeName, RaftHistory};
 use muster_raft::{Consistency, Raft};
 use muster_rpc as rpc;
 use muster_runtime::panics::Supervisor;
+use muster_runtime::without_disk;
 use muster_runtime::{Incidents, Runtime};
 use muster_tls::AgentTls;
 use std::net::SocketAddr;
@@ -158,7 +160,7 @@ async fn assemble<R: Runtime>(
     );
     let calls = rpc::RpcPool::<R>::guarded(
         hello.clone(),
-        rpc_limits(&config),
+        rpc_limits::<R>(&config),
         tls.clone(),
         rpc::SourceAddress::of(&config.listen),
         guard.clone(),
@@ -227,7 +229,7 @@ async fn assemble<R: Runtime>(
         reloaded: ArcSwap::new(config.clone()),
         http: OnceLock::new(),
         http_settings: settings.live.clone(),
-        rpc_limits: rpc_limits(&config).into(),
+        rpc_limits: rpc_limits::<R>(&config).into(),
         config,
         node_id,
         lifecycle,
@@ -365,11 +367,16 @@ impl<R: Runtime> Agent<R> {
             self.keep(async move { backup.run().await });
         }
         let agent = self.clone();
-        self.keep(async move { agent.send_heartbeats().await });
+        let heartbeats = async move { agent.send_heartbeats().await };
+        self.keep(without_disk("the agent's heartbeats", heartbeats));
+        let agent = self.clone();
+        self.keep(async move { agent.0.archives.delete_finished().await });
+        let agent = self.clone();
+        self.keep(async move { agent.0.crashes.note_start().await });
         let agent = self.clone();
         self.keep(async move {
             let explainer = agent.explainer();
-            tokio::join!(biased; agent.0.crashes.note_start(), explainer.run_self_tests(), agent.watch_limits());
+            tokio::join!(biased; explainer.run_self_tests(), agent.watch_limits());
         });
         let agent = self.clone();
         let receiver = EventReceiver {
@@ -728,7 +735,7 @@ pub(crate) fn hello_of(config: &Config) -> rpc::Hello {
     }
 }
 
-pub(crate) fn rpc_limits(config: &Config) -> rpc::RpcLimits {
+pub(crate) fn rpc_limits<R: Runtime>(config: &Config) -> rpc::RpcLimits {
     let usual = rpc::RpcLimits::default();
     // A client agent that waited longer for one server would be slow to fail over to the next.
     let scaled = |time| {
@@ -743,6 +750,11 @@ pub(crate) fn rpc_limits(config: &Config) -> rpc::RpcLimits {
         connections_per_address: config.limits.rpc_max_conns_per_client,
         handshake: config.limits.rpc_handshake_timeout,
         unresponsive: scaled(usual.unresponsive),
+        // Any entry that a log holds must reach the followers, if they have the memory to decode it.
+        long_request: R::memory_limit()
+            .map_or(u64::MAX, |bytes| bytes / 2)
+            .min(u32::MAX.into()) as usize,
+        reply: max_received_reply_bytes(R::memory_limit()),
         ..usual
     }
 }

@@ -26,7 +26,7 @@ use muster_api::metrics::Metric;
 use muster_config::Config;
 use muster_dns::{CookieSecret, DomainError};
 use muster_model::Datacenter;
-use muster_runtime::Runtime;
+use muster_runtime::{Runtime, without_disk};
 use settings::ConfiguredDns;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -198,7 +198,8 @@ impl<R: Runtime> Dns<R> {
             .udp
             .into_iter()
             .enumerate()
-            .map(|(worker_index, socket)| R::spawn(self.clone().serve_udp(socket, worker_index)));
+            .map(|(worker_index, socket)| self.clone().serve_udp(socket, worker_index))
+            .map(|serving| R::spawn(without_disk("DNS", serving)));
         [tcp].into_iter().chain(udp).collect()
     }
 }

@@ -104,7 +104,6 @@ impl<R: Runtime> Explainer<'_, R> {
         let silent = self.ask_agents(&query, asked, &mut responses).await;
         self.await_late_evidence(query, &mut responses).await;
 
-        let unfinished = responses.nodes_where(|it| it.is_testing);
         let agents = Vec::from_iter(responses.agents.into_values());
         if is_about_hosts {
             let own = self.config.node_name.as_str();
@@ -116,7 +115,6 @@ impl<R: Runtime> Explainer<'_, R> {
         for (nodes, why) in [
             (silent, "no response to a gossip query"),
             (responses.older, "that release does not report its state"),
-            (unfinished, "its self-test has not finished"),
         ] {
             if !nodes.is_empty() {
                 inquiry.could_not_ask(format!("the agent on {}: {why}", listed(nodes)));
@@ -268,9 +266,13 @@ impl<R: Runtime> Explainer<'_, R> {
             self.host_vitals()
         };
         if let Some(step) = query.self_test {
-            let faults = self.state.self_tests.step(R::now(), step);
-            vitals.is_testing = faults.is_none();
-            vitals.faults = faults.unwrap_or_default();
+            let result = self.state.self_tests.step(R::now(), step);
+            vitals.is_testing = result.is_none();
+
+            let result = result.unwrap_or_default();
+            vitals.faults = result.faults;
+            vitals.is_disk_hung = result.is_disk_hung;
+            vitals.has_untested_token = result.has_untested_token;
         }
 
         vitals.instances = Some(self.own_instances(query.service.as_deref()));

@@ -3,16 +3,15 @@
 
 use muster_model::Timestamp;
 use muster_model::simulation::if_planted;
-use muster_runtime::{Disk, Runtime, checked_file};
+use muster_runtime::{Runtime, checked_file};
 use std::time::Duration;
 
 const FILE: &str = "starts";
-const PROBE_FILE: &str = "starts.probe";
 const MAX_STARTS: usize = 16;
 
 /// The start times of the processes that crashed since the last graceful shutdown.
 pub(crate) struct CrashLog<R: Runtime> {
-    disk: R::Disk,
+    pub(super) disk: R::Disk,
     crashed: Vec<Timestamp>,
     /// Held during a write. Whether the agent has shut down.
     has_stopped: tokio::sync::Mutex<bool>,
@@ -33,15 +32,6 @@ impl<R: Runtime> CrashLog<R> {
             .iter()
             .filter(|at| R::wall().since(**at) <= window)
             .count()
-    }
-
-    /// Whether a file can be created beside this one.
-    pub(super) fn is_disk_writable(&self) -> bool {
-        let created = self.disk.create(PROBE_FILE).map(drop);
-        let removed = self.disk.remove(PROBE_FILE);
-
-        // A crash may have left the file behind.
-        created.is_ok() || removed.is_ok()
     }
 
     pub(crate) async fn note_start(&self) {

@@ -3,6 +3,7 @@
 
 mod agents;
 mod crashes;
+mod disk_probe;
 mod dns;
 mod explainer;
 mod lock;

@@ -5,6 +5,7 @@
 //! collect the result.
 
 use super::Explainer;
+use super::disk_probe::DiskProbe;
 use super::servers::ServerTopic;
 use crate::wire;
 use bytes::Bytes;
@@ -46,6 +47,7 @@ pub(super) enum SelfTestStep {
 pub(super) struct SelfTests {
     last: Mutex<LastSelfTest>,
     started: Notify,
+    disk: DiskProbe,
     /// The number of dropped audit lines, and when a test first saw it.
     audit_drops: Mutex<(u64, Instant)>,
 }
@@ -55,19 +57,27 @@ enum LastSelfTest {
     #[default]
     None,
     Running,
-    Done(Instant, Vec<OwnFault>),
+    Done(Instant, SelfTestResult),
+}
+
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(super) struct SelfTestResult {
+    pub faults: Vec<OwnFault>,
+    pub is_disk_hung: bool,
+    /// Whether the servers have not said in time whether they know its tokens.
+    pub has_untested_token: bool,
 }
 
 impl SelfTests {
-    /// The faults, or `None` while the test runs.
-    pub(super) fn step(&self, now: Instant, step: SelfTestStep) -> Option<Vec<OwnFault>> {
+    /// The result, or `None` while the test runs.
+    pub(super) fn step(&self, now: Instant, step: SelfTestStep) -> Option<SelfTestResult> {
         let mut last = self.last();
         match &*last {
             LastSelfTest::Running => None,
-            LastSelfTest::Done(at, faults)
+            LastSelfTest::Done(at, result)
                 if step == SelfTestStep::Collect || now.since(*at) < PAUSE =>
             {
-                Some(faults.clone())
+                Some(result.clone())
             }
             LastSelfTest::None | LastSelfTest::Done(..) => {
                 *last = LastSelfTest::Running;
@@ -101,12 +111,12 @@ impl<R: Runtime> Explainer<'_, R> {
     pub(crate) async fn run_self_tests(&self) {
         loop {
             self.state.self_tests.started.notified().await;
-            let faults = Box::pin(self.test_itself()).await;
-            *self.state.self_tests.last() = LastSelfTest::Done(R::now(), faults);
+            let result = Box::pin(self.test_itself()).await;
+            *self.state.self_tests.last() = LastSelfTest::Done(R::now(), result);
         }
     }
 
-    async fn test_itself(&self) -> Vec<OwnFault> {
+    async fn test_itself(&self) -> SelfTestResult {
         let servers = self.router.directory().all();
         let others = servers
             .iter()
@@ -114,14 +124,24 @@ impl<R: Runtime> Explainer<'_, R> {
         let paths = Vec::from_iter(others.take(MAX_SERVERS).map(|it| self.test_path(it.addr)));
 
         let itself = self.router.access().itself();
-        let (lacks_token, mut faults, paths) =
-            tokio::join!(biased; self.is_unknown(&itself), self.test_dns(), join_all(paths));
+        let disk = self
+            .state
+            .self_tests
+            .disk
+            .is_writable::<R>(&self.crashes.disk);
+        let (lacks_token, mut faults, paths, is_writable) =
+            tokio::join!(biased; self.is_unknown(&itself), self.test_dns(), join_all(paths), disk);
 
-        faults.extend(lacks_token.then_some(OwnFault::AgentToken));
+        faults.extend((lacks_token == Some(true)).then_some(OwnFault::AgentToken));
         faults.extend(paths.into_iter().flatten());
+        faults.extend((is_writable == Some(false)).then_some(OwnFault::ReadOnlyDisk));
         faults.extend(self.test_host());
         faults.extend(self.configuration_faults());
-        faults
+        SelfTestResult {
+            faults,
+            is_disk_hung: is_writable.is_none(),
+            has_untested_token: lacks_token.is_none(),
+        }
     }
 
     /// Why the configuration in effect may differ from the files.
@@ -146,11 +166,11 @@ impl<R: Runtime> Explainer<'_, R> {
     fn test_host(&self) -> impl Iterator<Item = OwnFault> {
         let leading = self.router.raft().filter(|raft| raft.leadership().is_us());
         let replication = leading.map(|raft| self.router.federation().replication_status(raft));
+        let replication_error = replication.and_then(|it| it.last_error_message);
 
         let audit_drops = self.hooks.log.dropped_audit_lines();
 
         found([
-            (OwnFault::ReadOnlyDisk, !self.crashes.is_disk_writable()),
             (
                 OwnFault::AuditDrops,
                 self.state
@@ -160,15 +180,16 @@ impl<R: Runtime> Explainer<'_, R> {
             (OwnFault::WanJoin, self.backend.is_wan_join_failing()),
             (
                 OwnFault::AclReplication,
-                replication.is_some_and(|it| it.last_error_message.is_some()),
+                replication_error.is_some_and(|message| !message.is_empty()),
             ),
         ])
     }
 
-    async fn is_unknown(&self, requester: &Requester) -> bool {
+    /// `None` if no server responds in time.
+    async fn is_unknown(&self, requester: &Requester) -> Option<bool> {
         let rights = Box::pin(self.subscriptions.cluster_rights(requester));
-        let rights = timeout::<R, _>(TOKEN_TIMEOUT, rights).await;
-        matches!(rights, Ok(Err(refusal)) if refusal.is_denial())
+        let rights = timeout::<R, _>(TOKEN_TIMEOUT, rights).await.ok()?;
+        Some(rights.is_err_and(|refusal| refusal.is_denial()))
     }
 
     async fn test_dns(&self) -> Vec<OwnFault> {
@@ -196,6 +217,8 @@ impl<R: Runtime> Explainer<'_, R> {
             recursed
         );
 
+        // A timeout shows in the query for the catalog.
+        let lacks_token = lacks_token == Some(true);
         let is_silent = |probe| matches!(probe, Some(DnsProbe::Silent(_)));
         let fails = |probe: Option<DnsProbe>| probe.is_some_and(|it| it.failure().is_some());
         let lacks_udp = is_silent(udp);

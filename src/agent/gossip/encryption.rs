@@ -15,7 +15,7 @@ use std::fmt;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::Mutex;
 
@@ -72,6 +72,8 @@ pub struct PoolEncryption<R: Runtime> {
     complained: AtomicU64,
     /// The time of the last undecryptable message that followed another closely, likewise.
     repeated: AtomicU64,
+    /// Whether the founders of a secure cluster have yet to agree on a key.
+    expects_other_keys: AtomicBool,
 }
 
 impl<R: Runtime> PoolEncryption<R> {
@@ -116,6 +118,7 @@ impl<R: Runtime> PoolEncryption<R> {
             unopened: AtomicU64::new(0),
             complained: AtomicU64::new(0),
             repeated: AtomicU64::new(0),
+            expects_other_keys: AtomicBool::new(false),
         })
     }
 
@@ -131,6 +134,7 @@ impl<R: Runtime> PoolEncryption<R> {
             unopened,
             complained,
             repeated: AtomicU64::new(0),
+            expects_other_keys: AtomicBool::new(false),
         }
     }
 
@@ -173,6 +177,10 @@ impl<R: Runtime> PoolEncryption<R> {
     /// Counts a message that could not be decrypted, and logs a rate-limited warning.
     pub(super) fn complain(&self, from: SocketAddr, why: &str) {
         let messages = self.unopened.fetch_add(1, Ordering::Relaxed) + 1;
+        if self.expects_other_keys.load(Ordering::Relaxed) {
+            return tracing::debug!(%from, why, "gossip: cannot decrypt a message while the cluster forms");
+        }
+
         let (now, last) = (R::now(), self.complained.load(Ordering::Relaxed));
         if Self::is_recent(last) {
             self.repeated.store(now.as_nanos(), Ordering::Relaxed);
@@ -193,6 +201,15 @@ impl<R: Runtime> PoolEncryption<R> {
             .is_ok()
         {
             tracing::warn!(%from, why, messages, "gossip: cannot decrypt a message; do all agents have the same key in encrypt?");
+        }
+    }
+
+    /// While this is set, a message that cannot be decrypted is no sign of a fault.
+    pub(crate) fn expect_other_keys(&self, is_expected: bool) {
+        self.expects_other_keys
+            .store(is_expected, Ordering::Relaxed);
+        if is_expected {
+            self.repeated.store(0, Ordering::Relaxed);
         }
     }
 

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use muster_config::GossipTuning;
 use muster_gossip::{self as gossip, Clocks, Gossip, GossipInput, MemberList, RejoinKind, Tags};
 use muster_model::{Datacenter, Machine, NodeName};
-use muster_runtime::{Incidents, watch};
+use muster_runtime::{Incidents, watch, without_disk};
 use muster_runtime::{Runtime, TcpListener, sleep};
 use std::collections::BTreeMap;
 use std::io;
@@ -226,11 +226,12 @@ fn run<R: Runtime>(
         public,
         ..Driver::new(machine, udp, line, published)
     };
-    drop(R::spawn(driver.run(Inbox {
+    let inbox = Inbox {
         commands,
         datagrams,
         arrivals,
-    })));
+    };
+    drop(R::spawn(without_disk("gossip", driver.run(inbox))));
     sender
 }
 

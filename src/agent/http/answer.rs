@@ -2,7 +2,7 @@
 
 use crate::support::connections::{ConnectionActivity, ConnectionPhase, ConnectionSignal};
 use bytes::Bytes;
-use futures_util::stream::BoxStream;
+use futures_util::stream::{self, BoxStream, StreamExt};
 use http_body_util::Full;
 use hyper::body::{Body, Frame, SizeHint};
 use muster_model::Instant;
@@ -42,6 +42,25 @@ impl Stream {
             activity: activity.clone(),
             now,
         }
+    }
+}
+
+impl AnswerBody {
+    /// This body for HTTP/1.0, which has no chunks: a close ends it (RFC 9112, section 6.3). So until a document is
+    /// complete, its connection may end only with a reset.
+    pub(super) fn ended_by_close(self, activity: &Arc<ConnectionActivity>) -> AnswerBody {
+        let AnswerBody::Pages(pages) = self else {
+            return self;
+        };
+        activity.set_open_ended_body(true);
+
+        // It is not reached after an error, at which hyper drops the body.
+        let activity = activity.clone();
+        let end = stream::poll_fn(move |_| {
+            activity.set_open_ended_body(false);
+            Poll::Ready(None)
+        });
+        AnswerBody::Pages(pages.chain(end).boxed())
     }
 }
 

@@ -1,6 +1,7 @@
 //! The interface between the HTTP server and the agent.
 
 use crate::cluster::archives::SavedSnapshot;
+use crate::node::local::NotStored;
 use crate::support::log_stream::LogLines;
 use crate::wire::{FailoverResult, PoolKind, QueryAnswer, RequestError};
 use bytes::Bytes;
@@ -317,6 +318,16 @@ pub trait Backend: Clone + Send + Sync + 'static {
         &self,
         change: LocalChange,
     ) -> impl Future<Output = Result<(), LocalError>> + Send;
+
+    /// The same, but a change in the safe direction may succeed without being durable. The result then says so.
+    #[doc(hidden)]
+    fn change_local_or_warn(
+        &self,
+        change: LocalChange,
+    ) -> impl Future<Output = Result<Option<NotStored>, LocalError>> + Send {
+        let changing = self.change_local(change);
+        async move { changing.await.map(|()| None) }
+    }
 
     /// Reloads the configuration. After an error, which names the problem, nothing has changed.
     fn reload(&self) -> impl Future<Output = Result<ChangedKeys, RequestError>> + Send;

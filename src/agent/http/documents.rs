@@ -1,15 +1,31 @@
-//! Caches the JSON of large lists, so that it is encoded and compressed once for all clients with the same rows.
+//! Encodes the documents that are sent whole, each up to a bound. That of a large list is encoded and compressed once
+//! for all clients with the same rows.
 
+use super::endpoints::unexpected_response;
 use super::finish::gzip;
 use crate::support::pending_responses::PendingResponses;
 use crate::support::shared_work::{SharedWork, SideThreads};
+use crate::wire::{Refusal, RequestError};
 use bytes::Bytes;
 use muster_api::ApiError;
+use muster_api::document::{Document, DocumentParts};
 use muster_api::json::Layout;
-use muster_logic::query::{Rows, RowsIdentity, SharedRows, is_long};
+use muster_logic::query::{PAGE_BYTES, Rows, RowsIdentity, SharedRows, is_long};
+use muster_logic::response_budget::ResultTooLarge;
 use muster_model::{Index, Requester};
 use muster_runtime::Runtime;
+use std::net::IpAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+
+/// A larger document needs room in the budget.
+const MAX_UNBUDGETED_BYTES: usize = 2 * PAGE_BYTES;
+/// JSON names every field, so that of the catalog is about this many times the [size](Rows::bytes_up_to) of its rows.
+const JSON_FACTOR: usize = 2;
+
+/// Writes the document of some rows. `None` for an unexpected kind of rows. It must write the same each time, because
+/// it is called for each part of a large document.
+pub(super) type DocumentWriter = Arc<dyn Fn(&mut Document, &Rows) -> Option<()> + Send + Sync>;
 
 /// The part of the cache key besides the rows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -24,6 +40,15 @@ pub(super) enum DocumentForm {
     Event(Index),
 }
 
+/// A document that is yet to be encoded.
+#[derive(Clone)]
+pub(super) struct DocumentDraft {
+    pub rows: SharedRows,
+    pub writer: DocumentWriter,
+    /// The work, in rows of the usual size.
+    pub weight: usize,
+}
+
 /// The recently encoded large documents.
 pub(super) struct Documents {
     written: SharedWork<(RowsIdentity, DocumentForm), Bytes>,
@@ -32,6 +57,12 @@ pub(super) struct Documents {
     pub threads: SideThreads,
     pub responses: PendingResponses,
     bytes_encoded: AtomicU64,
+}
+
+/// Why a document is not sent whole.
+enum NotWhole {
+    TooLarge,
+    Failed(ApiError),
 }
 
 impl Documents {
@@ -46,77 +77,143 @@ impl Documents {
         }
     }
 
-    /// Encodes `rows` with `document`, which returns `None` for an unexpected kind of rows.
-    pub async fn write<R: Runtime>(
+    /// Encodes a document that needs no room in the budget. `None` if it turns out to be larger.
+    pub async fn write_small<R: Runtime>(
         &self,
-        rows: SharedRows,
+        identity: Option<RowsIdentity>,
+        draft: &DocumentDraft,
         form: DocumentForm,
-        document: impl FnOnce(&Rows) -> Option<Vec<u8>> + Send + 'static,
+    ) -> Result<Option<Bytes>, ApiError> {
+        let expected = expected_bytes(&draft.rows, MAX_UNBUDGETED_BYTES);
+        let work = self.encode::<R>(draft, form, expected, MAX_UNBUDGETED_BYTES);
+        if_whole(self.once::<R>(identity, form, work).await)
+    }
+
+    /// Encodes a large list for all its readers, within the budget. `None` if it must be sent in pages instead.
+    pub async fn write_shared<R: Runtime>(
+        &self,
+        identity: RowsIdentity,
+        draft: &DocumentDraft,
+        form: DocumentForm,
+    ) -> Result<Option<Bytes>, ApiError> {
+        if !self.responses.can_share(&draft.rows) {
+            return Ok(None);
+        }
+
+        let work = async {
+            let expected = expected_bytes(&draft.rows, usize::MAX);
+            let room = self.responses.reserve_document(expected);
+            let room = room.ok_or(NotWhole::TooLarge)?;
+
+            let max_bytes = expected + expected / 2;
+            let (body, encoded) = self.encode::<R>(draft, form, expected, max_bytes).await?;
+            Ok((room.fill(body), encoded))
+        };
+        if_whole(self.once::<R>(Some(identity), form, work).await)
+    }
+
+    /// Encodes a document that cannot be sent in parts. A large one is measured, and waits for room in the budget.
+    pub async fn write_whole<R: Runtime>(
+        &self,
+        reader: IpAddr,
+        draft: &DocumentDraft,
+        form: DocumentForm,
     ) -> Result<Bytes, ApiError> {
-        let identity = rows.identity();
-        let work = self.encode::<R>(rows, form, document);
+        let identity = draft.rows.identity();
+        if draft.rows.bytes_up_to(PAGE_BYTES) <= PAGE_BYTES
+            && let Some(body) = self.write_small::<R>(identity.clone(), draft, form).await?
+        {
+            return Ok(body);
+        }
+
+        let refused = |refusal: Refusal| NotWhole::Failed(RequestError::from(refusal).into());
+        let work = async {
+            let length = self.measure::<R>(draft).await.map_err(refused)?;
+            let reserving = self
+                .responses
+                .reserve_reply::<R>(reader, length, Some(&draft.rows));
+            let room = reserving.await.map_err(refused)?;
+
+            let (body, encoded) = self.encode::<R>(draft, form, length, usize::MAX).await?;
+            Ok((room.fill(body), encoded))
+        };
+        let body = if_whole(self.once::<R>(identity, form, work).await)?;
+        Ok(body.expect("it was encoded without a bound"))
+    }
+
+    /// The length of the compact document, if it may be sent whole.
+    async fn measure<R: Runtime>(&self, draft: &DocumentDraft) -> Result<usize, Refusal> {
+        let DocumentDraft { rows, writer, .. } = draft.clone();
+        // The last one is cached while the next is encoded.
+        let max_bytes = self.responses.max_reply_bytes() / 2;
+
+        let measuring = self.threads.run::<R, _>(true, move || {
+            let mut parts = DocumentParts::new(Layout::Compact);
+            let mut length = 0;
+            while !parts.is_complete() && length <= max_bytes {
+                let part = parts.next(PAGE_BYTES, PAGE_BYTES, |to| _ = writer(to, &rows));
+                length += part.len();
+            }
+            length
+        });
+        let length = measuring.await.map_err(Refusal::Full)?;
+
+        if length > max_bytes {
+            return Err(ResultTooLarge { max_bytes }.into());
+        }
+        Ok(length)
+    }
+
+    async fn once<R: Runtime>(
+        &self,
+        identity: Option<RowsIdentity>,
+        form: DocumentForm,
+        work: impl Future<Output = Result<(Bytes, usize), NotWhole>>,
+    ) -> Result<Bytes, NotWhole> {
         match identity {
             Some(identity) => self.written.once::<R, _>((identity, form), work).await,
             None => work.await.map(|(body, _)| body),
         }
     }
 
-    /// The same for a large list, within the budget. `None` if it must be sent in pages instead.
-    pub async fn write_shared<R: Runtime>(
-        &self,
-        rows: SharedRows,
-        form: DocumentForm,
-        document: impl FnOnce(&Rows) -> Option<Vec<u8>> + Send + 'static,
-    ) -> Result<Option<Bytes>, ApiError> {
-        let Some(identity) = rows.identity().filter(|_| self.responses.can_share(&rows)) else {
-            return Ok(None);
-        };
-
-        // It fails with `None` if there is no room.
-        let work = async {
-            let room = self
-                .responses
-                .reserve_document(rows.bytes_up_to(usize::MAX));
-            let room = room.ok_or(None)?;
-            let (body, encoded) = self.encode::<R>(rows, form, document).await?;
-            Ok((room.fill(body), encoded))
-        };
-        match self.written.once::<R, _>((identity, form), work).await {
-            Ok(body) => Ok(Some(body)),
-            Err(None) => Ok(None),
-            Err(Some(error)) => Err(error),
-        }
-    }
-
-    /// The document, and its length before compression.
+    /// The document, and its length before compression. It gives up soon after `max_bytes`.
     async fn encode<R: Runtime>(
         &self,
-        rows: SharedRows,
+        draft: &DocumentDraft,
         form: DocumentForm,
-        document: impl FnOnce(&Rows) -> Option<Vec<u8>> + Send + 'static,
-    ) -> Result<(Bytes, usize), ApiError> {
-        let is_compressed = matches!(
-            form,
+        expected_bytes: usize,
+        max_bytes: usize,
+    ) -> Result<(Bytes, usize), NotWhole> {
+        let (layout, is_compressed) = match form {
             DocumentForm::Body {
-                is_compressed: true,
+                layout,
+                is_compressed,
                 ..
+            } => (layout, is_compressed),
+            DocumentForm::Event(_) => (Layout::Compact, false),
+        };
+
+        let DocumentDraft { rows, writer, .. } = draft.clone();
+        let written = self.threads.run::<R, _>(is_long(draft.weight), move || {
+            let mut parts = DocumentParts::new(layout);
+            let mut outcome = None;
+            let plain = parts.next(max_bytes, expected_bytes, |to| outcome = writer(to, &rows));
+            outcome.ok_or_else(|| NotWhole::Failed(unexpected_response()))?;
+            if !parts.is_complete() {
+                return Err(NotWhole::TooLarge);
             }
-        );
-        let written = self.threads.run::<R, _>(is_long(rows.weight()), move || {
-            let plain = document(&rows)?;
+
             let length = plain.len();
             let body = if is_compressed {
                 gzip(&plain)
             } else {
                 plain.into()
             };
-            Some((body, length))
+            Ok((body, length))
         });
 
-        let (body, length) = written
-            .await
-            .map_err(ApiError::internal)?
-            .ok_or_else(super::endpoints::unexpected_response)?;
+        let stopping = |error| NotWhole::Failed(ApiError::internal(error));
+        let (body, length) = written.await.map_err(stopping)??;
         self.count_encoded(length);
         Ok((body, length))
     }
@@ -129,5 +226,24 @@ impl Documents {
     /// How many bytes of JSON have been encoded for lists.
     pub fn bytes_encoded(&self) -> u64 {
         self.bytes_encoded.load(Ordering::Relaxed)
+    }
+}
+
+/// About the length of the JSON of `rows`, up to `max`.
+fn expected_bytes(rows: &SharedRows, max: usize) -> usize {
+    let bytes = rows.bytes_up_to(max);
+    let json = if rows.is_of_keys() || matches!(**rows, Rows::Entry(_)) {
+        bytes + bytes / 3
+    } else {
+        bytes * JSON_FACTOR
+    };
+    json.min(max)
+}
+
+fn if_whole(written: Result<Bytes, NotWhole>) -> Result<Option<Bytes>, ApiError> {
+    match written {
+        Ok(body) => Ok(Some(body)),
+        Err(NotWhole::TooLarge) => Ok(None),
+        Err(NotWhole::Failed(error)) => Err(error),
     }
 }

@@ -1,17 +1,18 @@
-//! Sends a large list page by page, so that no agent ever holds its whole document.
+//! Sends a large document page by page, and each page part by part, so that no agent ever holds all of it.
 
 use super::Backend;
 use super::answer::AnswerBody;
-use super::documents::Documents;
+use super::documents::{DocumentWriter, Documents};
 use crate::support::connections::{ConnectionActivity, ConnectionPhase};
-use crate::wire::RequestError;
+use crate::wire::Refusal;
 use bytes::Bytes;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use futures_util::{StreamExt, stream};
-use muster_api::ApiError;
+use muster_api::document::DocumentParts;
+use muster_api::json::Layout;
 use muster_logic::query::{
-    ListCursor, Query, ReadOptions, ResumeError, Rows, SentRows, SharedRows,
+    ListCursor, PAGE_BYTES, Query, ReadOptions, ResumeError, Rows, SentRows, SharedRows,
 };
 use muster_model::{Index, Instant};
 use muster_runtime::Runtime;
@@ -19,8 +20,17 @@ use std::io::{self, Write};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// Encodes some rows as if they were the whole list. `None` for an unexpected kind of rows.
-pub(super) type ListEncoder = Arc<dyn Fn(&Rows) -> Option<Vec<u8>> + Send + Sync>;
+/// A part of a document ends after this much compact JSON, which a page of ordinary rows stays below.
+const PART_BYTES: usize = PAGE_BYTES + PAGE_BYTES / 2;
+/// Indentation may multiply the size of a part by this.
+const PRETTY_FACTOR: usize = 4;
+
+/// How a document is written.
+pub(super) struct DocumentEncoding {
+    pub(super) writer: DocumentWriter,
+    pub(super) layout: Layout,
+    pub(super) is_compressed: bool,
+}
 
 /// How to get a list of keys again, if the server that holds it fails.
 pub(super) struct ListSource {
@@ -47,12 +57,29 @@ enum NextPage {
     Received(Rows),
     /// It begins with this row of the pending list.
     Own(u64),
+    /// The pending rows are no list, and so the only page.
+    Whole,
     Remote(ListCursor),
+}
+
+/// The page whose parts are being sent.
+struct CurrentPage {
+    rows: SharedRows,
+    parts: DocumentParts,
+    has_begun: bool,
+    next: Option<NextPage>,
+}
+
+/// What a body does next.
+enum BodyStep {
+    Fetch(NextPage),
+    Continue(CurrentPage),
 }
 
 /// Joins the documents of the pages into one, and compresses that.
 struct PageJoiner {
-    encode: ListEncoder,
+    writer: DocumentWriter,
+    layout: Layout,
     compressor: Option<GzEncoder<Vec<u8>>>,
     is_first: bool,
 }
@@ -63,11 +90,11 @@ impl<B: Backend> PagedBody<B> {
         (backend, documents): (&B, &Arc<Documents>),
         (client, activity): (IpAddr, &Arc<ConnectionActivity>),
         (rows, source): (SharedRows, Option<Box<ListSource>>),
-        encode: ListEncoder,
-        is_compressed: bool,
-    ) -> Result<AnswerBody, ApiError> {
+        encoding: DocumentEncoding,
+    ) -> Result<AnswerBody, Refusal> {
         let (first, held) = match *rows {
             Rows::Partial(_) => (NextPage::Received(rows.into_rows()), Rows::Absent.into()),
+            _ if rows.pageable_rows() == 0 => (NextPage::Whole, rows),
             _ => (NextPage::Own(0), rows),
         };
         let opening = documents
@@ -75,7 +102,7 @@ impl<B: Backend> PagedBody<B> {
             .open::<R>(client, held, Some(activity.clone()));
 
         let body = PagedBody {
-            list: opening.await.map_err(RequestError::from)?,
+            list: opening.await?,
             backend: backend.clone(),
             documents: documents.clone(),
             activity: activity.clone(),
@@ -84,17 +111,13 @@ impl<B: Backend> PagedBody<B> {
             source,
             sent: SentRows::default(),
         };
-        let joiner = PageJoiner {
-            encode,
-            compressor: is_compressed.then(|| GzEncoder::new(Vec::new(), Compression::fast())),
-            is_first: true,
-        };
+        let first = (body, PageJoiner::new(encoding), BodyStep::Fetch(first));
 
-        let chunks = stream::try_unfold(Some((body, joiner, first)), move |state| async move {
-            let Some((mut body, joiner, page)) = state else {
+        let chunks = stream::try_unfold(Some(first), move |state| async move {
+            let Some((mut body, joiner, step)) = state else {
                 return Ok(None);
             };
-            match body.chunk::<R>(joiner, page).await {
+            match body.chunk::<R>(joiner, step).await {
                 Ok((chunk, joiner, next)) => Ok(Some((chunk, next.map(|it| (body, joiner, it))))),
                 Err(reason) => {
                     tracing::warn!(%client, "http: a large response broke off: {reason}");
@@ -108,22 +131,33 @@ impl<B: Backend> PagedBody<B> {
     async fn chunk<R: Runtime>(
         &mut self,
         mut joiner: PageJoiner,
-        page: NextPage,
-    ) -> Result<(Bytes, PageJoiner, Option<NextPage>), String> {
-        let (rows, next) = self.fetch_or_resume::<R>(page).await?;
-        self.sent.note(&rows);
-        let is_last = next.is_none();
+        step: BodyStep,
+    ) -> Result<(Bytes, PageJoiner, Option<BodyStep>), String> {
+        let mut page = match step {
+            BodyStep::Continue(page) => page,
+            BodyStep::Fetch(NextPage::Whole) => {
+                let rows = self.documents.responses.whole(R::now(), self.list);
+                joiner.begin(rows.map_err(|refusal| refusal.to_string())?, None)
+            }
+            BodyStep::Fetch(page) => {
+                let (rows, next) = self.fetch_or_resume::<R>(page).await?;
+                self.sent.note(&rows);
+                joiner.begin(rows.into(), next)
+            }
+        };
 
         let documents = self.documents.clone();
         let joining = self.documents.threads.run::<R, _>(true, move || {
-            let part = joiner.part_of(&rows, is_last)?;
+            let part = joiner.part_of(&mut page)?;
             documents.count_encoded(part.len());
-            Some((joiner.compress(part, is_last), joiner))
+
+            let next = page.into_next_step();
+            Some((joiner.compress(part, next.is_none()), joiner, next))
         });
-        let (chunk, joiner) = joining.await?.ok_or("a page has rows of another kind")?;
+        let joined = joining.await?.ok_or("a page has rows of another kind")?;
 
         self.documents.responses.note_progress(R::now(), self.list);
-        Ok((chunk, joiner, next))
+        Ok(joined)
     }
 
     async fn fetch_or_resume<R: Runtime>(
@@ -154,6 +188,7 @@ impl<B: Backend> PagedBody<B> {
                 let (rows, next) = page.map_err(|refusal| refusal.to_string())?;
                 return Ok((rows, next.map(NextPage::Own)));
             }
+            NextPage::Whole => unreachable!("it is not fetched as a page"),
             NextPage::Received(rows) => rows,
             NextPage::Remote(cursor) => {
                 responses.note_waiting(self.list);
@@ -237,21 +272,60 @@ impl<B> Drop for PagedBody<B> {
     }
 }
 
-impl PageJoiner {
-    /// The part of the whole document that has `rows`. The outermost brackets of a page's document enclose its rows.
-    fn part_of(&mut self, rows: &Rows, is_last: bool) -> Option<Vec<u8>> {
-        let mut document = (self.encode)(rows)?;
+impl CurrentPage {
+    fn into_next_step(self) -> Option<BodyStep> {
+        if self.parts.is_complete() {
+            self.next.map(BodyStep::Fetch)
+        } else {
+            Some(BodyStep::Continue(self))
+        }
+    }
+}
 
-        if !is_last {
-            let close = document.iter().rposition(|byte| *byte == b']')?;
-            document.truncate(document[..close].trim_ascii_end().len());
+impl PageJoiner {
+    fn new(encoding: DocumentEncoding) -> PageJoiner {
+        let compressor = || GzEncoder::new(Vec::new(), Compression::fast());
+        PageJoiner {
+            writer: encoding.writer,
+            layout: encoding.layout,
+            compressor: encoding.is_compressed.then(compressor),
+            is_first: true,
         }
-        if !std::mem::take(&mut self.is_first) {
-            let open = document.iter().position(|byte| *byte == b'[')?;
-            document.drain(..open);
-            document[0] = b',';
+    }
+
+    fn begin(&self, rows: SharedRows, next: Option<NextPage>) -> CurrentPage {
+        CurrentPage {
+            rows,
+            parts: DocumentParts::new(self.layout),
+            has_begun: false,
+            next,
         }
-        Some(document)
+    }
+
+    /// The next part of the whole document. The outermost brackets of a page's own document enclose its rows.
+    fn part_of(&mut self, page: &mut CurrentPage) -> Option<Vec<u8>> {
+        let max_bytes = match self.layout {
+            Layout::Compact => PART_BYTES,
+            Layout::Pretty => PART_BYTES / PRETTY_FACTOR,
+        };
+        let mut outcome = None;
+        let mut part = page.parts.next(max_bytes, max_bytes + max_bytes / 4, |to| {
+            outcome = (self.writer)(to, &page.rows);
+        });
+        outcome?;
+
+        if page.parts.is_complete() && page.next.is_some() {
+            let close = part.iter().rposition(|byte| *byte == b']')?;
+            part.truncate(part[..close].trim_ascii_end().len());
+        }
+        if !page.has_begun && !self.is_first {
+            let open = part.iter().position(|byte| *byte == b'[')?;
+            part.drain(..open);
+            part[0] = b',';
+        }
+
+        (page.has_begun, self.is_first) = (true, false);
+        Some(part)
     }
 
     fn compress(&mut self, part: Vec<u8>, is_last: bool) -> Bytes {
@@ -270,46 +344,53 @@ impl PageJoiner {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use muster_api::json::{Layout, to_vec};
+    use muster_api::document::Document;
     use muster_model::Key;
-    use serde_json::json;
     use std::io::Read;
 
     #[test]
     fn joined_pages_are_the_whole_document_byte_for_byte() {
-        let keys = Vec::from_iter(["[a", "b]", "c ", "d,"].map(Key::from));
+        let long = "<".repeat(PART_BYTES / 2);
+        let keys = Vec::from_iter(["[a", "b]", &long, "c ", &long, "d,"].map(Key::from));
 
-        for (layout, is_wrapped) in [
-            (Layout::Compact, false),
-            (Layout::Pretty, false),
-            (Layout::Pretty, true),
+        for (layout, before, after) in [
+            (Layout::Compact, "", ""),
+            (Layout::Pretty, "", ""),
+            (Layout::Pretty, "{\"Results\":", ",\"Then\":null}"),
         ] {
-            let encode: ListEncoder = Arc::new(move |rows| {
+            let writer: DocumentWriter = Arc::new(move |to, rows| {
                 let Rows::Keys(keys) = rows else { return None };
-                let names = keys
-                    .iter()
-                    .map(|key| json!({"Tags": [String::from_utf8_lossy(key)]}));
-                let list = json!(Vec::from_iter(names));
-                let wrapped = json!({"Results": list, "Then": null});
-                Some(to_vec(layout, if is_wrapped { &wrapped } else { &list }))
+                to.raw(before);
+                to.list(keys, |to, key| to.texts([&*String::from_utf8_lossy(key)]));
+                to.raw(after);
+                Some(())
             });
-            let mut joiner = PageJoiner {
-                encode: encode.clone(),
-                compressor: Some(GzEncoder::new(Vec::new(), Compression::fast())),
-                is_first: true,
-            };
+            let mut joiner = PageJoiner::new(DocumentEncoding {
+                writer: writer.clone(),
+                layout,
+                is_compressed: true,
+            });
 
             let mut sent = Vec::new();
-            for rows in [0..1, 1..3, 3..4] {
-                let is_last = rows.end == keys.len();
-                let part = joiner.part_of(&Rows::Keys(keys[rows].to_vec()), is_last);
-                sent.extend(joiner.compress(part.unwrap(), is_last));
+            for rows in [0..1, 1..3, 3..4, 4..6] {
+                let next = (rows.end < keys.len()).then_some(NextPage::Whole);
+                let mut page = joiner.begin(Rows::Keys(keys[rows].to_vec()).into(), next);
+                while !page.parts.is_complete() {
+                    let part = joiner.part_of(&mut page).unwrap();
+                    assert!(part.len() < 2 * PART_BYTES);
+
+                    let is_last = page.parts.is_complete() && page.next.is_none();
+                    sent.extend(joiner.compress(part, is_last));
+                }
             }
 
             let mut joined = Vec::new();
             let mut decoder = flate2::read::GzDecoder::new(&sent[..]);
             decoder.read_to_end(&mut joined).unwrap();
-            assert_eq!(Some(joined), encode(&Rows::Keys(keys.clone())));
+
+            let mut whole = Document::default();
+            writer(&mut whole, &Rows::Keys(keys.clone()));
+            assert!(joined == whole.finish(layout));
         }
     }
 }

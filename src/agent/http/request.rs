@@ -14,7 +14,7 @@ use crate::support::connections::{ConnectionActivity, ConnectionPhase, Connectio
 use hyper::body::{Body, Incoming};
 use hyper::header::{ALLOW, CONNECTION, HeaderValue, LOCATION};
 use hyper::http::request::Parts;
-use hyper::{Method, Request, StatusCode, Uri};
+use hyper::{Method, Request, StatusCode, Uri, Version};
 use muster_api::json::Layout;
 use muster_api::params::Params;
 use muster_api::{ApiError, path};
@@ -92,6 +92,9 @@ pub(crate) async fn answer<R: Runtime, B: Backend>(
         reply
             .headers_mut()
             .insert(CONNECTION, HeaderValue::from_static("close"));
+    }
+    if head.version == Version::HTTP_10 {
+        reply = reply.map(|body| body.ended_by_close(activity));
     }
     match reply.body() {
         AnswerBody::Whole(_) => activity.enter(ConnectionPhase::Idle, ended),

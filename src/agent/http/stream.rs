@@ -3,7 +3,7 @@
 use crate::support::connections::{ConnectionActivity, ConnectionPhase, WriteProgress};
 use bytes::{Buf, Bytes};
 use futures_util::future::BoxFuture;
-use muster_runtime::Runtime;
+use muster_runtime::{Runtime, TcpStream};
 use muster_tls::{MaybeTls, PeekedStream};
 use std::future::poll_fn;
 use std::io;
@@ -86,6 +86,8 @@ pub(super) struct WatchedStream<R: Runtime> {
     ahead: Bytes,
     turns: Arc<Semaphore>,
     turn: WriteTurn,
+    /// Whether the socket is reset when it is closed, also by the kernel after a crash.
+    resets_on_close: bool,
 }
 
 enum WriteTurn {
@@ -106,6 +108,16 @@ impl<R: Runtime> WatchedStream<R> {
             ahead: Bytes::new(),
             turns,
             turn: WriteTurn::None,
+            resets_on_close: false,
+        }
+    }
+
+    fn set_reset_on_close(&mut self, resets: bool) {
+        let had = std::mem::replace(&mut self.resets_on_close, resets);
+        match &self.stream {
+            ClientStream::Tcp(stream) if resets && !had => stream.socket().reset_on_close(),
+            ClientStream::Tcp(stream) if had && !resets => stream.socket().close_in_order(),
+            ClientStream::Tcp(_) | ClientStream::Unix(_) => {}
         }
     }
 
@@ -214,6 +226,10 @@ impl<R: Runtime> AsyncWrite for WatchedStream<R> {
         bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         self.activity.sends(WriteProgress::Begun);
+        if self.activity.has_open_ended_body() {
+            self.set_reset_on_close(true);
+        }
+
         let count = match bufs.iter().position(|buf| buf.len() > SHORT_WRITE) {
             None => ready!(Pin::new(&mut self.stream).poll_write_vectored(cx, bufs))?,
             Some(long) => {
@@ -242,6 +258,12 @@ impl<R: Runtime> AsyncWrite for WatchedStream<R> {
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         // TLS sends an alert, and the connection must not be parked while that waits.
         self.activity.sends(WriteProgress::Begun);
+        if self.activity.has_open_ended_body() {
+            self.set_reset_on_close(true);
+            return Poll::Ready(Ok(()));
+        }
+
+        self.set_reset_on_close(false);
         Pin::new(&mut self.stream).poll_shutdown(cx)
     }
 }

@@ -167,6 +167,9 @@ impl<R: Runtime> IdentityKeeper<'_, R> {
                     state.identity().ca().is_some(),
                 )
             };
+            // Each founder starts with a gossip key of its own.
+            self.lan.encryption().expect_other_keys(founder.is_some());
+
             let step = match founder {
                 Some(identity) if is_ready && has_management => {
                     self.import_founding(identity).await

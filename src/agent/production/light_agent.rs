@@ -53,7 +53,7 @@ impl LightAgent {
         let source = SourceAddress::of(&config.listen);
         let calls = RpcPool::anonymous(
             hello_of(&config),
-            rpc_limits(&config),
+            rpc_limits::<Tokio>(&config),
             Arc::default(),
             source,
         );

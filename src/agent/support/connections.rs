@@ -64,6 +64,7 @@ pub(crate) struct ConnectionActivity {
     ordered: Notify,
     sending: AtomicBool,
     is_tls: AtomicBool,
+    has_open_ended_body: AtomicBool,
     peer_port: AtomicU16,
 }
 
@@ -76,6 +77,7 @@ impl ConnectionActivity {
             ordered: Notify::new(),
             sending: AtomicBool::new(false),
             is_tls: AtomicBool::new(false),
+            has_open_ended_body: AtomicBool::new(false),
             peer_port: AtomicU16::new(0),
         }
     }
@@ -95,6 +97,16 @@ impl ConnectionActivity {
 
     pub(crate) fn is_tls(&self) -> bool {
         self.is_tls.load(Ordering::Relaxed)
+    }
+
+    /// Whether the response is unfinished, and its client would take an orderly close for its end.
+    pub(crate) fn has_open_ended_body(&self) -> bool {
+        self.has_open_ended_body.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_open_ended_body(&self, is_unfinished: bool) {
+        self.has_open_ended_body
+            .store(is_unfinished, Ordering::Relaxed);
     }
 
     /// Whether there is output that the socket has not accepted yet.

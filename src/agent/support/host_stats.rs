@@ -4,7 +4,7 @@ use crate::support::hooks::ResourceUsage;
 use muster_api::agent::{Cpu, DiskUsage, HostFacts, HostShape, MemoryShape};
 use muster_runtime::Runtime;
 use muster_runtime::tokio::sys::{require_linux, system};
-use muster_runtime::tokio::{Tokio, cpu_time};
+use muster_runtime::tokio::{Tokio, cpu_time, statvfs_unless_hung};
 use std::path::Path;
 use std::time::Duration;
 
@@ -124,7 +124,7 @@ fn tasks(loadavg: &str) -> Option<u64> {
 }
 
 fn disk(path: &Path) -> Option<DiskUsage> {
-    let stat = rustix::fs::statvfs(path).ok()?;
+    let stat = statvfs_unless_hung(path)?;
     let bytes = |blocks: u64| blocks.saturating_mul(stat.f_frsize);
     let (total, free) = (bytes(stat.f_blocks), bytes(stat.f_bavail));
     let used = total.saturating_sub(bytes(stat.f_bfree));

@@ -1,7 +1,7 @@
 //! Sets up logging: text, or JSON with `log_json`, and the stream for `/v1/agent/monitor`.
 
 use crate::support::log_stream::{LogStream, LogWriter};
-use muster_api::monitor::{Level, LogLine};
+use muster_api::monitor::{Level, LogLine, escape_controls};
 use muster_config::Config;
 use muster_runtime::Runtime;
 use muster_runtime::tokio::Tokio;
@@ -36,7 +36,7 @@ pub(crate) fn install(
     let layer = if config.log_json {
         lines.event_format(JsonFormat).boxed()
     } else {
-        lines.with_target(false).boxed()
+        lines.event_format(TextFormat).boxed()
     };
     let log = tracing_subscriber::registry()
         .with(layer.with_filter(own))
@@ -62,7 +62,7 @@ pub fn log_to_stderr() {
     let _ = tracing_subscriber::registry()
         .with(
             lines
-                .with_target(false)
+                .event_format(TextFormat)
                 .with_filter(filter(LevelFilter::INFO)),
         )
         .try_init();
@@ -88,6 +88,27 @@ pub(crate) fn json_line(level: tracing::Level, target: &str, fields: Map<String,
         "target": public_target(target),
     });
     format!("{line}\n")
+}
+
+/// tracing's text format, with one line for each event whatever its message and fields contain.
+struct TextFormat;
+
+impl<S: Subscriber + for<'a> LookupSpan<'a>, N: for<'a> FormatFields<'a> + 'static>
+    FormatEvent<S, N> for TextFormat
+{
+    fn format_event(
+        &self,
+        context: &FmtContext<'_, S, N>,
+        mut writer: Writer<'_>,
+        event: &Event<'_>,
+    ) -> fmt::Result {
+        let mut line = String::new();
+        let format = tracing_subscriber::fmt::format().with_target(false);
+        format.format_event(context, Writer::new(&mut line), event)?;
+
+        let line = line.strip_suffix('\n').unwrap_or(&line);
+        writeln!(writer, "{}", escape_controls(line))
+    }
 }
 
 struct JsonFormat;
@@ -317,6 +338,27 @@ mod tests {
     use muster_api::monitor::{Level, LineFormat, Monitor};
     use std::future::poll_fn;
     use tracing_subscriber::layer::SubscriberExt;
+
+    #[test]
+    fn no_message_or_field_forges_a_line() {
+        let path = std::env::temp_dir().join(format!("muster-log-{}", std::process::id()));
+        let file = std::sync::Arc::new(std::fs::File::create(&path).unwrap());
+        let lines = tracing_subscriber::fmt::layer()
+            .with_ansi(false)
+            .with_writer(file);
+        let log = tracing_subscriber::registry().with(lines.event_format(super::TextFormat));
+
+        let id = "a\nERROR forged\u{1b}[2J\u{2028}";
+        tracing::subscriber::with_default(log, || tracing::warn!(%id, "about {id}"));
+
+        let text = std::fs::read_to_string(&path).unwrap();
+        std::fs::remove_file(path).unwrap();
+        assert!(
+            text.ends_with("id=a\\nERROR forged\\u{1b}[2J\\u{2028}\n"),
+            "{text}"
+        );
+        assert_eq!(text.matches(char::is_control).count(), 1, "{text}");
+    }
 
     #[test]
     fn targets_are_paths_in_the_crate_muster() {

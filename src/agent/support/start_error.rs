@@ -173,6 +173,7 @@ impl DefinitionRefused {
             | LocalError::ScriptsDisabled
             | LocalError::UnsupportedCheck(_)
             | LocalError::Full(_)
+            | LocalError::TooLarge { .. }
             | LocalError::Disk(_) => None,
         };
         DefinitionRefused { place, why }

@@ -133,9 +133,10 @@ impl From<Refusal> for RequestError {
                 text: refusal.to_string().into(),
                 kind: Some(refusal.kind()),
             }),
-            Refusal::AclDisabled | Refusal::NoSession(_) | Refusal::Overloaded(_) => {
-                ApiError::of_kind(refusal.kind(), refusal.to_string()).into()
-            }
+            Refusal::AclDisabled
+            | Refusal::NoSession(_)
+            | Refusal::Overloaded(_)
+            | Refusal::TooLarge(_) => ApiError::of_kind(refusal.kind(), refusal.to_string()).into(),
         }
     }
 }

@@ -68,8 +68,8 @@ pub(crate) const UNKNOWN_METHOD: &str = "is unknown to this release";
 /// the peer's hello says that it reads them.
 const VERSION: u8 = FormatLevel::NEWEST.version();
 
-/// A larger response is sent in pages if its caller takes them, and otherwise encoded and decoded on a side thread.
-/// Up to this size a read can move to another server without its client noticing.
+/// A larger response is sent in pages if its caller takes them. Otherwise it needs room in the budget, and is encoded
+/// and decoded on a side thread. Up to this size a read can move to another server without its client noticing.
 pub(crate) const LARGE_RESPONSE_BYTES: usize = 2 << 20;
 
 /// The space that a frame reserves for a request's fields besides its large one.
@@ -323,14 +323,19 @@ impl AgentResponse {
         }
     }
 
-    /// Whether encoding it would hold up the other RPCs of its connection.
-    pub(crate) fn is_large(&self) -> bool {
+    /// Its rows, if it is an answer.
+    pub(crate) fn rows(&self) -> Option<&SharedRows> {
         match self {
             AgentResponse::Answered(answered) | AgentResponse::Filtered(answered) => {
-                answered.answer.rows.bytes_up_to(LARGE_RESPONSE_BYTES) > LARGE_RESPONSE_BYTES
+                Some(&answered.answer.rows)
             }
-            _ => false,
+            _ => None,
         }
+    }
+
+    /// The length of its encoding, unless that exceeds `max`.
+    pub(crate) fn length_up_to(&self, layout: FormatLevel, max: usize) -> Option<usize> {
+        codec::encoded_length_up_to(layout.version(), self, max)
     }
 
     /// Whether it holds rows that were encoded earlier, for all callers, with optional fields.
@@ -490,6 +495,17 @@ pub(crate) fn encode_peers_request() -> Bytes {
 
 pub(crate) fn encode_response(layout: FormatLevel, response: &AgentResponse) -> Bytes {
     codec::encode(layout.version(), response).into()
+}
+
+/// The same for a response whose `length` is known, so that its buffer never grows.
+pub(crate) fn encode_measured_response(
+    layout: FormatLevel,
+    response: &AgentResponse,
+    length: usize,
+) -> Bytes {
+    let mut out = Vec::with_capacity(length);
+    codec::encode_into(&mut out, layout.version(), response);
+    out.into()
 }
 
 pub(crate) fn decode_request(body: &[u8]) -> Result<AgentRequest, CodecError> {

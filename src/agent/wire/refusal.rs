@@ -2,6 +2,7 @@
 
 use muster_acl::Denial;
 use muster_api::{RPC_RATE_EXCEEDED, acl};
+use muster_logic::response_budget::ResultTooLarge;
 use muster_model::codec::optional_fields;
 use muster_model::{ErrorKind, RequestOutcome};
 use muster_raft::LeaderHint;
@@ -68,12 +69,22 @@ pub enum Refusal {
     /// During a migration, Consul rejected the request with this HTTP status. It had no effect.
     #[error("{1}")]
     ByConsul(u16, String),
+    /// The write is larger than the servers can replicate. It had no effect.
+    #[error("{0}")]
+    TooLarge(String),
 }
 
 impl Refusal {
     /// The state machine's rejection of a lock, with the prefix that Consul gives it.
     pub(crate) fn no_session(reason: &str) -> Refusal {
         Refusal::NoSession(format!("raft apply failed: {reason}"))
+    }
+
+    /// The error of a write that has taken effect, but whose result cannot be sent because of this refusal.
+    pub(crate) fn after_effect(self) -> Refusal {
+        Refusal::Unknown(format!(
+            "the write was applied, but its result cannot be returned: {self}"
+        ))
     }
 
     pub(crate) fn kind(&self) -> ErrorKind {
@@ -88,6 +99,7 @@ impl Refusal {
             }
             Refusal::Unknown(_) => ErrorKind::UnknownOutcome,
             Refusal::Overloaded(_) => ErrorKind::Overloaded,
+            Refusal::TooLarge(_) => ErrorKind::TooLarge,
             Refusal::UnknownRemote(_) => ErrorKind::UnknownRemoteOutcome,
             Refusal::ByConsul(429 | 503, _) => ErrorKind::RateLimited,
             Refusal::Refused(_) | Refusal::ByConsul(..) => ErrorKind::Rejected,
@@ -111,6 +123,7 @@ impl Refusal {
             ErrorKind::Unavailable => Refusal::Full(message),
             ErrorKind::RateLimited => Refusal::RateLimited,
             ErrorKind::Overloaded => Refusal::Overloaded(message),
+            ErrorKind::TooLarge => Refusal::TooLarge(message),
             ErrorKind::SessionNotFound => Refusal::NoSession(message),
             ErrorKind::UnknownOutcome | ErrorKind::MembersUnreached => Refusal::Unknown(message),
             ErrorKind::UnknownRemoteOutcome => Refusal::UnknownRemote(message),
@@ -141,6 +154,12 @@ impl Refusal {
             Refusal::Unknown(text) if text.contains(OF_DATACENTER) => Refusal::UnknownRemote(text),
             other => other,
         }
+    }
+}
+
+impl From<ResultTooLarge> for Refusal {
+    fn from(error: ResultTooLarge) -> Refusal {
+        Refusal::Refused(error.to_string())
     }
 }
 

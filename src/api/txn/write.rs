@@ -3,11 +3,9 @@
 use crate::catalog::{EmptyList, write_node, write_service};
 use crate::document::Document;
 use crate::health::write_check;
-use crate::json::{Layout, to_vec};
 use crate::kv::EntryShape;
 use muster_model::{Datacenter, Index};
 use muster_state::TxnReply;
-use muster_state::kv::Entry;
 use muster_state::txn::{TxnError, TxnRow};
 use std::time::Duration;
 
@@ -58,7 +56,7 @@ fn write_row(to: &mut Document, row: &TxnRow, datacenter: &Datacenter) {
     match row {
         TxnRow::Entry(entry) => {
             to.raw("{\"KV\":");
-            write_entry(to, entry);
+            to.value(&EntryShape::from(&**entry));
         }
         TxnRow::Node(node) => {
             to.raw("{\"Node\":");
@@ -74,11 +72,6 @@ fn write_row(to: &mut Document, row: &TxnRow, datacenter: &Datacenter) {
         }
     }
     to.raw("}");
-}
-
-fn write_entry(to: &mut Document, entry: &Entry) {
-    let json = to_vec(Layout::Compact, &EntryShape::from(entry));
-    to.raw(std::str::from_utf8(&json).expect("JSON is text"));
 }
 
 fn write_currency(to: &mut Document, freshness: TxnFreshness) {

@@ -31,11 +31,14 @@ pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
             QueryParams::default(),
             Vec::new(),
         );
-        if let Err(error) = sent {
-            report
-                .err
-                .push_str(&format!("Error deregistering service {id:?}: {error}\n"));
-            return Ok(Report { code: 1, ..report });
+        match sent {
+            Ok(answer) => report.warn_of(&answer),
+            Err(error) => {
+                report
+                    .err
+                    .push_str(&format!("Error deregistering service {id:?}: {error}\n"));
+                return Ok(Report { code: 1, ..report });
+            }
         }
         report
             .out

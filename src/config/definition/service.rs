@@ -12,12 +12,16 @@ use muster_model::{
     CatalogFields, CheckDefinition, Mesh, Probe, ServiceAddress, ServiceDefinition, ServiceSpec,
     TagAuthority, Weights,
 };
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
 /// Wildcard addresses, at which a service cannot be reached.
 const NOWHERE: [&str; 3] = ["0.0.0.0", "::", "[::]"];
+
+/// What the checks of one request may take in memory, and what each takes besides its texts.
+const MAX_CHECKS_BYTES: usize = 2 << 20;
+const BYTES_PER_CHECK: usize = 512;
 
 pub(super) fn read(
     value: &DefinitionValue,
@@ -191,6 +195,8 @@ fn checks(
     fields: &Fields<'_>,
     spec: &ServiceSpec,
 ) -> Result<Vec<CheckDefinition>, DefinitionError> {
+    refuse_too_many_checks(fields, spec)?;
+
     let mut given = Vec::new();
     match fields.given("Check") {
         Some(DefinitionValue::List(_)) if fields.dialect == Dialect::File => {
@@ -202,6 +208,7 @@ fn checks(
     given.extend(fields.objects("Checks")?);
     let count = given.len();
     let mut checks: Vec<CheckDefinition> = Vec::with_capacity(count);
+    let mut ids = BTreeSet::new();
     for (at, (value, path)) in given.into_iter().enumerate() {
         let fields = Fields::open(
             value,
@@ -215,18 +222,36 @@ fn checks(
             String::new()
         };
         let mut check = one_check(&fields, spec, number)?;
-        match matches!(check.probe, Probe::Ttl { .. }) {
-            // A TTL check is updated by its ID, so the later duplicate wins.
-            true => checks.retain(|earlier| earlier.id != check.id),
-            // Otherwise keep both, so that a failing one is not hidden by the other.
-            false if checks.iter().any(|earlier| earlier.id == check.id) => {
-                check.id = format!("{}:{}", check.id, at + 1)
+        if ids.contains(&check.id) {
+            if matches!(check.probe, Probe::Ttl { .. }) {
+                // A TTL check is updated by its ID, so the later duplicate wins.
+                checks.retain(|earlier| earlier.id != check.id);
+            } else {
+                // Otherwise keep both, so that a failing one is not hidden by the other.
+                check.id = format!("{}:{}", check.id, at + 1);
             }
-            false => {}
         }
+        ids.insert(check.id.clone());
         checks.push(check);
     }
     Ok(checks)
+}
+
+/// Each check gets copies of its service's ID and name, before the request's token is looked at.
+fn refuse_too_many_checks(fields: &Fields<'_>, spec: &ServiceSpec) -> Result<(), DefinitionError> {
+    let Some(DefinitionValue::List(checks)) = fields.given("Checks") else {
+        return Ok(());
+    };
+
+    let max = MAX_CHECKS_BYTES / (BYTES_PER_CHECK + spec.id.len() + spec.name.len());
+    if fields.dialect == Dialect::Http && checks.len() > max {
+        let rule = format!(
+            "Too many checks: {} are given, and one request may have {max} with an ID and a name of this length",
+            checks.len()
+        );
+        return Err(fields.broken("Checks", rule));
+    }
+    Ok(())
 }
 
 fn one_check(

@@ -9,6 +9,7 @@ use muster_state::acl::{AclRow, AuthRow};
 use muster_state::checks::Check;
 use muster_state::nodes::Node;
 use muster_state::services::Service;
+use muster_state::sessions::Session;
 use muster_state::txn::TxnRow;
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -50,9 +51,7 @@ pub fn filter_rows(rows: &mut Rows, rights: &Rights) -> bool {
                 .iter_mut()
                 .fold(lost_nodes, |lost, found| sees.trim(found) | lost)
         }
-        Rows::Sessions(sessions) => keep(sessions, |session| {
-            rights.allows(Resource::Session.read(), session.spec.node.as_str())
-        }),
+        Rows::Sessions(sessions) => keep(sessions, |session| sees.has_session(session)),
         Rows::Located(located) => keep(located, |row| sees.node_name(row.node.as_str())),
         Rows::Txn(reply) => filter_txn(reply, rights),
         Rows::PreparedQueries(_) | Rows::Acl(_) | Rows::Auth(_) if manages() => false,
@@ -109,14 +108,7 @@ pub fn filter_txn(reply: &mut TxnReply, rights: &Rights) -> bool {
     let (TxnReply::Done(rows), sees) = (reply, Visibility::of(rights)) else {
         return false;
     };
-    // A service write returns its row without node permission. Reads of it were already replaced.
-    keep(rows, |row| match row {
-        TxnRow::Entry(entry) => sees.key(&entry.key),
-        TxnRow::Node(node) => sees.node(node),
-        TxnRow::Service(service) => sees.service(service),
-        TxnRow::Check(check) if check.service_id().is_empty() => sees.check(check),
-        TxnRow::Check(check) => sees.service_name(check.service_name()),
-    })
+    keep(rows, |row| sees.txn_row(row))
 }
 
 /// Keeps the visible rows. Returns whether any were removed.
@@ -142,6 +134,23 @@ impl VisibleRows for Visibility<'_> {
 
     fn has_service(&self, service: &Service) -> bool {
         self.service(service)
+    }
+
+    fn has_check(&self, check: &Check) -> bool {
+        self.check(check)
+    }
+
+    fn has_service_name(&self, name: &str) -> bool {
+        self.service_name(name)
+    }
+
+    fn has_key(&self, key: &[u8]) -> bool {
+        self.key(key)
+    }
+
+    fn has_session(&self, session: &Session) -> bool {
+        let node = session.spec.node.as_str();
+        self.rights.allows(Resource::Session.read(), node)
     }
 }
 
@@ -190,6 +199,17 @@ impl Visibility<'_> {
 
     pub(super) fn instance(&self, instance: &Instance) -> bool {
         self.node(&instance.node) && self.service(&instance.service)
+    }
+
+    /// A service write returns its row without node permission. Reads of it were already replaced.
+    pub(super) fn txn_row(&self, row: &TxnRow) -> bool {
+        match row {
+            TxnRow::Entry(entry) => self.key(&entry.key),
+            TxnRow::Node(node) => self.node(node),
+            TxnRow::Service(service) => self.service(service),
+            TxnRow::Check(check) if check.service_id().is_empty() => self.check(check),
+            TxnRow::Check(check) => self.service_name(check.service_name()),
+        }
     }
 
     fn trim(&self, node: &mut WholeNode) -> bool {

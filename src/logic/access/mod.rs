@@ -14,6 +14,7 @@ mod resolver;
 #[cfg(test)]
 mod tests;
 mod txn_reads;
+mod txn_rows;
 mod update;
 mod write;
 
@@ -28,5 +29,7 @@ pub use read::KEY_LIST;
 pub use read::{AccessContext, Unprotected, answer_for};
 pub use resolver::RightsCache;
 pub use txn_reads::hide_txn_reads;
+#[doc(hidden)]
+pub use txn_rows::{TxnResultLimits, TxnResultSize, answer_txn, list_txn};
 pub use update::answer_from;
 pub use write::{WriteDenial, authorize_renewal, authorize_write};

@@ -1,8 +1,7 @@
 //! Executes a query for a token: denies it, or returns the rows that the token may see.
 
 use super::filter::{Visibility, filter_rows};
-use super::txn_reads::hide_txn_reads;
-use super::write::{authorize_txn_read, txn_errors};
+use super::txn_rows::{TxnResultLimits, answer_txn};
 use crate::query::browse::{Browse, BrowseSubject};
 use crate::query::{
     AclQuery, Answer, AuthQuery, Execution, Query, RowFilter, Rows, VisibleRows, kv,
@@ -10,8 +9,8 @@ use crate::query::{
 use muster_acl::{Access, Denial, Permission, Resource, Rights};
 use muster_model::simulation::if_planted;
 use muster_model::{Key, Secret};
+use muster_state::State;
 use muster_state::queries::{PreparedQuery, QuerySpec, Resolved};
-use muster_state::{IndexMarks, State, TxnReply};
 use std::sync::Arc;
 
 /// What listing a prefix needs with `enable_key_list_policy`.
@@ -164,23 +163,8 @@ impl RestrictedRead<'_> {
                 filtered: false,
                 ..self.filtered(query)
             },
-            Query::Txn { reads } => {
-                match txn_errors(reads, |read| authorize_txn_read(read, rights)) {
-                    Some(errors) => Answer::new(
-                        IndexMarks::at(state.last_change()),
-                        Rows::Txn(TxnReply::Failed(errors)),
-                    ),
-                    None => {
-                        let mut reads = reads.clone();
-                        let has_hidden = hide_txn_reads(&mut reads, state, rights);
-                        let answer = self.filtered(&Query::Txn { reads });
-                        Answer {
-                            filtered: answer.filtered || has_hidden,
-                            ..answer
-                        }
-                    }
-                }
-            }
+            Query::Txn { reads } => answer_txn(reads, state, rights, TxnResultLimits::NONE)
+                .expect("nothing exceeds no limit"),
             Query::Acl(
                 AclQuery::Token(_)
                 | AclQuery::Tokens
@@ -222,7 +206,7 @@ impl RestrictedRead<'_> {
     fn filtered(&self, query: &Query) -> Answer {
         let mut answer = query.answer_among(self.state, &Visibility::of(self.rights));
         if_planted!("filter-before-hiding" => answer = query.answer(self.state));
-        answer.filtered = filter_rows(&mut answer.rows, self.rights)
+        answer.filtered |= filter_rows(&mut answer.rows, self.rights)
             || !self.rights.reads_catalog() && self.hides_rows(query);
         answer
     }
@@ -232,6 +216,8 @@ impl RestrictedRead<'_> {
     fn hides_rows(&self, query: &Query) -> bool {
         let RestrictedRead { state, rights, .. } = *self;
         let has_hidden = |query: &Query| filter_rows(&mut query.answer(state).rows, rights);
+        let skips_rows =
+            |query: &Query| query.answer_among(state, &Visibility::of(rights)).filtered;
         match query {
             Query::CatalogServices { choice } if !choice.takes_all() => {
                 let visible = Visibility::of(rights);
@@ -259,12 +245,12 @@ impl RestrictedRead<'_> {
                 let Rows::Explained(Ok(found)) = &*explained.rows else {
                     return false;
                 };
-                has_hidden(&Query::CatalogService {
+                skips_rows(&Query::CatalogService {
                     service: found.spec.service.service.clone(),
                     choice: RowFilter::default(),
                 })
             }
-            _ => without_guesses(query).is_some_and(|all| has_hidden(&all)),
+            _ => without_guesses(query).is_some_and(|all| skips_rows(&all)),
         }
     }
 

@@ -4,7 +4,7 @@ use super::belief::Belief;
 use super::interface::WriteSubject;
 use super::machine::AntiEntropy;
 use crate::local::{LocalCheck, LocalService};
-use muster_model::{ServiceSpec, TagAuthority};
+use muster_model::{ServiceSpec, TagAuthority, codec};
 use muster_state::checks::CheckSpec;
 use muster_state::nodes::NodeSpec;
 use muster_state::{CatalogCommand, MAX_OPEN_WRITES, NodeUpdate};
@@ -21,6 +21,31 @@ const _: () = assert!(
 
 /// Maximum checks per write. A service's remaining checks follow in further writes.
 pub const MAX_CHECKS_OF_A_WRITE: usize = 64;
+
+/// A write takes no further check once its checks have this size.
+pub const MAX_CHECK_BYTES_OF_A_WRITE: u64 = 512 << 10;
+
+/// The checks of one write.
+#[derive(Default)]
+struct CheckBatch {
+    checks: Vec<WritePart>,
+    bytes: u64,
+}
+
+impl CheckBatch {
+    fn is_full(&self) -> bool {
+        self.checks.len() >= MAX_CHECKS_OF_A_WRITE || self.bytes >= MAX_CHECK_BYTES_OF_A_WRITE
+    }
+
+    fn is_empty(&self) -> bool {
+        self.checks.is_empty()
+    }
+
+    fn push(&mut self, id: Arc<str>, spec: CheckSpec) {
+        self.bytes += codec::encoded_length(&spec);
+        self.checks.push(WritePart::Check(id, Some(spec)));
+    }
+}
 
 /// One row of a write.
 #[derive(Debug, Clone, PartialEq)]
@@ -128,7 +153,7 @@ impl AntiEntropy {
         } else {
             due
         };
-        let mut checks = Vec::new();
+        let mut checks = CheckBatch::default();
         let mut rest = BTreeSet::new();
         for check in candidates {
             let Some(local) = self
@@ -140,14 +165,15 @@ impl AntiEntropy {
             else {
                 continue;
             };
-            let spec = local.catalog_spec();
             // Postponed: a write of this check is in flight, or this write is full.
-            if self.is_busy(&WriteSubject::Check(check.clone()))
-                || checks.len() >= MAX_CHECKS_OF_A_WRITE
-            {
+            if self.is_busy(&WriteSubject::Check(check.clone())) || checks.is_full() {
                 rest.insert(check);
-            } else if differs || !self.beliefs.check(&check).is(&spec) {
-                checks.push(WritePart::Check(check, Some(spec)));
+                continue;
+            }
+
+            let spec = local.catalog_spec();
+            if differs || !self.beliefs.check(&check).is(&spec) {
+                checks.push(check, spec);
             }
         }
         if !rest.is_empty() {
@@ -162,7 +188,7 @@ impl AntiEntropy {
         }
         let token = service.token.clone();
         let service = differs.then(|| WritePart::Service(id.clone(), Some(wanted)));
-        Some(self.registration(token, service, checks))
+        Some(self.registration(token, service, checks.checks))
     }
 
     fn plan_removal(&mut self, id: &Arc<str>) -> Option<ReadyWrite> {
@@ -181,7 +207,7 @@ impl AntiEntropy {
     }
 
     fn plan_check(&mut self) -> Option<ReadyWrite> {
-        let (mut checks, mut token) = (Vec::new(), None);
+        let (mut checks, mut token) = (CheckBatch::default(), None);
         let mut next = self.due.checks.first().cloned();
         while let Some(id) = next {
             let after = (
@@ -197,7 +223,7 @@ impl AntiEntropy {
                     // A write has one token, so checks registered with different ones cannot share it.
                     let token: &String =
                         token.get_or_insert_with(|| check.definition.token.clone());
-                    if *token == check.definition.token && checks.len() < MAX_CHECKS_OF_A_WRITE {
+                    if *token == check.definition.token && !checks.is_full() {
                         self.due.checks.remove(&id);
                         self.add_if_other(&id, &check, &mut checks);
                     }
@@ -226,7 +252,8 @@ impl AntiEntropy {
                 None => {}
             }
         }
-        (!checks.is_empty()).then(|| self.registration(token.unwrap_or_default(), None, checks))
+        (!checks.is_empty())
+            .then(|| self.registration(token.unwrap_or_default(), None, checks.checks))
     }
 
     /// Whether the service of a deregistered check has a new check that is still on its way to the catalog.
@@ -259,10 +286,10 @@ impl AntiEntropy {
         is_in_flight || is_due
     }
 
-    fn add_if_other(&self, id: &Arc<str>, check: &LocalCheck, checks: &mut Vec<WritePart>) {
+    fn add_if_other(&self, id: &Arc<str>, check: &LocalCheck, checks: &mut CheckBatch) {
         let spec = check.catalog_spec();
         if !self.beliefs.check(id).is(&spec) {
-            checks.push(WritePart::Check(id.clone(), Some(spec)));
+            checks.push(id.clone(), spec);
         }
     }
 

@@ -19,7 +19,7 @@ pub use upgrade_timer::UpgradeTimer;
 pub use voters::{CONFIRMATION, FailedVotes};
 
 use muster_gossip::MemberStatus;
-use muster_model::{Instant, NodeId, NodeName, Suffrage};
+use muster_model::{Index, Instant, NodeId, NodeName, Suffrage};
 use muster_state::autopilot::AutopilotSettings;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -126,6 +126,8 @@ pub struct Autopilot {
     /// Servers of the configuration that are failed or unknown, and since when.
     missing: BTreeMap<NodeId, Instant>,
     failed_votes: FailedVotes,
+    /// The leader's last index at the evaluation before the last, and at the last.
+    last_indexes: [Option<Index>; 2],
 }
 
 impl Autopilot {
@@ -169,6 +171,7 @@ impl Autopilot {
 
     fn evaluate(&mut self, now: Instant, snapshot: &ClusterSnapshot, settings: &AutopilotSettings) {
         self.began.get_or_insert(now);
+        self.last_indexes = [self.last_indexes[1], Some(snapshot.last_index)];
         self.health
             .retain(|id, _| snapshot.servers.contains_key(id));
         self.missing

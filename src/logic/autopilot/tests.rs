@@ -201,6 +201,12 @@ fn while_the_cluster_is_forming_health_alone_counts() {
     leader.raft_members.get_mut(&2).unwrap().matched = Some(99);
     assert_eq!(
         leader.look(),
+        None,
+        "it is healthy, but stuck an entry behind"
+    );
+    leader.raft_members.get_mut(&2).unwrap().matched = Some(100);
+    assert_eq!(
+        leader.look(),
         Some(ConfigurationStep::Promote { id: id(2) })
     );
 }
@@ -215,9 +221,11 @@ fn a_server_too_far_behind_does_not_vote() {
     leader.raft_members.get_mut(&2).unwrap().matched = Some(94);
     assert_eq!((leader.look(), leader.after(STABLE)), (None, None));
     leader.raft_members.get_mut(&2).unwrap().matched = Some(95);
+    assert_eq!((leader.look(), leader.after(STABLE)), (None, None));
+    leader.raft_members.get_mut(&2).unwrap().matched = Some(100);
     assert_eq!(
-        (leader.look(), leader.after(STABLE)),
-        (None, Some(ConfigurationStep::Promote { id: id(2) }))
+        leader.look(),
+        Some(ConfigurationStep::Promote { id: id(2) })
     );
 }
 

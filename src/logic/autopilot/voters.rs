@@ -37,6 +37,9 @@ impl Autopilot {
     /// Promotes a non-voter that has been healthy for the stabilization time, replacing a dead voter if there is one. A
     /// new leader has no such history, and a forming cluster should not wait, so for the first 110 % of that time
     /// current health is enough, as in Consul.
+    ///
+    /// It must also have caught up: it has all that the leader had one evaluation ago (Ongaro's dissertation, section
+    /// 4.2.1). A healthy server may be stuck a few entries behind, and as a voter it would stop all commits.
     pub(super) fn promotion(
         &self,
         now: Instant,
@@ -65,10 +68,15 @@ impl Autopilot {
                     .as_ref()
                     .is_some_and(|pooled| pooled.desired == Suffrage::Voter)
         };
+        let [previous_last_index, _] = self.last_indexes;
+        let has_caught_up = |server: &ObservedServer| {
+            let matched = server.raft_member.as_ref().and_then(|it| it.matched);
+            matched >= previous_last_index.or(Some(snapshot.last_index))
+        };
         let (id, _) = snapshot
             .servers
             .iter()
-            .find(|(id, server)| called(server) && ready(id))
+            .find(|(id, server)| called(server) && ready(id) && has_caught_up(server))
             .filter(|_| can_decide(snapshot, settings))?;
         Some(match self.replaceable(now, snapshot, settings, *id) {
             Some(gone) => ConfigurationStep::Replace { gone, id: *id },

@@ -159,6 +159,14 @@ const RISKS: &[FindingCode] = &[
         "disk-unwritable",
         "an agent cannot create a file in `data_dir`",
     ),
+    warning(
+        "disk-hung",
+        "an agent's test of its `data_dir` does not return",
+    ),
+    warning(
+        "self-test-timeout",
+        "an agent's test of itself has not finished",
+    ),
     either(
         "state-budget",
         "the state nears its [memory budget](../operate/production.md#memory)",

@@ -204,6 +204,7 @@ impl Inquiry {
     pub(super) fn judge_agents(&mut self, agents: &[AgentEvidence]) {
         self.judge_reach(agents);
         self.judge_own_faults(agents);
+        self.judge_timeouts(agents);
         self.judge_crashes(agents);
         self.note_logged_problems(agents);
 

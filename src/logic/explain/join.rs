@@ -97,11 +97,12 @@ fn cause_of(kind: JoinFailureKind, key_source: GossipKeySource) -> (&'static str
         ),
         JoinFailureKind::NodeIdTaken => (
             "another member has its node ID",
-            "Its data_dir is probably a copy. Remove node-id from that of a client agent, or empty that of a server, and restart it.",
+            "After a rename, wait until the old name has failed. If its data_dir is a copy, remove node-id from that of a client agent, or empty that of a server, and restart it.",
         ),
         JoinFailureKind::OtherCluster => (
             "its join address belongs to another cluster",
-            "Correct retry_join.",
+            "If the servers there have started without their volumes, they have formed a new cluster: restart them with \
+             their volumes, and keep this agent's data_dir. Otherwise correct retry_join.",
         ),
         JoinFailureKind::NoClusterYet => (
             "the agents that it joins have not formed a cluster yet",

@@ -1,5 +1,6 @@
 //! Which server leads, or why none does. Each server is asked directly, so this needs no leader.
 
+use super::own_faults::CHECK_HUNG_DISK;
 use super::words::{argument, counted, listed, rfc3339, since, span};
 use super::{Inquiry, ServerVitals};
 use muster_api::explain::{ServerSummary, Severity};
@@ -14,7 +15,8 @@ const SLOW_DISK: Duration = Duration::from_millis(100);
 /// Twice the longest supported round trip.
 const MAX_BEHIND: Duration = Duration::from_secs(2);
 
-const MERGE_CLUSTERS: &str = "Save a snapshot of both. Restart the servers of one with an empty data_dir and without bootstrap.";
+const MERGE_CLUSTERS: &str = "If some servers have started without their volumes, restart them with those, and empty no data_dir. \
+    Otherwise save a snapshot of both, and restart the servers of the one to give up with an empty data_dir and without bootstrap.";
 
 /// An incident that recurs at every election timeout is over once it is this old.
 const MAX_OBSTACLE_AGE: Duration = Duration::from_secs(5);
@@ -123,6 +125,11 @@ impl ServerEvidence {
         })
     }
 
+    fn is_disk_stalled(&self) -> bool {
+        let pending = self.vitals.as_ref().and_then(|vitals| vitals.pending_fsync);
+        pending > Some(MAX_BEHIND)
+    }
+
     /// Whether it responds, but cannot acknowledge a write in time.
     fn is_stalled(&self) -> bool {
         self.vitals.as_ref().is_some_and(|vitals| {
@@ -221,7 +228,9 @@ impl Inquiry {
             let summary =
                 "This agent's retry_join leads to another cluster, which has data of its own.";
             self.add(Severity::Critical, "split-cluster", summary.to_owned())
-                .advise(format!("If the address is wrong, correct it. Otherwise they were bootstrapped apart. {MERGE_CLUSTERS}"));
+                .advise(format!(
+                    "If the address is wrong, correct it. Otherwise there are two. {MERGE_CLUSTERS}"
+                ));
         }
         let name = if is_detailed {
             leader.name.clone()
@@ -365,6 +374,19 @@ impl Inquiry {
                     obstacle.cause
                 ),
                 obstacle.advice,
+            ),
+            _ if servers.iter().any(ServerEvidence::is_disk_stalled) => (
+                "election-deadlock",
+                format!(
+                    "There is no leader, although {responding} of {voters} voters respond: a vote must be stored, and the disk of {} is stalled.",
+                    listed(
+                        servers
+                            .iter()
+                            .filter(|it| it.is_disk_stalled())
+                            .map(|it| &it.name)
+                    )
+                ),
+                CHECK_HUNG_DISK,
             ),
             _ => (
                 "election",
@@ -511,7 +533,9 @@ impl Inquiry {
             )
             .about(name, "")
             .began(began)
-            .advise(if leader.is_some() {
+            .advise(if server.is_disk_stalled() {
+                CHECK_HUNG_DISK
+            } else if leader.is_some() {
                 "Check its link to the leader, and its log."
             } else {
                 ""
@@ -526,6 +550,8 @@ impl Inquiry {
                     ", and its disk is full",
                     "Free space on the disk with data_dir.",
                 )
+            } else if server.is_disk_stalled() {
+                (", and its disk is stalled", CHECK_HUNG_DISK)
             } else if has_fast_disk {
                 (
                     ", although its disk is fast",
@@ -556,10 +582,13 @@ impl Inquiry {
             self.add(
                 Severity::Warning,
                 "slow-disk",
-                format!("Server {name} has a stalled or slow disk: an fsync has been running for {}.", span(pending)),
+                format!(
+                    "Server {name} has a stalled or slow disk: an fsync has been running for {}.",
+                    span(pending)
+                ),
             )
             .about(name, "")
-            .advise("Check that the volume with data_dir is attached and not full, and read the kernel's log.");
+            .advise(CHECK_HUNG_DISK);
         } else if let Some(fsync) = vitals.fsync.filter(|fsync| *fsync >= SLOW_DISK) {
             self.add(
                 Severity::Warning,

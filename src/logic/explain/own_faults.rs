@@ -15,6 +15,8 @@ const MIN_CRASHES: usize = 3;
 
 pub(super) const CHECK_WAN_JOIN: &str = "Check retry_join_wan, the gossip key and the WAN gossip port (8302 by default). The log has the error.";
 
+pub(super) const CHECK_HUNG_DISK: &str = "Check that the volume with data_dir is attached, not frozen and not full, and read the kernel's log.";
+
 /// A result of an agent's self-test.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum OwnFault {
@@ -89,6 +91,38 @@ impl Inquiry {
             if let [node] = nodes[..] {
                 finding.about(node, "");
             }
+        }
+    }
+
+    /// A test that has timed out has not passed.
+    pub(super) fn judge_timeouts(&mut self, agents: &[AgentEvidence]) {
+        for AgentEvidence { node, vitals, .. } in agents {
+            if vitals.is_disk_hung {
+                let summary = format!(
+                    "The disk of {node} hangs: creating a file in its data_dir does not return."
+                );
+                self.add(Severity::Warning, "disk-hung", summary)
+                    .about(node, "")
+                    .advise(CHECK_HUNG_DISK);
+            }
+        }
+
+        // Without a leader or a link no token can be tested, and that has its own finding.
+        let has_cause = self
+            .diagnosis
+            .findings
+            .iter()
+            .any(|it| it.severity != Severity::Ok);
+        let testing = agents.iter().filter(|agent| {
+            agent.vitals.is_testing || agent.vitals.has_untested_token && !has_cause
+        });
+        let testing = listed(testing.map(|agent| &agent.node));
+        if !testing.is_empty() {
+            let summary = format!(
+                "The self-test of {testing} has timed out, so a fault there may be missing here."
+            );
+            self.add(Severity::Warning, "self-test-timeout", summary)
+                .advise("Check its CPU, its log and its link to the servers, and ask again.");
         }
     }
 

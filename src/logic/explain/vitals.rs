@@ -50,6 +50,12 @@ pub struct AgentVitals {
     /// Whether its self-test is still running.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_testing: bool,
+    /// Whether the test of its disk has timed out. It is not among `faults`, because 0.5.0 could not read those then.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_disk_hung: bool,
+    /// Whether the test of its agent token has timed out.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_untested_token: bool,
     /// What its self-test has found.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub faults: Vec<super::OwnFault>,

@@ -48,6 +48,46 @@ pub enum LocalChange {
     NodeMaintenance(Maintenance),
 }
 
+impl LocalChange {
+    /// Whether it only takes something out of service. Such a change does not wait for the disk.
+    #[doc(hidden)]
+    pub fn is_withdrawal(&self) -> bool {
+        match self {
+            LocalChange::DeregisterService { .. } | LocalChange::DeregisterCheck { .. } => true,
+            LocalChange::ServiceMaintenance { maintenance, .. }
+            | LocalChange::NodeMaintenance(maintenance) => *maintenance != Maintenance::Off,
+            LocalChange::RegisterService { .. }
+            | LocalChange::RegisterCheck { .. }
+            | LocalChange::Heartbeat { .. } => false,
+        }
+    }
+
+    /// Whether this withdrawal leaves nothing of the `earlier` change.
+    #[doc(hidden)]
+    pub fn undoes(&self, earlier: &LocalChange) -> bool {
+        use LocalChange::{
+            DeregisterCheck, DeregisterService, NodeMaintenance, RegisterCheck, RegisterService,
+            ServiceMaintenance,
+        };
+
+        match (self, earlier) {
+            (DeregisterService { id }, RegisterService { definition, .. }) => {
+                definition.spec.id == *id
+            }
+            (DeregisterService { id }, RegisterCheck { definition }) => {
+                definition.service_id == *id
+            }
+            (DeregisterCheck { id }, RegisterCheck { definition }) => definition.id == *id,
+            (
+                DeregisterService { id } | ServiceMaintenance { id, .. },
+                ServiceMaintenance { id: other, .. },
+            ) => id == other,
+            (NodeMaintenance(_), NodeMaintenance(_)) => true,
+            _ => false,
+        }
+    }
+}
+
 /// What re-registration does with the service's checks that it omits (`replace-existing-checks`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OtherChecks {
@@ -116,6 +156,21 @@ pub enum LocalError {
     /// A limit was reached.
     #[error("{0}")]
     Full(String),
+    /// The service could never be synced to the catalog.
+    #[error(
+        "service {id:?} is too large: each of its {checks} checks repeats its ID, name and tags of {repeated} bytes, and \
+         the limit for all is {max} bytes. Use fewer tags or checks"
+    )]
+    TooLarge {
+        /// The service's ID.
+        id: String,
+        /// The number of its checks.
+        checks: usize,
+        /// The bytes that each repeats.
+        repeated: usize,
+        /// The limit of their product.
+        max: usize,
+    },
     /// The change could not be persisted.
     #[error("failed to persist: {0}")]
     Disk(String),

@@ -34,7 +34,7 @@ pub use maintenance::{
 };
 pub use overlay::OwnVerdicts;
 pub use record::{CheckState, LifeSign, RecordError, SignOfLife, StoredRecord};
-pub use registry::{Local, LocalSettings, MAX_CHECKS, MAX_SERVICES};
+pub use registry::{Local, LocalSettings, MAX_CHECKS, MAX_REPEATED_BYTES, MAX_SERVICES};
 pub use rows::{check_row, service_row};
 pub use standing::ServiceStanding;
 pub use state::FRESH;

@@ -20,6 +20,8 @@ pub const MAX_SERVICES: usize = 16_384;
 
 /// Maximum checks per agent; more are rejected with [`LocalError::Full`].
 pub const MAX_CHECKS: usize = 65_536;
+/// The bytes of one service that its checks repeat in the catalog, all together.
+pub const MAX_REPEATED_BYTES: usize = 32 << 20;
 
 /// Configuration of the registry.
 #[derive(Debug, Clone)]
@@ -116,6 +118,7 @@ impl Local {
             } => {
                 self.give_ids(IdRequest::of_service(&mut definition).collect())?;
                 self.admit(&definition.checks, Some(&definition.spec.id))?;
+                self.admit_size(&definition.spec, &definition.checks, others)?;
                 self.register_service(wall, *definition, others, &mut effects);
             }
             LocalChange::DeregisterService { id } => {
@@ -135,7 +138,12 @@ impl Local {
                     check: &mut definition,
                     embedding: Embedding::Alone,
                 }])?;
-                self.admit(std::slice::from_ref(&*definition), None)?;
+                let added = std::slice::from_ref(&*definition);
+                self.admit(added, None)?;
+                if let Some(service) = self.view.services.get(definition.service_id.as_str()) {
+                    self.admit_size(&service.spec, added, OtherChecks::Keep)?;
+                }
+
                 let placing = CheckOrigin {
                     origin: RegistrationOrigin::Api,
                     embedding: Embedding::Alone,
@@ -261,6 +269,32 @@ impl Local {
                 "this agent may have {max} checks and has {}",
                 self.view.checks.len()
             )));
+        }
+        Ok(())
+    }
+
+    /// Validates that the servers could return `service` with its checks, as every full sync asks them to.
+    fn admit_size(
+        &self,
+        service: &ServiceSpec,
+        added: &[CheckDefinition],
+        others: OtherChecks,
+    ) -> Result<(), LocalError> {
+        let kept = self.owned.get(service.id.as_str());
+        let kept = kept.filter(|_| others == OtherChecks::Keep);
+        let is_new =
+            |check: &&CheckDefinition| kept.is_none_or(|it| !it.contains(check.id.as_str()));
+        let checks = kept.map_or(0, |it| it.len()) + added.iter().filter(is_new).count();
+
+        let tags = service.tags.iter().map(|tag| tag.len() + size_of::<u64>());
+        let repeated = service.id.len() + service.name.len() + tags.sum::<usize>();
+        if checks * repeated > MAX_REPEATED_BYTES {
+            return Err(LocalError::TooLarge {
+                id: service.id.chars().take(128).collect(),
+                checks,
+                repeated,
+                max: MAX_REPEATED_BYTES,
+            });
         }
         Ok(())
     }

@@ -3,9 +3,7 @@
 use super::{Answer, AuthQuery, Rows};
 use muster_acl::{Denial, Grant};
 use muster_model::{AclId, Datacenter, Index, Secret, Table, Topic};
-use muster_state::acl::{
-    AclLink, AclPolicy, AclRole, AclRow, AclTables, AclToken, RoleSpec, TokenSpec,
-};
+use muster_state::acl::{AclLink, AclPolicy, AclRole, AclRow, AclTables, AclToken, RoleSpec};
 use muster_state::{IndexMarks, State};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -126,20 +124,19 @@ pub fn topics_of_grant(secret: &Secret, state: &State) -> Vec<Topic> {
 /// A row as clients see it, with the index of its last change. Renaming or deleting what it links to changes it too.
 type ShownRow = (Index, AclRow);
 
-fn token(acl: &AclTables, row: &AclToken) -> ShownRow {
-    let shown = AclToken {
-        spec: TokenSpec {
-            links: acl.current(&row.spec.links),
-            ..row.spec.clone()
-        },
-        ..row.clone()
-    };
-    (
-        row.version
-            .modify_index
-            .max(acl.links_changed(&row.spec.links)),
-        AclRow::Token(Arc::new(shown)),
-    )
+fn token(acl: &AclTables, row: &Arc<AclToken>) -> ShownRow {
+    let changed = row
+        .version
+        .modify_index
+        .max(acl.links_changed(&row.spec.links));
+
+    // Most rows are current, and a list of them then holds only pointers.
+    let mut shown = row.clone();
+    let links = acl.current(&row.spec.links);
+    if links != row.spec.links {
+        Arc::make_mut(&mut shown).spec.links = links;
+    }
+    (changed, AclRow::Token(shown))
 }
 
 pub(super) fn role(acl: &AclTables, row: &AclRole) -> ShownRow {

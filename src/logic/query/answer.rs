@@ -1,7 +1,7 @@
 //! Query results: rows shared with the state view, and their indexes.
 
 use super::prepared::{self, NotExecuted, PreparedResult, ResolvedQuery};
-use super::visible::{AllRows, VisibleRows};
+use super::visible::{AllRows, SkippedRows, VisibleRows};
 use super::{InstanceList, Query, SharedRows, catalog, health, kv, near, past};
 use muster_acl::Grant;
 use muster_api::usage::CatalogUsage;
@@ -167,8 +167,9 @@ impl Query {
     /// Like `answer`, but rows that are not `visible` do not influence the result. Lists may still contain them.
     pub fn answer_among(&self, state: &State, visible: &dyn VisibleRows) -> Answer {
         muster_model::simulation::evaluated(self);
-        let Answer { marks, rows, .. } = self.found(state, visible);
-        Answer::new(marks.at_least(state.restored_at()), rows)
+        let mut answer = self.found(state, visible);
+        answer.marks = answer.marks.at_least(state.restored_at());
+        answer
     }
 
     fn found(&self, state: &State, visible: &dyn VisibleRows) -> Answer {
@@ -176,21 +177,27 @@ impl Query {
             Query::KvGet { key } => kv::entry(state.kv(), key),
             Query::KvList { prefix } => kv::list(state.kv(), prefix, |_| true),
             Query::KvKeys { prefix, separator } => kv::all_keys(state.kv(), prefix, separator),
-            Query::CatalogNodes { choice } => catalog::nodes(state, choice),
+            Query::CatalogNodes { choice } => catalog::nodes(state, choice, visible),
             Query::CatalogServices { choice } => catalog::services(state, choice, visible),
-            Query::CatalogService { service, choice } => catalog::service(state, service, choice),
+            Query::CatalogService { service, choice } => {
+                catalog::service(state, service, choice, visible)
+            }
             Query::CatalogNode { node, choice } => catalog::node(state, node, choice, visible),
-            Query::WholeNode { node } => catalog::whole_node(state, node),
+            Query::WholeNode { node } => catalog::whole_node(state, node, visible),
             Query::AtAddress { address } => catalog::at_address(state, *address, visible),
-            Query::WholeCatalog => catalog::whole(state),
-            Query::HealthService { service, choice } => health::service(state, service, choice),
-            Query::HealthChecks { service, choice } => health::checks(state, service, choice),
+            Query::WholeCatalog => catalog::whole(state, visible),
+            Query::HealthService { service, choice } => {
+                health::service(state, service, choice, visible)
+            }
+            Query::HealthChecks { service, choice } => {
+                health::checks(state, service, choice, visible)
+            }
             Query::HealthState {
                 state: word,
                 choice,
-            } => health::state(state, word, choice),
+            } => health::state(state, word, choice, visible),
             Query::HealthHistory { service } => health::history(state, service, visible),
-            Query::HealthNode { node, choice } => health::node(state, node, choice),
+            Query::HealthNode { node, choice } => health::node(state, node, choice, visible),
             Query::AutopilotConfiguration => Answer::new(
                 IndexMarks::at(state.autopilot().index()),
                 Rows::Autopilot(state.autopilot().row().cloned()),
@@ -212,16 +219,18 @@ impl Query {
                 IndexMarks::at(state.identity().trust_index()),
                 Rows::Trust(state.identity().ca().map(|ca| ca.trust.clone())),
             ),
-            Query::Session { id } => sessions(state, state.sessions().get(*id)),
-            Query::Sessions => sessions(state, state.sessions().iter()),
-            Query::SessionsOfNode { node } => sessions(state, state.sessions().of_node(node)),
+            Query::Session { id } => sessions(state, state.sessions().get(*id), visible),
+            Query::Sessions => sessions(state, state.sessions().iter(), visible),
+            Query::SessionsOfNode { node } => {
+                sessions(state, state.sessions().of_node(node), visible)
+            }
             Query::Txn { reads } => Answer::new(
                 IndexMarks::at(state.last_change()),
                 Rows::Txn(txn::read(state, reads)),
             ),
             Query::Coordinates { nodes } => near::coordinates(state, nodes.as_deref(), visible),
             Query::KvAt { key, at } => past::entry(state, key, *at),
-            Query::KvListAt { prefix, at } => past::list(state, prefix, *at),
+            Query::KvListAt { prefix, at } => past::list(state, prefix, *at, visible),
             Query::KvIndexAt(time) => past::index_at(state, *time),
             Query::KvHistory { key } => past::of_key(state, key),
             Query::KvChanges { prefix, after } => past::changes(state, prefix, *after),
@@ -242,9 +251,15 @@ impl Query {
     }
 }
 
-fn sessions<'a>(state: &State, rows: impl IntoIterator<Item = &'a Arc<Session>>) -> Answer {
-    Answer::new(
-        state.sessions().marks(),
-        Rows::Sessions(rows.into_iter().cloned().collect()),
-    )
+fn sessions<'a>(
+    state: &State,
+    rows: impl IntoIterator<Item = &'a Arc<Session>>,
+    visible: &dyn VisibleRows,
+) -> Answer {
+    let skipped = SkippedRows::default();
+    let rows = rows.into_iter();
+    let shown = rows.filter(|session| skipped.keeps(visible.has_session(session)));
+
+    let sessions = shown.cloned().collect();
+    skipped.answer(state.sessions().marks(), Rows::Sessions(sessions))
 }

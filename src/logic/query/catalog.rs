@@ -1,5 +1,6 @@
 //! Catalog queries: nodes and instances, regardless of health.
 
+use super::visible::SkippedRows;
 use super::{Answer, Instance, NodeServices, RowFilter, RowShape, Rows, VisibleRows, WholeNode};
 use muster_state::checks::Check;
 use muster_state::nodes::{Node, fold};
@@ -11,24 +12,29 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 /// The nodes that match the filter.
-pub(super) fn nodes(state: &State, choice: &RowFilter) -> Answer {
+pub(super) fn nodes(state: &State, choice: &RowFilter, visible: &dyn VisibleRows) -> Answer {
     let chooser = choice.ready(RowShape::Nodes);
+    let skipped = SkippedRows::default();
     let nodes = state
         .nodes()
         .iter()
-        .filter(|node| chooser.takes_node(node))
+        .filter(|node| chooser.takes_node(node) && skipped.keeps(visible.has_node(node)))
         .cloned()
         .collect();
-    Answer::new(IndexMarks::at(state.nodes().index()), Rows::Nodes(nodes))
+    skipped.answer(IndexMarks::at(state.nodes().index()), Rows::Nodes(nodes))
 }
 
 /// The service names. Instances are scanned only if there is a filter.
 pub(super) fn services(state: &State, choice: &RowFilter, visible: &dyn VisibleRows) -> Answer {
     if choice.takes_all() {
-        let names = state.services_listed().collect();
+        let skipped = SkippedRows::default();
+        let names = state
+            .services_listed()
+            .filter(|(name, _)| skipped.keeps(visible.has_service_name(name)))
+            .collect();
         // Gateways such as APISIX block on this list, and take its index as the signal that any instance has changed.
         let marks = IndexMarks::at(state.services().index());
-        return Answer::new(marks, Rows::ServiceNames(names));
+        return skipped.answer(marks, Rows::ServiceNames(names));
     }
     let chooser = choice.ready(RowShape::CatalogServices);
     let mut names = BTreeMap::new();
@@ -54,12 +60,19 @@ pub(super) fn marks_of_chosen_services(state: &State) -> IndexMarks {
 }
 
 /// The instances of a service without their checks.
-pub(super) fn service(state: &State, name: &str, choice: &RowFilter) -> Answer {
+pub(super) fn service(
+    state: &State,
+    name: &str,
+    choice: &RowFilter,
+    visible: &dyn VisibleRows,
+) -> Answer {
     let chooser = choice.ready(RowShape::CatalogServices);
+    let skipped = SkippedRows::default();
     let instances = bare_instances(state, name)
         .filter(|instance| chooser.takes_instance(instance))
+        .filter(|instance| skipped.keeps(visible.has_instance(&instance.node, &instance.service)))
         .collect();
-    Answer::new(
+    skipped.answer(
         state.services().marks_of_rows(name),
         Rows::Instances(instances),
     )
@@ -141,6 +154,7 @@ pub(super) fn node(
     visible: &dyn VisibleRows,
 ) -> Answer {
     let chooser = choice.ready(RowShape::Services);
+    let skipped = SkippedRows::default();
     let rows = state
         .nodes()
         .find_among(text, |node| visible.has_node(node))
@@ -150,6 +164,7 @@ pub(super) fn node(
                 .services()
                 .on(&folded)
                 .filter(|service| chooser.takes_service(service))
+                .filter(|service| skipped.keeps(visible.has_service(service)))
                 .cloned()
                 .collect();
             NodeServices {
@@ -157,7 +172,7 @@ pub(super) fn node(
                 services,
             }
         });
-    Answer::new(state.nodes().marks_of_found(text), Rows::NodeServices(rows))
+    skipped.answer(state.nodes().marks_of_found(text), Rows::NodeServices(rows))
 }
 
 /// The first node at an address; if there is none, the first instance with that address of its own.
@@ -205,36 +220,48 @@ pub(super) fn node_below(state: &State, name: &str, visible: &dyn VisibleRows) -
 }
 
 /// A node with its instances and checks.
-pub(super) fn whole_node(state: &State, name: &str) -> Answer {
+pub(super) fn whole_node(state: &State, name: &str, visible: &dyn VisibleRows) -> Answer {
     let folded = fold(name);
-    let rows = state.nodes().at(&folded).map(|node| whole_of(state, node));
-    Answer::new(state.nodes().marks_of_whole(&folded), Rows::WholeNode(rows))
+    let skipped = SkippedRows::default();
+
+    let node = state.nodes().at(&folded);
+    let rows = node.and_then(|node| whole_of(state, node, visible, &skipped));
+    skipped.answer(state.nodes().marks_of_whole(&folded), Rows::WholeNode(rows))
 }
 
 /// Every node with its instances and checks.
-pub(super) fn whole(state: &State) -> Answer {
+pub(super) fn whole(state: &State, visible: &dyn VisibleRows) -> Answer {
     let index = state
         .nodes()
         .index()
         .max(state.services().index())
         .max(state.checks().index());
-    Answer::new(
-        IndexMarks::at(index),
-        Rows::WholeNodes(
-            state
-                .nodes()
-                .iter()
-                .map(|node| whole_of(state, node))
-                .collect(),
-        ),
-    )
+    let skipped = SkippedRows::default();
+
+    let nodes = state.nodes().iter();
+    let rows = nodes.filter_map(|node| whole_of(state, node, visible, &skipped));
+    skipped.answer(IndexMarks::at(index), Rows::WholeNodes(rows.collect()))
 }
 
-fn whole_of(state: &State, node: &Arc<Node>) -> WholeNode {
-    let folded = fold(node.spec.name.as_str());
-    WholeNode {
-        node: node.clone(),
-        services: state.services().on(&folded).cloned().collect(),
-        checks: state.checks().on(&folded).cloned().collect(),
+fn whole_of(
+    state: &State,
+    node: &Arc<Node>,
+    visible: &dyn VisibleRows,
+    skipped: &SkippedRows,
+) -> Option<WholeNode> {
+    if !skipped.keeps(visible.has_node(node)) {
+        return None;
     }
+
+    let folded = fold(node.spec.name.as_str());
+    let services = state.services().on(&folded);
+    let services = services.filter(|service| skipped.keeps(visible.has_service(service)));
+    let checks = state.checks().on(&folded);
+    let checks = checks.filter(|check| skipped.keeps(visible.has_check(check)));
+
+    Some(WholeNode {
+        node: node.clone(),
+        services: services.cloned().collect(),
+        checks: checks.cloned().collect(),
+    })
 }

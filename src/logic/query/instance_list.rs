@@ -5,6 +5,7 @@
 
 use super::Instance;
 use super::fingerprint::Fingerprint;
+use super::size::encoded_bytes;
 use muster_model::simulation::bound;
 use serde::ser::SerializeSeq;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -28,6 +29,7 @@ pub struct InstanceList {
 pub(super) struct InstanceChunk {
     pub(super) rows: Vec<Instance>,
     fingerprint: OnceLock<Fingerprint>,
+    encoded_bytes: OnceLock<usize>,
 }
 
 impl InstanceChunk {
@@ -36,6 +38,7 @@ impl InstanceChunk {
             Arc::new(InstanceChunk {
                 rows,
                 fingerprint: OnceLock::new(),
+                encoded_bytes: OnceLock::new(),
             })
         })
     }
@@ -173,6 +176,24 @@ impl InstanceList {
             shared: 0,
         });
         stretches
+    }
+
+    /// The encoded size, which is exact only up to `enough`. A chunk is measured once for all lists that share it.
+    pub(crate) fn encoded_bytes(&self, enough: usize) -> usize {
+        let mut bytes = 0;
+        for chunk in &self.chunks {
+            let Some(left) = enough.checked_sub(bytes) else {
+                break;
+            };
+
+            let known = chunk.encoded_bytes.get().copied();
+            let measured = known.unwrap_or_else(|| encoded_bytes(&chunk.rows, left));
+            if measured <= left {
+                chunk.encoded_bytes.get_or_init(|| measured);
+            }
+            bytes += measured;
+        }
+        bytes
     }
 
     pub(super) fn fingerprint(&self) -> Fingerprint {

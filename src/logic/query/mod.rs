@@ -23,6 +23,7 @@ mod selection;
 mod sent_rows;
 mod service_list;
 mod sharing;
+pub(crate) mod size;
 mod source;
 mod visible;
 

@@ -1,8 +1,9 @@
-//! The size of a result in bytes, and the pages in which a large list is sent.
+//! The pages in which a large list is sent.
 
-use super::{LONG_FROM, Rows};
+use super::Rows;
+use super::size::{BYTES_PER_ROW, encoded_bytes};
 use muster_model::Key;
-use muster_model::simulation::{bound, reached};
+use muster_model::simulation::bound;
 use muster_state::TxnReply;
 use muster_state::kv::{Entry, Kv};
 use muster_state::txn::TxnRow;
@@ -13,8 +14,6 @@ use std::sync::Arc;
 /// A page ends with the row that reaches this size.
 #[doc(hidden)]
 pub const PAGE_BYTES: usize = 512 << 10;
-/// What a row counts besides its key and value. That much of a value takes as long to encode and compress as a row.
-const BYTES_PER_ROW: usize = 256;
 
 const MAX_SAMPLES: usize = 256;
 const MIN_SAMPLE_STRIDE: usize = 64 << 10;
@@ -60,50 +59,12 @@ impl PageRows {
 
 #[doc(hidden)]
 impl Rows {
-    /// The work of encoding them, in rows of the usual size. It is exact only below [`LONG_FROM`].
-    pub fn weight(&self) -> usize {
-        let bytes = self.bytes_up_to(LONG_FROM * BYTES_PER_ROW);
-        self.count().max(bytes / BYTES_PER_ROW)
-    }
-
-    /// The size of a list. It is exact only up to `enough`.
-    pub fn bytes_up_to(&self, enough: usize) -> usize {
-        let mut bytes = self.pageable_rows() * BYTES_PER_ROW;
-        let mut rows = 0..self.pageable_rows();
-
-        while bytes <= enough
-            && self.is_of_keys()
-            && let Some(row) = rows.next()
-        {
-            bytes += self.payload_at(row);
-        }
-        bytes
-    }
-
-    /// Whether this is a list of more than `bytes` that can be split.
-    pub fn exceeds(&self, bytes: usize) -> bool {
-        let bytes = bound("paged-list", bytes, 0);
-        let is_large = self.pageable_rows() > 1 && self.bytes_up_to(bytes) > bytes;
-        reached("paged-list", is_large)
-    }
-
     /// Whether its rows can be [`PageRows`].
     pub fn is_of_keys(&self) -> bool {
         matches!(
             self,
             Rows::Entries(_) | Rows::Keys(_) | Rows::Txn(TxnReply::Done(_))
         )
-    }
-
-    /// The memory that holding this list takes, besides the values that it pins.
-    pub fn own_bytes(&self) -> usize {
-        let per_row = match self {
-            Rows::Entries(_) => size_of::<Arc<Entry>>(),
-            Rows::Keys(_) => size_of::<Key>(),
-            Rows::Txn(_) => size_of::<TxnRow>(),
-            _ => BYTES_PER_ROW,
-        };
-        self.pageable_rows() * per_row
     }
 
     /// The page that begins with row `first`, and the first row of the next one. `None` if there is no such row.
@@ -115,9 +76,12 @@ impl Rows {
 
         let last_end = count.min(first + bound("paged-list", count, count.div_ceil(3)));
         let (mut end, mut bytes) = (first, 0);
-        while end < last_end && bytes < PAGE_BYTES {
-            bytes += BYTES_PER_ROW + self.payload_at(end);
+        for payload in self.payloads(first, PAGE_BYTES) {
+            bytes += BYTES_PER_ROW + payload;
             end += 1;
+            if end == last_end || bytes >= PAGE_BYTES {
+                break;
+            }
         }
 
         let page = match self {
@@ -160,7 +124,7 @@ impl Rows {
     }
 
     /// Zero unless the JSON is one array with an element for each row.
-    fn pageable_rows(&self) -> usize {
+    pub fn pageable_rows(&self) -> usize {
         match self {
             Rows::Entries(_)
             | Rows::Keys(_)
@@ -184,10 +148,30 @@ impl Rows {
         }
     }
 
-    fn payload_at(&self, row: usize) -> usize {
+    /// What each row from `first` on has besides [`BYTES_PER_ROW`]. Each size is exact only up to `enough`.
+    pub(super) fn payloads(
+        &self,
+        first: usize,
+        enough: usize,
+    ) -> Box<dyn Iterator<Item = usize> + '_> {
+        if let Rows::Instances(rows) = self {
+            return Box::new(
+                rows.iter()
+                    .skip(first)
+                    .map(move |row| encoded_bytes(row, enough)),
+            );
+        }
+        Box::new((first..self.pageable_rows()).map(move |row| self.payload_at(row, enough)))
+    }
+
+    fn payload_at(&self, row: usize, enough: usize) -> usize {
         match (self, self.entry_at(row)) {
-            (Rows::Keys(keys), _) => keys[row].len(),
             (_, Some(entry)) => entry.key.len() + entry.value.len(),
+            (Rows::Keys(rows), _) => rows[row].len(),
+            (Rows::Nodes(rows), _) => encoded_bytes(&rows[row], enough),
+            (Rows::Checks(rows), _) => encoded_bytes(&rows[row], enough),
+            (Rows::Sessions(rows), _) => encoded_bytes(&rows[row], enough),
+            (Rows::Txn(TxnReply::Done(rows)), _) => encoded_bytes(&rows[row], enough),
             (_, None) => 0,
         }
     }
@@ -201,24 +185,38 @@ pub struct PinnedSample {
     entries: Vec<Arc<Entry>>,
     /// The bytes that each stands for.
     stride: usize,
+    /// The largest key and value. Its JSON is written in one piece.
+    pub max_entry_bytes: usize,
 }
 
 impl PinnedSample {
     /// Visits every row.
     pub fn of(rows: &Rows) -> PinnedSample {
-        let stride = (rows.bytes_up_to(usize::MAX) / MAX_SAMPLES).max(MIN_SAMPLE_STRIDE);
+        if !rows.is_of_keys() {
+            return PinnedSample::default();
+        }
+
+        let sizes = || rows.payloads(0, PAGE_BYTES);
+        let bytes: usize = sizes().map(|bytes| BYTES_PER_ROW + bytes).sum();
+        let stride = (bytes / MAX_SAMPLES).max(MIN_SAMPLE_STRIDE);
         // Irregular within each stride, or overwriting every other key might hit all samples or none.
         let offset_of = |sample: usize| sample * stride + stride / 997 * (sample * 617 % 997);
 
         let (mut entries, mut sample, mut end) = (Vec::new(), 0, 0);
-        for row in 0..rows.pageable_rows() {
-            end += BYTES_PER_ROW + rows.payload_at(row);
+        let mut max_entry_bytes = 0;
+        for (row, bytes) in sizes().enumerate() {
+            max_entry_bytes = max_entry_bytes.max(bytes);
+            end += BYTES_PER_ROW + bytes;
             while offset_of(sample) < end {
                 entries.extend(rows.entry_at(row).cloned());
                 sample += 1;
             }
         }
-        PinnedSample { entries, stride }
+        PinnedSample {
+            entries,
+            stride,
+            max_entry_bytes,
+        }
     }
 
     /// The estimated bytes of the entries that are not in `kv`.
@@ -234,7 +232,7 @@ impl PinnedSample {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::query::Query;
+    use crate::query::{LONG_FROM, Query};
     use muster_model::Timestamp;
     use muster_state::{Command, Condition, KvCommand, Stamped, State};
 

@@ -1,10 +1,11 @@
 //! Point-in-time KV reads and change feeds, within this server's retained history.
 
-use super::{Answer, Rows};
+use super::{Answer, PAGE_BYTES, Rows, VisibleRows};
 use muster_model::simulation::{bound, reached};
 use muster_model::{Index, Key, Timestamp};
-use muster_state::kv::{History, HistoryWindow};
+use muster_state::kv::{Change, History, HistoryWindow};
 use muster_state::{IndexMarks, State};
+use std::sync::Arc;
 
 /// Changes per page. The changes of one command are never split.
 const MAX_CHANGES: usize = 1_000;
@@ -44,10 +45,18 @@ pub(super) fn entry(state: &State, key: &Key, index: Index) -> Answer {
 }
 
 /// The keys under a prefix as of `index`.
-pub(super) fn list(state: &State, prefix: &Key, index: Index) -> Answer {
-    as_of(state, index, |history| {
-        Rows::Entries(history.entries_at(prefix, index, state.kv().below(prefix)))
-    })
+pub(super) fn list(state: &State, prefix: &Key, index: Index, visible: &dyn VisibleRows) -> Answer {
+    let mut filtered = false;
+    let answer = as_of(state, index, |history| {
+        let now = state.kv().below(prefix).filter(|entry| {
+            // A key that is younger was not hidden then. If it had a predecessor, that is filtered afterwards.
+            let is_visible = visible.has_key(&entry.key);
+            filtered |= !is_visible && entry.create_index <= index;
+            is_visible
+        });
+        Rows::Entries(history.entries_at(prefix, index, now))
+    });
+    Answer { filtered, ..answer }
 }
 
 /// The retained changes of a key.
@@ -70,11 +79,11 @@ pub(super) fn changes(state: &State, prefix: &Key, after: Index) -> Answer {
     if after < window.oldest {
         return Answer::new(IndexMarks::at(window.newest), Rows::OutsideWindow(window));
     }
-    let (changes, all) =
-        state
-            .kv()
-            .history()
-            .after(prefix, after, bound("stream-batch", MAX_CHANGES, 2));
+    let history = state.kv().history();
+    let (mut changes, all) = history.after(prefix, after, bound("stream-batch", MAX_CHANGES, 2));
+    let fitting = fitting_a_page(&changes);
+    let all = all && fitting == changes.len();
+    changes.truncate(fitting);
     reached("stream-batch", !all);
     let last = changes.last().map_or(0, |change| change.index);
     let through = if all { window.newest } else { last };
@@ -89,4 +98,24 @@ pub(super) fn changes(state: &State, prefix: &Key, after: Index) -> Answer {
             through,
         },
     )
+}
+
+/// How many of `changes` a page takes. It ends with the command that fills it.
+fn fitting_a_page(changes: &[Arc<Change>]) -> usize {
+    let (mut count, mut bytes) = (0, 0);
+    for command in changes.chunk_by(|one, other| one.index == other.index) {
+        if bytes >= PAGE_BYTES {
+            break;
+        }
+
+        let entries = command
+            .iter()
+            .flat_map(|it| [&it.before, &it.after])
+            .flatten();
+        bytes += entries
+            .map(|it| it.key.len() + it.value.len())
+            .sum::<usize>();
+        count += command.len();
+    }
+    count
 }

@@ -137,6 +137,11 @@ pub(super) fn execute_for_other(
     )
 }
 
+/// The service that the query with this ID or name selects.
+pub(super) fn service_of(state: &State, name: &str, segment: &str) -> Option<String> {
+    Some(resolve(state, name, segment).ok()?.spec.service.service)
+}
+
 fn resolve(state: &State, name: &str, segment: &str) -> Result<ResolvedQuery, NotExecuted> {
     let query = match state.queries().resolve(name) {
         Resolved::Query(query) => query,
@@ -160,8 +165,7 @@ fn run(
     execution: &Execution,
     visible: &dyn VisibleRows,
 ) -> PreparedResult {
-    let mut instances = instances(state, &query);
-    instances.retain(|instance| visible.has_instance(&instance.node, &instance.service));
+    let mut instances = instances(state, &query, visible);
     instances.shuffle(&mut ChaCha8Rng::seed_from_u64(execution.seed));
     let near = if execution.near.is_empty() {
         query.near.as_str()
@@ -228,14 +232,15 @@ fn origin<'a>(
     }
 }
 
-fn instances(state: &State, query: &ServiceQuery) -> Vec<Instance> {
+fn instances(state: &State, query: &ServiceQuery, visible: &dyn VisibleRows) -> Vec<Instance> {
     // The query wants service mesh instances. A plain one would not speak the mTLS that the caller expects.
     if query.connect {
         return Vec::new();
     }
     let tags = TagFilter::of(query);
     let wanted = seats(state, &query.service).filter(|seat| {
-        query.accepts(seat.above.iter().chain(seat.own))
+        visible.has_instance(seat.node, seat.service)
+            && query.accepts(seat.above.iter().chain(seat.own))
             && query
                 .node_meta
                 .iter()

@@ -49,6 +49,17 @@ impl ListSubject {
 }
 
 impl Query {
+    /// [`large_list`](Query::large_list), unless the reader may see none of its rows.
+    #[doc(hidden)]
+    pub fn large_list_for(
+        &self,
+        state: &State,
+        rights: &muster_acl::Rights,
+    ) -> Option<(ListSubject, &RowFilter)> {
+        let list = self.large_list(state);
+        list.filter(|(subject, _)| super::size::may_read_any(state, &subject.service, rights))
+    }
+
     /// The list that this query filters, if it reads the instances of a service that is large in `state`.
     pub fn large_list(&self, state: &State) -> Option<(ListSubject, &RowFilter)> {
         let (Query::HealthService { service, choice } | Query::CatalogService { service, choice }) =

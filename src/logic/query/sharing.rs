@@ -15,6 +15,9 @@ const SHARED_FROM: usize = 32;
 /// This many rows take about a millisecond, too long to block other requests.
 pub const LONG_FROM: usize = 512;
 
+/// The size of shared rows is remembered up to this.
+const MAX_MEASURED_BYTES: usize = 16 << 20;
+
 /// Whether a result of this many rows is computed once and shared.
 pub fn is_worth_sharing(rows: usize) -> bool {
     is_at_bound("shared-answer", rows, SHARED_FROM, 1)
@@ -29,10 +32,21 @@ pub fn is_long(rows: usize) -> bool {
 #[derive(Debug, Clone)]
 pub struct SharedRows(Arc<FingerprintedRows>);
 
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 struct FingerprintedRows {
     rows: Rows,
     fingerprint: OnceLock<Option<Fingerprint>>,
+    /// Exact up to [`MAX_MEASURED_BYTES`].
+    bytes: OnceLock<usize>,
+    /// Whether they have come from another agent, and so share nothing with a state.
+    is_decoded: bool,
+}
+
+/// The other fields only describe the rows.
+impl std::fmt::Debug for FingerprintedRows {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.rows.fmt(f)
+    }
 }
 
 /// Equal for clones of one [`SharedRows`]. It does not keep the rows alive.
@@ -66,18 +80,64 @@ impl SharedRows {
         self.fingerprint() != other.fingerprint()
     }
 
-    /// Precomputes the fingerprint that blocking queries compare.
+    /// Precomputes the fingerprint that blocking queries compare, and the size of their responses.
     pub fn prepare_for_waiting(&self) {
         self.fingerprint();
+        self.bytes_up_to(MAX_MEASURED_BYTES);
+    }
+
+    fn new(rows: Rows, is_decoded: bool) -> SharedRows {
+        SharedRows(Arc::new(FingerprintedRows {
+            rows,
+            fingerprint: OnceLock::new(),
+            bytes: OnceLock::new(),
+            is_decoded,
+        }))
+    }
+}
+
+/// The sizes of [`Rows`], measured once for all readers.
+#[doc(hidden)]
+impl SharedRows {
+    pub fn bytes_up_to(&self, enough: usize) -> usize {
+        let rows = &self.0.rows;
+        if rows.min_bytes() > enough {
+            return rows.min_bytes();
+        }
+
+        let measured = *(self.0.bytes).get_or_init(|| rows.bytes_up_to(MAX_MEASURED_BYTES));
+        if measured > MAX_MEASURED_BYTES && measured <= enough {
+            return rows.bytes_up_to(enough);
+        }
+        measured
+    }
+
+    pub fn weight(&self) -> usize {
+        self.weight_by(|enough| self.bytes_up_to(enough))
+    }
+
+    pub fn exceeds(&self, bytes: usize) -> bool {
+        self.exceeds_by(bytes, |enough| self.bytes_up_to(enough))
+    }
+
+    /// The memory that is freed with the last clone. It is exact only up to `enough`.
+    pub fn held_bytes(&self, enough: usize) -> usize {
+        if self.0.is_decoded {
+            self.bytes_up_to(enough)
+        } else {
+            self.own_bytes()
+        }
+    }
+
+    /// Equal for clones, as long as one exists.
+    pub fn address(&self) -> usize {
+        Arc::as_ptr(&self.0).addr()
     }
 }
 
 impl From<Rows> for SharedRows {
     fn from(rows: Rows) -> SharedRows {
-        SharedRows(Arc::new(FingerprintedRows {
-            rows,
-            fingerprint: OnceLock::new(),
-        }))
+        SharedRows::new(rows, false)
     }
 }
 
@@ -93,6 +153,7 @@ impl DerefMut for SharedRows {
     fn deref_mut(&mut self) -> &mut Rows {
         let own = Arc::make_mut(&mut self.0);
         own.fingerprint.take();
+        own.bytes.take();
         &mut own.rows
     }
 }
@@ -111,7 +172,7 @@ impl Serialize for SharedRows {
 
 impl<'de> Deserialize<'de> for SharedRows {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<SharedRows, D::Error> {
-        Rows::deserialize(from).map(SharedRows::from)
+        Rows::deserialize(from).map(|rows| SharedRows::new(rows, true))
     }
 }
 

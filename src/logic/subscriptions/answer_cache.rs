@@ -8,6 +8,7 @@ use muster_acl::Rights;
 use muster_model::Index;
 use muster_state::State;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 /// The latest result of every subscribed view, so that a change is evaluated once for all subscribers.
@@ -19,12 +20,55 @@ pub struct AnswerCache {
     reader: ViewReader,
 }
 
+/// The total size of the encodings that are kept for further subscribers. Rows share their fields and encodings do
+/// not, so these could be far larger than the state.
+#[derive(Debug, Clone)]
+struct EncodingBudget {
+    max_bytes: usize,
+    used: Arc<AtomicUsize>,
+}
+
+/// An encoding that counts towards the budget until it is dropped.
+#[derive(Debug)]
+pub(super) struct KeptEncoding {
+    pub(super) bytes: Bytes,
+    used: Arc<AtomicUsize>,
+}
+
+impl Default for EncodingBudget {
+    fn default() -> EncodingBudget {
+        EncodingBudget {
+            max_bytes: usize::MAX,
+            used: Arc::default(),
+        }
+    }
+}
+
+impl EncodingBudget {
+    fn keep(&self, bytes: Bytes) -> Option<KeptEncoding> {
+        if self.used.load(Ordering::Relaxed) + bytes.len() > self.max_bytes / 2 {
+            return None;
+        }
+
+        self.used.fetch_add(bytes.len(), Ordering::Relaxed);
+        let used = self.used.clone();
+        Some(KeptEncoding { bytes, used })
+    }
+}
+
+impl Drop for KeptEncoding {
+    fn drop(&mut self) {
+        self.used.fetch_sub(self.bytes.len(), Ordering::Relaxed);
+    }
+}
+
 /// Evaluates views. Those of a large service share one incrementally updated list.
 #[derive(Debug, Default)]
 struct ViewReader {
     lists: BTreeMap<ListSubject, Arc<ServiceList>>,
     /// Work counter: views evaluated plus rows read.
     rows_visited: u64,
+    budget: EncodingBudget,
 }
 
 /// State kept for the incremental evaluation of a view.
@@ -36,8 +80,28 @@ struct ViewMemory {
 }
 
 impl ViewReader {
-    /// Evaluates a view and updates `kept`, which must come from a call with the same permissions.
+    /// Like [`evaluate`](Self::evaluate), but `None` also if the result is too large to be sent.
     fn read(
+        &mut self,
+        view: &Query,
+        kept: &mut ViewMemory,
+        state: &State,
+        rights: &Rights,
+        access: &dyn AccessContext,
+    ) -> Option<Answer> {
+        view.check_cost(state, rights, self.budget.max_bytes).ok()?;
+        let answer = self.evaluate(view, kept, state, rights, access)?;
+
+        // It is encoded as a delta, and copied into a reply.
+        let max_bytes = self.budget.max_bytes / 2;
+        match &*answer.rows {
+            Rows::Instances(instances) if instances.encoded_bytes(max_bytes) > max_bytes => None,
+            _ => Some(answer),
+        }
+    }
+
+    /// Evaluates a view and updates `kept`, which must come from a call with the same permissions.
+    fn evaluate(
         &mut self,
         view: &Query,
         kept: &mut ViewMemory,
@@ -51,7 +115,8 @@ impl ViewReader {
         } else {
             view.clone()
         };
-        let (answer, visited) = if let Some((subject, choice)) = query.large_list(state) {
+        let (answer, visited) = if let Some((subject, choice)) = query.large_list_for(state, rights)
+        {
             let (list, before) = (
                 self.list(&subject, state),
                 before
@@ -112,18 +177,25 @@ pub(super) struct AnswerVersion {
     pub(super) serial: u64,
     pub(super) answer: Answer,
     /// The previous version's serial number, and the encoded delta from it.
-    pub(super) step: Option<(u64, Bytes)>,
-    whole: OnceLock<Option<Bytes>>,
+    pub(super) step: Option<(u64, KeptEncoding)>,
+    whole: OnceLock<KeptEncoding>,
+    budget: EncodingBudget,
 }
 
 impl AnswerVersion {
     /// The encoded full snapshot; `None` if views do not support this kind of rows.
     pub(super) fn whole(&self) -> Option<Bytes> {
-        let encode = || Some(Delta::whole(&self.answer)?.encode());
-        if is_grant(&self.answer) {
-            return encode();
+        if let Some(kept) = self.whole.get() {
+            return Some(kept.bytes.clone());
         }
-        self.whole.get_or_init(encode).clone()
+
+        let bytes = Delta::whole(&self.answer)?.encode();
+        if !is_grant(&self.answer)
+            && let Some(kept) = self.budget.keep(bytes.clone())
+        {
+            self.whole.get_or_init(|| kept);
+        }
+        Some(bytes)
     }
 }
 
@@ -133,6 +205,14 @@ fn is_grant(answer: &Answer) -> bool {
 }
 
 impl AnswerCache {
+    /// A cache for a server whose responses may take `max_bytes`. It refuses the views that would not fit.
+    #[doc(hidden)]
+    pub fn with_budget(max_bytes: usize) -> AnswerCache {
+        let mut cache = AnswerCache::default();
+        cache.reader.budget.max_bytes = max_bytes;
+        cache
+    }
+
     /// Number of subscribed views.
     pub fn len(&self) -> usize {
         self.entries.len()
@@ -144,7 +224,7 @@ impl AnswerCache {
     }
 
     /// A view's result in `state` (at `index`), or in a later state that another caller has passed, and the index for
-    /// which it is valid. `None` if the view's token is denied.
+    /// which it is valid. `None` if the view's token is denied, or its result too large.
     pub(super) fn version(
         &mut self,
         view: &Query,
@@ -165,6 +245,7 @@ impl AnswerCache {
                 answer,
                 step: None,
                 whole: OnceLock::new(),
+                budget: self.reader.budget.clone(),
             });
             self.entries.insert(
                 view.clone(),
@@ -213,12 +294,14 @@ impl AnswerCache {
             self.serial += 1;
             let step = delta
                 .filter(|_| !is_grant(&answer))
-                .map(|delta| (old.serial, delta.encode()));
+                .and_then(|delta| self.reader.budget.keep(delta.encode()))
+                .map(|kept| (old.serial, kept));
             entry.version = Arc::new(AnswerVersion {
                 serial: self.serial,
                 answer,
                 step,
                 whole: OnceLock::new(),
+                budget: self.reader.budget.clone(),
             });
         }
         Some((entry.version.clone(), index))

@@ -198,7 +198,7 @@ enum PublishStep {
     /// Nothing: it is up to date.
     None,
     Delta(Bytes),
-    /// Its token is denied, or views do not support this kind of rows.
+    /// Its token is denied, it is too large, or views do not support this kind of rows.
     Impossible,
 }
 
@@ -209,7 +209,7 @@ impl PublishedQuery {
             LastSent::Sent(sent) => match &version.step {
                 // Most subscribers have the previous version and share one encoded delta. One that missed a version
                 // gets its own.
-                Some((from, delta)) if *from == sent.serial => Some(delta.clone()),
+                Some((from, delta)) if *from == sent.serial => Some(delta.bytes.clone()),
                 Some(_) | None => {
                     Delta::between(&sent.answer, &version.answer).map(|delta| delta.encode())
                 }

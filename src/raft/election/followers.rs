@@ -5,7 +5,7 @@
 //! A planned transfer therefore drains the log first, in two [phases](DrainPhase).
 
 use crate::PeerProgress;
-use muster_model::{Index, NodeId, VoterSets};
+use muster_model::{Index, Instant, NodeId, VoterSets};
 use muster_rpc::transfer_time;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -101,6 +101,27 @@ impl FollowerReports {
         let mut voters = self.voters.everyone().into_iter();
 
         self.voters.has_majority(has_it) || !voters.any(|id| self.is_catching_up(id, index))
+    }
+
+    /// The latest time since which enough of the followers that lack the next entry have `received` a chunk.
+    pub(crate) fn quorum_received(&self, received: &BTreeMap<NodeId, Instant>) -> Option<Instant> {
+        let has_next = |id| {
+            let progress = self.progress.get(&id);
+            id == self.leader || progress.is_some_and(|it| it.matched > self.committed)
+        };
+        // Then the commit waits for this leader's disk, and not for a transfer.
+        if self.voters.has_majority(has_next) {
+            return None;
+        }
+
+        let is_receiving = |id, since| received.get(&id).is_some_and(|at| *at >= since);
+        let times = received.values().copied();
+        times
+            .filter(|since| {
+                self.voters
+                    .has_majority(|id| has_next(id) || is_receiving(id, *since))
+            })
+            .max()
     }
 
     fn is_catching_up(&self, id: NodeId, index: Option<Index>) -> bool {

@@ -1,5 +1,6 @@
 //! What a leader concludes from each heartbeat, and when a server counts as cut off from its leader. Sans-IO.
 
+use super::disk_stall::{DiskStall, StallAction};
 use super::followers::FollowerReports;
 use super::machine::ElectionAction;
 use super::undialable::{FollowerStatus, Undialable};
@@ -26,8 +27,6 @@ const MAX_WHILE_REMOVED: u32 = 4;
 pub(super) const MAX_WHILE_UNDIALABLE: u32 = 20;
 /// After this many such heartbeats, a leader asks its followers whether they are quarantined.
 const POLL_WHILE_UNDIALABLE: u32 = MAX_WHILE_UNDIALABLE / 2;
-/// A leader transfers leadership once its own `fsync` has held up all commits for this long.
-const MAX_DISK_STALL: Duration = Duration::from_secs(4);
 /// How often round trips are checked against the supported limit.
 const ROUND_TRIP_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -91,8 +90,7 @@ pub(super) struct LeadingTerm {
     while_removed: u32,
     /// Consecutive heartbeats in which the followers could not dial this server.
     while_undialable: u32,
-    /// The sum of the consecutive heartbeat intervals in which a commit waited only for this server's disk.
-    disk_stall: Duration,
+    disk_stall: DiskStall,
     /// The commit index at the last heartbeat.
     committed: Option<Index>,
     round_trips_due: Instant,
@@ -136,8 +134,20 @@ impl LeadingTerm {
         if has_progressed {
             verdict.chores.push(ElectionAction::ForgetLostBatches);
         }
-        let stalled = self.check_disk(report, has_progressed, interval);
-        verdict.problem = stalled.or(undialable);
+
+        let mut stall = self.disk_stall.on_heartbeat(interval, report);
+        if_planted!("stalled-leader-stays" => stall = None);
+        verdict.problem = match stall {
+            Some(StallAction::HandOver) => Some(LeaderProblem {
+                reason: "its log's writes do not return, while those of its followers do: check its disk",
+                needs_silent_votes: false,
+            }),
+            Some(StallAction::Probe) => {
+                verdict.chores.push(ElectionAction::ProbeDisks);
+                undialable
+            }
+            None => undialable,
+        };
 
         self.while_removed = count_while(report.is_removed, self.while_removed);
         if self.while_removed > MAX_WHILE_REMOVED {
@@ -189,42 +199,6 @@ impl LeadingTerm {
         (self.while_undialable >= MAX_WHILE_UNDIALABLE).then_some(LeaderProblem {
             reason: "its followers cannot connect to it: check the firewall of its RPC port",
             needs_silent_votes: evidence == Some(Undialable::ByAllThatAnswer),
-        })
-    }
-
-    /// A leader that reaches only a bare quorum needs its own disk for every commit. Its followers may reach a server
-    /// that it does not, and could commit without it.
-    fn check_disk(
-        &mut self,
-        report: &LeaderReport,
-        has_progressed: bool,
-        interval: Duration,
-    ) -> Option<LeaderProblem> {
-        if_planted!("stalled-leader-stays" => return None);
-
-        let FollowerReports {
-            leader,
-            voters,
-            progress,
-            ..
-        } = &report.followers;
-        let has_next = |id| {
-            progress
-                .get(&id)
-                .is_some_and(|it| it.matched > report.committed)
-        };
-        let awaits_only_own_disk = report.durable <= report.committed
-            && voters.has_majority(|id| id == *leader || has_next(id));
-
-        if has_progressed || !awaits_only_own_disk {
-            self.disk_stall = Duration::ZERO;
-            return None;
-        }
-
-        self.disk_stall += interval;
-        (self.disk_stall >= MAX_DISK_STALL).then_some(LeaderProblem {
-            reason: "its fsync does not return, and commits wait for it: check its disk",
-            needs_silent_votes: false,
         })
     }
 }

@@ -80,6 +80,8 @@ pub(crate) enum ElectionAction {
     ForgetLostBatches,
     WarnOfLongRoundTrips,
     PollQuarantines,
+    /// Appends an entry without effect, to see whose disks still work.
+    ProbeDisks,
     /// Transfers leadership because of this problem.
     Transfer(&'static str),
     StepDown(StepDownCause),

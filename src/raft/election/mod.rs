@@ -12,6 +12,7 @@
 //! | `followers`: successors, and draining the log | `crate::transfer` |
 
 mod campaign;
+mod disk_stall;
 mod driver;
 mod followers;
 mod leader;

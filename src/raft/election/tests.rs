@@ -354,19 +354,53 @@ fn a_quarantined_leader_pauses_only_after_a_transfer_that_missed_its_successor()
 }
 
 #[test]
-fn a_leader_transfers_when_only_its_own_disk_holds_up_a_commit() {
-    let stalled = |peers| LeaderReport {
-        followers: followers(peers),
-        last: Some(11),
-        ..report(&[false])
+fn a_leader_whose_disk_hangs_hands_over_only_to_followers_that_store_a_probe() {
+    // Entry 11 waits for the leader's disk. Each follower stores all entries until its own stops, after so many
+    // heartbeats.
+    let first_transfer = |stops: [u64; 2]| {
+        let mut server = Server::new();
+        let (mut last, mut matched) = (11, [10, 10]);
+
+        (0..800).find(|beat| {
+            for (matched, stop) in matched.iter_mut().zip(stops) {
+                if *beat < stop {
+                    *matched = last;
+                }
+            }
+            let stalled = LeaderReport {
+                followers: followers(matched.map(|index| (index, 0))),
+                last: Some(last),
+                ..report(&[false])
+            };
+
+            let actions = server.feed(beat * 75, ElectionEvent::Heartbeat(Box::new(stalled)));
+            last += u64::from(actions.contains(&ElectionAction::ProbeDisks));
+            let mut actions = actions.iter();
+            actions.any(|action| matches!(action, ElectionAction::Transfer(_)))
+        })
     };
 
-    let times = Server::new().transfer_times(100, &stalled([(11, 0), (3, 9_000)]));
-    assert_eq!(times, [54 * 50], "4 s are 54 intervals of 75 ms");
-    assert_eq!(
-        Server::new().beat(0, 100, &stalled([(10, 0), (3, 9_000)])),
-        []
-    );
+    assert_eq!(first_transfer([u64::MAX; 2]), Some(14), "1 s at 75 ms each");
+    assert_eq!(first_transfer([u64::MAX, 0]), Some(54), "4 s");
+    for all_hang in [[0, 0], [1, 1], [3, 20]] {
+        assert_eq!(first_transfer(all_hang), None);
+    }
+}
+
+#[test]
+fn only_a_quorum_that_receives_the_next_entry_is_progress() {
+    let received = |peers, times: &[(u64, u64)]| {
+        let times = times
+            .iter()
+            .map(|(id, millis)| (NodeId::from(*id), at(*millis)));
+        followers(peers).quorum_received(&times.collect())
+    };
+    let lacking = [(10, 0), (10, 0)];
+
+    assert_eq!(received(lacking, &[]), None);
+    assert_eq!(received(lacking, &[(2, 100), (3, 700)]), Some(at(700)));
+    assert_eq!(received(lacking, &[(9, 700)]), None, "a learner");
+    assert_eq!(received([(11, 0), (10, 0)], &[(3, 700)]), None);
 }
 
 #[test]

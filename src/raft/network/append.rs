@@ -122,7 +122,7 @@ impl<R: Runtime, P: PeerCalls> Peer<R, P> {
         append: &SentAppend<R>,
         batch: SentBatch,
     ) -> Result<Option<AppendResult<Types<R>>>, RPCError<Types<R>>> {
-        let mut reply: AppendReply<R> = self.settle_batch(batch)?;
+        let mut reply: AppendReply<R> = self.settle_batch(batch, append.last != append.prev)?;
 
         let is_overtaking = append.is_pipelined && reply == AppendReply::Conflict;
         if reached("overtaking-append", is_overtaking) {

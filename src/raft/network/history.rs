@@ -196,6 +196,10 @@ impl<R: Runtime, P: PeerCalls> PeerCalls for HistoryPeers<R, P> {
         self.transport.connect(id, known);
     }
 
+    fn chunk_acknowledged(&self, id: NodeId, known: SocketAddr) -> Option<Instant> {
+        self.transport.chunk_acknowledged(id, known)
+    }
+
     fn is_cut_off(&self, id: NodeId, known: SocketAddr) -> bool {
         self.transport.is_cut_off(id, known)
     }

@@ -28,7 +28,7 @@ use batch::BatchSize;
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
 use matching::Matching;
-use muster_model::NodeId;
+use muster_model::{Instant, NodeId};
 use muster_rpc::Method;
 use muster_runtime::{Runtime, watch};
 use openraft::OptionalSend;
@@ -99,6 +99,12 @@ pub trait PeerCalls: Clone + Send + Sync + 'static {
 
     /// Opens a connection that will soon be needed. Default: nothing.
     fn connect(&self, _id: NodeId, _known: SocketAddr) {}
+
+    /// When a server last acknowledged a chunk of a large RPC, by [`Runtime::now`]. Default: never.
+    #[doc(hidden)]
+    fn chunk_acknowledged(&self, _id: NodeId, _known: SocketAddr) -> Option<Instant> {
+        None
+    }
 
     /// Whether a connected server has reported that it cannot forward requests to a leader. Default: never.
     fn is_cut_off(&self, _id: NodeId, _known: SocketAddr) -> bool {
@@ -226,12 +232,19 @@ impl<R: Runtime, P: PeerCalls> Peer<R, P> {
 
     /// Decodes a batch's reply, and adapts the batch size to it. The caller stops at the first error: the batches
     /// behind it share its fate, and must not count as further losses.
-    fn settle_batch<A: RaftMessage>(&self, batch: SentBatch) -> Result<A, RPCError<Types<R>>> {
+    fn settle_batch<A: RaftMessage>(
+        &self,
+        batch: SentBatch,
+        has_data: bool,
+    ) -> Result<A, RPCError<Types<R>>> {
         let contacts = &self.shared.contacts;
         match &batch.response {
             Err(PeerError::Silent(_)) => contacts.lost_batch(self.id, R::boot_time()),
             Err(PeerError::Unreachable(_)) => contacts.unsent_batch(self.id, R::boot_time()),
-            Ok(_) | Err(PeerError::Refused(_)) => {}
+            Err(PeerError::Refused(_)) => contacts.answered_batch(self.id, true),
+            // A follower that cannot store anything still accepts an empty append.
+            Ok(_) if has_data => contacts.answered_batch(self.id, false),
+            Ok(_) => {}
         }
 
         let reply = decode_reply(batch.response);

@@ -2,7 +2,7 @@
 
 use super::{PeerCalls, PeerError};
 use bytes::Bytes;
-use muster_model::NodeId;
+use muster_model::{Instant, NodeId};
 use muster_rpc::{CallError, Method, RpcPool};
 use muster_runtime::Runtime;
 use std::net::SocketAddr;
@@ -77,6 +77,11 @@ impl<R: Runtime> PeerCalls for RpcPeers<R> {
 
     fn connect(&self, id: NodeId, known: SocketAddr) {
         self.pool.connect(self.current_addr(id, known));
+    }
+
+    fn chunk_acknowledged(&self, id: NodeId, known: SocketAddr) -> Option<Instant> {
+        self.pool
+            .last_chunk_acknowledged(self.current_addr(id, known))
     }
 
     fn is_cut_off(&self, id: NodeId, known: SocketAddr) -> bool {

@@ -15,6 +15,7 @@ use openraft::errors::{RPCError, Unreachable};
 use openraft::raft::SnapshotResponse;
 use std::io;
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Extra time for the last chunk, after which the receiver verifies and installs the snapshot.
@@ -102,7 +103,10 @@ impl<R: Runtime, P: PeerCalls> Peer<R, P> {
             integrity.scrub_due.notify_one();
             Unreachable::<Types<R>>::from_string(format!("{name}: {error}"))
         };
-        let file = self.shared.disk.open(&name).map_err(unreadable)?;
+        // openraft's core waits for this task when it ends the transfer, so only other threads call the disk.
+        let (disk, path) = (self.shared.disk.clone(), name.clone());
+        let opened = R::spawn_blocking(move || disk.open(&path)).await;
+        let file = Arc::new(opened.flatten().map_err(unreadable)?);
 
         // From now on compaction keeps the entries that follow it.
         let last = offer.last.map_or(0, |last| last.index());
@@ -121,7 +125,9 @@ impl<R: Runtime, P: PeerCalls> Peer<R, P> {
             let (chunk_bytes, window_bytes) = (self.batch.bytes(), self.batch.window_bytes());
             while let Some((range, ahead)) = cursor.next(chunk_bytes as u64, window_bytes as u64) {
                 reached("snapshot-part", range.start > 0);
-                let chunk = read_part(&file, &range).map_err(unreadable)?;
+                let (file, wanted) = (file.clone(), range.clone());
+                let read = R::spawn_blocking(move || read_part(&*file, &wanted)).await;
+                let chunk = read.flatten().map_err(unreadable)?;
                 let part = SnapshotPart::<R> {
                     vote,
                     offer: offer.clone(),
@@ -141,7 +147,7 @@ impl<R: Runtime, P: PeerCalls> Peer<R, P> {
             }
 
             let (end, batch) = in_flight.next().await.expect("a chunk is in flight");
-            let reply = self.settle_batch(batch);
+            let reply = self.settle_batch(batch, end > 0);
 
             // The receiver verifies the whole file at its end, and the fault may be in this server's copy.
             if end == bytes

@@ -166,7 +166,7 @@ impl<R: Runtime> SnapshotStore<R> {
         kept
     }
 
-    /// Moves the complete temporary file `beside` into the store.
+    /// Moves the complete temporary file `beside` into the store. After an error at any step it can be called again.
     pub(crate) async fn adopt(
         &self,
         beside: &str,
@@ -175,7 +175,13 @@ impl<R: Runtime> SnapshotStore<R> {
         snapshot: SnapshotFile,
     ) -> io::Result<SnapshotFile> {
         file.sync().await?;
-        self.disk.rename(beside, &snapshot.name)?;
+        match self.disk.rename(beside, &snapshot.name) {
+            // An earlier attempt has come this far.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                drop(self.disk.open(&snapshot.name)?)
+            }
+            renamed => renamed?,
+        }
         self.disk.sync_dir(DIRECTORY).await?;
         {
             let mut current = self.current.lock().expect("no panic while held");

@@ -1,9 +1,9 @@
-//! Group commit: one fsync makes everything durable that was written before it began.
+//! Group commit: the flusher writes all that is queued, and one fsync makes it durable.
 
-use super::errors::WalError;
 use super::format::file_name;
-use super::shared::{DurabilityNotice, Segment, SharedLog, Unsynced};
+use super::shared::{Segment, SharedLog, Unsynced, WritePurpose};
 use super::spare::FULL_DISK_BACKOFF;
+use bytes::Bytes;
 use muster_model::simulation::{if_planted, takes_rare_turn};
 use muster_runtime::{Disk, DiskFile, FileSyncer, Runtime, is_no_room, sleep};
 use std::io;
@@ -16,7 +16,8 @@ const KEPT_BUFFER: usize = 1 << 20;
 /// The size of the buffer pool.
 const KEPT_BUFFERS: usize = 4;
 
-/// The flush loop. It runs until the log fails or closes, and syncs everything written before the close.
+/// The flush loop. It runs until the log fails or closes, and syncs everything queued before the close whose segment
+/// exists.
 pub(super) async fn flush_until_closed<R: Runtime, D: Disk>(shared: Arc<SharedLog<D>>) {
     let mut syncer = shared.disk.syncer();
     loop {
@@ -34,29 +35,28 @@ enum Flushed {
     End,
 }
 
-/// The writes that one fsync covers.
+/// The first writes of the queue, which become durable together.
 struct SyncBatch<F> {
-    writes: Vec<Unsynced<F>>,
-    waiting: Vec<DurabilityNotice>,
-    /// The last sequence number among them.
-    written: u64,
+    segments: Vec<SegmentWrites<F>>,
+    count: usize,
+}
+
+struct SegmentWrites<F> {
+    segment: Arc<Segment<F>>,
+    must_grow: bool,
+    writes: Vec<(u64, Bytes)>,
 }
 
 async fn flush_once<R: Runtime, D: Disk>(
     shared: &SharedLog<D>,
     syncer: &mut impl FileSyncer<D::File>,
 ) -> Flushed {
-    let mut batch = SyncBatch {
-        writes: Vec::new(),
-        waiting: Vec::new(),
-        written: 0,
-    };
     {
         let state = shared.state();
         if state.failed.is_some() {
             return Flushed::End;
         }
-        if state.unsynced.is_empty() {
+        if !state.unsynced.front().is_some_and(Unsynced::is_ready) {
             return if state.closed {
                 Flushed::End
             } else {
@@ -67,99 +67,130 @@ async fn flush_once<R: Runtime, D: Disk>(
     if takes_rare_turn("late-sync", 16) {
         sleep::<R>(Duration::from_millis(20)).await;
     }
-    batch.take_all_written(shared);
+
     let began = R::now();
     shared.syncs.set_running(Some(began));
-    while let Err((segment, error)) = batch.make_durable(shared, syncer).await {
-        if_planted!("ignored-sync-error" => break);
+    let count = loop {
+        // After a refused fsync the kernel may have dropped the dirty pages. So each attempt writes everything.
+        let batch = SyncBatch::of(shared.state().unsynced.iter());
+        let count = batch.count;
+        let Err((segment, error)) = batch.make_durable(syncer).await else {
+            break count;
+        };
+        if_planted!("ignored-sync-error" => break count);
+
         if !is_no_room(&error) || shared.state().closed {
-            let error = shared.fail(format!("syncing {}", file_name(segment)), &error);
-            batch.tell(&Err(error));
+            shared.fail(
+                format!("writing and syncing {}", file_name(segment)),
+                &error,
+            );
             return Flushed::End;
         }
-        if !shared.is_sync_refused.swap(true, Ordering::AcqRel) {
+        if !shared.is_blocked.swap(true, Ordering::AcqRel) {
             tracing::warn!(%error, "no space to make the write-ahead log durable: writes are refused until there is");
         }
-        // The kernel may have dropped the dirty pages, and reports that only once. So everything unsynced is written
-        // again.
-        shared.refused_syncs.fetch_add(1, Ordering::AcqRel);
         sleep::<R>(FULL_DISK_BACKOFF).await;
-        batch.take_all_written(shared);
-    }
-    if shared.is_sync_refused.swap(false, Ordering::AcqRel) {
+    };
+    if shared.is_blocked.swap(false, Ordering::AcqRel) {
         tracing::info!("the write-ahead log is durable again");
     }
-    let before = shared.durable.swap(batch.written, Ordering::AcqRel);
-    debug_assert!(
-        before <= batch.written,
-        "what was durable up to {before} is so only up to {}",
-        batch.written
-    );
-    batch.tell(&Ok(()));
+
+    finish(shared, count);
     shared.syncs.since::<R>(began);
     shared.syncs.set_running(None);
-    let mut state = shared.state();
-    for Unsynced { mut bytes, .. } in batch.writes {
-        if state.buffers.len() < KEPT_BUFFERS && (1..=KEPT_BUFFER).contains(&bytes.capacity()) {
-            bytes.clear();
-            state.buffers.push(bytes);
-        }
-    }
-    if state
-        .given_back
-        .is_some_and(|(_, sequence)| sequence <= batch.written)
-    {
-        shared.to_tidy.notify_one();
-    }
     Flushed::Something
 }
 
-impl<F: DiskFile> SyncBatch<F> {
-    /// Adds the writes made meanwhile, and their waiters.
-    fn take_all_written<D: Disk<File = F>>(&mut self, shared: &SharedLog<D>) {
-        let mut state = shared.state();
-        self.writes.append(&mut state.unsynced);
-        self.waiting.append(&mut state.waiting);
-        self.written = state.written;
-    }
+/// Records that the first `count` writes are durable, and tells those who wait for them.
+fn finish<D: Disk>(shared: &SharedLog<D>, count: usize) {
+    let mut notices = Vec::new();
+    let mut state = shared.state();
 
-    /// Syncs each segment once, in order. An error comes with its segment's number.
-    async fn make_durable<D: Disk<File = F>>(
-        &mut self,
-        shared: &SharedLog<D>,
-        syncer: &mut impl FileSyncer<F>,
-    ) -> Result<(), (u64, io::Error)> {
-        let refused_syncs = shared.refused_syncs.load(Ordering::Acquire);
-        let mut segments: Vec<Arc<Segment<F>>> = Vec::new();
-        for write in &mut self.writes {
-            let failed = |error| (write.segment.seal.number, error);
-            if write.refused_syncs != refused_syncs {
-                write
-                    .segment
-                    .file
-                    .write_at(write.offset, &write.bytes)
-                    .map_err(failed)?;
-                write.refused_syncs = refused_syncs;
-            }
-            if segments
-                .last()
-                .is_none_or(|last| !Arc::ptr_eq(last, &write.segment))
-            {
-                segments.push(write.segment.clone());
+    for _ in 0..count {
+        let write = state
+            .unsynced
+            .pop_front()
+            .expect("only the flusher takes writes");
+        let before = shared.durable.swap(write.sequence, Ordering::AcqRel);
+        debug_assert!(
+            before <= write.sequence,
+            "what was durable up to {before} is so only up to {}",
+            write.sequence
+        );
+        state.durable_end = write.end();
+        notices.extend(write.done);
+
+        let bytes = write.bytes.len() as u64;
+        shared.unsynced_bytes.fetch_sub(bytes, Ordering::AcqRel);
+        if state.buffers.len() < KEPT_BUFFERS && write.bytes.is_unique() {
+            let mut buffer = Vec::from(write.bytes);
+            buffer.clear();
+            if (1..=KEPT_BUFFER).contains(&buffer.capacity()) {
+                state.buffers.push(buffer);
             }
         }
-        for segment in segments {
+    }
+
+    let durable = shared.durable.load(Ordering::Acquire);
+    let may_free = state
+        .given_back
+        .front()
+        .is_some_and(|(_, after)| *after <= durable);
+    drop(state);
+
+    for done in notices {
+        done(Ok(()));
+    }
+    if may_free {
+        shared.to_tidy.notify_one();
+    }
+}
+
+impl<F: DiskFile> SyncBatch<F> {
+    /// It ends before a write that needs more space. The ones before it may be the purge that frees some.
+    fn of<'a>(queue: impl Iterator<Item = &'a Unsynced<F>>) -> SyncBatch<F> {
+        let mut batch = SyncBatch {
+            segments: Vec::new(),
+            count: 0,
+        };
+
+        for write in queue.take_while(|write| write.is_ready()) {
+            let must_grow = matches!(write.purpose, WritePurpose::RecordsAfterGrowing);
+            if must_grow && batch.count > 0 {
+                break;
+            }
+
+            let last = batch.segments.last();
+            if last.is_none_or(|last| !Arc::ptr_eq(&last.segment, &write.segment)) {
+                batch.segments.push(SegmentWrites {
+                    segment: write.segment.clone(),
+                    must_grow,
+                    writes: Vec::new(),
+                });
+            }
+            if !write.bytes.is_empty() {
+                let last = batch.segments.last_mut().expect("it was just added");
+                last.writes.push((write.offset, write.bytes.clone()));
+            }
+            batch.count += 1;
+        }
+        batch
+    }
+
+    /// Writes and syncs each segment, in order. An error comes with its segment's number.
+    async fn make_durable(self, syncer: &mut impl FileSyncer<F>) -> Result<(), (u64, io::Error)> {
+        for part in self.segments {
+            let failed = |error| (part.segment.seal.number, error);
+            let file = part.segment.file();
+
+            if part.must_grow {
+                file.allocate(part.segment.size).map_err(failed)?;
+            }
             syncer
-                .sync(&segment.file)
+                .write_and_sync(file, part.writes)
                 .await
-                .map_err(|error| (segment.seal.number, error))?;
+                .map_err(failed)?;
         }
         Ok(())
-    }
-
-    fn tell(&mut self, outcome: &Result<(), WalError>) {
-        for done in std::mem::take(&mut self.waiting) {
-            done(outcome.clone());
-        }
     }
 }

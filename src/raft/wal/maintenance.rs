@@ -150,7 +150,7 @@ impl<R: Runtime> WalHandle<R> {
 
         let last = wal.active.seal.number;
         self.shared().last_retired.fetch_max(last, Ordering::AcqRel);
-        wal.turn_over(0).await?;
+        wal.turn_over(0)?;
         Ok(last)
     }
 
@@ -165,7 +165,7 @@ impl<R: Runtime> WalHandle<R> {
             if !wal.has_room() {
                 return Ok(Retirement::Pending);
             }
-            wal.turn_over(0).await?;
+            wal.turn_over(0)?;
         }
         wal.give_back_segments();
         self.drop_unneeded_patches();
@@ -186,13 +186,14 @@ impl<R: Runtime> WalHandle<R> {
 
     /// Verifies every durable record, as the next start would.
     pub(crate) async fn scrub(&self) -> io::Result<ScrubbedLog> {
-        // Read first, so that every record up to it lies before the writer's position.
-        let durable = self.shared().durable.load(Ordering::Acquire);
-        let writer = self.writer()?;
-        let wal = writer.lock().await;
-        let end = (wal.active.seal.number, wal.offset);
-        drop(wal);
-        drop(writer);
+        self.writer()?;
+        let (end, durable) = {
+            let state = self.shared().state();
+            (
+                state.durable_end,
+                self.shared().durable.load(Ordering::Acquire),
+            )
+        };
 
         let handle = self.clone();
         R::spawn_blocking(move || {
@@ -213,6 +214,8 @@ impl<R: Runtime> WalHandle<R> {
             .state()
             .segments
             .range(..=active)
+            // The first record of a new log may not be written yet.
+            .filter(|(number, _)| (**number, RECORDS) < (active, offset))
             .map(|(_, segment)| (segment.seal, segment.size))
             .collect();
         let mut scrubbed = ScrubbedLog::default();

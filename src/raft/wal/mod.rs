@@ -4,6 +4,9 @@
 //! an fsync share the next one (group commit, Hagmann 1987). A synced record is never lost or changed. An unsynced one
 //! is recovered whole or not at all; `recover.rs` explains how a torn write is distinguished from corruption.
 //!
+//! The writer runs on Raft's core, which also sends heartbeats and serves reads. So it never calls the disk, and never
+//! waits for a task that does. It gives each record its place and queues it, and the flusher writes it there.
+//!
 //! Segments are numbered. A spare one is always ready, with a durable header, so that rolling over costs the writer
 //! nothing and a full disk can be handled gracefully. Purging frees whole segments, and recycles the first as the next
 //! spare: its blocks are already written, which makes later fsyncs cheaper.

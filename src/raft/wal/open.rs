@@ -5,7 +5,7 @@ use super::flush::flush_until_closed;
 use super::format::{HEADER, NEXT_NOTE, RECORDS, SegmentSeal, file_name, number_of};
 use super::recover::LogDamage;
 use super::recover::{LogScan, Recovered};
-use super::shared::{DIR, LogState, Segment, SharedLog, path};
+use super::shared::{DIR, LogState, Segment, SharedLog, WritePurpose, path};
 use super::spare::{IN_THE_MAKING, SPARES, SegmentSpace, make, tidy_until_closed};
 use super::write::Wal;
 use crate::replaced_files::{self, ReplacedLog};
@@ -72,10 +72,8 @@ impl<R: Runtime, D: Disk> Wal<R, D> {
                 };
                 let size = options.segment_bytes.max(minimum);
                 let made = make(&disk, seal, size, SegmentSpace::Allocated, None).await;
-                (
-                    Arc::new(made.map_err(disk_error("making its first segment"))?),
-                    RECORDS,
-                )
+                let (file, size) = made.map_err(disk_error("making its first segment"))?;
+                (Arc::new(Segment::new(seal, file, size)), RECORDS)
             }
         };
         segments.insert(active.seal.number, active.clone());
@@ -89,21 +87,25 @@ impl<R: Runtime, D: Disk> Wal<R, D> {
             segments,
             spares,
             last_snapshot: None,
-            needs_spare: false,
+            planned: VecDeque::new(),
+            is_deleting_spare: false,
             written,
-            unsynced: Vec::new(),
+            durable_end: (active.seal.number, offset),
+            unsynced: VecDeque::new(),
             buffers: Vec::new(),
-            waiting: Vec::new(),
-            given_back: None,
+            given_back: Default::default(),
             failed: None,
             closed: false,
         };
-        let shared = Arc::new(SharedLog::new(disk, state, last_kept.unwrap_or(0)));
+        let segment_bytes = options.segment_bytes.max(minimum);
+        let shared = Arc::new(SharedLog::new(
+            disk,
+            state,
+            last_kept.unwrap_or(0),
+            segment_bytes,
+        ));
         drop(R::spawn(flush_until_closed::<R, D>(shared.clone())));
-        drop(R::spawn(tidy_until_closed::<R, D>(
-            shared.clone(),
-            options.segment_bytes.max(minimum),
-        )));
+        drop(R::spawn(tidy_until_closed::<R, D>(shared.clone())));
         let (sequence, committed) = (recovered.next_sequence, recovered.committed);
         let mut wal = Wal {
             shared,
@@ -115,7 +117,7 @@ impl<R: Runtime, D: Disk> Wal<R, D> {
             runtime: PhantomData,
         };
         if offset == RECORDS {
-            let begun = wal.write_checkpoint(&vote, purged).await;
+            let begun = wal.write_checkpoint(&vote, purged, WritePurpose::Records);
             begun.map_err(|e| disk_error("writing its first record")(e.into()))?;
         }
         Ok(wal)
@@ -155,11 +157,7 @@ fn read_all<D: Disk>(disk: &D, options: &Options) -> Result<FoundSegments<D::Fil
         let file = disk.open(&name).map_err(disk_error(&name))?;
         segments.insert(
             number,
-            Arc::new(Segment {
-                seal,
-                file,
-                size: bytes.len() as u64,
-            }),
+            Arc::new(Segment::new(seal, file, bytes.len() as u64)),
         );
     }
     Ok((segments, scan.finish()?, numbers))
@@ -190,14 +188,14 @@ fn report_torn_end(recovered: &Recovered) {
 /// Zeroes the data after `offset`, and no more: on a full disk, blocks that were never written may be unavailable.
 fn wipe_from<F: DiskFile>(offset: u64, segment: &Segment<F>) -> io::Result<()> {
     let mut rest = vec![0; segment.size.saturating_sub(offset) as usize];
-    segment.file.read_at(offset, &mut rest)?;
+    segment.file().read_at(offset, &mut rest)?;
     let written = rest
         .iter()
         .rposition(|&byte| byte != 0)
         .map_or(0, |last| last + 1);
     rest.truncate(written);
     rest.fill(0);
-    segment.file.write_at(offset, &rest)
+    segment.file().write_at(offset, &rest)
 }
 
 /// Durably makes the disk hold exactly what was recovered. Returns the existing spares.
@@ -212,7 +210,7 @@ async fn put_right<D: Disk>(
     let outcome = async {
         // First, because the segment that this note refers to may be deleted below.
         if let Some(end) = recovered.end.filter(|_| recovered.is_next_noted) {
-            let file = &segments[&end.segment].file;
+            let file = segments[&end.segment].file();
             file.write_at(NEXT_NOTE, &[0; 4])?;
             file.sync().await?;
         }
@@ -259,7 +257,7 @@ async fn put_right<D: Disk>(
             .unconfirmed
             .map_or(0, |record| record.segment.saturating_sub(1));
         for (_, segment) in segments.range(first_unsynced..) {
-            segment.file.sync().await?;
+            segment.file().sync().await?;
         }
         disk.sync_dir(DIR).await?;
         Ok(spares)
@@ -287,8 +285,8 @@ fn write_again<F: DiskFile>(segments: &Segments<F>, recovered: &Recovered) -> io
             segment.size
         };
         let mut bytes = vec![0; (to - from) as usize];
-        segment.file.read_at(from, &mut bytes)?;
-        segment.file.write_at(from, &bytes)?;
+        segment.file().read_at(from, &mut bytes)?;
+        segment.file().write_at(from, &bytes)?;
     }
     Ok(())
 }

@@ -44,6 +44,8 @@ struct EntrySpan<F> {
     segment: Arc<Segment<F>>,
     first: u64,
     places: Vec<RecordLocation>,
+    /// The record of its only entry, if that may not be in the file yet.
+    unsynced: Option<Bytes>,
 }
 
 impl<R: Runtime, D: Disk> LogReader<R, D> {
@@ -124,7 +126,8 @@ impl<R: Runtime, D: Disk> LogReader<R, D> {
                 last.segment == place.segment
                     && last.offset + u64::from(last.length) == place.offset
             };
-            match runs.last_mut() {
+            let unsynced = state.unsynced_record(&place);
+            match runs.last_mut().filter(|_| unsynced.is_none()) {
                 Some(run) if run.places.last().is_some_and(follows) => run.places.push(place),
                 Some(_) | None => {
                     let segment = state
@@ -136,6 +139,7 @@ impl<R: Runtime, D: Disk> LogReader<R, D> {
                         segment,
                         first: index,
                         places: vec![place],
+                        unsynced,
                     });
                 }
             }
@@ -155,6 +159,16 @@ impl<R: Runtime, D: Disk> LogDisk for LogReader<R, D> {
 
     fn is_exhausted(&self) -> bool {
         !self.has_room() && self.shared.state().spares.is_empty()
+    }
+
+    fn can_grow_by(&self, bytes: u64) -> bool {
+        // It measures again, for the next attempt.
+        self.shared.to_tidy.notify_one();
+        bytes < self.shared.free_bytes.load(Ordering::Acquire)
+    }
+
+    fn unsynced_bytes(&self) -> u64 {
+        self.shared.unsynced_bytes.load(Ordering::Acquire)
     }
 
     fn bytes_after(&self, index: Index) -> u64 {
@@ -196,15 +210,27 @@ impl<R: Runtime, D: Disk> LogDisk for LogReader<R, D> {
     }
 }
 
+impl<F: DiskFile> EntrySpan<F> {
+    fn records(&self) -> io::Result<Bytes> {
+        if let Some(record) = &self.unsynced {
+            return Ok(record.clone());
+        }
+
+        let length = self.places.iter().map(|place| place.length as usize).sum();
+        let mut bytes = vec![0; length];
+        self.segment
+            .file()
+            .read_at(self.places[0].offset, &mut bytes)?;
+        Ok(bytes.into())
+    }
+}
+
 fn read_run<D: Disk>(
     shared: &SharedLog<D>,
     run: &EntrySpan<D::File>,
     entries: &mut Vec<StoredEntry>,
 ) -> io::Result<()> {
-    let length = run.places.iter().map(|place| place.length as usize).sum();
-    let mut bytes = vec![0; length];
-    run.segment.file.read_at(run.places[0].offset, &mut bytes)?;
-    let mut bytes = Bytes::from(bytes);
+    let mut bytes = run.records()?;
     for (place, index) in run.places.iter().zip(run.first..) {
         let mut record = bytes.split_to(place.length as usize);
         let id = EntryId {

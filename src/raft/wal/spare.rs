@@ -54,16 +54,17 @@ impl RecordCount {
 }
 
 /// Creates spares and frees segments, until the log fails or closes.
-pub(super) async fn tidy_until_closed<R: Runtime, D: Disk>(
-    shared: Arc<SharedLog<D>>,
-    segment_bytes: u64,
-) {
+pub(super) async fn tidy_until_closed<R: Runtime, D: Disk>(shared: Arc<SharedLog<D>>) {
     let mut records = RecordCount {
         at_last_spare: shared.state().written,
     };
 
     loop {
-        let outcome = tidy::<D, R>(&shared, segment_bytes, &mut records).await;
+        let outcome = tidy::<D, R>(&shared, &mut records).await;
+        if let Ok(free) = shared.disk.free_bytes() {
+            shared.free_bytes.store(free, Ordering::Release);
+        }
+
         let is_full = matches!(&outcome, Err(e) if is_no_room(e));
         if is_full != shared.is_short.swap(is_full, Ordering::AcqRel) {
             match is_full {
@@ -97,16 +98,18 @@ pub(super) async fn tidy_until_closed<R: Runtime, D: Disk>(
 
 async fn tidy<D: Disk, R: Runtime>(
     shared: &SharedLog<D>,
-    segment_bytes: u64,
     records: &mut RecordCount,
 ) -> io::Result<()> {
     let mut unneeded = {
         let mut state = shared.state();
         let durable = shared.durable.load(Ordering::Acquire);
-        let below = state
+        let mut below = 0;
+        while let Some((purged, _)) = state
             .given_back
-            .filter(|&(_, sequence)| sequence <= durable)
-            .map_or(0, |(below, _)| below);
+            .pop_front_if(|(_, after)| *after <= durable)
+        {
+            below = purged;
+        }
         let kept = state.segments.split_off(&below);
         std::mem::replace(&mut state.segments, kept)
             .into_keys()
@@ -114,7 +117,7 @@ async fn tidy<D: Disk, R: Runtime>(
             .collect::<Vec<u64>>()
     };
     let last_retired = shared.last_retired.load(Ordering::Acquire);
-    let mut old = unneeded.pop_if(|number| *number > last_retired && next_spare(shared).is_some());
+    let mut old = unneeded.pop_if(|number| *number > last_retired && lacks_segment(shared));
     // Before creating anything, because these may be what fills the disk.
     for number in unneeded {
         let name = path(&file_name(number));
@@ -128,9 +131,9 @@ async fn tidy<D: Disk, R: Runtime>(
             removed => removed?,
         }
     }
-    while let Some(number) = next_spare(shared) {
+    while lacks_segment(shared) {
         let is_new = old.is_none();
-        if let Err(short) = leave_room(shared, segment_bytes, is_new) {
+        if let Err(short) = leave_room(shared, is_new) {
             // Recycling takes no extra space, but it keeps space that the next snapshot needs.
             let Some(old) = old.take() else {
                 return Err(short);
@@ -138,22 +141,23 @@ async fn tidy<D: Disk, R: Runtime>(
             shared.disk.remove(&path(&file_name(old)))?;
             continue;
         }
-        let seal = SegmentSeal {
-            number,
-            secret: R::random(),
-        };
+        let planned = next_planned::<R, D>(shared)?;
         let space = records.next_spare(shared.state().written);
-        let made = make(&shared.disk, seal, segment_bytes, space, old.take()).await;
+        let made = make(&shared.disk, planned.seal, planned.size, space, old.take()).await;
         if made.is_err() {
             // Frees the partial file on a full disk. It may not exist, if even creating it failed.
             let _ = shared.disk.remove(&path(IN_THE_MAKING));
         }
-        let segment = Arc::new(made?);
+        let (file, size) = made?;
+
         let mut state = shared.state();
-        state.spares.push_back(segment);
-        state.needs_spare = false;
+        planned.set_file(file);
+        if !state.awaits_segment() {
+            state.spares.push_back(Arc::new(planned.resized(size)));
+        }
+        state.planned.pop_front();
         drop(state);
-        shared.spare_ready.notify_one();
+        shared.to_flush.notify_one();
     }
     Ok(())
 }
@@ -170,25 +174,38 @@ pub(super) fn lend_spare<D: Disk>(shared: &SharedLog<D>) -> io::Result<bool> {
     // With a spare missing, entries are refused until the snapshot is written.
     shared.is_spare_lent.store(true, Ordering::Release);
     shared.is_short.store(true, Ordering::Release);
-    // Under the lock, so that a new file of this name cannot be deleted instead.
-    shared.disk.remove(&path(&file_name(spare.seal.number)))?;
+    state.is_deleting_spare = true;
+    drop(state);
+
+    let deleted = shared.disk.remove(&path(&file_name(spare.seal.number)));
+    shared.state().is_deleting_spare = false;
     shared.to_tidy.notify_one();
-    Ok(true)
+    deleted.map(|()| true)
 }
 
-/// The number of the next spare to create, if one is missing.
-fn next_spare<D: Disk>(shared: &SharedLog<D>) -> Option<u64> {
+fn lacks_segment<D: Disk>(shared: &SharedLog<D>) -> bool {
     let state = shared.state();
-    let active = state.segments.keys().next_back().copied().unwrap_or(0);
-    (state.spares.len() < SPARES).then_some(active + state.spares.len() as u64 + 1)
+    state.spares.len() < SPARES || !state.planned.is_empty()
 }
 
-/// Refuses a spare that would take the next snapshot's space, unless the writer is blocked without it. One that
+/// The segment to create next.
+fn next_planned<R: Runtime, D: Disk>(shared: &SharedLog<D>) -> io::Result<Arc<Segment<D::File>>> {
+    let mut state = shared.state();
+    if state.is_deleting_spare {
+        return Err(io::ErrorKind::StorageFull.into());
+    }
+
+    let planned = state.planned.front().cloned();
+    Ok(planned.unwrap_or_else(|| state.plan_segment(shared.segment_bytes, R::random())))
+}
+
+/// Refuses a spare that would take the next snapshot's space, unless records wait for it. One that
 /// `is_new` needs extra space.
-fn leave_room<D: Disk>(shared: &SharedLog<D>, segment_bytes: u64, is_new: bool) -> io::Result<()> {
+fn leave_room<D: Disk>(shared: &SharedLog<D>, is_new: bool) -> io::Result<()> {
+    let segment_bytes = shared.segment_bytes;
     let next_snapshot = {
         let state = shared.state();
-        if state.needs_spare {
+        if state.awaits_segment() {
             return Ok(());
         }
         // At most the last snapshot plus the log since, which grows by a segment before the next check.
@@ -207,14 +224,14 @@ fn leave_room<D: Disk>(shared: &SharedLog<D>, segment_bytes: u64, is_new: bool) 
     }
 }
 
-/// Creates segment `seal.number` with at least `size` bytes, by recycling `old` if given.
+/// Creates segment `seal.number` with at least `size` bytes, by recycling `old` if given. Returns it with its size.
 pub(super) async fn make<D: Disk>(
     disk: &D,
     seal: SegmentSeal,
     size: u64,
     space: SegmentSpace,
     old: Option<u64>,
-) -> io::Result<Segment<D::File>> {
+) -> io::Result<(D::File, u64)> {
     let beside = path(IN_THE_MAKING);
     let file = match old {
         Some(old) => {
@@ -233,9 +250,9 @@ pub(super) async fn make<D: Disk>(
     file.write_at(0, &seal.front(size))?;
     file.sync().await?;
     disk.rename(&beside, &path(&file_name(seal.number)))?;
-    if_planted!("unsynced-rename" => return Ok(Segment { seal, file, size }));
+    if_planted!("unsynced-rename" => return Ok((file, size)));
     disk.sync_dir(DIR).await?;
-    Ok(Segment { seal, file, size })
+    Ok((file, size))
 }
 
 fn write_zeros(file: &impl DiskFile, size: u64) -> io::Result<()> {

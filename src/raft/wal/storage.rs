@@ -334,11 +334,11 @@ impl<R: Runtime, D: Disk> RaftLogStorage<Types<R>> for WalStorage<R, D> {
         let done = move |outcome: Result<(), WalError>| {
             flushed.io_completed(outcome.map_err(io::Error::from))
         };
-        self.wal
-            .lock()
-            .await
-            .append_verified(drafts, entry_checksum::is_body_intact, Box::new(done))
-            .await?;
+        self.wal.lock().await.append_verified(
+            drafts,
+            entry_checksum::is_body_intact,
+            Box::new(done),
+        )?;
         let mut tail = self.reader.tail();
         for (entry, length) in entries.into_iter().zip(lengths) {
             tail.push(entry.log_id.index, entry, length);

@@ -1,14 +1,13 @@
-//! The log's single writer: appends votes and entries.
+//! The log's single writer: places votes and entries, and queues them for the flusher.
 
 use super::errors::WalError;
-use super::format::{HEADER, NEXT_NOTE, RECORDS, RecordHeader, RecordKind, file_name};
+use super::format::{HEADER, NEXT_NOTE, RECORDS, RecordHeader, RecordKind};
 use super::live::{EntryId, RecordLocation};
 use super::read::LogReader;
-use super::shared::{DurabilityNotice, Segment, SharedLog, Unsynced, path};
-use super::spare::FULL_DISK_BACKOFF;
+use super::shared::{DurabilityNotice, LogState, Segment, SharedLog, Unsynced, WritePurpose};
 use bytes::Bytes;
 use muster_model::simulation::{if_planted, reached};
-use muster_runtime::{Disk, DiskFile, Runtime, is_no_room, sleep};
+use muster_runtime::{Disk, Runtime};
 use std::io;
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -16,6 +15,7 @@ use std::sync::atomic::Ordering;
 use tokio::sync::oneshot;
 
 /// An open write-ahead log, owned by its only writer. Dropping it closes the log, and pending appends are still synced.
+/// Wait for those before opening it again.
 pub struct Wal<R: Runtime, D: Disk = <R as Runtime>::Disk> {
     pub(super) shared: Arc<SharedLog<D>>,
     pub(super) active: Arc<Segment<D::File>>,
@@ -46,7 +46,7 @@ impl<R: Runtime, D: Disk> Wal<R, D> {
         LogReader::new(self.shared.clone())
     }
 
-    /// Whether the spare segments are ready or being created. If not, proposals should be refused, and appends wait.
+    /// Whether the spare segments are ready or being created. If not, proposals should be refused.
     pub fn has_room(&self) -> bool {
         self.reader().has_room()
     }
@@ -79,7 +79,7 @@ impl<R: Runtime, D: Disk> Wal<R, D> {
     /// Appends entries as one batch, each with its ID and a function that writes its body. They are readable at once.
     /// `done` is called when they and all earlier ones are durable.
     ///
-    /// On a full disk it waits. Any other error is fatal for the log, and is passed to `done`.
+    /// It never waits. On a full disk `done` does. Any other error is fatal for the log, and is passed to `done`.
     ///
     /// # Panics
     /// If an entry does not follow the previous one.
@@ -88,11 +88,11 @@ impl<R: Runtime, D: Disk> Wal<R, D> {
         I: IntoIterator<Item = (EntryId, F)>,
         F: FnOnce(&mut Vec<u8>),
     {
-        self.append_verified(entries, |_| true, done).await
+        self.append_verified(entries, |_| true, done)
     }
 
     /// [`append`](Wal::append), but the log fails instead of writing a body that is not intact.
-    pub(super) async fn append_verified<I, F>(
+    pub(super) fn append_verified<I, F>(
         &mut self,
         entries: I,
         is_intact: fn(&[u8]) -> bool,
@@ -114,7 +114,7 @@ impl<R: Runtime, D: Disk> Wal<R, D> {
                     .fail(format!("appending entry {}", id.index), &changed));
             }
         }
-        self.write(&drafts, Some(done)).await
+        self.write(&drafts, Some(done))
     }
 
     /// Like [`append`](Wal::append), and returns a receiver that completes when the entries are durable.
@@ -141,11 +141,8 @@ impl<R: Runtime, D: Disk> Wal<R, D> {
             |out| out.extend_from_slice(vote),
         );
         let (durable, receiver) = oneshot::channel();
-        self.write(
-            &drafts,
-            Some(Box::new(move |outcome| drop(durable.send(outcome)))),
-        )
-        .await?;
+        let done = Box::new(move |outcome| drop(durable.send(outcome)));
+        self.write(&drafts, Some(done))?;
         if_planted!("unsynced-vote" => return Ok(()));
         let closed = || {
             Err(WalError {
@@ -165,14 +162,14 @@ impl<R: Runtime, D: Disk> Wal<R, D> {
             EntryId { index, term: 0 },
             |_| (),
         );
-        self.write(&drafts, None).await
+        self.write(&drafts, None)
     }
 
     /// Drops the entries up to `last`. Their files are freed in the background once that is durable.
     pub async fn purge(&mut self, last: EntryId) -> Result<(), WalError> {
         let mut drafts = Vec::new();
         self.draft(&mut drafts, RecordKind::Purge, last, |_| ());
-        self.write(&drafts, None).await?;
+        self.write(&drafts, None)?;
         self.give_back_segments();
         Ok(())
     }
@@ -185,7 +182,7 @@ impl<R: Runtime, D: Disk> Wal<R, D> {
             .first_segment()
             .unwrap_or(self.active.seal.number)
             .min(self.active.seal.number);
-        state.given_back = Some((below, self.sequence - 1));
+        state.given_back.push_back((below, self.sequence - 1));
         // It may already be durable, and there may be no further write for a long time.
         self.shared.to_tidy.notify_one();
     }
@@ -209,14 +206,15 @@ impl<R: Runtime, D: Disk> Wal<R, D> {
         });
     }
 
-    /// Writes the drafts, with one write per segment, and hands them to the flusher.
-    async fn write(
+    /// Queues the drafts, as one write per segment.
+    fn write(
         &mut self,
         drafts: &[RecordDraft],
         done: Option<DurabilityNotice>,
     ) -> Result<(), WalError> {
         if drafts.is_empty() {
-            return self.publish(&[], self.offset, 0, done);
+            self.buffer.clear();
+            return self.write_here(&[], WritePurpose::Records, done);
         }
         let (mut left, mut done, mut start) = (drafts, done, 0);
         while !left.is_empty() {
@@ -226,7 +224,7 @@ impl<R: Runtime, D: Disk> Wal<R, D> {
                 .take_while(|draft| (draft.end - start) as u64 <= room)
                 .count();
             if fitting == 0 {
-                self.turn_over((left[0].end - start) as u64).await?;
+                self.turn_over((left[0].end - start) as u64)?;
                 continue;
             }
             let (now, later) = left.split_at(fitting);
@@ -244,7 +242,7 @@ impl<R: Runtime, D: Disk> Wal<R, D> {
                 })
                 .collect();
             let reported = if later.is_empty() { done.take() } else { None };
-            self.write_here(&now, reported).await?;
+            self.write_here(&now, WritePurpose::Records, reported)?;
             if !later.is_empty() {
                 self.buffer = rest;
             }
@@ -253,10 +251,11 @@ impl<R: Runtime, D: Disk> Wal<R, D> {
         Ok(())
     }
 
-    /// Writes the drafts, which fill the buffer, into the active segment.
-    async fn write_here(
+    /// Places the drafts, which fill the buffer, in the active segment.
+    fn write_here(
         &mut self,
         drafts: &[RecordDraft],
+        purpose: WritePurpose<D::File>,
         done: Option<DurabilityNotice>,
     ) -> Result<(), WalError> {
         let first = self.sequence;
@@ -266,8 +265,8 @@ impl<R: Runtime, D: Disk> Wal<R, D> {
             "sequence {durable} is durable, and {first} is yet to be written"
         );
         debug_assert_eq!(
-            drafts.last().map(|draft| draft.end),
-            Some(self.buffer.len()),
+            drafts.last().map_or(0, |draft| draft.end),
+            self.buffer.len(),
             "the buffer holds the drafts and nothing else"
         );
         self.assert_fits();
@@ -292,10 +291,9 @@ impl<R: Runtime, D: Disk> Wal<R, D> {
             start = end;
         }
         let offset = self.offset;
-        let refused_syncs = self.put(offset).await?;
         self.offset += self.buffer.len() as u64;
         self.sequence += drafts.len() as u64;
-        self.publish(drafts, offset, refused_syncs, done)
+        self.publish(drafts, offset, purpose, done)
     }
 
     /// Recovery reads contiguous records from [`RECORDS`] to the end of the file. A record elsewhere would be lost, or
@@ -309,55 +307,12 @@ impl<R: Runtime, D: Disk> Wal<R, D> {
         );
     }
 
-    /// Writes the buffer at `offset`. Some file systems need more space even within a preallocated file. Returns the
-    /// number of refused syncs before the write.
-    async fn put(&mut self, offset: u64) -> Result<u64, WalError> {
-        let active = self.active.clone();
-        let refused_syncs = self.shared.refused_syncs.load(Ordering::Acquire);
-        self.with_space("writing", &active, || {
-            active.file.write_log_at(offset, &self.buffer)
-        })
-        .await?;
-        Ok(refused_syncs)
-    }
-
-    /// Runs an operation on a segment, and retries while the disk is full.
-    async fn with_space<T>(
-        &self,
-        what: &str,
-        segment: &Segment<D::File>,
-        attempt: impl Fn() -> io::Result<T>,
-    ) -> Result<T, WalError> {
-        loop {
-            self.check()?;
-            match attempt() {
-                Ok(done) => {
-                    self.shared.is_blocked.store(false, Ordering::Release);
-                    return Ok(done);
-                }
-                Err(e) if is_no_room(&e) => {
-                    self.shared.is_blocked.store(true, Ordering::Release);
-                    sleep::<R>(FULL_DISK_BACKOFF).await;
-                }
-                Err(e) => {
-                    return Err(self
-                        .shared
-                        .fail(format!("{what} {}", file_name(segment.seal.number)), &e));
-                }
-            }
-        }
-    }
-
-    fn check(&self) -> Result<(), WalError> {
-        self.shared.state().failed.clone().map_or(Ok(()), Err)
-    }
-
-    /// Publishes the records written at `offset` to readers and the flusher.
+    /// Publishes the records placed at `offset` to readers and the flusher.
     fn publish(
         &mut self,
         drafts: &[RecordDraft],
         offset: u64,
-        refused_syncs: u64,
+        purpose: WritePurpose<D::File>,
         done: Option<DurabilityNotice>,
     ) -> Result<(), WalError> {
         let mut state = self.shared.state();
@@ -370,12 +325,18 @@ impl<R: Runtime, D: Disk> Wal<R, D> {
             self.sequence - 1,
             "each record has the sequence after the one before"
         );
-        debug_assert!(
-            state
-                .unsynced
-                .last()
-                .is_none_or(|last| last.is_followed_by(&self.active, offset)),
-            "a gap before offset {offset}"
+        let (segment, end) = state
+            .unsynced
+            .back()
+            .map_or(state.durable_end, Unsynced::end);
+        debug_assert_eq!(
+            offset,
+            if segment == self.active.seal.number {
+                end
+            } else {
+                RECORDS
+            },
+            "a gap before this record"
         );
         let mut start = 0;
         for draft in drafts {
@@ -404,134 +365,98 @@ impl<R: Runtime, D: Disk> Wal<R, D> {
         }
         state.written = self.sequence - 1;
         let next = state.buffers.pop().unwrap_or_default();
-        let bytes = if drafts.is_empty() {
-            next
-        } else {
-            std::mem::replace(&mut self.buffer, next)
-        };
-        state.unsynced.push(Unsynced {
-            segment: self.active.clone(),
-            offset,
-            bytes,
-            refused_syncs,
-        });
-        state.waiting.extend(done);
+        let bytes = std::mem::replace(&mut self.buffer, next);
+        self.enqueue(&mut state, offset, bytes, purpose, done);
         drop(state);
+
         self.shared.to_flush.notify_one();
         Ok(())
     }
 
-    /// Rolls over to the spare segment, waiting for it if needed, and starts it with a checkpoint. The next record has
-    /// `length` bytes. The buffer is kept.
-    pub(super) async fn turn_over(&mut self, length: u64) -> Result<(), WalError> {
+    fn enqueue(
+        &self,
+        state: &mut LogState<D::File>,
+        offset: u64,
+        bytes: Vec<u8>,
+        purpose: WritePurpose<D::File>,
+        done: Option<DurabilityNotice>,
+    ) {
+        let length = bytes.len() as u64;
+        self.shared
+            .unsynced_bytes
+            .fetch_add(length, Ordering::AcqRel);
+
+        state.unsynced.push_back(Unsynced {
+            segment: self.active.clone(),
+            offset,
+            bytes: bytes.into(),
+            purpose,
+            sequence: state.written,
+            done,
+        });
+    }
+
+    /// Rolls over to the next segment, and starts it with a checkpoint. The next record has `length` bytes. The buffer
+    /// is kept.
+    pub(super) fn turn_over(&mut self, length: u64) -> Result<(), WalError> {
         reached("log-segment", true);
-        let batch = std::mem::take(&mut self.buffer);
-        let next = self.take_spare().await?;
-        self.note_next().await?;
+
+        let shared = self.shared.clone();
+        let mut state = shared.state();
+        if let Some(error) = state.failed.clone() {
+            return Err(error);
+        }
+
+        let mut next = state.take_next_segment(shared.segment_bytes, R::random);
+        reached("planned-segment", !next.exists());
         debug_assert_eq!(
             next.seal.number,
             self.active.seal.number + 1,
             "a gap in the numbers makes all segments below it stale"
         );
-        (self.active, self.offset) = (next, RECORDS);
-        self.shared.to_tidy.notify_one();
-        self.shared.grown.notify_one();
-        let (vote, purged) = {
-            let live = &self.shared.state().live;
-            (live.vote.clone().unwrap_or_default(), live.purged)
-        };
+
+        // Segments are synced in order, so the note is durable before anything in the next one.
+        let note = self.active.seal.next_note().to_vec();
+        let purpose = WritePurpose::NoteOfNext(next.clone());
+        self.enqueue(&mut state, NEXT_NOTE, note, purpose, None);
+
+        let vote = state.live.vote.clone().unwrap_or_default();
+        let purged = state.live.purged;
         let needed = RECORDS + (HEADER + vote.len()) as u64 + length;
-        if needed > self.active.size {
-            self.lengthen(needed).await?;
+        let mut purpose = WritePurpose::Records;
+        if needed > next.size {
+            next = Arc::new(next.resized(needed));
+            state.segments.insert(next.seal.number, next.clone());
+            purpose = WritePurpose::RecordsAfterGrowing;
         }
-        self.write_checkpoint(&vote, purged).await?;
+        drop(state);
+
+        (self.active, self.offset) = (next, RECORDS);
+        shared.to_tidy.notify_one();
+        shared.grown.notify_one();
+
+        let batch = std::mem::take(&mut self.buffer);
+        self.write_checkpoint(&vote, purged, purpose)?;
         self.buffer = batch;
         Ok(())
     }
 
-    /// Notes in the active segment that the log continues in the next. Segments are synced in order, so the note is
-    /// durable before anything there.
-    async fn note_next(&mut self) -> Result<(), WalError> {
-        self.buffer.extend_from_slice(&self.active.seal.next_note());
-        let refused_syncs = self.put(NEXT_NOTE).await?;
-        let bytes = std::mem::take(&mut self.buffer);
-        self.shared.state().unsynced.push(Unsynced {
-            segment: self.active.clone(),
-            offset: NEXT_NOTE,
-            bytes,
-            refused_syncs,
-        });
-        Ok(())
-    }
-
-    /// Extends the empty active segment for a record that is larger than a segment.
-    async fn lengthen(&mut self, size: u64) -> Result<(), WalError> {
-        let short = self.active.clone();
-        self.with_space("growing", &short, || short.file.allocate(size))
-            .await?;
-        let name = path(&file_name(short.seal.number));
-        // Running out of descriptors is reported as a full disk, and retried like one.
-        let file = self
-            .with_space("opening", &short, || self.shared.disk.open(&name))
-            .await?;
-        self.active = Arc::new(Segment {
-            seal: short.seal,
-            file,
-            size,
-        });
-        self.shared
-            .state()
-            .segments
-            .insert(short.seal.number, self.active.clone());
-        Ok(())
-    }
-
     /// Writes the active segment's first record, which makes the earlier segments' vote and purge records unnecessary.
-    pub(super) async fn write_checkpoint(
+    pub(super) fn write_checkpoint(
         &mut self,
         vote: &[u8],
         purged: Option<EntryId>,
+        purpose: WritePurpose<D::File>,
     ) -> Result<(), WalError> {
-        let mut drafts = Vec::new();
         let unpurged = purged.map_or(EntryId { index: 0, term: 0 }, |last| EntryId {
             index: last.index + 1,
             term: last.term,
         });
+
+        let mut drafts = Vec::new();
         self.draft(&mut drafts, RecordKind::Checkpoint, unpurged, |out| {
             out.extend_from_slice(vote)
         });
-        let durable = self.shared.durable.load(Ordering::Acquire);
-        let record = RecordHeader {
-            kind: RecordKind::Checkpoint,
-            sequence: self.sequence,
-            durable,
-            committed: self.committed,
-            index: unpurged.index,
-            term: unpurged.term,
-        };
-        self.assert_fits();
-        self.active.seal.close(&record, &mut self.buffer);
-        let offset = self.offset;
-        let refused_syncs = self.put(offset).await?;
-        self.offset += self.buffer.len() as u64;
-        self.sequence += 1;
-        self.publish(&drafts, offset, refused_syncs, None)
-    }
-
-    /// Waits for the spare and makes it the newest segment.
-    async fn take_spare(&self) -> Result<Arc<Segment<D::File>>, WalError> {
-        loop {
-            self.check()?;
-            {
-                let mut state = self.shared.state();
-                if let Some(spare) = state.spares.pop_front() {
-                    state.segments.insert(spare.seal.number, spare.clone());
-                    return Ok(spare);
-                }
-                state.needs_spare = true;
-            }
-            self.shared.to_tidy.notify_one();
-            self.shared.spare_ready.notified().await;
-        }
+        self.write_here(&drafts, purpose, None)
     }
 }

@@ -3,37 +3,26 @@
 //! Any of them can hang, as under `fsfreeze` or on a network disk. Idle workers do not step in for a blocked one: they
 //! stay parked, and then nobody polls the sockets and timers.
 //!
-//! [`may_block`] hands the worker's tasks to another thread first. That costs a wake-up, which is too much for the
-//! log's writes. [`rarely_blocks`] keeps the worker, and a watchdog wakes another one if the operation hangs.
+//! So [`may_block`] hands the worker's tasks to another thread first. The task that calls it still waits, which
+//! [some tasks must not](crate::without_disk).
 
-use std::sync::{Condvar, LazyLock, Mutex, MutexGuard};
+use rustix::fs::{StatVfs, statvfs};
+use std::path::Path;
+use std::sync::Mutex;
+use std::sync::mpsc::{Receiver, TryRecvError, channel};
 use std::time::Duration;
 use tokio::runtime::{Handle, RuntimeFlavor};
 
-/// A hung operation stops other tasks for at most twice this time.
-const WATCH_INTERVAL: Duration = Duration::from_millis(25);
-
-static WATCHED: Mutex<WatchedOperation> = Mutex::new(WatchedOperation {
-    runtime: None,
-    number: 0,
-    is_watchdog_asleep: false,
-});
-static WAKE_WATCHDOG: Condvar = Condvar::new();
-static HAS_WATCHDOG: LazyLock<bool> = LazyLock::new(|| {
-    let thread = std::thread::Builder::new().name("disk-watchdog".to_owned());
-    thread.spawn(watch).is_ok()
-});
-
-/// There is one at a time in a process, so that hung operations never occupy all workers.
-struct WatchedOperation {
-    /// `Some` while it runs.
-    runtime: Option<Handle>,
-    number: u64,
-    is_watchdog_asleep: bool,
-}
+const STATVFS_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Runs `operation` on this thread, after handing its other tasks to another. Only the calling task waits.
 pub(super) fn may_block<T>(operation: impl FnOnce() -> T) -> T {
+    debug_assert_eq!(
+        crate::disk_free_task(),
+        None,
+        "this task must not wait for a disk"
+    );
+
     let flavor = Handle::try_current().map(|runtime| runtime.runtime_flavor());
     if matches!(flavor, Ok(RuntimeFlavor::MultiThread)) {
         tokio::task::block_in_place(operation)
@@ -42,91 +31,41 @@ pub(super) fn may_block<T>(operation: impl FnOnce() -> T) -> T {
     }
 }
 
-/// Like [`may_block`], for a frequent operation that normally takes microseconds.
-///
-/// If it hangs, so does the task that the caller woke last, because no worker can steal that from tokio's LIFO slot. So
-/// the caller must not wake tasks that have to go on without a disk.
-pub(super) fn rarely_blocks<T>(operation: impl FnOnce() -> T) -> T {
-    if !begin_watch() {
-        return may_block(operation);
+/// For callers that cannot wait. `statvfs` hangs with a network volume, so a thread calls it. While one is stuck, the
+/// result is `None` at once.
+#[doc(hidden)]
+pub fn statvfs_unless_hung(path: &Path) -> Option<StatVfs> {
+    static STUCK: Mutex<Option<Receiver<Option<StatVfs>>>> = Mutex::new(None);
+
+    let mut stuck = STUCK.lock().expect("no panic while held");
+    if stuck
+        .as_ref()
+        .is_some_and(|it| matches!(it.try_recv(), Err(TryRecvError::Empty)))
+    {
+        return None;
     }
+    *stuck = None;
 
-    let output = operation();
-    watched().runtime = None;
-    output
-}
+    let (sender, measured) = channel();
+    let path = path.to_owned();
+    let thread = std::thread::Builder::new().name("disk-usage".to_owned());
+    thread
+        .spawn(move || sender.send(statvfs(path).ok()).is_ok())
+        .ok()?;
 
-/// Returns whether another worker will take over if the caller hangs.
-fn begin_watch() -> bool {
-    let Ok(runtime) = Handle::try_current() else {
-        return false;
-    };
-    if runtime.metrics().num_workers() < 2 || !*HAS_WATCHDOG {
-        return false;
+    let usage = measured.recv_timeout(STATVFS_TIMEOUT);
+    if usage.is_err() {
+        *stuck = Some(measured);
     }
-
-    let mut watched = watched();
-    if watched.runtime.is_some() {
-        return false;
-    }
-    watched.runtime = Some(runtime);
-    watched.number += 1;
-
-    if watched.is_watchdog_asleep {
-        watched.is_watchdog_asleep = false;
-        WAKE_WATCHDOG.notify_one();
-    }
-    true
-}
-
-/// The watchdog's thread. It sleeps without a timer while nothing is written.
-fn watch() {
-    let mut seen = 0;
-    loop {
-        let waited = WAKE_WATCHDOG.wait_timeout(watched(), WATCH_INTERVAL);
-        let (mut watched, _) = waited.expect("no panic while held");
-
-        if watched.number != seen {
-            seen = watched.number;
-        } else if let Some(runtime) = &watched.runtime {
-            // The worker that wakes for this task steals the waiting ones, and then polls the sockets and timers.
-            drop(runtime.spawn(async {}));
-        } else {
-            watched.is_watchdog_asleep = true;
-            drop(WAKE_WATCHDOG.wait_while(watched, |watched| watched.is_watchdog_asleep));
-        }
-    }
-}
-
-fn watched() -> MutexGuard<'static, WatchedOperation> {
-    WATCHED.lock().expect("no panic while held")
+    usage.ok().flatten()
 }
 
 #[cfg(test)]
 mod tests {
     use crate::tokio::Tokio;
-    use crate::{Disk, Runtime, sleep};
+    use crate::{Disk, Runtime};
     use rustix::fs::{CWD, Mode, mkfifoat};
     use std::time::Duration;
-
-    #[test]
-    fn timers_fire_while_a_watched_operation_hangs() {
-        let mut builder = tokio::runtime::Builder::new_multi_thread();
-        let runtime = builder.worker_threads(2).enable_all().build().unwrap();
-        let (fired, has_fired) = std::sync::mpsc::channel();
-
-        runtime.spawn(async move {
-            sleep::<Tokio>(Duration::from_millis(300)).await;
-            fired.send(())
-        });
-        let hanging = runtime.spawn(async move {
-            // The worker that polls the timers runs this task, while the other one is parked.
-            sleep::<Tokio>(Duration::from_millis(100)).await;
-            super::rarely_blocks(|| has_fired.recv_timeout(Duration::from_secs(30)))
-        });
-
-        assert_eq!(runtime.block_on(hanging).unwrap(), Ok(()));
-    }
 
     #[test]
     fn the_only_worker_serves_other_tasks_while_a_read_hangs() {

@@ -1,12 +1,15 @@
-//! A dedicated thread for the log's fsyncs.
+//! A dedicated thread for the log's writes and fsyncs.
 //!
 //! It replies through a pipe, which wakes only the worker that polls sockets. A reply from tokio's blocking pool wakes
 //! two.
 
-use crate::{DiskFile, FileSyncer};
+use super::Tokio;
+use crate::{FileSyncer, Runtime};
+use bytes::Bytes;
 use rustix::io::Errno;
 use std::fs::File;
 use std::io::{self, Write};
+use std::os::unix::fs::FileExt;
 use std::sync::{Arc, mpsc};
 use tokio::io::AsyncReadExt;
 use tokio::net::unix::pipe;
@@ -16,20 +19,34 @@ use tokio::net::unix::pipe;
 pub(super) struct ThreadSyncer(Option<SyncThread>);
 
 struct SyncThread {
-    files: mpsc::Sender<Arc<File>>,
+    files: mpsc::Sender<SyncJob>,
     /// 0 or an errno for each file.
     outcomes: pipe::Receiver,
 }
 
+struct SyncJob {
+    file: Arc<File>,
+    writes: Vec<(u64, Bytes)>,
+}
+
+impl SyncJob {
+    fn run(self) -> io::Result<()> {
+        for (offset, bytes) in self.writes {
+            self.file.write_all_at(&bytes, offset)?;
+        }
+        self.file.sync_data()
+    }
+}
+
 impl SyncThread {
     fn start() -> io::Result<SyncThread> {
-        let ((reader, mut writer), (files, to_sync)) = (io::pipe()?, mpsc::channel::<Arc<File>>());
+        let ((reader, mut writer), (files, to_sync)) = (io::pipe()?, mpsc::channel::<SyncJob>());
         let outcomes = pipe::Receiver::from_owned_fd(reader.into())?;
         std::thread::Builder::new()
             .name("log-sync".to_owned())
             .spawn(move || {
-                for file in to_sync {
-                    let code = file.sync_data().err().map_or(0, |error| {
+                for job in to_sync {
+                    let code = job.run().err().map_or(0, |error| {
                         error.raw_os_error().unwrap_or(Errno::IO.raw_os_error())
                     });
                     if writer.write_all(&code.to_ne_bytes()).is_err() {
@@ -40,9 +57,9 @@ impl SyncThread {
         Ok(SyncThread { files, outcomes })
     }
 
-    async fn sync(&mut self, file: &Arc<File>) -> io::Result<()> {
+    async fn run(&mut self, job: SyncJob) -> io::Result<()> {
         self.files
-            .send(file.clone())
+            .send(job)
             .map_err(|_| io::Error::other("the thread that syncs has ended"))?;
         // Larger than the reply: a short read tells tokio that the pipe is empty, which saves a second read.
         let mut answer = [0; 8];
@@ -57,17 +74,28 @@ impl SyncThread {
 
 impl FileSyncer<Arc<File>> for ThreadSyncer {
     async fn sync(&mut self, file: &Arc<File>) -> io::Result<()> {
+        self.write_and_sync(file, Vec::new()).await
+    }
+
+    async fn write_and_sync(
+        &mut self,
+        file: &Arc<File>,
+        writes: Vec<(u64, Bytes)>,
+    ) -> io::Result<()> {
+        let file = file.clone();
+        let job = SyncJob { file, writes };
+
         // Virtual time waits for the blocking pool, but would run ahead of this thread.
         #[cfg(any(test, feature = "testing"))]
         if super::virtual_time::is_on() {
-            return file.sync().await;
+            return Tokio::spawn_blocking(|| job.run()).await?;
         }
 
         // Taken out during the call, so that after a cancellation its late reply is not mistaken for the next one's.
         let Ok(mut thread) = self.0.take().map_or_else(SyncThread::start, Ok) else {
-            return file.sync().await;
+            return Tokio::spawn_blocking(|| job.run()).await?;
         };
-        let synced = thread.sync(file).await;
+        let synced = thread.run(job).await;
         self.0 = Some(thread);
         synced
     }

@@ -399,6 +399,7 @@ fn known(reply: Reply) -> Reply {
         | Reply::Took(_)
         | Reply::Refused(_)
         | Reply::Denied(_)
+        | Reply::UnlistedTxn(_)
         | Reply::Locked(_)
         | Reply::Superseded { .. }
         | Reply::Acl(_)

@@ -252,9 +252,14 @@ fn add_checks(state: &mut State, rows: Vec<CatalogRow<CheckSpec>>, origin: Snaps
         }
     }
     drop((home_of, service_at));
-    to_seat
+
+    // Once for each instance, however many checks it has.
+    let owners = to_seat
         .iter()
-        .for_each(|row| state.seat_checks(row.folded_node(), row.service_id()));
+        .map(|row| (row.folded_node(), row.service_id()));
+    for (node, service_id) in std::collections::BTreeSet::from_iter(owners) {
+        state.seat_checks(node, service_id);
+    }
     true
 }
 

@@ -1,6 +1,6 @@
 //! Operations on nodes, instances and checks.
 
-use super::{CatalogOp, NodeRef, TxnRow};
+use super::{CatalogOp, NodeRef, TxnResult, TxnRow};
 use crate::catalog::CatalogEdit;
 use crate::checks::Check;
 use crate::nodes::{Node, fold};
@@ -102,7 +102,7 @@ pub(super) fn change(
     at: AppliedAt,
     op: &CatalogOp,
     touched: &mut Touched,
-    rows: &mut Vec<TxnRow>,
+    rows: &mut TxnResult,
 ) -> Result<(), String> {
     match op {
         CatalogOp::PutNode {

@@ -1,6 +1,6 @@
 //! Operations on keys.
 
-use super::TxnRow;
+use super::{TxnResult, TxnRow};
 use crate::kv::{Entry, Kv, LinkedTables, LockRefused};
 use crate::{AppliedAt, KvCommand, Reply, State};
 use muster_model::{Key, Touched, quote};
@@ -100,7 +100,7 @@ pub(super) fn change(
     at: AppliedAt,
     command: &KvCommand,
     touched: &mut Touched,
-    rows: &mut Vec<TxnRow>,
+    rows: &mut TxnResult,
 ) -> Result<(), String> {
     let mut bonds = LinkedTables {
         sessions: &mut state.sessions,
@@ -118,6 +118,7 @@ pub(super) fn change(
         | Reply::Done
         | Reply::LockLost(_)
         | Reply::Txn(_)
+        | Reply::UnlistedTxn(_)
         | Reply::Acl(_)
         | Reply::Auth(_)
         | Reply::Created(_)
@@ -132,12 +133,9 @@ pub(super) fn change(
         | KvCommand::PutFor { key, .. }
         | KvCommand::Lock { key, .. }
         | KvCommand::Unlock { key, .. } => {
-            rows.extend(
-                state
-                    .kv
-                    .get(key)
-                    .map(|entry| TxnRow::Entry(without_value(entry))),
-            );
+            if let Some(entry) = state.kv.get(key) {
+                rows.push(TxnRow::Entry(without_value(entry)));
+            }
         }
         KvCommand::Delete { .. } | KvCommand::DeleteTree { .. } | KvCommand::ReapTombstones => {}
     }

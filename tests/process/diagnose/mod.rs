@@ -1,6 +1,7 @@
 //! `explain`, `doctor`, `top` and `bench`. Every fault is made with real processes.
 
 mod bench;
+mod healthy;
 mod hosts;
 mod memory;
 mod permissions;

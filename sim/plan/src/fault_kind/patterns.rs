@@ -76,6 +76,13 @@ impl FaultGenerator<'_> {
         ]
     }
 
+    /// The servers' volumes share their storage, so they all hang at once.
+    pub(super) fn stalled_storage(&mut self) -> Vec<ScheduledFault> {
+        let lasts = self.rng.millis(1_000..15_000);
+        let hang = |host: &_| scheduled(self.at, lasts, Fault::HangDisk(FaultTarget::At(*host)));
+        self.plan.servers.iter().map(hang).collect()
+    }
+
     /// A response is in flight for a millisecond, so a reset rarely finds one to lose. Here they are held first.
     pub(super) fn loss_of_responses(&mut self) -> Vec<ScheduledFault> {
         let (at, held) = (self.at, self.rng.millis(20..400));

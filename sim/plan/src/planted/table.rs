@@ -14,6 +14,8 @@ pub const ALL: &[Planted] = &[
     planted("unrevoked-proof", "chaos", &["K2-real-time-order", "K1-linearizable"], 0)
         .only(&[Transfer])
         .about("a leader that transferred leadership or voted for another keeps serving default reads on its old lease"),
+    planted("unfenced-sole-voter", "sole-voter", &["K2-real-time-order"], 20)
+        .about("a restarted server skips its vote delay if it is alone in a configuration that is not committed"),
     planted("early-follower-read", "chaos", &["K2-real-time-order", "K1-linearizable"], 100)
         .with_features()
         .about("a follower answers before it has applied the read index"),

@@ -17,6 +17,7 @@ use sim_record::fault::Traffic;
 use sim_record::observation::Liveness;
 use sim_record::{Crash, Fault, FaultTarget, HostId, Prng};
 use sim_world as world;
+use sim_world::runtime::KernelWait;
 use std::time::Duration;
 
 const SERVER: HostId = HostId(1);
@@ -196,6 +197,8 @@ impl AgentOperator {
         self.fault = None;
         self.converge(EVENTUALLY).await?;
         if is_of_disk {
+            // An agent stores a deregistration or a maintenance within 2 s after its disk works again.
+            KernelWait::after(Duration::from_secs(3)).await;
             self.restart(victim).await
         } else {
             Ok(())

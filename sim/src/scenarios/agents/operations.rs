@@ -2,6 +2,7 @@
 
 use super::definitions::{self, SERVICES};
 use super::{AGENTS, AgentOperator, PROMPTLY, SERVER, WEB_TOKEN, targets};
+use crate::harness::run::current_plan;
 use crate::harness::script::{configure, insist, note, request};
 use hyper::Method;
 use serde_json::{Value, json};
@@ -253,6 +254,14 @@ impl AgentOperator {
             (500, _)
                 if fails_in.is_some()
                     || self.fault == Some(Fault::ReadOnly(FaultTarget::At(host))) =>
+            {
+                Ok(None)
+            }
+            // A full subscription would miss a revocation, so it extends no token.
+            (500, response)
+                if self.fault.is_some()
+                    && current_plan().rare.contains(&"view-count")
+                    && response.to_string().contains("cannot check the ACL token") =>
             {
                 Ok(None)
             }

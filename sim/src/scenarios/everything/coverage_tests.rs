@@ -20,7 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::sync::Arc;
 
-const MAX_RUNS: usize = 10;
+const MAX_RUNS: usize = 20;
 
 /// The operations of the HTTP API, and after `?` the parameters, that `everything` does not send.
 #[rustfmt::skip]

@@ -126,6 +126,12 @@ impl Runtime for Sim {
         async move { task.await.map_err(io::Error::other) }
     }
 
+    async fn run_to_end<T: Send + 'static>(
+        work: impl Future<Output = T> + Send + 'static,
+    ) -> io::Result<T> {
+        JoinHandle::spawn(work).await.map_err(io::Error::other)
+    }
+
     fn abort<T: Send + 'static>(task: &JoinHandle<T>) {
         task.abort();
     }

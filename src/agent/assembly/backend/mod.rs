@@ -9,6 +9,7 @@ use crate::cluster::archives::SavedSnapshot;
 use crate::cluster::journal::journal_key_change;
 use crate::http::{AnswerSource, Backend, LeaveTrace};
 use crate::node::events::ask_for;
+use crate::node::local::NotStored;
 use crate::support::log_stream::LogLines;
 use crate::wire::{
     AgentRequest, AgentResponse, FailoverResult, FederationRequest, FederationResponse, Operation,
@@ -46,7 +47,7 @@ use muster_logic::query::{Execution, ListCursor, Query, Rows};
 use muster_model::{
     Datacenter, FormatLevel, Index, MemberTags, NodeName, Requester, Secret, TagEdit,
 };
-use muster_runtime::{Runtime, watch};
+use muster_runtime::{Runtime, contain_with_disk, watch};
 use muster_state::coordinates::Located;
 use muster_state::timers::Timer;
 use muster_state::{Command, Reply};
@@ -542,6 +543,13 @@ impl<R: Runtime> Backend for Agent<R> {
     }
 
     async fn change_local(&self, change: LocalChange) -> Result<(), LocalError> {
+        Agent::local(self).change(change).await.map(drop)
+    }
+
+    async fn change_local_or_warn(
+        &self,
+        change: LocalChange,
+    ) -> Result<Option<NotStored>, LocalError> {
         Agent::local(self).change(change).await
     }
 
@@ -669,7 +677,14 @@ impl<R: Runtime> Backend for Agent<R> {
     async fn join(&self, address: String, pool: PoolKind) -> Result<(), RequestError> {
         let joined = match pool {
             PoolKind::Lan => self.join_lan(&[address]).await,
-            PoolKind::Wan => self.join_wan(&[address]).await,
+            PoolKind::Wan => {
+                let agent = self.clone();
+                let joining =
+                    contain_with_disk::<R, _>(async move { agent.join_wan(&[address]).await });
+                joining
+                    .await
+                    .map_err(|panic| RequestError::Unknown(panic.to_string()))?
+            }
         };
         joined
             .map(drop)
@@ -687,8 +702,11 @@ impl<R: Runtime> Backend for Agent<R> {
         pool: PoolKind,
         trace: LeaveTrace,
     ) -> Result<(), RequestError> {
-        self.declare_left(&node, pool, trace)
-            .await
+        let agent = self.clone();
+        let declaring = async move { agent.declare_left(&node, pool, trace).await };
+        let declared = contain_with_disk::<R, _>(declaring).await;
+        declared
+            .map_err(|panic| RequestError::Unknown(panic.to_string()))?
             .map_err(RequestError::Refused)
     }
 

@@ -167,7 +167,6 @@ impl<R: Runtime> ClusterAcl<'_, R> {
                 return Err("Local tokens are disabled until this datacenter replicates the ACLs: set acl.tokens.replication".to_owned());
             }
             AclCommand::Auth(command) => self.prepare_auth_command(command)?,
-            AclCommand::Bootstrap { reset, .. } => *reset = self.reset_index(),
             AclCommand::SetPolicy(_, spec) => {
                 let unknown = if settings.lenient_rules {
                     UnknownWords::Ignored
@@ -191,8 +190,12 @@ impl<R: Runtime> ClusterAcl<'_, R> {
         Ok(())
     }
 
-    fn reset_index(&self) -> Option<Index> {
-        let read = self.router.access().disk.read(RESET_FILE);
+    /// The index in the file that allows another bootstrap.
+    pub async fn reset_index(&self) -> Option<Index> {
+        let disk = self.router.access().disk.clone();
+        let read = R::spawn_blocking(move || disk.read(RESET_FILE))
+            .await
+            .and_then(|read| read);
         if read
             .as_ref()
             .is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
@@ -219,8 +222,10 @@ impl<R: Runtime> ClusterAcl<'_, R> {
             .ok()
     }
 
-    pub fn remove_reset_file(&self) {
-        if let Err(error) = self.router.access().disk.remove(RESET_FILE) {
+    pub async fn remove_reset_file(&self) {
+        let disk = self.router.access().disk.clone();
+        let removed = R::spawn_blocking(move || disk.remove(RESET_FILE)).await;
+        if let Err(error) = removed.and_then(|removed| removed) {
             tracing::warn!(file = RESET_FILE, %error, "the file was used and allows no further bootstrap, but it cannot be removed");
         }
     }

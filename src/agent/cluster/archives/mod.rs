@@ -3,6 +3,7 @@
 //! An archive is written to a file first. That way its length is known when it is sent, a slow reader pins no state in
 //! memory, and a client agent can relay it in parts.
 
+mod offers;
 mod restore;
 mod save;
 mod temporary_files;
@@ -13,25 +14,25 @@ pub(crate) use temporary_files::TemporaryFiles;
 use crate::cluster::requests::Router;
 use bytes::Bytes;
 use futures_util::Stream;
-use muster_model::{Index, Instant};
-use muster_runtime::{Disk, Runtime};
-use std::collections::BTreeMap;
+use muster_model::Index;
+use muster_runtime::{Runtime, sleep};
+use offers::Offers;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use temporary_files::TemporaryFile;
 
 /// Bytes per RPC.
 const PART: usize = 256 * 1024;
-/// An archive is deleted if no part of it is fetched for this long.
-const IDLE: Duration = Duration::from_secs(60);
+/// How often abandoned offers are looked for.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Saves and restores the replicated state.
 pub(crate) struct SnapshotArchives<R: Runtime> {
     router: Arc<Router<R>>,
     /// Holds archives during a save or restore.
     temp_files: TemporaryFiles<R::Disk>,
-    offers: Offers<R::Disk>,
+    offers: Mutex<Offers<Arc<TemporaryFile<R::Disk>>>>,
 }
 
 impl<R: Runtime> SnapshotArchives<R> {
@@ -39,8 +40,28 @@ impl<R: Runtime> SnapshotArchives<R> {
         SnapshotArchives {
             router,
             temp_files,
-            offers: Offers::default(),
+            offers: Mutex::new(Offers::new()),
         }
+    }
+
+    /// Deletes the file of each transfer that has ended. Runs until the agent stops.
+    pub(crate) async fn delete_finished(&self) {
+        let deleting = async {
+            loop {
+                self.temp_files.delete_next::<R>().await;
+            }
+        };
+        let sweeping = async {
+            loop {
+                sleep::<R>(SWEEP_INTERVAL).await;
+                self.offers().expire(R::now());
+            }
+        };
+        tokio::join!(biased; deleting, sweeping);
+    }
+
+    fn offers(&self) -> MutexGuard<'_, Offers<Arc<TemporaryFile<R::Disk>>>> {
+        self.offers.lock().expect("no panic while held")
     }
 }
 
@@ -60,40 +81,3 @@ pub struct SavedSnapshot {
 
 /// A stream of an archive's bytes.
 pub type Parts = Pin<Box<dyn Stream<Item = Bytes> + Send>>;
-
-/// The archives that this server holds for client agents to fetch.
-struct Offers<D: Disk>(Mutex<BTreeMap<u64, (Arc<TemporaryFile<D>>, Instant)>>);
-
-impl<D: Disk> Default for Offers<D> {
-    fn default() -> Offers<D> {
-        Offers(Mutex::default())
-    }
-}
-
-impl<D: Disk> Offers<D> {
-    fn put(&self, id: u64, temp_file: Arc<TemporaryFile<D>>, now: Instant) {
-        self.0
-            .lock()
-            .expect("no panic while held")
-            .insert(id, (temp_file, now));
-    }
-
-    fn find(&self, id: u64, now: Instant) -> Option<Arc<TemporaryFile<D>>> {
-        let mut offers = self.0.lock().expect("no panic while held");
-        let (temp_file, used) = offers.get_mut(&id)?;
-        *used = now;
-        Some(temp_file.clone())
-    }
-
-    fn remove(&self, id: u64) {
-        self.0.lock().expect("no panic while held").remove(&id);
-    }
-
-    /// Deletes idle archives.
-    fn tidy(&self, now: Instant) {
-        self.0
-            .lock()
-            .expect("no panic while held")
-            .retain(|_, (_, used)| now.since(*used) <= IDLE);
-    }
-}

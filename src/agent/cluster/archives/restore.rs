@@ -1,7 +1,7 @@
 //! Restore: the receiving agent reads and verifies the whole archive, then writes it through the Raft log in pieces.
 
 use super::SnapshotArchives;
-use super::temporary_files::TemporaryFile;
+use super::temporary_files::{TemporaryFile, TemporaryFiles};
 use crate::wire::Refusal;
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
@@ -39,11 +39,7 @@ impl<R: Runtime> SnapshotArchives<R> {
         requester: &Requester,
         body: impl Stream<Item = Result<Bytes, String>> + Send,
     ) -> Result<(), Refusal> {
-        let temp_file = self
-            .temp_files
-            .create::<R>()
-            .map_err(|e| Refusal::Full(format!("cannot restore a snapshot: {e}")))?;
-        take_in(&temp_file, body).await?;
+        let temp_file = take_in::<R>(&self.temp_files, body).await?;
         let datacenter = dc
             .unwrap_or(self.router.config().datacenter.as_str())
             .to_owned();
@@ -174,11 +170,13 @@ impl<R: Runtime> SnapshotArchives<R> {
     }
 }
 
-/// Writes the request body to the file.
-async fn take_in<D: muster_runtime::Disk>(
-    temp_file: &TemporaryFile<D>,
+/// Writes the request body to a file. If that fails the body is still read to its end, because a client that is sending
+/// would see a closed connection instead of the error.
+async fn take_in<R: Runtime>(
+    temp_files: &TemporaryFiles<R::Disk>,
     body: impl Stream<Item = Result<Bytes, String>> + Send,
-) -> Result<(), Refusal> {
+) -> Result<Arc<TemporaryFile<R::Disk>>, Refusal> {
+    let mut temp_file = temp_files.create::<R>().await;
     let mut body = std::pin::pin!(body);
     let mut length = 0;
     while let Some(bytes) = body.next().await {
@@ -189,12 +187,16 @@ async fn take_in<D: muster_runtime::Disk>(
                 "the snapshot is longer than {MAX_ARCHIVE_BYTES} bytes, the most that is taken"
             )));
         }
-        temp_file
-            .write_at(length, &bytes)
-            .map_err(|e| Refusal::Full(format!("cannot keep the snapshot: {e}")))?;
+
+        let offset = length;
         length += bytes.len() as u64;
+        if let Ok(file) = &temp_file
+            && let Err(error) = file.write_at::<R>(offset, bytes).await
+        {
+            temp_file = Err(error);
+        }
     }
-    Ok(())
+    temp_file.map_err(|error| Refusal::Full(format!("cannot restore a snapshot: {error}")))
 }
 
 /// Verifies the whole archive, so that a corrupt one never starts a restore.

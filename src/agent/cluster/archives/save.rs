@@ -1,5 +1,6 @@
 //! Save: the archive of a view is written in the background and sent in parts.
 
+use super::offers::PartSource;
 use super::temporary_files::TemporaryFile;
 use super::{PART, Parts, SavedSnapshot, SnapshotArchives};
 use crate::cluster::requests::{AttemptEnd, Repeat, RouteTarget, Router, unexpected_response};
@@ -17,6 +18,7 @@ use muster_state::archive::{self, Meta};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::mpsc;
 
 /// A million keys take a second or two.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(300);
@@ -64,7 +66,7 @@ impl<R: Runtime> SnapshotArchives<R> {
         match self.router.route_to_any()? {
             RouteTarget::Here(_) => {
                 let SavedArchive { temp_file, offer } = self.make_archive(mode).await?;
-                Ok(saved(offer, Box::pin(from_file(temp_file))))
+                Ok(saved(offer, Box::pin(from_file::<R>(temp_file))))
             }
             RouteTarget::There { addr, .. } => {
                 let offer = match self
@@ -97,32 +99,45 @@ impl<R: Runtime> SnapshotArchives<R> {
 
     /// Writes an archive for a client agent to fetch.
     pub(crate) async fn offer_snapshot(&self, mode: ReadMode) -> Result<AgentResponse, Refusal> {
-        self.offers.tidy(R::now());
         let SavedArchive { temp_file, offer } = self.make_archive(mode).await?;
-        self.offers.put(offer.id, temp_file, R::now());
+        self.offers()
+            .add(R::now(), offer.id, temp_file, offer.bytes);
         Ok(AgentResponse::Snapshot(offer))
     }
 
-    /// One part of an offered archive. Fetching the empty part after its end deletes it.
-    pub(crate) fn snapshot_part(&self, id: u64, offset: u64) -> Result<AgentResponse, Refusal> {
-        let gone = || {
-            Refusal::Refused(
-                "the snapshot is not there any more: it was not fetched in time".to_owned(),
-            )
+    /// One part of an offered archive.
+    pub(crate) async fn snapshot_part(
+        &self,
+        id: u64,
+        offset: u64,
+    ) -> Result<AgentResponse, Refusal> {
+        let source = self.offers().find(R::now(), id, offset);
+        let temp_file = match source {
+            PartSource::File(temp_file) => temp_file,
+            PartSource::Memory(part) => return Ok(AgentResponse::SnapshotPart(part)),
+            PartSource::Gone => {
+                let gone = "the snapshot is not there any more: it was not fetched in time";
+                return Err(Refusal::Refused(gone.to_owned()));
+            }
         };
-        let temp_file = self.offers.find(id, R::now()).ok_or_else(gone)?;
-        let part = temp_file
-            .part(offset, PART)
-            .map_err(|e| Refusal::Refused(format!("cannot read the snapshot: {e}")))?;
-        if part.is_empty() {
-            self.offers.remove(id);
+
+        match temp_file.part::<R>(offset, PART).await {
+            Ok(part) => {
+                self.offers().note_read(R::now(), id, offset, &part);
+                Ok(AgentResponse::SnapshotPart(part))
+            }
+            Err(error) => {
+                self.offers().release(id);
+                Err(Refusal::Refused(format!(
+                    "cannot read the snapshot: {error}"
+                )))
+            }
         }
-        Ok(AgentResponse::SnapshotPart(part.into()))
     }
 
     async fn make_archive(&self, mode: ReadMode) -> Result<SavedArchive<R>, Refusal> {
         let no_file = |e: std::io::Error| Refusal::Full(format!("cannot save a snapshot: {e}"));
-        let temp_file = self.temp_files.create::<R>().map_err(no_file)?;
+        let temp_file = self.temp_files.create::<R>().await.map_err(no_file)?;
         let (view, known_leader, last_contact) = self.view_to_save(mode).await?;
         if view.state.is_following() {
             return Err(Refusal::Refused(NO_SNAPSHOTS.to_owned()));
@@ -184,46 +199,62 @@ impl<R: Runtime> SnapshotArchives<R> {
     }
 }
 
-/// Streams the parts of an archive that a server holds.
+/// Streams the parts of an archive that a server holds. A task fetches them, so that it can release the offer when the
+/// stream is dropped.
 fn parts_from<R: Runtime>(
     router: Arc<Router<R>>,
     requester: Requester,
     holder: ArchiveHolder,
     offer: ArchiveOffer,
 ) -> impl futures_util::Stream<Item = Bytes> + Send {
-    stream::unfold(
-        (router, requester, holder, 0),
-        move |(router, requester, holder, offset)| async move {
-            let request = AgentRequest::SnapshotPart {
-                id: offer.id,
-                offset,
+    let (parts, mut fetched) = mpsc::channel(1);
+
+    drop(R::spawn(async move {
+        let mut offset = 0;
+        while offset < offer.bytes
+            && let Ok(room) = parts.reserve().await
+        {
+            let Some(part) = fetch_part(&router, &requester, &holder, offer.id, offset).await
+            else {
+                tracing::warn!(?holder, offset, "a server aborted a snapshot transfer");
+                break;
             };
-            let asked = match &holder {
-                ArchiveHolder::Server(addr) => {
-                    router
-                        .ask_as(&requester, *addr, &request, Repeat::Always, PART_TIMEOUT)
-                        .await
-                }
-                ArchiveHolder::Datacenter(name) => AttemptEnd::Done(
-                    router
-                        .federation()
-                        .ask_datacenter(name, &requester, request)
-                        .await,
-                ),
-            };
-            match asked {
-                AttemptEnd::Done(Ok(AgentResponse::SnapshotPart(part))) if !part.is_empty() => {
-                    let next = offset + part.len() as u64;
-                    Some((part, (router, requester, holder, next)))
-                }
-                AttemptEnd::Done(Ok(AgentResponse::SnapshotPart(_))) => None,
-                AttemptEnd::Done(Ok(_) | Err(_)) | AttemptEnd::Again => {
-                    tracing::warn!(?holder, offset, "a server aborted a snapshot transfer");
-                    None
-                }
-            }
-        },
-    )
+            offset += part.len() as u64;
+            room.send(part);
+        }
+        drop(parts);
+
+        // A request beyond the end releases the offer. Servers of 0.5.0 wait for one even after the last part.
+        fetch_part(&router, &requester, &holder, offer.id, offer.bytes).await;
+    }));
+    stream::poll_fn(move |cx| fetched.poll_recv(cx))
+}
+
+/// `None` if there is no such part, or the request fails.
+async fn fetch_part<R: Runtime>(
+    router: &Router<R>,
+    requester: &Requester,
+    holder: &ArchiveHolder,
+    id: u64,
+    offset: u64,
+) -> Option<Bytes> {
+    let request = AgentRequest::SnapshotPart { id, offset };
+    let asked = match holder {
+        ArchiveHolder::Server(addr) => {
+            router
+                .ask_as(requester, *addr, &request, Repeat::Always, PART_TIMEOUT)
+                .await
+        }
+        ArchiveHolder::Datacenter(name) => {
+            let federation = router.federation();
+            AttemptEnd::Done(federation.ask_datacenter(name, requester, request).await)
+        }
+    };
+
+    match asked {
+        AttemptEnd::Done(Ok(AgentResponse::SnapshotPart(part))) if !part.is_empty() => Some(part),
+        AttemptEnd::Done(_) | AttemptEnd::Again => None,
+    }
 }
 
 fn saved(offer: ArchiveOffer, parts: Parts) -> SavedSnapshot {
@@ -243,15 +274,15 @@ fn saved(offer: ArchiveOffer, parts: Parts) -> SavedSnapshot {
     }
 }
 
-fn from_file<D: muster_runtime::Disk>(
-    temp_file: Arc<TemporaryFile<D>>,
+fn from_file<R: Runtime>(
+    temp_file: Arc<TemporaryFile<R::Disk>>,
 ) -> impl futures_util::Stream<Item = Bytes> + Send {
     stream::unfold((temp_file, 0), |(temp_file, offset)| async move {
-        match temp_file.part(offset, PART) {
+        match temp_file.part::<R>(offset, PART).await {
             Ok(part) if part.is_empty() => None,
             Ok(part) => {
                 let next = offset + part.len() as u64;
-                Some((part.into(), (temp_file, next)))
+                Some((part, (temp_file, next)))
             }
             Err(e) => {
                 tracing::warn!(error = %e, "cannot read a snapshot that was just written");

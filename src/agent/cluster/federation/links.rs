@@ -1,6 +1,7 @@
 //! RPCs from a server to the servers of other datacenters.
 
 use crate::cluster::requests::busy;
+use crate::cluster::requests::too_large_to_forward;
 use crate::support::leader_wait::LeaderWait;
 use crate::wire::{self, AgentRequest, AgentResponse, RaftPeers, Refusal};
 use arc_swap::ArcSwap;
@@ -98,6 +99,7 @@ impl<R: Runtime> DatacenterLinks<R> {
             self.pools.load(),
             RpcLimits {
                 unprobed: Duration::MAX,
+                reply: self.own_pool.limits().reply,
                 ..RpcLimits::default()
             },
         );
@@ -288,6 +290,13 @@ impl<R: Runtime> DatacenterLinks<R> {
             }
             Ok(Ok(response)) => Ok((addr, response)),
             Ok(Err(why)) => Err(CallMiss::Lost(text(&why))),
+            Err(error) if error.is_after_effect() && call.delivery == Delivery::Once => {
+                Err(CallMiss::Lost(text(&error)))
+            }
+            Err(CallError::NotSent(Cause::TooLong { length, limit })) => Ok((
+                addr,
+                AgentResponse::Refused(too_large_to_forward(length, limit)),
+            )),
             Err(CallError::Refused(why)) => {
                 Ok((addr, AgentResponse::Refused(Refusal::Refused(text(&why)))))
             }

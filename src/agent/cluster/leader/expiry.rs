@@ -151,7 +151,9 @@ async fn run<R: Runtime>(raft: &Raft<R>, output: ExpiryOutput) -> ExpiryInput {
                     | ProposeError::Unsettled
                     | ProposeError::NoSpace
                     | ProposeError::Busy { .. }
-                    | ProposeError::TooNew { .. },
+                    | ProposeError::TooNew { .. }
+                    | ProposeError::TooLarge { .. }
+                    | ProposeError::DiskStalled,
                 ) => ProposalResult::Refused,
                 Err(ProposeError::Unknown | ProposeError::Stopped(_)) => ProposalResult::Unknown,
             })

@@ -15,6 +15,7 @@ mod route;
 mod rpc_rate;
 mod shared_answers;
 mod state_budget;
+mod txn_results;
 mod unreached_index;
 mod write;
 mod write_queue;
@@ -290,6 +291,9 @@ impl<R: Runtime> Router<R> {
                 }
             },
             Err(CallError::NotSent(Cause::Busy)) => AttemptEnd::refused(busy(&self.rpc_pool, to)),
+            Err(CallError::NotSent(Cause::TooLong { length, limit })) => {
+                AttemptEnd::refused(too_large_to_forward(length, limit))
+            }
             Err(CallError::NotSent(why)) => {
                 tracing::debug!(%to, %why, "request not sent");
                 match &why {
@@ -311,6 +315,9 @@ impl<R: Runtime> Router<R> {
                         "rpc error making call: {why}"
                     ))),
                 }
+            }
+            Err(error) if error.is_after_effect() && repeat == Repeat::OnlyIfNotSent => {
+                AttemptEnd::refused(Refusal::Refused(error.to_string()).after_effect())
             }
             Err(CallError::Refused(text)) => {
                 AttemptEnd::refused(Refusal::Refused(format!("rpc error making call: {text}")))
@@ -403,6 +410,13 @@ pub(crate) fn busy<R: Runtime>(pool: &RpcPool<R>, to: SocketAddr) -> Refusal {
     Refusal::Full(format!(
         "busy: server {to} holds {} blocking queries of one agent, its limit",
         pool.max_waiting(to)
+    ))
+}
+
+pub(crate) fn too_large_to_forward(length: usize, limit: usize) -> Refusal {
+    Refusal::TooLarge(format!(
+        "the request takes {length} bytes, and this agent can forward at most {limit}: split it, or send it to the \
+         leader of its datacenter"
     ))
 }
 

@@ -99,18 +99,19 @@ impl SharedAnswers {
 
     /// Prepares an answer for sharing, and returns its size in bytes.
     fn share(&self, query: &Query, (mut answer, hold): HeldAnswer) -> (HeldAnswer, usize) {
-        let (rows, mut row_bytes) = (answer.rows.count(), ROW_BYTES);
+        let rows = answer.rows.count();
+        let mut bytes = answer.rows.own_bytes().max(rows * ROW_BYTES);
         // Many tokens see the same rows. Sharing the pointer also shares the encoded document.
         let other = self
             .made
             .find(|(_, _, asked, _), _| asked == query)
             .map(|(other, _)| other);
         match other.filter(|other| other.marks == answer.marks && other.rows == answer.rows) {
-            Some(other) => (answer.rows, row_bytes) = (other.rows, ROW_BYTES / 16),
+            Some(other) => (answer.rows, bytes) = (other.rows, rows * ROW_BYTES / 16),
             None if is_long(rows) => answer.rows.prepare_for_waiting(),
             None => {}
         }
-        ((answer, hold), rows * row_bytes)
+        ((answer, hold), bytes)
     }
 }
 
@@ -134,6 +135,11 @@ impl<R: Runtime> Router<R> {
             return Ok((answer, None));
         }
         let rights = self.access().rights_for(&view.state, requester, query)?;
+        query.check_cost(&view.state, &rights, self.responses.max_bytes())?;
+        if let Query::Txn { reads } = query {
+            muster_model::simulation::evaluated(query);
+            return Ok((Box::pin(self.read_txn(reads, view, rights)).await?, None));
+        }
         if let Some(extent) = query.extent(&view.state) {
             return Box::pin(self.answer_once(extent, rights, query, view.clone(), purpose)).await;
         }
@@ -148,8 +154,10 @@ impl<R: Runtime> Router<R> {
         query: &Query,
         state: &State,
         rights: &Rights,
-    ) -> Result<Arc<Answer>, Denial> {
-        let build = || answer_for(query, state, rights, self.access()).map(Arc::new);
+    ) -> Result<Arc<Answer>, Refusal> {
+        query.check_cost(state, rights, self.responses.max_bytes())?;
+
+        let build = || Ok(Arc::new(answer_for(query, state, rights, self.access())?));
         let Some(extent) = query.extent(state) else {
             return build();
         };
@@ -162,7 +170,9 @@ impl<R: Runtime> Router<R> {
             query.clone(),
         );
         let shared = self.shared.inline.once::<R, _>(key, async {
-            build().map(|answer| (answer, extent.rows * ROW_BYTES))
+            let answer = build()?;
+            let bytes = answer.rows.own_bytes().max(extent.rows * ROW_BYTES);
+            Ok((answer, bytes))
         });
         // Another thread may be building it.
         let answer = shared.now_or_never().unwrap_or_else(build);
@@ -192,7 +202,7 @@ impl<R: Runtime> Router<R> {
             if by_node {
                 return Box::pin(self.answer_by_node(extent, reader, query.clone(), view)).await;
             }
-            if let Some((subject, choice)) = query.large_list(&view.state) {
+            if let Some((subject, choice)) = query.large_list_for(&view.state, &reader.rights) {
                 return Box::pin(self.answer_from_list(
                     subject,
                     choice.clone(),
@@ -321,7 +331,7 @@ impl<R: Runtime> Router<R> {
         Ok(list)
     }
 
-    async fn apart<T: Send + 'static>(
+    pub(super) async fn apart<T: Send + 'static>(
         &self,
         rows: usize,
         work: impl FnOnce() -> T + Send + 'static,
@@ -363,7 +373,7 @@ impl<R: Runtime> Router<R> {
                 let selection = query.narrow_again(&instances, &before);
                 let taken = SharedRows::from(Rows::Instances(selection.taken()));
                 hold.keep_selection(selection);
-                let bytes = taken.count() * ROW_BYTES;
+                let bytes = taken.own_bytes().max(taken.count() * ROW_BYTES);
                 ((taken, hold), bytes)
             };
             self.filter_apart(is_slow, rows, select).await
@@ -418,6 +428,12 @@ impl<R: Runtime> Router<R> {
         let Some(identity) = answered.answer.rows.identity() else {
             return Ok(answered.into());
         };
+        // The offer is kept besides each reply that copies it.
+        let max_bytes = self.responses.max_reply_bytes() / 2;
+        if answered.answer.rows.bytes_up_to(max_bytes) > max_bytes {
+            return Ok(answered.into());
+        }
+
         let rows = std::mem::replace(&mut answered.answer.rows, Rows::Absent.into());
         let count = rows.weight();
         let work = async {

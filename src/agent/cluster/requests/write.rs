@@ -276,6 +276,9 @@ impl<R: Runtime> Router<R> {
         if let Err(refusal) = self.admit(&mut command, rights) {
             return AttemptEnd::refused(refusal);
         }
+        if let Command::Acl(AclCommand::Bootstrap { reset, .. }) = &mut command {
+            *reset = self.cluster_acl().reset_index().await;
+        }
         let mut name_conflict = self.directory.refuse_taken_name(&command);
         if_planted!("taken-name" => name_conflict = None);
         if let Some(refused) = name_conflict {
@@ -296,8 +299,26 @@ impl<R: Runtime> Router<R> {
         let acquirer = acquiring_session(&command);
         let author = author_of(&command, rights, source);
 
+        let mut _result_room = None;
+        if matches!(command, Command::Txn(_)) {
+            let reserving = Box::pin(self.reserve_txn_result(raft, &command, rights, source));
+            match muster_runtime::timeout::<R, _>(hold.left::<R>(), reserving).await {
+                Ok(Ok(room)) => _result_room = room,
+                Ok(Err(refusal)) => return AttemptEnd::refused(refusal),
+                Err(_) => {
+                    let why = "the server is busy with large responses, and has not begun the transaction: retry later";
+                    return AttemptEnd::refused(Refusal::Overloaded(why.to_owned()));
+                }
+            }
+        }
+
         let mut end = self.propose(raft, command, author, hold, source).await;
         match &mut end {
+            AttemptEnd::Done(Ok((index, Reply::UnlistedTxn(result)))) => {
+                let listing = self.list_txn_result(std::mem::take(result), rights, source);
+                let listed = Box::pin(listing).await;
+                return AttemptEnd::Done(listed.map(|reply| (*index, reply)));
+            }
             AttemptEnd::Done(Ok((_, Reply::Refused(reason))))
                 if acquirer.is_some_and(|id| lacks_session(&raft.view().state, id)) =>
             {
@@ -305,7 +326,7 @@ impl<R: Runtime> Router<R> {
             }
             AttemptEnd::Done(Ok((_, Reply::Txn(reply)))) => _ = filter_txn(reply, rights),
             AttemptEnd::Done(Ok((_, Reply::Acl(_)))) if uses_reset_file => {
-                self.cluster_acl().remove_reset_file()
+                self.cluster_acl().remove_reset_file().await;
             }
             AttemptEnd::Done(_) | AttemptEnd::Again => {}
         }
@@ -469,7 +490,10 @@ fn refusal_of(e: &ProposeError) -> Refusal {
     match e {
         ProposeError::NotLeader { leader } => Refusal::NotLeader(*leader),
         ProposeError::Unsettled => Refusal::NoLeader,
-        ProposeError::NoSpace | ProposeError::Busy { .. } => Refusal::Full(e.to_string()),
+        ProposeError::TooLarge { .. } => Refusal::TooLarge(e.to_string()),
+        ProposeError::NoSpace | ProposeError::Busy { .. } | ProposeError::DiskStalled => {
+            Refusal::Full(e.to_string())
+        }
         ProposeError::TooNew { .. } => Refusal::Refused(e.to_string()),
         ProposeError::Unknown => {
             Refusal::Unknown(format!("leadership lost while committing log: {e}"))

@@ -1,19 +1,20 @@
 //! `/v1/acl/`, `/v1/agent/token/` and `/v1/internal/acl/authorize`.
 
-use super::rows::{unexpected_response, write};
+use super::rows::unexpected_response;
 use super::{MAX_JSON_BODY, RequestContext};
 use crate::http::body::ApiBody;
 use crate::http::reply::{self, HttpReply};
 use crate::http::routes::{AclRoute, Verb};
 use crate::http::{Backend, QueryAnswer};
+use crate::wire::Refusal;
 use hyper::StatusCode;
 use muster_acl::{Denial, Permission, PolicyTemplate};
 use muster_api::ApiError;
 use muster_api::acl::{self, AclShape, AuthShape, DISABLED, Explanation, SentToken, TemplateShape};
-use muster_api::json::to_vec;
 use muster_api::limit::BodyLimit;
 use muster_config::AgentTokenKind;
 use muster_logic::query::{AclQuery, AuthQuery, Query, Rows, TokenDetail};
+use muster_logic::response_budget::ResultTooLarge;
 use muster_model::{AclId, Requester, Secret, quote};
 use muster_runtime::{Runtime, RuntimeRng};
 use muster_state::acl::{
@@ -393,11 +394,24 @@ async fn read<B: Backend>(
     }
 }
 
+/// The part of the budget for responses that a token's policies and roles may take.
+const EXPANDED_TOKEN_SHARE: usize = 8;
+
 async fn one<B: Backend>(
     call: &RequestContext<'_, B>,
     query: AclQuery,
 ) -> Result<HttpReply, ApiError> {
     let (rows, answered) = read(call, query.clone()).await?;
+    if rows.len() > 1 {
+        // An expanded token is built in memory, and copied several times.
+        let max_bytes = call.documents.responses.max_bytes() / EXPANDED_TOKEN_SHARE;
+        if Rows::Auth(rows.clone()).bytes_up_to(max_bytes) > max_bytes {
+            return Err(
+                crate::http::RequestError::from(Refusal::from(ResultTooLarge { max_bytes })).into(),
+            );
+        }
+    }
+
     let reply = match (rows.split_first(), query) {
         (Some((token, linked)), AclQuery::Auth(query)) if query.is_expanded() => reply::json(
             call.layout,
@@ -453,12 +467,10 @@ async fn list<R: Runtime, B: Backend>(
         AuthRow::Rule(_, rule) => is_of(&rule.spec.method),
         AuthRow::Acl(AclRow::Policy(_), _) | AuthRow::Method(_) => true,
     });
-    let layout = call.layout;
-    let document = write::<R>(rows.len(), move || {
-        to_vec(
-            layout,
-            &rows.iter().map(AuthShape::Listed).collect::<Vec<_>>(),
-        )
+    let document = call.write_rows::<R>(Rows::Auth(rows).into(), |to, rows, _| {
+        let Rows::Auth(rows) = rows else { return None };
+        to.list(rows, |to, row| to.value(&AuthShape::Listed(row)));
+        Some(())
     });
     Ok(reply::mark(document.await?, &answered))
 }

@@ -79,12 +79,11 @@ pub(super) async fn members<R: Runtime, B: Backend>(
                 });
         members = matching.await.map_err(ApiError::internal)?;
     }
-    Ok(partly(
-        reply::json(call.layout, &members),
-        &rights,
-        visible,
-        all,
-    ))
+
+    let writing = call.write_document::<R>(members.len(), move |to| {
+        to.list(&members, |to, member| to.value(member));
+    });
+    Ok(partly(writing.await?, &rights, visible, all))
 }
 
 /// Streams the log until the client disconnects or its token loses the permission.

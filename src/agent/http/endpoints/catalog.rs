@@ -7,15 +7,13 @@ use crate::http::routes::Catalog;
 use crate::http::{Backend, CacheStatus};
 use muster_api::ApiError;
 use muster_api::catalog::{EmptyList, write_catalog_service, write_node, write_service};
+use muster_api::document::Document;
 use muster_api::registration::{self, CatalogWrite};
 use muster_logic::query::{Query, RowFilter, RowShape, Rows};
 use muster_runtime::Runtime;
 use muster_state::Command;
+use std::sync::Arc;
 use std::time::Duration;
-
-/// The estimated JSON size of a row, in bytes.
-const NODE: usize = 320;
-const INSTANCE: usize = 640;
 
 /// Answers a request below `/v1/catalog/`.
 pub(super) async fn answer<R: Runtime, B: Backend>(
@@ -94,13 +92,12 @@ async fn nodes<R: Runtime, B: Backend>(
     let (rows, reported) = call
         .ask_list::<R>(Query::CatalogNodes { choice }, options)
         .await?;
-    let reply = call.write_list::<R>(rows, |rows, context| {
+    let reply = call.write_rows::<R>(rows, |to, rows, datacenter| {
         let Rows::Nodes(nodes) = rows else {
             return None;
         };
-        Some(context.list(nodes, NODE, |to, node, datacenter| {
-            write_node(to, node, datacenter)
-        }))
+        to.list(nodes, |to, node| write_node(to, node, datacenter));
+        Some(())
     });
     Ok(reported.mark(reply.await?))
 }
@@ -121,18 +118,20 @@ async fn services<R: Runtime, B: Backend>(
     let (rows, reported) = call
         .ask_list::<R>(Query::CatalogServices { choice }, options)
         .await?;
-    let reply = call.write_list::<R>(rows, |rows, context| {
+    let reply = call.write_rows::<R>(rows, |to, rows, _| {
         let Rows::ServiceNames(services) = rows else {
             return None;
         };
-        Some(context.document(services.len() * 32, |to| {
-            to.object(
-                services.iter().map(|(name, tags)| (&**name, tags)),
-                |to, tags| to.texts(tags.iter().map(|tag| &**tag)),
-            );
-        }))
+        write_service_names(to, services);
+        Some(())
     });
     Ok(reported.mark(reply.await?))
+}
+
+/// Writes the names of services, each with its tags.
+pub(super) fn write_service_names(to: &mut Document, names: &[(Arc<str>, Vec<Arc<str>>)]) {
+    let names = names.iter().map(|(name, tags)| (&**name, tags));
+    to.object(names, |to, tags| to.texts(tags.iter().map(|tag| &**tag)));
 }
 
 async fn service<R: Runtime, B: Backend>(
@@ -144,15 +143,14 @@ async fn service<R: Runtime, B: Backend>(
     let (rows, reported) = call
         .ask_list::<R>(Query::CatalogService { service, choice }, options)
         .await?;
-    let reply = call.write_list::<R>(rows, |rows, context| {
+    let reply = call.write_rows::<R>(rows, |to, rows, datacenter| {
         let Rows::Instances(instances) = rows else {
             return None;
         };
-        Some(context.document(instances.len() * INSTANCE, |to| {
-            to.list(instances.iter(), |to, one| {
-                write_catalog_service(to, &one.node, &one.service, &context.datacenter)
-            });
-        }))
+        to.list(instances.iter(), |to, one| {
+            write_catalog_service(to, &one.node, &one.service, datacenter)
+        });
+        Some(())
     });
     Ok(reported.mark(reply.await?))
 }
@@ -187,23 +185,23 @@ async fn node<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Result<Ht
     let (rows, reported) = call
         .ask_list::<R>(Query::CatalogNode { node, choice }, options)
         .await?;
-    let reply = call.write_list::<R>(rows, |rows, context| {
+    let reply = call.write_rows::<R>(rows, |to, rows, datacenter| {
         let Rows::NodeServices(found) = rows else {
             return None;
         };
-        Some(context.document(NODE + rows.count() * INSTANCE, |to| {
-            let Some(found) = found else {
-                return to.raw("null");
-            };
-            to.raw("{\"Node\":");
-            write_node(to, &found.node, &context.datacenter);
-            to.raw(",\"Services\":");
-            to.object(
-                found.services.iter().map(|service| (service.id(), service)),
-                |to, service| write_service(to, service, EmptyList::List),
-            );
-            to.raw("}");
-        }))
+        let Some(found) = found else {
+            to.raw("null");
+            return Some(());
+        };
+        to.raw("{\"Node\":");
+        write_node(to, &found.node, datacenter);
+        to.raw(",\"Services\":");
+        to.object(
+            found.services.iter().map(|service| (service.id(), service)),
+            |to, service| write_service(to, service, EmptyList::List),
+        );
+        to.raw("}");
+        Some(())
     });
     Ok(reported.mark(reply.await?))
 }
@@ -217,22 +215,22 @@ async fn node_services<R: Runtime, B: Backend>(
     let (rows, reported) = call
         .ask_list::<R>(Query::CatalogNode { node, choice }, options)
         .await?;
-    let reply = call.write_list::<R>(rows, |rows, context| {
+    let reply = call.write_rows::<R>(rows, |to, rows, datacenter| {
         let Rows::NodeServices(found) = rows else {
             return None;
         };
-        Some(context.document(NODE + rows.count() * INSTANCE, |to| {
-            let Some(found) = &found else {
-                return to.raw("{\"Node\":null,\"Services\":null}");
-            };
-            to.raw("{\"Node\":");
-            write_node(to, &found.node, &context.datacenter);
-            to.raw(",\"Services\":");
-            to.list(&found.services, |to, service| {
-                write_service(to, service, EmptyList::List)
-            });
-            to.raw("}");
-        }))
+        let Some(found) = found else {
+            to.raw("{\"Node\":null,\"Services\":null}");
+            return Some(());
+        };
+        to.raw("{\"Node\":");
+        write_node(to, &found.node, datacenter);
+        to.raw(",\"Services\":");
+        to.list(&found.services, |to, service| {
+            write_service(to, service, EmptyList::List)
+        });
+        to.raw("}");
+        Some(())
     });
     Ok(reported.mark(reply.await?))
 }

@@ -1,19 +1,17 @@
 //! `/v1/health/history/`.
 
 use super::RequestContext;
-use super::rows::{unexpected_response, write};
 use crate::http::backend::Backend;
 use crate::http::reply::HttpReply;
 use muster_api::ApiError;
 use muster_api::check_history::CheckHistoryShape;
-use muster_api::json::to_vec;
 use muster_logic::query::{Query, Rows};
 use muster_runtime::Runtime;
 
 pub(super) async fn answer<R: Runtime, B: Backend>(
     call: &RequestContext<'_, B>,
 ) -> Result<HttpReply, ApiError> {
-    let (options, layout) = (call.catalog_options()?, call.layout);
+    let options = call.catalog_options()?;
     let service = call.needed("Missing service name")?;
     // Sibling endpoints support these filters, so a client would mistake the full result for a filtered one.
     if let Some(name) = ["filter", "node-meta", "passing", "tag"]
@@ -24,19 +22,15 @@ pub(super) async fn answer<R: Runtime, B: Backend>(
             "?{name} is not supported here: a history has all checks of the service"
         )));
     }
-    let (Rows::CheckHistories(rows), reported) =
-        call.ask(Query::HealthHistory { service }, options).await?
-    else {
-        return Err(unexpected_response());
-    };
-    let reply = write::<R>(rows.len(), move || {
-        to_vec(
-            layout,
-            &rows
-                .iter()
-                .map(|row| CheckHistoryShape::of(&row.check, &row.changes))
-                .collect::<Vec<_>>(),
-        )
+    let (rows, reported) = call.ask(Query::HealthHistory { service }, options).await?;
+    let reply = call.write_rows::<R>(rows, |to, rows, _| {
+        let Rows::CheckHistories(rows) = rows else {
+            return None;
+        };
+        to.list(rows, |to, row| {
+            to.value(&CheckHistoryShape::of(&row.check, &row.changes))
+        });
+        Some(())
     });
     Ok(reported.mark(reply.await?))
 }

@@ -27,8 +27,10 @@ pub(super) async fn answer<R: Runtime, B: Backend>(
             call.layout,
             &call.backend.servers_in_wan().await?,
         )),
-        CoordinateRoute::Nodes => located(call, None).await,
-        CoordinateRoute::Node => located(call, Some(vec![call.needed("Missing node name")?])).await,
+        CoordinateRoute::Nodes => located::<R, B>(call, None).await,
+        CoordinateRoute::Node => {
+            located::<R, B>(call, Some(vec![call.needed("Missing node name")?])).await
+        }
         CoordinateRoute::Update => {
             let body = call.body::<R>(body, coordinate::MAX_BODY).await?;
             let located = coordinate::parse_update(&body)?;
@@ -43,7 +45,7 @@ pub(super) async fn answer<R: Runtime, B: Backend>(
     }
 }
 
-async fn located<B: Backend>(
+async fn located<R: Runtime, B: Backend>(
     call: &RequestContext<'_, B>,
     nodes: Option<Vec<String>>,
 ) -> Result<HttpReply, ApiError> {
@@ -55,16 +57,21 @@ async fn located<B: Backend>(
         return Err(unexpected_response());
     };
     // There are no network segments: every node is in the default one.
-    let rows = if call.params.value("segment").is_some() {
-        &[]
-    } else {
-        rows.as_slice()
-    };
-    let shapes: Vec<LocatedShape> = rows.iter().map(|row| LocatedShape::from(&**row)).collect();
-    let reply = if one && shapes.is_empty() {
+    let is_empty = rows.is_empty() || call.params.value("segment").is_some();
+
+    let reply = if is_empty && one {
         reply::empty(StatusCode::NOT_FOUND)
+    } else if is_empty {
+        reply::json(call.layout, &[(); 0])
     } else {
-        reply::json(call.layout, &shapes)
+        let writing = call.write_rows::<R>(answered.answer.rows.clone(), |to, rows, _| {
+            let Rows::Located(rows) = rows else {
+                return None;
+            };
+            to.list(rows, |to, row| to.value(&LocatedShape::from(&**row)));
+            Some(())
+        });
+        writing.await?
     };
     Ok(reply::mark(reply, &answered))
 }

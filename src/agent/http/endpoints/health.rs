@@ -7,14 +7,11 @@ use crate::http::reply::HttpReply;
 use crate::http::routes::HealthRoute;
 use muster_api::ApiError;
 use muster_api::catalog::EmptyList;
+use muster_api::document::Document;
 use muster_api::health::{write_check, write_instance};
-use muster_logic::query::{Query, ReadOptions, RowShape, Rows};
+use muster_logic::query::{InstanceList, Query, ReadOptions, RowShape, Rows};
+use muster_model::Datacenter;
 use muster_runtime::Runtime;
-
-/// The estimated JSON size of a check, in bytes.
-pub(super) const CHECK: usize = 352;
-/// The estimated JSON size of an instance with its node, without checks.
-const INSTANCE: usize = 720;
 
 /// Answers a request below `/v1/health/`.
 pub(super) async fn answer<R: Runtime, B: Backend>(
@@ -63,13 +60,12 @@ async fn checks<R: Runtime, B: Backend>(
     options: ReadOptions,
 ) -> Result<HttpReply, ApiError> {
     let (rows, reported) = call.ask_list::<R>(query, options).await?;
-    let reply = call.write_list::<R>(rows, |rows, context| {
+    let reply = call.write_rows::<R>(rows, |to, rows, _| {
         let Rows::Checks(checks) = rows else {
             return None;
         };
-        Some(context.list(checks, CHECK, |to, check, _| {
-            write_check(to, check, EmptyList::List)
-        }))
+        to.list(checks, |to, check| write_check(to, check, EmptyList::List));
+        Some(())
     });
     Ok(reported.mark(reply.await?))
 }
@@ -96,27 +92,24 @@ async fn service<R: Runtime, B: Backend>(
     } else {
         reported
     };
-    let reply = call.write_list::<R>(rows, |rows, context| {
+    let reply = call.write_rows::<R>(rows, |to, rows, datacenter| {
         let Rows::Instances(instances) = rows else {
             return None;
         };
-        // Assumes that all instances have about as many checks as the first.
-        let size = INSTANCE
-            + instances
-                .first()
-                .map_or(0, |first| first.checks.len() * CHECK);
-        Some(context.document(instances.len() * size, |to| {
-            to.list(instances.iter(), |to, one| {
-                write_instance(
-                    to,
-                    &one.node,
-                    &one.service,
-                    &one.checks,
-                    &context.datacenter,
-                    EmptyList::List,
-                )
-            });
-        }))
+        write_instances(to, instances, datacenter, EmptyList::List);
+        Some(())
     });
     Ok(reported.mark(reply.await?))
+}
+
+/// Writes instances with their nodes and checks.
+pub(super) fn write_instances(
+    to: &mut Document,
+    instances: &InstanceList,
+    datacenter: &Datacenter,
+    blank: EmptyList,
+) {
+    to.list(instances.iter(), |to, one| {
+        write_instance(to, &one.node, &one.service, &one.checks, datacenter, blank);
+    });
 }

@@ -2,14 +2,12 @@
 
 use super::RequestContext;
 use super::kv::{list, one};
-use super::rows::unexpected_response;
 use crate::http::answer::Stream;
 use crate::http::backend::Backend;
 use crate::http::reply::{self, HttpReply};
 use crate::wire::RequestError;
 use bytes::Bytes;
 use futures_util::stream;
-use hyper::StatusCode;
 use hyper::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue};
 use muster_api::ApiError;
 use muster_api::history::{self, HistoryRequest};
@@ -40,7 +38,7 @@ pub(super) async fn answer<R: Runtime, B: Backend>(
             let at = index_at(call, time, &options).await?;
             entries::<R, B>(call, at, options).await
         }
-        HistoryRequest::Changes => changes(call, options).await,
+        HistoryRequest::Changes => changes::<R, B>(call, options).await,
         HistoryRequest::Stream(after) => follow::<R, B>(call, after, options).await,
     }
 }
@@ -82,13 +80,13 @@ async fn entries<R: Runtime, B: Backend>(
         return Err(history::outside(at, window));
     }
     let reply = match lookup {
-        KvRead::Entry { form } => one(call.layout, form, &answered),
+        KvRead::Entry { form } => one::<R, B>(call, form, &answered).await?,
         KvRead::Entries | KvRead::Keys { .. } => list::<R, B>(call, &answered, None).await?,
     };
     Ok(reply::mark(reply, &answered))
 }
 
-async fn changes<B: Backend>(
+async fn changes<R: Runtime, B: Backend>(
     call: &RequestContext<'_, B>,
     options: ReadOptions,
 ) -> Result<HttpReply, ApiError> {
@@ -103,17 +101,17 @@ async fn changes<B: Backend>(
             options,
         )
         .await?;
-    let Rows::Changes {
-        window, changes, ..
-    } = &*answered.answer.rows
-    else {
-        return Err(unexpected_response());
-    };
-    let document = history::document(call.layout, window, changes);
-    Ok(reply::mark(
-        reply::document(StatusCode::OK, document),
-        &answered,
-    ))
+    let writing = call.write_rows::<R>(answered.answer.rows.clone(), |to, rows, _| {
+        let Rows::Changes {
+            window, changes, ..
+        } = rows
+        else {
+            return None;
+        };
+        history::write_document(to, window, changes);
+        Some(())
+    });
+    Ok(reply::mark(writing.await?, &answered))
 }
 
 /// The cluster's newest index, if it is below `index`. `None` if it is not, or is unknown. It asks the leader, because

@@ -10,14 +10,14 @@ use bytes::Bytes;
 use hyper::StatusCode;
 use hyper::header::{CONTENT_SECURITY_POLICY, HeaderName, HeaderValue, X_CONTENT_TYPE_OPTIONS};
 use muster_api::ApiError;
+use muster_api::document::Document;
 use muster_api::history::HistoryRequest;
-use muster_api::json::{Layout, to_vec};
 use muster_api::kv::{self, Delete, EntryForm, EntryShape, KeyShape, KvRead, Put};
 use muster_api::limit::BodyLimit;
 use muster_api::lock::TOKEN_HEADER;
 use muster_logic::expiry::RenewalResult;
-use muster_logic::query::{Query, ReadOptions, Rows};
-use muster_model::{Key, LockToken};
+use muster_logic::query::{PAGE_BYTES, Query, ReadOptions, Rows};
+use muster_model::{Datacenter, Key, LockToken};
 use muster_runtime::Runtime;
 use muster_state::kv::Entry;
 use muster_state::timers::Timer;
@@ -58,7 +58,7 @@ async fn lookup<R: Runtime, B: Backend>(
     }
 
     let reply = match asked {
-        KvRead::Entry { form } => one(call.layout, form, &answered),
+        KvRead::Entry { form } => one::<R, B>(call, form, &answered).await?,
         KvRead::Entries | KvRead::Keys { .. } => {
             let source = source_of(call, query_of(call, &asked), &answered)?;
             list::<R, B>(call, &answered, source).await?
@@ -153,14 +153,31 @@ async fn read<B: Backend>(
     call.read(query, options).await.map_err(ApiError::from)
 }
 
-pub(super) fn one(layout: Layout, form: EntryForm, answered: &QueryAnswer) -> HttpReply {
+pub(super) async fn one<R: Runtime, B: Backend>(
+    call: &RequestContext<'_, B>,
+    form: EntryForm,
+    answered: &QueryAnswer,
+) -> Result<HttpReply, ApiError> {
     let Rows::Entry(Some(entry)) = &*answered.answer.rows else {
-        return reply::empty(StatusCode::NOT_FOUND);
+        return Ok(reply::empty(StatusCode::NOT_FOUND));
     };
     match form {
-        EntryForm::Json => reply::json(layout, &[EntryShape::from(&**entry)]),
-        EntryForm::Raw => raw(entry.clone()),
+        EntryForm::Raw => Ok(raw(entry.clone())),
+        EntryForm::Json if entry.key.len() + entry.value.len() <= PAGE_BYTES => {
+            Ok(reply::json(call.layout, &[EntryShape::from(&**entry)]))
+        }
+        EntryForm::Json => Box::pin(large_entry::<R, B>(call, entry.clone())).await,
     }
+}
+
+/// The JSON of a value that needs room in the budget.
+async fn large_entry<R: Runtime, B: Backend>(
+    call: &RequestContext<'_, B>,
+    entry: Arc<Entry>,
+) -> Result<HttpReply, ApiError> {
+    let rows = Rows::Entries(vec![entry]).into();
+    call.stream_rows::<R>(rows, |to, rows| write_keys(to, rows, plain_entry))
+        .await
 }
 
 /// The raw value, without a copy, and with headers that keep a browser from executing it.
@@ -197,18 +214,17 @@ pub(super) async fn list<R: Runtime, B: Backend>(
     } else {
         plain_entry
     };
-    let reply = call.write_list_from::<R>(rows.clone(), source, move |rows, context| match rows {
-        Rows::Entries(entries) => Some(to_vec(
-            context.layout,
-            &entries.iter().map(|entry| shape(entry)).collect::<Vec<_>>(),
-        )),
-        Rows::Keys(keys) => Some(to_vec(
-            context.layout,
-            &keys.iter().map(|key| KeyShape(key)).collect::<Vec<_>>(),
-        )),
-        _ => None,
-    });
-    reply.await
+    let write = move |to: &mut Document, rows: &Rows, _: &Datacenter| write_keys(to, rows, shape);
+    call.write_rows_from::<R>(rows.clone(), source, write).await
+}
+
+fn write_keys(to: &mut Document, rows: &Rows, shape: fn(&Entry) -> EntryShape<'_>) -> Option<()> {
+    match rows {
+        Rows::Entries(entries) => to.list(entries, |to, entry| to.value(&shape(entry))),
+        Rows::Keys(keys) => to.list(keys, |to, key| to.value(&KeyShape(key))),
+        _ => return None,
+    }
+    Some(())
 }
 
 fn plain_entry(entry: &Entry) -> EntryShape<'_> {

@@ -4,9 +4,10 @@
 //! and skips those in between.
 
 use super::RequestContext;
+use super::catalog::write_service_names;
+use super::health::write_instances;
 use super::history::{AGAIN, ALIVE, event_stream, never_reached};
-use super::rows::RowContext;
-use crate::http::documents::{DocumentForm, Documents};
+use crate::http::documents::{DocumentDraft, DocumentForm, Documents};
 use crate::http::reply::{self, HttpReply};
 use crate::http::{Backend, QueryAnswer};
 use crate::wire::RequestError;
@@ -14,13 +15,13 @@ use bytes::Bytes;
 use futures_util::stream;
 use muster_api::ApiError;
 use muster_api::catalog::EmptyList;
-use muster_api::health::write_instance;
+use muster_api::document::Document;
 use muster_api::history::{self, HistoryRequest};
-use muster_api::json::Layout;
 use muster_logic::query::{Query, ReadMode, ReadOptions, Rows, SharedRows};
 use muster_model::{Datacenter, Index};
 use muster_runtime::{Runtime, sleep};
 use muster_state::kv::HistoryWindow;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 /// Precedes an event that a response would mark with `X-Muster-Own-Checks`.
@@ -30,6 +31,7 @@ struct ListFollower<B> {
     backend: B,
     datacenter: Datacenter,
     documents: Arc<Documents>,
+    client: IpAddr,
     query: Query,
     options: ReadOptions,
     /// The client has the list as of this index; 0 if it has none.
@@ -38,6 +40,8 @@ struct ListFollower<B> {
     sent: Option<SharedRows>,
     /// The stream's first event.
     first: Option<QueryAnswer>,
+    /// An event whose preamble has been sent. Joining the two would copy it for each client.
+    unsent: Option<Bytes>,
 }
 
 pub(super) async fn follow<R: Runtime, B: Backend>(
@@ -70,11 +74,13 @@ pub(super) async fn follow<R: Runtime, B: Backend>(
         backend: call.backend.clone(),
         datacenter: call.asked_datacenter(),
         documents: call.documents.clone(),
+        client: call.peer,
         query,
         options,
         cursor,
         sent: None,
         first: Some(first.clone()),
+        unsent: None,
     };
     let parts = stream::unfold(follower, |mut follower| async move {
         Some((follower.next::<R>().await?, follower))
@@ -85,6 +91,10 @@ pub(super) async fn follow<R: Runtime, B: Backend>(
 impl<B: Backend> ListFollower<B> {
     /// The next chunk; `None` ends the stream.
     async fn next<R: Runtime>(&mut self) -> Option<Bytes> {
+        if let Some(event) = self.unsent.take() {
+            return Some(event);
+        }
+
         let read = match self.first.take() {
             Some(first) => Ok(first),
             None => {
@@ -145,54 +155,56 @@ impl<B: Backend> ListFollower<B> {
             part.extend_from_slice(OWN_CHECKS);
         }
 
-        let context = RowContext {
-            layout: Layout::Compact,
-            datacenter: self.datacenter.clone(),
+        let datacenter = self.datacenter.clone();
+        let draft = DocumentDraft {
+            weight: rows.weight(),
+            rows,
+            writer: Arc::new(move |to, rows| write_event(to, index, rows, &datacenter)),
         };
-        let written = self
+        let form = DocumentForm::Event(index);
+        let event = match self
             .documents
-            .write::<R>(rows, DocumentForm::Event(index), move |rows| {
-                let mut event = Vec::new();
-                history::event(
-                    &mut event,
-                    "change",
-                    index,
-                    &document(&context, index, rows),
-                );
-                Some(event)
-            });
-        let event = written.await.ok()?;
-        Some(if part.is_empty() {
-            event
-        } else {
-            [&part[..], &event].concat().into()
-        })
+            .write_whole::<R>(self.client, &draft, form)
+            .await
+        {
+            Ok(event) => event,
+            Err(error) => {
+                // The client lacks this list, so the next read must not wait for a newer one.
+                (self.cursor, self.sent) = (0, None);
+                drop(draft);
+                sleep::<R>(AGAIN).await;
+                history::waiting(&error.text).into()
+            }
+        };
+
+        if part.is_empty() {
+            return Some(event);
+        }
+        self.unsent = Some(event);
+        Some(part.into())
     }
 }
 
-fn document(context: &RowContext, index: Index, rows: &Rows) -> Vec<u8> {
-    context.document(0, |to| {
-        to.raw("{\"Index\":");
-        to.index(index);
-        if let Rows::Instances(instances) = rows {
+fn write_event(
+    to: &mut Document,
+    index: Index,
+    rows: &Rows,
+    datacenter: &Datacenter,
+) -> Option<()> {
+    to.raw(&history::event_head("change", index));
+    to.raw("{\"Index\":");
+    to.index(index);
+    match rows {
+        Rows::Instances(instances) => {
             to.raw(",\"Instances\":");
-            to.list(instances.iter(), |to, one| {
-                write_instance(
-                    to,
-                    &one.node,
-                    &one.service,
-                    &one.checks,
-                    &context.datacenter,
-                    EmptyList::List,
-                )
-            });
-        } else if let Rows::ServiceNames(names) = rows {
-            to.raw(",\"Services\":");
-            to.object(
-                names.iter().map(|(name, tags)| (&**name, tags)),
-                |to, tags| to.texts(tags.iter().map(|tag| &**tag)),
-            );
+            write_instances(to, instances, datacenter, EmptyList::List);
         }
-        to.raw("}");
-    })
+        Rows::ServiceNames(names) => {
+            to.raw(",\"Services\":");
+            write_service_names(to, names);
+        }
+        _ => return None,
+    }
+    to.raw("}\n\n");
+    Some(())
 }

@@ -1,7 +1,5 @@
 //! Reads of the agent's own services and checks, below `/v1/agent/`.
 
-use super::health::CHECK;
-use super::rows::RowContext;
 use super::{RequestContext, partly, time_to_recheck};
 use crate::http::backend::Backend;
 use crate::http::reply::{self, HttpReply};
@@ -11,6 +9,7 @@ use hyper::header::{ACCEPT, HeaderName, HeaderValue};
 use muster_acl::{Resource, Rights};
 use muster_api::ApiError;
 use muster_api::catalog::EmptyList;
+use muster_api::document::Document;
 use muster_api::health::write_check;
 use muster_api::json::to_vec;
 use muster_api::local::{HealthCheckShape, ServiceHealthShape, ServiceShape};
@@ -21,9 +20,8 @@ use muster_logic::local::{
     content_hash, service_row,
 };
 use muster_logic::query::{RowFilter, RowShape, is_long, patience};
+use muster_model::{Datacenter, NodeName};
 use muster_runtime::{Runtime, sleep, watch};
-use muster_state::checks::Check;
-use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,37 +42,39 @@ pub(super) async fn services<R: Runtime, B: Backend>(
         RowShape::Services,
         "Failed to create boolean expression evaluator: ",
     )?;
-    let (view, datacenter, node) = (
-        call.backend.local(),
-        call.backend.datacenter().clone(),
+    let view = call.backend.local();
+    let all = view.services.len();
+
+    let (is_slow, sees, node) = (
+        choice.may_be_slow(),
+        rights.clone(),
         call.backend.node_name().clone(),
     );
-    let (all, layout, sees) = (view.services.len(), call.layout, rights.clone());
-    let written =
-        call.documents
-            .threads
-            .filter::<R, _>(choice.may_be_slow(), is_long(all), move || {
-                let chooser = choice.ready(RowShape::Services);
-                let visible: Vec<_> = view
-                    .services
-                    .values()
-                    .filter(|service| sees.allows(Resource::Service.read(), &service.spec.name))
-                    .collect();
-                let wanted = visible
-                    .iter()
-                    .filter(|service| chooser.takes_service(&service_row(&node, service)));
-                let shapes: BTreeMap<&str, ServiceShape<'_>> = wanted
-                    .map(|service| {
-                        (
-                            service.spec.id.as_str(),
-                            ServiceShape::new(&service.spec, &datacenter),
-                        )
-                    })
-                    .collect();
-                (reply::json(layout, &shapes), visible.len())
-            });
-    let (reply, visible) = written.await.map_err(ApiError::internal)?;
-    Ok(partly(reply, rights, visible, all))
+    let choose = move || {
+        let chooser = choice.ready(RowShape::Services);
+        let mut services: Vec<_> = view.services.values().cloned().collect();
+        services.retain(|service| sees.allows(Resource::Service.read(), &service.spec.name));
+        let visible = services.len();
+
+        if !choice.takes_all() {
+            services.retain(|service| chooser.takes_service(&service_row(&node, service)));
+        }
+        (services, visible)
+    };
+    let choosing = call
+        .documents
+        .threads
+        .filter::<R, _>(is_slow, is_long(all), choose);
+    let (services, visible) = choosing.await.map_err(ApiError::internal)?;
+
+    let datacenter = call.backend.datacenter().clone();
+    let writing = call.write_document::<R>(services.len(), move |to| {
+        let specs = services.iter().map(|it| (it.spec.id.as_str(), &it.spec));
+        to.object(specs, |to, spec| {
+            to.value(&ServiceShape::new(spec, &datacenter))
+        });
+    });
+    Ok(partly(writing.await?, rights, visible, all))
 }
 
 pub(super) async fn checks<R: Runtime, B: Backend>(
@@ -82,39 +82,35 @@ pub(super) async fn checks<R: Runtime, B: Backend>(
     rights: &Rights,
 ) -> Result<HttpReply, ApiError> {
     let choice = choice(call, RowShape::Checks, "")?;
-    let (view, node, context) = (
-        call.backend.local(),
-        call.backend.node_name().clone(),
-        RowContext::of(call),
-    );
-    let (all, sees) = (view.checks.len(), rights.clone());
-    let written =
-        call.documents
-            .threads
-            .filter::<R, _>(choice.may_be_slow(), is_long(all), move || {
-                let chooser = choice.ready(RowShape::Checks);
-                let visible = view
-                    .checks
-                    .values()
-                    .filter(|check| sees_local_check(check, &view, &node, &sees));
-                let rows: Vec<Check> = visible
-                    .map(|check| check_row(&node, &view, check))
-                    .collect();
-                let wanted = rows.iter().filter(|row| chooser.takes_check(None, row));
-                let document = context.document(rows.len() * CHECK, |to| {
-                    to.object(wanted.map(|row| (row.id(), row)), |to, row| {
-                        write_check(to, row, EmptyList::List)
-                    });
-                });
-                (document, rows.len())
-            });
-    let (document, visible) = written.await.map_err(ApiError::internal)?;
-    Ok(partly(
-        reply::document(StatusCode::OK, document),
-        rights,
-        visible,
-        all,
-    ))
+    let (view, node) = (call.backend.local(), call.backend.node_name().clone());
+    let all = view.checks.len();
+
+    // A row copies its service, so each is built only while it is looked at.
+    let (is_slow, sees) = (choice.may_be_slow(), rights.clone());
+    let choose = move || {
+        let chooser = choice.ready(RowShape::Checks);
+        let mut checks: Vec<_> = view.checks.values().cloned().collect();
+        checks.retain(|check| sees_local_check(check, &view, &node, &sees));
+        let visible = checks.len();
+
+        if !choice.takes_all() {
+            checks.retain(|check| chooser.takes_check(None, &check_row(&node, &view, check)));
+        }
+        (view, node, checks, visible)
+    };
+    let choosing = call
+        .documents
+        .threads
+        .filter::<R, _>(is_slow, is_long(all), choose);
+    let (view, node, checks, visible) = choosing.await.map_err(ApiError::internal)?;
+
+    let writing = call.write_document::<R>(checks.len(), move |to| {
+        let checks = checks.iter().map(|it| (it.definition.id.as_str(), it));
+        to.object(checks, |to, check| {
+            write_check(to, &check_row(&node, &view, check), EmptyList::List);
+        });
+    });
+    Ok(partly(writing.await?, rights, visible, all))
 }
 
 /// Parses the request's row filter. Consul's error names the failed step for services, but not for checks.
@@ -184,12 +180,12 @@ async fn changed<R: Runtime, B: Backend>(
 }
 
 /// `/v1/agent/health/service/id/:id`.
-pub(super) fn health_by_id<B: Backend>(
+pub(super) async fn health_by_id<R: Runtime, B: Backend>(
     call: &RequestContext<'_, B>,
-    rights: &Rights,
+    rights: Rights,
 ) -> Result<HttpReply, ApiError> {
     let (view, id) = (call.backend.local(), call.needed("Missing service ID")?);
-    let Some(service) = local_service(&view, &id, rights)? else {
+    let Some(service) = local_service(&view, &id, &rights)? else {
         let reason = format!("ServiceId {id} not found");
         let unknown = ServiceHealthShape {
             aggregated_status: ServiceStanding::Critical.as_str(),
@@ -207,31 +203,30 @@ pub(super) fn health_by_id<B: Backend>(
             &reason,
         ));
     };
-    let (standing, rows) = health(call, &view, service, rights);
+    let service = view.services[service.spec.id.as_str()].clone();
+
+    let health = LocalHealth::new(call, view, rights);
+    let standing = health.standing(&service);
     if wants_text(call) {
         return Ok(as_text(standing));
     }
-    let body = to_vec(call.layout, &shape(call, standing, service, &rows));
-    Ok(with_reason(
-        reply::document(code(standing), body),
-        standing.as_str(),
-    ))
+
+    let count = health.view.checks.len();
+    let writing = call.write_document::<R>(count, move |to| health.write(to, &service));
+    Ok(with_standing(writing.await?, standing))
 }
 
 /// `/v1/agent/health/service/name/:name`.
-pub(super) fn health_by_name<B: Backend>(
+pub(super) async fn health_by_name<R: Runtime, B: Backend>(
     call: &RequestContext<'_, B>,
-    rights: &Rights,
+    rights: Rights,
 ) -> Result<HttpReply, ApiError> {
     let (view, name) = (call.backend.local(), call.needed("Missing service name")?);
-    let named = view
-        .services
-        .values()
-        .filter(|service| service.spec.name == *name);
-    let healths: Vec<_> = named
-        .map(|service| (service, health(call, &view, service, rights)))
-        .collect();
-    let Some(worst) = healths.iter().map(|(_, (standing, _))| *standing).max() else {
+    let named = view.services.values().filter(|it| it.spec.name == *name);
+    let named: Vec<_> = named.cloned().collect();
+
+    let health = LocalHealth::new(call, view, rights);
+    let Some(worst) = named.iter().map(|service| health.standing(service)).max() else {
         let reason = format!("ServiceName {name} Not Found");
         let reply = match wants_text(call) {
             true => plain(StatusCode::NOT_FOUND, reason.clone()),
@@ -242,59 +237,77 @@ pub(super) fn health_by_name<B: Backend>(
     if wants_text(call) {
         return Ok(as_text(worst));
     }
-    let shapes: Vec<_> = healths
-        .iter()
-        .map(|(service, (standing, rows))| shape(call, *standing, service, rows))
-        .collect();
-    Ok(with_reason(
-        reply::document(code(worst), to_vec(call.layout, &shapes)),
-        worst.as_str(),
-    ))
+
+    let count = named.len().saturating_mul(health.view.checks.len());
+    let writing = call.write_document::<R>(count, move |to| {
+        to.list(&named, |to, service| health.write(to, service));
+    });
+    Ok(with_standing(writing.await?, worst))
 }
 
-/// The aggregated status of a service, with its own and its node's checks.
-///
-/// Node checks that `rights` may not read do not count. Node maintenance does, without its reason, because load
-/// balancers must honour it.
-fn health<B: Backend>(
-    call: &RequestContext<'_, B>,
-    view: &LocalView,
-    service: &LocalService,
-    rights: &Rights,
-) -> (ServiceStanding, Vec<Check>) {
-    let node = call.backend.node_name();
-    let concern = |id: &str| id.is_empty() || id == service.spec.id;
-    let checks = view
-        .checks
-        .values()
-        .map(|check| &**check)
-        .filter(|check| concern(&check.definition.service_id));
-    let (visible, hidden): (Vec<&LocalCheck>, Vec<_>) =
-        checks.partition(|check| sees_local_check(check, view, node, rights));
-    let rows = visible
-        .iter()
-        .map(|check| check_row(node, view, check))
-        .collect();
-    let maintenance = hidden
-        .into_iter()
-        .filter(|check| check.definition.id == NODE_MAINTENANCE);
-    (
-        ServiceStanding::of(visible.into_iter().chain(maintenance)),
-        rows,
-    )
+/// The health of this agent's services, as one token sees it.
+struct LocalHealth {
+    view: Arc<LocalView>,
+    rights: Rights,
+    node: NodeName,
+    datacenter: Datacenter,
 }
 
-fn shape<'a, B: Backend>(
-    call: &'a RequestContext<'_, B>,
-    standing: ServiceStanding,
-    service: &'a LocalService,
-    rows: &'a [Check],
-) -> ServiceHealthShape<'a> {
-    ServiceHealthShape {
-        aggregated_status: standing.as_str(),
-        service: Some(ServiceShape::new(&service.spec, call.backend.datacenter())),
-        checks: Some(rows.iter().map(HealthCheckShape::from).collect()),
+impl LocalHealth {
+    fn new<B: Backend>(
+        call: &RequestContext<'_, B>,
+        view: Arc<LocalView>,
+        rights: Rights,
+    ) -> LocalHealth {
+        LocalHealth {
+            view,
+            rights,
+            node: call.backend.node_name().clone(),
+            datacenter: call.backend.datacenter().clone(),
+        }
     }
+
+    /// The checks of a service and of its node.
+    fn checks_of<'a>(&'a self, service: &'a LocalService) -> impl Iterator<Item = &'a LocalCheck> {
+        let checks = self.view.checks.values().map(|check| &**check);
+        checks.filter(|check| {
+            let owner = &check.definition.service_id;
+            owner.is_empty() || *owner == service.spec.id
+        })
+    }
+
+    fn is_visible(&self, check: &LocalCheck) -> bool {
+        sees_local_check(check, &self.view, &self.node, &self.rights)
+    }
+
+    /// The aggregated status. Node checks that the token may not read do not count. Node maintenance does, without its
+    /// reason, because load balancers must honour it.
+    fn standing(&self, service: &LocalService) -> ServiceStanding {
+        let counts =
+            |check: &&LocalCheck| self.is_visible(check) || check.definition.id == NODE_MAINTENANCE;
+        ServiceStanding::of(self.checks_of(service).filter(counts))
+    }
+
+    /// Writes a [`ServiceHealthShape`], one check at a time.
+    fn write(&self, to: &mut Document, service: &LocalService) {
+        to.raw("{\"AggregatedStatus\":");
+        to.text(self.standing(service).as_str());
+        to.raw(",\"Service\":");
+        to.value(&ServiceShape::new(&service.spec, &self.datacenter));
+
+        to.raw(",\"Checks\":");
+        let checks = self.checks_of(service).filter(|it| self.is_visible(it));
+        to.list(checks, |to, check| {
+            let row = check_row(&self.node, &self.view, check);
+            to.value(&HealthCheckShape::from(&row));
+        });
+        to.raw("}");
+    }
+}
+
+fn with_standing(mut reply: HttpReply, standing: ServiceStanding) -> HttpReply {
+    *reply.status_mut() = code(standing);
+    with_reason(reply, standing.as_str())
 }
 
 fn code(standing: ServiceStanding) -> StatusCode {

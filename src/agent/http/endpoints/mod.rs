@@ -24,6 +24,7 @@ mod profile;
 mod proxy;
 mod query;
 mod registration;
+mod respond;
 mod rows;
 mod session;
 mod snapshot;
@@ -163,8 +164,10 @@ async fn answer_other<R: Runtime, B: Backend>(
         Endpoint::AgentCheckWarn => registration::told(call, CheckStatus::Warning).await,
         Endpoint::AgentCheckFail => registration::told(call, CheckStatus::Critical).await,
         Endpoint::AgentCheckUpdate => registration::update::<R, B>(call, body).await,
-        Endpoint::AgentHealthById => local::health_by_id(call, &call.rights().await?),
-        Endpoint::AgentHealthByName => local::health_by_name(call, &call.rights().await?),
+        Endpoint::AgentHealthById => local::health_by_id::<R, B>(call, call.rights().await?).await,
+        Endpoint::AgentHealthByName => {
+            local::health_by_name::<R, B>(call, call.rights().await?).await
+        }
         Endpoint::Catalog(one) => Box::pin(catalog::answer::<R, B>(one, call, body)).await,
         Endpoint::Health(one) => Box::pin(health::answer::<R, B>(one, call)).await,
         Endpoint::HealthHistory => check_history::answer::<R, B>(call).await,

@@ -183,7 +183,8 @@ pub(super) async fn autopilot_state<B: Backend>(
 /// With `global`, a datacenter that does not respond fails the request: a partial total would look complete.
 pub(super) async fn usage<B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
     let (options, asked) = (call.read_options()?, call.asked_datacenter().to_string());
-    let (Rows::Usage(own), reported) = call.ask(Query::Usage, options.clone()).await? else {
+    let (rows, reported) = call.ask(Query::Usage, options.clone()).await?;
+    let Rows::Usage(own) = rows.into_rows() else {
         return Err(unexpected_response());
     };
     let is_global = call
@@ -204,7 +205,8 @@ pub(super) async fn usage<B: Backend>(call: &RequestContext<'_, B>) -> Result<Ht
             min_index: 0,
             ..options.clone()
         };
-        let (Rows::Usage(usage), _) = call.ask(Query::Usage, options).await? else {
+        let (rows, _) = call.ask(Query::Usage, options).await?;
+        let Rows::Usage(usage) = rows.into_rows() else {
             return Err(unexpected_response());
         };
         report.usage.insert(dc, *usage);

@@ -1,7 +1,8 @@
 //! `/v1/query`: prepared queries.
 
+use super::health::write_instances;
 use super::migration::created_id;
-use super::rows::{RowContext, unexpected_response};
+use super::rows::unexpected_response;
 use super::{MAX_JSON_BODY, RequestContext};
 use crate::http::body::ApiBody;
 use crate::http::reply::{self, HttpReply};
@@ -11,21 +12,13 @@ use hyper::StatusCode;
 use hyper::header::{ALLOW, HeaderValue};
 use muster_api::catalog::EmptyList;
 use muster_api::document::Document;
-use muster_api::health::write_instance;
 use muster_api::query::{self, QueryPath, write_query};
 use muster_api::{ApiError, number};
 use muster_logic::query::{Execution, NotExecuted, PreparedResult, Query, ReadOptions, Rows};
 use muster_model::{Datacenter, NodeId};
 use muster_runtime::Runtime;
-use muster_state::queries::PreparedQuery;
 use muster_state::{Command, QueryCommand};
 use serde::Serialize;
-use std::sync::Arc;
-
-/// The estimated JSON size of a query, in bytes.
-const QUERY: usize = 512;
-/// The estimated JSON size of an instance with its node and a check or two.
-const INSTANCE: usize = 1_400;
 
 #[derive(Serialize)]
 struct CreatedQuery {
@@ -39,7 +32,7 @@ pub(super) async fn all<R: Runtime, B: Backend>(
     body: ApiBody,
 ) -> Result<HttpReply, ApiError> {
     match call.verb {
-        Verb::Get => list(call, None).await,
+        Verb::Get => list::<R, B>(call, None).await,
         Verb::Post | Verb::Put | Verb::Delete => create::<R, B>(call, body).await,
     }
 }
@@ -51,7 +44,7 @@ pub(super) async fn one<R: Runtime, B: Backend>(
 ) -> Result<HttpReply, ApiError> {
     let name = call.name();
     match (QueryPath::of(&name), call.verb) {
-        (QueryPath::Itself(id), Verb::Get) => list(call, Some(query::id(id)?)).await,
+        (QueryPath::Itself(id), Verb::Get) => list::<R, B>(call, Some(query::id(id)?)).await,
         (QueryPath::Itself(id), Verb::Put) => update::<R, B>(call, id, body).await,
         (QueryPath::Itself(id), Verb::Delete | Verb::Post) => {
             let command = QueryCommand::Delete { id: query::id(id)? };
@@ -74,7 +67,7 @@ pub(super) async fn one<R: Runtime, B: Backend>(
     }
 }
 
-async fn list<B: Backend>(
+async fn list<R: Runtime, B: Backend>(
     call: &RequestContext<'_, B>,
     id: Option<String>,
 ) -> Result<HttpReply, ApiError> {
@@ -87,14 +80,17 @@ async fn list<B: Backend>(
     if single && found.is_empty() {
         return Err(ApiError::new(404, "Query not found"));
     }
-    let write = |to: &mut Document, row: &Arc<PreparedQuery>, _: &Datacenter| {
-        write_query(to, &row.id, &row.spec, (row.create_index, row.modify_index));
-    };
-    let document = RowContext::of(call).list(found, QUERY, write);
-    Ok(reply::mark(
-        reply::document(StatusCode::OK, document),
-        &answered,
-    ))
+
+    let writing = call.write_rows::<R>(answered.answer.rows.clone(), |to, rows, _| {
+        let Rows::PreparedQueries(found) = rows else {
+            return None;
+        };
+        to.list(found, |to, row| {
+            write_query(to, &row.id, &row.spec, (row.create_index, row.modify_index));
+        });
+        Some(())
+    });
+    Ok(reply::mark(writing.await?, &answered))
 }
 
 async fn create<R: Runtime, B: Backend>(
@@ -176,11 +172,13 @@ async fn explain<B: Backend>(
         Rows::Explained(explained) => explained.as_deref().map_err(refused)?,
         _ => return Err(unexpected_response()),
     };
-    let document = RowContext::of(call).document(QUERY, |to| {
-        to.raw("{\"Query\":");
-        write_query(to, &explained.id, &explained.spec, explained.indexes);
-        write_meta(to, &answered);
-    });
+
+    let mut to = Document::default();
+    to.raw("{\"Query\":");
+    write_query(&mut to, &explained.id, &explained.spec, explained.indexes);
+    write_meta(&mut to, &answered);
+
+    let document = to.finish(call.layout);
     Ok(reply::mark(
         reply::document(StatusCode::OK, document),
         &answered,
@@ -237,37 +235,31 @@ async fn execute<R: Runtime, B: Backend>(
             );
         }
     }
-    let context = RowContext {
-        datacenter: Datacenter::parse(&datacenter)
-            .unwrap_or_else(|_| call.backend.datacenter().clone()),
-        ..RowContext::of(call)
-    };
-    let document = context.document(256 + found.instances.len() * INSTANCE, |to| {
+    let of_nodes =
+        Datacenter::parse(&datacenter).unwrap_or_else(|_| call.backend.datacenter().clone());
+    let meta = answered.clone();
+
+    // The answer's own rows still know whether they came from another agent.
+    let mut rows = std::mem::replace(&mut answered.answer.rows, Rows::Absent.into());
+    *rows = Rows::Executed(Ok(Box::new(found)));
+    let writing = call.write_rows::<R>(rows, move |to, rows, _| {
+        let Rows::Executed(Ok(found)) = rows else {
+            return None;
+        };
         to.raw("{\"Service\":");
         to.text(&found.query.service);
         to.raw(",\"Nodes\":");
-        to.list(found.instances.iter(), |to, one| {
-            write_instance(
-                to,
-                &one.node,
-                &one.service,
-                &one.checks,
-                &context.datacenter,
-                EmptyList::Null,
-            )
-        });
+        write_instances(to, &found.instances, &of_nodes, EmptyList::Null);
         to.raw(",\"DNS\":{\"TTL\":");
         to.text(&found.dns_ttl);
         to.raw("},\"Datacenter\":");
         to.text(&datacenter);
         to.raw(",\"Failovers\":");
         to.number(failovers);
-        write_meta(to, &answered);
+        write_meta(to, &meta);
+        Some(())
     });
-    Ok(reply::mark(
-        reply::document(StatusCode::OK, document),
-        &answered,
-    ))
+    Ok(reply::mark(writing.await?, &answered))
 }
 
 fn executed(answered: &mut QueryAnswer) -> Result<PreparedResult, ApiError> {

@@ -5,7 +5,9 @@ use crate::http::authorize::token;
 use crate::http::backend::Backend;
 use crate::http::body::ApiBody;
 use crate::http::reply::{self, HttpReply};
+use crate::node::local::NotStored;
 use hyper::StatusCode;
+use hyper::header::HeaderValue;
 use muster_api::ApiError;
 use muster_api::definition::{check_from_json, service_from_json};
 use muster_api::limit::BodyLimit;
@@ -26,6 +28,12 @@ pub(super) async fn register_service<R: Runtime, B: Backend>(
     let body = call.body::<R>(body, MAX_BODY).await?;
     let mut definition = service_from_json(&body)?;
     definition.token = own_token(call);
+    if (definition.token.len() * definition.checks.len()) as u64 > MAX_BODY.bytes {
+        let length = definition.token.len();
+        let rule =
+            format!("the token has {length} bytes, which is too long to keep with each check");
+        return Err(ApiError::new(413, rule));
+    }
     for check in &mut definition.checks {
         check.token.clone_from(&definition.token);
     }
@@ -174,7 +182,7 @@ pub(super) async fn update<R: Runtime, B: Backend>(
 async fn if_allowed<B: Backend>(
     call: &RequestContext<'_, B>,
     change: LocalChange,
-) -> Result<Result<(), LocalError>, ApiError> {
+) -> Result<Result<Option<NotStored>, LocalError>, ApiError> {
     call.note(|notes| notes.note_local(&change));
     let rights = call.rights().await?;
     let view = call.backend.local();
@@ -183,7 +191,7 @@ async fn if_allowed<B: Backend>(
     if let Some(unknown) = unknown_target(&change, &view).filter(|_| !rights.is_unrestricted()) {
         return Ok(Err(unknown));
     }
-    Ok(call.backend.change_local(change).await)
+    Ok(call.backend.change_local_or_warn(change).await)
 }
 
 async fn change<B: Backend>(
@@ -199,14 +207,21 @@ async fn unless_gone<B: Backend>(
     change: LocalChange,
 ) -> Result<HttpReply, ApiError> {
     match if_allowed(call, change).await? {
-        Err(LocalError::UnknownService(_) | LocalError::UnknownCheck(_)) => finish(Ok(())),
+        Err(LocalError::UnknownService(_) | LocalError::UnknownCheck(_)) => finish(Ok(None)),
         done => finish(done),
     }
 }
 
-fn finish(done: Result<(), LocalError>) -> Result<HttpReply, ApiError> {
+fn finish(done: Result<Option<NotStored>, LocalError>) -> Result<HttpReply, ApiError> {
     match done {
-        Ok(()) => Ok(reply::empty(StatusCode::OK)),
+        Ok(None) => Ok(reply::empty(StatusCode::OK)),
+        Ok(Some(warning)) => {
+            let mut reply = reply::text(StatusCode::OK, format!("{warning}\n"));
+            let kind = HeaderValue::from_static("not-stored");
+            reply.headers_mut().insert("x-muster-warning", kind);
+            Ok(reply)
+        }
+        Err(error @ LocalError::TooLarge { .. }) => Err(ApiError::new(413, error.to_string())),
         // Consul looks up the TTL timer, not the check.
         Err(LocalError::UnknownCheck(id)) => {
             Err(ApiError::internal(LocalError::NoTtl(id).to_string()))

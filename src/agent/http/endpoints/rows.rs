@@ -1,74 +1,16 @@
-//! Shared by the catalog and health endpoints: row filters, the read, and encoding the response.
+//! Shared by the catalog and health endpoints: row filters, and the read.
 
 use super::RequestContext;
-use crate::http::answer::AnswerBody;
-use crate::http::documents::DocumentForm;
-use crate::http::finish::takes_gzip;
-use crate::http::paged_body::{ListEncoder, ListSource, PagedBody};
 use crate::http::reply::{self, HttpReply};
 use crate::http::{Backend, QueryAnswer, QueryBackend};
-use http::header::{CONTENT_ENCODING, HeaderValue};
-use hyper::StatusCode;
 use muster_api::ApiError;
-use muster_api::document::Document;
-use muster_api::json::Layout;
 use muster_logic::query::{
-    HealthFilter, PAGE_BYTES, Query, ROW_BYTES, ReadMode, ReadOptions, RowFilter, RowShape, Rows,
-    SharedRows, is_long, sort_by_distance,
+    HealthFilter, Query, ROW_BYTES, ReadMode, ReadOptions, RowFilter, RowShape, Rows, SharedRows,
+    sort_by_distance,
 };
-use muster_model::{Datacenter, NodeName};
+use muster_model::NodeName;
 use muster_runtime::Runtime;
 use std::collections::BTreeSet;
-use std::sync::Arc;
-
-/// Encodes a document of `rows` rows, on a side thread if there are many.
-pub(super) async fn write<R: Runtime>(
-    rows: usize,
-    document: impl FnOnce() -> Vec<u8> + Send + 'static,
-) -> Result<HttpReply, ApiError> {
-    let document = if !is_long(rows) {
-        document()
-    } else {
-        R::spawn_blocking(document)
-            .await
-            .map_err(|error| ApiError::internal(error.to_string()))?
-    };
-    Ok(reply::document(StatusCode::OK, document))
-}
-
-/// What encoding needs besides the rows.
-pub(super) struct RowContext {
-    pub(super) layout: Layout,
-    pub(super) datacenter: Datacenter,
-}
-
-impl RowContext {
-    pub(super) fn of<B: Backend>(call: &RequestContext<'_, B>) -> RowContext {
-        RowContext {
-            layout: call.layout,
-            datacenter: call.asked_datacenter(),
-        }
-    }
-
-    /// Encodes a list of rows of about `size` bytes each.
-    pub(super) fn list<T>(
-        &self,
-        rows: &[T],
-        size: usize,
-        mut row: impl FnMut(&mut Document, &T, &Datacenter),
-    ) -> Vec<u8> {
-        self.document(rows.len() * size, |to| {
-            to.list(rows, |to, one| row(to, one, &self.datacenter))
-        })
-    }
-
-    /// Encodes a document of about `size` bytes.
-    pub(super) fn document(&self, size: usize, write: impl FnOnce(&mut Document)) -> Vec<u8> {
-        let mut to = Document::with_capacity(size + 64);
-        write(&mut to);
-        to.finish(self.layout)
-    }
-}
 
 /// An answer without its rows: the source of the response headers.
 pub(super) struct PreparedAnswer {
@@ -214,9 +156,8 @@ impl<B: Backend> RequestContext<'_, B> {
         &self,
         query: Query,
         options: ReadOptions,
-    ) -> Result<(Rows, PreparedAnswer), ApiError> {
-        let (rows, reported) = PreparedAnswer::split(self.read(query, options).await?);
-        Ok((rows.into_rows(), reported))
+    ) -> Result<(SharedRows, PreparedAnswer), ApiError> {
+        Ok(PreparedAnswer::split(self.read(query, options).await?))
     }
 
     /// Reads a list of nodes, instances or checks, sorted by `near`.
@@ -260,82 +201,9 @@ impl<B: Backend> RequestContext<'_, B> {
             Rows::Checks(checks) => self.nearest_first(checks, |check| check.node()).await?,
             _ => {}
         }
-        let bytes = rows.count() * ROW_BYTES;
+        let bytes = rows.own_bytes().max(rows.count() * ROW_BYTES);
         Ok((rows, bytes))
     }
-
-    /// Responds with `rows` encoded by `document`, or with the cached encoding for this route. For a large list
-    /// `document` may be called with each of its pages.
-    pub(super) async fn write_list<R: Runtime>(
-        &self,
-        rows: SharedRows,
-        document: impl Fn(&Rows, &RowContext) -> Option<Vec<u8>> + Send + Sync + 'static,
-    ) -> Result<HttpReply, ApiError> {
-        self.write_list_from::<R>(rows, None, document).await
-    }
-
-    /// The same for a list that can be resumed from its `source`.
-    pub(super) async fn write_list_from<R: Runtime>(
-        &self,
-        rows: SharedRows,
-        source: Option<Box<ListSource>>,
-        document: impl Fn(&Rows, &RowContext) -> Option<Vec<u8>> + Send + Sync + 'static,
-    ) -> Result<HttpReply, ApiError> {
-        let context = RowContext::of(self);
-        let document = move |rows: &Rows| document(rows, &context);
-        if matches!(*rows, Rows::Partial(_)) || rows.exceeds(PAGE_BYTES) {
-            return Box::pin(self.write_large_list::<R>(rows, source, Arc::new(document))).await;
-        }
-
-        let is_compressed = rows.identity().is_some() && takes_gzip(self.headers);
-        let form = self.document_form(is_compressed);
-        let body = Box::pin(self.documents.write::<R>(rows, form, document)).await?;
-        Ok(list_reply(AnswerBody::Whole(body.into()), is_compressed))
-    }
-
-    async fn write_large_list<R: Runtime>(
-        &self,
-        rows: SharedRows,
-        source: Option<Box<ListSource>>,
-        encode: ListEncoder,
-    ) -> Result<HttpReply, ApiError> {
-        let is_compressed = takes_gzip(self.headers);
-
-        if rows.identity().is_some() {
-            let (form, encode) = (self.document_form(is_compressed), encode.clone());
-            let document = move |rows: &Rows| encode(rows);
-            let shared = self
-                .documents
-                .write_shared::<R>(rows.clone(), form, document);
-            if let Some(body) = shared.await? {
-                return Ok(list_reply(AnswerBody::Whole(body.into()), is_compressed));
-            }
-        }
-
-        let (agent, client) = ((self.backend, self.documents), (self.peer, self.activity));
-        let body =
-            PagedBody::open::<R>(agent, client, (rows, source), encode, is_compressed).await?;
-        Ok(list_reply(body, is_compressed))
-    }
-
-    fn document_form(&self, is_compressed: bool) -> DocumentForm {
-        DocumentForm::Body {
-            route: self.route,
-            layout: self.layout,
-            is_compressed,
-        }
-    }
-}
-
-fn list_reply(body: AnswerBody, is_compressed: bool) -> HttpReply {
-    let mut reply = reply::document(StatusCode::OK, Vec::new());
-    *reply.body_mut() = body;
-    if is_compressed {
-        reply
-            .headers_mut()
-            .insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
-    }
-    reply
 }
 
 /// The error for an answer of the wrong kind.

@@ -8,7 +8,6 @@ use crate::http::body::ApiBody;
 use crate::http::reply::{self, HttpReply};
 use crate::http::routes::SessionRoute as Route;
 use muster_api::ApiError;
-use muster_api::json::to_vec;
 use muster_api::session::{self, CreatedSession, SessionShape};
 use muster_logic::expiry::RenewalResult;
 use muster_logic::query::{Query, Rows};
@@ -104,17 +103,14 @@ async fn list<R: Runtime, B: Backend>(
     query: Query,
 ) -> Result<HttpReply, ApiError> {
     let answered = call.read(query, call.read_options()?).await?;
-    let document = call.write_list::<R>(answered.answer.rows.clone(), |rows, context| {
+    let document = call.write_rows::<R>(answered.answer.rows.clone(), |to, rows, _| {
         let Rows::Sessions(sessions) = rows else {
             return None;
         };
-        Some(to_vec(
-            context.layout,
-            &sessions
-                .iter()
-                .map(|session| SessionShape::from(&**session))
-                .collect::<Vec<_>>(),
-        ))
+        to.list(sessions, |to, session| {
+            to.value(&SessionShape::from(&**session))
+        });
+        Some(())
     });
     Ok(reply::mark(document.await?, &answered))
 }

@@ -1,20 +1,18 @@
 //! `/v1/txn`.
 
 use super::RequestContext;
-use super::rows::{RowContext, unexpected_response, write};
+use super::rows::unexpected_response;
 use crate::http::backend::Backend;
 use crate::http::body::ApiBody;
 use crate::http::reply::{self, HttpReply};
+use crate::wire::{Refusal, RequestError};
 use hyper::StatusCode;
 use muster_api::ApiError;
 use muster_api::limit::BodyLimit;
 use muster_api::txn::{self, Txn, TxnFreshness, TxnLimits, write_reply};
-use muster_logic::query::{Query, ReadOptions, Rows};
+use muster_logic::query::{Query, ReadOptions, Rows, SharedRows};
 use muster_runtime::Runtime;
 use muster_state::{Command, Reply as Outcome, TxnRead, TxnReply};
-
-/// The estimated JSON size of a row without its value, in bytes.
-const ROW: usize = 256;
 
 /// Executes a transaction atomically. A read-only one is answered from a single view.
 pub(super) async fn answer<R: Runtime, B: Backend>(
@@ -34,7 +32,9 @@ pub(super) async fn answer<R: Runtime, B: Backend>(
     match txn::parse(&body, bounds)? {
         Txn::Reads(reads) => read::<R, B>(call, reads).await,
         Txn::Changes(ops) => change::<R, B>(call, Command::Txn(ops)).await,
-        Txn::Failed(errors) => outcome::<R, B>(call, TxnReply::Failed(errors)).await,
+        Txn::Failed(errors) => {
+            respond::<R, B>(call, Rows::Txn(TxnReply::Failed(errors)).into(), None).await
+        }
     }
 }
 
@@ -54,6 +54,7 @@ async fn change<R: Runtime, B: Backend>(
             | Outcome::Acl(_)
             | Outcome::Auth(_)
             | Outcome::Created(_)
+            | Outcome::UnlistedTxn(_)
             | Outcome::Superseded { .. },
         ) => Err(unexpected_response()),
     }
@@ -71,53 +72,51 @@ async fn read<R: Runtime, B: Backend>(
         ..call.read_options()?
     };
     let mut answered = call.read(Query::Txn { reads }, options).await?;
-    let rows = std::mem::replace(&mut *answered.answer.rows, Rows::Absent);
+    let rows = std::mem::replace(&mut answered.answer.rows, Rows::Absent.into());
     let freshness = TxnFreshness {
         index: answered.answer.marks.index,
         last_contact: answered.last_contact,
         known_leader: answered.known_leader,
     };
 
-    let status = status_of(call, &rows);
-    let writing = call.write_list::<R>(rows.into(), move |rows, context| {
-        encode(rows, Some(freshness), context)
-    });
-    let mut reply = writing.await?;
-    *reply.status_mut() = status;
+    let reply = respond::<R, B>(call, rows, Some(freshness)).await?;
     Ok(reply::mark_contact(reply, &answered))
 }
 
-/// The response to a write. It is not subject to the budget of large responses, whose refusal would deny its effect.
+/// The response to a write. If there is no room for it, the error must not deny the write's effect.
 async fn outcome<R: Runtime, B: Backend>(
     call: &RequestContext<'_, B>,
     done: TxnReply,
 ) -> Result<HttpReply, ApiError> {
-    let rows = Rows::Txn(done);
-    let status = status_of(call, &rows);
-    let context = RowContext::of(call);
+    let has_had_effect = matches!(done, TxnReply::Done(_));
+    match respond::<R, B>(call, Rows::Txn(done).into(), None).await {
+        Err(error) if has_had_effect => {
+            let refusal = Refusal::Refused(error.text.into_owned()).after_effect();
+            Err(RequestError::from(refusal).into())
+        }
+        reply => reply,
+    }
+}
 
-    let writing = write::<R>(rows.weight(), move || {
-        encode(&rows, None, &context).expect("they are a transaction's")
+async fn respond<R: Runtime, B: Backend>(
+    call: &RequestContext<'_, B>,
+    rows: SharedRows,
+    freshness: Option<TxnFreshness>,
+) -> Result<HttpReply, ApiError> {
+    if let Rows::Txn(done) = &*rows {
+        call.note(|notes| notes.note_txn_reply(done));
+    }
+    let status = match *rows {
+        Rows::Txn(TxnReply::Failed(_)) => StatusCode::CONFLICT,
+        _ => StatusCode::OK,
+    };
+
+    let writing = call.write_rows::<R>(rows, move |to, rows, datacenter| {
+        let Rows::Txn(done) = rows else { return None };
+        write_reply(to, done, freshness, datacenter);
+        Some(())
     });
     let mut reply = writing.await?;
     *reply.status_mut() = status;
     Ok(reply)
-}
-
-/// Also notes the result for the audit log.
-fn status_of<B: Backend>(call: &RequestContext<'_, B>, rows: &Rows) -> StatusCode {
-    if let Rows::Txn(done) = rows {
-        call.note(|notes| notes.note_txn_reply(done));
-    }
-    match rows {
-        Rows::Txn(TxnReply::Failed(_)) => StatusCode::CONFLICT,
-        _ => StatusCode::OK,
-    }
-}
-
-fn encode(rows: &Rows, freshness: Option<TxnFreshness>, context: &RowContext) -> Option<Vec<u8>> {
-    let Rows::Txn(done) = rows else { return None };
-    Some(context.document(rows.weight() * ROW, |to| {
-        write_reply(to, done, freshness, &context.datacenter)
-    }))
 }

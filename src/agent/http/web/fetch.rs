@@ -16,6 +16,9 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+/// The largest response of the API from which a page is made. It is parsed whole.
+const MAX_DOCUMENT_BYTES: usize = 64 << 20;
+
 /// Longer than a request is held for a leader by default.
 const TIMEOUT: Duration = Duration::from_secs(12);
 /// The wait of a blocking query.
@@ -227,8 +230,14 @@ impl WebVisitor {
             .serve(route, &call.path, &head, ApiBody::Right(call.body.into()))
             .await
             .into_parts();
-        let body = body.collect().await;
-        let body = body.map_err(|error| ApiError::internal(error.to_string()))?;
+        let body = http_body_util::Limited::new(body, MAX_DOCUMENT_BYTES)
+            .collect()
+            .await;
+        let body = body.map_err(|error| {
+            ApiError::internal(format!(
+                "this list is too large for a page, or broke off: {error}"
+            ))
+        })?;
         let kind = reply.extensions.get::<ErrorKind>().copied();
         let index = browser::header(&reply.headers, "x-consul-index")
             .and_then(|index| index.parse().ok())

@@ -1,59 +1,87 @@
 //! Applies changes of registrations from the HTTP API and from definition files.
 
-use super::{LocalAgent, records};
+use super::withdrawals::PendingChange;
+use super::{LocalAgent, NotStored, records};
 use muster_config::{CheckTuning, ScriptChecks, runs_programs};
-use muster_logic::local::{FileChange, LocalChange, LocalError, RecordFolder, lint};
+use muster_logic::local::{FileChange, Local, LocalChange, LocalError, RecordFolder, lint};
 use muster_model::simulation::refusal_of_probe;
 use muster_model::{CheckDefinition, ServiceAddress, ServiceDefinition, ServiceSpec};
 use muster_runtime::{Runtime, timeout};
+use muster_state::journal::RemovalCause;
 use std::net::IpAddr;
 
 impl<R: Runtime> LocalAgent<R> {
     /// Applies a change. When this returns it is durable, and one sync to the catalog was attempted; a failed sync is
     /// retried later. A TTL update is persisted at once only if it changes the check's status. For the others, the time
     /// of the last one is written periodically.
-    pub async fn change(&self, change: LocalChange) -> Result<(), LocalError> {
+    ///
+    /// A withdrawal or a TTL update takes effect even if the disk fails. The result then says so.
+    pub async fn change(&self, change: LocalChange) -> Result<Option<NotStored>, LocalError> {
         if let LocalChange::Heartbeat { .. } = change {
             return self.heartbeat(change).await;
         }
+        if change.is_withdrawal() {
+            return self.withdraw(change).await;
+        }
+
+        self.refuse_checks(&change)?;
+        let pending = self.unstored().begin(completed(change));
         let agent = self.clone();
         // Spawned, so that files and registrations stay consistent even if the client disconnects.
-        let made = R::spawn(async move { agent.register(change).await });
+        let made = R::spawn(async move { agent.register(&pending).await });
         made.await.unwrap_or_else(|error| {
             Err(LocalError::Disk(format!("the agent is stopping: {error}")))
         })
     }
 
-    async fn heartbeat(&self, change: LocalChange) -> Result<(), LocalError> {
-        if let Some(kept) = self.step(|core, now| core.heartbeat(now, change, self))? {
-            self.0.urgent.notify_one();
-            // Write errors are logged by the state writer. The check keeps its new status either way.
-            let _ = timeout::<R, _>(self.0.attempt, kept).await;
+    async fn heartbeat(&self, change: LocalChange) -> Result<Option<NotStored>, LocalError> {
+        let Some(kept) = self.step(|core, now| core.heartbeat(now, change, self))? else {
+            return Ok(None);
+        };
+
+        self.0.urgent.notify_one();
+        // The state writer logs its errors, and replies only with one.
+        match timeout::<R, _>(self.0.attempt, kept).await {
+            Ok(warning) => Ok(warning.ok()),
+            Err(_) => Ok(Some(NotStored::timed_out())),
         }
-        Ok(())
     }
 
-    pub(super) async fn register(&self, change: LocalChange) -> Result<(), LocalError> {
-        self.refuse_checks(&change)?;
-        let change = completed(change);
+    /// Withdrawals do not wait for `changing`, so they may take effect at any await in here.
+    async fn register(&self, pending: &PendingChange) -> Result<Option<NotStored>, LocalError> {
+        let change = &pending.change;
         let turn = self.0.changing.lock().await;
+        if pending.is_withdrawn() {
+            return Ok(None);
+        }
+
         // Validated on a copy first: nothing may take effect before it is on disk.
-        let files = self
-            .step(|core, now| core.local.clone().apply(now.wall, change.clone()))?
-            .files;
-        self.write(files).await?;
-        self.0
-            .removals
-            .note(&change, muster_state::journal::RemovalCause::Deregistered);
-        let weakly_checked = match &change {
+        let files_of = |local: &Local, wall| Ok(local.clone().apply(wall, change.clone())?.files);
+        let written = self.step(|core, now| files_of(&core.local, now.wall))?;
+        let undo = self.write(&written).await?;
+
+        let applied = self.step(|core, now| {
+            if pending.is_withdrawn() {
+                return Ok(None);
+            }
+            let needed = files_of(&core.local, now.wall)?;
+            self.0.removals.note(change, RemovalCause::Deregistered);
+            let touched = core.change(now, change.clone(), self)?;
+            let is_stored = self.unstored().note_written(&written, needed);
+            Ok(Some((core.attempted(touched), is_stored)))
+        });
+        let Ok(Some((attempted, is_stored))) = applied else {
+            self.unstored().add_unless_changed(undo);
+            drop(turn);
+            let warning = self.store_files().await;
+            return applied.map(|_| warning);
+        };
+
+        let weakly_checked = match change {
             LocalChange::RegisterService { definition, .. } => lint(&definition.checks)
                 .map(|_| (definition.spec.id.clone(), definition.spec.name.clone())),
             _ => None,
         };
-        let attempted = self.step(|core, now| {
-            core.change(now, change, self)
-                .map(|touched| core.attempted(touched))
-        })?;
         if let Some((id, name)) = weakly_checked {
             self.0
                 .lint_log
@@ -66,7 +94,11 @@ impl<R: Runtime> LocalAgent<R> {
         self.0.alias_tokens.notify_one();
         // Wait for one attempt only. Anti-entropy retries a failed one.
         let _ = timeout::<R, _>(self.0.attempt, attempted).await;
-        Ok(())
+        Ok(if is_stored {
+            None
+        } else {
+            self.store_files().await
+        })
     }
 
     /// Replaces the definitions from files. Nothing changes if one of them is invalid.
@@ -82,7 +114,7 @@ impl<R: Runtime> LocalAgent<R> {
                 .clone()
                 .replace_file_definitions(now.wall, services.clone(), checks.clone())
         })?;
-        self.write(evaluate.files).await?;
+        self.write(&evaluate.files).await?;
         self.step(|core, now| {
             let effects = core
                 .local
@@ -100,7 +132,8 @@ impl<R: Runtime> LocalAgent<R> {
         self.step(|core, now| core.keep_output(now, tuning, self));
     }
 
-    async fn write(&self, mut files: Vec<FileChange>) -> Result<(), LocalError> {
+    async fn write(&self, files: &[FileChange]) -> Result<Vec<FileChange>, LocalError> {
+        let mut files = files.to_vec();
         files.retain(|change| records::file_of(change).folder != RecordFolder::States);
         if !files.is_empty() {
             self.0.records_written.notify_one();

@@ -1,5 +1,6 @@
 //! Joins the registry, the check scheduler and anti-entropy. Each operation is one non-blocking step under one lock.
 
+use super::NotStored;
 use super::records::file_of;
 use super::runs::{MAX_CONNECTIONS, MAX_PROGRAMS, RunStart, RunningChecks};
 
@@ -35,7 +36,7 @@ pub(super) struct LocalCore<T> {
     /// Check states to persist, the newest of each.
     states: BTreeMap<RecordFile, FileChange>,
     /// Waiters for the next write of these states. `None` once the writer has stopped.
-    unkept: Option<Vec<oneshot::Sender<()>>>,
+    unkept: Option<Vec<oneshot::Sender<NotStored>>>,
     /// Pending catalog reads and writes.
     requests: Vec<CatalogRequest>,
     /// Services to deregister because they stayed critical.
@@ -399,7 +400,7 @@ impl<T> LocalCore<T> {
         now: StepTime,
         heartbeat: LocalChange,
         executor: &impl RunExecutor<Held = T>,
-    ) -> Result<Option<oneshot::Receiver<()>>, LocalError> {
+    ) -> Result<Option<oneshot::Receiver<NotStored>>, LocalError> {
         let LocalChange::Heartbeat { id, .. } = &heartbeat else {
             return self.change(now, heartbeat, executor).map(|_| None);
         };
@@ -422,7 +423,7 @@ impl<T> LocalCore<T> {
     }
 
     /// The waiters for the states that [`LocalCore::take_states`] returned in the same step. Drop them after the write.
-    pub fn take_unkept(&mut self) -> Vec<oneshot::Sender<()>> {
+    pub fn take_unkept(&mut self) -> Vec<oneshot::Sender<NotStored>> {
         self.unkept.as_mut().map(std::mem::take).unwrap_or_default()
     }
 

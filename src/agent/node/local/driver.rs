@@ -3,7 +3,7 @@
 use super::core::CatalogRequest;
 use super::tokens::RegisteredTokens;
 use super::write_failures::row_of;
-use super::{LocalAgent, records};
+use super::{LocalAgent, NotStored, records};
 use crate::cluster::requests::Router;
 use crate::gossip::{GossipPool, PoolNotice};
 use crate::support::lifecycle::Lifecycle;
@@ -17,11 +17,11 @@ use muster_logic::antientropy::{self, WriteOutcome};
 use muster_logic::local::{FileChange, LocalChange};
 use muster_logic::query::{Query, ReadOptions, Rows, WholeNode};
 use muster_model::{CheckStatus, Index, Instant, Secret};
-use muster_runtime::{Runtime, sleep};
+use muster_runtime::{Runtime, sleep, without_disk};
 use muster_state::journal::RemovalCause;
 use muster_state::{CatalogCommand, Command, NodeUpdate, Reply, WriteOrder};
 use std::collections::BTreeSet;
-use std::io;
+use std::mem::discriminant;
 use std::sync::{Arc, Mutex, Once};
 use std::time::Duration;
 
@@ -32,8 +32,6 @@ const STATE_PAUSE: Duration = Duration::from_millis(20);
 
 /// The interval of the liveness record. A crashed agent may seem to have died up to this much earlier.
 const LIFE_PAUSE: Duration = Duration::from_secs(5);
-
-const UNWRITTEN: &str = "cannot save the status of checks down: after a restart they are critical until they are run or told";
 
 /// The work found by one iteration of the driver.
 pub(super) struct DueWork {
@@ -70,7 +68,7 @@ impl<R: Runtime> LocalAgent<R> {
     /// Persists check states and the liveness record until it is dropped.
     pub(super) async fn write_states_as_they_change(&self) {
         let _until_dropped = StateKeeper(self);
-        let mut works = true;
+        let mut last = Ok(());
         loop {
             tokio::select! {
                 biased;
@@ -83,9 +81,12 @@ impl<R: Runtime> LocalAgent<R> {
             let states = Arc::new(states);
             let backoff = (STATE_PAUSE * states.len() as u32).min(STATES_PAUSE);
             let written = self.write_states(states.clone()).await;
-            if let Err(error) = &written {
-                if works {
-                    tracing::warn!(%error, "{UNWRITTEN}");
+            if let Err(warning) = &written {
+                if last.as_ref().err().map(discriminant) != Some(discriminant(warning)) {
+                    log_unwritten(warning);
+                }
+                for waiter in unkept {
+                    let _ = waiter.send(warning.clone());
                 }
                 // They wait for the next round, so nobody is woken.
                 self.0
@@ -93,10 +94,11 @@ impl<R: Runtime> LocalAgent<R> {
                     .lock()
                     .expect("no panic while held")
                     .put_back_states(Arc::unwrap_or_clone(states));
+            } else {
+                drop(unkept);
             }
-            works = written.is_ok();
+            last = written;
             self.0.records_written.notify_one();
-            drop(unkept);
             self.pause_unless_somebody_waits(backoff).await;
         }
     }
@@ -112,21 +114,24 @@ impl<R: Runtime> LocalAgent<R> {
 
     /// Persists the final check states.
     pub(super) async fn write_last_states(&self, states: Vec<FileChange>) {
-        if let Err(error) = self.write_states(Arc::new(states)).await {
-            tracing::warn!(%error, "{UNWRITTEN}");
+        if let Err(warning) = self.write_states(Arc::new(states)).await {
+            log_unwritten(&warning);
         }
     }
 
-    async fn write_states(&self, states: Arc<Vec<FileChange>>) -> io::Result<()> {
+    async fn write_states(&self, states: Arc<Vec<FileChange>>) -> Result<(), NotStored> {
         let (disk, writing) = (self.0.disk.clone(), self.0.writing.clone());
         let written = R::spawn_blocking(move || {
             let _turn = writing.lock().expect("no panic while held");
-            states
-                .iter()
-                .try_for_each(|change| records::write_lazily(&disk, change))
+            records::write_states(&disk, &states)
         });
-        written.await.and_then(|written| written)
+        let written = written.await;
+        written.unwrap_or_else(|error| Err(NotStored::OldStateKept(error.to_string())))
     }
+}
+
+fn log_unwritten(warning: &NotStored) {
+    tracing::warn!("cannot save the status of checks: {warning}");
 }
 
 fn is_in_sync(status: &antientropy::SyncStatus) -> bool {
@@ -165,7 +170,7 @@ impl<R: Runtime> RegistrationDriver<R> {
         tokio::select! {
             biased;
             () = self.lifecycle.leaving() => {}
-            () = working => {}
+            () = without_disk("anti-entropy", working) => {}
         }
     }
 
@@ -369,7 +374,7 @@ impl<R: Runtime> RegistrationDriver<R> {
         };
         self.local.0.removals.note(&change, RemovalCause::Critical);
 
-        if let Err(error) = self.local.register(change).await {
+        if let Err(error) = self.local.withdraw(change).await {
             tracing::warn!(%service, %error, "a service that stays critical is not deregistered yet");
         }
     }

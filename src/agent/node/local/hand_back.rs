@@ -28,7 +28,9 @@ impl<R: Runtime> LocalAgent<R> {
 
         loop {
             let began = R::now();
-            self.update_consuls_files().await;
+            let agent = self.clone();
+            // It fails only if the agent stops.
+            let _ = R::run_to_end(async move { agent.update_consuls_files().await }).await;
             sleep::<R>(MIN_PAUSE.max(R::now().since(began) * PAUSE_FACTOR)).await;
             self.0.records_written.notified().await;
         }

@@ -54,7 +54,9 @@ impl<R: Runtime> LocalAgent<R> {
     pub(super) async fn keep_life(&self, life: u64) {
         let mut kept = self.0.life.lock().await;
         if *kept < life || *kept - life > MAX_LIFE_STEP {
-            keep(&self.0.disk, life).await;
+            let disk = self.0.disk.clone();
+            // It fails only if the agent stops.
+            let _ = R::run_to_end(async move { keep(&disk, life).await }).await;
             *kept = life;
         }
     }

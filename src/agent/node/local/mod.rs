@@ -2,8 +2,8 @@
 //!
 //! [`core`] joins three state machines: the registry, the check scheduler and anti-entropy. A request, a finished run
 //! or the driver takes their lock for one step, so a TTL update that changes nothing wakes no task. Disk and network
-//! I/O happen outside the lock: in [`change`] for client requests, in [`driver`] for the rest. A check has a task only
-//! while it runs.
+//! I/O happen outside the lock: in [`change`] and [`withdrawals`] for client requests, in [`driver`] for the rest. A
+//! check has a task only while it runs.
 
 mod aliases;
 mod change;
@@ -19,9 +19,11 @@ mod records;
 mod removals;
 mod runs;
 mod tokens;
+mod withdrawals;
 mod write_failures;
 
 pub(crate) use driver::RegistrationDriver;
+pub use withdrawals::NotStored;
 
 use self::core::{LocalCore, RunExecutor, StepTime};
 use crate::checks::{self, ProbeSetting};
@@ -52,6 +54,8 @@ struct SharedLocal<R: Runtime> {
     services: watch::Sender<Arc<LocalView>>,
     /// Held while a change is validated, written and applied, so that the files are in the order of the changes.
     changing: tokio::sync::Mutex<()>,
+    /// Locked inside a step, or alone.
+    unstored: Mutex<withdrawals::UnstoredFiles>,
     /// Wakes the driver.
     driver: Notify,
     /// Signals check states to persist.
@@ -191,6 +195,7 @@ impl<R: Runtime> LocalAgent<R> {
             view: ArcSwap::new(view.clone()),
             services: watch::channel(view).0,
             changing: tokio::sync::Mutex::default(),
+            unstored: Mutex::default(),
             driver: Notify::new(),
             states: Notify::new(),
             urgent: Notify::new(),

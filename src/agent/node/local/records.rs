@@ -1,10 +1,12 @@
 //! The files that persist registrations and check states across restarts.
 
+use super::NotStored;
 use super::consul_files::{is_consuls, take_up};
 use futures_util::StreamExt;
 use futures_util::stream;
 use muster_config::ScriptChecks;
 use muster_logic::local::{FileChange, RecordFile, RecordFolder, StoredRecord};
+use muster_model::CheckStatus;
 use muster_runtime::{Disk, DiskFile, Runtime, replace_file};
 use std::collections::BTreeMap;
 use std::io;
@@ -72,8 +74,12 @@ pub(super) fn create_directories<D: Disk>(disk: &D) -> io::Result<()> {
         .try_for_each(|folder| disk.create_dir(folder.path()))
 }
 
-/// Makes all changes durable. If one fails, all are rolled back as far as the disk allows.
-pub(super) async fn write<D: Disk>(disk: &D, changes: &[FileChange]) -> io::Result<()> {
+/// Makes all changes durable. If one fails, all are rolled back as far as the disk allows. Returns the changes that
+/// would undo them.
+pub(super) async fn write<D: Disk>(
+    disk: &D,
+    changes: &[FileChange],
+) -> io::Result<Vec<FileChange>> {
     let mut undo = Vec::new();
     let written = async {
         for change in changes {
@@ -83,17 +89,24 @@ pub(super) async fn write<D: Disk>(disk: &D, changes: &[FileChange]) -> io::Resu
         }
         Ok(())
     };
-    let Err(error) = written.await else {
-        return Ok(());
+    let written: io::Result<()> = written.await;
+
+    let undo = undo.into_iter().rev().map(|(file, before)| match before {
+        Some(bytes) => FileChange::Write {
+            file: file.clone(),
+            bytes,
+        },
+        None => FileChange::Remove(file.clone()),
+    });
+    let Err(error) = written else {
+        return Ok(undo.collect());
     };
-    for (file, before) in undo.into_iter().rev() {
-        let change = before.clone().map_or_else(
-            || FileChange::Remove(file.clone()),
-            |bytes| FileChange::Write {
-                file: file.clone(),
-                bytes,
-            },
-        );
+
+    for change in undo {
+        let before = match &change {
+            FileChange::Write { bytes, .. } => Some(bytes.clone()),
+            FileChange::Remove(_) => None,
+        };
         let is_untouched = existing(disk, &path_of(&change)).is_ok_and(|now| now == before);
         if !is_untouched && let Err(error) = make(disk, &change).await {
             tracing::error!(file = path_of(&change), %error, "a registration that failed stays on disk");
@@ -102,7 +115,8 @@ pub(super) async fn write<D: Disk>(disk: &D, changes: &[FileChange]) -> io::Resu
     Err(error)
 }
 
-async fn make<D: Disk>(disk: &D, change: &FileChange) -> io::Result<()> {
+/// Makes one change durable.
+pub(super) async fn make<D: Disk>(disk: &D, change: &FileChange) -> io::Result<()> {
     let path = path_of(change);
     match change {
         FileChange::Write { bytes, .. } => replace_file(disk, &path, bytes).await,
@@ -113,6 +127,49 @@ async fn make<D: Disk>(disk: &D, change: &FileChange) -> io::Result<()> {
             Ok(())
         }
     }
+}
+
+/// Writes check states, with the sign of life last. The result is the gravest failure.
+///
+/// A state that cannot be updated is deleted, because a restart would trust it.
+pub(super) fn write_states<D: Disk>(disk: &D, states: &[FileChange]) -> Result<(), NotStored> {
+    let mut outcome = Ok(());
+    for change in states {
+        let is_life = is_sign_of_life(change);
+        // It would vouch for the outdated states.
+        if is_life && matches!(outcome, Err(NotStored::OldStateKept(_))) {
+            continue;
+        }
+
+        let Err(error) = write_lazily(disk, change) else {
+            continue;
+        };
+        if !is_life && forget_state(disk, change).is_err() {
+            outcome = Err(NotStored::OldStateKept(error.to_string()));
+        } else if outcome.is_ok() {
+            outcome = Err(NotStored::StatusForgotten(error.to_string()));
+        }
+    }
+    outcome
+}
+
+fn is_sign_of_life(change: &FileChange) -> bool {
+    let FileChange::Write { file, bytes } = change else {
+        return false;
+    };
+    matches!(StoredRecord::decode(file, bytes), Ok(StoredRecord::Life(_)))
+}
+
+/// Deletes the state that `change` has failed to replace, unless it is critical.
+fn forget_state<D: Disk>(disk: &D, change: &FileChange) -> io::Result<()> {
+    let path = path_of(change);
+    let old = disk
+        .read(&path)
+        .map(|bytes| StoredRecord::decode(file_of(change), &bytes));
+    if matches!(old, Ok(Ok(StoredRecord::State(state))) if state.status == CheckStatus::Critical) {
+        return Ok(());
+    }
+    remove(disk, &path).map(drop)
 }
 
 /// Writes without fsync. The change survives a crash of the process. After a power loss the file may be old or corrupt,

@@ -1,4 +1,4 @@
-use super::LocalAgent;
+use super::{LocalAgent, NotStored};
 use crate::checks::ProbeSetting;
 use futures_util::FutureExt;
 use muster_config::{CheckTuning, Config, DefaultsProfile, Host, ScriptChecks, Sources, load};
@@ -270,7 +270,7 @@ fn a_heartbeat_that_turns_its_check_is_on_disk_when_it_is_answered() {
             status: CheckStatus::Passing,
             output: "o".to_owned(),
         });
-        assert_eq!(turn.now_or_never(), Some(Ok(())));
+        assert_eq!(turn.now_or_never(), Some(Ok(None)));
         again.rest().await;
         assert_eq!(
             stands(&place.open().await, "c1"),
@@ -423,7 +423,7 @@ fn programs_are_registered_over_http_only_where_that_is_turned_on() {
             assert_eq!(
                 done,
                 if taken {
-                    Ok(())
+                    Ok(None)
                 } else {
                     Err(LocalError::ScriptsDisabled)
                 },
@@ -515,5 +515,127 @@ fn output_is_not_kept_where_it_is_not_wanted() {
                 "word ... (captured 4 of 5 bytes)".to_owned()
             ))
         );
+    });
+}
+
+/// Makes every write of this file fail, as on a full disk. It can still be deleted.
+fn block_writes(file: PathBuf) -> PathBuf {
+    let beside = PathBuf::from(format!("{}.tmp", file.display()));
+    std::fs::create_dir(&beside).unwrap();
+    beside
+}
+
+#[test]
+fn maintenance_takes_effect_on_a_full_disk_and_is_stored_when_there_is_room() {
+    on_tokio(async |place| {
+        let agent = place.open_with(&impatient()).await;
+        let start = LocalChange::NodeMaintenance(Maintenance::On {
+            reason: "drain".to_owned(),
+            token: None,
+        });
+        let file = place.file(RecordFolder::Checks, "_node_maintenance");
+        let obstacle = block_writes(file.clone());
+
+        for _ in 0..2 {
+            let warning = agent.change(start.clone()).await.unwrap();
+            assert!(
+                matches!(warning, Some(NotStored::OldStateKept(_))),
+                "{warning:?}"
+            );
+            assert!(stands(&agent, "_node_maintenance").is_some());
+        }
+
+        std::fs::remove_dir(obstacle).unwrap();
+        while !file.exists() {
+            muster_runtime::sleep::<Tokio>(Duration::from_millis(20)).await;
+        }
+    });
+}
+
+#[test]
+fn a_deregistration_takes_effect_while_the_disk_hangs_and_yields_to_a_later_registration() {
+    on_tokio(async |place| {
+        let agent = place.open_with(&impatient()).await;
+        changed(&agent, service("w1", Vec::new())).await;
+        let file = place.file(RecordFolder::Services, "w1");
+
+        let hung_write = agent.0.changing.lock().await;
+        let removal = LocalChange::DeregisterService {
+            id: "w1".to_owned(),
+        };
+        let warning = agent.change(removal).await.unwrap();
+        assert_eq!(warning, Some(NotStored::timed_out()));
+        assert!(agent.view().services.is_empty() && file.exists());
+
+        drop(hung_write);
+        changed(&agent, service("w1", Vec::new())).await;
+        assert!(place.open().await.view().services.contains_key("w1"));
+    });
+}
+
+#[test]
+fn a_passing_status_that_cannot_be_updated_does_not_return() {
+    on_tokio(async |place| {
+        let agent = place.open_with(&impatient()).await;
+        changed(&agent, service("w1", vec![ttl("c1", "w1")])).await;
+        changed(&agent, heartbeat("c1", "fine")).await;
+        let states = agent.step(|core, now| core.take_states(now));
+        agent.write_last_states(states).await;
+
+        let obstacle = block_writes(place.file(RecordFolder::States, "c1"));
+        let failure = LocalChange::Heartbeat {
+            id: "c1".to_owned(),
+            status: CheckStatus::Critical,
+            output: String::new(),
+        };
+        changed(&agent, failure).await;
+        let states = agent.step(|core, now| core.take_states(now));
+        let written = super::records::write_states(&agent.0.disk, &states);
+        assert!(
+            matches!(written, Err(NotStored::StatusForgotten(_))),
+            "{written:?}"
+        );
+
+        std::fs::remove_dir(obstacle).unwrap();
+        let (status, _) = stands(&place.open().await, "c1").unwrap();
+        assert_eq!(status, CheckStatus::Critical);
+    });
+}
+
+#[test]
+fn a_service_whose_checks_repeat_too_many_tags_is_refused() {
+    on_tokio(async |place| {
+        let agent = place.open_with(&impatient()).await;
+        let checks = Vec::from_iter((0..128).map(|number| ttl(&format!("c{number}"), "w1")));
+        let mut change = service("w1", checks);
+        if let LocalChange::RegisterService { definition, .. } = &mut change {
+            definition.spec.tags = vec!["t".repeat(256 << 10)];
+        }
+
+        let refused = agent.change(change).await;
+        assert!(
+            matches!(refused, Err(LocalError::TooLarge { checks: 128, .. })),
+            "{refused:?}"
+        );
+    });
+}
+
+#[test]
+fn a_registration_that_waits_for_the_disk_does_not_undo_a_later_deregistration() {
+    on_tokio(async |place| {
+        let agent = place.open_with(&impatient()).await;
+
+        let hung_write = agent.0.changing.lock().await;
+        let mut registering = Box::pin(agent.change(service("w1", Vec::new())));
+        assert!((&mut registering).now_or_never().is_none());
+        let removal = LocalChange::DeregisterService {
+            id: "w1".to_owned(),
+        };
+        drop(agent.change(removal).await);
+
+        drop(hung_write);
+        assert_eq!(registering.await, Ok(None));
+        assert!(agent.view().services.is_empty());
+        assert!(!place.file(RecordFolder::Services, "w1").exists());
     });
 }

@@ -49,11 +49,12 @@ impl<R: Runtime> Subscriptions<R> {
             R::random()
         };
         let cache = SubscriptionCache::new(CopyTime::read::<R>(), &router.config().cache, seed);
+        let served = ServedSubscriptions::new(router.responses().max_bytes());
         Subscriptions {
             router,
             cache,
             recent_views: Mutex::default(),
-            served: ServedSubscriptions::default(),
+            served,
             tokens: Mutex::new(tokens::KnownTokens::new(R::memory_limit())),
             own_verdicts: watch::channel(None).0,
         }

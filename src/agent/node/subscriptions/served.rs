@@ -64,6 +64,13 @@ struct LastHeard {
 pub(super) struct TooManySubscriptions;
 
 impl ServedSubscriptions {
+    pub(super) fn new(response_budget: usize) -> ServedSubscriptions {
+        ServedSubscriptions {
+            answers: Mutex::new(AnswerCache::with_budget(response_budget)),
+            ..ServedSubscriptions::default()
+        }
+    }
+
     pub(super) fn begin(
         &self,
         id: u64,

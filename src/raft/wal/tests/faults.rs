@@ -181,9 +181,7 @@ async fn an_entry_that_is_not_intact_fails_the_log_and_is_not_written() {
     append(&mut wal, 0, 1, 1).await;
 
     let entry = (id(1, 1), |body: &mut Vec<u8>| body.extend(b"changed"));
-    let refused = wal
-        .append_verified([entry], |body| body != b"changed", Box::new(drop))
-        .await;
+    let refused = wal.append_verified([entry], |body| body != b"changed", Box::new(drop));
 
     let error = refused.unwrap_err().to_string();
     assert!(error.contains("appending entry 1"), "{error}");

@@ -67,6 +67,15 @@ pub struct SimFile {
 
 /// The host's disk, if `process` is still alive.
 fn disk_state(w: &mut World, host_id: HostId, process: u64) -> io::Result<&mut DiskState> {
+    // U7. It does not wait for a hang: few calls would ever meet one.
+    judges("U7-disk-free-tasks", true);
+    if let Some(task) = muster_runtime::disk_free_task() {
+        w.fail(
+            "U7-disk-free-tasks",
+            format!("{host_id} calls its disk on {task}"),
+        );
+    }
+
     let (now, host) = (w.now(), w.host(host_id));
     host.disk_state.rng.at(now);
     if host.process != process {

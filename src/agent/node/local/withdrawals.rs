@@ -1,0 +1,253 @@
+//! Deregistration and the start of maintenance. They take effect at once and are stored afterwards, so that a full,
+//! broken or hung disk cannot keep an instance in service.
+
+use super::{LocalAgent, SharedLocal, records};
+use muster_logic::local::{FileChange, LocalChange, LocalError, RecordFolder};
+use muster_runtime::{Runtime, timeout};
+use muster_state::journal::RemovalCause;
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, MutexGuard, Weak};
+use std::time::Duration;
+use tokio::sync::{Notify, oneshot};
+
+/// Between two attempts to store them.
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+
+/// A change is in effect, but not on disk.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum NotStored {
+    /// The disk still has the state from before the change.
+    #[error(
+        "the change is in effect, but not stored ({0}): the old state returns if the agent restarts before its data_dir \
+         can be written"
+    )]
+    OldStateKept(String),
+    /// The file with a check's old status was deleted instead.
+    #[error(
+        "the status is in effect, but not stored ({0}): after a restart the check is critical until it runs or is updated"
+    )]
+    StatusForgotten(String),
+}
+
+impl NotStored {
+    pub(super) fn timed_out() -> NotStored {
+        NotStored::OldStateKept("the disk does not respond".to_owned())
+    }
+}
+
+/// A registration, or the end of a maintenance, that waits for the disk.
+#[derive(Debug)]
+pub(super) struct PendingChange {
+    pub(super) change: LocalChange,
+    is_withdrawn: AtomicBool,
+}
+
+impl PendingChange {
+    /// Whether a later request has already undone it. It must not take effect then.
+    pub(super) fn is_withdrawn(&self) -> bool {
+        self.is_withdrawn.load(Ordering::Acquire)
+    }
+}
+
+/// The files that withdrawals have yet to change.
+#[derive(Debug, Default)]
+pub(super) struct UnstoredFiles {
+    /// Oldest first, and at most one for each file.
+    changes: Vec<FileChange>,
+    pending: Vec<Weak<PendingChange>>,
+    /// Requests that wait for the next attempt.
+    waiters: Vec<oneshot::Sender<Option<NotStored>>>,
+    /// Wakes the task that stores them, while there is one.
+    writer: Option<Arc<Notify>>,
+}
+
+impl UnstoredFiles {
+    pub(super) fn begin(&mut self, change: LocalChange) -> Arc<PendingChange> {
+        let is_withdrawn = AtomicBool::new(false);
+        let pending = Arc::new(PendingChange {
+            change,
+            is_withdrawn,
+        });
+        self.pending.retain(|other| other.strong_count() > 0);
+        self.pending.push(Arc::downgrade(&pending));
+        pending
+    }
+
+    /// Records the files of a registration. Returns whether they are all that it has `needed` when it took effect.
+    pub(super) fn note_written(
+        &mut self,
+        written: &[FileChange],
+        mut needed: Vec<FileChange>,
+    ) -> bool {
+        self.supersede(written);
+        if needed == written {
+            return true;
+        }
+
+        let written = BTreeSet::from_iter(written.iter().map(records::file_of));
+        needed.retain(|change| is_durable(change) && !written.contains(records::file_of(change)));
+        let is_stored = needed.is_empty();
+        self.add(needed);
+        is_stored
+    }
+
+    /// Adds `older` changes, except for files that have a newer one.
+    pub(super) fn add_unless_changed(&mut self, older: Vec<FileChange>) {
+        let newer = std::mem::replace(&mut self.changes, older);
+        self.add(newer);
+    }
+
+    fn withdraw_pending(&self, withdrawal: &LocalChange) {
+        for pending in self.pending.iter().filter_map(Weak::upgrade) {
+            if withdrawal.undoes(&pending.change) {
+                pending.is_withdrawn.store(true, Ordering::Release);
+            }
+        }
+    }
+
+    /// Forgets the changes of files that `newer` changes too.
+    fn supersede(&mut self, newer: &[FileChange]) {
+        if !self.changes.is_empty() {
+            let newer = BTreeSet::from_iter(newer.iter().map(records::file_of));
+            self.changes
+                .retain(|old| !newer.contains(records::file_of(old)));
+        }
+    }
+
+    fn add(&mut self, mut changes: Vec<FileChange>) {
+        changes.retain(is_durable);
+        self.supersede(&changes);
+        self.changes.extend(changes);
+    }
+}
+
+/// The states of checks have a writer of their own.
+fn is_durable(change: &FileChange) -> bool {
+    records::file_of(change).folder != RecordFolder::States
+}
+
+impl<R: Runtime> LocalAgent<R> {
+    /// Returns after one attempt each to store the change and to sync it to the catalog.
+    pub(super) async fn withdraw(
+        &self,
+        change: LocalChange,
+    ) -> Result<Option<NotStored>, LocalError> {
+        let is_removal = matches!(
+            change,
+            LocalChange::DeregisterService { .. } | LocalChange::DeregisterCheck { .. }
+        );
+        let applied = self.step(|core, now| {
+            let effects = core.local.clone().apply(now.wall, change.clone());
+            if effects.is_ok() || is_removal {
+                self.unstored().withdraw_pending(&change);
+            }
+
+            let files = effects?.files;
+            self.0.removals.note(&change, RemovalCause::Deregistered);
+            let touched = core.change(now, change, self)?;
+            self.unstored().add(files);
+            Ok(core.attempted(touched))
+        });
+        self.0.aliases.notify_one();
+        self.0.alias_tokens.notify_one();
+
+        let has_unstored = !self.unstored().changes.is_empty();
+        let attempted = match applied {
+            Ok(attempted) => Some(attempted),
+            // A retry of a deregistration must not be told that it is stored.
+            Err(LocalError::UnknownService(_) | LocalError::UnknownCheck(_))
+                if has_unstored && is_removal =>
+            {
+                None
+            }
+            Err(error) => return Err(error),
+        };
+
+        let synced = async {
+            if let Some(attempted) = attempted {
+                // Anti-entropy retries a failed attempt.
+                let _ = timeout::<R, _>(self.0.attempt, attempted).await;
+            }
+        };
+        let (warning, ()) = tokio::join!(biased; self.store_files(), synced);
+        Ok(warning)
+    }
+
+    /// Waits for one attempt to store the unstored files, if there are any.
+    pub(super) async fn store_files(&self) -> Option<NotStored> {
+        if self.unstored().changes.is_empty() {
+            return None;
+        }
+
+        let warning = match timeout::<R, _>(self.0.attempt, self.request_store()).await {
+            Ok(Ok(warning)) => warning?,
+            Ok(Err(_)) | Err(_) => NotStored::timed_out(),
+        };
+        tracing::warn!("{warning}");
+        Some(warning)
+    }
+
+    pub(super) fn unstored(&self) -> MutexGuard<'_, UnstoredFiles> {
+        self.0.unstored.lock().expect("no panic while held")
+    }
+
+    fn request_store(&self) -> oneshot::Receiver<Option<NotStored>> {
+        let (reply, outcome) = oneshot::channel();
+        let mut unstored = self.unstored();
+        // A hung disk must not accumulate waiters that have given up.
+        unstored.waiters.retain(|waiter| !waiter.is_closed());
+        unstored.waiters.push(reply);
+
+        match &unstored.writer {
+            Some(writer) => writer.notify_one(),
+            None => {
+                let wake = unstored.writer.insert(Arc::default()).clone();
+                drop(R::spawn(store_until_done(Arc::downgrade(&self.0), wake)));
+            }
+        }
+        outcome
+    }
+
+    /// One attempt. Returns whether all is stored, which ends the writer.
+    async fn store_withdrawals(&self) -> bool {
+        let _turn = self.0.changing.lock().await;
+        let (changes, waiters) = {
+            let mut unstored = self.unstored();
+            (
+                unstored.changes.clone(),
+                std::mem::take(&mut unstored.waiters),
+            )
+        };
+
+        // A full disk refuses a new file, but lets the others be deleted.
+        let mut warning = None;
+        for change in changes {
+            match records::make(&self.0.disk, &change).await {
+                Ok(()) => self.unstored().changes.retain(|other| *other != change),
+                Err(error) => warning = Some(NotStored::OldStateKept(error.to_string())),
+            }
+        }
+        self.0.records_written.notify_one();
+        for waiter in waiters {
+            let _ = waiter.send(warning.clone());
+        }
+
+        let mut unstored = self.unstored();
+        let is_done = unstored.changes.is_empty() && unstored.waiters.is_empty();
+        if is_done {
+            unstored.writer = None;
+        }
+        is_done
+    }
+}
+
+async fn store_until_done<R: Runtime>(local: Weak<SharedLocal<R>>, wake: Arc<Notify>) {
+    while let Some(local) = local.upgrade().map(LocalAgent) {
+        if local.store_withdrawals().await {
+            return;
+        }
+        drop(local);
+        let _ = timeout::<R, _>(RETRY_INTERVAL, wake.notified()).await;
+    }
+}
