@@ -98,11 +98,16 @@ struct PeakMeter {
 }
 
 impl PeakMeter {
-    async fn measure(&mut self, at: AskedAgent, what: &str, request: impl Future<Output = String>) {
+    async fn measure(
+        &mut self,
+        at: AgentUnderTest,
+        what: &str,
+        request: impl Future<Output = String>,
+    ) {
         let budget = max_response_bytes(Some(MEMORY_LIMIT)) as usize;
         let max = match at {
-            AskedAgent::Server => budget,
-            AskedAgent::ClientAgent => budget * BUDGETS_OF_TWO_AGENTS,
+            AgentUnderTest::Server => budget,
+            AgentUnderTest::ClientAgent => budget * BUDGETS_OF_TWO_AGENTS,
         };
 
         HEAP.reset_peak_usage();
@@ -125,13 +130,13 @@ impl PeakMeter {
 
 /// The agent that gets a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum AskedAgent {
+enum AgentUnderTest {
     Server = 1,
     ClientAgent = 2,
 }
 
-impl AskedAgent {
-    const BOTH: [AskedAgent; 2] = [AskedAgent::Server, AskedAgent::ClientAgent];
+impl AgentUnderTest {
+    const BOTH: [AgentUnderTest; 2] = [AgentUnderTest::Server, AgentUnderTest::ClientAgent];
 
     /// A loopback address that no other test has.
     fn addr(self, port: u16) -> SocketAddr {
@@ -149,21 +154,25 @@ impl Site {
     async fn start() -> Site {
         let join = format!(
             "server = false retry_join = [\"{}\"]",
-            AskedAgent::Server.addr(8301)
+            AgentUnderTest::Server.addr(8301)
         );
         let site = Site {
             _server: start_agent(
-                AskedAgent::Server,
+                AgentUnderTest::Server,
                 "bootstrap = true limits { state_max_bytes = -1 }",
             )
             .await,
-            client: start_agent(AskedAgent::ClientAgent, &join).await,
+            client: start_agent(AgentUnderTest::ClientAgent, &join).await,
         };
 
-        while ask(AskedAgent::ClientAgent, Some(ROOT), "PUT /v1/kv/ready", b"")
-            .await
-            .0
-            != 200
+        while ask(
+            AgentUnderTest::ClientAgent,
+            Some(ROOT),
+            "PUT /v1/kv/ready",
+            b"",
+        )
+        .await
+        .0 != 200
         {
             sleep::<Tokio>(Duration::from_millis(100)).await;
         }
@@ -171,14 +180,14 @@ impl Site {
     }
 
     /// Sends a request that must succeed, and returns its body.
-    async fn must(&self, at: AskedAgent, line: &str, body: &serde_json::Value) -> String {
+    async fn must(&self, at: AgentUnderTest, line: &str, body: &serde_json::Value) -> String {
         let (status, text) = ask(at, Some(ROOT), line, body.to_string().as_bytes()).await;
         assert_eq!(status, 200, "{line}: {text:.300}");
         text
     }
 }
 
-async fn start_agent(at: AskedAgent, settings: &str) -> Agent<Tokio> {
+async fn start_agent(at: AgentUnderTest, settings: &str) -> Agent<Tokio> {
     let ip = at.addr(0).ip();
     let data = std::env::var(DATA_DIR).unwrap();
     let common = format!(
@@ -212,7 +221,7 @@ async fn start_agent(at: AskedAgent, settings: &str) -> Agent<Tokio> {
 }
 
 /// Returns the status, or 0 without one, and the beginning of the body.
-async fn ask(at: AskedAgent, token: Option<&str>, line: &str, body: &[u8]) -> (u16, String) {
+async fn ask(at: AgentUnderTest, token: Option<&str>, line: &str, body: &[u8]) -> (u16, String) {
     let token = token.map_or(String::new(), |token| {
         format!("X-Consul-Token: {token}\r\n")
     });
@@ -266,7 +275,7 @@ async fn try_dns(meter: &mut PeakMeter) {
             RecordType::PTR,
             RecordType::ANY,
         ] {
-            for at in AskedAgent::BOTH {
+            for at in AgentUnderTest::BOTH {
                 meter
                     .measure(at, &format!("DNS {kind} {name}"), look_up(at, name, kind))
                     .await;
@@ -275,7 +284,7 @@ async fn try_dns(meter: &mut PeakMeter) {
     }
 }
 
-async fn look_up(at: AskedAgent, name: &str, kind: RecordType) -> String {
+async fn look_up(at: AgentUnderTest, name: &str, kind: RecordType) -> String {
     let mut message = Message::query();
     message.add_query(Query::query(Name::from_ascii(name).unwrap(), kind));
     let message = message.to_vec().unwrap();

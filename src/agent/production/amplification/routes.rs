@@ -1,7 +1,7 @@
 //! The requests for each HTTP route. Most follow from its method and path, so a new route gets some by itself.
 
 use super::states::ID;
-use super::{AskedAgent, PeakMeter, ROOT, ask};
+use super::{AgentUnderTest, PeakMeter, ROOT, ask};
 use crate::http::route_permissions;
 use serde_json::{Value, json};
 
@@ -35,7 +35,7 @@ pub(super) async fn try_all(meter: &mut PeakMeter) {
             let line = format!("{method} {target}");
             for (token, at) in tokens
                 .clone()
-                .flat_map(|token| AskedAgent::BOTH.map(|at| (token, at)))
+                .flat_map(|token| AgentUnderTest::BOTH.map(|at| (token, at)))
             {
                 let what = format!("{line} {body:.40} (token: {:.8})", token.unwrap_or("none"));
                 let request = async {

@@ -1,6 +1,6 @@
 //! The RPCs of agents, sent as an older or faulty one might: nothing asks for pages.
 
-use super::{AskedAgent, PeakMeter, ROOT, Site};
+use super::{AgentUnderTest, PeakMeter, ROOT, Site};
 use crate::cluster::requests::{AttemptEnd, Repeat};
 use crate::wire::{AgentRequest, Relay};
 use muster_logic::query::{Query, ReadMode, ReadOptions, RowFilter};
@@ -31,7 +31,8 @@ pub(super) async fn try_all(site: &Site, meter: &mut PeakMeter) {
                 *requester == token
             );
             let asking = async {
-                let (server, timeout) = (AskedAgent::Server.addr(8300), Duration::from_secs(30));
+                let (server, timeout) =
+                    (AgentUnderTest::Server.addr(8300), Duration::from_secs(30));
                 match site
                     .client
                     .router()
@@ -43,7 +44,9 @@ pub(super) async fn try_all(site: &Site, meter: &mut PeakMeter) {
                     AttemptEnd::Again => "not delivered".to_owned(),
                 }
             };
-            meter.measure(AskedAgent::ClientAgent, &what, asking).await;
+            meter
+                .measure(AgentUnderTest::ClientAgent, &what, asking)
+                .await;
         }
     }
 }

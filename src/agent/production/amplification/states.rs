@@ -1,6 +1,6 @@
 //! Lopsided states. Whatever a path can name is called `x`, or begins with it.
 
-use super::{AskedAgent, Site};
+use super::{AgentUnderTest, Site};
 use serde_json::{Value, json};
 
 /// The accessor ID of a token.
@@ -11,7 +11,7 @@ fn text(kibibytes: usize) -> String {
 }
 
 async fn put(site: &Site, path: &str, body: Value) {
-    site.must(AskedAgent::Server, &format!("PUT /v1/{path}"), &body)
+    site.must(AgentUnderTest::Server, &format!("PUT /v1/{path}"), &body)
         .await;
 }
 
@@ -28,7 +28,7 @@ async fn register(site: &Site, mut fields: Value) {
 }
 
 async fn register_locally(site: &Site, service: &Value) {
-    for at in AskedAgent::BOTH {
+    for at in AgentUnderTest::BOTH {
         site.must(at, "PUT /v1/agent/service/register", service)
             .await;
     }
@@ -36,7 +36,7 @@ async fn register_locally(site: &Site, service: &Value) {
 
 async fn define_query(site: &Site, name: &str, tags: Vec<String>) {
     let query = json!({"Name": name, "Service": {"Service": "x", "Tags": tags}});
-    site.must(AskedAgent::Server, "POST /v1/query", &query)
+    site.must(AgentUnderTest::Server, "POST /v1/query", &query)
         .await;
 }
 

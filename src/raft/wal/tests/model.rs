@@ -157,11 +157,8 @@ impl Life {
                     .expect("the log is well");
                 self.acknowledged.fetch_max(target, Ordering::Relaxed);
             }
-            Step::Restart => {
-                self.acknowledged
-                    .store(self.states.len() - 1, Ordering::Relaxed);
-                self.come_back(self.disk.restart()).await;
-            }
+            // The process crashes, and with it the queue of writes that were not acknowledged.
+            Step::Restart => self.come_back(self.disk.restart()).await,
             Step::PowerLoss(seed) => {
                 self.come_back(self.disk.lose_power(&mut Draws(*seed)))
                     .await
