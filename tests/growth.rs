@@ -155,14 +155,15 @@ fn a_regular_expression_runs_on_no_worker_thread() {
     ] {
         let mut reader = agent.connect();
         // Workers have no name of their own, and need not be the oldest threads.
-        let worker = busiest_thread(agent, || {
-            (0..300).for_each(|_| drop(reader.get("/v1/kv/bystander")))
-        });
-        assert_ne!(
-            busiest_thread(agent, || drop(reader.get(&bystander::slow_filter(path, 0)))),
-            worker,
-            "{path}"
-        );
+        let mut thread_of = |path: &str, times| {
+            busiest_thread(agent, || (0..times).for_each(|_| drop(reader.get(path))))
+        };
+        let worker_before = thread_of("/v1/kv/bystander", 300);
+        let filtering = thread_of(&bystander::slow_filter(path, 0), 1);
+        let worker_after = thread_of("/v1/kv/bystander", 300);
+
+        // A worker that calls the disk gives its role to another thread, and may be a side thread afterwards.
+        assert_ne!([worker_before, worker_after], [filtering; 2], "{path}");
     }
 }
 
