@@ -38,7 +38,7 @@ impl Agent {
                 .unwrap_or_default()
         };
         let is_whole = || {
-            let service = read()[0]["Service"].take();
+            let service = read()[0]["Service"].clone();
             service["Locality"]["Zone"] == "eu-1"
                 && service["Ports"][0]["Port"] == 80
                 && service["Meta"].is_null()
