@@ -42,7 +42,13 @@ impl Machines {
         machines.is_secure = true;
 
         machines.follow(&section("start/install.md", "Form a cluster"), 1..=2);
-        machines.follow(&section("start/install.md", "Form a secure cluster"), 2..);
+
+        let steps = section("start/install.md", "Form a secure cluster");
+        machines.follow(&steps, 2..=3);
+        // The first leader stores the CA a moment after its election, which a person would not notice.
+        let has_ca = "muster join-token create -role=client > /dev/null && echo ready";
+        machines.until("s1", has_ca, "ready");
+        machines.follow(&steps, 4..);
         machines
     }
 
