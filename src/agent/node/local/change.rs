@@ -1,6 +1,6 @@
 //! Applies changes of registrations from the HTTP API and from definition files.
 
-use super::withdrawals::PendingChange;
+use super::withdrawals::{DISK_TIMEOUT, PendingChange};
 use super::{LocalAgent, NotStored, records};
 use muster_config::{CheckTuning, ScriptChecks, runs_programs};
 use muster_logic::local::{FileChange, Local, LocalChange, LocalError, RecordFolder, lint};
@@ -25,7 +25,7 @@ impl<R: Runtime> LocalAgent<R> {
         }
 
         self.refuse_checks(&change)?;
-        let pending = self.unstored().begin(completed(change));
+        let pending = self.unstored().begin(completed(change))?;
         let agent = self.clone();
         // Spawned, so that files and registrations stay consistent even if the client disconnects.
         let made = R::spawn(async move { agent.register(&pending).await });
@@ -41,7 +41,7 @@ impl<R: Runtime> LocalAgent<R> {
 
         self.0.urgent.notify_one();
         // The state writer logs its errors, and replies only with one.
-        match timeout::<R, _>(self.0.attempt, kept).await {
+        match timeout::<R, _>(DISK_TIMEOUT, kept).await {
             Ok(warning) => Ok(warning.ok()),
             Err(_) => Ok(Some(NotStored::timed_out())),
         }

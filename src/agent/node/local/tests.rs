@@ -1,3 +1,4 @@
+use super::withdrawals::MAX_PENDING_BYTES;
 use super::{LocalAgent, NotStored};
 use crate::checks::ProbeSetting;
 use futures_util::FutureExt;
@@ -9,7 +10,7 @@ use muster_model::{
     CheckDefinition, CheckStatus, NodeId, Probe, ServiceDefinition, ServiceSpec, Thresholds,
 };
 use muster_runtime::Runtime;
-use muster_runtime::tokio::Tokio;
+use muster_runtime::tokio::{Tokio, virtual_time};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -123,8 +124,9 @@ async fn changed(agent: &LocalAgent<Tokio>, change: LocalChange) {
     agent.change(change).await.unwrap();
 }
 
+/// On virtual time, so that a busy host cannot make a wait for the disk time out.
 fn on_tokio(test: impl AsyncFnOnce(Place)) {
-    Tokio::block_on(test(Place::new()));
+    virtual_time::block_on(test(Place::new()));
 }
 
 /// These agents have no driver, so the configuration does not wait for a catalog sync.
@@ -637,5 +639,35 @@ fn a_registration_that_waits_for_the_disk_does_not_undo_a_later_deregistration()
         assert_eq!(registering.await, Ok(None));
         assert!(agent.view().services.is_empty());
         assert!(!place.file(RecordFolder::Services, "w1").exists());
+    });
+}
+
+#[test]
+fn registrations_that_wait_for_a_hung_disk_are_bounded() {
+    const NOTES_BYTES: u64 = 400_000;
+
+    on_tokio(async |place| {
+        let agent = place.open_with(&impatient()).await;
+        let large = || LocalChange::RegisterCheck {
+            definition: Box::new(CheckDefinition {
+                notes: "n".repeat(NOTES_BYTES as usize),
+                ..ttl("c1", "")
+            }),
+        };
+
+        // Their clients give up at once.
+        let _hung_write = agent.0.changing.lock().await;
+        let mut attempts = 0..=MAX_PENDING_BYTES / NOTES_BYTES + 1;
+        let refused = attempts.find_map(|_| agent.change(large()).now_or_never());
+        assert!(
+            matches!(&refused, Some(Err(LocalError::Disk(why))) if why.contains("wait for the disk")),
+            "{refused:?}"
+        );
+
+        let drain = LocalChange::NodeMaintenance(Maintenance::On {
+            reason: "drain".to_owned(),
+            token: None,
+        });
+        assert_eq!(agent.change(drain).await, Ok(Some(NotStored::timed_out())));
     });
 }

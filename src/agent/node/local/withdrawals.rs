@@ -3,6 +3,7 @@
 
 use super::{LocalAgent, SharedLocal, records};
 use muster_logic::local::{FileChange, LocalChange, LocalError, RecordFolder};
+use muster_model::codec;
 use muster_runtime::{Runtime, timeout};
 use muster_state::journal::RemovalCause;
 use std::collections::BTreeSet;
@@ -10,6 +11,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, MutexGuard, Weak};
 use std::time::Duration;
 use tokio::sync::{Notify, oneshot};
+
+/// How long a request waits for the disk, before it is told that its change is not stored.
+pub(super) const DISK_TIMEOUT: Duration = Duration::from_secs(7);
+/// The registrations that wait for the disk take at most this much memory.
+pub(super) const MAX_PENDING_BYTES: u64 = 64 << 20;
+/// The memory of such a registration's task.
+const TASK_BYTES: u64 = 4 << 10;
 
 /// Between two attempts to store them.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
@@ -40,6 +48,7 @@ impl NotStored {
 #[derive(Debug)]
 pub(super) struct PendingChange {
     pub(super) change: LocalChange,
+    bytes: u64,
     is_withdrawn: AtomicBool,
 }
 
@@ -63,15 +72,28 @@ pub(super) struct UnstoredFiles {
 }
 
 impl UnstoredFiles {
-    pub(super) fn begin(&mut self, change: LocalChange) -> Arc<PendingChange> {
-        let is_withdrawn = AtomicBool::new(false);
+    pub(super) fn begin(&mut self, change: LocalChange) -> Result<Arc<PendingChange>, LocalError> {
+        self.pending.retain(|other| other.strong_count() > 0);
+        let others = self.pending.iter().filter_map(Weak::upgrade);
+        if others.map(|other| other.bytes).sum::<u64>() >= MAX_PENDING_BYTES {
+            return Err(LocalError::Disk(format!(
+                "{} registrations already wait for the disk. Check the volume with data_dir, and try again",
+                self.pending.len()
+            )));
+        }
+
+        let definition_bytes = match &change {
+            LocalChange::RegisterService { definition, .. } => codec::encoded_length(definition),
+            LocalChange::RegisterCheck { definition } => codec::encoded_length(definition),
+            _ => 0,
+        };
         let pending = Arc::new(PendingChange {
             change,
-            is_withdrawn,
+            bytes: TASK_BYTES + definition_bytes,
+            is_withdrawn: AtomicBool::new(false),
         });
-        self.pending.retain(|other| other.strong_count() > 0);
         self.pending.push(Arc::downgrade(&pending));
-        pending
+        Ok(pending)
     }
 
     /// Records the files of a registration. Returns whether they are all that it has `needed` when it took effect.
@@ -180,7 +202,7 @@ impl<R: Runtime> LocalAgent<R> {
             return None;
         }
 
-        let warning = match timeout::<R, _>(self.0.attempt, self.request_store()).await {
+        let warning = match timeout::<R, _>(DISK_TIMEOUT, self.request_store()).await {
             Ok(Ok(warning)) => warning?,
             Ok(Err(_)) | Err(_) => NotStored::timed_out(),
         };
