@@ -2,11 +2,14 @@
 
 use super::cluster::Cluster;
 use super::large_lists::fill;
+use super::mixed::old_binary;
 use super::{Agent, LONG, Site, text};
 use serde_json::{Value, json};
 use std::fs;
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
+
+const LARGE_LIMIT: &str = "-hcl=limits { txn_max_req_len = 33554432 }";
 
 fn server_and_client(site: &Site) -> (Agent, Agent) {
     let server = site.agent(1, &["-server", "-bootstrap-expect=1"]).started();
@@ -18,36 +21,75 @@ fn server_and_client(site: &Site) -> (Agent, Agent) {
     (server, client)
 }
 
-fn term(agent: &Agent) -> Value {
-    agent.must("", "GET /v1/agent/self", &Value::Null)["Stats"]["raft"]["term"].take()
+fn raft_stat(agent: &Agent, name: &str) -> Value {
+    agent.must("", "GET /v1/agent/self", &Value::Null)["Stats"]["raft"][name].take()
+}
+
+/// It becomes an entry of 10 MB.
+fn large_transaction() -> Value {
+    let value = "eHh4".repeat(140_000);
+    let set =
+        |number| json!({"KV": {"Verb": "set", "Key": format!("big/{number}"), "Value": value}});
+    Value::from_iter((0..24).map(set))
+}
+
+fn await_large_transaction(server: &Agent) {
+    server.until("it has the last key", || {
+        let last = server.get("/v1/kv/big/23?stale&raw");
+        last.is_some_and(|answer| answer.body.len() == 420_000)
+    });
+}
+
+fn expect_too_large(agent: &Agent, advice: &str) {
+    let refused = agent.ask("", "PUT /v1/txn", &large_transaction().to_string());
+    let message = text(&refused.body);
+
+    assert_eq!(refused.status, 413, "{message}");
+    assert_eq!(refused.header("X-Muster-Error"), Some("too-large"));
+    assert!(message.contains(advice), "{message}");
 }
 
 #[test]
 #[ignore = "long tier"]
 fn an_entry_that_is_larger_than_a_frame_reaches_every_server() {
-    let limit = "-hcl=limits { txn_max_req_len = 33554432 }";
-    let cluster = Cluster::formed_by("large-entry", |agent| agent.flags.push(limit.to_owned()));
+    let cluster = Cluster::formed_by("large-entry", |agent| {
+        agent.flags.push(LARGE_LIMIT.to_owned())
+    });
     let follower = &cluster.servers[(cluster.leader() + 1) % 3];
     follower.await_level(7);
-    let first_term = term(follower);
+    let first_term = raft_stat(follower, "term");
 
-    let value = "eHh4".repeat(140_000);
-    let set =
-        |number| json!({"KV": {"Verb": "set", "Key": format!("big/{number}"), "Value": value}});
-    let txn = Value::from_iter((0..24).map(set));
-    follower.must("", "PUT /v1/txn", &txn);
+    follower.must("", "PUT /v1/txn", &large_transaction());
+    cluster.servers.iter().for_each(await_large_transaction);
+    assert_eq!(raft_stat(follower, "term"), first_term);
 
-    for server in &cluster.servers {
-        server.until("it has the last key", || {
-            let last = server.get("/v1/kv/big/23?stale&raw");
-            last.is_some_and(|answer| answer.body.len() == 420_000)
-        });
-    }
-    assert_eq!(term(follower), first_term);
+    expect_too_large(&cluster.client, "");
+}
 
-    let refused = cluster.client.ask("", "PUT /v1/txn", &txn.to_string());
-    assert_eq!(refused.status, 413, "{}", text(&refused.body));
-    assert_eq!(refused.header("X-Muster-Error"), Some("too-large"));
+#[test]
+#[ignore = "long tier"]
+fn a_large_entry_in_the_log_of_a_release_is_replicated_and_a_new_one_waits_for_the_upgrade() {
+    let Some(old) = old_binary() else { return };
+    let site = Site::new("old-large-entry");
+    let mut first = site.agent(1, &["-server", "-bootstrap-expect=1", LARGE_LIMIT]);
+    let this_release = std::mem::replace(&mut first.program, old);
+    first.start();
+    first.until("it writes", || first.put("ready", "yes"));
+    first.must("", "PUT /v1/txn", &large_transaction());
+
+    first.kill();
+    first.program = this_release;
+    first.start();
+    let join = format!("-retry-join={}", first.address);
+    let second = site.agent(2, &["-server", &join, LARGE_LIMIT]).started();
+
+    await_large_transaction(&second);
+    assert_eq!(raft_stat(&second, "last_snapshot_index"), "0");
+    assert_eq!(first.upgrade_status()["Finalized"], false);
+    expect_too_large(&first, "operator upgrade finalize");
+
+    first.says("operator upgrade finalize", &["Finalized:         true"]);
+    second.must("", "PUT /v1/txn", &large_transaction());
 }
 
 #[test]

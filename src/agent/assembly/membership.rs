@@ -389,6 +389,14 @@ impl<R: Runtime> Agent<R> {
                 {
                     tracing::info!(%why, again_in = ?pause, "no join target is listening yet");
                 }
+                Err(why)
+                    if why.kind() == JoinFailureKind::OtherKey
+                        && self.lan().encryption().expects_other_keys()
+                        && R::now().since(began) < OTHERS_START
+                        && pool == PoolKind::Lan =>
+                {
+                    tracing::info!(again_in = ?pause, "the servers have not agreed on a gossip key yet");
+                }
                 Err(why) if pool == PoolKind::Wan => {
                     tracing::warn!(%why, attempt, again_in = ?pause, "(WAN) couldn't join")
                 }

@@ -177,7 +177,7 @@ impl<R: Runtime> PoolEncryption<R> {
     /// Counts a message that could not be decrypted, and logs a rate-limited warning.
     pub(super) fn complain(&self, from: SocketAddr, why: &str) {
         let messages = self.unopened.fetch_add(1, Ordering::Relaxed) + 1;
-        if self.expects_other_keys.load(Ordering::Relaxed) {
+        if self.expects_other_keys() {
             return tracing::debug!(%from, why, "gossip: cannot decrypt a message while the cluster forms");
         }
 
@@ -211,6 +211,10 @@ impl<R: Runtime> PoolEncryption<R> {
         if is_expected {
             self.repeated.store(0, Ordering::Relaxed);
         }
+    }
+
+    pub(crate) fn expects_other_keys(&self) -> bool {
+        self.expects_other_keys.load(Ordering::Relaxed)
     }
 
     /// Whether several messages could not be decrypted lately. One alone may be a port scan.

@@ -167,8 +167,10 @@ impl<R: Runtime> IdentityKeeper<'_, R> {
                     state.identity().ca().is_some(),
                 )
             };
-            // Each founder starts with a gossip key of its own.
-            self.lan.encryption().expect_other_keys(founder.is_some());
+            // Each founder starts with a gossip key of its own, also one that is late.
+            let awaits_founders = !has_ca && self.config.identity.bootstrap_secret.is_some();
+            let encryption = self.lan.encryption();
+            encryption.expect_other_keys(founder.is_some() || awaits_founders);
 
             let step = match founder {
                 Some(identity) if is_ready && has_management => {

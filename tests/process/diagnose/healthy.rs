@@ -1,7 +1,7 @@
 //! `doctor` finds nothing in healthy clusters, whatever features they use.
 
 use super::has_free_disk;
-use crate::process::{Agent, LONG, Site, eventually};
+use crate::process::{Agent, LONG, Site, eventually, muster};
 use serde_json::{Value, json};
 use std::fs;
 
@@ -38,7 +38,14 @@ fn a_new_secure_cluster_has_no_finding() {
         r#"-hcl=server = true bootstrap_expect = 3 retry_join = {addresses:?} retry_interval = "1s"
         bootstrap_secret = "a-bootstrap-secret-of-sufficient-length""#
     );
-    let servers = [1, 2, 3].map(|host| site.agent(host, &[&settings]).started());
+    let mut servers = [1, 2, 3].map(|host| site.agent(host, &[&settings]));
+    servers[..2].iter_mut().for_each(Agent::start);
+
+    // The last one starts when the others have agreed on their keys.
+    let said = |servers: &[Agent]| servers.iter().map(log_of).collect::<String>();
+    let have_agreed = || said(&servers[..2]).contains("taking over the CA");
+    servers[0].until("two servers share a CA", have_agreed);
+    servers[2].start();
 
     let token_file = site.folder.join("n1/identity/management-token");
     servers[0].until("the cluster has formed", || token_file.exists());
@@ -49,6 +56,42 @@ fn a_new_secure_cluster_has_no_finding() {
         });
     }
     expect_no_finding(&servers[1], root.trim());
+
+    let said = said(&servers);
+    for warning in ["join failed", "cannot decrypt"] {
+        assert!(!said.contains(warning), "{said}");
+    }
+}
+
+fn log_of(agent: &Agent) -> String {
+    fs::read_to_string(&agent.log).unwrap_or_default()
+}
+
+#[test]
+fn a_server_with_its_volume_beside_an_accidental_cluster_is_told_to_keep_it() {
+    let site = Site::new("returned-volume");
+    let form = |host| {
+        let server = site
+            .agent(host, &["-server", "-bootstrap-expect=1"])
+            .started();
+        server.until("it writes", || server.put("key", "value"));
+        server.await_level(7);
+        server
+    };
+    let (mut returned, accidental) = (form(1), form(2));
+
+    returned.kill();
+    let join = format!("-retry-join={}", accidental.address);
+    returned.flags.push(join);
+    returned.start();
+    returned.says(
+        "doctor",
+        &[
+            "another cluster",
+            "restart them with those",
+            "empty no data_dir",
+        ],
+    );
 }
 
 #[test]
@@ -58,11 +101,28 @@ fn two_datacenters_with_every_other_feature_have_no_finding() {
         return;
     }
     let site = Site::new("healthy-federation");
+    let create = |arguments: &str| {
+        let mut command = muster();
+        command.arg("tls").args(arguments.split(' '));
+        let output = command.current_dir(&site.folder).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+    };
+    create("ca create");
+    for datacenter in ["east", "west"] {
+        create(&format!("cert create -server -dc={datacenter}"));
+    }
+
     let start = |host: u8, datacenter: &str, first: u8, is_server: bool| {
         let (backups, audit) = (
             site.folder.join(format!("backups{host}")),
             site.folder.join(format!("audit{host}.json")),
         );
+        let ca = site.folder.join("consul-agent-ca.pem");
+        let [certificate, key] = ["", "-key"].map(|suffix| {
+            let name = format!("{datacenter}-server-consul-0{suffix}.pem");
+            site.folder.join(name)
+        });
+
         let mut settings = format!(
             r#"-hcl=datacenter = "{datacenter}" primary_datacenter = "east" encrypt = "{GOSSIP_KEY}"
             retry_join = ["{}"] retry_interval = "1s"
@@ -70,6 +130,7 @@ fn two_datacenters_with_every_other_feature_have_no_finding() {
               enabled = true default_policy = "deny" enable_token_persistence = true
               tokens {{ initial_management = "{ROOT}" agent = "{ROOT}" replication = "{ROOT}" dns = "{ROOT}" }}
             }}
+            ca_file = {ca:?} verify_outgoing = true verify_server_hostname = true
             audit {{ enabled = true sink "file" {{ path = {audit:?} }} }}
             "#,
             site.address(first)
@@ -77,9 +138,13 @@ fn two_datacenters_with_every_other_feature_have_no_finding() {
         if is_server {
             settings += &format!(
                 r#"server = true bootstrap_expect = 3 retry_join_wan = ["{}"] retry_interval_wan = "1s"
+                cert_file = {certificate:?} key_file = {key:?} verify_incoming = true
+                auto_encrypt {{ allow_tls = true }}
                 backup {{ dir = {backups:?} log_interval = "1s" }}"#,
                 site.address(1)
             );
+        } else {
+            settings += "auto_encrypt { tls = true }";
         }
         site.agent(host, &[&settings]).started()
     };
