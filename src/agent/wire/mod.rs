@@ -259,6 +259,30 @@ pub(crate) enum Operation {
 }
 
 impl Operation {
+    /// Whether a second execution would change nothing, so that it may be hedged or sent again.
+    pub(crate) fn is_repeatable(&self) -> bool {
+        match self {
+            Operation::Health
+            | Operation::State
+            | Operation::Configuration
+            | Operation::Locate(_)
+            | Operation::Replication
+            | Operation::Verify
+            | Operation::StateUsage
+            | Operation::BudgetSource
+            | Operation::Upgrade(UpgradeOperation::Status | UpgradeOperation::Require(_))
+            | Operation::Migration(MigrationOperation::Status)
+            | Operation::Identity(
+                IdentityOperation::ListJoinTokens | IdentityOperation::ListNodes,
+            ) => true,
+            Operation::RemoveServer(_)
+            | Operation::TransferLeader(_)
+            | Operation::Upgrade(UpgradeOperation::Finalize)
+            | Operation::Migration(_)
+            | Operation::Identity(_) => false,
+        }
+    }
+
     /// How long the leader may work on it beyond the usual timeout.
     pub(crate) fn extra_time(&self) -> Duration {
         match self {

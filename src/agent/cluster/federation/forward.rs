@@ -13,6 +13,7 @@ use futures_util::future::BoxFuture;
 use muster_config::AgentTokenKind;
 use muster_logic::federation::KnownDatacenter;
 use muster_logic::query::{Query, ReadOptions};
+use muster_model::simulation::if_planted;
 use muster_model::{FormatLevel, Index, Requester};
 use muster_runtime::Runtime;
 use muster_state::{Command, Reply};
@@ -114,13 +115,10 @@ impl<R: Runtime> Federation<'_, R> {
             AgentRequest::Peers
             | AgentRequest::Renew { .. }
             | AgentRequest::Federation(Datacenters) => (Delivery::Hedged, usual),
-            AgentRequest::Operate {
-                operation:
-                    Operation::RemoveServer(_)
-                    | Operation::TransferLeader(_)
-                    | Operation::Upgrade(muster_api::upgrade::UpgradeOperation::Finalize),
-                ..
-            } => (Delivery::Once, usual * 2),
+            AgentRequest::Operate { operation, .. } if !operation.is_repeatable() => {
+                if_planted!("hedged-operation" => return (Delivery::Hedged, usual));
+                (Delivery::Once, usual * 2 + operation.extra_time())
+            }
             AgentRequest::Operate {
                 operation: operation @ Operation::Verify,
                 ..
