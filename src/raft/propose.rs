@@ -7,12 +7,12 @@ use super::log_disk::DiskSpace;
 use super::meters::MeteredCommand;
 use super::setup::PROPOSALS;
 use super::types::{ProposalResponder, Types};
-use muster_model::simulation::{is_planted, takes_rare_turn};
+use muster_model::simulation::{if_planted, is_planted, takes_rare_turn};
 use muster_model::{AclId, FormatLevel, Index, Instant, codec};
 use muster_rpc::{FRAME_BYTES, MAX_REPLY_BYTES};
 use muster_runtime::{Elapsed, Runtime, sleep, timeout};
 use muster_state::acl::AclCommand;
-use muster_state::{Command, Condition, KvCommand, Reply, Stamped};
+use muster_state::{Command, Condition, KvCommand, Reply, Stamped, TxnOp};
 use openraft::errors::{ClientWriteError, ForwardReason};
 use openraft::raft::ClientWriteResult;
 use std::pin::pin;
@@ -275,11 +275,24 @@ impl Drop for ProposalInFlight<'_> {
 }
 
 fn only_deletes(command: &Command) -> bool {
-    matches!(
-        command,
-        Command::Kv(KvCommand::Delete { .. } | KvCommand::DeleteTree { .. })
-            | Command::Acl(AclCommand::DeleteToken(_))
-    )
+    let is_delete = |change: &KvCommand| {
+        matches!(
+            change,
+            KvCommand::Delete { .. } | KvCommand::DeleteTree { .. }
+        )
+    };
+    if_planted!("plain-deletes-only" => return matches!(command, Command::Kv(change) if is_delete(change)));
+
+    match command {
+        Command::Kv(change) | Command::Fenced { then: change, .. } => is_delete(change),
+        Command::Txn(operations) => operations.iter().all(|operation| match operation {
+            TxnOp::Kv(change) => is_delete(change),
+            TxnOp::Read(_) => true,
+            TxnOp::Catalog(_) | TxnOp::DestroySession { .. } | TxnOp::Refused { .. } => false,
+        }),
+        Command::Acl(AclCommand::DeleteToken(_)) => true,
+        _ => false,
+    }
 }
 
 fn settle<R: Runtime>(
