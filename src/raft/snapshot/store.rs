@@ -229,6 +229,7 @@ impl<R: Runtime> SnapshotStore<R> {
             };
             match verified {
                 Ok(length) => bytes += length,
+                Err(SnapshotDamage::Unreadable(error)) if !is_lost(&error) => return Err(error),
                 Err(damage) => damaged.push((name, damage)),
             }
         }
@@ -298,6 +299,11 @@ impl<R: Runtime> SnapshotStore<R> {
         }
         Ok(())
     }
+}
+
+/// Whether a read has failed because of the file, and not for lack of a permission or a resource.
+fn is_lost(error: &io::Error) -> bool {
+    is_media_error(error) || error.kind() == io::ErrorKind::NotFound
 }
 
 fn unreadable(name: &str, damage: &SnapshotDamage) -> io::Error {

@@ -2,12 +2,12 @@
 
 use muster_config::BackupSettings;
 use muster_logic::backup::{BackupListing, BackupSurvey, DAMAGED, UNFINISHED, UNSHIPPED};
-use muster_runtime::{Disk, DiskFile, FileCursor, Runtime};
+use muster_runtime::{Disk, DiskFile, FileCursor, Runtime, is_media_error};
 use muster_state::State;
 use muster_state::archive::{self, ArchiveReader, Meta, Tally};
 use muster_state::backup::{BackupFile, ChainName, encode_context, encode_segment, verify_segment};
 use std::collections::BTreeMap;
-use std::io::{self, BufReader, Read};
+use std::io::{self, BufRead, BufReader, Read};
 use std::sync::Arc;
 
 const BUFFER: usize = 1 << 20;
@@ -125,6 +125,8 @@ impl<R: Runtime> BackupDirectory<R> {
                 match verify_file(disk, file).or_else(|_| verify_file(disk, file)) {
                     Ok(()) => {}
                     Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                    // A file that is marked is never shipped, so a lack of memory or of a permission must not count.
+                    Err(error) if !is_damage(&error) => return Err(naming(file, &error)),
                     Err(error) => {
                         disk.create(&format!("{file}{DAMAGED}"))?;
                         damaged.push((file, error.to_string()));
@@ -267,13 +269,27 @@ fn verify_file(disk: &impl Disk, file: BackupFile) -> io::Result<()> {
         .map_err(|damage| io::Error::new(io::ErrorKind::InvalidData, damage))
 }
 
+fn is_damage(error: &io::Error) -> bool {
+    error.kind() == io::ErrorKind::InvalidData || is_media_error(error)
+}
+
+/// The error is that of the disk if a read has failed, and otherwise `InvalidData`.
 fn verify_archive<F: DiskFile>(file: Arc<F>) -> io::Result<()> {
+    file.evict(file.size()?);
+
+    let mut input = FailureKeeper {
+        input: FileCursor::start(file),
+        failure: None,
+    };
+    let parsed = parse_archive(BufReader::with_capacity(BUFFER, &mut input));
+    input.failure.map_or(parsed, Err)
+}
+
+fn parse_archive(input: impl BufRead) -> io::Result<()> {
     let invalid = |error: &dyn std::fmt::Display| {
         io::Error::new(io::ErrorKind::InvalidData, error.to_string())
     };
-    file.evict(file.size()?);
 
-    let input = BufReader::with_capacity(BUFFER, FileCursor::start(file));
     let mut reader = ArchiveReader::open(input).map_err(|error| invalid(&error))?;
     let mut tally = Tally::default();
     while let Some(piece) = reader.piece(BUFFER).map_err(|error| invalid(&error))? {
@@ -282,6 +298,22 @@ fn verify_archive<F: DiskFile>(file: Arc<F>) -> io::Result<()> {
             .map_err(|error| invalid(&error))?;
     }
     tally.finish().map(drop).map_err(|error| invalid(&error))
+}
+
+/// Keeps the error of a read, which a parser would report as malformed content.
+struct FailureKeeper<I> {
+    input: I,
+    failure: Option<io::Error>,
+}
+
+impl<I: Read> Read for FailureKeeper<I> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.input.read(buffer).map_err(|error| {
+            let kind = error.kind();
+            self.failure = Some(error);
+            kind.into()
+        })
+    }
 }
 
 fn naming(file: BackupFile, error: &io::Error) -> io::Error {
