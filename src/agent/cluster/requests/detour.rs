@@ -111,10 +111,14 @@ impl<R: Runtime> Router<R> {
         attempt: impl Future<Output = AttemptEnd<T>>,
     ) -> AttemptEnd<T> {
         let mut abandoned = self.detours.abandoned.subscribe();
+        // The set outlasts a connection, and the server may have returned since.
+        let is_abandoned =
+            |all: &BTreeSet<SocketAddr>| all.contains(&server) && self.rpc_pool.is_cut_off(server);
+
         tokio::select! {
             biased;
             end = attempt => end,
-            Ok(_) = abandoned.wait_for(|abandoned| abandoned.contains(&server)) => {
+            Ok(_) = abandoned.wait_for(is_abandoned) => {
                 reached("abandoned-server", true);
 
                 // The current server also changes with the gossip member list.
@@ -166,7 +170,10 @@ impl<R: Runtime> Router<R> {
 
                 // A server that is leaving is no longer alive, but may still hold blocking queries.
                 let abandoned = found.map(|_| self.rpc_pool.cut_off_peers());
-                publish(&self.detours.abandoned, abandoned.unwrap_or_default());
+                self.detours.abandoned.send_if_modified(|known| {
+                    *known = abandoned.unwrap_or_default();
+                    !known.is_empty()
+                });
 
                 sleep::<R>(SEARCH_INTERVAL).await;
                 // A closed connection loses its status, which says nothing about the server.
