@@ -390,7 +390,7 @@ impl<R: Runtime> Subscriptions<R> {
         QueryAnswer {
             has_own_verdicts: false,
             answer,
-            known_leader: freshness.is_current,
+            known_leader: freshness.knows_leader(),
             last_contact: freshness.last_contact(),
             mode: ReadMode::Stale { max_age: None },
             origin,

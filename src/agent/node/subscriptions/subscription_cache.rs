@@ -79,6 +79,13 @@ pub(super) struct CacheFreshness {
 }
 
 impl CacheFreshness {
+    /// `X-Consul-KnownLeader`. It stays true while the subscription moves to another server of a healthy cluster.
+    pub(super) fn knows_leader(&self) -> bool {
+        const MAX_MOVE_TIME: Duration = Duration::from_millis(100);
+
+        self.had_leader && self.age <= MAX_MOVE_TIME
+    }
+
     /// `X-Consul-LastContact`. A server sends a batch when it loses its leader, so until then its silence is no lag.
     pub(super) fn last_contact(&self) -> Duration {
         if self.is_current {
