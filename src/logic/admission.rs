@@ -20,8 +20,7 @@ use std::time::Duration;
 const MAX_QUEUEING: Duration = Duration::from_millis(250);
 /// The slowest supported `fsync`. A write may have to wait for the one in progress, however few bytes are ahead of it.
 const MAX_SYNC: Duration = Duration::from_millis(500);
-/// How long a measurement holds. After that an idle lane starts with the least window, and one that seems saturated
-/// lets a write pass alone.
+/// How long a measurement holds. After that a lane that seems saturated lets a write pass alone.
 const MEASUREMENT_LIFE: Duration = Duration::from_secs(3);
 /// A measurement drains the lane, which costs a few commits. So on a slow disk this many pass between two.
 const MEASUREMENT_SPACING: u32 = 60;
@@ -300,9 +299,11 @@ impl<W> WriteLane<W> {
     }
 
     fn begin(&mut self, now: Instant, bytes: u64) -> AdmittedWrite {
-        if self.in_flight == 0 && now.since(self.last_commit) > MEASUREMENT_LIFE {
+        // As in TCP's restart after idle: the link may have become narrow meanwhile.
+        let idle = now.since(self.last_commit);
+        if self.in_flight == 0 && idle > MAX_QUEUEING {
             self.window = MIN_WINDOW_BYTES;
-            self.is_saturated = false;
+            self.is_saturated &= idle <= MEASUREMENT_LIFE;
         }
 
         let ahead = self.in_flight_bytes;
