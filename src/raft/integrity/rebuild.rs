@@ -335,7 +335,7 @@ impl<R: Runtime> LogRebuild<R> {
                 Ok(entries) => {
                     let term = plan.term().ok_or(RebuildObstacle::Vote)?;
                     return Ok(LogContents {
-                        vote: self.vote_for(term.max(log.last().map_or(0, |last| last.term))),
+                        vote: self.vote_for(term, log.last()),
                         purged: own.snapshot.map(Into::into),
                         committed: committed.map_or(0, |last| last.index + 1),
                         entries,
@@ -350,10 +350,17 @@ impl<R: Runtime> LogRebuild<R> {
         Err(RebuildObstacle::Entry(index))
     }
 
-    /// The encoded vote of a server that has seen `term`.
-    fn vote_for(&self, term: u64) -> Vec<u8> {
+    /// The encoded vote of a server that has seen `term`, and whose new log ends with `last`.
+    fn vote_for(&self, term: u64, last: Option<LogPoint>) -> Vec<u8> {
+        let last_term = last.map_or(0, |last| last.term);
+        let term = term.max(last_term);
+
+        // Beside a vote for an election's loser, the winner's entries would look like those of a second leader.
+        let fits_log = |vote: &Vote<R>| vote.committed || vote.leader_id.term > last_term;
         match self.vote {
-            Some(vote) if vote.leader_id.term >= term => wal::encode_vote::<R>(&vote),
+            Some(vote) if vote.leader_id.term >= term && (term == 0 || fits_log(&vote)) => {
+                wal::encode_vote::<R>(&vote)
+            }
             None if term == 0 => Vec::new(),
             Some(_) | None => wal::encode_vote::<R>(&Vote::<R>::new(term, UNKNOWN_CANDIDATE)),
         }
