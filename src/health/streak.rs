@@ -1,5 +1,6 @@
 //! Thresholds of consecutive results.
 
+use muster_model::simulation::if_planted;
 use muster_model::{CheckStatus, Thresholds};
 
 /// Consecutive results of one kind. A new check has none, so the thresholds apply to its first results too.
@@ -40,6 +41,7 @@ impl Streak {
     }
 
     fn good(&mut self) -> u32 {
+        if_planted!("failures-as-successes" => if let Streak::Bad(count) = *self { *self = Streak::Good(count) });
         let count = match *self {
             Streak::Good(count) => count.saturating_add(1),
             Streak::Bad(_) => 1,

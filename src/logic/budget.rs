@@ -3,6 +3,7 @@
 //! Only the leader decides, before it proposes. `apply` never refuses for lack of room, so servers with different
 //! limits stay equal, and stored data of any size opens.
 
+use muster_model::simulation::if_planted;
 use muster_model::{Key, codec};
 use muster_state::acl::{AclCommand, AuthCommand};
 use muster_state::{
@@ -55,6 +56,7 @@ impl StateGrowth {
             }
             Command::Sequence { write, .. } => of_key(write, None),
             Command::Txn(operations) => {
+                if_planted!("free-transactions" => return StateGrowth::NONE);
                 let parts = operations
                     .iter()
                     .map(|operation| of_operation(operation, state));

@@ -370,6 +370,7 @@ async fn when_there_is_room<R: Runtime, T, F: Future<Output = io::Result<T>>>(
     loop {
         match step().await {
             Err(error) if is_no_room(&error) => {
+                reached("install-without-space", true);
                 tracing::warn!(%error, "no space to install a snapshot, trying again in {NO_SPACE_BACKOFF:?}");
             }
             done => return done,

@@ -1,14 +1,16 @@
 //! Point-in-time recovery from the servers' continuous backups gives the state that they had at that index or
 //! time, from their directories and from the shipped copies alone.
 
-use muster_model::{Index, Timestamp};
-use muster_state::State;
+use crate::false_alarm;
+use muster_logic::backup::DAMAGED;
+use muster_model::{Index, Timestamp, codec};
 use muster_state::backup::{
     BackupFile, RecoveredState, RecoveryFailure, RecoveryTarget, RecoveryWindow, recover,
     recovery_windows,
 };
+use muster_state::{Stamped, State};
 use sim_plan::features::BACKUP_DIRECTORY as DIRECTORY;
-use sim_record::judgements::judges;
+use sim_record::judgements::{judged, judges};
 use sim_record::trace::digest;
 use sim_record::{HostId, Prng};
 use sim_world as world;
@@ -32,6 +34,12 @@ thread_local! {
     static STAMPS: RefCell<BTreeMap<(u64, u64, Index), Option<Timestamp>>> = RefCell::default();
     /// Likewise, that timestamp with the virtual time at which a server first applied the command.
     static COMMITS: RefCell<BTreeMap<(u64, u64, Index), (Timestamp, u64)>> = RefCell::default();
+    /// Likewise, the bytes of each command; `None` for one that has replaced the state.
+    static SIZES: RefCell<BTreeMap<(u64, u64, Index), Option<u64>>> = RefCell::default();
+    /// How often each server has applied the command at each index.
+    static APPLIED: RefCell<BTreeMap<(HostId, Index), u32>> = RefCell::default();
+    /// The indexes at which each server has loaded or received a snapshot.
+    static SNAPSHOTS: RefCell<BTreeSet<(HostId, Index)>> = RefCell::default();
 }
 
 /// Where the files of a server's backup are.
@@ -82,12 +90,29 @@ impl BackupCopy {
     }
 }
 
-/// Notes the timestamp of the command in the log entry at `log`, which has led to `state`.
-pub(super) fn observe_stamp(term: u64, log: Index, state: &State, at: Timestamp) {
+/// Notes that `host` goes on from a snapshot of `index`.
+pub(super) fn observe_snapshot(host: HostId, index: Index) {
+    SNAPSHOTS.with_borrow_mut(|all| all.insert((host, index)));
+}
+
+/// Notes the command in the log entry at `log`, which has led `host` to `state`.
+pub(super) fn observe_command(
+    host: HostId,
+    term: u64,
+    log: Index,
+    state: &State,
+    stamped: &Stamped,
+) {
     let Some(cluster) = state.cluster() else {
         return;
     };
     let place = (cluster, term / TERMS_PER_EPOCH, state.index_of(log));
+
+    let bytes = (state.restored_at() != place.2).then(|| codec::encoded_length(stamped));
+    SIZES.with_borrow_mut(|all| all.insert(place, bytes));
+    APPLIED.with_borrow_mut(|all| *all.entry((host, place.2)).or_default() += 1);
+
+    let at = stamped.at;
     let found = Some(Timestamp::from_unix_nanos(
         at.as_unix_nanos() / MILLISECOND * MILLISECOND,
     ));
@@ -155,11 +180,66 @@ pub fn reaches(host: HostId, copy: BackupCopy, cluster: u64, index: Index) -> bo
     newest.is_some_and(|window| window.last_index >= index)
 }
 
-/// Whether the backup of `host` has a gap: two windows of one history.
-pub fn has_gap(host: HostId) -> bool {
+/// Requires a cause for each gap between two windows of one history, at the indexes of that gap.
+///
+/// A server cannot back up the entries that a snapshot or a restore has replaced, nor those that overflow its feed of
+/// `feed_bytes`.
+pub fn check_gaps(host: HostId, feed_bytes: u64) {
+    /// What the feed may need for a command beyond its own bytes.
+    const RECORD_OVERHEAD: u64 = 64;
+
     let windows = recovery_windows(&files_of(host));
-    let histories: BTreeSet<_> = windows.iter().map(|it| (it.cluster, it.epoch)).collect();
-    histories.len() < windows.len()
+    judged(ID, 1);
+
+    for (before, after) in windows.iter().zip(windows.iter().skip(1)) {
+        let (cluster, epoch) = (after.cluster, after.epoch);
+        if (before.cluster, before.epoch) != (cluster, epoch) {
+            continue;
+        }
+
+        let (first, last) = (before.last_index + 1, after.first_index);
+        let has_snapshot =
+            SNAPSHOTS.with_borrow(|all| all.range((host, first)..=(host, last)).next().is_some());
+        let bytes: Option<u64> = SIZES.with_borrow(|all| {
+            let fed =
+                all.range((cluster, epoch, first_replayed(host, first))..=(cluster, epoch, last));
+            fed.map(|(_, bytes)| Some((*bytes)? + RECORD_OVERHEAD))
+                .sum()
+        });
+
+        if judges(ID, !has_snapshot && bytes.is_some_and(|it| it < feed_bytes)) {
+            let message = format!(
+                "the backup of {host} lacks the indexes {first} to {last}, which no snapshot, restore or overflow explains"
+            );
+            world::with(|w| w.fail(ID, message));
+        }
+    }
+}
+
+/// R18: a file of the backup is marked as damaged only if a fault has put a defect into it.
+pub fn check_marks(host: HostId) {
+    world::with(|w| {
+        let paths = w.hosts[&host].disk_state.paths();
+        for path in paths.iter().filter_map(|it| it.strip_suffix(DAMAGED)) {
+            let mut defects = w.damage.files.iter();
+            let is_spoiled = defects.any(|file| file.host == host && file.path == path);
+
+            if judges(false_alarm::ID, !is_spoiled) {
+                let message =
+                    format!("{host} has marked {path} as damaged, which no fault explains");
+                w.fail(false_alarm::ID, message);
+            }
+        }
+    });
+}
+
+/// The first of the commands up to `index` that `host` has replayed after a restart. They fill its feed again.
+fn first_replayed(host: HostId, index: Index) -> Index {
+    APPLIED.with_borrow(|all| {
+        let earlier = all.range((host, 0)..(host, index)).rev();
+        let replayed = earlier.take_while(|(_, times)| **times > 1);
+        replayed.last().map_or(index, |((_, first), _)| *first)
+    })
 }
 
 /// The files of `host` that wait for `backup.ship_command`.

@@ -1,12 +1,15 @@
 //! U6: while a crowd of abusive clients is the only fault, every other client is served.
 
 use muster_checker::{Nanos, Operation, Outcome};
+use sim_record::fault::Crowd;
 use sim_record::judgements::judges;
 use sim_record::{Fault, InjectedFault, Violation};
 use std::collections::BTreeSet;
 
 /// The shortest timeout of a generated client.
 const SERVED_WITHIN: Nanos = 2_000_000_000;
+/// By then the writes of a flood have been committed, and their lane has started again with its least window.
+const LANE_IDLE_AFTER: Nanos = 500_000_000;
 
 /// The first request that a crowd delayed or failed. The agents must be on a local network.
 pub fn violation(operations: &[Operation], faults: &[InjectedFault]) -> Option<Violation> {
@@ -31,7 +34,9 @@ pub fn violation(operations: &[Operation], faults: &[InjectedFault]) -> Option<V
 
     let unserved = operations.iter().find(|operation| {
         let deadline = operation.invoked + SERVED_WITHIN;
-        let is_due = judged.contains(&operation.invoked) && connected.contains(&operation.asked);
+        let is_due = judged.contains(&operation.invoked)
+            && connected.contains(&operation.asked)
+            && !meets_stale_window(&crowds, operation.invoked);
         judges("U6-bystander-is-served", is_due)
             && operation.returned().is_none_or(|at| at > deadline)
     })?;
@@ -43,6 +48,23 @@ pub fn violation(operations: &[Operation], faults: &[InjectedFault]) -> Option<V
             unserved.client, unserved.asked
         ),
         at: unserved.invoked + SERVED_WITHIN,
+    })
+}
+
+/// Whether a flood has narrowed the links just after another had filled the window on wide ones. That window was
+/// admitted before the leader could know, and goes first.
+fn meets_stale_window(crowds: &[&InjectedFault], at: Nanos) -> bool {
+    let floods = || {
+        let crowds = crowds.iter();
+        crowds.filter(|it| matches!(it.fault, Fault::Crowd(_, Crowd::Flood, _)))
+    };
+    let follows_another = |flood: &InjectedFault| {
+        let mut ends = floods().filter_map(|other| other.to);
+        ends.any(|end| (end..end + LANE_IDLE_AFTER).contains(&flood.from))
+    };
+
+    floods().any(|flood| {
+        follows_another(flood) && (flood.from..flood.from + SERVED_WITHIN).contains(&at)
     })
 }
 

@@ -1,11 +1,17 @@
 //! R7: a server never truncates an entry that it knows to be committed.
 
+use muster_checker::Nanos;
 use muster_model::Index;
 use sim_record::observation::OnDisk;
 use sim_record::{HostId, Record, Violation};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) fn violations(record: &Record) -> Option<Violation> {
+    violations_after(record, &[])
+}
+
+/// At each of `resets`, a server has been made to disregard what it had applied.
+pub(super) fn violations_after(record: &Record, resets: &[(Nanos, HostId)]) -> Option<Violation> {
     let mut logs: BTreeMap<(HostId, u32), (BTreeMap<Index, u64>, BTreeSet<OnDisk>)> =
         BTreeMap::new();
     for event in &record.disks {
@@ -30,10 +36,15 @@ pub(super) fn violations(record: &Record) -> Option<Violation> {
             .iter()
             .filter(|snapshot| snapshot.server == event.server && snapshot.at <= event.at);
         let covered = covered.map(|snapshot| snapshot.index).max().unwrap_or(0);
+
+        let earlier = resets
+            .iter()
+            .filter(|(at, host)| *host == event.server && *at <= event.at);
+        let since = earlier.map(|(at, _)| *at).max().unwrap_or(0);
         let mut applied = record
             .applied
             .iter()
-            .filter(|entry| entry.server == event.server && entry.at < event.at);
+            .filter(|entry| entry.server == event.server && (since..event.at).contains(&entry.at));
         if let Some(entry) = applied
             .find(|entry| entry.index > covered && dropped.get(&entry.index) == Some(&entry.term))
         {

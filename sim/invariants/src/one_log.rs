@@ -14,6 +14,10 @@ struct First {
 }
 
 pub(super) fn violations(applied: &[Applied], installed: &[Installed]) -> Vec<Violation> {
+    [disagreements(applied, installed), gaps(applied, installed)].concat()
+}
+
+pub(super) fn disagreements(applied: &[Applied], installed: &[Installed]) -> Vec<Violation> {
     let mut log: BTreeMap<Index, First> = BTreeMap::new();
     let mut found = Vec::new();
     for entry in applied {
@@ -46,7 +50,6 @@ pub(super) fn violations(applied: &[Applied], installed: &[Installed]) -> Vec<Vi
             });
         }
     }
-    found.extend(gaps(applied, installed));
     found
 }
 
@@ -80,7 +83,7 @@ fn compare(
 }
 
 /// A process applies consecutive entries, except after installing a snapshot.
-fn gaps(applied: &[Applied], installed: &[Installed]) -> Vec<Violation> {
+pub(super) fn gaps(applied: &[Applied], installed: &[Installed]) -> Vec<Violation> {
     let mut last: BTreeMap<(HostId, u64), Index> = BTreeMap::new();
     let mut found = Vec::new();
     for entry in applied {

@@ -2,7 +2,7 @@
 //! checks them on every cluster of every run, together with the laws of the replicated state.
 
 use super::{
-    api, commit_stays, completeness, durable_quorum, durable_vote, election, failed_sync,
+    api, commit_stays, completeness, durable_quorum, durable_vote, election, epochs, failed_sync,
     finalized, monotonic, new_disk, one_log, one_vote, replicas, snapshot_equality, voter_changes,
 };
 use muster_logic::query::Query;
@@ -12,6 +12,12 @@ use sim_record::{RaftAudit, Record, Violation};
 
 /// The violations in all clusters of a run. `queries` are those that its servers have evaluated.
 pub fn audit(audit: RaftAudit, queries: &[Query]) -> Vec<Violation> {
+    if audit.is_forced {
+        let all = audit.merged();
+        count_observations(&all);
+        return epochs::violations(&audit, &all);
+    }
+
     let mut found = Vec::new();
     for cluster in audit.into_clusters() {
         found.extend(violations(&cluster));

@@ -27,7 +27,11 @@ pub(super) fn violations(record: &Record) -> Vec<Violation> {
         let wrong_reply = expected
             .filter(|expected| !is_superseded && !expected.is(&entry.reply))
             .map(|expected| format!("the reply is {:?}, the model's {expected:?}", entry.reply));
-        let wrong_state = || model.difference(&StateModel::of(entry.after.as_ref()?));
+        let wrong_state = || {
+            let state = entry.after.as_ref()?;
+            let in_data = model.difference(&StateModel::of(state));
+            in_data.or_else(|| model.difference_in_own_tables(state, model.index_of(entry.index)))
+        };
 
         first = wrong_reply.or_else(wrong_state).map(|why| Violation {
             id: BY_THE_MODEL,

@@ -1,11 +1,11 @@
 //! Observes a simulated server from inside, and records what it does.
 
 use super::altered_state::{self, Alteration};
-use super::false_alarm;
 use super::identity::IdentityAudit;
 use super::rows::Rows;
 use super::snapshot_equality::acl_rows;
 use super::state_model::has_unknown_tokens;
+use super::{claims, false_alarm};
 use muster_checker::Nanos;
 use muster_model::simulation::switches;
 use muster_model::{IncidentKind, Index, NodeId, codec};
@@ -165,6 +165,11 @@ impl ServerObserver {
 
     /// R16: a snapshot carries the last configuration that it covers.
     fn check_configuration(&self, known: Index, snapshot: Index) {
+        // A recovery uses indexes again, for other configurations.
+        if world::with(|w| w.raft_audit.is_forced) {
+            return;
+        }
+
         let last = |r: &mut Record| {
             // The servers of several datacenters may share one record.
             let id = r.identities.get(&(self.host, self.disk))?;
@@ -276,7 +281,13 @@ impl Observer for ServerObserver {
         if let Some(stamped) = entry.command
             && world::try_with(|w| w.has_backups).unwrap_or(false)
         {
-            super::backups::observe_stamp(entry.term, entry.index, entry.state, stamped.at);
+            super::backups::observe_command(
+                self.host,
+                entry.term,
+                entry.index,
+                entry.state,
+                stamped,
+            );
         }
         let state = (is_genuine && entry.index.is_multiple_of(DIGEST_EVERY)).then(|| {
             // Every state, entry and file could have raised an alarm.
@@ -348,6 +359,8 @@ impl Observer for ServerObserver {
             self.audited.with(|r| r.voters.extend(voters));
         }
 
+        super::backups::observe_snapshot(self.host, state.index_of(index));
+
         let is_genuine = altered_state::follow(self.host, state);
         if is_genuine {
             self.record(|r| r.loaded.push((now(), self.host, index, state.clone())));
@@ -367,11 +380,16 @@ impl Observer for ServerObserver {
         let text = format!("{} reports {}", self.host, kind.code());
 
         world::try_with(|w| {
-            let is_explained = false_alarm::is_explained(&w.damage, self.host, kind);
+            // Disks that go back together can give a term two leaders, and so the servers two states.
+            let is_of_state =
+                [IncidentKind::StateMismatch, IncidentKind::StateDiverged].contains(&kind);
+            let is_explained = false_alarm::is_explained(&w.damage, self.host, kind)
+                || is_of_state && !w.raft_audit.reverts.is_empty();
             if judges(false_alarm::ID, !is_explained) {
                 w.fail(false_alarm::ID, format!("{text}, which no fault explains"));
             }
             w.note(Topic::Cluster, text);
+            claims::check(w, self.host, kind);
         });
     }
 

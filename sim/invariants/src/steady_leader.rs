@@ -65,6 +65,8 @@ fn causes(
     let struck = rivals.filter(|time| overlap(time, &election));
     causes.extend(struck.map(|time| time.end..with_recovery(time.clone()).end));
 
+    causes.extend(back_to_back(availability));
+
     for fault in injected {
         let strikes_server = fault.hosts.iter().any(|it| availability.is_server(*it));
         let settled = fault.to.map_or(Nanos::MAX, |to| to + ELECTION);
@@ -80,6 +82,18 @@ fn causes(
         causes.push(fault.from..end);
     }
     causes
+}
+
+/// When a fault strikes one server or link while another is still reconnecting after its own, so that both are missing.
+fn back_to_back(availability: &Availability) -> Vec<Range<Nanos>> {
+    /// A dial that has met a cut sends its next SYN by then.
+    const RECONNECTS_WITHIN: Nanos = SECOND;
+
+    let outages = || availability.times_of(|what| availability.affects_server(what));
+    let reconnections = outages().map(|time| time.end..time.end.saturating_add(RECONNECTS_WITHIN));
+    reconnections
+        .filter(|time| !time.is_empty() && outages().any(|next| time.contains(&next.start)))
+        .collect()
 }
 
 /// When a server returns that voted in a later term while faults kept `leader` from a quorum, and was struck before

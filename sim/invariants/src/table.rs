@@ -64,6 +64,8 @@ pub const INVARIANTS: &[Invariant] = &[
     proven("R19-quorum-makes-progress",
         "a healed quorum commits writes within 10 s, while the faults of the other servers last"),
     unproven("R20-snapshot-round-trip", "restoring a snapshot of a state gives an equal state, in every table"),
+    proven("R21-fallback-has-cause",
+        "an agent retries a write, leaves a server, forwards a follower's read or needs a snapshot only for a cause"),
     proven("H1-acknowledged-is-kept",
         "after any recovery, an acknowledged write is in the state or in files that `salvage` reads. Only a write that \
          a forced revert has undone, and that no running server had, is exempt"),
@@ -96,6 +98,12 @@ pub const INVARIANTS: &[Invariant] = &[
         "TTLs and lock-delays end neither early nor late; time in which the leader was frozen does not count"),
     unproven("Q12-filter-by-the-rows", "`filter=` selects exactly the rows whose JSON meets its condition"),
     proven("Q13-state-within-budget", "the state stays within `limits.state_max_bytes`"),
+    proven("Q14-outcome-is-true",
+        "a write that is reported as `no-effect` or `rejected` never takes effect. No request that is not idempotent \
+         does so twice, not even an operator's or one to another datacenter"),
+    proven("Q15-headers-are-true",
+        "the headers of a response are true: its error, its consistency mode, its leader, its fencing token and its \
+         warning"),
     proven("N1-available",
         "while faults affect only nodes outside a quorum, requests through every client agent succeed within 10 s \
          plus transfer time. Only a write within 3 s of a fault's start or end may fail"),
@@ -182,6 +190,9 @@ pub const INVARIANTS: &[Invariant] = &[
     proven("F15-backup-recovers",
         "recovery from a server's continuous backup, or from its shipped copies, to a random index or time gives the \
          state at that point, and after the faults every server's backup catches up"),
+    proven("F16-claims-are-true",
+        "when a server reports a repair, its disk shows it, and a rebuilt log has every committed entry of the old one"),
+    proven("F17-deletes-go-on", "a delete of keys, in any spelling, passes a full state, and a full disk with a spare segment"),
     proven("G2-slow-member-doubts-itself", "a slow member causes no live member to be declared dead"),
     proven("G4-living-stay-alive", "nor does one that was cut off"),
     proven("G6-no-resurrection", "stale gossip revives no member and lowers no incarnation"),

@@ -50,6 +50,12 @@ pub enum Feature {
     IdleLog,
     /// Further clients read at a leader when its lease ends.
     LeaseReads,
+    /// Some wake-ups of the agents' tasks are late, as when threads wait for a core.
+    Preemption,
+    /// A dial across a partition fails at once, as when a router rejects it.
+    Icmp,
+    /// Damage to a file is not withheld from the last good copy of an entry.
+    LastCopies,
 }
 
 words!(Feature, "a feature";
@@ -57,6 +63,7 @@ words!(Feature, "a feature";
     "auto-config" => AutoConfig, "node-tokens" => NodeTokens, "logins" => Logins, "ipv6" => Ipv6, "migration" => Migration,
     "bootstrap-secret" => BootstrapSecret, "patient-clients" => PatientClients,
     "full-state" => FullState, "idle-log" => IdleLog, "lease-reads" => LeaseReads,
+    "preemption" => Preemption, "icmp" => Icmp, "last-copies" => LastCopies,
 );
 
 impl Feature {
@@ -159,7 +166,7 @@ impl Plan {
         let mut rng = Prng::new(self.seed, "releases", 0);
         let upgrades = runbooks.contains(&FaultKind::Upgrade);
 
-        if upgrades || rng.chance(100_000) {
+        if upgrades || rng.chance(self.share_of_condition(100_000)) {
             let share = *rng.pick(&[300_000, 1_000_000]);
             let certain = *rng.pick(&self.servers);
 
@@ -205,6 +212,27 @@ impl Plan {
         }
     }
 
+    /// Draws the features of the world, which no workload depends on. Call it when the faults are known.
+    pub fn generate_world(&mut self) {
+        let spoils_files = self.has_fault(|it| matches!(it, Fault::Rot(..) | Fault::BadSector(..)));
+        // The operator who restores a last copy must find all servers and their files in place.
+        let moves_copies = self.has_fault(|it| {
+            it.removes_voter()
+                || it.brings_outsiders()
+                || matches!(it, Fault::Runbook(_) | Fault::RevertDisk(_))
+        });
+
+        for (feature, ppm, is_possible) in [
+            (Feature::Preemption, 250_000, true),
+            (Feature::Icmp, 150_000, true),
+            (Feature::LastCopies, 700_000, spoils_files && !moves_copies),
+        ] {
+            if is_possible && Prng::new(self.seed, feature.word(), 0).chance(ppm) {
+                self.features.push(feature);
+            }
+        }
+    }
+
     /// Gives the servers of some plans a continuous backup, with periods that end many times within the run.
     pub(super) fn generate_backups(&mut self) {
         let mut rng = Prng::new(self.seed, "backups", 0);
@@ -245,6 +273,9 @@ impl Plan {
             | Feature::PatientClients
             | Feature::FullState
             | Feature::LeaseReads
+            | Feature::Preemption
+            | Feature::Icmp
+            | Feature::LastCopies
             | Feature::IdleLog => true,
         });
 

@@ -169,6 +169,8 @@ impl Plan {
         plan.generate_settings();
         plan.generate_lease_reads();
         plan.generate_lan_points();
+        plan.generate_quiet_tail(overrides);
+        plan.generate_world();
         plan
     }
 

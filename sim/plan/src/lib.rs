@@ -15,6 +15,7 @@ pub mod outsiders;
 pub mod overrides;
 pub mod planted;
 mod program;
+mod quiet_tail;
 pub mod rare;
 mod rules;
 mod runbooks;

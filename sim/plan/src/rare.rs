@@ -151,6 +151,10 @@ pub const PLACES: &[(&str, &str)] = &[
         "a leader finishes a change of the voters that another began",
     ),
     (
+        "install-without-space",
+        "a step of a snapshot's install finds the disk full",
+    ),
+    (
         "joint-configuration",
         "a server applies the first half of a change of the voters",
     ),

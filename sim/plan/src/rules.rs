@@ -68,6 +68,8 @@ pub(super) fn features(
     let is_supported = |feature: &Feature| match (feature, profile) {
         _ if Feature::BASIC.contains(feature) => true,
         (Feature::Migration, Some(profile)) => profile.runbooks.contains(&FaultKind::Migration),
+        (Feature::Preemption | Feature::Icmp | Feature::LastCopies, Some(_)) => true,
+        (Feature::FullState, Some(profile)) if profile.jobs.contains(&"client") => true,
         (Feature::PatientClients | Feature::FullState | Feature::LeaseReads, Some(profile)) => {
             profile.jobs.contains(&"user")
         }
@@ -223,9 +225,10 @@ pub(super) fn scheduled_fault(
         | Fault::Echo(ppm)
         | Fault::FlipBits(ppm)
         | Fault::Corrupt(ppm) => within("the share", ppm, 0..=1_000_000),
-        Fault::SyncErrors(_, ppm) | Fault::WriteErrors(_, ppm) => {
-            within("the share", ppm, 0..=1_000_000)
-        }
+        Fault::SyncErrors(_, ppm)
+        | Fault::WriteErrors(_, ppm)
+        | Fault::SpaceErrors(_, ppm)
+        | Fault::AccessErrors(_, ppm) => within("the share", ppm, 0..=1_000_000),
         Fault::Drift(_, ppm) => within("the drift", ppm, DRIFT),
         Fault::WallRate(_, ppm) => within("the rate", ppm, -1_000_000..=1_000_000),
         Fault::WallStep(_, millis) => within("the step", millis, -86_400_000..=86_400_000),
@@ -279,8 +282,12 @@ pub(super) fn program(
         Job::Beacon(ttl) | Job::Instance(.., Probe::Ttl(ttl)) => {
             within("the TTL", *ttl, SECOND..=15 * SECOND)
         }
-        Job::Instance(.., Probe::Http { interval, .. }) => {
-            within("the interval", *interval, SECOND..=60 * SECOND)
+        Job::Instance(.., probe) => {
+            let http = probe.http().expect("it is no TTL check");
+            within("the interval", http.interval, SECOND..=60 * SECOND)?;
+            within("successes", http.successes, 1..=10)?;
+            within("failures", http.failures, 1..=10)?;
+            within("warnings", http.warnings, 1..=http.failures)
         }
         _ => Ok(()),
     }

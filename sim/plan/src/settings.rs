@@ -11,7 +11,7 @@ pub const SHIP_COMMAND: &str = "ship";
 
 /// Above the state of every workload, and below the sum of its writes. Only [`Feature::FullState`] reaches it.
 const STATE_MAX_BYTES: u64 = 150_000;
-/// Writes per second. The busier half of the plans exceeds it.
+/// Writes per second. The busier half of the plans with users exceeds it. The general workload writes half as much.
 const ENFORCED_WRITE_RATE: u64 = 20;
 
 /// The share of plans in which one of the [`KNOBS`] differs from its default, in parts per million.
@@ -93,7 +93,10 @@ impl Plan {
         let seed = self.seed;
         let is_drawn = |setting| Prng::new(seed, setting, 0).chance(250_000);
 
-        let limits = self.generate_limits(is_drawn("quota"), is_drawn("rate-limit"));
+        let share = self.share_of_condition(250_000);
+        let has_condition = |name| Prng::new(seed, name, 0).chance(share);
+
+        let limits = self.generate_limits(has_condition("quota"), has_condition("rate-limit"));
         if !limits.is_empty() {
             self.settings.insert("limits".to_owned(), limits.into());
         }
@@ -102,9 +105,8 @@ impl Plan {
             self.generate_read_replica();
         }
 
-        // The other workloads, and the trial of a healed quorum, need room for their writes.
-        let heals_quorum = self.has_fault(|it| matches!(it, Fault::HealQuorum(_)));
-        if self.state_max_bytes().is_some() && self.has_only_users() && !heals_quorum {
+        // The trial of a healed quorum needs room for its writes.
+        if self.state_max_bytes().is_some() && self.tolerates_refusals() && !self.heals_quorum() {
             self.features.push(Feature::FullState);
         }
 
@@ -127,6 +129,16 @@ impl Plan {
         if renews_often && !has_downtime && self.storm.as_secs() < 60 {
             self.settings
                 .insert("client_identity_ttl".to_owned(), json!("2m"));
+        }
+    }
+
+    /// The share of plans with a condition of the world, in parts per million. Only the general workload lets it meet
+    /// every kind of request, so that gets it more often than `usual`.
+    pub(super) fn share_of_condition(&self, usual: u32) -> u32 {
+        if self.has_workload(Workload::Api) {
+            2 * usual
+        } else {
+            usual
         }
     }
 
@@ -175,9 +187,18 @@ impl Plan {
         [self.servers.clone(), self.read_replicas()].concat()
     }
 
-    fn has_only_users(&self) -> bool {
+    pub(super) fn has_only_users(&self) -> bool {
         let mut jobs = self.programs.iter().map(|program| &program.job);
         jobs.all(|job| matches!(job, Job::User(_)))
+    }
+
+    /// Whether its clients leave every response to the model. The others take a refusal for a malformed response.
+    fn tolerates_refusals(&self) -> bool {
+        self.has_only_users() || self.has_workload(Workload::Api)
+    }
+
+    fn heals_quorum(&self) -> bool {
+        self.has_fault(|it| matches!(it, Fault::HealQuorum(_)))
     }
 
     /// The state's budget, if the plan sets one.
@@ -194,11 +215,12 @@ impl Plan {
             limits.insert("state_max_bytes".to_owned(), json!(STATE_MAX_BYTES));
         }
         if has_rate_limit {
-            // The other clients take a rejection for a malformed response.
-            let may_reject = !has_other_load && self.has_only_users();
+            let may_reject = !has_other_load && self.tolerates_refusals();
 
-            let rates = if may_reject {
+            let rates = if may_reject && self.has_only_users() {
                 json!({"mode": "enforcing", "write_rate": ENFORCED_WRITE_RATE})
+            } else if may_reject && !self.heals_quorum() {
+                json!({"mode": "enforcing", "write_rate": ENFORCED_WRITE_RATE / 2})
             } else {
                 json!({"mode": "permissive", "write_rate": 1, "read_rate": 1})
             };

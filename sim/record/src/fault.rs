@@ -166,6 +166,10 @@ pub enum Fault {
     Prune(HostId, HostId),
     /// The server restarts as a read replica, and as a voter again when healed.
     Demote(HostId),
+    /// A share of the host's writes, renames and syncs fails for lack of space, as on a thin volume.
+    SpaceErrors(FaultTarget, u32),
+    /// A share of the host's opens and reads fails although the medium is sound, and so do its child processes.
+    AccessErrors(FaultTarget, u32),
 }
 
 words!(Fault, "a fault";
@@ -190,6 +194,7 @@ words!(Fault, "a fault";
     "trap" => Trap(hosts "at", point "then", strike "for", lasts), "runbook" => Runbook(runbook),
     "peers-file" => PeersFile(host "lists", listed), "force-revert" => ForceRevert(host),
     "lose-address" => LoseAddress(target), "prune" => Prune(host "via", via), "demote" => Demote(host),
+    "space-errors" => SpaceErrors(target, share "ppm"), "access-errors" => AccessErrors(target, share "ppm"),
 );
 words!(Crash, "a kind of crash"; "process" => Process, "power" => Power);
 words!(Traffic, "a kind of traffic"; "udp" => Udp, "syn" => Syn, "port" => Port(port), "larger-than" => LargerThan(bytes));
@@ -338,20 +343,24 @@ pub enum Strike {
     Isolate,
     /// Its connections are reset.
     Reset,
+    /// Half of its changes to its disk fail for lack of space.
+    NoSpace,
 }
 
 words!(Strike, "a strike";
     "kill" => Kill, "power-loss" => PowerLoss, "freeze" => Freeze, "isolate" => Isolate, "reset" => Reset,
+    "no-space" => NoSpace,
 );
 
 impl Strike {
     /// Every kind.
-    pub const ALL: [Strike; 5] = [
+    pub const ALL: [Strike; 6] = [
         Strike::Kill,
         Strike::PowerLoss,
         Strike::Freeze,
         Strike::Isolate,
         Strike::Reset,
+        Strike::NoSpace,
     ];
 
     /// The fault that strikes `host`.
@@ -363,6 +372,7 @@ impl Strike {
             Strike::Freeze => Fault::Freeze(target),
             Strike::Isolate => Fault::Isolate(target),
             Strike::Reset => Fault::Reset(target),
+            Strike::NoSpace => Fault::SpaceErrors(target, 500_000),
         }
     }
 }

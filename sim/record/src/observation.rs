@@ -62,6 +62,10 @@ pub struct Record {
     pub operator_removals: Vec<(Nanos, String)>,
     /// When an operator was following a runbook. That can outlast its fault, and resume after the last one.
     pub operator_work: Vec<(Runbook, Range<Nanos>)>,
+    /// When a host's agent was set to start under another name.
+    pub names: Vec<(Nanos, HostId, String)>,
+    /// When an agent fell back to a slower path, by its coverage point.
+    pub fallbacks: Vec<(Nanos, HostId, &'static str)>,
     /// The recovery phase; `None` if the run ended before it.
     pub recovery: Option<Recovery>,
 }

@@ -4,7 +4,7 @@
 use super::observation::DiskEvent;
 use super::{HostId, Record, Records};
 use muster_checker::Nanos;
-use muster_model::NodeId;
+use muster_model::{NodeId, RaftHistory};
 use std::collections::BTreeSet;
 
 /// The observations of all servers.
@@ -16,9 +16,32 @@ pub struct RaftAudit {
     pub disks: Vec<DiskEvent>,
     /// When a host got an empty disk.
     pub wipes: Vec<(Nanos, HostId)>,
+    /// Whether a `peers.json` or a forced revert has broken Raft's assumptions.
+    pub is_forced: bool,
+    /// When a stopped server was given a `peers.json`.
+    pub peers_files: Vec<(Nanos, HostId)>,
+    /// When a disk was forced back in time, and the highest term that any server had stored by then.
+    pub reverts: Vec<(Nanos, u64)>,
+    /// When a server first met a term, and the history to which that term belongs there.
+    pub histories: Vec<(Nanos, HostId, u64, RaftHistory)>,
 }
 
 impl RaftAudit {
+    /// One record of all servers, whichever cluster or history they belong to.
+    pub fn merged(&self) -> Record {
+        let mut all = Record {
+            disks: self.disks.clone(),
+            wipes: self.wipes.clone(),
+            ..Record::default()
+        };
+        for process in &self.processes {
+            merge(&mut all, process.with(|record| record.clone()));
+        }
+
+        sort_by_time(&mut all);
+        all
+    }
+
     /// One record for each cluster.
     ///
     /// Two servers are of one cluster if one has voted for the other or has had it in its
@@ -57,16 +80,20 @@ impl RaftAudit {
             cluster.disks = self.disks.iter().filter(is_ours).copied().collect();
             cluster.wipes.clone_from(&self.wipes);
 
-            // The sorts are stable, so what one process did at one instant stays in order.
-            cluster.roles.sort_by_key(|role| role.at);
-            cluster.votes.sort_by_key(|vote| vote.at);
-            cluster.applied.sort_by_key(|entry| entry.at);
-            cluster.installed.sort_by_key(|snapshot| snapshot.at);
-            cluster.gauges.sort_by_key(|gauge| gauge.at);
+            sort_by_time(cluster);
         }
 
         clusters
     }
+}
+
+/// The sorts are stable, so what one process did at one instant stays in order.
+fn sort_by_time(record: &mut Record) {
+    record.roles.sort_by_key(|role| role.at);
+    record.votes.sort_by_key(|vote| vote.at);
+    record.applied.sort_by_key(|entry| entry.at);
+    record.installed.sort_by_key(|snapshot| snapshot.at);
+    record.gauges.sort_by_key(|gauge| gauge.at);
 }
 
 fn servers_known_to(process: &Record) -> BTreeSet<NodeId> {

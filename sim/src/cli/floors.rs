@@ -2,6 +2,7 @@
 //!
 //! Each leaves room for the luck of the seeds. Raise one when the simulator gets sharper, and never lower it.
 
+use sim_invariants::api;
 use std::collections::BTreeMap;
 
 /// The floors of one tier.
@@ -12,6 +13,8 @@ pub(super) struct Floors {
     recoveries: &'static [(&'static str, u64)],
     /// The percentage of its observations that an invariant checks, averaged over the runs in which it has any.
     shares: &'static [(&'static str, u64)],
+    /// How often each kind of request has met each condition of the world, per 100 runs.
+    pairs: u64,
 }
 
 /// The share of every invariant that has no floor of its own.
@@ -50,6 +53,7 @@ pub(super) const AGENTS: Floors = Floors {
     ],
     shares: &[
         ("R14-leader-stays", 22),
+        ("R21-fallback-has-cause", 20),
         ("Q1-answer-by-the-model", 85),
         ("Q4-wakes-on-change", 20),
         ("Q5-write-by-the-log", 85),
@@ -69,6 +73,7 @@ pub(super) const AGENTS: Floors = Floors {
         ("T4-living-tokens-work", 45),
         ("U6-bystander-is-served", 35),
     ],
+    pairs: 1,
 };
 
 /// For the core tier.
@@ -97,6 +102,8 @@ pub(super) const CORE: Floors = Floors {
         ("H2-quorum-outranks-file", 1),
         ("M2-no-errors", 60),
     ],
+    // It has no clients.
+    pairs: 0,
 };
 
 impl Floors {
@@ -106,11 +113,17 @@ impl Floors {
         runs: u64,
         faults: &BTreeMap<&str, u64>,
         reached: &BTreeMap<&str, u64>,
+        counts: &BTreeMap<&str, u64>,
         shares: &BTreeMap<&str, u64>,
     ) -> Vec<String> {
         let mut found = Vec::new();
 
-        for (floors, counts) in [(self.faults, faults), (self.recoveries, reached)] {
+        let pairs = Vec::from_iter(api::pairs().iter().map(|name| (name.as_str(), self.pairs)));
+        for (floors, counts) in [
+            (self.faults, faults),
+            (self.recoveries, reached),
+            (&pairs, counts),
+        ] {
             for (name, floor) in floors {
                 let rate = 100 * counts.get(name).unwrap_or(&0) / runs.max(1);
                 if rate < *floor {
@@ -138,7 +151,7 @@ impl Floors {
 
 #[cfg(test)]
 mod tests {
-    use super::{AGENTS, CORE, Floors, MIN_SHARE};
+    use super::{AGENTS, CORE, Floors, MIN_SHARE, api};
 
     /// How many floors a batch misses whose counts are those of 100 runs, and whose shares are `less` below them.
     fn missed(floors: &Floors, runs: u64, less: u64) -> usize {
@@ -147,13 +160,24 @@ mod tests {
         let shares = floors.shares.iter().chain([&("unlisted", MIN_SHARE)]);
         let shares = shares.map(|(id, share)| (*id, share - less)).collect();
 
-        floors.shortfalls(runs, &faults, &reached, &shares).len()
+        let pairs = api::pairs()
+            .iter()
+            .map(|name| (name.as_str(), floors.pairs));
+
+        floors
+            .shortfalls(runs, &faults, &reached, &pairs.collect(), &shares)
+            .len()
     }
 
     #[test]
     fn a_batch_at_its_floors_passes_and_one_below_does_not() {
         for floors in [AGENTS, CORE] {
-            let rates = floors.faults.len() + floors.recoveries.len();
+            let pairs = if floors.pairs > 0 {
+                api::pairs().len()
+            } else {
+                0
+            };
+            let rates = floors.faults.len() + floors.recoveries.len() + pairs;
 
             assert_eq!(missed(&floors, 100, 0), 0);
             assert_eq!(missed(&floors, 101, 0), rates);

@@ -78,7 +78,13 @@ impl Tally {
         let mean = |all: &[u64]| all.iter().sum::<u64>().checked_div(all.len() as u64);
         let shares = self.shares.iter();
         let shares = shares.filter_map(|(id, all)| Some((*id, mean(all)?)));
-        floors.shortfalls(self.done, &self.faults, &self.reached, &shares.collect())
+        floors.shortfalls(
+            self.done,
+            &self.faults,
+            &self.reached,
+            &self.counts,
+            &shares.collect(),
+        )
     }
 
     /// A table of what each invariant has judged and excused.

@@ -2,12 +2,10 @@
 
 use super::script::until;
 use super::{Cluster, RealAgent};
-use muster_state::Command;
 use sim_invariants::backups::{self, BackupCopy};
 use sim_plan::{Plan, SHIP_COMMAND};
-use sim_record::judgements::{judged, judges};
-use sim_record::observation::Applied;
-use sim_record::{Fault, HostId, ImpairedSpan, InjectedFault};
+use sim_record::judgements::judged;
+use sim_record::{Fault, HostId, InjectedFault};
 use sim_world as world;
 use sim_world::runtime::FakeProgram;
 use std::time::Duration;
@@ -16,8 +14,6 @@ use std::time::Duration;
 const CATCHES_UP_WITHIN: Duration = Duration::from_secs(30);
 /// A command that has failed is repeated after a pause.
 const SHIPS_WITHIN: Duration = Duration::from_secs(90);
-/// An agent is down until it has started.
-const STARTED_BY: u64 = 1_000_000_000;
 
 /// Installs [`SHIP_COMMAND`] on every agent's host.
 pub(crate) fn install_ship_command(plan: &Plan) {
@@ -73,10 +69,8 @@ pub(crate) async fn recover_from_backups(cluster: &Cluster<RealAgent>, plan: &Pl
         if copies.contains(&BackupCopy::Shipped) {
             await_shipping(*host).await;
         }
-        if judges(backups::ID, !may_have_gap(*host, plan)) && backups::has_gap(*host) {
-            let message = format!("the backup of {host} has a gap, which no fault explains");
-            world::with(|w| w.fail(backups::ID, message));
-        }
+        backups::check_gaps(*host, feed_bytes(plan));
+        backups::check_marks(*host);
         for copy in &copies {
             backups::check(*host, *copy, plan.seed, may_leader_have_stepped(plan));
         }
@@ -108,24 +102,11 @@ async fn await_shipping(host: HostId) {
     }
 }
 
-/// Whether `host` may have missed entries, or its state was replaced.
-fn may_have_gap(host: HostId, plan: &Plan) -> bool {
-    let is_struck = |span: &ImpairedSpan| span.what.affects(host) && span.time.end > STARTED_BY;
-    // A leader with a damaged entry sends a snapshot in its place.
-    let forces_snapshot = |it: &InjectedFault| {
-        let strikes_server = it.hosts.iter().any(|other| plan.servers.contains(other));
-        let is_removal = it.fault.removes_voter() && it.hosts.contains(&host);
-        is_removal || (it.fault.leaves_damage() && strikes_server)
-    };
-    let replaces_state = |it: &Applied| {
-        matches!(
-            it.whole.as_deref(),
-            Some(Command::Restore(_) | Command::Migration(_))
-        )
-    };
-
-    plan.rare.contains(&"backup-feed")
-        || world::with(|w| w.injected.iter().any(forces_snapshot))
-        || world::with(|w| w.impairments.iter().any(is_struck))
-        || world::with(|w| w.seen.with(|it| it.applied.iter().any(replaces_state)))
+/// What the entries may weigh that wait for the backup, as in the product.
+fn feed_bytes(plan: &Plan) -> u64 {
+    if plan.rare.contains(&"backup-feed") {
+        1_024
+    } else {
+        64 << 20
+    }
 }

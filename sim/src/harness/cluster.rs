@@ -1,7 +1,7 @@
 //! The agents of a run: starts them, restarts them when they exit, and gives access to them.
 
 use crate::harness::Nodes;
-use crate::harness::fault::{Faults, damage, outsiders};
+use crate::harness::fault::{Faults, damage, last_copies, outsiders};
 use crate::harness::operator::{self, provisioning};
 use crate::harness::run::current_plan;
 use muster_agent::ShutdownMode;
@@ -213,6 +213,7 @@ impl<A: Agent> Cluster<A> {
     /// finished its runbooks.
     pub async fn inject_faults(&self, plan: &Plan) {
         self.faults.follow(plan, &|| self.leader()).await;
+        last_copies::restore_if_lost(&self.nodes, plan).await;
         operator::finish(&self.faults).await;
 
         // A shutdown in progress counts as a fault that has not ended.

@@ -45,6 +45,11 @@ pub(crate) fn put_file(host: HostId, directory: &str, name: &str, content: &[u8]
 
 /// Writes a setting into the configuration that the agent of `host` starts with.
 pub fn configure(host: HostId, key: &str, value: Value) {
+    if let Some(name) = value.as_str().filter(|_| key == "node_name") {
+        let renaming = (now(), host, name.to_owned());
+        world::with(|w| w.seen.with(|record| record.names.push(renaming)));
+    }
+
     world::with(|w| {
         w.settings
             .entry(host)

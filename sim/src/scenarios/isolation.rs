@@ -15,6 +15,7 @@ use crate::harness::workload::Connection;
 use crate::harness::{Cluster, Findings, RealAgent};
 use bytes::Bytes;
 use hyper::Method;
+use muster_model::simulation::switches;
 use serde_json::{Value, json};
 use sim_record::fault::Traffic;
 use sim_record::{Crash, Fault, FaultTarget, HostId, Prng};
@@ -171,6 +172,8 @@ async fn lose_address(cluster: &Cluster<RealAgent>, host: HostId) -> Result<(), 
 }
 
 async fn flood(cluster: &Cluster<RealAgent>, rng: &mut Prng) -> Result<(), String> {
+    // That buggify point makes the buffer smaller than one part of a large frame, so no call could overtake one.
+    switches(|run| run.rare.remove("call-buffer"));
     register_instance(CLIENT).await?;
 
     // The flood enters over a fast link, and fills those behind it.

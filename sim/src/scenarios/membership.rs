@@ -6,14 +6,16 @@ use crate::harness::recovery::sees_everyone;
 use crate::harness::script::{eventually, request, until};
 use crate::harness::{Cluster, RealAgent};
 use hyper::Method;
+use muster_gossip::MemberStatus;
 use muster_logic::autopilot::DEAD_GRACE;
 use serde_json::Value;
 use sim_plan::Plan;
-use sim_record::HostId;
 use sim_record::judgements::judged;
+use sim_record::{Fault, HostId};
 use sim_world as world;
-use sim_world::runtime::KernelWait;
+use sim_world::runtime::{JoinHandle, KernelWait};
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 const ONE_CLUSTER: &str = "J1-one-cluster";
@@ -24,6 +26,44 @@ const REPORTED: &str = "R17-servers-converge";
 const SEATED_WITHIN: Duration = Duration::from_secs(120);
 /// An operator's last request may still be waiting for a leader.
 const LAST_REQUEST: Duration = Duration::from_secs(8);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// From now on, marks a renamed agent as impaired while another agent takes its former name for alive.
+pub(super) fn watch_former_names(cluster: &Arc<Cluster<RealAgent>>, plan: &Plan) {
+    let renamed = plan
+        .scheduled_faults
+        .iter()
+        .filter(|it| matches!(it.fault, Fault::Rename(_)));
+    let renamed = Vec::from_iter(renamed.flat_map(|it| it.fault.hosts(None)));
+    if renamed.is_empty() {
+        return;
+    }
+
+    let cluster = cluster.clone();
+    drop(JoinHandle::spawn(async move {
+        loop {
+            KernelWait::after(POLL_INTERVAL).await;
+            for host in &renamed {
+                let is_refused = has_live_former_name(&cluster, *host);
+                world::with(|w| {
+                    w.host(*host).has_live_former_name = is_refused;
+                    w.note_impairments();
+                });
+            }
+        }
+    }));
+}
+
+fn has_live_former_name(cluster: &Cluster<RealAgent>, host: HostId) -> bool {
+    let name = node_name(host);
+    cluster.agents().values().any(|agent| {
+        agent.0.lan().members().iter().any(|member| {
+            member.addr().ip() == host.ip()
+                && member.status == MemberStatus::Alive
+                && member.name().as_str() != name
+        })
+    })
+}
 
 /// Waits for the agents that have left, were removed, or have yet to join.
 pub(super) async fn await_members(cluster: &Cluster<RealAgent>, plan: &Plan) {

@@ -20,6 +20,7 @@ pub mod joining;
 pub mod locks;
 mod membership;
 pub mod migrate;
+mod mix;
 pub mod networks;
 pub mod outage;
 pub mod proxy;
@@ -38,8 +39,15 @@ mod operator_tests;
 #[cfg(test)]
 mod plan_tests;
 #[cfg(test)]
+mod promise_tests;
+#[cfg(test)]
 mod settings_tests;
+#[cfg(test)]
+mod space_tests;
 
+pub(crate) use mix::default_mix;
+
+use crate::harness::fault::watch_coverage_points;
 use crate::harness::run::{ViewOptions, set_plan, simulate_with};
 use crate::harness::{Findings, Report};
 use crate::scenarios::federation::{WanFault, federation};
@@ -300,39 +308,6 @@ const ALIASES: [Scenario; 8] = [
     ),
 ];
 
-/// The places of each scenario in [`default_mix`], where it has more than one.
-///
-/// The core tier's runs are the cheapest, and get about a third of the CPU time. Most presets of `chaos` share its
-/// workload, so the other workloads get more places than each of those.
-const PLACES: [(&str, usize); 9] = [
-    ("core", 80),
-    ("catalog", 4),
-    ("chaos", 3),
-    ("in-doubt", 2),
-    ("migrations", 3),
-    ("everything", 2),
-    ("locks", 2),
-    ("changes", 2),
-    ("together", 2),
-];
-
-/// What a search runs unless it is told otherwise: both tiers, without the scenarios that have a script.
-pub(crate) fn default_mix() -> Vec<Scenario> {
-    let generated = ALL.iter().filter(|it| it.profile.is_some()).copied();
-
-    // Each scenario's places are spread evenly, so that a short search has the same shares as a long one.
-    let mut places = Vec::new();
-    for scenario in generated.chain([MIGRATIONS, CORE]) {
-        let listed = PLACES.iter().find(|(name, _)| *name == scenario.name);
-        let count = listed.map_or(1, |(_, count)| *count);
-        let offset = places.len();
-        places.extend((0..count).map(|n| ((n * 1_000 + offset * 31 % 1_000) / count, scenario)));
-    }
-
-    places.sort_by_key(|(position, _)| *position);
-    places.into_iter().map(|(_, scenario)| scenario).collect()
-}
-
 const MIGRATIONS: Scenario = preset("migrations", &chaos::MIGRATIONS)
     .about("chaos during a live migration, with faults in both clusters");
 
@@ -469,6 +444,12 @@ fn prepare_world(plan: &Arc<Plan>) {
     if plan.has(Feature::Ipv6) {
         sim_record::use_ipv6();
     }
+    if plan.has(Feature::Preemption) {
+        world::runtime::preemption::enable(plan.seed);
+    }
+    world::with(|w| w.rejects_dials = plan.has(Feature::Icmp));
+
+    watch_coverage_points();
     set_plan(plan.clone());
 }
 

@@ -15,10 +15,10 @@ use crate::harness::{Cluster, Findings, RealAgent, audit_log, backups, operator}
 use muster_model::Timestamp;
 use muster_model::simulation::is_planted;
 use muster_runtime::Runtime;
-use sim_invariants::Availability;
 use sim_invariants::api::{
     self, ANONYMOUS, ApiRun, DefaultTokens, ModelHistory, PRIMARY, datacenter_of,
 };
+use sim_invariants::{Availability, fallbacks};
 use sim_plan::outsiders::OLD_SERVER;
 use sim_plan::{FaultKind, FaultProfile, Feature, Op, Plan, ScenarioOverrides, Workload};
 use sim_record::observation::{LivenessProbe, Recovery};
@@ -95,6 +95,7 @@ pub(super) async fn observe(plan: Arc<Plan>) -> (Findings, BTreeMap<String, Reco
     let cluster = Arc::new(Cluster::<RealAgent>::launch(&plan, sidecar));
 
     backups::install_ship_command(&plan);
+    membership::watch_former_names(&cluster, &plan);
     if is_planted("lying-fsync") {
         for host in plan.agents() {
             world::with(|w| w.host(host).disk_state.hardware.fsync_mode = FsyncMode::Lying);
@@ -243,6 +244,11 @@ impl Workloads {
             ("faults", plan.scheduled_faults.len() as u64),
         ]);
 
+        let mut agents = plan.agents();
+        agents.retain(|host| self.api.is_none() || datacenter_of(*host) == PRIMARY);
+        let fallback = fallbacks::violation(plan, &agents, &record, &availability);
+        findings.violations.extend(fallback);
+
         if let Some(locks) = self.locks {
             findings.merge(locks.check(cluster, &record));
         }
@@ -282,7 +288,7 @@ fn api_run(
     let model = |(name, record): (&String, _)| (name.clone(), ModelHistory::of(record));
 
     // Without other datacenters, the hosts with their numbers are ordinary agents.
-    let (mut calls, mut stream_waits) = calls::take();
+    let (mut calls, mut stream_waits, other_writes) = calls::take();
     let awaited = stream_waits.iter_mut().map(|wait| &mut wait.call);
     for call in calls.iter_mut().chain(awaited) {
         if !records.contains_key(call.local_datacenter) {
@@ -299,6 +305,8 @@ fn api_run(
 
     ApiRun {
         calls,
+        other_writes,
+        names: records[PRIMARY].names.clone(),
         stream_waits,
         datacenters: records.iter().map(model).collect(),
         faults: cluster.faults.injected(),
@@ -338,8 +346,7 @@ fn check_calls(
         violations.extend(missing);
     }
 
-    Findings {
-        violations,
-        counts: everything::counts(&run),
-    }
+    let mut counts = everything::counts(&run);
+    counts.extend(api::count_pairs(&run));
+    Findings { violations, counts }
 }

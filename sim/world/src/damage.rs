@@ -1,9 +1,10 @@
-//! What faults have done to files and to replicated states. Later faults consult it to spare the last good copy, and
+//! What faults have done to files and to replicated states. Later faults consult it to know the last good copy, and
 //! invariants to know what must be repaired.
 
 use super::World;
 use super::runtime::disk::DiskState;
-use muster_model::Index;
+use muster_checker::Nanos;
+use muster_model::{IncidentKind, Index};
 use sim_record::HostId;
 use sim_record::fault::RottingFile;
 use sim_record::observation::{DiskEvent, OnDisk};
@@ -21,8 +22,22 @@ pub struct SpoiledFile {
     pub path: String,
     /// Where the defect lies.
     pub offset: u64,
-    /// The last entry that it spoils, if any.
-    pub last_entry: Option<Index>,
+    /// The entries that it spoils, if any.
+    pub entries: Option<RangeInclusive<Index>>,
+    /// When it was put there.
+    pub at: Nanos,
+}
+
+impl SpoiledFile {
+    /// The last entry that it spoils.
+    pub fn last_entry(&self) -> Option<Index> {
+        self.entries.as_ref().map(|entries| *entries.end())
+    }
+
+    /// Whether the file still has this defect, under its name.
+    pub fn is_in(&self, disk: &DiskState) -> bool {
+        disk.flaws(&self.path).contains(&self.offset)
+    }
 }
 
 /// The damage of a run.
@@ -42,6 +57,10 @@ pub struct DamageLedger {
     pub ever_altered: BTreeSet<HostId>,
     /// The hosts that have a reason to log errors.
     pub troubled: BTreeSet<HostId>,
+    /// When each server last reported each kind of damage.
+    pub reported: BTreeMap<(HostId, IncidentKind), Nanos>,
+    /// Whether a defect may have hit the last good copy of an entry.
+    pub has_hit_last_copy: bool,
 }
 
 impl World {

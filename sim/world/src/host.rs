@@ -57,6 +57,8 @@ pub struct Host {
     pub has_next_certificate: bool,
     /// Whether its agent lacks credentials: an operator has revoked it, or has replaced them in its absence.
     pub is_revoked: bool,
+    /// Whether its agent was renamed, and others still take the former name for alive. They refuse it meanwhile.
+    pub has_live_former_name: bool,
     /// Whether its HTTP port is forwarded to loopback, the only place where a `-secure` agent serves plain HTTP.
     pub forwards_http: bool,
     /// Bound UDP sockets.
@@ -98,6 +100,7 @@ impl Host {
             is_stopping: false,
             has_next_certificate: false,
             is_revoked: false,
+            has_live_former_name: false,
             forwards_http: false,
             mailboxes: BTreeMap::new(),
             listeners: BTreeMap::new(),

@@ -134,6 +134,8 @@ fn of_host(id: HostId, host: &Host) -> impl Iterator<Item = Impairment> + use<> 
         || disk.sync_time.end > healthy.sync_time.end
         || disk.write_errors > 0
         || disk.sync_errors > 0
+        || disk.space_errors > 0
+        || disk.access_errors > 0
         || disk.is_read_only
         || disk.is_stalled
         || disk.is_hung;
@@ -144,7 +146,8 @@ fn of_host(id: HostId, host: &Host) -> impl Iterator<Item = Impairment> + use<> 
         || host.lacks_descriptors
         || host.lacks_address
         || host.is_throttled
-        || host.is_revoked;
+        || host.is_revoked
+        || host.has_live_former_name;
 
     [
         is_down.then_some(Impairment::Down(id)),

@@ -92,6 +92,8 @@ pub struct World {
     pub with_acls: bool,
     /// Whether the servers keep continuous backups.
     pub has_backups: bool,
+    /// Whether a dial across a partition fails at once, instead of getting no response.
+    pub rejects_dials: bool,
     /// The files outside the data directories, the same on every host.
     pub files: BTreeMap<std::path::PathBuf, Vec<u8>>,
     /// Extra configuration keys per host.
@@ -146,6 +148,7 @@ pub fn begin(seed: u64, text: Option<Box<dyn Write + Send>>) {
         encrypted: false,
         with_acls: false,
         has_backups: false,
+        rejects_dials: false,
         in_tls: false,
         files: BTreeMap::new(),
         settings: BTreeMap::new(),

@@ -73,8 +73,12 @@ impl Subscriber for Capture {
             }
             let has_cause = w.damage.troubled.contains(&host_id);
             let host = w.host(host_id);
+            // A thin volume may also refuse to undo a change that it has refused half of.
+            let is_half_done =
+                host.disk_state.hardware.space_errors > 0 && text.0.contains("stays on disk");
             // The agent's own log omits echoed errors.
             let is_excused = host.has_met_failure
+                || is_half_done
                 || has_cause
                 || [ECHOED_ERRORS, LATE_HEARTBEATS]
                     .iter()

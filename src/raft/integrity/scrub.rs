@@ -131,6 +131,11 @@ impl<R: Runtime> Raft<R> {
         let incidents = &self.0.integrity.incidents;
         let _files = self.0.integrity.files.lock().await;
 
+        if_planted!("claimed-repair" => if !std::mem::take(&mut damage.snapshots).is_empty() {
+            incidents.close(IncidentKind::SnapshotDamaged);
+            incidents.record(IncidentKind::SnapshotRepaired, "wrote nothing");
+        });
+
         // First, because the log may be purged only behind an intact snapshot.
         if !damage.snapshots.is_empty() {
             let written = self.write_snapshot().await?;

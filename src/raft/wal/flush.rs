@@ -72,7 +72,10 @@ async fn flush_once<R: Runtime, D: Disk>(
     shared.syncs.set_running(Some(began));
     let count = loop {
         // After a refused fsync the kernel may have dropped the dirty pages. So each attempt writes everything.
-        let batch = SyncBatch::of(shared.state().unsynced.iter());
+        let mut batch = SyncBatch::of(shared.state().unsynced.iter());
+        if_planted!("sync-without-rewrite" => if shared.is_blocked.load(Ordering::Acquire) {
+            batch.segments.iter_mut().for_each(|part| part.writes.clear());
+        });
         let count = batch.count;
         let Err((segment, error)) = batch.make_durable(syncer).await else {
             break count;

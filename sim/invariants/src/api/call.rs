@@ -1,9 +1,11 @@
 //! A recorded request with its response.
 
+use super::headers::{CONSISTENCY, OUTCOME};
 use muster_checker::Nanos;
 use muster_model::Index;
 use serde_json::Value;
 use sim_record::{HostId, Violation};
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -85,6 +87,19 @@ pub struct ApiResponse {
     pub has_own_checks: bool,
     /// `Retry-After`: the request was rejected, and had no effect.
     pub is_rejected: bool,
+    /// Those of [`CLAIMING_HEADERS`](super::CLAIMING_HEADERS) that it has.
+    pub claims: BTreeMap<&'static str, String>,
+}
+
+impl ApiResponse {
+    pub(super) fn claim(&self, header: &str) -> Option<&str> {
+        self.claims.get(header).map(String::as_str)
+    }
+
+    /// Whether it says that its request has had no effect, and never will.
+    pub(super) fn denies_effect(&self) -> bool {
+        self.is_rejected || matches!(self.claim(OUTCOME), Some("no-effect" | "rejected"))
+    }
 }
 
 /// A request that may have reached its agent.
@@ -110,6 +125,8 @@ pub struct ApiCall {
     pub known: Option<Arc<ApiResponse>>,
     /// Whether it was sent over a connection that a fault may have broken while it was idle.
     pub is_on_old_connection: bool,
+    /// Whether every server's log had an unused segment, when it was sent and when it was refused for lack of space.
+    pub had_spare_segments: bool,
 }
 
 /// A time in which a subscriber waited for the next event of a stream.
@@ -143,12 +160,30 @@ impl ApiCall {
         }
     }
 
+    /// Whether the request asks for that, or its response claims it.
     pub(super) fn is_linearizable(&self) -> bool {
+        let claim = self.response.as_ref().and_then(|it| it.claim(CONSISTENCY));
+        self.asks_for_linearizability() || matches!(claim, Some("leader" | "consistent"))
+    }
+
+    /// Whether it may take effect after its end, for all that its client was told.
+    pub(super) fn has_unknown_outcome(&self) -> bool {
+        let response = self.response.as_deref();
+        response.is_none_or(|it| it.status >= 500 && !it.denies_effect())
+    }
+
+    pub(super) fn asks_for_linearizability(&self) -> bool {
         self.method != DNS
             && !self.url.path.starts_with("agent/")
             && !["stale", "max_stale", "cached", "stream"]
                 .iter()
                 .any(|mode| self.url.has(mode))
+    }
+
+    /// Whether its response is an error with these words.
+    pub(super) fn says(&self, words: &str) -> bool {
+        let text = self.response.as_ref().and_then(|it| it.body.as_str());
+        text.is_some_and(|it| it.contains(words))
     }
 
     pub(super) fn json(&self) -> Value {

@@ -1,5 +1,6 @@
 //! Q10: a member that has left or died leaves the healthy results in time, and a reachable one never does.
 
+use super::history::host_of_node;
 use super::{ApiRun, ModelHistory, PRIMARY, SECOND};
 use crate::availability::{ELECTION, REJOINING};
 use crate::state_model::CatalogNode;
@@ -47,21 +48,30 @@ pub(super) fn violations(run: &ApiRun) -> Vec<Violation> {
             continue;
         }
 
+        // The row of a former name is no agent's any more.
+        let present = |name| host_of_node(name).filter(|it| name_of(run, *it, after.at) == name);
         let names = before.model.catalog.nodes.keys();
-        let hosts = names.filter_map(|name| HostId::from_words(name).ok());
-        for host in hosts.filter(|host| is_healthy(&before.model, *host)) {
-            if is_healthy(&after.model, host) {
+        let members = names.filter_map(|name| Some((present(name)?, name)));
+
+        for (host, name) in members.filter(|(_, name)| is_healthy(&before.model, name)) {
+            if is_healthy(&after.model, name) {
                 judged(ID, 1);
             } else if judges(ID, !may_fail(run, host, after.at)) {
                 found.push(Violation {
                     id: ID,
-                    message: format!("{host} fails at index {}, but is reachable", after.index),
+                    message: format!("{name} fails at index {}, but is reachable", after.index),
                     at: after.at,
                 });
             }
         }
     }
     found
+}
+
+/// The name of the agent on `host` at this time.
+fn name_of(run: &ApiRun, host: HostId, at: Nanos) -> String {
+    let last = run.names.iter().rfind(|it| it.0 <= at && it.1 == host);
+    last.map_or_else(|| host.to_string(), |(.., name)| name.clone())
 }
 
 /// Whether the leader may take `host` for gone: it has lately had no path, was removed, was sent to another cluster, or
@@ -159,10 +169,11 @@ fn lingering(run: &ApiRun, fault: &InjectedFault) -> Option<Violation> {
         && !run.was_restored(since..due);
     let model = &run.datacenters[PRIMARY].during(due..due).last()?.model;
     // A member that has left takes its rows with it.
+    let name = name_of(run, host, fault.from);
     let lingers = if matches!(fault.fault, Fault::Leave(_)) {
-        model.catalog.node(&host.to_string()).is_some()
+        model.catalog.node(&name).is_some()
     } else {
-        is_healthy(model, host)
+        is_healthy(model, &name)
     };
     let message = format!(
         "{host} is still in the results {} s after: {}",
@@ -177,8 +188,8 @@ fn lingering(run: &ApiRun, fault: &InjectedFault) -> Option<Violation> {
         })
 }
 
-fn is_healthy(model: &StateModel, host: HostId) -> bool {
-    model.catalog.node(&host.to_string()).is_some_and(|node| {
+fn is_healthy(model: &StateModel, name: &str) -> bool {
+    model.catalog.node(name).is_some_and(|node| {
         node.checks
             .get(SERF_HEALTH)
             .is_none_or(|check| check.status.as_str() != "critical")

@@ -8,9 +8,12 @@ mod authorization;
 mod blocking;
 mod call;
 mod commands;
+mod conditions;
+mod effects;
 mod excuses;
 mod failover;
 mod grants;
+mod headers;
 mod heartbeats;
 mod history;
 mod local;
@@ -28,6 +31,8 @@ mod waits;
 mod writes;
 
 pub use call::{ANONYMOUS, ApiCall, ApiResponse, DNS, StreamWait, Url};
+pub use conditions::{count_pairs, pairs};
+pub use headers::CLAIMING_HEADERS;
 pub use heartbeats::{BEAT, BEAT_TTL};
 pub use history::{ModelHistory, datacenter_of};
 pub use local::{GUEST, REASON};
@@ -53,6 +58,10 @@ pub const PRIMARY: &str = "dc1";
 pub struct ApiRun {
     /// The requests, in order of their responses.
     pub calls: Vec<ApiCall>,
+    /// The writes of the operator and of crowds, and restores, without their bodies.
+    pub other_writes: Vec<ApiCall>,
+    /// When a host's agent was set to start under another name.
+    pub names: Vec<(Nanos, HostId, String)>,
     /// The waits for the events of streams.
     pub stream_waits: Vec<StreamWait>,
     /// The model of each datacenter's log.
@@ -97,6 +106,7 @@ pub struct DefaultTokens {
 pub fn check(run: &mut ApiRun, old: Option<&Record>) -> Vec<Violation> {
     let mut found = members::violations(run);
     found.extend(timers::violations(run));
+    found.extend(effects::violations(run));
 
     if let Some((old, history)) = old.zip(run.datacenters.get_mut(PRIMARY)) {
         history.continue_from(ModelHistory::of(old));
@@ -108,6 +118,7 @@ pub fn check(run: &mut ApiRun, old: Option<&Record>) -> Vec<Violation> {
         waits::violations,
         writes::violations,
         quota::violations,
+        headers::violations,
     ];
     found.extend(laws.into_iter().flat_map(|law| law(run)));
 

@@ -36,8 +36,7 @@ pub(super) fn violations(run: &ApiRun) -> Vec<Violation> {
 }
 
 pub(super) fn is_refused(call: &ApiCall) -> bool {
-    let text = call.response.as_ref().and_then(|it| it.body.as_str());
-    text.is_some_and(|it| it.contains("the state is full"))
+    call.says("the state is full")
 }
 
 /// Whether the state may have had no room for `call`.

@@ -1,22 +1,25 @@
 //! Q5: a write is in the log at most once, as it was sent, and its response is that entry's result. One that is not in
 //! the log would have changed nothing, or has failed after a fault. Every other entry is the agents' own.
+//! Q14: a write whose response denies an effect has none.
+//! F17: deletes of keys go on while a full disk still has a segment of the log to spare.
 //! Q6: a write is denied if and only if its token lacks a permission. No token deletes itself.
 
 use super::answers::txn_results;
 use super::authorization::allows;
 use super::commands::{command_of, comparable};
 use super::history::{Moment, host_of_node};
-use super::{ApiCall, ApiResponse, ApiRun, PRIMARY, quota, rate_limit};
+use super::{ApiCall, ApiResponse, ApiRun, PRIMARY, effects, quota, rate_limit};
 use crate::state_model::{Expected, ModelRow, StateModel};
 use muster_logic::migration::fence::FENCE_POLICY;
 use muster_model::{NodeName, Timestamp};
 use muster_state::acl::{AclCommand, AuthCommand};
 use muster_state::checks::SERF_HEALTH;
-use muster_state::{CatalogCommand, Command, Condition, KvCommand, Reply, SessionCommand};
+use muster_state::{CatalogCommand, Command, Condition, KvCommand, Reply, SessionCommand, TxnOp};
 use sim_record::judgements::{judged, judges};
 use sim_record::{Fault, InjectedFault, Violation};
 
 const BY_THE_LOG: &str = "Q5-write-by-the-log";
+const DELETES_GO_ON: &str = "F17-deletes-go-on";
 pub(super) const AUTHORIZED: &str = "Q6-write-authorized";
 
 /// Marks the tokens that the operator creates for agents.
@@ -50,7 +53,7 @@ pub(super) fn violations(run: &ApiRun) -> Vec<Violation> {
             .filter_map(|call| Some((call, command_of(call)?)))
             .collect();
         // Equal requests compete for entries. Serving the earliest deadline first leaves the most for the others.
-        writes.sort_by_key(|(call, _)| (is_unknown(call), call.time.end));
+        writes.sort_by_key(|(call, _)| (call.has_unknown_outcome(), call.time.end));
         for (call, command) in &writes {
             found.extend(violation(run, call, command, &mut log));
         }
@@ -67,6 +70,15 @@ pub(super) fn violations(run: &ApiRun) -> Vec<Violation> {
             |LoggedWrite {
                  moment, command, ..
              }| {
+                let is_denied = |(call, its): &&(&ApiCall, Command)| {
+                    let denies_effect = call.response.as_ref().is_some_and(|it| it.denies_effect());
+                    denies_effect && call.time.start <= moment.at && its == command
+                };
+                if let Some((call, _)) = writes.iter().rfind(is_denied) {
+                    let why = format!("it has taken effect at index {}", moment.index);
+                    return call.violates(effects::ID, &why);
+                }
+
                 let message = format!(
                     "no request accounts for the entry at index {} of {datacenter}: {command:?}",
                     moment.index
@@ -181,9 +193,23 @@ fn is_internal(command: &Command, before: &StateModel) -> bool {
     }
 }
 
-fn is_unknown(call: &ApiCall) -> bool {
-    let response = call.response.as_deref();
-    response.is_none_or(|it| it.status >= 500 && !it.is_rejected)
+/// Whether it got a server error, or no response.
+fn has_failed(call: &ApiCall) -> bool {
+    call.status().is_none_or(|status| status >= 500)
+}
+
+/// Whether `command` deletes keys, in whichever spelling, and changes nothing else.
+fn only_deletes(command: &Command) -> bool {
+    let is_delete =
+        |it: &KvCommand| matches!(it, KvCommand::Delete { .. } | KvCommand::DeleteTree { .. });
+    let adds_nothing =
+        |op: &TxnOp| matches!(op, TxnOp::Read(_)) || matches!(op, TxnOp::Kv(it) if is_delete(it));
+
+    match command {
+        Command::Kv(it) | Command::Fenced { then: it, .. } => is_delete(it),
+        Command::Txn(ops) => ops.iter().all(adds_nothing),
+        _ => false,
+    }
 }
 
 fn violation(
@@ -198,6 +224,17 @@ fn violation(
         judged(BY_THE_LOG, 1);
         return (!has_cause).then(|| call.violates(BY_THE_LOG, "it is rejected without a cause"));
     }
+
+    if only_deletes(command) {
+        judged(DELETES_GO_ON, 1);
+        if call.had_spare_segments && call.says("no space left") || quota::is_refused(call) {
+            return Some(call.violates(DELETES_GO_ON, "it is refused although it frees space"));
+        }
+    }
+    judged(
+        effects::ID,
+        usize::from(call.response.as_ref().is_some_and(|it| it.denies_effect())),
+    );
 
     if quota::is_refused(call) {
         let has_cause = quota::may_be_full(run, call) || !run.must_succeed(call);
@@ -226,11 +263,11 @@ fn violation(
     };
     let is_its = |entry: &&mut LoggedWrite<'_>| {
         let is_in_time = call.time.start <= entry.moment.at
-            && (entry.moment.at <= call.time.end || is_unknown(call));
+            && (entry.moment.at <= call.time.end || call.has_unknown_outcome());
         is_in_time
             && !entry.is_claimed
             && entry.command == *command
-            && if is_unknown(call) {
+            && if call.has_unknown_outcome() {
                 may_be_its(entry.moment)
             } else {
                 agrees(run, call, Some(entry.moment), None)
@@ -269,13 +306,13 @@ fn violation(
         || states().any(|(model, now)| model.rejects(command, now) || is_own_deletion(model));
     let state_before = entry.map(|it| &run.datacenters[call.datacenter()].at(it.index - 1).model);
 
-    let is_due = judges(BY_THE_LOG, !is_unknown(call) || run.must_succeed(call));
+    let is_due = judges(BY_THE_LOG, !has_failed(call) || run.must_succeed(call));
     judged(AUTHORIZED, usize::from(run.tokens.is_some()));
     match call.response.as_deref() {
         _ if (entry.is_some() || call.status() == Some(200)) && !may_be(true) => {
             Some(call.violates(AUTHORIZED, "the token lacks a permission"))
         }
-        _ if state_before.is_some_and(is_own_deletion) && !is_unknown(call) => {
+        _ if state_before.is_some_and(is_own_deletion) && !has_failed(call) => {
             Some(call.violates(AUTHORIZED, "the token has deleted itself"))
         }
         Some(response) if is_denial(response) && may_be(false) => None,
@@ -288,7 +325,7 @@ fn violation(
         Some(response) if is_denial(response) => {
             Some(call.violates(AUTHORIZED, "the token has every permission"))
         }
-        _ if is_unknown(call) => {
+        _ if has_failed(call) => {
             is_due.then(|| call.violates(BY_THE_LOG, "the write fails without a fault"))
         }
         _ if entry.is_some()

@@ -7,6 +7,7 @@ pub mod history;
 mod leaves;
 mod names;
 pub mod observed;
+mod thresholds;
 pub mod truth;
 mod ttl;
 mod union;
@@ -27,6 +28,7 @@ pub fn check(seen: &CatalogObservations, availability: &Availability) -> Vec<Vio
     violations.extend(union::violations(seen));
     violations.extend(ghosts::violations(seen, &history));
     violations.extend(ttl::violations(seen, availability));
+    violations.extend(thresholds::violations(seen, availability));
     violations.extend(backwards::violations(seen));
     violations.extend(names::violations(seen, &history, availability));
     violations.extend(super::malformed(&seen.malformed, seen.reads.len()));

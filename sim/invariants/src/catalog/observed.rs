@@ -22,6 +22,8 @@ pub struct CatalogObservations {
     pub instances: Vec<Instance>,
     /// Behaviour changes of the endpoints of HTTP checks.
     pub behavior_changes: Vec<BehaviorChange>,
+    /// The requests that have reached those endpoints.
+    pub answers: Vec<EndpointAnswer>,
     /// Updates that services sent to their TTL checks.
     pub heartbeats: Vec<Heartbeat>,
     /// Requests to agents about their instances.
@@ -82,6 +84,9 @@ pub struct BehaviorChange {
     /// The behaviour from then on.
     pub behavior: EndpointBehavior,
 }
+
+/// How an endpoint has treated one run of its check.
+pub type EndpointAnswer = BehaviorChange;
 
 /// An update of a TTL check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -90,6 +90,7 @@ impl<'a> GroundTruth<'a> {
     pub fn unhealthy_spans(&self) -> Vec<UnhealthySpan> {
         let mut bad = match self.instance.probe {
             Probe::Http { .. } => self.broken(),
+            Probe::TunedHttp { .. } => self.counted_again(self.broken()),
             Probe::Ttl(_) => self.silent(),
         };
         bad.extend(self.ordered_out());
@@ -121,6 +122,19 @@ impl<'a> GroundTruth<'a> {
             }
         }
         bad
+    }
+
+    /// A registration starts the count of failures again, and with it the time limit.
+    fn counted_again(&self, mut spans: Vec<UnhealthySpan>) -> Vec<UnhealthySpan> {
+        for span in &mut spans {
+            for order in self.orders() {
+                let done = order.done.unwrap_or(self.seen.end);
+                if order.invoked <= span.seen_by && done >= span.from {
+                    span.seen_by = self.bad(done, span.to, String::new()).seen_by;
+                }
+            }
+        }
+        spans
     }
 
     fn bad(&self, from: Nanos, to: Nanos, why: String) -> UnhealthySpan {

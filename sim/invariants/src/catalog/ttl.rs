@@ -223,7 +223,11 @@ fn late(
 }
 
 /// Whether the agent was dead, frozen, short of CPU or unable to write.
-fn is_disturbed(availability: &Availability, agent: HostId, time: &Range<Nanos>) -> bool {
+pub(super) fn is_disturbed(
+    availability: &Availability,
+    agent: HostId,
+    time: &Range<Nanos>,
+) -> bool {
     use Impairment::{Degraded, Down, Paused};
 
     availability.had(&since(TURN, time), |what| {

@@ -57,10 +57,12 @@ impl StateModel {
         // Removed nodes first: a renamed one may take over the name that their sessions refer to.
         for (key, node) in old.iter().filter(|row| Some(*row) != predecessor) {
             self.follow_node(index, node, None);
+            self.note_node_change(index, Some(node), None);
             self.versions.remove(key);
             self.coordinates.remove(key);
         }
         let Some((key, node)) = new else { return };
+        self.note_node_change(index, predecessor.map(|(_, old)| &**old), Some(&node));
         if let Some((old_key, old)) = predecessor {
             self.follow_node(index, old, Some(&node));
             self.versions.remove(old_key);

@@ -3,6 +3,7 @@
 
 use super::{Expected, StateModel};
 use muster_model::Index;
+use muster_state::journal::JournalEvent;
 use muster_state::migration::MigrationStep;
 use muster_state::{Command, KvCommand, RestoreCommand, State};
 use sim_record::trace::digest;
@@ -22,6 +23,7 @@ impl StateModel {
     pub(super) fn migrate(&mut self, log: Index, step: &MigrationStep) {
         let index = self.index_of(log);
         self.adopts_acls = true;
+        self.own.follow_migration(step);
 
         match step {
             MigrationStep::Start(..) if self.key_owner == KeyOwner::Backup => {}
@@ -99,6 +101,8 @@ impl StateModel {
         let at = self.index_of(log).max(last_change + 1);
         self.restores.complete(restore, log, at, false);
         self.key_owner = KeyOwner::ThisCluster;
+        self.own.finish_switch();
+        self.note(at, &JournalEvent::Restored);
 
         // A backup's locks may have had other holders since.
         for (id, session) in self.sessions.clone() {

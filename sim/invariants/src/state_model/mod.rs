@@ -7,6 +7,7 @@ mod catalog;
 mod catalog_rows;
 mod kv;
 mod migration;
+mod own_tables;
 mod permissions;
 mod queries;
 mod restore;
@@ -30,6 +31,7 @@ use muster_state::queries::QuerySpec;
 use muster_state::sessions::SessionSpec;
 use muster_state::timers::{Expiry, Span, Timer};
 use muster_state::{Command, Reply, RestoreCommand, State};
+use own_tables::OwnTables;
 use restore::Restores;
 use sim_record::observation::Applied;
 use std::collections::{BTreeMap, BTreeSet};
@@ -133,6 +135,7 @@ pub struct StateModel {
     /// The index and the state digest of the last command, if it was a restore.
     replaced: Option<(Index, u128)>,
     key_owner: KeyOwner,
+    own: OwnTables,
     /// Whether the built-in CA or a migration has added ACL rows, which outlast a restore.
     adopts_acls: bool,
 }
@@ -351,6 +354,13 @@ impl StateModel {
             return Some(expected);
         }
 
+        let (index, keys_before) = (self.index_of(log), self.rows.len());
+        let expected = self.change(log, now, command);
+        self.note_deleted_keys(index, command, keys_before);
+        expected
+    }
+
+    fn change(&mut self, log: Index, now: Timestamp, command: &Command) -> Option<Expected> {
         let index = self.index_of(log);
         match command {
             Command::Fenced { token, .. }
@@ -389,14 +399,16 @@ impl StateModel {
             Command::RaiseFormat(level) => self.restores.format = self.restores.format.max(*level),
             Command::Locate(located) => located.iter().for_each(|one| self.locate(one)),
             Command::Query(command) => self.change_query(index, command),
-            Command::Acl(command) => Arc::make_mut(&mut self.acl).apply(index, now, command),
+            Command::Acl(command) => {
+                self.note_access(index, command);
+                Arc::make_mut(&mut self.acl).apply(index, now, command);
+            }
             Command::Migration(command) => self.migrate(log, &command.step),
             Command::Identity(_) => self.adopts_acls = true,
-            // No index and no response of the API depends on these.
-            Command::Nothing
-            | Command::NameCluster(_)
-            | Command::WebLogin(_)
-            | Command::Journal(_) => {}
+            Command::NameCluster(id) => self.own.name_cluster(*id),
+            Command::WebLogin(command) => self.own.change_login(now, command),
+            Command::Journal(event) => self.note(index, event),
+            Command::Nothing => {}
         }
         None
     }

@@ -2,6 +2,7 @@
 
 use super::{AclModel, Expected, Row, RowVersion, StateModel, Versioned};
 use muster_model::{FormatLevel, Index, Key, SessionId};
+use muster_state::journal::JournalEvent;
 use muster_state::kv::Entry;
 use muster_state::queries::PreparedQuery;
 use muster_state::sessions::{Behavior, MAX_LOCK_DELAY, Session};
@@ -134,6 +135,9 @@ impl StateModel {
         } else if old.restores.format >= FormatLevel::new(5) {
             self.adopt_rebuilt_nodes(&old, at);
         }
+
+        self.own = old.own.after_restore();
+        self.note(at, &JournalEvent::Restored);
         self.replaced = Some((at, digest(bytes)));
         Expected::Took(true)
     }

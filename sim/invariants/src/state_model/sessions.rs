@@ -3,6 +3,7 @@
 use super::{StateModel, Versioned, store};
 use crate::state_model::CatalogNode;
 use muster_model::{Index, Key, SessionId};
+use muster_state::journal::{JournalEvent, SessionEnd};
 use muster_state::sessions::{Behavior, MAX_LOCK_DELAY, SessionCommand, SessionSpec};
 use muster_state::timers::{Expiry, Span, Timer};
 use std::collections::BTreeSet;
@@ -53,6 +54,16 @@ impl StateModel {
             .filter(|(_, row)| row.holder == Some(id))
             .map(|(key, _)| key.clone())
             .collect();
+        if let Some(key) = held.first() {
+            let event = JournalEvent::LockLost {
+                key: key.clone(),
+                others: held.len() as u64 - 1,
+                node: spec.node.clone(),
+                cause: SessionEnd::Destroyed,
+            };
+            self.note(index, &event);
+        }
+
         for key in &held {
             match spec.behavior {
                 Behavior::Delete => self.delete(key),

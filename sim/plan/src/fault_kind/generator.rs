@@ -53,6 +53,7 @@ impl FaultKind {
             FaultKind::ReadErrors => dice.spoiled_files(Fault::BadSector),
             FaultKind::PowerLoss if dice.rng.chance(400_000) => dice.loss_of_unsynced(),
             FaultKind::SlowDisk if dice.rng.chance(100_000) => dice.stalled_storage(),
+            FaultKind::DiskFull if dice.rng.chance(200_000) => dice.full_disks(),
             FaultKind::Reset if dice.rng.chance(500_000) => dice.loss_of_responses(),
             FaultKind::LateStart => {
                 vec![ScheduledFault {
@@ -263,6 +264,7 @@ impl FaultGenerator<'_> {
                 vec![
                     Fault::FillDisk(target, 0),
                     Fault::FillDisk(target, self.rng.below(64 * 1024)),
+                    Fault::SpaceErrors(target, self.number(10_000..500_000)),
                 ],
             ),
             FaultKind::DiskErrors => {
@@ -273,6 +275,7 @@ impl FaultGenerator<'_> {
                         Fault::SyncErrors(target, share),
                         Fault::WriteErrors(target, share),
                         Fault::ReadOnly(target),
+                        Fault::AccessErrors(target, share),
                     ],
                 )
             }

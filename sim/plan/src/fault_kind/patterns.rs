@@ -1,10 +1,10 @@
 //! The kinds that consist of several faults, whose order and timing matter.
 
 use super::FaultKind;
-use super::generator::{CUT, DOWN, FaultGenerator, MOMENT};
+use super::generator::{CUT, DOWN, FaultGenerator, MOMENT, SPELL};
 use crate::{ScheduledFault, rare};
 use sim_record::fault::{RottingFile, Strike, Traffic};
-use sim_record::{Crash, Fault, FaultTarget};
+use sim_record::{Crash, Fault, FaultTarget, HostId};
 use std::ops::Range;
 use std::time::Duration;
 
@@ -132,6 +132,8 @@ impl FaultGenerator<'_> {
             _ => vec![self.server],
         };
         let is_at_rest = self.rng.chance(500_000);
+        // Logs that are equal then lose the same entry.
+        let common_place = self.rng.chance(500_000).then(|| self.number(0..1_000_000));
 
         let mut faults = Vec::new();
         for target in hosts.into_iter().map(FaultTarget::At) {
@@ -142,13 +144,26 @@ impl FaultGenerator<'_> {
                     fault: Fault::Crash(target, *self.rng.pick(&[Crash::Process, Crash::Power])),
                 });
             }
+
+            let place = common_place.unwrap_or_else(|| self.number(0..1_000_000));
             faults.push(ScheduledFault {
                 at: self.at + Duration::from_millis(DOWN.start / 2),
                 lasts: self.rng.millis(MOMENT),
-                fault: spoil(target, file, self.number(0..1_000_000)),
+                fault: spoil(target, file, place),
             });
         }
         faults
+    }
+
+    /// Servers hold the same data, so their disks fill up together, and no leader can hand its trouble on.
+    pub(super) fn full_disks(&mut self) -> Vec<ScheduledFault> {
+        let lasts = self.rng.millis(SPELL);
+        let fill = |host: &HostId| ScheduledFault {
+            at: self.at,
+            lasts,
+            fault: Fault::FillDisk(FaultTarget::At(*host), 0),
+        };
+        self.plan.servers.iter().map(fill).collect()
     }
 
     /// Several at once, since most points are seldom reached.

@@ -296,6 +296,34 @@ pub const ALL: &[Planted] = &[
     planted("ignored-divergence", "integrity", &["F12-damage-is-repaired"], 10)
         .only(&[FaultKind::Divergence])
         .about("a server keeps a state that differs from the majority's"),
+    planted("timeout-as-not-sent", "chaos", &["Q14-outcome-is-true", "K6-at-most-once"], 100)
+        .only(&[FaultKind::SlowDisk])
+        .with_features()
+        .about("a write whose commit has timed out is reported as one without effect"),
+    planted("hedged-operation", "everything", &["Q14-outcome-is-true"], 200)
+        .with_features()
+        .about("an operator's request to another datacenter is hedged like a read, and runs twice"),
+    planted("plain-deletes-only", "everything", &["F17-deletes-go-on"], 200)
+        .only(&[DiskFull])
+        .with_features()
+        .about("a full disk refuses a delete that is fenced, or in a transaction"),
+    planted("dropped-backup-log", "chaos", &["F15-backup-recovers"], 100)
+        .only(&[DiskFull])
+        .with_features()
+        .about("a log file of the backup that cannot be written is dropped"),
+    planted("sync-without-rewrite", "chaos", &["R6-durable-quorum"], 50)
+        .only(&[DiskFull])
+        .with_features()
+        .about("a sync that has failed for lack of space is repeated without the writes that it has dropped"),
+    planted("free-transactions", "everything", &["Q13-state-within-budget"], 100)
+        .with_features()
+        .about("transactions do not count towards the state's budget"),
+    planted("failures-as-successes", "catalog", &["C12-thresholds"], 20)
+        .with_features()
+        .about("failures count towards success_before_passing"),
+    planted("claimed-repair", "integrity", &["F16-claims-are-true"], 200)
+        .with_features()
+        .about("the scrub reports a damaged snapshot as repaired, and writes none"),
 ];
 
 /// Faults that older plan files may plant, but that violate no invariant.

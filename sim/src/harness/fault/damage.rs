@@ -1,14 +1,16 @@
 //! Faults that damage files and states.
 //!
 //! Whether a cluster can survive one depends on what the other servers hold at that moment, which no plan knows. So
-//! each fault looks at the disks first, and is withheld if it would take the last good copy of something. In return,
-//! no invariant about acknowledged writes is ever excused.
+//! each fault looks at the disks first, and is withheld if a server would lose something unnoticed. A defect that
+//! servers can notice may take the last good copy: see [`last_copies`](super::last_copies). In return, no invariant
+//! about acknowledged writes is ever excused.
 
 use crate::harness::Nodes;
 use crate::harness::nodes::Condition;
 use crate::harness::run::current_plan;
 use muster_model::Index;
 use muster_raft::wal::{HEADER, RECORDS, RecordKind, claim};
+use sim_plan::Feature;
 use sim_record::fault::RottingFile;
 use sim_record::observation::OnDisk;
 use sim_record::{HostId, Prng};
@@ -128,8 +130,14 @@ pub(super) fn spoil(nodes: &Nodes, host: HostId, kind: RottingFile, number: u32,
             }
             check_dispensable(w, host)?;
         }
-        if let Some(entries) = &entries {
-            give_up(w, host, entries.clone())?;
+        if let Some(entries) = &entries
+            && let Err(why) = give_up(w, host, entries.clone())
+        {
+            if is_in_tail || !current_plan().has(Feature::LastCopies) {
+                return Err(why);
+            }
+            w.damage.lost.push((host, entries.clone()));
+            w.damage.has_hit_last_copy = true;
         }
 
         if is_in_tail {
@@ -151,12 +159,15 @@ pub(super) fn spoil(nodes: &Nodes, host: HostId, kind: RottingFile, number: u32,
             .spoil(&path, offset, flaw)
             .expect("it was listed");
         w.damage.troubled.insert(host);
+
+        let at = w.now();
         w.damage.files.push(SpoiledFile {
             host,
             kind,
             path,
             offset,
-            last_entry: entries.map(|entries| *entries.end()),
+            entries,
+            at,
         });
         Ok(())
     });
@@ -213,6 +224,22 @@ pub(crate) fn log_ends_at(host: HostId, position: Position) -> bool {
         let last_written = || log_records(w, host).iter().rev().find_map(|it| it.entry);
         held(w, host) == position && last_written() == Some(position)
     })
+}
+
+/// Whether the entry at `index`, or a later one, is sure to be on a server's present disk.
+pub(crate) fn holds(w: &World, host: HostId, index: Index) -> bool {
+    let disk = w.hosts[&host].disk;
+    let mut events = w.raft_audit.disks.iter().rev();
+    let has_written = events.any(|event| {
+        (event.server, event.disk) == (host, disk) && matches!(event.what, OnDisk::Entry(..))
+    });
+    has_written && held(w, host).1 >= index
+}
+
+/// Whether a server's log has a segment that holds no record yet.
+pub(crate) fn has_unused_segment(w: &World, host: HostId) -> bool {
+    let last_used = log_records(w, host).pop().map(|record| record.path);
+    paths(w, host, RottingFile::Log).pop() > last_used
 }
 
 /// The highest term and the highest index that a server may ever have acknowledged.

@@ -1,11 +1,13 @@
 //! The faults of the core tier that break Raft's assumptions. Unlike damage, they are never withheld.
 //!
-//! Raft's invariants judge a run up to the first of them.
+//! All of Raft's invariants judge a run up to the first of them. After it, those that compare servers start again in
+//! each epoch.
 
 use crate::harness::peers_file;
 use crate::harness::run::evaluated_queries;
 use muster_model::NodeId;
-use sim_record::{Fault, HostId, RaftAudit};
+use sim_record::observation::OnDisk;
+use sim_record::{Fault, HostId, RaftAudit, Records};
 use sim_world as world;
 use std::cell::RefCell;
 use std::ops::Range;
@@ -41,24 +43,46 @@ pub(crate) fn node_id(host: HostId) -> NodeId {
     NodeId::from_u128(u128::from(host.0) << 32 | u128::from(disk))
 }
 
-fn end_raft_audit() {
+/// Judges the run so far as one history, unless that has been done.
+fn end_single_history() {
     if !is_intact() {
         return;
     }
 
+    let copy_of = |process: &Records| {
+        let copy = Records::default();
+        copy.with(|it| *it = process.with(|record| record.clone()));
+        copy
+    };
     let audit = world::with(|w| RaftAudit {
-        processes: std::mem::take(&mut w.raft_audit.processes),
+        processes: w.raft_audit.processes.iter().map(copy_of).collect(),
         disks: w.raft_audit.disks.clone(),
         wipes: w.raft_audit.wipes.clone(),
+        ..RaftAudit::default()
     });
+
     let violations = sim_invariants::raft::audit(audit, &evaluated_queries());
-    world::with(|w| w.failures.extend(violations));
+    world::with(|w| {
+        w.failures.extend(violations);
+        w.raft_audit.is_forced = true;
+    });
+}
+
+/// The highest term that any server has stored.
+fn highest_term(audit: &RaftAudit) -> u64 {
+    let terms = audit.disks.iter().filter_map(|event| match event.what {
+        OnDisk::Vote(term, _) | OnDisk::Entry(_, _, term) => Some(term),
+        _ => None,
+    });
+    terms.max().unwrap_or(0)
 }
 
 /// Gives a stopped server a `peers.json` that lists the servers on `listed`.
 pub(crate) fn put_peers_file(host: HostId, listed: &[HostId]) {
-    end_raft_audit();
+    end_single_history();
     FORCED.with_borrow_mut(|forced| forced.files += 1);
+    let now = world::now();
+    world::with(|w| w.raft_audit.peers_files.push((now, host)));
 
     peers_file::put(host, listed.iter().map(|it| (node_id(*it), *it)));
 }
@@ -76,7 +100,11 @@ pub(super) fn revert_disk(host: HostId) {
         return;
     };
 
-    end_raft_audit();
+    end_single_history();
     FORCED.with_borrow_mut(|forced| forced.undone.push(copied..world::now()));
-    world::with(|w| w.revert_disk(host));
+    world::with(|w| {
+        let revert = (w.now(), highest_term(&w.raft_audit));
+        w.raft_audit.reverts.push(revert);
+        w.revert_disk(host);
+    });
 }

@@ -3,6 +3,7 @@
 mod crowd;
 pub(crate) mod damage;
 pub(crate) mod forced;
+pub(crate) mod last_copies;
 mod operator;
 pub(crate) mod outsiders;
 mod quorum;
@@ -10,6 +11,8 @@ mod schedule;
 #[cfg(test)]
 mod tests;
 mod traps;
+
+pub(crate) use traps::watch_coverage_points;
 
 use crate::harness::Nodes;
 use crate::harness::nodes::Condition;
@@ -420,6 +423,8 @@ fn afflict<'a>(host: &mut world::Host, faults: impl Iterator<Item = &'a Fault>, 
             Fault::Freeze(_) | Fault::Suspend(_) => is_frozen = true,
             Fault::SyncErrors(_, ppm) => disk.sync_errors = disk.sync_errors.max(ppm),
             Fault::WriteErrors(_, ppm) => disk.write_errors = disk.write_errors.max(ppm),
+            Fault::SpaceErrors(_, ppm) => disk.space_errors = disk.space_errors.max(ppm),
+            Fault::AccessErrors(_, ppm) => disk.access_errors = disk.access_errors.max(ppm),
             Fault::ReadOnly(_) => disk.is_read_only = true,
             Fault::SlowDisk(_, longest) => disk.sync_time.end = disk.sync_time.end.max(longest),
             Fault::StallDisk(_) => disk.is_stalled = true,

@@ -5,6 +5,7 @@
 
 use madsim::task::NodeId;
 use muster_model::simulation::switches;
+use sim_invariants::fallbacks::is_fallback;
 use sim_record::HostId;
 use sim_world as world;
 use std::cell::RefCell;
@@ -44,7 +45,20 @@ pub(super) fn arm(
     };
 
     ARMED.with_borrow_mut(|armed| armed.push(trap));
-    switches(|run| run.trap = Some(spring));
+    watch_coverage_points();
+}
+
+/// From now on, the product's coverage points spring traps, and its fallbacks are recorded.
+pub(crate) fn watch_coverage_points() {
+    switches(|run| run.trap = Some(on_coverage_point));
+}
+
+fn on_coverage_point(point: &'static str) -> bool {
+    if is_fallback(point) {
+        let fallback = (world::now(), world::me(), point);
+        world::with(|w| w.seen.with(|record| record.fallbacks.push(fallback)));
+    }
+    spring(point)
 }
 
 /// Removes a trap, unless it has been sprung.

@@ -5,7 +5,7 @@
 
 use super::servers::{node_id, rename};
 use super::{Abandoned, FINISHES, LOGBOOK, Operator, POLL_INTERVAL, fail, has_started, node_name};
-use crate::harness::fault::mend_all;
+use crate::harness::fault::{damage, mend_all};
 use crate::harness::peers_file;
 use crate::harness::script::{configure, note, until};
 use serde_json::json;
@@ -24,7 +24,8 @@ const HISTORY_FILE: &str = "data/serf/history";
 
 impl Operator {
     pub(super) async fn recover_twice(&mut self) -> Result<(), Abandoned> {
-        let (survivors, lost) = self.choose_survivors().await?;
+        let servers = self.plan.servers.clone();
+        let (survivors, lost) = self.choose_survivors(|| all_know_voters(&servers)).await?;
         LOGBOOK.with_borrow_mut(|log| log.has_abandoned_server = true);
         self.commit_to_finish();
 
@@ -105,6 +106,17 @@ impl Operator {
             })
         })
     }
+}
+
+/// A server refuses a `peers.json` until its own log lists it as a voter.
+fn all_know_voters(servers: &[HostId]) -> bool {
+    world::with(|w| {
+        let last_change = w.seen.with(|record| record.voters.keys().max().copied());
+        let last_change = last_change.unwrap_or_default();
+        servers
+            .iter()
+            .all(|host| damage::holds(w, *host, last_change))
+    })
 }
 
 fn memory_of(client: HostId) -> Option<Vec<u8>> {

@@ -28,17 +28,19 @@ impl Operator {
     }
 
     pub(super) async fn recover_by_peers(&mut self) -> Result<(), Abandoned> {
-        let (survivors, lost) = self.choose_survivors().await?;
+        let (survivors, lost) = self.choose_survivors(|| true).await?;
         let losses = lost.into_iter().map(|host| self.destroy(host)).collect();
 
         self.recover(&survivors, losses).await
     }
 
-    /// Returns a minority of the servers that has every committed entry, and the other servers.
+    /// Returns a minority of the servers that has every committed entry, and the other servers, once `is_ready`.
     pub(super) async fn choose_survivors(
         &mut self,
+        is_ready: impl Fn() -> bool,
     ) -> Result<(Vec<HostId>, Vec<HostId>), Abandoned> {
-        let is_possible = || self.may_destroy_disks() && !self.complete_servers().is_empty();
+        let is_possible =
+            || self.may_destroy_disks() && !self.complete_servers().is_empty() && is_ready();
         self.wait_for("a server with every committed entry", is_possible)
             .await?;
 

@@ -3,11 +3,13 @@
 //! [`Connection`](super::Connection) records them, so no workload can leave one out. The laws of
 //! [`sim_invariants::api`] check them.
 
-use super::Reply;
+use super::{NoReply, Reply};
+use crate::harness::fault::damage::has_unused_segment;
 use crate::harness::real_agent::OWN_TOKEN;
 use crate::harness::run::current_plan;
-use sim_invariants::api::{ApiCall, ApiResponse, StreamWait, Url, datacenter_of};
-use sim_record::HostId;
+use hyper::Method;
+use sim_invariants::api::{ApiCall, ApiResponse, CLAIMING_HEADERS, StreamWait, Url, datacenter_of};
+use sim_record::{Fault, HostId};
 use sim_world::{self as world, now};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -26,6 +28,8 @@ struct CallHistory {
     /// In order of their ends.
     calls: Vec<ApiCall>,
     stream_waits: Vec<StreamWait>,
+    /// The writes that are not among `calls`. `None` for one that was never sent.
+    other_writes: Vec<Option<ApiCall>>,
     /// Each client's last result of each query.
     results: BTreeMap<(u32, Url), Arc<ApiResponse>>,
 }
@@ -35,9 +39,60 @@ pub(crate) fn start() {
     HISTORY.set(Some(CallHistory::default()));
 }
 
-pub(crate) fn take() -> (Vec<ApiCall>, Vec<StreamWait>) {
+/// Ends the recording. Returns the clients' calls, their waits for streams, and all other writes.
+pub(crate) fn take() -> (Vec<ApiCall>, Vec<StreamWait>, Vec<ApiCall>) {
     let history = HISTORY.take().unwrap_or_default();
-    (history.calls, history.stream_waits)
+    let other_writes = history.other_writes.into_iter().flatten().collect();
+    (history.calls, history.stream_waits, other_writes)
+}
+
+/// Records a write that is not among the calls, and returns its number. Its outcome stays unknown if it is cancelled.
+pub(super) fn begin_other_write(agent: HostId, method: &Method, path: &str) -> Option<usize> {
+    if method == Method::GET || !path.starts_with("/v1/") || HISTORY.with_borrow(Option::is_none) {
+        return None;
+    }
+
+    let call = begin(agent, method.as_str(), path);
+    HISTORY.with_borrow_mut(|history| {
+        let all = &mut history.as_mut()?.other_writes;
+        all.push(Some(call));
+        Some(all.len() - 1)
+    })
+}
+
+pub(super) fn end_other_write(number: usize, outcome: &Result<Reply, NoReply>) {
+    let (end, response) = (now(), outcome.as_ref().ok().map(response_of));
+
+    with_history(|history| {
+        let call = history.other_writes[number].take();
+        let sent = call.filter(|_| !matches!(outcome, Err(NoReply::NotSent)));
+        history.other_writes[number] = sent.map(|call| ApiCall {
+            time: call.time.start..end,
+            response: response.map(Arc::new),
+            ..call
+        });
+    });
+}
+
+/// Whether every server whose disk is full could log a delete, and none has lately had other trouble with space.
+fn have_spare_segments() -> bool {
+    /// A server that has met such an error takes a while to trust its disk again.
+    const LATELY: u64 = 20_000_000_000;
+
+    let since = now().saturating_sub(LATELY);
+    world::with(|w| {
+        let mut recent = w
+            .injected
+            .iter()
+            .filter(|it| it.to.is_none_or(|to| to >= since));
+        recent.all(|it| match it.fault {
+            Fault::SpaceErrors(..) | Fault::NoDescriptors(_) => false,
+            Fault::FillDisk(..) if current_plan().all_servers().contains(&it.hosts[0]) => {
+                has_unused_segment(w, it.hosts[0])
+            }
+            _ => true,
+        })
+    })
 }
 
 /// Whether a request for `path` belongs in the history. A snapshot's effect shows in the log.
@@ -64,6 +119,7 @@ pub(crate) fn begin(agent: HostId, method: &str, path: &str) -> ApiCall {
         url.params.push(("token".to_owned(), token));
     }
 
+    let may_delete = method == "DELETE" || url.path == "txn";
     ApiCall {
         agent,
         local_datacenter: datacenter_of(agent),
@@ -75,6 +131,7 @@ pub(crate) fn begin(agent: HostId, method: &str, path: &str) -> ApiCall {
         response: None,
         known: None,
         is_on_old_connection: false,
+        had_spare_segments: may_delete && have_spare_segments(),
     }
 }
 
@@ -97,6 +154,9 @@ pub(crate) fn end_stream_wait(mut call: ApiCall, opened: u64) {
 /// Like [`end`], for an HTTP request. A blocking query is linked to the response whose index it has passed.
 pub(super) fn end_request(client: u32, mut call: ApiCall, reply: Option<&Reply>) {
     let response = reply.map(|reply| Arc::new(response_of(reply)));
+    if call.had_spare_segments && reply.is_some_and(|it| it.status >= 500) {
+        call.had_spare_segments = have_spare_segments();
+    }
 
     if call.method == "GET" {
         let mut query = call.url.clone();
@@ -132,6 +192,10 @@ pub(crate) fn response_of(reply: &Reply) -> ApiResponse {
 
     let age_millis = number("age").unwrap_or(0) * 1_000;
     let staleness = number("x-consul-lastcontact").map(|millis| millis.saturating_add(age_millis));
+    let claim = |name| {
+        let value = reply.headers.contains_key(name).then(|| header(name))?;
+        Some((name, value.to_owned()))
+    };
     let text = |_| String::from_utf8_lossy(&reply.body).into();
 
     ApiResponse {
@@ -142,5 +206,6 @@ pub(crate) fn response_of(reply: &Reply) -> ApiResponse {
         is_cache_hit: header("x-cache") == "HIT",
         has_own_checks: header("x-muster-own-checks") == "true",
         is_rejected: matches!(reply.status, 429 | 503) && !header("retry-after").is_empty(),
+        claims: CLAIMING_HEADERS.into_iter().filter_map(claim).collect(),
     }
 }

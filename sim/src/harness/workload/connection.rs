@@ -34,6 +34,12 @@ pub struct Reply {
 }
 
 impl Reply {
+    /// Whether it says that its request has had no effect, and never will.
+    pub(super) fn denies_effect(&self) -> bool {
+        let outcome = self.headers.get("x-muster-outcome");
+        outcome.is_some_and(|it| it == "no-effect" || it == "rejected")
+    }
+
     fn in_short(&self) -> String {
         match self
             .headers
@@ -203,7 +209,12 @@ impl Connection {
         timeout: Duration,
     ) -> Result<Reply, NoReply> {
         let Some(client) = self.client.filter(|_| calls::is_recorded(path)) else {
-            return self.send(method, path, headers, body, timeout).await;
+            let number = calls::begin_other_write(self.to, &method, path);
+            let reply = self.send(method, path, headers, body, timeout).await;
+            if let Some(number) = number {
+                calls::end_other_write(number, &reply);
+            }
+            return reply;
         };
 
         let mut call = calls::begin(self.to, method.as_str(), path);

@@ -1,11 +1,13 @@
-//! A client that fills the state until a write is refused, and empties it again. The model checks the responses.
+//! A client that fills the state until writes are refused, keeps it full for a while, and empties it again. The model
+//! checks the responses.
 
 use super::connection::Connection;
 use bytes::Bytes;
 use hyper::Method;
 use muster_runtime::sleep;
-use sim_plan::Plan;
-use sim_record::Prng;
+use sim_invariants::api::{PRIMARY, datacenter_of};
+use sim_plan::{Plan, Workload};
+use sim_record::{HostId, Prng};
 use sim_world::now;
 use sim_world::runtime::Sim;
 use std::sync::Arc;
@@ -14,43 +16,82 @@ use std::time::Duration;
 /// Above the number of any program.
 pub(super) const CLIENT: u32 = 10_001;
 
-const VALUE_BYTES: usize = 24_000;
-/// Together they exceed the budget of generated plans.
-const KEYS: u32 = 8;
+/// Each size is written until it is refused, so that in the end not even a small write fits.
+const VALUE_BYTES: [usize; 3] = [24_000, 2_000, 100];
+/// So many values of one size exceed the room that the size before it leaves in generated plans.
+const MAX_KEYS: u32 = 12;
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// The trials of the recovery phase report a cluster that still fails by then.
 const MAX_DELETIONS: u32 = 100;
 
+struct Filler {
+    agents: Vec<HostId>,
+    connection: Connection,
+    rng: Prng,
+}
+
 pub(super) async fn fill_state(plan: Arc<Plan>) {
-    let mut rng = Prng::new(plan.seed, "filler", 0);
+    let mut agents = plan.agents();
+    agents.retain(|host| datacenter_of(*host) == PRIMARY);
+    let mut filler = Filler {
+        connection: Connection::new(agents[0]),
+        rng: Prng::new(plan.seed, "filler", 0),
+        agents,
+    };
+
     loop {
-        sleep::<Sim>(rng.millis(2_000..8_000)).await;
+        sleep::<Sim>(filler.rng.millis(2_000..8_000)).await;
         if now() > plan.storm.as_nanos() as u64 {
-            return;
+            break;
         }
 
-        let mut connection = Connection::new(*rng.pick(&plan.agents()));
-        for key in 0..KEYS {
-            let path = format!("/v1/kv/fill/{key}");
-            let value = format!("{:.<VALUE_BYTES$}", now());
-            let put = connection.ask(Method::PUT, &path, value.into(), TIMEOUT);
-            if !put.await.is_ok_and(|reply| reply.status == 200) {
-                break;
+        filler.turn();
+        filler.fill().await;
+        sleep::<Sim>(filler.rng.millis(500..3_000)).await;
+        filler.delete("fill/").await;
+    }
+
+    // The general workload writes large values too, and the trials need room.
+    if plan.has_workload(Workload::Api) {
+        filler.delete("").await;
+    }
+}
+
+impl Filler {
+    fn turn(&mut self) {
+        self.connection.turn_to(*self.rng.pick(&self.agents));
+    }
+
+    async fn fill(&mut self) {
+        for bytes in VALUE_BYTES {
+            for key in 0..MAX_KEYS {
+                let path = format!("/v1/kv/fill/{bytes}/{key}");
+                let value = format!("{:.<bytes$}", now());
+                let put = self
+                    .connection
+                    .ask(Method::PUT, &path, value.into(), TIMEOUT);
+
+                match put.await {
+                    Ok(reply) if reply.status == 200 => {}
+                    Ok(reply) if reply.denies_effect() => break,
+                    Ok(_) | Err(_) => return,
+                }
             }
         }
+    }
 
+    async fn delete(&mut self, prefix: &str) {
+        let path = format!("/v1/kv/{prefix}?recurse");
         for _ in 0..MAX_DELETIONS {
-            let delete = connection.ask(
-                Method::DELETE,
-                "/v1/kv/fill/?recurse",
-                Bytes::new(),
-                TIMEOUT,
-            );
+            let delete = self
+                .connection
+                .ask(Method::DELETE, &path, Bytes::new(), TIMEOUT);
             if delete.await.is_ok_and(|reply| reply.status == 200) {
-                break;
+                return;
             }
-            sleep::<Sim>(rng.millis(200..1_000)).await;
-            connection.turn_to(*rng.pick(&plan.agents()));
+
+            sleep::<Sim>(self.rng.millis(200..1_000)).await;
+            self.turn();
         }
     }
 }

@@ -30,6 +30,7 @@ pub fn of_write(reply: &Reply) -> Parsed<bool> {
         (200, b"true") => Ok(Outcome::Ok(true)),
         (200, b"false") => Ok(Outcome::Ok(false)),
         (400..500, _) => Ok(Outcome::Failed),
+        (500.., _) if reply.denies_effect() => Ok(Outcome::Failed),
         (500.., _) => Ok(Outcome::Unknown),
         (status, body) => Err(format!(
             "a write was answered {status} {}",

@@ -84,6 +84,7 @@ fn read(reply: &Reply) -> TxnResponse {
     match reply.status {
         200 => {}
         409 => return Ok(Outcome::Ok(None)),
+        500 if reply.denies_effect() => return Ok(Outcome::Failed),
         500 => return Ok(Outcome::Unknown),
         _ => return garbled(),
     }

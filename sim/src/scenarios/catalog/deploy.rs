@@ -101,6 +101,27 @@ pub fn registration(number: usize, instance: &Instance, tags: u32) -> Bytes {
             "Interval": format!("{}ms", interval.as_millis()),
             "Timeout": format!("{}ms", timeout.as_millis()),
         }),
+        Probe::TunedHttp {
+            interval,
+            timeout,
+            successes,
+            warnings,
+            failures,
+        } => json!({
+            "HTTP": format!("http://127.0.0.1:{}/health", port(number)),
+            "Interval": format!("{}ms", interval.as_millis()),
+            "Timeout": format!("{}ms", timeout.as_millis()),
+            "SuccessBeforePassing": successes,
+            "FailuresBeforeWarning": warnings,
+            "FailuresBeforeCritical": failures,
+            "Status": "critical",
+            "Method": "OPTIONS",
+            "Header": {"X-Probe": ["1"]},
+            "DisableRedirects": true,
+            "OutputMaxSize": 24,
+            "Notes": "tuned",
+            "DeregisterCriticalServiceAfter": "30m",
+        }),
         Probe::Ttl(ttl) => json!({"TTL": format!("{}ms", ttl.as_millis())}),
     };
     let body = json!({

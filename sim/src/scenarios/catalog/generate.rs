@@ -213,9 +213,20 @@ fn generate_probe(rng: &mut Prng) -> Probe {
     if rng.chance(400_000) {
         return Probe::Ttl(Duration::from_millis(rng.within(1_500..6_000)));
     }
-    Probe::Http {
-        interval: Duration::from_millis(rng.within(1_000..3_000)),
-        timeout: Duration::from_millis(rng.within(200..1_000)),
+
+    let (interval, timeout) = (rng.millis(1_000..3_000), rng.millis(200..1_000));
+    if rng.chance(600_000) {
+        return Probe::Http { interval, timeout };
+    }
+
+    // A short interval leaves time for several runs within one failure of the endpoint.
+    let failures = rng.within(1..4);
+    Probe::TunedHttp {
+        interval: interval.min(Duration::from_millis(1_200)),
+        timeout: timeout.min(Duration::from_millis(700)),
+        successes: rng.within(1..4) as u32,
+        warnings: rng.within(1..failures + 1) as u32,
+        failures: failures as u32,
     }
 }
 

@@ -173,7 +173,7 @@ impl CatalogPlan {
                 let end = (at + lasts).min(self.until);
                 match self.instances[number].probe {
                     Probe::Ttl(_) => self.silences[number].push(SilentSpan { from: at, to: end }),
-                    Probe::Http { .. } => self.behavior_changes.extend([
+                    Probe::Http { .. } | Probe::TunedHttp { .. } => self.behavior_changes.extend([
                         Timed {
                             at,
                             what: (number, behavior),

@@ -5,8 +5,8 @@ use crate::harness::recorder;
 use muster_checker::Nanos;
 use muster_model::CheckStatus;
 use sim_invariants::catalog::observed::{
-    BehaviorChange, CatalogObservations, CheckTransition, Heartbeat, InstanceOp, InstanceRequest,
-    ObservedLookup, ObservedRead, Wipe,
+    BehaviorChange, CatalogObservations, CheckTransition, EndpointAnswer, Heartbeat, InstanceOp,
+    InstanceRequest, ObservedLookup, ObservedRead, Wipe,
 };
 use sim_plan::catalog::EndpointBehavior;
 use sim_record::Outcome;
@@ -54,6 +54,18 @@ impl CatalogRecorder {
     /// The current behaviour of an instance's endpoint.
     pub fn behavior(&self, instance: usize) -> EndpointBehavior {
         self.lock().behaviors[instance]
+    }
+
+    /// Records a request to an instance's endpoint, and returns how the endpoint treats it.
+    pub(super) fn answer(&self, instance: usize) -> EndpointBehavior {
+        let (at, behavior) = (now(), self.behavior(instance));
+        let answer = EndpointAnswer {
+            at,
+            instance,
+            behavior,
+        };
+        self.lock().seen.answers.push(answer);
+        behavior
     }
 
     /// Changes the behaviour of an endpoint from now on.

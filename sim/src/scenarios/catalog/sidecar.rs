@@ -27,7 +27,9 @@ pub async fn sidecar(host: HostId, plan: Arc<CatalogPlan>, recorder: CatalogReco
         .filter(|(_, instance)| instance.agent == host)
     {
         match instance.probe {
-            Probe::Http { .. } => drop(Sim::spawn(endpoint(number, recorder.clone()))),
+            Probe::Http { .. } | Probe::TunedHttp { .. } => {
+                drop(Sim::spawn(endpoint(number, recorder.clone())))
+            }
             Probe::Ttl(ttl) => drop(Sim::spawn(send_heartbeats(
                 host,
                 number,
@@ -69,7 +71,7 @@ async fn answer(mut stream: tcp::Stream, number: usize, recorder: CatalogRecorde
             continue;
         };
         read.drain(..end + 4);
-        let (status, body) = match recorder.behavior(number) {
+        let (status, body) = match recorder.answer(number) {
             EndpointBehavior::Well => ("200 OK", "well"),
             EndpointBehavior::Busy => ("429 Too Many Requests", "busy"),
             EndpointBehavior::Broken => ("500 Internal Server Error", "broken"),

@@ -2,12 +2,13 @@
 //!
 //! Without HTTP, gossip and TLS a run is cheap, so it can afford an election or damage every few seconds. It also has
 //! plans that no cluster survives: `peers.json` on any servers, and disks that go back in time together. Raft's own
-//! invariants judge a run until the first of those, and H1 to H5 judge all of it.
+//! invariants then start again in each epoch, and H1 to H5 judge the run as a whole.
 
 mod duties;
 mod ending;
 mod ledger;
 mod liveness;
+mod observer;
 mod plan;
 mod reads;
 mod server;

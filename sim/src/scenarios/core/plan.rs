@@ -56,6 +56,11 @@ pub const PROFILE: FaultProfile = FaultProfile {
 type Episode = fn(&mut Plan, Duration, &mut Prng) -> Duration;
 
 fn generate(plan: &mut Plan, overrides: &ScenarioOverrides) {
+    generate_theme(plan, overrides);
+    plan.generate_world();
+}
+
+fn generate_theme(plan: &mut Plan, overrides: &ScenarioOverrides) {
     *plan = Plan {
         servers: plan.servers.clone(),
         users: plan.users[..1].to_vec(),

@@ -38,6 +38,11 @@ pub(super) async fn watch_leases(cluster: &Cluster<CoreServer>) {
 async fn read(host: HostId, server: CoreServer, newest: Index) {
     let view = server.raft.read_view(Consistency::Default).await;
 
+    // A frozen leader may have held the read until after a revert, which can undo the entry.
+    if !forced::is_intact() {
+        return;
+    }
+
     judged(ID, 1);
     if let Some(view) = view.ok().filter(|view| view.log < newest) {
         let index = view.log;

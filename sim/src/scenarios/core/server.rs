@@ -2,9 +2,10 @@
 
 use super::duties;
 use super::ledger;
+use super::observer::CoreObserver;
 use crate::harness::Agent;
 use crate::harness::cluster::Member;
-use crate::harness::fault::forced::{is_intact, node_id};
+use crate::harness::fault::forced::node_id;
 use crate::harness::peers_file::{RAFT_DIRECTORY, RPC_PORT};
 use crate::harness::real_agent::fatal;
 use crate::harness::run::current_plan;
@@ -12,22 +13,18 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use muster_agent::ShutdownMode;
 use muster_config::Config;
-use muster_model::{IncidentKind, Index, Key, NodeId};
+use muster_model::{IncidentKind, NodeId};
 use muster_raft::peers_file::{LeaderProbe, PeerTestimony};
 use muster_raft::wal::{OpenWalError, Options, Wal, WalStorage};
 use muster_raft::{
-    AppliedEntry, Consistency, LogRebuild, LogSetup, Observer, OpenError, Raft, RaftRole, RpcPeers,
-    Safeguards, method,
+    Consistency, LogRebuild, LogSetup, Observer, OpenError, Raft, RpcPeers, Safeguards, method,
 };
 use muster_rpc::{Caller, Handler, Hello, Method, PeerRole, RpcLimits, RpcPool, ServerStatus};
 use muster_runtime::{Disk, Incidents, Runtime, sleep, watch};
-use muster_state::{Stamped, State};
 use muster_tls::AgentTls;
 use serde_json::json;
-use sim_invariants::ServerObserver;
 use sim_record::HostId;
 use sim_world::runtime::Sim;
-use sim_world::{self as world, Topic};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -338,120 +335,5 @@ impl Agent for CoreServer {
     fn leads(&self) -> Option<u64> {
         let leadership = self.raft.leadership();
         leadership.is_us().then_some(leadership.term)
-    }
-}
-
-/// Feeds the ledger, and Raft's invariants for as long as their assumptions hold.
-struct CoreObserver {
-    host: HostId,
-    /// When this process started.
-    started: u64,
-    audited: Option<ServerObserver>,
-    /// The last state of this process.
-    state: Mutex<State>,
-}
-
-impl CoreObserver {
-    fn new(host: HostId) -> CoreObserver {
-        let records = world::with(|w| w.seen.clone());
-        CoreObserver {
-            host,
-            started: world::now(),
-            audited: is_intact()
-                .then(|| ServerObserver::take(host, &records).of_server(node_id(host))),
-            state: Mutex::default(),
-        }
-    }
-
-    fn audit(&self, observe: impl FnOnce(&ServerObserver)) {
-        if let Some(observer) = self.audited.as_ref().filter(|_| is_intact()) {
-            observe(observer);
-        }
-    }
-
-    fn replace_state(&self, state: &State) -> State {
-        ledger::with(|ledger| ledger.note_marks(self.host, state));
-        std::mem::replace(
-            &mut self.state.lock().expect("no panic while held"),
-            state.clone(),
-        )
-    }
-
-    async fn follow(self: Arc<Self>, raft: Raft<Sim>) {
-        if let Some(observer) = self.audited.clone() {
-            let mut following = Box::pin(observer.follow(raft.clone()));
-            let while_intact = std::future::poll_fn(|context| {
-                if is_intact() {
-                    following.poll_unpin(context)
-                } else {
-                    std::task::Poll::Ready(())
-                }
-            });
-            while_intact.await;
-        }
-
-        let mut leadership = raft.watch_leadership();
-        let mut led = 0;
-        while let Ok(now) = leadership
-            .wait_for(|it| it.role == RaftRole::Leader && it.term != led)
-            .await
-        {
-            led = now.term;
-            world::with(|w| w.note(Topic::Cluster, format!("{} leads term {led}", self.host)));
-        }
-    }
-}
-
-impl Observer for CoreObserver {
-    fn applied(&self, entry: AppliedEntry<'_>) {
-        self.audit(|it| it.applied(entry));
-        self.replace_state(entry.state);
-    }
-
-    fn alter(&self, index: Index, command: &Stamped, state: &mut State) {
-        self.audit(|it| it.alter(index, command, state));
-    }
-
-    fn configured(&self, index: Index, voters: &[BTreeSet<NodeId>]) {
-        self.audit(|it| it.configured(index, voters));
-    }
-
-    fn installed(&self, term: u64, index: Index, state: &State) {
-        self.audit(|it| it.installed(term, index, state));
-
-        let before = ledger::keys_of(&self.replace_state(state));
-        let lost: Vec<Key> = before
-            .difference(&ledger::keys_of(state))
-            .cloned()
-            .collect();
-        ledger::with(|ledger| ledger.overwritten.extend(lost));
-    }
-
-    fn snapshotting(&self, index: Index, configuration: Index) {
-        self.audit(|it| it.snapshotting(index, configuration));
-    }
-
-    fn incident(&self, kind: IncidentKind) {
-        // Some recur with every RPC. What an earlier process has reported is no repetition.
-        let since = world::now().saturating_sub(Duration::from_secs(1).as_nanos() as u64);
-        let is_same = |host, reported| (host, reported) == (self.host, kind);
-        if ledger::with(|ledger| ledger.has_reported(since.max(self.started), is_same)) {
-            return;
-        }
-
-        ledger::with(|ledger| ledger.note_incident(self.host, kind));
-        self.audit(|it| it.incident(kind));
-        if !is_intact() {
-            world::with(|w| {
-                w.note(
-                    Topic::Cluster,
-                    format!("{} reports {}", self.host, kind.code()),
-                )
-            });
-        }
-    }
-
-    fn voted(&self, term: u64, candidate: NodeId) {
-        self.audit(|it| it.voted(term, candidate));
     }
 }

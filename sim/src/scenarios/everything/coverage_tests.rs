@@ -27,7 +27,7 @@ const MAX_RUNS: usize = 20;
 const UNSENT: &[(&str, &[&str])] = &[
     ("a fault or a runbook sends it", &[
         "PUT agent/force-leave/*", "PUT agent/join/*", "GET agent/members", "GET connect/ca/roots",
-        "GET operator/autopilot/health", "PUT operator/ca/*", "PUT operator/join-token", "GET operator/keyring",
+        "GET operator/autopilot/health", "PUT operator/ca/*", "GET operator/keyring",
         "PUT operator/keyring", "POST operator/keyring", "DELETE operator/keyring", "GET operator/migration",
         "PUT operator/migration/*", "PUT operator/node/*", "GET operator/raft/configuration",
         "DELETE operator/raft/peer", "POST operator/raft/transfer-leader", "PUT operator/upgrade/finalize",
@@ -107,21 +107,17 @@ const EMPTY_FIELDS: &[(&str, &[&str])] = &[
     ("`tokens` resets the bootstrap, and T1 checks it", &["Bootstrap.reset"]),
 ];
 
-/// The tables of the state. The model must have each that a response depends on.
+/// The tables of the state. The model must have each that a user can read.
 #[rustfmt::skip]
 const TABLES: &[(&str, &[&str])] = &[
     ("`StateModel` has it", &[
         "kv", "nodes", "services", "checks", "autopilot", "sessions", "timers", "coordinates", "queries", "acl",
-        "lineage", "format", "restoring",
+        "lineage", "format", "restoring", "web_logins", "cluster", "journal", "migration",
     ]),
     ("I8 has a model of its own for it", &["identity"]),
     ("the model derives it from its earlier states", &["histories"]),
     ("it only speeds up reads, whose results are checked", &["recent", "pools"]),
     ("it rejects late writes of an agent, which C2 and C11 would find", &["fences"]),
-    ("no response about another table depends on it, and R5 and R20 compare the replicas", &[
-        "web_logins", "cluster", "journal",
-    ]),
-    ("it exists only in a migration, whose runs are checked by K1 and V1 to V7", &["migration"]),
 ];
 
 #[test]
@@ -129,7 +125,7 @@ fn every_operation_and_parameter_is_sent_or_listed_with_a_reason() {
     let scenario = Scenario::named("everything").unwrap();
     let mut requests = BTreeSet::new();
     let mut params = BTreeSet::from(["index".to_owned(), "wait".to_owned()]);
-    for plan in (0..25).map(|seed| scenario.plan(seed)) {
+    for plan in (0..60).map(|seed| scenario.plan(seed)) {
         for step in plan.steps() {
             let (method, url) = match &step.op {
                 Op::Request(method, path, _) => (method.0.to_string(), Url::parse(&path.0)),

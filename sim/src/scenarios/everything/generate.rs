@@ -1,6 +1,7 @@
 //! Generates the clients of a plan, and the faults that only this scenario has.
 
 use super::names::{RandomRequest, TOKENS, secret};
+use super::probes;
 use super::writes::HttpRequest;
 use serde_json::{Value, json};
 use sim_invariants::api::{BEAT, BEAT_TTL};
@@ -66,10 +67,8 @@ fn finish(plan: &mut Plan, overrides: &ScenarioOverrides) {
     plan.clients.truncate(3);
     let clients = plan.clients.clone();
     plan.scheduled_faults.retain(|it| {
-        it.fault
-            .hosts(None)
-            .iter()
-            .all(|host| plan.servers.contains(host) || clients.contains(host))
+        let mut hosts = it.fault.named_hosts().into_iter();
+        hosts.all(|host| plan.servers.contains(&host) || clients.contains(&host))
     });
     plan.drifts.retain(|(host, _)| {
         plan.servers.contains(host) || clients.contains(host) || plan.users.contains(host)
@@ -78,6 +77,7 @@ fn finish(plan: &mut Plan, overrides: &ScenarioOverrides) {
     add_clients(plan, &mut rng);
     if overrides.are_faults_free() && !plan.is_dense(&PROFILE) {
         add_faults(plan, clients[0], &mut rng);
+        add_full_disks(plan);
     }
 
     // A `-secure` cluster cannot federate.
@@ -90,7 +90,33 @@ fn finish(plan: &mut Plan, overrides: &ScenarioOverrides) {
     }
 }
 
+/// Lets the whole workload meet full disks, in some plans.
+fn add_full_disks(plan: &mut Plan) {
+    let mut rng = Prng::new(plan.seed, "full-disks", 0);
+    if !rng.chance(300_000) {
+        return;
+    }
+
+    let (at, lasts) = (rng.millis(4_000..30_000), rng.millis(2_000..8_000));
+    let fill = |host: &HostId| ScheduledFault {
+        at,
+        lasts,
+        fault: Fault::FillDisk(FaultTarget::At(*host), 0),
+    };
+    plan.scheduled_faults.extend(plan.servers.iter().map(fill));
+    plan.scheduled_faults.sort_by_key(|scheduled| scheduled.at);
+}
+
 fn add_datacenters(plan: &mut Plan) {
+    let has_ca = plan.has(Feature::AutoEncrypt) || plan.has(Feature::AutoConfig);
+    let pacing = Pacing {
+        think: 300..1_500,
+        until: plan.workload_end().min(PROFILE.lasts),
+    };
+    plan.generate_program(Job::Client, &pacing, |rng| {
+        request(RandomRequest(rng).write_home(has_ca))
+    });
+    last_steps(plan).for_each(|step| step.agent = REMOTE[0]);
     plan.clients.extend(REMOTE);
 
     let far = LinkConfig {
@@ -185,6 +211,7 @@ fn add_clients(plan: &mut Plan, rng: &mut Prng) {
     plan.generate_program(Job::Client, &pacing(500..2_500), |rng| {
         request(RandomRequest(rng).write_far_ttl())
     });
+    probes::add_prober(plan, has_acls);
 }
 
 /// Clients that stay with one agent: they change its registrations, send heartbeats, and repeat DNS queries.
@@ -394,7 +421,7 @@ fn add_faults(plan: &mut Plan, client: HostId, rng: &mut Prng) {
     faults.sort_by_key(|scheduled| scheduled.at);
 }
 
-fn request((method, path, body): HttpRequest) -> Op {
+pub(super) fn request((method, path, body): HttpRequest) -> Op {
     // A body is one word of a plan.
     let body = if body.is_null() {
         "-".to_owned()
@@ -404,7 +431,7 @@ fn request((method, path, body): HttpRequest) -> Op {
     Op::Request(method.into(), format!("/v1/{path}").into(), body.into())
 }
 
-fn get(path: String) -> Op {
+pub(super) fn get(path: String) -> Op {
     request(("GET", path, Value::Null))
 }
 

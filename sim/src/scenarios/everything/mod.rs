@@ -10,6 +10,7 @@ mod coverage_tests;
 mod generate;
 mod names;
 mod placeholders;
+mod probes;
 mod reads;
 mod round_trip;
 #[cfg(test)]

@@ -3,10 +3,14 @@
 //! The values come from a state of the servers, which saves a read before each write. They only choose the request. The
 //! model decides what its response must be.
 
+use crate::harness::run::current_plan;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use muster_model::{Key, LockToken, SessionId};
 use muster_state::State;
 use muster_state::acl::AclLink;
 use sim_invariants::api::datacenter_of;
+use sim_plan::Feature;
 use sim_record::Prng;
 use sim_world as world;
 
@@ -96,6 +100,8 @@ fn value(name: &str, argument: &str, state: &State) -> Option<String> {
                 .get(&node, id)
                 .map(|check| check.modify_index()),
         ),
+        "large" => large_value(argument),
+        "large64" => STANDARD.encode(large_value(argument)),
         "autopilot-index" => state.autopilot().index().to_string(),
         "past" => state
             .last_change()
@@ -161,6 +167,18 @@ fn value(name: &str, argument: &str, state: &State) -> Option<String> {
         ),
         _ => return None,
     })
+}
+
+/// `text`, with a third of the state's budget as padding while the plan lets the state be full.
+fn large_value(text: &str) -> String {
+    const LARGE_BYTES: usize = 48_000;
+
+    let plan = current_plan();
+    if plan.has(Feature::FullState) && world::now() < plan.storm.as_nanos() as u64 {
+        format!("{text:.<LARGE_BYTES$}")
+    } else {
+        text.to_owned()
+    }
 }
 
 /// Counts round, so that any number names a row.

@@ -8,6 +8,8 @@ use sim_invariants::api::{GUEST, REASON};
 use sim_record::HostId;
 
 const FAR: &str = "far";
+/// One value in so many is large, if the plan lets the state be full.
+const LARGE_RARITY: u64 = 12;
 
 /// A method, a path below `/v1/`, and a body.
 pub(super) type HttpRequest = (&'static str, String, Value);
@@ -22,7 +24,12 @@ fn delete(path: String) -> HttpRequest {
 
 impl RandomRequest<'_> {
     pub fn write_key(&mut self) -> HttpRequest {
-        let (key, value, flags) = (self.key(), json!(self.value()), self.of(&[0, 0, 0, 7]));
+        let (key, number, flags) = (self.key(), self.value(), self.of(&[0, 0, 0, 7]));
+        let value = if self.one_in(LARGE_RARITY) {
+            json!(format!("$large({number})"))
+        } else {
+            json!(number)
+        };
         let (session, fence, ttl) = (
             self.any("session"),
             self.any("fence"),
@@ -153,6 +160,22 @@ impl RandomRequest<'_> {
         )
     }
 
+    /// A request to the primary from another datacenter, which would have a second effect if it were repeated.
+    pub fn write_home(&mut self, has_ca: bool) -> HttpRequest {
+        let (path, body) = match self.below(4) {
+            0 | 1 if has_ca => ("operator/join-token?", json!({"TTL": "10m"})),
+            0..=2 => ("kv/q/?sequence&", json!(self.value())),
+            _ => {
+                let name = format!("s{}", self.value());
+                (
+                    "session/create?",
+                    json!({"Name": name, "Node": "n1", "NodeChecks": [], "LockDelay": "0s", "TTL": "2s"}),
+                )
+            }
+        };
+        put(format!("{path}dc=dc1"), body)
+    }
+
     /// A key with a TTL in another datacenter. Its only server is still the leader after a freeze.
     pub fn write_far_ttl(&mut self) -> HttpRequest {
         put(
@@ -259,7 +282,11 @@ impl RandomRequest<'_> {
         } else {
             format!("$holder({key})")
         };
-        let value = STANDARD.encode(self.value().to_string());
+        let value = if self.one_in(LARGE_RARITY) {
+            format!("$large64({})", self.value())
+        } else {
+            STANDARD.encode(self.value().to_string())
+        };
         json!({"KV": {"Verb": verb, "Key": key, "Value": value, "Flags": self.below(2), "Index": format!("$index({key})"), "Session": session}})
     }
 

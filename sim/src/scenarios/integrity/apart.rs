@@ -9,11 +9,12 @@ use sim_plan::Plan;
 use sim_plan::outsiders::{
     CLIENT_CLONE, FOREIGN_AGENTS, FOREIGN_CLIENT, FOREIGN_SERVERS, SERVER_CLONE, WANDERER,
 };
-use sim_record::judgements::judged;
+use sim_record::judgements::{judged, judges};
 use sim_record::observation::Liveness;
-use sim_record::{Fault, HostId};
+use sim_record::{Fault, HostId, InjectedFault};
 use sim_world as world;
 use sim_world::runtime::KernelWait;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 const APART: &str = "J6-clusters-stay-apart";
@@ -22,6 +23,9 @@ const NO_TAKEOVER: &str = "J7-clone-takes-nothing";
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Longer than agents wait before they try a failed member's address again.
 const AFTERMATH: Duration = Duration::from_secs(40);
+/// The original dials the servers that have restarted, and the later of the two then withdraws.
+const ORIGINAL_REJOINS_WITHIN: Duration = Duration::from_secs(30);
+const CLONES: [HostId; 2] = [SERVER_CLONE, CLIENT_CLONE];
 /// The only key of the second cluster.
 const FOREIGN_KEY: &str = "foreign";
 
@@ -41,6 +45,7 @@ pub(in crate::scenarios) async fn watching_outsiders(
             cluster.nodes.switch_off(WANDERER);
         }
     };
+    let mut clones = CloneWatch::default();
     let watch = async {
         loop {
             KernelWait::after(POLL_INTERVAL).await;
@@ -52,10 +57,9 @@ pub(in crate::scenarios) async fn watching_outsiders(
                 APART,
                 check_unknown(cluster, &FOREIGN_AGENTS, &plan.agents()),
             );
-            report(
-                NO_TAKEOVER,
-                check_unknown(cluster, &plan.agents(), &[SERVER_CLONE, CLIENT_CLONE]),
-            );
+            if judges(NO_TAKEOVER, !clones.is_admitted_unknowingly(cluster, plan)) {
+                report(NO_TAKEOVER, check_unknown(cluster, &plan.agents(), &CLONES));
+            }
             report(NO_TAKEOVER, check_nobody_left(cluster, plan));
         }
     };
@@ -65,6 +69,55 @@ pub(in crate::scenarios) async fn watching_outsiders(
         _ = futures_util::future::join(faults, second_cluster) => {}
         () = watch => {}
     }
+}
+
+/// Follows which processes can tell a clone from its original.
+#[derive(Default)]
+struct CloneWatch {
+    /// Each process with the members that it has seen alive.
+    met: BTreeSet<(HostId, u64, HostId)>,
+    /// When a process that had not met the original first listed its clone.
+    admitted: Option<u64>,
+}
+
+impl CloneWatch {
+    /// Whether a clone has lately joined an agent that had restarted and had not met the original since.
+    fn is_admitted_unknowingly(&mut self, cluster: &Cluster<RealAgent>, plan: &Plan) -> bool {
+        let (ours, now) = (plan.agents(), world::now());
+
+        for (host, agent) in cluster
+            .agents()
+            .into_iter()
+            .filter(|it| ours.contains(&it.0))
+        {
+            let process = world::with(|w| w.host(host).process);
+            let members = agent.view();
+
+            let is_unknowing = |clone: &HostId| {
+                let original = original_of(*clone, plan);
+                members.contains_key(clone)
+                    && original.is_some_and(|it| !self.met.contains(&(host, process, it)))
+            };
+            if CLONES.iter().any(is_unknowing) {
+                self.admitted.get_or_insert(now);
+            }
+
+            let alive = members.iter().filter(|it| *it.1 == Liveness::Alive);
+            self.met
+                .extend(alive.map(|(member, _)| (host, process, *member)));
+        }
+
+        let window = ORIGINAL_REJOINS_WITHIN.as_nanos() as u64;
+        self.admitted.is_some_and(|at| now < at + window)
+    }
+}
+
+fn original_of(clone: HostId, plan: &Plan) -> Option<HostId> {
+    let is_its = |it: &&InjectedFault| {
+        let is_server = it.hosts.iter().any(|host| plan.servers.contains(host));
+        matches!(it.fault, Fault::CloneHost(..)) && is_server == (clone == SERVER_CLONE)
+    };
+    world::with(|w| Some(w.injected.iter().rfind(is_its)?.hosts[0]))
 }
 
 /// Only the first violation is kept, since each poll would find it again.

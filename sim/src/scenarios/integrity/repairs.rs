@@ -96,9 +96,9 @@ fn check_whole(cluster: &Cluster<RealAgent>, plan: &Plan) -> Result<(), String> 
 /// A server needs its newest snapshot, and the entries after it.
 fn check_files(host: HostId, snapshot: Index) -> Result<(), String> {
     let is_needed = |file: &SpoiledFile| match file.kind {
-        RottingFile::Log => file.last_entry > Some(snapshot),
+        RottingFile::Log => file.last_entry() > Some(snapshot),
         RottingFile::Snapshot => {
-            file.last_entry == Some(snapshot) && file.path.ends_with(".snapshot")
+            file.last_entry() == Some(snapshot) && file.path.ends_with(".snapshot")
         }
         RottingFile::Other => false,
     };
@@ -106,8 +106,7 @@ fn check_files(host: HostId, snapshot: Index) -> Result<(), String> {
     world::with(|w| {
         let disk = &w.hosts[&host].disk_state;
         for file in &w.damage.files {
-            if file.host == host && is_needed(file) && disk.flaws(&file.path).contains(&file.offset)
-            {
+            if file.host == host && is_needed(file) && file.is_in(disk) {
                 return Err(format!(
                     "{host} still has damage at byte {} of {}",
                     file.offset, file.path

@@ -135,19 +135,21 @@ impl RequestLog {
         let entries = self.entries();
         let overlap = |a: &Range<Nanos>, b: &Range<Nanos>| a.start <= b.end && b.start <= a.end;
         entries.served.iter().find_map(|it| {
-            // The log is one queue, so a request also waits for the large values of others.
-            let beside = entries
-                .served
-                .iter()
-                .filter(|other| overlap(&other.time, &it.time));
-            let allowed = SERVED_WITHIN
-                + beside
-                    .map(|other| HOPS * self.transfer(other.bytes))
-                    .sum::<Nanos>();
             let was_in_flight = entries
                 .disruptions
                 .iter()
                 .any(|at| overlap(&(*at..*at + NOTICED_WITHIN), &it.time));
+
+            // The log is one queue, so a request also waits for the large values of others. After a failover, the new
+            // quorum may include a follower that is still receiving one that was acknowledged without it.
+            let is_ahead = |other: &&Served| {
+                let lingers = 2 * self.transfer(other.bytes) * Nanos::from(was_in_flight);
+                overlap(&(other.time.start..other.time.end + lingers), &it.time)
+            };
+            let ahead = entries.served.iter().filter(is_ahead);
+            let transfers: Nanos = ahead.map(|other| HOPS * self.transfer(other.bytes)).sum();
+            let allowed = SERVED_WITHIN + transfers;
+
             let (took, what) = (
                 it.time.end - it.time.start,
                 format!("{} through {}", it.what, it.agent),

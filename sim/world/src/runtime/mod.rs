@@ -10,6 +10,7 @@ pub mod disk;
 mod kernel_wait;
 pub mod meter;
 pub mod packet_size;
+pub mod preemption;
 mod program;
 mod sleep;
 mod spinning;

@@ -5,6 +5,9 @@ use muster_runtime::{OutputTail, ProgramEnd, ProgramOutcome, ProgramSpec};
 use std::io;
 use std::time::Duration;
 
+/// How long a process hangs on a stale file handle.
+const MAX_HANG: Duration = Duration::from_secs(10);
+
 /// The behaviour of a fake child process.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FakeProgram {
@@ -21,10 +24,19 @@ pub async fn run(command: ProgramSpec) -> io::Result<ProgramOutcome> {
     let host_id = crate::me();
     let found = crate::with(|w| w.host(host_id).programs.get(&command.args).cloned());
     let FakeProgram {
-        takes,
-        exit,
+        mut takes,
+        mut exit,
         output,
     } = found.ok_or(io::ErrorKind::NotFound)?;
+
+    // It does not start, hangs or fails.
+    match crate::with(|w| w.host(host_id).disk_state.access_error()) {
+        Some(error) if error.kind() == io::ErrorKind::OutOfMemory => return Err(error),
+        Some(error) if error.kind() == io::ErrorKind::PermissionDenied => exit = 1,
+        Some(_) => (takes, exit) = (MAX_HANG, 1),
+        None => {}
+    }
+
     if !command.input.is_empty() {
         let input = String::from_utf8_lossy(&command.input).into_owned();
         crate::with(|w| {

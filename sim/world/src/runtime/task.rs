@@ -2,6 +2,7 @@
 
 use super::disk::stoppable;
 use super::meter::metered;
+use super::preemption::preemptible;
 use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
@@ -29,7 +30,8 @@ impl<T: Send + 'static> JoinHandle<T> {
     /// Starts a task of the running task's node.
     #[track_caller]
     pub fn spawn(task: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
-        JoinHandle(madsim::task::spawn(stoppable(metered(Box::pin(task)))))
+        let task = preemptible(metered(Box::pin(task)));
+        JoinHandle(madsim::task::spawn(stoppable(task)))
     }
 
     /// Starts a task of another node.

@@ -143,7 +143,12 @@ impl<R: Runtime> ContinuousBackup<R> {
                 .planner()
                 .needs_log(&log.file, log.current_at.is_some())
             {
-                directory.write_log(log.file, log.records.clone()).await?;
+                let written = directory.write_log(log.file, log.records.clone()).await;
+                if_planted!("dropped-backup-log" => if written.is_err() {
+                    backlog.pop_front();
+                    return written;
+                });
+                written?;
             }
             if let Some(at) = log.current_at {
                 self.planner().wrote_log(log.file, at);

@@ -429,7 +429,14 @@ impl<R: Runtime> Router<R> {
         let proposal = pin!(raft.propose_holding(command, author, Some(permit.clone())));
 
         // A leader without a quorum never commits, so the wait ends with an unknown outcome.
-        match raft.commit_timeout(self.quorum_timeout(hold), proposal).await {
+        let outcome = raft
+            .commit_timeout(self.quorum_timeout(hold), proposal)
+            .await;
+        if_planted!("timeout-as-not-sent" => if outcome.is_err() {
+            return AttemptEnd::refused(Refusal::NoLeader);
+        });
+
+        match outcome {
             Ok(Ok((_, Reply::Denied(denial)))) => AttemptEnd::refused(denial.into()),
             Ok(Ok((index, reply))) => {
                 permit.note_commit();

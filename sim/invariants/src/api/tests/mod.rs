@@ -1,5 +1,6 @@
 //! Each law accepts a correct history, and rejects one that differs in a single response or entry.
 
+mod claims;
 mod limits;
 mod migration;
 
@@ -132,6 +133,7 @@ impl Story {
             response,
             known: None,
             is_on_old_connection: false,
+            had_spare_segments: true,
         });
         self.pause(1)
     }
@@ -183,6 +185,8 @@ impl Story {
         let datacenters = [(PRIMARY.to_owned(), ModelHistory::of(&self.record))].into();
         let mut run = ApiRun {
             calls: self.calls,
+            other_writes: Vec::new(),
+            names: self.record.names.clone(),
             datacenters,
             faults: self.faults,
             availability: crate::Availability::of(&self.record),
@@ -562,7 +566,7 @@ fn a_rejected_write_needs_an_empty_bucket_and_has_no_entry() {
     assert_eq!(rejected(Some(0.1), false), NONE);
     assert_eq!(rejected(Some(100.0), false), ["Q5"]);
     assert_eq!(rejected(None, false), ["Q5"]);
-    assert_eq!(rejected(Some(0.1), true), ["Q5"]);
+    assert_eq!(rejected(Some(0.1), true), ["Q14"]);
 }
 
 #[test]

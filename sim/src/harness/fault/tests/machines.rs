@@ -28,7 +28,11 @@ async fn write(nodes: &Nodes) -> String {
     let written = timeout::<Sim, _>(Duration::from_secs(30), writing)
         .await
         .map_or(Ok("hangs"), Result::unwrap);
-    written.map_or_else(|e| e.to_string(), str::to_owned)
+    let in_words = |error: std::io::Error| match error.kind() {
+        std::io::ErrorKind::QuotaExceeded => "no space within the quota".to_owned(),
+        _ => error.to_string(),
+    };
+    written.map_or_else(in_words, str::to_owned)
 }
 
 #[test]
@@ -38,6 +42,7 @@ fn each_fault_of_a_disk_shows_while_it_is_in_force() {
         ("no-descriptors n1", "no storage space"),
         ("sync-errors n1 1000000 ppm", "sync failed"),
         ("write-errors n1 1000000 ppm", "os error 5"),
+        ("space-errors n1 1000000 ppm", "space"),
         ("read-only n1", "os error 30"),
         ("slow-disk n1 1s", "slow"),
         ("stall-disk n1", "hangs"),

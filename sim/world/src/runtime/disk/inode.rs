@@ -64,6 +64,8 @@ pub struct Inode {
     pub flaws: BTreeMap<u64, Flaw>,
     durable: Content,
     unsynced: VecDeque<FileChange>,
+    /// The writes that a failed sync has dropped, and that were not repeated since.
+    dropped: Vec<Range<u64>>,
     settled: u64,
     reserved: u64,
 }
@@ -83,6 +85,8 @@ impl Inode {
     pub fn write(&mut self, offset: u64, bytes: &[u8]) {
         let written = offset..offset + bytes.len() as u64;
         self.flaws.retain(|at, flaw| !flaw.touches(*at, &written));
+        self.dropped
+            .retain(|lost| lost.start < written.start || written.end < lost.end);
 
         self.visible.write(offset, bytes);
         self.reserved = self.reserved.max(offset + bytes.len() as u64);
@@ -131,6 +135,7 @@ impl Inode {
 
     /// Truncates or extends the file. An extension takes no space until it is written.
     pub fn set_size(&mut self, size: u64) {
+        self.dropped.retain(|lost| lost.start < size);
         self.flaws.retain(|at, _| *at < size);
         self.visible.set_size(size);
         self.reserved = self.reserved.min(size);
@@ -157,7 +162,16 @@ impl Inode {
 
     /// Drops the first `covered` changes from writeback, as a kernel does after a failed sync.
     pub fn forget_unsynced(&mut self, covered: u64) {
-        drop(self.take_first(covered));
+        for change in self.take_first(covered) {
+            if let FileChange::Write(offset, bytes) = change {
+                self.dropped.push(offset..offset + bytes.len() as u64);
+            }
+        }
+    }
+
+    /// Whether reads see a write that no sync will ever make durable.
+    pub fn has_dropped_writes(&self) -> bool {
+        !self.dropped.is_empty()
     }
 
     fn take_first(&mut self, covered: u64) -> Vec<FileChange> {
@@ -186,6 +200,7 @@ impl Inode {
             }
         }
         self.visible = self.durable.clone();
+        self.dropped.clear();
         self.reserved = self.visible.size();
         self.handles = 0;
         torn

@@ -28,6 +28,12 @@ use std::time::Duration;
 
 const IO_ERROR: i32 = 5;
 const READ_ONLY: i32 = 30;
+/// What Linux's file systems report for damage: EIO, EBADMSG, EUCLEAN and ENODATA.
+const MEDIA_ERRORS: &[i32] = if cfg!(target_os = "linux") {
+    &[IO_ERROR, 74, 117, 61]
+} else {
+    &[IO_ERROR]
+};
 
 /// A directory on the disk of one host, held by one process: a later process must mount its own.
 #[derive(Debug, Clone)]
@@ -103,19 +109,42 @@ fn writable(w: &mut World, host_id: HostId, process: u64) -> io::Result<&mut Dis
     }
 }
 
-/// EIO, if a bad sector lies among these bytes of a file.
+/// Fails now and then under [`DiskConfig::space_errors`]. `step` names the failure in the trace.
+fn check_space(host_id: HostId, process: u64, step: &'static str) -> io::Result<()> {
+    crate::with(|w| {
+        let Some(error) = disk_state(w, host_id, process)?.space_error() else {
+            return Ok(());
+        };
+        w.record(host_id, Entry::plain(step, 0, 0));
+        Err(error)
+    })
+}
+
+/// Fails now and then under [`DiskConfig::access_errors`].
+fn check_access(host_id: HostId, process: u64) -> io::Result<()> {
+    crate::with(|w| {
+        let error = disk_state(w, host_id, process)?.access_error();
+        w.host(host_id).has_met_failure |= error.is_some();
+        error.map_or(Ok(()), Err)
+    })
+}
+
+/// An error of the medium, if a bad sector lies among these bytes of a file.
 fn check_sectors(
     host_id: HostId,
     process: u64,
     inode: InodeId,
     bytes: Range<u64>,
 ) -> io::Result<()> {
+    check_access(host_id, process)?;
+
     crate::with(|w| {
         if disk_state(w, host_id, process)?
             .inode(inode)?
             .is_unreadable(&bytes)
         {
-            return Err(failure(w, host_id, IO_ERROR));
+            let code = MEDIA_ERRORS[inode as usize % MEDIA_ERRORS.len()];
+            return Err(failure(w, host_id, code));
         }
         Ok(())
     })
@@ -201,6 +230,7 @@ impl Disk for SimDisk {
     type File = SimFile;
 
     fn open(&self, name: &str) -> io::Result<SimFile> {
+        check_access(self.host_id, self.process)?;
         let path = self.path(name);
         crate::with(|w| disk_state(w, self.host_id, self.process)?.open(&path))
             .map(|inode| self.file(&path, inode))
@@ -211,6 +241,7 @@ impl Disk for SimDisk {
         // As in production, where a lack of descriptors is reported as a lack of space.
         crate::with(|w| w.host(self.host_id).take_descriptor())
             .map_err(|_| io::ErrorKind::StorageFull)?;
+        check_space(self.host_id, self.process, "disk.no-space.create")?;
         self.operate("disk.create", name, |disk_state| disk_state.create(&path))
             .map(|inode| self.file(&path, inode))
     }
@@ -223,6 +254,7 @@ impl Disk for SimDisk {
     }
 
     fn list(&self, dir: &str) -> io::Result<Vec<String>> {
+        check_access(self.host_id, self.process)?;
         self.look(|disk_state| Ok(disk_state.names.files_in(&self.path(dir))))
     }
 
@@ -248,6 +280,7 @@ impl Disk for SimDisk {
                 )
             });
         }
+        check_space(self.host_id, self.process, "disk.no-space.rename")?;
         self.operate("disk.rename", &format!("{from} {to}"), |disk_state| {
             let replaced = disk_state.names.rename(&from, &to)?;
             disk_state.release(replaced);
@@ -271,6 +304,8 @@ impl Disk for SimDisk {
             Ok::<_, io::Error>((disk_state.names.changes(), disk_state.sync_time()))
         })?;
         syncing(self.host_id, time).await;
+        check_space(self.host_id, self.process, "disk.no-space.sync-dir")?;
+
         crate::with(|w| {
             w.record(
                 self.host_id,
@@ -294,6 +329,7 @@ impl Disk for SimDisk {
     }
 
     fn free_bytes(&self) -> io::Result<u64> {
+        check_access(self.host_id, self.process)?;
         self.look(|disk_state| Ok(disk_state.free_bytes()))
     }
 }
@@ -353,6 +389,8 @@ impl DiskFile for SimFile {
     }
 
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        check_space(self.host_id, self.process, "disk.no-space.write")?;
+
         let entry = Entry {
             len: bytes.len(),
             digest: digest(bytes),
@@ -366,6 +404,7 @@ impl DiskFile for SimFile {
     }
 
     fn allocate(&self, size: u64) -> io::Result<()> {
+        check_space(self.host_id, self.process, "disk.no-space.allocate")?;
         self.operate(self.entry("disk.allocate", size), |disk_state, inode| {
             disk_state.claim(inode, size)?;
             disk_state.inode_mut(inode)?.allocate(size);
@@ -385,6 +424,15 @@ impl DiskFile for SimFile {
             Ok((disk_state.inode(inode)?.written(), disk_state.sync_time()))
         })?;
         syncing(self.host_id, time).await;
+
+        if let Err(error) = check_space(self.host_id, self.process, "disk.no-space.sync") {
+            self.with(|disk_state, inode| {
+                disk_state.inode_mut(inode)?.forget_unsynced(covered);
+                Ok(())
+            })?;
+            return Err(error);
+        }
+
         crate::with(|w| {
             w.record(self.host_id, self.entry("disk.sync", covered));
             let disk_state = disk_state(w, self.host_id, self.process)?;

@@ -2,7 +2,9 @@
 
 use super::inode::{Flaw, FsyncMode, Inode, InodeId};
 use super::names::Names;
+use muster_raft::wal::RECORDS;
 use sim_record::Prng;
+use sim_record::observation::OnDisk;
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
@@ -19,6 +21,10 @@ pub struct DiskConfig {
     pub write_errors: u32,
     /// Syncs that fail with EIO, after which their data never becomes durable.
     pub sync_errors: u32,
+    /// Writes, creations, renames and syncs that fail with ENOSPC or EDQUOT. Such a sync drops its data too.
+    pub space_errors: u32,
+    /// Opens, reads and listings that fail for another reason than the medium.
+    pub access_errors: u32,
     /// After this many more writes and syncs, one fails with EIO.
     pub fails_in: Option<u64>,
     /// Whether every change fails with EROFS.
@@ -38,6 +44,8 @@ impl Default for DiskConfig {
             sync_time: Duration::from_millis(1)..Duration::from_millis(4),
             write_errors: 0,
             sync_errors: 0,
+            space_errors: 0,
+            access_errors: 0,
             fails_in: None,
             is_read_only: false,
             is_stalled: false,
@@ -123,6 +131,13 @@ impl DiskState {
         Ok(bytes)
     }
 
+    /// The records in a segment of Raft's log.
+    pub fn log_records(&self, path: &str) -> Vec<OnDisk> {
+        let content = self.content(path).unwrap_or_default();
+        let records = content.get(RECORDS as usize..).unwrap_or_default();
+        super::wal::records(RECORDS, records)
+    }
+
     /// Truncates a file durably, behind its owner's back.
     pub fn cut_short(&mut self, path: &str, size: u64) -> io::Result<()> {
         let id = self.names.file(path)?;
@@ -187,7 +202,8 @@ impl DiskState {
     pub(super) fn has_unsynced_writes(&self, path: &str) -> io::Result<bool> {
         let inode = self.inode(self.names.file(path)?)?;
         Ok(self.hardware.fsync_mode == FsyncMode::Honest
-            && inode.unsynced_writes(inode.written()).next().is_some())
+            && (inode.unsynced_writes(inode.written()).next().is_some()
+                || inode.has_dropped_writes()))
     }
 
     pub(super) fn inode(&self, id: InodeId) -> io::Result<&Inode> {
@@ -297,6 +313,27 @@ impl DiskState {
 
     pub(super) fn fails_sync(&mut self) -> bool {
         self.rng.chance(self.hardware.sync_errors) || self.counts_down()
+    }
+
+    /// The error of a change that finds no space although the disk reports some.
+    pub(super) fn space_error(&mut self) -> Option<io::Error> {
+        const KINDS: [io::ErrorKind; 2] =
+            [io::ErrorKind::StorageFull, io::ErrorKind::QuotaExceeded];
+
+        let share = self.hardware.space_errors;
+        (share > 0 && self.rng.chance(share)).then(|| (*self.rng.pick(&KINDS)).into())
+    }
+
+    /// The error of an access that the medium would have served.
+    pub(crate) fn access_error(&mut self) -> Option<io::Error> {
+        const KINDS: [io::ErrorKind; 3] = [
+            io::ErrorKind::OutOfMemory,
+            io::ErrorKind::PermissionDenied,
+            io::ErrorKind::StaleNetworkFileHandle,
+        ];
+
+        let share = self.hardware.access_errors;
+        (share > 0 && self.rng.chance(share)).then(|| (*self.rng.pick(&KINDS)).into())
     }
 
     fn counts_down(&mut self) -> bool {

@@ -21,6 +21,13 @@ const LAST_WAIT: Duration = Duration::from_secs(64);
 /// How long ARP tries an unknown address before the dial fails.
 const NEIGHBOUR_WAIT: Duration = Duration::from_secs(3);
 
+/// How long a router takes to reject a SYN by ICMP, and what the dialer then sees.
+const ROUTER_TIME: Duration = Duration::from_millis(1);
+const UNREACHABLE: [io::ErrorKind; 2] = [
+    io::ErrorKind::HostUnreachable,
+    io::ErrorKind::NetworkUnreachable,
+];
+
 enum SynResult {
     Connection(ConnectionId),
     Refusal,
@@ -52,6 +59,11 @@ pub async fn connect(addr: SocketAddr) -> io::Result<Stream> {
             w.reaches(me, to)
                 .then(|| w.network_now().segment_latency(me, to))
         });
+        if there.is_none() && crate::with(|w| w.rejects_dials) {
+            KernelWait::after(ROUTER_TIME).await;
+            return Err(UNREACHABLE[usize::from(to.0) % UNREACHABLE.len()].into());
+        }
+
         let mut met = SynResult::Silence;
         let mut spent = Duration::ZERO;
         if let Some(latency) = there {
