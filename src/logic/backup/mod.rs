@@ -253,7 +253,7 @@ impl BackupPlanner {
         self.survey.newest_archive().map(|(file, _)| file)
     }
 
-    /// The files to ship, oldest first.
+    /// The files to ship, oldest first. An archive follows its context file.
     pub fn unshipped(&self) -> &[BackupFile] {
         &self.survey.unshipped
     }

@@ -69,6 +69,9 @@ impl BackupSurvey {
             .iter()
             .filter(|it| listing.unshipped.contains(it));
 
+        // A host may be lost between two files, and an archive is unusable without its context file.
+        unshipped.sort_by_key(|file| (file.context(), file.is_archive()));
+
         let intact = BTreeSet::from_iter(intact);
         let chain = newest_chain(&intact, own);
         let mut survey = BackupSurvey {

@@ -258,6 +258,9 @@ fn a_new_or_changed_command_is_given_a_whole_chain() {
         let unshipped = server.planner.unshipped();
         assert_eq!(unshipped.len(), expected, "{command}");
         assert_eq!(unshipped.iter().any(BackupFile::is_archive), expected > 0);
+        if let Some(at) = unshipped.iter().position(BackupFile::is_archive) {
+            assert!(unshipped[..at].contains(&unshipped[at].context()));
+        }
         server
             .directory
             .retain(|name, _| !name.ends_with(UNSHIPPED));

@@ -44,14 +44,22 @@ impl<R: Runtime> ContinuousBackup<R> {
 
         let mut failures = Vec::new();
         for file in files {
-            failures.extend(self.ship(&directory, command, file).await.err());
+            let lacks_context = failures.iter().any(|(of, _)| *of == file.context());
+            if file.is_archive() && lacks_context {
+                continue;
+            }
+
+            if let Err(why) = self.ship(&directory, command, file).await {
+                failures.push((file, why));
+            }
             if failures.len() == MAX_FAILURES {
                 break;
             }
         }
 
         self.survey(&directory).await.map_err(text)?;
-        failures.into_iter().next().map_or(Ok(()), Err)
+        let first = failures.into_iter().next();
+        first.map_or(Ok(()), |(_, why)| Err(why))
     }
 
     async fn ship(
