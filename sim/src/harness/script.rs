@@ -3,6 +3,7 @@
 use crate::harness::run::current_plan;
 use crate::harness::workload::Connection;
 use hyper::Method;
+use muster_model::simulation::switches;
 use muster_runtime::Runtime;
 use serde_json::Value;
 use sim_plan::Plan;
@@ -30,6 +31,11 @@ pub fn generated_plan() -> Plan {
     let latency = plan.latency.clone();
     plan.generate_nodes(None, 2);
     Plan { latency, ..plan }
+}
+
+/// Turns a buggify point off for the rest of the run, because its tiny bound rules out what the script checks next.
+pub(crate) fn disable_buggify_point(name: &'static str) {
+    switches(|run| run.rare.remove(name));
 }
 
 /// Writes a file as an operator does, who meets no injected error.

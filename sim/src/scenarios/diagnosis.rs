@@ -1,7 +1,7 @@
 //! `doctor`, `explain` and the web UI name each drawn fault while it lasts, and report nothing once it has ended.
 
 use crate::harness::dns::{self, DNS, DnsTransport};
-use crate::harness::script::{configure, eventually, insist, plan, request};
+use crate::harness::script::{configure, disable_buggify_point, eventually, insist, plan, request};
 use crate::harness::workload::Connection;
 use crate::harness::{Cluster, Findings, RealAgent};
 use hyper::Method;
@@ -44,6 +44,9 @@ pub async fn diagnosis() -> Findings {
 }
 
 async fn simulate() -> Result<u64, String> {
+    // Without servers, an agent explains a service only to a token that it has cached.
+    disable_buggify_point("view-count");
+
     let plan = plan(&SERVERS, &[ASKED, WORKER], &[]);
     // A removed server is another fault than an unreachable one.
     SERVERS

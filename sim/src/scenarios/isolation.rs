@@ -10,12 +10,13 @@
 
 use crate::harness::dns::{self, DNS, DnsTransport};
 use crate::harness::run::current_plan;
-use crate::harness::script::{eventually, insist, note, plan, request, until};
+use crate::harness::script::{
+    disable_buggify_point, eventually, insist, note, plan, request, until,
+};
 use crate::harness::workload::Connection;
 use crate::harness::{Cluster, Findings, RealAgent};
 use bytes::Bytes;
 use hyper::Method;
-use muster_model::simulation::switches;
 use serde_json::{Value, json};
 use sim_record::fault::Traffic;
 use sim_record::{Crash, Fault, FaultTarget, HostId, Prng};
@@ -172,8 +173,8 @@ async fn lose_address(cluster: &Cluster<RealAgent>, host: HostId) -> Result<(), 
 }
 
 async fn flood(cluster: &Cluster<RealAgent>, rng: &mut Prng) -> Result<(), String> {
-    // That buggify point makes the buffer smaller than one part of a large frame, so no call could overtake one.
-    switches(|run| run.rare.remove("call-buffer"));
+    // No call could overtake a large frame in a buffer that is smaller than one of its parts.
+    disable_buggify_point("call-buffer");
     register_instance(CLIENT).await?;
 
     // The flood enters over a fast link, and fills those behind it.

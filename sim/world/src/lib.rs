@@ -24,7 +24,7 @@ pub use host::{Host, Power};
 pub(crate) use host::{collide, takes};
 pub use journal::{JournalEntry, Topic};
 pub use link::{Congestion, LinkConfig};
-pub use network::{FIRST_RETRANSMISSION, Network, NetworkConfig};
+pub use network::{ECHO, FIRST_RETRANSMISSION, Network, NetworkConfig};
 
 use crate::runtime::disk::DiskState;
 use crate::runtime::meter;

@@ -53,7 +53,8 @@ const LOOPBACK: Range<Duration> = Duration::from_micros(5)..Duration::from_micro
 /// The extra delay of a reordered datagram.
 const STRAGGLE: Range<Duration> = Duration::from_millis(1)..Duration::from_millis(200);
 
-const ECHO: Range<Duration> = Duration::from_secs(1)..Duration::from_secs(10);
+/// The extra delay of a datagram's echo.
+pub const ECHO: Range<Duration> = Duration::from_secs(1)..Duration::from_secs(10);
 /// A narrow link drops a datagram that would wait longer, in nanoseconds.
 const MAX_QUEUE: u64 = 200_000_000;
 /// Shortest retransmission timeout of TCP, as Linux has it.

@@ -126,8 +126,10 @@ fn ghost(run: &ApiRun, datacenter: &str, history: &ModelHistory) -> Option<Viola
         .checked_sub(REAPED_WITHIN)
         .filter(|since| history.elections.iter().all(|role| role.at < *since))?;
     let is_ghost = |name: &str, model: &StateModel| {
-        let is_member =
-            HostId::from_words(name).is_ok_and(|host| run.datacenter_of(host) == datacenter);
+        // A former name may still be a failed member.
+        let renamed = run.names.iter().find(|(.., given)| given == name);
+        let host = renamed.map(|it| it.1).or(HostId::from_words(name).ok());
+        let is_member = host.is_some_and(|host| run.datacenter_of(host) == datacenter);
         !is_member
             && model.replaced().is_none()
             && model

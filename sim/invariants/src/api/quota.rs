@@ -7,7 +7,7 @@ use sim_record::judgements::judged;
 
 const ID: &str = "Q13-state-within-budget";
 
-/// What the model does not weigh: the rows of the other tables, the overhead of a row, and the write itself.
+/// What the model does not weigh: the rows of the other tables, the overhead of a row, and the writes in flight.
 const MAX_UNWEIGHED_BYTES: u64 = 64 << 10;
 
 /// The bytes of all values.
@@ -42,6 +42,7 @@ pub(super) fn is_refused(call: &ApiCall) -> bool {
 /// Whether the state may have had no room for `call`.
 pub(super) fn may_be_full(run: &ApiRun, call: &ApiCall) -> bool {
     let mut states = run.states(call, call.datacenter());
+    let further_bytes = call.body.len() as u64 + MAX_UNWEIGHED_BYTES;
     run.state_max_bytes
-        .is_some_and(|budget| states.any(|it| weight(&it.model) + MAX_UNWEIGHED_BYTES > budget))
+        .is_some_and(|budget| states.any(|it| weight(&it.model) + further_bytes > budget))
 }

@@ -14,6 +14,7 @@ use serde_json::Value;
 use sim_record::judgements::judged;
 use sim_record::{Crash, Fault, FaultTarget, HostId};
 use sim_world as world;
+use sim_world::runtime::KernelWait;
 use std::time::Duration;
 
 const RETURNS_UNAIDED: &str = "I6-returns-unaided";
@@ -55,6 +56,11 @@ impl Operator {
         require_finished(&secrets);
         let mut secrets = secrets.unwrap_or_default();
         secrets.retain(|secret| file_with(host, secret).is_none());
+
+        // The new gossip key has travelled under the old one, so the host stays cut off while an echo may arrive.
+        if self.plan.has_fault(|it| matches!(it, Fault::Echo(_))) {
+            KernelWait::after(world::ECHO.end).await;
+        }
         self.faults.heal(outage);
 
         let observer = Operator::new(&self.faults, TRIAL);

@@ -2,7 +2,7 @@
 
 use super::definitions::{self, SERVICES};
 use super::{AgentOperator, PROMPTLY, SERVER};
-use crate::harness::script::request;
+use crate::harness::script::{disable_buggify_point, request};
 use futures_util::future::{join, join_all};
 use hyper::Method;
 use serde_json::{Value, json};
@@ -16,6 +16,9 @@ const REQUEST_INTERVAL: Duration = Duration::from_millis(100);
 impl AgentOperator {
     /// Deregisters each service of a client agent, and registers it again before the server has answered.
     pub(super) async fn redeploy(&mut self, host: HostId) -> Result<(), String> {
+        // Requests whose token is not cached would all wait for the server, and then go on in any order.
+        disable_buggify_point("view-count");
+
         for (number, id) in SERVICES.iter().enumerate() {
             let register = |service: &Value| ("agent/service/register".to_owned(), service.clone());
 
