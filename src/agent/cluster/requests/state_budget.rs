@@ -1,7 +1,7 @@
 //! Enforces the state's [budget](muster_logic::budget) on the leader.
 //!
 //! Measuring the state visits every row, so the leader does that rarely, and adds what it has admitted since. That sum
-//! can only be too high. Before it refuses a write for it, it measures again.
+//! can only be too high. Before it refuses a write for it, it measures again. It also does so after a restore.
 
 use super::Router;
 use crate::cluster::leader::LeaderTerms;
@@ -47,6 +47,8 @@ struct BudgetLedger {
 #[derive(Clone, Copy)]
 struct StateMeasurement {
     term: u64,
+    /// A restore replaces the state, and is never charged.
+    restored_at: Index,
     index: Index,
     bytes: u64,
     /// [`BudgetLedger::ended`] before it began.
@@ -117,6 +119,14 @@ impl BudgetLedger {
         raft: &Raft<R>,
         growth: StateGrowth,
     ) -> Result<(), Option<BudgetStatus>> {
+        let restored_at = raft.view().state.restored_at();
+        if self
+            .measured
+            .is_some_and(|it| it.restored_at != restored_at)
+        {
+            return Err(None);
+        }
+
         let status = self.status(raft).ok_or(None)?;
         if let Some(quota) = self.update_quota(raft, status)
             && status.is_enforced
@@ -207,7 +217,7 @@ impl<R: Runtime> Router<R> {
 
         match admitted {
             Ok(()) => Ok(Some(BudgetCharge(budget, growth.bytes))),
-            // The term has ended meanwhile.
+            // The term has ended meanwhile, or another restore.
             Err(None) => Err(Refusal::NotLeader(None)),
             Err(Some(status)) => Err(Refusal::Refused(format!(
                 "the state is full: it takes {} of the {} bytes of its budget, which is {}. Delete data \
@@ -230,12 +240,12 @@ impl<R: Runtime> Router<R> {
         let view = raft.view();
         let began = R::now();
 
-        let index = view.log;
+        let (index, restored_at) = (view.log, view.state.restored_at());
         if let Some(last) = budget
             .ledger()
             .measured
             .as_mut()
-            .filter(|last| last.term == term)
+            .filter(|last| (last.term, last.restored_at) == (term, restored_at))
         {
             if last.index == index {
                 last.covers = covers;
@@ -250,6 +260,7 @@ impl<R: Runtime> Router<R> {
         let Ok(tables) = measuring.await else { return };
         budget.ledger().measured = Some(StateMeasurement {
             term,
+            restored_at,
             index,
             bytes: tables.iter().map(|table| table.bytes).sum(),
             covers,
