@@ -380,11 +380,16 @@ impl Observer for ServerObserver {
         let text = format!("{} reports {}", self.host, kind.code());
 
         world::try_with(|w| {
-            // Disks that go back together can give a term two leaders, and so the servers two states.
-            let is_of_state =
-                [IncidentKind::StateMismatch, IncidentKind::StateDiverged].contains(&kind);
+            // Disks that go back together can give a term two leaders, and so the servers two states. Their pre-votes
+            // can also make a server that only lags believe that it has lost the entries.
+            let may_follow_revert = matches!(
+                kind,
+                IncidentKind::StateMismatch
+                    | IncidentKind::StateDiverged
+                    | IncidentKind::LogReverted
+            );
             let is_explained = false_alarm::is_explained(&w.damage, self.host, kind)
-                || is_of_state && !w.raft_audit.reverts.is_empty();
+                || may_follow_revert && !w.raft_audit.reverts.is_empty();
             if judges(false_alarm::ID, !is_explained) {
                 w.fail(false_alarm::ID, format!("{text}, which no fault explains"));
             }

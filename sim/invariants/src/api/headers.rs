@@ -14,7 +14,7 @@ const ERROR: &str = "x-muster-error";
 const FILTERED: &str = "x-consul-results-filtered-by-acls";
 const KNOWN_LEADER: &str = "x-consul-knownleader";
 const LOCK_TOKEN: &str = "x-muster-lock-token";
-const WARNING: &str = "x-muster-warning";
+pub(super) const WARNING: &str = "x-muster-warning";
 
 /// The headers that an [`ApiResponse`] keeps as text.
 pub const CLAIMING_HEADERS: [&str; 8] = [
