@@ -12,7 +12,7 @@ use muster_model::{AclId, FormatLevel, Index, Instant, codec};
 use muster_rpc::{FRAME_BYTES, MAX_REPLY_BYTES};
 use muster_runtime::{Elapsed, Runtime, sleep, timeout};
 use muster_state::acl::AclCommand;
-use muster_state::{Command, Condition, KvCommand, Reply, Stamped, TxnOp};
+use muster_state::{Command, Condition, KvCommand, Reply, Stamped};
 use openraft::errors::{ClientWriteError, ForwardReason};
 use openraft::raft::ClientWriteResult;
 use std::pin::pin;
@@ -275,24 +275,9 @@ impl Drop for ProposalInFlight<'_> {
 }
 
 fn only_deletes(command: &Command) -> bool {
-    let is_delete = |change: &KvCommand| {
-        matches!(
-            change,
-            KvCommand::Delete { .. } | KvCommand::DeleteTree { .. }
-        )
-    };
-    if_planted!("plain-deletes-only" => return matches!(command, Command::Kv(change) if is_delete(change)));
+    if_planted!("plain-deletes-only" => return matches!(command, Command::Kv(_)) && command.only_deletes_keys());
 
-    match command {
-        Command::Kv(change) | Command::Fenced { then: change, .. } => is_delete(change),
-        Command::Txn(operations) => operations.iter().all(|operation| match operation {
-            TxnOp::Kv(change) => is_delete(change),
-            TxnOp::Read(_) => true,
-            TxnOp::Catalog(_) | TxnOp::DestroySession { .. } | TxnOp::Refused { .. } => false,
-        }),
-        Command::Acl(AclCommand::DeleteToken(_)) => true,
-        _ => false,
-    }
+    command.only_deletes_keys() || matches!(command, Command::Acl(AclCommand::DeleteToken(_)))
 }
 
 fn settle<R: Runtime>(

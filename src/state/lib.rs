@@ -26,6 +26,7 @@ mod interner;
 mod invariants;
 pub mod journal;
 pub mod kv;
+mod kv_writes;
 pub mod migration;
 mod node_key;
 pub mod nodes;

@@ -3,7 +3,7 @@
 use super::{JournalEvent, bounded_text};
 use crate::acl::{AclCommand, AclLink, AclWrite, AuthCommand};
 use crate::identity::IdentityCommand;
-use crate::{Command, KvCommand, Stamped, State, TxnOp};
+use crate::{Command, KvCommand, Stamped, State};
 use muster_model::{AclId, FormatLevel};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -62,10 +62,9 @@ impl State {
         let deletes_tree = |write: &KvCommand| matches!(write, KvCommand::DeleteTree { .. });
 
         let may_be_recorded = match &stamped.command {
-            Command::Kv(write) | Command::Fenced { then: write, .. } => deletes_tree(write),
-            Command::Txn(ops) => ops
-                .iter()
-                .any(|op| matches!(op, TxnOp::Kv(it) if deletes_tree(it))),
+            Command::Kv(_) | Command::Fenced { .. } | Command::Txn(_) => {
+                stamped.command.kv_writes().any(deletes_tree)
+            }
             _ => true,
         };
         if !may_be_recorded || self.format < FormatLevel::AUTHORED_JOURNAL {

@@ -7,7 +7,7 @@ mod access;
 
 pub use access::{AccessChange, AccessObject, JournalAuthor};
 
-use super::{AppliedAt, Command, KvCommand, State, TxnOp};
+use super::{AppliedAt, Command, KvCommand, State};
 use imbl::Vector;
 use muster_model::{FormatLevel, Index, Key, NodeName, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -305,16 +305,7 @@ impl State {
             return;
         }
 
-        let mut writes = Vec::new();
-        match command {
-            Command::Kv(write) | Command::Fenced { then: write, .. } => writes.push(write),
-            Command::Txn(ops) => writes.extend(ops.iter().filter_map(|op| match op {
-                TxnOp::Kv(write) => Some(write),
-                _ => None,
-            })),
-            _ => {}
-        }
-        let prefixes = writes.into_iter().filter_map(|write| match write {
+        let prefixes = command.kv_writes().filter_map(|write| match write {
             KvCommand::DeleteTree { prefix } => Some(&prefix[..prefix.len().min(MAX_TEXT_BYTES)]),
             _ => None,
         });

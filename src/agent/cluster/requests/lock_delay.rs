@@ -13,7 +13,7 @@ use muster_model::{Key, SessionId, Table, Topic};
 use muster_raft::{Consistency, Raft, View};
 use muster_runtime::{Runtime, timeout};
 use muster_state::timers::Timer;
-use muster_state::{Command, KvCommand, TxnOp};
+use muster_state::{Command, KvCommand};
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
@@ -92,24 +92,12 @@ pub(super) fn asks_for_lock(command: &Command) -> bool {
 
 /// The keys that `command` tries to lock.
 fn locks(command: &Command) -> impl Iterator<Item = &Key> {
-    let (alone, together) = match command {
-        Command::Kv(change) | Command::Fenced { then: change, .. } => (Some(change), &[][..]),
-        Command::Txn(operations) => (None, &operations[..]),
-        _ => (None, &[][..]),
-    };
-    let changes = together.iter().filter_map(|operation| {
-        if let TxnOp::Kv(change) = operation {
-            Some(change)
-        } else {
-            None
-        }
-    });
-    alone.into_iter().chain(changes).filter_map(|change| {
-        if let KvCommand::Lock { key, .. } = change {
-            Some(key)
-        } else {
-            None
-        }
+    // A sequential key is new, so it has no lock-delay.
+    let is_sequential = matches!(command, Command::Sequence { .. });
+
+    command.kv_writes().filter_map(move |write| match write {
+        KvCommand::Lock { key, .. } if !is_sequential => Some(key),
+        _ => None,
     })
 }
 
