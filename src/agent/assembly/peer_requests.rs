@@ -120,12 +120,7 @@ impl<R: Runtime> Agent<R> {
                         &AgentResponse::Refused(refusal),
                     ));
                 }
-                let changes = matches!(
-                    request,
-                    AgentRequest::Write { .. }
-                        | AgentRequest::Renew { .. }
-                        | AgentRequest::Operate { .. }
-                );
+                let changes = request.policy().changes_state;
                 // Counted before shutdown is checked, so that the write is either awaited or refused.
                 let _under_way = changes.then(|| self.0.changes.begin());
                 // A draining server would answer a blocking query at once, and its client would ask again at once.

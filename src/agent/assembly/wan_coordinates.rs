@@ -1,15 +1,12 @@
 //! Network coordinates of the servers in the WAN pool.
 
 use crate::assembly::handle::Agent;
-use crate::cluster::requests::{AttemptEnd, Repeat, RouteTarget};
+use crate::cluster::requests::{AttemptEnd, RouteTarget};
 use crate::wire::{AgentRequest, AgentResponse, Refusal};
 use muster_gossip::MemberStatus;
 use muster_model::NodeName;
 use muster_runtime::Runtime;
 use muster_state::coordinates::Located;
-use std::time::Duration;
-
-const RPC_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl<R: Runtime> Agent<R> {
     /// The coordinates of all servers in the WAN pool, with their datacenters, as a local server knows them.
@@ -17,21 +14,9 @@ impl<R: Runtime> Agent<R> {
         match self.router().route_to_any()? {
             RouteTarget::Here(_) => Ok(self.servers_in_wan_here().await),
             RouteTarget::There { addr, .. } => {
-                match self
-                    .router()
-                    .ask(
-                        addr,
-                        &AgentRequest::WanCoordinates,
-                        Repeat::Always,
-                        RPC_TIMEOUT,
-                    )
-                    .await
-                {
+                match self.router().ask(addr, &AgentRequest::WanCoordinates).await {
                     AttemptEnd::Done(Ok(AgentResponse::WanCoordinates(servers))) => Ok(servers),
-                    AttemptEnd::Done(Ok(other)) => {
-                        tracing::error!(?other, "unexpected response type from a server");
-                        Err(Refusal::Unknown("response of another kind".to_owned()))
-                    }
+                    AttemptEnd::Done(Ok(other)) => Err(other.unexpected()),
                     AttemptEnd::Done(Err(refusal)) => Err(refusal),
                     AttemptEnd::Again => Err(Refusal::NoServers),
                 }

@@ -15,7 +15,7 @@ mod claim;
 pub(crate) use claim::{CLAIM_NAME, check_claim};
 
 use self::claim::ClaimWrites;
-use crate::cluster::requests::{AttemptEnd, Repeat, Router};
+use crate::cluster::requests::{AttemptEnd, Router};
 use crate::support::directory::ServerEntry;
 use crate::wire::{AgentRequest, AgentResponse};
 use futures_util::future::join_all;
@@ -29,7 +29,6 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-const RPC_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The longest wait for a join's outcome, beyond `retry_interval`.
 const JOIN_WAIT: Duration = Duration::from_secs(60);
@@ -193,7 +192,7 @@ impl<R: Runtime> Bootstrap<R> {
         let mut asking = Vec::new();
         for server in &others {
             let router = &self.router;
-            asking.push(router.ask(server.addr, &request, Repeat::Always, RPC_TIMEOUT));
+            asking.push(router.ask(server.addr, &request));
         }
         let answers = join_all(asking).await;
 
@@ -227,9 +226,7 @@ impl<R: Runtime> Bootstrap<R> {
                     servers: set.clone(),
                 };
                 matches!(
-                    self.router
-                        .ask(server.addr, &claim, Repeat::Always, RPC_TIMEOUT)
-                        .await,
+                    self.router.ask(server.addr, &claim).await,
                     AttemptEnd::Done(Ok(AgentResponse::Claimed(true)))
                 )
             };

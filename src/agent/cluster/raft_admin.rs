@@ -1,6 +1,6 @@
 //! Operator requests that only the leader can serve.
 
-use crate::cluster::requests::{AttemptEnd, Repeat, RouteTarget, Router, unexpected_response};
+use crate::cluster::requests::{AttemptEnd, RouteTarget, Router};
 use crate::support::leader_wait::LeaderWait;
 use crate::wire::{
     AgentRequest, AgentResponse, FederationResponse, Operation, RaftPeers, Refusal, Relay,
@@ -14,7 +14,6 @@ use std::time::Duration;
 
 /// How long a removal waits for the other voters to respond to the leader.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(2);
-const RPC_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 impl<R: Runtime> Router<R> {
@@ -34,32 +33,11 @@ impl<R: Runtime> Router<R> {
                         operation: operation.clone(),
                         relay,
                     };
-                    self.ask_as(
-                        requester,
-                        addr,
-                        &request,
-                        Repeat::OnlyIfNotSent,
-                        self.config().rpc_hold_timeout * 2 + operation.extra_time(),
-                    )
-                    .await
+                    self.ask_as(requester, addr, &request).await
                 }
                 RouteTarget::Nobody => AttemptEnd::Again,
             };
             match step {
-                AttemptEnd::Done(Ok(
-                    other @ (AgentResponse::Answered(_)
-                    | AgentResponse::Written { .. }
-                    | AgentResponse::Renewed(_)
-                    | AgentResponse::Peers(_)
-                    | AgentResponse::Claimed(_)
-                    | AgentResponse::Snapshot(_)
-                    | AgentResponse::SnapshotPart(_)),
-                )) => {
-                    return match unexpected_response(&other) {
-                        AttemptEnd::Done(done) => done,
-                        AttemptEnd::Again => Err(Refusal::NoLeader),
-                    };
-                }
                 AttemptEnd::Done(done) => return done,
                 AttemptEnd::Again => self.hold(&mut hold, relay).await?,
             }
@@ -204,15 +182,9 @@ impl<R: Runtime> Router<R> {
     pub(crate) async fn peers_anywhere(&self) -> Result<RaftPeers, Refusal> {
         match self.route_to_any()? {
             RouteTarget::Here(_) => Ok(self.peers_here()),
-            RouteTarget::There { addr, .. } => match self
-                .ask(addr, &AgentRequest::Peers, Repeat::Always, RPC_TIMEOUT)
-                .await
-            {
+            RouteTarget::There { addr, .. } => match self.ask(addr, &AgentRequest::Peers).await {
                 AttemptEnd::Done(Ok(AgentResponse::Peers(peers))) => Ok(peers),
-                AttemptEnd::Done(Ok(other)) => match unexpected_response::<RaftPeers>(&other) {
-                    AttemptEnd::Done(done) => done,
-                    AttemptEnd::Again => Err(Refusal::NoServers),
-                },
+                AttemptEnd::Done(Ok(other)) => Err(other.unexpected()),
                 AttemptEnd::Done(Err(refusal)) => Err(refusal),
                 AttemptEnd::Again => Err(Refusal::NoServers),
             },

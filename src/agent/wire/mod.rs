@@ -5,6 +5,7 @@ mod answer;
 pub(crate) mod enrollment;
 mod federation;
 pub(crate) mod liveness;
+pub(crate) mod policy;
 mod read_index;
 mod refusal;
 
@@ -256,43 +257,6 @@ pub(crate) enum Operation {
     StateUsage,
     /// Says where the state's budget comes from. 0.4.0 refuses it.
     BudgetSource,
-}
-
-impl Operation {
-    /// Whether a second execution would change nothing, so that it may be hedged or sent again.
-    pub(crate) fn is_repeatable(&self) -> bool {
-        match self {
-            Operation::Health
-            | Operation::State
-            | Operation::Configuration
-            | Operation::Locate(_)
-            | Operation::Replication
-            | Operation::Verify
-            | Operation::StateUsage
-            | Operation::BudgetSource
-            | Operation::Upgrade(UpgradeOperation::Status | UpgradeOperation::Require(_))
-            | Operation::Migration(MigrationOperation::Status)
-            | Operation::Identity(
-                IdentityOperation::ListJoinTokens | IdentityOperation::ListNodes,
-            ) => true,
-            Operation::RemoveServer(_)
-            | Operation::TransferLeader(_)
-            | Operation::Upgrade(UpgradeOperation::Finalize)
-            | Operation::Migration(_)
-            | Operation::Identity(_) => false,
-        }
-    }
-
-    /// How long the leader may work on it beyond the usual timeout.
-    pub(crate) fn extra_time(&self) -> Duration {
-        match self {
-            Operation::Verify => Duration::from_secs(75),
-            Operation::Migration(MigrationOperation::Status) => Duration::ZERO,
-            // These read all of Consul.
-            Operation::Migration(_) => Duration::from_secs(600),
-            _ => Duration::ZERO,
-        }
-    }
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]

@@ -3,7 +3,7 @@
 use super::offers::PartSource;
 use super::temporary_files::TemporaryFile;
 use super::{PART, Parts, SavedSnapshot, SnapshotArchives};
-use crate::cluster::requests::{AttemptEnd, Repeat, RouteTarget, Router, unexpected_response};
+use crate::cluster::requests::{AttemptEnd, RouteTarget, Router};
 use crate::wire::{AgentRequest, AgentResponse, ArchiveOffer, Refusal};
 use bytes::Bytes;
 use futures_util::stream;
@@ -19,10 +19,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
-
-/// A million keys take a second or two.
-const SAVE_TIMEOUT: Duration = Duration::from_secs(300);
-const PART_TIMEOUT: Duration = Duration::from_secs(10);
 
 struct SavedArchive<R: Runtime> {
     temp_file: Arc<TemporaryFile<R::Disk>>,
@@ -71,13 +67,7 @@ impl<R: Runtime> SnapshotArchives<R> {
             RouteTarget::There { addr, .. } => {
                 let offer = match self
                     .router
-                    .ask_as(
-                        &requester,
-                        addr,
-                        &AgentRequest::SaveSnapshot { mode },
-                        Repeat::Always,
-                        SAVE_TIMEOUT,
-                    )
+                    .ask_as(&requester, addr, &AgentRequest::SaveSnapshot { mode })
                     .await
                 {
                     AttemptEnd::Done(Ok(AgentResponse::Snapshot(offer))) => offer,
@@ -240,11 +230,7 @@ async fn fetch_part<R: Runtime>(
 ) -> Option<Bytes> {
     let request = AgentRequest::SnapshotPart { id, offset };
     let asked = match holder {
-        ArchiveHolder::Server(addr) => {
-            router
-                .ask_as(requester, *addr, &request, Repeat::Always, PART_TIMEOUT)
-                .await
-        }
+        ArchiveHolder::Server(addr) => router.ask_as(requester, *addr, &request).await,
         ArchiveHolder::Datacenter(name) => {
             let federation = router.federation();
             AttemptEnd::Done(federation.ask_datacenter(name, requester, request).await)
@@ -294,10 +280,7 @@ fn from_file<R: Runtime>(
 
 fn unexpected<T>(step: AttemptEnd<AgentResponse>) -> Result<T, Refusal> {
     match step {
-        AttemptEnd::Done(Ok(other)) => match unexpected_response(&other) {
-            AttemptEnd::Done(done) => done,
-            AttemptEnd::Again => Err(Refusal::NoServers),
-        },
+        AttemptEnd::Done(Ok(other)) => Err(other.unexpected()),
         AttemptEnd::Done(Err(refusal)) => Err(refusal),
         AttemptEnd::Again => Err(Refusal::NoServers),
     }

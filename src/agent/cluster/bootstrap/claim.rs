@@ -6,21 +6,19 @@
 //! this, two concurrent proposals could deadlock.
 
 use super::Bootstrap;
-use crate::cluster::requests::{AttemptEnd, Repeat};
+use crate::cluster::requests::AttemptEnd;
 use crate::support::start_error::StartError;
 use crate::wire::{AgentRequest, AgentResponse};
 use muster_model::{NodeId, codec};
 use muster_runtime::panics::ChangeInProgress;
 use muster_runtime::{Disk, Runtime, is_no_room, replace_file};
 use std::io;
-use std::time::Duration;
 
 /// Persists the granted claim.
 const CLAIM_FILE: &str = "raft/claim";
 /// The same file, relative to the Raft directory.
 pub(crate) const CLAIM_NAME: &str = "claim";
 const CLAIM_VERSION: u8 = 1;
-const RPC_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A server's response to a request for its claim.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -168,12 +166,7 @@ impl<R: Runtime> Bootstrap<R> {
         };
         let asked = self
             .router
-            .ask(
-                addr,
-                &AgentRequest::ClaimStands { servers },
-                Repeat::Always,
-                RPC_TIMEOUT,
-            )
+            .ask(addr, &AgentRequest::ClaimStands { servers })
             .await;
         matches!(asked, AttemptEnd::Done(Ok(AgentResponse::Claimed(false))))
     }

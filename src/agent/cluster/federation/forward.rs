@@ -2,9 +2,10 @@
 
 use super::Federation;
 use super::links::{Delivery, RemoteCall};
-use crate::cluster::requests::{AttemptEnd, Repeat};
+use crate::cluster::requests::AttemptEnd;
 use crate::support::leader_wait::LeaderWait;
 use crate::support::meters::AgentCount;
+use crate::wire::policy::{Repeat, WAN_SLACK};
 use crate::wire::{
     self, AgentRequest, AgentResponse, Answered, FederationRequest, FederationResponse, Operation,
     RaftPeers, Refusal, Relay,
@@ -18,12 +19,6 @@ use muster_model::{FormatLevel, Index, Requester};
 use muster_runtime::Runtime;
 use muster_state::{Command, Reply};
 use std::time::Duration;
-
-/// Added to a remote server's hold timeout. A client agent adds it once more, so that it receives its server's error.
-const SLACK: Duration = Duration::from_millis(1_500);
-/// The timeout for work that takes minutes in a large datacenter. A server that dies meanwhile is detected by its
-/// silence.
-const LONG_WORK: Duration = Duration::from_secs(600);
 
 impl<R: Runtime> Federation<'_, R> {
     /// The datacenter that a request names, unless it is this one.
@@ -40,10 +35,15 @@ impl<R: Runtime> Federation<'_, R> {
     ) -> BoxFuture<'a, Result<AgentResponse, Refusal>> {
         Box::pin(async move {
             self.router.meters().count(AgentCount::CallToDatacenter);
-            let (delivery, timeout) = self.delivery_of(&request);
+            let policy = request.policy();
+            let timeout = policy
+                .deadline
+                .remote(self.router.config().rpc_hold_timeout);
+
             if self.router.raft().is_none() {
+                // Longer than its server's timeout, so that this agent receives that server's error.
                 let response = self
-                    .ask_through_server(datacenter, requester, &request, delivery, timeout + SLACK)
+                    .ask_through_server(datacenter, requester, &request, timeout + WAN_SLACK)
                     .await;
 
                 if matches!(
@@ -54,6 +54,8 @@ impl<R: Runtime> Federation<'_, R> {
                 }
                 return response;
             }
+
+            let delivery = self.delivery_of(&request);
             let (requester, request) = (self.abroad(requester), &|_| request.clone());
             let (server, response) = self
                 .links()
@@ -65,6 +67,10 @@ impl<R: Runtime> Federation<'_, R> {
                     until: R::now() + timeout,
                 })
                 .await?;
+
+            if !policy.accepts(&response) {
+                return Err(response.unexpected());
+            }
             if let AgentResponse::Snapshot(offer) = &response {
                 self.links().note_archive(offer.id, server);
             }
@@ -77,14 +83,8 @@ impl<R: Runtime> Federation<'_, R> {
         datacenter: &str,
         requester: &Requester,
         request: &AgentRequest,
-        delivery: Delivery,
         timeout: Duration,
     ) -> Result<AgentResponse, Refusal> {
-        let repeat = if delivery == Delivery::Once {
-            Repeat::OnlyIfNotSent
-        } else {
-            Repeat::Always
-        };
         let mut hold = LeaderWait::new::<R>(self.router.config().rpc_hold_timeout);
         loop {
             let server = self.router.directory().to_ask().ok_or(Refusal::NoServers)?;
@@ -99,7 +99,7 @@ impl<R: Runtime> Federation<'_, R> {
             );
             match self
                 .router
-                .ask_encoded(server.addr, call, repeat, timeout)
+                .ask_encoded(server.addr, call, &request.policy(), timeout)
                 .await
             {
                 AttemptEnd::Done(done) => return done,
@@ -108,36 +108,21 @@ impl<R: Runtime> Federation<'_, R> {
         }
     }
 
-    fn delivery_of(&self, request: &AgentRequest) -> (Delivery, Duration) {
-        use FederationRequest::{AclChanges, AskEverybody, Datacenters, FailOver, Keyring};
-        let usual = self.router.config().rpc_hold_timeout + SLACK;
-        match request {
-            AgentRequest::Peers
-            | AgentRequest::Renew { .. }
-            | AgentRequest::Federation(Datacenters) => (Delivery::Hedged, usual),
-            AgentRequest::Operate { operation, .. } if !operation.is_repeatable() => {
-                if_planted!("hedged-operation" => return (Delivery::Hedged, usual));
-                (Delivery::Once, usual * 2 + operation.extra_time())
-            }
-            AgentRequest::Operate {
-                operation: operation @ Operation::Verify,
-                ..
-            } => (Delivery::InTurn, usual * 2 + operation.extra_time()),
-            AgentRequest::Operate { .. } => (Delivery::Hedged, usual),
-            AgentRequest::SaveSnapshot { .. }
-            | AgentRequest::Federation(FailOver { .. } | AclChanges(_)) => {
-                (Delivery::InTurn, LONG_WORK)
-            }
-            AgentRequest::SnapshotPart { id, .. } => (
-                self.links()
-                    .server_of_archive(*id)
-                    .map_or(Delivery::InTurn, Delivery::Pinned),
-                usual,
-            ),
-            AgentRequest::Federation(AskEverybody(_) | Keyring { .. }) => {
-                (Delivery::Once, LONG_WORK)
-            }
-            _ => (Delivery::Once, usual),
+    fn delivery_of(&self, request: &AgentRequest) -> Delivery {
+        if_planted!("hedged-operation" => if matches!(request, AgentRequest::Operate { .. }) {
+            return Delivery::Hedged;
+        });
+
+        if let AgentRequest::SnapshotPart { id, .. } = request
+            && let Some(server) = self.links().server_of_archive(*id)
+        {
+            return Delivery::Pinned(server);
+        }
+
+        match request.policy().repeat {
+            Repeat::Hedged => Delivery::Hedged,
+            Repeat::InTurn | Repeat::WhenLost => Delivery::InTurn,
+            Repeat::OnlyIfNotSent => Delivery::Once,
         }
     }
 
@@ -205,17 +190,21 @@ impl<R: Runtime> Federation<'_, R> {
                     },
                 }
             };
-            let (delivery, wait) = if min_index == 0 {
-                (Delivery::Hedged, Duration::ZERO)
-            } else {
-                (Delivery::InTurn, self.router.max_wait(options))
+            let attempt = request(FormatLevel::FIRST);
+            let timeout = attempt.policy().deadline.remote(config.rpc_hold_timeout);
+            let delivery = self.delivery_of(&attempt);
+            drop(attempt);
+
+            let wait = match min_index {
+                0 => Duration::ZERO,
+                _ => self.router.max_wait(options),
             };
             let call = RemoteCall {
                 datacenter,
                 requester,
                 request,
                 delivery,
-                until: R::now() + config.rpc_hold_timeout + SLACK + wait,
+                until: R::now() + timeout + wait,
             };
             let (server, offer) = match self.links().call(&call).await? {
                 (server, AgentResponse::Offered(offer)) if min_index > 0 => (server, offer),

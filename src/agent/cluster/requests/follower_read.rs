@@ -3,7 +3,8 @@
 //! The follower asks the leader for a *read index*, and answers once it has applied that entry. Reads that arrive
 //! after one request share the next. Whenever that fails, they are forwarded to the leader.
 
-use super::{AttemptEnd, Repeat, RouteTarget, Router};
+use super::{AttemptEnd, RouteTarget, Router};
+use crate::wire::policy::RequestDeadline;
 use crate::wire::{AclEnforcement, AgentRequest, AgentResponse, ReadIndexRequest, Refusal, Relay};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use muster_model::simulation::{if_planted, reached};
@@ -170,15 +171,10 @@ impl<R: Runtime> Router<R> {
             consistency,
             enforcement: self.enforcement(),
         });
-        let asking = self.ask_leader(
-            &Requester::Anonymous,
-            addr,
-            &request,
-            Repeat::Always,
-            self.read_index_timeout(),
-        );
+        let time = self.timeout_of(&request);
+        let asking = self.ask_leader(&Requester::Anonymous, addr, &request, time);
         // The RPC's own timeout stretches while other data moves on its connection.
-        match timeout::<R, _>(self.read_index_timeout(), asking).await {
+        match timeout::<R, _>(time, asking).await {
             Ok(AttemptEnd::Done(Ok(AgentResponse::ReadIndex(index)))) => Some(index),
             _ => None,
         }
@@ -209,7 +205,7 @@ impl<R: Runtime> Router<R> {
 
     /// A read waits for at most two requests, and keeps half of its time for being forwarded.
     fn read_index_timeout(&self) -> Duration {
-        self.config().rpc_hold_timeout / 4
+        RequestDeadline::QuarterOfHold.local(self.config().rpc_hold_timeout)
     }
 
     fn enforcement(&self) -> AclEnforcement {

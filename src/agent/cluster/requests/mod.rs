@@ -32,6 +32,7 @@ use crate::support::leader_wait::LeaderWait;
 use crate::support::lifecycle::Lifecycle;
 use crate::support::meters::{AgentCount, AgentMeters};
 use crate::support::pending_responses::PendingResponses;
+use crate::wire::policy::{Repeat, RequestPolicy};
 use crate::wire::{self, AgentRequest, AgentResponse, Refusal, Relay};
 use bytes::Bytes;
 use muster_config::Config;
@@ -68,18 +69,6 @@ impl<T> AttemptEnd<T> {
     pub fn refused(refusal: Refusal) -> AttemptEnd<T> {
         AttemptEnd::Done(Err(refusal))
     }
-}
-
-/// Whether a request may be retried after an attempt with an unknown outcome.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Repeat {
-    /// It is a read, so a retry is harmless.
-    Always,
-    /// A blocking query. It stays with an unresponsive server until the connection drops, because there may be 100,000
-    /// of them.
-    WhenLost,
-    /// It may have taken effect.
-    OnlyIfNotSent,
 }
 
 /// Serves requests here, or forwards them to another server of this datacenter.
@@ -224,25 +213,39 @@ impl<R: Runtime> Router<R> {
         &self,
         to: SocketAddr,
         request: &AgentRequest,
-        repeat: Repeat,
-        timeout: Duration,
     ) -> AttemptEnd<AgentResponse> {
-        self.ask_as(&Requester::Anonymous, to, request, repeat, timeout)
-            .await
+        self.ask_as(&Requester::Anonymous, to, request).await
     }
 
-    /// Sends `request` to `to` and classifies the outcome.
+    /// Sends `request` to `to` with the timeout of its policy, and classifies the outcome.
     pub(crate) async fn ask_as(
         &self,
         requester: &Requester,
         to: SocketAddr,
         request: &AgentRequest,
-        repeat: Repeat,
+    ) -> AttemptEnd<AgentResponse> {
+        self.ask_within(requester, to, request, self.timeout_of(request))
+            .await
+    }
+
+    fn timeout_of(&self, request: &AgentRequest) -> Duration {
+        request
+            .policy()
+            .deadline
+            .local(self.config.rpc_hold_timeout)
+    }
+
+    /// [`Router::ask_as`] for a held request, whose `timeout` depends on what is left of its hold and its wait.
+    pub(crate) async fn ask_within(
+        &self,
+        requester: &Requester,
+        to: SocketAddr,
+        request: &AgentRequest,
         timeout: Duration,
     ) -> AttemptEnd<AgentResponse> {
         match self.call_for(to, requester, request) {
             Ok(_) if self.lacks_format_of(to, request) => AttemptEnd::Again,
-            Ok(call) => self.ask_encoded(to, call, repeat, timeout).await,
+            Ok(call) => self.ask_encoded(to, call, &request.policy(), timeout).await,
             Err(refusal) => AttemptEnd::refused(refusal),
         }
     }
@@ -251,14 +254,14 @@ impl<R: Runtime> Router<R> {
         &self,
         to: SocketAddr,
         (method, body): (muster_rpc::Method, Bytes),
-        repeat: Repeat,
+        policy: &RequestPolicy,
         timeout: Duration,
     ) -> AttemptEnd<AgentResponse> {
         self.meters.count(AgentCount::CallSent);
-        let limit = if repeat == Repeat::Always {
-            CallTimeout::WhileResponsive(timeout)
-        } else {
-            CallTimeout::WhileAlive(timeout)
+        let is_once = policy.repeat == Repeat::OnlyIfNotSent;
+        let limit = match policy.repeat {
+            Repeat::Hedged | Repeat::InTurn => CallTimeout::WhileResponsive(timeout),
+            Repeat::WhenLost | Repeat::OnlyIfNotSent => CallTimeout::WhileAlive(timeout),
         };
 
         let on_cancel = detour::SearchOnCancel::arm(self, to);
@@ -285,6 +288,7 @@ impl<R: Runtime> Router<R> {
                     AttemptEnd::refused(refusal)
                 }
                 Ok(AgentResponse::Refused(refusal)) => AttemptEnd::refused(refusal),
+                Ok(response) if !policy.accepts(&response) => unexpected_response(&response),
                 Ok(response) => AttemptEnd::Done(Ok(response)),
                 Err(e) => {
                     AttemptEnd::refused(Refusal::Unknown(format!("rpc error making call: {e}")))
@@ -309,14 +313,13 @@ impl<R: Runtime> Router<R> {
             }
             Err(CallError::Unknown(why)) => {
                 self.distrust(to);
-                match repeat {
-                    Repeat::Always | Repeat::WhenLost => AttemptEnd::Again,
-                    Repeat::OnlyIfNotSent => AttemptEnd::refused(Refusal::Unknown(format!(
-                        "rpc error making call: {why}"
-                    ))),
+                if is_once {
+                    AttemptEnd::refused(Refusal::Unknown(format!("rpc error making call: {why}")))
+                } else {
+                    AttemptEnd::Again
                 }
             }
-            Err(error) if error.is_after_effect() && repeat == Repeat::OnlyIfNotSent => {
+            Err(error) if error.is_after_effect() && is_once => {
                 AttemptEnd::refused(Refusal::Refused(error.to_string()).after_effect())
             }
             Err(CallError::Refused(text)) => {
@@ -332,30 +335,30 @@ impl<R: Runtime> Router<R> {
         requester: &Requester,
         to: SocketAddr,
         request: &AgentRequest,
-        repeat: Repeat,
         timeout: Duration,
     ) -> AttemptEnd<AgentResponse> {
+        let is_once = request.policy().repeat == Repeat::OnlyIfNotSent;
         let replaced = async {
             self.leader_changed().await;
             // After a leadership transfer the old leader still answers the requests it has accepted.
-            sleep::<R>(if repeat == Repeat::OnlyIfNotSent {
+            sleep::<R>(if is_once {
                 OLD_LEADER_WRITE_GRACE
             } else {
                 OLD_LEADER_GRACE
             })
             .await;
-            while repeat == Repeat::OnlyIfNotSent && !self.rpc_pool.is_unresponsive(to) {
+            while is_once && !self.rpc_pool.is_unresponsive(to) {
                 sleep::<R>(OLD_LEADER_GRACE).await;
             }
         };
         tokio::select! {
             biased;
-            step = self.ask_as(requester, to, request, repeat, timeout) => step,
-            () = replaced => match repeat {
-                Repeat::Always | Repeat::WhenLost => AttemptEnd::Again,
-                Repeat::OnlyIfNotSent => {
-                    AttemptEnd::refused(Refusal::Unknown("rpc error making call: the leader was replaced before it answered".to_owned()))
-                }
+            step = self.ask_within(requester, to, request, timeout) => step,
+            () = replaced => if is_once {
+                let why = "rpc error making call: the leader was replaced before it answered";
+                AttemptEnd::refused(Refusal::Unknown(why.to_owned()))
+            } else {
+                AttemptEnd::Again
             },
         }
     }

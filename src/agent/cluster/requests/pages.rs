@@ -4,7 +4,7 @@
 //! adds the address that it has asked, so the next page takes the same route and no relay keeps any state. If that
 //! server fails, the HTTP agent tries to resume from another one's copy (`http/paged_body.rs`).
 
-use super::{AttemptEnd, Repeat, Router};
+use super::{AttemptEnd, Router};
 use crate::support::leader_wait::LeaderWait;
 use crate::wire::{self, AgentRequest, AgentResponse, Answered, Refusal};
 use muster_logic::query::{ListCursor, Rows};
@@ -56,10 +56,9 @@ impl<R: Runtime> Router<R> {
         };
 
         let request = AgentRequest::ListPage(cursor);
-        let timeout = self.config().rpc_hold_timeout;
-        let mut hold = LeaderWait::new::<R>(timeout);
+        let mut hold = LeaderWait::new::<R>(self.config().rpc_hold_timeout);
         loop {
-            match self.ask(addr, &request, Repeat::WhenLost, timeout).await {
+            match self.ask(addr, &request).await {
                 AttemptEnd::Done(Ok(AgentResponse::ListPage(mut rows))) => {
                     note_hop(&mut rows, addr);
                     return Ok(rows);

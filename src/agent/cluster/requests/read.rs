@@ -3,7 +3,7 @@
 use super::pages::note_hop;
 use super::shared_answers::ReadPurpose;
 use super::unreached_index::is_beyond;
-use super::{AttemptEnd, Repeat, RouteTarget, Router};
+use super::{AttemptEnd, RouteTarget, Router};
 use crate::support::leader_wait::LeaderWait;
 use crate::support::meters::AgentCount;
 use crate::wire::{AgentRequest, AgentResponse, Answered, Refusal, Relay, UNKNOWN_METHOD};
@@ -230,21 +230,15 @@ impl<R: Runtime> Router<R> {
                 },
             );
             let timeout = self.rpc_timeout(relay, hold) + self.max_wait(options);
-            let repeat = if min_index == 0 {
-                Repeat::Always
-            } else {
-                Repeat::WhenLost
-            };
             let asked = match (relay, min_index) {
                 (Relay::Server, 0) => {
-                    Box::pin(self.ask_leader(&options.requester, addr, &request, repeat, timeout))
-                        .await
+                    Box::pin(self.ask_leader(&options.requester, addr, &request, timeout)).await
                 }
                 // A blocking query stays at a deposed leader, which also receives changes or else returns the query.
                 _ => {
                     self.unless_abandoned(
                         addr,
-                        self.ask_as(&options.requester, addr, &request, repeat, timeout),
+                        self.ask_within(&options.requester, addr, &request, timeout),
                     )
                     .await
                 }
@@ -263,15 +257,7 @@ impl<R: Runtime> Router<R> {
                 AttemptEnd::Done(Ok(AgentResponse::Offered(offer))) if takes_offer => {
                     let request = AgentRequest::OfferedRows(offer.number);
                     Box::pin(self.fetch_offer(offer, async move {
-                        let AttemptEnd::Done(done) = self
-                            .ask(
-                                addr,
-                                &request,
-                                Repeat::Always,
-                                self.config().rpc_hold_timeout,
-                            )
-                            .await
-                        else {
+                        let AttemptEnd::Done(done) = self.ask(addr, &request).await else {
                             return None;
                         };
                         done.ok()

@@ -1,6 +1,6 @@
 //! TTL renewals. The leader moves a deadline in memory, without a log entry.
 
-use super::{AttemptEnd, Repeat, RouteTarget, Router, unexpected_response};
+use super::{AttemptEnd, RouteTarget, Router, unexpected_response};
 use crate::support::leader_wait::LeaderWait;
 use crate::wire::{AgentRequest, AgentResponse, Refusal, Relay};
 use muster_logic::access::authorize_renewal;
@@ -57,16 +57,10 @@ impl<R: Runtime> Router<R> {
         let timeout = self.rpc_timeout(relay, hold);
         let asked = match relay {
             Relay::Client => {
-                self.unless_abandoned(
-                    addr,
-                    self.ask_as(requester, addr, &request, Repeat::Always, timeout),
-                )
-                .await
-            }
-            Relay::Server => {
-                self.ask_leader(requester, addr, &request, Repeat::Always, timeout)
+                self.unless_abandoned(addr, self.ask_within(requester, addr, &request, timeout))
                     .await
             }
+            Relay::Server => self.ask_leader(requester, addr, &request, timeout).await,
         };
         match asked {
             AttemptEnd::Done(Ok(AgentResponse::Renewed(renewed))) => AttemptEnd::Done(Ok(renewed)),

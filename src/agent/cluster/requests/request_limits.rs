@@ -5,11 +5,12 @@
 
 use super::Router;
 use super::rpc_rate::WARN_EVERY;
+use crate::wire::policy::RateClass;
 use crate::wire::{AgentRequest, Refusal};
 use arc_swap::ArcSwapOption;
 use muster_api::metrics::Metric;
 use muster_config::{RequestLimitMode, RequestLimits, RequestRate};
-use muster_logic::query::{AclQuery, Query};
+use muster_logic::query::Query;
 use muster_logic::rate_limit::RateLimit;
 use muster_model::{Instant, Requester};
 use muster_runtime::Runtime;
@@ -18,72 +19,18 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// The limit that a request is charged to.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum ChargedAs {
-    Read,
-    Write,
-}
-
-impl ChargedAs {
-    fn name(self) -> &'static str {
-        match self {
-            ChargedAs::Read => "read",
-            ChargedAs::Write => "write",
-        }
-    }
-
-    /// `None` for what anti-entropy, token lookups, revocations and autopilot depend on.
-    fn of_query(query: &Query) -> Option<ChargedAs> {
-        match query {
-            Query::WholeNode { .. }
-            | Query::LastChange
-            | Query::Trust
-            | Query::AutopilotConfiguration
-            | Query::Acl(AclQuery::GrantOf(..) | AclQuery::TokenOf(_)) => None,
-            _ => Some(ChargedAs::Read),
-        }
-    }
-
-    /// `None` for the commands of agents, of the leader and of operators.
-    fn of_command(command: &Command) -> Option<ChargedAs> {
-        match command {
-            Command::Kv(_)
-            | Command::Fenced { .. }
-            | Command::Sequence { .. }
-            | Command::Txn(_)
-            | Command::Catalog(_)
-            | Command::Session(_)
-            | Command::Query(_)
-            | Command::WebLogin(_)
-            | Command::Acl(_) => Some(ChargedAs::Write),
-            Command::Ordered { .. }
-            | Command::Nothing
-            | Command::Autopilot { .. }
-            | Command::Expire(_)
-            | Command::Locate(_)
-            | Command::Restore(_)
-            | Command::RaiseFormat(_)
-            | Command::NameCluster(_)
-            | Command::Journal(_)
-            | Command::Identity(_)
-            | Command::Migration(_) => None,
-        }
-    }
-}
-
 /// A server's token buckets, and the counts of requests that found them empty.
 #[derive(Default)]
 pub(super) struct RequestLimiter {
     /// `None` while the limits are disabled, so that requests then share no lock.
     buckets: ArcSwapOption<RequestBuckets>,
-    /// By [`ChargedAs`], and by whether the request was rejected.
+    /// By [`RateClass`], and by whether the request was rejected.
     exceeded: [[AtomicU64; 2]; 2],
 }
 
 struct RequestBuckets {
     is_enforced: bool,
-    /// By [`ChargedAs`].
+    /// By [`RateClass`].
     buckets: [Mutex<RequestBucket>; 2],
 }
 
@@ -133,7 +80,7 @@ impl RequestLimiter {
     }
 
     /// Charges one request. Returns whether to serve it.
-    fn admits(&self, kind: ChargedAs, now: fn() -> Instant) -> bool {
+    fn admits(&self, kind: RateClass, now: fn() -> Instant) -> bool {
         let current = self.buckets.load();
         let Some(limits) = current.as_deref() else {
             return true;
@@ -164,7 +111,7 @@ impl RequestLimiter {
     fn metrics(&self) -> Vec<Metric> {
         let mut metrics = Vec::new();
 
-        for kind in [ChargedAs::Read, ChargedAs::Write] {
+        for kind in [RateClass::Read, RateClass::Write] {
             let counts = &self.exceeded[kind as usize];
             for (mode, count) in ["permissive", "enforcing"].into_iter().zip(counts) {
                 let metric =
@@ -181,12 +128,12 @@ impl RequestLimiter {
 impl<R: Runtime> Router<R> {
     /// Charges a read of this agent's own client.
     pub(crate) fn charge_read(&self, query: &Query) -> Result<(), Refusal> {
-        self.charge(ChargedAs::of_query(query))
+        self.charge(RateClass::of_query(query))
     }
 
     /// Charges a write of this agent's own client.
     pub(crate) fn charge_write(&self, command: &Command) -> Result<(), Refusal> {
-        self.charge(ChargedAs::of_command(command))
+        self.charge(RateClass::of_command(command))
     }
 
     /// Charges another agent's request. Renewals, subscriptions and operations are exempt.
@@ -199,16 +146,10 @@ impl<R: Runtime> Router<R> {
             return Ok(());
         }
 
-        match request {
-            AgentRequest::Read { query, .. } | AgentRequest::ReadOrOffer { query, .. } => {
-                self.charge_read(query)
-            }
-            AgentRequest::Write { command, .. } => self.charge_write(command),
-            _ => Ok(()),
-        }
+        self.charge(request.policy().rate_class)
     }
 
-    fn charge(&self, kind: Option<ChargedAs>) -> Result<(), Refusal> {
+    fn charge(&self, kind: Option<RateClass>) -> Result<(), Refusal> {
         let (Some(kind), Some(raft)) = (kind, self.raft()) else {
             return Ok(());
         };
@@ -216,7 +157,7 @@ impl<R: Runtime> Router<R> {
             return Ok(());
         }
 
-        if kind == ChargedAs::Write && raft.leadership().is_us() {
+        if kind == RateClass::Write && raft.leadership().is_us() {
             Err(Refusal::LeaderRateLimited)
         } else {
             Err(Refusal::ServerRateLimited)
@@ -230,10 +171,10 @@ impl<R: Runtime> Router<R> {
 
     /// How many reads and writes the limits have rejected.
     pub(crate) fn rejected_requests(&self) -> [u64; 2] {
-        let rejected = |kind: ChargedAs| {
+        let rejected = |kind: RateClass| {
             self.request_limiter.exceeded[kind as usize][1].load(Ordering::Relaxed)
         };
-        [ChargedAs::Read, ChargedAs::Write].map(rejected)
+        [RateClass::Read, RateClass::Write].map(rejected)
     }
 
     pub(crate) fn request_limit_metrics(&self) -> Vec<Metric> {

@@ -2,7 +2,7 @@
 
 use super::lock_delay::asks_for_lock;
 use super::write_queue::WritePermit;
-use super::{AttemptEnd, Repeat, RouteTarget, Router, unexpected_response};
+use super::{AttemptEnd, RouteTarget, Router, unexpected_response};
 use crate::support::leader_wait::LeaderWait;
 use crate::support::meters::AgentCount;
 use crate::wire::{AgentRequest, AgentResponse, Refusal, Relay};
@@ -372,17 +372,9 @@ impl<R: Runtime> Router<R> {
     ) -> AttemptEnd<(Index, Reply)> {
         let request = AgentRequest::Write { command, relay };
         let timeout = self.rpc_timeout(relay, hold);
-        let mut repeat = Repeat::OnlyIfNotSent;
-        if_planted!("repeated-writes" => repeat = Repeat::Always);
         let asked = match relay {
-            Relay::Client => {
-                self.ask_as(requester, addr, &request, repeat, timeout)
-                    .await
-            }
-            Relay::Server => {
-                self.ask_leader(requester, addr, &request, repeat, timeout)
-                    .await
-            }
+            Relay::Client => self.ask_within(requester, addr, &request, timeout).await,
+            Relay::Server => self.ask_leader(requester, addr, &request, timeout).await,
         };
         match asked {
             AttemptEnd::Done(Ok(AgentResponse::Written { index, reply })) => {
@@ -475,14 +467,11 @@ fn note_forwarded(permit: &WritePermit, end: &AttemptEnd<(Index, Reply)>) {
 
 /// The session for which `command` acquires a lock. A transaction reports its errors in its reply.
 fn acquiring_session(command: &Command) -> Option<SessionId> {
-    let (Command::Kv(write)
-    | Command::Fenced { then: write, .. }
-    | Command::Sequence { write, .. }) = command
-    else {
+    if matches!(command, Command::Txn(_)) {
         return None;
-    };
+    }
 
-    match write {
+    match command.kv_writes().next()? {
         KvCommand::Lock { session, .. } => Some(*session),
         _ => None,
     }

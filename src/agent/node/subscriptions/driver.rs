@@ -3,7 +3,8 @@
 use super::Subscriptions;
 use super::publish::CATCH_UP;
 use super::subscription_cache::{CacheCommand, CopyTime};
-use crate::cluster::requests::{AttemptEnd, Repeat, Router};
+use crate::cluster::requests::{AttemptEnd, Router};
+use crate::wire::policy::{CHANGE_TIMEOUT, POLL_TIMEOUT};
 use crate::wire::{AgentRequest, AgentResponse};
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, OptionFuture};
@@ -16,10 +17,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The timeout of a poll. An idle server responds after [`HEARTBEAT`].
-const TIMEOUT: Duration = HEARTBEAT.saturating_mul(2);
-/// The timeout for changing the subscription's views.
-const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The agent switches away from a server that has had no leader for this long. Release 0.2.0 does not announce that
 /// itself.
 const CUT_OFF: Duration = Duration::from_secs(10);
@@ -29,7 +26,7 @@ const _: () = assert!(
     "a server that catches up first can still take a change"
 );
 const _: () = assert!(
-    (CATCH_UP.as_nanos() + HEARTBEAT.as_nanos()) < TIMEOUT.as_nanos(),
+    (CATCH_UP.as_nanos() + HEARTBEAT.as_nanos()) < POLL_TIMEOUT.as_nanos(),
     "a server without news is heard in time"
 );
 
@@ -152,15 +149,7 @@ async fn send_query<R: Runtime>(
     ask: SubscriptionRequest,
 ) -> SubscriberInput {
     match router
-        .unless_abandoned(
-            server,
-            router.ask(
-                server,
-                &AgentRequest::Subscribe(ask),
-                Repeat::Always,
-                TIMEOUT,
-            ),
-        )
+        .unless_abandoned(server, router.ask(server, &AgentRequest::Subscribe(ask)))
         .await
     {
         AttemptEnd::Done(Ok(AgentResponse::Subscription(reply))) => {
@@ -186,12 +175,7 @@ async fn put_change<R: Runtime>(
     ask: SubscriptionRequest,
 ) -> SubscriberInput {
     match router
-        .ask(
-            server,
-            &AgentRequest::ChangeSubscription(ask),
-            Repeat::Always,
-            CHANGE_TIMEOUT,
-        )
+        .ask(server, &AgentRequest::ChangeSubscription(ask))
         .await
     {
         AttemptEnd::Done(Ok(AgentResponse::Operated)) => SubscriberInput::Changed,

@@ -1,7 +1,7 @@
 //! The RPCs of agents, sent as an older or faulty one might: nothing asks for pages.
 
 use super::{AgentUnderTest, PeakMeter, ROOT, Site};
-use crate::cluster::requests::{AttemptEnd, Repeat};
+use crate::cluster::requests::AttemptEnd;
 use crate::wire::{AgentRequest, Relay};
 use muster_logic::query::{Query, ReadMode, ReadOptions, RowFilter};
 use muster_logic::subscriptions::{SubscriptionChanges, SubscriptionRequest, WantedView};
@@ -36,7 +36,7 @@ pub(super) async fn try_all(site: &Site, meter: &mut PeakMeter) {
                 match site
                     .client
                     .router()
-                    .ask_as(requester, server, &request, Repeat::Always, timeout)
+                    .ask_within(requester, server, &request, timeout)
                     .await
                 {
                     AttemptEnd::Done(Ok(_)) => "answered".to_owned(),
