@@ -11,6 +11,7 @@ use muster_runtime::sleep;
 use serde_json::json;
 use sim_invariants::catalog::observed::{Instance, InstanceOp};
 use sim_plan::catalog::Probe;
+use sim_world as world;
 use sim_world::runtime::Sim;
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,6 +38,16 @@ pub async fn deploy(number: usize, plan: Arc<CatalogPlan>, recorder: CatalogReco
     let mut connection = Connection::new(instance.agent);
     for order in &plan.orders[number] {
         until(&recorder, order.at).await;
+
+        // An attempt that has timed out must not overtake this request.
+        let me = world::me();
+        while world::with(|w| w.connections.may_deliver_late(me, instance.agent)) {
+            if recorder.passed() > plan.until + OVERTIME {
+                return;
+            }
+            sleep::<Sim>(RETRY_DELAY).await;
+        }
+
         let (path, body) = request(number, instance, order.what);
         let written = recorder.order(number, order.what);
         loop {

@@ -202,6 +202,17 @@ impl Connections {
         wanted.map(|(id, _)| *id).collect()
     }
 
+    /// Whether the kernel of `from` still retransmits data to `to`, on a connection that its process has closed.
+    pub fn may_deliver_late(&self, from: HostId, to: HostId) -> bool {
+        let is_content = |segment: &Segment| matches!(segment, Segment::Content(..));
+
+        self.all.values().any(|it| {
+            (it.dialer.host_id, it.acceptor.host_id) == (from, to)
+                && it.dialer.holder == Holder::Kernel
+                && it.dialer.stalled.iter().any(is_content)
+        })
+    }
+
     /// The hosts at both ends of the stalled connections.
     pub fn stalled_hosts(&self) -> impl Iterator<Item = HostId> {
         let stalled = self.all.values().filter(|it| it.is_stalled);
