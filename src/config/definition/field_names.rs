@@ -158,7 +158,7 @@ const CHECK_FIELDS: &[FieldSpec] = &[
         "the consecutive successes that [make it pass](../use/services.md#when-a-status-changes)",
     ),
     field("FailuresBeforeWarning", "failures_before_warning")
-        .means("the consecutive failures that make it a warning"),
+        .means("the consecutive failures that make a passing check a warning"),
     field("FailuresBeforeCritical", "failures_before_critical")
         .means("the consecutive failures that make it critical"),
     aliased(

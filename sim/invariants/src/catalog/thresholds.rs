@@ -62,7 +62,13 @@ fn violation(
             return None;
         }
 
-        let expected = decided_status(runs, http).or(status_at(last.at.saturating_sub(1)));
+        let before = status_at(last.at.saturating_sub(1));
+        let mut expected = decided_status(runs, http).or(before);
+        // A failure never improves a status.
+        if !succeeds(&last) {
+            expected = expected.max(before);
+        }
+
         let actual = status_at(sampled);
         let results = Vec::from_iter(runs.iter().map(|it| it.behavior));
 
@@ -74,14 +80,15 @@ fn violation(
     })
 }
 
+fn succeeds(run: &EndpointAnswer) -> bool {
+    matches!(
+        run.behavior,
+        EndpointBehavior::Well | EndpointBehavior::Busy
+    )
+}
+
 /// `None` while the last results in a row reach no threshold.
 fn decided_status(runs: &[EndpointAnswer], http: HttpTiming) -> Option<CheckStatus> {
-    let succeeds = |run: &EndpointAnswer| {
-        matches!(
-            run.behavior,
-            EndpointBehavior::Well | EndpointBehavior::Busy
-        )
-    };
     let last = runs.last()?;
     let in_a_row = runs
         .iter()
