@@ -4,6 +4,7 @@ use super::{Feature, Job, Op, Plan, Program, ScheduledFault, Step};
 use crate::outsiders::OLD_SERVER;
 use crate::{FaultKind, Logs, ScenarioOverrides, rare, runbooks};
 use serde_json::json;
+use sim_record::fault::Strike;
 use sim_record::{Fault, HostId, Prng};
 use sim_world::LinkConfig;
 use std::ops::Range;
@@ -169,9 +170,28 @@ impl Plan {
         plan.generate_settings();
         plan.generate_lease_reads();
         plan.generate_lan_points();
+        plan.generate_full_disk_at_install();
         plan.generate_quiet_tail(overrides);
         plan.generate_world();
         plan
+    }
+
+    /// Few runs install a snapshot, so a drawn trap hardly ever meets one. This one waits for the whole storm.
+    fn generate_full_disk_at_install(&mut self) {
+        let has_short_log = self.settings["raft_trailing_logs"].as_u64() <= Some(8);
+        if !has_short_log || !self.has_fault(|it| matches!(it, Fault::Trap(..))) {
+            return;
+        }
+
+        let full_for = Prng::new(self.seed, "full-at-install", 0).millis(500..3_000);
+        let point = "snapshot-received".into();
+        let at = self.scheduled_faults[0].at;
+        let trap = ScheduledFault {
+            at,
+            lasts: self.storm.saturating_sub(at),
+            fault: Fault::Trap(self.servers.clone(), point, Strike::NoSpace, full_for),
+        };
+        self.scheduled_faults.insert(0, trap);
     }
 
     /// The cost of a run grows with its hosts and its length, and its yield hardly does.
