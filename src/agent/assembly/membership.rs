@@ -418,6 +418,8 @@ impl<R: Runtime> Agent<R> {
 
     /// Makes an agent without a log join `entries` again whenever it has no live server. Gossip redials only the
     /// addresses of failed members, and never another cluster, so it would find no servers that left or were replaced.
+    ///
+    /// A read replica goes on with a log too: all voters may leave, and their join addresses need not include it.
     pub(super) async fn join_when_stranded(&self, entries: &[String]) {
         if_planted!("stranded-client" => return);
         let longest = self.config().retry_interval.max(FIRST_RETRY);
@@ -430,15 +432,27 @@ impl<R: Runtime> Agent<R> {
 
             self.lan().local().status == MemberStatus::Alive && (is_alone || awaits_cluster)
         };
+        let is_only_server = || {
+            let (own, members) = (self.lan().local(), self.lan().member_list());
+            let servers = members.servers();
+            let alive = servers.iter().filter(|it| it.status == MemberStatus::Alive);
+            own.status == MemberStatus::Alive && alive.count() == 1
+        };
         let mut backoff = Backoff::new(STRANDED_POLL, longest);
 
         loop {
             sleep::<R>(backoff.next_delay(R::random())).await;
-            if self.holds_log().await {
+            let holds_log = self.holds_log().await;
+            if holds_log && !self.config().read_replica {
                 return;
             }
 
-            if is_stranded() {
+            let must_join = if holds_log {
+                is_only_server()
+            } else {
+                is_stranded()
+            };
+            if must_join {
                 let reached = self.join_entries(PoolKind::Lan, entries).await;
                 tracing::info!(
                     ?reached,
