@@ -283,6 +283,11 @@ impl<R: Runtime> Subscriptions<R> {
         };
         let answered = self.router.read(query, &stale, None).await?;
 
+        // A lagging server passes a blocking query on, and its own state must not undo that answer.
+        if let Some(index) = answered.raft_index().filter(|it| *it > raft.view().index) {
+            self.cache.saw(index);
+        }
+
         // Without an age the server had just started, and the read has waited for a leader.
         let origin = match (first, age) {
             (ViewUse::Again, Some(age)) => CacheStatus::Held { age },
