@@ -7,12 +7,12 @@
 //! refutes no failure, so that its instances are delisted.
 
 use super::handle::Agent;
-use crate::cluster::requests::RouteTarget;
 use crate::wire::liveness::{self, AgentHeartbeat};
 use bytes::Bytes;
 use muster_gossip::{Doubt, MemberStatus};
 use muster_model::simulation::if_planted;
 use muster_model::{IncidentKind, Instant, NodeId};
+use muster_route::KnownServers;
 use muster_rpc::{CallError, CallTimeout};
 use muster_runtime::Runtime;
 use std::collections::BTreeSet;
@@ -184,21 +184,21 @@ impl<R: Runtime> Agent<R> {
 
     /// Returns whether the leader has got it.
     async fn pass_to_leader(&self, heartbeat: AgentHeartbeat) -> bool {
-        match self.router().route_to_leader(None) {
-            Ok(RouteTarget::Here(_)) => {
-                self.router().leader().heard.note(heartbeat.id, R::now());
-                true
-            }
-            Ok(RouteTarget::There { addr, .. }) if !heartbeat.is_forwarded => {
-                let forwarded = AgentHeartbeat {
-                    is_forwarded: true,
-                    ..heartbeat
-                };
-                let reply = self.call_with_heartbeat(addr, &forwarded).await;
-                reply.is_ok_and(|body| liveness::decode(&body).unwrap_or(false))
-            }
-            Ok(RouteTarget::There { .. } | RouteTarget::Nobody) | Err(_) => false,
+        let known = self.router().known_servers();
+        if known == KnownServers::Leader {
+            self.router().leader().heard.note(heartbeat.id, R::now());
+            return true;
         }
+
+        let Some(hop) = known.hop_to_leader().filter(|_| !heartbeat.is_forwarded) else {
+            return false;
+        };
+        let forwarded = AgentHeartbeat {
+            is_forwarded: true,
+            ..heartbeat
+        };
+        let reply = self.call_with_heartbeat(hop.addr, &forwarded).await;
+        reply.is_ok_and(|body| liveness::decode(&body).unwrap_or(false))
     }
 
     /// Handles [`liveness::HEARTBEAT`].

@@ -24,7 +24,7 @@ impl<R: Runtime> Agent<R> {
             let (agent, raft) = (self.clone(), raft.clone());
             self.keep(async move {
                 agent.identity_keeper().establish_ca(&raft).await;
-                agent.router().lead_identities(&raft).await;
+                agent.router().ca_admin().lead_identities(&raft).await;
             });
         }
         let Some(identity) = self.0.identity.clone() else {

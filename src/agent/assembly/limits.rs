@@ -162,7 +162,10 @@ impl<R: Runtime> Agent<R> {
             (FleetLimit::ReadRate, read_rate),
             (FleetLimit::WriteRate, write_rate),
         ];
-        for ((limit, rate), refused) in rates.into_iter().zip(self.router().rejected_requests()) {
+        for ((limit, rate), refused) in rates
+            .into_iter()
+            .zip(self.router().request_limiter().rejected())
+        {
             match rate {
                 _ if mode != RequestLimitMode::Enforcing => {}
                 RequestRate::Limited { interval, .. } => {

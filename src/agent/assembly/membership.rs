@@ -1,6 +1,7 @@
 //! Join, leave and force-leave.
 
 use crate::assembly::handle::Agent;
+use crate::cluster::requests::CallContext;
 use crate::discover::{addresses_of, hosts_of};
 use crate::gossip::GossipPool;
 use crate::wire::{Operation, PoolKind};
@@ -526,16 +527,16 @@ impl<R: Runtime> Agent<R> {
         if raft.configuration().voters() < 2 {
             return; // Taking the only voter out would end the cluster: it stays, and comes back when started again.
         }
+
+        let itself = self.router().access().itself();
+        let removal = Operation::RemoveServer(PeerSelector::Id(self.node_id().to_string()));
         match self
             .router()
-            .operate(
-                &self.router().access().itself(),
-                Operation::RemoveServer(PeerSelector::Id(self.node_id().to_string())),
-                None,
-            )
+            .operations()
+            .operate(CallContext::of_agent(&itself), removal)
             .await
         {
-            Ok(_) => tracing::info!("removed from the Raft configuration"),
+            Ok(()) => tracing::info!("removed from the Raft configuration"),
             Err(refusal) => tracing::warn!(%refusal, "not removed from the Raft configuration"),
         }
     }

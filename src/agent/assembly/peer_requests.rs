@@ -2,9 +2,10 @@
 
 use crate::assembly::handle::Agent;
 use crate::assembly::maintenance;
+use crate::cluster::requests::{CallContext, CallOrigin};
 use crate::support::meters::AgentCount;
 use crate::support::pending_responses::PendingResponses;
-use crate::wire::{self, AgentRequest, AgentResponse, CallAccess, Refusal, liveness};
+use crate::wire::{self, AgentRequest, AgentResponse, CallAccess, Refusal, Relay, liveness};
 use bytes::Bytes;
 use futures_util::TryFutureExt;
 use muster_logic::admission::WriteSource;
@@ -114,13 +115,19 @@ impl<R: Runtime> Agent<R> {
                     meters.count(AgentCount::CallRefused);
                     return Err(SERVERS_ONLY.to_owned());
                 }
-                if let Err(refusal) = self.router().charge_rpc(&requester, &request) {
+                let policy = request.policy();
+                let rate_class = policy.rate_class.filter(|_| requester != Requester::Server);
+                if let Err(refusal) = self
+                    .router()
+                    .request_limiter()
+                    .charge(self.raft(), rate_class)
+                {
                     return Ok(wire::encode_response(
                         caller.layout,
                         &AgentResponse::Refused(refusal),
                     ));
                 }
-                let changes = request.policy().changes_state;
+                let changes = policy.changes_state;
                 // Counted before shutdown is checked, so that the write is either awaited or refused.
                 let _under_way = changes.then(|| self.0.changes.begin());
                 // A draining server would answer a blocking query at once, and its client would ask again at once.
@@ -134,11 +141,12 @@ impl<R: Runtime> Agent<R> {
                         &AgentResponse::Refused(Refusal::NotLeader(None)),
                     ));
                 }
-                let response = match self.router().federation().other_datacenter(dc.as_deref()) {
+                let response = match self.router().other_datacenter(dc.as_deref()) {
                     Some(datacenter) => {
+                        let context = CallContext::of_peer(&requester, Relay::Client);
                         self.router()
                             .federation()
-                            .ask_datacenter(datacenter, &requester, request)
+                            .ask_datacenter(datacenter, context, request)
                             .await
                     }
                     None => {
@@ -163,7 +171,12 @@ impl<R: Runtime> Agent<R> {
                 let clock = leading.map(|_| R::wall().as_unix_nanos());
                 Ok(clock.into_iter().flat_map(u64::to_le_bytes).collect())
             }
-            wire::DISTANT_SERVER => Ok(self.router().distant_server().unwrap_or_default().into()),
+            wire::DISTANT_SERVER => Ok(self
+                .router()
+                .quorum()
+                .distant_server()
+                .unwrap_or_default()
+                .into()),
             _ if method::is_raft(asked) && caller.role != PeerRole::Server => {
                 Err(SERVERS_ONLY.to_owned())
             }
@@ -266,18 +279,21 @@ impl<R: Runtime> Agent<R> {
                     takes_pages,
                     ..options
                 };
-                let mut answered = router.read(&query, &options, Some(relay)).await?;
+                let mut answered = router
+                    .read(&query, &options, CallOrigin::Peer(relay))
+                    .await?;
 
                 if takes_pages {
                     let reader = caller.address.ip();
-                    answered = Box::pin(router.first_page(reader, answered, takes_offer)).await?;
+                    answered =
+                        Box::pin(router.pages().first_page(reader, answered, takes_offer)).await?;
                 }
                 if takes_offer {
-                    return Box::pin(router.offer(answered)).await;
+                    return Box::pin(router.answers().offer(answered)).await;
                 }
                 Ok(answered.into())
             }
-            AgentRequest::ListPage(cursor) => Box::pin(router.page_for_peer(cursor))
+            AgentRequest::ListPage(cursor) => Box::pin(router.pages().page_for_peer(cursor))
                 .await
                 .map(AgentResponse::ListPage),
             AgentRequest::Federation(request) => {
@@ -285,23 +301,26 @@ impl<R: Runtime> Agent<R> {
                     .await
                     .map(AgentResponse::Federation)
             }
-            AgentRequest::ReadIndex(request) => router.grant_read_index(request).await,
-            AgentRequest::OfferedRows(number) => router.offered_rows(number),
+            AgentRequest::ReadIndex(request) => router.reads().grant_read_index(request).await,
+            AgentRequest::OfferedRows(number) => router.answers().offered_rows(number),
             AgentRequest::Write { command, relay } => {
                 let source = WriteSource::Agent(caller.address.ip());
                 let addressee = maintenance::addressee(&command);
                 let (index, reply) = router
-                    .write_for(source, &requester, command, Some(relay))
+                    .write_for(CallContext::of_peer(&requester, relay), source, command)
                     .await?;
                 self.pass_on_maintenance_request(addressee, &reply);
                 Ok(AgentResponse::Written { index, reply })
             }
             AgentRequest::Renew { timer, relay } => router
-                .renew(&requester, &timer, Some(relay))
+                .renew(CallContext::of_peer(&requester, relay), &timer)
                 .await
                 .map(AgentResponse::Renewed),
             AgentRequest::Operate { operation, relay } => {
-                router.operate(&requester, operation, Some(relay)).await
+                router
+                    .operations()
+                    .operate(CallContext::of_peer(&requester, relay), operation)
+                    .await
             }
             AgentRequest::Subscribe(ask) => Ok(AgentResponse::Subscription(
                 self.subscriptions().publish(ask).await,
@@ -318,7 +337,7 @@ impl<R: Runtime> Agent<R> {
             AgentRequest::SnapshotPart { id, offset } => {
                 self.0.archives.snapshot_part(id, offset).await
             }
-            AgentRequest::Peers => Ok(AgentResponse::Peers(router.peers_here())),
+            AgentRequest::Peers => Ok(AgentResponse::Peers(router.operations().peers_here())),
             AgentRequest::ClaimStands { servers } => {
                 let agent = self.clone();
                 claimed::<R>(async move { agent.0.bootstrap.claim_stands(&servers).await }).await

@@ -226,9 +226,11 @@ impl<R: Runtime> Agent<R> {
             self.router().limit_rpc_rate(&config.limits);
         }
         if config.limits.request_limits != before.limits.request_limits {
-            self.router().limit_requests(&config.limits.request_limits);
+            self.router()
+                .request_limiter()
+                .configure(&config.limits.request_limits);
         }
-        self.router().limit_state(config.limits.state);
+        self.router().budget().limit_state(config.limits.state);
         self.subscriptions().limit_fetches(&config.cache);
         if let Some(raft) = self.raft() {
             raft.tune_compaction(&config.raft);

@@ -414,8 +414,8 @@ impl<R: Runtime> Agent<R> {
         self.keep(async move {
             tokio::join!(
                 agent.subscriptions().watch_for_outages(agent.local()),
-                agent.router().report_majority(),
-                agent.router().sweep_responses()
+                agent.router().quorum().report_majority(),
+                agent.router().pages().sweep_responses()
             );
         });
         let (subscriptions, router) = (self.0.subscriptions.clone(), self.0.router.clone());
@@ -424,8 +424,10 @@ impl<R: Runtime> Agent<R> {
                 self.keep(async move { subscriptions.keep_views_current().await });
                 let lan = self.lan().clone();
                 self.keep(async move {
-                    let rebalancing = router.rebalance(|| lan.member_list().alive_count());
-                    tokio::join!(biased; router.follow_the_leader(), rebalancing);
+                    let rebalancing = router
+                        .failover()
+                        .rebalance(|| lan.member_list().alive_count());
+                    tokio::join!(biased; router.failover().follow_the_leader(), rebalancing);
                 });
 
                 let agent = self.clone();
@@ -506,15 +508,20 @@ impl<R: Runtime> Agent<R> {
         let router = self.0.router.clone();
         for consistency in [Consistency::Default, Consistency::Consistent] {
             let (router, raft) = (router.clone(), raft.clone());
-            self.keep(async move { router.serve_follower_reads(&raft, consistency).await });
+            self.keep(async move {
+                router
+                    .reads()
+                    .serve_follower_reads(&raft, consistency)
+                    .await
+            });
         }
 
         let budgeting = router.clone();
         let log = raft.clone();
-        self.keep(async move { budgeting.keep_budget(&log).await });
+        self.keep(async move { budgeting.budget().keep_budget(&log).await });
 
         let (log, status) = (raft.clone(), self.0.status.clone());
-        self.keep(async move { router.keep_detour(&log, &status).await });
+        self.keep(async move { router.failover().keep_detour(&log, &status).await });
     }
 
     fn container_registrar(&self) -> ContainerRegistrar<LocalRegistry<R>> {

@@ -1,6 +1,7 @@
 //! A future is allocated per connection or blocking query, so its size limits how many an agent can hold.
 
 use super::handle::Agent;
+use crate::cluster::requests::CallOrigin;
 use crate::cluster::requests::Router;
 use crate::http::SharedHttp;
 use crate::http::request::answer;
@@ -28,8 +29,9 @@ fn a_connection_holds_little_for_the_request_it_answers() {
 
 #[test]
 fn a_read_that_waits_takes_little_memory() {
-    let read =
-        size(|router: &'static Router<Tokio>, query, options| router.read(query, options, None));
+    let read = size(|router: &'static Router<Tokio>, query, options| {
+        router.read(query, options, CallOrigin::Agent)
+    });
     let for_client = size(
         |subscriptions: &'static Subscriptions<Tokio>, query, options| {
             subscriptions.read_for_client(query, options)

@@ -34,7 +34,11 @@ impl<R: Runtime> Agent<R> {
                 break;
             }
 
-            let are_all_upgraded = self.router().servers_announcing_less().is_empty();
+            let are_all_upgraded = self
+                .router()
+                .operations()
+                .servers_announcing_less()
+                .is_empty();
             timer.observe(R::now(), are_all_upgraded);
 
             let configured = self.0.reloaded.load().upgrade_finalize_delay;

@@ -1,28 +1,32 @@
 //! Network coordinates of the servers in the WAN pool.
 
 use crate::assembly::handle::Agent;
-use crate::cluster::requests::{AttemptEnd, RouteTarget};
+use crate::cluster::requests::{AgentCall, AttemptEnd, CallContext, CallTarget};
 use crate::wire::{AgentRequest, AgentResponse, Refusal};
+use futures_util::FutureExt;
 use muster_gossip::MemberStatus;
-use muster_model::NodeName;
+use muster_model::{NodeName, Requester};
 use muster_runtime::Runtime;
 use muster_state::coordinates::Located;
 
 impl<R: Runtime> Agent<R> {
     /// The coordinates of all servers in the WAN pool, with their datacenters, as a local server knows them.
     pub(crate) async fn servers_in_wan(&self) -> Result<Vec<(String, Located)>, Refusal> {
-        match self.router().route_to_any()? {
-            RouteTarget::Here(_) => Ok(self.servers_in_wan_here().await),
-            RouteTarget::There { addr, .. } => {
-                match self.router().ask(addr, &AgentRequest::WanCoordinates).await {
-                    AttemptEnd::Done(Ok(AgentResponse::WanCoordinates(servers))) => Ok(servers),
-                    AttemptEnd::Done(Ok(other)) => Err(other.unexpected()),
-                    AttemptEnd::Done(Err(refusal)) => Err(refusal),
-                    AttemptEnd::Again => Err(Refusal::NoServers),
-                }
-            }
-            RouteTarget::Nobody => Err(Refusal::NoServers),
-        }
+        let serve = || {
+            let servers = self
+                .servers_in_wan_here()
+                .map(AgentResponse::WanCoordinates);
+            servers
+                .map(|response| AttemptEnd::Done(Ok(response)))
+                .boxed()
+        };
+        let call = AgentCall {
+            router: self.router(),
+            context: CallContext::of_agent(&Requester::Anonymous),
+            request: AgentRequest::WanCoordinates,
+            target: CallTarget::AnyServer(&serve),
+        };
+        call.run().await
     }
 
     pub(crate) async fn servers_in_wan_here(&self) -> Vec<(String, Located)> {

@@ -1,6 +1,7 @@
 //! Handles the RPCs that exist only for federation.
 
 use crate::assembly::handle::Agent;
+use crate::cluster::requests::CallContext;
 use crate::gossip::GossipPool;
 use crate::node::events::ask_for;
 use crate::node::keyring::{ask_ring, in_words, parse};
@@ -169,7 +170,7 @@ impl<R: Runtime> Agent<R> {
             .federation()
             .ask_datacenter(
                 datacenter,
-                requester,
+                CallContext::of_agent(requester),
                 FederationRequest::Keyring {
                     sealed,
                     relays: call.relays,

@@ -204,7 +204,7 @@ impl<R: Runtime> Bootstrap<R> {
                         server: server.name.clone(),
                     });
                 }
-                AttemptEnd::Done(_) | AttemptEnd::Again => {
+                _ => {
                     return Err(BootstrapObstacle::Silent {
                         server: server.name.clone(),
                     });

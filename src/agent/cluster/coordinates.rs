@@ -1,9 +1,9 @@
 //! Network coordinate updates: each agent sends its coordinate periodically, and the leader commits them in batches.
 
-use crate::cluster::requests::Router;
+use crate::cluster::requests::{CallContext, Router};
 use crate::gossip::GossipPool;
-use crate::wire::{Operation, Refusal};
-use muster_model::{NodeName, Requester};
+use crate::wire::Operation;
+use muster_model::NodeName;
 use muster_runtime::{Runtime, sleep};
 use muster_state::Command;
 use muster_state::coordinates::Located;
@@ -49,19 +49,6 @@ impl GatheredCoordinates {
     }
 }
 
-impl<R: Runtime> Router<R> {
-    /// Sends a coordinate update to the leader.
-    pub(crate) async fn locate(
-        &self,
-        requester: &Requester,
-        located: Located,
-    ) -> Result<(), Refusal> {
-        self.operate(requester, Operation::Locate(located), None)
-            .await
-            .map(drop)
-    }
-}
-
 /// Sends this agent's coordinate periodically. The interval grows with the cluster, so that the servers see a constant
 /// rate.
 pub(crate) async fn send_coordinates<R: Runtime>(lan: GossipPool<R>, router: Arc<Router<R>>) {
@@ -74,8 +61,12 @@ pub(crate) async fn send_coordinates<R: Runtime>(lan: GossipPool<R>, router: Arc
         let Some(coordinate) = coordinates.get(&node).copied() else {
             continue;
         };
+
+        let itself = router.access().itself();
+        let update = Operation::Locate(Located { node, coordinate });
         if let Err(error) = router
-            .locate(&router.access().itself(), Located { node, coordinate })
+            .operations()
+            .operate::<()>(CallContext::of_agent(&itself), update)
             .await
         {
             tracing::debug!(%error, "coordinate update failed");

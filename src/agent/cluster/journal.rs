@@ -110,7 +110,7 @@ impl<R: Runtime> JournalWriter<'_, R> {
                 let itself = self.router.access().itself();
                 let write = self
                     .router
-                    .write(&itself, Command::Journal(Box::new(event)), None);
+                    .write(&itself, Command::Journal(Box::new(event)));
                 if Box::pin(write).await.is_ok() {
                     written.insert(report.code, (report.count, R::now()));
                 }
@@ -142,7 +142,7 @@ pub(crate) async fn journal_key_change<R: Runtime>(
             KeyringChange::Remove(_) => AccessChange::Deleted,
         },
     };
-    let write = router.write(requester, Command::Journal(Box::new(event)), None);
+    let write = router.write(requester, Command::Journal(Box::new(event)));
     let _ = timeout::<R, _>(INTERVAL, write).await;
 }
 

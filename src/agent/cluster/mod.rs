@@ -12,6 +12,6 @@ pub(crate) mod identity;
 pub(crate) mod journal;
 pub(crate) mod leader;
 pub(crate) mod migration;
-pub(crate) mod raft_admin;
+pub(crate) mod operations;
 pub(crate) mod requests;
 mod upgrade;

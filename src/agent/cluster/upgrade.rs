@@ -1,10 +1,11 @@
 //! Shows and finalizes an upgrade. The leader's loop raises the level (`leader/formats.rs`).
 
-use crate::cluster::requests::{AttemptEnd, Router};
+use super::operations::Operations;
+use crate::cluster::requests::{AttemptEnd, CallContext};
 use crate::wire::{AgentResponse, Operation, Refusal};
 use muster_api::upgrade::{UpgradeOperation, UpgradeStatus};
 use muster_gossip::MemberStatus;
-use muster_model::{FormatLevel, Requester};
+use muster_model::FormatLevel;
 use muster_raft::{Consistency, Raft};
 use muster_runtime::{Runtime, sleep};
 use std::collections::BTreeSet;
@@ -14,37 +15,28 @@ use std::time::Duration;
 const FINALIZE_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-impl<R: Runtime> Router<R> {
-    /// Executes `operation` on the leader of the datacenter `dc`.
+impl<R: Runtime> Operations<'_, R> {
+    /// Executes `operation` on the leader.
     pub(crate) async fn manage_upgrade(
-        &self,
-        requester: &Requester,
+        self,
+        context: CallContext<'_>,
         operation: UpgradeOperation,
-        dc: Option<&str>,
     ) -> Result<UpgradeStatus, Refusal> {
         // The leader may be one of the outdated servers, which do not know the request.
-        let is_local = self.federation().other_datacenter(dc).is_none();
-        let outdated = self.servers_announcing_less();
-        if is_local && !outdated.is_empty() && self.format_in_force() < FormatLevel::UPGRADES {
-            return match (operation, self.raft()) {
+        let outdated = self.outdated_servers(context);
+        if !outdated.is_empty() && self.router.format_in_force() < FormatLevel::UPGRADES {
+            return match (operation, self.router.raft()) {
                 (UpgradeOperation::Status, Some(raft)) => Ok(self.upgrade_status(raft)),
                 _ => Err(upgrade_first(&outdated)),
             };
         }
 
-        let federation = self.federation();
-        let status = match federation
-            .operate_in(dc, requester, Operation::Upgrade(operation))
-            .await?
-        {
-            AgentResponse::Upgrade(status) => status,
-            other => return Err(other.unexpected()),
-        };
+        let status: UpgradeStatus = self.operate(context, Operation::Upgrade(operation)).await?;
 
         // An outdated leader answers for the last upgrade, because it knows no later level than its own.
-        let servers = self.directory().all();
+        let servers = self.router.directory().all();
         let has_begun = servers.iter().any(|it| it.format > status.newest_level);
-        if !is_local || !has_begun || outdated.is_empty() {
+        if !has_begun || outdated.is_empty() {
             return Ok(status);
         }
 
@@ -60,24 +52,24 @@ impl<R: Runtime> Router<R> {
         }
     }
 
-    /// The leader's side of [`Router::manage_upgrade`].
+    /// The leader's side of [`Operations::manage_upgrade`].
     pub(super) async fn manage_upgrade_here(
-        &self,
+        self,
         raft: &Raft<R>,
         operation: UpgradeOperation,
     ) -> AttemptEnd<AgentResponse> {
         // An earlier leader may have raised the level, or a later one.
         let confirmed = raft
-            .read_view_within(self.config().rpc_hold_timeout, Consistency::Default)
+            .read_view_within(self.router.config().rpc_hold_timeout, Consistency::Default)
             .await;
         let Ok(Ok(active)) = confirmed.map(|view| view.map(|view| view.state.format())) else {
-            return AttemptEnd::Again;
+            return AttemptEnd::NotTaken;
         };
 
         match operation {
             UpgradeOperation::Finalize if active < FormatLevel::NEWEST => self.finalize(raft).await,
             // The first leader is about to raise it.
-            UpgradeOperation::Require(_) if active == FormatLevel::FIRST => AttemptEnd::Again,
+            UpgradeOperation::Require(_) if active == FormatLevel::FIRST => AttemptEnd::NotTaken,
             UpgradeOperation::Require(needed) if active < needed => {
                 let message = format!(
                     "the snapshot needs format level {needed}, and level {active} is in force: run 'muster operator upgrade finalize' first"
@@ -88,7 +80,7 @@ impl<R: Runtime> Router<R> {
         }
     }
 
-    async fn finalize(&self, raft: &Raft<R>) -> AttemptEnd<AgentResponse> {
+    async fn finalize(self, raft: &Raft<R>) -> AttemptEnd<AgentResponse> {
         let term = raft.leadership().term;
         let deadline = R::now() + FINALIZE_TIMEOUT;
 
@@ -108,18 +100,19 @@ impl<R: Runtime> Router<R> {
             }
 
             // Renewed at every poll, so that it lapses when the caller gives up.
-            self.leader()
+            self.router
+                .leader()
                 .request_finalize(R::now() + POLL_INTERVAL * 10);
             sleep::<R>(POLL_INTERVAL).await;
         }
     }
 
     /// The status as this server knows it.
-    pub(crate) fn upgrade_status(&self, raft: &Raft<R>) -> UpgradeStatus {
+    pub(crate) fn upgrade_status(self, raft: &Raft<R>) -> UpgradeStatus {
         let active_level = raft.view().state.format();
         let finalized = active_level >= FormatLevel::NEWEST;
 
-        let known = self.directory().all();
+        let known = self.router.directory().all();
         let mut outdated: BTreeSet<String> = self.servers_announcing_less().into_iter().collect();
         let mut failed_servers = Vec::new();
 
@@ -136,7 +129,7 @@ impl<R: Runtime> Router<R> {
 
         let is_counting = !finalized && outdated.is_empty();
         let left = if is_counting {
-            self.leader().finalize_delay_left()
+            self.router.leader().finalize_delay_left()
         } else {
             None
         };
@@ -152,9 +145,17 @@ impl<R: Runtime> Router<R> {
         }
     }
 
+    /// The outdated servers that would get a request. Those of another datacenter are unknown here.
+    pub(super) fn outdated_servers(self, context: CallContext<'_>) -> Vec<String> {
+        match self.router.other_datacenter(context.datacenter) {
+            Some(_) => Vec::new(),
+            None => self.servers_announcing_less(),
+        }
+    }
+
     /// The servers in the pool that announce an older level than the newest.
-    pub(crate) fn servers_announcing_less(&self) -> Vec<String> {
-        let servers = self.directory().all();
+    pub(crate) fn servers_announcing_less(self) -> Vec<String> {
+        let servers = self.router.directory().all();
 
         servers
             .iter()

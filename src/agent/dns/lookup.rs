@@ -2,6 +2,7 @@
 
 use super::Dns;
 use super::settings::Freshness;
+use crate::cluster::requests::CallOrigin;
 use crate::node::subscriptions::LocalAnswer;
 use crate::wire::Refusal;
 use muster_logic::local::OwnVerdicts;
@@ -165,7 +166,7 @@ impl<R: Runtime> Dns<R> {
                 ..freshness.options()
             };
 
-            let probe = router.read(&Query::LastChange, &options, None);
+            let probe = router.read(&Query::LastChange, &options, CallOrigin::Agent);
             let has_responded = match timeout::<R, _>(MAX_LOOKUP_TIME, probe).await {
                 Ok(Ok(_)) => true,
                 Ok(Err(refusal)) => refusal.is_denial(),

@@ -3,6 +3,7 @@
 use super::Dns;
 use super::lookup::{AnswerOrigin, CatalogAnswer, MAX_LOOKUP_TIME};
 use super::settings::Freshness;
+use crate::cluster::requests::CallOrigin;
 use crate::wire::FailoverResult;
 use muster_dns::{DnsRequest, DnsSettings, QuestionPlan};
 use muster_logic::federation::{NoRoute, translate_for_dns};
@@ -75,9 +76,7 @@ impl<R: Runtime> Dns<R> {
             MAX_LOOKUP_TIME,
             self.subscriptions
                 .router()
-                .within_rate()
-                .ok()?
-                .read(query, &options, None),
+                .read(query, &options, CallOrigin::Client),
         )
         .await
         .ok()?
@@ -141,9 +140,7 @@ impl<R: Runtime> Dns<R> {
 
     fn as_seen_from_here(&self, mut answer: Answer, from: Option<&str>) -> CatalogAnswer {
         let router = self.subscriptions.router();
-        if router.config().federation.translate_addresses
-            && router.federation().other_datacenter(from).is_some()
-        {
+        if router.federation().translates_from(from) {
             translate_for_dns(&mut answer.rows);
         }
         CatalogAnswer {

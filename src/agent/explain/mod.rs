@@ -15,6 +15,7 @@ mod servers;
 pub(crate) use crashes::CrashLog;
 pub(crate) use explainer::{ExplainBackend, ExplainState, Explainer};
 
+use crate::cluster::requests::CallOrigin;
 use crate::wire::RequestError;
 use agents::VitalsQuery;
 use futures_util::FutureExt;
@@ -68,10 +69,10 @@ impl<R: Runtime> Explainer<'_, R> {
             is_quick,
             dc,
         } = request;
+        self.router.charge_rpc_rate()?;
+
         let dc = self
             .router
-            .within_rate()?
-            .federation()
             .other_datacenter(dc.as_deref())
             .map(str::to_owned);
         if let (
@@ -238,7 +239,7 @@ impl<R: Runtime> Collector<'_, R> {
                 limit,
                 self.explainer
                     .router
-                    .read(&Query::LastChange, &options, None)
+                    .read(&Query::LastChange, &options, CallOrigin::Agent)
                     .boxed(),
             )
             .await
@@ -276,7 +277,7 @@ impl<R: Runtime> Collector<'_, R> {
                     };
                     self.explainer
                         .router
-                        .read(&query, &options, None)
+                        .read(&query, &options, CallOrigin::Agent)
                         .boxed()
                         .await
                         .map_err(|refusal| refusal.to_string())

@@ -108,7 +108,7 @@ impl<R: Runtime> Explainer<'_, R> {
         limit: Duration,
     ) -> Result<RaftPeers, ServerCallError> {
         if self.is_own_address(to) {
-            return Ok(self.router.peers_here());
+            return Ok(self.router.operations().peers_here());
         }
         match wire::decode_response(
             &self
@@ -360,6 +360,7 @@ impl<R: Runtime> Explainer<'_, R> {
                     let is_heard = raft.last_contact().is_some_and(|age| age < limit)
                         && self
                             .router
+                            .operations()
                             .peers_here()
                             .leader
                             .is_some_and(|leader| leader.id == id);
@@ -502,11 +503,11 @@ impl<R: Runtime> Explainer<'_, R> {
             load: self.load_counters(metrics),
             pending_fsync: raft.pending_fsync(),
             lacks_space: raft.space() == muster_raft::DiskSpace::Short,
-            budget: self.router.budget_status(),
-            budget_source: self.router.budget_source(),
+            budget: self.router.budget().budget_status(),
+            budget_source: self.router.budget().budget_source(),
             incidents: self.incidents.reports(),
-            upgrade: Some(self.router.upgrade_status(raft)),
-            identity: self.router.identity_vitals(raft),
+            upgrade: Some(self.router.operations().upgrade_status(raft)),
+            identity: self.router.ca_admin().identity_vitals(raft),
             backup: self.backup.map(|backup| backup.vitals()),
             ..vitals
         }

@@ -220,6 +220,7 @@ impl<R: Runtime> IdentityKeeper<'_, R> {
 
         let imported = self
             .router
+            .ca_admin()
             .change_identity(IdentityCommand::Import(founding.rows))
             .await;
         imported.map_err(|why| why.to_string())??;
@@ -236,6 +237,7 @@ impl<R: Runtime> IdentityKeeper<'_, R> {
     async fn create_ca(&self, raft: &Raft<R>) -> Result<(), String> {
         if self
             .router
+            .ca_admin()
             .current_identity(raft)
             .await
             .map_err(|why| why.to_string())?
@@ -252,6 +254,7 @@ impl<R: Runtime> IdentityKeeper<'_, R> {
             IdentityRow::HandedOver,
         ];
         self.router
+            .ca_admin()
             .change_identity(IdentityCommand::Import(rows))
             .await
             .map_err(|why| why.to_string())?

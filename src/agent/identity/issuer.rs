@@ -137,7 +137,7 @@ impl<R: Runtime> IdentityKeeper<'_, R> {
             .filter(|raft| known.founding.is_none() || has_replicated_ca(raft))
         {
             Some(raft) => {
-                let table = self.router.current_identity(raft).await;
+                let table = self.router.ca_admin().current_identity(raft).await;
                 table
                     .map_err(|why| why.to_string())?
                     .ca()
@@ -188,7 +188,7 @@ impl<R: Runtime> IdentityKeeper<'_, R> {
         let ca = table.ca().ok_or_else(not_ready)?;
         let ring = self.lan.encryption().keyring();
         let keys = Vec::from_iter(ring.iter().flat_map(|ring| ring.keys().cloned()));
-        let mut join = self.router.live_server_addresses();
+        let mut join = self.router.ca_admin().live_server_addresses();
         if self.lacks_gossip_quorum() {
             join.clear();
         }
@@ -254,13 +254,13 @@ impl<R: Runtime> IdentityKeeper<'_, R> {
             .filter(|raft| raft.view().state.identity().ca().is_some());
         let raft = raft.ok_or_else(not_ready)?;
         // A stale table could give the new gossip key to a revoked node.
-        let table = self.router.current_identity(raft).await?;
+        let table = self.router.ca_admin().current_identity(raft).await?;
 
         if let Ok(node) = node
             && let Some(row) = table.enrolled(node)
         {
             self.record_renewal(raft, row, node.token.as_ref()).await;
-            return Ok(self.router.current_identity(raft).await?);
+            return Ok(self.router.ca_admin().current_identity(raft).await?);
         }
         if join_token.is_none() && request.intro_token.is_none() {
             return Ok(table);
@@ -272,11 +272,12 @@ impl<R: Runtime> IdentityKeeper<'_, R> {
 
         let enroll = IdentityCommand::Enroll { node, join_token };
         self.router
+            .ca_admin()
             .change_identity(enroll)
             .await?
             .map_err(Refused)?;
         tracing::info!(node = %request.subject.node, role = %request.subject.role, "enrolled a node");
-        Ok(self.router.current_identity(raft).await?)
+        Ok(self.router.ca_admin().current_identity(raft).await?)
     }
 
     /// The first server's decision, while its file stands in for Raft. `None` leaves it to Raft.
@@ -357,7 +358,7 @@ impl<R: Runtime> IdentityKeeper<'_, R> {
             )));
         }
 
-        match self.router.member_named(node) {
+        match self.router.ca_admin().member_named(node) {
             Some(member) if member.status == MemberStatus::Alive => Err(Unavailable(format!(
                 "the node name {node} is in use at {}: stop that agent, or choose another name",
                 member.addr()
@@ -400,7 +401,11 @@ impl<R: Runtime> IdentityKeeper<'_, R> {
             token: token.cloned(),
             replaces: accessor,
         };
-        let written = timeout::<R, _>(RECORD_TIMEOUT, self.router.change_identity(renew)).await;
+        let written = timeout::<R, _>(
+            RECORD_TIMEOUT,
+            self.router.ca_admin().change_identity(renew),
+        )
+        .await;
         if reached(
             "replaced-agent-token",
             matches!(written, Ok(Ok(Ok(())))) && token.is_some(),

@@ -350,7 +350,7 @@ impl<R: Runtime> IdentityKeeper<'_, R> {
         let node = new_node::<R>(self.config, &acl, &subject, &key).ok()?;
 
         // Its row may have been lost with the log, or with the server that admitted it before the first quorum.
-        let table = self.router.current_identity(raft).await.ok()?;
+        let table = self.router.ca_admin().current_identity(raft).await.ok()?;
         if table.is_revoked(&node.name) {
             return None;
         }
@@ -359,7 +359,12 @@ impl<R: Runtime> IdentityKeeper<'_, R> {
                 node,
                 join_token: None,
             };
-            self.router.change_identity(enroll).await.ok()?.ok()?;
+            self.router
+                .ca_admin()
+                .change_identity(enroll)
+                .await
+                .ok()?
+                .ok()?;
         }
 
         let request = CertificateRequest {

@@ -2,6 +2,7 @@
 
 use super::credentials::AgentCredentials;
 use super::{AgentIdentity, IdentityKeeper};
+use crate::cluster::requests::CallOrigin;
 use crate::wire::Refusal;
 use muster_logic::query::{Query, ReadOptions, Rows};
 use muster_model::{Table, Topic};
@@ -76,7 +77,7 @@ impl<R: Runtime> IdentityKeeper<'_, R> {
                         min_index: index,
                         ..ReadOptions::default()
                     },
-                    None,
+                    CallOrigin::Agent,
                 )
                 .await;
             let Ok((changed, Rows::Trust(Some(trust)))) = read.map(|answered| {
@@ -120,7 +121,7 @@ impl<R: Runtime> IdentityKeeper<'_, R> {
             };
             let read = tokio::select! {
                 biased;
-                read = self.router.read(&Query::Trust, &options, None) => read,
+                read = self.router.read(&Query::Trust, &options, CallOrigin::Agent) => read,
                 () = identity.renewed.notified(), if token.is_none() => continue,
             };
 

@@ -87,7 +87,7 @@ impl LightAgent {
             async move { views.keep_views_current().await },
         ));
         drop(Tokio::spawn(async move {
-            tokio::join!(biased; router.follow_the_leader(), router.rebalance(|| pool_size));
+            tokio::join!(biased; router.failover().follow_the_leader(), router.failover().rebalance(|| pool_size));
         }));
 
         Ok(LightAgent {

@@ -1,6 +1,7 @@
 //! An agent's proxies: the configured ones, and the status that external ones report.
 
 use super::{InstanceSource, ProxyListener, ProxyPhase, ServiceProxy};
+use crate::cluster::requests::CallOrigin;
 use crate::node::subscriptions::Subscriptions;
 use muster_api::proxy::ProxyStatus;
 use muster_config::ProxySettings;
@@ -187,7 +188,6 @@ impl<R: Runtime> InstanceSource for &Subscriptions<R> {
         };
         let mut listed: Vec<ProxiedInstance> = instances.iter().map(listed).collect();
         let own = router
-            .federation()
             .other_datacenter(settings.datacenter.as_deref())
             .is_none()
             .then(|| router.config().node_name.as_str());
@@ -216,7 +216,7 @@ impl<R: Runtime> InstanceSource for &Subscriptions<R> {
                         mode: stale,
                         ..at_once
                     },
-                    None,
+                    CallOrigin::Agent,
                 ),
             )
             .await

@@ -9,7 +9,6 @@ pub(crate) mod directory;
 pub(crate) mod file_sum;
 pub(crate) mod hooks;
 pub(crate) mod host_stats;
-pub(crate) mod leader_wait;
 pub(crate) mod lifecycle;
 pub(crate) mod log_stream;
 pub(crate) mod logging;

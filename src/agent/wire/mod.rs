@@ -8,6 +8,7 @@ pub(crate) mod liveness;
 pub(crate) mod policy;
 mod read_index;
 mod refusal;
+mod response_type;
 
 pub(crate) use access::CallAccess;
 pub(crate) use answer::ArchiveOffer;
@@ -16,8 +17,10 @@ pub use federation::FailoverResult;
 pub(crate) use federation::{FederationRequest, FederationResponse};
 pub(crate) use read_index::{AclEnforcement, ReadIndexRequest};
 
+pub(crate) use muster_route::Relay;
 pub(crate) use refusal::OF_DATACENTER;
 pub use refusal::Refusal;
+pub(crate) use response_type::FromResponse;
 
 use bytes::Bytes;
 use muster_api::identity::{IdentityOperation, IdentityOutcome};
@@ -84,15 +87,6 @@ const _: () = assert!(
     subscriptions::REQUEST_BYTES + OTHER_FIELDS < FRAME_BYTES,
     "an agent can name its views and what it holds of them"
 );
-
-/// Who forwarded a request, which limits further forwarding.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Relay {
-    /// A client agent. Any server accepts it, and forwards it to the leader if needed.
-    Client,
-    /// A server that believes this one is the leader. It is served here or refused.
-    Server,
-}
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[expect(

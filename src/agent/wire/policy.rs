@@ -7,7 +7,8 @@ use muster_api::upgrade::UpgradeOperation;
 use muster_logic::query::{AclQuery, Query, ReadOptions};
 use muster_logic::subscriptions::HEARTBEAT;
 use muster_model::simulation::if_planted;
-use muster_state::Command;
+use muster_route::Repeat;
+use muster_state::{Command, RestoreCommand};
 use std::time::Duration;
 
 /// The timeout of a subscription's poll. An idle server responds after [`HEARTBEAT`].
@@ -35,20 +36,9 @@ pub(crate) struct RequestPolicy {
     pub deadline: RequestDeadline,
     /// `None` if `limits.request_limits` does not apply.
     pub rate_class: Option<RateClass>,
+    /// Whether any server can serve it alone, so that one which is unable to is passed over.
+    pub passes_over: bool,
     is_response: fn(&AgentResponse) -> bool,
-}
-
-/// Whether a request may be sent again after an attempt with an unknown outcome.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Repeat {
-    /// The request is harmless and cheap, so a second server may get it while the first is only slow.
-    Hedged,
-    /// The request is harmless, but may take long. It goes to another server only if the first is unresponsive.
-    InTurn,
-    /// The request stays with an unresponsive server until the connection drops. There may be 100,000 blocking queries.
-    WhenLost,
-    /// A second execution would have a second effect.
-    OnlyIfNotSent,
 }
 
 /// How long the receiver of a request may take.
@@ -78,6 +68,7 @@ impl RequestPolicy {
             repeat,
             deadline,
             rate_class: None,
+            passes_over: false,
             is_response: |_| false,
         }
     }
@@ -140,7 +131,7 @@ impl AgentRequest {
             AgentRequest::ReadIndex(_) => row!(read(Hedged, QuarterOfHold), Response::ReadIndex(_)),
 
             AgentRequest::Write { command, .. } => row!(of_write(command), Response::Written { .. }),
-            AgentRequest::Renew { .. } => row!(change(Hedged, Hold), Response::Renewed(_)),
+            AgentRequest::Renew { .. } => row!(of_renewal(), Response::Renewed(_)),
             AgentRequest::Operate { operation, .. } => operation.policy(),
             AgentRequest::Federation(request) => request.policy(),
 
@@ -153,14 +144,15 @@ impl AgentRequest {
             AgentRequest::Claim { .. } => row!(change(InTurn, Fixed(LOOKUP_TIMEOUT)), Response::Claimed(_)),
             AgentRequest::ClaimStands { .. } => row!(LOOKUP, Response::Claimed(_)),
 
-            AgentRequest::SaveSnapshot { .. } => row!(read(InTurn, Fixed(LONG_WORK)), Response::Snapshot(_)),
+            AgentRequest::SaveSnapshot { .. } =>
+                row!(RequestPolicy { passes_over: true, ..read(InTurn, Fixed(LONG_WORK)) }, Response::Snapshot(_)),
             AgentRequest::SnapshotPart { .. } =>
                 row!(read(InTurn, Fixed(SNAPSHOT_PART_TIMEOUT)), Response::SnapshotPart(_)),
         }
     }
 }
 
-fn of_read(query: &Query, options: &ReadOptions) -> RequestPolicy {
+pub(crate) fn of_read(query: &Query, options: &ReadOptions) -> RequestPolicy {
     let repeat = match options.min_index {
         0 => Repeat::Hedged,
         _ => Repeat::WhenLost,
@@ -168,11 +160,22 @@ fn of_read(query: &Query, options: &ReadOptions) -> RequestPolicy {
     RequestPolicy::read(repeat, RequestDeadline::Hold).charged_as(RateClass::of_query(query))
 }
 
-fn of_write(command: &Command) -> RequestPolicy {
-    let mut repeat = Repeat::OnlyIfNotSent;
+pub(crate) fn of_write(command: &Command) -> RequestPolicy {
+    let mut repeat = match command {
+        Command::Restore(
+            RestoreCommand::Begin { .. }
+            | RestoreCommand::Piece { .. }
+            | RestoreCommand::Commit { .. },
+        ) => Repeat::ByOrigin,
+        _ => Repeat::OnlyIfNotSent,
+    };
     if_planted!("repeated-writes" => repeat = Repeat::InTurn);
 
     RequestPolicy::change(repeat, RequestDeadline::Hold).charged_as(RateClass::of_command(command))
+}
+
+pub(crate) fn of_renewal() -> RequestPolicy {
+    RequestPolicy::change(Repeat::Hedged, RequestDeadline::Hold)
 }
 
 impl Operation {

@@ -6,6 +6,7 @@ use muster_logic::response_budget::ResultTooLarge;
 use muster_model::codec::optional_fields;
 use muster_model::{ErrorKind, RequestOutcome};
 use muster_raft::LeaderHint;
+use muster_route::RefusalClass;
 use serde::{Deserialize, Serialize};
 
 /// Stands between a server's address and its datacenter in the error of an RPC across the WAN. Older
@@ -87,6 +88,26 @@ impl Refusal {
         ))
     }
 
+    /// The error of a request whose earlier attempt may have had an effect.
+    pub(crate) fn in_doubt(self) -> Refusal {
+        match self.outcome() {
+            RequestOutcome::Unknown => self,
+            RequestOutcome::NoEffect | RequestOutcome::Rejected => {
+                Refusal::Unknown(format!("{self}; an earlier attempt may have taken effect"))
+            }
+        }
+    }
+
+    /// What this error means for a further attempt.
+    pub(crate) fn class(&self) -> RefusalClass {
+        match self {
+            Refusal::NoLeader | Refusal::NotLeader(_) => RefusalClass::NoLeader,
+            Refusal::Full(_) => RefusalClass::Unable,
+            _ if self.outcome() == RequestOutcome::Unknown => RefusalClass::Unknown,
+            _ => RefusalClass::Final,
+        }
+    }
+
     pub(crate) fn kind(&self) -> ErrorKind {
         match self {
             Refusal::NotLeader(_)
@@ -111,6 +132,11 @@ impl Refusal {
 
     pub(crate) fn outcome(&self) -> RequestOutcome {
         self.kind().outcome()
+    }
+
+    /// Whether the peer's release lacks the RPC's method.
+    pub(crate) fn is_of_unknown_method(&self) -> bool {
+        matches!(self, Refusal::Refused(text) if text.ends_with(super::UNKNOWN_METHOD))
     }
 
     /// Whether the request's token is invalid or lacks a permission.

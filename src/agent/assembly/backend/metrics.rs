@@ -23,9 +23,9 @@ impl<R: Runtime> Agent<R> {
         if let Some(raft) = self.raft() {
             metrics.extend(raft.metrics());
             metrics.extend(self.0.backup.iter().flat_map(|backup| backup.metrics()));
-            metrics.extend(self.router().request_limit_metrics());
+            metrics.extend(self.router().request_limiter().metrics());
             metrics.extend(self.router().leader().metrics(now));
-            if let Some(budget) = self.router().budget_status() {
+            if let Some(budget) = self.router().budget().budget_status() {
                 metrics.extend([
                     Metric::gauge("state.bytes", budget.used_bytes as f64),
                     Metric::gauge("state.max_bytes", budget.max_bytes.unwrap_or(0) as f64),

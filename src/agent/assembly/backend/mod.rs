@@ -7,16 +7,17 @@ mod metrics;
 use crate::assembly::handle::Agent;
 use crate::cluster::archives::SavedSnapshot;
 use crate::cluster::journal::journal_key_change;
+use crate::cluster::requests::{AgentCall, AttemptEnd, CallContext, CallTarget};
 use crate::http::{AnswerSource, Backend, LeaveTrace};
 use crate::node::events::ask_for;
 use crate::node::local::NotStored;
 use crate::support::log_stream::LogLines;
 use crate::wire::{
-    AgentRequest, AgentResponse, FailoverResult, FederationRequest, FederationResponse, Operation,
-    PoolKind, QueryAnswer, RaftPeers, Refusal, Relay, RequestError,
+    AgentResponse, FailoverResult, FederationRequest, FederationResponse, FromResponse, Operation,
+    PoolKind, QueryAnswer, RaftPeers, RequestError,
 };
 use bytes::Bytes;
-use futures_util::Stream;
+use futures_util::{FutureExt, Stream};
 use muster_acl::Rights;
 use muster_api::acl::ReplicationShape;
 use muster_api::agent::{AgentSelf, HostShape, MemberShape, Version};
@@ -130,36 +131,26 @@ impl<R: Runtime> Backend for Agent<R> {
         command: Command,
         dc: Option<String>,
     ) -> Result<(Index, Reply), RequestError> {
-        self.router().charge_write(&command)?;
-
-        if self
-            .router()
-            .federation()
-            .other_datacenter(dc.as_deref())
-            .is_some()
-        {
-            return Ok(Box::pin(self.router().within_rate()?.federation().write_in(
-                dc.as_deref(),
-                requester,
-                command,
-            ))
-            .await?);
-        }
+        let is_local = self.router().other_datacenter(dc.as_deref()).is_none();
         let changes_acls = matches!(command, Command::Acl(_));
         let addressee = super::maintenance::addressee(&command);
+
+        let context = CallContext::of_client(requester, dc.as_deref());
         let (index, reply) = self
             .router()
-            .within_rate()?
-            .write_for(WriteSource::Client(client), requester, command, None)
+            .write_for(context, WriteSource::Client(client), command)
             .await?;
-        if changes_acls {
-            self.router()
-                .access()
-                .confirmation
-                .note_write(R::boot_time());
+
+        if is_local {
+            if changes_acls {
+                self.router()
+                    .access()
+                    .confirmation
+                    .note_write(R::boot_time());
+            }
+            self.pass_on_maintenance_request(addressee, &reply);
+            self.subscriptions().saw(index);
         }
-        self.pass_on_maintenance_request(addressee, &reply);
-        self.subscriptions().saw(index);
         Ok((index, reply))
     }
 
@@ -169,56 +160,29 @@ impl<R: Runtime> Backend for Agent<R> {
         timer: Timer,
         dc: Option<String>,
     ) -> Result<RenewalResult, RequestError> {
-        let Some(datacenter) = self.router().federation().other_datacenter(dc.as_deref()) else {
-            let began = R::now();
-            // Exempt from `limits.rpc_rate`, or a busy neighbour could cost a client its locks.
-            let renewed = self.router().renew(requester, &timer, None).await?;
-            if let Timer::Session(_) = timer {
-                self.router().meters().renewals.since::<R>(began);
-            }
-            return Ok(renewed);
-        };
-        match self
-            .router()
-            .within_rate()?
-            .federation()
-            .ask_datacenter(
-                datacenter,
-                requester,
-                AgentRequest::Renew {
-                    timer,
-                    relay: Relay::Client,
-                },
-            )
-            .await?
-        {
-            AgentResponse::Renewed(renewed) => Ok(renewed),
-            other => Err(unlike(&other)),
+        let began = R::now();
+        let context = CallContext::of_client(requester, dc.as_deref());
+        let renewed = self.router().renew(context, &timer).await?;
+
+        if let Timer::Session(_) = timer {
+            self.router().meters().renewals.since::<R>(began);
         }
+        Ok(renewed)
     }
 
     async fn leader(&self, dc: Option<String>) -> Result<Option<SocketAddr>, RequestError> {
-        Ok(self
-            .router()
-            .within_rate()?
-            .federation()
-            .peers_in(dc.as_deref())
-            .await?
-            .leader
-            .map(|leader| leader.addr))
+        let context = CallContext::of_client(&Requester::Anonymous, dc.as_deref());
+        let peers = self.router().operations().peers(context).await?;
+        Ok(peers.leader.map(|leader| leader.addr))
     }
 
     async fn explain_no_leader(&self) -> Option<String> {
-        self.router().explain_no_leader().await
+        self.router().quorum().explain_no_leader().await
     }
 
     async fn peers(&self, dc: Option<String>) -> Result<Vec<SocketAddr>, RequestError> {
-        let peers = self
-            .router()
-            .within_rate()?
-            .federation()
-            .peers_in(dc.as_deref())
-            .await?;
+        let context = CallContext::of_client(&Requester::Anonymous, dc.as_deref());
+        let peers = self.router().operations().peers(context).await?;
         let known = peers.leader.is_some();
         Ok(peers
             .voters
@@ -235,32 +199,21 @@ impl<R: Runtime> Backend for Agent<R> {
         source: AnswerSource,
         dc: Option<String>,
     ) -> Result<RaftConfiguration, RequestError> {
-        if let (AnswerSource::Any, Some(raft), None) = (
-            source,
-            self.raft(),
-            self.router().federation().other_datacenter(dc.as_deref()),
-        ) {
-            return Ok(self.router().raft_configuration_here(raft));
+        if source != AnswerSource::Any {
+            return self
+                .operate_for_client(requester, dc, Operation::Configuration)
+                .await;
         }
-        if source == AnswerSource::Any {
-            return Ok(shown_configuration(
-                self.router()
-                    .within_rate()?
-                    .federation()
-                    .peers_in(dc.as_deref())
-                    .await?,
-            ));
-        }
-        match self
-            .router()
-            .within_rate()?
-            .federation()
-            .operate_in(dc.as_deref(), requester, Operation::Configuration)
-            .await?
+
+        let operations = self.router().operations();
+        if let Some(raft) = self.raft()
+            && self.router().other_datacenter(dc.as_deref()).is_none()
         {
-            AgentResponse::Configuration(configuration) => Ok(configuration),
-            other => Err(unlike(&other)),
+            return Ok(operations.raft_configuration_here(raft));
         }
+
+        let context = CallContext::of_client(&Requester::Anonymous, dc.as_deref());
+        Ok(shown_configuration(operations.peers(context).await?))
     }
 
     async fn remove_peer(
@@ -269,13 +222,8 @@ impl<R: Runtime> Backend for Agent<R> {
         peer: PeerSelector,
         dc: Option<String>,
     ) -> Result<(), RequestError> {
-        Ok(self
-            .router()
-            .within_rate()?
-            .federation()
-            .operate_in(dc.as_deref(), requester, Operation::RemoveServer(peer))
+        self.operate_for_client(requester, dc, Operation::RemoveServer(peer))
             .await
-            .map(drop)?)
     }
 
     async fn transfer_leader(
@@ -284,13 +232,8 @@ impl<R: Runtime> Backend for Agent<R> {
         to: Option<String>,
         dc: Option<String>,
     ) -> Result<(), RequestError> {
-        Ok(self
-            .router()
-            .within_rate()?
-            .federation()
-            .operate_in(dc.as_deref(), requester, Operation::TransferLeader(to))
+        self.operate_for_client(requester, dc, Operation::TransferLeader(to))
             .await
-            .map(drop)?)
     }
 
     async fn manage_identity(
@@ -299,16 +242,8 @@ impl<R: Runtime> Backend for Agent<R> {
         operation: IdentityOperation,
         dc: Option<String>,
     ) -> Result<IdentityOutcome, RequestError> {
-        match self
-            .router()
-            .within_rate()?
-            .federation()
-            .operate_in(dc.as_deref(), requester, Operation::Identity(operation))
-            .await?
-        {
-            AgentResponse::Identity(outcome) => Ok(outcome),
-            other => Err(unlike(&other)),
-        }
+        self.operate_for_client(requester, dc, Operation::Identity(operation))
+            .await
     }
 
     async fn manage_migration(
@@ -317,16 +252,8 @@ impl<R: Runtime> Backend for Agent<R> {
         operation: MigrationOperation,
         dc: Option<String>,
     ) -> Result<MigrationStatus, RequestError> {
-        match self
-            .router()
-            .within_rate()?
-            .federation()
-            .operate_in(dc.as_deref(), requester, Operation::Migration(operation))
-            .await?
-        {
-            AgentResponse::Migration(status) => Ok(*status),
-            other => Err(unlike(&other)),
-        }
+        self.operate_for_client(requester, dc, Operation::Migration(operation))
+            .await
     }
 
     async fn verify_servers(
@@ -334,8 +261,8 @@ impl<R: Runtime> Backend for Agent<R> {
         requester: &Requester,
         dc: Option<String>,
     ) -> Result<VerificationReport, RequestError> {
-        let router = self.router().within_rate()?;
-        let verification = router.verify_servers(requester, dc.as_deref()).await?;
+        let context = CallContext::of_client(requester, dc.as_deref());
+        let verification = self.router().operations().verify_servers(context).await?;
         Ok(VerificationReport::of(verification))
     }
 
@@ -344,27 +271,22 @@ impl<R: Runtime> Backend for Agent<R> {
         requester: &Requester,
         dc: Option<String>,
     ) -> Result<StateUsage, RequestError> {
-        let federation = self.router().within_rate()?.federation();
-        match federation
-            .operate_in(dc.as_deref(), requester, Operation::StateUsage)
-            .await?
-        {
-            AgentResponse::StateUsage(usage) => Ok(usage),
-            other => Err(other.unexpected().into()),
-        }
+        self.operate_for_client(requester, dc, Operation::StateUsage)
+            .await
     }
 
     async fn budget_source(&self, requester: &Requester, dc: Option<String>) -> Option<String> {
-        let federation = self.router().federation();
-        let asking = federation.operate_in(dc.as_deref(), requester, Operation::BudgetSource);
-        match asking.await {
-            Ok(AgentResponse::BudgetSource(source)) => source,
-            Ok(_) | Err(_) => None,
-        }
+        let context = CallContext::of_agent(requester).in_datacenter(dc.as_deref());
+        let source = self
+            .router()
+            .operations()
+            .operate(context, Operation::BudgetSource)
+            .await;
+        source.unwrap_or_default()
     }
 
     async fn read_page(&self, cursor: ListCursor) -> Result<Rows, RequestError> {
-        Ok(self.router().page(cursor).await?)
+        Ok(self.router().pages().page(cursor).await?)
     }
 
     async fn manage_upgrade(
@@ -373,9 +295,11 @@ impl<R: Runtime> Backend for Agent<R> {
         operation: UpgradeOperation,
         dc: Option<String>,
     ) -> Result<UpgradeStatus, RequestError> {
-        let router = self.router().within_rate()?;
-        Ok(router
-            .manage_upgrade(requester, operation, dc.as_deref())
+        let context = CallContext::of_client(requester, dc.as_deref());
+        Ok(self
+            .router()
+            .operations()
+            .manage_upgrade(context, operation)
             .await?)
     }
 
@@ -384,7 +308,7 @@ impl<R: Runtime> Backend for Agent<R> {
         requester: &Requester,
         request: ExplainRequest,
     ) -> Result<Diagnosis, RequestError> {
-        futures_util::FutureExt::boxed(self.explainer().diagnose(requester, request)).await
+        self.explainer().diagnose(requester, request).boxed().await
     }
 
     async fn autopilot_health(
@@ -392,16 +316,8 @@ impl<R: Runtime> Backend for Agent<R> {
         requester: &Requester,
         dc: Option<String>,
     ) -> Result<ServersHealth, RequestError> {
-        match self
-            .router()
-            .within_rate()?
-            .federation()
-            .operate_in(dc.as_deref(), requester, Operation::Health)
-            .await?
-        {
-            AgentResponse::Health(health) => Ok(health),
-            other => Err(unlike(&other)),
-        }
+        self.operate_for_client(requester, dc, Operation::Health)
+            .await
     }
 
     async fn autopilot_state(
@@ -409,16 +325,8 @@ impl<R: Runtime> Backend for Agent<R> {
         requester: &Requester,
         dc: Option<String>,
     ) -> Result<AutopilotState, RequestError> {
-        match self
-            .router()
-            .within_rate()?
-            .federation()
-            .operate_in(dc.as_deref(), requester, Operation::State)
-            .await?
-        {
-            AgentResponse::State(state) => Ok(state),
-            other => Err(unlike(&other)),
-        }
+        self.operate_for_client(requester, dc, Operation::State)
+            .await
     }
 
     async fn save_snapshot(
@@ -427,12 +335,8 @@ impl<R: Runtime> Backend for Agent<R> {
         mode: ReadMode,
         dc: Option<String>,
     ) -> Result<SavedSnapshot, RequestError> {
-        self.router().within_rate()?;
-        Ok(self
-            .0
-            .archives
-            .save_snapshot(requester.clone(), mode, dc.as_deref())
-            .await?)
+        let context = CallContext::of_client(requester, dc.as_deref());
+        Ok(self.0.archives.save_snapshot(context, mode).await?)
     }
 
     async fn restore_snapshot(
@@ -441,12 +345,11 @@ impl<R: Runtime> Backend for Agent<R> {
         body: impl Stream<Item = Result<Bytes, String>> + Send,
         dc: Option<String>,
     ) -> Result<(), RequestError> {
-        self.router().within_rate()?;
-        Ok(self
-            .0
-            .archives
-            .restore_snapshot(dc.as_deref(), requester, body)
-            .await?)
+        // A restore counts as one request, however many writes it takes.
+        self.router().charge_rpc_rate()?;
+
+        let context = CallContext::of_agent(requester).in_datacenter(dc.as_deref());
+        Ok(self.0.archives.restore_snapshot(context, body).await?)
     }
 
     fn proxies(&self) -> Vec<ProxyStatus> {
@@ -458,9 +361,10 @@ impl<R: Runtime> Backend for Agent<R> {
     }
 
     async fn datacenters(&self) -> Result<Vec<String>, RequestError> {
+        self.router().charge_rpc_rate()?;
+
         let others = self
             .router()
-            .within_rate()?
             .federation()
             .other_datacenters()
             .await?
@@ -484,12 +388,10 @@ impl<R: Runtime> Backend for Agent<R> {
             .federation()
             .fail_over(name, execution, &options)
             .await?;
-        if self.config().federation.translate_addresses
-            && self
-                .router()
-                .federation()
-                .other_datacenter(found.datacenter.as_deref())
-                .is_some()
+        if self
+            .router()
+            .federation()
+            .translates_from(found.datacenter.as_deref())
         {
             found
                 .instances
@@ -505,25 +407,11 @@ impl<R: Runtime> Backend for Agent<R> {
         } else {
             self.router().format_in_force() >= FormatLevel::FEDERATION
         };
-        if !may_copy
-            && self
-                .router()
-                .federation()
-                .other_datacenter(dc.as_deref())
-                .is_none()
-        {
+        if !may_copy && self.router().other_datacenter(dc.as_deref()).is_none() {
             return Ok(ReplicationShape::of_primary());
         }
-        match self
-            .router()
-            .within_rate()?
-            .federation()
-            .operate_in(dc.as_deref(), &Requester::Anonymous, Operation::Replication)
-            .await?
-        {
-            AgentResponse::Federation(FederationResponse::Replication(status)) => Ok(status),
-            other => Err(unlike(&other)),
-        }
+        self.operate_for_client(&Requester::Anonymous, dc, Operation::Replication)
+            .await
     }
 
     fn datacenter(&self) -> &Datacenter {
@@ -575,17 +463,19 @@ impl<R: Runtime> Backend for Agent<R> {
         event: UserEvent,
         dc: Option<String>,
     ) -> Result<(), RequestError> {
-        match self.router().federation().other_datacenter(dc.as_deref()) {
-            Some(datacenter) => drop(
-                self.router()
-                    .within_rate()?
-                    .federation()
-                    .ask_datacenter(datacenter, requester, FederationRequest::Fire(event).into())
-                    .await?,
-            ),
-            None => self.lan().fire(event).await,
-        }
-        Ok(())
+        let serve = || {
+            let firing = self.lan().fire(event.clone());
+            firing
+                .map(|()| AttemptEnd::Done(Ok(AgentResponse::Operated)))
+                .boxed()
+        };
+        let call = AgentCall {
+            router: self.router(),
+            context: CallContext::of_client(requester, dc.as_deref()),
+            request: FederationRequest::Fire(event.clone()).into(),
+            target: CallTarget::ThisAgent(&serve),
+        };
+        Ok(call.run().await?)
     }
 
     fn events(&self) -> watch::Receiver<Arc<EventRing>> {
@@ -598,26 +488,22 @@ impl<R: Runtime> Backend for Agent<R> {
         ask: QuestionSpec,
         dc: Option<String>,
     ) -> Result<GossipAnswers, RequestError> {
-        let Some(datacenter) = self.router().federation().other_datacenter(dc.as_deref()) else {
+        let ask_here = async || {
             let rights = self.subscriptions().cluster_rights(requester).await?;
-            return Ok(ask_for(&rights, self.lan(), ask)
-                .await
-                .map_err(Refusal::from)?);
+            let answers = ask_for(&rights, self.lan(), ask.clone()).await?;
+            Ok(AgentResponse::Federation(FederationResponse::Answers(
+                answers,
+            )))
         };
-        match self
-            .router()
-            .within_rate()?
-            .federation()
-            .ask_datacenter(
-                datacenter,
-                requester,
-                FederationRequest::AskEverybody(ask).into(),
-            )
-            .await?
-        {
-            AgentResponse::Federation(FederationResponse::Answers(answers)) => Ok(answers),
-            other => Err(unlike(&other)),
-        }
+        let serve = || ask_here().map(AttemptEnd::Done).boxed();
+
+        let call = AgentCall {
+            router: self.router(),
+            context: CallContext::of_client(requester, dc.as_deref()),
+            request: FederationRequest::AskEverybody(ask.clone()).into(),
+            target: CallTarget::ThisAgent(&serve),
+        };
+        Ok(call.run().await?)
     }
 
     async fn keyring(
@@ -653,13 +539,8 @@ impl<R: Runtime> Backend for Agent<R> {
         located: Located,
         dc: Option<String>,
     ) -> Result<(), RequestError> {
-        Ok(self
-            .router()
-            .within_rate()?
-            .federation()
-            .operate_in(dc.as_deref(), requester, Operation::Locate(located))
+        self.operate_for_client(requester, dc, Operation::Locate(located))
             .await
-            .map(drop)?)
     }
 
     async fn servers_in_wan(&self) -> Result<Vec<DatacenterMap>, RequestError> {
@@ -764,6 +645,22 @@ impl<R: Runtime> Backend for Agent<R> {
     }
 }
 
+impl<R: Runtime> Agent<R> {
+    async fn operate_for_client<T: FromResponse>(
+        &self,
+        requester: &Requester,
+        dc: Option<String>,
+        operation: Operation,
+    ) -> Result<T, RequestError> {
+        let context = CallContext::of_client(requester, dc.as_deref());
+        Ok(self
+            .router()
+            .operations()
+            .operate(context, operation)
+            .await?)
+    }
+}
+
 /// The Raft configuration as any server knows it. Only the leader knows the followers' progress.
 fn shown_configuration(peers: RaftPeers) -> RaftConfiguration {
     let leader = peers.leader.map(|leader| leader.id);
@@ -783,9 +680,4 @@ fn shown_configuration(peers: RaftPeers) -> RaftConfiguration {
         servers: servers.collect(),
         index: peers.index,
     }
-}
-
-fn unlike(response: &AgentResponse) -> RequestError {
-    tracing::error!(?response, "unexpected response type from a server");
-    RequestError::Unknown("response of another kind".to_owned())
 }

@@ -5,6 +5,7 @@
 //! index. Client agents learn from their subscription whether their server is confirmed.
 
 use super::ClusterAcl;
+use crate::cluster::requests::CallOrigin;
 use crate::wire::Refusal;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -104,7 +105,11 @@ impl<R: Runtime> ClusterAcl<'_, R> {
             let asked = R::boot_time();
             let newest = self
                 .router
-                .read(&Query::LastChange, &ReadOptions::default(), None)
+                .read(
+                    &Query::LastChange,
+                    &ReadOptions::default(),
+                    CallOrigin::Agent,
+                )
                 .await?
                 .answer
                 .marks

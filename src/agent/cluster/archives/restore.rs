@@ -2,13 +2,15 @@
 
 use super::SnapshotArchives;
 use super::temporary_files::{TemporaryFile, TemporaryFiles};
+use crate::cluster::requests::CallContext;
 use crate::wire::Refusal;
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
 use muster_api::upgrade::UpgradeOperation;
+use muster_logic::admission::WriteSource;
 use muster_logic::consul::{ImportAction, import_archive};
 use muster_model::simulation::{bound, reached};
-use muster_model::{FormatLevel, Index, Requester};
+use muster_model::{FormatLevel, Index};
 use muster_runtime::{FileCursor, Runtime};
 use muster_state::archive::{ArchiveError, ArchiveReader, Meta, section_needs};
 use muster_state::{Command, RestoreCommand};
@@ -17,8 +19,6 @@ use std::sync::Arc;
 
 /// Bytes of state per command.
 const PIECE: usize = 512 * 1024;
-/// Attempts for a command whose outcome is unknown. The commands are idempotent.
-const ATTEMPTS: usize = 5;
 const MAX_ARCHIVE_BYTES: u64 = 16 << 30;
 const BUFFER: usize = 256 * 1024;
 
@@ -35,19 +35,18 @@ impl<R: Runtime> SnapshotArchives<R> {
     /// Replaces the cluster's state with the archive's, atomically on all servers.
     pub(crate) async fn restore_snapshot(
         &self,
-        dc: Option<&str>,
-        requester: &Requester,
+        context: CallContext<'_>,
         body: impl Stream<Item = Result<Bytes, String>> + Send,
     ) -> Result<(), Refusal> {
         let temp_file = take_in::<R>(&self.temp_files, body).await?;
-        let datacenter = dc
+        let datacenter = context
+            .datacenter
             .unwrap_or(self.router.config().datacenter.as_str())
             .to_owned();
         let (meta, needed, source) = check::<R>(temp_file, datacenter).await?;
         let there = self
             .router
-            .federation()
-            .other_datacenter(dc)
+            .other_datacenter(context.datacenter)
             .and_then(|name| {
                 self.router
                     .federation()
@@ -61,7 +60,7 @@ impl<R: Runtime> SnapshotArchives<R> {
         // Servers announce the later levels long before they are in force, so the leader must be asked.
         if needed > FormatLevel::LAST_IMMEDIATE {
             let require = UpgradeOperation::Require(needed);
-            Box::pin(self.router.manage_upgrade(requester, require, dc)).await?;
+            Box::pin(self.router.operations().manage_upgrade(context, require)).await?;
         } else if needed > in_force {
             let why = format!(
                 "the snapshot needs format level {needed}, and not every server reads more than {in_force}: upgrade all servers first"
@@ -70,10 +69,7 @@ impl<R: Runtime> SnapshotArchives<R> {
         }
         let restore = u128::from(R::random()) << 64 | u128::from(R::random() | 1);
         tracing::info!(id = meta.id, bytes = meta.size, "restoring a snapshot");
-        match self
-            .send_state(dc, requester, source, restore, meta.size)
-            .await
-        {
+        match self.send_state(context, source, restore, meta.size).await {
             Ok(index) => {
                 tracing::info!(id = meta.id, index, "the snapshot is restored");
                 if in_force < FormatLevel::FENCED_RESTORES {
@@ -86,13 +82,7 @@ impl<R: Runtime> SnapshotArchives<R> {
             Err(refusal) => {
                 // If the abort is lost too, the leader discards the restore after a timeout.
                 let _ = self
-                    .router
-                    .federation()
-                    .write_in(
-                        dc,
-                        requester,
-                        Command::Restore(RestoreCommand::Forget { restore }),
-                    )
+                    .restore_step(context, RestoreCommand::Forget { restore })
                     .await;
                 Err(refusal)
             }
@@ -101,13 +91,12 @@ impl<R: Runtime> SnapshotArchives<R> {
 
     async fn send_state(
         &self,
-        dc: Option<&str>,
-        requester: &Requester,
+        context: CallContext<'_>,
         mut source: RestoreSource<R>,
         restore: u128,
         bytes: u64,
     ) -> Result<Index, Refusal> {
-        self.restore_step(dc, requester, RestoreCommand::Begin { restore, bytes })
+        self.restore_step(context, RestoreCommand::Begin { restore, bytes })
             .await?;
         let mut offset = 0;
         loop {
@@ -123,8 +112,7 @@ impl<R: Runtime> SnapshotArchives<R> {
             let Some(piece) = piece else { break };
             let length = piece.len() as u64;
             self.restore_step(
-                dc,
-                requester,
+                context,
                 RestoreCommand::Piece {
                     restore,
                     offset,
@@ -134,39 +122,23 @@ impl<R: Runtime> SnapshotArchives<R> {
             .await?;
             offset += length;
         }
-        self.restore_step(dc, requester, RestoreCommand::Commit { restore })
+        self.restore_step(context, RestoreCommand::Commit { restore })
             .await
     }
 
     async fn restore_step(
         &self,
-        dc: Option<&str>,
-        requester: &Requester,
+        context: CallContext<'_>,
         step: RestoreCommand,
     ) -> Result<Index, Refusal> {
-        let mut attempts = 1;
-        loop {
-            match self
-                .router
-                .federation()
-                .write_in(dc, requester, Command::Restore(step.clone()))
-                .await
-            {
-                Ok((index, reply)) => {
-                    let settled = reply.settled().map_err(|why| {
-                        Refusal::Refused(format!("failed to restore snapshot: {why}"))
-                    });
-                    return settled.map(|_| index);
-                }
-                Err(
-                    Refusal::Unknown(_)
-                    | Refusal::UnknownRemote(_)
-                    | Refusal::NoLeader
-                    | Refusal::NotLeader(_),
-                ) if attempts < ATTEMPTS => attempts += 1,
-                Err(refusal) => return Err(refusal),
-            }
-        }
+        let writing = self
+            .router
+            .write_for(context, WriteSource::Own, Command::Restore(step));
+        let (index, reply) = writing.await?;
+
+        let rejected = |why| Refusal::Refused(format!("failed to restore snapshot: {why}"));
+        reply.settled().map_err(rejected)?;
+        Ok(index)
     }
 }
 

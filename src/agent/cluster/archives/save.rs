@@ -3,9 +3,14 @@
 use super::offers::PartSource;
 use super::temporary_files::TemporaryFile;
 use super::{PART, Parts, SavedSnapshot, SnapshotArchives};
-use crate::cluster::requests::{AttemptEnd, RouteTarget, Router};
-use crate::wire::{AgentRequest, AgentResponse, ArchiveOffer, Refusal};
+use crate::cluster::requests::CallOrigin;
+use crate::cluster::requests::{
+    AgentCall, AttemptEnd, CallContext, CallTarget, ClientRequest, RoutedRequest, Router,
+};
+use crate::wire::policy::RequestPolicy;
+use crate::wire::{AgentRequest, AgentResponse, ArchiveOffer, FromResponse, Refusal};
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use futures_util::stream;
 use muster_api::read::{ReadMode, ReadOptions};
 use muster_logic::migration::writes::NO_SNAPSHOTS;
@@ -13,6 +18,7 @@ use muster_logic::query::Query;
 use muster_model::Instant;
 use muster_model::Requester;
 use muster_raft::View;
+use muster_route::{Destination, Hop, RouteRules};
 use muster_runtime::{FileCursor, Runtime, timeout};
 use muster_state::archive::{self, Meta};
 use std::net::SocketAddr;
@@ -32,59 +38,96 @@ enum ArchiveHolder {
     Datacenter(String),
 }
 
+/// A save on its way to a server that can make the archive.
+struct RoutedSave<'a, R: Runtime> {
+    archives: &'a SnapshotArchives<R>,
+    context: CallContext<'a>,
+    mode: ReadMode,
+}
+
+impl<R: Runtime> RoutedSave<'_, R> {
+    fn request(&self) -> AgentRequest {
+        AgentRequest::SaveSnapshot { mode: self.mode }
+    }
+
+    fn stream_from(&self, holder: ArchiveHolder, offer: ArchiveOffer) -> SavedSnapshot {
+        let router = self.archives.router.clone();
+        let parts = parts_from(router, self.context.requester.clone(), holder, offer);
+        saved(offer, Box::pin(parts))
+    }
+}
+
+impl<R: Runtime> RoutedRequest for RoutedSave<'_, R> {
+    type Response = SavedSnapshot;
+
+    fn rules(&self) -> RouteRules {
+        self.context.rules(
+            &self.policy(),
+            self.archives.router.config().rpc_hold_timeout,
+        )
+    }
+
+    fn destination(&mut self) -> Destination {
+        self.archives.router.any_server()
+    }
+
+    async fn serve(&mut self, _: Instant) -> AttemptEnd<SavedSnapshot> {
+        let made = self.archives.make_archive(self.mode).await;
+        AttemptEnd::Done(
+            made.map(|made| saved(made.offer, Box::pin(from_file::<R>(made.temp_file)))),
+        )
+    }
+
+    async fn send(&mut self, hop: Hop, _: Instant) -> AttemptEnd<SavedSnapshot> {
+        let end = self
+            .archives
+            .router
+            .ask_as(self.context.requester, hop.addr, &self.request())
+            .await;
+        end.and_then(|response| {
+            let offer = ArchiveOffer::from_response(response)?;
+            Ok(self.stream_from(ArchiveHolder::Server(hop.addr), offer))
+        })
+    }
+}
+
+impl<'a, R: Runtime> ClientRequest<'a> for RoutedSave<'a, R> {
+    fn context(&self) -> CallContext<'a> {
+        self.context
+    }
+
+    fn policy(&self) -> RequestPolicy {
+        self.request().policy()
+    }
+
+    fn send_to_datacenter(
+        self,
+        datacenter: &'a str,
+    ) -> BoxFuture<'a, Result<SavedSnapshot, Refusal>> {
+        Box::pin(async move {
+            let federation = self.archives.router.federation();
+            let offer = federation
+                .ask_datacenter(datacenter, self.context, self.request())
+                .await?;
+            Ok(self.stream_from(ArchiveHolder::Datacenter(datacenter.to_owned()), offer))
+        })
+    }
+}
+
 impl<R: Runtime> SnapshotArchives<R> {
     /// An archive with every write acknowledged so far, or with [`ReadMode::Stale`] of any server's state.
     pub(crate) async fn save_snapshot(
         &self,
-        requester: Requester,
+        context: CallContext<'_>,
         mode: ReadMode,
-        dc: Option<&str>,
     ) -> Result<SavedSnapshot, Refusal> {
-        if let Some(datacenter) = self.router.federation().other_datacenter(dc) {
-            return match self
-                .router
-                .federation()
-                .ask_datacenter(datacenter, &requester, AgentRequest::SaveSnapshot { mode })
-                .await?
-            {
-                AgentResponse::Snapshot(offer) => Ok(saved(
-                    offer,
-                    Box::pin(parts_from(
-                        self.router.clone(),
-                        requester,
-                        ArchiveHolder::Datacenter(datacenter.to_owned()),
-                        offer,
-                    )),
-                )),
-                other => Err(other.unexpected()),
-            };
-        }
-        match self.router.route_to_any()? {
-            RouteTarget::Here(_) => {
-                let SavedArchive { temp_file, offer } = self.make_archive(mode).await?;
-                Ok(saved(offer, Box::pin(from_file::<R>(temp_file))))
-            }
-            RouteTarget::There { addr, .. } => {
-                let offer = match self
-                    .router
-                    .ask_as(&requester, addr, &AgentRequest::SaveSnapshot { mode })
-                    .await
-                {
-                    AttemptEnd::Done(Ok(AgentResponse::Snapshot(offer))) => offer,
-                    other => return unexpected(other),
-                };
-                Ok(saved(
-                    offer,
-                    Box::pin(parts_from(
-                        self.router.clone(),
-                        requester,
-                        ArchiveHolder::Server(addr),
-                        offer,
-                    )),
-                ))
-            }
-            RouteTarget::Nobody => Err(Refusal::NoServers),
-        }
+        self.router
+            .call(RoutedSave {
+                archives: self,
+                context,
+                mode,
+            })
+            .await
     }
 
     /// Writes an archive for a client agent to fetch.
@@ -126,7 +169,7 @@ impl<R: Runtime> SnapshotArchives<R> {
     }
 
     async fn make_archive(&self, mode: ReadMode) -> Result<SavedArchive<R>, Refusal> {
-        let no_file = |e: std::io::Error| Refusal::Full(format!("cannot save a snapshot: {e}"));
+        let no_file = |error: std::io::Error| self.unable(&error.to_string());
         let temp_file = self.temp_files.create::<R>().await.map_err(no_file)?;
         let (view, known_leader, last_contact) = self.view_to_save(mode).await?;
         if view.state.is_following() {
@@ -152,6 +195,12 @@ impl<R: Runtime> SnapshotArchives<R> {
         })
     }
 
+    /// The error for a reason of this server's own. Another server is then asked.
+    fn unable(&self, why: &str) -> Refusal {
+        let server = &self.router.config().node_name;
+        Refusal::Full(format!("cannot save a snapshot: server {server}: {why}"))
+    }
+
     /// This server's view, once it has caught up with the leader's index.
     async fn view_to_save(&self, mode: ReadMode) -> Result<(Arc<View>, bool, Duration), Refusal> {
         let raft = self.router.raft().ok_or(Refusal::NoServers)?;
@@ -159,7 +208,13 @@ impl<R: Runtime> SnapshotArchives<R> {
             mode,
             ..ReadOptions::default()
         };
-        let answered = match Box::pin(self.router.read(&Query::LastChange, &options, None)).await {
+        let answered = match Box::pin(self.router.read(
+            &Query::LastChange,
+            &options,
+            CallOrigin::Agent,
+        ))
+        .await
+        {
             // A survivor that has restarted answers no query, and yet its state is all that is left.
             Err(Refusal::NoLeader)
                 if mode == (ReadMode::Stale { max_age: None })
@@ -172,7 +227,7 @@ impl<R: Runtime> SnapshotArchives<R> {
             read => read?,
         };
         if raft.is_quarantined() {
-            return Err(Refusal::Refused("this server's state differs from the cluster's: save the snapshot at another server, and run 'muster doctor'".to_owned()));
+            return Err(self.unable("its state differs from the cluster's: run 'muster doctor'"));
         }
 
         let caught_up = raft.caught_up(answered.answer.marks.index);
@@ -180,9 +235,7 @@ impl<R: Runtime> SnapshotArchives<R> {
             Ok(Ok(view)) => view,
             Ok(Err(e)) => return Err(Refusal::Refused(e.to_string())),
             Err(_) => {
-                return Err(Refusal::Refused(
-                    "this server is too far behind the leader to save a snapshot; -stale takes what it has".to_owned(),
-                ));
+                return Err(self.unable("it is too far behind the leader; -stale takes what it has"));
             }
         };
         Ok((view, answered.known_leader, answered.last_contact))
@@ -229,18 +282,27 @@ async fn fetch_part<R: Runtime>(
     offset: u64,
 ) -> Option<Bytes> {
     let request = AgentRequest::SnapshotPart { id, offset };
-    let asked = match holder {
-        ArchiveHolder::Server(addr) => router.ask_as(requester, *addr, &request).await,
+    let context = CallContext::of_agent(requester);
+
+    let part: Result<Bytes, _> = match holder {
+        ArchiveHolder::Server(addr) => {
+            AgentCall {
+                router,
+                context,
+                request,
+                target: CallTarget::Holder(*addr),
+            }
+            .run()
+            .await
+        }
         ArchiveHolder::Datacenter(name) => {
-            let federation = router.federation();
-            AttemptEnd::Done(federation.ask_datacenter(name, requester, request).await)
+            router
+                .federation()
+                .ask_datacenter(name, context, request)
+                .await
         }
     };
-
-    match asked {
-        AttemptEnd::Done(Ok(AgentResponse::SnapshotPart(part))) if !part.is_empty() => Some(part),
-        AttemptEnd::Done(_) | AttemptEnd::Again => None,
-    }
+    part.ok().filter(|part| !part.is_empty())
 }
 
 fn saved(offer: ArchiveOffer, parts: Parts) -> SavedSnapshot {
@@ -276,12 +338,4 @@ fn from_file<R: Runtime>(
             }
         }
     })
-}
-
-fn unexpected<T>(step: AttemptEnd<AgentResponse>) -> Result<T, Refusal> {
-    match step {
-        AttemptEnd::Done(Ok(other)) => Err(other.unexpected()),
-        AttemptEnd::Done(Err(refusal)) => Err(refusal),
-        AttemptEnd::Again => Err(Refusal::NoServers),
-    }
 }

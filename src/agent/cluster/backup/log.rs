@@ -3,6 +3,7 @@
 use super::archives::PendingArchive;
 use super::directory::BackupDirectory;
 use super::{BackupTask, ContinuousBackup};
+use crate::cluster::requests::CallOrigin;
 use crate::wire;
 use bytes::Bytes;
 use muster_logic::query::{Query, ReadOptions};
@@ -81,7 +82,7 @@ impl<R: Runtime> ContinuousBackup<R> {
     async fn reach_read_index(&self) -> bool {
         if_planted!("backup-at-last-change" => return false);
 
-        match Box::pin(self.router.read_index(&self.raft)).await {
+        match Box::pin(self.router.reads().read_index(&self.raft)).await {
             Some(index) => self.raft.applied(index).await.is_ok(),
             None => false,
         }
@@ -89,7 +90,10 @@ impl<R: Runtime> ContinuousBackup<R> {
 
     async fn reach_last_change(&self) -> Option<()> {
         let options = ReadOptions::default();
-        let read = Box::pin(self.router.read(&Query::LastChange, &options, None));
+        let read = Box::pin(
+            self.router
+                .read(&Query::LastChange, &options, CallOrigin::Agent),
+        );
         let index = read.await.ok()?.answer.marks.index;
         self.raft.caught_up(index).await.ok().map(drop)
     }

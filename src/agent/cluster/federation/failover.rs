@@ -2,7 +2,9 @@
 //! nearest datacenters and the token stored with the query.
 
 use super::Federation;
-use crate::wire::{AgentResponse, FailoverResult, FederationRequest, FederationResponse, Refusal};
+use crate::cluster::requests::CallContext;
+use crate::cluster::requests::CallOrigin;
+use crate::wire::{FailoverResult, FederationRequest, Refusal};
 use muster_logic::federation::failover_order;
 use muster_logic::query::{Execution, Query, ReadMode, ReadOptions, Rows};
 use muster_model::simulation::if_planted;
@@ -22,7 +24,7 @@ impl<R: Runtime> Federation<'_, R> {
             .dc
             .as_deref()
             .unwrap_or(self.router.config().datacenter.as_str());
-        if self.router.raft().is_some() && self.other_datacenter(Some(home)).is_none() {
+        if self.router.raft().is_some() && self.router.other_datacenter(Some(home)).is_none() {
             return Box::pin(self.fail_over_here(
                 name,
                 execution,
@@ -31,24 +33,23 @@ impl<R: Runtime> Federation<'_, R> {
             ))
             .await;
         }
+
+        let request = FederationRequest::FailOver {
+            name,
+            execution,
+            mode: options.mode,
+        };
         match self
             .ask_datacenter(
                 home,
-                &options.requester,
-                FederationRequest::FailOver {
-                    name,
-                    execution,
-                    mode: options.mode,
-                }
-                .into(),
+                CallContext::of_agent(&options.requester),
+                request.into(),
             )
             .await
         {
-            Ok(AgentResponse::Federation(FederationResponse::FailedOver(found))) => Ok(found),
-            Ok(other) => Err(other.unexpected()),
             // An older server has no federation.
             Err(Refusal::NoPath) => Ok(FailoverResult::default()),
-            Err(refusal) => Err(refusal),
+            found => found,
         }
     }
 
@@ -72,7 +73,7 @@ impl<R: Runtime> Federation<'_, R> {
                     segment: execution.segment.clone(),
                 },
                 &own,
-                None,
+                CallOrigin::Agent,
             )
             .await?;
         let mut found = FailoverResult::default();
@@ -90,7 +91,10 @@ impl<R: Runtime> Federation<'_, R> {
             query: Box::new(resolved.spec.service.clone()),
             execution: execution.clone(),
         };
-        let answered = self.router.read(&at_home, &options, None).await?;
+        let answered = self
+            .router
+            .read(&at_home, &options, CallOrigin::Agent)
+            .await?;
         if let Rows::Executed(Ok(here)) = answered.answer.rows.into_rows()
             && !here.instances.is_empty()
         {

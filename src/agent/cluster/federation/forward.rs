@@ -1,111 +1,177 @@
 //! Cross-datacenter requests. A client agent sends them to a local server, which forwards them.
 
 use super::Federation;
-use super::links::{Delivery, RemoteCall};
-use crate::cluster::requests::AttemptEnd;
-use crate::support::leader_wait::LeaderWait;
+use super::links::{DatacenterLinks, Delivery, RemoteCall};
+use crate::cluster::requests::{AttemptEnd, CallContext, RoutedRequest, Router};
 use crate::support::meters::AgentCount;
-use crate::wire::policy::{Repeat, WAN_SLACK};
+use crate::wire::policy::WAN_SLACK;
 use crate::wire::{
-    self, AgentRequest, AgentResponse, Answered, FederationRequest, FederationResponse, Operation,
-    RaftPeers, Refusal, Relay,
+    self, AgentRequest, AgentResponse, Answered, FederationRequest, FromResponse, Refusal, Relay,
 };
+use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use muster_config::AgentTokenKind;
 use muster_logic::federation::KnownDatacenter;
 use muster_logic::query::{Query, ReadOptions};
 use muster_model::simulation::if_planted;
-use muster_model::{FormatLevel, Index, Requester};
+use muster_model::{FormatLevel, Instant, Requester};
+use muster_route::{Destination, HoldRestart, Hop, Repeat, RouteRules};
 use muster_runtime::Runtime;
-use muster_state::{Command, Reply};
+use std::net::SocketAddr;
 use std::time::Duration;
 
-impl<R: Runtime> Federation<'_, R> {
-    /// The datacenter that a request names, unless it is this one.
-    pub fn other_datacenter<'a>(&self, dc: Option<&'a str>) -> Option<&'a str> {
-        dc.filter(|dc| *dc != self.router.config().datacenter.as_str())
+/// A client agent's request for another datacenter. Its server forwards it.
+struct CallThroughServer<'a, R: Runtime> {
+    router: &'a Router<R>,
+    datacenter: &'a str,
+    context: CallContext<'a>,
+    request: AgentRequest,
+    timeout: Duration,
+}
+
+impl<R: Runtime> RoutedRequest for CallThroughServer<'_, R> {
+    type Response = AgentResponse;
+
+    fn rules(&self) -> RouteRules {
+        self.context.rules(
+            &self.request.policy(),
+            self.router.config().rpc_hold_timeout,
+        )
     }
 
-    /// Sends `request` to a server of `datacenter`. Only a client agent may name its own datacenter.
-    pub fn ask_datacenter<'a>(
-        &'a self,
-        datacenter: &'a str,
-        requester: &'a Requester,
-        request: AgentRequest,
-    ) -> BoxFuture<'a, Result<AgentResponse, Refusal>> {
-        Box::pin(async move {
-            self.router.meters().count(AgentCount::CallToDatacenter);
-            let policy = request.policy();
-            let timeout = policy
-                .deadline
-                .remote(self.router.config().rpc_hold_timeout);
-
-            if self.router.raft().is_none() {
-                // Longer than its server's timeout, so that this agent receives that server's error.
-                let response = self
-                    .ask_through_server(datacenter, requester, &request, timeout + WAN_SLACK)
-                    .await;
-
-                if matches!(
-                    response,
-                    Err(Refusal::Full(_)) | Ok(AgentResponse::Refused(Refusal::Full(_)))
-                ) {
-                    self.router.postpone_rebalancing();
-                }
-                return response;
-            }
-
-            let delivery = self.delivery_of(&request);
-            let (requester, request) = (self.abroad(requester), &|_| request.clone());
-            let (server, response) = self
-                .links()
-                .call(&RemoteCall {
-                    datacenter,
-                    requester,
-                    request,
-                    delivery,
-                    until: R::now() + timeout,
-                })
-                .await?;
-
-            if !policy.accepts(&response) {
-                return Err(response.unexpected());
-            }
-            if let AgentResponse::Snapshot(offer) = &response {
-                self.links().note_archive(offer.id, server);
-            }
-            Ok(response)
-        })
+    fn destination(&mut self) -> Destination {
+        Destination::Leader(self.router.known_servers())
     }
 
-    async fn ask_through_server(
-        &self,
-        datacenter: &str,
-        requester: &Requester,
-        request: &AgentRequest,
-        timeout: Duration,
-    ) -> Result<AgentResponse, Refusal> {
-        let mut hold = LeaderWait::new::<R>(self.router.config().rpc_hold_timeout);
-        loop {
-            let server = self.router.directory().to_ask().ok_or(Refusal::NoServers)?;
-            if server.format < FormatLevel::FEDERATION {
-                return Err(Refusal::NoPath);
-            }
+    async fn serve(&mut self, _: Instant) -> AttemptEnd<AgentResponse> {
+        unreachable!("a client agent is never the leader")
+    }
 
-            let layout = self.router.rpc_pool().layout_of(server.addr);
-            let call = (
-                wire::AGENT_FOR_DATACENTER,
-                wire::encode_for_datacenter(layout, datacenter, requester, request),
-            );
-            match self
-                .router
-                .ask_encoded(server.addr, call, &request.policy(), timeout)
-                .await
-            {
-                AttemptEnd::Done(done) => return done,
-                AttemptEnd::Again => self.router.hold(&mut hold, None).await?,
-            }
+    async fn send(&mut self, hop: Hop, _: Instant) -> AttemptEnd<AgentResponse> {
+        let router = self.router;
+        if router
+            .directory()
+            .format_at(hop.addr)
+            .is_some_and(|format| format < FormatLevel::FEDERATION)
+        {
+            return AttemptEnd::refused(Refusal::NoPath);
         }
+
+        let layout = router.rpc_pool().layout_of(hop.addr);
+        let body = wire::encode_for_datacenter(
+            layout,
+            self.datacenter,
+            self.context.requester,
+            &self.request,
+        );
+        let call = (wire::AGENT_FOR_DATACENTER, body);
+        router
+            .ask_encoded(hop.addr, call, &self.request.policy(), self.timeout)
+            .await
+    }
+}
+
+/// A server's request for another datacenter. While the servers there have no leader they reject it, so it is held here.
+struct CallOverWan<'a, R: Runtime> {
+    links: &'a DatacenterLinks<R>,
+    call: &'a RemoteCall<'a>,
+    rules: RouteRules,
+}
+
+impl<R: Runtime> RoutedRequest for CallOverWan<'_, R> {
+    type Response = (SocketAddr, AgentResponse);
+
+    fn rules(&self) -> RouteRules {
+        self.rules
+    }
+
+    fn destination(&mut self) -> Destination {
+        Destination::OtherDatacenter
+    }
+
+    async fn serve(&mut self, _: Instant) -> AttemptEnd<Self::Response> {
+        self.links.attempt_round(self.call).await
+    }
+
+    async fn send(&mut self, _: Hop, _: Instant) -> AttemptEnd<Self::Response> {
+        unreachable!("the links choose the server")
+    }
+}
+
+impl<'a, R: Runtime> Federation<'a, R> {
+    /// Sends `request` to a server of `datacenter`. Only a client agent may name its own datacenter.
+    pub fn ask_datacenter<T: FromResponse>(
+        self,
+        datacenter: &'a str,
+        context: CallContext<'a>,
+        request: AgentRequest,
+    ) -> BoxFuture<'a, Result<T, Refusal>> {
+        Box::pin(
+            self.forward(datacenter, context, request)
+                .map(|response| T::from_response(response?)),
+        )
+    }
+
+    async fn forward(
+        self,
+        datacenter: &str,
+        context: CallContext<'_>,
+        request: AgentRequest,
+    ) -> Result<AgentResponse, Refusal> {
+        let router = self.router;
+        router.meters().count(AgentCount::CallToDatacenter);
+
+        let policy = request.policy();
+        let timeout = policy.deadline.remote(router.config().rpc_hold_timeout);
+
+        if router.raft().is_none() {
+            // Longer than its server's timeout, so that this agent receives that server's error.
+            let timeout = timeout + WAN_SLACK;
+            return router
+                .drive(&mut CallThroughServer {
+                    router,
+                    datacenter,
+                    context,
+                    request,
+                    timeout,
+                })
+                .await;
+        }
+
+        let call = RemoteCall {
+            datacenter,
+            requester: self.abroad(context.requester),
+            request: &|_| request.clone(),
+            policy,
+            delivery: self.delivery_of(&request),
+            until: R::now() + timeout,
+        };
+        let (server, response) = self.call_remote(context, &call).await?;
+
+        if !policy.accepts(&response) {
+            return Err(response.unexpected());
+        }
+        if let AgentResponse::Snapshot(offer) = &response {
+            self.links().note_archive(offer.id, server);
+        }
+        Ok(response)
+    }
+
+    /// Executes `call`, and returns the server that has answered.
+    async fn call_remote(
+        self,
+        context: CallContext<'_>,
+        call: &RemoteCall<'_>,
+    ) -> Result<(SocketAddr, AgentResponse), Refusal> {
+        let mut rules = context.rules(&call.policy, self.router.config().rpc_hold_timeout);
+        if call.delivery == Delivery::InTurn {
+            rules.restart = HoldRestart::IfParkedUntil(call.until);
+        }
+
+        let links = self.links();
+        self.router
+            .drive(&mut CallOverWan { links, call, rules })
+            .await
     }
 
     fn delivery_of(&self, request: &AgentRequest) -> Delivery {
@@ -122,12 +188,12 @@ impl<R: Runtime> Federation<'_, R> {
         match request.policy().repeat {
             Repeat::Hedged => Delivery::Hedged,
             Repeat::InTurn | Repeat::WhenLost => Delivery::InTurn,
-            Repeat::OnlyIfNotSent => Delivery::Once,
+            Repeat::ByOrigin | Repeat::OnlyIfNotSent => Delivery::Once,
         }
     }
 
     /// The identity to send to another datacenter. Local and recovery tokens never leave this one.
-    fn abroad<'a>(&self, requester: &'a Requester) -> &'a Requester {
+    fn abroad<'b>(&self, requester: &'b Requester) -> &'b Requester {
         let (Requester::Token(secret), Some(raft)) = (requester, self.router.raft()) else {
             return &Requester::Anonymous;
         };
@@ -160,8 +226,9 @@ impl<R: Runtime> Federation<'_, R> {
     ) -> Result<Answered, Refusal> {
         self.router.meters().count(AgentCount::CallToDatacenter);
         let (config, requester) = (self.router.config(), self.abroad(&options.requester));
+        let context = CallContext::of_agent(requester);
         let (wait_ends, mut min_index) = (
-            R::now() + self.router.plain_wait(options),
+            R::now() + self.router.reads().plain_wait(options),
             options.min_index,
         );
         loop {
@@ -191,22 +258,24 @@ impl<R: Runtime> Federation<'_, R> {
                 }
             };
             let attempt = request(FormatLevel::FIRST);
-            let timeout = attempt.policy().deadline.remote(config.rpc_hold_timeout);
+            let policy = attempt.policy();
+            let timeout = policy.deadline.remote(config.rpc_hold_timeout);
             let delivery = self.delivery_of(&attempt);
             drop(attempt);
 
             let wait = match min_index {
                 0 => Duration::ZERO,
-                _ => self.router.max_wait(options),
+                _ => self.router.reads().max_wait(options),
             };
             let call = RemoteCall {
                 datacenter,
                 requester,
                 request,
+                policy,
                 delivery,
                 until: R::now() + timeout + wait,
             };
-            let (server, offer) = match self.links().call(&call).await? {
+            let (server, offer) = match self.call_remote(context, &call).await? {
                 (server, AgentResponse::Offered(offer)) if min_index > 0 => (server, offer),
                 (_, response) => return response.into_answered(),
             };
@@ -216,8 +285,8 @@ impl<R: Runtime> Federation<'_, R> {
                 delivery: Delivery::Pinned(server),
                 ..call
             };
-            if let Some(whole) = Box::pin(self.router.fetch_offer(offer, async {
-                Some(self.links().call(&fetch).await.ok()?.1)
+            if let Some(whole) = Box::pin(self.router.answers().fetch_offer(offer, async {
+                Some(self.call_remote(context, &fetch).await.ok()?.1)
             }))
             .await
             {
@@ -227,96 +296,27 @@ impl<R: Runtime> Federation<'_, R> {
         }
     }
 
-    /// Writes in the datacenter `dc`.
-    pub async fn write_in(
-        &self,
-        dc: Option<&str>,
-        requester: &Requester,
-        command: Command,
-    ) -> Result<(Index, Reply), Refusal> {
-        match self.other_datacenter(dc) {
-            Some(datacenter) => self.write_elsewhere(datacenter, requester, command).await,
-            None => self.router.write(requester, command, None).await,
-        }
-    }
-
-    pub(super) async fn write_elsewhere(
-        &self,
-        datacenter: &str,
-        requester: &Requester,
-        command: Command,
-    ) -> Result<(Index, Reply), Refusal> {
-        match self
-            .ask_datacenter(
-                datacenter,
-                requester,
-                AgentRequest::Write {
-                    command,
-                    relay: Relay::Client,
-                },
-            )
-            .await?
-        {
-            AgentResponse::Written { index, reply } => Ok((index, reply)),
-            other => Err(other.unexpected()),
-        }
-    }
-
-    /// Sends an operator request to the leader of the datacenter `dc`.
-    pub async fn operate_in(
-        &self,
-        dc: Option<&str>,
-        requester: &Requester,
-        operation: Operation,
-    ) -> Result<AgentResponse, Refusal> {
-        match self.other_datacenter(dc) {
-            Some(datacenter) => {
-                self.ask_datacenter(
-                    datacenter,
-                    requester,
-                    AgentRequest::Operate {
-                        operation,
-                        relay: Relay::Client,
-                    },
-                )
-                .await
-            }
-            None => self.router.operate(requester, operation, None).await,
-        }
-    }
-
-    /// The Raft peers of the datacenter `dc`, from any of its servers.
-    pub async fn peers_in(&self, dc: Option<&str>) -> Result<RaftPeers, Refusal> {
-        let Some(datacenter) = self.other_datacenter(dc) else {
-            return self.router.peers_anywhere().await;
-        };
-        match self
-            .ask_datacenter(datacenter, &Requester::Anonymous, AgentRequest::Peers)
-            .await?
-        {
-            AgentResponse::Peers(peers) => Ok(peers),
-            other => Err(other.unexpected()),
-        }
-    }
-
     /// The other datacenters, nearest first.
     pub async fn other_datacenters(&self) -> Result<Vec<KnownDatacenter>, Refusal> {
         if self.router.raft().is_some() {
             return Ok(self.links().routes().nearest_first());
         }
+
+        let own = self.router.config().datacenter.as_str();
+        let context = CallContext::of_agent(&Requester::Anonymous);
         match self
-            .ask_datacenter(
-                self.router.config().datacenter.as_str(),
-                &Requester::Anonymous,
-                FederationRequest::Datacenters.into(),
-            )
+            .ask_datacenter(own, context, FederationRequest::Datacenters.into())
             .await
         {
-            Ok(AgentResponse::Federation(FederationResponse::Datacenters(known))) => Ok(known),
-            Ok(other) => Err(other.unexpected()),
             // An older server has no federation.
             Err(Refusal::NoPath) => Ok(Vec::new()),
-            Err(refusal) => Err(refusal),
+            known => known,
         }
+    }
+
+    /// Whether rows from `datacenter` are shown with their `wan` addresses.
+    pub fn translates_from(&self, datacenter: Option<&str>) -> bool {
+        self.router.config().federation.translate_addresses
+            && self.router.other_datacenter(datacenter).is_some()
     }
 }

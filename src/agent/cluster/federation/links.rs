@@ -1,8 +1,7 @@
 //! RPCs from a server to the servers of other datacenters.
 
-use crate::cluster::requests::busy;
-use crate::cluster::requests::too_large_to_forward;
-use crate::support::leader_wait::LeaderWait;
+use crate::cluster::requests::{AttemptEnd, busy, too_large_to_forward};
+use crate::wire::policy::RequestPolicy;
 use crate::wire::{self, AgentRequest, AgentResponse, RaftPeers, Refusal};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
@@ -46,6 +45,7 @@ pub(super) struct RemoteCall<'a> {
     pub requester: &'a Requester,
     /// Builds the request for each attempt, given the server's format level.
     pub request: &'a (dyn Fn(FormatLevel) -> AgentRequest + Sync),
+    pub policy: RequestPolicy,
     pub delivery: Delivery,
     pub until: Instant,
 }
@@ -119,37 +119,31 @@ impl<R: Runtime> DatacenterLinks<R> {
         self.pings_due.notify_one();
     }
 
-    /// Executes `call` and returns the server that answered. While the remote servers have no leader they reject it, so
-    /// it is held and retried here.
-    pub(super) async fn call(
+    /// Tries each server of the datacenter as far as the call's [`Delivery`] allows, and returns the one that answered.
+    pub(super) async fn attempt_round(
         &self,
         call: &RemoteCall<'_>,
-    ) -> Result<(SocketAddr, AgentResponse), Refusal> {
-        let mut hold = LeaderWait::new::<R>(self.hold_timeout);
-        loop {
-            let sent = R::now();
-            match self.try_servers(call).await {
-                Err(Refusal::NotLeader(_))
-                    if call.delivery == Delivery::InTurn && R::now() < call.until =>
-                {
-                    hold.restart_if_parked::<R>(sent, self.hold_timeout);
-                }
-                Err(Refusal::NotLeader(_)) => {}
-                done => return done,
-            }
-            if !hold.pause::<R>(std::future::pending()).await {
-                return Err(Refusal::NoLeader);
-            }
+    ) -> AttemptEnd<(SocketAddr, AgentResponse)> {
+        let mut lost = None;
+        let result = self.try_servers(call, &mut lost).await;
+
+        match (result, lost.filter(|_| call.policy.changes_state)) {
+            (Err(Refusal::NotLeader(_)), None) => AttemptEnd::NotTaken,
+            (Err(Refusal::NotLeader(_)), Some(why)) => AttemptEnd::Lost(unknown_outcome(&why)),
+            (Err(_), Some(why)) => AttemptEnd::refused(unknown_outcome(&why)),
+            (result, _) => AttemptEnd::Done(result),
         }
     }
 
+    /// Sets `lost` to the reason if a server may have executed the call without answering.
     async fn try_servers(
         &self,
         call: &RemoteCall<'_>,
+        lost: &mut Option<String>,
     ) -> Result<(SocketAddr, AgentResponse), Refusal> {
-        if_planted!("repeated-remote-writes" => return self.ask_until_answered(call, Vec::new()).await);
+        if_planted!("repeated-remote-writes" => return self.ask_until_answered(call, Vec::new(), lost).await);
         if call.delivery != Delivery::Once {
-            return self.ask_until_answered(call, Vec::new()).await;
+            return self.ask_until_answered(call, Vec::new(), lost).await;
         }
         let (mut tried, mut last) = (Vec::new(), Refusal::NoLeader);
         loop {
@@ -163,7 +157,8 @@ impl<R: Runtime> DatacenterLinks<R> {
                     delivery: Delivery::Hedged,
                     ..*call
                 };
-                let (addr, _) = Box::pin(self.ask_until_answered(&ping, tried.clone())).await?;
+                let (addr, _) =
+                    Box::pin(self.ask_until_answered(&ping, tried.clone(), &mut None)).await?;
                 let chosen = self
                     .routes()
                     .choose(R::now(), call.datacenter, |other| other == addr);
@@ -174,11 +169,7 @@ impl<R: Runtime> DatacenterLinks<R> {
                 Ok((_, AgentResponse::Refused(refusal))) => return Err(refusal),
                 Ok(answered) => return Ok(answered),
                 Err(CallMiss::NotTaken(refusal)) => more_hopeful(last, refusal),
-                Err(CallMiss::Lost(why)) => {
-                    return Err(Refusal::UnknownRemote(format!(
-                        "{why}; the outcome is unknown, it may still take effect"
-                    )));
-                }
+                Err(CallMiss::Lost(why)) => return Err(unknown_outcome(&why)),
             };
         }
     }
@@ -187,6 +178,7 @@ impl<R: Runtime> DatacenterLinks<R> {
         &self,
         call: &RemoteCall<'_>,
         mut tried: Vec<SocketAddr>,
+        lost: &mut Option<String>,
     ) -> Result<(SocketAddr, AgentResponse), Refusal> {
         let (mut attempts, mut last, mut began) =
             (FuturesUnordered::new(), Refusal::NoLeader, R::now());
@@ -210,10 +202,18 @@ impl<R: Runtime> DatacenterLinks<R> {
                 None => attempts.next().await,
             };
             last = match ended {
+                Some(Ok((_, AgentResponse::Refused(refusal @ Refusal::Full(_)))))
+                    if call.policy.passes_over =>
+                {
+                    more_hopeful(last, refusal)
+                }
                 Some(Ok((_, AgentResponse::Refused(refusal)))) => return Err(refusal),
                 Some(Ok(answered)) => return Ok(answered),
                 Some(Err(CallMiss::NotTaken(refusal))) => more_hopeful(last, refusal),
-                Some(Err(CallMiss::Lost(why))) => more_hopeful(last, Refusal::Full(why)),
+                Some(Err(CallMiss::Lost(why))) => {
+                    *lost = Some(why.clone());
+                    more_hopeful(last, Refusal::Full(why))
+                }
                 None => last,
             };
             if R::now() >= call.until && attempts.is_empty() {
@@ -460,6 +460,12 @@ fn encode(
             (wire::AGENT, wire::encode_request(layout, &request))
         }
     })
+}
+
+fn unknown_outcome(why: &str) -> Refusal {
+    Refusal::UnknownRemote(format!(
+        "{why}; the outcome is unknown, it may still take effect"
+    ))
 }
 
 /// Prefers "no leader" over other errors: an election may end soon, so the request is worth holding.

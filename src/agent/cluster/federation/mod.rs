@@ -12,7 +12,7 @@ mod replication;
 
 pub(crate) use primary::{check_primary, primary_changed};
 
-use crate::cluster::requests::Router;
+use crate::cluster::requests::{Router, router_part};
 use links::DatacenterLinks;
 use muster_rpc::RpcPool;
 use muster_runtime::Runtime;
@@ -33,27 +33,23 @@ impl<R: Runtime> FederationState<R> {
             replication: Mutex::default(),
         }
     }
-
-    pub fn with<'a>(&'a self, router: &'a Router<R>) -> Federation<'a, R> {
-        Federation {
-            state: self,
-            router,
-        }
-    }
 }
 
-/// Forwards requests to other datacenters and replicates ACLs from the primary. Local requests go to the router.
-pub(crate) struct Federation<'a, R: Runtime> {
-    state: &'a FederationState<R>,
-    router: &'a Router<R>,
+router_part! {
+    /// Forwards requests to other datacenters, and replicates ACLs from the primary.
+    Federation
 }
 
 impl<'a, R: Runtime> Federation<'a, R> {
     pub fn links(&self) -> &'a DatacenterLinks<R> {
-        &self.state.links
+        &self.router.federation.links
     }
 
     fn replication(&self) -> MutexGuard<'a, ReplicationProgress> {
-        self.state.replication.lock().expect("no panic while held")
+        self.router
+            .federation
+            .replication
+            .lock()
+            .expect("no panic while held")
     }
 }

@@ -1,8 +1,9 @@
 //! The primary datacenter, and the ACL requests that a secondary forwards to it.
 
 use super::Federation;
+use crate::cluster::requests::CallContext;
 use crate::support::start_error::StartError;
-use crate::wire::Refusal;
+use crate::wire::{AgentRequest, Refusal, Relay};
 use muster_acl::{Denial, Grant};
 use muster_config::Config;
 use muster_logic::query::{AclQuery, Answer, Query, ReadOptions, Rows};
@@ -122,8 +123,14 @@ impl<R: Runtime> Federation<'_, R> {
         if self.links().routes().is_secondary(primary.as_str()) {
             return refused(not_primary(primary));
         }
-        let written = self
-            .write_elsewhere(primary.as_str(), requester, Command::Acl(command.clone()))
+
+        let request = AgentRequest::Write {
+            command: Command::Acl(command.clone()),
+            relay: Relay::Client,
+        };
+        let context = CallContext::of_agent(requester);
+        let written: Result<(Index, Reply), _> = self
+            .ask_datacenter(primary.as_str(), context, request)
             .await;
         if let Ok((index, Reply::Acl(_) | Reply::Done)) = &written {
             self.router.access().expire_remote();

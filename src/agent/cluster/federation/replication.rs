@@ -4,6 +4,7 @@
 use super::Federation;
 use super::primary::not_primary;
 use crate::cluster::leader::LeaderTerms;
+use crate::cluster::requests::CallContext;
 use crate::wire::{AgentResponse, FederationRequest, FederationResponse, Refusal};
 use muster_acl::Resource;
 use muster_api::acl::ReplicationShape;
@@ -109,7 +110,7 @@ impl<R: Runtime> Federation<'_, R> {
         let changes = match self
             .ask_datacenter(
                 primary.as_str(),
-                &token,
+                CallContext::of_agent(&token),
                 FederationRequest::AclChanges(from).into(),
             )
             .await

@@ -1,7 +1,8 @@
 //! The leader's side of `join-token`, `tls rotate-ca` and `node`.
 
-use crate::cluster::raft_admin::{remove, transfer};
-use crate::cluster::requests::{AttemptEnd, Router};
+use crate::cluster::operations::{remove, transfer};
+use crate::cluster::requests::router_part;
+use crate::cluster::requests::{AttemptEnd, CallContext, Router};
 use crate::support::directory::ServerEntry;
 use crate::wire::{AgentResponse, Refusal};
 use futures_util::FutureExt;
@@ -102,47 +103,51 @@ fn status_of(member: &Member) -> &'static str {
     }
 }
 
-impl<R: Runtime> Router<R> {
+router_part! {
+    /// Manages the built-in CA, on the leader.
+    CaAdmin
+}
+
+impl<'a, R: Runtime> CaAdmin<'a, R> {
     /// The identity table with every acknowledged change.
     pub(crate) async fn current_identity(
-        &self,
+        self,
         raft: &Raft<R>,
     ) -> Result<Arc<IdentityTable>, Refusal> {
-        self.cluster_acl().confirm().await?;
+        self.router.cluster_acl().confirm().await?;
         Ok(raft.view().state.identity().clone())
     }
 
     /// Commits `command`. The inner error is the state machine's.
     pub(crate) fn change_identity(
-        &self,
+        self,
         command: IdentityCommand,
-    ) -> BoxFuture<'_, Result<Result<(), String>, Refusal>> {
+    ) -> BoxFuture<'a, Result<Result<(), String>, Refusal>> {
         self.change_identity_for(None, command)
     }
 
     fn change_identity_for(
-        &self,
+        self,
         author: Option<AclId>,
         command: IdentityCommand,
-    ) -> BoxFuture<'_, Result<Result<(), String>, Refusal>> {
+    ) -> BoxFuture<'a, Result<Result<(), String>, Refusal>> {
         async move {
             let source = author.map_or(WriteSource::Own, WriteSource::OnBehalfOf);
             let command = Command::Identity(Box::new(command));
-            let (_, reply) = self
-                .write_for(source, &Requester::Server, command, None)
-                .await?;
+            let context = CallContext::of_agent(&Requester::Server);
+            let (_, reply) = self.router.write_for(context, source, command).await?;
             Ok(reply.settled().map(drop))
         }
         .boxed()
     }
 
-    pub(super) async fn commit_identity(&self, command: IdentityCommand) -> Result<(), Refusal> {
+    pub(super) async fn commit_identity(self, command: IdentityCommand) -> Result<(), Refusal> {
         self.commit_identity_for(None, command).await
     }
 
     /// The journal names the token of `author`, which has asked for it.
     pub(super) async fn commit_identity_for(
-        &self,
+        self,
         author: Option<AclId>,
         command: IdentityCommand,
     ) -> Result<(), Refusal> {
@@ -152,13 +157,13 @@ impl<R: Runtime> Router<R> {
     }
 
     /// The gossip addresses of the live servers.
-    pub(crate) fn live_server_addresses(&self) -> Vec<SocketAddr> {
+    pub(crate) fn live_server_addresses(self) -> Vec<SocketAddr> {
         let is_live_server = |member: &&Member| {
-            ServerEntry::of(member, &self.config().datacenter)
+            ServerEntry::of(member, &self.router.config().datacenter)
                 .is_some_and(|server| server.is_alive())
         };
 
-        let members = self.directory().members();
+        let members = self.router.directory().members();
         members
             .iter()
             .filter(is_live_server)
@@ -167,9 +172,9 @@ impl<R: Runtime> Router<R> {
     }
 
     /// The member with this name, ignoring case. A live one wins.
-    pub(crate) fn member_named(&self, node: &NodeName) -> Option<Member> {
+    pub(crate) fn member_named(self, node: &NodeName) -> Option<Member> {
         let name = fold(node.as_str());
-        let members = self.directory().members();
+        let members = self.router.directory().members();
 
         let namesakes = members.iter().filter(|it| fold(it.name().as_str()) == name);
         namesakes
@@ -178,12 +183,12 @@ impl<R: Runtime> Router<R> {
     }
 
     pub(in crate::cluster) async fn manage_identity(
-        &self,
+        self,
         raft: &Raft<R>,
         operation: &IdentityOperation,
         author: Option<AclId>,
     ) -> AttemptEnd<AgentResponse> {
-        let is_secure = self.config().identity.mode == IdentityMode::Secure;
+        let is_secure = self.router.config().identity.mode == IdentityMode::Secure;
         let revoked = match operation {
             IdentityOperation::RevokeNode { node, .. }
             | IdentityOperation::RevokeCompromised { node, .. } => Some(node),
@@ -208,7 +213,7 @@ impl<R: Runtime> Router<R> {
                 remove(raft, id).await
             };
             match left {
-                AttemptEnd::Done(Ok(_)) if is_leader => return AttemptEnd::Again,
+                AttemptEnd::Done(Ok(_)) if is_leader => return AttemptEnd::NotTaken,
                 AttemptEnd::Done(Ok(_)) => {}
                 failed => return failed,
             }
@@ -222,7 +227,7 @@ impl<R: Runtime> Router<R> {
 
     /// `had_seat` says whether the node of a revocation has just been removed from Raft.
     async fn execute_identity(
-        &self,
+        self,
         raft: &Raft<R>,
         operation: &IdentityOperation,
         author: Option<AclId>,
@@ -305,18 +310,19 @@ impl<R: Runtime> Router<R> {
     }
 
     async fn create_join_token(
-        &self,
+        self,
         ca: &BuiltInCa,
         role: NodeRole,
         ttl: Duration,
         fields: JoinTokenFields,
     ) -> Result<IdentityOutcome, Refusal> {
-        if role == NodeRole::Server && self.config().identity.mode != IdentityMode::Secure {
+        if role == NodeRole::Server && self.router.config().identity.mode != IdentityMode::Secure {
             let why = "only a cluster that was started with -secure admits servers by join token";
             return Err(Refusal::Refused(why.to_owned()));
         }
 
-        let (mut stored, mut shown) = generate_join_token::<R>(self.config(), &ca.trust, role, ttl);
+        let (mut stored, mut shown) =
+            generate_join_token::<R>(self.router.config(), &ca.trust, role, ttl);
         stored.fields = fields;
         self.commit_identity(IdentityCommand::CreateJoinToken(stored))
             .await?;
@@ -327,7 +333,7 @@ impl<R: Runtime> Router<R> {
         Ok(IdentityOutcome::Created(shown))
     }
 
-    async fn report_rotation(&self, raft: &Raft<R>) -> Result<IdentityOutcome, Refusal> {
+    async fn report_rotation(self, raft: &Raft<R>) -> Result<IdentityOutcome, Refusal> {
         let table = self.current_identity(raft).await?;
         let trust = &ca_of(&table)?.trust;
 
@@ -339,9 +345,9 @@ impl<R: Runtime> Router<R> {
         }))
     }
 
-    fn list_nodes(&self, table: &IdentityTable) -> Vec<ListedIdentity> {
+    fn list_nodes(self, table: &IdentityTable) -> Vec<ListedIdentity> {
         let mut statuses = BTreeMap::new();
-        for member in self.directory().members().iter() {
+        for member in self.router.directory().members().iter() {
             let status = statuses.entry(fold(member.name().as_str())).or_default();
             if *status != "alive" {
                 *status = status_of(member);
@@ -361,7 +367,7 @@ impl<R: Runtime> Router<R> {
     }
 
     fn check_known(
-        &self,
+        self,
         table: &IdentityTable,
         node: &NodeName,
         force: bool,
@@ -376,7 +382,7 @@ impl<R: Runtime> Router<R> {
     }
 
     async fn revoke(
-        &self,
+        self,
         table: &IdentityTable,
         node: &NodeName,
         author: Option<AclId>,
@@ -400,7 +406,7 @@ impl<R: Runtime> Router<R> {
     ///
     /// A server has seen reusable tokens, and can pose as the cluster to any token that pins its root.
     async fn withdraw_known_tokens(
-        &self,
+        self,
         table: &IdentityTable,
         node: &NodeName,
         author: Option<AclId>,
@@ -425,7 +431,7 @@ impl<R: Runtime> Router<R> {
     }
 
     /// What an ordinary revocation does not cover.
-    fn warnings(&self, table: &IdentityTable, node: &NodeName) -> Vec<String> {
+    fn warnings(self, table: &IdentityTable, node: &NodeName) -> Vec<String> {
         let mut warnings = Vec::new();
         if table.may_be_server(node) && !table.is_revoked(node) {
             warnings.push(format!(
@@ -445,7 +451,7 @@ impl<R: Runtime> Router<R> {
     }
 
     /// What is left after the revocation of a stolen node and the rotations that follow it.
-    fn remaining_tasks(&self, table: &IdentityTable, node: &NodeName) -> Vec<String> {
+    fn remaining_tasks(self, table: &IdentityTable, node: &NodeName) -> Vec<String> {
         let tasks: &[&str] = if table.may_be_server(node) {
             &[
                 "Replace every ACL token but the agents' own, management tokens first, also in acl.tokens.initial_management.",
@@ -466,11 +472,11 @@ impl<R: Runtime> Router<R> {
     }
 
     /// Where the cluster's settings weaken a revocation.
-    fn gaps(&self, table: &IdentityTable, node: &NodeName) -> impl Iterator<Item = String> {
+    fn gaps(self, table: &IdentityTable, node: &NodeName) -> impl Iterator<Item = String> {
         let is_external = table.node(node).is_none() && !table.is_revoked(node);
         let gaps = [
             (
-                is_external && self.access().is_enabled(),
+                is_external && self.router.access().is_enabled(),
                 "Only tokens with its node identity were deleted. Replace any other token that it had.",
             ),
             (
@@ -479,7 +485,7 @@ impl<R: Runtime> Router<R> {
                 "It uses no certificate of the built-in CA. One from cert_file stays valid.",
             ),
             (
-                !self.config().tls.rpc.verify_incoming,
+                !self.router.config().tls.rpc.verify_incoming,
                 "The servers do not have verify_incoming, so they accept agents without a certificate.",
             ),
         ];

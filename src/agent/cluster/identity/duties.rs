@@ -1,8 +1,8 @@
 //! What the leader does for the built-in CA by itself: it renews the root, finishes rotations and expires identities.
 
+use super::admin::CaAdmin;
 use super::admin::{ROOT_TAG, ca_of, seat_of};
 use crate::cluster::leader::{LeaderTerm, LeaderTerms};
-use crate::cluster::requests::Router;
 use crate::wire::Refusal;
 use muster_gossip::{Member, MemberStatus};
 use muster_logic::explain::IdentityVitals;
@@ -24,9 +24,9 @@ const MAX_EXPIRY_INTERVAL: Duration = Duration::from_secs(60);
 const MAX_EXPIRY_GRACE: Duration = Duration::from_secs(3600);
 const MAX_EXPIRED_PER_ENTRY: usize = 256;
 
-impl<R: Runtime> Router<R> {
+impl<R: Runtime> CaAdmin<'_, R> {
     /// Runs until the server stops.
-    pub(crate) async fn lead_identities(&self, raft: &Raft<R>) {
+    pub(crate) async fn lead_identities(self, raft: &Raft<R>) {
         let mut terms = LeaderTerms::of(raft);
         while let Some(mut term) = terms.next().await {
             if term.is_proven().await {
@@ -35,8 +35,8 @@ impl<R: Runtime> Router<R> {
         }
     }
 
-    async fn serve_identities(&self, raft: &Raft<R>, term: &mut LeaderTerm<'_, R>) {
-        let ttl = self.config().identity.client_identity_ttl;
+    async fn serve_identities(self, raft: &Raft<R>, term: &mut LeaderTerm<'_, R>) {
+        let ttl = self.router.config().identity.client_identity_ttl;
         let began = R::now();
         let mut next_expiry = began + ttl.unwrap_or_default().min(MAX_EXPIRY_GRACE);
 
@@ -61,7 +61,7 @@ impl<R: Runtime> Router<R> {
         }
     }
 
-    async fn keep_root(&self, raft: &Raft<R>) -> Result<(), Refusal> {
+    async fn keep_root(self, raft: &Raft<R>) -> Result<(), Refusal> {
         let table = raft.view().state.identity().clone();
         let Some(ca) = table.ca() else { return Ok(()) };
 
@@ -76,7 +76,7 @@ impl<R: Runtime> Router<R> {
 
     /// Has no effect while a rotation is in progress.
     pub(super) async fn start_rotation(
-        &self,
+        self,
         ca: &BuiltInCa,
         author: Option<muster_model::AclId>,
     ) -> Result<(), Refusal> {
@@ -95,7 +95,7 @@ impl<R: Runtime> Router<R> {
 
     /// Ends the rotation if no member needs the previous root. Starts another if a revoked server has the new one.
     pub(super) async fn advance_rotation(
-        &self,
+        self,
         raft: &Raft<R>,
         table: &IdentityTable,
     ) -> Result<(), Refusal> {
@@ -122,12 +122,12 @@ impl<R: Runtime> Router<R> {
 
     /// The members that a rotation waits for.
     pub(super) fn without_active_root(
-        &self,
+        self,
         raft: &Raft<R>,
         table: &IdentityTable,
         trust: &TrustBundle,
     ) -> Vec<NodeName> {
-        let members = self.directory().members();
+        let members = self.router.directory().members();
         let is_behind = |member: &&Member| {
             member.status != MemberStatus::Left
                 && member.tag(ROOT_TAG).is_some_and(|id| id != trust.active.id)
@@ -161,16 +161,16 @@ impl<R: Runtime> Router<R> {
 
     /// Forgets the client agents that are not alive and have not renewed for `ttl`. This server has led for `tenure`.
     async fn expire_identities(
-        &self,
+        self,
         raft: &Raft<R>,
         ttl: Duration,
         tenure: Duration,
     ) -> Result<(), Refusal> {
-        if self.format_in_force() < FormatLevel::RENEWALS {
+        if self.router.format_in_force() < FormatLevel::RENEWALS {
             return Ok(());
         }
 
-        let members = self.directory().members();
+        let members = self.router.directory().members();
         let alive = members.iter().filter(|it| it.status == MemberStatus::Alive);
         let alive = BTreeSet::from_iter(alive.map(|it| fold(it.name().as_str())));
         let is_expired = |node: &&EnrolledNode| {
@@ -195,13 +195,13 @@ impl<R: Runtime> Router<R> {
     }
 
     /// What `doctor` reports of the built-in CA. Only the leader tells.
-    pub(crate) fn identity_vitals(&self, raft: &Raft<R>) -> Option<IdentityVitals> {
+    pub(crate) fn identity_vitals(self, raft: &Raft<R>) -> Option<IdentityVitals> {
         let table = raft.view().state.identity().clone();
         let trust = &table.ca().filter(|_| raft.leadership().is_us())?.trust;
         let mut vitals = IdentityVitals::default();
 
         // Below that level, revoked client agents would be among them.
-        if self.format_in_force() >= FormatLevel::RENEWALS {
+        if self.router.format_in_force() >= FormatLevel::RENEWALS {
             vitals.root_holders = table
                 .root_holders()
                 .into_iter()

@@ -4,3 +4,5 @@ mod admin;
 mod duties;
 
 pub(crate) use admin::{ROOT_TAG, generate_join_token};
+
+pub(crate) use admin::CaAdmin;

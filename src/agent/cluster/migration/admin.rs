@@ -43,7 +43,7 @@ impl<R: Runtime> Router<R> {
                 .read_view_within(QUORUM_TIMEOUT, Consistency::Default)
                 .await
             else {
-                return AttemptEnd::Again;
+                return AttemptEnd::NotTaken;
             };
             let state = &view.state;
 
@@ -57,7 +57,7 @@ impl<R: Runtime> Router<R> {
             let done = match (operation, state.migration()) {
                 (MigrationOperation::Status, _) => Ok(self.migration_status(state)),
                 (MigrationOperation::Check(_) | MigrationOperation::Start(_), _) if is_new => {
-                    return AttemptEnd::Again;
+                    return AttemptEnd::NotTaken;
                 }
                 (MigrationOperation::Check(source), _) => {
                     let checked = self.check_source(raft, state, source).await;
@@ -72,7 +72,7 @@ impl<R: Runtime> Router<R> {
                 }
                 (_, None) => Err("no migration was started: run 'muster migrate start'".to_owned()),
                 (_, Some(migration)) if migration.is_following() && migrator.is_none() => {
-                    return AttemptEnd::Again;
+                    return AttemptEnd::NotTaken;
                 }
                 (_, Some(migration)) => {
                     self.steer_migration(raft, migration, migrator.as_deref(), operation)

@@ -13,7 +13,6 @@ use super::connections::RequestClass;
 use super::copies::CopyKind;
 use super::{Migrator, until};
 use crate::cluster::requests::{AttemptEnd, Router};
-use crate::support::leader_wait::LeaderWait;
 use crate::wire::{Answered, AnsweredFields, Refusal};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -55,7 +54,7 @@ fn attempt<'a, T>(
     forwarded: impl Future<Output = ForwardedAttempt<T>> + Send + 'a,
 ) -> BoxFuture<'a, AttemptEnd<T>> {
     forwarded
-        .map(|done| done.map_or(AttemptEnd::Again, AttemptEnd::Done))
+        .map(|done| done.map_or(AttemptEnd::NotTaken, AttemptEnd::Done))
         .boxed()
 }
 
@@ -72,13 +71,13 @@ impl<R: Runtime> Router<R> {
     fn forwarding<'a>(
         &'a self,
         requester: &'a Requester,
-        hold: &LeaderWait,
+        deadline: Instant,
     ) -> Option<Forwarding<'a, R>> {
         Some(Forwarding {
             router: self,
             migrator: self.migrator().current.load_full()?,
             requester,
-            deadline: R::now() + hold.left::<R>().saturating_sub(LAST_ATTEMPT),
+            deadline: R::now() + deadline.since(R::now()).saturating_sub(LAST_ATTEMPT),
         })
     }
 
@@ -86,9 +85,9 @@ impl<R: Runtime> Router<R> {
         &'a self,
         requester: &'a Requester,
         command: &'a Command,
-        hold: &LeaderWait,
+        deadline: Instant,
     ) -> BoxFuture<'a, AttemptEnd<(Index, Reply)>> {
-        let forwarding = self.forwarding(requester, hold);
+        let forwarding = self.forwarding(requester, deadline);
         attempt(async move {
             let forwarding = forwarding?;
             let written = forwarding.write(command).await?;
@@ -100,9 +99,9 @@ impl<R: Runtime> Router<R> {
         &'a self,
         query: &'a Query,
         options: &'a ReadOptions,
-        hold: &LeaderWait,
+        deadline: Instant,
     ) -> BoxFuture<'a, AttemptEnd<Answered>> {
-        let forwarding = self.forwarding(&options.requester, hold);
+        let forwarding = self.forwarding(&options.requester, deadline);
         attempt(async move {
             let mut forwarding = forwarding?;
             let request = match reads::request(query)? {
@@ -113,7 +112,7 @@ impl<R: Runtime> Router<R> {
             // A transaction is told apart from others only by its body, and cannot block.
             let index =
                 ConsulIndex::of_client(options.min_index).filter(|_| request.body.is_empty());
-            let watch = index.map(|index| (index, R::now() + self.plain_wait(options)));
+            let watch = index.map(|index| (index, R::now() + self.reads().plain_wait(options)));
             if let Some((_, end)) = watch {
                 forwarding.deadline = forwarding.deadline.max(end);
             }
@@ -138,9 +137,9 @@ impl<R: Runtime> Router<R> {
         &'a self,
         requester: &'a Requester,
         timer: &'a Timer,
-        hold: &LeaderWait,
+        deadline: Instant,
     ) -> BoxFuture<'a, AttemptEnd<RenewalResult>> {
-        let forwarding = self.forwarding(requester, hold);
+        let forwarding = self.forwarding(requester, deadline);
         attempt(async move {
             match timer {
                 Timer::Session(id) => forwarding?.renew(*id).await,

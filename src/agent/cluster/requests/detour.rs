@@ -8,11 +8,11 @@
 //! A server that hears its leader but cannot connect to it, as behind a one-way firewall, does the same. A leader that
 //! gets this status from its followers transfers leadership.
 
-use super::{AttemptEnd, Router};
+use super::Router;
+use super::router_part;
 use crate::wire::{self, AgentResponse};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use muster_model::Index;
-use muster_model::simulation::reached;
 use muster_raft::Raft;
 use muster_rpc::ServerStatus;
 use muster_runtime::{Runtime, sleep, timeout, watch};
@@ -29,7 +29,7 @@ const HEAD_START: Duration = Duration::from_millis(250);
 /// The result of the last search.
 pub(super) struct Detours {
     /// On a client agent: servers without a leader while another has one.
-    abandoned: watch::Sender<BTreeSet<SocketAddr>>,
+    pub(super) abandoned: watch::Sender<BTreeSet<SocketAddr>>,
     /// On a server without a leader: a server that has one.
     via: watch::Sender<Option<SocketAddr>>,
     /// The highest index of a stale read that a detour answered for this server.
@@ -103,42 +103,24 @@ fn publish<T: PartialEq>(watched: &watch::Sender<T>, value: T) {
     watched.send_if_modified(|known| *known != value && std::mem::replace(known, value) != *known);
 }
 
-impl<R: Runtime> Router<R> {
-    /// Cancels `attempt` for a retry when the agent switches from `server` to one with a leader.
-    pub(crate) async fn unless_abandoned<T>(
-        &self,
-        server: SocketAddr,
-        attempt: impl Future<Output = AttemptEnd<T>>,
-    ) -> AttemptEnd<T> {
-        let mut abandoned = self.detours.abandoned.subscribe();
-        // The set outlasts a connection, and the server may have returned since.
-        let is_abandoned =
-            |all: &BTreeSet<SocketAddr>| all.contains(&server) && self.rpc_pool.is_cut_off(server);
+router_part! {
+    /// Keeps this agent at a server that has a leader.
+    ServerFailover
+}
 
-        tokio::select! {
-            biased;
-            end = attempt => end,
-            Ok(_) = abandoned.wait_for(is_abandoned) => {
-                reached("abandoned-server", true);
-
-                // The current server also changes with the gossip member list.
-                self.distrust(server);
-                AttemptEnd::Again
-            }
-        }
-    }
-
+impl<R: Runtime> ServerFailover<'_, R> {
     /// On a client agent: stays with a server that has a leader, if there is one.
-    pub(crate) async fn follow_the_leader(&self) {
-        let mut statuses = self.rpc_pool.watch_statuses();
+    pub(crate) async fn follow_the_leader(self) {
+        let mut statuses = self.router.rpc_pool.watch_statuses();
         loop {
             tokio::select! {
                 biased;
                 _ = statuses.changed() => {}
-                () = self.detours.search_due.notified() => {}
+                () = self.router.detours.search_due.notified() => {}
             }
             loop {
                 let servers: Vec<SocketAddr> = self
+                    .router
                     .directory
                     .all()
                     .iter()
@@ -147,30 +129,30 @@ impl<R: Runtime> Router<R> {
                     .collect();
                 let found = self
                     .find_server_with_leader(
-                        self.directory.to_ask().map(|server| server.addr),
+                        self.router.directory.to_ask().map(|server| server.addr),
                         &servers,
                     )
                     .await;
                 let cut_off: BTreeSet<_> = servers
                     .into_iter()
-                    .filter(|server| self.rpc_pool.is_cut_off(*server))
+                    .filter(|server| self.router.rpc_pool.is_cut_off(*server))
                     .collect();
-                let in_use = self.directory.to_ask().map(|server| server.addr);
+                let in_use = self.router.directory.to_ask().map(|server| server.addr);
                 // A leaderless server at least answers, and may have a detour.
                 if let Some(best) = found
                     .or(in_use.filter(|in_use| cut_off.contains(in_use)))
                     .or(cut_off.first().copied())
                 {
-                    self.directory.prefer(best);
+                    self.router.directory.prefer(best);
                     in_use
                         .filter(|in_use| *in_use != best)
-                        .inspect(|in_use| self.rpc_pool.abandon_dial(*in_use));
+                        .inspect(|in_use| self.router.rpc_pool.abandon_dial(*in_use));
                 }
                 let is_stranded = found.is_none() && !cut_off.is_empty();
 
                 // A server that is leaving is no longer alive, but may still hold blocking queries.
-                let abandoned = found.map(|_| self.rpc_pool.cut_off_peers());
-                self.detours.abandoned.send_if_modified(|known| {
+                let abandoned = found.map(|_| self.router.rpc_pool.cut_off_peers());
+                self.router.detours.abandoned.send_if_modified(|known| {
                     *known = abandoned.unwrap_or_default();
                     !known.is_empty()
                 });
@@ -179,11 +161,12 @@ impl<R: Runtime> Router<R> {
                 // A closed connection loses its status, which says nothing about the server.
                 if !is_stranded
                     && self
+                        .router
                         .detours
                         .abandoned
                         .borrow()
                         .iter()
-                        .all(|server| self.rpc_pool.is_cut_off(*server))
+                        .all(|server| self.router.rpc_pool.is_cut_off(*server))
                 {
                     break;
                 }
@@ -192,7 +175,7 @@ impl<R: Runtime> Router<R> {
     }
 
     /// On a server: announces whether it has lost its leader, and maintains a detour meanwhile.
-    pub(crate) async fn keep_detour(&self, raft: &Raft<R>, status: &watch::Sender<ServerStatus>) {
+    pub(crate) async fn keep_detour(self, raft: &Raft<R>, status: &watch::Sender<ServerStatus>) {
         let mut cut_off = raft.watch_cut_off();
         let mut cannot_dial = false;
 
@@ -208,7 +191,7 @@ impl<R: Runtime> Router<R> {
                 *reported != ServerStatus::Closing && std::mem::replace(reported, new) != new
             });
             // A detour is found only after the leader was lost, so two servers cannot forward to each other.
-            publish(&self.detours.via, None);
+            publish(&self.router.detours.via, None);
             tokio::select! {
                 biased;
                 _ = cut_off.changed() => cannot_dial = false,
@@ -218,11 +201,11 @@ impl<R: Runtime> Router<R> {
         }
     }
 
-    /// Completes when [`cannot_dial_leader`](Router::cannot_dial_leader) differs from what is `known`.
-    async fn dialing_changes(&self, raft: &Raft<R>, known: bool) {
+    /// Completes when [`cannot_dial_leader`](Self::cannot_dial_leader) differs from what is `known`.
+    async fn dialing_changes(self, raft: &Raft<R>, known: bool) {
         loop {
             if !known {
-                self.detours.search_due.notified().await;
+                self.router.detours.search_due.notified().await;
             }
             if self.cannot_dial_leader(raft).await != known {
                 return;
@@ -231,40 +214,54 @@ impl<R: Runtime> Router<R> {
     }
 
     /// Whether a dial to the leader fails, although its heartbeats go on afterwards.
-    async fn cannot_dial_leader(&self, raft: &Raft<R>) -> bool {
-        let Some(leader) = self.known_leader(raft).filter(|it| it.id != raft.id()) else {
+    async fn cannot_dial_leader(self, raft: &Raft<R>) -> bool {
+        let Some(leader) = self
+            .router
+            .known_leader(raft)
+            .filter(|it| it.id != raft.id())
+        else {
             return false;
         };
-        let addr = self.address_of(leader.id).unwrap_or(leader.addr);
-        if self.rpc_pool.is_connected(addr) {
+        let addr = self.router.address_of(leader);
+        if self.router.rpc_pool.is_connected(addr) {
             return false;
         }
 
-        let (request, limit) = (wire::encode_peers_request(), self.rpc_pool.limits().dial);
-        let _ = self.rpc_pool.call(addr, wire::AGENT, request, limit).await;
+        let (request, limit) = (
+            wire::encode_peers_request(),
+            self.router.rpc_pool.limits().dial,
+        );
+        let _ = self
+            .router
+            .rpc_pool
+            .call(addr, wire::AGENT, request, limit)
+            .await;
         sleep::<R>(SEARCH_INTERVAL).await;
 
-        let is_same = self.known_leader(raft).is_some_and(|it| it.id == leader.id);
+        let is_same = self
+            .router
+            .known_leader(raft)
+            .is_some_and(|it| it.id == leader.id);
         let is_heard = raft.leader_silence().is_some_and(|it| it < SEARCH_INTERVAL);
-        is_same && is_heard && !self.rpc_pool.is_connected(addr)
+        is_same && is_heard && !self.router.rpc_pool.is_connected(addr)
     }
 
-    async fn search_for_detours(&self, raft: &Raft<R>) {
+    async fn search_for_detours(self, raft: &Raft<R>) {
         loop {
             let configuration = raft.configuration();
             let others = configuration
                 .servers
                 .keys()
                 .filter(|id| **id != raft.id())
-                .filter_map(|id| self.directory.find(*id));
+                .filter_map(|id| self.router.directory.find(*id));
             let others: Vec<SocketAddr> = others.map(|server| server.addr).collect();
             publish(
-                &self.detours.via,
-                self.find_server_with_leader(self.detours.via(), &others)
+                &self.router.detours.via,
+                self.find_server_with_leader(self.router.detours.via(), &others)
                     .await,
             );
             let _ = timeout::<R, _>(SEARCH_INTERVAL * 2, async {
-                tokio::join!(biased; sleep::<R>(SEARCH_INTERVAL / 2), self.detours.search_due.notified())
+                tokio::join!(biased; sleep::<R>(SEARCH_INTERVAL / 2), self.router.detours.search_due.notified())
             })
             .await;
         }
@@ -272,19 +269,19 @@ impl<R: Runtime> Router<R> {
 
     /// The first of `servers` to report a leader.
     async fn find_server_with_leader(
-        &self,
+        self,
         in_use: Option<SocketAddr>,
         servers: &[SocketAddr],
     ) -> Option<SocketAddr> {
         let ask = async |server: SocketAddr| {
-            let call = self.rpc_pool.call(
+            let call = self.router.rpc_pool.call(
                 server,
                 wire::AGENT,
                 wire::encode_peers_request(),
-                self.rpc_pool.limits().silence,
+                self.router.rpc_pool.limits().silence,
             );
             let has_leader = matches!(wire::decode_response(&call.await.ok()?), Ok(AgentResponse::Peers(peers)) if peers.leader.is_some());
-            (has_leader && !self.rpc_pool.is_cut_off(server)).then_some(server)
+            (has_leader && !self.router.rpc_pool.is_cut_off(server)).then_some(server)
         };
         let mut answers: FuturesUnordered<_> = in_use.map(&ask).into_iter().collect();
         if let Ok(Some(Some(found))) = timeout::<R, _>(HEAD_START, answers.next()).await {

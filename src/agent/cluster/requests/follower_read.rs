@@ -3,7 +3,8 @@
 //! The follower asks the leader for a *read index*, and answers once it has applied that entry. Reads that arrive
 //! after one request share the next. Whenever that fails, they are forwarded to the leader.
 
-use super::{AttemptEnd, RouteTarget, Router};
+use super::AttemptEnd;
+use super::read::Reads;
 use crate::wire::policy::RequestDeadline;
 use crate::wire::{AclEnforcement, AgentRequest, AgentResponse, ReadIndexRequest, Refusal, Relay};
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -65,26 +66,28 @@ async fn gather<R: Runtime>(
     queue.recv_many(readers, MAX_QUEUED).await > 0
 }
 
-impl<R: Runtime> Router<R> {
+impl<R: Runtime> Reads<'_, R> {
     /// Whether this server is a follower that may try to answer linearizable reads.
-    pub(super) fn reads_as_follower(&self, raft: &Raft<R>) -> bool {
+    pub(super) fn reads_as_follower(self, raft: &Raft<R>) -> bool {
         if raft.leadership().is_us() || raft.is_lagging() {
             return false;
         }
         // The level rules out an older leader in later terms too, whose own reads could fall behind a follower's. A
         // server without a replica of the ACLs caches tokens, and only the leader's cache sees every change.
         let state = &raft.view().state;
-        state.format() >= FormatLevel::FOLLOWER_READS && !self.access().lacks_replica(state)
+        state.format() >= FormatLevel::FOLLOWER_READS && !self.router.access().lacks_replica(state)
     }
 
     /// Whether this follower has now applied every write that was acknowledged or read before this call.
-    pub(super) async fn has_caught_up(&self, consistency: Consistency) -> bool {
-        self.read_index_queues[consistency as usize].join().await
+    pub(super) async fn has_caught_up(self, consistency: Consistency) -> bool {
+        self.router.read_index_queues[consistency as usize]
+            .join()
+            .await
     }
 
     /// The log index up to which the leader had committed when this was called. `None` on the leader, and if it grants
     /// none.
-    pub(crate) async fn read_index(&self, raft: &Raft<R>) -> Option<Index> {
+    pub(crate) async fn read_index(self, raft: &Raft<R>) -> Option<Index> {
         if raft.view().state.format() < FormatLevel::FOLLOWER_READS {
             return None;
         }
@@ -92,8 +95,8 @@ impl<R: Runtime> Router<R> {
     }
 
     /// Requests read indexes for waiting reads.
-    pub(crate) async fn serve_follower_reads(&self, raft: &Raft<R>, consistency: Consistency) {
-        let mut queue = self.read_index_queues[consistency as usize].open();
+    pub(crate) async fn serve_follower_reads(self, raft: &Raft<R>, consistency: Consistency) {
+        let mut queue = self.router.read_index_queues[consistency as usize].open();
         let mut readers = Vec::new();
         let mut rounds = FuturesUnordered::new();
         let mut pacer = RoundPacer::default();
@@ -133,7 +136,7 @@ impl<R: Runtime> Router<R> {
     }
 
     async fn follower_round(
-        &self,
+        self,
         raft: &Raft<R>,
         consistency: Consistency,
         readers: Vec<oneshot::Sender<()>>,
@@ -157,22 +160,19 @@ impl<R: Runtime> Router<R> {
         }
     }
 
-    async fn request_read_index(&self, raft: &Raft<R>, consistency: Consistency) -> Option<Index> {
+    async fn request_read_index(self, raft: &Raft<R>, consistency: Consistency) -> Option<Index> {
         let leader = raft.leadership().leader?.id;
-        let Ok(RouteTarget::There {
-            addr,
-            relay: Relay::Server,
-        }) = self.route_to_leader(None)
-        else {
-            return None;
-        };
+        let hop = self.router.known_servers().hop_to_leader();
+        let addr = hop.filter(|hop| hop.relay == Relay::Server)?.addr;
         let request = AgentRequest::ReadIndex(ReadIndexRequest {
             leader,
             consistency,
             enforcement: self.enforcement(),
         });
-        let time = self.timeout_of(&request);
-        let asking = self.ask_leader(&Requester::Anonymous, addr, &request, time);
+        let time = self.router.timeout_of(&request);
+        let asking = self
+            .router
+            .ask_leader(&Requester::Anonymous, addr, &request, time);
         // The RPC's own timeout stretches while other data moves on its connection.
         match timeout::<R, _>(time, asking).await {
             Ok(AttemptEnd::Done(Ok(AgentResponse::ReadIndex(index)))) => Some(index),
@@ -182,10 +182,11 @@ impl<R: Runtime> Router<R> {
 
     /// The leader's response to a follower.
     pub(crate) async fn grant_read_index(
-        &self,
+        self,
         request: ReadIndexRequest,
     ) -> Result<AgentResponse, Refusal> {
         let raft = self
+            .router
             .raft()
             .filter(|raft| raft.id() == request.leader)
             .ok_or(Refusal::NotLeader(None))?;
@@ -204,12 +205,12 @@ impl<R: Runtime> Router<R> {
     }
 
     /// A read waits for at most two requests, and keeps half of its time for being forwarded.
-    fn read_index_timeout(&self) -> Duration {
-        RequestDeadline::QuarterOfHold.local(self.config().rpc_hold_timeout)
+    fn read_index_timeout(self) -> Duration {
+        RequestDeadline::QuarterOfHold.local(self.router.config().rpc_hold_timeout)
     }
 
-    fn enforcement(&self) -> AclEnforcement {
-        AclEnforcement::of(&self.access().settings(), R::wall())
+    fn enforcement(self) -> AclEnforcement {
+        AclEnforcement::of(&self.router.access().settings(), R::wall())
     }
 }
 

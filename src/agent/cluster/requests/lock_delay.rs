@@ -8,8 +8,7 @@
 //! applied. Among the requests for one lock, the first in the log wins.
 
 use super::Router;
-use crate::support::leader_wait::LeaderWait;
-use muster_model::{Key, SessionId, Table, Topic};
+use muster_model::{Instant, Key, SessionId, Table, Topic};
 use muster_raft::{Consistency, Raft, View};
 use muster_runtime::{Runtime, timeout};
 use muster_state::timers::Timer;
@@ -32,57 +31,56 @@ impl Default for HeldForLocks {
     }
 }
 
-impl<R: Runtime> Router<R> {
-    /// Waits until no lock in `command` has a lock-delay that is about to end. Cancel safe.
-    pub(super) async fn wait_for_lock_delays(
-        &self,
-        raft: &Raft<R>,
-        command: &Command,
-        hold: &LeaderWait,
-    ) {
-        let term = raft.leadership().term;
-        // A client woken by another server may know of entries that this one has not applied yet.
-        let Ok(Ok(view)) = timeout::<R, _>(SOON, raft.read_view(Consistency::Default)).await else {
-            return;
-        };
-        let delays = delays(&view, command);
-        let is_soon = |id: &SessionId| {
-            self.leader()
-                .time_left::<R>(term, &view, &Timer::LockDelay(*id))
-                .is_some_and(|left| left <= SOON)
-        };
-        if delays.is_empty() || !delays.iter().all(is_soon) {
-            return;
-        }
-        let Ok(_place) = self.leader().held_for_locks.0.try_acquire() else {
-            return;
-        };
-        let over = async {
-            loop {
-                let view = raft.view();
-                let runs = |id: &SessionId| {
-                    view.state
-                        .timers()
-                        .rows()
-                        .contains_key(&Timer::LockDelay(*id))
-                };
-                // Fails at once if the limit on waiters is reached.
-                if !delays.iter().any(runs)
-                    || raft
-                        .changed(vec![Topic::Table(Table::Timers)], view.index)
-                        .await
-                        .is_err()
-                {
-                    return;
-                }
+/// Waits until no lock in `command` has a lock-delay that is about to end. Cancel safe.
+pub(super) async fn wait_for_lock_delays<R: Runtime>(
+    router: &Router<R>,
+    raft: &Raft<R>,
+    command: &Command,
+    deadline: Instant,
+) {
+    let term = raft.leadership().term;
+    // A client woken by another server may know of entries that this one has not applied yet.
+    let Ok(Ok(view)) = timeout::<R, _>(SOON, raft.read_view(Consistency::Default)).await else {
+        return;
+    };
+    let delays = delays(&view, command);
+    let is_soon = |id: &SessionId| {
+        router
+            .leader()
+            .time_left::<R>(term, &view, &Timer::LockDelay(*id))
+            .is_some_and(|left| left <= SOON)
+    };
+    if delays.is_empty() || !delays.iter().all(is_soon) {
+        return;
+    }
+    let Ok(_place) = router.leader().held_for_locks.0.try_acquire() else {
+        return;
+    };
+    let over = async {
+        loop {
+            let view = raft.view();
+            let runs = |id: &SessionId| {
+                view.state
+                    .timers()
+                    .rows()
+                    .contains_key(&Timer::LockDelay(*id))
+            };
+            // Fails at once if the limit on waiters is reached.
+            if !delays.iter().any(runs)
+                || raft
+                    .changed(vec![Topic::Table(Table::Timers)], view.index)
+                    .await
+                    .is_err()
+            {
+                return;
             }
-        };
-        tokio::select! {
-            biased;
-            // The next leader restarts every lock-delay.
-            () = self.leader_changed() => {}
-            _ = timeout::<R, _>(hold.left::<R>(), over) => {}
         }
+    };
+    tokio::select! {
+        biased;
+        // The next leader restarts every lock-delay.
+        () = router.leader_changed() => {}
+        _ = timeout::<R, _>(deadline.since(R::now()), over) => {}
     }
 }
 

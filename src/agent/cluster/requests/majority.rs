@@ -1,10 +1,12 @@
 //! Explains a missing leader in errors and in the log, by counting the voters that respond.
 
-use super::Router;
+use super::router_part;
+use super::{CallContext, Router};
 use crate::wire::{self};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use muster_gossip::MemberStatus;
+use muster_model::Requester;
 use muster_model::{Instant, majority};
 use muster_runtime::{Runtime, sleep, timeout};
 use std::fmt;
@@ -51,9 +53,14 @@ pub(super) struct MajorityWatch {
     leader_missing: Notify,
 }
 
-impl<R: Runtime> Router<R> {
+router_part! {
+    /// Finds out why there is no leader.
+    QuorumWatch
+}
+
+impl<R: Runtime> QuorumWatch<'_, R> {
     /// A suffix for "No cluster leader", if the cause is a lost quorum or a too long round trip.
-    pub(crate) async fn explain_no_leader(&self) -> Option<String> {
+    pub(crate) async fn explain_no_leader(self) -> Option<String> {
         let lost = match tokio::join!(biased; self.lost_majority(), self.round_trip_advice()) {
             (Some(lost), Some(advice)) => return Some(format!("{lost}; {advice}")),
             (None, advice) => return advice,
@@ -65,7 +72,10 @@ impl<R: Runtime> Router<R> {
                 "{lost}; reads with ?cached still work for what this agent has seen"
             ));
         }
-        let serves_stale = self.raft().is_none_or(|raft| raft.last_contact().is_some());
+        let serves_stale = self
+            .router
+            .raft()
+            .is_none_or(|raft| raft.last_contact().is_some());
         Some(format!(
             "{lost}; {}",
             if serves_stale {
@@ -77,20 +87,26 @@ impl<R: Runtime> Router<R> {
     }
 
     /// A client agent asks its server, because the slow link may be between servers.
-    async fn round_trip_advice(&self) -> Option<String> {
-        let mut last = self.majority.last_advice.lock().await;
+    async fn round_trip_advice(self) -> Option<String> {
+        let mut last = self.router.majority.last_advice.lock().await;
         if last
             .as_ref()
             .is_none_or(|(at, _)| R::now().since(*at) >= COUNT_LIFE)
         {
             let mut advice = self.distant_server();
-            if let Some(server) = self.directory.to_ask().filter(|server| {
-                advice.is_none() && self.raft().is_none() && self.rpc_pool.is_connected(server.addr)
+            if let Some(server) = self.router.directory.to_ask().filter(|server| {
+                advice.is_none()
+                    && self.router.raft().is_none()
+                    && self.router.rpc_pool.is_connected(server.addr)
             }) {
                 let reply = timeout::<R, _>(
                     TIMEOUT,
-                    self.rpc_pool
-                        .call(server.addr, wire::DISTANT_SERVER, Bytes::new(), TIMEOUT),
+                    self.router.rpc_pool.call(
+                        server.addr,
+                        wire::DISTANT_SERVER,
+                        Bytes::new(),
+                        TIMEOUT,
+                    ),
                 )
                 .await;
                 advice = reply
@@ -105,29 +121,36 @@ impl<R: Runtime> Router<R> {
     }
 
     /// Advice about the farthest server, if its round trip exceeds the supported one.
-    pub(crate) fn distant_server(&self) -> Option<String> {
-        let servers = self.directory.all();
+    pub(crate) fn distant_server(self) -> Option<String> {
+        let servers = self.router.directory.all();
         let (round_trip, name) = servers
             .iter()
-            .filter_map(|server| Some((self.rpc_pool.long_round_trip(server.addr)?, &server.name)))
+            .filter_map(|server| {
+                Some((
+                    self.router.rpc_pool.long_round_trip(server.addr)?,
+                    &server.name,
+                ))
+            })
             .max()?;
         Some(format!(
             "server {name} is too far away: {}",
-            self.config().raft.advice_for(round_trip)?
+            self.router.config().raft.advice_for(round_trip)?
         ))
     }
 
-    pub(crate) fn notice_leader(&self, is_known: bool) {
+    pub(crate) fn notice_leader(self, is_known: bool) {
         if !is_known {
-            self.majority.leader_missing.notify_one();
+            self.router.majority.leader_missing.notify_one();
         }
     }
 
     /// On a server: logs once when the quorum is lost, and once when it is back.
-    pub(crate) async fn report_majority(&self) {
-        let Some(raft) = self.raft() else { return };
+    pub(crate) async fn report_majority(self) {
+        let Some(raft) = self.router.raft() else {
+            return;
+        };
         loop {
-            self.majority.leader_missing.notified().await;
+            self.router.majority.leader_missing.notified().await;
             let since = R::now();
             // Most elections are over by then.
             sleep::<R>(COUNT_LIFE).await;
@@ -142,7 +165,7 @@ impl<R: Runtime> Router<R> {
                 "the majority of servers is gone: {lost}. Writes and default reads fail until it is back"
             );
             let mut has_advised = false;
-            while self.known_leader(raft).is_none() {
+            while self.router.known_leader(raft).is_none() {
                 has_advised = has_advised
                     || self
                         .distant_server()
@@ -157,8 +180,8 @@ impl<R: Runtime> Router<R> {
         }
     }
 
-    async fn lost_majority(&self) -> Option<LostMajority> {
-        let mut last = self.majority.last_count.lock().await;
+    async fn lost_majority(self) -> Option<LostMajority> {
+        let mut last = self.router.majority.last_count.lock().await;
         if last.is_none_or(|(at, _)| R::now().since(at) >= COUNT_LIFE) {
             let count = self.count_voters().await;
             *last = Some((R::now(), count));
@@ -167,18 +190,26 @@ impl<R: Runtime> Router<R> {
     }
 
     /// Pings the voters, because gossip takes longer to detect a failure than a request is held.
-    async fn count_voters(&self) -> Option<LostMajority> {
-        let peers = match timeout::<R, _>(TIMEOUT, self.peers_anywhere()).await {
+    async fn count_voters(self) -> Option<LostMajority> {
+        let peers = match timeout::<R, _>(
+            TIMEOUT,
+            self.router
+                .operations()
+                .peers(CallContext::of_agent(&Requester::Anonymous)),
+        )
+        .await
+        {
             Ok(Ok(peers)) if peers.leader.is_some() => return None,
             Ok(Ok(peers)) => peers,
             Ok(Err(_)) | Err(_) => return self.count_silent_servers().await,
         };
         let answers = peers.voters.iter().map(|(id, server)| async move {
             let addr = self
+                .router
                 .directory
                 .find(*id)
                 .map_or(server.addr, |known| known.addr);
-            self.raft().is_some_and(|raft| raft.id() == *id) || self.is_answering(addr).await
+            self.router.raft().is_some_and(|raft| raft.id() == *id) || self.is_answering(addr).await
         });
         let (answering, voters) = (
             join_all(answers)
@@ -192,8 +223,8 @@ impl<R: Runtime> Router<R> {
     }
 
     /// If no server responds, the voters are unknown, so the servers known to gossip are counted.
-    async fn count_silent_servers(&self) -> Option<LostMajority> {
-        let known = self.directory.all();
+    async fn count_silent_servers(self) -> Option<LostMajority> {
+        let known = self.router.directory.all();
         let present = known
             .iter()
             .filter(|server| server.status != MemberStatus::Left);
@@ -209,10 +240,11 @@ impl<R: Runtime> Router<R> {
         })
     }
 
-    async fn is_answering(&self, addr: SocketAddr) -> bool {
-        let call = self
-            .rpc_pool
-            .call(addr, wire::AGENT, wire::encode_peers_request(), TIMEOUT);
+    async fn is_answering(self, addr: SocketAddr) -> bool {
+        let call =
+            self.router
+                .rpc_pool
+                .call(addr, wire::AGENT, wire::encode_peers_request(), TIMEOUT);
         matches!(timeout::<R, _>(TIMEOUT, call).await, Ok(Ok(_)))
     }
 }

@@ -1,8 +1,13 @@
-//! Request routing: a request is served here if this server can, and otherwise forwarded once to a server that can.
+//! The request path. [`Router::call`] takes every request to the server that can execute it.
+//!
+//! `read`, `write`, `renew` and `agent_call` are the kinds of request. `leader_write` is what the leader does with a write.
 
+mod agent_call;
+mod call;
 mod detour;
 mod follower_read;
 mod kept_lists;
+mod leader_write;
 mod lock_delay;
 mod majority;
 mod pages;
@@ -11,7 +16,8 @@ mod rebalance;
 mod refusing_servers;
 mod renew;
 mod request_limits;
-mod route;
+mod routed_read;
+mod rpc;
 mod rpc_rate;
 mod shared_answers;
 mod state_budget;
@@ -20,56 +26,56 @@ mod unreached_index;
 mod write;
 mod write_queue;
 
+pub(crate) use agent_call::{AgentCall, CallTarget};
+pub(crate) use call::{AttemptEnd, CallContext, CallOrigin, ClientRequest, RoutedRequest};
 pub(crate) use lock_delay::HeldForLocks;
-pub(crate) use route::RouteTarget;
+pub(crate) use rpc::{busy, too_large_to_forward};
 
 use crate::cluster::access::{AccessControl, ClusterAcl};
 use crate::cluster::federation::{Federation, FederationState};
+use crate::cluster::identity::CaAdmin;
 use crate::cluster::leader::LeaderState;
 use crate::cluster::migration::MigratorSlot;
+use crate::cluster::operations::Operations;
 use crate::support::directory::Directory;
-use crate::support::leader_wait::LeaderWait;
 use crate::support::lifecycle::Lifecycle;
 use crate::support::meters::{AgentCount, AgentMeters};
 use crate::support::pending_responses::PendingResponses;
-use crate::wire::policy::{Repeat, RequestPolicy};
-use crate::wire::{self, AgentRequest, AgentResponse, Refusal, Relay};
-use bytes::Bytes;
-use muster_config::Config;
-use muster_logic::admission::WriteTarget;
-use muster_model::Requester;
+use crate::wire::{Answered, Refusal};
+use muster_config::{Config, Limits};
+use muster_logic::admission::{WriteSource, WriteTarget};
+use muster_logic::expiry::RenewalResult;
+use muster_logic::query::{Query, ReadOptions};
+use muster_model::{Index, Instant, Requester};
 use muster_raft::Raft;
-use muster_rpc::{CallError, CallTimeout, Cause, RpcPool};
-use muster_runtime::{Runtime, sleep};
+use muster_rpc::RpcPool;
+use muster_runtime::Runtime;
+use muster_state::timers::Timer;
+use muster_state::{Command, Reply};
 use refusing_servers::RefusingServers;
 use request_limits::RequestLimiter;
 use std::future::Future;
-use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// How long a deposed leader may take to answer a request that it has already received.
-const OLD_LEADER_GRACE: Duration = Duration::from_millis(100);
-/// The same for a write, which cannot be retried. Its response waits for the election and the new leader's first
-/// commit: several fsyncs in a row. After this it is awaited as long as the old leader is responsive.
-const OLD_LEADER_WRITE_GRACE: Duration = Duration::from_millis(500);
+/// Declares a view of the [`Router`] that has the methods of one subject.
+macro_rules! router_part {
+    ($(#[$doc:meta])* $name:ident) => {
+        $(#[$doc])*
+        pub(crate) struct $name<'a, R: Runtime> {
+            pub(in crate::cluster) router: &'a Router<R>,
+        }
 
-/// A request that fails this soon after a server rejected our connection reports that rejection as its cause.
-const RECENT_REFUSAL: Duration = Duration::from_secs(1);
+        impl<R: Runtime> Copy for $name<'_, R> {}
 
-/// The outcome of one attempt.
-pub(crate) enum AttemptEnd<T> {
-    /// The request has its final result.
-    Done(Result<T, Refusal>),
-    /// The request had no effect, and can be retried.
-    Again,
+        impl<R: Runtime> Clone for $name<'_, R> {
+            fn clone(&self) -> Self {
+                *self
+            }
+        }
+    };
 }
-
-impl<T> AttemptEnd<T> {
-    pub fn refused(refusal: Refusal) -> AttemptEnd<T> {
-        AttemptEnd::Done(Err(refusal))
-    }
-}
+pub(super) use router_part;
 
 /// Serves requests here, or forwards them to another server of this datacenter.
 pub(crate) struct Router<R: Runtime> {
@@ -85,7 +91,7 @@ pub(crate) struct Router<R: Runtime> {
     majority: majority::MajorityWatch,
     detours: detour::Detours,
     /// A client agent does not rebalance before this time.
-    stays_until: Mutex<muster_model::Instant>,
+    stays_until: Mutex<Instant>,
     /// By [`Consistency`](muster_raft::Consistency).
     read_index_queues: [follower_read::ReadIndexQueue; 2],
     access: AccessControl<R>,
@@ -94,10 +100,10 @@ pub(crate) struct Router<R: Runtime> {
     proposal_queue: write_queue::WriteQueue,
     forwarding_queue: write_queue::WriteQueue,
     state_budget: state_budget::StateBudget,
-    federation: FederationState<R>,
+    pub(super) federation: FederationState<R>,
     migrator: MigratorSlot<R>,
     meters: AgentMeters,
-    budget: Mutex<rpc_rate::RpcBudget>,
+    rpc_budget: Mutex<rpc_rate::RpcBudget>,
     request_limiter: RequestLimiter,
 }
 
@@ -115,7 +121,7 @@ impl<R: Runtime> Router<R> {
             migrator: MigratorSlot::default(),
             meters: AgentMeters::default(),
             state_budget: state_budget::StateBudget::new(config.limits.state),
-            budget: Mutex::new(rpc_rate::RpcBudget::new(&config.limits)),
+            rpc_budget: Mutex::new(rpc_rate::RpcBudget::new(&config.limits)),
             request_limiter: RequestLimiter::new(&config.limits.request_limits),
             config,
             raft,
@@ -136,6 +142,84 @@ impl<R: Runtime> Router<R> {
         }
     }
 
+    /// Answers `query` in the datacenter of `options`.
+    pub(crate) fn read<'a>(
+        &'a self,
+        query: &'a Query,
+        options: &'a ReadOptions,
+        origin: CallOrigin,
+    ) -> impl Future<Output = Result<Answered, Refusal>> + Send + 'a {
+        self.call(routed_read::RoutedRead::new(self, query, options, origin))
+    }
+
+    /// Commits this agent's own `command` through the leader.
+    pub(crate) fn write<'a>(
+        &'a self,
+        requester: &'a Requester,
+        command: Command,
+    ) -> impl Future<Output = Result<(Index, Reply), Refusal>> + Send + 'a {
+        self.write_for(CallContext::of_agent(requester), WriteSource::Own, command)
+    }
+
+    /// Commits `command` through the leader. Each `source` gets its share of the log.
+    pub(crate) fn write_for<'a>(
+        &'a self,
+        context: CallContext<'a>,
+        source: WriteSource,
+        command: Command,
+    ) -> impl Future<Output = Result<(Index, Reply), Refusal>> + Send + 'a {
+        self.call(write::RoutedWrite::new(self, context, source, command))
+    }
+
+    /// Restarts the TTL of a session or key. A new leader restarts every TTL, so a renewal survives a change of leader.
+    pub(crate) fn renew<'a>(
+        &'a self,
+        context: CallContext<'a>,
+        timer: &'a Timer,
+    ) -> impl Future<Output = Result<RenewalResult, Refusal>> + Send + 'a {
+        self.call(renew::RoutedRenewal {
+            router: self,
+            context,
+            timer,
+        })
+    }
+
+    pub fn operations(&self) -> Operations<'_, R> {
+        Operations { router: self }
+    }
+
+    pub fn ca_admin(&self) -> CaAdmin<'_, R> {
+        CaAdmin { router: self }
+    }
+
+    pub fn reads(&self) -> read::Reads<'_, R> {
+        read::Reads { router: self }
+    }
+
+    pub fn answers(&self) -> shared_answers::Answers<'_, R> {
+        shared_answers::Answers { router: self }
+    }
+
+    pub fn pages(&self) -> pages::Pages<'_, R> {
+        pages::Pages { router: self }
+    }
+
+    pub fn failover(&self) -> detour::ServerFailover<'_, R> {
+        detour::ServerFailover { router: self }
+    }
+
+    pub fn quorum(&self) -> majority::QuorumWatch<'_, R> {
+        majority::QuorumWatch { router: self }
+    }
+
+    pub fn budget(&self) -> state_budget::BudgetKeeper<'_, R> {
+        state_budget::BudgetKeeper { router: self }
+    }
+
+    pub fn request_limiter(&self) -> &RequestLimiter {
+        &self.request_limiter
+    }
+
     pub fn access(&self) -> &AccessControl<R> {
         &self.access
     }
@@ -153,7 +237,7 @@ impl<R: Runtime> Router<R> {
     }
 
     pub fn federation(&self) -> Federation<'_, R> {
-        self.federation.with(self)
+        Federation { router: self }
     }
 
     pub fn migrator(&self) -> &MigratorSlot<R> {
@@ -208,230 +292,32 @@ impl<R: Runtime> Router<R> {
         }
     }
 
-    /// [`Router::ask_as`] without a token.
-    pub(crate) async fn ask(
-        &self,
-        to: SocketAddr,
-        request: &AgentRequest,
-    ) -> AttemptEnd<AgentResponse> {
-        self.ask_as(&Requester::Anonymous, to, request).await
+    /// How long an attempt at the leader waits for a quorum: until the request's `deadline`, so that retries do not
+    /// extend it. The last one still gets an election timeout.
+    fn quorum_timeout(&self, deadline: Instant) -> Duration {
+        deadline
+            .since(R::now())
+            .max(self.config.raft.election_timeout().1)
     }
 
-    /// Sends `request` to `to` with the timeout of its policy, and classifies the outcome.
-    pub(crate) async fn ask_as(
-        &self,
-        requester: &Requester,
-        to: SocketAddr,
-        request: &AgentRequest,
-    ) -> AttemptEnd<AgentResponse> {
-        self.ask_within(requester, to, request, self.timeout_of(request))
-            .await
-    }
-
-    fn timeout_of(&self, request: &AgentRequest) -> Duration {
-        request
-            .policy()
-            .deadline
-            .local(self.config.rpc_hold_timeout)
-    }
-
-    /// [`Router::ask_as`] for a held request, whose `timeout` depends on what is left of its hold and its wait.
-    pub(crate) async fn ask_within(
-        &self,
-        requester: &Requester,
-        to: SocketAddr,
-        request: &AgentRequest,
-        timeout: Duration,
-    ) -> AttemptEnd<AgentResponse> {
-        match self.call_for(to, requester, request) {
-            Ok(_) if self.lacks_format_of(to, request) => AttemptEnd::Again,
-            Ok(call) => self.ask_encoded(to, call, &request.policy(), timeout).await,
-            Err(refusal) => AttemptEnd::refused(refusal),
-        }
-    }
-
-    pub(crate) async fn ask_encoded(
-        &self,
-        to: SocketAddr,
-        (method, body): (muster_rpc::Method, Bytes),
-        policy: &RequestPolicy,
-        timeout: Duration,
-    ) -> AttemptEnd<AgentResponse> {
-        self.meters.count(AgentCount::CallSent);
-        let is_once = policy.repeat == Repeat::OnlyIfNotSent;
-        let limit = match policy.repeat {
-            Repeat::Hedged | Repeat::InTurn => CallTimeout::WhileResponsive(timeout),
-            Repeat::WhenLost | Repeat::OnlyIfNotSent => CallTimeout::WhileAlive(timeout),
-        };
-
-        let on_cancel = detour::SearchOnCancel::arm(self, to);
-        let outcome = self.rpc_pool.call_with(to, method, body, limit).await;
-        on_cancel.disarm();
-
-        if outcome.is_err() {
-            self.meters.count(AgentCount::CallFailed);
-        }
-        match outcome {
-            Ok(body) => match decode::<R>(body).await {
-                Ok(AgentResponse::Refused(Refusal::NotLeader(None))) => {
-                    // It is shutting down or has no leader. Another server may do better.
-                    self.turn_to_connected(to);
-                    AttemptEnd::Again
-                }
-                Ok(AgentResponse::Refused(Refusal::NotLeader(_))) => AttemptEnd::Again,
-                Ok(AgentResponse::Refused(refusal @ (Refusal::NoLeader | Refusal::Unknown(_)))) => {
-                    // Trouble in another datacenter is no reason to leave a server. The next one would
-                    // have to find out again which datacenters are down.
-                    if method != wire::AGENT_FOR_DATACENTER {
-                        self.distrust(to);
-                    }
-                    AttemptEnd::refused(refusal)
-                }
-                Ok(AgentResponse::Refused(refusal)) => AttemptEnd::refused(refusal),
-                Ok(response) if !policy.accepts(&response) => unexpected_response(&response),
-                Ok(response) => AttemptEnd::Done(Ok(response)),
-                Err(e) => {
-                    AttemptEnd::refused(Refusal::Unknown(format!("rpc error making call: {e}")))
-                }
-            },
-            Err(CallError::NotSent(Cause::Busy)) => AttemptEnd::refused(busy(&self.rpc_pool, to)),
-            Err(CallError::NotSent(Cause::TooLong { length, limit })) => {
-                AttemptEnd::refused(too_large_to_forward(length, limit))
-            }
-            Err(CallError::NotSent(why)) => {
-                tracing::debug!(%to, %why, "request not sent");
-                match &why {
-                    Cause::Hello(why) | Cause::Tls(why) => self.refusing.note(R::now(), to, why),
-                    Cause::QueueFull => {
-                        self.refusing
-                            .note(R::now(), to, &queue_full(&self.rpc_pool))
-                    }
-                    _ => {}
-                }
-                self.distrust(to);
-                AttemptEnd::Again
-            }
-            Err(CallError::Unknown(why)) => {
-                self.distrust(to);
-                if is_once {
-                    AttemptEnd::refused(Refusal::Unknown(format!("rpc error making call: {why}")))
-                } else {
-                    AttemptEnd::Again
-                }
-            }
-            Err(error) if error.is_after_effect() && is_once => {
-                AttemptEnd::refused(Refusal::Refused(error.to_string()).after_effect())
-            }
-            Err(CallError::Refused(text)) => {
-                AttemptEnd::refused(Refusal::Refused(format!("rpc error making call: {text}")))
-            }
-        }
-    }
-
-    /// Sends to the leader, and gives up when the leader changes. A frozen or partitioned one would otherwise be
-    /// awaited until the connection times out.
-    pub(crate) async fn ask_leader(
-        &self,
-        requester: &Requester,
-        to: SocketAddr,
-        request: &AgentRequest,
-        timeout: Duration,
-    ) -> AttemptEnd<AgentResponse> {
-        let is_once = request.policy().repeat == Repeat::OnlyIfNotSent;
-        let replaced = async {
-            self.leader_changed().await;
-            // After a leadership transfer the old leader still answers the requests it has accepted.
-            sleep::<R>(if is_once {
-                OLD_LEADER_WRITE_GRACE
-            } else {
-                OLD_LEADER_GRACE
-            })
-            .await;
-            while is_once && !self.rpc_pool.is_unresponsive(to) {
-                sleep::<R>(OLD_LEADER_GRACE).await;
-            }
-        };
-        tokio::select! {
-            biased;
-            step = self.ask_within(requester, to, request, timeout) => step,
-            () = replaced => if is_once {
-                let why = "rpc error making call: the leader was replaced before it answered";
-                AttemptEnd::refused(Refusal::Unknown(why.to_owned()))
-            } else {
-                AttemptEnd::Again
-            },
-        }
-    }
-
-    /// Backs off after a failed attempt. An error ends the request. A leaderless server returns a forwarded request at
-    /// once, because the sender may reach a server that has a leader.
-    pub(crate) async fn hold(
-        &self,
-        hold: &mut LeaderWait,
-        relay: Option<Relay>,
-    ) -> Result<(), Refusal> {
-        if relay.is_some()
-            && self
-                .raft()
-                .is_some_and(|raft| *raft.watch_cut_off().borrow())
-            && self.detours.via().is_none()
+    /// Charges one request of a client to `limits.rpc_rate`. [`Router::call`] does that, so only what makes many calls for
+    /// one request needs it.
+    pub(crate) fn charge_rpc_rate(&self) -> Result<(), Refusal> {
+        if self.raft.is_some()
+            || self
+                .rpc_budget
+                .lock()
+                .expect("no panic while held")
+                .admits(R::now())
         {
-            return Err(Refusal::NotLeader(None));
-        }
-        let mut stopped = false;
-        let update = self.leader_update();
-        let goes_on = hold.pause::<R>(async { stopped = !update.await }).await;
-        // Another server must take over. Retrying here would spin, because a stopped Raft always reports a change.
-        if stopped {
-            return Err(Refusal::NotLeader(None));
-        }
-        if goes_on {
             return Ok(());
         }
-        Err(match self.refusing.within(R::now(), RECENT_REFUSAL) {
-            Some(why) => Refusal::Refused(format!(
-                "rpc error getting client: failed to get conn: {why}"
-            )),
-            None => Refusal::NoLeader,
-        })
-    }
-}
-
-async fn decode<R: Runtime>(body: Bytes) -> Result<AgentResponse, String> {
-    let is_large = body.len() > wire::LARGE_RESPONSE_BYTES;
-    let decode = move || wire::decode_response(&body).map_err(|error| error.to_string());
-    if !is_large {
-        return decode();
+        self.meters.count(AgentCount::CallOverRate);
+        Err(Refusal::RateLimited)
     }
 
-    let decoded = Box::pin(R::spawn_blocking(decode)).await;
-    decoded.map_err(|error| error.to_string())?
-}
-
-/// The error for a blocking query beyond the limit of the server at `to`.
-pub(crate) fn busy<R: Runtime>(pool: &RpcPool<R>, to: SocketAddr) -> Refusal {
-    Refusal::Full(format!(
-        "busy: server {to} holds {} blocking queries of one agent, its limit",
-        pool.max_waiting(to)
-    ))
-}
-
-pub(crate) fn too_large_to_forward(length: usize, limit: usize) -> Refusal {
-    Refusal::TooLarge(format!(
-        "the request takes {length} bytes, and this agent can forward at most {limit}: split it, or send it to the \
-         leader of its datacenter"
-    ))
-}
-
-fn queue_full<R: Runtime>(pool: &RpcPool<R>) -> String {
-    format!(
-        "busy: the limit of {} calls or {} MiB that wait for one server is reached",
-        pool.limits().calls,
-        pool.limits().queue_bytes >> 20
-    )
-}
-
-/// A response of the wrong kind is the peer's bug, so it must not panic this agent.
-pub(crate) fn unexpected_response<T>(response: &AgentResponse) -> AttemptEnd<T> {
-    AttemptEnd::refused(response.unexpected())
+    /// Applies `limits.rpc_rate` and `limits.rpc_max_burst`, and refills the bucket.
+    pub(crate) fn limit_rpc_rate(&self, limits: &Limits) {
+        *self.rpc_budget.lock().expect("no panic while held") = rpc_rate::RpcBudget::new(limits);
+    }
 }

@@ -3,7 +3,7 @@
 //! Only new requests go there. Those in flight, blocking queries included, finish on their connection. The subscription
 //! follows with its next batch, and its views are served meanwhile.
 
-use super::Router;
+use super::detour::ServerFailover;
 use crate::wire::{self, AgentRequest, AgentResponse, Relay};
 use muster_logic::query::{Query, ReadMode, ReadOptions};
 use muster_model::Requester;
@@ -18,20 +18,20 @@ const PERIOD_PER_AGENT: Duration = Duration::from_millis(8);
 /// A server that is further behind the leader gets no agents.
 const MAX_LAG: Duration = Duration::from_secs(1);
 
-impl<R: Runtime> Router<R> {
+impl<R: Runtime> ServerFailover<'_, R> {
     /// Runs until the agent stops. `pool_size` counts the live agents.
-    pub(crate) async fn rebalance(&self, pool_size: impl Fn() -> usize) {
+    pub(crate) async fn rebalance(self, pool_size: impl Fn() -> usize) {
         loop {
             let half = MIN_PERIOD.max(PERIOD_PER_AGENT * pool_size() as u32) / 2;
             sleep::<R>(half + half.mul_f64(R::random() as f64 / u64::MAX as f64)).await;
 
-            let stays_until = *self.stays_until.lock().expect("no panic while held");
+            let stays_until = *self.router.stays_until.lock().expect("no panic while held");
             if R::now() >= stays_until
-                && let Some(server) = self.directory.better_server()
+                && let Some(server) = self.router.directory.better_server()
                 && Box::pin(self.is_caught_up(server)).await
             {
                 tracing::debug!(%server, "rebalancing: switching servers");
-                self.directory.prefer(server);
+                self.router.directory.prefer(server);
             }
         }
     }
@@ -39,12 +39,12 @@ impl<R: Runtime> Router<R> {
     /// Keeps the agent at its current server for a period, after a request to another datacenter has failed.
     ///
     /// Only that server may know that the datacenter is unreachable. Another would wait for it first.
-    pub(crate) fn postpone_rebalancing(&self) {
-        *self.stays_until.lock().expect("no panic while held") = R::now() + MIN_PERIOD;
+    pub(crate) fn postpone_rebalancing(self) {
+        *self.router.stays_until.lock().expect("no panic while held") = R::now() + MIN_PERIOD;
     }
 
     /// Also opens the connection, so that no request waits for that.
-    async fn is_caught_up(&self, server: SocketAddr) -> bool {
+    async fn is_caught_up(self, server: SocketAddr) -> bool {
         let request = AgentRequest::Read {
             query: Query::LastChange,
             options: ReadOptions {
@@ -53,18 +53,21 @@ impl<R: Runtime> Router<R> {
             },
             relay: Relay::Client,
         };
-        let Ok((method, body)) = self.call_for(server, &Requester::Anonymous, &request) else {
+        let Ok((method, body)) = self
+            .router
+            .call_for(server, &Requester::Anonymous, &request)
+        else {
             return false;
         };
 
-        let limit = self.rpc_pool.limits().dial * 2;
-        let reply = self.rpc_pool.call(server, method, body, limit).await;
+        let limit = self.router.rpc_pool.limits().dial * 2;
+        let reply = self.router.rpc_pool.call(server, method, body, limit).await;
         let Ok(Ok(AgentResponse::Answered(answered))) = reply.map(|it| wire::decode_response(&it))
         else {
             return false;
         };
         answered.known_leader
             && answered.last_contact <= MAX_LAG
-            && !self.rpc_pool.is_cut_off(server)
+            && !self.router.rpc_pool.is_cut_off(server)
     }
 }

@@ -1,119 +1,132 @@
 //! TTL renewals. The leader moves a deadline in memory, without a log entry.
 
-use super::{AttemptEnd, RouteTarget, Router, unexpected_response};
-use crate::support::leader_wait::LeaderWait;
-use crate::wire::{AgentRequest, AgentResponse, Refusal, Relay};
+use super::{AttemptEnd, CallContext, ClientRequest, RoutedRequest, Router};
+use crate::wire::policy::{self, RequestPolicy};
+use crate::wire::{AgentRequest, FromResponse, Refusal, Relay};
+use futures_util::future::BoxFuture;
 use muster_logic::access::authorize_renewal;
 use muster_logic::expiry::{Renewal, RenewalResult};
-use muster_model::Requester;
-use muster_raft::{Consistency, Raft, Retry, View};
+use muster_model::Instant;
+use muster_raft::{Consistency, Retry, View};
+use muster_route::{Destination, HoldRestart, Hop, RouteRules};
 use muster_runtime::Runtime;
 use muster_state::timers::Timer;
-use std::net::SocketAddr;
 
-impl<R: Runtime> Router<R> {
-    /// Restarts the TTL of a session or key. After an error the outcome is unknown.
-    ///
-    /// A new leader restarts every TTL, so a renewal survives a change of leader.
-    pub(crate) async fn renew(
-        &self,
-        requester: &Requester,
-        timer: &Timer,
-        relay: Option<Relay>,
-    ) -> Result<RenewalResult, Refusal> {
-        let mut hold = LeaderWait::new::<R>(self.config().rpc_hold_timeout);
-        loop {
-            let sent = R::now();
-            let step = match self.route_to_leader(relay)? {
-                RouteTarget::Here(raft) => self.renew_here(requester, raft, timer, &mut hold).await,
-                RouteTarget::There { addr, relay } => {
-                    Box::pin(self.renew_there(requester, addr, relay, timer, &hold)).await
-                }
-                RouteTarget::Nobody => AttemptEnd::Again,
-            };
-            if let AttemptEnd::Done(done) = step {
-                return done;
-            }
+pub(super) struct RoutedRenewal<'a, R: Runtime> {
+    pub router: &'a Router<R>,
+    pub context: CallContext<'a>,
+    pub timer: &'a Timer,
+}
 
-            if self.raft().is_none() {
-                hold.restart_once_if_parked::<R>(sent, self.config().rpc_hold_timeout);
-            }
-            self.hold(&mut hold, relay).await?;
+impl<R: Runtime> RoutedRequest for RoutedRenewal<'_, R> {
+    type Response = RenewalResult;
+
+    fn rules(&self) -> RouteRules {
+        let mut rules = self
+            .context
+            .rules(&self.policy(), self.router.config.rpc_hold_timeout);
+        if self.router.raft().is_none() {
+            rules.restart = HoldRestart::OnceIfParked;
         }
+        rules
     }
 
-    async fn renew_there(
-        &self,
-        requester: &Requester,
-        addr: SocketAddr,
-        relay: Relay,
-        timer: &Timer,
-        hold: &LeaderWait,
-    ) -> AttemptEnd<RenewalResult> {
-        let request = AgentRequest::Renew {
-            timer: timer.clone(),
-            relay,
-        };
-        let timeout = self.rpc_timeout(relay, hold);
-        let asked = match relay {
-            Relay::Client => {
-                self.unless_abandoned(addr, self.ask_within(requester, addr, &request, timeout))
-                    .await
-            }
-            Relay::Server => self.ask_leader(requester, addr, &request, timeout).await,
-        };
-        match asked {
-            AttemptEnd::Done(Ok(AgentResponse::Renewed(renewed))) => AttemptEnd::Done(Ok(renewed)),
-            AttemptEnd::Done(Ok(other)) => unexpected_response(&other),
-            AttemptEnd::Done(Err(refusal)) => AttemptEnd::Done(Err(refusal)),
-            AttemptEnd::Again => AttemptEnd::Again,
-        }
+    fn destination(&mut self) -> Destination {
+        Destination::Leader(self.router.known_servers())
     }
 
-    async fn renew_here(
-        &self,
-        requester: &Requester,
-        raft: &Raft<R>,
-        timer: &Timer,
-        hold: &mut LeaderWait,
-    ) -> AttemptEnd<RenewalResult> {
+    async fn serve(&mut self, deadline: Instant) -> AttemptEnd<RenewalResult> {
+        let router = self.router;
+        let raft = router.raft().expect("the leader is a server");
         let term = raft.leadership().term;
-        match raft
-            .read_view_within(self.quorum_timeout(hold), Consistency::Default)
+
+        let view = match raft
+            .read_view_within(router.quorum_timeout(deadline), Consistency::Default)
             .await
         {
-            Ok(Ok(view)) if view.state.is_following() => {
-                self.forward_renewal(requester, timer, hold).await
+            Ok(Ok(view)) => view,
+            Ok(Err(error)) if error.retry() == Retry::Never => {
+                return AttemptEnd::refused(Refusal::Refused(error.to_string()));
             }
-            Ok(Ok(view)) => {
-                // A new leader starts its timers only after its first commit, which may have used up the hold.
-                hold.restart_once::<R>(self.config().rpc_hold_timeout);
-
-                if let Err(refusal) = self.cluster_acl().look_up(requester).await {
-                    return AttemptEnd::refused(refusal);
-                }
-                match self
-                    .access()
-                    .rights_in(&view.state, requester)
-                    .and_then(|rights| authorize_renewal(timer, &view.state, &rights))
-                {
-                    Ok(()) => {
-                        raft.observe_renewal(timer);
-                        self.renew_in(term, &view, timer)
-                    }
-                    Err(denial) => AttemptEnd::refused(denial.into()),
-                }
-            }
-            Ok(Err(e)) => match e.retry() {
-                Retry::At(_) | Retry::Soon => AttemptEnd::Again,
-                Retry::Never => AttemptEnd::refused(Refusal::Refused(e.to_string())),
-            },
-            Err(_) => AttemptEnd::Again,
+            Ok(Err(_)) | Err(_) => return AttemptEnd::NotTaken,
+        };
+        if view.state.is_following() {
+            return router
+                .forward_renewal(self.context.requester, self.timer, deadline)
+                .await;
         }
+        if let Err(refusal) = self.authorize(&view).await {
+            return AttemptEnd::refused(refusal);
+        }
+
+        raft.observe_renewal(self.timer);
+        self.renew_in(term, &view)
+    }
+
+    async fn send(&mut self, hop: Hop, deadline: Instant) -> AttemptEnd<RenewalResult> {
+        let router = self.router;
+        let requester = self.context.requester;
+        let request = self.request(hop.relay);
+        let timeout = router.rpc_timeout(hop.relay, deadline);
+
+        let end = match hop.relay {
+            Relay::Client => {
+                let asking = router.ask_within(requester, hop.addr, &request, timeout);
+                Box::pin(router.unless_abandoned(hop.addr, asking)).await
+            }
+            Relay::Server => {
+                Box::pin(router.ask_leader(requester, hop.addr, &request, timeout)).await
+            }
+        };
+        end.and_then(RenewalResult::from_response)
+    }
+}
+
+impl<'a, R: Runtime> ClientRequest<'a> for RoutedRenewal<'a, R> {
+    fn context(&self) -> CallContext<'a> {
+        self.context
+    }
+
+    fn policy(&self) -> RequestPolicy {
+        policy::of_renewal()
+    }
+
+    /// A busy neighbour could otherwise cost a client its locks.
+    fn is_exempt_from_rpc_rate(&self) -> bool {
+        true
+    }
+
+    fn send_to_datacenter(
+        self,
+        datacenter: &'a str,
+    ) -> BoxFuture<'a, Result<RenewalResult, Refusal>> {
+        self.router.federation().ask_datacenter(
+            datacenter,
+            self.context,
+            self.request(Relay::Client),
+        )
+    }
+}
+
+impl<R: Runtime> RoutedRenewal<'_, R> {
+    fn request(&self, relay: Relay) -> AgentRequest {
+        AgentRequest::Renew {
+            timer: self.timer.clone(),
+            relay,
+        }
+    }
+
+    async fn authorize(&self, view: &View) -> Result<(), Refusal> {
+        let requester = self.context.requester;
+        self.router.cluster_acl().look_up(requester).await?;
+
+        let rights = self.router.access().rights_in(&view.state, requester)?;
+        Ok(authorize_renewal(self.timer, &view.state, &rights)?)
     }
 
     /// Renews a timer in a linearizable view.
-    fn renew_in(&self, term: u64, view: &View, timer: &Timer) -> AttemptEnd<RenewalResult> {
+    fn renew_in(&self, term: u64, view: &View) -> AttemptEnd<RenewalResult> {
+        let timer = self.timer;
         let renewed = match timer {
             Timer::Session(id) => view
                 .state
@@ -137,9 +150,10 @@ impl<R: Runtime> Router<R> {
             // A session without a TTL.
             return AttemptEnd::Done(Ok(renewed));
         }
-        match self.leader().renew_timer::<R>(term, view, timer) {
+        match self.router.leader().renew_timer::<R>(term, view, timer) {
             Some(Renewal::Renewed) => AttemptEnd::Done(Ok(renewed)),
-            Some(Renewal::Undecided | Renewal::NoTimer) | None => AttemptEnd::Again,
+            // A new leader starts its timers only after its first commit.
+            Some(Renewal::Undecided | Renewal::NoTimer) | None => AttemptEnd::NotReady,
         }
     }
 }

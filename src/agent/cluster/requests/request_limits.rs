@@ -3,25 +3,23 @@
 //! Each server that a request passes charges it once. The cluster's own work is recognized by the kind of request, so
 //! it is exempt also when an agent of an older release sends it.
 
-use super::Router;
 use super::rpc_rate::WARN_EVERY;
+use crate::wire::Refusal;
 use crate::wire::policy::RateClass;
-use crate::wire::{AgentRequest, Refusal};
 use arc_swap::ArcSwapOption;
 use muster_api::metrics::Metric;
 use muster_config::{RequestLimitMode, RequestLimits, RequestRate};
-use muster_logic::query::Query;
 use muster_logic::rate_limit::RateLimit;
-use muster_model::{Instant, Requester};
+use muster_model::Instant;
+use muster_raft::Raft;
 use muster_runtime::Runtime;
-use muster_state::Command;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// A server's token buckets, and the counts of requests that found them empty.
 #[derive(Default)]
-pub(super) struct RequestLimiter {
+pub(crate) struct RequestLimiter {
     /// `None` while the limits are disabled, so that requests then share no lock.
     buckets: ArcSwapOption<RequestBuckets>,
     /// By [`RateClass`], and by whether the request was rejected.
@@ -66,7 +64,34 @@ impl RequestLimiter {
         limiter
     }
 
-    fn configure(&self, limits: &RequestLimits) {
+    /// Charges a request of this `kind` on a server. Renewals, subscriptions and operations have none.
+    pub fn charge<R: Runtime>(
+        &self,
+        raft: Option<&Raft<R>>,
+        kind: Option<RateClass>,
+    ) -> Result<(), Refusal> {
+        let (Some(kind), Some(raft)) = (kind, raft) else {
+            return Ok(());
+        };
+        if self.admits(kind, R::now) {
+            return Ok(());
+        }
+
+        if kind == RateClass::Write && raft.leadership().is_us() {
+            Err(Refusal::LeaderRateLimited)
+        } else {
+            Err(Refusal::ServerRateLimited)
+        }
+    }
+
+    /// How many reads and writes the limits have rejected.
+    pub fn rejected(&self) -> [u64; 2] {
+        let rejected = |kind: RateClass| self.exceeded[kind as usize][1].load(Ordering::Relaxed);
+        [RateClass::Read, RateClass::Write].map(rejected)
+    }
+
+    /// Applies `limits.request_limits`, and refills the buckets.
+    pub fn configure(&self, limits: &RequestLimits) {
         if limits.mode == RequestLimitMode::Disabled {
             self.buckets.store(None);
             return;
@@ -108,7 +133,7 @@ impl RequestLimiter {
         !limits.is_enforced
     }
 
-    fn metrics(&self) -> Vec<Metric> {
+    pub fn metrics(&self) -> Vec<Metric> {
         let mut metrics = Vec::new();
 
         for kind in [RateClass::Read, RateClass::Write] {
@@ -122,62 +147,5 @@ impl RequestLimiter {
             }
         }
         metrics
-    }
-}
-
-impl<R: Runtime> Router<R> {
-    /// Charges a read of this agent's own client.
-    pub(crate) fn charge_read(&self, query: &Query) -> Result<(), Refusal> {
-        self.charge(RateClass::of_query(query))
-    }
-
-    /// Charges a write of this agent's own client.
-    pub(crate) fn charge_write(&self, command: &Command) -> Result<(), Refusal> {
-        self.charge(RateClass::of_command(command))
-    }
-
-    /// Charges another agent's request. Renewals, subscriptions and operations are exempt.
-    pub(crate) fn charge_rpc(
-        &self,
-        requester: &Requester,
-        request: &AgentRequest,
-    ) -> Result<(), Refusal> {
-        if *requester == Requester::Server {
-            return Ok(());
-        }
-
-        self.charge(request.policy().rate_class)
-    }
-
-    fn charge(&self, kind: Option<RateClass>) -> Result<(), Refusal> {
-        let (Some(kind), Some(raft)) = (kind, self.raft()) else {
-            return Ok(());
-        };
-        if self.request_limiter.admits(kind, R::now) {
-            return Ok(());
-        }
-
-        if kind == RateClass::Write && raft.leadership().is_us() {
-            Err(Refusal::LeaderRateLimited)
-        } else {
-            Err(Refusal::ServerRateLimited)
-        }
-    }
-
-    /// Applies `limits.request_limits`, and refills the buckets.
-    pub(crate) fn limit_requests(&self, limits: &RequestLimits) {
-        self.request_limiter.configure(limits);
-    }
-
-    /// How many reads and writes the limits have rejected.
-    pub(crate) fn rejected_requests(&self) -> [u64; 2] {
-        let rejected = |kind: RateClass| {
-            self.request_limiter.exceeded[kind as usize][1].load(Ordering::Relaxed)
-        };
-        [RateClass::Read, RateClass::Write].map(rejected)
-    }
-
-    pub(crate) fn request_limit_metrics(&self) -> Vec<Metric> {
-        self.request_limiter.metrics()
     }
 }

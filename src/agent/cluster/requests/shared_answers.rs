@@ -6,6 +6,7 @@
 
 use super::Router;
 use super::kept_lists::{KeptLists, ListHold, ListSlot};
+use super::router_part;
 use crate::support::shared_work::{SharedWork, SideThreads};
 use crate::wire::{self, AgentResponse, Answered, Refusal, RowsOffer};
 use bytes::Bytes;
@@ -115,17 +116,22 @@ impl SharedAnswers {
     }
 }
 
-impl<R: Runtime> Router<R> {
+router_part! {
+    /// Builds answers, and shares the large ones between their readers.
+    Answers
+}
+
+impl<R: Runtime> Answers<'_, R> {
     /// Answers `query` from `view`, filtered by the permissions of `requester`.
     pub(super) async fn answer_as(
-        &self,
+        self,
         requester: &Requester,
         query: &Query,
         view: &Arc<View>,
         purpose: ReadPurpose,
     ) -> Result<HeldAnswer, Refusal> {
-        if self.access().lacks_replica(&view.state)
-            && let Some(answer) = Box::pin(self.cluster_acl().look_up_for(
+        if self.router.access().lacks_replica(&view.state)
+            && let Some(answer) = Box::pin(self.router.cluster_acl().look_up_for(
                 &view.state,
                 requester,
                 query,
@@ -134,8 +140,11 @@ impl<R: Runtime> Router<R> {
         {
             return Ok((answer, None));
         }
-        let rights = self.access().rights_for(&view.state, requester, query)?;
-        query.check_cost(&view.state, &rights, self.responses.max_bytes())?;
+        let rights = self
+            .router
+            .access()
+            .rights_for(&view.state, requester, query)?;
+        query.check_cost(&view.state, &rights, self.router.responses.max_bytes())?;
         if let Query::Txn { reads } = query {
             muster_model::simulation::evaluated(query);
             return Ok((Box::pin(self.read_txn(reads, view, rights)).await?, None));
@@ -143,21 +152,28 @@ impl<R: Runtime> Router<R> {
         if let Some(extent) = query.extent(&view.state) {
             return Box::pin(self.answer_once(extent, rights, query, view.clone(), purpose)).await;
         }
-        let answer = answer_for(query, &view.state, &rights, self.access())?;
-        self.shared.count(answer.rows.count());
+        let answer = answer_for(query, &view.state, &rights, self.router.access())?;
+        self.router.shared.count(answer.rows.count());
         Ok((answer, None))
     }
 
     /// Answers `query` without waiting. A large list is reused until it changes.
     pub(crate) fn answer_inline(
-        &self,
+        self,
         query: &Query,
         state: &State,
         rights: &Rights,
     ) -> Result<Arc<Answer>, Refusal> {
-        query.check_cost(state, rights, self.responses.max_bytes())?;
+        query.check_cost(state, rights, self.router.responses.max_bytes())?;
 
-        let build = || Ok(Arc::new(answer_for(query, state, rights, self.access())?));
+        let build = || {
+            Ok(Arc::new(answer_for(
+                query,
+                state,
+                rights,
+                self.router.access(),
+            )?))
+        };
         let Some(extent) = query.extent(state) else {
             return build();
         };
@@ -165,11 +181,11 @@ impl<R: Runtime> Router<R> {
             extent,
             ListReader {
                 rights: rights.clone(),
-                key_list_policy: self.access().key_list_policy(),
+                key_list_policy: self.router.access().key_list_policy(),
             },
             query.clone(),
         );
-        let shared = self.shared.inline.once::<R, _>(key, async {
+        let shared = self.router.shared.inline.once::<R, _>(key, async {
             let answer = build()?;
             let bytes = answer.rows.own_bytes().max(extent.rows * ROW_BYTES);
             Ok((answer, bytes))
@@ -181,7 +197,7 @@ impl<R: Runtime> Router<R> {
     }
 
     async fn answer_once(
-        &self,
+        self,
         extent: ListExtent,
         rights: Rights,
         query: &Query,
@@ -195,7 +211,7 @@ impl<R: Runtime> Router<R> {
                 .is_some();
         let reader = ListReader {
             rights,
-            key_list_policy: self.access().key_list_policy(),
+            key_list_policy: self.router.access().key_list_policy(),
         };
         let key = (extent, reader.clone(), query.clone(), by_node);
         let work = async {
@@ -215,19 +231,19 @@ impl<R: Runtime> Router<R> {
             self.answer_by_scan(extent, reader, query.clone(), view, None)
                 .await
         };
-        let (answer, hold) = self.shared.made.once::<R, _>(key, work).await?;
+        let (answer, hold) = self.router.shared.made.once::<R, _>(key, work).await?;
         Ok((answer, hold.inspect(ListHold::linger::<R>)))
     }
 
     async fn answer_by_scan(
-        &self,
+        self,
         extent: ListExtent,
         reader: ListReader,
         query: Query,
         view: Arc<View>,
         hold: Option<ListHold>,
     ) -> Result<(HeldAnswer, usize), Refusal> {
-        let (shared, is_slow) = (self.shared.clone(), query.may_be_slow());
+        let (shared, is_slow) = (self.router.shared.clone(), query.may_be_slow());
         let make = move || {
             let answer = answer_for(&query, &view.state, &reader.rights, &reader)?;
             shared.count(extent.rows.max(answer.rows.count()));
@@ -237,15 +253,15 @@ impl<R: Runtime> Router<R> {
     }
 
     async fn answer_by_node(
-        &self,
+        self,
         extent: ListExtent,
         reader: ListReader,
         query: Query,
         view: Arc<View>,
     ) -> Result<(HeldAnswer, usize), Refusal> {
         let (shared, hold, is_slow) = (
-            self.shared.clone(),
-            self.shared.kept.of_catalog(&query, &reader.rights),
+            self.router.shared.clone(),
+            self.router.shared.kept.of_catalog(&query, &reader.rights),
             query.may_be_slow(),
         );
         let Some(mut kept) = hold.by_node() else {
@@ -274,20 +290,24 @@ impl<R: Runtime> Router<R> {
     }
 
     async fn answer_from_list(
-        &self,
+        self,
         subject: ListSubject,
         choice: RowFilter,
         reader: ListReader,
         query: Query,
         view: Arc<View>,
     ) -> Result<(HeldAnswer, usize), Refusal> {
-        let (slot, hold) = self
-            .shared
-            .kept
-            .of_service(subject.clone(), &query, &reader.rights);
+        let (slot, hold) =
+            self.router
+                .shared
+                .kept
+                .of_service(subject.clone(), &query, &reader.rights);
         let list = self.list_in(&slot, subject, &view).await?;
-        let (shared, before, is_slow) =
-            (self.shared.clone(), hold.selection(), choice.may_be_slow());
+        let (shared, before, is_slow) = (
+            self.router.shared.clone(),
+            hold.selection(),
+            choice.may_be_slow(),
+        );
         let rows = before.rows_to_judge(&list.instances);
         shared.count(rows);
         let select = move || {
@@ -304,7 +324,7 @@ impl<R: Runtime> Router<R> {
     }
 
     async fn list_in(
-        &self,
+        self,
         slot: &ListSlot,
         subject: ListSubject,
         view: &Arc<View>,
@@ -320,7 +340,7 @@ impl<R: Runtime> Router<R> {
         let (list, copied) = self
             .apart(plan.rows, move || plan.carry_out(&view.state))
             .await?;
-        self.shared.count(copied);
+        self.router.shared.count(copied);
         let list = Arc::new(list);
         if newest
             .as_ref()
@@ -332,7 +352,7 @@ impl<R: Runtime> Router<R> {
     }
 
     pub(super) async fn apart<T: Send + 'static>(
-        &self,
+        self,
         rows: usize,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Refusal> {
@@ -340,12 +360,13 @@ impl<R: Runtime> Router<R> {
     }
 
     async fn filter_apart<T: Send + 'static>(
-        &self,
+        self,
         is_slow: bool,
         rows: usize,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Refusal> {
-        self.shared
+        self.router
+            .shared
             .threads
             .filter::<R, T>(is_slow, is_long(rows), work)
             .await
@@ -353,7 +374,7 @@ impl<R: Runtime> Router<R> {
     }
 
     /// An incremental [`Query::narrow`], shared by all readers of a large cached `view`.
-    pub(crate) async fn narrow(&self, query: &Query, view: &Query, wide: &Answer) -> HeldAnswer {
+    pub(crate) async fn narrow(self, query: &Query, view: &Query, wide: &Answer) -> HeldAnswer {
         let own = wide.rows.clone();
         let (Some(identity), Rows::Instances(instances)) =
             (own.identity().filter(|_| query.narrows()), &*own)
@@ -362,13 +383,13 @@ impl<R: Runtime> Router<R> {
         };
         let work = async {
             let (hold, query, instances) = (
-                self.shared.kept.of_copy(view, query),
+                self.router.shared.kept.of_copy(view, query),
                 query.clone(),
                 instances.clone(),
             );
             let (before, is_slow) = (hold.selection(), query.may_be_slow());
             let rows = before.rows_to_judge(&instances);
-            self.shared.count(rows);
+            self.router.shared.count(rows);
             let select = move || {
                 let selection = query.narrow_again(&instances, &before);
                 let taken = SharedRows::from(Rows::Instances(selection.taken()));
@@ -379,7 +400,8 @@ impl<R: Runtime> Router<R> {
             self.filter_apart(is_slow, rows, select).await
         };
         let narrowed = Box::pin(
-            self.shared
+            self.router
+                .shared
                 .narrowed
                 .once::<R, _>((identity, query.clone()), work),
         )
@@ -394,7 +416,7 @@ impl<R: Runtime> Router<R> {
 
     /// Runs `filter` on `wide`, on a side thread if the filter of `query` may be slow.
     pub(crate) async fn with_filter<T: Send + 'static>(
-        &self,
+        self,
         query: &Query,
         wide: &Answer,
         filter: impl Fn(&Query, &Answer) -> T + Clone + Send + 'static,
@@ -411,25 +433,31 @@ impl<R: Runtime> Router<R> {
     }
 
     /// Translates rows of another datacenter to their `wan` addresses, once for identical rows.
-    pub(crate) async fn translated(&self, mut rows: SharedRows) -> Result<SharedRows, Refusal> {
+    pub(crate) async fn translated(self, mut rows: SharedRows) -> Result<SharedRows, Refusal> {
         let (identity, count) = (rows.identity(), rows.count());
         let work = self.apart(count, move || {
             muster_logic::federation::translate(&mut rows);
             (rows, count * ROW_BYTES * 4)
         });
         match identity {
-            Some(identity) => self.shared.translated.once::<R, _>(identity, work).await,
+            Some(identity) => {
+                self.router
+                    .shared
+                    .translated
+                    .once::<R, _>(identity, work)
+                    .await
+            }
             None => Ok(work.await?.0),
         }
     }
 
     /// The response for an agent that fetches large answers separately.
-    pub(crate) async fn offer(&self, mut answered: Answered) -> Result<AgentResponse, Refusal> {
+    pub(crate) async fn offer(self, mut answered: Answered) -> Result<AgentResponse, Refusal> {
         let Some(identity) = answered.answer.rows.identity() else {
             return Ok(answered.into());
         };
         // The offer is kept besides each reply that copies it.
-        let max_bytes = self.responses.max_reply_bytes() / 2;
+        let max_bytes = self.router.responses.max_reply_bytes() / 2;
         if answered.answer.rows.bytes_up_to(max_bytes) > max_bytes {
             return Ok(answered.into());
         }
@@ -445,7 +473,12 @@ impl<R: Runtime> Router<R> {
             );
             Ok::<_, Refusal>(((number, encoded), bytes))
         };
-        let (number, _) = self.shared.offered.once::<R, _>(identity, work).await?;
+        let (number, _) = self
+            .router
+            .shared
+            .offered
+            .once::<R, _>(identity, work)
+            .await?;
         Ok(AgentResponse::Offered(RowsOffer {
             number,
             rows: count as u64,
@@ -455,8 +488,9 @@ impl<R: Runtime> Router<R> {
     }
 
     /// The encoded rows of an offer, unless it was evicted.
-    pub(crate) fn offered_rows(&self, number: u128) -> Result<AgentResponse, Refusal> {
+    pub(crate) fn offered_rows(self, number: u128) -> Result<AgentResponse, Refusal> {
         let found = self
+            .router
             .shared
             .offered
             .find(|_, (offered, _)| *offered == number);
@@ -468,7 +502,7 @@ impl<R: Runtime> Router<R> {
     /// Completes an offered answer. `None` if the rows are gone. `fetch` runs unless another reader is already fetching
     /// them.
     pub(crate) async fn fetch_offer(
-        &self,
+        self,
         offer: RowsOffer,
         fetch: impl Future<Output = Option<AgentResponse>>,
     ) -> Option<Answered> {
@@ -484,6 +518,7 @@ impl<R: Runtime> Router<R> {
             Ok((rows.map_err(drop)?, bytes))
         };
         let rows = self
+            .router
             .shared
             .fetched
             .once::<R, _>(offer.number, work)
@@ -500,7 +535,7 @@ impl<R: Runtime> Router<R> {
     }
 
     /// How many rows this agent has scanned to build lists.
-    pub(crate) fn rows_visited(&self) -> u64 {
-        self.shared.rows_visited.load(Ordering::Relaxed)
+    pub(crate) fn rows_visited(self) -> u64 {
+        self.router.shared.rows_visited.load(Ordering::Relaxed)
     }
 }

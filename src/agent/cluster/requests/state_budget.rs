@@ -4,6 +4,7 @@
 //! can only be too high. Before it refuses a write for it, it measures again. It also does so after a restore.
 
 use super::Router;
+use super::router_part;
 use crate::cluster::leader::LeaderTerms;
 use crate::wire::{self, Refusal};
 use futures_util::future::join_all;
@@ -180,30 +181,41 @@ impl BudgetLedger {
     }
 }
 
-impl<R: Runtime> Router<R> {
+router_part! {
+    /// Keeps the replicated state within its budget, on the leader.
+    BudgetKeeper
+}
+
+impl<'a, R: Runtime> BudgetKeeper<'a, R> {
     /// Applies `limits.state_max_bytes`.
-    pub(crate) fn limit_state(&self, limit: StateLimit) {
-        self.state_budget.ledger().limit = limit;
+    pub(crate) fn limit_state(self, limit: StateLimit) {
+        self.router.state_budget.ledger().limit = limit;
     }
 
     /// On the leader: the state's size and budget.
-    pub(crate) fn budget_status(&self) -> Option<BudgetStatus> {
-        self.state_budget.ledger().status(self.raft()?)
+    pub(crate) fn budget_status(self) -> Option<BudgetStatus> {
+        self.router
+            .state_budget
+            .ledger()
+            .status(self.router.raft()?)
     }
 
     /// On the leader: where the budget comes from.
-    pub(crate) fn budget_source(&self) -> Option<String> {
-        let raft = self.raft().filter(|raft| raft.leadership().is_us())?;
-        Some(self.state_budget.ledger().source(raft))
+    pub(crate) fn budget_source(self) -> Option<String> {
+        let raft = self
+            .router
+            .raft()
+            .filter(|raft| raft.leadership().is_us())?;
+        Some(self.router.state_budget.ledger().source(raft))
     }
 
     /// On the leader: makes room for `command`, or refuses it. The charge must be kept until the proposal has ended.
     pub(super) async fn charge_budget(
-        &self,
+        self,
         raft: &Raft<R>,
         command: &Command,
-    ) -> Result<Option<BudgetCharge<'_>>, Refusal> {
-        let budget = &self.state_budget;
+    ) -> Result<Option<BudgetCharge<'a>>, Refusal> {
+        let budget = &self.router.state_budget;
         let growth = StateGrowth::of(command, &raft.view().state);
         if growth.bytes == 0 {
             return Ok(None);
@@ -230,8 +242,8 @@ impl<R: Runtime> Router<R> {
     }
 
     /// Measures the state, unless it is unchanged or has just been measured.
-    async fn measure_state(&self, raft: &Raft<R>) {
-        let budget = &self.state_budget;
+    async fn measure_state(self, raft: &Raft<R>) {
+        let budget = &self.router.state_budget;
         let _turn = budget.measuring.lock().await;
 
         // Read before the view, which then includes these writes.
@@ -269,7 +281,7 @@ impl<R: Runtime> Router<R> {
     }
 
     /// Keeps the budget current while this server is the leader. Runs until it stops.
-    pub(crate) async fn keep_budget(&self, raft: &Raft<R>) {
+    pub(crate) async fn keep_budget(self, raft: &Raft<R>) {
         let mut terms = LeaderTerms::of(raft);
         while let Some(mut term) = terms.next().await {
             if !term.is_proven().await {
@@ -281,7 +293,7 @@ impl<R: Runtime> Router<R> {
                 self.measure_state(raft).await;
                 let pause = INTERVAL.max(R::now().since(began) * 100);
                 self.collect_memory_limits(raft).await;
-                self.state_budget.review(raft);
+                self.router.state_budget.review(raft);
 
                 tokio::select! {
                     biased;
@@ -292,12 +304,13 @@ impl<R: Runtime> Router<R> {
         }
     }
 
-    async fn collect_memory_limits(&self, raft: &Raft<R>) {
+    async fn collect_memory_limits(self, raft: &Raft<R>) {
         let Some(own) = R::memory_limit() else { return };
         let configuration = raft.configuration();
         let voters = configuration.voter_sets.everyone();
         let leader = raft.leadership().leader.map(|leader| leader.id);
-        self.state_budget
+        self.router
+            .state_budget
             .ledger()
             .memory_limits
             .extend(leader.map(|id| (id, own)));
@@ -307,7 +320,7 @@ impl<R: Runtime> Router<R> {
             .iter()
             .filter(|(id, _)| voters.contains(id) && Some(**id) != leader);
         let calls = others.map(|(id, configured)| async move {
-            let call = self.rpc_pool.call(
+            let call = self.router.rpc_pool.call(
                 configured.server.addr,
                 wire::MEMORY_LIMIT,
                 Default::default(),
@@ -319,17 +332,17 @@ impl<R: Runtime> Router<R> {
         let reported = join_all(calls).await;
 
         // A voter that is down keeps its last limit, because it must be able to start again.
-        let limits = &mut self.state_budget.ledger().memory_limits;
+        let limits = &mut self.router.state_budget.ledger().memory_limits;
         limits.extend(reported.into_iter().flatten());
         limits.retain(|id, _| voters.contains(id));
     }
 
     /// On the leader: what takes up the state.
-    pub(crate) async fn state_usage(&self, raft: &Raft<R>) -> Result<StateUsage, Refusal> {
+    pub(crate) async fn state_usage(self, raft: &Raft<R>) -> Result<StateUsage, Refusal> {
         self.measure_state(raft).await;
         let budget = self.budget_status().ok_or(Refusal::NotLeader(None))?;
 
-        let _turn = self.state_budget.measuring.lock().await;
+        let _turn = self.router.state_budget.measuring.lock().await;
         let view = raft.view();
         let listing = R::spawn_blocking(move || {
             let tables = view.state.footprint().into_iter().map(|size| UsageRow {

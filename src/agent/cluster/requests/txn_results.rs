@@ -1,6 +1,6 @@
 //! Lists the results of transactions within the budget for responses.
 
-use super::Router;
+use super::shared_answers::Answers;
 use crate::support::pending_responses::{CLIENT_BUFFER_BYTES, ResponseRoom};
 use crate::wire::Refusal;
 use muster_acl::Rights;
@@ -18,10 +18,10 @@ const HELD_SHARE: usize = 4;
 /// What a reply has besides its rows.
 const REPLY_OVERHEAD: usize = 4 << 10;
 
-impl<R: Runtime> Router<R> {
+impl<R: Runtime> Answers<'_, R> {
     /// Answers a read-only transaction. Its rows can be sent in pages, so only their number is limited.
     pub(super) async fn read_txn(
-        &self,
+        self,
         reads: &[TxnRead],
         view: &Arc<View>,
         rights: Rights,
@@ -37,7 +37,7 @@ impl<R: Runtime> Router<R> {
     /// Makes room for the result of `command` before it is proposed, because a refusal afterwards could not undo it.
     /// It is tried on a copy of the state.
     pub(super) async fn reserve_txn_result(
-        &self,
+        self,
         raft: &Raft<R>,
         command: &Command,
         rights: &Rights,
@@ -74,13 +74,16 @@ impl<R: Runtime> Router<R> {
             WriteSource::Agent(_) => size.encoded_bytes,
             _ => size.held_bytes() + CLIENT_BUFFER_BYTES,
         };
-        let room = self.responses.reserve_reply::<R>(reader, bytes, None);
+        let room = self
+            .router
+            .responses
+            .reserve_reply::<R>(reader, bytes, None);
         room.await.map(Some)
     }
 
     /// The reply to a transaction that has been applied. It may have grown since its room was reserved.
     pub(super) async fn list_txn_result(
-        &self,
+        self,
         result: TxnResult,
         rights: &Rights,
         source: WriteSource,
@@ -97,13 +100,13 @@ impl<R: Runtime> Router<R> {
         Ok(Reply::Txn(reply))
     }
 
-    fn txn_limits(&self, source: WriteSource) -> TxnResultLimits {
+    fn txn_limits(self, source: WriteSource) -> TxnResultLimits {
         let max_encoded_bytes = match source {
-            WriteSource::Agent(_) => self.responses.max_reply_bytes() - REPLY_OVERHEAD,
+            WriteSource::Agent(_) => self.router.responses.max_reply_bytes() - REPLY_OVERHEAD,
             WriteSource::Own | WriteSource::OnBehalfOf(_) | WriteSource::Client(_) => usize::MAX,
         };
         TxnResultLimits {
-            max_held_bytes: self.responses.max_bytes() / HELD_SHARE,
+            max_held_bytes: self.router.responses.max_bytes() / HELD_SHARE,
             max_encoded_bytes,
         }
     }

@@ -4,7 +4,8 @@
 //! waits for index 5,000 while the new cluster is at 20. A normal wait would then miss every change up to 5,000. Only
 //! the leader can distinguish the two cases, so this server asks it.
 
-use super::Router;
+use super::CallOrigin;
+use super::read::Reads;
 use super::read::ViewProof;
 use super::shared_answers::ReadPurpose;
 use crate::wire::{Refusal, Relay};
@@ -46,10 +47,10 @@ impl IndexLookup {
     }
 }
 
-impl<R: Runtime> Router<R> {
+impl<R: Runtime> Reads<'_, R> {
     /// Answers a read whose index is ahead of the leader, and so of every server.
     pub(super) async fn answer_after_pause(
-        &self,
+        self,
         raft: &Raft<R>,
         query: &Query,
         options: &ReadOptions,
@@ -58,13 +59,13 @@ impl<R: Runtime> Router<R> {
         tokio::select! {
             biased;
             () = sleep::<R>(backoff) => {}
-            () = self.stopping() => {}
+            () = self.router.stopping() => {}
         }
         self.answer_now(raft, query, options).await
     }
 
     async fn answer_now(
-        &self,
+        self,
         raft: &Raft<R>,
         query: &Query,
         options: &ReadOptions,
@@ -75,13 +76,16 @@ impl<R: Runtime> Router<R> {
         }
 
         let view = raft.view();
-        let answering = self.answer_as(&options.requester, query, &view, ReadPurpose::Once);
+        let answering =
+            self.router
+                .answers()
+                .answer_as(&options.requester, query, &view, ReadPurpose::Once);
         Ok(answering.await?.0)
     }
 
     /// Answers a stale read whose index is ahead of this server.
     pub(super) async fn look_for_index(
-        &self,
+        self,
         raft: &Raft<R>,
         query: &Query,
         options: &ReadOptions,
@@ -90,12 +94,12 @@ impl<R: Runtime> Router<R> {
         let found = tokio::select! {
             biased;
             found = timeout::<R, _>(until.since(R::now()), self.find_index(raft, options.min_index)) => found.unwrap_or(IndexLookup::Unknown),
-            () = self.stopping() => IndexLookup::Unknown,
+            () = self.router.stopping() => IndexLookup::Unknown,
             () = self.must_move(raft, ViewProof::None) => return Err(Refusal::NotLeader(None)),
         };
 
         // The client's retry waits for this server to catch up.
-        let is_relayed = self.detours.has_relayed(options.min_index);
+        let is_relayed = self.router.detours.has_relayed(options.min_index);
         if found.would_go_back(is_relayed) && !is_planted("back-from-detour") {
             return Err(Refusal::NotLeader(None));
         }
@@ -112,7 +116,7 @@ impl<R: Runtime> Router<R> {
     }
 
     /// Completes once the answer is certain, which may be never. Callers add a timeout.
-    async fn find_index(&self, raft: &Raft<R>, index: Index) -> IndexLookup {
+    async fn find_index(self, raft: &Raft<R>, index: Index) -> IndexLookup {
         tokio::select! {
             biased;
             Ok(view) = raft.caught_up(index) => IndexLookup::Here(view),
@@ -122,16 +126,16 @@ impl<R: Runtime> Router<R> {
 
     /// Completes when the leader has confirmed that the cluster never reached `index`, and this server has caught up
     /// with it.
-    async fn is_unreached(&self, raft: &Raft<R>, index: Index) {
+    async fn is_unreached(self, raft: &Raft<R>, index: Index) {
         let mut backoff = PAUSE;
         loop {
             sleep::<R>(backoff).await;
             backoff = AGAIN;
             // Whatever the client saw was committed before its request, so the leader has it if any server ever did.
-            let asked = Box::pin(self.read(
+            let asked = Box::pin(self.router.read(
                 &Query::LastChange,
                 &ReadOptions::default(),
-                Some(Relay::Client),
+                CallOrigin::Peer(Relay::Client),
             ))
             .await;
             let Ok(newest) = asked.map(|answered| answered.answer.marks.index) else {

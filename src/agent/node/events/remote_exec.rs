@@ -4,6 +4,7 @@
 //! jobs can come from. It runs nothing before its `ack` is written. It kills the command when a report is refused,
 //! which happens once `exec` has destroyed its session.
 
+use crate::cluster::requests::CallOrigin;
 use crate::cluster::requests::Router;
 use crate::wire::Refusal;
 use bytes::Bytes;
@@ -136,7 +137,7 @@ impl<R: Runtime> RemoteJobs<R> {
         );
         let answered = self
             .router
-            .read(&query, &options, None)
+            .read(&query, &options, CallOrigin::Agent)
             .await
             .map_err(|refusal| format!("the job cannot be read: {refusal}"))?;
         match &*answered.answer.rows {
@@ -225,11 +226,7 @@ impl<R: Runtime> RemoteJobs<R> {
         });
         let mut attempts = 1;
         loop {
-            match self
-                .router
-                .write(&self.requester(), command.clone(), None)
-                .await
-            {
+            match self.router.write(&self.requester(), command.clone()).await {
                 Ok((_, Reply::Locked(_))) => return Ok(()),
                 Ok(_) => {
                     return Err(format!(

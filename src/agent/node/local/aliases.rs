@@ -2,6 +2,7 @@
 //! many checks follow them. Targets on this agent need the permissions of their tokens.
 
 use super::{LocalAgent, RegistrationDriver};
+use crate::cluster::requests::CallOrigin;
 use crate::cluster::requests::Router;
 use crate::node::subscriptions::Subscriptions;
 use futures_util::future::{BoxFuture, FutureExt};
@@ -120,7 +121,7 @@ impl<R: Runtime> RegistrationDriver<R> {
                         node: node.to_owned(),
                     },
                     &options,
-                    None,
+                    CallOrigin::Agent,
                 )
                 .await
             {

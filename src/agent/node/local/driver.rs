@@ -4,6 +4,7 @@ use super::core::CatalogRequest;
 use super::tokens::RegisteredTokens;
 use super::write_failures::row_of;
 use super::{LocalAgent, NotStored, records};
+use crate::cluster::requests::CallOrigin;
 use crate::cluster::requests::Router;
 use crate::gossip::{GossipPool, PoolNotice};
 use crate::support::lifecycle::Lifecycle;
@@ -294,7 +295,6 @@ impl<R: Runtime> RegistrationDriver<R> {
                         order: order.clone(),
                         command: command.clone(),
                     },
-                    None,
                 )
                 .await
             {
@@ -315,7 +315,6 @@ impl<R: Runtime> RegistrationDriver<R> {
                         order,
                         command: removal,
                     },
-                    None,
                 )
                 .await
             {
@@ -337,7 +336,7 @@ impl<R: Runtime> RegistrationDriver<R> {
             requester: self.router.access().itself(),
             ..ReadOptions::default()
         };
-        self.router.read(&query, &options, None).await
+        self.router.read(&query, &options, CallOrigin::Agent).await
     }
 
     /// This node's rows in the catalog. `None` if the read fails.

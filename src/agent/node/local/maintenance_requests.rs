@@ -108,7 +108,7 @@ impl<R: Runtime> RegistrationDriver<R> {
             condition: Condition::At(request.modify_index()),
         })]);
         let itself = self.router.access().itself();
-        let written = self.router.write(&itself, removal, None).await;
+        let written = self.router.write(&itself, removal).await;
         let (_, reply) = written.map_err(|refusal| refusal.to_string())?;
         Ok(matches!(reply, Reply::Txn(TxnReply::Done(_))))
     }

@@ -165,7 +165,7 @@ async fn send_query<R: Runtime>(
             SubscriberInput::Failed
         }
         // The router has already switched servers.
-        AttemptEnd::Again => SubscriberInput::Failed,
+        _ => SubscriberInput::Failed,
     }
 }
 
@@ -179,7 +179,7 @@ async fn put_change<R: Runtime>(
         .await
     {
         AttemptEnd::Done(Ok(AgentResponse::Operated)) => SubscriberInput::Changed,
-        AttemptEnd::Done(Ok(_) | Err(_)) | AttemptEnd::Again => SubscriberInput::NotChanged,
+        _ => SubscriberInput::NotChanged,
     }
 }
 

@@ -63,6 +63,7 @@ impl<R: Runtime> Subscriptions<R> {
         Some(LocalAnswer {
             answer: self
                 .router
+                .answers()
                 .answer_inline(query, &raft.view().state, rights)
                 .ok()?,
             behind,

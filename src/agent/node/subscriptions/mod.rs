@@ -91,6 +91,6 @@ impl<R: Runtime> Subscriptions<R> {
 
     /// How many rows this agent has scanned for lists and subscriptions.
     pub fn rows_visited(&self) -> u64 {
-        self.served.rows_visited() + self.router.rows_visited()
+        self.served.rows_visited() + self.router.answers().rows_visited()
     }
 }

@@ -31,7 +31,7 @@ impl<R: Runtime> Subscriptions<R> {
         loop {
             sleep::<R>(LOOK_INTERVAL).await;
             let lacks_leader = self.lacks_leader();
-            self.router.notice_leader(!lacks_leader);
+            self.router.quorum().notice_leader(!lacks_leader);
             // When the leader is back, a failed instance must not reappear before the catalog is synced.
             let is_behind = lacks_leader || local.has_unwritten_changes();
 
@@ -178,8 +178,11 @@ impl<R: Runtime> Subscriptions<R> {
                 answer,
             )
         };
-        let (has_own_verdicts, is_news, answer) =
-            self.router.with_filter(query, &wide.answer, overlay).await;
+        let (has_own_verdicts, is_news, answer) = self
+            .router
+            .answers()
+            .with_filter(query, &wide.answer, overlay)
+            .await;
         Ok((
             QueryAnswer {
                 answer,

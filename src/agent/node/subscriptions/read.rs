@@ -13,6 +13,7 @@
 
 use super::Subscriptions;
 use super::subscription_cache::{CacheFreshness, CachedView, CopyTime, SubscriptionCache};
+use crate::cluster::requests::CallOrigin;
 use muster_logic::local::OwnVerdicts;
 use muster_model::simulation::is_planted;
 use muster_model::{FormatLevel, Index, Instant, Requester};
@@ -44,7 +45,6 @@ impl<R: Runtime> Subscriptions<R> {
     ) -> Result<QueryAnswer, Refusal> {
         if self
             .router
-            .federation()
             .other_datacenter(options.dc.as_deref())
             .is_some()
         {
@@ -63,15 +63,13 @@ impl<R: Runtime> Subscriptions<R> {
         query: &Query,
         options: &ReadOptions,
     ) -> Result<QueryAnswer, Refusal> {
-        self.router.charge_read(query)?;
-
-        let mut answered = self
-            .router
-            .within_rate()?
-            .read(query, options, None)
-            .await?;
+        let mut answered = self.router.read(query, options, CallOrigin::Client).await?;
         if self.router.config().federation.translate_addresses {
-            answered.answer.rows = self.router.translated(answered.answer.rows).await?;
+            answered.answer.rows = self
+                .router
+                .answers()
+                .translated(answered.answer.rows)
+                .await?;
         }
         let origin = if options.cached.is_some() && query.view().is_some() {
             CacheStatus::Fetched
@@ -90,7 +88,7 @@ impl<R: Runtime> Subscriptions<R> {
         let Some(policy) = CachePolicy::of(
             query,
             options,
-            self.router.reader_role(),
+            self.router.reads().reader_role(),
             &self.router.config().cache,
         ) else {
             return match self.read_servers(query, options).await {
@@ -129,8 +127,6 @@ impl<R: Runtime> Subscriptions<R> {
         query: &Query,
         options: &ReadOptions,
     ) -> Result<QueryAnswer, Refusal> {
-        self.router.charge_read(query)?;
-
         // `cached` refers to this agent's cache, which is not involved here.
         let uncached = options.cached.map(|_| {
             Box::new(ReadOptions {
@@ -139,11 +135,7 @@ impl<R: Runtime> Subscriptions<R> {
             })
         });
         let options = uncached.as_deref().unwrap_or(options);
-        let answered = self
-            .router
-            .within_rate()?
-            .read(query, options, None)
-            .await?;
+        let answered = self.router.read(query, options, CallOrigin::Client).await?;
         // A view that is filled from now on must not be older than what this client has just seen.
         if let Some(index) = answered.raft_index() {
             self.cache.saw(index);
@@ -165,7 +157,7 @@ impl<R: Runtime> Subscriptions<R> {
             return self.read_servers_instead(query, options, policy).await;
         }
 
-        let left = self.router.wait_of(options).saturating_sub(waited);
+        let left = self.router.reads().wait_of(options).saturating_sub(waited);
         let rest = ReadOptions {
             wait: Some(left.max(MIN_WAIT)),
             ..options.clone()
@@ -281,7 +273,7 @@ impl<R: Runtime> Subscriptions<R> {
             cached: None,
             ..options.clone()
         };
-        let answered = self.router.read(query, &stale, None).await?;
+        let answered = self.router.read(query, &stale, CallOrigin::Agent).await?;
 
         // A lagging server passes a blocking query on, and its own state must not undo that answer.
         if let Some(index) = answered.raft_index().filter(|it| *it > raft.view().index) {
@@ -357,10 +349,11 @@ impl<R: Runtime> Subscriptions<R> {
 
     /// Whether this cluster ever reached the client's `index`.
     async fn find_client_index(&self, index: Index) -> ClientIndex {
-        match Box::pin(
-            self.router
-                .read(&Query::LastChange, &ReadOptions::default(), None),
-        )
+        match Box::pin(self.router.read(
+            &Query::LastChange,
+            &ReadOptions::default(),
+            CallOrigin::Agent,
+        ))
         .await
         {
             Ok(answered) => {
@@ -454,7 +447,7 @@ impl<R: Runtime> Subscriptions<R> {
         let mut _held_selection = None;
         loop {
             let mut answer;
-            (answer, _held_selection) = self.router.narrow(query, view, &copy).await;
+            (answer, _held_selection) = self.router.answers().narrow(query, view, &copy).await;
             answer.marks.index = self
                 .cache
                 .index_to_tell(view, copy.marks)
@@ -468,7 +461,8 @@ impl<R: Runtime> Subscriptions<R> {
                 return Some(answer);
             }
             drop(answer);
-            let until = *until.get_or_insert_with(|| R::now() + self.router.wait_of(options));
+            let until =
+                *until.get_or_insert_with(|| R::now() + self.router.reads().wait_of(options));
             let changed = watched.wait_for(|now| match now {
                 CachedView::Held(newer) => !Arc::ptr_eq(newer, &copy),
                 CachedView::Awaited => false,

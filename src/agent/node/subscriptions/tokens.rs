@@ -8,6 +8,7 @@
 use super::Subscriptions;
 use super::subscription_cache::{CachedView, CopyTime};
 use crate::cluster::access::{CONFIRMED_FOR, LEADER_TIMEOUT, unresolved};
+use crate::cluster::requests::CallOrigin;
 use crate::support::meters::AgentCount;
 use crate::wire::Refusal;
 use muster_acl::{CompiledPolicies, Grant, PolicyTexts, Rights};
@@ -255,7 +256,7 @@ impl<R: Runtime> Subscriptions<R> {
         };
         let answer = self
             .router
-            .read(&self.view_of(secret), &options, None)
+            .read(&self.view_of(secret), &options, CallOrigin::Agent)
             .await?
             .answer;
         let Rows::Grant(grant) = answer.rows.into_rows() else {

@@ -41,7 +41,7 @@ pub(super) async fn try_all(site: &Site, meter: &mut PeakMeter) {
                 {
                     AttemptEnd::Done(Ok(_)) => "answered".to_owned(),
                     AttemptEnd::Done(Err(refusal)) => refusal.to_string(),
-                    AttemptEnd::Again => "not delivered".to_owned(),
+                    _ => "not delivered".to_owned(),
                 }
             };
             meter

@@ -1,77 +1,71 @@
 //! Operator requests that only the leader can serve.
 
-use crate::cluster::requests::{AttemptEnd, RouteTarget, Router};
-use crate::support::leader_wait::LeaderWait;
+use crate::cluster::requests::router_part;
+use crate::cluster::requests::{AgentCall, AttemptEnd, CallContext, CallTarget, Router};
 use crate::wire::{
-    AgentRequest, AgentResponse, FederationResponse, Operation, RaftPeers, Refusal, Relay,
+    AgentRequest, AgentResponse, FederationResponse, FromResponse, Operation, RaftPeers, Refusal,
+    Relay,
 };
+use futures_util::FutureExt;
 use muster_acl::Resource;
 use muster_api::operator::{PeerSelector, RaftConfiguration, RaftServer};
 use muster_model::{FormatLevel, NodeId, Requester, Suffrage, Verification};
 use muster_raft::{ChangeError, Raft, TransferError};
 use muster_runtime::{Runtime, sleep, timeout};
+use std::future::ready;
 use std::time::Duration;
 
 /// How long a removal waits for the other voters to respond to the leader.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-impl<R: Runtime> Router<R> {
+router_part! {
+    /// Executes operators' requests.
+    Operations
+}
+
+impl<R: Runtime> Operations<'_, R> {
     /// Executes `operation` on the leader. Every agent on the way has authorized it on arrival.
-    pub(crate) async fn operate(
-        &self,
-        requester: &Requester,
+    pub(crate) async fn operate<T: FromResponse>(
+        self,
+        context: CallContext<'_>,
         operation: Operation,
-        relay: Option<Relay>,
-    ) -> Result<AgentResponse, Refusal> {
-        let mut hold = LeaderWait::new::<R>(self.config().rpc_hold_timeout);
-        loop {
-            let step = match self.route_to_leader(relay)? {
-                RouteTarget::Here(raft) => self.operate_here(raft, requester, &operation).await,
-                RouteTarget::There { addr, relay } => {
-                    let request = AgentRequest::Operate {
-                        operation: operation.clone(),
-                        relay,
-                    };
-                    self.ask_as(requester, addr, &request).await
-                }
-                RouteTarget::Nobody => AttemptEnd::Again,
-            };
-            match step {
-                AttemptEnd::Done(done) => return done,
-                AttemptEnd::Again => self.hold(&mut hold, relay).await?,
-            }
-        }
+    ) -> Result<T, Refusal> {
+        let serve = || {
+            let raft = self.router.raft().expect("the leader is a server");
+            self.operate_here(raft, context.requester, &operation)
+                .boxed()
+        };
+        let call = AgentCall {
+            router: self.router,
+            context,
+            request: AgentRequest::Operate {
+                operation: operation.clone(),
+                relay: Relay::Client,
+            },
+            target: CallTarget::Leader(&serve),
+        };
+        call.run().await
     }
 
-    /// Has the leader of the datacenter `dc` verify all its servers.
+    /// Has the leader verify all its servers.
     pub(crate) async fn verify_servers(
-        &self,
-        requester: &Requester,
-        dc: Option<&str>,
+        self,
+        context: CallContext<'_>,
     ) -> Result<Verification, Refusal> {
-        let federation = self.federation();
-        let is_local = federation.other_datacenter(dc).is_none();
-
-        let outdated = self.servers_announcing_less();
-        if is_local && !outdated.is_empty() && self.format_in_force() < FormatLevel::UPGRADES {
+        let outdated = self.outdated_servers(context);
+        if !outdated.is_empty() && self.router.format_in_force() < FormatLevel::UPGRADES {
             return Err(Refusal::Refused(format!(
                 "servers before 0.4.0 cannot be verified: upgrade {} first",
                 outdated.join(", ")
             )));
         }
 
-        match federation
-            .operate_in(dc, requester, Operation::Verify)
-            .await?
-        {
-            AgentResponse::Verified(verification) => Ok(verification),
-            other => Err(other.unexpected()),
-        }
+        self.operate(context, Operation::Verify).await
     }
 
     async fn operate_here(
-        &self,
+        self,
         raft: &Raft<R>,
         requester: &Requester,
         operation: &Operation,
@@ -86,18 +80,27 @@ impl<R: Runtime> Router<R> {
                 self.raft_configuration_here(raft),
             ))),
             Operation::Locate(located) => {
-                self.leader().coordinates.take(located.clone());
+                self.router.leader().coordinates.take(located.clone());
                 AttemptEnd::Done(Ok(AgentResponse::Operated))
             }
             Operation::Replication => AttemptEnd::Done(Ok(AgentResponse::Federation(
-                FederationResponse::Replication(self.federation().replication_status(raft)),
+                FederationResponse::Replication(self.router.federation().replication_status(raft)),
             ))),
             Operation::Identity(operation) => {
-                let rights = self.access().rights_in(&raft.view().state, requester).ok();
+                let rights = self
+                    .router
+                    .access()
+                    .rights_in(&raft.view().state, requester)
+                    .ok();
                 let author = rights.and_then(|it| Some(it.grant()?.accessor));
-                Box::pin(self.manage_identity(raft, operation, author)).await
+                Box::pin(
+                    self.router
+                        .ca_admin()
+                        .manage_identity(raft, operation, author),
+                )
+                .await
             }
-            Operation::Migration(operation) => self.manage_migration(raft, operation).await,
+            Operation::Migration(operation) => self.router.manage_migration(raft, operation).await,
             Operation::Upgrade(operation) => {
                 Box::pin(self.manage_upgrade_here(raft, *operation)).await
             }
@@ -105,36 +108,42 @@ impl<R: Runtime> Router<R> {
                 let verification = Box::pin(raft.verify_cluster()).await;
                 AttemptEnd::Done(Ok(AgentResponse::Verified(verification)))
             }
-            Operation::StateUsage => match Box::pin(self.state_usage(raft)).await {
+            Operation::StateUsage => match Box::pin(self.router.budget().state_usage(raft)).await {
                 Ok(mut usage) => {
                     // Prefixes are names of keys.
-                    let rights = self.access().rights_in(&raft.view().state, requester);
+                    let rights = self
+                        .router
+                        .access()
+                        .rights_in(&raft.view().state, requester);
                     if !rights.is_ok_and(|rights| rights.reads_all(Resource::Key)) {
                         usage.prefixes.clear();
                     }
                     AttemptEnd::Done(Ok(AgentResponse::StateUsage(usage)))
                 }
-                Err(Refusal::NotLeader(_)) => AttemptEnd::Again,
+                Err(Refusal::NotLeader(_)) => AttemptEnd::NotTaken,
                 Err(refusal) => AttemptEnd::refused(refusal),
             },
-            Operation::BudgetSource => {
-                AttemptEnd::Done(Ok(AgentResponse::BudgetSource(self.budget_source())))
-            }
-            Operation::Health => AttemptEnd::Done(Ok(AgentResponse::Health(
-                self.leader().servers_health::<R>(),
+            Operation::BudgetSource => AttemptEnd::Done(Ok(AgentResponse::BudgetSource(
+                self.router.budget().budget_source(),
             ))),
-            Operation::State => match self.leader().autopilot_state::<R>() {
+            Operation::Health => AttemptEnd::Done(Ok(AgentResponse::Health(
+                self.router.leader().servers_health::<R>(),
+            ))),
+            Operation::State => match self.router.leader().autopilot_state::<R>() {
                 Some(state) => AttemptEnd::Done(Ok(AgentResponse::State(state))),
                 // Autopilot has not run yet.
-                None => AttemptEnd::Again,
+                None => AttemptEnd::NotReady,
             },
         }
     }
 
     /// The Raft configuration as this server knows it, sorted by ID.
-    pub(crate) fn raft_configuration_here(&self, raft: &Raft<R>) -> RaftConfiguration {
-        let (configuration, leader, peers) =
-            (raft.configuration(), self.known_leader(raft), raft.peers());
+    pub(crate) fn raft_configuration_here(self, raft: &Raft<R>) -> RaftConfiguration {
+        let (configuration, leader, peers) = (
+            raft.configuration(),
+            self.router.known_leader(raft),
+            raft.peers(),
+        );
         let last_own = raft.stats().last_log_index;
         let servers = configuration
             .servers
@@ -159,13 +168,13 @@ impl<R: Runtime> Router<R> {
     }
 
     /// The Raft configuration as this server knows it.
-    pub(crate) fn peers_here(&self) -> RaftPeers {
-        let Some(raft) = self.raft() else {
+    pub(crate) fn peers_here(self) -> RaftPeers {
+        let Some(raft) = self.router.raft() else {
             return RaftPeers::default();
         };
         let configuration = raft.configuration();
         let mut peers = RaftPeers {
-            leader: self.known_leader(raft),
+            leader: self.router.known_leader(raft),
             index: configuration.index,
             ..RaftPeers::default()
         };
@@ -179,17 +188,20 @@ impl<R: Runtime> Router<R> {
     }
 
     /// The Raft configuration from any server.
-    pub(crate) async fn peers_anywhere(&self) -> Result<RaftPeers, Refusal> {
-        match self.route_to_any()? {
-            RouteTarget::Here(_) => Ok(self.peers_here()),
-            RouteTarget::There { addr, .. } => match self.ask(addr, &AgentRequest::Peers).await {
-                AttemptEnd::Done(Ok(AgentResponse::Peers(peers))) => Ok(peers),
-                AttemptEnd::Done(Ok(other)) => Err(other.unexpected()),
-                AttemptEnd::Done(Err(refusal)) => Err(refusal),
-                AttemptEnd::Again => Err(Refusal::NoServers),
-            },
-            RouteTarget::Nobody => Ok(RaftPeers::default()),
-        }
+    pub(crate) async fn peers(self, context: CallContext<'_>) -> Result<RaftPeers, Refusal> {
+        let serve = || {
+            ready(AttemptEnd::Done(Ok(AgentResponse::Peers(
+                self.peers_here(),
+            ))))
+            .boxed()
+        };
+        let call = AgentCall {
+            router: self.router,
+            context,
+            request: AgentRequest::Peers,
+            target: CallTarget::AnyServer(&serve),
+        };
+        call.run().await
     }
 }
 
@@ -235,7 +247,7 @@ pub(super) async fn transfer<R: Runtime>(
     };
     match raft.transfer_leadership(target).await {
         Ok(_) => AttemptEnd::Done(Ok(AgentResponse::Operated)),
-        Err(TransferError::NotLeader { .. }) => AttemptEnd::Again,
+        Err(TransferError::NotLeader { .. }) => AttemptEnd::NotTaken,
         Err(e @ TransferError::NoCandidate) => AttemptEnd::refused(Refusal::Refused(e.to_string())),
         // This server has stepped down, and the target may win the election.
         Err(e @ (TransferError::TimedOut { .. } | TransferError::Stopped(_))) => {
@@ -249,7 +261,7 @@ fn settle(changed: Result<(), ChangeError>) -> AttemptEnd<AgentResponse> {
         Ok(()) => AttemptEnd::Done(Ok(AgentResponse::Operated)),
         Err(
             ChangeError::NotLeader { .. } | ChangeError::Unsettled | ChangeError::InProgress { .. },
-        ) => AttemptEnd::Again,
+        ) => AttemptEnd::NotTaken,
         Err(ChangeError::Unknown) => {
             AttemptEnd::refused(Refusal::Unknown(ChangeError::Unknown.to_string()))
         }

@@ -1,0 +1,360 @@
+//! A read on its way: linearizable from the leader or an up-to-date follower, or `stale` from any server.
+//!
+//! Every blocking query keeps these futures in memory, so everything off the fast path is boxed.
+
+use super::pages::note_hop;
+use super::read::{ViewProof, consistency_of, is_consuls};
+use super::rpc::lost;
+use super::{AttemptEnd, CallContext, CallOrigin, ClientRequest, RoutedRequest, Router};
+use crate::support::meters::AgentCount;
+use crate::wire::policy::{self, RequestPolicy};
+use crate::wire::{AgentRequest, AgentResponse, Answered, Refusal, Relay};
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use muster_api::read::{ReadMode, ReadOptions};
+use muster_logic::query::{Query, ReadSource};
+use muster_model::simulation::is_planted;
+use muster_model::{FormatLevel, Instant};
+use muster_raft::Raft;
+use muster_route::{Destination, HoldRestart, Hop, RouteRules};
+use muster_runtime::Runtime;
+use std::time::Duration;
+
+/// Where the current attempt gets its rows.
+#[derive(Debug, Clone, Copy)]
+enum ReadMethod {
+    Leader,
+    /// This follower's state, once it has applied the leader's read index.
+    Follower,
+    /// This server's state, which is so old.
+    Stale(Duration),
+    /// Another server's state. This one has no leader, so its own would never change.
+    Detour,
+}
+
+pub(super) struct RoutedRead<'a, R: Runtime> {
+    router: &'a Router<R>,
+    query: &'a Query,
+    origin: CallOrigin,
+    asked: &'a ReadOptions,
+    /// The options of later attempts, if they differ from those that were `asked`.
+    revised: Option<Box<ReadOptions>>,
+    began: Instant,
+    /// A follower tries once, and then forwards the read.
+    may_follow: bool,
+    method: ReadMethod,
+}
+
+impl<'a, R: Runtime> RoutedRead<'a, R> {
+    pub fn new(
+        router: &'a Router<R>,
+        query: &'a Query,
+        options: &'a ReadOptions,
+        origin: CallOrigin,
+    ) -> Self {
+        RoutedRead {
+            router,
+            query,
+            origin,
+            asked: options,
+            revised: None,
+            began: R::now(),
+            may_follow: origin != CallOrigin::Peer(Relay::Server) && !query.is_for_leader(),
+            method: ReadMethod::Leader,
+        }
+    }
+
+    fn options(&self) -> &ReadOptions {
+        self.revised.as_deref().unwrap_or(self.asked)
+    }
+
+    fn revise(&mut self) -> &mut ReadOptions {
+        self.revised
+            .get_or_insert_with(|| Box::new(self.asked.clone()))
+    }
+
+    /// The method of a server. `None` while it can neither answer nor forward the read.
+    fn choose_method(&mut self, raft: &Raft<R>) -> Option<ReadMethod> {
+        let router = self.router;
+        let mode = self.options().mode;
+        let is_delegated = is_consuls(self.query, &raft.view());
+
+        let source = match mode {
+            ReadMode::Stale { .. } if is_delegated || raft.is_quarantined() => {
+                ReadSource::LeaderInstead
+            }
+            ReadMode::Stale { .. } => {
+                ReadSource::choose(mode, router.reads().reader_role(), raft.last_contact())
+            }
+            ReadMode::Default | ReadMode::Consistent => ReadSource::Leader,
+        };
+
+        match source {
+            ReadSource::NobodyYet => return None,
+            ReadSource::OwnState { last_contact } => return Some(ReadMethod::Stale(last_contact)),
+            // The leader would serve a stale read without confirming its leadership.
+            ReadSource::LeaderInstead => self.revise().mode = ReadMode::Default,
+            ReadSource::Leader | ReadSource::AnyServer => {}
+        }
+
+        if self.may_follow && !is_delegated && router.reads().reads_as_follower(raft) {
+            self.may_follow = false;
+            return Some(ReadMethod::Follower);
+        }
+        Some(ReadMethod::Leader)
+    }
+
+    async fn forward(&self, hop: Hop, deadline: Instant) -> AttemptEnd<Answered> {
+        let router = self.router;
+        let format = router.directory.format_at(hop.addr);
+        let mut options = self.options().clone();
+
+        // Only blocking queries wake many at once. For other reads an offer would just add a round trip.
+        let mut takes_offer = options.min_index > 0
+            && format >= Some(FormatLevel::SHARED_ANSWERS)
+            && router.format_in_force() >= FormatLevel::SHARED_ANSWERS;
+        options.takes_pages &= format >= Some(FormatLevel::OPTIONAL_FIELDS);
+
+        loop {
+            let offer = match self.ask(hop, &options, takes_offer, deadline).await {
+                AttemptEnd::Done(Ok(AgentResponse::Offered(offer))) if takes_offer => offer,
+                // Release 0.4.0 has the same format level, and lacks the method. It has not looked at the request.
+                AttemptEnd::Done(Err(refusal))
+                    if options.takes_pages && refusal.is_of_unknown_method() =>
+                {
+                    options.takes_pages = false;
+                    continue;
+                }
+                end => {
+                    return end.and_then(|response| {
+                        let mut answered = response.into_answered()?;
+                        note_hop(&mut answered.answer.rows, hop.addr);
+                        Ok(answered)
+                    });
+                }
+            };
+
+            let request = AgentRequest::OfferedRows(offer.number);
+            let fetch = async move {
+                match router.ask(hop.addr, &request).await {
+                    AttemptEnd::Done(Ok(rows)) => Some(rows),
+                    _ => None,
+                }
+            };
+            if let Some(whole) = Box::pin(router.answers().fetch_offer(offer, fetch)).await {
+                return AttemptEnd::Done(Ok(whole));
+            }
+
+            // The wait is over, and only the rows are missing.
+            takes_offer = false;
+            options.min_index = 0;
+        }
+    }
+
+    async fn ask(
+        &self,
+        hop: Hop,
+        options: &ReadOptions,
+        takes_offer: bool,
+        deadline: Instant,
+    ) -> AttemptEnd<AgentResponse> {
+        let router = self.router;
+        let Hop { addr, relay } = hop;
+        let timeout = router.rpc_timeout(relay, deadline) + router.reads().max_wait(self.options());
+
+        let query = self.query.readable_at(|| router.format_read_via(addr));
+        let request = Box::new(if takes_offer {
+            AgentRequest::ReadOrOffer {
+                query,
+                options: options.clone(),
+                relay,
+            }
+        } else {
+            AgentRequest::Read {
+                query,
+                options: options.clone(),
+                relay,
+            }
+        });
+
+        if relay == Relay::Server && options.min_index == 0 {
+            return Box::pin(router.ask_leader(&options.requester, addr, &request, timeout)).await;
+        }
+        // A blocking query stays at a deposed leader, which also receives changes or else returns the query.
+        router
+            .unless_abandoned(
+                addr,
+                router.ask_within(&options.requester, addr, &request, timeout),
+            )
+            .await
+    }
+
+    async fn wait_by_detour(&self, hop: Hop, deadline: Instant) -> AttemptEnd<Answered> {
+        let detours = &self.router.detours;
+        let end = tokio::select! {
+            biased;
+            end = self.forward(hop, deadline) => end,
+            () = detours.other_than(Some(hop.addr)) => lost("the detour has changed"),
+        };
+
+        if let AttemptEnd::Done(Ok(answered)) = &end
+            && let Some(index) = answered.raft_index()
+        {
+            detours.note_relayed(index);
+        }
+        end
+    }
+}
+
+impl<R: Runtime> RoutedRequest for RoutedRead<'_, R> {
+    type Response = Answered;
+
+    fn rules(&self) -> RouteRules {
+        let router = self.router;
+        let mut rules = self
+            .context()
+            .rules(&self.policy(), router.config.rpc_hold_timeout);
+
+        if self.asked.min_index > 0 {
+            let wait = router
+                .reads()
+                .plain_wait(self.asked)
+                .saturating_sub(ReadOptions::MIN_WAIT);
+            rules.restart = HoldRestart::WhileBlocking(self.began + wait);
+        } else if router.raft().is_none() {
+            rules.restart = HoldRestart::OnceIfParked;
+        }
+        rules
+    }
+
+    fn destination(&mut self) -> Destination {
+        let router = self.router;
+        if let Some(raft) = router.raft() {
+            let Some(method) = self.choose_method(raft) else {
+                return Destination::Nobody;
+            };
+            self.method = method;
+        }
+
+        if let ReadMethod::Stale(_) = self.method
+            && self.asked.min_index > 0
+            && let Some(via) = router.detours.via()
+        {
+            self.method = ReadMethod::Detour;
+            return Destination::Detour(via);
+        }
+        match self.method {
+            ReadMethod::Leader => Destination::Leader(router.known_servers()),
+            ReadMethod::Follower | ReadMethod::Stale(_) | ReadMethod::Detour => {
+                Destination::ThisAgent
+            }
+        }
+    }
+
+    async fn serve(&mut self, deadline: Instant) -> AttemptEnd<Answered> {
+        let reads = self.router.reads();
+        let raft = self.router.raft().expect("only a server has the state");
+        let options = self.options();
+
+        match self.method {
+            ReadMethod::Leader | ReadMethod::Detour => {
+                reads.read_proven(raft, self.query, options, deadline).await
+            }
+            ReadMethod::Stale(last_contact) => {
+                reads
+                    .read_stale(raft, self.query, options, last_contact)
+                    .await
+            }
+            ReadMethod::Follower => {
+                if !reads.has_caught_up(consistency_of(options.mode)).await {
+                    return AttemptEnd::Outdated;
+                }
+                self.router.meters.count(AgentCount::FollowerRead);
+                reads
+                    .read_current(
+                        raft,
+                        raft.view(),
+                        ViewProof::OfFollower,
+                        self.query,
+                        options,
+                    )
+                    .await
+            }
+        }
+    }
+
+    async fn send(&mut self, hop: Hop, deadline: Instant) -> AttemptEnd<Answered> {
+        if let ReadMethod::Detour = self.method {
+            return Box::pin(self.wait_by_detour(hop, deadline)).await;
+        }
+
+        let mut end = Box::pin(self.forward(hop, deadline)).await;
+        // A leader of release 0.3 does not say that an answer is Consul's. A server can tell by itself.
+        if let (AttemptEnd::Done(Ok(answered)), Some(raft)) = (&mut end, self.router.raft()) {
+            answered.optional.is_of_consul |= is_consuls(self.query, &raft.view());
+        }
+        end
+    }
+
+    /// A blocking query keeps the end of its wait.
+    fn prepare_retry(&mut self) {
+        if self.asked.min_index > 0 {
+            let wait = self
+                .router
+                .reads()
+                .plain_wait(self.asked)
+                .saturating_sub(R::now().since(self.began));
+            self.revise().wait = Some(wait.max(ReadOptions::MIN_WAIT));
+        }
+    }
+}
+
+impl<'a, R: Runtime> ClientRequest<'a> for RoutedRead<'a, R> {
+    fn context(&self) -> CallContext<'a> {
+        CallContext {
+            requester: &self.asked.requester,
+            origin: self.origin,
+            datacenter: self.asked.dc.as_deref(),
+        }
+    }
+
+    fn policy(&self) -> RequestPolicy {
+        policy::of_read(self.query, self.asked)
+    }
+
+    fn precondition(&self) -> Option<BoxFuture<'a, Result<(), Refusal>>> {
+        let router = self.router;
+        let raft = router.raft()?;
+
+        let needs_acls = router
+            .cluster_acl()
+            .awaits_first_token(raft, &self.asked.requester);
+        needs_acls.then(|| async move { router.cluster_acl().acls_ready(raft).await }.boxed())
+    }
+
+    fn send_to_datacenter(
+        mut self,
+        datacenter: &'a str,
+    ) -> BoxFuture<'a, Result<Answered, Refusal>> {
+        let router = self.router;
+
+        Box::pin(async move {
+            // The options name the datacenter, so a client agent sends the read to its server as usual.
+            if router.raft().is_none() {
+                return router.drive(&mut self).await;
+            }
+
+            match router
+                .federation()
+                .read_elsewhere(datacenter, self.query, self.asked)
+                .await
+            {
+                Err(_) if is_planted("own-answer-for-another") => {
+                    self.revise().dc = None;
+                    Box::pin(router.drive(&mut self)).await
+                }
+                answered => answered,
+            }
+        })
+    }
+}
