@@ -288,6 +288,9 @@ impl Route {
             (AttemptOutcome::NotReady, _) => {
                 // The election may have used up the hold timeout.
                 self.hold.restart_once(now);
+                if now >= self.hold.deadline() {
+                    return self.end_round(now, FailureCause::LastError);
+                }
                 self.back_off(now)
             }
         }

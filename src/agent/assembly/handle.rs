@@ -7,6 +7,7 @@ use crate::cluster::archives::SnapshotArchives;
 use crate::cluster::backup::ContinuousBackup;
 use crate::cluster::bootstrap::Bootstrap;
 use crate::cluster::identity::ROOT_TAG;
+use crate::cluster::migration::Migrations;
 use crate::cluster::requests::Router;
 use crate::dns;
 use crate::explain::{CrashLog, ExplainState};
@@ -72,6 +73,7 @@ pub(crate) struct AgentInner<R: Runtime> {
     pub proxies: ConfiguredProxies,
     /// Serves requests here or forwards them to another server.
     pub router: Arc<Router<R>>,
+    pub migrations: Arc<Migrations<R>>,
     /// Serves reads from the agent's cache, and keeps the cache current.
     pub subscriptions: Arc<Subscriptions<R>>,
     /// Registrations and their checks.

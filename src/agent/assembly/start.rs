@@ -17,6 +17,7 @@ use crate::cluster::bootstrap::{Bootstrap, check_claim};
 use crate::cluster::coordinates::send_coordinates;
 use crate::cluster::journal::JournalWriter;
 use crate::cluster::leader::{LeaderDuties, LeaderState};
+use crate::cluster::migration::Migrations;
 use crate::cluster::requests::Router;
 use crate::containers::{ContainerRegistrar, LocalRegistry};
 use crate::dns::{self, ContainerDns, Dns};
@@ -207,14 +208,16 @@ async fn assemble<R: Runtime>(
         Arc::new(LeaderState::default()),
     );
     let access = AccessControl::open(config.clone(), disk.clone());
-    let router = Arc::new(Router::new(
+    let migrations = Arc::new(Migrations::default());
+    let router = Router::new(
         config.clone(),
         raft,
         (calls, directory),
         access,
         leader.clone(),
         lifecycle.clone(),
-    ));
+    );
+    let router = Arc::new(router.with_delegate(migrations.clone()));
     let subscriptions = Arc::new(Subscriptions::new(router.clone()));
     let events = Arc::new(events);
     let watches = ConfiguredWatches::new(
@@ -254,6 +257,7 @@ async fn assemble<R: Runtime>(
         backup: ContinuousBackup::new(&router, node_id, &hooks.shell),
         bootstrap: Arc::new(Bootstrap::new(router.clone(), node_id, disk.clone())),
         router,
+        migrations,
         dns,
         reloads: certificates.into(),
         hooks,
@@ -458,10 +462,13 @@ impl<R: Runtime> Agent<R> {
                     rpc_pool: self.router().rpc_pool().clone(),
                     state: leader,
                 });
-                let (timers, router) = (duties.clone(), self.0.router.clone());
+                let timers = duties.clone();
+                let migrations = self.0.migrations.clone();
                 self.keep(async move { duties.keep_cluster_in_order().await });
                 self.keep(async move {
-                    tokio::join!(biased; timers.expire_timers(), router.lead_migrations(&timers.raft, &timers.lan));
+                    let migrating =
+                        migrations.lead(&timers.config.datacenter, &timers.raft, &timers.lan);
+                    tokio::join!(biased; timers.expire_timers(), migrating);
                 });
             }
         }

@@ -100,7 +100,9 @@ impl<R: Runtime> Operations<'_, R> {
                 )
                 .await
             }
-            Operation::Migration(operation) => self.router.manage_migration(raft, operation).await,
+            Operation::Migration(_) => AttemptEnd::refused(Refusal::Refused(
+                "no feature of this server executes the operation".to_owned(),
+            )),
             Operation::Upgrade(operation) => {
                 Box::pin(self.manage_upgrade_here(raft, *operation)).await
             }
@@ -132,7 +134,7 @@ impl<R: Runtime> Operations<'_, R> {
             Operation::State => match self.router.leader().autopilot_state::<R>() {
                 Some(state) => AttemptEnd::Done(Ok(AgentResponse::State(state))),
                 // Autopilot has not run yet.
-                None => AttemptEnd::NotReady,
+                None => AttemptEnd::NotReady(Refusal::NoLeader),
             },
         }
     }

@@ -464,7 +464,7 @@ fn a_leader_that_is_not_ready_gets_one_more_hold_timeout() {
     ));
     assert_eq!(
         route.attempt(HOLD, AttemptOutcome::NotReady),
-        failure(FailureCause::NoLeader, false)
+        failure(FailureCause::LastError, false)
     );
 }
 

@@ -91,8 +91,8 @@ impl<R: Runtime> RoutedRequest for RoutedSave<'_, R> {
     }
 }
 
-impl<'a, R: Runtime> ClientRequest<'a> for RoutedSave<'a, R> {
-    fn context(&self) -> CallContext<'a> {
+impl<R: Runtime> ClientRequest for RoutedSave<'_, R> {
+    fn context(&self) -> CallContext<'_> {
         self.context
     }
 
@@ -100,10 +100,13 @@ impl<'a, R: Runtime> ClientRequest<'a> for RoutedSave<'a, R> {
         self.request().policy()
     }
 
-    fn send_to_datacenter(
+    fn send_to_datacenter<'a>(
         self,
         datacenter: &'a str,
-    ) -> BoxFuture<'a, Result<SavedSnapshot, Refusal>> {
+    ) -> BoxFuture<'a, Result<SavedSnapshot, Refusal>>
+    where
+        Self: 'a,
+    {
         Box::pin(async move {
             let federation = self.archives.router.federation();
             let offer = federation
@@ -235,7 +238,9 @@ impl<R: Runtime> SnapshotArchives<R> {
             Ok(Ok(view)) => view,
             Ok(Err(e)) => return Err(Refusal::Refused(e.to_string())),
             Err(_) => {
-                return Err(self.unable("it is too far behind the leader; -stale takes what it has"));
+                return Err(
+                    self.unable("it is too far behind the leader; -stale takes what it has")
+                );
             }
         };
         Ok((view, answered.known_leader, answered.last_contact))

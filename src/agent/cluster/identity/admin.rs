@@ -15,8 +15,8 @@ use muster_config::{Config, IdentityMode};
 use muster_gossip::{Member, MemberStatus};
 use muster_logic::admission::WriteSource;
 use muster_model::{
-    AclId, JoinToken, NodeId, NodeName, NodeRole, Requester, Timestamp, TrustBundle, sha256,
-    short_id,
+    AclId, FormatLevel, JoinToken, NodeId, NodeName, NodeRole, Requester, Timestamp, TrustBundle,
+    sha256, short_id,
 };
 use muster_raft::Raft;
 use muster_runtime::Runtime;
@@ -188,6 +188,11 @@ impl<'a, R: Runtime> CaAdmin<'a, R> {
         operation: &IdentityOperation,
         author: Option<AclId>,
     ) -> AttemptEnd<AgentResponse> {
+        if self.awaits_ca(raft) {
+            let why = "the leader has not stored the built-in CA yet: try again, and see its log if this lasts";
+            return AttemptEnd::NotReady(Refusal::Full(why.to_owned()));
+        }
+
         let is_secure = self.router.config().identity.mode == IdentityMode::Secure;
         let revoked = match operation {
             IdentityOperation::RevokeNode { node, .. }
@@ -223,6 +228,13 @@ impl<'a, R: Runtime> CaAdmin<'a, R> {
             .execute_identity(raft, operation, author, seat.is_some())
             .await;
         AttemptEnd::Done(outcome.map(AgentResponse::Identity))
+    }
+
+    /// Whether this datacenter is about to get a CA. The first leader stores it once every server can read it.
+    fn awaits_ca(self, raft: &Raft<R>) -> bool {
+        self.router.config().tls.accepts_enrollment
+            && self.router.directory().format() >= FormatLevel::IDENTITY
+            && raft.view().state.identity().ca().is_none()
     }
 
     /// `had_seat` says whether the node of a revocation has just been removed from Raft.

@@ -2,7 +2,7 @@
 
 use super::copies::CopyKind;
 use super::takeover::give_consul_up;
-use super::{ConsulClient, Migrator, OPERATOR_WAIT, QUORUM_TIMEOUT, commit_step};
+use super::{ConsulClient, Migrations, Migrator, OPERATOR_WAIT, QUORUM_TIMEOUT, commit_step};
 use crate::cluster::requests::{AttemptEnd, Router};
 use crate::wire::{AgentResponse, Refusal};
 use futures_util::future::BoxFuture;
@@ -32,9 +32,15 @@ pub(super) struct ConsulLocks {
     ended: Instant,
 }
 
-impl<R: Runtime> Router<R> {
-    pub(crate) fn manage_migration<'a>(
-        &'a self,
+/// Executes the operations of `muster migrate`.
+pub(super) struct MigrationAdmin<'a, R: Runtime> {
+    pub router: &'a Router<R>,
+    pub migrations: &'a Migrations<R>,
+}
+
+impl<'a, R: Runtime> MigrationAdmin<'a, R> {
+    pub(super) fn manage_migration(
+        self,
         raft: &'a Raft<R>,
         operation: &'a MigrationOperation,
     ) -> BoxFuture<'a, AttemptEnd<AgentResponse>> {
@@ -49,10 +55,10 @@ impl<R: Runtime> Router<R> {
 
             // A new cluster's leader is about to do both.
             let awaits_format = state.format() < FormatLevel::IDENTITY
-                && self.directory().format() >= FormatLevel::IDENTITY;
+                && self.router.directory().format() >= FormatLevel::IDENTITY;
             let is_new =
-                awaits_format || self.access().is_enabled() && !state.acl().is_initialized();
-            let migrator = self.migrator().current.load_full();
+                awaits_format || self.router.access().is_enabled() && !state.acl().is_initialized();
+            let migrator = self.migrations.current.load_full();
 
             let done = match (operation, state.migration()) {
                 (MigrationOperation::Status, _) => Ok(self.migration_status(state)),
@@ -123,7 +129,7 @@ impl<R: Runtime> Router<R> {
     }
 
     fn requirements(&self, state: &State, migrator: &Migrator<R>) -> ClusterRequirements {
-        let config = self.config();
+        let config = self.router.config();
         let keyring = migrator.lan.encryption().keyring();
         let keys = keyring.iter().flat_map(|ring| ring.keys());
         let roots = state
@@ -134,7 +140,7 @@ impl<R: Runtime> Router<R> {
 
         ClusterRequirements {
             datacenter: config.datacenter.to_string(),
-            acls: self.access().is_enabled(),
+            acls: self.router.access().is_enabled(),
             secure: config.identity.mode == IdentityMode::Secure,
             gossip_keys: keys.map(key_fingerprint).collect(),
             allows_plaintext_gossip: !config.encryption.verify_incoming
@@ -154,7 +160,7 @@ impl<R: Runtime> Router<R> {
         let Some(migration) = state.migration() else {
             return MigrationStatus::default().advised();
         };
-        let migrator = self.migrator().current.load_full();
+        let migrator = self.migrations.current.load_full();
         let migrator =
             migrator.filter(|it| migration.is_following() && it.consul.source == migration.source);
 
@@ -163,7 +169,7 @@ impl<R: Runtime> Router<R> {
             .map(|it| it.copies.report(R::now()))
             .unwrap_or_default();
         if let Some(survey) = migrator.as_ref().and_then(|it| it.survey.get()) {
-            status.warnings = survey.warnings(self.config());
+            status.warnings = survey.warnings(self.router.config());
             status.fence_gaps = survey.fence_gaps(state.acl().rows());
         }
         if status.hosts.is_empty() {
@@ -201,7 +207,7 @@ impl<R: Runtime> Router<R> {
     ) -> Result<MigrationStatus, String> {
         self.check_source(raft, state, source).await?;
 
-        let has_acls = self.access().settings().enabled;
+        let has_acls = self.router.access().settings().enabled;
         commit_step(raft, 0, MigrationStep::Start(source.clone(), has_acls)).await?;
         Ok(self.migration_status(&raft.view().state))
     }
@@ -219,8 +225,8 @@ impl<R: Runtime> Router<R> {
         state.check_migration_start()?;
 
         let consul = ConsulClient::<R>::new(source.clone()).await?;
-        let settings = self.access().settings();
-        let datacenter = self.config().datacenter.as_str();
+        let settings = self.router.access().settings();
+        let datacenter = self.router.config().datacenter.as_str();
         let acls = |policy: Option<&str>| {
             policy.map_or("no ACLs".to_owned(), |policy| {
                 format!("ACLs with default_policy = {}", quote(policy))
@@ -249,7 +255,7 @@ impl<R: Runtime> Router<R> {
                 ));
             }
 
-            for warning in survey.warnings(self.config()) {
+            for warning in survey.warnings(self.router.config()) {
                 if !differences.contains(&warning) {
                     differences.push(warning);
                 }

@@ -12,12 +12,10 @@ use super::client::ConsulError;
 use super::connections::RequestClass;
 use super::copies::CopyKind;
 use super::{Migrator, until};
-use crate::cluster::requests::{AttemptEnd, Router};
-use crate::wire::{Answered, AnsweredFields, Refusal};
-use futures_util::FutureExt;
-use futures_util::future::BoxFuture;
+use crate::cluster::requests::Router;
+use crate::wire::{AgentResponse, Answered, AnsweredFields, Refusal};
 use muster_acl::{Resource, Rights};
-use muster_api::read::ReadOptions;
+use muster_api::read::{ReadMode, ReadOptions};
 use muster_gossip::MemberStatus;
 use muster_logic::access::{authorize_write, filter_txn};
 use muster_logic::consul::record::ConsulRow;
@@ -26,7 +24,7 @@ use muster_logic::migration::exchange::{ConsulIndex, ConsulRequest, ConsulRespon
 use muster_logic::migration::{fence, reads, writes};
 use muster_logic::query::{Answer, Query};
 use muster_model::simulation::is_planted;
-use muster_model::{Index, Instant, NodeName, Requester, Secret, SessionId};
+use muster_model::{Instant, NodeName, Requester, Secret, SessionId};
 use muster_runtime::{Runtime, timeout};
 use muster_state::checks::SERF_HEALTH;
 use muster_state::migration::{Migration, MigrationPhase, SwitchStage};
@@ -50,16 +48,8 @@ const IS_TAKING_OVER: &str =
 /// `None` if the request had no effect and is to be retried.
 type ForwardedAttempt<T> = Option<Result<T, Refusal>>;
 
-fn attempt<'a, T>(
-    forwarded: impl Future<Output = ForwardedAttempt<T>> + Send + 'a,
-) -> BoxFuture<'a, AttemptEnd<T>> {
-    forwarded
-        .map(|done| done.map_or(AttemptEnd::NotTaken, AttemptEnd::Done))
-        .boxed()
-}
-
 /// One attempt at a client's request.
-struct Forwarding<'a, R: Runtime> {
+pub(super) struct Forwarding<'a, R: Runtime> {
     router: &'a Router<R>,
     migrator: Arc<Migrator<R>>,
     requester: &'a Requester,
@@ -67,87 +57,73 @@ struct Forwarding<'a, R: Runtime> {
     deadline: Instant,
 }
 
-impl<R: Runtime> Router<R> {
-    fn forwarding<'a>(
-        &'a self,
+impl<'a, R: Runtime> Forwarding<'a, R> {
+    pub(super) fn new(
+        router: &'a Router<R>,
+        migrator: Arc<Migrator<R>>,
         requester: &'a Requester,
         deadline: Instant,
-    ) -> Option<Forwarding<'a, R>> {
-        Some(Forwarding {
-            router: self,
-            migrator: self.migrator().current.load_full()?,
+    ) -> Self {
+        let time_left = deadline.since(R::now()).saturating_sub(LAST_ATTEMPT);
+        Forwarding {
+            router,
+            migrator,
             requester,
-            deadline: R::now() + deadline.since(R::now()).saturating_sub(LAST_ATTEMPT),
-        })
+            deadline: R::now() + time_left,
+        }
     }
 
-    pub(crate) fn forward_write<'a>(
-        &'a self,
-        requester: &'a Requester,
-        command: &'a Command,
-        deadline: Instant,
-    ) -> BoxFuture<'a, AttemptEnd<(Index, Reply)>> {
-        let forwarding = self.forwarding(requester, deadline);
-        attempt(async move {
-            let forwarding = forwarding?;
-            let written = forwarding.write(command).await?;
-            Some(written.map(|reply| (forwarding.migrator.raft.view().index, reply)))
-        })
+    pub(super) async fn forward_write(&self, command: &Command) -> ForwardedAttempt<AgentResponse> {
+        let written = self.write(command).await?;
+        let index = self.migrator.raft.view().index;
+        Some(written.map(|reply| AgentResponse::Written { index, reply }))
     }
 
-    pub(crate) fn forward_read<'a>(
-        &'a self,
-        query: &'a Query,
-        options: &'a ReadOptions,
-        deadline: Instant,
-    ) -> BoxFuture<'a, AttemptEnd<Answered>> {
-        let forwarding = self.forwarding(&options.requester, deadline);
-        attempt(async move {
-            let mut forwarding = forwarding?;
-            let request = match reads::request(query)? {
-                Ok(request) => request,
-                Err(why) => return Some(Err(Refusal::Refused(why))),
-            };
+    pub(super) async fn forward_read(
+        mut self,
+        query: &Query,
+        options: &ReadOptions,
+    ) -> ForwardedAttempt<AgentResponse> {
+        let request = match reads::request(query)? {
+            Ok(request) => request,
+            Err(why) => return Some(Err(Refusal::Refused(why))),
+        };
 
-            // A transaction is told apart from others only by its body, and cannot block.
-            let index =
-                ConsulIndex::of_client(options.min_index).filter(|_| request.body.is_empty());
-            let watch = index.map(|index| (index, R::now() + self.reads().plain_wait(options)));
-            if let Some((_, end)) = watch {
-                forwarding.deadline = forwarding.deadline.max(end);
+        // A transaction is told apart from others only by its body, and cannot block.
+        let index = ConsulIndex::of_client(options.min_index).filter(|_| request.body.is_empty());
+        let watch = index.map(|index| (index, R::now() + self.router.reads().plain_wait(options)));
+        if let Some((_, end)) = watch {
+            self.deadline = self.deadline.max(end);
+        }
+
+        let answer = tokio::select! {
+            biased;
+            answer = self.read(query, &request, watch) => answer?,
+            () = self.router.stopping() => return Some(Err(Refusal::NotLeader(None))),
+        };
+
+        // Consul's leader has answered, also a stale read.
+        let mode = match options.mode {
+            ReadMode::Stale { .. } => ReadMode::Default,
+            mode => mode,
+        };
+        let answered = |answer| Answered {
+            answer,
+            known_leader: true,
+            last_contact: Duration::ZERO,
+            mode,
+            optional: AnsweredFields { is_of_consul: true },
+        };
+        Some(answer.map(answered).map(AgentResponse::from))
+    }
+
+    pub(super) async fn forward_renewal(&self, timer: &Timer) -> ForwardedAttempt<AgentResponse> {
+        match timer {
+            Timer::Session(id) => Some(self.renew(*id).await?.map(AgentResponse::Renewed)),
+            Timer::Key(_) | Timer::LockDelay(_) => {
+                Some(Err(Refusal::Refused(writes::ONLY_IN_MUSTER.to_owned())))
             }
-
-            let answer = tokio::select! {
-                biased;
-                answer = forwarding.read(query, &request, watch) => answer?,
-                () = self.stopping() => return Some(Err(Refusal::NotLeader(None))),
-            };
-
-            Some(answer.map(|answer| Answered {
-                answer,
-                known_leader: true,
-                last_contact: Duration::ZERO,
-                mode: options.mode,
-                optional: AnsweredFields { is_of_consul: true },
-            }))
-        })
-    }
-
-    pub(crate) fn forward_renewal<'a>(
-        &'a self,
-        requester: &'a Requester,
-        timer: &'a Timer,
-        deadline: Instant,
-    ) -> BoxFuture<'a, AttemptEnd<RenewalResult>> {
-        let forwarding = self.forwarding(requester, deadline);
-        attempt(async move {
-            match timer {
-                Timer::Session(id) => forwarding?.renew(*id).await,
-                Timer::Key(_) | Timer::LockDelay(_) => {
-                    Some(Err(Refusal::Refused(writes::ONLY_IN_MUSTER.to_owned())))
-                }
-            }
-        })
+        }
     }
 }
 

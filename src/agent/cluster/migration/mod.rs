@@ -7,6 +7,7 @@ mod client;
 mod connections;
 mod copies;
 mod copy_acls;
+mod delegate;
 mod forward;
 mod gate;
 mod mirror;
@@ -20,11 +21,10 @@ pub use client::ConsulClient;
 pub use rehearsal::Rehearsal;
 
 use crate::cluster::leader::LeaderTerms;
-use crate::cluster::requests::Router;
 use crate::gossip::GossipPool;
 use arc_swap::ArcSwapOption;
 use futures_util::FutureExt;
-use muster_model::{Table, Topic};
+use muster_model::{Datacenter, Table, Topic};
 use muster_raft::{Consistency, ProposeError, Raft, View};
 use muster_runtime::{Runtime, sleep, watch};
 use muster_state::Command;
@@ -40,15 +40,15 @@ const QUORUM_TIMEOUT: Duration = Duration::from_secs(5);
 const OPERATOR_WAIT: Duration = Duration::from_secs(550);
 
 /// A server's part in migrations.
-pub(crate) struct MigratorSlot<R: Runtime> {
+pub(crate) struct Migrations<R: Runtime> {
     /// The migration that it leads, if any.
     current: ArcSwapOption<Migrator<R>>,
     ledger: Arc<connections::WatchLedger>,
 }
 
-impl<R: Runtime> Default for MigratorSlot<R> {
-    fn default() -> MigratorSlot<R> {
-        MigratorSlot {
+impl<R: Runtime> Default for Migrations<R> {
+    fn default() -> Migrations<R> {
+        Migrations {
             current: ArcSwapOption::empty(),
             ledger: Arc::default(),
         }
@@ -133,9 +133,9 @@ async fn commit_step<R: Runtime>(
     .await
 }
 
-impl<R: Runtime> Router<R> {
+impl<R: Runtime> Migrations<R> {
     /// Leads any migration while this server is the leader.
-    pub(crate) async fn lead_migrations(&self, raft: &Raft<R>, lan: &GossipPool<R>) {
+    pub(crate) async fn lead(&self, datacenter: &Datacenter, raft: &Raft<R>, lan: &GossipPool<R>) {
         let mut terms = LeaderTerms::of(raft);
         while let Some(mut term) = terms.next().await {
             let over = async {
@@ -148,7 +148,11 @@ impl<R: Runtime> Router<R> {
                     migration.phase != MigrationPhase::Switched
                 })
                 .await;
-                if let Err(error) = self.lead_migration(raft, lan, &migration).boxed().await {
+                if let Err(error) = self
+                    .lead_migration(datacenter, raft, lan, &migration)
+                    .boxed()
+                    .await
+                {
                     tracing::warn!(error, "migration: cannot continue; retrying");
                     sleep::<R>(QUORUM_TIMEOUT).await;
                 }
@@ -158,7 +162,7 @@ impl<R: Runtime> Router<R> {
                 () = over => {}
                 () = lead => {}
             }
-            if let Some(migrator) = self.migrator().current.swap(None) {
+            if let Some(migrator) = self.current.swap(None) {
                 migrator.has_ended.send(true);
             }
         }
@@ -167,6 +171,7 @@ impl<R: Runtime> Router<R> {
     /// Returns when the source is replaced, or Consul no longer decides.
     async fn lead_migration(
         &self,
+        datacenter: &Datacenter,
         raft: &Raft<R>,
         lan: &GossipPool<R>,
         migration: &Migration,
@@ -175,11 +180,11 @@ impl<R: Runtime> Router<R> {
             return switch::run_epoch(raft, None, migration).await;
         }
 
-        let ledger = self.migrator().ledger.clone();
+        let ledger = self.ledger.clone();
         let migrator = Arc::new(Migrator {
             raft: raft.clone(),
             lan: lan.clone(),
-            datacenter: self.config().datacenter.to_string(),
+            datacenter: datacenter.to_string(),
             consul: Arc::new(ConsulClient::with_ledger(migration.source.clone(), ledger).await?),
             survey: OnceLock::new(),
             gate: gate::WriteGate::default(),
@@ -189,7 +194,7 @@ impl<R: Runtime> Router<R> {
             lock_listing: tokio::sync::Mutex::default(),
             has_ended: watch::channel(false).0,
         });
-        self.migrator().current.store(Some(migrator.clone()));
+        self.current.store(Some(migrator.clone()));
 
         tokio::select! {
             biased;

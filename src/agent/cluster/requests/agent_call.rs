@@ -1,6 +1,6 @@
 //! Requests that travel as one [`AgentRequest`] and need no care of their own, such as an operator's.
 
-use super::{AttemptEnd, CallContext, ClientRequest, RoutedRequest, Router};
+use super::{AttemptEnd, CallContext, ClientRequest, RequestSubject, RoutedRequest, Router};
 use crate::wire::policy::RequestPolicy;
 use crate::wire::{AgentRequest, AgentResponse, FromResponse, Refusal};
 use futures_util::future::BoxFuture;
@@ -79,8 +79,8 @@ impl<R: Runtime> RoutedRequest for AgentCall<'_, R> {
     }
 }
 
-impl<'a, R: Runtime> ClientRequest<'a> for AgentCall<'a, R> {
-    fn context(&self) -> CallContext<'a> {
+impl<R: Runtime> ClientRequest for AgentCall<'_, R> {
+    fn context(&self) -> CallContext<'_> {
         self.context
     }
 
@@ -92,10 +92,24 @@ impl<'a, R: Runtime> ClientRequest<'a> for AgentCall<'a, R> {
         matches!(self.target, CallTarget::ThisAgent(_))
     }
 
-    fn send_to_datacenter(
+    fn subject(&self) -> Option<RequestSubject<'_>> {
+        match &self.request {
+            AgentRequest::Operate { operation, .. } => Some(RequestSubject::Operation(operation)),
+            _ => None,
+        }
+    }
+
+    fn value_of(response: AgentResponse) -> Result<AgentResponse, Refusal> {
+        Ok(response)
+    }
+
+    fn send_to_datacenter<'a>(
         self,
         datacenter: &'a str,
-    ) -> BoxFuture<'a, Result<AgentResponse, Refusal>> {
+    ) -> BoxFuture<'a, Result<AgentResponse, Refusal>>
+    where
+        Self: 'a,
+    {
         self.router
             .federation()
             .ask_datacenter(datacenter, self.context, self.request)

@@ -1,8 +1,9 @@
 //! The one path of every request: the rate limits, the hop to another datacenter, and the driver of its [`Route`].
 
 use super::Router;
+use super::delegate::{Delegable, RequestSubject};
 use crate::wire::policy::RequestPolicy;
-use crate::wire::{Refusal, Relay};
+use crate::wire::{AgentResponse, Refusal, Relay};
 use futures_util::future::BoxFuture;
 use muster_model::simulation::if_planted;
 use muster_model::{Instant, Machine, Requester};
@@ -12,6 +13,7 @@ use muster_route::{
     RouteFailure, RouteInput, RoutePause, RouteRules,
 };
 use muster_runtime::{Runtime, sleep};
+use muster_state::State;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -89,7 +91,8 @@ pub(crate) enum AttemptEnd<T> {
     /// A server has responded.
     Done(Result<T, Refusal>),
     NotTaken,
-    NotReady,
+    /// The error is reported if the leader does not get ready in time.
+    NotReady(Refusal),
     Outdated,
     /// The error is reported if the request is not repeated.
     Lost(Refusal),
@@ -105,7 +108,7 @@ impl<T> AttemptEnd<T> {
         match self {
             AttemptEnd::Done(result) => AttemptEnd::Done(result.and_then(convert)),
             AttemptEnd::NotTaken => AttemptEnd::NotTaken,
-            AttemptEnd::NotReady => AttemptEnd::NotReady,
+            AttemptEnd::NotReady(refusal) => AttemptEnd::NotReady(refusal),
             AttemptEnd::Outdated => AttemptEnd::Outdated,
             AttemptEnd::Lost(refusal) => AttemptEnd::Lost(refusal),
         }
@@ -141,8 +144,8 @@ pub(crate) trait RoutedRequest: Send {
 }
 
 /// A request that a client can make, in any datacenter.
-pub(crate) trait ClientRequest<'a>: RoutedRequest + Sized + 'a {
-    fn context(&self) -> CallContext<'a>;
+pub(crate) trait ClientRequest: RoutedRequest + Sized {
+    fn context(&self) -> CallContext<'_>;
 
     fn policy(&self) -> RequestPolicy;
 
@@ -152,26 +155,35 @@ pub(crate) trait ClientRequest<'a>: RoutedRequest + Sized + 'a {
     }
 
     /// What the request must wait for before its first attempt in this datacenter.
-    fn precondition(&self) -> Option<BoxFuture<'a, Result<(), Refusal>>> {
+    fn precondition(&self) -> Option<BoxFuture<'_, Result<(), Refusal>>> {
         None
     }
 
+    /// What the [`Delegate`](super::Delegate) is asked about.
+    fn subject(&self) -> Option<RequestSubject<'_>> {
+        None
+    }
+
+    /// The value in the delegate's response. Only a request with a subject gets one.
+    fn value_of(response: AgentResponse) -> Result<Self::Response, Refusal> {
+        Err(response.unexpected())
+    }
+
     /// Executes the request in another datacenter.
-    fn send_to_datacenter(
+    fn send_to_datacenter<'a>(
         self,
         datacenter: &'a str,
-    ) -> BoxFuture<'a, Result<Self::Response, Refusal>>;
+    ) -> BoxFuture<'a, Result<Self::Response, Refusal>>
+    where
+        Self: 'a;
 }
 
 impl<R: Runtime> Router<R> {
     /// Executes `request` wherever it belongs. An error's [outcome](Refusal::outcome) says whether it may have had an
     /// effect.
-    pub(crate) async fn call<'a, Q: ClientRequest<'a>>(
-        &self,
-        mut request: Q,
-    ) -> Result<Q::Response, Refusal> {
+    pub(crate) async fn call<Q: ClientRequest>(&self, request: Q) -> Result<Q::Response, Refusal> {
         let context = request.context();
-        let other_datacenter = self.other_datacenter(context.datacenter);
+        let other_datacenter = self.other_datacenter(context.datacenter).map(str::to_owned);
 
         if context.origin == CallOrigin::Client {
             self.request_limiter
@@ -182,7 +194,7 @@ impl<R: Runtime> Router<R> {
         }
 
         if let Some(datacenter) = other_datacenter {
-            let response = request.send_to_datacenter(datacenter).await;
+            let response = request.send_to_datacenter(&datacenter).await;
             if matches!(response, Err(Refusal::Full(_))) {
                 self.failover().postpone_rebalancing();
             }
@@ -192,7 +204,12 @@ impl<R: Runtime> Router<R> {
         if let Some(precondition) = request.precondition() {
             precondition.await?;
         }
-        self.drive(&mut request).await
+        self.drive(&mut Delegable {
+            router: self,
+            request,
+            is_claimed: false,
+        })
+        .await
     }
 
     /// Carries out the actions of a [`Route`] until the request has ended.
@@ -240,7 +257,7 @@ impl<R: Runtime> Router<R> {
                 }
                 AttemptEnd::Lost(refusal) => (AttemptOutcome::Lost, Some(refusal)),
                 AttemptEnd::NotTaken => (AttemptOutcome::NotTaken, None),
-                AttemptEnd::NotReady => (AttemptOutcome::NotReady, None),
+                AttemptEnd::NotReady(refusal) => (AttemptOutcome::NotReady, Some(refusal)),
                 AttemptEnd::Outdated => (AttemptOutcome::Outdated, None),
             };
             last_error = error.map(Box::new).or(last_error);
@@ -285,6 +302,18 @@ impl<R: Runtime> Router<R> {
         } else {
             refusal
         }
+    }
+
+    /// Whether the delegate executes `subject` in `state`. A request that waits for a newer state must ask again.
+    pub(super) fn is_delegated(&self, state: &State, subject: RequestSubject<'_>) -> bool {
+        self.delegate
+            .as_ref()
+            .is_some_and(|delegate| delegate.claims(state, subject))
+    }
+
+    pub(super) fn is_delegated_now(&self, subject: RequestSubject<'_>) -> bool {
+        self.raft()
+            .is_some_and(|raft| self.is_delegated(&raft.view().state, subject))
     }
 
     /// The datacenter that a request names, unless it is this one.

@@ -4,7 +4,7 @@ use super::lock_delay::{asks_for_lock, wait_for_lock_delays};
 use super::state_budget::BudgetCharge;
 use super::write::{Written, shed};
 use super::write_queue::WritePermit;
-use super::{AttemptEnd, Router};
+use super::{AttemptEnd, RequestSubject, Router};
 use crate::support::pending_responses::ResponseRoom;
 use crate::wire::Refusal;
 use futures_util::FutureExt;
@@ -13,13 +13,13 @@ use muster_api::session;
 use muster_config::IdentityMode;
 use muster_logic::access::{WriteDenial, authorize_write, filter_txn, hide_txn_reads};
 use muster_logic::admission::WriteSource;
-use muster_logic::migration::writes::is_forwarded;
 use muster_model::simulation::{TRAP_PAUSE, if_planted, springs_trap};
 use muster_model::{AclId, FormatLevel, Instant, Requester, SessionId};
 use muster_raft::{Consistency, ProposeError, Raft, Retry, View};
 use muster_runtime::{Runtime, sleep, timeout};
 use muster_state::acl::{AclCommand, AuthCommand};
-use muster_state::{Command, KvCommand, Reply, SessionCommand, State, TxnOp, TxnReply};
+use muster_state::timers::Timer;
+use muster_state::{Command, KvCommand, Reply, SessionCommand, TxnOp, TxnReply};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -55,12 +55,6 @@ impl<'a, R: Runtime> LeaderWrite<'a, R> {
     pub async fn execute(&self, command: &Command) -> AttemptEnd<Written> {
         if self.awaits_format(command.needs()) {
             return AttemptEnd::NotTaken;
-        }
-        if is_forwarded(command, &self.raft.view().state) {
-            return self
-                .router
-                .forward_write(self.requester, command, self.deadline)
-                .await;
         }
 
         match self.run_stages(command.clone()).await {
@@ -353,11 +347,7 @@ impl<'a, R: Runtime> LeaderWrite<'a, R> {
                 );
                 reply = Box::pin(listing).await.map_err(AttemptEnd::refused)?;
             }
-            Reply::Refused(reason)
-                if facts
-                    .acquirer
-                    .is_some_and(|id| lacks_session(&self.raft.view().state, id)) =>
-            {
+            Reply::Refused(reason) if facts.acquirer.is_some_and(|id| self.lacks_session(id)) => {
                 return Err(AttemptEnd::refused(Refusal::no_session(reason)));
             }
             Reply::Txn(rows) => _ = filter_txn(rows, rights),
@@ -376,6 +366,15 @@ impl<'a, R: Runtime> LeaderWrite<'a, R> {
             && needed > self.router.format_in_force()
             && needed <= self.router.directory.format()
             && self.time_left() > self.router.config.rpc_hold_timeout / 2
+    }
+
+    /// Only the delegate knows the sessions that it renews.
+    fn lacks_session(&self, id: SessionId) -> bool {
+        let state = &self.raft.view().state;
+        let is_delegated = self
+            .router
+            .is_delegated(state, RequestSubject::Renewal(&Timer::Session(id)));
+        !is_delegated && state.sessions().get(id).is_none()
     }
 
     fn time_left(&self) -> Duration {
@@ -416,11 +415,6 @@ fn acquiring_session(command: &Command) -> Option<SessionId> {
         KvCommand::Lock { session, .. } => Some(*session),
         _ => None,
     }
-}
-
-/// During a migration only Consul knows.
-fn lacks_session(state: &State, id: SessionId) -> bool {
-    !state.is_following() && state.sessions().get(id).is_none()
 }
 
 fn refusal_of(e: &ProposeError) -> Refusal {

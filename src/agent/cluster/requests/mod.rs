@@ -4,6 +4,7 @@
 
 mod agent_call;
 mod call;
+mod delegate;
 mod detour;
 mod follower_read;
 mod kept_lists;
@@ -28,6 +29,7 @@ mod write_queue;
 
 pub(crate) use agent_call::{AgentCall, CallTarget};
 pub(crate) use call::{AttemptEnd, CallContext, CallOrigin, ClientRequest, RoutedRequest};
+pub(crate) use delegate::{Delegate, RequestSubject};
 pub(crate) use lock_delay::HeldForLocks;
 pub(crate) use rpc::{busy, too_large_to_forward};
 
@@ -35,7 +37,6 @@ use crate::cluster::access::{AccessControl, ClusterAcl};
 use crate::cluster::federation::{Federation, FederationState};
 use crate::cluster::identity::CaAdmin;
 use crate::cluster::leader::LeaderState;
-use crate::cluster::migration::MigratorSlot;
 use crate::cluster::operations::Operations;
 use crate::support::directory::Directory;
 use crate::support::lifecycle::Lifecycle;
@@ -101,7 +102,7 @@ pub(crate) struct Router<R: Runtime> {
     forwarding_queue: write_queue::WriteQueue,
     state_budget: state_budget::StateBudget,
     pub(super) federation: FederationState<R>,
-    migrator: MigratorSlot<R>,
+    delegate: Option<Arc<dyn Delegate<R>>>,
     meters: AgentMeters,
     rpc_budget: Mutex<rpc_rate::RpcBudget>,
     request_limiter: RequestLimiter,
@@ -118,7 +119,7 @@ impl<R: Runtime> Router<R> {
     ) -> Router<R> {
         Router {
             federation: FederationState::new(rpc_pool.clone(), config.rpc_hold_timeout),
-            migrator: MigratorSlot::default(),
+            delegate: None,
             meters: AgentMeters::default(),
             state_budget: state_budget::StateBudget::new(config.limits.state),
             rpc_budget: Mutex::new(rpc_rate::RpcBudget::new(&config.limits)),
@@ -139,6 +140,13 @@ impl<R: Runtime> Router<R> {
             proposal_queue: write_queue::WriteQueue::new::<R>(WriteTarget::Log),
             forwarding_queue: write_queue::WriteQueue::new::<R>(WriteTarget::Peer),
             access,
+        }
+    }
+
+    pub fn with_delegate(self, delegate: Arc<dyn Delegate<R>>) -> Router<R> {
+        Router {
+            delegate: Some(delegate),
+            ..self
         }
     }
 
@@ -240,10 +248,6 @@ impl<R: Runtime> Router<R> {
         Federation { router: self }
     }
 
-    pub fn migrator(&self) -> &MigratorSlot<R> {
-        &self.migrator
-    }
-
     pub fn config(&self) -> &Config {
         &self.config
     }
@@ -294,7 +298,7 @@ impl<R: Runtime> Router<R> {
 
     /// How long an attempt at the leader waits for a quorum: until the request's `deadline`, so that retries do not
     /// extend it. The last one still gets an election timeout.
-    fn quorum_timeout(&self, deadline: Instant) -> Duration {
+    pub(crate) fn quorum_timeout(&self, deadline: Instant) -> Duration {
         deadline
             .since(R::now())
             .max(self.config.raft.election_timeout().1)

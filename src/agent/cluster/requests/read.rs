@@ -2,7 +2,7 @@
 
 use super::shared_answers::ReadPurpose;
 use super::unreached_index::is_beyond;
-use super::{AttemptEnd, Router, router_part};
+use super::{AttemptEnd, RequestSubject, Router, router_part};
 use crate::support::meters::AgentCount;
 use crate::wire::{Answered, Refusal};
 use muster_api::read::{ReadMode, ReadOptions};
@@ -83,10 +83,6 @@ impl<R: Runtime> Reads<'_, R> {
             )
             .await
         {
-            Ok(Ok(view)) if is_consuls(query, &view) => {
-                drop(view);
-                self.router.forward_read(query, options, deadline).await
-            }
             Ok(Ok(view)) => {
                 self.read_current(raft, view, ViewProof::OfLeader, query, options)
                     .await
@@ -108,9 +104,12 @@ impl<R: Runtime> Reads<'_, R> {
         query: &Query,
         options: &ReadOptions,
     ) -> AttemptEnd<Answered> {
-        // A follower may have just applied the start of a migration.
-        if is_consuls(query, &view) {
-            return AttemptEnd::NotTaken;
+        // The proof may have brought a newer state than the delegate was asked about.
+        if self
+            .router
+            .is_delegated(&view.state, RequestSubject::Read(query, options))
+        {
+            return AttemptEnd::Outdated;
         }
         match self.answer_or_wait(raft, view, proof, query, options).await {
             Ok(answer) => AttemptEnd::Done(Ok(Answered {
@@ -226,7 +225,11 @@ impl<R: Runtime> Reads<'_, R> {
             (Wait::of_query(query, options.min_index), false, None, None);
         let mut _held_list = None;
         loop {
-            if raft.is_quarantined() || is_consuls(query, &view) {
+            if raft.is_quarantined()
+                || self
+                    .router
+                    .is_delegated(&view.state, RequestSubject::Read(query, options))
+            {
                 return Err(Refusal::NotLeader(None));
             }
             {
@@ -330,11 +333,6 @@ pub(super) fn consistency_of(mode: ReadMode) -> Consistency {
         ReadMode::Consistent => Consistency::Consistent,
         ReadMode::Default | ReadMode::Stale { .. } => Consistency::Default,
     }
-}
-
-/// Whether a migration sends `query` to Consul.
-pub(super) fn is_consuls(query: &Query, view: &View) -> bool {
-    view.state.is_following() && muster_logic::migration::reads::request(query).is_some()
 }
 
 fn refusal_of(e: &ReadError) -> Refusal {

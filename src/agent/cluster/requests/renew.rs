@@ -1,8 +1,8 @@
 //! TTL renewals. The leader moves a deadline in memory, without a log entry.
 
-use super::{AttemptEnd, CallContext, ClientRequest, RoutedRequest, Router};
+use super::{AttemptEnd, CallContext, ClientRequest, RequestSubject, RoutedRequest, Router};
 use crate::wire::policy::{self, RequestPolicy};
-use crate::wire::{AgentRequest, FromResponse, Refusal, Relay};
+use crate::wire::{AgentRequest, AgentResponse, FromResponse, Refusal, Relay};
 use futures_util::future::BoxFuture;
 use muster_logic::access::authorize_renewal;
 use muster_logic::expiry::{Renewal, RenewalResult};
@@ -50,10 +50,8 @@ impl<R: Runtime> RoutedRequest for RoutedRenewal<'_, R> {
             }
             Ok(Err(_)) | Err(_) => return AttemptEnd::NotTaken,
         };
-        if view.state.is_following() {
-            return router
-                .forward_renewal(self.context.requester, self.timer, deadline)
-                .await;
+        if router.is_delegated(&view.state, RequestSubject::Renewal(self.timer)) {
+            return AttemptEnd::Outdated;
         }
         if let Err(refusal) = self.authorize(&view).await {
             return AttemptEnd::refused(refusal);
@@ -82,8 +80,8 @@ impl<R: Runtime> RoutedRequest for RoutedRenewal<'_, R> {
     }
 }
 
-impl<'a, R: Runtime> ClientRequest<'a> for RoutedRenewal<'a, R> {
-    fn context(&self) -> CallContext<'a> {
+impl<R: Runtime> ClientRequest for RoutedRenewal<'_, R> {
+    fn context(&self) -> CallContext<'_> {
         self.context
     }
 
@@ -96,10 +94,21 @@ impl<'a, R: Runtime> ClientRequest<'a> for RoutedRenewal<'a, R> {
         true
     }
 
-    fn send_to_datacenter(
+    fn subject(&self) -> Option<RequestSubject<'_>> {
+        Some(RequestSubject::Renewal(self.timer))
+    }
+
+    fn value_of(response: AgentResponse) -> Result<RenewalResult, Refusal> {
+        RenewalResult::from_response(response)
+    }
+
+    fn send_to_datacenter<'a>(
         self,
         datacenter: &'a str,
-    ) -> BoxFuture<'a, Result<RenewalResult, Refusal>> {
+    ) -> BoxFuture<'a, Result<RenewalResult, Refusal>>
+    where
+        Self: 'a,
+    {
         self.router.federation().ask_datacenter(
             datacenter,
             self.context,
@@ -153,7 +162,9 @@ impl<R: Runtime> RoutedRenewal<'_, R> {
         match self.router.leader().renew_timer::<R>(term, view, timer) {
             Some(Renewal::Renewed) => AttemptEnd::Done(Ok(renewed)),
             // A new leader starts its timers only after its first commit.
-            Some(Renewal::Undecided | Renewal::NoTimer) | None => AttemptEnd::NotReady,
+            Some(Renewal::Undecided | Renewal::NoTimer) | None => {
+                AttemptEnd::NotReady(Refusal::NoLeader)
+            }
         }
     }
 }

@@ -3,9 +3,11 @@
 //! Every blocking query keeps these futures in memory, so everything off the fast path is boxed.
 
 use super::pages::note_hop;
-use super::read::{ViewProof, consistency_of, is_consuls};
+use super::read::{ViewProof, consistency_of};
 use super::rpc::lost;
-use super::{AttemptEnd, CallContext, CallOrigin, ClientRequest, RoutedRequest, Router};
+use super::{
+    AttemptEnd, CallContext, CallOrigin, ClientRequest, RequestSubject, RoutedRequest, Router,
+};
 use crate::support::meters::AgentCount;
 use crate::wire::policy::{self, RequestPolicy};
 use crate::wire::{AgentRequest, AgentResponse, Answered, Refusal, Relay};
@@ -77,12 +79,9 @@ impl<'a, R: Runtime> RoutedRead<'a, R> {
     fn choose_method(&mut self, raft: &Raft<R>) -> Option<ReadMethod> {
         let router = self.router;
         let mode = self.options().mode;
-        let is_delegated = is_consuls(self.query, &raft.view());
 
         let source = match mode {
-            ReadMode::Stale { .. } if is_delegated || raft.is_quarantined() => {
-                ReadSource::LeaderInstead
-            }
+            ReadMode::Stale { .. } if raft.is_quarantined() => ReadSource::LeaderInstead,
             ReadMode::Stale { .. } => {
                 ReadSource::choose(mode, router.reads().reader_role(), raft.last_contact())
             }
@@ -97,7 +96,7 @@ impl<'a, R: Runtime> RoutedRead<'a, R> {
             ReadSource::Leader | ReadSource::AnyServer => {}
         }
 
-        if self.may_follow && !is_delegated && router.reads().reads_as_follower(raft) {
+        if self.may_follow && router.reads().reads_as_follower(raft) {
             self.may_follow = false;
             return Some(ReadMethod::Follower);
         }
@@ -289,15 +288,18 @@ impl<R: Runtime> RoutedRequest for RoutedRead<'_, R> {
         }
 
         let mut end = Box::pin(self.forward(hop, deadline)).await;
-        // A leader of release 0.3 does not say that an answer is Consul's. A server can tell by itself.
-        if let (AttemptEnd::Done(Ok(answered)), Some(raft)) = (&mut end, self.router.raft()) {
-            answered.optional.is_of_consul |= is_consuls(self.query, &raft.view());
+        // A leader of release 0.3 does not mark a delegate's answer. A server can tell by itself.
+        if let AttemptEnd::Done(Ok(answered)) = &mut end {
+            answered.optional.is_of_consul |= self
+                .router
+                .is_delegated_now(RequestSubject::Read(self.query, self.asked));
         }
         end
     }
 
     /// A blocking query keeps the end of its wait.
     fn prepare_retry(&mut self) {
+        self.method = ReadMethod::Leader;
         if self.asked.min_index > 0 {
             let wait = self
                 .router
@@ -309,8 +311,8 @@ impl<R: Runtime> RoutedRequest for RoutedRead<'_, R> {
     }
 }
 
-impl<'a, R: Runtime> ClientRequest<'a> for RoutedRead<'a, R> {
-    fn context(&self) -> CallContext<'a> {
+impl<R: Runtime> ClientRequest for RoutedRead<'_, R> {
+    fn context(&self) -> CallContext<'_> {
         CallContext {
             requester: &self.asked.requester,
             origin: self.origin,
@@ -322,7 +324,7 @@ impl<'a, R: Runtime> ClientRequest<'a> for RoutedRead<'a, R> {
         policy::of_read(self.query, self.asked)
     }
 
-    fn precondition(&self) -> Option<BoxFuture<'a, Result<(), Refusal>>> {
+    fn precondition(&self) -> Option<BoxFuture<'_, Result<(), Refusal>>> {
         let router = self.router;
         let raft = router.raft()?;
 
@@ -332,10 +334,21 @@ impl<'a, R: Runtime> ClientRequest<'a> for RoutedRead<'a, R> {
         needs_acls.then(|| async move { router.cluster_acl().acls_ready(raft).await }.boxed())
     }
 
-    fn send_to_datacenter(
+    fn subject(&self) -> Option<RequestSubject<'_>> {
+        Some(RequestSubject::Read(self.query, self.options()))
+    }
+
+    fn value_of(response: AgentResponse) -> Result<Answered, Refusal> {
+        response.into_answered()
+    }
+
+    fn send_to_datacenter<'a>(
         mut self,
         datacenter: &'a str,
-    ) -> BoxFuture<'a, Result<Answered, Refusal>> {
+    ) -> BoxFuture<'a, Result<Answered, Refusal>>
+    where
+        Self: 'a,
+    {
         let router = self.router;
 
         Box::pin(async move {

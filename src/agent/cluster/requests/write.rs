@@ -2,17 +2,15 @@
 
 use super::leader_write::LeaderWrite;
 use super::write_queue::WritePermit;
-use super::{AttemptEnd, CallContext, ClientRequest, RoutedRequest, Router};
+use super::{AttemptEnd, CallContext, ClientRequest, RequestSubject, RoutedRequest, Router};
 use crate::support::meters::AgentCount;
 use crate::wire::policy::{self, RequestPolicy};
-use crate::wire::{AgentRequest, FromResponse, Refusal, Relay};
+use crate::wire::{AgentRequest, AgentResponse, FromResponse, Refusal, Relay};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use muster_logic::admission::WriteSource;
-use muster_logic::migration::writes::is_forwarded;
 use muster_model::simulation::{TRAP_PAUSE, reached, springs_trap};
 use muster_model::{Index, Instant};
-use muster_raft::Raft;
 use muster_route::{Destination, Hop, RouteRules};
 use muster_runtime::{Runtime, sleep};
 use muster_state::{Command, Reply};
@@ -52,8 +50,10 @@ impl<'a, R: Runtime> RoutedWrite<'a, R> {
 
     /// Whether the leader may ask another system about the command. No permit must wait for that.
     fn may_call_out(&self) -> bool {
-        let is_for_consul = |raft: &Raft<R>| is_forwarded(&self.command, &raft.view().state);
-        matches!(self.command, Command::Acl(_)) || self.router.raft().is_some_and(is_for_consul)
+        matches!(self.command, Command::Acl(_))
+            || self
+                .router
+                .is_delegated_now(RequestSubject::Write(&self.command))
     }
 
     async fn await_permit(&mut self) -> AttemptEnd<Written> {
@@ -152,8 +152,8 @@ impl<R: Runtime> RoutedRequest for RoutedWrite<'_, R> {
     }
 }
 
-impl<'a, R: Runtime> ClientRequest<'a> for RoutedWrite<'a, R> {
-    fn context(&self) -> CallContext<'a> {
+impl<R: Runtime> ClientRequest for RoutedWrite<'_, R> {
+    fn context(&self) -> CallContext<'_> {
         self.context
     }
 
@@ -161,7 +161,7 @@ impl<'a, R: Runtime> ClientRequest<'a> for RoutedWrite<'a, R> {
         policy::of_write(&self.command)
     }
 
-    fn precondition(&self) -> Option<BoxFuture<'a, Result<(), Refusal>>> {
+    fn precondition(&self) -> Option<BoxFuture<'_, Result<(), Refusal>>> {
         let router = self.router;
         let raft = router.raft()?;
 
@@ -173,7 +173,18 @@ impl<'a, R: Runtime> ClientRequest<'a> for RoutedWrite<'a, R> {
         needs_acls.then(|| async move { router.cluster_acl().acls_ready(raft).await }.boxed())
     }
 
-    fn send_to_datacenter(self, datacenter: &'a str) -> BoxFuture<'a, Result<Written, Refusal>> {
+    fn subject(&self) -> Option<RequestSubject<'_>> {
+        Some(RequestSubject::Write(&self.command))
+    }
+
+    fn value_of(response: AgentResponse) -> Result<Written, Refusal> {
+        Written::from_response(response)
+    }
+
+    fn send_to_datacenter<'a>(self, datacenter: &'a str) -> BoxFuture<'a, Result<Written, Refusal>>
+    where
+        Self: 'a,
+    {
         let request = AgentRequest::Write {
             command: self.command,
             relay: Relay::Client,
