@@ -23,6 +23,8 @@ pub mod expiry;
 #[doc(hidden)]
 pub mod explain;
 pub mod federation;
+#[doc(hidden)]
+pub mod liveness;
 pub mod local;
 pub mod login;
 #[doc(hidden)]

@@ -2,6 +2,7 @@
 //!
 //! - U1: a node whose gossip port is blocked keeps its instance and its session, and is delisted when it really dies,
 //!   or while it lacks its address.
+//!   A leader whose gossip port is blocked hands over, so that a node that dies later is delisted.
 //! - U2: beside a flood of large writes, a failed check is visible within the guarantee, and a bystander is served.
 //! - U3: a node that died without a leader is delisted soon after the election.
 //! - U4: the large reads of an agent on a slow link delay nobody else's.
@@ -42,6 +43,7 @@ pub(super) async fn lost_by_gossip() -> Findings {
     match current_plan().seed % 6 {
         0 => findings(BLOCKED, block_gossip(&start().0).await),
         2 => findings(BLOCKED, lose_address(&start().0, CLIENT).await),
+        5 => findings(BLOCKED, block_leaders_gossip(&start().0).await),
         4 => {
             let sole_server = Cluster::start(&plan(&SERVERS[..1], &[CLIENT], &[]));
             findings(BLOCKED, lose_address(&sole_server, SERVERS[0]).await)
@@ -154,6 +156,37 @@ async fn block_gossip(cluster: &Cluster<RealAgent>) -> Result<(), String> {
     cluster.nodes.crash(CLIENT, Crash::Power);
     KernelWait::after(Duration::from_secs(7)).await;
     expect_passing(false).await
+}
+
+async fn block_leaders_gossip(cluster: &Cluster<RealAgent>) -> Result<(), String> {
+    register_instance(CLIENT).await?;
+    let (_, leader) = request(CLIENT, Method::GET, "status/leader", &Value::Null).await?;
+    let is_leader = |host: &HostId| leader == host.addr(8300).to_string();
+    let leader = SERVERS
+        .into_iter()
+        .find(is_leader)
+        .ok_or("there is no leader")?;
+
+    note(format!("the gossip port of the leader {leader} is blocked"));
+    let blocked = [(leader, Traffic::Udp), (leader, Traffic::Port(8301))];
+    world::with(|w| w.network.config.blocked.extend(blocked));
+
+    for _ in 0..90 {
+        KernelWait::after(Duration::from_secs(1)).await;
+        expect_passing(true).await?;
+        write(CLIENT).await?;
+    }
+
+    let (_, doctor) = request(CLIENT, Method::GET, "explain/cluster", &Value::Null).await?;
+    if !doctor.to_string().contains(&leader.addr(8301).to_string()) {
+        return Err(format!("doctor does not name the port: {doctor}"));
+    }
+
+    cluster.nodes.crash(CLIENT, Crash::Power);
+    eventually(Duration::from_secs(30), async || {
+        expect_passing(false).await
+    })
+    .await
 }
 
 async fn lose_address(cluster: &Cluster<RealAgent>, host: HostId) -> Result<(), String> {

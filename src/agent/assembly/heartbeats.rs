@@ -186,7 +186,7 @@ impl<R: Runtime> Agent<R> {
     async fn pass_to_leader(&self, heartbeat: AgentHeartbeat) -> bool {
         let known = self.router().known_servers();
         if known == KnownServers::Leader {
-            self.router().leader().heard.note(heartbeat.id, R::now());
+            self.router().leader().heard().note(heartbeat.id, R::now());
             return true;
         }
 

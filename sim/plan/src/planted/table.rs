@@ -256,6 +256,8 @@ pub const ALL: &[Planted] = &[
         .about("client agents send requests to every server of their pool, also to that of an abandoned recovery"),
     planted("ignored-address", "lost-by-gossip", &["U1-blocked-gossip"], 6)
         .about("an agent that has lost its advertised address goes on sending heartbeats"),
+    planted("leader-without-gossip", "lost-by-gossip", &["U1-blocked-gossip"], 6)
+        .about("a leader whose gossip port is blocked keeps leading, and delists no dead node"),
     planted("absolute-bar", "core", &["H4-majority-elects"], 200)
         .about("a server that has lost entries votes for nobody, not even for a server that has them"),
     planted("unkept-files", "core", &["H1-acknowledged-is-kept"], 100)

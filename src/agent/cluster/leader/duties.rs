@@ -1,6 +1,5 @@
-//! The leader loop: reconciles members with the catalog, runs autopilot, and reaps tombstones.
+//! The leader loop: drives `Liveness`, runs autopilot, and reaps tombstones.
 
-use super::evidence::{KeptMembers, WEIGH_INTERVAL};
 use super::formats::FormatDuty;
 use super::term::{LeaderTerm, LeaderTerms};
 use super::{LeaderDuties, LeaderState};
@@ -9,22 +8,21 @@ use crate::gossip::{EventReader, PoolNotice};
 use futures_util::{FutureExt, StreamExt, stream};
 use muster_api::metrics::Metric;
 use muster_api::operator::{AutopilotState, ServersHealth};
-use muster_gossip::{Member, MemberEvent};
+use muster_gossip::MemberEvent;
 use muster_logic::autopilot::{
     Autopilot, AutopilotReport, ClusterSnapshot, ConfigurationStep, FailedVotes, LOOK_INTERVAL,
     PooledServer, RaftMember,
 };
-use muster_logic::reconcile::{DeathDoubt, LeaderNode, PoolView, Reconciler};
+use muster_logic::liveness::{Liveness, LivenessInput};
 use muster_logic::server_tags::history_of;
 use muster_model::simulation::if_planted;
-use muster_model::{FormatLevel, Instant, Kinship, NodeName, Timestamp, VoterSets};
+use muster_model::{FormatLevel, Instant, Kinship, Machine, NodeName, Timestamp, VoterSets};
 use muster_raft::{ChangeError, Server};
 use muster_runtime::Runtime;
 use muster_state::autopilot::AutopilotSettings;
 use muster_state::{Command, Condition, KvCommand, RestoreCommand, State};
 use std::collections::BTreeMap;
 use std::sync::MutexGuard;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// Configuration changes per autopilot run. Further ones wait for the next run.
@@ -34,8 +32,6 @@ const SLICES: usize = 64;
 /// The leader's own proposals in flight, and the members reconciled per batch. They share fsyncs and round trips, but
 /// leave room for client writes.
 const TOGETHER: usize = 64;
-/// Retry delay.
-const AGAIN: Duration = Duration::from_secs(1);
 
 /// The results of the last autopilot run, for the operator endpoints.
 #[derive(Debug, Default)]
@@ -48,10 +44,7 @@ pub(super) struct AutopilotMonitor {
 /// The leader loop's state during one term.
 pub(super) struct TermDuties<'a, R: Runtime> {
     pub(super) leader: &'a LeaderDuties<R>,
-    reconciler: Reconciler,
-    kept: KeptMembers,
-    /// When the other servers may next be asked about failed members.
-    next_inquiry: Instant,
+    liveness: Liveness,
 }
 
 impl<R: Runtime> LeaderDuties<R> {
@@ -66,9 +59,7 @@ impl<R: Runtime> LeaderDuties<R> {
             );
             let mut duties = TermDuties {
                 leader: self,
-                reconciler: self.reconciler(),
-                kept: KeptMembers::default(),
-                next_inquiry: R::now(),
+                liveness: self.new_liveness(),
             };
             let began = R::now();
             if term.is_proven().await {
@@ -77,22 +68,35 @@ impl<R: Runtime> LeaderDuties<R> {
             }
             *self.state.autopilot.lock().expect("no panic while held") =
                 AutopilotMonitor::default();
-            self.report_blocked_gossip(&KeptMembers::default());
+            self.report_blocked_gossip(&[]);
             tracing::info!(term = term.number, "agent.server: cluster leadership lost");
         }
     }
 
-    fn reconciler(&self) -> Reconciler {
-        let config = &self.config;
-        let own = LeaderNode {
-            id: self.node_id,
-            name: config.node_name.clone(),
-            datacenter: config.datacenter.clone(),
-        };
-        let mut death_doubt = DeathDoubt::Kept;
-        if_planted!("hasty-deaths" => death_doubt = DeathDoubt::Dropped);
-        if_planted!("no-deaths" => death_doubt = DeathDoubt::Endless);
-        Reconciler::new(own, R::now(), death_doubt)
+    /// Proposes in order, [`TOGETHER`] at a time.
+    pub(super) async fn propose_all(
+        &self,
+        commands: impl IntoIterator<Item = Command>,
+    ) -> ProposalProgress {
+        let mut outcomes = stream::iter(commands)
+            .map(|command| self.raft.propose(command))
+            .buffered(TOGETHER);
+        let mut proposed = ProposalProgress::All;
+        while let Some(outcome) = outcomes.next().await {
+            match outcome {
+                // A retry would be refused too, so wait for the next full reconcile.
+                Ok((index, reply)) => {
+                    let _ = reply
+                        .settled()
+                        .inspect_err(|why| tracing::warn!(index, %why, "the state machine rejected a command of the leader"));
+                }
+                Err(e) => {
+                    tracing::debug!(error = %e, "a command of the leader was not committed; retrying later");
+                    proposed = ProposalProgress::Partly;
+                }
+            }
+        }
+        proposed
     }
 
     fn autopilot(&self) -> Autopilot {
@@ -175,103 +179,53 @@ impl<R: Runtime> TermDuties<'_, R> {
         // Before any server is added, so that one with the log of another cluster is told apart.
         self.name_cluster().await;
 
-        let (mut next_look, mut next_pass, mut next_gathering) =
-            (R::now(), R::now(), R::now() + GATHER);
-        let mut restored_at = self.leader.raft.view().state.restored_at();
+        let leader = self.leader;
+        let mut next_autopilot = R::now();
+        let mut next_gathering = R::now() + GATHER;
+
         loop {
             self.keep_settings().await;
-            let restored_before = std::mem::replace(
-                &mut restored_at,
-                self.leader.raft.view().state.restored_at(),
-            );
-            let has_confirmed = self.confirm_failures().await;
-            let is_address_lost = self.leader.state.is_address_lost.load(Ordering::Relaxed);
-            let has_address_changed = self.reconciler.set_address_lost(is_address_lost);
-            let has_news = self.weigh_heartbeats() || has_confirmed || has_address_changed;
-            if R::now() >= next_pass || restored_at != restored_before || has_news {
-                next_pass = match self.pass().await {
-                    ProposalProgress::All => self.reconciler.next_pass(R::now()),
-                    ProposalProgress::Partly => R::now() + AGAIN,
-                };
-            }
-            if R::now() >= next_look {
+            leader
+                .drive_liveness(
+                    &mut self.liveness,
+                    LivenessInput::Observed(leader.cluster_facts()),
+                )
+                .await;
+
+            if R::now() >= next_autopilot {
                 self.measure_contact();
-                self.look().await;
+                self.run_autopilot().await;
                 self.raise_format().await;
                 self.name_cluster().await;
                 self.sweep().await;
-                next_look = R::now() + LOOK_INTERVAL;
+                next_autopilot = R::now() + LOOK_INTERVAL;
             }
             if R::now() >= next_gathering {
                 // Agents resend the coordinates that are lost here.
-                let _ = self
-                    .propose_all(self.leader.state.coordinates.batches())
-                    .await;
+                let _ = leader.propose_all(leader.state.coordinates.batches()).await;
                 next_gathering = R::now() + GATHER;
             }
 
-            let mut due = next_look.min(next_pass).min(next_gathering);
-            if self.reconciler.awaits_evidence() {
-                due = due.min(R::now() + WEIGH_INTERVAL);
-            }
-            if !self.reconciler.to_confirm(R::now()).is_empty() {
-                due = due.min(self.next_inquiry);
-            }
+            let due = next_autopilot.min(next_gathering);
+            let due = self
+                .liveness
+                .poll_timeout()
+                .map_or(due, |deadline| deadline.at.min(due));
             tokio::select! {
                 biased;
                 () = term.news() => if term.is_over() { return },
-                news = hear(&mut events) => match news {
-                    Some(PoolNews::Of(members)) => {
-                        next_look = R::now();
-                        if self.weigh_heartbeats() {
-                            next_pass = R::now();
-                        }
-                        let again = match self.act_on(&members).await {
-                            ProposalProgress::All => self.reconciler.next_pass(R::now()),
-                            ProposalProgress::Partly => R::now() + AGAIN,
-                        };
-                        next_pass = next_pass.min(again);
-                    }
-                    Some(PoolNews::Missed) => (next_pass, next_look) = (R::now(), R::now()),
-                    None => return,
-                },
+                batch = next_batch(&mut events) => {
+                    let input = match batch {
+                        Some(EventBatch::Of(members)) => LivenessInput::Events(members, leader.cluster_facts()),
+                        Some(EventBatch::Missed) => LivenessInput::EventsMissed,
+                        None => return,
+                    };
+                    next_autopilot = R::now();
+                    leader.drive_liveness(&mut self.liveness, input).await;
+                }
                 () = R::sleep_until(due) => {}
             }
         }
-    }
-
-    /// Tells the reconciler which nodes send heartbeats. Returns whether that changes the fate of a failed member.
-    fn weigh_heartbeats(&mut self) -> bool {
-        let members = self.leader.lan.member_list();
-        let (reachable, has_changed) =
-            self.kept
-                .weigh(R::now(), &self.leader.state.heard, &members);
-
-        self.reconciler.set_reachable(reachable);
-        self.leader.report_blocked_gossip(&self.kept);
-        has_changed
-    }
-
-    /// Asks the other servers about the failures that are withheld. Returns whether they have confirmed any.
-    async fn confirm_failures(&mut self) -> bool {
-        let has_witnesses = self.leader.raft.configuration().servers.len() > 1;
-        self.reconciler.set_has_witnesses(has_witnesses);
-
-        let suspects = self.reconciler.to_confirm(R::now());
-        if suspects.is_empty() || R::now() < self.next_inquiry {
-            return false;
-        }
-
-        let answers = self.leader.ask_witnesses(&suspects).await;
-        let voters = &self.leader.raft.configuration().voter_sets;
-        let has_confirmed = self
-            .reconciler
-            .weigh_answers(R::now(), suspects, &answers, voters);
-
-        if !has_confirmed {
-            self.next_inquiry = R::now() + AGAIN;
-        }
-        has_confirmed
     }
 
     pub(super) fn monitor(&self) -> MutexGuard<'_, AutopilotMonitor> {
@@ -300,6 +254,7 @@ impl<R: Runtime> TermDuties<'_, R> {
             let settings = self.configured();
             // On failure the configured settings stay in effect until the next attempt.
             let _ = self
+                .leader
                 .propose_all([Command::Autopilot {
                     settings,
                     condition: Condition::Absent,
@@ -313,7 +268,10 @@ impl<R: Runtime> TermDuties<'_, R> {
         let lacks_id =
             |state: &State| state.cluster().is_none() && state.format() >= FormatLevel::FEDERATION;
         if lacks_id(&self.leader.raft.view().state) {
-            let _ = self.propose_all([Command::NameCluster(R::random())]).await;
+            let _ = self
+                .leader
+                .propose_all([Command::NameCluster(R::random())])
+                .await;
         }
     }
 
@@ -329,42 +287,8 @@ impl<R: Runtime> TermDuties<'_, R> {
         }
     }
 
-    /// A full reconcile of all members against the catalog.
-    async fn pass(&mut self) -> ProposalProgress {
-        let (members, began) = (self.leader.lan.member_list(), R::now());
-        let pool_view = self.pool_view(members.servers());
-        let commands = self.reconciler.pass(
-            R::now(),
-            &members.sorted(),
-            pool_view,
-            &self.leader.raft.view().state,
-        );
-        let progress = self.propose_all(commands).await;
-        self.leader.state.meters.reconcile.since::<R>(began);
-        progress
-    }
-
-    /// Reconciles these members.
-    async fn act_on(&mut self, members: &BTreeMap<NodeName, MemberEvent>) -> ProposalProgress {
-        let (pool, began) = (self.leader.lan.member_list(), R::now());
-        let pool_view = self.pool_view(pool.servers());
-        let commands = self.reconciler.events_in(
-            R::now(),
-            members.values(),
-            (&pool, pool_view),
-            &self.leader.raft.view().state,
-        );
-        let progress = self.propose_all(commands).await;
-        self.leader.state.meters.reconcile_members.since::<R>(began);
-        progress
-    }
-
-    fn pool_view(&self, members: &[Member]) -> PoolView {
-        PoolView::of_pool(members, &self.leader.raft.configuration().voter_sets)
-    }
-
     /// Runs autopilot and applies its steps in order.
-    async fn look(&self) {
+    async fn run_autopilot(&self) {
         for _ in 0..STEPS {
             let view = self.leader.raft.view();
             let settings = view
@@ -481,6 +405,7 @@ impl<R: Runtime> TermDuties<'_, R> {
             // On failure it is still due in the next run.
             if !is_due
                 || self
+                    .leader
                     .propose_all([Command::Kv(KvCommand::ReapTombstones)])
                     .await
                     == ProposalProgress::Partly
@@ -490,59 +415,36 @@ impl<R: Runtime> TermDuties<'_, R> {
         }
         if let Some(restore) = self.leader.raft.view().state.abandoned_restore(R::wall()) {
             let _ = self
+                .leader
                 .propose_all([Command::Restore(RestoreCommand::Forget { restore })])
                 .await;
         }
-    }
-
-    /// Proposes in order, [`TOGETHER`] at a time.
-    async fn propose_all(&self, commands: impl IntoIterator<Item = Command>) -> ProposalProgress {
-        let mut outcomes = stream::iter(commands)
-            .map(|command| self.leader.raft.propose(command))
-            .buffered(TOGETHER);
-        let mut proposed = ProposalProgress::All;
-        while let Some(outcome) = outcomes.next().await {
-            match outcome {
-                // A retry would be refused too, so wait for the next full reconcile.
-                Ok((index, reply)) => {
-                    let _ = reply
-                        .settled()
-                        .inspect_err(|why| tracing::warn!(index, %why, "the state machine rejected a command of the leader"));
-                }
-                Err(e) => {
-                    tracing::debug!(error = %e, "a command of the leader was not committed; retrying later");
-                    proposed = ProposalProgress::Partly;
-                }
-            }
-        }
-        proposed
     }
 }
 
 /// Whether the leader's proposals went through.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum ProposalProgress {
+pub(super) enum ProposalProgress {
     All,
     Partly,
 }
 
 /// A batch of gossip events.
 #[derive(Debug, PartialEq)]
-enum PoolNews {
-    /// The newest event of each member. An older one must not be in the same batch: both would be evaluated against a
-    /// state that neither has changed yet.
+enum EventBatch {
+    /// The newest event of each member.
     Of(BTreeMap<NodeName, MemberEvent>),
     /// Events were dropped, so a full reconcile is needed.
     Missed,
 }
 
 /// Waits for an event and returns all that are queued. `None` once the pool has stopped. Cancel safe.
-async fn hear(events: &mut EventReader) -> Option<PoolNews> {
+async fn next_batch(events: &mut EventReader) -> Option<EventBatch> {
     let mut members = BTreeMap::new();
     let mut notice = Some(events.next().await?);
     while let Some(current) = notice {
         match current {
-            PoolNotice::Reconcile => return Some(PoolNews::Missed),
+            PoolNotice::Reconcile => return Some(EventBatch::Missed),
             PoolNotice::Event(event) => drop(members.insert(event.member.name().clone(), event)),
         }
         notice = if members.len() < TOGETHER {
@@ -551,5 +453,5 @@ async fn hear(events: &mut EventReader) -> Option<PoolNews> {
             None
         };
     }
-    Some(PoolNews::Of(members))
+    Some(EventBatch::Of(members))
 }

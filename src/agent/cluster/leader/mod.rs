@@ -3,9 +3,9 @@
 //! [`LeaderDuties`] are the tasks. [`LeaderState`] is their in-memory state, which requests to the leader also use.
 
 mod duties;
-mod evidence;
 mod expiry;
 mod formats;
+mod liveness;
 mod term;
 
 pub(crate) use term::{LeaderTerm, LeaderTerms};
@@ -14,15 +14,15 @@ use crate::cluster::coordinates::GatheredCoordinates;
 use crate::cluster::requests::HeldForLocks;
 use crate::gossip::GossipPool;
 use duties::AutopilotMonitor;
-use evidence::HeardNodes;
 use expiry::TermTimers;
 use muster_config::Config;
+use muster_logic::liveness::HeardNodes;
 use muster_model::NodeId;
 use muster_raft::{Raft, SharedMeter};
 use muster_rpc::RpcPool;
 use muster_runtime::Runtime;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 /// A leader's in-memory state. The next leader starts without it.
 #[derive(Debug, Default)]
@@ -34,8 +34,8 @@ pub(crate) struct LeaderState {
     pub held_for_locks: HeldForLocks,
     /// Coordinate updates that are not committed yet.
     pub coordinates: GatheredCoordinates,
-    /// The heartbeats of agents whose gossip does not work.
-    pub heard: HeardNodes,
+    /// The heartbeats that the leader's loop has not taken yet.
+    heard: Mutex<HeardNodes>,
     /// Whether this agent's host has lost the advertised address.
     pub is_address_lost: AtomicBool,
     meters: LeaderMeters,
@@ -43,6 +43,12 @@ pub(crate) struct LeaderState {
     finalize_delay_left: Mutex<Option<std::time::Duration>>,
     /// Whether this server has ever seen one of an older release, which may have been removed since.
     pub has_met_older_release: AtomicBool,
+}
+
+impl LeaderState {
+    pub fn heard(&self) -> MutexGuard<'_, HeardNodes> {
+        self.heard.lock().expect("no panic while held")
+    }
 }
 
 /// Timings of the leader's duties. Unlike the rest, they are kept across terms.

@@ -372,11 +372,11 @@ mod tests {
 
     /// Repeats the question, because on a stalled host a probe times out and that result is cached for a while.
     async fn assert_explains(client: &Router<Tokio>, expected: Option<&str>) {
-        let mut last = client.explain_no_leader().await;
+        let mut last = client.quorum().explain_no_leader().await;
         let explained = async {
             while last.as_deref() != expected {
                 sleep::<Tokio>(POLL_INTERVAL).await;
-                last = client.explain_no_leader().await;
+                last = client.quorum().explain_no_leader().await;
             }
         };
         let _ = timeout::<Tokio, _>(Duration::from_secs(20), explained).await;
