@@ -13,16 +13,19 @@ pub use muster_runtime::runtime_suite;
 
 #[doc(inline)]
 pub use {
-    muster_agent as agent, muster_config as config, muster_model as model,
+    muster_assembly as agent, muster_config as config, muster_model as model,
     muster_runtime as runtime,
 };
 
 #[cfg_attr(all(doc, not(document_internals)), doc(hidden))]
 pub use {
     muster_acl as acl, muster_api as api, muster_dns as dns, muster_filter as filter,
-    muster_gossip as gossip, muster_health as health, muster_logic as logic, muster_raft as raft,
-    muster_rpc as rpc, muster_state as state, muster_tls as tls, muster_watch as watch,
+    muster_gossip as gossip, muster_health as health, muster_raft as raft, muster_rpc as rpc,
+    muster_state as state, muster_tls as tls, muster_watch as watch,
 };
+
+#[cfg_attr(all(doc, not(document_internals)), doc(hidden))]
+pub mod logic;
 
 /// The command line.
 pub mod cli {

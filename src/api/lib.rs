@@ -44,6 +44,8 @@ pub mod ui;
 pub mod upgrade;
 pub mod usage;
 pub mod verification;
+#[doc(hidden)]
+pub mod vitals;
 pub mod watch;
 
 pub use base64::from_base64;

@@ -5,7 +5,7 @@ use super::call::{Action, CliCommand, Invocation};
 use super::report::{CommandResult, FORMAT, OutputFormat, Report};
 use super::snapshot::save::write_archive;
 use super::table::{header, table};
-use muster_logic::backup::{DAMAGED, UNFINISHED, UNSHIPPED};
+use muster_backup::{DAMAGED, UNFINISHED, UNSHIPPED};
 use muster_model::{Timestamp, visible};
 use muster_runtime::Runtime;
 use muster_runtime::tokio::Tokio;

@@ -2,7 +2,7 @@
 
 use super::args::Args;
 use super::client::CommandEnvironment;
-use muster_agent::read_certificates;
+use muster_assembly::read_certificates;
 use muster_config::TlsFiles;
 use muster_runtime::Runtime;
 use muster_runtime::tokio::Tokio;

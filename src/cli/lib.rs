@@ -65,7 +65,7 @@ use call::{Action, CliCommand, Invocation};
 use client::CommandEnvironment;
 use help::HelpTopic;
 use http::HttpAddress;
-use muster_agent::{ConsoleStream, LogOutputs, run_with_outputs};
+use muster_assembly::{ConsoleStream, LogOutputs, run_with_outputs};
 use muster_config::Config;
 use muster_runtime::tokio::Tokio;
 use muster_runtime::tokio::sys::{require_linux, system};

@@ -3,7 +3,9 @@
 //! Ports and the lock of the data directory are not tried, because the agent that is to be replaced holds them.
 
 use crate::agent::resolve_recursor;
-use muster_agent::{SECURE_MARK, StartError, check_start, read_certificates, refuse_consul_server};
+use muster_assembly::{
+    SECURE_MARK, StartError, check_start, read_certificates, refuse_consul_server,
+};
 use muster_config::{Config, IdentityMode, PathSetting, WrittenPath};
 use muster_runtime::Runtime;
 use muster_runtime::tokio::{Tokio, unix};

@@ -5,7 +5,7 @@ use super::args::{FlagSpec, switch, value};
 use super::call::Invocation;
 use super::preflight;
 use super::report::{CommandResult, Report};
-use muster_agent::{advice, read_certificates};
+use muster_assembly::{advice, read_certificates};
 use muster_config::{BackupSettings, DefaultsProfile, SourceFormat, Sources, consul_differences};
 use muster_runtime::tokio::Tokio;
 use muster_tls::TlsSetup;

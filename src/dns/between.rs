@@ -5,7 +5,7 @@
 use super::context::{LookupResult, QuestionContext};
 use super::grammar::{NameMeaning, is_marked};
 use super::plan::{QuestionPlan, found_nothing};
-use muster_logic::query::{Query, RowFilter, Rows};
+use muster_query::{Query, RowFilter, Rows};
 
 /// How to determine whether a name without records has descendants.
 #[derive(Debug, Clone, PartialEq)]

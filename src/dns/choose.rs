@@ -6,8 +6,8 @@ use super::plan::QuestionPlan;
 use super::service::{is_called, is_wanted};
 use foldhash::fast::FixedState;
 use indexmap::IndexSet;
-use muster_logic::query::{Instance, InstanceList, RowPosition, Rows};
 use muster_model::CheckStatus;
+use muster_query::{Instance, InstanceList, RowPosition, Rows};
 use rand::{Rng, RngExt};
 use std::hash::Hash;
 use std::net::IpAddr;
@@ -47,7 +47,7 @@ pub(super) fn address_of(instance: &Instance) -> &str {
 
 /// The worst status among an instance's checks. An unknown status is neither passing nor critical, as in Consul.
 pub(super) fn worst(instance: &Instance) -> CheckStatus {
-    muster_logic::proxy::worst_status(instance.checks.iter().map(|check| check.status()))
+    muster_query::worst_status(instance.checks.iter().map(|check| check.status()))
 }
 
 impl<'a> QuestionContext<'a> {

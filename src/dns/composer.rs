@@ -16,8 +16,8 @@ use super::writer::{
     RecordTooLong,
 };
 use super::{node, service, zone};
-use muster_logic::query::Rows;
 use muster_model::Timestamp;
+use muster_query::Rows;
 use rand::Rng;
 
 /// Maximum answer records over UDP without EDNS, regardless of configuration (Consul's limit, which fits 512 bytes).

@@ -4,7 +4,7 @@ use super::name::OwnedName;
 use super::plan::QuestionPlan;
 use super::request::DnsRequest;
 use super::settings::{DnsSettings, DnsTtl};
-use muster_logic::query::{InstanceList, Rows};
+use muster_query::{InstanceList, Rows};
 use std::net::IpAddr;
 use std::time::Duration;
 

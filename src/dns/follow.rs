@@ -9,7 +9,7 @@ use super::plan::{KnownAnswer, QuestionPlan};
 use super::request::DnsRequest;
 use super::service::{is_wanted, takes_alias};
 use super::settings::DnsTtl;
-use muster_logic::query::Rows;
+use muster_query::Rows;
 use rand::Rng;
 use std::net::IpAddr;
 

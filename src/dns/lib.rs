@@ -1,7 +1,7 @@
 //! Layer 3: sans-IO DNS. It parses queries, plans catalog lookups, selects instances and encodes responses, with no
 //! sockets, clock or randomness of its own.
 //!
-//! This crate may use layers 0 to 2 and `muster-logic`.
+//! This crate may use layers 0 to 2 and `query`.
 //!
 //! A server parses a datagram ([`DnsRequest::read`]), plans the lookup ([`QuestionPlan::of`]), runs it, and has a
 //! [`Composer`] write the response from the result and the [`DnsSettings`]. A failed lookup ([`LookupResult::Unknown`])
@@ -47,7 +47,7 @@ pub use request::{
 };
 pub use settings::{DnsSettings, DnsTtl, Domain, DomainError, Recursion, ServiceTtls, Soa};
 #[doc(hidden)]
-pub use target::{has_label, target_of};
+pub use target::{DnsTarget, has_label, target_of};
 pub use upstream::{
     RecursorReply, judge, question, read_records, upstream_question, with_id, without_opt,
 };

@@ -4,8 +4,8 @@ use super::grammar::{self, NameMeaning};
 use super::kind::RecordType;
 use super::name::Name;
 use super::settings::{DnsSettings, Recursion};
-use muster_logic::query::{Query, RowFilter, Rows};
 use muster_model::Datacenter;
+use muster_query::{Query, RowFilter, Rows};
 use std::net::IpAddr;
 
 /// The service under which the servers are registered.

@@ -7,8 +7,8 @@ use super::kind::{Rcode, RecordType};
 use super::settings::DnsTtl;
 use super::svcb;
 use super::writer::{MessageSection, NameTarget, RecordContent, RecordTooLong};
-use muster_logic::query::Instance;
 use muster_model::CheckStatus;
+use muster_query::Instance;
 use std::net::IpAddr;
 
 /// Whether an address is of the family that is asked for.

@@ -1,6 +1,6 @@
 //! SVCB and HTTPS records (RFC 9460), for services that declare their protocols in their metadata.
 
-use muster_logic::query::Instance;
+use muster_query::Instance;
 use std::net::IpAddr;
 
 /// The service meta key with comma-separated protocols (IANA "TLS ALPN Protocol IDs"), such as `h2,http/1.1`.

@@ -4,8 +4,25 @@ use super::grammar::NameMeaning;
 use super::{DnsSettings, KnownAnswer, Name, NoSuchName, QuestionPlan, RecordType};
 use muster_api::explain::Severity;
 use muster_config::nearest;
-use muster_logic::explain::DnsTarget;
-use muster_logic::query::Instance;
+use muster_query::Instance;
+use std::net::IpAddr;
+
+/// What a DNS name stands for.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum DnsTarget {
+    /// A service, a tag, and the DNS-SD label of one instance.
+    Service(String, Option<String>, Option<String>),
+    /// The node with this name.
+    Node(String),
+    /// The prepared query with this name or ID.
+    PreparedQuery(String),
+    /// A reverse lookup of this address.
+    Reverse(IpAddr),
+    /// A name in another datacenter, if there is one of this name.
+    Datacenter(String),
+    /// The name alone decides: the severity, the finding's code, and the rest of the verdict.
+    Settled(Severity, &'static str, String),
+}
 
 #[doc(hidden)]
 pub fn target_of(name: Name<'_>, settings: &DnsSettings) -> DnsTarget {

@@ -15,7 +15,7 @@ pub struct Deadline {
 ///
 /// A driver feeds one input, drains [`poll_output`](Machine::poll_output) until `None`, then sleeps until
 /// [`poll_timeout`](Machine::poll_timeout) or the next input. The same inputs at the same times give the same outputs.
-/// The laws in `tests/machine_laws.rs` hold for every machine.
+/// The laws in `tests/laws/` are tested for every machine.
 pub trait Machine {
     /// The events that it handles.
     type Input;

@@ -1,9 +1,17 @@
-//! Layer 3: where a request goes, and whether it is tried again.
+//! Layer 3: where a request goes, whether it is admitted, and whether it is tried again.
 //!
-//! This crate may use layers 0 to 2.
+//! This crate may use `join` and layers 0 to 2.
 
+#[doc(hidden)]
+pub mod admission;
+#[doc(hidden)]
+pub mod budget;
+pub mod federation;
 mod hold;
 mod machine;
+pub mod rate_limit;
+#[doc(hidden)]
+pub mod response_budget;
 mod servers;
 
 pub use hold::{HoldRestart, RoutePause};

@@ -15,6 +15,9 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+/// Why a cluster that follows Consul saves and restores no snapshot.
+pub const NO_SNAPSHOTS: &str = "Consul holds the state until 'muster migrate switch': save and restore snapshots there. If Consul is lost, run 'muster migrate takeover BACKUP'";
+
 /// The node metadata that marks a copy, and tells where it is from.
 pub const ORIGIN_KEY: &str = "migrate-origin";
 

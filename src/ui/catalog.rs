@@ -8,11 +8,11 @@ use super::widgets::{
 use super::{Diversion, Screen, Shown, explain};
 use maud::{Markup, html};
 use muster_acl::Resource;
-use muster_logic::query::browse::{
+use muster_model::visible;
+use muster_query::browse::{
     Browse, BrowseSubject, BrowsedPage, GradeCounts, HealthGrade, ListedCheck, ListedEntity,
     MAX_PAGE_ROWS,
 };
-use muster_model::visible;
 
 /// An instance is visible with both.
 pub(super) const OF_INSTANCES: &[Resource] = &[Resource::Service, Resource::Node];

@@ -10,11 +10,11 @@ use super::widgets::{
 use super::{Diversion, Screen, Shown, explain, maintenance};
 use maud::{Markup, html};
 use muster_acl::Resource;
-use muster_logic::query::browse::{
+use muster_model::{CatalogFields, CatalogStatus, TagAuthority, quote};
+use muster_query::browse::{
     Browse, BrowseSubject, BrowsedPage, HealthGrade, ListedCheck, ListedEntity,
 };
-use muster_logic::query::{Query, Rows};
-use muster_model::{CatalogFields, CatalogStatus, TagAuthority, quote};
+use muster_query::{Query, Rows};
 use muster_state::checks::StatusChange;
 use muster_state::services::Service;
 use std::time::Duration;

@@ -3,7 +3,7 @@
 use super::visit::{UiCall, UiSource, Visit, items, settled, string};
 use super::widgets::{button, mark, prose, section};
 use maud::{Markup, html};
-use muster_logic::query::browse::{Browse, BrowseSubject, BrowsedPage, ListedEntity};
+use muster_query::browse::{Browse, BrowseSubject, BrowsedPage, ListedEntity};
 use serde_json::Value;
 
 /// An explanation reads every instance of the service, which beyond this is too costly to repeat.

@@ -1,6 +1,6 @@
 //! Layer 3: the web UI, as a pure function from a request and the values fetched so far to a response.
 //!
-//! This crate is sans-IO, and may use layers 0 to 2 and `muster-logic`.
+//! This crate is sans-IO, and may use layers 0 to 2, `query` and `node`.
 //!
 //! A page asks its `Visit` for what it needs. If a value is missing, [`render`] returns the need instead of a
 //! response; the agent fetches it and renders again. So the needs of a finished page are exactly what must be watched

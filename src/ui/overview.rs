@@ -6,7 +6,7 @@ use super::visit::{Visit, settled};
 use super::widgets::{self, counted, link, mark, number, prose, section, status, text, time};
 use super::{Diversion, Screen, Shown, checks, doctor, explain, keys};
 use maud::{Markup, html};
-use muster_logic::query::browse::{Browse, BrowseSubject, BrowsedPage, HealthGrade};
+use muster_query::browse::{Browse, BrowseSubject, BrowsedPage, HealthGrade};
 
 /// Of each kind of problem, and of changes.
 const ROWS: u32 = 10;

@@ -6,8 +6,8 @@ use super::{Diversion, Screen, Shown};
 use maud::{Markup, PreEscaped, html};
 use muster_acl::{GrantedPolicy, Permission, Resource};
 use muster_api::ApiError;
-use muster_logic::query::browse::{Browse, BrowseSubject, GradeCounts, HealthGrade};
 use muster_model::{Timestamp, quote, visible};
+use muster_query::browse::{Browse, BrowseSubject, GradeCounts, HealthGrade};
 
 /// The rows of a table's page.
 pub(super) const PAGE_ROWS: u32 = 50;

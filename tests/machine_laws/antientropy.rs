@@ -1,6 +1,5 @@
 //! Anti-entropy, with random local changes and random catalog responses.
 
-use super::specimen::Specimen;
 use muster::logic::antientropy::{
     AntiEntropy, FetchId, SyncInput, SyncOutput, SyncSetup, WriteId, WriteOutcome, node_spec,
 };
@@ -15,6 +14,7 @@ use proptest::sample::select;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+use test_laws::Specimen;
 
 /// A machine for the node `n1`.
 pub struct OfAntiEntropy;

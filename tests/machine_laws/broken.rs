@@ -1,8 +1,8 @@
 //! Each law is violated on purpose, to prove that the harness detects it.
 
-use super::laws::obeys;
 use super::retry::{Broken, Fault};
 use std::panic::catch_unwind;
+use test_laws::obeys;
 
 /// Asserts that the fault is detected as a violation of `law`.
 fn is_caught(fault: Fault, law: &str) {

@@ -1,6 +1,5 @@
 //! A registrar, with containers that start and stop, solicited and unsolicited responses, and a broken event stream.
 
-use super::specimen::Specimen;
 use muster::config::{ContainerRules, DeregisterMode};
 use muster::logic::containers::{
     Container, HostScripts, ListedContainer, RegisteredServices, Registrar, RegistrarInput,
@@ -11,6 +10,7 @@ use proptest::collection::vec;
 use proptest::prelude::{BoxedStrategy, Strategy, any, prop_oneof};
 use proptest::sample::select;
 use std::time::Duration;
+use test_laws::Specimen;
 
 /// A registrar of a handful of containers.
 pub struct OfRegistrar;

@@ -1,6 +1,5 @@
 //! The leader's expiry timers: set, renewed, restored and expired at random.
 
-use super::specimen::Specimen;
 use muster::logic::expiry::{
     ExpiryInput, ExpiryOutput, ExpiryTimers, LeaderProof, Lifetimes, ProposalResult, TimerRows,
     TimerSnapshot,
@@ -11,6 +10,7 @@ use proptest::collection::vec;
 use proptest::prelude::{BoxedStrategy, Strategy, prop_oneof};
 use proptest::sample::select;
 use std::time::Duration;
+use test_laws::Specimen;
 
 /// Tracks a handful of timers.
 pub struct OfExpiry;

@@ -1,6 +1,5 @@
 //! Gossip, given datagrams, streams and requests of every kind, valid and invalid.
 
-use super::specimen::Specimen;
 use bytes::Bytes;
 use muster::config::GossipTuning;
 use muster::gossip::frame::{
@@ -22,6 +21,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
+use test_laws::Specimen;
 
 /// Few names, so that updates often concern known members. The first is the machine's own.
 const NAMES: [&str; 5] = ["n0", "n1", "n2", "n3", "n4"];

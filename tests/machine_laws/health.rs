@@ -1,12 +1,12 @@
 //! An agent's checks: registered, run, updated and removed at random.
 
-use super::specimen::Specimen;
 use muster::health::{CheckResult, Checks, HealthInput, HealthOutput, HealthSetup, RunNumber};
 use muster::model::{CheckDefinition, CheckStatus, Instant, Probe, ProbeTree, Thresholds};
 use proptest::prelude::{BoxedStrategy, Strategy, prop_oneof};
 use proptest::sample::select;
 use std::sync::Arc;
 use std::time::Duration;
+use test_laws::Specimen;
 
 /// A machine with a handful of checks.
 pub struct OfHealth;

@@ -1,4 +1,4 @@
-//! To add a machine, write one `Specimen` and one test here.
+//! The specimens of the machines that the crate `muster` exports. The others are beside their unit tests.
 
 mod antientropy;
 mod broken;
@@ -6,12 +6,10 @@ mod containers;
 mod expiry;
 mod gossip;
 mod health;
-mod laws;
 mod retry;
-mod specimen;
 mod views;
 
-use laws::obeys;
+use test_laws::obeys;
 
 #[test]
 fn a_sound_machine_obeys() {

@@ -1,13 +1,13 @@
 //! A small machine for testing the laws: it retries a request with backoff until it gets a response. It can be built
 //! with one fault for each law.
 
-use super::specimen::Specimen;
 use muster::model::{Deadline, Instant, Machine};
 use proptest::prelude::{BoxedStrategy, Just, Strategy, any, prop_oneof};
 use std::cell::Cell;
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
+use test_laws::Specimen;
 
 /// The injected bug.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

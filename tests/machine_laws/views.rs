@@ -1,6 +1,5 @@
 //! An agent's views, with random readers and arbitrary server responses.
 
-use super::specimen::Specimen;
 use muster::logic::query::{Query, RowFilter};
 use muster::logic::subscriptions::{
     HistoryMatch, SubscribedViews, SubscriberInput, SubscriberOutput, SubscriptionReply,
@@ -11,6 +10,7 @@ use proptest::collection::vec;
 use proptest::prelude::{BoxedStrategy, Just, Strategy, any, prop_oneof};
 use proptest::sample::select;
 use std::time::Duration;
+use test_laws::Specimen;
 
 /// Views of a few services with a smaller capacity. Fetches are limited in every other life.
 pub struct OfViews;

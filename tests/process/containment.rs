@@ -1,4 +1,4 @@
-//! One large request must not take a cluster down. `src/agent/production/amplification/` measures memory.
+//! One large request must not take a cluster down. `src/assembly/production/amplification/` measures memory.
 
 use super::cluster::Cluster;
 use super::large_lists::fill;

@@ -1,7 +1,7 @@
 //! Paths that are banned, and where: clocks, randomness, sockets, locks and unordered maps.
 
 use super::Breach;
-use super::crates::ASYNC_LAYERS;
+use super::crates::{ASYNC_LAYERS, FEATURES};
 use super::paths::mentions;
 use super::source::Source;
 use proc_macro2::TokenTree;
@@ -12,7 +12,7 @@ use syn::visit::{self, Visit};
 const DOOR: &str = "src/runtime/tokio";
 
 /// Where the production agent is started.
-const START: &str = "src/agent/production";
+const START: &str = "src/assembly/production";
 
 /// What the layers above the runtime may use from tokio besides its I/O traits. These behave the same in the simulator.
 const SHARED_WITH_TOKIO: [&str; 7] = [
@@ -86,9 +86,11 @@ pub fn breaches(source: &Source) -> Vec<Breach> {
     if source.path.starts_with(DOOR) {
         return Vec::new();
     }
-    let waits = source
-        .layer()
-        .is_none_or(|layer| ASYNC_LAYERS.contains(&layer));
+    let is_feature = source.layer().is_some_and(|it| FEATURES.contains(&it));
+    let is_rules = is_feature && source.module.first().is_some_and(|it| it == "rules");
+    let is_async_layer = source.layer().is_none_or(|it| ASYNC_LAYERS.contains(&it));
+    let waits = is_async_layer || (is_feature && !is_rules);
+
     let mut found = Vec::new();
     for mention in mentions(source) {
         let on_tokio = waits && mention.in_tests;
@@ -106,6 +108,11 @@ pub fn breaches(source: &Source) -> Vec<Breach> {
                 mention.line,
                 format!("`{path}` is not used here: {reason}"),
             ));
+        }
+        if is_rules && is_of_a_driver(&mention.path) {
+            let path = mention.path.join("::");
+            let what = format!("`{path}` is not used here: a feature's rules are sans-IO");
+            found.push(Breach::at(source, mention.line, what));
         }
         if let ["tokio", "sync", what, ..] =
             mention.path.iter().map(String::as_str).collect::<Vec<_>>()[..]
@@ -125,6 +132,20 @@ pub fn breaches(source: &Source) -> Vec<Breach> {
     };
     syntax.visit_file(source.tree());
     syntax.found
+}
+
+/// Whether `path` leads from a feature's rules to its driver, or into a crate that only the driver may use.
+fn is_of_a_driver(path: &[String]) -> bool {
+    match path {
+        [first, module, ..] if first == "crate" => module != "rules",
+        // The shapes of Docker's containers are plain data.
+        [first, _, third, ..] if first == "muster_checks" && third == "container" => false,
+        [first, ..] => {
+            let layer = first.strip_prefix("muster_");
+            first == "tokio" || layer.is_some_and(|it| ASYNC_LAYERS.contains(&it))
+        }
+        [] => false,
+    }
 }
 
 /// The commands, and the function that starts the production agent, run in a process of their own, outside any

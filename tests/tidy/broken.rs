@@ -29,27 +29,27 @@ fn assert_clean(rule: Rule, path: &str, text: &str) {
 #[test]
 fn an_import_of_a_higher_layer_is_caught_however_it_is_written() {
     for text in [
-        "use crate::assembly::Agent;",
-        "use crate::{wire::Refusal, assembly::{self, http}};",
-        "use crate as house; use house::assembly::Agent;",
-        "use crate::{self as house}; fn f() { house::assembly::run() }",
-        "extern crate self as house; fn f() { house::assembly::run() }",
-        "use super::super::assembly::Agent;",
-        "mod inner { use super::super::super::assembly::Agent; }",
-        "use super::super as up; fn f(a: up::assembly::Agent) {}",
-        "fn f() { crate::assembly::run() }",
-        "fn f() { use crate::assembly::run; run() }",
-        "fn f() -> Vec<crate::assembly::Agent> { vec![] }",
-        "fn f() { assert!(crate::assembly::is_up()); }",
-        "macro_rules! up { () => { $crate::assembly::run() } }",
-        "#[derive(Serialize)] struct A { #[serde(with = \"crate::assembly::shape\")] a: u8 }",
-        "pub use crate::r#assembly::Agent;",
+        "use crate::cluster::Router;",
+        "use crate::{wire::Refusal, cluster::{self, http}};",
+        "use crate as house; use house::cluster::Router;",
+        "use crate::{self as house}; fn f() { house::cluster::run() }",
+        "extern crate self as house; fn f() { house::cluster::run() }",
+        "use super::super::cluster::Router;",
+        "mod inner { use super::super::super::cluster::Router; }",
+        "use super::super as up; fn f(a: up::cluster::Router) {}",
+        "fn f() { crate::cluster::run() }",
+        "fn f() { use crate::cluster::run; run() }",
+        "fn f() -> Vec<crate::cluster::Router> { vec![] }",
+        "fn f() { assert!(crate::cluster::is_up()); }",
+        "macro_rules! up { () => { $crate::cluster::run() } }",
+        "#[derive(Serialize)] struct A { #[serde(with = \"crate::cluster::shape\")] a: u8 }",
+        "pub use crate::r#cluster::Router;",
     ] {
         assert_caught(
             layers::breaches,
             "src/agent/gossip/probe.rs",
             text,
-            "`gossip` must not import `assembly`",
+            "`gossip` must not import `cluster`",
         );
     }
 }
@@ -82,7 +82,7 @@ fn a_submodule_may_have_the_name_of_a_top_module() {
 fn the_layers_inside_the_agent_and_the_simulator_are_enforced() {
     let (low, high) = (
         "src/agent/cluster/requests/mod.rs",
-        "src/agent/assembly/start.rs",
+        "src/agent/http/request.rs",
     );
     assert_caught(
         layers::breaches,
@@ -99,7 +99,7 @@ fn the_layers_inside_the_agent_and_the_simulator_are_enforced() {
     assert_clean(
         layers::breaches,
         high,
-        "use crate::{cluster::requests::Router, http::Backend}; use super::handle::Agent;",
+        "use crate::{cluster::requests::Router, node::local::LocalAgent}; use super::Backend;",
     );
     assert_caught(
         layers::breaches,
@@ -230,13 +230,30 @@ fn waiting_and_locking_below_the_runtime_is_caught() {
         ("use std::sync::{Arc, Mutex};", "std::sync::Mutex"),
         ("use std::{fs, io};", "std::fs"),
     ] {
-        assert_caught(bans::breaches, "src/logic/lib.rs", text, expected);
+        assert_caught(bans::breaches, "src/query/lib.rs", text, expected);
     }
     assert_clean(
         bans::breaches,
-        "src/logic/lib.rs",
+        "src/query/lib.rs",
         "use std::sync::Arc; use std::net::SocketAddr; use std::time::Duration;",
     );
+}
+
+#[test]
+fn rules_of_a_feature_that_reach_its_driver_are_caught() {
+    let rules = "src/features/proxy/rules.rs";
+    for (text, expected) in [
+        ("async fn f() {}", "async fn"),
+        ("use muster_runtime::Runtime;", "muster_runtime"),
+        (
+            "use crate::configured::ConfiguredProxies;",
+            "crate::configured",
+        ),
+    ] {
+        assert_caught(bans::breaches, rules, text, expected);
+        assert_clean(bans::breaches, "src/features/proxy/lib.rs", text);
+    }
+    assert_clean(bans::breaches, rules, "use crate::rules::Upstream;");
 }
 
 #[test]

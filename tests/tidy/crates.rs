@@ -5,8 +5,13 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
 
-/// The folders of `src/` whose crates may wait. All others are sans-IO.
-pub const ASYNC_LAYERS: [&str; 7] = ["runtime", "tls", "rpc", "raft", "agent", "client", "cli"];
+/// The crates that may wait, beside the features. All others are sans-IO.
+pub const ASYNC_LAYERS: [&str; 9] = [
+    "runtime", "tls", "rpc", "raft", "checks", "agent", "assembly", "client", "cli",
+];
+
+/// The crates of `src/features/`. Each has an async driver, and a sans-IO module `rules`.
+pub const FEATURES: [&str; 4] = ["containers", "explain", "migration", "proxy"];
 
 fn cargo_tree(arguments: &[&str]) -> String {
     let mut tree = Command::new(env!("CARGO"));
@@ -37,7 +42,25 @@ fn only_the_async_layers_depend_on_tokio() {
         .filter_map(|name| name.strip_prefix("muster-"))
         .collect();
 
-    assert_eq!(layers, ASYNC_LAYERS.into());
+    assert_eq!(layers, ASYNC_LAYERS.into_iter().chain(FEATURES).collect());
+}
+
+#[test]
+fn the_core_depends_on_no_feature() {
+    for feature in FEATURES {
+        let dependents = dependents(&format!("muster-{feature}"), "normal");
+        let layers = dependents
+            .iter()
+            .filter_map(|name| name.strip_prefix("muster-"));
+
+        for layer in layers {
+            let is_outside = FEATURES.contains(&layer) || ["assembly", "cli"].contains(&layer);
+            assert!(
+                is_outside,
+                "muster-{layer} depends on the feature {feature}"
+            );
+        }
+    }
 }
 
 #[test]
@@ -73,6 +96,30 @@ fn the_simulators_library_needs_no_real_agent_and_no_command_line() {
 
     for package in ["muster ", "muster-cli "] {
         assert!(!tree.lines().any(|it| it.starts_with(package)), "{tree}");
+    }
+}
+
+#[test]
+fn every_machine_is_under_the_laws() {
+    let tests = ["src", "tests/machine_laws"]
+        .into_iter()
+        .flat_map(source::below);
+    let tests: String = tests.map(|file| file.text).collect();
+
+    for file in source::below("src") {
+        let implementations = file
+            .text
+            .lines()
+            .filter_map(|it| it.strip_prefix("impl Machine for "));
+
+        for machine in implementations.map(|it| it.trim_end_matches(" {")) {
+            let has_specimen = tests.contains(&format!("type Machine = {machine};"));
+            assert!(
+                has_specimen,
+                "{}: {machine} needs a `Specimen` of tests/laws/",
+                file.path
+            );
+        }
     }
 }
 

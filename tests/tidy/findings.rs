@@ -7,14 +7,14 @@ use crate::source::Source;
 const OTHER_WORDS: [&str; 1] = ["non-voter"];
 /// Where findings get their codes.
 const DIAGNOSTICS: [&str; 3] = [
-    "src/logic/explain/",
-    "src/agent/explain/dns.rs",
+    "src/features/explain/rules/",
+    "src/features/explain/dns.rs",
     "src/dns/target.rs",
 ];
 /// Its words name limits.
-const LIMITS: &str = "src/logic/explain/limits.rs";
+const LIMITS: &str = "src/features/explain/rules/limits.rs";
 /// The table from which the page is generated. A code that stands only here belongs to no finding.
-const TABLE: &str = "src/logic/explain/codes.rs";
+const TABLE: &str = "src/features/explain/rules/codes.rs";
 
 /// The codes in `product` that `page` lacks, and those in its tables that `product` lacks.
 pub fn breaches(product: &[Source], page: &str) -> Vec<Breach> {
@@ -65,7 +65,10 @@ fn is_code(text: &str) -> bool {
 #[test]
 fn a_code_that_one_side_lacks_is_a_breach() {
     let product = [
-        Source::new("src/logic/explain/a.rs", "add(\"new-code\", \"old-code\");"),
+        Source::new(
+            "src/features/explain/rules/a.rs",
+            "add(\"new-code\", \"old-code\");",
+        ),
         Source::new(TABLE, "warning(\"gone-code\");"),
     ];
     let found = breaches(&product, "| `old-code`, `gone-code` | text |");

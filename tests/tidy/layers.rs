@@ -19,15 +19,11 @@ const LAYERINGS: [Layering; 2] = [
         layers: &[
             "wire",
             "support",
-            "docker gossip",
-            "checks",
+            "gossip",
             "cluster",
             "node discover",
-            "identity containers proxy",
+            "identity",
             "http dns",
-            "explain",
-            "assembly",
-            "production",
         ],
     },
     Layering {

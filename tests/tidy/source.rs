@@ -43,9 +43,11 @@ impl Source {
     }
 }
 
-/// Splits `src/agent/http/mod.rs` into `agent` and `http/mod.rs`.
+/// Splits `src/agent/http/mod.rs` into `agent` and `http/mod.rs`, and `src/features/proxy/lib.rs` likewise.
 fn in_layer(path: &str) -> Option<(&str, &str)> {
-    path.strip_prefix("src/")?.split_once('/')
+    let path = path.strip_prefix("src/")?;
+    let path = path.strip_prefix("features/").unwrap_or(path);
+    path.split_once('/')
 }
 
 /// The module a file is, below the root of its crate: `src/agent/http/mod.rs` is `http`.

@@ -6,7 +6,7 @@
 //! It may use the product and `sim-world`, and nothing that judges or drives a run.
 
 use futures_util::future::LocalBoxFuture;
-use muster_agent::{Agent, AgentHooks, StartError};
+use muster_assembly::{Agent, AgentHooks, StartError};
 use muster_config::Config;
 use sim_world::runtime::Sim;
 
@@ -17,5 +17,5 @@ pub fn start(
     config: Config,
     hooks: AgentHooks,
 ) -> LocalBoxFuture<'static, Result<Agent<Sim>, StartError>> {
-    Box::pin(muster_agent::start(config, hooks))
+    Box::pin(muster_assembly::start(config, hooks))
 }

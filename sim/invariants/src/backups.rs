@@ -2,7 +2,7 @@
 //! time, from their directories and from the shipped copies alone.
 
 use crate::false_alarm;
-use muster_logic::backup::DAMAGED;
+use muster_backup::DAMAGED;
 use muster_model::{Index, Timestamp, codec};
 use muster_state::backup::{
     BackupFile, RecoveredState, RecoveryFailure, RecoveryTarget, RecoveryWindow, recover,

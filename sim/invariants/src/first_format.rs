@@ -1,7 +1,7 @@
 //! E3: a new cluster raises its format level before it registers a server. Otherwise its first checks get no history,
 //! and its next leader takes it for a cluster of 0.1.0 and waits for an upgrade to be finalized.
 
-use muster_logic::reconcile::SERVERS;
+use muster_leader::reconcile::SERVERS;
 use muster_state::{CatalogCommand, Command};
 use sim_record::judgements::judges;
 use sim_record::observation::Applied;

@@ -5,7 +5,7 @@ use super::{
     api, commit_stays, completeness, durable_quorum, durable_vote, election, epochs, failed_sync,
     finalized, monotonic, new_disk, one_log, one_vote, replicas, snapshot_equality, voter_changes,
 };
-use muster_logic::query::Query;
+use muster_query::Query;
 use sim_record::judgements::judged;
 use sim_record::observation::OnDisk;
 use sim_record::{RaftAudit, Record, Violation};

@@ -219,7 +219,7 @@ fn settings(
         Tokio::block_on(https_client::<Tokio>(
             &files,
             ServerTrust::Verified,
-            &muster_agent::read_certificates,
+            &muster_assembly::read_certificates,
         ))
     };
     let tls = endpoints

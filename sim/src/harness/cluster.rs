@@ -4,7 +4,7 @@ use crate::harness::Nodes;
 use crate::harness::fault::{Faults, damage, last_copies, outsiders};
 use crate::harness::operator::{self, provisioning};
 use crate::harness::run::current_plan;
-use muster_agent::ShutdownMode;
+use muster_assembly::ShutdownMode;
 use muster_runtime::Runtime;
 use sim_invariants::leftovers;
 use sim_plan::Plan;

@@ -4,7 +4,7 @@ use crate::harness::fault::{DEATHS, is_under};
 use crate::harness::run::current_plan;
 use madsim::runtime::Handle;
 use madsim::task::NodeId;
-use muster_agent::ShutdownMode;
+use muster_assembly::ShutdownMode;
 use muster_checker::page::Shade;
 use sim_record::{Crash, Entry, Fault, HostId};
 use sim_world::runtime::{JoinHandle, KernelWait, tcp};

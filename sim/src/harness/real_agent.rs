@@ -7,8 +7,8 @@ use crate::harness::run::current_plan;
 use crate::harness::{
     Agent, Cluster, Inspected, audit_log, certificates, identities, secure_start,
 };
-use muster_agent::{AgentHooks, LogStream, ShutdownMode, StartError};
 use muster_api::agent::{HostFacts, HostShape as HostReport, MemoryShape};
+use muster_assembly::{AgentHooks, LogStream, ShutdownMode, StartError};
 use muster_config::{self as config, Config, ConfigError};
 use muster_gossip::MemberStatus;
 use muster_raft::Observer;
@@ -50,9 +50,9 @@ pub fn user_request() -> hyper::http::request::Builder {
     }
 }
 
-/// [`muster_agent::Agent`] in a run.
+/// [`muster_assembly::Agent`] in a run.
 #[derive(Clone)]
-pub struct RealAgent(pub muster_agent::Agent<Sim>);
+pub struct RealAgent(pub muster_assembly::Agent<Sim>);
 
 /// Why an agent did not start.
 #[derive(Debug, thiserror::Error)]
@@ -86,7 +86,7 @@ impl Agent for RealAgent {
         let mut env = AgentHooks {
             on_fatal: Arc::new(move |why| fatal(&dying, why)),
             host: Arc::new(unknown_host),
-            process: muster_agent::ResourceUsage::default,
+            process: muster_assembly::ResourceUsage::default,
             certificates: Arc::new(certificates::read),
             reread: Arc::new(move || configure(&reloading).map_err(|e| e.to_string())),
             notify: Arc::new(|_| ()),

@@ -2,9 +2,9 @@
 
 use madsim::runtime::{Handle, Runtime};
 use madsim::task::NodeId;
-use muster_logic::query::Query;
 use muster_model::codec;
 use muster_model::simulation::switches;
+use muster_query::Query;
 use sim_plan::Plan;
 use sim_record::judgements::{self, Judgements, judged};
 use sim_record::trace::Trace;

@@ -1,10 +1,10 @@
 //! I1 to I3, which are checked whenever an agent of a `-secure` cluster has started.
 
 use crate::harness::run::current_plan;
-use muster_agent::Agent;
 use muster_agent::http::Backend;
-use muster_logic::query::{Query, ReadOptions};
+use muster_assembly::Agent;
 use muster_model::{AclId, Key, Requester, Secret};
+use muster_query::{Query, ReadOptions};
 use muster_runtime::Runtime;
 use muster_state::acl::{AclCommand, TokenIds};
 use muster_state::{Command, Reply};

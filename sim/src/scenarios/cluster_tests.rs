@@ -36,7 +36,7 @@ impl Agent for Toy {
         }
     }
 
-    async fn stop(&self, _: muster_agent::ShutdownMode) {}
+    async fn stop(&self, _: muster_assembly::ShutdownMode) {}
 
     fn leads(&self) -> Option<u64> {
         (self.host == HostId(1)).then_some(1)

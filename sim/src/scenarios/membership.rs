@@ -7,7 +7,7 @@ use crate::harness::script::{eventually, request, until};
 use crate::harness::{Cluster, RealAgent};
 use hyper::Method;
 use muster_gossip::MemberStatus;
-use muster_logic::autopilot::DEAD_GRACE;
+use muster_leader::autopilot::DEAD_GRACE;
 use serde_json::Value;
 use sim_plan::Plan;
 use sim_record::judgements::judged;

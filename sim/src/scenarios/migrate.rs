@@ -15,7 +15,7 @@ use crate::harness::workload::{Connection, HistoryRecorder, KvClient, RequestRes
 use crate::harness::{Cluster, Findings, RealAgent};
 use bytes::Bytes;
 use futures_util::future::join_all;
-use muster_agent::ShutdownMode;
+use muster_assembly::ShutdownMode;
 use muster_checker::rounds::Budget;
 use muster_checker::{self as checker, Action, Mode};
 use muster_runtime::sleep;

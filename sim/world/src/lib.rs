@@ -105,7 +105,7 @@ pub struct World {
     /// Set if real programs use the cluster. Such a run is long, and records nothing for the invariants.
     pub real_dial: Option<RealDial>,
     /// The log of each host's latest agent, in such a run.
-    pub logs: BTreeMap<HostId, muster_agent::LogStream>,
+    pub logs: BTreeMap<HostId, muster_agent::support::log_stream::LogStream>,
     time: TimeHandle,
     events: Events,
     ids: BTreeMap<NodeId, HostId>,

@@ -1,7 +1,7 @@
 //! Captures the nodes' logs: prints them with the trace, and fails the run on an error.
 
 use madsim::runtime::Handle;
-use muster_agent::{ECHOED_ERRORS, LATE_HEARTBEATS};
+use muster_agent::support::logging::{ECHOED_ERRORS, LATE_HEARTBEATS};
 use sim_record::HostId;
 use sim_record::judgements::judges;
 use std::collections::BTreeMap;

@@ -12,7 +12,8 @@
 
 mod claim;
 
-pub(crate) use claim::{CLAIM_NAME, check_claim};
+pub use claim::CLAIM_NAME;
+pub use claim::check_claim;
 
 use self::claim::ClaimWrites;
 use crate::cluster::requests::{AttemptEnd, Router};
@@ -34,7 +35,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const JOIN_WAIT: Duration = Duration::from_secs(60);
 
 /// This server's part in cluster bootstrap.
-pub(crate) struct Bootstrap<R: Runtime> {
+pub struct Bootstrap<R: Runtime> {
     router: Arc<Router<R>>,
     node_id: NodeId,
     /// Persists the claim.
@@ -58,7 +59,7 @@ impl<R: Runtime> Bootstrap<R> {
 
     /// Holds the bootstrap back while a join is pending: it has not been tried, or has found a cluster and must be
     /// repeated.
-    pub(crate) fn set_join_pending(&self, is_pending: bool) {
+    pub fn set_join_pending(&self, is_pending: bool) {
         *self.joining_since.lock().expect("no panic while held") = is_pending.then(R::now);
     }
 
@@ -70,7 +71,7 @@ impl<R: Runtime> Bootstrap<R> {
 
     /// Waits for the expected servers and bootstraps the cluster, unless this server already belongs to one or is added
     /// to one meanwhile.
-    pub(crate) async fn form_cluster(&self) {
+    pub async fn form_cluster(&self) {
         let Some(raft) = self.router.raft() else {
             return;
         };

@@ -1,15 +1,15 @@
 //! The HTTP client for the APIs of cloud and identity providers: TLS, proxies, retries and paging. It follows no
 //! redirects, since requests carry credentials.
 
-use crate::checks::dial;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use http::{Request, Response, Uri};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper_util::rt::TokioIo;
+use muster_checks::dial;
 use muster_config::TlsFiles;
-use muster_logic::discover::{CloudList, CloudRequest, proxy_for};
+use muster_join::discover::{CloudList, CloudRequest, proxy_for};
 use muster_model::Backoff;
 use muster_runtime::{Runtime, os_text, sleep, timeout};
 use muster_tls::{MaybeTls, ReadFiles, ServerTrust, handshake_text, https_client};
@@ -301,7 +301,7 @@ impl<R: Runtime> CloudClient<R> {
 }
 
 /// The TLS settings of an HTTPS client. `contents` has the bytes of each path in `files`.
-pub(crate) async fn tls_from_memory<R: Runtime>(
+pub async fn tls_from_memory<R: Runtime>(
     files: &TlsFiles,
     contents: Vec<(&'static str, Vec<u8>)>,
     trust: ServerTrust,

@@ -22,7 +22,7 @@ const BATCH: usize = 128;
 const BATCHES: usize = 5;
 /// The pending updates on the leader: the newest for each node.
 #[derive(Debug, Default)]
-pub(crate) struct GatheredCoordinates {
+pub struct GatheredCoordinates {
     said: Mutex<BTreeMap<NodeName, Located>>,
 }
 
@@ -51,7 +51,7 @@ impl GatheredCoordinates {
 
 /// Sends this agent's coordinate periodically. The interval grows with the cluster, so that the servers see a constant
 /// rate.
-pub(crate) async fn send_coordinates<R: Runtime>(lan: GossipPool<R>, router: Arc<Router<R>>) {
+pub async fn send_coordinates<R: Runtime>(lan: GossipPool<R>, router: Arc<Router<R>>) {
     loop {
         let alive = lan.member_list().alive_count();
         let interval = INTERVAL_MIN.max(Duration::from_secs_f64(alive as f64 / RATE));

@@ -11,7 +11,7 @@ use std::net::SocketAddr;
 impl<R: Runtime> Router<R> {
     /// The format level that every server of this datacenter reads. A server takes it from the replicated state, a
     /// client agent from the servers' gossip tags.
-    pub(crate) fn format_in_force(&self) -> FormatLevel {
+    pub fn format_in_force(&self) -> FormatLevel {
         self.raft().map_or_else(
             || self.directory().format(),
             |raft| raft.view().state.format(),

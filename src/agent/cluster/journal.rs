@@ -19,7 +19,7 @@ const UNSETTLED_DELAY: Duration = Duration::from_millis(100);
 const INCIDENT_INTERVAL: Duration = Duration::from_secs(600);
 
 /// A server's task that writes these entries.
-pub(crate) struct JournalWriter<'a, R: Runtime> {
+pub struct JournalWriter<'a, R: Runtime> {
     pub node: &'a NodeName,
     pub router: &'a Router<R>,
     pub incidents: &'a Incidents,
@@ -27,7 +27,7 @@ pub(crate) struct JournalWriter<'a, R: Runtime> {
 
 impl<R: Runtime> JournalWriter<'_, R> {
     /// Runs as long as the server.
-    pub(crate) async fn run(&self, raft: &Raft<R>) {
+    pub async fn run(&self, raft: &Raft<R>) {
         tokio::join!(biased; self.journal_terms(raft), self.journal_incidents(raft));
     }
 
@@ -120,7 +120,7 @@ impl<R: Runtime> JournalWriter<'_, R> {
 }
 
 /// The keyring must be changeable without a leader, so the entry is best effort.
-pub(crate) async fn journal_key_change<R: Runtime>(
+pub async fn journal_key_change<R: Runtime>(
     router: &Router<R>,
     requester: &Requester,
     change: &KeyringChange,

@@ -26,7 +26,7 @@ router_part! {
 
 impl<R: Runtime> Operations<'_, R> {
     /// Executes `operation` on the leader. Every agent on the way has authorized it on arrival.
-    pub(crate) async fn operate<T: FromResponse>(
+    pub async fn operate<T: FromResponse>(
         self,
         context: CallContext<'_>,
         operation: Operation,
@@ -49,10 +49,7 @@ impl<R: Runtime> Operations<'_, R> {
     }
 
     /// Has the leader verify all its servers.
-    pub(crate) async fn verify_servers(
-        self,
-        context: CallContext<'_>,
-    ) -> Result<Verification, Refusal> {
+    pub async fn verify_servers(self, context: CallContext<'_>) -> Result<Verification, Refusal> {
         let outdated = self.outdated_servers(context);
         if !outdated.is_empty() && self.router.format_in_force() < FormatLevel::UPGRADES {
             return Err(Refusal::Refused(format!(
@@ -140,7 +137,7 @@ impl<R: Runtime> Operations<'_, R> {
     }
 
     /// The Raft configuration as this server knows it, sorted by ID.
-    pub(crate) fn raft_configuration_here(self, raft: &Raft<R>) -> RaftConfiguration {
+    pub fn raft_configuration_here(self, raft: &Raft<R>) -> RaftConfiguration {
         let (configuration, leader, peers) = (
             raft.configuration(),
             self.router.known_leader(raft),
@@ -170,7 +167,7 @@ impl<R: Runtime> Operations<'_, R> {
     }
 
     /// The Raft configuration as this server knows it.
-    pub(crate) fn peers_here(self) -> RaftPeers {
+    pub fn peers_here(self) -> RaftPeers {
         let Some(raft) = self.router.raft() else {
             return RaftPeers::default();
         };
@@ -190,7 +187,7 @@ impl<R: Runtime> Operations<'_, R> {
     }
 
     /// The Raft configuration from any server.
-    pub(crate) async fn peers(self, context: CallContext<'_>) -> Result<RaftPeers, Refusal> {
+    pub async fn peers(self, context: CallContext<'_>) -> Result<RaftPeers, Refusal> {
         let serve = || {
             ready(AttemptEnd::Done(Ok(AgentResponse::Peers(
                 self.peers_here(),

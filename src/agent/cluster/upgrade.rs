@@ -17,7 +17,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 impl<R: Runtime> Operations<'_, R> {
     /// Executes `operation` on the leader.
-    pub(crate) async fn manage_upgrade(
+    pub async fn manage_upgrade(
         self,
         context: CallContext<'_>,
         operation: UpgradeOperation,
@@ -108,7 +108,7 @@ impl<R: Runtime> Operations<'_, R> {
     }
 
     /// The status as this server knows it.
-    pub(crate) fn upgrade_status(self, raft: &Raft<R>) -> UpgradeStatus {
+    pub fn upgrade_status(self, raft: &Raft<R>) -> UpgradeStatus {
         let active_level = raft.view().state.format();
         let finalized = active_level >= FormatLevel::NEWEST;
 
@@ -154,7 +154,7 @@ impl<R: Runtime> Operations<'_, R> {
     }
 
     /// The servers in the pool that announce an older level than the newest.
-    pub(crate) fn servers_announcing_less(self) -> Vec<String> {
+    pub fn servers_announcing_less(self) -> Vec<String> {
         let servers = self.router.directory().all();
 
         servers

@@ -27,10 +27,7 @@ const MAX_INPUT_BYTES: usize = 4 << 20;
 ///
 /// # Errors
 /// Why there is none. The text has no credentials.
-pub(crate) async fn hosts_of<R: Runtime>(
-    entry: &JoinEntry,
-    shell: &str,
-) -> Result<Vec<String>, String> {
+pub async fn hosts_of<R: Runtime>(entry: &JoinEntry, shell: &str) -> Result<Vec<String>, String> {
     let lookup = async {
         match entry {
             JoinEntry::Host(host) => Ok(vec![host.clone()]),
@@ -73,10 +70,7 @@ pub(crate) async fn hosts_of<R: Runtime>(
 }
 
 /// Resolves `host`, `host:port`, `[v6]` or `[v6]:port`.
-pub(crate) async fn addresses_of<R: Runtime>(
-    text: &str,
-    port: u16,
-) -> std::io::Result<Vec<SocketAddr>> {
+pub async fn addresses_of<R: Runtime>(text: &str, port: u16) -> std::io::Result<Vec<SocketAddr>> {
     if let Ok(addr) = text.parse::<SocketAddr>() {
         return Ok(vec![addr]);
     }

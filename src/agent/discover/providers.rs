@@ -3,9 +3,9 @@
 use super::{read, read_if_present, read_in_home, run, setting};
 use crate::cluster::cloud_client::CloudClient;
 use muster_config::{CloudQuery, TlsFiles};
-use muster_logic::discover::azure::AzureProof;
-use muster_logic::discover::kubeconfig::{KubeAccess, KubeSource};
-use muster_logic::discover::{azure, base_url, google, hosting, json, kubernetes, required};
+use muster_join::discover::azure::AzureProof;
+use muster_join::discover::kubeconfig::{KubeAccess, KubeSource};
+use muster_join::discover::{azure, base_url, google, hosting, json, kubernetes, required};
 use muster_runtime::Runtime;
 use muster_tls::ServerTrust;
 use std::path::{Path, PathBuf};

@@ -1,7 +1,7 @@
 //! Asks the system's nameservers for SRV records.
 
 use super::read_if_present;
-use muster_logic::discover::srv::{self, SrvResponse};
+use muster_join::discover::srv::{self, SrvResponse};
 use muster_runtime::{Runtime, UdpSocket, os_text, timeout};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};

@@ -1,7 +1,7 @@
 //! DNS for containers: the agent also listens on the gateway addresses of Docker's bridge networks.
 
 use super::{Dns, DnsSockets};
-use crate::docker::{ContainerNetwork, DockerClient, DockerError};
+use muster_checks::docker::{ContainerNetwork, DockerClient, DockerError};
 use muster_runtime::{Runtime, sleep};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -16,11 +16,11 @@ const PORT: u16 = 53;
 
 /// Where to listen for containers.
 #[derive(Debug, Clone)]
-pub(crate) struct ContainerDns {
+pub struct ContainerDns {
     /// The Docker socket.
-    pub(crate) engine: PathBuf,
+    pub engine: PathBuf,
     /// Addresses on which DNS already listens.
-    pub(crate) elsewhere: Vec<SocketAddr>,
+    pub elsewhere: Vec<SocketAddr>,
 }
 
 /// The tasks that serve one address. They are aborted on drop.

@@ -3,8 +3,8 @@
 
 use crate::wire::Refusal;
 use muster_acl::Rights;
-use muster_logic::query::{Answer, Query};
 use muster_model::Instant;
+use muster_query::{Answer, Query};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -106,8 +106,8 @@ impl LastAnswer {
 #[cfg(test)]
 mod tests {
     use super::{LastAnswer, MAX_ENTRIES};
-    use muster_logic::query::{Answer, Query, RowFilter, Rows};
     use muster_model::Instant;
+    use muster_query::{Answer, Query, RowFilter, Rows};
     use muster_state::IndexMarks;
     use std::sync::Arc;
     use std::time::Duration;

@@ -18,7 +18,7 @@ use crate::node::subscriptions::Subscriptions;
 use crate::support::connections::{ConnectionLimits, ConnectionSignal, Connections};
 use answer::AwaitedSource;
 use arc_swap::ArcSwap;
-pub(super) use bridges::ContainerDns;
+pub use bridges::ContainerDns;
 use counters::DnsCounters;
 use last_known::LastAnswer;
 use limiter::Limiter;
@@ -38,14 +38,14 @@ const MAX_WORKERS: usize = 4;
 /// Limit on queries that wait for a server, and separately on those that wait for a recursor.
 const MAX_WAIT_LIST: usize = 1_024;
 /// TCP connections in total, and per client address. Resolvers on this host share one address.
-pub(super) const MAX_CONNECTIONS: usize = 4_096;
+pub const MAX_CONNECTIONS: usize = 4_096;
 const MAX_CONNECTIONS_PER_CLIENT: usize = 512;
 /// Timeout for a TCP connection that is idle, does not read its responses, or has sent half a query (RFC 7766, section
 /// 6.2.3).
 const IDLE_LIMIT: Duration = Duration::from_secs(10);
 
 /// State shared by all DNS tasks.
-pub(crate) struct SharedDns {
+pub struct SharedDns {
     current: ArcSwap<ConfiguredDns>,
     secret: CookieSecret,
     counters: Box<[DnsCounters]>,
@@ -59,7 +59,7 @@ pub(crate) struct SharedDns {
 impl SharedDns {
     /// # Errors
     /// A configured domain is invalid.
-    pub(super) fn new<R: Runtime>(config: &Config) -> Result<SharedDns, DomainError> {
+    pub fn new<R: Runtime>(config: &Config) -> Result<SharedDns, DomainError> {
         let [high, low] = [R::random().to_le_bytes(), R::random().to_le_bytes()];
         let secret = std::array::from_fn(|at| if at < 8 { high[at] } else { low[at - 8] });
         let allowed = ConnectionLimits {
@@ -81,7 +81,7 @@ impl SharedDns {
     }
 
     /// Applies `dns_config` and `recursors` of a reloaded configuration. The domains stay those of `started`.
-    pub(super) fn reload(&self, started: &Config, reread: &Config) {
+    pub fn reload(&self, started: &Config, reread: &Config) {
         match ConfiguredDns::of(started, reread) {
             Ok(setting) => self.current.store(Arc::new(setting)),
             Err(error) => tracing::error!(%error, "dns_config was not applied"),
@@ -89,15 +89,15 @@ impl SharedDns {
     }
 
     /// The settings in force.
-    pub(super) fn settings(&self) -> muster_dns::DnsSettings {
+    pub fn settings(&self) -> muster_dns::DnsSettings {
         self.current.load().answers.clone()
     }
 
-    pub(super) fn metrics(&self) -> Vec<Metric> {
+    pub fn metrics(&self) -> Vec<Metric> {
         counters::metrics(self.counters.iter())
     }
 
-    pub(super) fn refused_connections(&self) -> u64 {
+    pub fn refused_connections(&self) -> u64 {
         let each = self.counters.iter();
         each.map(|it| it.total(counters::CountedEvent::ConnectionRefused))
             .sum()
@@ -125,7 +125,7 @@ impl SharedDns {
 }
 
 /// An agent's DNS server. Clones refer to the same server.
-pub(super) struct Dns<R: Runtime> {
+pub struct Dns<R: Runtime> {
     subscriptions: Arc<Subscriptions<R>>,
     shared: Arc<SharedDns>,
     /// Set in the clone that answers one query about another datacenter.
@@ -143,14 +143,14 @@ impl<R: Runtime> Clone for Dns<R> {
 }
 
 /// The sockets of one address.
-pub(super) struct DnsSockets<R: Runtime> {
+pub struct DnsSockets<R: Runtime> {
     tcp: R::TcpListener,
     udp: Vec<R::UdpSocket>,
 }
 
 impl<R: Runtime> DnsSockets<R> {
     /// Binds `addr`. TCP comes first: it never uses `SO_REUSEPORT`, so it detects another agent on the port.
-    pub(super) async fn bind(addr: SocketAddr) -> std::io::Result<DnsSockets<R>> {
+    pub async fn bind(addr: SocketAddr) -> std::io::Result<DnsSockets<R>> {
         let tcp = R::tcp_listen(addr).await?;
         Ok(DnsSockets {
             tcp,
@@ -161,7 +161,7 @@ impl<R: Runtime> DnsSockets<R> {
 
 impl<R: Runtime> Dns<R> {
     /// Serves `sockets`, and container networks if configured, until the agent drains.
-    pub(super) fn start(
+    pub fn start(
         subscriptions: Arc<Subscriptions<R>>,
         shared: Arc<SharedDns>,
         sockets: Vec<DnsSockets<R>>,

@@ -4,8 +4,8 @@ use super::Dns;
 use super::lookup::{AnswerOrigin, CatalogAnswer};
 use super::settings::Freshness;
 use muster_dns::{DnsTtl, InstanceOrder, LookupResult};
-use muster_logic::query::{Execution, Query, Rows};
 use muster_model::duration;
+use muster_query::{Execution, Query, Rows};
 use muster_runtime::Runtime;
 use std::net::IpAddr;
 

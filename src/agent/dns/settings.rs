@@ -3,8 +3,8 @@
 use super::recursor::Recursors;
 use muster_config::Config;
 use muster_dns::{DnsSettings, DnsTtl, Domain, DomainError, Recursion, Soa};
-use muster_logic::query::{CacheControl, ReadMode, ReadOptions};
 use muster_model::simulation::if_planted;
+use muster_query::{CacheControl, ReadMode, ReadOptions};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
@@ -146,7 +146,7 @@ fn is_ours(config: &Config, addr: SocketAddr) -> bool {
 mod tests {
     use super::{ConfiguredDns, Freshness, is_ours};
     use muster_config::{Config, DefaultsProfile, Host, Sources, load};
-    use muster_logic::query::{CacheControl, ReadMode};
+    use muster_query::{CacheControl, ReadMode};
     use std::time::Duration;
 
     fn config(text: &str) -> Config {

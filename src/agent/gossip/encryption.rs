@@ -21,10 +21,11 @@ use tokio::sync::Mutex;
 
 /// The pools' keyring files in the data directory.
 pub(crate) const LAN_KEYRING: &str = "serf/local.keyring";
-pub(crate) const WAN_KEYRING: &str = "serf/remote.keyring";
+/// The keyring of the WAN pool, relative to the data directory.
+pub const WAN_KEYRING: &str = "serf/remote.keyring";
 
 /// The name of the query that lists and changes keyrings.
-pub(crate) const KEYRING_QUERY: &str = "_keyring";
+pub const KEYRING_QUERY: &str = "_keyring";
 
 /// How many changes are remembered, to recognise an earlier one that arrives after them.
 const MAX_RECENT_CHANGES: usize = 16;
@@ -213,12 +214,13 @@ impl<R: Runtime> PoolEncryption<R> {
         }
     }
 
-    pub(crate) fn expects_other_keys(&self) -> bool {
+    /// Whether the pool still expects to be given other keys.
+    pub fn expects_other_keys(&self) -> bool {
         self.expects_other_keys.load(Ordering::Relaxed)
     }
 
     /// Whether several messages could not be decrypted lately. One alone may be a port scan.
-    pub(crate) fn has_recent_unopened(&self) -> bool {
+    pub fn has_recent_unopened(&self) -> bool {
         Self::is_recent(self.repeated.load(Ordering::Relaxed))
     }
 

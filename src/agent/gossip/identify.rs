@@ -16,10 +16,12 @@ const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// An agent's description of itself.
 #[derive(Debug, Clone)]
-pub(crate) struct IdentifiedAgent {
+pub struct IdentifiedAgent {
     /// Where it was asked.
     pub addr: SocketAddr,
+    /// The agent's name, address and tags.
     pub profile: Arc<Profile>,
+    /// The ID of the agent's cluster, if it knows one.
     pub cluster: Option<u64>,
     /// Whether it is or knows a live server of that cluster.
     pub has_server: bool,
@@ -27,7 +29,7 @@ pub(crate) struct IdentifiedAgent {
 
 impl<R: Runtime> GossipPool<R> {
     /// The agent of this datacenter at `addr`. `None` if there is none, or it has another key or an older release.
-    pub(crate) async fn identify(&self, addr: SocketAddr) -> Option<IdentifiedAgent> {
+    pub async fn identify(&self, addr: SocketAddr) -> Option<IdentifiedAgent> {
         let agent = timeout::<R, _>(IDENTIFY_TIMEOUT, self.ask_identity(addr))
             .await
             .ok()??;

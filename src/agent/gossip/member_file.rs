@@ -3,8 +3,8 @@
 
 use super::member_memory::{self, MemberFile, MemberFileLine};
 use super::pool::PublishedPool;
+use muster_consul::is_member_file;
 use muster_gossip::{Member, MemberList, MemberStatus};
-use muster_logic::consul::is_member_file;
 use muster_model::NodeName;
 use muster_model::simulation::is_planted;
 use muster_runtime::{Disk, DiskFile, Runtime, is_media_error, replace_file, sleep};
@@ -220,7 +220,7 @@ impl WantedMembers {
 }
 
 /// The gossip addresses in the file `name`, or none if it cannot be read.
-pub(crate) fn remembered_members(disk: &impl Disk, name: &str) -> Vec<SocketAddr> {
+pub fn remembered_members(disk: &impl Disk, name: &str) -> Vec<SocketAddr> {
     match MemberFileWriter::open(disk.clone(), name.to_owned()) {
         Ok((_, file)) => file.members.into_values().collect(),
         Err(_) => Vec::new(),

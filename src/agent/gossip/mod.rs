@@ -18,12 +18,14 @@ mod streams;
 mod tests;
 mod wire;
 
-pub(crate) use encryption::{KEYRING_QUERY, LAN_KEYRING, WAN_KEYRING};
+pub use encryption::KEYRING_QUERY;
+pub(crate) use encryption::LAN_KEYRING;
+pub use encryption::WAN_KEYRING;
 pub use encryption::{KeyringChangeError, PoolEncryption, parse_ring};
 pub use events::{EventReader, PoolNotice};
-pub(crate) use identify::IdentifiedAgent;
-pub(crate) use member_file::remembered_members;
+pub use identify::IdentifiedAgent;
+pub use member_file::remembered_members;
 pub use pool::{GossipPool, JoinError, Prune, PublicPool, UnknownMember};
 pub use query_replies::{QueryReplies, QueryReply};
-pub(crate) use start::start_in_cluster;
+pub use start::start_in_cluster;
 pub use start::{PoolSetup, RejoinAfterLeave, start};

@@ -175,7 +175,7 @@ impl<R: Runtime> GossipPool<R> {
     }
 
     /// The same with indexes, and without a copy.
-    pub(crate) fn member_list(&self) -> Arc<MemberList> {
+    pub fn member_list(&self) -> Arc<MemberList> {
         self.published.members.load_full()
     }
 
@@ -269,23 +269,24 @@ impl<R: Runtime> GossipPool<R> {
     }
 
     /// The cluster of this LAN pool, once it is known.
-    pub(crate) fn cluster(&self) -> Option<u64> {
+    pub fn cluster(&self) -> Option<u64> {
         *self.published.cluster.borrow()
     }
 
-    pub(crate) fn watch_cluster(&self) -> watch::Receiver<Option<u64>> {
+    /// Follows the ID of the cluster that the pool belongs to.
+    pub fn watch_cluster(&self) -> watch::Receiver<Option<u64>> {
         self.published.cluster.subscribe()
     }
 
     /// Sets the cluster whose log this server holds.
-    pub(crate) async fn set_cluster(&self, cluster: u64) {
+    pub async fn set_cluster(&self, cluster: u64) {
         let _moot_if_stopped = self
             .ask(|reply| PoolCommand::SetCluster { cluster, reply })
             .await;
     }
 
     /// Leaves the pool and forgets its members, in order to join `cluster`.
-    pub(crate) async fn switch_cluster(&self, cluster: Option<u64>) {
+    pub async fn switch_cluster(&self, cluster: Option<u64>) {
         let _moot_if_stopped = self
             .ask(|reply| PoolCommand::SwitchCluster { cluster, reply })
             .await;
@@ -297,14 +298,14 @@ impl<R: Runtime> GossipPool<R> {
     }
 
     /// Says whether this host has the advertised address. Without it the pool declares this agent failed.
-    pub(crate) async fn set_has_address(&self, has_address: bool) {
+    pub async fn set_has_address(&self, has_address: bool) {
         let _moot_if_stopped = self
             .ask(|reply| PoolCommand::HasAddress { has_address, reply })
             .await;
     }
 
     /// Stops handing user events and queries to the agent, so that the next process receives later events.
-    pub(crate) async fn stop_delivery(&self) {
+    pub async fn stop_delivery(&self) {
         let _moot_if_stopped = self.ask(|reply| PoolCommand::StopDelivery { reply }).await;
     }
 
@@ -320,7 +321,7 @@ impl<R: Runtime> GossipPool<R> {
     }
 
     /// The same for `members` only, if they are given. No other member then hears of it.
-    pub(crate) async fn query_members(
+    pub async fn query_members(
         &self,
         ask: QuestionSpec,
         members: Option<Vec<NodeName>>,

@@ -85,7 +85,7 @@ pub async fn start<R: Runtime>(setup: PoolSetup<R>) -> io::Result<GossipPool<R>>
 }
 
 /// [`start`], for an agent that may already belong to a cluster.
-pub(crate) async fn start_in_cluster<R: Runtime>(
+pub async fn start_in_cluster<R: Runtime>(
     setup: PoolSetup<R>,
     cluster: Option<u64>,
     incidents: Incidents,

@@ -12,7 +12,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-pub(crate) enum AnswerBody {
+pub enum AnswerBody {
     /// Sent with `Content-Length`, in the same write as the head.
     Whole(Full<Bytes>),
     /// Sent with the chunked coding.
@@ -22,7 +22,7 @@ pub(crate) enum AnswerBody {
 }
 
 /// A body that streams until the client disconnects or the server drains. The connection counts as busy meanwhile.
-pub(crate) struct Stream {
+pub struct Stream {
     parts: Pin<Box<dyn futures_util::Stream<Item = Bytes> + Send>>,
     finish: Pin<Box<dyn Future<Output = ()> + Send>>,
     activity: Arc<ConnectionActivity>,

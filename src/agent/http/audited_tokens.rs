@@ -2,8 +2,8 @@
 
 use super::Backend;
 use crate::wire::RequestError;
-use muster_logic::query::{AclQuery, Query, ReadOptions, Rows};
 use muster_model::{Instant, Requester, Secret, Timestamp};
+use muster_query::{AclQuery, Query, ReadOptions, Rows};
 use muster_runtime::{Runtime, timeout};
 use muster_state::acl::AclRow;
 use std::collections::BTreeMap;

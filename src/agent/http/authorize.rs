@@ -18,7 +18,7 @@ pub(super) enum Guard {
     First(Permission),
     /// This permission on the name in the path. Checked before the endpoint runs.
     OnPath(Permission),
-    /// This permission on each row that is read or written. [`muster_logic::access`] checks it where the rows are: on a
+    /// This permission on each row that is read or written. [`muster_query::access`] checks it where the rows are: on a
     /// server, or in the endpoint for the agent's own rows.
     PerRow(Permission),
 }

@@ -16,7 +16,7 @@ mod finish;
 mod paged_body;
 mod parking;
 mod reply;
-pub(crate) mod request;
+pub mod request;
 mod routes;
 mod settings;
 mod stream;
@@ -84,7 +84,8 @@ pub struct Http<R: Runtime, B: Backend> {
     runtime: PhantomData<fn() -> R>,
 }
 
-pub(crate) struct SharedHttp<B> {
+/// What all connections of the HTTP listeners share.
+pub struct SharedHttp<B> {
     backend: B,
     settings: HttpSettings,
     connections: Connections,
@@ -116,7 +117,7 @@ impl<R: Runtime, B: Backend> Http<R, B> {
     }
 
     /// The same, with the agent's audit log, and the budget that it shares with RPC.
-    pub(crate) fn of_agent(
+    pub fn of_agent(
         settings: HttpSettings,
         backend: B,
         audit: Option<AuditSink>,
@@ -232,7 +233,8 @@ impl<R: Runtime, B: Backend> Http<R, B> {
         .gather(R::now(), &Rights::UNRESTRICTED)
     }
 
-    pub(crate) fn connection_counts(&self) -> ConnectionCounts {
+    /// The numbers of open and rejected connections, for metrics.
+    pub fn connection_counts(&self) -> ConnectionCounts {
         let rejected = &self.shared.turn_away;
         ConnectionCounts {
             open: self.shared.connections.count(),

@@ -11,10 +11,10 @@ use flate2::write::GzEncoder;
 use futures_util::{StreamExt, stream};
 use muster_api::document::DocumentParts;
 use muster_api::json::Layout;
-use muster_logic::query::{
+use muster_model::{Index, Instant};
+use muster_query::{
     ListCursor, PAGE_BYTES, Query, ReadOptions, ResumeError, Rows, SentRows, SharedRows,
 };
-use muster_model::{Index, Instant};
 use muster_runtime::Runtime;
 use std::io::{self, Write};
 use std::net::IpAddr;

@@ -25,7 +25,8 @@ use std::borrow::Cow;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-pub(crate) async fn answer<R: Runtime, B: Backend>(
+/// Answers one HTTP request of `client`.
+pub async fn answer<R: Runtime, B: Backend>(
     shared: &Arc<SharedHttp<B>>,
     activity: &Arc<ConnectionActivity>,
     client: IpAddr,

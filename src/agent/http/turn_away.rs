@@ -49,7 +49,7 @@ pub(super) struct Rejector {
 
 /// The HTTP server's connections, and those that it has rejected since its start.
 #[derive(Debug)]
-pub(crate) struct ConnectionCounts {
+pub struct ConnectionCounts {
     pub open: usize,
     pub max: usize,
     pub max_per_client: usize,

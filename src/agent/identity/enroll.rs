@@ -9,7 +9,7 @@ use crate::wire::enrollment::{
 };
 use muster_config::{Config, IdentityMode, JoinEntry};
 use muster_gossip::KeyringChange;
-use muster_logic::login::MAX_BEARER_BYTES;
+use muster_login::MAX_BEARER_BYTES;
 use muster_model::{
     BootstrapMac, GossipKey, JoinToken, NodeRole, PrivateScalar, Secret, decode_text, sha256,
 };

@@ -154,7 +154,7 @@ impl<R: Runtime> AgentIdentity<R> {
 
 impl<R: Runtime> IdentityKeeper<'_, R> {
     /// Returns once the replicated state has the CA, and all rows that this server has recorded.
-    pub(crate) async fn establish_ca(&self, raft: &Raft<R>) {
+    pub async fn establish_ca(&self, raft: &Raft<R>) {
         loop {
             let founder = self
                 .identity

@@ -3,13 +3,13 @@
 use crate::cluster::access::JwtValidator;
 use muster_acl::PolicyTemplate;
 use muster_config::Config;
-use muster_logic::login::{JwtConfig, LoginIdentity, MappedClaims};
+use muster_login::{JwtConfig, LoginIdentity, MappedClaims};
 use muster_model::{NodeName, Secret};
 use muster_runtime::Runtime;
 use std::sync::Arc;
 
 /// Verifies the JWTs of `auto_config`.
-pub(crate) struct IntroVerifier {
+pub struct IntroVerifier {
     validator: Arc<JwtValidator>,
     assertions: Vec<String>,
 }

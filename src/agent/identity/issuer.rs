@@ -91,7 +91,7 @@ fn not_ready() -> EnrollmentError {
 
 impl<R: Runtime> IdentityKeeper<'_, R> {
     /// Answers a peer that has proved only that it holds `key`.
-    pub(crate) async fn answer_enrollment(
+    pub async fn answer_enrollment(
         &self,
         peer: SocketAddr,
         key: PublicPoint,

@@ -17,7 +17,7 @@ use std::net::SocketAddr;
 /// Keeps a running agent's credentials current, and on a server issues those of others.
 ///
 /// It borrows its handles, so that the way back to the agent is no reference cycle.
-pub(crate) struct IdentityKeeper<'a, R: Runtime> {
+pub struct IdentityKeeper<'a, R: Runtime> {
     /// `None` unless the agent gets or issues certificates. A server can create the CA all the same.
     pub identity: Option<&'a AgentIdentity<R>>,
     pub config: &'a Config,
@@ -36,7 +36,7 @@ pub(crate) struct IdentityKeeper<'a, R: Runtime> {
 }
 
 /// What only the whole agent knows or can do: membership, reloads and shutdown.
-pub(crate) trait IdentityBackend<R: Runtime>: Sync {
+pub trait IdentityBackend<R: Runtime>: Sync {
     /// Whether this is a server that a Raft log binds to its cluster.
     fn holds_log(&self) -> BoxFuture<'_, bool>;
 

@@ -14,9 +14,11 @@ mod startup;
 mod upkeep;
 
 pub use credentials::{CA_FILE, MANAGEMENT_TOKEN_FILE, SECURE_MARK};
-pub(crate) use intro::IntroVerifier;
-pub(crate) use keeper::{IdentityBackend, IdentityKeeper};
-pub(crate) use startup::{lan_keyring, rehearse_identity};
+pub use intro::IntroVerifier;
+pub use keeper::IdentityBackend;
+pub use keeper::IdentityKeeper;
+pub use startup::lan_keyring;
+pub use startup::rehearse_identity;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use credentials::AgentCredentials;
@@ -33,7 +35,7 @@ use std::sync::{Arc, OnceLock};
 use tokio::sync::{Mutex, Notify, Semaphore};
 
 /// The state of an agent that gets or issues certificates.
-pub(crate) struct AgentIdentity<R: Runtime> {
+pub struct AgentIdentity<R: Runtime> {
     disk: R::Disk,
     credentials: ArcSwap<AgentCredentials>,
     join_record: ArcSwap<JoinRecord>,

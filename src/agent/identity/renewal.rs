@@ -44,7 +44,7 @@ const SERVER_OF_ANOTHER_CLUSTER: &str = "the join token is of another cluster, a
 
 impl<R: Runtime> IdentityKeeper<'_, R> {
     /// Runs until the agent stops.
-    pub(crate) async fn keep_certificate(&self, identity: &AgentIdentity<R>) {
+    pub async fn keep_certificate(&self, identity: &AgentIdentity<R>) {
         let mut failures = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
         let mut repeats = Backoff::new(INITIAL_BACKOFF, MAX_REPEAT_BACKOFF);
         let mut search = FounderSearch::new();
@@ -607,7 +607,7 @@ impl<R: Runtime> AgentIdentity<R> {
     }
 
     /// When the certificate expires, if a tenth of the time for its renewal has passed in vain.
-    pub(crate) fn overdue_expiry(&self) -> Option<Timestamp> {
+    pub fn overdue_expiry(&self) -> Option<Timestamp> {
         let credentials = self.credentials.load();
         let leaf = credentials.certificate.as_ref()?;
         (R::wall().since(leaf.renew_at) > leaf.expires.since(leaf.renew_at) / 10)

@@ -272,7 +272,7 @@ impl<R: Runtime> AgentIdentity<R> {
 }
 
 /// The keyring file of the LAN pool.
-pub(crate) fn lan_keyring<D: Disk>(config: &Config, disk: &D) -> Result<&'static str, String> {
+pub fn lan_keyring<D: Disk>(config: &Config, disk: &D) -> Result<&'static str, String> {
     if config.identity.mode == IdentityMode::Secure && !config.server && is_beside_consul(disk)? {
         Ok(KEYRING_BESIDE_CONSUL)
     } else {
@@ -289,7 +289,7 @@ fn keyring_files<D: Disk>(config: &Config, disk: &D) -> Result<Vec<&'static str>
 }
 
 /// Fails if an agent with `config` would refuse this data directory for its identity.
-pub(crate) async fn rehearse_identity<D: Disk>(config: &Config, disk: &D) -> Result<(), String> {
+pub async fn rehearse_identity<D: Disk>(config: &Config, disk: &D) -> Result<(), String> {
     let stored = AgentCredentials::load(disk).await?;
     check_directory(config, disk, stored.as_ref()).map(drop)
 }

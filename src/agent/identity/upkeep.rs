@@ -4,8 +4,8 @@ use super::credentials::AgentCredentials;
 use super::{AgentIdentity, IdentityKeeper};
 use crate::cluster::requests::CallOrigin;
 use crate::wire::Refusal;
-use muster_logic::query::{Query, ReadOptions, Rows};
 use muster_model::{Table, Topic};
+use muster_query::{Query, ReadOptions, Rows};
 use muster_raft::Raft;
 use muster_runtime::{Runtime, sleep, timeout};
 use std::sync::Arc;
@@ -19,7 +19,7 @@ pub(super) const CUT_OFF_AFTER: Duration = Duration::from_secs(3);
 
 impl<R: Runtime> IdentityKeeper<'_, R> {
     /// Runs until the agent stops.
-    pub(crate) async fn follow_trust(&self, identity: &AgentIdentity<R>) {
+    pub async fn follow_trust(&self, identity: &AgentIdentity<R>) {
         let Some(raft) = self.router.raft() else {
             return self.follow_servers(identity).await;
         };

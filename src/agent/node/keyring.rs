@@ -17,7 +17,7 @@ use std::sync::Arc;
 const DONE: &str = "ok";
 
 /// Runs a keyring operation on every member of a pool.
-pub(crate) async fn ask_ring<R: Runtime>(pool: &GossipPool<R>, call: &KeyringCall) -> RingReport {
+pub async fn ask_ring<R: Runtime>(pool: &GossipPool<R>, call: &KeyringCall) -> RingReport {
     let Some(payload) = pool
         .encryption()
         .seal_secret(in_words(&call.request).as_bytes())
@@ -90,7 +90,7 @@ pub(crate) async fn ask_ring<R: Runtime>(pool: &GossipPool<R>, call: &KeyringCal
 }
 
 /// Answers a keyring query. A sender without one of our keys learns nothing.
-pub(crate) async fn answer<R: Runtime>(pool: &GossipPool<R>, query: Arc<Question>) {
+pub async fn answer<R: Runtime>(pool: &GossipPool<R>, query: Arc<Question>) {
     let asked = pool
         .encryption()
         .open_secret(&query.payload)
@@ -128,7 +128,7 @@ fn list(ring: &Keyring) -> String {
         .join("\n")
 }
 
-pub(crate) fn in_words(request: &KeyringRequest) -> String {
+pub fn in_words(request: &KeyringRequest) -> String {
     match request {
         KeyringRequest::List => "list".to_owned(),
         KeyringRequest::Change(KeyringChange::Install(key)) => format!("install {}", key.reveal()),
@@ -137,7 +137,7 @@ pub(crate) fn in_words(request: &KeyringRequest) -> String {
     }
 }
 
-pub(crate) fn parse(text: &str) -> Option<KeyringRequest> {
+pub fn parse(text: &str) -> Option<KeyringRequest> {
     let Some((verb, key)) = text.split_once(' ') else {
         return (text == "list").then_some(KeyringRequest::List);
     };

@@ -16,10 +16,10 @@ const MAX_FILE_BYTES: u64 = 16 << 20;
 const MAX_FILES: usize = 10_000;
 
 /// Shows whether a reload found the same certificates and keys.
-pub(crate) type CertificatesDigest = Vec<u8>;
+pub type CertificatesDigest = Vec<u8>;
 
 /// Reads the files that `config` names, on a blocking thread.
-pub(crate) async fn load_certificates<R: Runtime>(
+pub async fn load_certificates<R: Runtime>(
     config: &Config,
     hooks: &AgentHooks,
 ) -> Result<(TlsSetup, CertificatesDigest), TlsFileError> {

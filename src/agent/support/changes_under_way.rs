@@ -14,7 +14,7 @@ const NOTICE: Duration = Duration::from_millis(250);
 
 /// Clones share the count.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct ChangesUnderWay(Arc<ChangeCount>);
+pub struct ChangesUnderWay(Arc<ChangeCount>);
 
 #[derive(Debug, Default)]
 struct ChangeCount {
@@ -24,10 +24,10 @@ struct ChangeCount {
 }
 
 /// Counts as one write until it is dropped.
-pub(crate) struct ChangeUnderWay(Arc<ChangeCount>);
+pub struct ChangeUnderWay(Arc<ChangeCount>);
 
 impl ChangesUnderWay {
-    pub(crate) fn begin(&self) -> ChangeUnderWay {
+    pub fn begin(&self) -> ChangeUnderWay {
         self.0.count.fetch_add(1, Ordering::SeqCst);
         self.0.was_asked.store(true, Ordering::Relaxed);
         ChangeUnderWay(self.0.clone())
@@ -35,7 +35,7 @@ impl ChangesUnderWay {
 
     /// Waits until no write is in flight or the timeout expires, and then for [`NOTICE`] if there ever was one. New
     /// writes are refused meanwhile.
-    pub(crate) async fn finished<R: Runtime>(&self, time_limit: Duration) {
+    pub async fn finished<R: Runtime>(&self, time_limit: Duration) {
         if takes_rare_turn("write-drain", 1) {
             return;
         }

@@ -57,7 +57,7 @@ pub(crate) enum WriteProgress {
 
 /// The state of one connection, shared between its task and the server.
 #[derive(Debug)]
-pub(crate) struct ConnectionActivity {
+pub struct ConnectionActivity {
     phase: AtomicU8,
     since: AtomicU64,
     order: AtomicU8,

@@ -2,7 +2,7 @@
 
 use super::file_sum;
 use muster_config::Config;
-use muster_logic::consul::is_member_file;
+use muster_consul::is_member_file;
 use muster_model::NodeId;
 use muster_runtime::{Disk, Runtime, replace_file};
 use std::io;

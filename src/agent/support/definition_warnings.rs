@@ -1,7 +1,7 @@
 //! Warnings about definitions that are valid but probably not what the operator wants.
 
-use muster_logic::local::lint;
 use muster_model::{CheckDefinition, ServiceDefinition, is_dns_label};
+use muster_node::local::lint;
 
 /// One warning for each of `services` whose checks prove little, or whose name DNS cannot serve. `checks` are those
 /// defined outside the services.

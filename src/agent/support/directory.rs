@@ -3,7 +3,7 @@
 use arc_swap::{ArcSwap, ArcSwapOption};
 use muster_config::DefaultPolicy;
 use muster_gossip::{Member, MemberList, MemberStatus};
-use muster_logic::server_tags::{ServerTags, history_of};
+use muster_join::server_tags::{ServerTags, history_of};
 use muster_model::simulation::if_planted;
 use muster_model::{Datacenter, FormatLevel, Kinship, NodeId, NodeName, RaftHistory};
 use muster_rpc::NodeClaim;
@@ -14,13 +14,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 /// The gossip tag of a server whose ACLs deny by default.
-pub(crate) const ACL_POLICY_TAG: &str = "acl_policy";
+pub const ACL_POLICY_TAG: &str = "acl_policy";
 /// The gossip tag of a `secure` server.
-pub(crate) const SECURE_TAG: &str = "secure_mode";
+pub const SECURE_TAG: &str = "secure_mode";
 
 /// A server, from its gossip tags.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct ServerEntry {
+pub struct ServerEntry {
     pub id: NodeId,
     pub name: NodeName,
     /// Its RPC address.
@@ -74,7 +74,7 @@ impl ServerEntry {
 /// Each client agent ranks the servers in an order of its own (rendezvous hashing). It starts with the first, and fails
 /// over to the next. So the agents of a lost server spread over all others, and nobody else moves.
 #[derive(Debug, Default)]
-pub(crate) struct Directory {
+pub struct Directory {
     servers: ArcSwap<Vec<ServerEntry>>,
     members: ArcSwap<MemberList>,
     /// The key of this agent's ranking.

@@ -9,7 +9,7 @@ use std::path::Path;
 use std::time::Duration;
 
 /// Statistics of the host and of the disk with `data_dir`. Unreadable values are omitted or zero.
-pub(crate) fn host_stats(data_dir: &Path) -> HostShape {
+pub fn host_stats(data_dir: &Path) -> HostShape {
     let release = std::fs::read_to_string("/etc/os-release").unwrap_or_default();
     let now = Tokio::wall().as_unix_nanos();
     let missing = require_linux("reporting memory and CPUs").err();
@@ -29,7 +29,7 @@ fn table(path: &str) -> String {
 }
 
 /// Statistics of this process. Unreadable values are zero.
-pub(crate) fn resource_usage() -> ResourceUsage {
+pub fn resource_usage() -> ResourceUsage {
     ResourceUsage {
         cpu: cpu_time(),
         ..footprint(&table("/proc/self/status"))

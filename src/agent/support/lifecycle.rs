@@ -3,7 +3,7 @@
 use muster_runtime::watch;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum AgentPhase {
+pub enum AgentPhase {
     Running,
     /// It still serves requests while it leaves the cluster.
     Leaving,
@@ -16,7 +16,7 @@ pub(crate) enum AgentPhase {
 
 /// The phase of one agent, which only advances. Clones share it.
 #[derive(Clone)]
-pub(crate) struct Lifecycle(watch::Sender<AgentPhase>);
+pub struct Lifecycle(watch::Sender<AgentPhase>);
 
 impl Lifecycle {
     pub fn new() -> Lifecycle {

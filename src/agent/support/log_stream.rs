@@ -7,7 +7,7 @@ use super::recent_warnings::RecentWarnings;
 use bytes::Bytes;
 use muster_api::metrics::Metric;
 use muster_api::monitor::{Level, LogLine, Monitor};
-use muster_logic::explain::LoggedProblem;
+use muster_api::vitals::LoggedProblem;
 use muster_model::Timestamp;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
@@ -19,10 +19,10 @@ const QUEUE: usize = 512;
 const MAX_READERS: usize = 64;
 
 /// The name of each output of the process's logger, with the number of lines that it has lost.
-pub(crate) type DroppedLines = Vec<(&'static str, Arc<AtomicU64>)>;
+pub type DroppedLines = Vec<(&'static str, Arc<AtomicU64>)>;
 
 /// Queues one line of the audit log, and never waits.
-pub(crate) type AuditSink = Arc<dyn Fn(Arc<[u8]>) + Send + Sync>;
+pub type AuditSink = Arc<dyn Fn(Arc<[u8]>) + Send + Sync>;
 
 /// Applies level changes to the process's logger.
 pub(crate) trait LogWriter: Send + Sync {
@@ -79,7 +79,7 @@ impl LogStream {
     }
 
     /// Installs the counters of [`metrics`](LogStream::metrics). Later calls are ignored.
-    pub(crate) fn count_drops_in(&self, counters: DroppedLines) {
+    pub fn count_drops_in(&self, counters: DroppedLines) {
         let _ = self.0.dropped.set(counters);
     }
 
@@ -89,11 +89,11 @@ impl LogStream {
         let _ = self.0.audit.set(sink);
     }
 
-    pub(crate) fn audit_sink(&self) -> Option<AuditSink> {
+    pub fn audit_sink(&self) -> Option<AuditSink> {
         self.0.audit.get().cloned()
     }
 
-    pub(crate) fn metrics(&self) -> impl Iterator<Item = Metric> {
+    pub fn metrics(&self) -> impl Iterator<Item = Metric> {
         let outputs = self.0.dropped.get().into_iter().flatten();
 
         outputs.map(|(output, count)| {
@@ -103,7 +103,7 @@ impl LogStream {
     }
 
     /// The number of lines that the audit log has lost.
-    pub(crate) fn dropped_audit_lines(&self) -> u64 {
+    pub fn dropped_audit_lines(&self) -> u64 {
         let outputs = self.0.dropped.get().into_iter().flatten();
         let audit = outputs.filter(|(output, _)| *output == "audit");
         audit.map(|(_, count)| count.load(Ordering::Relaxed)).sum()
@@ -115,7 +115,7 @@ impl LogStream {
     }
 
     /// The recent errors and repeated warnings, the newest first.
-    pub(crate) fn problems(&self, now: Timestamp) -> Vec<LoggedProblem> {
+    pub fn problems(&self, now: Timestamp) -> Vec<LoggedProblem> {
         self.0.warnings().problems(now)
     }
 

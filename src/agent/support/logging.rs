@@ -20,7 +20,7 @@ use tracing_subscriber::{Layer, reload};
 
 /// Installs the global logger at the configured level. A second call has no effect, and neither has the stream it
 /// returns.
-pub(crate) fn install(
+pub fn install(
     config: &Config,
     outputs: impl for<'a> MakeWriter<'a> + Send + Sync + 'static,
 ) -> LogStream {
@@ -69,7 +69,7 @@ pub fn log_to_stderr() {
 }
 
 /// One line of `log_json`. The names with `@` are Consul's; the others are those of release 0.1.
-pub(crate) fn json_line(level: tracing::Level, target: &str, fields: Map<String, Value>) -> String {
+pub fn json_line(level: tracing::Level, target: &str, fields: Map<String, Value>) -> String {
     let time = chrono::DateTime::from_timestamp_nanos(
         i64::try_from(Tokio::wall().as_unix_nanos()).unwrap_or(i64::MAX),
     );
@@ -233,7 +233,7 @@ fn filter_of(level: Level) -> LevelFilter {
 }
 
 /// `log_level`.
-pub(crate) fn configured_level(config: &Config) -> Level {
+pub fn configured_level(config: &Config) -> Level {
     Level::parse(&config.log_level).unwrap_or(Level::Info)
 }
 
@@ -266,31 +266,47 @@ impl<S: Subscriber> Layer<S> for LogStreamLayer {
     }
 }
 
-/// Modules of this crate, and the paths under which they were released. Operators filter logs by the latter.
-const RELEASED_TARGETS: [(&str, &str); 5] = [
-    ("cluster::identity::admin", "cluster::identity_admin"),
-    ("cluster::identity::duties", "cluster::identity_duties"),
-    ("discover", "assembly::discover"),
+/// Modules that have moved, and the paths below `muster::agent` under which they were released. Operators filter logs
+/// by the latter. The first match counts.
+const RELEASED_TARGETS: [(&str, &str); 15] = [
+    ("agent::cluster::identity::admin", "cluster::identity_admin"),
+    (
+        "agent::cluster::identity::duties",
+        "cluster::identity_duties",
+    ),
+    (
+        "agent::cluster::leader::liveness",
+        "cluster::leader::duties",
+    ),
+    ("agent::cluster::requests::rpc", "cluster::requests"),
+    ("agent::discover", "assembly::discover"),
+    ("agent::identity", "assembly::identity"),
+    ("assembly::production", "production"),
+    ("assembly", "assembly"),
+    ("checks::docker", "docker"),
+    ("checks", "checks"),
+    ("containers", "containers"),
     ("explain::crashes", "assembly::crashes"),
-    ("identity", "assembly::identity"),
+    ("explain", "explain"),
+    ("migration", "cluster::migration"),
+    ("proxy", "proxy"),
 ];
 
 /// A tracing target as logs show it: `muster_raft::wal` is `muster::raft::wal`, its path in the crate `muster`.
 pub fn public_target(target: &str) -> String {
-    if let Some(path) = target.strip_prefix("muster_agent::") {
-        for (module, released) in RELEASED_TARGETS {
-            if let Some(rest) = path.strip_prefix(module)
-                && (rest.is_empty() || rest.starts_with("::"))
-            {
-                return format!("muster::agent::{released}{rest}");
-            }
+    let Some(path) = target.strip_prefix("muster_") else {
+        return target.to_owned();
+    };
+
+    for (module, released) in RELEASED_TARGETS {
+        if let Some(rest) = path.strip_prefix(module)
+            && (rest.is_empty() || rest.starts_with("::"))
+        {
+            return format!("muster::agent::{released}{rest}");
         }
     }
 
-    match target.strip_prefix("muster_") {
-        Some(path) => format!("muster::{path}"),
-        None => target.to_owned(),
-    }
+    format!("muster::{path}")
 }
 
 /// The logger name of a tracing target: `muster_agent::http::request` is `agent.http`, `openraft::core` is
@@ -389,25 +405,38 @@ mod tests {
     fn moved_modules_log_under_their_released_names() {
         for (module, released, logger) in [
             (
-                "cluster::identity::admin",
+                "agent::cluster::identity::admin",
                 "cluster::identity_admin",
                 "agent.identity_admin",
             ),
             (
-                "cluster::identity::duties",
+                "agent::cluster::identity::duties",
                 "cluster::identity_duties",
                 "agent.identity_duties",
             ),
-            ("discover", "assembly::discover", "agent.discover"),
-            ("discovery", "discovery", "agent.discovery"),
+            ("agent::discover", "assembly::discover", "agent.discover"),
+            ("agent::discovery", "discovery", "agent.discovery"),
             ("explain::crashes", "assembly::crashes", "agent.crashes"),
+            ("assembly::start", "assembly::start", "agent.start"),
             (
-                "identity::renewal",
+                "assembly::production::exit",
+                "production::exit",
+                "agent.production",
+            ),
+            (
+                "migration::switch",
+                "cluster::migration::switch",
+                "agent.migration",
+            ),
+            ("containers::link", "containers::link", "agent.containers"),
+            ("proxy", "proxy", "agent.proxy"),
+            (
+                "agent::identity::renewal",
                 "assembly::identity::renewal",
                 "agent.identity",
             ),
         ] {
-            let target = format!("muster_agent::{module}");
+            let target = format!("muster_{module}");
             assert_eq!(public_target(&target), format!("muster::agent::{released}"));
             assert_eq!(module_of(&target), logger);
         }

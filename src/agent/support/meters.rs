@@ -2,8 +2,8 @@
 
 use crate::wire::{CacheStatus, QueryAnswer};
 use muster_api::metrics::Metric;
-use muster_logic::query::Query;
 use muster_model::Instant;
+use muster_query::Query;
 use muster_raft::SharedMeter;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -22,7 +22,7 @@ const EXPIRY_INTERVAL: Duration = Duration::from_secs(10);
 const OTHER_SERVICES: &str = "_other";
 
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum AgentCount {
+pub enum AgentCount {
     CallSent,
     CallOverRate,
     CallFailed,
@@ -71,7 +71,7 @@ const COUNT_METRICS: [&str; AgentCount::ReloadRefused as usize + 1] = [
 
 /// The metrics that belong to no other part of the agent.
 #[derive(Debug, Default)]
-pub(crate) struct AgentMeters {
+pub struct AgentMeters {
     counts: [AtomicU64; COUNT_METRICS.len()],
     catalog: ServiceQueryCounts,
     health: ServiceQueryCounts,

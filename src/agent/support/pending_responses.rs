@@ -1,12 +1,12 @@
-//! The large responses that this agent is still sending, within their [budget](muster_logic::response_budget).
+//! The large responses that this agent is still sending, within their [budget](muster_route::response_budget).
 
 use super::connections::ConnectionActivity;
 use crate::wire::Refusal;
 use bytes::Bytes;
 use muster_api::metrics::Metric;
-use muster_logic::query::{PAGE_BYTES, PinnedSample, Rows, SharedRows, is_long};
-use muster_logic::response_budget::{ResponseBudget, max_response_bytes};
 use muster_model::Instant;
+use muster_query::{PAGE_BYTES, PinnedSample, Rows, SharedRows, is_long};
+use muster_route::response_budget::{ResponseBudget, max_response_bytes};
 use muster_rpc::MAX_REPLY_BYTES;
 use muster_runtime::{Runtime, timeout};
 use muster_state::kv::Kv;
@@ -35,7 +35,7 @@ const MAX_SHARED_BYTES: u64 = 16 << 20;
 
 /// Clones refer to the same budget.
 #[derive(Clone)]
-pub(crate) struct PendingResponses(Arc<SharedResponses>);
+pub struct PendingResponses(Arc<SharedResponses>);
 
 struct SharedResponses {
     budget: Mutex<ResponseBudget<PendingList>>,
@@ -53,7 +53,7 @@ struct PendingList {
 }
 
 /// Room for an encoded response, until this is dropped.
-pub(crate) struct ResponseRoom {
+pub struct ResponseRoom {
     responses: PendingResponses,
     /// `None` for a document that readers share.
     reader: Option<IpAddr>,
@@ -287,7 +287,7 @@ impl PendingResponses {
 
 /// The largest reply that an agent with this memory limit accepts from another, which may have more. It is held both
 /// encoded and decoded.
-pub(crate) fn max_received_reply_bytes(memory_limit: Option<u64>) -> usize {
+pub fn max_received_reply_bytes(memory_limit: Option<u64>) -> usize {
     let bytes = max_response_bytes(memory_limit).saturating_mul(2);
     bytes.min(MAX_REPLY_BYTES as u64) as usize
 }

@@ -4,7 +4,7 @@
 //! startup, so only errors and repeated warnings count.
 
 use muster_api::monitor::{Level, LogLine};
-use muster_logic::explain::LoggedProblem;
+use muster_api::vitals::LoggedProblem;
 use muster_model::Timestamp;
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -3,8 +3,8 @@
 use crate::support::data_dir::DataDirError;
 use muster_config::{Config, ScriptChecks, SourceLocation};
 use muster_dns::DomainError;
-use muster_logic::local::LocalError;
 use muster_model::IdError;
+use muster_node::local::LocalError;
 use muster_raft as raft;
 use muster_raft::wal::OpenWalError;
 use muster_tls::TlsFileError;
@@ -162,7 +162,7 @@ pub struct DefinitionRefused {
 
 impl DefinitionRefused {
     /// Finds the definition in `config` that `why` refers to.
-    pub(crate) fn of(config: &Config, why: LocalError) -> DefinitionRefused {
+    pub fn of(config: &Config, why: LocalError) -> DefinitionRefused {
         let place = match &why {
             LocalError::NoServiceForCheck(service) => config.place_of_check_for(service),
             LocalError::InvalidCheck { id, .. } => config.place_of_check(id),
@@ -197,7 +197,7 @@ impl ScriptsRefused {
 }
 
 /// Rejects script checks that `policy` does not allow.
-pub(crate) fn check_scripts(config: &Config, policy: ScriptChecks) -> Result<(), ScriptsRefused> {
+pub fn check_scripts(config: &Config, policy: ScriptChecks) -> Result<(), ScriptsRefused> {
     let refused: Vec<(SourceLocation, String)> = config
         .refused_scripts(policy)
         .into_iter()

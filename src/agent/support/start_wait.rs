@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 
 /// A step of the start that depends on other hosts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum RemoteStep {
+pub enum RemoteStep {
     Enrollment,
     Repair,
     Join,
@@ -12,7 +12,7 @@ pub(crate) enum RemoteStep {
 
 /// The step that a start is in. Clones share it.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct StartWait(Arc<Mutex<Option<RemoteStep>>>);
+pub struct StartWait(Arc<Mutex<Option<RemoteStep>>>);
 
 impl StartWait {
     pub async fn during<T>(&self, step: RemoteStep, work: impl Future<Output = T>) -> T {

@@ -9,7 +9,7 @@ use muster_state::Command;
 
 /// Who may send an RPC.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum CallAccess<'a> {
+pub enum CallAccess<'a> {
     /// Anyone: HTTP serves the same without a token.
     Open,
     /// Only servers.
@@ -21,7 +21,7 @@ pub(crate) enum CallAccess<'a> {
 }
 
 impl AgentRequest {
-    pub(crate) fn access(&self) -> CallAccess<'_> {
+    pub fn access(&self) -> CallAccess<'_> {
         match self {
             AgentRequest::Peers | AgentRequest::WanCoordinates => CallAccess::Open,
             AgentRequest::Claim { .. }

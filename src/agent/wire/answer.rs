@@ -3,8 +3,8 @@
 use crate::wire::Refusal;
 use muster_acl::Denial;
 use muster_api::{ApiError, RPC_RATE_EXCEEDED};
-use muster_logic::query::{Answer, ReadMode};
 use muster_model::{ErrorKind, Index};
+use muster_query::{Answer, ReadMode};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -143,7 +143,7 @@ impl From<Refusal> for RequestError {
 
 /// An archive that a server holds for a client agent to fetch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ArchiveOffer {
+pub struct ArchiveOffer {
     pub id: u64,
     pub bytes: u64,
     /// The index of the last change that it contains.

@@ -5,13 +5,13 @@ use muster_acl::Resource;
 use muster_api::acl::ReplicationShape;
 use muster_api::event::GossipAnswers;
 use muster_gossip::{QuestionSpec, UserEvent};
-use muster_logic::federation::KnownDatacenter;
-use muster_logic::query::{Execution, InstanceList, ReadMode};
+use muster_query::{Execution, InstanceList, ReadMode};
+use muster_route::federation::KnownDatacenter;
 use muster_state::acl::{AclChanges, ReplicationPosition};
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) enum FederationRequest {
+pub enum FederationRequest {
     /// The other datacenters, nearest first.
     Datacenters,
     FailOver {
@@ -32,7 +32,7 @@ pub(crate) enum FederationRequest {
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) enum FederationResponse {
+pub enum FederationResponse {
     Datacenters(Vec<KnownDatacenter>),
     FailedOver(FailoverResult),
     AclChanges(AclChanges),

@@ -8,26 +8,26 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 /// Takes an [`AgentHeartbeat`]. The reply says whether the server has a leader.
-pub(crate) const HEARTBEAT: Method = Method(104);
+pub const HEARTBEAT: Method = Method(104);
 /// Takes a set of node IDs. The reply has those that have failed in the server's own pool.
-pub(crate) const FAILED_MEMBERS: Method = Method(105);
+pub const FAILED_MEMBERS: Method = Method(105);
 
 const VERSION: u8 = 1;
 
 /// Says that an agent is alive, while its gossip does not work.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct AgentHeartbeat {
+pub struct AgentHeartbeat {
     pub id: NodeId,
     pub name: NodeName,
     /// Whether a server has sent it to the leader already.
     pub is_forwarded: bool,
 }
 
-pub(crate) fn encode(message: &impl Serialize) -> Bytes {
+pub fn encode(message: &impl Serialize) -> Bytes {
     codec::encode(VERSION, message).into()
 }
 
-pub(crate) fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, CodecError> {
+pub fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, CodecError> {
     codec::decode("liveness message", VERSION, body)
 }
 

@@ -2,25 +2,26 @@
 
 mod access;
 mod answer;
-pub(crate) mod enrollment;
+pub mod enrollment;
 mod federation;
-pub(crate) mod liveness;
+pub mod liveness;
 pub(crate) mod policy;
 mod read_index;
 mod refusal;
 mod response_type;
 
-pub(crate) use access::CallAccess;
+pub use access::CallAccess;
 pub(crate) use answer::ArchiveOffer;
 pub use answer::{CacheStatus, PoolKind, QueryAnswer, QueryBackend, RequestError};
 pub use federation::FailoverResult;
-pub(crate) use federation::{FederationRequest, FederationResponse};
+pub use federation::FederationRequest;
+pub use federation::FederationResponse;
 pub(crate) use read_index::{AclEnforcement, ReadIndexRequest};
 
-pub(crate) use muster_route::Relay;
+pub use muster_route::Relay;
 pub(crate) use refusal::OF_DATACENTER;
 pub use refusal::Refusal;
-pub(crate) use response_type::FromResponse;
+pub use response_type::FromResponse;
 
 use bytes::Bytes;
 use muster_api::identity::{IdentityOperation, IdentityOutcome};
@@ -29,14 +30,14 @@ use muster_api::operator::{AutopilotState, PeerSelector, RaftConfiguration, Serv
 use muster_api::read::{ReadMode, ReadOptions};
 use muster_api::upgrade::{UpgradeOperation, UpgradeStatus};
 use muster_config::MAX_VALUE_BYTES;
-use muster_logic::budget::StateUsage;
-use muster_logic::expiry::RenewalResult;
-use muster_logic::query::{Answer, ListCursor, Query, Rows, SharedRows};
-use muster_logic::subscriptions::{self, Delta, SubscriptionReply, SubscriptionRequest, ViewState};
+use muster_leader::expiry::RenewalResult;
 use muster_model::codec::optional_fields;
 use muster_model::codec::{self, CodecError};
 use muster_model::{FormatLevel, Index, NodeId, Requester, Verification, octets};
+use muster_query::subscriptions::{self, Delta, SubscriptionReply, SubscriptionRequest, ViewState};
+use muster_query::{Answer, ListCursor, Query, Rows, SharedRows};
 use muster_raft::{LeaderHint, Server};
+use muster_route::budget::StateUsage;
 use muster_rpc::{FRAME_BYTES, Method};
 use muster_state::coordinates::Located;
 use muster_state::timers::Timer;
@@ -45,25 +46,25 @@ use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 /// The method of [`AgentRequest`]s without a token.
-pub(crate) const AGENT: Method = Method(100);
+pub const AGENT: Method = Method(100);
 /// The method of requests that start with their [`Requester`].
-pub(crate) const AGENT_WITH_TOKEN: Method = Method(101);
+pub const AGENT_WITH_TOKEN: Method = Method(101);
 /// The method of requests with a token and a target datacenter.
-pub(crate) const AGENT_FOR_DATACENTER: Method = Method(102);
+pub const AGENT_FOR_DATACENTER: Method = Method(102);
 /// Asks a server which of its peers exceeds the supported round trip. The reply is text, empty if none does.
-pub(crate) const DISTANT_SERVER: Method = Method(103);
+pub const DISTANT_SERVER: Method = Method(103);
 /// Asks a server for its memory limit. The reply is eight bytes, little-endian, or empty if it has none.
-pub(crate) const MEMORY_LIMIT: Method = Method(106);
+pub const MEMORY_LIMIT: Method = Method(106);
 /// Like [`AGENT_WITH_TOKEN`], for a read whose caller takes a large list in pages. 0.4.0 does not know it.
-pub(crate) const AGENT_IN_PAGES: Method = Method(107);
+pub const AGENT_IN_PAGES: Method = Method(107);
 /// Asks the leader for its wall clock. The reply is eight bytes of Unix nanoseconds, little-endian, or empty if the
 /// server does not lead. 0.4.0 does not know it.
-pub(crate) const LEADER_CLOCK: Method = Method(108);
+pub const LEADER_CLOCK: Method = Method(108);
 /// Asks a server about itself, for `/v1/explain/`. Request and reply are JSON.
-pub(crate) const SERVER_VITALS: Method = Method(110);
+pub const SERVER_VITALS: Method = Method(110);
 
 /// How every release ends its refusal of a method that it lacks.
-pub(crate) const UNKNOWN_METHOD: &str = "is unknown to this release";
+pub const UNKNOWN_METHOD: &str = "is unknown to this release";
 
 /// The newest version of requests and responses.
 ///
@@ -74,7 +75,7 @@ const VERSION: u8 = FormatLevel::NEWEST.version();
 
 /// A larger response is sent in pages if its caller takes them. Otherwise it needs room in the budget, and is encoded
 /// and decoded on a side thread. Up to this size a read can move to another server without its client noticing.
-pub(crate) const LARGE_RESPONSE_BYTES: usize = 2 << 20;
+pub const LARGE_RESPONSE_BYTES: usize = 2 << 20;
 
 /// The space that a frame reserves for a request's fields besides its large one.
 const OTHER_FIELDS: usize = 64 << 10;
@@ -93,7 +94,7 @@ const _: () = assert!(
     clippy::large_enum_variant,
     reason = "boxing a command would cost every write an allocation"
 )]
-pub(crate) enum AgentRequest {
+pub enum AgentRequest {
     Read {
         query: Query,
         options: ReadOptions,
@@ -224,7 +225,7 @@ impl AgentRequest {
 
 /// A request that only the leader can execute.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) enum Operation {
+pub enum Operation {
     /// Removes a server from the Raft configuration, for a leave or an operator.
     RemoveServer(PeerSelector),
     /// Transfers leadership to the server with this ID, or to the most up-to-date one.
@@ -254,7 +255,7 @@ pub(crate) enum Operation {
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) enum AgentResponse {
+pub enum AgentResponse {
     Answered(Answered),
     Written {
         index: Index,
@@ -306,7 +307,7 @@ impl AgentResponse {
     }
 
     /// Its rows, if it is an answer.
-    pub(crate) fn rows(&self) -> Option<&SharedRows> {
+    pub fn rows(&self) -> Option<&SharedRows> {
         match self {
             AgentResponse::Answered(answered) | AgentResponse::Filtered(answered) => {
                 Some(&answered.answer.rows)
@@ -316,12 +317,12 @@ impl AgentResponse {
     }
 
     /// The length of its encoding, unless that exceeds `max`.
-    pub(crate) fn length_up_to(&self, layout: FormatLevel, max: usize) -> Option<usize> {
+    pub fn length_up_to(&self, layout: FormatLevel, max: usize) -> Option<usize> {
         codec::encoded_length_up_to(layout.version(), self, max)
     }
 
     /// Whether it holds rows that were encoded earlier, for all callers, with optional fields.
-    pub(crate) fn holds_optional_fields(&self) -> bool {
+    pub fn holds_optional_fields(&self) -> bool {
         match self {
             AgentResponse::OfferedRows(rows) => is_of_level_5(rows),
             AgentResponse::Subscription(SubscriptionReply::Batch(batch)) => {
@@ -335,7 +336,7 @@ impl AgentResponse {
     }
 
     /// Encodes those rows again, for a caller that reads no optional fields.
-    pub(crate) fn without_optional_fields(mut self) -> Result<AgentResponse, CodecError> {
+    pub fn without_optional_fields(mut self) -> Result<AgentResponse, CodecError> {
         match &mut self {
             AgentResponse::OfferedRows(rows) => {
                 *rows = codec::encode(FormatLevel::FIRST.version(), &decode_rows(rows)?).into();
@@ -357,7 +358,7 @@ impl AgentResponse {
     }
 
     /// The error for a response of the wrong kind. That is the peer's bug, so it must not panic this agent.
-    pub(crate) fn unexpected(&self) -> Refusal {
+    pub fn unexpected(&self) -> Refusal {
         tracing::error!(response = ?self, "unexpected response type from a server");
         Refusal::Unknown("rpc error making call: response of another kind".to_owned())
     }
@@ -377,15 +378,13 @@ pub(crate) fn encode_for_datacenter(
     codec::encode(level.version(), &(datacenter, requester, request)).into()
 }
 
-pub(crate) fn decode_for_datacenter(
-    body: &[u8],
-) -> Result<(String, Requester, AgentRequest), CodecError> {
+pub fn decode_for_datacenter(body: &[u8]) -> Result<(String, Requester, AgentRequest), CodecError> {
     codec::decode("request for a datacenter", VERSION, body)
 }
 
 /// An answer without its rows. Answers with the same rows have the same ID.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct RowsOffer {
+pub struct RowsOffer {
     pub number: u128,
     pub rows: u64,
     pub filtered: bool,
@@ -445,7 +444,7 @@ impl Answered {
 
 /// The Raft configuration, as one server knows it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct RaftPeers {
+pub struct RaftPeers {
     pub leader: Option<LeaderHint>,
     pub voters: Vec<(NodeId, Server)>,
     pub non_voters: Vec<(NodeId, Server)>,
@@ -462,25 +461,25 @@ pub(crate) fn encode_with_token(
     codec::encode(level.version(), &(requester, request)).into()
 }
 
-pub(crate) fn decode_with_token(body: &[u8]) -> Result<(Requester, AgentRequest), CodecError> {
+pub fn decode_with_token(body: &[u8]) -> Result<(Requester, AgentRequest), CodecError> {
     codec::decode("request with a token", VERSION, body)
 }
 
-pub(crate) fn encode_request(layout: FormatLevel, request: &AgentRequest) -> Bytes {
+pub fn encode_request(layout: FormatLevel, request: &AgentRequest) -> Bytes {
     codec::encode(request.needs().max(layout).version(), request).into()
 }
 
 /// [`AgentRequest::Peers`], for a server of any release.
-pub(crate) fn encode_peers_request() -> Bytes {
+pub fn encode_peers_request() -> Bytes {
     encode_request(FormatLevel::FIRST, &AgentRequest::Peers)
 }
 
-pub(crate) fn encode_response(layout: FormatLevel, response: &AgentResponse) -> Bytes {
+pub fn encode_response(layout: FormatLevel, response: &AgentResponse) -> Bytes {
     codec::encode(layout.version(), response).into()
 }
 
 /// The same for a response whose `length` is known, so that its buffer never grows.
-pub(crate) fn encode_measured_response(
+pub fn encode_measured_response(
     layout: FormatLevel,
     response: &AgentResponse,
     length: usize,
@@ -490,11 +489,11 @@ pub(crate) fn encode_measured_response(
     out.into()
 }
 
-pub(crate) fn decode_request(body: &[u8]) -> Result<AgentRequest, CodecError> {
+pub fn decode_request(body: &[u8]) -> Result<AgentRequest, CodecError> {
     codec::decode("agent request", VERSION, body)
 }
 
-pub(crate) fn decode_response(body: &[u8]) -> Result<AgentResponse, CodecError> {
+pub fn decode_response(body: &[u8]) -> Result<AgentResponse, CodecError> {
     let response = codec::decode("agent response", VERSION, body)?;
 
     // Up to 0.3.0 denials and missing sessions arrive as a reply with their message.
@@ -525,15 +524,15 @@ mod tests {
     };
     use muster_api::operator::PeerSelector;
     use muster_api::read::{ReadMode, ReadOptions};
-    use muster_logic::expiry::RenewalResult;
-    use muster_logic::query::{Answer, Query, RowFilter};
-    use muster_logic::subscriptions::{
-        HistoryMatch, SubscriptionChanges, SubscriptionReply, SubscriptionRequest, UpdateBatch,
-        ViewState, ViewUpdate, WantedView,
-    };
+    use muster_leader::expiry::RenewalResult;
     use muster_model::codec::CodecError;
     use muster_model::{FormatLevel, SessionId};
     use muster_model::{Key, NodeId, NodeName};
+    use muster_query::subscriptions::{
+        HistoryMatch, SubscriptionChanges, SubscriptionReply, SubscriptionRequest, UpdateBatch,
+        ViewState, ViewUpdate, WantedView,
+    };
+    use muster_query::{Answer, Query, RowFilter};
     use muster_raft::{LeaderHint, Server};
     use muster_state::timers::Timer;
     use muster_state::{Command, Reply, State};

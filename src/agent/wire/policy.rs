@@ -4,9 +4,9 @@ use crate::wire::{AgentRequest, AgentResponse, FederationRequest, FederationResp
 use muster_api::identity::IdentityOperation;
 use muster_api::migration::MigrationOperation;
 use muster_api::upgrade::UpgradeOperation;
-use muster_logic::query::{AclQuery, Query, ReadOptions};
-use muster_logic::subscriptions::HEARTBEAT;
 use muster_model::simulation::if_planted;
+use muster_query::subscriptions::HEARTBEAT;
+use muster_query::{AclQuery, Query, ReadOptions};
 use muster_route::Repeat;
 use muster_state::{Command, RestoreCommand};
 use std::time::Duration;
@@ -29,7 +29,7 @@ pub(crate) const WAN_SLACK: Duration = Duration::from_millis(1_500);
 
 /// One row of the table.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct RequestPolicy {
+pub struct RequestPolicy {
     /// Whether the request changes anything in the cluster. A server that shuts down awaits or refuses such a request.
     pub changes_state: bool,
     pub repeat: Repeat,
@@ -43,7 +43,7 @@ pub(crate) struct RequestPolicy {
 
 /// How long the receiver of a request may take.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum RequestDeadline {
+pub enum RequestDeadline {
     /// The receiver may hold the request for `rpc_hold_timeout`. The wait of a blocking query comes on top.
     Hold,
     /// A quarter of that, so that the sender has time left to ask the leader for the rows instead.
@@ -56,7 +56,7 @@ pub(crate) enum RequestDeadline {
 
 /// The limit that a request is charged to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum RateClass {
+pub enum RateClass {
     Read,
     Write,
 }
@@ -115,7 +115,7 @@ const IDEMPOTENT_LEADER_CHANGE: RequestPolicy = RequestPolicy {
 
 impl AgentRequest {
     #[rustfmt::skip]
-    pub(crate) fn policy(&self) -> RequestPolicy {
+    pub fn policy(&self) -> RequestPolicy {
         use AgentResponse as Response;
         use Repeat::{Hedged, InTurn, WhenLost};
         use RequestDeadline::{Fixed, Hold, QuarterOfHold};

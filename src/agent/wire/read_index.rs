@@ -10,7 +10,7 @@ use std::time::Duration;
 const MAX_SKEW: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(crate) struct ReadIndexRequest {
+pub struct ReadIndexRequest {
     /// The leader's address may have passed to a server of another cluster.
     pub leader: NodeId,
     pub consistency: Consistency,
@@ -19,7 +19,7 @@ pub(crate) struct ReadIndexRequest {
 
 /// What a server authorizes reads by, apart from the replicated state.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(crate) struct AclEnforcement {
+pub struct AclEnforcement {
     /// The default policy and `enable_key_list_policy`; `None` while ACLs are disabled.
     policies: Option<(DefaultPolicy, bool)>,
     now: Timestamp,

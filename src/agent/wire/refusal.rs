@@ -2,11 +2,11 @@
 
 use muster_acl::Denial;
 use muster_api::{RPC_RATE_EXCEEDED, acl};
-use muster_logic::response_budget::ResultTooLarge;
 use muster_model::codec::optional_fields;
 use muster_model::{ErrorKind, RequestOutcome};
 use muster_raft::LeaderHint;
 use muster_route::RefusalClass;
+use muster_route::response_budget::ResultTooLarge;
 use serde::{Deserialize, Serialize};
 
 /// Stands between a server's address and its datacenter in the error of an RPC across the WAN. Older
@@ -82,7 +82,7 @@ impl Refusal {
     }
 
     /// The error of a write that has taken effect, but whose result cannot be sent because of this refusal.
-    pub(crate) fn after_effect(self) -> Refusal {
+    pub fn after_effect(self) -> Refusal {
         Refusal::Unknown(format!(
             "the write was applied, but its result cannot be returned: {self}"
         ))
@@ -130,7 +130,7 @@ impl Refusal {
         }
     }
 
-    pub(crate) fn outcome(&self) -> RequestOutcome {
+    pub fn outcome(&self) -> RequestOutcome {
         self.kind().outcome()
     }
 
@@ -140,7 +140,7 @@ impl Refusal {
     }
 
     /// Whether the request's token is invalid or lacks a permission.
-    pub(crate) fn is_denial(&self) -> bool {
+    pub fn is_denial(&self) -> bool {
         matches!(self, Refusal::Denied(_))
     }
 

@@ -8,16 +8,16 @@ use muster_api::identity::IdentityOutcome;
 use muster_api::migration::MigrationStatus;
 use muster_api::operator::{AutopilotState, RaftConfiguration, ServersHealth};
 use muster_api::upgrade::UpgradeStatus;
-use muster_logic::budget::StateUsage;
-use muster_logic::expiry::RenewalResult;
-use muster_logic::federation::KnownDatacenter;
-use muster_logic::query::Rows;
+use muster_leader::expiry::RenewalResult;
 use muster_model::{Index, Verification};
+use muster_query::Rows;
+use muster_route::budget::StateUsage;
+use muster_route::federation::KnownDatacenter;
 use muster_state::Reply;
 use muster_state::coordinates::Located;
 
 /// The value of one kind of [`AgentResponse`].
-pub(crate) trait FromResponse: Sized {
+pub trait FromResponse: Sized {
     /// Fails for a response of another kind.
     fn from_response(response: AgentResponse) -> Result<Self, Refusal>;
 }

@@ -10,7 +10,7 @@ use super::client::{CLIENT_FLAGS, Client, QueryParams, decoded};
 use super::report::{CommandResult, FORMAT, OutputFormat, Report};
 use super::supervise::{interruption, termination};
 use super::table::table;
-use muster_logic::reconcile::SERVERS;
+use muster_leader::reconcile::SERVERS;
 use muster_model::visible;
 use muster_runtime::tokio::Tokio;
 use muster_runtime::{Runtime, sleep};

@@ -4,8 +4,8 @@ use crate::call::Invocation;
 use crate::client::QueryParams;
 use crate::report::{CommandResult, OutputFormat, Report};
 use crate::table::{header, table};
-use muster_logic::budget::{BudgetStatus, StateUsageJson, UsageRow};
 use muster_model::visible;
+use muster_route::budget::{BudgetStatus, StateUsageJson, UsageRow};
 
 pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
     call.args.no_words()?;

@@ -3,10 +3,10 @@
 use crate::HttpResponse;
 use crate::client::{QueryParams, decoded, path, unexpected};
 use crate::remote::{HttpAgent, RemoteError};
-use muster_agent::proxy::{InstanceSource, ProxyListener, ServiceProxy};
 use muster_config::{ListenAddress, ProxySettings};
-use muster_logic::proxy::{ProxiedInstance, Upstream, upstreams, worst_status};
 use muster_model::{CatalogStatus, Index, Weights};
+use muster_proxy::rules::{ProxiedInstance, Upstream, upstreams, worst_status};
+use muster_proxy::{InstanceSource, ProxyListener, ServiceProxy};
 use muster_runtime::tokio::Tokio;
 use muster_runtime::{OpenFiles, Runtime, sleep, timeout};
 use serde_json::Value;

@@ -3,10 +3,10 @@
 use crate::client::{QueryParams, path};
 use crate::remote::{HttpAgent, RemoteError};
 use futures_util::stream::{self, StreamExt};
-use muster_agent::containers::ServiceRegistry;
 use muster_api::definition::service_to_json;
+use muster_containers::ServiceRegistry;
+use muster_containers::rules::{RegisteredServices, RegistrationChange, docker_check_id};
 use muster_health::CheckResult;
-use muster_logic::containers::{RegisteredServices, RegistrationChange, docker_check_id};
 use muster_model::CheckStatus;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -20,7 +20,7 @@ const MAX_BATCH_SIZE: usize = 8;
 #[derive(Clone)]
 pub(super) struct HttpRegistry {
     pub agent: HttpAgent,
-    /// See [`muster_logic::containers::RegistrarOptions::registrar`].
+    /// See [`muster_containers::rules::RegistrarOptions::registrar`].
     pub registrar: String,
 }
 
@@ -187,8 +187,8 @@ fn in_stages(changes: Vec<RegistrationChange>) -> Vec<Vec<Vec<RegistrationChange
 #[cfg(test)]
 mod tests {
     use super::in_stages;
+    use muster_containers::rules::RegistrationChange;
     use muster_health::CheckResult;
-    use muster_logic::containers::RegistrationChange;
     use muster_model::{CheckStatus, ServiceDefinition, ServiceSpec};
 
     #[test]

@@ -7,8 +7,8 @@ use crate::client::QueryParams;
 use crate::report::{CommandResult, FORMAT, OutputFormat, Report};
 use crate::run::detected_kind;
 use crate::table::{header, table};
-use muster_logic::containers::{PROBLEM_KEY, docker_check_id};
-use muster_logic::local::{lint, lint_kinds};
+use muster_containers::rules::{PROBLEM_KEY, docker_check_id};
+use muster_node::local::{lint, lint_kinds};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

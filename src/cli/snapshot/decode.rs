@@ -3,7 +3,7 @@
 use super::load;
 use crate::call::Invocation;
 use crate::report::{CommandResult, Report};
-use muster_logic::consul::json_lines;
+use muster_consul::json_lines;
 use serde_json::json;
 use std::io::{self, BufWriter, Write};
 

@@ -5,7 +5,7 @@ use crate::args::{FlagSpec, switch, value};
 use crate::call::Invocation;
 use crate::report::{CommandResult, FORMAT, OutputFormat, Report};
 use crate::table::{header, table};
-use muster_logic::consul::{ImportAction, ImportReport};
+use muster_consul::{ImportAction, ImportReport};
 use muster_model::visible;
 use muster_state::archive::{Meta, TableSize};
 use muster_state::kv::Entry;

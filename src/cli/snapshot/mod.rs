@@ -7,7 +7,7 @@ pub(super) mod save;
 
 use super::call::{Action, CliCommand};
 use super::client::{CLIENT_FLAGS, SERVER_FLAGS};
-use muster_logic::consul::{ConsulSnapshot, ImportAction, ImportReport, import_archive};
+use muster_consul::{ConsulSnapshot, ImportAction, ImportReport, import_archive};
 use muster_state::StateRows;
 use muster_state::archive::{ArchiveError, ArchiveReader, Meta, TableSize, Tally};
 use muster_state::kv::Entry;

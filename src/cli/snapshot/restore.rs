@@ -5,7 +5,7 @@ use crate::call::Invocation;
 use crate::client::QueryParams;
 use crate::report::{CommandResult, Report};
 use crate::upload::FileBody;
-use muster_logic::consul::ImportAction;
+use muster_consul::ImportAction;
 use muster_model::{ErrorKind, visible};
 use muster_runtime::tokio::sys::system;
 use std::fs::File;

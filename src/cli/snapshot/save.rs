@@ -5,7 +5,7 @@ use crate::args::{FlagSpec, value};
 use crate::call::Invocation;
 use crate::client::{Client, QueryParams, ServerFlags, unexpected};
 use crate::report::{CommandResult, Report};
-use muster_logic::consul::{export, only_in_muster};
+use muster_consul::{export, only_in_muster};
 
 use muster_state::archive::{ArchiveReader, Meta, write_encoded};
 use muster_state::{State, StateRows};

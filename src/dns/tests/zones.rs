@@ -6,8 +6,8 @@ use crate::{
     Composer, DnsRequest, DnsTtl, Domain, InstanceOrder, LookupResult, QuestionContext,
     QuestionPlan, RecordType, Recursion, Soa, Transport, question,
 };
-use muster_logic::query::Rows;
 use muster_model::{ServiceSpec, Timestamp};
+use muster_query::Rows;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::SeedableRng;
 use std::time::Duration;
@@ -305,7 +305,7 @@ fn a_prepared_query_answers_with_what_it_chose_in_its_order() {
             name: "q".to_owned()
         }
     );
-    let query = muster_logic::query::Query::HealthService {
+    let query = muster_query::Query::HealthService {
         service: "web".to_owned(),
         choice: Default::default(),
     };

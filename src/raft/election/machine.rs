@@ -393,3 +393,6 @@ impl Machine for Election {
         }
     }
 }
+
+#[cfg(test)]
+mod laws;

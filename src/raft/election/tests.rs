@@ -17,8 +17,19 @@ fn leader(term: u64) -> (u64, NodeId) {
     (term, NodeId::from(9))
 }
 
-fn voters() -> VoterSets {
+pub(super) fn voters() -> VoterSets {
     VoterSets::uniform((1..=3).map(NodeId::from).collect())
+}
+
+pub(super) fn tuning() -> RaftTuning {
+    RaftTuning {
+        multiplier: 5,
+        snapshot_threshold: 1,
+        is_threshold_default: false,
+        snapshot_interval: Duration::ZERO,
+        trailing_logs: 0,
+        repairs_state: true,
+    }
 }
 
 /// Server 1 of three, with the default timing and the shortest spread, 250 ms.
@@ -26,15 +37,7 @@ struct Server(Election);
 
 impl Server {
     fn new() -> Server {
-        let tuning = RaftTuning {
-            multiplier: 5,
-            snapshot_threshold: 1,
-            is_threshold_default: false,
-            snapshot_interval: Duration::ZERO,
-            trailing_logs: 0,
-            repairs_state: true,
-        };
-        Server(Election::new(NodeId::from(1), tuning, at(0), 0))
+        Server(Election::new(NodeId::from(1), tuning(), at(0), 0))
     }
 
     fn feed(&mut self, now: u64, event: ElectionEvent) -> Vec<ElectionAction> {
@@ -115,7 +118,7 @@ fn followers(peers: [(Index, u64); 2]) -> FollowerReports {
 }
 
 /// A leader that has committed its ten entries. Its followers report these statuses, or are silent.
-fn report(cut_off: &[bool]) -> LeaderReport {
+pub(super) fn report(cut_off: &[bool]) -> LeaderReport {
     LeaderReport {
         term: 1,
         followers: followers([(10, 0); 2]),

@@ -42,6 +42,8 @@
 //! above that of the leader that reported the loss. That needs no rule here: a leader finds a loss in a reply, before
 //! which openraft has durably voted for it.
 
+#[cfg(test)]
+mod laws;
 mod refusal;
 mod rival_vote;
 mod standing;

@@ -5,10 +5,11 @@ use super::{
 use crate::hold::{HoldRestart, MAX_BACKOFF, MAX_FAILING_ATTEMPT};
 use crate::servers::{Destination, Hop, KnownServers, Relay};
 use muster_model::{Instant, Machine};
-use proptest::prelude::{Strategy, any, prop_assert, proptest};
+use proptest::prelude::{BoxedStrategy, Just, Strategy, any, prop_assert, prop_oneof, proptest};
 use proptest::sample::select;
 use std::net::SocketAddr;
 use std::time::Duration;
+use test_laws::{Specimen, obeys};
 
 const HOLD: Duration = Duration::from_secs(7);
 const PARKED: Duration = MAX_FAILING_ATTEMPT.saturating_mul(2);
@@ -531,4 +532,42 @@ fn a_timeout_names_what_was_awaited() {
             failure(cause, false)
         );
     }
+}
+
+struct OfRoute;
+
+impl Specimen for OfRoute {
+    type Input = RouteInput;
+    type Output = RouteAction;
+    type Machine = Route;
+
+    fn build(&self, seed: u64, now: Instant) -> Route {
+        let seed = seed as usize;
+        let rules = RouteRules {
+            repeat: REPEATS[seed % REPEATS.len()],
+            relay: RELAYS[seed % RELAYS.len()],
+            changes_state: seed.is_multiple_of(2),
+            ..WRITE
+        };
+        Route::new(now, rules)
+    }
+
+    fn inputs(&self) -> BoxedStrategy<Vec<RouteInput>> {
+        let input = prop_oneof![
+            8 => select(destinations()).prop_map(RouteInput::Next),
+            8 => select(&OUTCOMES[..]).prop_map(RouteInput::Ended),
+            2 => any::<bool>().prop_map(RouteInput::Stranded),
+            1 => Just(RouteInput::RaftStopped),
+        ];
+        input.prop_map(|input| vec![input]).boxed()
+    }
+
+    fn longest_pause(&self) -> Duration {
+        HOLD / 2
+    }
+}
+
+#[test]
+fn the_route_obeys_the_laws() {
+    obeys(&OfRoute);
 }

@@ -8,9 +8,9 @@ use crate::{Diversion, Screen, Shown, redirect};
 use maud::{Markup, html};
 use muster_acl::Resource;
 use muster_api::ApiError;
-use muster_logic::query::browse::{BrowseSubject, BrowsedPage};
-use muster_logic::query::{Query, Rows};
 use muster_model::{Index, Key, quote};
+use muster_query::browse::{BrowseSubject, BrowsedPage};
+use muster_query::{Query, Rows};
 use muster_state::kv::Entry;
 
 /// The keys that one form restores.

@@ -8,8 +8,8 @@ use imara_diff::{Algorithm, Diff, InternedInput};
 use maud::{Markup, html};
 use muster_acl::Resource;
 use muster_api::ApiError;
-use muster_logic::query::{Query, Rows};
 use muster_model::{AclId, Index, Key, Timestamp};
+use muster_query::{Query, Rows};
 use muster_state::kv::Entry;
 
 /// Myers' algorithm is quadratic at worst, so only this many lines from the first difference on are compared.

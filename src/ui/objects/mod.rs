@@ -13,8 +13,8 @@ use super::{Diversion, Screen, Shown, keys};
 use kinds::{KINDS, ObjectKind};
 use maud::{Markup, html};
 use muster_acl::Resource;
-use muster_logic::query::browse::BrowseSubject;
 use muster_model::SessionId;
+use muster_query::browse::BrowseSubject;
 use serde_json::Value;
 use std::collections::BTreeMap;
 

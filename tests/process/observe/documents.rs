@@ -83,7 +83,7 @@ fn the_reference_of_differences_is_openapi_and_the_tables_of_validate() {
 
 #[test]
 fn the_reference_of_findings_is_the_table_of_codes() {
-    let [outages, risks, notes, of_explain, incidents] = muster::logic::explain::code_reference();
+    let [outages, risks, notes, of_explain, incidents] = muster_explain::rules::code_reference();
     let (thresholds, timeline) = (filled("thresholds.txt"), filled("timeline.txt"));
     assert_current(
         "findings.md",

@@ -8,9 +8,9 @@ use super::history::Moment;
 use crate::replicas::BY_THE_MODEL;
 use crate::server_observer::MAX_INSTANCES;
 use crate::state_model::{self, StateModel};
-use muster_logic::query::browse::BrowseSubject;
-use muster_logic::query::{Answer, Query};
 use muster_model::{Index, Topic, Touched};
+use muster_query::browse::BrowseSubject;
+use muster_query::{Answer, Query};
 use muster_state::acl::AclCommand;
 use muster_state::archive::Tally;
 use muster_state::identity::IdentityCommand;
@@ -295,7 +295,7 @@ fn fires(touched: &Touched, topics: &[Topic]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::unannounced;
-    use muster_logic::query::{Answer, Rows};
+    use muster_query::{Answer, Rows};
     use muster_state::IndexMarks;
 
     #[test]

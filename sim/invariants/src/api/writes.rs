@@ -10,7 +10,7 @@ use super::commands::{command_of, comparable};
 use super::history::{Moment, host_of_node};
 use super::{ApiCall, ApiResponse, ApiRun, PRIMARY, effects, quota, rate_limit};
 use crate::state_model::{Expected, ModelRow, StateModel};
-use muster_logic::migration::fence::FENCE_POLICY;
+use muster_migration::rules::fence::FENCE_POLICY;
 use muster_model::{NodeName, Timestamp};
 use muster_state::acl::{AclCommand, AuthCommand};
 use muster_state::checks::SERF_HEALTH;

@@ -19,7 +19,7 @@ use crate::harness::nodes::Condition;
 use crate::harness::peers_file::RPC_PORT;
 use crate::harness::run::current_plan;
 use crate::harness::script::configure;
-use muster_agent::ShutdownMode;
+use muster_assembly::ShutdownMode;
 use sim_record::fault::{CloneEnd, Crowd, Traffic};
 use sim_record::{Crash, Entry, Fault, FaultTarget, HostId, Impairment, InjectedFault, PlanSyntax};
 use sim_world::runtime::disk::{DiskConfig, Flaw};

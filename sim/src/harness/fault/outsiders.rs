@@ -5,7 +5,7 @@ use crate::harness::Nodes;
 use crate::harness::cluster::Role;
 use crate::harness::run::current_plan;
 use crate::harness::script::configure;
-use muster_agent::ShutdownMode;
+use muster_assembly::ShutdownMode;
 use serde_json::json;
 use sim_plan::outsiders::{
     ABANDONED_SERVER, CLIENT_CLONE, FOREIGN_AGENTS, FOREIGN_CLIENT, FOREIGN_SERVERS, OLD_SERVER,

@@ -3,7 +3,7 @@
 use super::recorder::{CatalogRecorder, now};
 use crate::harness::{Cluster, RealAgent};
 use muster_agent::http::Backend;
-use muster_logic::local::LocalView;
+use muster_node::local::LocalView;
 use sim_invariants::catalog::observed::CheckTransition;
 use sim_record::HostId;
 use sim_world as world;

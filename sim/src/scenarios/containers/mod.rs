@@ -11,7 +11,7 @@ use bytes::Bytes;
 use engine::{Engine, SOCKET};
 use hyper::Method;
 use muster_config::{ContainerRules, DeregisterMode};
-use muster_logic::containers::{
+use muster_containers::rules::{
     CONTAINER_KEY, Container, HostScripts, RegistrarOptions, docker_check_id, services_of,
 };
 use serde_json::{Value, json};

@@ -11,7 +11,7 @@ use crate::harness::real_agent::fatal;
 use crate::harness::run::current_plan;
 use bytes::Bytes;
 use futures_util::FutureExt;
-use muster_agent::ShutdownMode;
+use muster_assembly::ShutdownMode;
 use muster_config::Config;
 use muster_model::{IncidentKind, NodeId};
 use muster_raft::peers_file::{LeaderProbe, PeerTestimony};

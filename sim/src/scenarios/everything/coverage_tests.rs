@@ -5,7 +5,7 @@ use crate::harness::run::{evaluated_queries, simulate};
 use crate::scenarios::Scenario;
 use crate::scenarios::settings_tests::{assert_listed, unlisted};
 use crate::scenarios::workloads::observe;
-use muster_logic::query::{AclQuery, AuthQuery, Query};
+use muster_query::{AclQuery, AuthQuery, Query};
 use muster_state::acl::{AclCommand, AuthCommand};
 use muster_state::{
     CatalogCommand, CatalogOp, Command, KvCommand, QueryCommand, RestoreCommand, SessionCommand,

@@ -142,12 +142,8 @@ async fn move_back(state: &State, token: &str) -> Result<(), String> {
         format: String::new(),
         ..Meta::new(rows.index, 1, 0)
     };
-    write_encoded(
-        &mut archive,
-        muster_logic::consul::export(rows, "dc1"),
-        meta,
-    )
-    .map_err(|error| error.to_string())?;
+    write_encoded(&mut archive, muster_consul::export(rows, "dc1"), meta)
+        .map_err(|error| error.to_string())?;
     match Connection::new(OLD)
         .ask(
             Method::PUT,

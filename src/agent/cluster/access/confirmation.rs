@@ -9,8 +9,8 @@ use crate::cluster::requests::CallOrigin;
 use crate::wire::Refusal;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use muster_logic::query::{Query, ReadOptions};
 use muster_model::Instant;
+use muster_query::{Query, ReadOptions};
 use muster_runtime::{Runtime, sleep, timeout};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -31,7 +31,7 @@ const _: () = assert!(
 
 /// Times are those of [`Runtime::boot_time`] in nanoseconds; 0 is never.
 #[derive(Debug, Default)]
-pub(crate) struct LeaderConfirmation {
+pub struct LeaderConfirmation {
     /// This server has applied every write acknowledged before this time.
     confirmed: AtomicU64,
     /// The last ACL write through this agent, which its clients expect to take effect at once.

@@ -2,10 +2,10 @@
 
 use crate::cluster::cloud_client::CloudClient;
 use arc_swap::ArcSwapOption;
-use muster_logic::discover::CloudRequest;
-use muster_logic::login::{JwtConfig, JwtKeys, KeySource, LoginError, MappedClaims};
-use muster_logic::rate_limit::RateLimit;
+use muster_join::discover::CloudRequest;
+use muster_login::{JwtConfig, JwtKeys, KeySource, LoginError, MappedClaims};
 use muster_model::{Instant, Secret};
+use muster_route::rate_limit::RateLimit;
 use muster_runtime::{Runtime, timeout};
 use std::sync::Arc;
 use std::time::Duration;

@@ -5,7 +5,7 @@ use super::jwt::{ISSUER_TIMEOUT, JwtValidator};
 use crate::cluster::cloud_client::CloudClient;
 use crate::wire::Refusal;
 use muster_acl::Denial;
-use muster_logic::login::{
+use muster_login::{
     KubernetesConfig, LoginError, LoginIdentity, MethodConfig, ServiceAccount, bind, check_rule,
     token_description,
 };

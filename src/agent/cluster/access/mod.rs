@@ -1,5 +1,5 @@
 //! ACLs in a running agent: the current settings, the agent's own tokens, and the freshness of its token data.
-//! [`muster_logic::access`] decides which permissions a request needs.
+//! [`muster_query::access`] decides which permissions a request needs.
 //!
 //! Servers do not trust client agents: each RPC carries its token, and the server that executes it authorizes it. An
 //! agent resolves a token itself only for what it serves locally: `/v1/agent/`, events, DNS and its cache.
@@ -23,9 +23,9 @@ use arc_swap::{ArcSwap, Guard};
 use confirmation::LeaderConfirmation;
 use muster_acl::{Denial, Rights};
 use muster_config::{AclSettings, AgentTokenKind, Config, DefaultPolicy, IdentityMode};
-use muster_logic::access::{AccessContext, RightsCache, rights_in_outage};
-use muster_logic::query::{AclQuery, Query, ReaderRole};
 use muster_model::{Requester, Secret};
+use muster_query::access::{AccessContext, RightsCache, rights_in_outage};
+use muster_query::{AclQuery, Query, ReaderRole};
 use muster_runtime::{Runtime, watch};
 use muster_state::State;
 use own_tokens::TokenSources;
@@ -34,7 +34,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// An agent's local ACL state.
-pub(crate) struct AccessControl<R: Runtime> {
+pub struct AccessControl<R: Runtime> {
     config: Arc<Config>,
     disk: R::Disk,
     /// From the last reload, merged with the tokens set over HTTP.
@@ -191,7 +191,7 @@ impl<R: Runtime> AccessContext for AccessControl<R> {
 
 impl<R: Runtime> Router<R> {
     /// On a client agent: the servers' default policy, if they hide more than its own settings would.
-    pub(crate) fn stricter_policy(&self) -> Option<DefaultPolicy> {
+    pub fn stricter_policy(&self) -> Option<DefaultPolicy> {
         let own = self.access().settings();
         if self.config().server || own.enabled && own.default_policy == DefaultPolicy::Deny {
             return None;
@@ -202,7 +202,7 @@ impl<R: Runtime> Router<R> {
     }
 
     /// The identity of all DNS queries. They need the same permissions as the same reads over HTTP.
-    pub(crate) fn dns_requester(&self) -> Requester {
+    pub fn dns_requester(&self) -> Requester {
         let access = self.access();
         let requester = access.or_default(access.token(AgentTokenKind::Dns));
 
@@ -226,7 +226,7 @@ pub(crate) fn unresolved(why: &Refusal) -> Refusal {
 }
 
 /// The ACL decisions that need the cluster: resolving tokens against the leader's state, and the leader's ACL duties.
-pub(crate) struct ClusterAcl<'a, R: Runtime> {
+pub struct ClusterAcl<'a, R: Runtime> {
     router: &'a Router<R>,
 }
 

@@ -4,9 +4,9 @@
 use super::{AccessControl, ClusterAcl, unresolved};
 use crate::wire::Refusal;
 use muster_acl::{ANONYMOUS_TOKEN, Denial, Grant, Rights};
-use muster_logic::access::AccessContext;
-use muster_logic::query::{AclQuery, Answer, Query, Rows};
 use muster_model::{Instant, Requester, Secret, SecretDigest};
+use muster_query::access::AccessContext;
+use muster_query::{AclQuery, Answer, Query, Rows};
 use muster_runtime::{Runtime, timeout};
 use muster_state::queries::Resolved;
 use muster_state::{IndexMarks, State};

@@ -4,9 +4,9 @@ use super::{ClusterAcl, LEADER_TIMEOUT, unresolved};
 use crate::wire::Refusal;
 use muster_acl::{Denial, Rights, UnknownWords, parse_rules};
 
-use muster_logic::access::AccessContext;
 use muster_model::simulation::if_planted;
 use muster_model::{Index, Requester, Secret, Table, Topic, decode_text};
+use muster_query::access::AccessContext;
 use muster_raft::Raft;
 use muster_runtime::{Disk, Runtime, timeout};
 use muster_state::acl::{AclCommand, AuthCommand};

@@ -8,8 +8,8 @@ mod restore;
 mod save;
 mod temporary_files;
 
-pub(crate) use restore::restore_pieces;
-pub(crate) use temporary_files::TemporaryFiles;
+pub use restore::restore_pieces;
+pub use temporary_files::TemporaryFiles;
 
 use crate::cluster::requests::Router;
 use bytes::Bytes;
@@ -28,7 +28,7 @@ const PART: usize = 256 * 1024;
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Saves and restores the replicated state.
-pub(crate) struct SnapshotArchives<R: Runtime> {
+pub struct SnapshotArchives<R: Runtime> {
     router: Arc<Router<R>>,
     /// Holds archives during a save or restore.
     temp_files: TemporaryFiles<R::Disk>,
@@ -45,7 +45,7 @@ impl<R: Runtime> SnapshotArchives<R> {
     }
 
     /// Deletes the file of each transfer that has ended. Runs until the agent stops.
-    pub(crate) async fn delete_finished(&self) {
+    pub async fn delete_finished(&self) {
         let deleting = async {
             loop {
                 self.temp_files.delete_next::<R>().await;

@@ -7,10 +7,10 @@ use crate::wire::Refusal;
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
 use muster_api::upgrade::UpgradeOperation;
-use muster_logic::admission::WriteSource;
-use muster_logic::consul::{ImportAction, import_archive};
+use muster_consul::{ImportAction, import_archive};
 use muster_model::simulation::{bound, reached};
 use muster_model::{FormatLevel, Index};
+use muster_route::admission::WriteSource;
 use muster_runtime::{FileCursor, Runtime};
 use muster_state::archive::{ArchiveError, ArchiveReader, Meta, section_needs};
 use muster_state::{Command, RestoreCommand};
@@ -33,7 +33,7 @@ enum RestoreSource<R: Runtime> {
 
 impl<R: Runtime> SnapshotArchives<R> {
     /// Replaces the cluster's state with the archive's, atomically on all servers.
-    pub(crate) async fn restore_snapshot(
+    pub async fn restore_snapshot(
         &self,
         context: CallContext<'_>,
         body: impl Stream<Item = Result<Bytes, String>> + Send,
@@ -218,7 +218,7 @@ async fn check<R: Runtime>(
 }
 
 /// Cuts encoded sections into the pieces of a restore.
-pub(crate) fn restore_pieces(sections: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
+pub fn restore_pieces(sections: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
     let (max, mut pieces) = (bound("restore-piece", PIECE, 1_024), Vec::<Vec<u8>>::new());
     for section in sections {
         let room = pieces.last().map_or(0, |last| max - last.len());

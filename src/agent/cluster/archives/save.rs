@@ -13,14 +13,14 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream;
 use muster_api::read::{ReadMode, ReadOptions};
-use muster_logic::migration::writes::NO_SNAPSHOTS;
-use muster_logic::query::Query;
 use muster_model::Instant;
 use muster_model::Requester;
+use muster_query::Query;
 use muster_raft::View;
 use muster_route::{Destination, Hop, RouteRules};
 use muster_runtime::{FileCursor, Runtime, timeout};
 use muster_state::archive::{self, Meta};
+use muster_state::migration::NO_SNAPSHOTS;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -119,7 +119,7 @@ impl<R: Runtime> ClientRequest for RoutedSave<'_, R> {
 
 impl<R: Runtime> SnapshotArchives<R> {
     /// An archive with every write acknowledged so far, or with [`ReadMode::Stale`] of any server's state.
-    pub(crate) async fn save_snapshot(
+    pub async fn save_snapshot(
         &self,
         context: CallContext<'_>,
         mode: ReadMode,
@@ -134,7 +134,7 @@ impl<R: Runtime> SnapshotArchives<R> {
     }
 
     /// Writes an archive for a client agent to fetch.
-    pub(crate) async fn offer_snapshot(&self, mode: ReadMode) -> Result<AgentResponse, Refusal> {
+    pub async fn offer_snapshot(&self, mode: ReadMode) -> Result<AgentResponse, Refusal> {
         let SavedArchive { temp_file, offer } = self.make_archive(mode).await?;
         self.offers()
             .add(R::now(), offer.id, temp_file, offer.bytes);
@@ -142,11 +142,7 @@ impl<R: Runtime> SnapshotArchives<R> {
     }
 
     /// One part of an offered archive.
-    pub(crate) async fn snapshot_part(
-        &self,
-        id: u64,
-        offset: u64,
-    ) -> Result<AgentResponse, Refusal> {
+    pub async fn snapshot_part(&self, id: u64, offset: u64) -> Result<AgentResponse, Refusal> {
         let source = self.offers().find(R::now(), id, offset);
         let temp_file = match source {
             PartSource::File(temp_file) => temp_file,

@@ -16,7 +16,7 @@ pub(super) const MAX_FILES: usize = 4;
 /// How long a request waits for one of them.
 const PLACE_TIMEOUT: Duration = Duration::from_millis(500);
 
-pub(crate) struct TemporaryFiles<D: Disk> {
+pub struct TemporaryFiles<D: Disk> {
     disk: D,
     places: Arc<Semaphore>,
     /// It holds at most [`MAX_FILES`].
@@ -38,7 +38,7 @@ struct PlacedFile<D: Disk> {
 
 impl<D: Disk> TemporaryFiles<D> {
     /// Deletes files left by an earlier run.
-    pub(crate) fn open(disk: D) -> io::Result<TemporaryFiles<D>> {
+    pub fn open(disk: D) -> io::Result<TemporaryFiles<D>> {
         disk.create_dir(DIRECTORY)?;
         for name in disk.list(DIRECTORY)? {
             disk.remove(&format!("{DIRECTORY}/{name}"))?;

@@ -2,7 +2,7 @@
 
 use super::directory::BackupDirectory;
 use super::{BackupTask, ContinuousBackup};
-use muster_logic::backup::BackupChore;
+use muster_backup::BackupChore;
 use muster_runtime::{Runtime, sleep};
 use muster_state::State;
 use muster_state::backup::BackupFile;

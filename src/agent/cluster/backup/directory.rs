@@ -1,7 +1,7 @@
 //! The files in `backup.dir`. Every operation runs off the tasks that serve requests, because the directory may hang.
 
+use muster_backup::{BackupListing, BackupSurvey, DAMAGED, UNFINISHED, UNSHIPPED};
 use muster_config::BackupSettings;
-use muster_logic::backup::{BackupListing, BackupSurvey, DAMAGED, UNFINISHED, UNSHIPPED};
 use muster_runtime::{Disk, DiskFile, FileCursor, Runtime, is_media_error};
 use muster_state::State;
 use muster_state::archive::{self, ArchiveReader, Meta, Tally};

@@ -1,4 +1,4 @@
-//! A server's continuous backup. `state/backup/` describes its files, and `logic/backup/` makes its decisions.
+//! A server's continuous backup. `state/backup/` describes its files, and `muster-backup` makes its decisions.
 //!
 //! Three tasks share the directory, so that a large archive or a slow upload does not hold up the log.
 
@@ -11,9 +11,9 @@ use crate::cluster::requests::Router;
 use archives::PendingArchives;
 use directory::BackupDirectory;
 use muster_api::metrics::Metric;
+use muster_api::vitals::BackupVitals;
+use muster_backup::{BackupLoss, BackupPlanner};
 use muster_config::BackupSettings;
-use muster_logic::backup::{BackupLoss, BackupPlanner};
-use muster_logic::explain::BackupVitals;
 use muster_model::{NodeId, Timestamp};
 use muster_raft::peers_file::epoch_of;
 use muster_raft::{BackupFeed, Raft};
@@ -57,7 +57,7 @@ struct BackupFailures {
     errors: BTreeMap<BackupTask, String>,
 }
 
-pub(crate) struct ContinuousBackup<R: Runtime> {
+pub struct ContinuousBackup<R: Runtime> {
     settings: BackupSettings,
     server: u32,
     shell: String,
@@ -78,7 +78,7 @@ pub(crate) struct ContinuousBackup<R: Runtime> {
 }
 
 /// Fails if the directory can never take a file. One that is full or hangs may recover.
-pub(crate) async fn check_backup_dir<R: Runtime>(settings: &BackupSettings) -> io::Result<()> {
+pub async fn check_backup_dir<R: Runtime>(settings: &BackupSettings) -> io::Result<()> {
     use io::ErrorKind::{AlreadyExists, NotADirectory, PermissionDenied, ReadOnlyFilesystem};
 
     let probe = async { BackupDirectory::<R>::open(settings).await?.probe().await };
@@ -97,7 +97,7 @@ pub(crate) async fn check_backup_dir<R: Runtime>(settings: &BackupSettings) -> i
 
 impl<R: Runtime> ContinuousBackup<R> {
     /// `None` unless this is a server with `backup.dir`.
-    pub(crate) fn new(
+    pub fn new(
         router: &Arc<Router<R>>,
         id: NodeId,
         shell: &str,
@@ -125,7 +125,7 @@ impl<R: Runtime> ContinuousBackup<R> {
     }
 
     /// Runs until the server stops.
-    pub(crate) async fn run(&self) {
+    pub async fn run(&self) {
         // The files are named after the cluster.
         let named = self.raft.view_when(|view| view.state.cluster().is_some());
         if named.await.is_ok() {
@@ -134,7 +134,7 @@ impl<R: Runtime> ContinuousBackup<R> {
     }
 
     /// Writes and ships the last entries at a graceful shutdown. The next start may not apply them again.
-    pub(crate) async fn finish(&self) {
+    pub async fn finish(&self) {
         if self.raft.view().state.cluster().is_none() {
             return;
         }
@@ -221,7 +221,7 @@ impl<R: Runtime> ContinuousBackup<R> {
         self.planner.lock().expect("no panic while held")
     }
 
-    pub(crate) fn vitals(&self) -> BackupVitals {
+    pub fn vitals(&self) -> BackupVitals {
         let vitals = self.planner().vitals(R::boot_time());
         let failures = self.failures();
         let error_of = |task| failures.errors.get(&task).cloned();
@@ -233,7 +233,7 @@ impl<R: Runtime> ContinuousBackup<R> {
         }
     }
 
-    pub(crate) fn metrics(&self) -> Vec<Metric> {
+    pub fn metrics(&self) -> Vec<Metric> {
         let vitals = self.vitals();
         let seconds = |time: Timestamp| time.since(Timestamp::default()).as_secs() as f64;
         let oldest = self.planner().oldest_point().unwrap_or_default();

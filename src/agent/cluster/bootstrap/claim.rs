@@ -17,7 +17,7 @@ use std::io;
 /// Persists the granted claim.
 const CLAIM_FILE: &str = "raft/claim";
 /// The same file, relative to the Raft directory.
-pub(crate) const CLAIM_NAME: &str = "claim";
+pub const CLAIM_NAME: &str = "claim";
 const CLAIM_VERSION: u8 = 1;
 
 /// A server's response to a request for its claim.
@@ -92,7 +92,7 @@ impl ClaimWrites {
 
 impl<R: Runtime> Bootstrap<R> {
     /// Durably grants this server's claim to the set `servers` proposed by `by`, or refuses it.
-    pub(crate) async fn grant_claim(&self, by: NodeId, servers: &[NodeId]) -> bool {
+    pub async fn grant_claim(&self, by: NodeId, servers: &[NodeId]) -> bool {
         // Serialized: two requests must not both find the claim free.
         let mut writes = self.claims.lock().await;
         let _change = ChangeInProgress;
@@ -147,7 +147,7 @@ impl<R: Runtime> Bootstrap<R> {
     }
 
     /// Whether this server is forming the cluster of `servers`, or may have formed one.
-    pub(crate) async fn claim_stands(&self, servers: &[NodeId]) -> bool {
+    pub async fn claim_stands(&self, servers: &[NodeId]) -> bool {
         let Some(raft) = self.router.raft() else {
             return false;
         };
@@ -197,7 +197,7 @@ impl<R: Runtime> Bootstrap<R> {
 
 /// Refuses a data directory whose claim is unreadable: the server's earlier promise is unknown, so it must make no
 /// other.
-pub(crate) fn check_claim<D: Disk>(disk: &D) -> Result<(), StartError> {
+pub fn check_claim<D: Disk>(disk: &D) -> Result<(), StartError> {
     read_claim(disk)
         .map(drop)
         .map_err(|source| StartError::Claim { source })

@@ -5,10 +5,10 @@ use super::Federation;
 use crate::cluster::requests::CallContext;
 use crate::cluster::requests::CallOrigin;
 use crate::wire::{FailoverResult, FederationRequest, Refusal};
-use muster_logic::federation::failover_order;
-use muster_logic::query::{Execution, Query, ReadMode, ReadOptions, Rows};
 use muster_model::simulation::if_planted;
 use muster_model::{Requester, Secret};
+use muster_query::{Execution, Query, ReadMode, ReadOptions, Rows};
+use muster_route::federation::failover_order;
 use muster_runtime::Runtime;
 use muster_state::queries::ServiceQuery;
 

@@ -11,10 +11,10 @@ use crate::wire::{
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use muster_config::AgentTokenKind;
-use muster_logic::federation::KnownDatacenter;
-use muster_logic::query::{Query, ReadOptions};
 use muster_model::simulation::if_planted;
 use muster_model::{FormatLevel, Instant, Requester};
+use muster_query::{Query, ReadOptions};
+use muster_route::federation::KnownDatacenter;
 use muster_route::{Destination, HoldRestart, Hop, Repeat, RouteRules};
 use muster_runtime::Runtime;
 use std::net::SocketAddr;

@@ -7,9 +7,9 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use muster_logic::federation::{DatacenterRoutes, NoRoute, RouteChoice, ServerStanding, WanServer};
 use muster_model::simulation::{if_planted, is_planted};
 use muster_model::{Datacenter, FormatLevel, Instant, Requester, Timestamp};
+use muster_route::federation::{DatacenterRoutes, NoRoute, RouteChoice, ServerStanding, WanServer};
 use muster_rpc::{CallError, CallTimeout, Cause, Method, RpcLimits, RpcPool};
 use muster_runtime::{Runtime, sleep, timeout, watch};
 use std::collections::{BTreeMap, VecDeque};
@@ -59,7 +59,7 @@ enum CallMiss {
 }
 
 /// The routes to other datacenters, with a connection pool for each.
-pub(crate) struct DatacenterLinks<R: Runtime> {
+pub struct DatacenterLinks<R: Runtime> {
     routes: Mutex<DatacenterRoutes>,
     own_pool: RpcPool<R>,
     /// `rpc_hold_timeout`.

@@ -2,7 +2,7 @@
 //! other.
 //!
 //! To another datacenter a server acts like a client agent: it sends the same RPCs with the caller's token, and takes
-//! no part in that datacenter's Raft. [`muster_logic::federation`] picks the server.
+//! no part in that datacenter's Raft. [`muster_route::federation`] picks the server.
 
 mod failover;
 mod forward;
@@ -10,7 +10,8 @@ mod links;
 mod primary;
 mod replication;
 
-pub(crate) use primary::{check_primary, primary_changed};
+pub use primary::check_primary;
+pub use primary::primary_changed;
 
 use crate::cluster::requests::{Router, router_part};
 use links::DatacenterLinks;

@@ -6,9 +6,9 @@ use crate::support::start_error::StartError;
 use crate::wire::{AgentRequest, Refusal, Relay};
 use muster_acl::{Denial, Grant};
 use muster_config::Config;
-use muster_logic::query::{AclQuery, Answer, Query, ReadOptions, Rows};
 use muster_model::simulation::{if_planted, is_planted};
 use muster_model::{Datacenter, Index, Requester, Secret, decode_text, quote};
+use muster_query::{AclQuery, Answer, Query, ReadOptions, Rows};
 use muster_raft::{Raft, View};
 use muster_runtime::{Disk, Runtime, replace_file, timeout};
 use muster_state::acl::{AclCommand, AclRow, AclRowId, AuthCommand};
@@ -23,7 +23,7 @@ const FILE: &str = "primary-datacenter";
 const COPY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The error for a changed primary. Accepting the change would replace every policy, role and global token.
-pub(crate) fn primary_changed(old: &str, new: &Config) -> String {
+pub fn primary_changed(old: &str, new: &Config) -> String {
     format!(
         "primary_datacenter is \"{}\", but this datacenter's ACLs belong to {old}. Set it back, or change it on purpose: 1. `muster \
          snapshot save`; 2. stop all servers, delete the file {FILE} in their data directories and start them with the new value; 3. \
@@ -33,7 +33,7 @@ pub(crate) fn primary_changed(old: &str, new: &Config) -> String {
 }
 
 /// Refuses to start a server whose primary has changed.
-pub(crate) async fn check_primary<D: Disk>(config: &Config, disk: &D) -> Result<(), StartError> {
+pub async fn check_primary<D: Disk>(config: &Config, disk: &D) -> Result<(), StartError> {
     let (primary, unusable) = (config.primary_datacenter().as_str(), |error| {
         StartError::Primary(format!("{FILE}: {error}"))
     });

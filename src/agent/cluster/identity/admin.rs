@@ -13,12 +13,12 @@ use muster_api::identity::{
 };
 use muster_config::{Config, IdentityMode};
 use muster_gossip::{Member, MemberStatus};
-use muster_logic::admission::WriteSource;
 use muster_model::{
     AclId, FormatLevel, JoinToken, NodeId, NodeName, NodeRole, Requester, Timestamp, TrustBundle,
     sha256, short_id,
 };
 use muster_raft::Raft;
+use muster_route::admission::WriteSource;
 use muster_runtime::Runtime;
 use muster_state::Command;
 use muster_state::identity::{
@@ -32,7 +32,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The gossip tag with the ID of the root that a member uses.
-pub(crate) const ROOT_TAG: &str = "ca_root";
+pub const ROOT_TAG: &str = "ca_root";
 
 /// The most unused join tokens that a revocation names.
 const MAX_LISTED_TOKENS: usize = 20;

@@ -4,8 +4,8 @@ use super::admin::CaAdmin;
 use super::admin::{ROOT_TAG, ca_of, seat_of};
 use crate::cluster::leader::{LeaderTerm, LeaderTerms};
 use crate::wire::Refusal;
+use muster_api::vitals::IdentityVitals;
 use muster_gossip::{Member, MemberStatus};
-use muster_logic::explain::IdentityVitals;
 use muster_model::simulation::reached;
 use muster_model::{FormatLevel, NodeName, NodeRole, TrustBundle};
 use muster_raft::Raft;
@@ -26,7 +26,7 @@ const MAX_EXPIRED_PER_ENTRY: usize = 256;
 
 impl<R: Runtime> CaAdmin<'_, R> {
     /// Runs until the server stops.
-    pub(crate) async fn lead_identities(self, raft: &Raft<R>) {
+    pub async fn lead_identities(self, raft: &Raft<R>) {
         let mut terms = LeaderTerms::of(raft);
         while let Some(mut term) = terms.next().await {
             if term.is_proven().await {
@@ -195,7 +195,7 @@ impl<R: Runtime> CaAdmin<'_, R> {
     }
 
     /// What `doctor` reports of the built-in CA. Only the leader tells.
-    pub(crate) fn identity_vitals(self, raft: &Raft<R>) -> Option<IdentityVitals> {
+    pub fn identity_vitals(self, raft: &Raft<R>) -> Option<IdentityVitals> {
         let table = raft.view().state.identity().clone();
         let trust = &table.ca().filter(|_| raft.leadership().is_us())?.trust;
         let mut vitals = IdentityVitals::default();

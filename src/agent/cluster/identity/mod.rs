@@ -3,6 +3,7 @@
 mod admin;
 mod duties;
 
-pub(crate) use admin::{ROOT_TAG, generate_join_token};
+pub use admin::ROOT_TAG;
+pub(crate) use admin::generate_join_token;
 
 pub(crate) use admin::CaAdmin;

@@ -9,12 +9,12 @@ use futures_util::{FutureExt, StreamExt, stream};
 use muster_api::metrics::Metric;
 use muster_api::operator::{AutopilotState, ServersHealth};
 use muster_gossip::MemberEvent;
-use muster_logic::autopilot::{
+use muster_join::server_tags::history_of;
+use muster_leader::autopilot::{
     Autopilot, AutopilotReport, ClusterSnapshot, ConfigurationStep, FailedVotes, LOOK_INTERVAL,
     PooledServer, RaftMember,
 };
-use muster_logic::liveness::{Liveness, LivenessInput};
-use muster_logic::server_tags::history_of;
+use muster_leader::liveness::{Liveness, LivenessInput};
 use muster_model::simulation::if_planted;
 use muster_model::{FormatLevel, Instant, Kinship, Machine, NodeName, Timestamp, VoterSets};
 use muster_raft::{ChangeError, Server};

@@ -5,7 +5,7 @@ use super::term::{LeaderTerm, LeaderTerms};
 use super::{LeaderDuties, LeaderState};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use muster_logic::expiry::{
+use muster_leader::expiry::{
     ExpiryInput, ExpiryOutput, ExpiryTimers, LeaderProof, Lifetimes, ProposalResult, Renewal,
     TimerSnapshot,
 };

@@ -7,8 +7,8 @@
 use super::LeaderState;
 use super::duties::TermDuties;
 use super::term::LeaderTerm;
-use muster_logic::autopilot::ClusterSnapshot;
-use muster_logic::reconcile::SERVERS;
+use muster_leader::autopilot::ClusterSnapshot;
+use muster_leader::reconcile::SERVERS;
 use muster_model::simulation::{if_planted, reached, takes_rare_turn};
 use muster_model::{FormatLevel, Instant, NodeId};
 use muster_raft::ProposeError;
@@ -61,7 +61,7 @@ impl LeaderState {
             .expect("no panic while held")
     }
 
-    pub(crate) fn set_finalize_delay_left(&self, left: Option<Duration>) {
+    pub fn set_finalize_delay_left(&self, left: Option<Duration>) {
         *self
             .finalize_delay_left
             .lock()

@@ -4,10 +4,10 @@ use super::LeaderDuties;
 use super::duties::ProposalProgress;
 use crate::wire::liveness;
 use futures_util::future::join_all;
-use muster_logic::liveness::{
+use muster_leader::liveness::{
     ClusterFacts, Liveness, LivenessInput, LivenessOutput, ReconcileScope, WitnessAnswers,
 };
-use muster_logic::reconcile::{DeathDoubt, LeaderNode};
+use muster_leader::reconcile::{DeathDoubt, LeaderNode};
 use muster_model::simulation::if_planted;
 use muster_model::{IncidentKind, Machine, NodeId, NodeName};
 use muster_runtime::Runtime;

@@ -2,13 +2,14 @@
 //!
 //! [`LeaderDuties`] are the tasks. [`LeaderState`] is their in-memory state, which requests to the leader also use.
 
-mod duties;
+pub mod duties;
 mod expiry;
 mod formats;
 mod liveness;
 mod term;
 
-pub(crate) use term::{LeaderTerm, LeaderTerms};
+pub(crate) use term::LeaderTerm;
+pub use term::LeaderTerms;
 
 use crate::cluster::coordinates::GatheredCoordinates;
 use crate::cluster::requests::HeldForLocks;
@@ -16,7 +17,7 @@ use crate::gossip::GossipPool;
 use duties::AutopilotMonitor;
 use expiry::TermTimers;
 use muster_config::Config;
-use muster_logic::liveness::HeardNodes;
+use muster_leader::liveness::HeardNodes;
 use muster_model::NodeId;
 use muster_raft::{Raft, SharedMeter};
 use muster_rpc::RpcPool;
@@ -26,7 +27,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 /// A leader's in-memory state. The next leader starts without it.
 #[derive(Debug, Default)]
-pub(crate) struct LeaderState {
+pub struct LeaderState {
     autopilot: Mutex<AutopilotMonitor>,
     /// `None` until this server is the leader and has committed an entry in its term.
     timers: Mutex<Option<TermTimers>>,
@@ -61,7 +62,7 @@ struct LeaderMeters {
 }
 
 /// The leader's tasks. Each runs as long as the server does, and idles while another server is the leader.
-pub(crate) struct LeaderDuties<R: Runtime> {
+pub struct LeaderDuties<R: Runtime> {
     pub config: Arc<Config>,
     pub node_id: NodeId,
     pub raft: Raft<R>,

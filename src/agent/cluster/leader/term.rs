@@ -17,13 +17,13 @@ use std::time::Duration;
 const AGAIN: Duration = Duration::from_millis(100);
 
 /// Yields each term in which this server is the leader.
-pub(crate) struct LeaderTerms<R: Runtime> {
+pub struct LeaderTerms<R: Runtime> {
     raft: Raft<R>,
     leadership: watch::Receiver<Leadership>,
     raft_stopped: bool,
 }
 
-pub(crate) struct LeaderTerm<'a, R: Runtime> {
+pub struct LeaderTerm<'a, R: Runtime> {
     pub number: u64,
     terms: &'a mut LeaderTerms<R>,
 }

@@ -15,7 +15,7 @@ type ServeHere<'a> = &'a (dyn Fn() -> BoxFuture<'a, AttemptEnd<AgentResponse>> +
 
 /// Who executes an [`AgentCall`] in this datacenter.
 #[derive(Clone, Copy)]
-pub(crate) enum CallTarget<'a> {
+pub enum CallTarget<'a> {
     Leader(ServeHere<'a>),
     /// The request is not held, because its callers ask whether the servers are there.
     AnyServer(ServeHere<'a>),
@@ -24,7 +24,7 @@ pub(crate) enum CallTarget<'a> {
 }
 
 /// An [`AgentRequest`] on its way.
-pub(crate) struct AgentCall<'a, R: Runtime> {
+pub struct AgentCall<'a, R: Runtime> {
     pub router: &'a Router<R>,
     pub context: CallContext<'a>,
     pub request: AgentRequest,

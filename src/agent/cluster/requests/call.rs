@@ -22,7 +22,7 @@ const RECENT_REFUSAL: Duration = Duration::from_secs(1);
 
 /// Who has made a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum CallOrigin {
+pub enum CallOrigin {
     /// A client of this agent. Only its requests are charged to the rate limits here.
     Client,
     /// This agent. A busy client could otherwise keep a failed check out of the catalog, or fail a token lookup.
@@ -33,7 +33,7 @@ pub(crate) enum CallOrigin {
 
 /// Who asks, and in which datacenter.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct CallContext<'a> {
+pub struct CallContext<'a> {
     pub requester: &'a Requester,
     pub origin: CallOrigin,
     /// `None` means this agent's.
@@ -87,7 +87,7 @@ impl<'a> CallContext<'a> {
 }
 
 /// The result of one attempt. [`AttemptOutcome`] says what each means for the request.
-pub(crate) enum AttemptEnd<T> {
+pub enum AttemptEnd<T> {
     /// A server has responded.
     Done(Result<T, Refusal>),
     NotTaken,
@@ -317,12 +317,12 @@ impl<R: Runtime> Router<R> {
     }
 
     /// The datacenter that a request names, unless it is this one.
-    pub(crate) fn other_datacenter<'a>(&self, datacenter: Option<&'a str>) -> Option<&'a str> {
+    pub fn other_datacenter<'a>(&self, datacenter: Option<&'a str>) -> Option<&'a str> {
         datacenter.filter(|name| *name != self.config.datacenter.as_str())
     }
 
     /// What this agent knows of the way to the leader.
-    pub(crate) fn known_servers(&self) -> KnownServers {
+    pub fn known_servers(&self) -> KnownServers {
         let Some(raft) = self.raft() else {
             let server = self.directory.to_ask().map(|server| server.addr);
             return KnownServers::ClientAgent { server };
@@ -369,7 +369,7 @@ impl<R: Runtime> Router<R> {
 
     /// The leader, if this server has heard from it recently. Without a quorum no new leader is elected, and a
     /// partitioned one still believes that it leads, so a silent leader counts as unknown.
-    pub(crate) fn known_leader(&self, raft: &Raft<R>) -> Option<LeaderHint> {
+    pub fn known_leader(&self, raft: &Raft<R>) -> Option<LeaderHint> {
         raft.leadership()
             .leader
             .filter(|_| self.is_recent(raft.leader_silence()))

@@ -3,8 +3,8 @@
 use super::{AttemptEnd, ClientRequest, RoutedRequest, Router};
 use crate::wire::{AgentResponse, Operation};
 use futures_util::future::BoxFuture;
-use muster_logic::query::{Query, ReadOptions};
 use muster_model::{Instant, Requester};
+use muster_query::{Query, ReadOptions};
 use muster_route::{Destination, Hop, RouteRules};
 use muster_runtime::Runtime;
 use muster_state::timers::Timer;
@@ -12,7 +12,7 @@ use muster_state::{Command, State};
 
 /// A request, as a [`Delegate`] sees it.
 #[derive(Clone, Copy)]
-pub(crate) enum RequestSubject<'a> {
+pub enum RequestSubject<'a> {
     Read(&'a Query, &'a ReadOptions),
     Write(&'a Command),
     Renewal(&'a Timer),
@@ -20,7 +20,7 @@ pub(crate) enum RequestSubject<'a> {
 }
 
 /// Executes some requests in the cluster's place.
-pub(crate) trait Delegate<R: Runtime>: Send + Sync {
+pub trait Delegate<R: Runtime>: Send + Sync {
     /// Whether it executes `subject` while the cluster is in `state`. Only the leader may then serve that request.
     fn claims(&self, state: &State, subject: RequestSubject<'_>) -> bool;
 

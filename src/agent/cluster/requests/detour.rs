@@ -110,7 +110,7 @@ router_part! {
 
 impl<R: Runtime> ServerFailover<'_, R> {
     /// On a client agent: stays with a server that has a leader, if there is one.
-    pub(crate) async fn follow_the_leader(self) {
+    pub async fn follow_the_leader(self) {
         let mut statuses = self.router.rpc_pool.watch_statuses();
         loop {
             tokio::select! {
@@ -175,7 +175,7 @@ impl<R: Runtime> ServerFailover<'_, R> {
     }
 
     /// On a server: announces whether it has lost its leader, and maintains a detour meanwhile.
-    pub(crate) async fn keep_detour(self, raft: &Raft<R>, status: &watch::Sender<ServerStatus>) {
+    pub async fn keep_detour(self, raft: &Raft<R>, status: &watch::Sender<ServerStatus>) {
         let mut cut_off = raft.watch_cut_off();
         let mut cannot_dial = false;
 

@@ -95,7 +95,7 @@ impl<R: Runtime> Reads<'_, R> {
     }
 
     /// Requests read indexes for waiting reads.
-    pub(crate) async fn serve_follower_reads(self, raft: &Raft<R>, consistency: Consistency) {
+    pub async fn serve_follower_reads(self, raft: &Raft<R>, consistency: Consistency) {
         let mut queue = self.router.read_index_queues[consistency as usize].open();
         let mut readers = Vec::new();
         let mut rounds = FuturesUnordered::new();
@@ -181,7 +181,7 @@ impl<R: Runtime> Reads<'_, R> {
     }
 
     /// The leader's response to a follower.
-    pub(crate) async fn grant_read_index(
+    pub async fn grant_read_index(
         self,
         request: ReadIndexRequest,
     ) -> Result<AgentResponse, Refusal> {

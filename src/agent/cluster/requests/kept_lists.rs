@@ -5,8 +5,8 @@
 //! selection. A change an hour later is applied to those instead of a full scan. They are freed with their last holder.
 
 use muster_acl::Rights;
-use muster_logic::access::AnswerByNode;
-use muster_logic::query::{ListSubject, Query, Selection, ServiceList};
+use muster_query::access::AnswerByNode;
+use muster_query::{ListSubject, Query, Selection, ServiceList};
 use muster_runtime::{Runtime, sleep};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU8, AtomicUsize, Ordering};

@@ -23,7 +23,7 @@ const MAX_HELD: usize = 1_024;
 
 /// Limits the number of held requests.
 #[derive(Debug)]
-pub(crate) struct HeldForLocks(Semaphore);
+pub struct HeldForLocks(Semaphore);
 
 impl Default for HeldForLocks {
     fn default() -> HeldForLocks {

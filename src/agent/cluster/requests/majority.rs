@@ -60,7 +60,7 @@ router_part! {
 
 impl<R: Runtime> QuorumWatch<'_, R> {
     /// A suffix for "No cluster leader", if the cause is a lost quorum or a too long round trip.
-    pub(crate) async fn explain_no_leader(self) -> Option<String> {
+    pub async fn explain_no_leader(self) -> Option<String> {
         let lost = match tokio::join!(biased; self.lost_majority(), self.round_trip_advice()) {
             (Some(lost), Some(advice)) => return Some(format!("{lost}; {advice}")),
             (None, advice) => return advice,
@@ -121,7 +121,7 @@ impl<R: Runtime> QuorumWatch<'_, R> {
     }
 
     /// Advice about the farthest server, if its round trip exceeds the supported one.
-    pub(crate) fn distant_server(self) -> Option<String> {
+    pub fn distant_server(self) -> Option<String> {
         let servers = self.router.directory.all();
         let (round_trip, name) = servers
             .iter()
@@ -145,7 +145,7 @@ impl<R: Runtime> QuorumWatch<'_, R> {
     }
 
     /// On a server: logs once when the quorum is lost, and once when it is back.
-    pub(crate) async fn report_majority(self) {
+    pub async fn report_majority(self) {
         let Some(raft) = self.router.raft() else {
             return;
         };

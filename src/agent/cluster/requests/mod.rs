@@ -27,9 +27,15 @@ mod unreached_index;
 mod write;
 mod write_queue;
 
-pub(crate) use agent_call::{AgentCall, CallTarget};
-pub(crate) use call::{AttemptEnd, CallContext, CallOrigin, ClientRequest, RoutedRequest};
-pub(crate) use delegate::{Delegate, RequestSubject};
+pub use agent_call::AgentCall;
+pub use agent_call::CallTarget;
+pub use call::AttemptEnd;
+pub use call::CallContext;
+pub use call::CallOrigin;
+pub(crate) use call::ClientRequest;
+pub(crate) use call::RoutedRequest;
+pub use delegate::Delegate;
+pub use delegate::RequestSubject;
 pub(crate) use lock_delay::HeldForLocks;
 pub(crate) use rpc::{busy, too_large_to_forward};
 
@@ -44,11 +50,11 @@ use crate::support::meters::{AgentCount, AgentMeters};
 use crate::support::pending_responses::PendingResponses;
 use crate::wire::{Answered, Refusal};
 use muster_config::{Config, Limits};
-use muster_logic::admission::{WriteSource, WriteTarget};
-use muster_logic::expiry::RenewalResult;
-use muster_logic::query::{Query, ReadOptions};
+use muster_leader::expiry::RenewalResult;
 use muster_model::{Index, Instant, Requester};
+use muster_query::{Query, ReadOptions};
 use muster_raft::Raft;
+use muster_route::admission::{WriteSource, WriteTarget};
 use muster_rpc::RpcPool;
 use muster_runtime::Runtime;
 use muster_state::timers::Timer;
@@ -63,7 +69,7 @@ use std::time::Duration;
 macro_rules! router_part {
     ($(#[$doc:meta])* $name:ident) => {
         $(#[$doc])*
-        pub(crate) struct $name<'a, R: Runtime> {
+        pub struct $name<'a, R: Runtime> {
             pub(in crate::cluster) router: &'a Router<R>,
         }
 
@@ -79,7 +85,7 @@ macro_rules! router_part {
 pub(super) use router_part;
 
 /// Serves requests here, or forwards them to another server of this datacenter.
-pub(crate) struct Router<R: Runtime> {
+pub struct Router<R: Runtime> {
     config: Arc<Config>,
     /// `None` on a client agent.
     raft: Option<Raft<R>>,
@@ -151,7 +157,7 @@ impl<R: Runtime> Router<R> {
     }
 
     /// Answers `query` in the datacenter of `options`.
-    pub(crate) fn read<'a>(
+    pub fn read<'a>(
         &'a self,
         query: &'a Query,
         options: &'a ReadOptions,
@@ -170,7 +176,7 @@ impl<R: Runtime> Router<R> {
     }
 
     /// Commits `command` through the leader. Each `source` gets its share of the log.
-    pub(crate) fn write_for<'a>(
+    pub fn write_for<'a>(
         &'a self,
         context: CallContext<'a>,
         source: WriteSource,
@@ -180,7 +186,7 @@ impl<R: Runtime> Router<R> {
     }
 
     /// Restarts the TTL of a session or key. A new leader restarts every TTL, so a renewal survives a change of leader.
-    pub(crate) fn renew<'a>(
+    pub fn renew<'a>(
         &'a self,
         context: CallContext<'a>,
         timer: &'a Timer,
@@ -298,7 +304,7 @@ impl<R: Runtime> Router<R> {
 
     /// How long an attempt at the leader waits for a quorum: until the request's `deadline`, so that retries do not
     /// extend it. The last one still gets an election timeout.
-    pub(crate) fn quorum_timeout(&self, deadline: Instant) -> Duration {
+    pub fn quorum_timeout(&self, deadline: Instant) -> Duration {
         deadline
             .since(R::now())
             .max(self.config.raft.election_timeout().1)
@@ -306,7 +312,7 @@ impl<R: Runtime> Router<R> {
 
     /// Charges one request of a client to `limits.rpc_rate`. [`Router::call`] does that, so only what makes many calls for
     /// one request needs it.
-    pub(crate) fn charge_rpc_rate(&self) -> Result<(), Refusal> {
+    pub fn charge_rpc_rate(&self) -> Result<(), Refusal> {
         if self.raft.is_some()
             || self
                 .rpc_budget
@@ -321,7 +327,7 @@ impl<R: Runtime> Router<R> {
     }
 
     /// Applies `limits.rpc_rate` and `limits.rpc_max_burst`, and refills the bucket.
-    pub(crate) fn limit_rpc_rate(&self, limits: &Limits) {
+    pub fn limit_rpc_rate(&self, limits: &Limits) {
         *self.rpc_budget.lock().expect("no panic while held") = rpc_rate::RpcBudget::new(limits);
     }
 }

@@ -7,8 +7,8 @@
 use super::router_part;
 use super::{AgentCall, CallContext, CallTarget, Router};
 use crate::wire::{self, AgentRequest, Answered, Refusal};
-use muster_logic::query::{ListCursor, Rows};
 use muster_model::Requester;
+use muster_query::{ListCursor, Rows};
 use muster_runtime::{Runtime, sleep};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -26,7 +26,7 @@ router_part! {
 impl<R: Runtime> Pages<'_, R> {
     /// Replaces a large list by its first page, for the agent at `reader`. One that blocking queries share stays whole
     /// if it `may_be_offered`.
-    pub(crate) async fn first_page(
+    pub async fn first_page(
         self,
         reader: IpAddr,
         mut answered: Answered,
@@ -50,7 +50,7 @@ impl<R: Runtime> Pages<'_, R> {
     }
 
     /// The page at a `cursor` that another agent has sent.
-    pub(crate) async fn page_for_peer(self, cursor: ListCursor) -> Result<Rows, Refusal> {
+    pub async fn page_for_peer(self, cursor: ListCursor) -> Result<Rows, Refusal> {
         let is_server = |addr: &SocketAddr| self.router.directory.format_at(*addr).is_some();
         if cursor.via.len() >= MAX_HOPS || !cursor.via.last().is_none_or(is_server) {
             let reason = "the list is not at a server of this datacenter: read it again";
@@ -60,7 +60,7 @@ impl<R: Runtime> Pages<'_, R> {
     }
 
     /// The page at `cursor`.
-    pub(crate) async fn page(self, mut cursor: ListCursor) -> Result<Rows, Refusal> {
+    pub async fn page(self, mut cursor: ListCursor) -> Result<Rows, Refusal> {
         let Some(addr) = cursor.via.pop() else {
             return self.own_page(cursor.list, cursor.row);
         };
@@ -89,7 +89,7 @@ impl<R: Runtime> Pages<'_, R> {
     }
 
     /// Keeps the pending responses within their budget. Runs until the agent stops.
-    pub(crate) async fn sweep_responses(self) {
+    pub async fn sweep_responses(self) {
         loop {
             self.router.responses.any().await;
 

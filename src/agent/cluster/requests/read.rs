@@ -6,11 +6,9 @@ use super::{AttemptEnd, RequestSubject, Router, router_part};
 use crate::support::meters::AgentCount;
 use crate::wire::{Answered, Refusal};
 use muster_api::read::{ReadMode, ReadOptions};
-use muster_logic::query::{
-    Answer, BlockingDecision, Query, ReaderRole, Wait, patience, topics_of_grant,
-};
 use muster_model::simulation::{if_planted, is_planted, takes_rare_turn};
 use muster_model::{Index, Instant, Requester, Topic};
+use muster_query::{Answer, BlockingDecision, Query, ReaderRole, Wait, patience, topics_of_grant};
 use muster_raft::{Consistency, Raft, ReadError, Retry, View};
 use muster_rpc::room_for_reply;
 use muster_runtime::{Runtime, sleep};
@@ -35,7 +33,7 @@ router_part! {
 
 impl<R: Runtime> Reads<'_, R> {
     /// The wait of a blocking query, without jitter.
-    pub(crate) fn plain_wait(self, options: &ReadOptions) -> Duration {
+    pub fn plain_wait(self, options: &ReadOptions) -> Duration {
         options
             .wait
             .filter(|wait| !wait.is_zero())

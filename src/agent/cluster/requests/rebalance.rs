@@ -5,8 +5,8 @@
 
 use super::detour::ServerFailover;
 use crate::wire::{self, AgentRequest, AgentResponse, Relay};
-use muster_logic::query::{Query, ReadMode, ReadOptions};
 use muster_model::Requester;
+use muster_query::{Query, ReadMode, ReadOptions};
 use muster_runtime::{Runtime, sleep};
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -20,7 +20,7 @@ const MAX_LAG: Duration = Duration::from_secs(1);
 
 impl<R: Runtime> ServerFailover<'_, R> {
     /// Runs until the agent stops. `pool_size` counts the live agents.
-    pub(crate) async fn rebalance(self, pool_size: impl Fn() -> usize) {
+    pub async fn rebalance(self, pool_size: impl Fn() -> usize) {
         loop {
             let half = MIN_PERIOD.max(PERIOD_PER_AGENT * pool_size() as u32) / 2;
             sleep::<R>(half + half.mul_f64(R::random() as f64 / u64::MAX as f64)).await;

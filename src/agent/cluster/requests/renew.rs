@@ -4,9 +4,9 @@ use super::{AttemptEnd, CallContext, ClientRequest, RequestSubject, RoutedReques
 use crate::wire::policy::{self, RequestPolicy};
 use crate::wire::{AgentRequest, AgentResponse, FromResponse, Refusal, Relay};
 use futures_util::future::BoxFuture;
-use muster_logic::access::authorize_renewal;
-use muster_logic::expiry::{Renewal, RenewalResult};
+use muster_leader::expiry::{Renewal, RenewalResult};
 use muster_model::Instant;
+use muster_query::access::authorize_renewal;
 use muster_raft::{Consistency, Retry, View};
 use muster_route::{Destination, HoldRestart, Hop, RouteRules};
 use muster_runtime::Runtime;

@@ -9,9 +9,9 @@ use crate::wire::policy::RateClass;
 use arc_swap::ArcSwapOption;
 use muster_api::metrics::Metric;
 use muster_config::{RequestLimitMode, RequestLimits, RequestRate};
-use muster_logic::rate_limit::RateLimit;
 use muster_model::Instant;
 use muster_raft::Raft;
+use muster_route::rate_limit::RateLimit;
 use muster_runtime::Runtime;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -19,7 +19,7 @@ use std::time::Duration;
 
 /// A server's token buckets, and the counts of requests that found them empty.
 #[derive(Default)]
-pub(crate) struct RequestLimiter {
+pub struct RequestLimiter {
     /// `None` while the limits are disabled, so that requests then share no lock.
     buckets: ArcSwapOption<RequestBuckets>,
     /// By [`RateClass`], and by whether the request was rejected.

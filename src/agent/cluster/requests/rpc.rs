@@ -53,7 +53,7 @@ impl<R: Runtime> Router<R> {
     }
 
     /// [`Router::ask_as`] for a held request, whose `timeout` depends on what is left of its hold and its wait.
-    pub(crate) async fn ask_within(
+    pub async fn ask_within(
         &self,
         requester: &Requester,
         to: SocketAddr,

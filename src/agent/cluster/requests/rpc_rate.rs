@@ -1,8 +1,8 @@
 //! `limits.rpc_rate`: the rate limit on requests that a client agent forwards to servers.
 
 use muster_config::Limits;
-use muster_logic::rate_limit::RateLimit;
 use muster_model::Instant;
+use muster_route::rate_limit::RateLimit;
 use std::time::Duration;
 
 /// How often rejected requests are logged.

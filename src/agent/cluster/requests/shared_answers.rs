@@ -12,12 +12,12 @@ use crate::wire::{self, AgentResponse, Answered, Refusal, RowsOffer};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use muster_acl::{Denial, Rights};
-use muster_logic::access::{AccessContext, answer_for, answer_from};
-use muster_logic::query::{
+use muster_model::{Requester, Secret};
+use muster_query::access::{AccessContext, answer_for, answer_from};
+use muster_query::{
     Answer, LONG_FROM, ListExtent, ListPlan, ListSubject, Query, ROW_BYTES, RowFilter, Rows,
     RowsIdentity, ServiceList, SharedRows, is_long,
 };
-use muster_model::{Requester, Secret};
 use muster_raft::View;
 use muster_runtime::Runtime;
 use muster_state::State;
@@ -436,7 +436,7 @@ impl<R: Runtime> Answers<'_, R> {
     pub(crate) async fn translated(self, mut rows: SharedRows) -> Result<SharedRows, Refusal> {
         let (identity, count) = (rows.identity(), rows.count());
         let work = self.apart(count, move || {
-            muster_logic::federation::translate(&mut rows);
+            muster_query::translate::translate(&mut rows);
             (rows, count * ROW_BYTES * 4)
         });
         match identity {
@@ -452,7 +452,7 @@ impl<R: Runtime> Answers<'_, R> {
     }
 
     /// The response for an agent that fetches large answers separately.
-    pub(crate) async fn offer(self, mut answered: Answered) -> Result<AgentResponse, Refusal> {
+    pub async fn offer(self, mut answered: Answered) -> Result<AgentResponse, Refusal> {
         let Some(identity) = answered.answer.rows.identity() else {
             return Ok(answered.into());
         };
@@ -488,7 +488,7 @@ impl<R: Runtime> Answers<'_, R> {
     }
 
     /// The encoded rows of an offer, unless it was evicted.
-    pub(crate) fn offered_rows(self, number: u128) -> Result<AgentResponse, Refusal> {
+    pub fn offered_rows(self, number: u128) -> Result<AgentResponse, Refusal> {
         let found = self
             .router
             .shared

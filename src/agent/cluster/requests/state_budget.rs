@@ -1,4 +1,4 @@
-//! Enforces the state's [budget](muster_logic::budget) on the leader.
+//! Enforces the state's [budget](muster_route::budget) on the leader.
 //!
 //! Measuring the state visits every row, so the leader does that rarely, and adds what it has admitted since. That sum
 //! can only be too high. Before it refuses a write for it, it measures again. It also does so after a restore.
@@ -9,11 +9,11 @@ use crate::cluster::leader::LeaderTerms;
 use crate::wire::{self, Refusal};
 use futures_util::future::join_all;
 use muster_config::StateLimit;
-use muster_logic::budget::{
-    BudgetStatus, MEMORY_SHARE, StateGrowth, StateQuota, StateUsage, UsageRow, largest_prefixes,
-};
 use muster_model::{Index, Instant, NodeId};
 use muster_raft::Raft;
+use muster_route::budget::{
+    BudgetStatus, MEMORY_SHARE, StateGrowth, StateQuota, StateUsage, UsageRow, largest_prefixes,
+};
 use muster_runtime::{Runtime, sleep};
 use muster_state::Command;
 use std::collections::BTreeMap;
@@ -188,12 +188,12 @@ router_part! {
 
 impl<'a, R: Runtime> BudgetKeeper<'a, R> {
     /// Applies `limits.state_max_bytes`.
-    pub(crate) fn limit_state(self, limit: StateLimit) {
+    pub fn limit_state(self, limit: StateLimit) {
         self.router.state_budget.ledger().limit = limit;
     }
 
     /// On the leader: the state's size and budget.
-    pub(crate) fn budget_status(self) -> Option<BudgetStatus> {
+    pub fn budget_status(self) -> Option<BudgetStatus> {
         self.router
             .state_budget
             .ledger()
@@ -201,7 +201,7 @@ impl<'a, R: Runtime> BudgetKeeper<'a, R> {
     }
 
     /// On the leader: where the budget comes from.
-    pub(crate) fn budget_source(self) -> Option<String> {
+    pub fn budget_source(self) -> Option<String> {
         let raft = self
             .router
             .raft()
@@ -281,7 +281,7 @@ impl<'a, R: Runtime> BudgetKeeper<'a, R> {
     }
 
     /// Keeps the budget current while this server is the leader. Runs until it stops.
-    pub(crate) async fn keep_budget(self, raft: &Raft<R>) {
+    pub async fn keep_budget(self, raft: &Raft<R>) {
         let mut terms = LeaderTerms::of(raft);
         while let Some(mut term) = terms.next().await {
             if !term.is_proven().await {

@@ -1,16 +1,16 @@
-//! Makes writes wait for their [admission](muster_logic::admission).
+//! Makes writes wait for their [admission](muster_route::admission).
 //!
 //! Every agent on a write's way does so, not only the leader. Otherwise a flood would fill the connection to the next
 //! hop, which carries other clients' writes too. A server has one queue for its own log and one for forwarding: a
 //! proposal keeps its room until it is applied or truncated, and must not hold up the writes to another leader.
 
 use crate::wire::Refusal;
-use muster_logic::admission::{
+use muster_model::Instant;
+use muster_raft::PROPOSALS;
+use muster_route::admission::{
     AdmittedWrite, MAX_QUEUED_BYTES, MAX_QUEUED_WRITES, QueuePlace, WriteClass, WriteLane,
     WriteSource, WriteTarget,
 };
-use muster_model::Instant;
-use muster_raft::PROPOSALS;
 use muster_runtime::Runtime;
 use muster_state::Command;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -13,9 +13,9 @@ use muster_api::ApiError;
 use muster_api::acl::{self, AclShape, AuthShape, DISABLED, Explanation, SentToken, TemplateShape};
 use muster_api::limit::BodyLimit;
 use muster_config::AgentTokenKind;
-use muster_logic::query::{AclQuery, AuthQuery, Query, Rows, TokenDetail};
-use muster_logic::response_budget::ResultTooLarge;
 use muster_model::{AclId, Requester, Secret, quote};
+use muster_query::{AclQuery, AuthQuery, Query, Rows, TokenDetail};
+use muster_route::response_budget::ResultTooLarge;
 use muster_runtime::{Runtime, RuntimeRng};
 use muster_state::acl::{
     AclCommand, AclLink, AclPolicy, AclRow, AclWrite, AuthCommand, AuthRow, TokenIds,

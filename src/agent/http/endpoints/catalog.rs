@@ -9,7 +9,7 @@ use muster_api::ApiError;
 use muster_api::catalog::{EmptyList, write_catalog_service, write_node, write_service};
 use muster_api::document::Document;
 use muster_api::registration::{self, CatalogWrite};
-use muster_logic::query::{Query, RowFilter, RowShape, Rows};
+use muster_query::{Query, RowFilter, RowShape, Rows};
 use muster_runtime::Runtime;
 use muster_state::Command;
 use std::sync::Arc;

@@ -5,7 +5,7 @@ use crate::http::backend::Backend;
 use crate::http::reply::HttpReply;
 use muster_api::ApiError;
 use muster_api::check_history::CheckHistoryShape;
-use muster_logic::query::{Query, Rows};
+use muster_query::{Query, Rows};
 use muster_runtime::Runtime;
 
 pub(super) async fn answer<R: Runtime, B: Backend>(

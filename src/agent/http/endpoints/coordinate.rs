@@ -10,7 +10,7 @@ use hyper::StatusCode;
 use muster_acl::Resource;
 use muster_api::ApiError;
 use muster_api::coordinate::{self, LocatedShape};
-use muster_logic::query::{Query, Rows};
+use muster_query::{Query, Rows};
 use muster_runtime::Runtime;
 
 /// Answers a request below `/v1/coordinate/`.

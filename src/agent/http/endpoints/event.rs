@@ -11,8 +11,8 @@ use muster_api::ApiError;
 use muster_api::event::{self, AnswersShape, EventShape};
 use muster_api::read::ReadOptions;
 use muster_gossip::Scope;
-use muster_logic::events::{Concern, EventRing, event_id};
-use muster_logic::query::patience;
+use muster_node::events::{Concern, EventRing, event_id};
+use muster_query::patience;
 use muster_runtime::{Runtime, sleep};
 use std::pin::pin;
 

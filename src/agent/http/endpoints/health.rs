@@ -9,8 +9,8 @@ use muster_api::ApiError;
 use muster_api::catalog::EmptyList;
 use muster_api::document::Document;
 use muster_api::health::{write_check, write_instance};
-use muster_logic::query::{InstanceList, Query, ReadOptions, RowShape, Rows};
 use muster_model::Datacenter;
+use muster_query::{InstanceList, Query, ReadOptions, RowShape, Rows};
 use muster_runtime::Runtime;
 
 /// Answers a request below `/v1/health/`.

@@ -9,8 +9,8 @@ use muster_api::ApiError;
 use muster_api::identity::{
     IdentityOperation, IdentityOutcome, ListedJoinToken, roots_json, roots_pem,
 };
-use muster_logic::query::{Query, Rows};
 use muster_model::NodeName;
+use muster_query::{Query, Rows};
 use muster_runtime::Runtime;
 
 pub(super) async fn answer<R: Runtime, B: Backend>(

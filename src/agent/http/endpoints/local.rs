@@ -14,13 +14,13 @@ use muster_api::health::write_check;
 use muster_api::json::to_vec;
 use muster_api::local::{HealthCheckShape, ServiceHealthShape, ServiceShape};
 use muster_api::read::ReadOptions;
-use muster_logic::access::{local_service, sees_local_check};
-use muster_logic::local::{
+use muster_model::{Datacenter, NodeName};
+use muster_node::access::{local_service, sees_local_check};
+use muster_node::local::{
     LocalCheck, LocalService, LocalView, NODE_MAINTENANCE, ServiceStanding, check_row,
     content_hash, service_row,
 };
-use muster_logic::query::{RowFilter, RowShape, is_long, patience};
-use muster_model::{Datacenter, NodeName};
+use muster_query::{RowFilter, RowShape, is_long, patience};
 use muster_runtime::{Runtime, sleep, watch};
 use std::pin::pin;
 use std::sync::Arc;

@@ -8,7 +8,7 @@ use hyper::StatusCode;
 use muster_api::ApiError;
 use muster_api::json::to_vec;
 use muster_api::lock::{Verified, parse_token};
-use muster_logic::query::{Query, ReadMode, ReadOptions, Rows};
+use muster_query::{Query, ReadMode, ReadOptions, Rows};
 use muster_state::kv::token_holds;
 
 /// Whether a fencing token's lock is still held. Always linearizable. With `index` it blocks until the locked key

@@ -14,8 +14,8 @@ use muster_api::ApiError;
 use muster_api::metrics::{Metric, Names, Reading, to_json, to_prometheus};
 use muster_api::proxy::ProxyStatus;
 use muster_config::TelemetryTuning;
-use muster_logic::access::sees_local_check;
 use muster_model::{CheckStatus, Instant};
+use muster_node::access::sees_local_check;
 use muster_runtime::Runtime;
 use std::sync::Arc;
 

@@ -14,7 +14,7 @@ use muster_api::operator::{
 use muster_api::upgrade::UpgradeOperation;
 use muster_api::usage::UsageReport;
 use muster_api::{ApiError, number};
-use muster_logic::query::{Query, ReadMode, ReadOptions, Rows};
+use muster_query::{Query, ReadMode, ReadOptions, Rows};
 use muster_runtime::Runtime;
 use muster_state::{Command, Condition};
 
@@ -77,7 +77,7 @@ pub(super) async fn state_usage<B: Backend>(
         None => None,
     };
 
-    let usage = muster_logic::budget::StateUsageJson {
+    let usage = muster_route::budget::StateUsageJson {
         usage,
         budget_source,
     };

@@ -12,9 +12,9 @@ use muster_api::ApiError;
 use muster_api::definition::{check_from_json, service_from_json};
 use muster_api::limit::BodyLimit;
 use muster_api::local::{HeartbeatBody, parse_heartbeat};
-use muster_logic::access::{authorize_local, unknown_target};
-use muster_logic::local::{LocalChange, LocalError, Maintenance, OtherChecks};
 use muster_model::{CheckStatus, Secret, quote};
+use muster_node::access::{authorize_local, unknown_target};
+use muster_node::local::{LocalChange, LocalError, Maintenance, OtherChecks};
 use muster_runtime::Runtime;
 
 /// Consul has no limit here.

@@ -11,8 +11,8 @@ use http::header::{CONTENT_ENCODING, HeaderValue};
 use hyper::StatusCode;
 use muster_api::ApiError;
 use muster_api::document::Document;
-use muster_logic::query::{PAGE_BYTES, Rows, RowsIdentity, SharedRows};
 use muster_model::Datacenter;
+use muster_query::{PAGE_BYTES, Rows, RowsIdentity, SharedRows};
 use muster_runtime::Runtime;
 use std::sync::Arc;
 

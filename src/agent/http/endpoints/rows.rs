@@ -4,11 +4,11 @@ use super::RequestContext;
 use crate::http::reply::{self, HttpReply};
 use crate::http::{Backend, QueryAnswer, QueryBackend};
 use muster_api::ApiError;
-use muster_logic::query::{
+use muster_model::NodeName;
+use muster_query::{
     HealthFilter, Query, ROW_BYTES, ReadMode, ReadOptions, RowFilter, RowShape, Rows, SharedRows,
     sort_by_distance,
 };
-use muster_model::NodeName;
 use muster_runtime::Runtime;
 use std::collections::BTreeSet;
 

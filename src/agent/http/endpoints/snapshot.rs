@@ -12,7 +12,7 @@ use http_body_util::BodyExt;
 use hyper::StatusCode;
 use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderValue};
 use muster_api::ApiError;
-use muster_logic::query::{Answer, Rows};
+use muster_query::{Answer, Rows};
 use muster_runtime::Runtime;
 use muster_state::IndexMarks;
 

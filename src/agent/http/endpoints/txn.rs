@@ -10,7 +10,7 @@ use hyper::StatusCode;
 use muster_api::ApiError;
 use muster_api::limit::BodyLimit;
 use muster_api::txn::{self, Txn, TxnFreshness, TxnLimits, write_reply};
-use muster_logic::query::{Query, ReadOptions, Rows, SharedRows};
+use muster_query::{Query, ReadOptions, Rows, SharedRows};
 use muster_runtime::Runtime;
 use muster_state::{Command, Reply as Outcome, TxnRead, TxnReply};
 

@@ -7,7 +7,7 @@ use crate::http::routes::Ui;
 use hyper::StatusCode;
 use muster_api::ApiError;
 use muster_api::ui::{Overview, write_whole_node};
-use muster_logic::query::{Query, Rows};
+use muster_query::{Query, Rows};
 use muster_runtime::Runtime;
 
 /// Answers a request below `/v1/internal/ui/`.

@@ -1,6 +1,6 @@
 use super::wire::{Reply, Served, serve, settings};
-use muster_logic::events::index_of;
 use muster_model::NodeId;
+use muster_node::events::index_of;
 use serde_json::{Value, json};
 
 fn document(reply: &Reply) -> Value {

@@ -23,14 +23,14 @@ use muster_api::operator::{AutopilotState, PeerSelector, RaftConfiguration, Serv
 use muster_api::proxy::ProxyStatus;
 use muster_config::{AclSettings, AgentTokenKind, ChangedKeys};
 use muster_gossip::{QuestionSpec, UserEvent};
-use muster_logic::events::EventRing;
-use muster_logic::expiry::RenewalResult;
-use muster_logic::local::{LocalChange, LocalError, LocalView};
-use muster_logic::query::{
-    Answer, BlockingDecision, Execution, Query, ReadMode, ReadOptions, judge, patience,
-};
+use muster_leader::expiry::RenewalResult;
 use muster_model::{
     Datacenter, Index, MemberTags, NodeName, Requester, Secret, TagEdit, Timestamp,
+};
+use muster_node::events::EventRing;
+use muster_node::local::{LocalChange, LocalError, LocalView};
+use muster_query::{
+    Answer, BlockingDecision, Execution, Query, ReadMode, ReadOptions, judge, patience,
 };
 use muster_runtime::tokio::Tokio;
 use muster_runtime::{timeout, watch};

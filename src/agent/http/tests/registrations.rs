@@ -1,8 +1,8 @@
 use super::wire::{serve, settings};
-use muster_logic::local::{
+use muster_model::{CheckDefinition, CheckStatus, Probe, ServiceSpec, Thresholds};
+use muster_node::local::{
     Embedding, LocalCheck, LocalError, LocalService, LocalView, RegistrationOrigin,
 };
-use muster_model::{CheckDefinition, CheckStatus, Probe, ServiceSpec, Thresholds};
 use std::sync::Arc;
 use std::time::Duration;
 

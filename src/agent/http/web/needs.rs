@@ -2,7 +2,7 @@
 
 use super::WebVisitor;
 use muster_api::ApiError;
-use muster_logic::query::Query;
+use muster_query::Query;
 use muster_ui::{
     self as ui, Rendering, UiNeed, UiRequest, UiResponse, UiSource, UiValue, UiValues,
 };

@@ -6,8 +6,8 @@ use super::fetch::STALE;
 use super::logins::{BrowserLogin, BrowserLogins, LoginCookie, LoginStage, MAX_LOGINS};
 use crate::http::RequestError;
 use muster_api::ApiError;
-use muster_logic::query::{Query, ReadMode, ReadOptions, Rows};
 use muster_model::{Backoff, Requester, Secret};
+use muster_query::{Query, ReadMode, ReadOptions, Rows};
 use muster_state::web_logins::{
     LOGIN_LEASE, MAX_LOGIN_AGE, MAX_SEALED_BYTES, WebLogin, WebLoginCommand,
 };

@@ -3,7 +3,7 @@
 
 mod remote_exec;
 
-pub(crate) use remote_exec::RemoteJobs;
+pub use remote_exec::RemoteJobs;
 
 use crate::gossip::{GossipPool, KEYRING_QUERY, PublicPool, QueryReplies, QueryReply};
 use crate::node::keyring;
@@ -16,9 +16,9 @@ use muster_config::Config;
 use muster_gossip::{
     DIRECT_BURST, Member, MemberStatus, Question, QuestionReply, QuestionSpec, UserEvent,
 };
-use muster_logic::access::authorize_scope;
-use muster_logic::events::{Concern, EventRing};
 use muster_model::NodeName;
+use muster_node::access::authorize_scope;
+use muster_node::events::{Concern, EventRing};
 use muster_runtime::{Runtime, watch};
 use std::sync::Arc;
 use tokio::sync::{Mutex, Semaphore, mpsc};
@@ -33,11 +33,11 @@ const HANDLERS: usize = 16;
 pub const PING: &str = "ping";
 
 /// The name of the query for an agent's vitals. No release accepts it from a user, who could otherwise bypass ACLs.
-pub(crate) const VITALS_QUERY: &str = "";
+pub const VITALS_QUERY: &str = "";
 
 /// The agent's recent user events.
 #[derive(Debug)]
-pub(crate) struct UserEventStore {
+pub struct UserEventStore {
     ring: watch::Sender<Arc<EventRing>>,
     incoming: Mutex<mpsc::Receiver<PublicPool>>,
     /// One permit for each handler that may run.
@@ -72,7 +72,7 @@ impl UserEventStore {
 }
 
 /// Filters, stores and answers the user events and queries from gossip.
-pub(crate) struct EventReceiver<R: Runtime> {
+pub struct EventReceiver<R: Runtime> {
     pub store: Arc<UserEventStore>,
     pub config: Arc<Config>,
     pub lan: GossipPool<R>,
@@ -192,7 +192,7 @@ async fn collect_answers(mut replies: QueryReplies) -> GossipAnswers {
 }
 
 /// The same on behalf of a token. Only nodes that it may read are reported and counted.
-pub(crate) async fn ask_for<R: Runtime>(
+pub async fn ask_for<R: Runtime>(
     rights: &Rights,
     lan: &GossipPool<R>,
     mut ask: QuestionSpec,

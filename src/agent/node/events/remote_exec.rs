@@ -10,8 +10,8 @@ use crate::wire::Refusal;
 use bytes::Bytes;
 use muster_api::remote_exec::{JobPlace, JobProgram, RemoteJob, interpreter};
 use muster_config::AgentTokenKind;
-use muster_logic::query::{Query, ReadOptions, Rows};
 use muster_model::Requester;
+use muster_query::{Query, ReadOptions, Rows};
 use muster_runtime::{Disk, DiskFile, ProgramEnd, ProgramSpec, Runtime, sleep, timeout};
 use muster_state::{Command, KvCommand, Reply};
 use std::io;
@@ -39,7 +39,7 @@ const FAILED: i32 = 255;
 /// Holds running scripts, below `data_dir`.
 const DIRECTORY: &str = "exec";
 
-pub(crate) struct RemoteJobs<R: Runtime> {
+pub struct RemoteJobs<R: Runtime> {
     router: Arc<Router<R>>,
     disk: R::Disk,
     shell: String,

@@ -9,10 +9,10 @@ use futures_util::future::{BoxFuture, FutureExt};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use imbl::ordmap::DiffItem;
 use muster_health::{CheckId, CheckResult};
-use muster_logic::local::{AliasTarget, LocalView, alias_target, verdict_of_rows};
-use muster_logic::query::{Answer, Query, ReadMode, ReadOptions, Rows};
 use muster_model::simulation::is_planted;
 use muster_model::{Backoff, CheckStatus, NodeName, Secret};
+use muster_node::local::{AliasTarget, LocalView, alias_target, verdict_of_rows};
+use muster_query::{Answer, Query, ReadMode, ReadOptions, Rows};
 use muster_runtime::{Runtime, sleep};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -166,11 +166,7 @@ impl<R: Runtime> RegistrationDriver<R> {
 
 impl<R: Runtime> LocalAgent<R> {
     /// Refreshes the permissions for alias checks of this agent's own services.
-    pub(crate) async fn resolve_alias_tokens(
-        &self,
-        router: &Router<R>,
-        subscriptions: &Subscriptions<R>,
-    ) {
+    pub async fn resolve_alias_tokens(&self, router: &Router<R>, subscriptions: &Subscriptions<R>) {
         let (access, mut news) = (router.access(), router.access().news());
         loop {
             let (has_acls, mut rights) = (access.is_enabled(), imbl::OrdMap::new());

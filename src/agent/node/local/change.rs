@@ -3,9 +3,9 @@
 use super::withdrawals::{DISK_TIMEOUT, PendingChange};
 use super::{LocalAgent, NotStored, records};
 use muster_config::{CheckTuning, ScriptChecks, runs_programs};
-use muster_logic::local::{FileChange, Local, LocalChange, LocalError, RecordFolder, lint};
 use muster_model::simulation::refusal_of_probe;
 use muster_model::{CheckDefinition, ServiceAddress, ServiceDefinition, ServiceSpec};
+use muster_node::local::{FileChange, Local, LocalChange, LocalError, RecordFolder, lint};
 use muster_runtime::{Runtime, timeout};
 use muster_state::journal::RemovalCause;
 use std::net::IpAddr;

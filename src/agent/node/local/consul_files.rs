@@ -5,8 +5,8 @@
 
 use super::records;
 use muster_config::{ScriptChecks, runs_programs};
-use muster_logic::consul::{ConsulFile, is_member_file, read_agent_file};
-use muster_logic::local::{FileChange, RecordFile, RecordFolder, StoredRecord};
+use muster_consul::{ConsulFile, is_member_file, read_agent_file};
+use muster_node::local::{FileChange, RecordFile, RecordFolder, StoredRecord};
 use muster_runtime::{Disk, Runtime, replace_file};
 use serde_json::Value;
 use std::collections::BTreeMap;

@@ -2,18 +2,17 @@
 
 use super::change::completed;
 use super::{LocalAgent, records};
-use muster_logic::containers::{RegistrationChange, docker_check_id};
-use muster_logic::local::{FileChange, LocalChange, LocalError, OtherChecks, RecordFolder};
+use muster_node::local::{FileChange, LocalChange, LocalError, RecordFolder};
 use muster_runtime::Runtime;
 
 impl<R: Runtime> LocalAgent<R> {
-    /// Applies all changes in one step. Returns the rejected services with the reasons.
+    /// Applies all changes, each with the ID of its service, in one step. Returns the rejected services with the reasons.
     ///
     /// After a power loss the files may be older. That also stops the containers, and those that come back are
     /// registered again. The catalog is synced in the background.
     pub async fn change_containers(
         &self,
-        changes: Vec<RegistrationChange>,
+        changes: Vec<(String, LocalChange)>,
     ) -> Result<Vec<(String, String)>, String> {
         let agent = self.clone();
         // Spawned, so that files and registrations stay consistent.
@@ -24,11 +23,11 @@ impl<R: Runtime> LocalAgent<R> {
 
     async fn register_containers(
         &self,
-        changes: Vec<RegistrationChange>,
+        changes: Vec<(String, LocalChange)>,
     ) -> Result<Vec<(String, String)>, String> {
         let mut changes: Vec<(String, LocalChange)> = changes
             .into_iter()
-            .map(|change| (change.service().to_owned(), completed(local_change(change))))
+            .map(|(service, change)| (service, completed(change)))
             .collect();
         let _turn = self.0.changing.lock().await;
         let (mut files, mut refused) = (Vec::new(), Vec::new());
@@ -73,20 +72,5 @@ impl<R: Runtime> LocalAgent<R> {
         }
         let written = records::write_together(&self.0.disk, files).await;
         written.map_err(|error| LocalError::Disk(error.to_string()).to_string())
-    }
-}
-
-fn local_change(change: RegistrationChange) -> LocalChange {
-    match change {
-        RegistrationChange::Register(definition) => LocalChange::RegisterService {
-            definition,
-            others: OtherChecks::Drop,
-        },
-        RegistrationChange::Deregister(id) => LocalChange::DeregisterService { id },
-        RegistrationChange::Report { service, says } => LocalChange::Heartbeat {
-            id: docker_check_id(&service),
-            status: says.status,
-            output: says.output,
-        },
     }
 }

@@ -7,13 +7,13 @@ use super::runs::{MAX_CONNECTIONS, MAX_PROGRAMS, RunStart, RunningChecks};
 use muster_acl::Rights;
 use muster_config::CheckTuning;
 use muster_health::{self as health, CheckId, CheckResult, Checks, RunNumber};
-use muster_logic::antientropy::{self, AntiEntropy};
-use muster_logic::local::{
+use muster_model::simulation::audit;
+use muster_model::{CheckStatus, Instant, Machine, Secret, Timestamp};
+use muster_node::antientropy::{self, AntiEntropy};
+use muster_node::local::{
     Effects, FileChange, Local, LocalChange, LocalError, LocalView, RecordFile, RecordFolder,
     TouchedRegistration,
 };
-use muster_model::simulation::audit;
-use muster_model::{CheckStatus, Instant, Machine, Secret, Timestamp};
 use muster_runtime::OpenFiles;
 use muster_state::{CatalogCommand, WriteOrder};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

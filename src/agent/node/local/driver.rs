@@ -14,10 +14,10 @@ use futures_util::StreamExt;
 use futures_util::future::{BoxFuture, FutureExt};
 use futures_util::stream::FuturesUnordered;
 use muster_acl::Denial;
-use muster_logic::antientropy::{self, WriteOutcome};
-use muster_logic::local::{FileChange, LocalChange};
-use muster_logic::query::{Query, ReadOptions, Rows, WholeNode};
 use muster_model::{CheckStatus, Index, Instant, Secret};
+use muster_node::antientropy::{self, WriteOutcome};
+use muster_node::local::{FileChange, LocalChange};
+use muster_query::{Query, ReadOptions, Rows, WholeNode};
 use muster_runtime::{Runtime, sleep, without_disk};
 use muster_state::journal::RemovalCause;
 use muster_state::{CatalogCommand, Command, NodeUpdate, Reply, WriteOrder};
@@ -62,7 +62,7 @@ impl<R: Runtime> LocalAgent<R> {
         })
     }
 
-    pub(crate) fn tell(&self, input: antientropy::SyncInput) {
+    pub fn tell(&self, input: antientropy::SyncInput) {
         self.step(|core, now| core.tell(now, input));
     }
 
@@ -145,7 +145,7 @@ fn log_first_sync() {
 }
 
 /// Keeps the catalog, the disk and the alias checks in sync with the registrations.
-pub(crate) struct RegistrationDriver<R: Runtime> {
+pub struct RegistrationDriver<R: Runtime> {
     pub local: LocalAgent<R>,
     /// Reads and writes the catalog.
     pub router: Arc<Router<R>>,
@@ -157,7 +157,7 @@ pub(crate) struct RegistrationDriver<R: Runtime> {
 
 impl<R: Runtime> RegistrationDriver<R> {
     /// Runs until the agent begins to leave.
-    pub(crate) async fn sync_registrations(&self) {
+    pub async fn sync_registrations(&self) {
         let working = async {
             tokio::join!(
                 self.drive(),

@@ -7,9 +7,9 @@ use super::consul_files::{
     TAKEN_FILE, TakenFiles, WRITTEN_AFTER, is_consuls, member_file, read_taken,
 };
 use super::{LocalAgent, records};
-use muster_logic::consul::{AgentFileWriter, read_agent_file};
-use muster_logic::local::{CheckState, RecordFile, RecordFolder, StoredRecord};
+use muster_consul::{AgentFileWriter, read_agent_file};
 use muster_model::CheckStatus;
+use muster_node::local::{CheckState, RecordFile, RecordFolder, StoredRecord};
 use muster_runtime::{Disk, Runtime, replace_file, sleep};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};

@@ -45,7 +45,7 @@ async fn keep<D: Disk>(disk: &D, life: u64) {
 
 impl<R: Runtime> LocalAgent<R> {
     /// The counter as it is on disk.
-    pub(crate) async fn life(&self) -> u64 {
+    pub async fn life(&self) -> u64 {
         *self.0.life.lock().await
     }
 

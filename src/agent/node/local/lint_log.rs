@@ -1,6 +1,6 @@
 //! Warns of registered services whose checks prove little.
 
-use muster_logic::local::{LocalView, lint};
+use muster_node::local::{LocalView, lint};
 use std::collections::BTreeSet;
 
 /// The most services that one agent process warns about.

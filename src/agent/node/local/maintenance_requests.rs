@@ -6,10 +6,10 @@
 //! If a step fails, the node stays in maintenance: a request to start is removed last, and one to end first.
 
 use super::{LocalAgent, RegistrationDriver};
-use muster_logic::local::{
+use muster_node::local::{
     CATALOG_MAINTENANCE, LocalChange, Maintenance, NODE_MAINTENANCE, maintenance_of,
 };
-use muster_logic::query::{Rows, WholeNode};
+use muster_query::{Rows, WholeNode};
 use muster_runtime::{Runtime, sleep};
 use muster_state::checks::Check;
 use muster_state::{CatalogOp, Command, Condition, Reply, TxnOp, TxnReply};
@@ -26,7 +26,7 @@ fn is_request(check: &Check) -> bool {
 
 impl<R: Runtime> LocalAgent<R> {
     /// Has the driver read the catalog's requests for maintenance.
-    pub(crate) fn check_maintenance_requests(&self) {
+    pub fn check_maintenance_requests(&self) {
         self.0.maintenance_requests.notify_one();
     }
 }

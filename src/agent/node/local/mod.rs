@@ -22,18 +22,18 @@ mod tokens;
 mod withdrawals;
 mod write_failures;
 
-pub(crate) use driver::RegistrationDriver;
+pub use driver::RegistrationDriver;
 pub use withdrawals::NotStored;
 
 use self::core::{LocalCore, RunExecutor, StepTime};
-use crate::checks::{self, ProbeSetting};
 use crate::support::start_error::{DefinitionRefused, StartError};
 use arc_swap::ArcSwap;
+use muster_checks::ProbeSetting;
 use muster_config::{Config, ScriptChecks};
 use muster_health::{self as health, CheckId, CheckResult, RunNumber};
-use muster_logic::antientropy::{self, node_spec};
-use muster_logic::local::{Local, LocalSettings, LocalView, RecordFolder};
 use muster_model::{NodeId, Probe};
+use muster_node::antientropy::{self, node_spec};
+use muster_node::local::{Local, LocalSettings, LocalView, RecordFolder};
 use muster_runtime::{Runtime, watch};
 use muster_state::nodes::NodeSpec;
 use runs::RunStart;
@@ -44,7 +44,7 @@ use tokio::sync::Notify;
 use write_failures::WriteFailures;
 
 /// A handle to the agent's registrations and checks, cheap to clone.
-pub(crate) struct LocalAgent<R: Runtime>(Arc<SharedLocal<R>>);
+pub struct LocalAgent<R: Runtime>(Arc<SharedLocal<R>>);
 
 struct SharedLocal<R: Runtime> {
     core: Mutex<LocalCore<R::JoinHandle<()>>>,
@@ -241,7 +241,7 @@ impl<R: Runtime> LocalAgent<R> {
 
     /// Schedules a full sync, because a new token may have permissions that the old one lacked.
     pub fn sync_soon(&self) {
-        self.tell(muster_logic::antientropy::SyncInput::ServerFound);
+        self.tell(muster_node::antientropy::SyncInput::ServerFound);
     }
 
     /// Sets the node's metadata in the catalog. The rest of the node comes from `started`.
@@ -334,7 +334,7 @@ impl<R: Runtime> RunExecutor for LocalAgent<R> {
     fn begin(&self, start: RunStart) -> R::JoinHandle<()> {
         let agent = self.clone();
         R::spawn(async move {
-            let found = checks::run::<R>(
+            let found = muster_checks::run::<R>(
                 &start.probe,
                 start.timeout,
                 start.output_limit,

@@ -1,6 +1,6 @@
 //! Why this agent has dropped an instance, until the catalog's journal has been told.
 
-use muster_logic::local::LocalChange;
+use muster_node::local::LocalChange;
 use muster_state::journal::RemovalCause;
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};

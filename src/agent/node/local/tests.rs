@@ -1,13 +1,13 @@
 use super::withdrawals::MAX_PENDING_BYTES;
 use super::{LocalAgent, NotStored};
-use crate::checks::ProbeSetting;
 use futures_util::FutureExt;
+use muster_checks::ProbeSetting;
 use muster_config::{CheckTuning, Config, DefaultsProfile, Host, ScriptChecks, Sources, load};
-use muster_logic::local::{
-    LocalChange, LocalError, Maintenance, OtherChecks, RecordFile, RecordFolder, StoredRecord,
-};
 use muster_model::{
     CheckDefinition, CheckStatus, NodeId, Probe, ServiceDefinition, ServiceSpec, Thresholds,
+};
+use muster_node::local::{
+    LocalChange, LocalError, Maintenance, OtherChecks, RecordFile, RecordFolder, StoredRecord,
 };
 use muster_runtime::Runtime;
 use muster_runtime::tokio::{Tokio, virtual_time};

@@ -9,16 +9,16 @@
 
 use super::driver::RegistrationDriver;
 use muster_config::AgentTokenKind;
-use muster_logic::containers::REGISTRATION_KEY;
-use muster_logic::local::{LocalView, NODE_MAINTENANCE, RegistrationOrigin};
 use muster_model::{Requester, Secret};
+use muster_node::local::REGISTRATION_KEY;
+use muster_node::local::{LocalView, NODE_MAINTENANCE, RegistrationOrigin};
 use muster_runtime::Runtime;
 use muster_state::CatalogCommand;
 use std::collections::BTreeMap;
 
 /// The tokens that rows were registered with. A removal needs them after the registration is gone.
 #[derive(Debug, Default)]
-pub(crate) struct RegisteredTokens {
+pub struct RegisteredTokens {
     /// For rows present at the last full sync, or written since.
     current: BTreeMap<RegisteredRow, Secret>,
     /// The same for the sync before, for removals delayed by an outage.

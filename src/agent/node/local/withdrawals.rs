@@ -2,8 +2,8 @@
 //! broken or hung disk cannot keep an instance in service.
 
 use super::{LocalAgent, SharedLocal, records};
-use muster_logic::local::{FileChange, LocalChange, LocalError, RecordFolder};
 use muster_model::codec;
+use muster_node::local::{FileChange, LocalChange, LocalError, RecordFolder};
 use muster_runtime::{Runtime, timeout};
 use muster_state::journal::RemovalCause;
 use std::collections::BTreeSet;

@@ -8,10 +8,10 @@ use crate::wire::policy::{CHANGE_TIMEOUT, POLL_TIMEOUT};
 use crate::wire::{AgentRequest, AgentResponse};
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, OptionFuture};
-use muster_logic::subscriptions::{
+use muster_model::Instant;
+use muster_query::subscriptions::{
     HEARTBEAT, HistoryMatch, SubscriberInput, SubscriptionReply, SubscriptionRequest, UpdateBatch,
 };
-use muster_model::Instant;
 use muster_runtime::{Runtime, sleep};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -41,7 +41,7 @@ struct SubscriptionCalls {
 
 impl<R: Runtime> Subscriptions<R> {
     /// Keeps this client agent's views current until it stops.
-    pub(crate) async fn keep_views_current(&self) {
+    pub async fn keep_views_current(&self) {
         let mut calls = SubscriptionCalls::default();
         loop {
             if self.cache.has_slept(CopyTime::read::<R>()) {

@@ -3,8 +3,8 @@
 use super::Subscriptions;
 use super::subscription_cache::{CachedView, CopyTime};
 use muster_acl::Rights;
-use muster_logic::query::{Answer, Query};
 use muster_model::Requester;
+use muster_query::{Answer, Query};
 use muster_raft::Raft;
 use muster_runtime::{Runtime, timeout};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Drives [`muster_logic::subscriptions`]: a client agent's subscription, the subscriptions that a server serves, and
+//! Drives [`muster_query::subscriptions`]: a client agent's subscription, the subscriptions that a server serves, and
 //! the cached reads that they answer. A *view* is the cached result of one query.
 
 mod driver;
@@ -11,13 +11,13 @@ mod subscription_cache;
 mod tokens;
 
 pub(crate) use local_answer::LocalAnswer;
-pub(crate) use served::MAX_SUBSCRIPTIONS;
+pub use served::MAX_SUBSCRIPTIONS;
 
 use crate::cluster::requests::Router;
 use muster_config::CacheTuning;
-use muster_logic::local::OwnVerdicts;
-use muster_logic::subscriptions::RecentViews;
 use muster_model::Index;
+use muster_node::local::OwnVerdicts;
+use muster_query::subscriptions::RecentViews;
 use muster_runtime::{Runtime, watch};
 use served::ServedSubscriptions;
 use std::sync::atomic::Ordering;
@@ -25,7 +25,7 @@ use std::sync::{Arc, Mutex};
 use subscription_cache::{CopyTime, SubscriptionCache};
 
 /// Serves reads from local data and keeps it current. On a server it also feeds the client agents' caches.
-pub(crate) struct Subscriptions<R: Runtime> {
+pub struct Subscriptions<R: Runtime> {
     /// For reads that local data cannot serve.
     router: Arc<Router<R>>,
     /// A client agent's cached views. Empty on a server.

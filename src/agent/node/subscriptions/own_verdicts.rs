@@ -4,9 +4,9 @@ use super::Subscriptions;
 use super::subscription_cache::CopyTime;
 use crate::node::local::LocalAgent;
 use crate::wire::{QueryAnswer, Refusal};
-use muster_logic::local::OwnVerdicts;
-use muster_logic::query::{Answer, Query, ReadOptions};
 use muster_model::Index;
+use muster_node::local::OwnVerdicts;
+use muster_query::{Answer, Query, ReadOptions};
 use muster_runtime::{Runtime, sleep};
 use std::pin::pin;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ const CATCH_UP_WAIT: Duration = Duration::from_millis(250);
 
 impl<R: Runtime> Subscriptions<R> {
     /// Publishes the verdicts of `local` for as long as the catalog may lack them.
-    pub(crate) async fn watch_for_outages(&self, local: &LocalAgent<R>) {
+    pub async fn watch_for_outages(&self, local: &LocalAgent<R>) {
         let mut was_behind = false;
         let mut writes_begun = 0;
 

@@ -3,11 +3,11 @@
 use super::Subscriptions;
 use super::served::{ServedSubscriptions, WaitingPoll};
 use crate::wire::AgentResponse;
-use muster_logic::subscriptions::{
+use muster_model::{Index, Instant};
+use muster_query::subscriptions::{
     HEARTBEAT, HistoryMatch, MIN_BATCH_INTERVAL, PublishedChange, SUBSCRIPTION_LIFE,
     SubscriptionReply, SubscriptionRequest, UpdateBatch,
 };
-use muster_model::{Index, Instant};
 use muster_raft::{Consistency, Raft};
 use muster_runtime::{Runtime, sleep, timeout};
 use std::time::Duration;
@@ -27,7 +27,7 @@ enum WakeReason {
 
 impl<R: Runtime> Subscriptions<R> {
     /// Answers a subscriber's poll with the next batch of updates, or with a heartbeat.
-    pub(crate) async fn publish(&self, ask: SubscriptionRequest) -> SubscriptionReply {
+    pub async fn publish(&self, ask: SubscriptionRequest) -> SubscriptionReply {
         let Some(raft) = self.router.raft() else {
             return SubscriptionReply::Full;
         };
@@ -82,7 +82,7 @@ impl<R: Runtime> Subscriptions<R> {
     }
 
     /// Changes the views of a subscription whose poll is waiting here.
-    pub(crate) async fn change_subscription(&self, ask: SubscriptionRequest) -> AgentResponse {
+    pub async fn change_subscription(&self, ask: SubscriptionRequest) -> AgentResponse {
         let Some(raft) = self.router.raft() else {
             return AgentResponse::Subscription(SubscriptionReply::Unknown);
         };
@@ -104,7 +104,7 @@ impl<R: Runtime> Subscriptions<R> {
     }
 
     /// Drops abandoned subscriptions, until the server stops.
-    pub(crate) async fn drop_idle_subscriptions(&self) {
+    pub async fn drop_idle_subscriptions(&self) {
         loop {
             self.served.any().await;
             sleep::<R>(SUBSCRIPTION_LIFE / 2).await;

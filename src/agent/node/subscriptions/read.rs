@@ -14,16 +14,16 @@
 use super::Subscriptions;
 use super::subscription_cache::{CacheFreshness, CachedView, CopyTime, SubscriptionCache};
 use crate::cluster::requests::CallOrigin;
-use muster_logic::local::OwnVerdicts;
 use muster_model::simulation::is_planted;
 use muster_model::{FormatLevel, Index, Instant, Requester};
+use muster_node::local::OwnVerdicts;
 
 use crate::wire::{self, CacheStatus, QueryAnswer, QueryBackend, Refusal};
-use muster_logic::query::{
+use muster_query::subscriptions::ViewUse;
+use muster_query::{
     Answer, BlockingDecision, CacheControl, CacheDecision, CachePolicy, ClientIndex, HeldFreshness,
     Query, ReadMode, ReadOptions, RefreshAttempt, RefreshFailure, Wait,
 };
-use muster_logic::subscriptions::ViewUse;
 use muster_raft::Raft;
 use muster_runtime::{Runtime, timeout, watch};
 use std::ops::ControlFlow;
@@ -38,7 +38,7 @@ const MIN_WAIT: Duration = Duration::from_millis(1);
 
 impl<R: Runtime> Subscriptions<R> {
     /// Answers a client's read: from local data if the client allows it, otherwise from the servers.
-    pub(crate) async fn read_for_client(
+    pub async fn read_for_client(
         &self,
         query: &Query,
         options: &ReadOptions,

@@ -2,10 +2,10 @@
 
 use crate::cluster::access::{AccessControl, ReplicatedTokens};
 use futures_util::FutureExt;
-use muster_logic::subscriptions::{
+use muster_model::Instant;
+use muster_query::subscriptions::{
     AnswerCache, HEARTBEAT, PublishedChange, Publisher, SUBSCRIPTION_LIFE, SubscriptionChanges,
 };
-use muster_model::Instant;
 use muster_raft::{Raft, TopicFeed, TouchedNumbers};
 use muster_runtime::{Runtime, watch};
 use std::collections::BTreeMap;
@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 /// One for each agent of the largest pool. Beyond this limit an agent is told to use another server.
-pub(crate) const MAX_SUBSCRIPTIONS: usize = muster_gossip::MAX_MEMBERS;
+pub const MAX_SUBSCRIPTIONS: usize = muster_gossip::MAX_MEMBERS;
 
 /// A server's subscriptions, and the newest answers of their views.
 #[derive(Default)]
@@ -269,9 +269,9 @@ impl Drop for WaitingPoll<'_> {
 #[cfg(test)]
 mod tests {
     use super::{MAX_SUBSCRIPTIONS, ServedSubscriptions, TooManySubscriptions, WaitingPoll};
-    use muster_logic::query::{Query, RowFilter};
-    use muster_logic::subscriptions::{SUBSCRIPTION_LIFE, SubscriptionChanges, WantedView};
     use muster_model::Instant;
+    use muster_query::subscriptions::{SUBSCRIPTION_LIFE, SubscriptionChanges, WantedView};
+    use muster_query::{Query, RowFilter};
     use muster_state::State;
     use std::time::Duration;
 
@@ -302,7 +302,7 @@ mod tests {
                     &mut served.answers(),
                     1,
                     &State::default(),
-                    &muster_logic::access::Unprotected
+                    &muster_query::access::Unprotected
                 )
                 .news
                 .len(),

@@ -1,12 +1,12 @@
 //! A client agent's cache of views, shared by readers and the task that updates it.
 
 use muster_config::CacheTuning;
-use muster_logic::query::{Answer, Query};
-use muster_logic::subscriptions::{
-    SubscribedViews, SubscriberInput, SubscriberOutput, SubscriptionRequest, SubscriptionTuning,
-};
 use muster_model::simulation::audit;
 use muster_model::{Deadline, Index, Instant, Machine};
+use muster_query::subscriptions::{
+    SubscribedViews, SubscriberInput, SubscriberOutput, SubscriptionRequest, SubscriptionTuning,
+};
+use muster_query::{Answer, Query};
 use muster_runtime::{Runtime, watch};
 use muster_state::IndexMarks;
 use std::collections::{BTreeMap, VecDeque};
@@ -320,8 +320,8 @@ impl CacheCore {
 mod tests {
     use super::{CopyTime, SubscriptionCache};
     use muster_config::CacheTuning;
-    use muster_logic::query::{Query, RowFilter};
     use muster_model::Instant;
+    use muster_query::{Query, RowFilter};
     use muster_state::IndexMarks;
     use std::time::Duration;
 

@@ -13,9 +13,9 @@ use crate::support::meters::AgentCount;
 use crate::wire::Refusal;
 use muster_acl::{CompiledPolicies, Grant, PolicyTexts, Rights};
 use muster_config::{DefaultPolicy, DownPolicy};
-use muster_logic::query::{AclQuery, Query, ReadMode, ReadOptions, Rows};
-use muster_logic::subscriptions::{MAX_VIEWS, SubscriberInput};
 use muster_model::{Index, Instant, Requester, Secret, SecretDigest};
+use muster_query::subscriptions::{MAX_VIEWS, SubscriberInput};
+use muster_query::{AclQuery, Query, ReadMode, ReadOptions, Rows};
 use muster_runtime::{Runtime, timeout, watch};
 use std::collections::BTreeMap;
 use std::sync::{Arc, MutexGuard};
@@ -145,7 +145,7 @@ impl<R: Runtime> Subscriptions<R> {
     }
 
     /// The permissions of `requester` at this agent.
-    pub(crate) async fn rights(&self, requester: &Requester) -> Result<Rights, Refusal> {
+    pub async fn rights(&self, requester: &Requester) -> Result<Rights, Refusal> {
         match (self.cached_rights(requester), self.router.raft()) {
             (Some(rights), _) => rights,
             (None, Some(raft)) if raft.is_quarantined() => {
@@ -161,7 +161,7 @@ impl<R: Runtime> Subscriptions<R> {
 
     /// The permissions of `requester` for what this agent knows of the cluster, such as members and gossip keys. They
     /// are the servers', if those are stricter than this agent's own ACL settings.
-    pub(crate) async fn cluster_rights(&self, requester: &Requester) -> Result<Rights, Refusal> {
+    pub async fn cluster_rights(&self, requester: &Requester) -> Result<Rights, Refusal> {
         let access = self.router.access();
         let is_recovery = access.is_enabled() && access.fixed_rights(requester).is_ok();
 

@@ -1,14 +1,14 @@
 //! Watch handlers: a command that gets the result on stdin, or an HTTP request with it as the body.
 
 use super::ConfiguredWatches;
-use crate::checks::{self, ProbeSetting};
 use bytes::Bytes;
 use muster_api::event::EventShape;
 use muster_api::json::{Layout, to_vec};
+use muster_checks::ProbeSetting;
 use muster_config::{HandlerInput, HandlerProgram, MemberTransition, WatchConfig, WatchHandler};
 use muster_gossip::{MAX_SAID, Question, UserEvent};
-use muster_logic::events::index_of;
 use muster_model::{CheckStatus, MemberTags, Probe};
+use muster_node::events::index_of;
 use muster_runtime::{ProgramEnd, ProgramOutcome, ProgramSpec, Runtime};
 use std::sync::Arc;
 use std::time::Duration;
@@ -54,7 +54,8 @@ impl<R: Runtime> ConfiguredWatches<R> {
                     .find('?')
                     .map(|start| request.url[start..].to_owned());
                 let verdict =
-                    checks::run::<R>(&Probe::Http(*request), *timeout, OUTPUT, &setting).await;
+                    muster_checks::run::<R>(&Probe::Http(*request), *timeout, OUTPUT, &setting)
+                        .await;
                 if verdict.status != CheckStatus::Passing {
                     let output = query.map_or(verdict.output.clone(), |query| {
                         verdict.output.replace(&query, "?***")

@@ -6,7 +6,7 @@ use futures_util::FutureExt;
 use muster_acl::Resource;
 use muster_config::{MemberTransition, WatchConfig};
 use muster_gossip::Member;
-use muster_logic::events::{KnownMembers, serf_line};
+use muster_node::events::{KnownMembers, serf_line};
 use muster_runtime::Runtime;
 
 /// Events per batch, so that a hundred joins do not start a hundred handlers.

@@ -12,8 +12,8 @@ use muster_acl::{Resource, Rights};
 use muster_api::read::{ReadMode, ReadOptions};
 use muster_config::{Config, WatchConfig, WatchTarget};
 use muster_gossip::UserEvent;
-use muster_logic::watches::{document, filtered_query};
 use muster_model::{Backoff, Requester, Secret};
+use muster_node::watches::{document, filtered_query};
 use muster_runtime::{Runtime, sleep};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -29,7 +29,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(5);
 const OUTAGE_BACKOFF: Duration = Duration::from_millis(250);
 
 /// The configured watches, and what they need to query and to run handlers.
-pub(crate) struct ConfiguredWatches<R: Runtime> {
+pub struct ConfiguredWatches<R: Runtime> {
     subscriptions: Arc<Subscriptions<R>>,
     events: Arc<UserEventStore>,
     lan: GossipPool<R>,

@@ -1,12 +1,12 @@
 use super::{CatalogRequest, LocalCore, RunExecutor, RunStart, StepTime};
 use muster_health::{self as health, CheckResult};
-use muster_logic::antientropy::{self, WriteOutcome};
-use muster_logic::local::{
-    FileChange, Local, LocalChange, LocalError, LocalSettings, OtherChecks, StoredRecord,
-};
 use muster_model::{
     CheckDefinition, CheckStatus, Instant, NodeId, NodeName, Probe, ServiceDefinition, ServiceSpec,
     Thresholds, Timestamp,
+};
+use muster_node::antientropy::{self, WriteOutcome};
+use muster_node::local::{
+    FileChange, Local, LocalChange, LocalError, LocalSettings, OtherChecks, StoredRecord,
 };
 use muster_runtime::OpenFiles;
 use muster_state::CatalogCommand;

@@ -1,0 +1,8 @@
+//! Layer 3: which agents this one joins: auto-join, the choice between rival clusters, and the tags of servers.
+//!
+//! This crate may use layers 0 to 2.
+
+#[doc(hidden)]
+pub mod cluster_choice;
+pub mod discover;
+pub mod server_tags;

@@ -1,0 +1,118 @@
+//! The RPC messages of subscriptions.
+
+use super::BATCH_BYTES;
+use super::HeldRows;
+use crate::Query;
+use bytes::Bytes;
+use muster_model::simulation::bound;
+use muster_model::{Index, octets};
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// Requests the next batch and acknowledges the previous one.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SubscriptionRequest {
+    /// The subscription ID; `None` starts a new one.
+    pub subscription: Option<u64>,
+    /// Nothing older than this may be sent: clients of the agent have seen it.
+    pub seen: Index,
+    /// Views to add and remove.
+    pub changes: SubscriptionChanges,
+}
+
+/// Changes to an agent's set of views.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SubscriptionChanges {
+    /// New views.
+    pub add: Vec<WantedView>,
+    /// Numbers of views it has dropped.
+    pub remove: Vec<u64>,
+}
+
+impl SubscriptionChanges {
+    /// Whether there are no changes.
+    pub fn is_empty(&self) -> bool {
+        self.add.is_empty() && self.remove.is_empty()
+    }
+}
+
+/// A view an agent wants.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WantedView {
+    /// Identifies the view in updates. Chosen by the agent, and not reused within a subscription.
+    pub number: u64,
+    /// The view's query.
+    pub query: Query,
+    /// Digests of the rows that the agent already holds.
+    pub holding: Option<HeldRows>,
+}
+
+/// The response to a [`SubscriptionRequest`].
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub enum SubscriptionReply {
+    /// Updates, or an empty heartbeat.
+    Batch(UpdateBatch),
+    /// Unknown or expired subscription: the agent starts another.
+    Unknown,
+    /// The server has not applied the agent's index and cannot tell whether it exists: the agent tries another.
+    Behind,
+    /// The server is at its subscription limit, or stops: the agent tries another.
+    Full,
+}
+
+/// Updates to an agent's views.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct UpdateBatch {
+    /// The subscription ID.
+    pub subscription: u64,
+    /// The highest index that the batch reflects.
+    pub index: Index,
+    /// Whether the history is the one the agent has seen.
+    pub history: HistoryMatch,
+    /// Whether the server knows a leader.
+    pub known_leader: bool,
+    /// Time since the last leader contact; zero on the leader.
+    pub last_contact: Duration,
+    /// At most one for each view.
+    pub news: Vec<ViewUpdate>,
+}
+
+impl UpdateBatch {
+    /// Whether it has reached the size at which a server leaves further updates for the next.
+    pub(super) fn is_full(&self) -> bool {
+        let size = |update: &ViewUpdate| match &update.verdict {
+            ViewState::Changed(delta) | ViewState::Filtered(delta) => delta.len(),
+            ViewState::Refused => 0,
+        };
+        self.news.iter().map(size).sum::<usize>() >= bound("view-batch", BATCH_BYTES, 1)
+    }
+}
+
+/// Whether a server's history is the one an agent has seen.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum HistoryMatch {
+    /// The same history.
+    Same,
+    /// The cluster was rebuilt, and its indexes restarted.
+    Anew,
+}
+
+/// An update to one view.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ViewUpdate {
+    /// The number that the agent gave the view.
+    pub number: u64,
+    /// The change or rejection.
+    pub verdict: ViewState,
+}
+
+/// The content of an update.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ViewState {
+    /// An encoded [`Delta`](super::Delta), shared by all subscribers with the same base.
+    Changed(#[serde(with = "octets")] Bytes),
+    /// Rejected: too many views, or not a valid view.
+    Refused,
+    /// Like `Changed`, with rows filtered out by ACLs.
+    Filtered(#[serde(with = "octets")] Bytes),
+}
