@@ -9,9 +9,10 @@ use rustix::thread::{CpuSet, sched_setaffinity};
 use rustls::RootCertStore;
 use rustls::pki_types::{CertificateDer, ServerName, pem::PemObject};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use test_support::agent::{AgentLauncher, AgentProcess};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -28,7 +29,7 @@ const WRITE: &str = "PUT /v1/kv/key HTTP/1.1\r\nHost: muster\r\nContent-Length: 
 fn main() {
     let dir = std::env::temp_dir().join(format!("muster-https-{}", std::process::id()));
     std::fs::create_dir(&dir).expect("a folder");
-    let agent = Agent::start(&dir);
+    let agent = start_server(&dir);
     let mut client = CpuSet::new();
     client.set(1);
     sched_setaffinity(None, &client).expect("two cores");
@@ -41,55 +42,42 @@ fn main() {
     std::fs::remove_dir_all(&dir).expect("removed");
 }
 
-/// A server with certificates from `muster tls`. Killed on drop.
-struct Agent(Child);
-
-impl Agent {
-    fn start(dir: &Path) -> Agent {
-        let muster = env!("CARGO_BIN_EXE_muster");
-        for words in [["ca", "create", ""], ["cert", "create", "-server"]] {
-            let made = Command::new(muster)
-                .arg("tls")
-                .args(words.iter().filter(|word| !word.is_empty()))
-                .current_dir(dir)
-                .stdout(Stdio::null())
-                .status();
-            assert!(made.expect("runs").success());
-        }
-        let file = |name: &str| dir.join(name).display().to_string();
-        let settings = format!(
-            "ca_file = {:?}\ncert_file = {:?}\nkey_file = {:?}\nports {{ https = 8501 }}",
-            file("consul-agent-ca.pem"),
-            file("dc1-server-consul-0.pem"),
-            file("dc1-server-consul-0-key.pem")
-        );
-        let agent = Command::new("taskset")
-            .args([
-                "-c",
-                "0",
-                muster,
-                "agent",
-                "-server",
-                "-bootstrap-expect=1",
-                "-log-level=error",
-                "-dns-port=-1",
-            ])
-            .args([
-                format!("-bind={HOST}"),
-                format!("-client={HOST}"),
-                format!("-data-dir={}", file("data")),
-                format!("-hcl={settings}"),
-            ])
-            .spawn();
-        Agent(agent.expect("taskset runs"))
+/// Starts a server with certificates from `muster tls`.
+fn start_server(dir: &Path) -> AgentProcess {
+    let muster = env!("CARGO_BIN_EXE_muster");
+    for words in [["ca", "create", ""], ["cert", "create", "-server"]] {
+        let made = Command::new(muster)
+            .arg("tls")
+            .args(words.iter().filter(|word| !word.is_empty()))
+            .current_dir(dir)
+            .stdout(Stdio::null())
+            .status();
+        assert!(made.expect("runs").success());
     }
-}
+    let file = |name: &str| dir.join(name).display().to_string();
+    let settings = format!(
+        "ca_file = {:?}\ncert_file = {:?}\nkey_file = {:?}\nports {{ https = 8501 }}",
+        file("consul-agent-ca.pem"),
+        file("dc1-server-consul-0.pem"),
+        file("dc1-server-consul-0-key.pem")
+    );
 
-impl Drop for Agent {
-    fn drop(&mut self) {
-        self.0.kill().expect("killed");
-        self.0.wait().expect("ended");
-    }
+    let mut pinned = Command::new("taskset");
+    pinned.args(["-c", "0", muster]);
+    AgentLauncher::through(pinned)
+        .flags([
+            "-server",
+            "-bootstrap-expect=1",
+            "-log-level=error",
+            "-dns-port=-1",
+        ])
+        .flags([
+            format!("-bind={HOST}"),
+            format!("-client={HOST}"),
+            format!("-data-dir={}", file("data")),
+            format!("-hcl={settings}"),
+        ])
+        .start()
 }
 
 async fn measure(dir: &Path) {

@@ -5,12 +5,13 @@
 use test_support::skip;
 
 use skip::{has, has_programs, skip};
-use std::fs::{self, File};
+use std::fs::{self};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
+use test_support::agent::{AgentLauncher, AgentProcess};
 
 const MUSTER: &str = env!("CARGO_BIN_EXE_muster");
 
@@ -53,7 +54,7 @@ fn probe(program: &str, args: &[&str]) -> Option<String> {
 struct Site {
     network: String,
     folder: PathBuf,
-    agent: Option<Child>,
+    agent: Option<AgentProcess>,
 }
 
 impl Site {
@@ -86,17 +87,10 @@ impl Site {
         .expect("written");
         let services = r#"services = [{ id = "a", name = "web", port = 8080 }, { id = "b", name = "web", port = 8081 }]"#;
         let flags = [
-            "agent", "-dev", "-node=n1", "-bind", &address, "-client", &address, "-hcl", services,
+            "-dev", "-node=n1", "-bind", &address, "-client", &address, "-hcl", services,
         ];
-        let log = File::create(site.folder.join("agent.log")).expect("a log");
-        site.agent = Some(
-            site.command(MUSTER)
-                .args(flags)
-                .stdout(Stdio::null())
-                .stderr(log)
-                .spawn()
-                .expect("the binary runs"),
-        );
+        let launcher = AgentLauncher::through(site.command(MUSTER)).flags(flags);
+        site.agent = Some(launcher.log_to(&site.folder.join("agent.log")).start());
         site
     }
 
@@ -109,10 +103,7 @@ impl Site {
 
 impl Drop for Site {
     fn drop(&mut self) {
-        if let Some(agent) = &mut self.agent {
-            // It may have exited already.
-            let _ = agent.kill().and_then(|()| agent.wait());
-        }
+        self.agent = None;
         if !std::thread::panicking() {
             // Leftovers under the target directory are harmless.
             let _ = fs::remove_dir_all(&self.folder);

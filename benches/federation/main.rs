@@ -10,7 +10,7 @@
 mod agent;
 
 use agent::{Agent, Connection};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 use std::time::{Duration, Instant};
 
 const LOCAL: &str = "/v1/kv/bystander";
@@ -60,7 +60,7 @@ fn main() {
         start.elapsed()
     );
     let calm = median(&mut at_server, LOCAL, 200);
-    kill_process(Pid::from_child(&far.process), Signal::STOP).expect("our own child");
+    far.process.signal(Signal::STOP);
     let (first, later) = (
         time(&mut at_server, REMOTE, 500),
         median(&mut at_server, REMOTE, 500),

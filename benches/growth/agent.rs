@@ -6,9 +6,10 @@ use std::fs;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Stdio;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::{Duration, Instant};
+use test_support::agent::{AgentLauncher, AgentProcess};
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -22,10 +23,10 @@ pub fn own_binary() -> PathBuf {
 
 /// A running agent. It is killed when dropped.
 pub struct Agent {
-    pub process: Child,
+    pub process: AgentProcess,
     pub address: String,
     pub folder: PathBuf,
-    command: Command,
+    launcher: AgentLauncher,
 }
 
 /// An agent's resource usage and work counters since its start.
@@ -74,32 +75,30 @@ impl Agent {
         );
         let folder = PathBuf::from(env!("CARGO_TARGET_TMPDIR"))
             .join(format!("growth-{address}-{}", std::process::id()));
-        let mut command = Command::new(binary);
-        command.args([
-            "agent",
-            "-log-level=err",
-            "-node",
-            &address.replace('.', "-"),
-            "-bind",
-            &address,
-            "-client",
-            &address,
-        ]);
-        command
-            .args(["-hcl", "limits { http_max_conns_per_client = 20000 }"])
-            .arg("-data-dir")
-            .arg(&folder)
-            .args(flags)
-            .args(flags_for(&address));
+        let node = address.replace('.', "-");
+
+        let mut launcher = AgentLauncher::new(binary)
+            .flags([
+                "-log-level=err",
+                "-node",
+                &node,
+                "-bind",
+                &address,
+                "-client",
+                &address,
+            ])
+            .flags(["-hcl", "limits { http_max_conns_per_client = 20000 }"])
+            .flags([format!("-data-dir={}", folder.display())])
+            .flags(flags)
+            .flags(flags_for(&address))
+            .outputs(Stdio::null(), Stdio::inherit());
         let agent = Agent {
-            process: command
-                .stdout(Stdio::null())
-                .spawn()
-                .expect("the binary runs"),
+            process: launcher.start(),
             address,
             folder,
-            command,
+            launcher,
         };
+
         wait_until("the agent listens", || agent.is_listening());
         wait_until("the agent takes writes", || {
             agent
@@ -108,7 +107,7 @@ impl Agent {
                 .status
                 == 200
         });
-        let checks = format!("/v1/health/node/{}", agent.address.replace('.', "-"));
+        let checks = format!("/v1/health/node/{node}");
         wait_until("the catalog has the agent", || {
             agent.connect().get(&checks).length > 3
         });
@@ -120,13 +119,13 @@ impl Agent {
     }
 
     pub fn kill(&mut self) {
-        let _ = (self.process.kill(), self.process.wait());
+        self.process.kill();
     }
 
     /// Starts it again with the same flags, and does not wait for it.
     #[allow(dead_code, reason = "the growth tables restart nothing")]
     pub fn restart(&mut self) {
-        self.process = self.command.spawn().expect("the binary runs");
+        self.process = self.launcher.start();
     }
 
     pub fn connect(&self) -> Connection {

@@ -7,15 +7,16 @@ use super::http::{self, Request};
 use super::patience::Patience;
 use super::ports::free_port;
 use super::variables::Variables;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 use serde_json::{Map, Value, json};
-use std::fs::{self, File};
+use std::fs::{self};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::ExitStatus;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
+use test_support::agent::{AgentLauncher, AgentProcess};
 
 /// How much of the agent's output a failure shows.
 const TAIL: usize = 3000;
@@ -59,7 +60,7 @@ pub struct Agent {
     binary: PathBuf,
     spec: AgentSpec,
     variables: Variables,
-    process: Option<Child>,
+    process: Option<AgentProcess>,
     folder: Folder,
 }
 
@@ -114,9 +115,7 @@ impl Agent {
 
     /// The exit status, if the process has exited.
     pub fn ended(&mut self) -> Option<ExitStatus> {
-        self.process
-            .as_mut()
-            .and_then(|p| p.try_wait().expect("our own child"))
+        self.process.as_mut().and_then(AgentProcess::exit_status)
     }
 
     /// The end of the agent's output.
@@ -186,25 +185,16 @@ impl Agent {
     /// Starts the process and waits until it is ready.
     fn run(&mut self, patience: Patience) -> Result<(), Failure> {
         let unstarted = |e: std::io::Error| Failure::new(format!("{}: {e}", self.binary.display()));
-        let log = File::options()
-            .create(true)
-            .append(true)
-            .open(self.log())
-            .map_err(unstarted)?;
-        let mut command = Command::new(&self.binary);
-        command
-            .arg("agent")
-            .args(self.spec.dev().then_some("-dev"))
-            .arg("-config-dir")
-            .arg(self.folder.path().join("config"));
-        // A killed agent's temporary files are then removed with our directory.
-        command.env("TMPDIR", self.folder.path());
-        command
-            .stdin(Stdio::null())
-            .stdout(log.try_clone().map_err(unstarted)?)
-            .stderr(log)
-            .current_dir(self.folder.path());
-        self.process = Some(command.spawn().map_err(unstarted)?);
+        let folder = self.folder.path();
+        let mut launcher = AgentLauncher::new(&self.binary)
+            .flags(self.spec.dev().then_some("-dev"))
+            .flags([Path::new("-config-dir"), &folder.join("config")])
+            // A killed agent's temporary files are then removed with our directory.
+            .variables([("TMPDIR", folder)])
+            .in_directory(folder)
+            .log_to(&self.log());
+        self.process = Some(launcher.try_start().map_err(unstarted)?);
+
         let end = Instant::now() + patience.start();
         while !self.is_ready() {
             if let Some(status) = self.ended() {
@@ -279,23 +269,9 @@ impl Agent {
     }
 
     fn end(&mut self, signal: Signal) {
-        let Some(mut process) = self.process.take() else {
-            return;
-        };
-        if process.try_wait().expect("our own child").is_none() {
-            let pid = i32::try_from(process.id())
-                .ok()
-                .and_then(Pid::from_raw)
-                .expect("the id of a process");
-            kill_process(pid, signal).expect("our own child, not waited for yet");
-            let end = Instant::now() + MAX_END;
-            while process.try_wait().expect("our own child").is_none() && Instant::now() < end {
-                thread::sleep(Duration::from_millis(10));
-            }
-            // Fails if the process has already exited, which is fine.
-            let _ = process.kill();
+        if let Some(process) = self.process.take() {
+            process.stop(signal, MAX_END);
         }
-        process.wait().expect("our own child");
     }
 }
 

@@ -31,7 +31,7 @@ fn start_servers(site: &Site, hosts: &[Host; 3]) -> [Agent; 3] {
             format!("-retry-join={}", hosts[0].address),
             "-retry-interval=200ms".to_owned(),
         ]);
-        wrapped(agent, &mut hosts[at].muster())
+        wrapped(agent, hosts[at].muster())
     })
 }
 

@@ -5,7 +5,7 @@ mod page;
 
 use super::engines::{Engine, Engines, has_docker, ran};
 use super::{LONG, SOON, Site, eventually, text};
-use std::fs::{self, File};
+use std::fs::{self};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
 use std::process::{Child, Command};
@@ -457,20 +457,12 @@ fn the_first_process_of_a_container_reaps_what_checks_leave_behind() {
             "-dns-port=8600",
         ],
     );
-    let log = File::create(&agent.log).expect("a log");
-    let mut started = Command::new("unshare");
-    started
+    let mut entrypoint = Command::new("unshare");
+    entrypoint
         .args(&container)
         .arg(&agent.program)
-        .args(["docker", "entrypoint", "--", "agent"])
-        .args(&agent.flags);
-    agent.process = Some(
-        started
-            .stdout(log.try_clone().expect("a handle"))
-            .stderr(log)
-            .spawn()
-            .expect("unshare runs"),
-    );
+        .args(["docker", "entrypoint", "--"]);
+    agent.process = Some(agent.launcher(entrypoint).start());
     let warned = || {
         agent
             .json("/v1/agent/checks")

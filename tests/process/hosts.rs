@@ -2,7 +2,6 @@
 
 use super::{Agent, muster};
 use std::ffi::OsStr;
-use std::fs::File;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
@@ -23,17 +22,8 @@ fn ip(line: &str) -> Result<(), String> {
 }
 
 /// Starts `agent` through `wrapper`, which ends with the program and must become that process.
-pub(super) fn wrapped(mut agent: Agent, wrapper: &mut Command) -> Agent {
-    let log = File::create(&agent.log).expect("a log");
-    agent.process = Some(
-        wrapper
-            .arg("agent")
-            .args(&agent.flags)
-            .stdout(log.try_clone().expect("a handle"))
-            .stderr(log)
-            .spawn()
-            .expect("it runs"),
-    );
+pub(super) fn wrapped(mut agent: Agent, wrapper: Command) -> Agent {
+    agent.process = Some(agent.launcher(wrapper).start());
     agent
 }
 

@@ -29,7 +29,7 @@ fn the_pid_file_may_lie_in_a_data_directory_that_is_not_there_yet() {
         )
         .started();
     eventually("it leads", LONG, || agent.put("a", "1"), || agent.said());
-    let pid = agent.process.as_ref().map(std::process::Child::id);
+    let pid = agent.process.as_ref().map(|process| process.id());
     assert_eq!(
         std::fs::read_to_string(&file).ok(),
         pid.map(|pid| pid.to_string())

@@ -65,16 +65,17 @@ mod web_forms;
 mod whole_commands;
 
 use crate::http::{self, Answer, Request};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 use serde_json::Value;
-use std::fs::{self, File};
+use std::fs::{self};
 use std::io;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Command, Output};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
+use test_support::agent::{AgentLauncher, AgentProcess};
 
 /// Timeout for operations that take a second on an idle host.
 const LONG: Duration = Duration::from_secs(40);
@@ -152,7 +153,7 @@ struct Agent {
     log: PathBuf,
     /// The binary to start. A test may set that of another release.
     program: PathBuf,
-    process: Option<Child>,
+    process: Option<AgentProcess>,
     /// The open-file limit, in ulimit(1) syntax. `None` inherits the test's.
     open_files: Option<&'static str>,
     /// Additional environment variables.
@@ -161,12 +162,7 @@ struct Agent {
 
 impl Agent {
     fn start(&mut self) {
-        let log = File::options()
-            .create(true)
-            .append(true)
-            .open(&self.log)
-            .expect("a log");
-        let mut command = match self.open_files {
+        let program = match self.open_files {
             None => Command::new(&self.program),
             Some(max) => {
                 let mut shell = Command::new("sh");
@@ -176,14 +172,15 @@ impl Agent {
                 shell
             }
         };
-        command.envs(self.variables.iter().map(|(name, value)| (name, value)));
-        command
-            .arg("agent")
-            .args(&self.flags)
-            .stdin(Stdio::null())
-            .stdout(log.try_clone().expect("a handle"))
-            .stderr(log);
-        self.process = Some(command.spawn().expect("the binary runs"));
+        self.process = Some(self.launcher(program).start());
+    }
+
+    /// Its flags, variables and log, for a `program` whose last word is the binary.
+    fn launcher(&self, program: Command) -> AgentLauncher {
+        AgentLauncher::through(program)
+            .flags(&self.flags)
+            .variables(self.variables.clone())
+            .log_to(&self.log)
     }
 
     fn started(mut self) -> Agent {
@@ -192,52 +189,29 @@ impl Agent {
     }
 
     fn signal(&self, signal: Signal) {
-        let process = self.process.as_ref().expect("a started agent");
-        let pid = i32::try_from(process.id())
-            .ok()
-            .and_then(Pid::from_raw)
-            .expect("the id of a process");
-        kill_process(pid, signal).expect("our own child, not waited for yet");
-        if signal == Signal::STOP {
-            // One thread receives the signal and then stops the others. Until it is scheduled, they keep serving.
-            let has_stopped = || {
-                let threads = fs::read_dir(format!("/proc/{pid}/task"))
-                    .expect("it runs")
-                    .flatten();
-                threads
-                    .filter_map(|thread| fs::read_to_string(thread.path().join("status")).ok())
-                    .all(|status| status.contains("(stopped)"))
-            };
-            eventually("all its threads stand still", LONG, has_stopped, || {
-                self.said()
-            });
-        }
+        self.process
+            .as_ref()
+            .expect("a started agent")
+            .signal(signal);
     }
 
     fn kill(&mut self) {
-        if let Some(mut process) = self.process.take() {
-            process.kill().expect("our own child");
-            process.wait().expect("our own child");
-        }
+        self.process = None;
     }
 
     /// Waits until the process exits, and returns its exit code.
     fn ended(&mut self, timeout: Duration) -> Option<i32> {
-        let start = Instant::now();
         let process = self.process.as_mut().expect("a started agent");
-        loop {
-            if let Some(status) = process.try_wait().expect("our own child") {
-                return status.code();
-            }
-            assert!(start.elapsed() < timeout, "still running after {timeout:?}");
-            thread::sleep(Duration::from_millis(20));
-        }
+        let status = process.wait_for_exit(timeout);
+        status
+            .unwrap_or_else(|| panic!("still running after {timeout:?}"))
+            .code()
     }
 
     fn is_running(&mut self) -> bool {
         self.process
             .as_mut()
-            .is_some_and(|process| process.try_wait().expect("our own child").is_none())
+            .is_some_and(|process| process.exit_status().is_none())
     }
 
     fn call(

@@ -6,6 +6,7 @@ use std::fs::{self, File};
 use std::path::PathBuf;
 use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
+use test_support::agent::{AgentLauncher, AgentProcess};
 use test_support::skip::has_namespaces;
 
 /// TTL of the locks in these tests.
@@ -38,7 +39,7 @@ impl Drop for Running {
 
 /// A server on one host and a client agent on the other.
 struct Pair {
-    agents: Vec<Running>,
+    agents: Vec<AgentProcess>,
     hosts: [Host; 2],
     site: Site,
 }
@@ -71,16 +72,11 @@ impl Pair {
 
     fn start(&mut self, host: usize, name: &str, flags: &[&str]) {
         let host = &self.hosts[host];
-        let log = File::create(self.file(name)).expect("a log");
-        let mut command = host.muster();
-        command
-            .arg("agent")
-            .args(host.flags(name, &self.site.folder.join(format!("{name}-data"))))
-            .args(flags);
-        command
-            .stdout(log.try_clone().expect("a handle"))
-            .stderr(log);
-        self.agents.push(Running(command.spawn().expect("it runs")));
+        let mut launcher = AgentLauncher::through(host.muster())
+            .flags(host.flags(name, &self.site.folder.join(format!("{name}-data"))))
+            .flags(flags)
+            .log_to(&self.file(name));
+        self.agents.push(launcher.start());
     }
 
     fn file(&self, name: &str) -> PathBuf {

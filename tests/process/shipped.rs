@@ -27,14 +27,13 @@ fn start_as_consul(site: &Site, agent: &mut Agent) -> impl Fn() -> String + use<
     }
 
     let stdout = site.folder.join("stdout");
-    let process = Command::new(program)
-        .arg("agent")
-        .args(&agent.flags)
-        .current_dir(&site.folder)
-        .stdout(File::create(&stdout).expect("a file"))
-        .stderr(File::create(&agent.log).expect("a file"))
-        .spawn();
-    agent.process = Some(process.expect("the binary runs"));
+    let outputs = [&stdout, &agent.log].map(|path| File::create(path).expect("a file"));
+    let [to_stdout, to_log] = outputs;
+
+    let launcher = agent
+        .launcher(Command::new(program))
+        .in_directory(&site.folder);
+    agent.process = Some(launcher.outputs(to_stdout, to_log).start());
     move || text(&fs::read(&stdout).expect("a file"))
 }
 

@@ -1,3 +1,4 @@
-//! What the tests of several crates share. It uses only the standard library.
+//! What the tests and benchmarks of several crates share.
 
+pub mod agent;
 pub mod skip;

@@ -24,10 +24,13 @@ fn the_wrong_clock_is_named_whichever_agent_is_asked() {
         ("FAKETIME", "-330".to_owned()),
         ("FAKETIME_DONT_FAKE_MONOTONIC", "1".to_owned()),
     ];
+    let mut skewed = muster();
+    skewed.envs(variables);
+
     let agents = [
         lone(&site, &[]),
         site.agent(2, &[&join]).started(),
-        wrapped(site.agent(3, &[&join]), muster().envs(variables)),
+        wrapped(site.agent(3, &[&join]), skewed),
     ];
     for agent in &agents {
         agent.says("doctor", &["Clock skew: n3 is 5 min behind n"]);
@@ -44,12 +47,9 @@ fn a_slow_disk_is_named() {
     let options =
         "-D -f --seccomp-bpf -o /dev/null -e trace=fdatasync -e inject=fdatasync:delay_exit=150000"
             .split(' ');
-    let server = wrapped(
-        site.agent(1, &["-server", "-bootstrap-expect=1"]),
-        Command::new("strace")
-            .args(options)
-            .arg(muster().get_program()),
-    );
+    let mut strace = Command::new("strace");
+    strace.args(options).arg(muster().get_program());
+    let server = wrapped(site.agent(1, &["-server", "-bootstrap-expect=1"]), strace);
     server.says(
         "explain leader",
         &["WARNING: n1 is the leader", "Server n1 has a slow disk"],
@@ -80,7 +80,8 @@ fn a_hung_disk_is_named_although_no_fsync_ends() {
                 .map(|process| process.id().to_string()),
         )
         .spawn()
-        .ok();
+        .ok()
+        .map(Into::into);
     server.until("writes hang", || {
         server
             .call("PUT", "/v1/kv/a", Some("1"), crate::process::SOON)
@@ -105,13 +106,12 @@ fn a_nearly_full_disk_is_named() {
     fs::create_dir(&folder).expect("a folder");
     let script = r#"mount -t tmpfs -o size=20m none "$0" && head -c 19m /dev/zero > "$0/filler" && exec "$@""#;
     let client = site.agent(2, &[&format!("-retry-join={}", server.address)]);
-    let _client = wrapped(
-        client,
-        Command::new("unshare")
-            .args(["-m", "sh", "-c", script])
-            .arg(folder)
-            .arg(muster().get_program()),
-    );
+    let mut unshare = Command::new("unshare");
+    unshare
+        .args(["-m", "sh", "-c", script])
+        .arg(folder)
+        .arg(muster().get_program());
+    let _client = wrapped(client, unshare);
     server.says(
         "doctor",
         &[
@@ -141,7 +141,7 @@ fn open_ports_are_named_unless_they_are_protected() {
                 .chain(flags)
                 .map(|flag| (*flag).to_owned()),
         );
-        wrapped(agent, &mut hosts[at].muster())
+        wrapped(agent, hosts[at].muster())
     };
     let token = r#"-hcl=acl { tokens { initial_management = "the-first-token" } }"#;
     let _agents = [

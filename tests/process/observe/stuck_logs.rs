@@ -7,7 +7,7 @@ use rustix::process::Signal;
 use std::fs;
 use std::io::{BufRead, BufReader, PipeReader, Write};
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::sync::mpsc;
 
 /// With these, [`flood`] logs four times as much as a queue holds.
@@ -35,14 +35,8 @@ fn start_with_full_pipes(agent: &mut Agent) -> [PipeReader; 2] {
         (reader, writer)
     });
 
-    let child = Command::new(&agent.program)
-        .arg("agent")
-        .args(&agent.flags)
-        .stdin(Stdio::null())
-        .stdout(stdout_writer)
-        .stderr(stderr_writer)
-        .spawn();
-    agent.process = Some(child.expect("the binary runs"));
+    let launcher = agent.launcher(Command::new(&agent.program));
+    agent.process = Some(launcher.outputs(stdout_writer, stderr_writer).start());
     [stdout, stderr]
 }
 
