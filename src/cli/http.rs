@@ -1,17 +1,14 @@
-//! A one-shot HTTP client for agents, built on hyper.
+//! A command's requests to an agent, each on a connection of its own.
 
 use super::https::Https;
 use super::upload::FileBody;
 use bytes::Bytes;
-use futures_util::future;
-use http_body_util::{BodyExt, Full, Limited};
-use hyper::body::Body;
-use hyper_util::rt::TokioIo;
+use http_body_util::Full;
 use muster_api::lock::TOKEN_HEADER;
+use muster_http::{HttpConnection, RequestBody};
 use muster_model::ErrorKind;
 use muster_runtime::tokio::Tokio;
 use muster_runtime::{Runtime, os_text, timeout};
-use muster_tls::{handshake_text, is_of_tls};
 use std::fmt;
 use std::io;
 use std::net::SocketAddr;
@@ -110,14 +107,11 @@ pub(super) fn upload(
     Tokio::block_on(deliver(to, message, limit))
 }
 
-async fn deliver<B>(
+async fn deliver(
     to: &HttpAddress,
-    message: hyper::Request<B>,
+    message: hyper::Request<impl RequestBody>,
     limit: Duration,
-) -> io::Result<HttpResponse>
-where
-    B: Body<Data = Bytes, Error: Into<Box<dyn std::error::Error + Send + Sync>>> + 'static,
-{
+) -> io::Result<HttpResponse> {
     let stream = timeout::<Tokio, _>(CONNECT_TIMEOUT.min(limit), connect(to))
         .await
         .map_err(|_| late("connecting"))??;
@@ -165,41 +159,21 @@ async fn print_while_it_comes(
     mut print: impl FnMut(&[u8]) -> io::Result<()>,
 ) -> io::Result<HttpResponse> {
     let message = message(to, request)?;
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
-        .await
-        .map_err(io::Error::other)?;
-    let answer = async move {
-        let head = timeout::<Tokio, _>(RESPONSE_TIMEOUT, sender.send_request(message))
-            .await
-            .map_err(|_| late("the answer"))?;
-        let (head, mut body) = head.map_err(cause)?.into_parts();
-        let response = response_of(&head);
-        if !head.status.is_success() {
-            let body = Limited::new(body, MAX_RESPONSE_BYTES)
-                .collect()
-                .await
-                .map_err(io::Error::other)?;
-            return Ok(HttpResponse {
-                body: body.to_bytes().to_vec(),
-                ..response
-            });
-        }
-        // A server that shuts down abruptly truncates the last chunk. Treat that as a normal end.
-        while let Some(Ok(frame)) = body.frame().await {
-            if let Some(bytes) = frame.data_ref() {
-                print(bytes).map_err(|error| io::Error::other(SinkError(error)))?;
-            }
-        }
-        Ok(response)
-    };
-    // The connection ends with the answer, or is dropped with it.
-    match future::select(std::pin::pin!(answer), std::pin::pin!(connection)).await {
-        future::Either::Left((answer, _)) => answer,
-        future::Either::Right((ended, answer)) => match (answer.await, ended) {
-            (Err(error), Err(ended)) if SinkError::within(&error).is_none() => Err(cause(ended)),
-            (answer, _) => answer,
-        },
+    let mut connection = HttpConnection::open::<Tokio>(stream).await?;
+    let head = timeout::<Tokio, _>(RESPONSE_TIMEOUT, connection.send(message)).await;
+    let (head, mut body) = head.map_err(|_| late("the answer"))??.into_parts();
+
+    let mut response = response_of(&head);
+    if !head.status.is_success() {
+        response.body = body.read_all(MAX_RESPONSE_BYTES).await?.into();
+        return Ok(response);
     }
+
+    // A server that shuts down abruptly truncates the last chunk. Treat that as a normal end.
+    while let Ok(Some(bytes)) = body.chunk().await {
+        print(&bytes).map_err(|error| io::Error::other(SinkError(error)))?;
+    }
+    Ok(response)
 }
 
 fn message(to: &HttpAddress, request: HttpRequest) -> io::Result<hyper::Request<Full<Bytes>>> {
@@ -257,48 +231,20 @@ async fn connect_tcp(host: &str, port: u16) -> io::Result<<Tokio as Runtime>::Tc
     Err(last)
 }
 
-async fn exchange<B>(stream: AgentStream, message: hyper::Request<B>) -> io::Result<HttpResponse>
-where
-    B: Body<Data = Bytes, Error: Into<Box<dyn std::error::Error + Send + Sync>>> + 'static,
-{
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
-        .await
-        .map_err(io::Error::other)?;
-    let answer = async move {
-        let (head, body) = sender
-            .send_request(message)
-            .await
-            .map_err(cause)?
-            .into_parts();
-        let body = Limited::new(body, MAX_RESPONSE_BYTES)
-            .collect()
-            .await
-            .map_err(io::Error::other)?;
-        Ok(HttpResponse {
-            body: body.to_bytes().to_vec(),
-            ..response_of(&head)
-        })
-    };
-    match future::join(answer, connection).await {
-        (Err(_), Err(ended)) => Err(cause(ended)),
-        (answer, _) => answer,
-    }
-}
+async fn exchange(
+    stream: AgentStream,
+    message: hyper::Request<impl RequestBody>,
+) -> io::Result<HttpResponse> {
+    let mut connection = HttpConnection::open::<Tokio>(stream).await?;
+    let (head, body) = connection
+        .fetch(message, MAX_RESPONSE_BYTES)
+        .await?
+        .into_parts();
 
-/// The underlying cause of a closed connection. hyper reports to the request only that it closed.
-fn cause(ended: hyper::Error) -> io::Error {
-    let io =
-        std::error::Error::source(&ended).and_then(|source| source.downcast_ref::<io::Error>());
-    match io {
-        Some(error) if is_of_tls(error) => {
-            io::Error::new(io::ErrorKind::PermissionDenied, handshake_text(error))
-        }
-        Some(error) => io::Error::new(error.kind(), ended),
-        None if ended.is_canceled() || ended.is_incomplete_message() => {
-            io::Error::new(io::ErrorKind::UnexpectedEof, ended)
-        }
-        None => io::Error::other(ended),
-    }
+    Ok(HttpResponse {
+        body: body.into(),
+        ..response_of(&head)
+    })
 }
 
 #[cfg(test)]

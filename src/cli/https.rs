@@ -6,14 +6,13 @@ use muster_assembly::read_certificates;
 use muster_config::TlsFiles;
 use muster_runtime::Runtime;
 use muster_runtime::tokio::Tokio;
-use muster_tls::{MaybeTls, ServerTrust, handshake_text, https_client};
+use muster_tls::{MaybeTls, ServerTrust, https_client};
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use std::fmt;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
-use tokio_rustls::TlsConnector;
 
 /// The TLS settings for one agent.
 #[derive(Clone)]
@@ -108,11 +107,6 @@ impl Https {
         &self,
         stream: <Tokio as Runtime>::TcpStream,
     ) -> io::Result<MaybeTls<<Tokio as Runtime>::TcpStream>> {
-        let secured = TlsConnector::from(self.config.clone())
-            .connect(self.name.clone(), stream)
-            .await;
-        secured
-            .map(|stream| MaybeTls::Tls(Box::new(stream.into())))
-            .map_err(|error| io::Error::new(error.kind(), handshake_text(&error)))
+        muster_http::secure(stream, self.config.clone(), &self.name.to_str()).await
     }
 }

@@ -6,8 +6,8 @@ use std::path::Path;
 use std::process::Command;
 
 /// The crates that may wait, beside the features. All others are sans-IO.
-pub const ASYNC_LAYERS: [&str; 9] = [
-    "runtime", "tls", "rpc", "raft", "checks", "agent", "assembly", "client", "cli",
+pub const ASYNC_LAYERS: [&str; 10] = [
+    "runtime", "tls", "rpc", "raft", "http", "checks", "agent", "assembly", "client", "cli",
 ];
 
 /// The crates of `src/features/`. Each has an async driver, and a sans-IO module `rules`.

@@ -2,19 +2,17 @@
 
 use super::RequestError;
 use bytes::Bytes;
-use http_body_util::{BodyExt, Full, Limited};
-use hyper::client::conn::http1::{SendRequest, handshake};
+use http_body_util::Full;
 use hyper::header::HeaderValue;
 use hyper::{Method, Request, Response, Uri};
-use hyper_util::rt::TokioIo;
+use muster_http::{HttpConnection, secure};
+use muster_runtime::tokio::Tokio;
 use muster_tls::MaybeTls;
 use rustls::ClientConfig;
-use rustls::pki_types::ServerName;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time;
-use tokio_rustls::TlsConnector;
 
 const MAX_ANSWER_BYTES: usize = 1 << 20;
 
@@ -80,7 +78,7 @@ pub struct Access {
 pub struct LiveConnection {
     to: Endpoint,
     access: Access,
-    open: Option<SendRequest<Full<Bytes>>>,
+    open: Option<HttpConnection>,
 }
 
 impl LiveConnection {
@@ -130,19 +128,9 @@ impl LiveConnection {
         };
         let exchange = async {
             http.ready().await.map_err(RequestError::failed)?;
-            let (head, body) = http
-                .send_request(request)
+            http.fetch(request, MAX_ANSWER_BYTES)
                 .await
-                .map_err(RequestError::unknown)?
-                .into_parts();
-            Ok(Response::from_parts(
-                head,
-                Limited::new(body, MAX_ANSWER_BYTES)
-                    .collect()
-                    .await
-                    .map_err(RequestError::unknown)?
-                    .to_bytes(),
-            ))
+                .map_err(RequestError::unknown)
         };
         let answer = time::timeout(timeout, exchange)
             .await
@@ -151,7 +139,7 @@ impl LiveConnection {
         Ok(answer)
     }
 
-    async fn connect(&self) -> Result<SendRequest<Full<Bytes>>, RequestError> {
+    async fn connect(&self) -> Result<HttpConnection, RequestError> {
         let host = self.to.host.trim_matches(['[', ']']);
         let stream = TcpStream::connect((host, self.to.port))
             .await
@@ -159,21 +147,13 @@ impl LiveConnection {
         stream.set_nodelay(true).map_err(RequestError::failed)?;
         let stream = match self.access.tls.clone().filter(|_| self.to.is_secure) {
             None => MaybeTls::Plain(stream),
-            Some(config) => {
-                let name = ServerName::try_from(host.to_owned()).map_err(RequestError::failed)?;
-                let secured = TlsConnector::from(config).connect(name, stream).await;
-                MaybeTls::Tls(Box::new(
-                    secured
-                        .map_err(|e| RequestError::failed(muster_tls::handshake_text(&e)))?
-                        .into(),
-                ))
-            }
+            Some(config) => secure(stream, config, host)
+                .await
+                .map_err(RequestError::failed)?,
         };
-        let (http, connection) = handshake(TokioIo::new(stream))
+        HttpConnection::open::<Tokio>(stream)
             .await
-            .map_err(RequestError::failed)?;
-        drop(tokio::spawn(connection));
-        Ok(http)
+            .map_err(RequestError::failed)
     }
 }
 

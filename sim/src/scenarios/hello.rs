@@ -6,6 +6,7 @@ use http_body_util::{BodyExt, Full};
 use hyper::service::service_fn;
 use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
+use muster_http::HttpConnection;
 use muster_runtime::{Disk, DiskFile, Runtime, TcpListener, UdpSocket, sleep, timeout};
 use sim_record::{Crash, HostId};
 use sim_world as world;
@@ -81,24 +82,12 @@ async fn journal() {
 async fn ask(to: HostId, path: String) -> Option<Bytes> {
     let exchange = async {
         let stream = tcp::connect(to.addr(HTTP)).await.ok()?;
-        let (mut http, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
-            .await
-            .ok()?;
-        drop(Sim::spawn(async move { drop(connection.await) }));
+        let mut http = HttpConnection::open::<Sim>(stream).await.ok()?;
         let request = Request::get(path)
             .header("host", "x")
             .body(Full::new(Bytes::new()))
             .ok()?;
-        Some(
-            http.send_request(request)
-                .await
-                .ok()?
-                .into_body()
-                .collect()
-                .await
-                .ok()?
-                .to_bytes(),
-        )
+        Some(http.fetch(request, usize::MAX).await.ok()?.into_body())
     };
     timeout::<Sim, _>(Duration::from_secs(2), exchange)
         .await

@@ -5,23 +5,21 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use http::{Request, Response, Uri};
-use http_body_util::{BodyExt, Full, Limited};
-use hyper_util::rt::TokioIo;
+use http_body_util::Full;
 use muster_checks::dial;
 use muster_config::TlsFiles;
+use muster_http::{HttpConnection, secure};
 use muster_join::discover::{CloudList, CloudRequest, proxy_for};
 use muster_model::Backoff;
 use muster_runtime::{Runtime, os_text, sleep, timeout};
-use muster_tls::{MaybeTls, ReadFiles, ServerTrust, handshake_text, https_client};
+use muster_tls::{MaybeTls, ReadFiles, ServerTrust, https_client};
 use percent_encoding::percent_decode_str;
 use rustls::ClientConfig;
-use rustls::pki_types::ServerName;
 use std::marker::PhantomData;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio_rustls::TlsConnector;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -219,31 +217,12 @@ impl<R: Runtime> CloudClient<R> {
             timeout::<R, _>(CONNECT_TIMEOUT, self.connect(is_secure, &host, port)).await;
         let stream =
             connected.map_err(|_| format!("no connection within {CONNECT_TIMEOUT:?}"))??;
-        let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
-            .await
-            .map_err(|error| error.to_string())?;
-        let response = async {
-            let (head, body) = sender
-                .send_request(request)
-                .await
-                .map_err(|error| error.to_string())?
-                .into_parts();
-            let body = Limited::new(body, MAX_BODY_BYTES)
-                .collect()
-                .await
-                .map_err(|error| error.to_string())?;
-            Ok(Response::from_parts(head, body.to_bytes()))
+
+        let fetched = async {
+            let mut connection = HttpConnection::open::<R>(stream).await?;
+            connection.fetch(request, MAX_BODY_BYTES).await
         };
-        // The connection's errors reach `response` too.
-        let drive = async {
-            let _ = connection.await;
-            std::future::pending().await
-        };
-        tokio::select! {
-            biased;
-            response = response => response,
-            never = drive => never,
-        }
+        fetched.await.map_err(|error| error.to_string())
     }
 
     async fn connect(
@@ -286,17 +265,10 @@ impl<R: Runtime> CloudClient<R> {
             .tls
             .clone()
             .ok_or("this host has no root CAs: install ca-certificates, or set SSL_CERT_FILE")?;
-        let name = self
-            .server_name
-            .as_deref()
-            .unwrap_or(host.trim_matches(['[', ']']));
-        let name = ServerName::try_from(name.to_owned())
-            .map_err(|_| format!("{name:?} is not a server's name"))?;
-        let stream = TlsConnector::from(tls)
-            .connect(name, stream)
+        let name = self.server_name.as_deref().unwrap_or(host);
+        secure(stream, tls, name)
             .await
-            .map_err(|error| handshake_text(&error))?;
-        Ok(MaybeTls::Tls(Box::new(stream.into())))
+            .map_err(|error| error.to_string())
     }
 }
 

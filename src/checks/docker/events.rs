@@ -6,6 +6,7 @@ use muster_runtime::Runtime;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use std::collections::VecDeque;
+use std::marker::PhantomData;
 use std::path::Path;
 
 /// An event carries all labels of its container.
@@ -24,8 +25,9 @@ pub struct ContainerNews {
 
 /// An open subscription to the engine's container and network events.
 pub struct DockerEvents<R: Runtime> {
-    response: EngineResponse<R>,
+    response: EngineResponse,
     reader: EventLines,
+    runtime: PhantomData<R>,
 }
 
 pub(super) fn path() -> String {
@@ -38,7 +40,7 @@ pub(super) fn path() -> String {
 impl<R: Runtime> DockerEvents<R> {
     /// Subscribes. Every event after the return is delivered.
     pub(super) async fn open(socket: &Path, path: &str) -> Result<DockerEvents<R>, DockerError> {
-        let response = EngineResponse::open(Exchange {
+        let response = EngineResponse::open::<R>(Exchange {
             socket,
             step: "events",
             path,
@@ -48,6 +50,7 @@ impl<R: Runtime> DockerEvents<R> {
         Ok(DockerEvents {
             response,
             reader: EventLines::default(),
+            runtime: PhantomData,
         })
     }
 

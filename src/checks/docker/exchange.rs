@@ -3,11 +3,9 @@
 use super::ApiVersion;
 use crate::response_error::{MAX_HEAD_BYTES, ResponseError};
 use bytes::Bytes;
-use futures_util::future::{Fuse, FutureExt, poll_fn};
-use http_body_util::BodyExt;
+use hyper::Request;
 use hyper::header::{CONNECTION, CONTENT_TYPE, HOST, USER_AGENT};
-use hyper::{Request, body::Incoming, client::conn::http1};
-use hyper_util::rt::TokioIo;
+use muster_http::{HttpConnection, HttpError, ResponseBody};
 use muster_model::duration;
 use muster_runtime::Runtime;
 use muster_runtime::os_text;
@@ -15,7 +13,6 @@ use serde::Deserialize;
 use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::pin::{Pin, pin};
 use std::time::Duration;
 
 /// How much of an error response is read.
@@ -171,16 +168,15 @@ pub(super) struct Exchange<'a> {
     pub json: Option<String>,
 }
 
-/// A 2xx response whose body is still being read.
-pub(super) struct EngineResponse<R: Runtime> {
-    /// Polled by whoever reads the body, so that dropping the response closes the socket.
-    connection: Pin<Box<Fuse<http1::Connection<TokioIo<R::UnixStream>, String>>>>,
-    body: Incoming,
+/// A 2xx response whose body is still being read. Dropping it closes the socket.
+pub(super) struct EngineResponse {
+    body: ResponseBody,
+    _connection: HttpConnection<String>,
 }
 
-impl<R: Runtime> EngineResponse<R> {
+impl EngineResponse {
     /// Sends the request and reads the response's head. A status other than 2xx is [`DockerError::Refused`].
-    pub async fn open(exchange: Exchange<'_>) -> Result<EngineResponse<R>, DockerError> {
+    pub async fn open<R: Runtime>(exchange: Exchange<'_>) -> Result<EngineResponse, DockerError> {
         let Exchange {
             socket,
             step,
@@ -202,17 +198,15 @@ impl<R: Runtime> EngineResponse<R> {
         let request = request
             .body(json.unwrap_or_default())
             .map_err(|error| DockerError::Stream(io::Error::other(error)))?;
-        let handshake = http1::Builder::new()
-            .title_case_headers(true)
-            .max_buf_size(MAX_HEAD_BYTES)
-            .handshake(TokioIo::new(stream));
-        let (mut sender, connection) = handshake.await.map_err(broken)?;
-        let mut connection = Box::pin(connection.fuse());
-        let (head, body) = drive(&mut connection, sender.send_request(request))
-            .await
-            .map_err(broken)?
-            .into_parts();
-        let mut response = EngineResponse { connection, body };
+
+        let opened = HttpConnection::open_like_go::<R>(stream, MAX_HEAD_BYTES).await;
+        let mut connection = opened.map_err(broken)?;
+        let (head, body) = connection.send(request).await.map_err(broken)?.into_parts();
+
+        let mut response = EngineResponse {
+            body,
+            _connection: connection,
+        };
         if head.status.is_success() {
             return Ok(response);
         }
@@ -235,28 +229,14 @@ impl<R: Runtime> EngineResponse<R> {
 
     /// The next part of the body, or `None` at its end. Cancel safe.
     pub async fn chunk(&mut self) -> Result<Option<Bytes>, DockerError> {
-        let frame = drive(&mut self.connection, self.body.frame())
-            .await
-            .transpose()
-            .map_err(broken)?;
-        Ok(frame.map(|frame| frame.into_data().unwrap_or_default()))
+        self.body.chunk().await.map_err(broken)
     }
 }
 
-/// Polls `connection` until `work` is done. hyper reports a failure of the connection through `work`.
-async fn drive<T>(connection: &mut (impl Future + Unpin), work: impl Future<Output = T>) -> T {
-    let mut work = pin!(work);
-    poll_fn(|cx| {
-        let _ = connection.poll_unpin(cx);
-        work.as_mut().poll(cx)
-    })
-    .await
-}
-
-fn broken(error: hyper::Error) -> DockerError {
-    match std::error::Error::source(&error).and_then(|cause| cause.downcast_ref::<io::Error>()) {
+fn broken(error: HttpError) -> DockerError {
+    match error.io_cause() {
         Some(cause) => DockerError::Stream(io::Error::new(cause.kind(), cause.to_string())),
-        None if error.is_parse() => {
+        None if error.is_malformed() => {
             DockerError::Response(ResponseError::NotHttp(error.to_string()))
         }
         None => DockerError::Response(ResponseError::Ended { empty: false }),
@@ -268,7 +248,7 @@ pub(super) async fn send<R: Runtime>(
     exchange: Exchange<'_>,
     sink: &mut (dyn FnMut(&[u8]) + Send),
 ) -> Result<(), DockerError> {
-    let mut response = EngineResponse::<R>::open(exchange).await?;
+    let mut response = EngineResponse::open::<R>(exchange).await?;
     while let Some(chunk) = response.chunk().await? {
         sink(&chunk);
     }

@@ -9,27 +9,23 @@ use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use http::uri::Authority;
-use http_body_util::{BodyExt, Full};
-use hyper::body::Incoming;
-use hyper::client::conn::http1::{SendRequest, handshake};
-use hyper_util::rt::TokioIo;
+use http_body_util::Full;
 use muster_agent::cluster::cloud_client::tls_from_memory;
 use muster_checks::dial;
 use muster_config::TlsFiles;
+use muster_http::{HttpConnection, ResponseBody, secure};
 use muster_model::simulation::if_planted;
 use muster_model::{Backoff, Instant, Secret, quote, without_credentials};
 use muster_runtime::{Runtime, sleep, timeout, watch};
 use muster_state::migration::MigrationSource;
-use muster_tls::{MaybeTls, ServerTrust, handshake_text};
+use muster_tls::{MaybeTls, ServerTrust};
 use rustls::ClientConfig;
-use rustls::pki_types::ServerName;
 use serde_json::Value;
 use std::io::Read;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::sync::OwnedSemaphorePermit;
-use tokio_rustls::TlsConnector;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Consul holds a request for up to 7 s during an election.
@@ -48,8 +44,6 @@ const INVALID_REQUEST: &str = "the token or path is not valid in HTTP";
 const MAX_ADDRESSES: usize = 16;
 /// A snapshot is the largest response.
 const MAX_BODY_BYTES: usize = 2 << 30;
-
-type ConsulConnection = SendRequest<Full<Bytes>>;
 
 /// Why a request has no response.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -91,14 +85,14 @@ impl ExchangeError {
 struct ConsulConnections {
     choice: ServerChoice,
     /// Each with its server, and since when it is idle.
-    idle: Vec<(usize, Instant, ConsulConnection)>,
+    idle: Vec<(usize, Instant, HttpConnection)>,
 }
 
 /// The body of a response, as it arrives.
 pub(super) struct ConsulDownload {
-    body: Incoming,
+    body: ResponseBody,
     received: usize,
-    _connection: Option<(ConsulConnection, OwnedSemaphorePermit)>,
+    _connection: Option<(HttpConnection, OwnedSemaphorePermit)>,
 }
 
 impl ConsulDownload {
@@ -107,15 +101,12 @@ impl ConsulDownload {
     }
 
     async fn next<R: Runtime>(&mut self) -> Result<Option<Bytes>, ExchangeError> {
-        let frame = timeout::<R, _>(SILENCE_TIMEOUT, self.body.frame()).await;
-        let Some(frame) = frame.map_err(|_| ExchangeError::Timeout)? else {
+        let chunk = timeout::<R, _>(SILENCE_TIMEOUT, self.body.chunk()).await;
+        let chunk = chunk.map_err(|_| ExchangeError::Timeout)?;
+        let Some(bytes) = chunk.map_err(ExchangeError::broken)? else {
             return Ok(None);
         };
 
-        let bytes = frame
-            .map_err(ExchangeError::broken)?
-            .into_data()
-            .unwrap_or_default();
         self.received += bytes.len();
         if self.received > MAX_BODY_BYTES {
             return Err(ExchangeError::TooLong);
@@ -399,7 +390,7 @@ impl<R: Runtime> ConsulClient<R> {
     async fn ask_for_leader(
         &self,
         server: usize,
-        mut connection: ConsulConnection,
+        mut connection: HttpConnection,
     ) -> Result<ConsulResponse, ExchangeError> {
         let request = self.build(server, None, &servers::probe());
         let request = request.ok_or_else(|| ExchangeError::broken(INVALID_REQUEST))?;
@@ -420,7 +411,7 @@ impl<R: Runtime> ConsulClient<R> {
     async fn exchange_on(
         &self,
         server: usize,
-        mut connection: ConsulConnection,
+        mut connection: HttpConnection,
         token: Option<&Secret>,
         request: &ConsulRequest,
         wait: Duration,
@@ -490,7 +481,7 @@ impl<R: Runtime> ConsulClient<R> {
     }
 
     /// The server to use, and an idle connection to it.
-    fn choose(&self) -> Option<(usize, Option<ConsulConnection>)> {
+    fn choose(&self) -> Option<(usize, Option<HttpConnection>)> {
         let mut connections = self.connections();
         let current = connections.choice.current();
 
@@ -517,7 +508,7 @@ impl<R: Runtime> ConsulClient<R> {
         Err(ConsulError::NotSent(failures.join("; ")))
     }
 
-    async fn connection(&self) -> Result<(usize, ConsulConnection), ConsulError> {
+    async fn connection(&self) -> Result<(usize, HttpConnection), ConsulError> {
         if self.connections().choice.current().is_none() {
             self.revive_any().await?;
         }
@@ -541,7 +532,7 @@ impl<R: Runtime> ConsulClient<R> {
         Err(ConsulError::NotSent(failures.join("; ")))
     }
 
-    async fn connect(&self, server: usize) -> Result<ConsulConnection, ExchangeError> {
+    async fn connect(&self, server: usize) -> Result<HttpConnection, ExchangeError> {
         let stream = dial::tcp::<R>(self.servers[server].0.as_str()).await;
         self.handshake(server, stream.map_err(ExchangeError::broken)?)
             .await
@@ -551,29 +542,20 @@ impl<R: Runtime> ConsulClient<R> {
         &self,
         server: usize,
         stream: R::TcpStream,
-    ) -> Result<ConsulConnection, ExchangeError> {
+    ) -> Result<HttpConnection, ExchangeError> {
         let (at, tls) = &self.servers[server];
         let stream = match tls {
             None => MaybeTls::Plain(stream),
             Some(tls) => {
-                let name = self.source.server_name.as_deref();
-                let name = name.unwrap_or(at.host().trim_matches(['[', ']']));
-                let name = ServerName::try_from(name.to_owned()).map_err(|_| {
-                    ExchangeError::Broken(format!("{} is not a server's name", quote(name)))
-                })?;
-
-                let secured = TlsConnector::from(tls.clone()).connect(name, stream).await;
-                let secured = secured.map_err(|it| ExchangeError::Broken(handshake_text(&it)))?;
-                MaybeTls::Tls(Box::new(secured.into()))
+                let name = self.source.server_name.as_deref().unwrap_or(at.host());
+                secure(stream, tls.clone(), name)
+                    .await
+                    .map_err(ExchangeError::broken)?
             }
         };
-
-        let (sender, connection) = handshake(TokioIo::new(stream))
+        HttpConnection::open::<R>(stream)
             .await
-            .map_err(ExchangeError::broken)?;
-        // It ends when the sender and its request are dropped.
-        drop(R::spawn(connection));
-        Ok(sender)
+            .map_err(ExchangeError::broken)
     }
 }
 
@@ -592,19 +574,19 @@ pub(super) async fn knock<R: Runtime>(authority: &str) -> Result<R::TcpStream, P
 
 /// `wait` is how long Consul may take beyond the usual.
 async fn send<R: Runtime>(
-    connection: &mut ConsulConnection,
+    connection: &mut HttpConnection,
     request: http::Request<Full<Bytes>>,
     wait: Duration,
-) -> Result<http::Response<Incoming>, ExchangeError> {
+) -> Result<http::Response<ResponseBody>, ExchangeError> {
     let limit = SILENCE_TIMEOUT + wait + wait / 16;
-    match timeout::<R, _>(limit, connection.send_request(request)).await {
+    match timeout::<R, _>(limit, connection.send(request)).await {
         Ok(response) => response.map_err(ExchangeError::broken),
         Err(_) => Err(ExchangeError::Timeout),
     }
 }
 
 async fn receive<R: Runtime>(
-    response: http::Response<Incoming>,
+    response: http::Response<ResponseBody>,
 ) -> Result<ConsulResponse, ExchangeError> {
     let (head, body) = response.into_parts();
     let mut download = ConsulDownload {

@@ -1,13 +1,11 @@
-//! The simulator's HTTP client: one keep-alive connection to an agent.
+//! A simulated client's keep-alive connection to an agent, which records what it sends and receives.
 
 use super::calls;
 use crate::harness::real_agent::user_request;
 use bytes::Bytes;
-use http_body_util::{BodyExt, Full};
-use hyper::body::Incoming;
-use hyper::client::conn::http1::{SendRequest, handshake};
+use http_body_util::Full;
 use hyper::{HeaderMap, Method};
-use hyper_util::rt::TokioIo;
+use muster_http::{HttpConnection, ResponseBody};
 use muster_runtime::{self as runtime, Runtime};
 use sim_record::{Entry, HostId, ImpairedSpan, Impairment};
 use sim_world::runtime::Sim;
@@ -95,7 +93,7 @@ pub struct Connection {
     client: Option<u32>,
     /// What the journal lists its requests as.
     topic: Topic,
-    open: Option<SendRequest<Full<Bytes>>>,
+    open: Option<HttpConnection>,
     /// When it last sent a request.
     last_used: u64,
 }
@@ -107,7 +105,7 @@ pub struct ResponseStream {
     pub status: u16,
     /// The response headers.
     pub headers: HeaderMap,
-    body: Incoming,
+    body: ResponseBody,
     /// Dropping it would end the stream.
     _connection: Connection,
 }
@@ -126,12 +124,10 @@ pub enum NextChunk {
 impl ResponseStream {
     /// Waits up to `timeout` for the next bytes.
     pub async fn more(&mut self, timeout: Duration) -> NextChunk {
-        let Ok(frame) = runtime::timeout::<Sim, _>(timeout, self.body.frame()).await else {
+        let Ok(chunk) = runtime::timeout::<Sim, _>(timeout, self.body.chunk()).await else {
             return NextChunk::Nothing;
         };
-        let bytes = frame
-            .and_then(Result::ok)
-            .and_then(|frame| frame.into_data().ok());
+        let bytes = chunk.ok().flatten();
         world::record(Entry::with(
             "http.part",
             u64::from(self.to.0),
@@ -349,7 +345,7 @@ impl Connection {
             .body(Full::default())
             .map_err(|_| NoReply::NotSent)?;
         let http = connection.open.as_mut().ok_or(NoReply::NotSent)?;
-        let answered = runtime::timeout::<Sim, _>(timeout, http.send_request(request)).await;
+        let answered = runtime::timeout::<Sim, _>(timeout, http.send(request)).await;
         let (head, body) = answered
             .map_err(|_| NoReply::Unknown)?
             .map_err(|_| NoReply::Unknown)?
@@ -377,11 +373,8 @@ impl Connection {
         let stream = Sim::tcp_connect(self.to.addr(self.port))
             .await
             .map_err(|_| NoReply::NotSent)?;
-        let (http, connection) = handshake(TokioIo::new(stream))
-            .await
-            .map_err(|_| NoReply::NotSent)?;
-        drop(Sim::spawn(async move { drop(connection.await) }));
-        self.open = Some(http);
+        let opened = HttpConnection::open::<Sim>(stream).await;
+        self.open = Some(opened.map_err(|_| NoReply::NotSent)?);
         Ok(())
     }
 
@@ -402,12 +395,11 @@ impl Connection {
             .body(Full::new(body))
             .ok()?;
         request.headers_mut().extend(headers);
-        let answer = http.send_request(request).await.ok()?;
-        let (status, headers) = (answer.status().as_u16(), answer.headers().clone());
-        let body = answer.into_body().collect().await.ok()?.to_bytes();
+
+        let (head, body) = http.fetch(request, usize::MAX).await.ok()?.into_parts();
         Some(Reply {
-            status,
-            headers,
+            status: head.status.as_u16(),
+            headers: head.headers,
             body,
         })
     }
