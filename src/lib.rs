@@ -3,9 +3,8 @@
 //! Use [`cli::run`] for the whole program, or [`agent`], [`config`], [`runtime`] and the types of
 //! [`model`] to embed an agent.
 //!
-//! Each module is a crate of its own. Depend on this crate and not on those: only its paths stay
-//! the same between releases. Further modules are public for the benchmarks and the fuzz targets,
-//! and are hidden here. `ARCHITECTURE.md` describes them.
+//! Each module is a crate of its own. Depend on this crate and not on those. `ARCHITECTURE.md`
+//! says under *The Rust API* what stays the same between releases.
 
 pub use muster_model::{CONSUL_VERSION, VERSION};
 #[cfg(feature = "contract-suite")]
@@ -17,14 +16,14 @@ pub use {
     muster_runtime as runtime,
 };
 
-#[cfg_attr(all(doc, not(document_internals)), doc(hidden))]
+#[cfg_attr(doc, doc(hidden))]
 pub use {
     muster_acl as acl, muster_api as api, muster_dns as dns, muster_filter as filter,
     muster_gossip as gossip, muster_health as health, muster_raft as raft, muster_rpc as rpc,
     muster_state as state, muster_tls as tls, muster_watch as watch,
 };
 
-#[cfg_attr(all(doc, not(document_internals)), doc(hidden))]
+#[cfg_attr(doc, doc(hidden))]
 pub mod logic;
 
 /// The command line.

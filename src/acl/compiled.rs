@@ -29,7 +29,6 @@ pub(super) fn compile(grant: &Grant, default: DefaultPolicy) -> Authorizer {
 
 /// The compiled rules that are in use, by the texts of their policies.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct CompiledPolicies {
     default: DefaultPolicy,
     compiled: BTreeMap<Vec<Arc<str>>, Weak<Authorizer>>,
@@ -40,6 +39,7 @@ pub struct CompiledPolicies {
 }
 
 impl CompiledPolicies {
+    /// An empty cache, for an agent whose default policy is `default`.
     pub fn new(default: DefaultPolicy) -> CompiledPolicies {
         CompiledPolicies {
             default,
@@ -50,10 +50,12 @@ impl CompiledPolicies {
         }
     }
 
+    /// Bounds the cache by a share of the agent's memory limit, if it has one.
     pub fn limit_by_memory(&mut self, memory_bytes: Option<u64>) {
         self.max_bytes = memory_bytes.map_or(BYTES_WITHOUT_LIMIT, |bytes| bytes / MEMORY_SHARE);
     }
 
+    /// What applies where no rule does.
     pub fn default_policy(&self) -> DefaultPolicy {
         self.default
     }
@@ -97,7 +99,6 @@ fn bytes_of(texts: &[Arc<str>]) -> u64 {
 
 /// One copy of each policy's text, for grants that arrive from a server one by one.
 #[derive(Debug, Default)]
-#[doc(hidden)]
 pub struct PolicyTexts {
     texts: BTreeSet<Arc<str>>,
     /// At this many, those that no grant uses are dropped.
@@ -105,6 +106,7 @@ pub struct PolicyTexts {
 }
 
 impl PolicyTexts {
+    /// Makes `grant` use the texts that earlier grants hold, so that each is in memory once.
     pub fn share(&mut self, grant: &mut Arc<Grant>) {
         if self.texts.len() >= self.sweep_at {
             self.texts.retain(|text| Arc::strong_count(text) > 1);

@@ -16,7 +16,6 @@ mod template;
 mod tests;
 
 pub use authorizer::Authorizer;
-#[doc(hidden)]
 pub use compiled::{CompiledPolicies, PolicyTexts};
 pub use grant::{Grant, GrantedPolicy, RuleMatch};
 pub use permission::{Access, Permission, Resource};

@@ -67,7 +67,6 @@ impl Denial {
     }
 
     /// The denial that Consul or a release up to 0.3.0 means by this message.
-    #[doc(hidden)]
     pub fn from_older_text(text: &str) -> Option<Denial> {
         if let Some(reason) = text.strip_prefix(FORBIDDEN_PREFIX) {
             return Some(Denial::Forbidden(reason.to_owned()));
@@ -82,13 +81,12 @@ impl Denial {
     }
 
     /// The [`Denial::Forbidden`] that displays as `message`.
-    #[doc(hidden)]
     pub fn forbidden_with(message: &str) -> Denial {
         let reason = message.strip_prefix(FORBIDDEN_PREFIX).unwrap_or(message);
         Denial::Forbidden(reason.to_owned())
     }
 
-    #[doc(hidden)]
+    /// The kind under which the denial crosses RPC.
     pub fn kind(&self) -> ErrorKind {
         match self {
             Denial::NotFound => ErrorKind::TokenNotFound,
@@ -229,7 +227,6 @@ impl Rights {
     }
 
     /// Whether every key with `prefix` is readable.
-    #[doc(hidden)]
     pub fn reads_tree(&self, prefix: &[u8]) -> bool {
         self.0.as_ref().is_none_or(|restriction| {
             let authorizer = &restriction.authorizer;
@@ -240,7 +237,6 @@ impl Rights {
     }
 
     /// Whether a key with `prefix` could be readable.
-    #[doc(hidden)]
     pub fn reads_part_of_tree(&self, prefix: &[u8]) -> bool {
         self.0
             .as_ref()

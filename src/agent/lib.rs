@@ -7,7 +7,6 @@
 
 #[doc(hidden)]
 pub mod cluster;
-#[doc(hidden)]
 pub mod discover;
 #[doc(hidden)]
 pub mod dns;

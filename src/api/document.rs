@@ -55,7 +55,6 @@ impl Document {
     }
 
     /// Writes a value through serde. No part ends within it, so it should be one row.
-    #[doc(hidden)]
     pub fn value<T: Serialize + ?Sized>(&mut self, value: &T) {
         write_compact(&mut self.out, value);
     }

@@ -28,7 +28,6 @@ impl From<Denial> for ApiError {
 
 impl ApiError {
     /// The error with Consul's status for `kind`: 500, except for ACLs and limits.
-    #[doc(hidden)]
     pub fn of_kind(kind: ErrorKind, text: impl Into<Cow<'static, str>>) -> ApiError {
         let (status, text) = match kind {
             ErrorKind::RateLimited => (429, Cow::Borrowed("")),
@@ -54,7 +53,6 @@ impl ApiError {
     }
 
     /// A server's request limit was reached.
-    #[doc(hidden)]
     pub fn over_limit(status: u16, text: String) -> ApiError {
         ApiError {
             status,
@@ -64,7 +62,6 @@ impl ApiError {
     }
 
     /// 500: the state machine rejected a command.
-    #[doc(hidden)]
     pub fn rejected(text: String) -> ApiError {
         ApiError::of_kind(ErrorKind::Rejected, text)
     }

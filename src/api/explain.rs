@@ -186,7 +186,6 @@ pub struct LoadCounters {
 impl Diagnosis {
     /// Makes notes of the problems that `accepted` names, each as `CODE` or `CODE:NAME` with a node or a service.
     /// The status and the verdict then follow from the rest.
-    #[doc(hidden)]
     pub fn accept(&mut self, accepted: &[&str]) {
         let is_problem = |finding: &Finding| finding.severity >= Severity::Warning;
         // Findings are sorted, so only then can a problem be among those that were left out.
@@ -232,7 +231,6 @@ impl Diagnosis {
 
 impl Finding {
     /// Whether it has the code of `CODE` or `CODE:NAME`, and is about the node or service of that name.
-    #[doc(hidden)]
     pub fn is_named(&self, name: &str) -> bool {
         let Some((code, subject)) = name.split_once(':') else {
             return self.code == name;
@@ -242,21 +240,18 @@ impl Finding {
     }
 
     /// Sets the service that it is about.
-    #[doc(hidden)]
     pub fn of_service(&mut self, name: &str) -> &mut Finding {
         self.service = Some(name.to_owned());
         self
     }
 
     /// Sets what to do next.
-    #[doc(hidden)]
     pub fn advise(&mut self, next_step: impl Into<String>) -> &mut Finding {
         self.next_step = next_step.into();
         self
     }
 
     /// `service_id` is empty for the node itself.
-    #[doc(hidden)]
     pub fn about(&mut self, node: &str, service_id: &str) -> &mut Finding {
         (self.node, self.service_id) = (
             Some(node.to_owned()),
@@ -266,7 +261,6 @@ impl Finding {
     }
 
     /// Sets since when it holds.
-    #[doc(hidden)]
     pub fn began(&mut self, at: Option<Timestamp>) -> &mut Finding {
         self.since = at.map(|at| date::rfc3339(at.as_unix_nanos() / 1_000_000_000));
         self

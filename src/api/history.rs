@@ -81,7 +81,6 @@ pub fn outside(at: Index, window: &HistoryWindow) -> ApiError {
 }
 
 /// The error for a time before the history.
-#[doc(hidden)]
 pub fn forgotten(time: Timestamp, window: &HistoryWindow) -> ApiError {
     let (time, oldest) = (time.rfc3339(), window.oldest);
     ApiError::new(
@@ -154,7 +153,6 @@ pub fn document(layout: Layout, window: &HistoryWindow, changes: &[Arc<Change>])
 }
 
 /// Writes that document.
-#[doc(hidden)]
 pub fn write_document(to: &mut Document, window: &HistoryWindow, changes: &[Arc<Change>]) {
     to.raw("{\"Oldest\":");
     to.index(window.oldest);
@@ -226,7 +224,6 @@ pub fn event(out: &mut Vec<u8>, kind: &str, id: Index, document: &[u8]) {
 }
 
 /// What precedes the document of an event. An empty line follows it.
-#[doc(hidden)]
 pub fn event_head(kind: &str, id: Index) -> String {
     format!("event: {kind}\nid: {id}\ndata: ")
 }

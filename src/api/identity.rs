@@ -14,7 +14,6 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 /// Marks the one task after a compromise that only the first revocation reports.
-#[doc(hidden)]
 pub const LAUNCH_TEMPLATE: &str = "launch template";
 
 /// How long a join token lasts by default.
@@ -148,7 +147,6 @@ impl IdentityOperation {
     }
 
     /// The format level required to decode it.
-    #[doc(hidden)]
     pub const fn needs(&self) -> FormatLevel {
         match self {
             IdentityOperation::CreateJoinToken(..)
@@ -241,7 +239,6 @@ impl NewJoinToken {
     }
 
     /// Adds the gossip addresses of further servers, so that the command depends on none.
-    #[doc(hidden)]
     pub fn add_servers(&mut self, servers: &[SocketAddr]) {
         let first = self
             .flags
@@ -300,7 +297,7 @@ impl ListedJoinToken {
         }
     }
 
-    #[doc(hidden)]
+    /// The token as the API lists it.
     pub fn to_json(&self) -> Value {
         let used = self.fields.used.max(u32::from(self.node.is_some()));
         json!({
@@ -314,24 +311,21 @@ impl ListedJoinToken {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct ListedIdentity {
-    #[doc(hidden)]
+    /// The node's name.
     pub node: NodeName,
-    #[doc(hidden)]
+    /// Whether it enrolled as a server or as a client agent.
     pub role: NodeRole,
     /// In gossip: `alive`, `failed` or `left`; `absent` if it is no member.
-    #[doc(hidden)]
     pub status: String,
     /// RFC 3339. `None` before its first renewal at format level 5.
-    #[doc(hidden)]
     pub last_renewal: Option<String>,
     /// The reusable join token that admitted it.
     #[serde(rename = "JoinTokenID")]
-    #[doc(hidden)]
     pub join_token: Option<String>,
 }
 
 impl ListedIdentity {
-    #[doc(hidden)]
+    /// The row of `node`.
     pub fn of(node: &EnrolledNode, status: &str) -> ListedIdentity {
         ListedIdentity {
             node: node.name.clone(),

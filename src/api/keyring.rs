@@ -55,7 +55,6 @@ pub struct RingReport {
 
 impl RingReport {
     /// Decodes the report of another datacenter.
-    #[doc(hidden)]
     pub fn decode(json: &[u8]) -> Option<RingReport> {
         let mut report: RingReport = serde_json::from_slice(json).ok()?;
 
@@ -113,7 +112,6 @@ pub fn complaint(rings: &[RingReport]) -> Option<String> {
 }
 
 /// The response to a request that failed on any member.
-#[doc(hidden)]
 pub fn failure(rings: &[RingReport]) -> Option<ApiError> {
     let text = complaint(rings)?;
     let has_unreached = |ring: &RingReport| !ring.silent.is_empty() || ring.unreached > Some(0);

@@ -36,7 +36,6 @@ pub enum EntryForm {
 }
 
 /// The key to which Consul redirects a request for `key`, if that is another: without empty, `.` and `..` segments.
-#[doc(hidden)]
 pub fn cleaned_key(key: &[u8]) -> Option<Vec<u8>> {
     let mut segments = Vec::new();
     for segment in key.split(|byte| *byte == b'/') {
@@ -250,7 +249,6 @@ pub struct EntryShape<'a> {
 
 impl<'a> EntryShape<'a> {
     /// With its TTL, which a client needs to write it again.
-    #[doc(hidden)]
     pub fn with_ttl(entry: &'a Entry) -> EntryShape<'a> {
         EntryShape {
             ttl: entry.ttl().map(muster_model::duration::format),

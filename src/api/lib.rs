@@ -40,7 +40,6 @@ pub mod remote_exec;
 pub mod session;
 pub mod txn;
 pub mod ui;
-#[doc(hidden)]
 pub mod upgrade;
 pub mod usage;
 pub mod verification;

@@ -52,7 +52,7 @@ pub struct SwitchOptions {
 }
 
 impl MigrationOperation {
-    #[doc(hidden)]
+    /// The format level at which servers understand the operation.
     pub fn needs(&self) -> FormatLevel {
         match self {
             MigrationOperation::Status
@@ -71,7 +71,6 @@ impl MigrationOperation {
     }
 
     /// A switch, in the form that older servers read if that can express it.
-    #[doc(hidden)]
     pub fn switch(options: SwitchOptions) -> MigrationOperation {
         if options.drop_set_aside || options.max_pause.is_some() {
             MigrationOperation::SwitchWith(options)
@@ -112,8 +111,8 @@ pub struct MigrationHost {
 /// A key that a session holds.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-#[doc(hidden)]
 pub struct NodeLock {
+    /// The locked key.
     pub key: String,
     /// The session's node.
     pub node: String,
@@ -122,17 +121,21 @@ pub struct NodeLock {
 /// What a host's new agent must fit, according to Muster's leader.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-#[doc(hidden)]
 pub struct ClusterRequirements {
+    /// The datacenter's name.
     pub datacenter: String,
+    /// Whether ACLs are enabled.
     #[serde(rename = "ACLs")]
     pub acls: bool,
+    /// Whether the servers run with `-secure`.
     pub secure: bool,
     /// Fingerprints, the primary key's first.
     pub gossip_keys: Vec<String>,
+    /// Whether the servers accept gossip that is not encrypted.
     pub allows_plaintext_gossip: bool,
     /// Fingerprints of the built-in CA's roots.
     pub roots: Vec<String>,
+    /// Whether the servers issue certificates to agents.
     pub issues_certificates: bool,
     /// Whether Consul has `auto_encrypt` or `auto_config`.
     pub consul_issues_certificates: bool,
@@ -169,16 +172,13 @@ pub struct MigrationStatus {
     pub fence_gaps: Vec<String>,
     /// Only in the response to [`MigrationOperation::ListLocks`].
     #[serde(default)]
-    #[doc(hidden)]
     pub held_locks: Vec<NodeLock>,
     /// `None` after the switch, and from an older leader.
     #[serde(default)]
-    #[doc(hidden)]
     pub requirements: Option<ClusterRequirements>,
 }
 
 /// The layout of a [`MigrationStatus`] between agents, where its newer fields are optional.
-#[doc(hidden)]
 pub mod status_layout {
     use super::{ClusterRequirements, MigrationHost, MigrationPhase, MigrationStatus, NodeLock};
     use muster_model::codec::optional_fields;
@@ -207,6 +207,7 @@ pub mod status_layout {
         optional: StatusFields,
     }
 
+    /// Writes `status` in the layout of the RPC.
     pub fn serialize<S: Serializer>(
         status: &MigrationStatus,
         serializer: S,
@@ -232,6 +233,7 @@ pub mod status_layout {
         layout.serialize(serializer)
     }
 
+    /// Reads a status in the layout of the RPC.
     pub fn deserialize<'de, D: Deserializer<'de>>(
         deserializer: D,
     ) -> Result<Box<MigrationStatus>, D::Error> {
@@ -265,7 +267,6 @@ impl MigrationStatus {
     }
 
     /// The nodes that the switch removes, with their sessions: the hosts without services that still run Consul.
-    #[doc(hidden)]
     pub fn retired_by_switch(&self) -> Vec<&str> {
         self.hosts
             .iter()

@@ -174,7 +174,6 @@ impl LogLine {
 }
 
 /// Escapes what could forge a log line or steer a terminal.
-#[doc(hidden)]
 pub fn escape_controls(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for c in text.chars() {

@@ -39,7 +39,6 @@ pub struct ReadOptions {
     pub requester: Requester,
     /// Whether a large list may come in pages. In RPCs the method says so.
     #[serde(skip)]
-    #[doc(hidden)]
     pub takes_pages: bool,
 }
 
@@ -78,7 +77,6 @@ impl CacheControl {
 
 impl ReadOptions {
     /// The shortest blocking timeout. Zero would mean the default.
-    #[doc(hidden)]
     pub const MIN_WAIT: Duration = Duration::from_millis(1);
 
     /// Reads `index`, `wait`, `stale`, `consistent`, `leader`, `max_stale`, `cached` and the datacenter. The age limits

@@ -451,7 +451,6 @@ pub(super) fn check(value: &DefinitionValue) -> Result<SentCheck, ApiError> {
 }
 
 /// The stored form of a check's `Definition`.
-#[doc(hidden)]
 pub fn stored_definition(json: &[u8]) -> Result<String, ApiError> {
     Ok(definition::read(&bodies::parse(json).map_err(unread)?)?.json)
 }

@@ -18,7 +18,6 @@ const EXTERNAL_SOURCE: &str = "external-source";
 pub struct Overview<'a> {
     services: BTreeMap<&'a str, Summary<'a>>,
     /// Whether it also writes `InstancesPassing`, which Consul lacks.
-    #[doc(hidden)]
     pub counts_passing: bool,
 }
 

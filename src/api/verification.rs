@@ -8,31 +8,36 @@ use serde::{Deserialize, Serialize};
 #[serde(rename_all = "PascalCase")]
 pub struct VerificationReport {
     /// Whether every server was checked, and nothing was found.
-    #[doc(hidden)]
     pub verified: bool,
-    #[doc(hidden)]
+    /// The index at which the states were compared.
     pub index: Index,
-    #[doc(hidden)]
+    /// The result of each server.
     pub servers: Vec<VerifiedServerShape>,
 }
 
+/// One server of a [`VerificationReport`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-#[doc(hidden)]
 pub struct VerifiedServerShape {
+    /// The server's node ID.
     #[serde(rename = "ID")]
     pub id: String,
+    /// The server's node name.
     pub node: String,
+    /// Whether it votes.
     pub voter: bool,
+    /// How its state compares with the others'.
     pub state: String,
     /// In hexadecimal: many JSON parsers round numbers of this size.
     pub hash: Option<String>,
+    /// The damage that was found in its files.
     pub damage: Vec<String>,
+    /// Why it could not be checked.
     pub error: Option<String>,
 }
 
 impl VerificationReport {
-    #[doc(hidden)]
+    /// The report of a verification.
     pub fn of(Verification { index, mut servers }: Verification) -> VerificationReport {
         let is_sound = |server: &VerifiedServer| {
             server.state == StateAgreement::Agrees

@@ -62,7 +62,7 @@ pub use production::{LightAgent, run_production};
 pub use reload::ReloadError;
 pub use start::start;
 
-#[cfg_attr(all(doc, not(document_internals)), doc(hidden))]
+#[cfg_attr(doc, doc(hidden))]
 pub use {
     muster_agent::{gossip, http},
     muster_checks as checks,

@@ -130,7 +130,6 @@ const LATER_FIELDS: &str =
     "DisableRedirects TCPUseTLS UDP H2PING H2PingUseTLS TLSServerName FailuresBeforeWarning";
 
 /// Writes Muster's records for the Consul agent that has used a directory.
-#[doc(hidden)]
 pub struct AgentFileWriter {
     /// The [`LATER_FIELDS`] that no file of that agent has. It writes all fields that it knows, even empty ones.
     unknown_fields: BTreeSet<&'static str>,
@@ -139,6 +138,7 @@ pub struct AgentFileWriter {
 }
 
 impl AgentFileWriter {
+    /// A writer that follows the layout of Consul's own files, `consuls`.
     pub fn new(consuls: impl Iterator<Item = Value>, records: &[StoredRecord]) -> AgentFileWriter {
         let mut unknown_fields = BTreeSet::from_iter(LATER_FIELDS.split_whitespace());
         for file in consuls {

@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 /// The reader takes an empty input for the end of the file. So it runs only while it has more than a piece can need.
 const LOOKAHEAD: usize = 2 * PIECE;
 
-#[doc(hidden)]
+/// Converts one of Consul's snapshots while its bytes arrive.
 pub struct SnapshotFeed {
     /// What has arrived before there is a reader.
     head: VecDeque<u8>,
@@ -15,8 +15,8 @@ pub struct SnapshotFeed {
     records: RecordStream,
 }
 
-#[doc(hidden)]
 impl SnapshotFeed {
+    /// A feed that has no bytes yet.
     pub fn new(keys: KeyImport) -> SnapshotFeed {
         SnapshotFeed {
             head: VecDeque::new(),
@@ -50,6 +50,7 @@ impl SnapshotFeed {
         Ok(())
     }
 
+    /// The snapshot, after its last byte.
     pub fn finish(self) -> Result<ConsulSnapshot, ArchiveError> {
         let reader = match self.reader {
             Some(reader) => reader,

@@ -135,8 +135,8 @@ pub struct ConsulSnapshot {
 
 /// Which keys an import keeps.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum KeyImport {
+    /// Every key.
     #[default]
     All,
     /// Only those that a session holds, without their values. All are checked and counted.
@@ -594,13 +594,11 @@ impl ConsulSnapshot {
     }
 
     /// The size of the keys and values that [`KeyImport::LocksOnly`] has omitted.
-    #[doc(hidden)]
     pub fn omitted_bytes(&self) -> u64 {
         self.omitted_bytes
     }
 
     /// The number of instances that need the service mesh.
-    #[doc(hidden)]
     pub fn mesh_instances(&self) -> u64 {
         let proxies = self.report.0.iter().filter(|line| line.rows == PROXIES);
         let services = self
@@ -613,7 +611,7 @@ impl ConsulSnapshot {
         proxies.map(|line| line.count).sum::<u64>() + native.count() as u64
     }
 
-    #[doc(hidden)]
+    /// Fails if the snapshot cannot be restored in a datacenter of this name.
     pub fn check_datacenter(&self, datacenter: &str) -> Result<(), String> {
         // Policies and identities that name a datacenter would grant and deny something else.
         if let Some(saved) = self

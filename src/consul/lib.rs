@@ -19,15 +19,11 @@ pub mod sessions;
 #[cfg(test)]
 mod tests;
 
-#[doc(hidden)]
 pub use agent_files::AgentFileWriter;
 pub use agent_files::{ConsulFile, is_member_file, read_agent_file};
-#[doc(hidden)]
 pub use export::json_lines;
 pub use export::{export, only_in_muster};
-#[doc(hidden)]
 pub use feed::SnapshotFeed;
-#[doc(hidden)]
 pub use import::KeyImport;
 pub use import::{ConsulSnapshot, import_archive, import_state};
 pub use report::{ImportAction, ImportLine, ImportReport};

@@ -36,7 +36,7 @@ pub struct ImportLine {
 pub struct ImportReport(pub Vec<ImportLine>);
 
 impl ImportReport {
-    #[doc(hidden)]
+    /// Counts `count` rows of the kind `rows`, which got `action` for `reason`.
     pub fn add(&mut self, action: ImportAction, rows: &str, count: usize, reason: &str) {
         let reason = if self.0.len() >= MAX_LINES && action == ImportAction::Refused {
             "further reasons"

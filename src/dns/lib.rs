@@ -39,14 +39,12 @@ pub use follow::MAX_HOPS;
 pub use kind::{Rcode, RecordType};
 pub use name::{MAX_NAME_LEN, Name, OwnedName};
 pub use plan::{CatalogLookup, KnownAnswer, NoSuchName, QuestionPlan, found_nothing};
-#[doc(hidden)]
 pub use relay::server_failure;
 pub use relay::{cut_short, relay};
 pub use request::{
     DnsRequest, MAX_TCP_BYTES, MAX_UDP_BYTES, PLAIN_UDP, RefusalReason, Refused, Transport,
 };
 pub use settings::{DnsSettings, DnsTtl, Domain, DomainError, Recursion, ServiceTtls, Soa};
-#[doc(hidden)]
 pub use target::{DnsTarget, has_label, target_of};
 pub use upstream::{
     RecursorReply, judge, question, read_records, upstream_question, with_id, without_opt,

@@ -24,7 +24,7 @@ pub enum DnsTarget {
     Settled(Severity, &'static str, String),
 }
 
-#[doc(hidden)]
+/// What the DNS name `name` asks for.
 pub fn target_of(name: Name<'_>, settings: &DnsSettings) -> DnsTarget {
     let domain = settings
         .domain

@@ -15,14 +15,12 @@ mod grammar;
 mod record;
 mod rows;
 mod scan;
-#[doc(hidden)]
 pub mod selectors;
 
 pub use error::FilterError;
 pub use expression::{Expression, Match, Operator};
 pub use fields::{Field, FieldType};
 pub use record::{FieldValue, Filterable, RecordMap, Records, TextList, TextMap};
-#[doc(hidden)]
 pub use rows::CheckRecord;
 
 use evaluate::BoundExpression;

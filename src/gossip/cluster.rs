@@ -30,18 +30,16 @@ const LEAVE_WITNESSES: usize = 5;
 
 impl Profile {
     /// The cluster whose log this server holds.
-    #[doc(hidden)]
     pub fn cluster(&self) -> Option<u64> {
         u64::from_str_radix(self.tags.get(CLUSTER_TAG)?, 16).ok()
     }
 
-    #[doc(hidden)]
+    /// Whether the member is a server.
     pub fn is_server(&self) -> bool {
         self.tags.get("role") == Some("consul")
     }
 
     /// Whether this is a server that holds a log, or one of an older release, which does not say.
-    #[doc(hidden)]
     pub fn may_hold_log(&self) -> bool {
         self.is_server() && (self.cluster().is_some() || !self.versions.reads_labels())
     }
@@ -69,7 +67,6 @@ impl SyncOpening {
 
 impl Gossip {
     /// The cluster of this LAN pool, once it is known.
-    #[doc(hidden)]
     pub fn cluster(&self) -> Option<u64> {
         self.cluster
     }

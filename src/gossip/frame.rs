@@ -84,7 +84,6 @@ pub enum SyncFrame {
         reason: String,
     },
     /// The dialer is rejected. It replaces `Refused` and `NameTaken` for a dialer of version 6 or later.
-    #[doc(hidden)]
     Rejected {
         /// The kind of the refusal.
         code: u8,
@@ -217,13 +216,11 @@ pub fn decode(bytes: &[u8]) -> Result<SyncFrame, DecodeError> {
 }
 
 /// Encodes `frame` for a peer that reads labels.
-#[doc(hidden)]
 pub fn encode_labelled(cluster: Option<u64>, frame: &SyncFrame) -> Vec<u8> {
     envelope::add_label(cluster, &encode(frame))
 }
 
 /// The cluster that an encoded frame's label names.
-#[doc(hidden)]
 pub fn cluster_of(bytes: &[u8]) -> Option<u64> {
     let (label, _) = envelope::take_label(bytes).ok()?;
     label?.cluster

@@ -86,9 +86,10 @@ pub enum StreamEvent {
         reason: String,
     },
     /// The stream ended for a cause that the driver knows.
-    #[doc(hidden)]
     Failed {
+        /// The cause, for programs.
         kind: JoinFailureKind,
+        /// The cause, for people.
         reason: String,
     },
 }
@@ -143,7 +144,6 @@ pub enum GossipInput {
     /// Servers that reserve their datacenters' names in the WAN pool, even while they are not members.
     KnownClusters(super::ClustersByServer),
     /// Whether the host has the advertised address. Without it this node lets the pool declare it failed.
-    #[doc(hidden)]
     HasAddress(bool),
     /// Replace the local tags.
     SetTags {
@@ -231,7 +231,6 @@ pub enum GossipOutput {
         /// The addresses that failed, with reasons.
         failures: Vec<(SocketAddr, String)>,
         /// The kinds of the failures of addresses that were dialled.
-        #[doc(hidden)]
         kinds: BTreeMap<SocketAddr, JoinFailureKind>,
         /// Whether one failed because another member has this node's name.
         has_name_conflict: bool,

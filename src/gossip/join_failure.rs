@@ -5,28 +5,38 @@ use super::member::{IdentityConflict, JoinRefusal, Versions};
 
 /// Why a join has failed. Of several failures, the one that comes first here says the most.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[doc(hidden)]
 pub enum JoinFailureKind {
+    /// The pool has its maximum of members.
     PoolFull,
+    /// The peer belongs to another datacenter.
     OtherDatacenter,
+    /// Another member has this agent's name.
     NameTaken,
     /// The agent that was joined has this one's name.
     SameName,
+    /// Another member has this agent's node ID.
     NodeIdTaken,
+    /// The peer belongs to another cluster.
     OtherCluster,
     /// The agents there have not formed their cluster yet.
     NoClusterYet,
+    /// An address is outside the allowed networks.
     AddressNotAllowed,
+    /// The two agents share no protocol version.
     OtherVersions,
+    /// The two agents share no gossip key.
     OtherKey,
     /// The pool encrypts, and this agent has no key.
     NoKey,
+    /// Nothing listens at the address.
     ConnectionRefused,
     /// No address was found for a host name or a query.
     NoAddress,
     /// What answers does not speak gossip.
     NoGossipPort,
+    /// The peer has closed the connection.
     ConnectionClosed,
+    /// Any other cause.
     Other,
 }
 

@@ -45,7 +45,6 @@ pub enum KeyringChange {
 
 impl KeyringChange {
     /// Whether applying this change after `other` takes back what `other` did.
-    #[doc(hidden)]
     pub fn undoes(&self, other: &KeyringChange) -> bool {
         use KeyringChange::{Install, Remove, Use};
 

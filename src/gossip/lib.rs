@@ -47,12 +47,9 @@ mod user_event;
 mod vivaldi;
 mod wan;
 
-#[doc(hidden)]
 pub use cluster::EPOCH_TAG;
-#[doc(hidden)]
 pub use direct_query::{DIRECT_BURST, time_to_ask};
 pub use envelope::EnvelopeError;
-#[doc(hidden)]
 pub use join_failure::JoinFailureKind;
 pub use keyring::{
     Keyring, KeyringChange, KeyringError, MAX_KEYS, SealNonce, UnopenedError, is_sealed,
@@ -65,7 +62,6 @@ pub use member::{
     Doubt, EventKind, IdentityConflict, JoinRefusal, MAX_TAG_BYTES, Member, MemberEvent,
     MemberStatus, Profile, Tags, TagsError, Versions,
 };
-#[doc(hidden)]
 pub use member_list::MemberList;
 pub use order::{EventMark, MAX_AFTER};
 pub use position::CompactCoordinate;

@@ -89,7 +89,7 @@ impl Versions {
     /// The first version that reads the kind of a refusal.
     pub(crate) const REFUSAL_KINDS: u8 = 6;
 
-    #[doc(hidden)]
+    /// Whether the member's release reads labels.
     pub fn reads_labels(self) -> bool {
         self.max >= Versions::LABELS
     }

@@ -12,7 +12,6 @@ use std::sync::{Arc, OnceLock};
 
 /// All members of a pool at one moment, including the local node.
 #[derive(Debug, Default)]
-#[doc(hidden)]
 pub struct MemberList {
     by_name: OrdMap<NodeName, Member>,
     /// A dead member may share its ID with its successor. `None` sorts first, and serves as the start of a range.
@@ -23,6 +22,7 @@ pub struct MemberList {
 }
 
 impl MemberList {
+    /// The list of these members.
     pub fn of(members: impl IntoIterator<Item = Member>) -> MemberList {
         let mut list = MemberList::default();
         for member in members {
@@ -60,10 +60,12 @@ impl MemberList {
         }
     }
 
+    /// The member with this name.
     pub fn get(&self, name: &NodeName) -> Option<&Member> {
         self.by_name.get(name)
     }
 
+    /// The members with this node ID. A renamed agent has several.
     pub fn with_id(&self, id: NodeId) -> impl Iterator<Item = &Member> {
         let from_id = self.by_id.range((id, None)..);
         from_id
@@ -87,6 +89,7 @@ impl MemberList {
         self.by_name.len()
     }
 
+    /// How many members are alive.
     pub fn alive_count(&self) -> usize {
         self.alive
     }
@@ -115,7 +118,6 @@ impl MemberList {
 
 impl Gossip {
     /// The current members. `previous` must be the result of the last call, and is ignored by the first.
-    #[doc(hidden)]
     pub fn member_list(&mut self, previous: &MemberList) -> MemberList {
         let Some(changed) = self.table.take_changed() else {
             return MemberList::of(self.members());

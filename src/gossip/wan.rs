@@ -26,7 +26,6 @@ fn datacenter_in(name: &NodeName) -> Option<&str> {
 
 impl Profile {
     /// Whether this is a server's profile in the WAN pool, and not in its LAN pool.
-    #[doc(hidden)]
     pub fn is_of_wan(&self) -> bool {
         let has_port = self
             .tags

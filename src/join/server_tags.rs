@@ -5,27 +5,23 @@ use muster_model::{Datacenter, FormatLevel, RaftHistory};
 use std::collections::BTreeMap;
 
 /// The tag with the index of a cluster's last restore.
-#[doc(hidden)]
 pub const RESTORE_TAG: &str = "restore";
 
 /// The tag with the IDs of its recoveries. Releases up to 0.4.0 have only their number, in [`EPOCH_TAG`].
 const HISTORY_TAG: &str = "dc_history";
 
 /// The history that a server names.
-#[doc(hidden)]
 pub fn history_of(server: &Member) -> RaftHistory {
     history_in(server.tags())
 }
 
 /// The history that these tags name.
-#[doc(hidden)]
 pub fn history_in(tags: &Tags) -> RaftHistory {
     let epoch = tags.get(EPOCH_TAG).and_then(|epoch| epoch.parse().ok());
     RaftHistory::from_tag(epoch.unwrap_or(0), tags.get(HISTORY_TAG).unwrap_or(""))
 }
 
 /// The tags that name `history`, the most important first.
-#[doc(hidden)]
 pub fn history_tags(history: &RaftHistory) -> Vec<(String, String)> {
     let mut tags = Vec::new();
     if history.epoch() > 0 {

@@ -91,19 +91,16 @@ impl Reconciler {
     }
 
     /// Sets the nodes that count as alive, whatever gossip says.
-    #[doc(hidden)]
     pub fn set_reachable(&mut self, nodes: BTreeSet<NodeId>) {
         self.reachable = nodes;
     }
 
     /// Sets whether this server has lost its advertised address. Returns whether that is news.
-    #[doc(hidden)]
     pub fn set_address_lost(&mut self, is_lost: bool) -> bool {
         std::mem::replace(&mut self.is_address_lost, is_lost) != is_lost
     }
 
     /// The failed members that the other servers should be asked about.
-    #[doc(hidden)]
     pub fn to_confirm(&self, now: Instant) -> BTreeSet<NodeId> {
         let is_due = self
             .majority
@@ -117,20 +114,17 @@ impl Reconciler {
     }
 
     /// Makes the next pass trust the failures of these nodes.
-    #[doc(hidden)]
     pub fn set_confirmed(&mut self, nodes: BTreeSet<NodeId>) {
         self.confirmed = nodes;
     }
 
     /// Sets whether there are other servers to ask. A failure that only this one has seen then waits for them.
-    #[doc(hidden)]
     pub fn set_has_witnesses(&mut self, has_witnesses: bool) {
         self.has_witnesses = has_witnesses;
     }
 
     /// Weighs the other servers' answers about `suspects` and this server. Each has those that have failed in that
     /// server's pool. Returns whether the next pass will trust a failure.
-    #[doc(hidden)]
     pub fn weigh_answers(
         &mut self,
         now: Instant,
@@ -154,7 +148,6 @@ impl Reconciler {
     }
 
     /// Whether a decision depends on heartbeats that may stop, or on a confirmation.
-    #[doc(hidden)]
     pub fn awaits_evidence(&self) -> bool {
         !self.reachable.is_empty() || !self.unconfirmed.is_empty()
     }
@@ -205,7 +198,6 @@ impl Reconciler {
     }
 
     /// The same, in a time that does not depend on the size of the pool.
-    #[doc(hidden)]
     pub fn events_in<'a>(
         &mut self,
         now: Instant,

@@ -47,7 +47,6 @@ pub enum CodecError {
 }
 
 /// About the length of a value's encoding, without making it. Optional fields may not be counted.
-#[doc(hidden)]
 pub fn encoded_length<T: Serialize + ?Sized>(value: &T) -> u64 {
     options()
         .serialized_size(value)
@@ -55,7 +54,6 @@ pub fn encoded_length<T: Serialize + ?Sized>(value: &T) -> u64 {
 }
 
 /// The length that [`encode`] would give, or `None` as soon as that is known to exceed `max`.
-#[doc(hidden)]
 pub fn encoded_length_up_to<T: Serialize + ?Sized>(
     version: u8,
     value: &T,
@@ -97,13 +95,11 @@ pub fn encode_compact_into<T: Serialize + ?Sized>(out: &mut Vec<u8>, version: u8
 
 /// Like [`encode_into`], but in the version of level 5 if `value` has an optional field set. Data
 /// without any stays readable by older releases.
-#[doc(hidden)]
 pub fn encode_whole_into<T: Serialize + ?Sized>(out: &mut Vec<u8>, version: u8, value: &T) {
     encode_whole_with(options(), out, version, value);
 }
 
 /// [`encode_whole_into`] with varints.
-#[doc(hidden)]
 pub fn encode_compact_whole_into<T: Serialize + ?Sized>(out: &mut Vec<u8>, version: u8, value: &T) {
     encode_whole_with(bincode::DefaultOptions::new(), out, version, value);
 }
@@ -124,7 +120,6 @@ fn encode_whole_with<T: Serialize + ?Sized>(
 }
 
 /// `value` as a reader of `level` decodes it: without the optional fields that its layout has no room for.
-#[doc(hidden)]
 pub fn as_read_at<T: Serialize + DeserializeOwned>(level: FormatLevel, value: T) -> T {
     let mut bytes = Vec::new();
     let has_omitted = encode_with(options(), &mut bytes, level.version(), &value);
@@ -153,7 +148,6 @@ fn encode_with<T: Serialize + ?Sized>(
 }
 
 /// The format level of encoded data, by its version byte.
-#[doc(hidden)]
 pub fn level_of(bytes: &[u8]) -> FormatLevel {
     bytes.first().map_or(FormatLevel::FIRST, |version| {
         FormatLevel::of_version(*version)

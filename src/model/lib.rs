@@ -11,7 +11,7 @@ mod backoff;
 mod bootstrap_secret;
 mod builtin_ca;
 mod catalog_fields;
-#[cfg_attr(all(doc, not(document_internals)), doc(hidden))]
+#[cfg_attr(doc, doc(hidden))]
 pub mod codec;
 mod coordinate;
 mod definition;
@@ -35,7 +35,7 @@ pub mod past_time;
 mod quote;
 mod secret;
 mod service;
-#[cfg_attr(all(doc, not(document_internals)), doc(hidden))]
+#[cfg_attr(doc, doc(hidden))]
 pub mod simulation;
 mod status;
 mod stored_meta;

@@ -11,7 +11,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// How long a task waits at a point where a fault is about to strike.
-#[doc(hidden)]
 pub const TRAP_PAUSE: Duration = Duration::from_micros(1);
 
 /// The level that a simulated older release reads: the last that comes into force without a finalized upgrade.
@@ -102,7 +101,6 @@ pub fn is_planted_every(name: &'static str, every: u64) -> bool {
 
 /// Why a check of this kind cannot be executed in this run. Always `None` for a real agent.
 #[inline]
-#[doc(hidden)]
 pub fn refusal_of_probe(probe: &Probe) -> Option<String> {
     switches(|run| run.refusal_of_probe).and_then(|refusal_of| refusal_of(probe))
 }
@@ -145,7 +143,6 @@ pub fn reached(name: &'static str, is_so: bool) -> bool {
 /// Like [`reached`], for a window that would close before the task waits. If it returns true, the caller sleeps for
 /// [`TRAP_PAUSE`], so that the fault strikes first.
 #[inline]
-#[doc(hidden)]
 pub fn springs_trap(name: &'static str) -> bool {
     let trap = switches(|run| {
         *run.reached.entry(name).or_default() += 1;
@@ -157,14 +154,12 @@ pub fn springs_trap(name: &'static str) -> bool {
 /// Whether this agent stands in for the previous release. It then announces and reads only the format level and the
 /// RPC protocol of that release.
 #[inline]
-#[doc(hidden)]
 pub fn is_older_release() -> bool {
     switches(|run| run.is_older_release).is_some_and(|is_older| is_older())
 }
 
 /// The format level that this server announces.
 #[inline]
-#[doc(hidden)]
 pub fn announced_format() -> FormatLevel {
     if is_older_release() {
         OLDER_LEVEL

@@ -102,7 +102,6 @@ pub fn topics_of_holder(secret: &Secret, state: &State) -> [Topic; 3] {
 }
 
 /// Like [`topics_of_holder`], but without the policies and roles that the token does not link.
-#[doc(hidden)]
 pub fn topics_of_grant(secret: &Secret, state: &State) -> Vec<Topic> {
     let acl = state.acl();
     let linked = acl

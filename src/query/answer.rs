@@ -111,7 +111,6 @@ pub enum Rows {
     /// A login of the web UI, if it is stored.
     WebLogin(Option<Arc<WebLogin>>),
     /// A page of a large list, and where the rest is. Only a reader that takes pages gets one.
-    #[doc(hidden)]
     Partial(Box<super::PartialList>),
 }
 

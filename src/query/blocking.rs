@@ -71,7 +71,6 @@ impl Wait {
     }
 
     /// Like [`new`](Wait::new), with the rules of `query`.
-    #[doc(hidden)]
     pub fn of_query(query: &Query, min_index: Index) -> Wait {
         Wait {
             follows_index: matches!(query, Query::CatalogServices { choice } if choice.takes_all()),
@@ -107,7 +106,6 @@ impl Wait {
     /// Like [`look`](Wait::look), for a server that has the `state`. Reaping a tombstone raises the index of every
     /// prefix, which ends no wait whose rows are provably the same. `rights_changed` gives the index at which the
     /// client's permissions last changed.
-    #[doc(hidden)]
     pub fn look_in(
         &mut self,
         query: &Query,

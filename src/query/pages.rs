@@ -12,7 +12,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 /// A page ends with the row that reaches this size.
-#[doc(hidden)]
 pub const PAGE_BYTES: usize = 512 << 10;
 
 const MAX_SAMPLES: usize = 256;
@@ -20,7 +19,6 @@ const MIN_SAMPLE_STRIDE: usize = 64 << 10;
 
 /// Where the rest of a list is.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct ListCursor {
     /// The ID of the list at the server that holds it. It grants access to the rows.
     pub list: u128,
@@ -32,18 +30,21 @@ pub struct ListCursor {
 
 /// A page that is not the last.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct PartialList {
+    /// The rows of this page.
     pub rows: PageRows,
+    /// Where the next page begins.
     pub next: ListCursor,
 }
 
 /// The lists that agents send each other in pages. A separate type from [`Rows`], so that pages cannot nest.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub enum PageRows {
+    /// Keys with their values.
     Entries(Vec<Arc<Entry>>),
+    /// The names of keys.
     Keys(Vec<Key>),
+    /// The results of a transaction.
     Txn(Vec<TxnRow>),
 }
 
@@ -57,7 +58,6 @@ impl PageRows {
     }
 }
 
-#[doc(hidden)]
 impl Rows {
     /// Whether its rows can be [`PageRows`].
     pub fn is_of_keys(&self) -> bool {
@@ -180,7 +180,6 @@ impl Rows {
 /// Some entries of a list, evenly spread over its bytes. They tell how much of it the state no longer holds, which
 /// only the list then keeps in memory.
 #[derive(Debug, Default)]
-#[doc(hidden)]
 pub struct PinnedSample {
     entries: Vec<Arc<Entry>>,
     /// The bytes that each stands for.

@@ -8,7 +8,6 @@ const MAX_RESUMES: u32 = 3;
 
 /// Why a response breaks off with its server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[doc(hidden)]
 pub enum ResumeError {
     /// It is no list of keys, or none has been sent.
     #[error("such a list cannot be resumed")]
@@ -23,7 +22,6 @@ pub enum ResumeError {
 /// A copy with the same index has the same keys, but the reader's ACLs may have changed which of them it sees. So the
 /// last row is fetched again, and has to be the same key: then no row is repeated or left out.
 #[derive(Debug, Default)]
-#[doc(hidden)]
 pub struct SentRows {
     count: u64,
     last_key: Option<Key>,

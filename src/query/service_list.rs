@@ -50,7 +50,6 @@ impl ListSubject {
 
 impl Query {
     /// [`large_list`](Query::large_list), unless the reader may see none of its rows.
-    #[doc(hidden)]
     pub fn large_list_for(
         &self,
         state: &State,

@@ -97,8 +97,8 @@ impl SharedRows {
 }
 
 /// The sizes of [`Rows`], measured once for all readers.
-#[doc(hidden)]
 impl SharedRows {
+    /// Like [`Rows::bytes_up_to`].
     pub fn bytes_up_to(&self, enough: usize) -> usize {
         let rows = &self.0.rows;
         if rows.min_bytes() > enough {
@@ -112,10 +112,12 @@ impl SharedRows {
         measured
     }
 
+    /// Like [`Rows::weight`].
     pub fn weight(&self) -> usize {
         self.weight_by(|enough| self.bytes_up_to(enough))
     }
 
+    /// Like [`Rows::exceeds`].
     pub fn exceeds(&self, bytes: usize) -> bool {
         self.exceeds_by(bytes, |enough| self.bytes_up_to(enough))
     }

@@ -31,7 +31,6 @@ pub(crate) fn encoded_bytes(value: &impl Serialize, enough: usize) -> usize {
     length.unwrap_or(enough.saturating_add(1))
 }
 
-#[doc(hidden)]
 impl Rows {
     /// The work of encoding them, in rows of the usual size. It is exact only below [`LONG_FROM`].
     pub fn weight(&self) -> usize {
@@ -109,7 +108,6 @@ impl Query {
     ///
     /// Most answers have at most one pointer for each row of the state. But every instance lists the checks of its
     /// node, so 10,000 of each on one node would take 800 MB.
-    #[doc(hidden)]
     pub fn check_cost(
         &self,
         state: &State,

@@ -25,25 +25,21 @@ pub trait VisibleRows {
     }
 
     /// Whether the check is visible.
-    #[doc(hidden)]
     fn has_check(&self, _check: &Check) -> bool {
         true
     }
 
     /// Whether a service of this name is visible.
-    #[doc(hidden)]
     fn has_service_name(&self, _name: &str) -> bool {
         true
     }
 
     /// Whether the key is visible.
-    #[doc(hidden)]
     fn has_key(&self, _key: &[u8]) -> bool {
         true
     }
 
     /// Whether the session is visible.
-    #[doc(hidden)]
     fn has_session(&self, _session: &Session) -> bool {
         true
     }

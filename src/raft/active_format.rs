@@ -8,7 +8,6 @@ use std::sync::atomic::{AtomicU8, Ordering};
 ///
 /// It may lag behind the cluster's, but is never ahead of it. So an entry gets a layout that older
 /// releases cannot read only when they can no longer take part.
-#[doc(hidden)]
 #[derive(Debug, Clone, Default)]
 pub struct ActiveFormat(Arc<AtomicU8>);
 

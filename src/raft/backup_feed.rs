@@ -20,10 +20,12 @@ const WAKE_DIVISOR: usize = 8;
 const MAX_STRETCHES: usize = 4;
 
 /// Consecutive entries of one epoch.
-#[doc(hidden)]
 pub struct LogStretch {
+    /// The term of the entries.
     pub term: u64,
+    /// The index before the first entry.
     pub after: Index,
+    /// The index of the last entry.
     pub through: Index,
     /// The state at `after`, if no earlier stretch leads there.
     pub start: Option<StretchStart>,
@@ -35,8 +37,8 @@ pub struct LogStretch {
 
 /// A time at which an index was the cluster's newest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct BackupTime {
+    /// The wall time.
     pub time: Timestamp,
     /// A leader of 0.4.0 does not tell its time, so this server's own stands in.
     pub is_leaders: bool,
@@ -44,14 +46,13 @@ pub struct BackupTime {
 
 /// That this server has applied all that was committed at a time.
 #[derive(Debug, Clone, Copy)]
-#[doc(hidden)]
 pub struct BackupProof {
+    /// That time.
     pub at: BackupTime,
     /// [`BackupFeed::commands`] before that time was read.
     pub commands: u64,
 }
 
-#[doc(hidden)]
 pub struct StretchStart {
     pub state: State,
     /// A time at which it was the newest state, once one is known.
@@ -61,6 +62,7 @@ pub struct StretchStart {
 }
 
 impl LogStretch {
+    /// The epoch of the entries' term.
     pub fn epoch(&self) -> u64 {
         epoch_of(self.term)
     }
@@ -93,7 +95,6 @@ impl LogStretch {
 
 /// The entries that the backup has not taken yet.
 #[derive(Default)]
-#[doc(hidden)]
 pub struct BackupFeed {
     /// Once the state machine has started, it is never empty. Entries go to the last one.
     stretches: Mutex<VecDeque<LogStretch>>,

@@ -270,7 +270,6 @@ impl<R: Runtime> Raft<R> {
     }
 
     /// The applied entries, if this server has a continuous backup.
-    #[doc(hidden)]
     pub fn backup_feed(&self) -> Option<&Arc<super::BackupFeed>> {
         self.0.backup.as_ref()
     }

@@ -90,7 +90,6 @@ impl<R: Runtime> Raft<R> {
     }
 
     /// When this server became the leader, if it is.
-    #[doc(hidden)]
     pub fn leader_since(&self) -> Option<Timestamp> {
         self.leadership()
             .is_us()

@@ -27,7 +27,6 @@ mod meters;
 pub mod method;
 mod network;
 mod observe;
-#[doc(hidden)]
 pub mod peers_file;
 mod proposal_batches;
 mod propose;
@@ -55,9 +54,7 @@ mod wire;
 
 pub use active_format::ActiveFormat;
 pub use async_runtime::{RaftInstant, RaftRuntime, RaftWatch, Timeout};
-#[doc(hidden)]
 pub use backup_feed::{BackupFeed, BackupProof, BackupTime, LogStretch};
-#[doc(hidden)]
 pub use election::MAX_LOG_DRAIN;
 pub use errors::{
     BootstrapError, ChangeError, LeaderHint, OpenError, ProposeError, ReadError, Retry,
@@ -65,14 +62,12 @@ pub use errors::{
 };
 pub use feed::{TopicFeed, TouchedNumbers};
 pub use handle::{Consistency, Raft};
-#[doc(hidden)]
 pub use integrity::{LogRebuild, RebuildError, Safeguards};
 pub use leadership::{Leadership, RaftRole};
 pub use log_disk::{DiskSpace, LogDisk};
 pub use meters::SharedMeter;
 pub use network::{AddressBook, PeerCalls, PeerError, RpcPeers};
 pub use observe::{AppliedEntry, Observer};
-#[doc(hidden)]
 pub use round_pacer::RoundPacer;
 pub use setup::{LogSetup, OnFatal, PROPOSALS, WAITERS};
 pub use snapshot::SnapshotFile;

@@ -40,13 +40,11 @@ pub trait LogDisk: Send + Sync {
 
     /// Whether an entry fits that is larger than the preallocated space. One that does not would hold up all records
     /// after it, even the purge that frees the disk.
-    #[doc(hidden)]
     fn can_grow_by(&self, _bytes: u64) -> bool {
         true
     }
 
     /// The bytes that wait in memory for the disk.
-    #[doc(hidden)]
     fn unsynced_bytes(&self) -> u64 {
         0
     }
@@ -78,7 +76,6 @@ pub trait LogDisk: Send + Sync {
     fn take_reserve_back(&self) {}
 
     /// Tells the log which layout its entries may have. Called once, before the first append.
-    #[doc(hidden)]
     fn follow_format(&self, _active: ActiveFormat) {}
 
     /// The latency of the log's fsyncs.

@@ -138,7 +138,6 @@ impl RaftMeters {
 
 impl<R: Runtime> Raft<R> {
     /// For how long the log's current `fsync` has been running.
-    #[doc(hidden)]
     pub fn pending_fsync(&self) -> Option<Duration> {
         self.0
             .space

@@ -14,15 +14,12 @@ pub const SNAPSHOT: Method = Method(4);
 pub const TRANSFER: Method = Method(5);
 
 /// State hashes, scrubs, and the repair of damaged files from other servers.
-#[doc(hidden)]
 pub const INTEGRITY: Method = Method(6);
 
 /// One of the others, with the history of a caller that has been through a recovery.
-#[doc(hidden)]
 pub const IN_HISTORY: Method = Method(7);
 
 /// Whether `method` is one of Raft's.
-#[doc(hidden)]
 pub fn is_raft(method: Method) -> bool {
     (APPEND..=IN_HISTORY).contains(&method)
 }

@@ -28,7 +28,6 @@ pub trait Observer: Send + Sync {
     fn applied(&self, entry: AppliedEntry<'_>);
 
     /// Lets the simulator corrupt the state that the command at `index` has just produced, as faulty memory would.
-    #[doc(hidden)]
     fn alter(&self, _index: Index, _command: &Stamped, _state: &mut State) {}
 
     /// The entry at `index` sets these voters. Called before [`applied`](Observer::applied).
@@ -41,11 +40,9 @@ pub trait Observer: Send + Sync {
     fn snapshotting(&self, _index: Index, _configuration: Index) {}
 
     /// The agent has recorded an incident.
-    #[doc(hidden)]
     fn incident(&self, _kind: muster_model::IncidentKind) {}
 
     /// A renewal of `timer` has reached this server as the leader.
-    #[doc(hidden)]
     fn renewed(&self, _timer: &Timer) {}
 
     /// This server is about to grant its vote to `candidate` in `term`.
@@ -54,7 +51,6 @@ pub trait Observer: Send + Sync {
 
 impl<R: Runtime> Raft<R> {
     /// Tells the observer of a renewal, which leaves no trace in the log.
-    #[doc(hidden)]
     pub fn observe_renewal(&self, timer: &Timer) {
         if let Some(observer) = &self.0.observer {
             observer.renewed(timer);

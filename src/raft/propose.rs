@@ -51,7 +51,6 @@ impl<R: Runtime> Raft<R> {
 
     /// The same, and keeps `reservation` until the entry is applied or discarded, even if the future is dropped. The
     /// trees that a transaction reads are not listed.
-    #[doc(hidden)]
     pub async fn propose_holding(
         &self,
         command: Command,

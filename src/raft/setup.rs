@@ -91,7 +91,6 @@ impl<R: Runtime> Raft<R> {
     }
 
     /// [`open`](Raft::open), as an agent does it.
-    #[doc(hidden)]
     pub async fn open_guarded<L, P>(
         mut setup: LogSetup<R, L, P>,
         safeguards: Safeguards<R>,

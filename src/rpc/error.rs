@@ -26,7 +26,6 @@ pub(super) fn long_reply(length: usize, limit: usize) -> String {
 
 impl CallError {
     /// Whether the handler has succeeded, and only its reply was too long.
-    #[doc(hidden)]
     pub fn is_after_effect(&self) -> bool {
         matches!(self, CallError::Refused(text) if text.starts_with(LONG_REPLY))
     }
@@ -71,7 +70,6 @@ impl Cause {
     }
 
     /// Whether nothing has arrived in time, not even an error.
-    #[doc(hidden)]
     pub fn is_timeout(&self) -> bool {
         matches!(self, Cause::Silent | Cause::Patience) || *self == Cause::dial_timeout()
     }

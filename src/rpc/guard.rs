@@ -16,7 +16,6 @@ const CREDENTIALS_VERSION: u8 = 1;
 
 /// The cluster that an agent belongs to.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct ClusterMark {
     /// `None` until it is known. A server knows it once it is committed.
     pub id: Option<u64>,
@@ -26,9 +25,10 @@ pub struct ClusterMark {
 
 /// The node that an agent claims to be.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct NodeClaim {
+    /// The node's ID.
     pub id: NodeId,
+    /// The node's name.
     pub name: NodeName,
     /// Its address in the LAN pool.
     pub addr: SocketAddr,
@@ -75,7 +75,6 @@ pub(super) enum GuardRefusal {
 type RivalLookup = Box<dyn Fn(&NodeClaim) -> Option<SocketAddr> + Send + Sync>;
 
 /// An agent's credentials and its checks of others, shared by its pools and its listener.
-#[doc(hidden)]
 pub struct ClusterGuard {
     /// `None` sends no credentials and checks none.
     node: Option<NodeClaim>,
@@ -87,6 +86,7 @@ pub struct ClusterGuard {
 }
 
 impl ClusterGuard {
+    /// The guard of the agent that is `node`.
     pub fn new(node: NodeClaim, rival_of: RivalLookup, incidents: Incidents) -> ClusterGuard {
         ClusterGuard {
             node: Some(node),
@@ -119,10 +119,12 @@ impl ClusterGuard {
         }
     }
 
+    /// Where refused peers are reported.
     pub fn incidents(&self) -> &Incidents {
         &self.incidents
     }
 
+    /// The cluster to which this agent belongs now.
     pub fn cluster(&self) -> ClusterMark {
         **self.cluster.load()
     }

@@ -34,23 +34,18 @@ mod tests;
 mod tls_record;
 mod wire;
 
-#[doc(hidden)]
 pub use backpressure::room_for_reply;
 pub use counters::{CounterValues, Counters};
 pub use enrollment::enroll;
-#[doc(hidden)]
 pub use enrollment::enroll_from;
 pub use error::{CallError, Cause};
 pub use frame::{Frame, FrameError, FrameKind, read_frame};
-#[doc(hidden)]
 pub use guard::{ClusterGuard, ClusterMark, NodeClaim};
 pub use hello::{Hello, PeerRole};
 pub use limits::{FRAME_BYTES, ListenerLimits, MAX_REPLY_BYTES, RpcLimits, transfer_time};
 pub use pool::{CallTimeout, RpcPool};
 pub use serve::serve;
-#[doc(hidden)]
 pub use serve::serve_guarded;
-#[doc(hidden)]
 pub use source::SourceAddress;
 
 use bytes::Bytes;

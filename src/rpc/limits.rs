@@ -9,7 +9,6 @@ use std::time::Duration;
 pub const FRAME_BYTES: usize = 8 << 20;
 
 /// The default of [`RpcLimits::reply`].
-#[doc(hidden)]
 pub const MAX_REPLY_BYTES: usize = 256 << 20;
 
 /// A transfer below this many bytes per second is aborted. It is an eighth of the slowest supported link, which several

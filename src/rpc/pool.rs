@@ -71,7 +71,6 @@ impl<R: Runtime> RpcPool<R> {
     }
 
     /// The same, dialing from `source`.
-    #[doc(hidden)]
     pub fn anonymous(
         hello: Hello,
         limits: RpcLimits,
@@ -83,7 +82,6 @@ impl<R: Runtime> RpcPool<R> {
     }
 
     /// The same, with the credentials of `guard`.
-    #[doc(hidden)]
     pub fn guarded(
         hello: Hello,
         limits: RpcLimits,
@@ -104,7 +102,7 @@ impl<R: Runtime> RpcPool<R> {
         }))
     }
 
-    #[doc(hidden)]
+    /// The guard that keeps other clusters out.
     pub fn guard(&self) -> &Arc<ClusterGuard> {
         &self.shared.side.guard
     }
@@ -178,7 +176,6 @@ impl<R: Runtime> RpcPool<R> {
 
     /// [`call`](RpcPool::call) for a pipeline: on one connection, the peer starts these calls in the order in which
     /// they were first polled.
-    #[doc(hidden)]
     pub async fn call_in_order(
         &self,
         to: SocketAddr,
@@ -286,7 +283,6 @@ impl<R: Runtime> RpcPool<R> {
     }
 
     /// When `peer` last acknowledged a chunk of a large request on the present connection.
-    #[doc(hidden)]
     pub fn last_chunk_acknowledged(&self, peer: SocketAddr) -> Option<Instant> {
         self.condition(peer).chunk_acknowledged
     }
@@ -297,7 +293,6 @@ impl<R: Runtime> RpcPool<R> {
     }
 
     /// All peers for which [`is_cut_off`](RpcPool::is_cut_off) holds.
-    #[doc(hidden)]
     pub fn cut_off_peers(&self) -> BTreeSet<SocketAddr> {
         let connections = self.shared.connections.lock().expect("no panic while held");
         let cut_off = connections
@@ -327,7 +322,6 @@ impl<R: Runtime> RpcPool<R> {
 
     /// The format level whose layout `peer` reads. Only an open connection is evidence of that,
     /// because the peer may restart with an older release.
-    #[doc(hidden)]
     pub fn layout_of(&self, peer: SocketAddr) -> muster_model::FormatLevel {
         self.condition(peer).layout
     }

@@ -7,7 +7,6 @@ use std::net::{IpAddr, SocketAddr};
 
 /// The addresses that an agent dials from. On a host with several, a firewall may admit only those that it binds.
 #[derive(Debug, Clone, Copy, Default)]
-#[doc(hidden)]
 pub struct SourceAddress {
     /// `None` leaves the choice to the routing table.
     local: Option<IpAddr>,
@@ -16,6 +15,7 @@ pub struct SourceAddress {
 }
 
 impl SourceAddress {
+    /// The addresses from which an agent with these listeners dials.
     pub fn of(listen: &Listen) -> SourceAddress {
         let specified = |addr: SocketAddr| Some(addr.ip()).filter(|ip| !ip.is_unspecified());
 

@@ -41,7 +41,6 @@ optional_fields! {
     /// The optional fields of a stamped command.
     pub struct StampedFields {
         /// The accessor of the token that has asked for a change of keys.
-        #[doc(hidden)]
         1 => pub author: Option<AclId>,
     }
 }
@@ -147,7 +146,6 @@ optional_fields! {
     /// The optional fields of an agent's write.
     pub struct WriteOrderFields {
         /// Why it removes an instance, if it does.
-        #[doc(hidden)]
         1 => pub cause: RemovalCause,
     }
 }
@@ -337,13 +335,11 @@ pub enum Reply {
     /// The result of a transaction that reads trees, from [`State::apply_unlisted`](crate::State::apply_unlisted). The
     /// leader lists them, so it is never sent.
     #[serde(skip)]
-    #[doc(hidden)]
     UnlistedTxn(crate::txn::TxnResult),
 }
 
 impl Reply {
     /// This reply with all rows of a transaction's trees.
-    #[doc(hidden)]
     pub fn listed(self) -> Reply {
         match self {
             Reply::UnlistedTxn(result) => Reply::Txn(TxnReply::Done(result.into_rows())),

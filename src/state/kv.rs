@@ -105,25 +105,21 @@ impl Kv {
     }
 
     /// The entries from `first` on, in byte order.
-    #[doc(hidden)]
     pub fn starting_at(&self, first: Key) -> impl Iterator<Item = &Arc<Entry>> {
         self.entries.starting_at(first)
     }
 
     /// The highest `modify_index` under `prefix`, or 0. It visits one row in hundreds.
-    #[doc(hidden)]
     pub fn latest_below(&self, prefix: &Key) -> Index {
         self.entries.latest_below(prefix)
     }
 
     /// The bytes of all keys and values.
-    #[doc(hidden)]
     pub fn bytes(&self) -> u64 {
         self.entries.bytes()
     }
 
     /// The highest index among reaped tombstones. Any prefix may have changed at it.
-    #[doc(hidden)]
     pub fn reaped(&self) -> Index {
         self.reaped
     }

@@ -4,7 +4,6 @@ use super::{Command, KvCommand, TxnOp};
 
 impl Command {
     /// Its changes of keys, in order. The key of a sequential write is the prefix of the one that it creates.
-    #[doc(hidden)]
     pub fn kv_writes(&self) -> impl Iterator<Item = &KvCommand> {
         let (alone, operations) = match self {
             Command::Kv(write)
@@ -37,7 +36,6 @@ impl Command {
     }
 
     /// Whether it deletes keys, and changes nothing else.
-    #[doc(hidden)]
     pub fn only_deletes_keys(&self) -> bool {
         let is_of_keys = |operation: &TxnOp| matches!(operation, TxnOp::Kv(_) | TxnOp::Read(_));
         if matches!(self, Command::Txn(operations) if !operations.iter().all(is_of_keys)) {

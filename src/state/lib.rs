@@ -54,7 +54,6 @@ pub use queries::QueryCommand;
 pub use restore::RestoreCommand;
 pub use rows::{CatalogRows, NodeRows, StateRows, WithIndexes};
 pub use sessions::SessionCommand;
-#[doc(hidden)]
 pub use snapshot::batches;
 pub use txn::{CatalogOp, TxnOp, TxnRead, TxnReply};
 pub use write_order::{MAX_LIFE_STEP, MAX_OPEN_WRITES};
@@ -67,7 +66,6 @@ use std::sync::Arc;
 const CLEARED_IN_PASSING: usize = 32;
 
 /// About what a row takes in memory besides its encoding: its allocations, and its place in the indexes.
-#[doc(hidden)]
 pub const ROW_OVERHEAD: u64 = 128;
 
 /// All tables. Cloning is cheap and gives an immutable view.
@@ -150,7 +148,6 @@ impl State {
 
     /// The same in a time that depends only on the command and on what it changes: the trees that a transaction reads
     /// are not listed.
-    #[doc(hidden)]
     pub fn apply_unlisted(&mut self, log: Index, stamped: &Stamped) -> (Reply, Touched) {
         let index = self.index_of(log);
         assert!(
@@ -247,7 +244,6 @@ impl State {
     }
 
     /// Bounds the history of keys by a server's memory limit. That changes no reply to a command, and no snapshot.
-    #[doc(hidden)]
     pub fn limit_history(&mut self, memory_bytes: u64) {
         self.kv.history.limit_by_memory(memory_bytes);
     }
@@ -345,7 +341,6 @@ impl State {
     }
 
     /// The logins of the web UI.
-    #[doc(hidden)]
     pub fn web_logins(&self) -> &web_logins::WebLoginTable {
         &self.web_logins
     }

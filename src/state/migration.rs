@@ -122,7 +122,6 @@ impl Migration {
     }
 
     /// The stage of the running switch.
-    #[doc(hidden)]
     pub fn stage(&self) -> Option<SwitchStage> {
         (self.phase == MigrationPhase::Switching).then_some(self.optional.stage)
     }
@@ -251,7 +250,6 @@ impl State {
     }
 
     /// Whether the next restore takes the place of a Consul cluster that is lost.
-    #[doc(hidden)]
     pub fn awaits_backup(&self) -> bool {
         let stage = self.migration.as_ref().and_then(|it| it.stage());
         stage == Some(SwitchStage::AwaitingBackup)
@@ -394,7 +392,6 @@ impl State {
     }
 
     /// Fails unless a migration can be started, or its source replaced.
-    #[doc(hidden)]
     pub fn check_migration_start(&self) -> Result<(), String> {
         let (keys, sessions, queries) = (
             self.kv.len(),

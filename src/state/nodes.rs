@@ -284,7 +284,6 @@ impl Nodes {
     }
 
     /// No node has more checks of its own than this.
-    #[doc(hidden)]
     pub fn max_own_checks(&self) -> usize {
         self.max_own_checks.0
     }

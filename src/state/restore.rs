@@ -138,7 +138,6 @@ impl State {
     }
 
     /// Whether the default of `limits.state_max_bytes` is enforced. An upgrade must not start to refuse writes.
-    #[doc(hidden)]
     pub fn has_default_budget(&self) -> bool {
         self.lineage.optional.has_default_budget
     }

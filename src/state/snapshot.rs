@@ -296,7 +296,6 @@ impl State {
     }
 
     /// The same from consecutive chunks, so that the whole encoding is never in memory beside the state.
-    #[doc(hidden)]
     pub fn decode_chunks<E: From<CodecError>>(
         chunks: impl Iterator<Item = Result<Vec<u8>, E>>,
     ) -> Result<State, E> {

@@ -229,7 +229,6 @@ pub fn read(state: &State, ops: &[TxnRead]) -> TxnReply {
 }
 
 /// The same, without listing its trees.
-#[doc(hidden)]
 pub fn read_unlisted(state: &State, ops: &[TxnRead]) -> Result<TxnResult, Vec<TxnError>> {
     run(ops, |op, rows| look(state, op, rows))
 }

@@ -12,17 +12,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// No login lasts longer.
-#[doc(hidden)]
 pub const MAX_LOGIN_AGE: Duration = Duration::from_secs(8 * 60 * 60);
 /// A login ends unless it is renewed within this time.
-#[doc(hidden)]
 pub const LOGIN_LEASE: Duration = Duration::from_secs(35 * 60);
 /// Beyond it, the token's oldest login ends.
-#[doc(hidden)]
 pub const MAX_LOGINS_PER_TOKEN: usize = 64;
 /// Beyond it, only a token that already has a row gets another, in its place.
 const MAX_ROWS: usize = 4_096;
-#[doc(hidden)]
+/// The limit on the sealed token of a login.
 pub const MAX_SEALED_BYTES: usize = 1_024;
 
 /// A hash of a login's cookie.
@@ -52,36 +49,34 @@ pub enum WebLoginCommand {
 /// A login, or the tombstone that keeps a late [`WebLoginCommand::Begin`] from reviving it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WebLogin {
-    #[doc(hidden)]
+    /// The key of the row.
     pub id: WebLoginId,
     /// `None` in the tombstone of a login that was never stored. Those share the quota of one token.
     pub(crate) owner: Option<AclId>,
     /// Empty in a tombstone.
     #[serde(with = "octets")]
-    #[doc(hidden)]
     pub sealed: Bytes,
     /// The end of its lease; at most `deadline`.
-    #[doc(hidden)]
     pub expires: Timestamp,
     /// When it ends however often it is renewed.
-    #[doc(hidden)]
     pub deadline: Timestamp,
 }
 
 impl WebLogin {
-    #[doc(hidden)]
+    /// Whether the login has neither expired nor been revoked.
     pub fn is_live(&self, now: Timestamp) -> bool {
         !self.sealed.is_empty() && now < self.expires
     }
 }
 
+/// The logins of the web UI.
 #[derive(Debug, Clone, Default, PartialEq)]
-#[doc(hidden)]
 pub struct WebLoginTable {
     pub(super) rows: OrdMap<WebLoginId, Arc<WebLogin>>,
 }
 
 impl WebLoginTable {
+    /// The login with this ID, live or not.
     pub fn find(&self, id: &WebLoginId) -> Option<&Arc<WebLogin>> {
         self.rows.get(id)
     }

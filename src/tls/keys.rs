@@ -11,13 +11,13 @@ use sec1::der::asn1::OctetStringRef;
 use sec1::der::{self, Decode, Encode};
 use std::sync::Arc;
 
-#[doc(hidden)]
+/// The algorithm of an elliptic-curve key.
 pub const ELLIPTIC: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.10045.2.1");
-#[doc(hidden)]
+/// The curve P-256.
 pub const P256: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.10045.3.1.7");
-#[doc(hidden)]
+/// The curve P-384.
 pub const P384: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.132.0.34");
-#[doc(hidden)]
+/// The algorithm of an RSA key.
 pub const RSA: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.1.1");
 const P521: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.132.0.35");
 

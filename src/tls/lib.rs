@@ -29,7 +29,6 @@ mod tests;
 mod verifier;
 
 pub use accept_any::AcceptAny;
-#[doc(hidden)]
 pub use builtin_ca::is_root_due;
 pub use builtin_ca::{
     CertificateSubject, IssuedPeer, LeafCertificate, PublicPoint, generate_key, generate_root,
@@ -40,7 +39,6 @@ pub use ecdsa::crypto_provider;
 pub use enrollment::EnrollmentTrust;
 pub use files::{ReadFiles, TlsFileError};
 pub use handshake_error::{AUTHORITY, error_text, handshake_text, is_of_tls};
-#[doc(hidden)]
 pub use keys::{ELLIPTIC, P256, P384, RSA, whole_pkcs8};
 pub use setup::{CheckCredentials, ServerTrust, TlsSetup, https_client};
 pub use stream::{MaybeTls, PeekedStream};
@@ -151,7 +149,6 @@ impl AgentTls {
     }
 
     /// When the CAs from files expire.
-    #[doc(hidden)]
     pub fn ca_expires(&self) -> Option<Timestamp> {
         self.setup.load().ca_expires()
     }
@@ -163,7 +160,6 @@ impl AgentTls {
 
     /// Counts the reloads that have changed how this agent secures its outgoing RPC connections. A handshake takes
     /// round trips that Raft would wait for, so other reloads keep those connections.
-    #[doc(hidden)]
     pub fn outgoing_generation(&self) -> u64 {
         self.outgoing_generation.load(Ordering::Acquire)
     }
@@ -198,7 +194,6 @@ impl AgentTls {
     }
 
     /// Whether the RPC port takes only TLS.
-    #[doc(hidden)]
     pub fn refuses_plaintext(&self) -> bool {
         self.setup.load().refuses_plain
     }

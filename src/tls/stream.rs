@@ -34,7 +34,6 @@ impl<S> MaybeTls<S> {
 
 impl<S> MaybeTls<PeekedStream<S>> {
     /// The stream below TLS.
-    #[doc(hidden)]
     pub fn socket(&self) -> &S {
         match self {
             MaybeTls::Plain(stream) => &stream.stream,
@@ -43,7 +42,6 @@ impl<S> MaybeTls<PeekedStream<S>> {
     }
 
     /// The bytes of TLS records that have been read so far, including those of an incomplete one.
-    #[doc(hidden)]
     pub fn ciphertext_bytes(&self) -> u64 {
         match self {
             MaybeTls::Plain(_) => 0,

@@ -25,10 +25,8 @@ mod tests;
 mod visit;
 mod widgets;
 
-#[doc(hidden)]
 pub use frame::{ASSETS, assets_version};
 pub use visit::UiSite;
-#[doc(hidden)]
 pub use visit::{LeaderOutage, LoginLapse, UiCall, UiNeed, UiRequest, UiSource, UiValue, UiValues};
 
 use maud::Markup;
@@ -38,7 +36,6 @@ use std::collections::BTreeMap;
 use visit::Visit;
 
 /// What the agent sends to the browser.
-#[doc(hidden)]
 pub enum UiResponse {
     /// A status and a document.
     Page(u16, String),
@@ -51,7 +48,6 @@ pub enum UiResponse {
 }
 
 /// The result of one attempt to render.
-#[doc(hidden)]
 pub struct Rendering {
     /// `None` until the values that the page cannot do without are there.
     pub response: Option<UiResponse>,
@@ -104,7 +100,7 @@ fn redirect<T>(to: String) -> Shown<T> {
     Err(Diversion::Respond(UiResponse::Redirect(to)))
 }
 
-#[doc(hidden)]
+/// The response to `request`, or the values that the page still needs.
 pub fn render(site: &UiSite, request: &UiRequest, values: &UiValues) -> Rendering {
     let visit = Visit::new(site, request, values);
     let response = match frame::await_leader(&visit).and_then(|()| routes::screen(&visit)) {

@@ -18,17 +18,16 @@ use std::time::Duration;
 /// What the web UI needs of an agent's configuration.
 #[derive(Debug, Clone)]
 pub struct UiSite {
-    #[doc(hidden)]
+    /// `ui_config`.
     pub settings: UiSettings,
     pub(crate) node: String,
-    #[doc(hidden)]
+    /// This agent's datacenter.
     pub datacenter: String,
     pub(crate) dns: Option<SocketAddr>,
     pub(crate) domain: String,
     pub(crate) only_passing: bool,
     pub(crate) allow_unprintable: bool,
     /// How long the leader may take to respond before pages show an outage.
-    #[doc(hidden)]
     pub leader_timeout: Duration,
 }
 
@@ -57,7 +56,6 @@ impl UiSite {
 
 /// A browser's request for a page.
 #[derive(Clone, Default)]
-#[doc(hidden)]
 pub struct UiRequest {
     /// The path below `content_path` and the query, still escaped.
     pub target: String,
@@ -65,14 +63,16 @@ pub struct UiRequest {
     pub form: Option<String>,
     /// The scheme and host, as the browser knows them.
     pub origin: String,
+    /// Whether ACLs are enabled.
     pub has_acls: bool,
+    /// Whether the browser has a live login.
     pub is_logged_in: bool,
+    /// Why its cookie is no longer a login, if it has one.
     pub lapse: Option<LoginLapse>,
 }
 
 /// Why a browser with a login's cookie is not logged in.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum LoginLapse {
     /// It has expired, or was revoked.
     Ended,
@@ -82,16 +82,17 @@ pub enum LoginLapse {
 
 /// A value that a page asks for.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-#[doc(hidden)]
 pub struct UiNeed {
+    /// The datacenter to ask.
     pub dc: String,
+    /// Where the value comes from.
     pub source: UiSource,
     /// The same source is fetched again for each number.
     pub round: u64,
 }
 
+/// Where the agent gets a value for a page.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-#[doc(hidden)]
 pub enum UiSource {
     /// Whether a leader responds.
     Leader,
@@ -99,7 +100,9 @@ pub enum UiSource {
     Rights(Option<Secret>),
     /// Muster's version on each member, by name.
     Releases,
+    /// A read of the replicated state.
     Query(Query),
+    /// A request to the HTTP API.
     Api(UiCall),
     /// Writes that may be repeated, made for as long as there is time. The result has the number `Done`, and the first
     /// `Error`.
@@ -108,37 +111,45 @@ pub enum UiSource {
 
 /// A request to the HTTP API, with the visitor's token and address.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-#[doc(hidden)]
 pub struct UiCall {
+    /// The HTTP method.
     pub method: &'static str,
     /// Not escaped.
     pub path: Vec<u8>,
+    /// The query string, escaped.
     pub query: String,
+    /// The request's body.
     pub body: Vec<u8>,
     /// How often a live page repeats it; `None` if it is a blocking query.
     pub poll: Option<Duration>,
 }
 
+/// A time without a leader, which pages show as a banner.
 #[derive(Debug, Clone, PartialEq)]
-#[doc(hidden)]
 pub struct LeaderOutage {
+    /// When it began.
     pub since: Timestamp,
     /// Whether some server still answers stale reads.
     pub has_server: bool,
 }
 
-#[doc(hidden)]
+/// The value of a [`UiSource`].
 pub enum UiValue {
+    /// The outage, if no leader responds.
     Leader(Option<LeaderOutage>),
+    /// The permissions of a token.
     Rights(Rights),
+    /// The result of a query.
     Rows(SharedRows),
+    /// The body of an API response.
     Json(Value),
+    /// Why there is no value.
     Failed(ApiError),
     /// What this agent last read, and when, in place of a read that failed.
     Remembered(Timestamp, Arc<UiValue>),
 }
 
-#[doc(hidden)]
+/// The values that have been fetched for one page.
 pub type UiValues = BTreeMap<UiNeed, Arc<UiValue>>;
 
 impl UiCall {
@@ -160,6 +171,7 @@ impl UiCall {
         }
     }
 
+    /// Adds a parameter to the query string.
     pub fn with(mut self, name: &str, value: &str) -> UiCall {
         self.query += &format!("&{name}={}", links::escaped(value.as_bytes()));
         self
@@ -174,6 +186,7 @@ impl UiCall {
 }
 
 impl UiSource {
+    /// Whether fetching the value changes something.
     pub fn is_write(&self) -> bool {
         match self {
             UiSource::Api(call) => call.method != "GET",

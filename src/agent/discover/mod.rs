@@ -1,4 +1,4 @@
-//! Auto-join: finds the hosts behind a cloud query, a command or an SRV name. `logic::discover` has the formats.
+//! Auto-join: finds the hosts behind a cloud query, a command or an SRV name. `muster_join::discover` has the formats.
 //!
 //! Nothing is cached. Every attempt reads the credentials again, so that it picks up rotated ones.
 

@@ -97,7 +97,6 @@ pub struct JoinError {
     /// Each address tried and why it failed.
     pub reasons: Vec<(SocketAddr, String)>,
     /// The kinds of the failures of addresses that were dialled.
-    #[doc(hidden)]
     pub kinds: BTreeMap<SocketAddr, JoinFailureKind>,
     /// Whether one failed because another member has this node's name.
     pub has_name_conflict: bool,

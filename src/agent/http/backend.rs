@@ -78,7 +78,6 @@ pub trait Backend: Clone + Send + Sync + 'static {
     ) -> impl Future<Output = Result<QueryAnswer, RequestError>> + Send;
 
     /// The next page of a list that `read` has returned in part.
-    #[doc(hidden)]
     fn read_page(
         &self,
         cursor: ListCursor,
@@ -90,7 +89,6 @@ pub trait Backend: Clone + Send + Sync + 'static {
     }
 
     /// Where the state's budget comes from, if the leader says.
-    #[doc(hidden)]
     fn budget_source(
         &self,
         requester: &Requester,
@@ -110,7 +108,6 @@ pub trait Backend: Clone + Send + Sync + 'static {
     ) -> impl Future<Output = Result<(Index, Reply), RequestError>> + Send;
 
     /// The same for the HTTP client at `client`, which shares the agent's capacity with others.
-    #[doc(hidden)]
     fn write_for(
         &self,
         client: IpAddr,
@@ -208,7 +205,6 @@ pub trait Backend: Clone + Send + Sync + 'static {
     }
 
     /// The state's size and budget, and its largest tables and prefixes. Default: they are unknown.
-    #[doc(hidden)]
     fn state_usage(
         &self,
         requester: &Requester,
@@ -320,7 +316,6 @@ pub trait Backend: Clone + Send + Sync + 'static {
     ) -> impl Future<Output = Result<(), LocalError>> + Send;
 
     /// The same, but a change in the safe direction may succeed without being durable. The result then says so.
-    #[doc(hidden)]
     fn change_local_or_warn(
         &self,
         change: LocalChange,

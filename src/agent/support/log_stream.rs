@@ -84,7 +84,6 @@ impl LogStream {
     }
 
     /// Installs the audit log. Later calls are ignored.
-    #[doc(hidden)]
     pub fn audit_to(&self, sink: AuditSink) {
         let _ = self.0.audit.set(sink);
     }

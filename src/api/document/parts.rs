@@ -10,7 +10,6 @@ use crate::json::Layout;
 
 /// The parts of one document. Every call must be given a function that writes the same document.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct DocumentParts {
     /// The item with which the next part begins, outermost first. Empty for the first part, and `None` after the last.
     next: Option<Vec<ItemPlace>>,
@@ -60,6 +59,7 @@ impl Default for PartCursor {
 }
 
 impl DocumentParts {
+    /// An empty document in this layout.
     pub fn new(layout: Layout) -> DocumentParts {
         DocumentParts {
             next: Some(Vec::new()),

@@ -47,7 +47,6 @@ const MAX_BODY_BYTES: usize = 2 << 30;
 
 /// Why a request has no response.
 #[derive(Debug, Clone, thiserror::Error)]
-#[doc(hidden)]
 pub enum ConsulError {
     #[error("cannot reach Consul at {0}")]
     NotSent(String),
@@ -115,7 +114,7 @@ impl ConsulDownload {
     }
 }
 
-#[doc(hidden)]
+/// The HTTP client for one Consul cluster.
 pub struct ConsulClient<R: Runtime> {
     pub(super) source: MigrationSource,
     servers: Vec<(Authority, Option<Arc<ClientConfig>>)>,
@@ -126,6 +125,7 @@ pub struct ConsulClient<R: Runtime> {
 }
 
 impl<R: Runtime> ConsulClient<R> {
+    /// A client for the servers of `source`. It does not connect yet.
     pub async fn new(source: MigrationSource) -> Result<ConsulClient<R>, String> {
         ConsulClient::with_ledger(source, Arc::default()).await
     }

@@ -19,7 +19,6 @@ const ISSUES_CERTIFICATES: &str = "Consul gives its client agents certificates b
     another root, which programs must trust before their host moves (docs/operate/migrate.md#a-new-root-certificate)";
 
 /// What a switch would find in Consul's snapshot.
-#[doc(hidden)]
 pub struct SnapshotTrial {
     pub report: ImportReport,
     pub fence_gaps: Vec<String>,
@@ -28,11 +27,12 @@ pub struct SnapshotTrial {
 }
 
 /// What a migration would find.
-#[doc(hidden)]
 pub struct Rehearsal {
+    /// What Consul's API tells of its cluster.
     pub survey: ConsulSurvey,
     /// Its report also refuses what the copies would skip.
     pub snapshot: SnapshotTrial,
+    /// What an operator should know before the start.
     pub warnings: Vec<String>,
 }
 

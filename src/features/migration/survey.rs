@@ -27,7 +27,6 @@ pub(super) const CATALOG: &str = "internal/ui/nodes";
 /// The settings of the old cluster that matter to a migration.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
-#[doc(hidden)]
 pub struct ConsulSurvey {
     pub datacenter: String,
     pub version: String,
@@ -157,6 +156,7 @@ impl<R: Runtime> ConsulClient<R> {
         }
     }
 
+    /// Reads the cluster's settings and features.
     pub async fn survey(&self) -> Result<ConsulSurvey, String> {
         let mover = self.mover().await?;
         let has_acls = mover.is_some();
@@ -249,6 +249,7 @@ impl<R: Runtime> ConsulClient<R> {
         Ok(())
     }
 
+    /// Reads Consul's whole catalog.
     pub async fn catalog(&self) -> Result<MirrorSide, String> {
         // Members are read last: a node in the catalog that lacks its member would be taken for one that has left.
         let read = async {

@@ -43,7 +43,6 @@ impl ClusterSnapshot {
     }
 
     /// Whether a server is known that reads only the first level, alive or not.
-    #[doc(hidden)]
     pub fn has_first_release(&self) -> bool {
         self.known_formats()
             .any(|format| format == FormatLevel::FIRST)
@@ -55,7 +54,6 @@ impl ClusterSnapshot {
     }
 
     /// Whether all servers in the Raft configuration are alive.
-    #[doc(hidden)]
     pub fn are_all_alive(&self) -> bool {
         let mut configured = self
             .servers

@@ -14,7 +14,6 @@ mod voters;
 
 pub use cluster_snapshot::{ClusterSnapshot, ObservedServer, PooledServer, RaftMember};
 pub use report::{AutopilotReport, ServerReport};
-#[doc(hidden)]
 pub use upgrade_timer::UpgradeTimer;
 pub use voters::{CONFIRMATION, FailedVotes};
 

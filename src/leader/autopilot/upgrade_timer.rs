@@ -13,7 +13,6 @@ const MAX_STEP: Duration = Duration::from_secs(5);
 
 /// The time for which all servers have read [`FormatLevel::NEWEST`].
 #[derive(Debug, Default)]
-#[doc(hidden)]
 pub struct UpgradeTimer {
     elapsed: Duration,
     /// The last observation, if all servers were upgraded then.
@@ -61,6 +60,7 @@ impl UpgradeTimer {
         self.observed_at = Some(now);
     }
 
+    /// The time that has counted so far.
     pub fn elapsed(&self) -> Duration {
         self.elapsed
     }

@@ -67,7 +67,6 @@ pub(crate) fn has_optional_fields() -> bool {
 
 /// The encoded fields that are set, by ascending tag.
 #[derive(Default)]
-#[doc(hidden)]
 pub struct TaggedFields(Vec<(u16, ByteBuf)>);
 
 impl TaggedFields {

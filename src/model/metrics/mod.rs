@@ -116,7 +116,6 @@ impl Sum {
     }
 
     /// The arithmetic mean; 0 without samples.
-    #[doc(hidden)]
     pub fn mean(&self) -> f64 {
         if self.count == 0 {
             0.0
@@ -126,7 +125,6 @@ impl Sum {
     }
 
     /// The sample standard deviation.
-    #[doc(hidden)]
     pub fn deviation(&self) -> f64 {
         let count = self.count as f64;
         if self.count < 2 {

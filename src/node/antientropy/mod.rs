@@ -28,7 +28,6 @@ pub use interface::{
 };
 pub use machine::{AntiEntropy, SyncStatus};
 pub use node::{node_meta, node_spec};
-#[doc(hidden)]
 pub use obstacles::SyncObstacle;
 pub use pace::{FOUND_STAGGER, FULL_INTERVAL, RETRY_INTERVAL, full_interval};
 pub use plan::{MAX_CHECKS_OF_A_WRITE, MAX_UNDER_WAY};

@@ -12,17 +12,19 @@ const MAX_REASON_BYTES: usize = 200;
 
 /// Why a write has not been applied, worst first.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[doc(hidden)]
 pub enum SyncObstacle {
+    /// The token lacks a permission.
     Denied,
+    /// The servers have rejected it with this message.
     Rejected(String),
+    /// The last write got no response.
     Unanswered,
+    /// It has not been written yet.
     Pending,
 }
 
 impl AntiEntropy {
     /// The worst obstacle of each instance and its checks, by ID. The node and its checks have the empty ID.
-    #[doc(hidden)]
     pub fn obstacles(&self) -> BTreeMap<Arc<str>, SyncObstacle> {
         let owner = |subject: &WriteSubject| match subject {
             WriteSubject::Node => Arc::default(),

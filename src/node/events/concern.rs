@@ -55,7 +55,6 @@ impl Concern {
     }
 
     /// The filter on node names, if there is one.
-    #[doc(hidden)]
     pub fn node_filter(&self) -> Option<&Regex> {
         self.node.as_ref()
     }

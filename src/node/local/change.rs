@@ -50,7 +50,6 @@ pub enum LocalChange {
 
 impl LocalChange {
     /// Whether it only takes something out of service. Such a change does not wait for the disk.
-    #[doc(hidden)]
     pub fn is_withdrawal(&self) -> bool {
         match self {
             LocalChange::DeregisterService { .. } | LocalChange::DeregisterCheck { .. } => true,
@@ -63,7 +62,6 @@ impl LocalChange {
     }
 
     /// Whether this withdrawal leaves nothing of the `earlier` change.
-    #[doc(hidden)]
     pub fn undoes(&self, earlier: &LocalChange) -> bool {
         use LocalChange::{
             DeregisterCheck, DeregisterService, NodeMaintenance, RegisterCheck, RegisterService,

@@ -20,12 +20,10 @@ mod write;
 pub use by_node::AnswerByNode;
 pub use filter::{filter_rows, filter_txn};
 pub use outage::rights_in_outage;
-#[doc(hidden)]
 pub use read::KEY_LIST;
 pub use read::{AccessContext, Unprotected, answer_for};
 pub use resolver::RightsCache;
 pub use txn_reads::hide_txn_reads;
-#[doc(hidden)]
 pub use txn_rows::{TxnResultLimits, TxnResultSize, answer_txn, list_txn};
 pub use update::answer_from;
 pub use write::{WriteDenial, authorize_renewal, authorize_write};

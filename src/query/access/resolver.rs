@@ -34,7 +34,6 @@ impl RightsCache {
     }
 
     /// Bounds the compiled rules by a share of the agent's memory limit.
-    #[doc(hidden)]
     pub fn limited_by_memory(mut self, memory_bytes: Option<u64>) -> RightsCache {
         self.policies.limit_by_memory(memory_bytes);
         self

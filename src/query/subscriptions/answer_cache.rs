@@ -206,7 +206,6 @@ fn is_grant(answer: &Answer) -> bool {
 
 impl AnswerCache {
     /// A cache for a server whose responses may take `max_bytes`. It refuses the views that would not fit.
-    #[doc(hidden)]
     pub fn with_budget(max_bytes: usize) -> AnswerCache {
         let mut cache = AnswerCache::default();
         cache.reader.budget.max_bytes = max_bytes;

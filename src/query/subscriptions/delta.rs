@@ -225,7 +225,6 @@ impl Delta {
     }
 
     /// Converts an encoded delta for an agent that reads no optional fields.
-    #[doc(hidden)]
     pub fn without_optional_fields(bytes: &[u8]) -> Result<Bytes, CodecError> {
         let delta = Delta::decode(bytes)?;
 

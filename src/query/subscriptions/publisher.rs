@@ -56,7 +56,6 @@ pub struct PublishedChange {
 
 impl Publisher {
     /// From now on, rejects all views but those of tokens. The agent then reads from the servers without delay.
-    #[doc(hidden)]
     pub fn serve_only_tokens(&mut self) {
         self.is_for_tokens_only = true;
     }
@@ -89,7 +88,6 @@ impl Publisher {
     }
 
     /// Ends the subscription, and evicts the views that had no other subscriber.
-    #[doc(hidden)]
     pub fn close(self, answers: &mut AnswerCache) {
         for PublishedQuery { query, last } in self.views.into_values() {
             drop(last);

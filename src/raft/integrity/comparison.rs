@@ -113,7 +113,6 @@ impl<R: Runtime> Integrity<R> {
 
 impl<R: Runtime> Raft<R> {
     /// On the leader: has every server scrub its files, and compares their states.
-    #[doc(hidden)]
     pub async fn verify_cluster(&self) -> Verification {
         let servers = self.configuration().servers.into_keys();
         let scrubs =

@@ -49,9 +49,10 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 /// What the defences need besides a [`LogSetup`](super::LogSetup).
-#[doc(hidden)]
 pub struct Safeguards<R: Runtime> {
+    /// Is told of Raft's steps. Only the simulator has one.
     pub observer: Option<Arc<dyn Observer>>,
+    /// Where damage is reported.
     pub incidents: Incidents,
     /// Without it the log is not scrubbed, and a state that differs is not repaired.
     pub wal: Option<WalHandle<R>>,
@@ -157,7 +158,6 @@ pub(super) fn start<R: Runtime>(inner: &Arc<RaftInner<R>>, on_fatal: OnFatal) {
 
 impl<R: Runtime> Raft<R> {
     /// Whether this server's state is known to be wrong. Nothing may then be answered from its views.
-    #[doc(hidden)]
     pub fn is_quarantined(&self) -> bool {
         self.0.integrity.is_quarantined()
     }

@@ -41,10 +41,11 @@ pub(crate) const UNKNOWN_CANDIDATE: NodeId = NodeId::from_u128(0);
 
 /// Why a rebuild has ended without a log.
 #[derive(Debug, thiserror::Error)]
-#[doc(hidden)]
 pub enum RebuildError {
+    /// There is no server to rebuild from.
     #[error("no other server is known")]
     Alone,
+    /// This server's disk has failed.
     #[error(transparent)]
     Disk(#[from] io::Error),
 }
@@ -61,7 +62,6 @@ enum RebuildObstacle {
 }
 
 /// A server whose files do not open.
-#[doc(hidden)]
 pub struct LogRebuild<R: Runtime> {
     id: NodeId,
     survey: LogSurvey,

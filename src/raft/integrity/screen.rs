@@ -21,7 +21,6 @@ impl LogPosition {
 
 impl<R: Runtime> Raft<R> {
     /// The history that this server names in gossip.
-    #[doc(hidden)]
     pub fn history(&self) -> RaftHistory {
         let own = self.0.replica.position();
         let knows_leader = self.leadership().leader.is_some();
@@ -31,7 +30,6 @@ impl<R: Runtime> Raft<R> {
     }
 
     /// Notes the history that another server of this cluster names in gossip. Returns whether it is a rival.
-    #[doc(hidden)]
     pub fn witness(&self, history: RaftHistory) -> bool {
         let is_rival = history.kinship_to(&self.history()) == Kinship::Rival;
         self.0.replica.witness(history);

@@ -79,7 +79,6 @@ pub trait PeerCalls: Clone + Send + Sync + 'static {
 
     /// [`call`](PeerCalls::call) for a pipeline: such RPCs should arrive in the order in which they were first polled.
     /// Another order only costs time. Default: `call`.
-    #[doc(hidden)]
     fn call_in_order(
         &self,
         to: NodeId,
@@ -101,7 +100,6 @@ pub trait PeerCalls: Clone + Send + Sync + 'static {
     fn connect(&self, _id: NodeId, _known: SocketAddr) {}
 
     /// When a server last acknowledged a chunk of a large RPC, by [`Runtime::now`]. Default: never.
-    #[doc(hidden)]
     fn chunk_acknowledged(&self, _id: NodeId, _known: SocketAddr) -> Option<Instant> {
         None
     }

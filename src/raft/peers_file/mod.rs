@@ -53,7 +53,6 @@ const IGNORED_NAME: &str = "peers.json.ignored";
 /// More elections than the lost servers can have held without the survivors.
 const TERMS_SKIPPED: u64 = 1_000;
 /// Indexes skipped per term: more than a log of an older term can exceed one of a newer term by.
-#[doc(hidden)]
 pub const INDEXES_SKIPPED: u64 = 1_000_000;
 
 /// More elections than a cluster ever holds.

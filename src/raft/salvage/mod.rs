@@ -12,7 +12,6 @@ mod remains;
 #[cfg(test)]
 mod tests;
 
-#[doc(hidden)]
 pub use remains::ServerRemains;
 
 use crate::wal::EntryId;

@@ -18,7 +18,6 @@ use std::time::Duration;
 
 /// A handle that does not keep the log open.
 #[derive(Clone)]
-#[doc(hidden)]
 pub struct WalHandle<R: Runtime> {
     writer: Weak<tokio::sync::Mutex<Wal<R>>>,
     reader: WalReader<R>,
@@ -43,7 +42,7 @@ pub(crate) enum Retirement {
 }
 
 impl<R: Runtime> WalStorage<R> {
-    #[doc(hidden)]
+    /// A handle that does not keep the log's writer alive.
     pub fn handle(&self) -> WalHandle<R> {
         WalHandle {
             writer: Arc::downgrade(&self.wal.0),

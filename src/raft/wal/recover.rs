@@ -102,7 +102,6 @@ pub enum LogDamage {
 
 impl LogDamage {
     /// Whether the log is intact, and only this release cannot read it.
-    #[doc(hidden)]
     pub fn is_of_newer_release(&self) -> bool {
         matches!(
             self,

@@ -153,7 +153,6 @@ impl KnownServers {
     }
 
     /// The WAN names of the servers of `datacenter`.
-    #[doc(hidden)]
     pub fn names_in(&self, datacenter: &Datacenter) -> Vec<NodeName> {
         let servers = self.servers.values();
         let of_datacenter = servers.filter(|server| server.datacenter == *datacenter);

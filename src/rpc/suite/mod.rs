@@ -25,7 +25,6 @@ pub use hostile::{
     connections_of_an_address_are_bounded, expired_work_is_dropped_without_being_told,
     garbage_closes_its_connection_and_no_other,
 };
-#[doc(hidden)]
 pub use progress::ordered_calls_are_not_overtaken;
 pub use progress::{
     a_living_peer_gets_overtime, a_request_on_its_way_is_answered_with_signs_of_life,

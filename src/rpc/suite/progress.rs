@@ -33,7 +33,6 @@ pub async fn a_small_call_passes_large_ones<R: Runtime>(host: IpAddr) {
 }
 
 /// Ordered calls of any size are started in order, and arrive whole.
-#[doc(hidden)]
 pub async fn ordered_calls_are_not_overtaken<R: Runtime>(host: IpAddr) {
     let server = Server::<R>::start(host, RpcLimits::default()).await;
     let pool = pool::<R>(RpcLimits::default());

@@ -250,7 +250,6 @@ impl AclTables {
     }
 
     /// The links of a login's token. A login that would have none is denied.
-    #[doc(hidden)]
     pub fn links_of_login(&self, login: &VerifiedLogin) -> Result<AclLinks, Denial> {
         let links = self.current(&login.links);
         if links != AclLinks::default() {
@@ -270,7 +269,7 @@ impl AclTables {
         Err(Denial::Forbidden(reason))
     }
 
-    #[doc(hidden)]
+    /// Fails if logins have created their maximum of tokens.
     pub fn has_room_for_login(&self) -> Result<(), String> {
         if self.auth.logins.len() >= MAX_LOGINS {
             return Err(format!(

@@ -38,7 +38,6 @@ impl AclTables {
 
     /// The IDs of the policies and roles that `links` lead to. `None` if a change of any other may matter too, because
     /// a link has only a name, or its row is gone.
-    #[doc(hidden)]
     pub fn linked_ids(&self, links: &AclLinks) -> Option<Vec<muster_model::AclId>> {
         let mut ids = Vec::new();
         for link in &links.policies {

@@ -16,7 +16,6 @@ pub use auth::{
     BindingRuleSpec, LoginRequest, VerifiedLogin,
 };
 pub use command::{AclCommand, AclWrite, TokenIds};
-#[doc(hidden)]
 pub use named::is_plain_name;
 pub use named::{NamedRow, NamedTable};
 pub(super) use replication::ReplicationSection;

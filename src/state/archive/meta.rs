@@ -64,7 +64,6 @@ impl Meta {
     }
 
     /// The oldest release of Muster that reads the archive. `None` for one in Consul's format.
-    #[doc(hidden)]
     pub fn oldest_release(&self) -> Option<&'static str> {
         (!self.is_consul()).then(|| self.needs().oldest_release())
     }

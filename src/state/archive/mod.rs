@@ -8,11 +8,9 @@
 mod meta;
 mod read;
 mod seal;
-#[doc(hidden)]
 pub mod ustar;
 mod write;
 
-#[doc(hidden)]
 pub use super::snapshot::needs as section_needs;
 pub use super::snapshot::tally::{TableSize, Tally};
 pub use meta::Meta;

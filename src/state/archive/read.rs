@@ -78,7 +78,6 @@ impl<R: Read> ArchiveReader<R> {
     }
 
     /// The input, for a caller that appends to it as the archive arrives.
-    #[doc(hidden)]
     pub fn input_mut(&mut self) -> &mut R {
         self.plain.get_mut().input_mut()
     }

@@ -28,18 +28,13 @@ mod verify;
 pub use chain::{RecoveryWindow, recovery_windows};
 pub use names::BackupFile;
 pub(crate) use names::BackupFileKind;
-#[doc(hidden)]
 pub use names::ChainName;
 pub use recover::{RecoveredState, RecoveryFailure, RecoveryTarget, recover};
-#[doc(hidden)]
 pub use replay::BackupStep;
-#[doc(hidden)]
 pub use retention::{BackupExpiry, BackupRetention, RetainedFile, expired_files, proven_time};
-#[doc(hidden)]
 pub use segment::{
     append_leader_time, append_step, encode_context, encode_segment, verify_segment,
 };
 pub(crate) use time_search::MAX_DISORDER;
 pub use time_search::TimeCandidate;
-#[doc(hidden)]
 pub use verify::{BackupHole, BackupVerdict, verify};

@@ -76,13 +76,11 @@ impl BackupFile {
         self.kind == BackupFileKind::Archive
     }
 
-    #[doc(hidden)]
     pub fn is_log(&self) -> bool {
         self.kind == BackupFileKind::Log
     }
 
     /// Its place in the order of the log. The time only orders the files of one index.
-    #[doc(hidden)]
     pub fn place(&self) -> (u64, Index, Timestamp) {
         (self.chain.epoch, self.through, self.time)
     }

@@ -26,7 +26,6 @@ impl State {
     /// The record of `stamped`, which is about to be applied to this state.
     ///
     /// A command that replaces the whole state is withheld too. The backup continues with an archive of its result.
-    #[doc(hidden)]
     pub fn backup_step<'a>(&self, stamped: &'a Stamped) -> BackupStep<'a> {
         let verbatim = BackupStep::Command(Cow::Borrowed(&stamped.command));
         let nothing = BackupStep::Withheld(Vec::new());

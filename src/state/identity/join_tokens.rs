@@ -10,19 +10,17 @@ const MAX_JOIN_TOKENS: usize = 10_000;
 const EXPIRED_RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
 
 impl StoredJoinToken {
-    #[doc(hidden)]
+    /// Whether more than one node may enroll with it.
     pub fn is_reusable(&self) -> bool {
         self.fields.uses > 1
     }
 
     /// Whether it still admits a node.
-    #[doc(hidden)]
     pub fn is_valid(&self, now: Timestamp) -> bool {
         self.used_by.is_none() && !self.is_revoked && now < self.expires
     }
 
     /// Whether a revoked node of this name could enroll with it, in the token's role.
-    #[doc(hidden)]
     pub fn admits_revoked(&self, now: Timestamp, name: &NodeName) -> bool {
         let pattern = &self.fields.name_pattern;
         let is_for_name = pattern.is_empty() || matches_pattern(pattern, name.as_str());
@@ -70,7 +68,6 @@ impl StoredJoinToken {
 }
 
 /// Compares without case. `*` stands for any text.
-#[doc(hidden)]
 pub fn matches_pattern(pattern: &str, name: &str) -> bool {
     let pattern = pattern.to_lowercase();
     let name = name.to_lowercase();
@@ -91,7 +88,7 @@ pub fn matches_pattern(pattern: &str, name: &str) -> bool {
 }
 
 impl IdentityTable {
-    #[doc(hidden)]
+    /// The join token whose secret has this digest.
     pub fn join_token(&self, digest: &SecretDigest) -> Option<&StoredJoinToken> {
         self.join_tokens.get(digest)
     }
@@ -149,7 +146,6 @@ impl IdentityTable {
     }
 
     /// The token with this digest if it admits `node`, or else why not, as the end of a sentence.
-    #[doc(hidden)]
     pub fn admitting_token(
         &self,
         now: Timestamp,

@@ -13,7 +13,6 @@ pub(super) use agent_tokens::{apply, carry_over, token_changes_of};
 pub use command::{IdentityCommand, REVOKED_NODE};
 pub use muster_model::BuiltInCa;
 
-#[doc(hidden)]
 pub use join_tokens::matches_pattern;
 
 use super::acl::TokenIds;
@@ -45,13 +44,10 @@ optional_fields! {
     /// The optional fields of a join token.
     pub struct JoinTokenFields {
         /// How many nodes it admits; 0 for a single-use token.
-        #[doc(hidden)]
         1 => pub uses: u32,
         /// How many a reusable token has admitted.
-        #[doc(hidden)]
         2 => pub used: u32,
         /// The names that it admits, with `*` for any text; empty for all.
-        #[doc(hidden)]
         3 => pub name_pattern: String,
     }
 }
@@ -75,13 +71,10 @@ optional_fields! {
     /// The optional fields of an enrolled node.
     pub struct EnrolledNodeFields {
         /// When it last got a certificate.
-        #[doc(hidden)]
         1 => pub renewed: Option<Timestamp>,
         /// The reusable join token that admitted it.
-        #[doc(hidden)]
         2 => pub reusable_token: Option<SecretDigest>,
         /// Whether a revoked server knows its agent token, which the rotation in progress therefore replaces.
-        #[doc(hidden)]
         3 => pub has_exposed_token: bool,
     }
 }
@@ -187,7 +180,6 @@ impl IdentityTable {
     }
 
     /// Whether this enrolled or revoked name is a server's, or may be.
-    #[doc(hidden)]
     pub fn may_be_server(&self, name: &NodeName) -> bool {
         match self.node(name) {
             Some(node) => node.role == NodeRole::Server,
@@ -196,7 +188,6 @@ impl IdentityTable {
     }
 
     /// The revoked servers that have the key of the active root.
-    #[doc(hidden)]
     pub fn root_holders(&self) -> Vec<&str> {
         let Some(ca) = &self.ca else {
             return Vec::new();
@@ -240,7 +231,6 @@ impl IdentityTable {
     }
 
     /// Frees a name in the table of a server that has no quorum yet, where no node can be revoked.
-    #[doc(hidden)]
     pub fn forget(&mut self, name: &NodeName) {
         self.nodes.remove(&fold(name.as_str()));
     }

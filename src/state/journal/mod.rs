@@ -135,10 +135,12 @@ pub enum RemovalCause {
 
 /// An event with the command that caused or recorded it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct JournalEntry {
+    /// The index of the log entry that recorded it.
     pub index: Index,
+    /// The time of that entry.
     pub at: Timestamp,
+    /// What happened.
     pub event: JournalEvent,
     /// The section of level 5 has no place for it.
     #[serde(skip)]
@@ -203,7 +205,6 @@ impl JournalClass {
 
 /// The entries by class, oldest first. Behind one pointer, because the state is cloned for every batch.
 #[derive(Debug, Clone, Default, PartialEq)]
-#[doc(hidden)]
 pub struct ClusterJournal(Arc<[Vector<Arc<JournalEntry>>; JournalClass::ALL.len()]>);
 
 impl ClusterJournal {
@@ -266,7 +267,6 @@ pub(super) fn bounded_text(text: &str) -> Arc<str> {
 
 impl State {
     /// What has happened to the cluster.
-    #[doc(hidden)]
     pub fn journal(&self) -> &ClusterJournal {
         &self.journal
     }

@@ -51,7 +51,6 @@ optional_fields! {
     /// The optional fields of a change.
     pub struct ChangeFields {
         /// The accessor of the token that has made it.
-        #[doc(hidden)]
         1 => pub author: Option<AclId>,
     }
 }
@@ -122,7 +121,6 @@ impl History {
     }
 
     /// The index whose keys were those at `time`, where `newest` is the state's. `None` if it is not remembered.
-    #[doc(hidden)]
     pub fn index_at(&self, time: Timestamp, newest: Index) -> Option<Index> {
         if self.known_from? > time {
             return None;
@@ -228,7 +226,6 @@ impl History {
     }
 
     /// `change` with its author, if that is known.
-    #[doc(hidden)]
     pub fn with_author(&self, change: Arc<Change>) -> Arc<Change> {
         let Some(author) = self.authors.get(&change.index).copied() else {
             return change;
@@ -419,7 +416,6 @@ impl History {
     }
 
     /// Whether it shows that no key under `prefix` has changed after `index`.
-    #[doc(hidden)]
     pub fn proves_untouched(&self, prefix: &Key, index: Index) -> bool {
         let mut changed = self
             .newest

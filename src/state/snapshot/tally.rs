@@ -76,7 +76,6 @@ impl Tally {
 impl State {
     /// The memory that each table takes, largest first. It visits every row, and leaves out what only records a
     /// deletion, so that deleting makes room at once.
-    #[doc(hidden)]
     pub fn footprint(&self) -> Vec<TableSize> {
         let mut tables: BTreeMap<&'static str, TableSize> = BTreeMap::new();
 

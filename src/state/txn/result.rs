@@ -10,28 +10,30 @@ use std::fmt;
 
 /// What a transaction has read and written, in order.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct TxnResult {
     parts: Vec<TxnResultPart>,
 }
 
 /// What one operation adds to the result.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum TxnResultPart {
+    /// One row.
     Row(TxnRow),
+    /// The keys under a prefix, not listed yet.
     Tree(Box<TreeView>),
 }
 
 /// The keys below a prefix, at one point of a transaction.
 #[derive(Clone)]
-#[doc(hidden)]
 pub struct TreeView {
+    /// The keys as they were when the transaction read them.
     pub kv: Kv,
+    /// The prefix to list.
     pub prefix: Key,
 }
 
 impl TxnResult {
+    /// The results, in the order of the operations.
     pub fn parts(&self) -> &[TxnResultPart] {
         &self.parts
     }

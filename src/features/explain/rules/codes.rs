@@ -408,7 +408,6 @@ pub(super) fn is_listed(code: &str) -> bool {
 }
 
 /// Markdown tables of the outages, the risks, the notes, the codes of `explain`, and the incidents.
-#[doc(hidden)]
 pub fn code_reference() -> [String; 5] {
     let problems = |codes: &[FindingCode]| {
         let rows = codes

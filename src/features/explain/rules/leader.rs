@@ -66,14 +66,12 @@ pub struct ServerEvidence {
     /// Or why it did not respond.
     pub opinion: Result<RaftOpinion, String>,
     /// The kind of the error in `opinion`.
-    #[doc(hidden)]
     pub failure: CallFailureKind,
     pub vitals: Option<ServerVitals>,
 }
 
 /// How an RPC to a server has failed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum CallFailureKind {
     TlsHandshake,
     /// It has answered with an error.

@@ -24,34 +24,21 @@ mod timeline;
 mod vitals;
 mod words;
 
-#[doc(hidden)]
 pub use codes::code_reference;
-#[doc(hidden)]
 pub use join::{GossipKeySource, JoinFailure};
-#[doc(hidden)]
 pub use leader::CallFailureKind;
 pub use leader::{RaftOpinion, SLOW_LINK, ServerEvidence};
-#[doc(hidden)]
 pub use limits::{FleetLimit, LimitUse};
-#[doc(hidden)]
 pub use lock::{LockEvidence, semaphore_of};
-#[doc(hidden)]
 pub use own_faults::OwnFault;
-#[doc(hidden)]
 pub use ownership::{InstanceDigest, ListedInstance, OwnInstances, RowMismatch, row_mismatches};
-#[doc(hidden)]
 pub use ports::{DialledPorts, PortFailure, instance_address};
-#[doc(hidden)]
 pub use reach::{DialledAgent, DnsProbe};
-#[doc(hidden)]
 pub use service::{CHURN_READS, ServiceEvidence};
 pub(crate) use timeline::JournalExcerpt;
-#[doc(hidden)]
 pub use timeline::{FLAP_WINDOW, JournalRequest, MEMORY};
 pub(crate) use vitals::Exposure;
-#[doc(hidden)]
 pub use vitals::{AgentEvidence, AgentVitals, LockTimers, ServerVitals, UnsyncedRow};
-#[doc(hidden)]
 pub use words::{listed, suggestion};
 
 use codes::OUTAGES;
