@@ -1,5 +1,6 @@
 //! Takes a request from its head to its endpoint.
 
+use super::Backend;
 use super::answer::AnswerBody;
 use super::audit::{AuditClass, RequestTrail, WebActor, log_request};
 use super::authorize::{Guard, authorize, header_token, token};
@@ -8,7 +9,6 @@ use super::endpoints::{self, RequestContext};
 use super::parking::may_wait;
 use super::reply::{self, HttpReply};
 use super::routes::{Catalog, Endpoint, HealthRoute, ROUTES, Route, RoutePattern, Verb, find};
-use super::{Backend, RequestError};
 use super::{SharedHttp, browser, finish, web};
 use crate::support::connections::{ConnectionActivity, ConnectionPhase, ConnectionSignal};
 use hyper::body::{Body, Incoming};
@@ -309,7 +309,7 @@ async fn execute<R: Runtime, B: Backend>(
 
 /// Appends the cause to "No cluster leader". Clients match on these words, so they stay.
 async fn explained<B: Backend>(backend: &B, error: ApiError) -> ApiError {
-    if error.status != 500 || !error.text.contains(&RequestError::NoLeader.to_string()) {
+    if error.status != 500 || !crate::wire::names_no_leader(&error.text) {
         return error;
     }
     match backend.explain_no_leader().await {

@@ -21,6 +21,7 @@ pub(crate) use read_index::{AclEnforcement, ReadIndexRequest};
 pub use muster_route::Relay;
 pub(crate) use refusal::OF_DATACENTER;
 pub use refusal::Refusal;
+pub(crate) use refusal::{names_no_leader, names_unknown_method};
 pub use response_type::FromResponse;
 
 use bytes::Bytes;

@@ -136,7 +136,7 @@ impl Refusal {
 
     /// Whether the peer's release lacks the RPC's method.
     pub(crate) fn is_of_unknown_method(&self) -> bool {
-        matches!(self, Refusal::Refused(text) if text.ends_with(super::UNKNOWN_METHOD))
+        matches!(self, Refusal::Refused(text) if names_unknown_method(text))
     }
 
     /// Whether the request's token is invalid or lacks a permission.
@@ -162,7 +162,7 @@ impl Refusal {
     }
 
     /// Recovers the kind of an error from a release up to 0.3.0, which sends only the outcome and
-    /// the message. Nothing else in the agent looks at a refusal's message.
+    /// the message.
     pub(super) fn with_kind_of_older_text(self) -> Refusal {
         let names_no_session =
             |text: &str| ErrorKind::of_older_text(text) == Some(ErrorKind::SessionNotFound);
@@ -181,6 +181,16 @@ impl Refusal {
             other => other,
         }
     }
+}
+
+/// Whether a peer has refused an RPC because its release lacks the method. Such a refusal has no kind.
+pub(crate) fn names_unknown_method(message: &str) -> bool {
+    message.ends_with(super::UNKNOWN_METHOD)
+}
+
+/// Whether an error has the words by which Consul's clients recognize a missing leader, also inside a longer message.
+pub(crate) fn names_no_leader(message: &str) -> bool {
+    message.contains(&Refusal::NoLeader.to_string())
 }
 
 impl From<ResultTooLarge> for Refusal {

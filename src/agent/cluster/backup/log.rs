@@ -118,9 +118,7 @@ impl<R: Runtime> ContinuousBackup<R> {
                 time: Timestamp::from_unix_nanos(u64::from_le_bytes(reply[..].try_into().ok()?)),
                 is_leaders: true,
             }),
-            Err(CallError::Refused(text)) if text.ends_with(wire::UNKNOWN_METHOD) => {
-                Some(own(false))
-            }
+            Err(CallError::Refused(text)) if wire::names_unknown_method(&text) => Some(own(false)),
             Err(_) => None,
         }
     }
