@@ -80,8 +80,8 @@ impl KnownServers {
         }
     }
 
-    /// A follower's knowledge. A write to an unresponsive leader would have an unknown outcome, so it takes the `detour`
-    /// unless the connection to the leader `is_usable`.
+    /// A follower's knowledge. A write to an unresponsive leader would have an unknown outcome, so it takes the
+    /// `detour` unless the connection to the leader `is_usable`.
     pub fn of_follower(
         leader: Option<SocketAddr>,
         detour: Option<SocketAddr>,

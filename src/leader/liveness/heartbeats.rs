@@ -5,7 +5,7 @@ use muster_model::{Instant, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// How long a heartbeat counts. With the interval at which they are weighed, it is the most that a real death is delayed.
+/// How long a heartbeat counts. With the interval of the weighing, it is the most that a real death is delayed.
 pub(super) const HEARTBEAT_LIFE: Duration = Duration::from_millis(2_500);
 /// The same for a node that has sent one since gossip declared it dead. Heartbeats are then its only failure detector,
 /// and it may have to try several servers.

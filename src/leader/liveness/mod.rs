@@ -2,8 +2,8 @@
 //!
 //! - Its own gossip, which the [`Reconciler`] turns into catalog commands once it can be trusted.
 //! - Heartbeats over RPC. A node whose heartbeats arrive is alive, whatever gossip says.
-//! - The other servers, the *witnesses*. A failure that all have seen needs no time to settle. And a leader that has failed
-//!   in their pools cannot trust its own probes, so it hands over to one whose gossip works.
+//! - The other servers, the *witnesses*. A failure that all have seen needs no time to settle. And a leader that has
+//!   failed in their pools cannot trust its own probes, so it hands over to one whose gossip works.
 
 mod heartbeats;
 

@@ -356,8 +356,12 @@ fn commands_that_were_not_committed_are_retried() {
     leader.commits = false;
     leader.lose(CLIENT, &["n2"]);
 
-    leader.wait(RETRY_DELAY);
-    assert_eq!(leader.passes(), 1);
+    leader.wait(RETRY_DELAY / 2);
+    assert_eq!(leader.passes(), 0);
+
+    // A pass knows no accusers, so it asks the witnesses, and a second one acts on their answers.
+    leader.wait(RETRY_DELAY / 2);
+    assert_eq!((leader.passes(), leader.inquiries()), (2, 1));
     assert!(leader.is_healthy(CLIENT));
 
     leader.commits = true;

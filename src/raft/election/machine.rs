@@ -36,7 +36,7 @@ const ABSTENTION: Duration = Duration::from_secs(5);
 pub(crate) enum ElectionEvent {
     /// This server is the only voter, so its promise concerns no other.
     SoleVoter,
-    /// Expires the timeout at once.
+    /// Expires the timeout at once. It comes only at the start, before any round of pre-votes.
     CampaignNow,
     /// The reply to [`ElectionAction::CheckCandidacy`]: whether it is a voter whose replica may campaign.
     Candidacy {

@@ -71,7 +71,7 @@ impl<R: Runtime> RoutedRequest for CallThroughServer<'_, R> {
     }
 }
 
-/// A server's request for another datacenter. While the servers there have no leader they reject it, so it is held here.
+/// A server's request for another datacenter. Its servers reject it while they have no leader, so it is held here.
 struct CallOverWan<'a, R: Runtime> {
     links: &'a DatacenterLinks<R>,
     call: &'a RemoteCall<'a>,

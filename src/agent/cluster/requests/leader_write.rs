@@ -81,14 +81,14 @@ impl<'a, R: Runtime> LeaderWrite<'a, R> {
         self.respond(written, rights, facts).await
     }
 
-    /// Checks the requester's token. It also hides the reads of a transaction that the token may not see, and replaces a
-    /// login by the token to issue.
+    /// Checks the requester's token. It also hides the reads of a transaction that the token may not see, and replaces
+    /// a login by the token to issue.
     async fn authorize(&self, command: &mut Command) -> Stage<Authorization> {
         if !self.router.access().is_enabled() {
             return Ok(Authorization::Token(Rights::UNRESTRICTED));
         }
 
-        // Without a linearizable view, a new leader that has not applied a revocation yet would accept the revoked token.
+        // Without a linearizable view, a new leader that has not applied a revocation yet would accept the token.
         let quorum_timeout = self.router.quorum_timeout(self.deadline);
         let Ok(Ok(view)) = self
             .raft
@@ -205,8 +205,8 @@ impl<'a, R: Runtime> LeaderWrite<'a, R> {
         }
     }
 
-    /// Waits until the write may be proposed: for a lock-delay that is about to end, for room for its result, and for its
-    /// turn in the log.
+    /// Waits until the write may be proposed: for a lock-delay that is about to end, for room for its result, and for
+    /// its turn in the log.
     async fn admit(
         &self,
         command: &Command,
@@ -359,8 +359,8 @@ impl<'a, R: Runtime> LeaderWrite<'a, R> {
         Ok((index, reply))
     }
 
-    /// Whether all servers have announced the `needed` level, so that a new cluster's leader is about to raise it. A write
-    /// waits for that during half of its hold timeout: the error that follows says more than "No cluster leader".
+    /// Whether all servers have announced the `needed` level, so that a new cluster's leader is about to raise it. A
+    /// write waits for that during half of its hold timeout: the error that follows says more than "No cluster leader".
     fn awaits_format(&self, needed: FormatLevel) -> bool {
         needed > FormatLevel::FIRST
             && needed > self.router.format_in_force()

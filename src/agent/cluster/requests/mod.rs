@@ -1,6 +1,6 @@
 //! The request path. [`Router::call`] takes every request to the server that can execute it.
 //!
-//! `read`, `write`, `renew` and `agent_call` are the kinds of request. `leader_write` is what the leader does with a write.
+//! `read`, `write`, `renew` and `agent_call` are the kinds of request. `leader_write` has the leader's stages.
 
 mod agent_call;
 mod call;
@@ -310,8 +310,8 @@ impl<R: Runtime> Router<R> {
             .max(self.config.raft.election_timeout().1)
     }
 
-    /// Charges one request of a client to `limits.rpc_rate`. [`Router::call`] does that, so only what makes many calls for
-    /// one request needs it.
+    /// Charges one request of a client to `limits.rpc_rate`. [`Router::call`] does that, so only what makes many calls
+    /// for one request needs it.
     pub fn charge_rpc_rate(&self) -> Result<(), Refusal> {
         if self.raft.is_some()
             || self

@@ -6,7 +6,7 @@ use muster_node::local::{FileChange, LocalChange, LocalError, RecordFolder};
 use muster_runtime::Runtime;
 
 impl<R: Runtime> LocalAgent<R> {
-    /// Applies all changes, each with the ID of its service, in one step. Returns the rejected services with the reasons.
+    /// Applies all changes, each with the ID of its service, in one step. Returns each rejected one with its reason.
     ///
     /// After a power loss the files may be older. That also stops the containers, and those that come back are
     /// registered again. The catalog is synced in the background.

@@ -62,6 +62,7 @@ impl Specimen for OfElection {
     fn allows(election: &Election, _: Instant, event: &ElectionEvent) -> bool {
         match event {
             ElectionEvent::PreVote { round, .. } => *round <= election.rounds,
+            ElectionEvent::CampaignNow => election.rounds == 0,
             ElectionEvent::TransferEnded => election.transfers_in_flight > 0,
             _ => true,
         }
