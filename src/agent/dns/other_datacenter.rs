@@ -73,15 +73,13 @@ impl<R: Runtime> Dns<R> {
         freshness: &Freshness,
     ) -> Option<CatalogAnswer> {
         let options = self.options_elsewhere(freshness);
-        let answered = timeout::<R, _>(
-            MAX_LOOKUP_TIME,
-            self.subscriptions
-                .router()
-                .read(query, &options, CallOrigin::Client),
-        )
-        .await
-        .ok()?
-        .ok()?;
+
+        // Only the other datacenter's servers charge the lookup to `limits.request_limits`.
+        let router = self.subscriptions.router();
+        router.charge_rpc_rate().ok()?;
+        let reading = router.read(query, &options, CallOrigin::Agent);
+        let answered = timeout::<R, _>(MAX_LOOKUP_TIME, reading).await.ok()?.ok()?;
+
         let age = if answered.known_leader {
             Duration::ZERO
         } else {

@@ -164,7 +164,8 @@ impl<R: Runtime> Backend for Agent<R> {
         let context = CallContext::of_client(requester, dc.as_deref());
         let renewed = self.router().renew(context, &timer).await?;
 
-        if let Timer::Session(_) = timer {
+        let is_local = self.router().other_datacenter(dc.as_deref()).is_none();
+        if is_local && matches!(timer, Timer::Session(_)) {
             self.router().meters().renewals.since::<R>(began);
         }
         Ok(renewed)

@@ -251,3 +251,25 @@ fn a_query_fails_over_past_a_frozen_datacenter_and_a_dead_one_comes_back() {
     third.start();
     until_answer_has(&home, "/v1/catalog/services?dc=dc3", "web");
 }
+
+#[test]
+fn request_limits_spare_a_servers_dns_lookups_in_another_datacenter() {
+    let site = Site::new("wan-dns-limits");
+    let limits = r#"-hcl=limits { request_limits { mode = "enforcing" read_rate = 0 } }"#;
+    let (near, far) = (
+        server(&site, 1, "dc1", &[limits]),
+        server(&site, 9, "dc2", &[]),
+    );
+    join(&near, &far);
+
+    assert_eq!(
+        ask(&near, "GET", "/v1/catalog/nodes?dc=dc2", &Value::Null).0,
+        429
+    );
+    eventually(
+        "the name resolves",
+        LONG,
+        || answers(&resolve(&near, "n9.node.dc2.consul")) == (0, 1),
+        || near.said(),
+    );
+}
