@@ -12,7 +12,7 @@ use muster_agent::wire::liveness::{self, AgentHeartbeat};
 use muster_gossip::{Doubt, MemberStatus};
 use muster_model::simulation::if_planted;
 use muster_model::{IncidentKind, Instant, NodeId};
-use muster_route::KnownServers;
+use muster_route::WayToLeader;
 use muster_rpc::{CallError, CallTimeout};
 use muster_runtime::Runtime;
 use std::collections::BTreeSet;
@@ -184,8 +184,8 @@ impl<R: Runtime> Agent<R> {
 
     /// Returns whether the leader has got it.
     async fn pass_to_leader(&self, heartbeat: AgentHeartbeat) -> bool {
-        let known = self.router().known_servers();
-        if known == KnownServers::Leader {
+        let known = self.router().way_to_leader();
+        if known == WayToLeader::Leader {
             self.router().leader().heard().note(heartbeat.id, R::now());
             return true;
         }

@@ -204,7 +204,7 @@ async fn assemble<R: Runtime>(
     };
     let (config, lifecycle, leader) = (
         Arc::new(config),
-        Lifecycle::new(),
+        Lifecycle::default(),
         Arc::new(LeaderState::default()),
     );
     let access = AccessControl::open(config.clone(), disk.clone());

@@ -5,7 +5,7 @@ use super::upload::FileBody;
 use bytes::Bytes;
 use http_body_util::Full;
 use muster_api::lock::TOKEN_HEADER;
-use muster_http::{HttpConnection, RequestBody};
+use muster_http::{HttpConnection, OutgoingBody};
 use muster_model::ErrorKind;
 use muster_runtime::tokio::Tokio;
 use muster_runtime::{Runtime, os_text, timeout};
@@ -109,7 +109,7 @@ pub(super) fn upload(
 
 async fn deliver(
     to: &HttpAddress,
-    message: hyper::Request<impl RequestBody>,
+    message: hyper::Request<impl OutgoingBody>,
     limit: Duration,
 ) -> io::Result<HttpResponse> {
     let stream = timeout::<Tokio, _>(CONNECT_TIMEOUT.min(limit), connect(to))
@@ -233,7 +233,7 @@ async fn connect_tcp(host: &str, port: u16) -> io::Result<<Tokio as Runtime>::Tc
 
 async fn exchange(
     stream: AgentStream,
-    message: hyper::Request<impl RequestBody>,
+    message: hyper::Request<impl OutgoingBody>,
 ) -> io::Result<HttpResponse> {
     let mut connection = HttpConnection::open::<Tokio>(stream).await?;
     let (head, body) = connection

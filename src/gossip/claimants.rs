@@ -11,7 +11,7 @@ use super::machine::Gossip;
 use super::member::Profile;
 use super::packet::{Alive, ClaimKind, Rumor};
 use super::sync::StreamPurpose;
-use super::table::{Liveness, SlotId};
+use super::table::{ProbeVerdict, SlotId};
 use muster_model::{Instant, NodeName};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -163,7 +163,7 @@ impl Gossip {
         let alive = claimant.alive.clone();
         let backoff = self.setup.tuning.probe_interval * ASK_AGAIN_PROBES;
         let holder = self.table.find(&key.0);
-        let dead = holder.is_none_or(|id| self.table[id].life == Liveness::Dead);
+        let dead = holder.is_none_or(|id| self.table[id].life == ProbeVerdict::Dead);
         // While the holder is alive, it is enough to recheck on the claimant's next message or the holder's death.
         claimant.due = dead.then_some(now + backoff);
         let Some(id) = holder.filter(|id| !self.may_take_over(now, *id, &alive)) else {
@@ -175,7 +175,7 @@ impl Gossip {
         }
         // Two live processes cannot share an address: if another member is alive there, the holder is gone.
         let followed = self.table.iter().any(|slot| {
-            slot.life == Liveness::Alive
+            slot.life == ProbeVerdict::Alive
                 && slot.profile.addr == profile.addr
                 && slot.profile.name != key.0
         });
@@ -240,14 +240,14 @@ impl Gossip {
             claimed = true;
         }
         match self.table[id].life {
-            Liveness::Dead if claimed => self.claimants.recheck(now, name),
-            Liveness::Alive | Liveness::Suspect if claimed => {
+            ProbeVerdict::Dead if claimed => self.claimants.recheck(now, name),
+            ProbeVerdict::Alive | ProbeVerdict::Suspect if claimed => {
                 // Other members may still reach it, so it gets the minimum suspicion timeout to refute.
                 let (incarnation, by) = (self.table[id].incarnation, self.setup.name.clone());
                 self.apply_claim(now, id, ClaimKind::Suspect, incarnation, &by);
                 self.hasten_suspicion(now, id);
             }
-            Liveness::Dead | Liveness::Alive | Liveness::Suspect => {}
+            ProbeVerdict::Dead | ProbeVerdict::Alive | ProbeVerdict::Suspect => {}
         }
     }
 

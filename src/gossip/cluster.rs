@@ -14,7 +14,7 @@ use super::member::{IdentityConflict, JoinRefusal, Profile, Versions};
 use super::order::CausalOrder;
 use super::packet::{Claim, ClaimKind, Rumor};
 use super::recent::RecentEvents;
-use super::table::{LeaveIntent, Liveness, SlotId};
+use super::table::{LeaveIntent, ProbeVerdict, SlotId};
 use super::wan::CLUSTER_TAG;
 use muster_model::Instant;
 use muster_model::simulation::if_planted;
@@ -127,7 +127,7 @@ impl Gossip {
             && self
                 .table
                 .find_addr(from)
-                .is_some_and(|slot| slot.life != Liveness::Dead)
+                .is_some_and(|slot| slot.life != ProbeVerdict::Dead)
         {
             self.adopt_cluster(Some(theirs));
         }
@@ -285,7 +285,7 @@ impl Gossip {
                 id,
                 |n| n,
                 |slot| {
-                    slot.life = Liveness::Dead;
+                    slot.life = ProbeVerdict::Dead;
                     slot.intent = LeaveIntent::Leave;
                     slot.suspicion = None;
                 },

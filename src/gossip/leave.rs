@@ -4,7 +4,7 @@
 use super::machine::{Gossip, GossipOutput};
 use super::member::EventKind;
 use super::packet::{Claim, ClaimKind};
-use super::table::{LeaveIntent, Liveness, SlotId};
+use super::table::{LeaveIntent, ProbeVerdict, SlotId};
 use muster_model::Instant;
 use std::time::Duration;
 
@@ -106,7 +106,7 @@ impl Gossip {
                     until: now + BROADCAST_TIMEOUT,
                 };
                 self.table
-                    .change(SlotId::SELF, |n| n, |slot| slot.life = Liveness::Dead);
+                    .change(SlotId::SELF, |n| n, |slot| slot.life = ProbeVerdict::Dead);
                 self.event(SlotId::SELF, EventKind::Left, Vec::new());
                 self.announce(now, ClaimKind::Left);
             }

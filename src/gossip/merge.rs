@@ -23,7 +23,7 @@ use super::machine::{Gossip, GossipOutput};
 use super::member::{EventKind, IdentityConflict, JoinRefusal, MemberEvent, Profile, Versions};
 use super::packet::{Alive, Claim, ClaimKind, Rumor};
 use super::suspicion::{Confirmation, Suspicion, shortest};
-use super::table::{AdmissionError, LeaveIntent, Liveness, SlotId};
+use super::table::{AdmissionError, LeaveIntent, ProbeVerdict, SlotId};
 use muster_model::simulation::{if_planted, is_planted};
 use muster_model::{Instant, NodeName};
 use rand::RngExt;
@@ -138,7 +138,7 @@ impl Gossip {
                 .map(|holder| (id, &self.table[holder]))
         }) {
             Some((id, holder))
-                if holder.profile.name != profile.name && holder.life != Liveness::Dead =>
+                if holder.profile.name != profile.name && holder.life != ProbeVerdict::Dead =>
             {
                 Err(IdentityConflict::Id {
                     id,
@@ -220,7 +220,7 @@ impl Gossip {
 
     fn renew(&mut self, now: Instant, id: SlotId, alive: Alive) -> Result<(), JoinRefusal> {
         let slot = &self.table[id];
-        let dead = slot.life == Liveness::Dead;
+        let dead = slot.life == ProbeVerdict::Dead;
         if !slot.profile.same_place(&alive.profile) && !self.may_take_over(now, id, &alive) {
             let (name, holder, claimant) = (
                 alive.profile.name.clone(),
@@ -306,12 +306,12 @@ impl Gossip {
                 if slot.mark() != LastingCondition::Here {
                     slot.since = now;
                 }
-                if slot.life == Liveness::Dead {
+                if slot.life == ProbeVerdict::Dead {
                     slot.returned = Some(now);
                 }
                 slot.profile = profile;
                 slot.incarnation = incarnation;
-                slot.life = Liveness::Alive;
+                slot.life = ProbeVerdict::Alive;
                 slot.intent = LeaveIntent::Stay;
                 slot.suspicion = None;
                 slot.expires = Instant::from_nanos(u64::MAX);
@@ -338,7 +338,7 @@ impl Gossip {
                 // The sender missed the refutation of this failure, so send that to it directly.
                 let outlived = claim.kind == ClaimKind::Failed
                     && claim.incarnation < slot.incarnation
-                    && slot.life == Liveness::Alive;
+                    && slot.life == ProbeVerdict::Alive;
                 match from {
                     Some(from) if outlived => self.correct(now, id, from),
                     Some(_) | None => {
@@ -379,7 +379,7 @@ impl Gossip {
             return;
         }
         let kind = self.credible(now, kind, by);
-        if self.table[id].life == Liveness::Dead && incarnation > self.table[id].incarnation {
+        if self.table[id].life == ProbeVerdict::Dead && incarnation > self.table[id].incarnation {
             if_planted!("ignored-second-death" => if matches!(kind, ClaimKind::Failed) { return });
             match kind {
                 // A suspicion implies that the member was alive at that incarnation: we missed its return. Marking it
@@ -394,11 +394,11 @@ impl Gossip {
         }
         // Rule 2. A member already at or past the claimed state is unchanged.
         match (kind, self.table[id].life) {
-            (ClaimKind::Suspect, Liveness::Alive | Liveness::Suspect) => {
+            (ClaimKind::Suspect, ProbeVerdict::Alive | ProbeVerdict::Suspect) => {
                 self.suspect(now, id, incarnation, by)
             }
-            (ClaimKind::Suspect | ClaimKind::Failed, Liveness::Dead) => {}
-            (ClaimKind::Failed, Liveness::Alive | Liveness::Suspect) => self.mark_dead(
+            (ClaimKind::Suspect | ClaimKind::Failed, ProbeVerdict::Dead) => {}
+            (ClaimKind::Failed, ProbeVerdict::Alive | ProbeVerdict::Suspect) => self.mark_dead(
                 now,
                 id,
                 incarnation,
@@ -406,14 +406,14 @@ impl Gossip {
                 vec![by.clone()],
             ),
             (ClaimKind::Leaving, _) => self.intend(now, id, incarnation, by),
-            (ClaimKind::Left, Liveness::Alive | Liveness::Suspect) => self.mark_dead(
+            (ClaimKind::Left, ProbeVerdict::Alive | ProbeVerdict::Suspect) => self.mark_dead(
                 now,
                 id,
                 incarnation,
                 LeaveIntent::Leave,
                 self.witness(id, by),
             ),
-            (ClaimKind::Left, Liveness::Dead) => self.intend(now, id, incarnation, by),
+            (ClaimKind::Left, ProbeVerdict::Dead) => self.intend(now, id, incarnation, by),
             (ClaimKind::Pruned, _) => {
                 self.intend(now, id, incarnation, by);
                 if self.setup.datacenter.is_none() {
@@ -429,7 +429,7 @@ impl Gossip {
     fn expel_from_wan(&mut self, now: Instant, id: SlotId, by: &NodeName) {
         let profile = self.table[id].profile.clone();
         self.await_datacenter_name(&profile);
-        if self.table[id].life == Liveness::Dead {
+        if self.table[id].life == ProbeVerdict::Dead {
             return;
         }
 
@@ -457,7 +457,7 @@ impl Gossip {
 
         let accuser = self.table.find(by).map(|id| &self.table[id]);
         let doubted = accuser
-            .is_some_and(|it| it.life != Liveness::Alive || it.returned.is_some_and(is_recent));
+            .is_some_and(|it| it.life != ProbeVerdict::Alive || it.returned.is_some_and(is_recent));
         match kind {
             ClaimKind::Failed if doubted => ClaimKind::Suspect,
             ClaimKind::Failed
@@ -518,7 +518,7 @@ impl Gossip {
                     slot.intent = LeaveIntent::Stay;
                 }
                 slot.incarnation = incarnation;
-                slot.life = Liveness::Suspect;
+                slot.life = ProbeVerdict::Suspect;
                 slot.suspicion = Some(suspicion);
             },
         );
@@ -561,7 +561,7 @@ impl Gossip {
             |slot| {
                 slot.incarnation = incarnation;
                 slot.intent = intent;
-                slot.life = Liveness::Dead;
+                slot.life = ProbeVerdict::Dead;
                 slot.suspicion = None;
                 slot.since = now;
                 slot.expires = now + memory.of(slot.mark());
@@ -603,13 +603,13 @@ impl Gossip {
                 slot.incarnation = incarnation;
                 slot.intent = LeaveIntent::Leave;
                 slot.since = now;
-                if slot.life == Liveness::Dead {
+                if slot.life == ProbeVerdict::Dead {
                     slot.expires = now + memory.left;
                 }
             },
         );
         let about = self.table[id].profile.name.clone();
-        let event = if self.table[id].life == Liveness::Dead {
+        let event = if self.table[id].life == ProbeVerdict::Dead {
             EventKind::Left
         } else {
             EventKind::Leaving
@@ -643,7 +643,7 @@ impl Gossip {
                 by: by.clone(),
             },
         );
-        if self.table[id].life == Liveness::Dead {
+        if self.table[id].life == ProbeVerdict::Dead {
             self.forget(now, id, vec![by.clone()]);
         }
     }

@@ -6,7 +6,7 @@ use super::machine::Gossip;
 use super::member::{EventKind, JoinRefusal};
 use super::merge::Announcement;
 use super::packet::{Alive, Claim, ClaimKind};
-use super::table::{Liveness, SlotId};
+use super::table::{ProbeVerdict, SlotId};
 use muster_model::{Instant, NodeName};
 use std::time::Duration;
 
@@ -78,7 +78,7 @@ impl Gossip {
         peer: &NodeName,
     ) -> Result<(), JoinRefusal> {
         let slot = &self.table[id];
-        let both_dead = slot.life == Liveness::Dead
+        let both_dead = slot.life == ProbeVerdict::Dead
             && matches!(row.mark, LastingCondition::Failed | LastingCondition::Left);
         // A peer that itself uses a taken name must be notified, whatever its incarnation.
         let own_word = row.profile.name == *peer;

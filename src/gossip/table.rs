@@ -34,7 +34,7 @@ impl SlotId {
 
 /// The failure detector's verdict on a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Liveness {
+pub(super) enum ProbeVerdict {
     Alive,
     Suspect,
     Dead,
@@ -70,7 +70,7 @@ pub(super) struct MemberSlot {
     pub name_hash: u64,
     profile_hash: u32,
     pub incarnation: u64,
-    pub life: Liveness,
+    pub life: ProbeVerdict,
     pub intent: LeaveIntent,
     /// When `life` or `intent` last changed here.
     pub since: Instant,
@@ -86,10 +86,14 @@ pub(super) struct MemberSlot {
 impl MemberSlot {
     pub fn mark(&self) -> LastingCondition {
         match (self.life, self.intent) {
-            (Liveness::Alive | Liveness::Suspect, LeaveIntent::Stay) => LastingCondition::Here,
-            (Liveness::Alive | Liveness::Suspect, LeaveIntent::Leave) => LastingCondition::Leaving,
-            (Liveness::Dead, LeaveIntent::Stay) => LastingCondition::Failed,
-            (Liveness::Dead, LeaveIntent::Leave) => LastingCondition::Left,
+            (ProbeVerdict::Alive | ProbeVerdict::Suspect, LeaveIntent::Stay) => {
+                LastingCondition::Here
+            }
+            (ProbeVerdict::Alive | ProbeVerdict::Suspect, LeaveIntent::Leave) => {
+                LastingCondition::Leaving
+            }
+            (ProbeVerdict::Dead, LeaveIntent::Stay) => LastingCondition::Failed,
+            (ProbeVerdict::Dead, LeaveIntent::Leave) => LastingCondition::Left,
         }
     }
 
@@ -108,7 +112,7 @@ impl MemberSlot {
             .of(mark)
             .saturating_sub(self.expires.since(now))
             .as_secs();
-        let age = if self.life == Liveness::Dead {
+        let age = if self.life == ProbeVerdict::Dead {
             u32::try_from(age).unwrap_or(u32::MAX)
         } else {
             0
@@ -128,7 +132,7 @@ impl MemberSlot {
             LastingCondition::Failed => MemberStatus::Failed,
             LastingCondition::Left => MemberStatus::Left,
         };
-        let doubt = if self.life == Liveness::Suspect {
+        let doubt = if self.life == ProbeVerdict::Suspect {
             Doubt::Suspected
         } else {
             Doubt::Trusted
@@ -149,7 +153,7 @@ impl MemberSlot {
     /// Its place in the order of eviction. A dead server has none: forgetting it would remove it from Raft.
     fn eviction_rank(&self, id: SlotId) -> Option<EvictionRank> {
         let is_evictable =
-            id != SlotId::SELF && self.life == Liveness::Dead && !self.profile.is_server();
+            id != SlotId::SELF && self.life == ProbeVerdict::Dead && !self.profile.is_server();
         is_evictable.then_some((self.intent == LeaveIntent::Stay, self.expires, id))
     }
 
@@ -222,7 +226,7 @@ impl MemberTable {
             profile_hash: profile_hash(&own),
             profile: own.into(),
             incarnation,
-            life: Liveness::Alive,
+            life: ProbeVerdict::Alive,
             intent: LeaveIntent::Stay,
             since: now,
             expires: Instant::from_nanos(u64::MAX),
@@ -295,7 +299,7 @@ impl MemberTable {
 
     /// Members alive, suspected or leaving, including the local node.
     pub fn alive_count(&self) -> usize {
-        self.live.len() + usize::from(self.own().life != Liveness::Dead)
+        self.live.len() + usize::from(self.own().life != ProbeVerdict::Dead)
     }
 
     pub fn failed_count(&self) -> usize {
@@ -324,7 +328,7 @@ impl MemberTable {
     pub fn find_addr(&self, addr: SocketAddr) -> Option<&MemberSlot> {
         self.iter()
             .filter(|slot| slot.profile.addr == addr)
-            .max_by_key(|slot| slot.life != Liveness::Dead)
+            .max_by_key(|slot| slot.life != ProbeVerdict::Dead)
     }
 
     /// Whether the agent at `addr` reads labels. An unknown one is taken to, if all members do.
@@ -420,7 +424,7 @@ impl MemberTable {
     /// Removes a dead member.
     pub fn remove(&mut self, id: SlotId) -> MemberSlot {
         assert!(
-            id != SlotId::SELF && self[id].life == Liveness::Dead,
+            id != SlotId::SELF && self[id].life == ProbeVerdict::Dead,
             "only the dead are forgotten"
         );
         self.delist(id);
@@ -490,8 +494,8 @@ impl MemberTable {
             return;
         }
         match (
-            split(old).0 == Liveness::Dead,
-            split(new).0 == Liveness::Dead,
+            split(old).0 == ProbeVerdict::Dead,
+            split(new).0 == ProbeVerdict::Dead,
         ) {
             (false, false) => {}
             (true, true) => {
@@ -526,7 +530,7 @@ impl MemberTable {
     }
 
     fn enlist(&mut self, id: SlotId, at: impl FnOnce(usize) -> usize) {
-        if self[id].life == Liveness::Dead {
+        if self[id].life == ProbeVerdict::Dead {
             self.failed += usize::from(self[id].intent == LeaveIntent::Stay);
             self.set_place(id, self.gone.len());
             self.gone.push(id);
@@ -543,11 +547,11 @@ impl MemberTable {
     fn delist(&mut self, id: SlotId) {
         let (life, place) = (self[id].life, self[id].place);
         match life {
-            Liveness::Dead => {
+            ProbeVerdict::Dead => {
                 self.failed -= usize::from(self[id].intent == LeaveIntent::Stay);
                 self.take_gone(place);
             }
-            Liveness::Alive | Liveness::Suspect => self.take_live(place),
+            ProbeVerdict::Alive | ProbeVerdict::Suspect => self.take_live(place),
         }
     }
 
@@ -587,7 +591,7 @@ impl MemberTable {
             .by_id
             .get(&node_id)
             .and_then(|held| self.slots[held.at()].as_ref());
-        if holder.is_none_or(|slot| slot.life == Liveness::Dead) {
+        if holder.is_none_or(|slot| slot.life == ProbeVerdict::Dead) {
             self.by_id.insert(node_id, id);
         }
     }
@@ -608,8 +612,8 @@ impl MemberTable {
         );
         assert!(self.cursor <= self.live.len() && self.len() <= MAX_MEMBERS);
         let lists = [
-            (&self.live, [Liveness::Alive, Liveness::Suspect]),
-            (&self.gone, [Liveness::Dead, Liveness::Dead]),
+            (&self.live, [ProbeVerdict::Alive, ProbeVerdict::Suspect]),
+            (&self.gone, [ProbeVerdict::Dead, ProbeVerdict::Dead]),
         ];
         for (list, lives) in lists {
             for (place, id) in list.iter().enumerate() {
@@ -648,7 +652,7 @@ impl MemberTable {
         for slot in self.iter() {
             assert_eq!(
                 slot.suspicion.is_some(),
-                slot.life == Liveness::Suspect,
+                slot.life == ProbeVerdict::Suspect,
                 "{} is suspected by a running suspicion",
                 slot.profile.name
             );
@@ -670,11 +674,11 @@ fn bucket_range(bucket: usize) -> RangeInclusive<u64> {
     start..=start + ((1 << BUCKET_SHIFT) - 1)
 }
 
-pub(super) fn split(mark: LastingCondition) -> (Liveness, LeaveIntent) {
+pub(super) fn split(mark: LastingCondition) -> (ProbeVerdict, LeaveIntent) {
     match mark {
-        LastingCondition::Here => (Liveness::Alive, LeaveIntent::Stay),
-        LastingCondition::Leaving => (Liveness::Alive, LeaveIntent::Leave),
-        LastingCondition::Failed => (Liveness::Dead, LeaveIntent::Stay),
-        LastingCondition::Left => (Liveness::Dead, LeaveIntent::Leave),
+        LastingCondition::Here => (ProbeVerdict::Alive, LeaveIntent::Stay),
+        LastingCondition::Leaving => (ProbeVerdict::Alive, LeaveIntent::Leave),
+        LastingCondition::Failed => (ProbeVerdict::Dead, LeaveIntent::Stay),
+        LastingCondition::Left => (ProbeVerdict::Dead, LeaveIntent::Leave),
     }
 }

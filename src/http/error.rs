@@ -6,7 +6,7 @@ use std::io;
 
 /// Why a request has no complete response.
 #[derive(Debug, thiserror::Error)]
-pub enum HttpError {
+pub enum FetchError {
     /// The connection has failed or ended, or the peer does not speak HTTP.
     #[error(transparent)]
     Connection(#[from] hyper::Error),
@@ -15,7 +15,7 @@ pub enum HttpError {
     TooLong(usize),
 }
 
-impl HttpError {
+impl FetchError {
     /// The error of the socket or of TLS, if one is the cause.
     pub fn io_cause(&self) -> Option<&io::Error> {
         let mut causes = std::iter::successors(self.source(), |&cause| cause.source());
@@ -24,16 +24,16 @@ impl HttpError {
 
     /// Whether the response is not valid HTTP.
     pub fn is_malformed(&self) -> bool {
-        matches!(self, HttpError::Connection(error) if error.is_parse())
+        matches!(self, FetchError::Connection(error) if error.is_parse())
     }
 
     fn has_ended_early(&self) -> bool {
-        matches!(self, HttpError::Connection(error) if error.is_canceled() || error.is_incomplete_message())
+        matches!(self, FetchError::Connection(error) if error.is_canceled() || error.is_incomplete_message())
     }
 }
 
-impl From<HttpError> for io::Error {
-    fn from(error: HttpError) -> io::Error {
+impl From<FetchError> for io::Error {
+    fn from(error: FetchError) -> io::Error {
         match error.io_cause() {
             // With TLS 1.3, a server refuses a client's certificate only after the handshake.
             Some(cause) if is_of_tls(cause) => {

@@ -9,7 +9,7 @@ mod error;
 #[cfg(test)]
 mod tests;
 
-pub use error::HttpError;
+pub use error::FetchError;
 
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
@@ -29,12 +29,12 @@ use tokio::sync::oneshot;
 use tokio_rustls::TlsConnector;
 
 /// The body of a request.
-pub trait RequestBody:
+pub trait OutgoingBody:
     Body<Data = Bytes, Error: Into<Box<dyn std::error::Error + Send + Sync>>> + Send + 'static
 {
 }
 
-impl<B> RequestBody for B where
+impl<B> OutgoingBody for B where
     B: Body<Data = Bytes, Error: Into<Box<dyn std::error::Error + Send + Sync>>> + Send + 'static
 {
 }
@@ -46,11 +46,11 @@ pub struct HttpConnection<B = Full<Bytes>> {
     failure: Option<oneshot::Receiver<hyper::Error>>,
 }
 
-impl<B: RequestBody> HttpConnection<B> {
+impl<B: OutgoingBody> HttpConnection<B> {
     /// Speaks HTTP on `stream`. Nothing is sent yet.
     pub async fn open<R: Runtime>(
         stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
-    ) -> Result<HttpConnection<B>, HttpError> {
+    ) -> Result<HttpConnection<B>, FetchError> {
         HttpConnection::start::<R>(Builder::new(), stream).await
     }
 
@@ -58,7 +58,7 @@ impl<B: RequestBody> HttpConnection<B> {
     pub async fn open_like_go<R: Runtime>(
         stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
         max_head_bytes: usize,
-    ) -> Result<HttpConnection<B>, HttpError> {
+    ) -> Result<HttpConnection<B>, FetchError> {
         let mut builder = Builder::new();
         builder
             .title_case_headers(true)
@@ -69,7 +69,7 @@ impl<B: RequestBody> HttpConnection<B> {
     async fn start<R: Runtime>(
         builder: Builder,
         stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
-    ) -> Result<HttpConnection<B>, HttpError> {
+    ) -> Result<HttpConnection<B>, FetchError> {
         let (sender, connection) = builder.handshake(TokioIo::new(stream)).await?;
 
         let (report, failure) = oneshot::channel();
@@ -91,12 +91,15 @@ impl<B: RequestBody> HttpConnection<B> {
     }
 
     /// Waits until a connection that was used before can take the next request. After an error here, none was sent.
-    pub async fn ready(&mut self) -> Result<(), HttpError> {
+    pub async fn ready(&mut self) -> Result<(), FetchError> {
         Ok(self.sender.ready().await?)
     }
 
     /// Sends `request`, and returns when the response's head has arrived. After an error its outcome is unknown.
-    pub async fn send(&mut self, request: Request<B>) -> Result<Response<ResponseBody>, HttpError> {
+    pub async fn send(
+        &mut self,
+        request: Request<B>,
+    ) -> Result<Response<ResponseBody>, FetchError> {
         let error = match self.sender.send_request(request).await {
             Ok(response) => return Ok(response.map(ResponseBody)),
             Err(error) => error,
@@ -118,7 +121,7 @@ impl<B: RequestBody> HttpConnection<B> {
         &mut self,
         request: Request<B>,
         max_bytes: usize,
-    ) -> Result<Response<Bytes>, HttpError> {
+    ) -> Result<Response<Bytes>, FetchError> {
         let (head, body) = self.send(request).await?.into_parts();
         Ok(Response::from_parts(head, body.read_all(max_bytes).await?))
     }
@@ -130,7 +133,7 @@ pub struct ResponseBody(Incoming);
 
 impl ResponseBody {
     /// The next part, or `None` at the end. Cancel safe.
-    pub async fn chunk(&mut self) -> Result<Option<Bytes>, HttpError> {
+    pub async fn chunk(&mut self) -> Result<Option<Bytes>, FetchError> {
         while let Some(frame) = self.0.frame().await {
             if let Ok(bytes) = frame?.into_data() {
                 return Ok(Some(bytes));
@@ -140,11 +143,11 @@ impl ResponseBody {
     }
 
     /// The rest of the body, if that has at most `max_bytes`.
-    pub async fn read_all(mut self, max_bytes: usize) -> Result<Bytes, HttpError> {
+    pub async fn read_all(mut self, max_bytes: usize) -> Result<Bytes, FetchError> {
         let mut body = Vec::new();
         while let Some(bytes) = self.chunk().await? {
             if bytes.len() > max_bytes - body.len() {
-                return Err(HttpError::TooLong(max_bytes));
+                return Err(FetchError::TooLong(max_bytes));
             }
             body.extend_from_slice(&bytes);
         }

@@ -1,4 +1,4 @@
-use super::{HttpConnection, HttpError};
+use super::{FetchError, HttpConnection};
 use bytes::Bytes;
 use http_body_util::Full;
 use hyper::Request;
@@ -28,7 +28,7 @@ async fn respond(peer: &mut DuplexStream, response: &str) -> String {
 }
 
 /// The result of a request whose peer writes `response` and hangs up.
-async fn fetched(response: &str, max_bytes: usize) -> Result<Bytes, HttpError> {
+async fn fetched(response: &str, max_bytes: usize) -> Result<Bytes, FetchError> {
     let (mut connection, mut peer) = connected().await;
     let serve = async move { respond(&mut peer, response).await };
 
@@ -58,7 +58,7 @@ async fn a_body_may_reach_the_limit_and_not_exceed_it() {
     assert_eq!(fetched(chunked, 4).await.unwrap(), "abcd");
     assert!(matches!(
         fetched(chunked, 3).await,
-        Err(HttpError::TooLong(3))
+        Err(FetchError::TooLong(3))
     ));
 }
 

@@ -19,4 +19,4 @@ pub use machine::{
     AttemptOutcome, FailureCause, RefusalClass, Repeat, Route, RouteAction, RouteFailure,
     RouteInput, RouteRules,
 };
-pub use servers::{Destination, Hop, KnownServers, Relay};
+pub use servers::{Destination, Hop, Relay, WayToLeader};

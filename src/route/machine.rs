@@ -9,7 +9,7 @@
 //! ```
 
 use crate::hold::{Hold, HoldRestart, RoutePause};
-use crate::servers::{Destination, Hop, KnownServers, Relay};
+use crate::servers::{Destination, Hop, Relay, WayToLeader};
 use muster_model::{Deadline, Instant, Machine};
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -206,16 +206,16 @@ impl Route {
         self.target = AttemptTarget::Leader;
 
         match destination {
-            Destination::Leader(KnownServers::Leader) | Destination::ThisAgent => {
+            Destination::Leader(WayToLeader::Leader) | Destination::ThisAgent => {
                 RouteAction::ServeHere
             }
-            Destination::Leader(KnownServers::Follower { .. })
+            Destination::Leader(WayToLeader::Follower { .. })
                 if self.rules.relay == Some(Relay::Server) =>
             {
                 self.fail(FailureCause::NotLeader)
             }
             // As in Consul, the client learns this at once, so that it can fall back.
-            Destination::Leader(KnownServers::ClientAgent { server: None }) => {
+            Destination::Leader(WayToLeader::ClientAgent { server: None }) => {
                 self.fail(FailureCause::NoServers)
             }
             Destination::Leader(known) => match known.hop_to_leader() {

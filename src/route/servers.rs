@@ -23,7 +23,7 @@ pub struct Hop {
 
 /// What an agent knows of the way to the leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum KnownServers {
+pub enum WayToLeader {
     /// This agent is a client agent.
     ClientAgent {
         /// The server in use. `None` if gossip knows no live one.
@@ -44,7 +44,7 @@ pub enum KnownServers {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Destination {
     /// Only the leader.
-    Leader(KnownServers),
+    Leader(WayToLeader),
     /// Any server of this datacenter.
     AnyServer {
         /// Whether this agent is one. It is tried first.
@@ -64,13 +64,13 @@ pub enum Destination {
     Nobody,
 }
 
-impl KnownServers {
+impl WayToLeader {
     /// The next hop towards the leader. `None` on the leader, and if no way is known.
     pub fn hop_to_leader(self) -> Option<Hop> {
         match self {
-            KnownServers::Leader => None,
-            KnownServers::ClientAgent { server } => server.map(Hop::forwarding),
-            KnownServers::Follower { leader, detour } => {
+            WayToLeader::Leader => None,
+            WayToLeader::ClientAgent { server } => server.map(Hop::forwarding),
+            WayToLeader::Follower { leader, detour } => {
                 let direct = leader.map(|addr| Hop {
                     addr,
                     relay: Relay::Server,
@@ -86,9 +86,9 @@ impl KnownServers {
         leader: Option<SocketAddr>,
         detour: Option<SocketAddr>,
         is_usable: impl FnOnce(SocketAddr) -> bool,
-    ) -> KnownServers {
+    ) -> WayToLeader {
         let detour = detour.filter(|_| !leader.is_some_and(is_usable));
-        KnownServers::Follower { leader, detour }
+        WayToLeader::Follower { leader, detour }
     }
 }
 

@@ -232,7 +232,7 @@ pub(super) async fn remove<R: Runtime>(raft: &Raft<R>, id: NodeId) -> AttemptEnd
         );
         return AttemptEnd::refused(Refusal::Refused(why));
     }
-    settle(raft.remove_server(id).await.map(drop))
+    end_of_change(raft.remove_server(id).await.map(drop))
 }
 
 pub(super) async fn transfer<R: Runtime>(
@@ -255,7 +255,7 @@ pub(super) async fn transfer<R: Runtime>(
     }
 }
 
-fn settle(changed: Result<(), ChangeError>) -> AttemptEnd<AgentResponse> {
+fn end_of_change(changed: Result<(), ChangeError>) -> AttemptEnd<AgentResponse> {
     match changed {
         Ok(()) => AttemptEnd::Done(Ok(AgentResponse::Operated)),
         Err(

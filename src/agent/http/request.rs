@@ -8,7 +8,9 @@ use super::body::ApiBody;
 use super::endpoints::{self, RequestContext};
 use super::parking::may_wait;
 use super::reply::{self, HttpReply};
-use super::routes::{Catalog, Endpoint, HealthRoute, ROUTES, Route, RoutePattern, Verb, find};
+use super::routes::{
+    Catalog, Endpoint, EndpointRoute, HealthRoute, ROUTES, RoutePattern, Verb, find,
+};
 use super::{SharedHttp, browser, finish, web};
 use crate::support::connections::{ConnectionActivity, ConnectionPhase, ConnectionSignal};
 use hyper::body::{Body, Incoming};
@@ -172,8 +174,8 @@ fn way<'a, B>(shared: &SharedHttp<B>, method: &Method, uri: &'a Uri) -> PathTarg
         return PathTarget::Elsewhere(clean);
     }
     match find(&path) {
-        RoutePattern::Route(_) if shared.settings.is_blocked(&path) => PathTarget::Blocked,
-        RoutePattern::Route(route) => PathTarget::To { route, path },
+        RoutePattern::EndpointRoute(_) if shared.settings.is_blocked(&path) => PathTarget::Blocked,
+        RoutePattern::EndpointRoute(route) => PathTarget::To { route, path },
         RoutePattern::Slash => PathTarget::Elsewhere([raw, b"/"].concat()),
         RoutePattern::Nowhere => PathTarget::Nowhere,
     }
@@ -282,7 +284,7 @@ pub(super) async fn serve<R: Runtime, B: Backend>(
 
 async fn execute<R: Runtime, B: Backend>(
     call: &RequestContext<'_, B>,
-    route: &Route,
+    route: &EndpointRoute,
     need: Guard,
     head: &Parts,
     body: ApiBody,
@@ -322,7 +324,7 @@ async fn explained<B: Backend>(backend: &B, error: ApiError) -> ApiError {
 }
 
 /// Rejects `?stream` on a route without it. The client would mistake one response for a finished stream.
-fn check_stream<B>(call: &RequestContext<'_, B>, route: &Route) -> Result<(), ApiError> {
+fn check_stream<B>(call: &RequestContext<'_, B>, route: &EndpointRoute) -> Result<(), ApiError> {
     let has_stream = matches!(
         route.endpoint,
         Endpoint::Kv
@@ -353,7 +355,7 @@ fn permit<B>(call: &RequestContext<'_, B>, client: IpAddr) -> Result<(), ApiErro
     }
 }
 
-fn with_allow(mut reply: HttpReply, route: &Route) -> HttpReply {
+fn with_allow(mut reply: HttpReply, route: &EndpointRoute) -> HttpReply {
     let allow = HeaderValue::from_str(&route.allow()).expect("names of methods are ASCII");
     reply.headers_mut().insert(ALLOW, allow);
     reply

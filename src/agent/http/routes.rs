@@ -192,7 +192,7 @@ pub(super) enum Ui {
 }
 
 #[derive(Debug)]
-pub(super) struct Route {
+pub(super) struct EndpointRoute {
     /// A path that ends in `/` also matches everything below it.
     pub(super) path: &'static str,
     /// The allowed methods, with the permission that each needs.
@@ -200,7 +200,7 @@ pub(super) struct Route {
     pub(super) endpoint: Endpoint,
 }
 
-impl Route {
+impl EndpointRoute {
     /// The `Allow` header.
     pub(super) fn allow(&self) -> String {
         let verbs: Vec<&str> = self.verbs.iter().map(|(verb, _)| verb.as_str()).collect();
@@ -257,8 +257,12 @@ const SERVICE_WRITE: Guard = Guard::PerRow(Resource::Service.write());
 const SESSION_READ: Guard = Guard::PerRow(Resource::Session.read());
 const SESSION_WRITE: Guard = Guard::PerRow(Resource::Session.write());
 
-const fn route(path: &'static str, endpoint: Endpoint, verbs: &'static [(Verb, Guard)]) -> Route {
-    Route {
+const fn route(
+    path: &'static str,
+    endpoint: Endpoint,
+    verbs: &'static [(Verb, Guard)],
+) -> EndpointRoute {
+    EndpointRoute {
         path,
         verbs,
         endpoint,
@@ -273,7 +277,7 @@ const ACL_ROW: &[(Verb, Guard)] = &[
 ];
 
 /// Sorted by path.
-pub(super) static ROUTES: &[Route] = &[
+pub(super) static ROUTES: &[EndpointRoute] = &[
     route("/", Endpoint::Root, &[(Verb::Get, OPEN)]),
     route(
         "/debug/pprof/",
@@ -951,7 +955,7 @@ pub(super) static ROUTES: &[Route] = &[
 #[derive(Debug)]
 pub(super) enum RoutePattern {
     /// The index of a route.
-    Route(usize),
+    EndpointRoute(usize),
     /// A redirect to the same path with a trailing slash.
     Slash,
     /// No route has this path.
@@ -965,9 +969,9 @@ pub(super) fn find(path: &[u8]) -> RoutePattern {
         .checked_sub(1)
         .filter(|at| ROUTES[*at].path.as_bytes() == path)
     {
-        return RoutePattern::Route(at);
+        return RoutePattern::EndpointRoute(at);
     }
-    let slashed = |route: &Route| route.path.as_bytes().strip_suffix(b"/") == Some(path);
+    let slashed = |route: &EndpointRoute| route.path.as_bytes().strip_suffix(b"/") == Some(path);
     if ROUTES[behind..]
         .iter()
         .take_while(|route| route.path.as_bytes().starts_with(path))
@@ -976,19 +980,19 @@ pub(super) fn find(path: &[u8]) -> RoutePattern {
         return RoutePattern::Slash;
     }
     // The root matches only itself.
-    let covers = |route: &Route| {
+    let covers = |route: &EndpointRoute| {
         route.path.len() > 1 && route.path.ends_with('/') && path.starts_with(route.path.as_bytes())
     };
     // Only a route that sorts before the path can be its prefix, and the longest prefix sorts last.
     ROUTES[..behind]
         .iter()
         .rposition(covers)
-        .map_or(RoutePattern::Nowhere, RoutePattern::Route)
+        .map_or(RoutePattern::Nowhere, RoutePattern::EndpointRoute)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Endpoint, ROUTES, Route, RoutePattern, Verb, find};
+    use super::{Endpoint, EndpointRoute, ROUTES, RoutePattern, Verb, find};
     use muster_api::kv;
     use muster_api::params::Params;
     use muster_api::path::{begins_with, cleaned, is_printable, unescape};
@@ -1013,7 +1017,7 @@ mod tests {
             ("/v1/agent/services", Endpoint::AgentServices),
         ] {
             assert!(
-                matches!(find(path.as_bytes()), RoutePattern::Route(at) if ROUTES[at].endpoint == endpoint),
+                matches!(find(path.as_bytes()), RoutePattern::EndpointRoute(at) if ROUTES[at].endpoint == endpoint),
                 "{path}"
             );
         }
@@ -1033,7 +1037,7 @@ mod tests {
             Some(Verb::Delete),
         ] {
             for route in ROUTES.iter().filter(|route| route.takes_any_name(verb)) {
-                let below = |other: &&Route| {
+                let below = |other: &&EndpointRoute| {
                     other.path.len() > route.path.len() && other.path.starts_with(route.path)
                 };
                 let other = ROUTES
@@ -1052,7 +1056,7 @@ mod tests {
     #[test]
     fn paths_lead_where_gos_mux_leads_them() {
         let of = |path: &str| match find(path.as_bytes()) {
-            RoutePattern::Route(at) => Some(ROUTES[at].endpoint),
+            RoutePattern::EndpointRoute(at) => Some(ROUTES[at].endpoint),
             RoutePattern::Slash | RoutePattern::Nowhere => None,
         };
         assert_eq!(of("/"), Some(Endpoint::Root));
@@ -1080,7 +1084,7 @@ mod tests {
 
     #[test]
     fn the_allow_header_lists_options_first() {
-        let RoutePattern::Route(kv) = find(b"/v1/kv/a") else {
+        let RoutePattern::EndpointRoute(kv) = find(b"/v1/kv/a") else {
             panic!("kv is served")
         };
         assert_eq!(ROUTES[kv].allow(), "OPTIONS,GET,PUT,DELETE");
@@ -1093,7 +1097,7 @@ mod tests {
             let (_, _, way) = (cleaned(raw, |start| begins_with(start, b"/v1/kv/")), is_printable(&path), find(&path));
             let params = Params::parse(&query);
             _ = (ReadOptions::parse(&params), kv::lookup(&path, &params), kv::put(&path, &params), kv::delete(&path, &params));
-            if let RoutePattern::Route(at) = way {
+            if let RoutePattern::EndpointRoute(at) = way {
                 assert!(path.starts_with(ROUTES[at].path.as_bytes()));
             }
         }

@@ -84,7 +84,7 @@ mod tests {
 
     #[test]
     fn answers_are_counted_by_interval_and_in_all() {
-        let RoutePattern::Route(kv) = find(b"/v1/kv/a") else {
+        let RoutePattern::EndpointRoute(kv) = find(b"/v1/kv/a") else {
             panic!("kv is served")
         };
         let telemetry = Telemetry::new();

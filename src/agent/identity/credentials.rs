@@ -21,7 +21,7 @@ const COPY: &str = "identity/credentials.copy";
 pub const CA_FILE: &str = "identity/ca.pem";
 /// The file in the first server's data directory with the management token.
 pub const MANAGEMENT_TOKEN_FILE: &str = "identity/management-token";
-/// An empty file that repeats [`AgentCredentials::is_secure`], so that removing `identity/` opens no agent.
+/// An empty file that repeats `AgentCredentials::is_secure`, so that removing `identity/` opens no agent.
 pub const SECURE_MARK: &str = "secure";
 const BESIDE_CONSUL_MARK: &str = "identity/beside-consul";
 const VERSION: u8 = 1;

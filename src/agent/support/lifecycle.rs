@@ -18,11 +18,13 @@ pub enum AgentPhase {
 #[derive(Clone)]
 pub struct Lifecycle(watch::Sender<AgentPhase>);
 
-impl Lifecycle {
-    pub fn new() -> Lifecycle {
+impl Default for Lifecycle {
+    fn default() -> Lifecycle {
         Lifecycle(watch::channel(AgentPhase::Running).0)
     }
+}
 
+impl Lifecycle {
     /// Advances to `phase`. Returns `false` if it was already reached.
     pub fn enter(&self, phase: AgentPhase) -> bool {
         self.0.send_if_modified(|current| {

@@ -278,7 +278,7 @@ pub enum AgentResponse {
     Filtered(Answered),
     /// An answer whose rows are fetched separately.
     Offered(RowsOffer),
-    /// Made by [`encode_rows`].
+    /// Made by `encode_rows`.
     OfferedRows(#[serde(with = "octets")] Bytes),
     Federation(FederationResponse),
     Identity(IdentityOutcome),

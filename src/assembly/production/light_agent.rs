@@ -59,7 +59,7 @@ impl LightAgent {
         );
 
         let config = Arc::new(config);
-        let lifecycle = Lifecycle::new();
+        let lifecycle = Lifecycle::default();
         let access = AccessControl::open(config.clone(), disk);
         let router = Router::new(
             config,

@@ -5,7 +5,7 @@ use crate::response_error::{MAX_HEAD_BYTES, ResponseError};
 use bytes::Bytes;
 use hyper::Request;
 use hyper::header::{CONNECTION, CONTENT_TYPE, HOST, USER_AGENT};
-use muster_http::{HttpConnection, HttpError, ResponseBody};
+use muster_http::{FetchError, HttpConnection, ResponseBody};
 use muster_model::duration;
 use muster_runtime::Runtime;
 use muster_runtime::os_text;
@@ -233,7 +233,7 @@ impl EngineResponse {
     }
 }
 
-fn broken(error: HttpError) -> DockerError {
+fn broken(error: FetchError) -> DockerError {
     match error.io_cause() {
         Some(cause) => DockerError::Stream(io::Error::new(cause.kind(), cause.to_string())),
         None if error.is_malformed() => {

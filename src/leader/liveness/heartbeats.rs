@@ -31,13 +31,13 @@ impl HeardNodes {
 
 /// The heartbeats that still count.
 #[derive(Debug, Default)]
-pub(super) struct Heartbeats {
+pub(super) struct NodeHeartbeats {
     heard: HeardNodes,
     /// The members that have failed in gossip and send heartbeats, each with the time since which that is known.
     kept: BTreeMap<NodeId, Instant>,
 }
 
-impl Heartbeats {
+impl NodeHeartbeats {
     /// Adds the `new` heartbeats, and forgets the expired ones. Returns whether the kept members have changed.
     pub(super) fn weigh(&mut self, now: Instant, new: &HeardNodes, members: &MemberList) -> bool {
         for (node, at) in &new.0 {

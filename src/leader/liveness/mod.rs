@@ -10,7 +10,7 @@ mod heartbeats;
 pub use heartbeats::HeardNodes;
 
 use crate::reconcile::{DeathDoubt, LeaderNode, PoolView, Reconciler};
-use heartbeats::{Heartbeats, MIN_BLOCKED};
+use heartbeats::{MIN_BLOCKED, NodeHeartbeats};
 use muster_gossip::{MemberEvent, MemberList};
 use muster_model::{Deadline, Index, Instant, Machine, NodeId, NodeName, VoterSets};
 use muster_state::{Command, State};
@@ -96,7 +96,7 @@ pub enum ReconcileScope {
 
 /// The result that the machine waits for. Until it comes, other inputs only make a pass due.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Awaited {
+enum AwaitedResult {
     Nothing,
     Facts,
     /// Whether these failed members have failed for the witnesses too.
@@ -111,8 +111,8 @@ enum Awaited {
 pub struct Liveness {
     own: NodeId,
     reconciler: Reconciler,
-    heartbeats: Heartbeats,
-    awaited: Awaited,
+    heartbeats: NodeHeartbeats,
+    awaited: AwaitedResult,
     /// When facts were last weighed.
     weighed_at: Instant,
     restored_at: Option<Index>,
@@ -133,8 +133,8 @@ impl Liveness {
         Liveness {
             own: own.id,
             reconciler: Reconciler::new(own, now, death_doubt),
-            heartbeats: Heartbeats::default(),
-            awaited: Awaited::Nothing,
+            heartbeats: NodeHeartbeats::default(),
+            awaited: AwaitedResult::Nothing,
             weighed_at: now,
             restored_at: None,
             next_pass: now,
@@ -204,7 +204,7 @@ impl Liveness {
         let mut nodes = suspects.clone();
         nodes.insert(self.own);
 
-        self.awaited = Awaited::Confirmation(suspects);
+        self.awaited = AwaitedResult::Confirmation(suspects);
         self.outputs
             .push_back(LivenessOutput::AskWitnesses { witnesses, nodes });
     }
@@ -231,7 +231,7 @@ impl Liveness {
         let witnesses = nodes.iter().copied().filter(|id| *id != self.own).collect();
 
         self.next_hand_over = Some(now + HAND_OVER_AFTER);
-        self.awaited = Awaited::Successor;
+        self.awaited = AwaitedResult::Successor;
         self.outputs
             .push_back(LivenessOutput::AskWitnesses { witnesses, nodes });
     }
@@ -261,7 +261,7 @@ impl Liveness {
 
     fn pass_if_due(&mut self, now: Instant, facts: &ClusterFacts) {
         if now < self.next_pass {
-            self.awaited = Awaited::Nothing;
+            self.awaited = AwaitedResult::Nothing;
             return;
         }
 
@@ -292,7 +292,7 @@ impl Liveness {
     }
 
     fn propose(&mut self, scope: ReconcileScope, commands: Vec<Command>) {
-        self.awaited = Awaited::Commit;
+        self.awaited = AwaitedResult::Commit;
         self.outputs
             .push_back(LivenessOutput::Propose(scope, commands));
     }
@@ -305,7 +305,7 @@ impl Liveness {
         };
 
         self.next_pass = self.next_pass.min(due);
-        self.awaited = Awaited::Nothing;
+        self.awaited = AwaitedResult::Nothing;
     }
 }
 
@@ -323,23 +323,24 @@ impl Machine for Liveness {
         assert!(self.outputs.is_empty(), "the last outputs were not drained");
 
         match (self.awaited.clone(), input) {
-            (Awaited::Nothing | Awaited::Facts, LivenessInput::Observed(facts)) => {
+            (AwaitedResult::Nothing | AwaitedResult::Facts, LivenessInput::Observed(facts)) => {
                 self.on_facts(now, &facts)
             }
-            (Awaited::Nothing | Awaited::Facts, LivenessInput::Events(events, facts)) => {
-                self.on_events(now, &events, &facts)
-            }
-            (Awaited::Confirmation(suspects), LivenessInput::Answered(answers, facts)) => {
+            (
+                AwaitedResult::Nothing | AwaitedResult::Facts,
+                LivenessInput::Events(events, facts),
+            ) => self.on_events(now, &events, &facts),
+            (AwaitedResult::Confirmation(suspects), LivenessInput::Answered(answers, facts)) => {
                 self.on_confirmation(now, suspects, &answers, &facts);
                 self.weigh(now, &facts);
                 self.pass_if_due(now, &facts);
             }
-            (Awaited::Successor, LivenessInput::Answered(answers, facts)) => {
+            (AwaitedResult::Successor, LivenessInput::Answered(answers, facts)) => {
                 self.on_successors(&answers, &facts);
                 self.weigh(now, &facts);
                 self.pass_if_due(now, &facts);
             }
-            (Awaited::Commit, LivenessInput::Proposed { is_complete }) => {
+            (AwaitedResult::Commit, LivenessInput::Proposed { is_complete }) => {
                 self.on_proposed(now, is_complete)
             }
 
@@ -360,7 +361,7 @@ impl Machine for Liveness {
         assert!(self.outputs.is_empty(), "the last outputs were not drained");
 
         if self.poll_timeout().is_some_and(|due| now >= due.at) {
-            self.awaited = Awaited::Facts;
+            self.awaited = AwaitedResult::Facts;
             self.outputs.push_back(LivenessOutput::Observe);
         }
     }
@@ -370,7 +371,7 @@ impl Machine for Liveness {
     }
 
     fn poll_timeout(&self) -> Option<Deadline> {
-        if self.awaited != Awaited::Nothing {
+        if self.awaited != AwaitedResult::Nothing {
             return None;
         }
 
@@ -399,7 +400,7 @@ impl Machine for Liveness {
     fn check_invariants(&self) {
         self.heartbeats.check_invariants();
 
-        if let Awaited::Confirmation(suspects) = &self.awaited {
+        if let AwaitedResult::Confirmation(suspects) = &self.awaited {
             assert!(!suspects.is_empty(), "witnesses are asked about somebody");
         }
     }

@@ -1,7 +1,7 @@
 //! Round-trip tests of all serialized types, with samples generated from each type's `Deserialize` impl so that no
 //! field or variant is missed.
 //!
-//! [`every_value_comes_back`] deserializes the type from a [`Maker`], which supplies every variant of every enum in
+//! [`every_value_comes_back`] deserializes the type from a `Maker`, which supplies every variant of every enum in
 //! turn, with optional parts empty, full and mixed. This catches `skip_serializing_if`, `flatten` and `untagged`, which
 //! break in bincode because it has no field names.
 

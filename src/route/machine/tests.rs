@@ -3,7 +3,7 @@ use super::{
     RouteFailure, RouteInput, RouteRules,
 };
 use crate::hold::{HoldRestart, MAX_BACKOFF, MAX_FAILING_ATTEMPT};
-use crate::servers::{Destination, Hop, KnownServers, Relay};
+use crate::servers::{Destination, Hop, Relay, WayToLeader};
 use muster_model::{Instant, Machine};
 use proptest::prelude::{BoxedStrategy, Just, Strategy, any, prop_assert, prop_oneof, proptest};
 use proptest::sample::select;
@@ -68,13 +68,13 @@ fn failure(cause: FailureCause, may_have_had_effect: bool) -> RouteAction {
 }
 
 fn at_client() -> Destination {
-    Destination::Leader(KnownServers::ClientAgent {
+    Destination::Leader(WayToLeader::ClientAgent {
         server: Some(server(1)),
     })
 }
 
 fn at_follower(leader: Option<u8>) -> Destination {
-    Destination::Leader(KnownServers::Follower {
+    Destination::Leader(WayToLeader::Follower {
         leader: leader.map(server),
         detour: None,
     })
@@ -93,8 +93,8 @@ fn destinations() -> Vec<Destination> {
         at_follower(Some(1)),
         at_follower(None),
         any_of(true, &[1, 2]),
-        Destination::Leader(KnownServers::Leader),
-        Destination::Leader(KnownServers::ClientAgent { server: None }),
+        Destination::Leader(WayToLeader::Leader),
+        Destination::Leader(WayToLeader::ClientAgent { server: None }),
         Destination::ThisAgent,
         Destination::Detour(server(2)),
         Destination::Holder(server(2)),
@@ -131,7 +131,7 @@ impl DrivenRoute {
     }
 
     fn end(&mut self, took: Duration, outcome: AttemptOutcome) -> RouteAction {
-        self.now = self.now + took;
+        self.now += took;
         self.tell(RouteInput::Ended(outcome))
     }
 
@@ -288,7 +288,7 @@ proptest! {
         let took = if slow { PARKED } else { Duration::ZERO };
 
         while route.checked_step(destination.clone(), took, AttemptOutcome::NotTaken) {
-            route.now = route.now + MAX_BACKOFF;
+            route.now += MAX_BACKOFF;
             prop_assert!(route.now < Instant::ZERO + HOLD * 20);
         }
     }
@@ -298,8 +298,8 @@ proptest! {
 fn each_agent_takes_its_own_way_to_the_leader() {
     let first =
         |relay, destination| DrivenRoute::new(RouteRules { relay, ..WRITE }).next(destination);
-    let leading = Destination::Leader(KnownServers::Leader);
-    let alone = Destination::Leader(KnownServers::ClientAgent { server: None });
+    let leading = Destination::Leader(WayToLeader::Leader);
+    let alone = Destination::Leader(WayToLeader::ClientAgent { server: None });
 
     assert_eq!(first(None, at_client()), send(1, Relay::Client));
     assert_eq!(first(None, alone), failure(FailureCause::NoServers, false));
@@ -320,8 +320,7 @@ fn each_agent_takes_its_own_way_to_the_leader() {
 #[test]
 fn a_detour_is_taken_only_while_the_leader_is_unknown_or_unusable() {
     let first = |leader: Option<u8>, detour: Option<u8>, is_usable| {
-        let known =
-            KnownServers::of_follower(leader.map(server), detour.map(server), |_| is_usable);
+        let known = WayToLeader::of_follower(leader.map(server), detour.map(server), |_| is_usable);
         DrivenRoute::new(WRITE).next(Destination::Leader(known))
     };
 

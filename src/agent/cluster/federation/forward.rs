@@ -40,7 +40,7 @@ impl<R: Runtime> RoutedRequest for CallThroughServer<'_, R> {
     }
 
     fn destination(&mut self) -> Destination {
-        Destination::Leader(self.router.known_servers())
+        Destination::Leader(self.router.way_to_leader())
     }
 
     async fn serve(&mut self, _: Instant) -> AttemptEnd<AgentResponse> {

@@ -53,7 +53,7 @@ impl<R: Runtime> RoutedRequest for AgentCall<'_, R> {
 
     fn destination(&mut self) -> Destination {
         match self.target {
-            CallTarget::Leader(_) => Destination::Leader(self.router.known_servers()),
+            CallTarget::Leader(_) => Destination::Leader(self.router.way_to_leader()),
             CallTarget::AnyServer(_) => self.router.any_server(),
             CallTarget::ThisAgent(_) => Destination::ThisAgent,
             CallTarget::Holder(addr) => Destination::Holder(addr),

@@ -9,8 +9,8 @@ use muster_model::simulation::if_planted;
 use muster_model::{Instant, Machine, Requester};
 use muster_raft::{LeaderHint, Raft};
 use muster_route::{
-    AttemptOutcome, Destination, FailureCause, HoldRestart, Hop, KnownServers, Route, RouteAction,
-    RouteFailure, RouteInput, RoutePause, RouteRules,
+    AttemptOutcome, Destination, FailureCause, HoldRestart, Hop, Route, RouteAction, RouteFailure,
+    RouteInput, RoutePause, RouteRules, WayToLeader,
 };
 use muster_runtime::{Runtime, sleep};
 use muster_state::State;
@@ -322,20 +322,20 @@ impl<R: Runtime> Router<R> {
     }
 
     /// What this agent knows of the way to the leader.
-    pub fn known_servers(&self) -> KnownServers {
+    pub fn way_to_leader(&self) -> WayToLeader {
         let Some(raft) = self.raft() else {
             let server = self.directory.to_ask().map(|server| server.addr);
-            return KnownServers::ClientAgent { server };
+            return WayToLeader::ClientAgent { server };
         };
         if raft.leadership().is_us() {
-            return KnownServers::Leader;
+            return WayToLeader::Leader;
         }
 
         let leader = self
             .known_leader(raft)
             .map(|leader| self.address_of(leader));
         let is_usable = |addr| self.rpc_pool.is_connected(addr) && !self.rpc_pool.is_cut_off(addr);
-        KnownServers::of_follower(leader, self.detours.via(), is_usable)
+        WayToLeader::of_follower(leader, self.detours.via(), is_usable)
     }
 
     /// The destination of a request that any server can execute. A client agent's current server comes first.

@@ -55,7 +55,7 @@ impl<R: Runtime, Q: ClientRequest> RoutedRequest for Delegable<'_, R, Q> {
             .is_some_and(|subject| self.router.is_delegated_now(subject));
 
         if self.is_claimed {
-            Destination::Leader(self.router.known_servers())
+            Destination::Leader(self.router.way_to_leader())
         } else {
             self.request.destination()
         }

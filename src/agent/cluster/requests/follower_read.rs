@@ -162,7 +162,7 @@ impl<R: Runtime> Reads<'_, R> {
 
     async fn request_read_index(self, raft: &Raft<R>, consistency: Consistency) -> Option<Index> {
         let leader = raft.leadership().leader?.id;
-        let hop = self.router.known_servers().hop_to_leader();
+        let hop = self.router.way_to_leader().hop_to_leader();
         let addr = hop.filter(|hop| hop.relay == Relay::Server)?.addr;
         let request = AgentRequest::ReadIndex(ReadIndexRequest {
             leader,

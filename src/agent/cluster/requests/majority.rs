@@ -366,7 +366,7 @@ mod tests {
             (pool, directory),
             access,
             Arc::default(),
-            Lifecycle::new(),
+            Lifecycle::default(),
         )
     }
 

@@ -1,4 +1,4 @@
-//! The request path. [`Router::call`] takes every request to the server that can execute it.
+//! The request path. `Router::call` takes every request to the server that can execute it.
 //!
 //! `read`, `write`, `renew` and `agent_call` are the kinds of request. `leader_write` has the leader's stages.
 

@@ -32,7 +32,7 @@ impl<R: Runtime> RoutedRequest for RoutedRenewal<'_, R> {
     }
 
     fn destination(&mut self) -> Destination {
-        Destination::Leader(self.router.known_servers())
+        Destination::Leader(self.router.way_to_leader())
     }
 
     async fn serve(&mut self, deadline: Instant) -> AttemptEnd<RenewalResult> {

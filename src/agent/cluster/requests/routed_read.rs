@@ -243,7 +243,7 @@ impl<R: Runtime> RoutedRequest for RoutedRead<'_, R> {
             return Destination::Detour(via);
         }
         match self.method {
-            ReadMethod::Leader => Destination::Leader(router.known_servers()),
+            ReadMethod::Leader => Destination::Leader(router.way_to_leader()),
             ReadMethod::Follower | ReadMethod::Stale(_) | ReadMethod::Detour => {
                 Destination::ThisAgent
             }

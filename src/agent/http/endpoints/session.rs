@@ -6,7 +6,7 @@ use super::{MAX_JSON_BODY, RequestContext};
 use crate::http::backend::Backend;
 use crate::http::body::ApiBody;
 use crate::http::reply::{self, HttpReply};
-use crate::http::routes::SessionRoute as Route;
+use crate::http::routes::SessionRoute as EndpointRoute;
 use muster_api::ApiError;
 use muster_api::session::{self, CreatedSession, SessionShape};
 use muster_leader::expiry::RenewalResult;
@@ -18,17 +18,17 @@ use muster_state::{Command, SessionCommand};
 
 /// Answers a request below `/v1/session/`.
 pub(super) async fn answer<R: Runtime, B: Backend>(
-    endpoint: Route,
+    endpoint: EndpointRoute,
     call: &RequestContext<'_, B>,
     body: ApiBody,
 ) -> Result<HttpReply, ApiError> {
     match endpoint {
-        Route::Create => create::<R, B>(call, body).await,
-        Route::Destroy => destroy(call).await,
-        Route::Renew => renew(call).await,
-        Route::Info => list::<R, B>(call, Query::Session { id: id(call)? }).await,
-        Route::List => list::<R, B>(call, Query::Sessions).await,
-        Route::Node => {
+        EndpointRoute::Create => create::<R, B>(call, body).await,
+        EndpointRoute::Destroy => destroy(call).await,
+        EndpointRoute::Renew => renew(call).await,
+        EndpointRoute::Info => list::<R, B>(call, Query::Session { id: id(call)? }).await,
+        EndpointRoute::List => list::<R, B>(call, Query::Sessions).await,
+        EndpointRoute::Node => {
             list::<R, B>(
                 call,
                 Query::SessionsOfNode {

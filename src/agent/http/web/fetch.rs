@@ -207,7 +207,7 @@ impl WebVisitor {
                 .with("index", &options.min_index.to_string())
                 .with("wait", &muster_model::duration::format(WAIT));
         }
-        let RoutePattern::Route(route) = find(&call.path) else {
+        let RoutePattern::EndpointRoute(route) = find(&call.path) else {
             return Err(ApiError::internal("The API has no such route"));
         };
         let mut request = hyper::Request::builder()

@@ -1,8 +1,8 @@
 //! The agent's own node: persists its registrations, runs their checks and syncs them to the catalog.
 //!
-//! [`core`] joins three state machines: the registry, the check scheduler and anti-entropy. A request, a finished run
+//! `core` joins three state machines: the registry, the check scheduler and anti-entropy. A request, a finished run
 //! or the driver takes their lock for one step, so a TTL update that changes nothing wakes no task. Disk and network
-//! I/O happen outside the lock: in [`change`] and [`withdrawals`] for client requests, in [`driver`] for the rest. A
+//! I/O happen outside the lock: in `change` and `withdrawals` for client requests, in `driver` for the rest. A
 //! check has a task only while it runs.
 
 mod aliases;
