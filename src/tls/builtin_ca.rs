@@ -2,6 +2,7 @@
 //!
 //! Keys come from the runtime's random numbers and signatures need none (RFC 6979), so simulated runs repeat exactly.
 
+use super::keys::P256;
 use muster_model::BuiltInCa;
 use muster_model::{
     CaRoot, NodeName, NodeRole, PrivateScalar, Timestamp, TrustBundle, sha256, short_id,
@@ -13,7 +14,11 @@ use rcgen::{
     Issuer, KeyUsagePurpose, PublicKeyData, SanType, date_time_ymd,
 };
 use rustls::SignatureScheme;
+use rustls::crypto::CryptoProvider;
+use rustls::pki_types::PrivateKeyDer;
 use rustls::sign::CertifiedKey;
+use sec1::der::Encode;
+use sec1::{EcParameters, EcPrivateKey};
 use serde::{Deserialize, Serialize};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
@@ -75,7 +80,7 @@ impl PublicKeyData for PublicPoint {
     }
 }
 
-/// Signs certificates for rcgen, and handshakes for rustls.
+/// Signs certificates for rcgen, and simulated handshakes for rustls. It needs no random numbers (RFC 6979).
 #[derive(Debug, Clone)]
 struct P256Key {
     secret: p256::ecdsa::SigningKey,
@@ -318,23 +323,41 @@ fn unit(role: NodeRole) -> String {
     format!("Muster {role} agent")
 }
 
+/// `chain` with the signer of its handshakes. That of `provider` is several times faster than ours, which is for a
+/// provider that refuses to sign with random nonces.
 pub(super) fn with_key(
     chain: Vec<Vec<u8>>,
     key: &PrivateScalar,
+    provider: Option<&CryptoProvider>,
 ) -> Result<Arc<CertifiedKey>, String> {
+    let own = P256Key::new(key)?;
+    let whole = EcPrivateKey {
+        private_key: &key.0,
+        parameters: Some(EcParameters::NamedCurve(P256)),
+        public_key: Some(&own.public.0),
+    };
+    let encoded = whole.to_der().map_err(|error| error.to_string())?;
+
+    let loaded = provider.and_then(|it| {
+        it.key_provider
+            .load_private_key(PrivateKeyDer::Sec1(encoded.into()))
+            .ok()
+    });
+    let signer = loaded.unwrap_or_else(|| Arc::new(own));
     Ok(Arc::new(CertifiedKey::new(
         chain.into_iter().map(Into::into).collect(),
-        Arc::new(P256Key::new(key)?),
+        signer,
     )))
 }
 
 /// A certificate that only shows the key, for enrollment.
-pub(super) fn self_signed(key: &PrivateScalar) -> Result<Arc<CertifiedKey>, String> {
+pub(super) fn self_signed(
+    key: &PrivateScalar,
+    provider: &CryptoProvider,
+) -> Result<Arc<CertifiedKey>, String> {
     let signer = P256Key::new(key)?;
-    with_key(
-        vec![signer.certify(&CertificateParams::default(), &signer.public)?],
-        key,
-    )
+    let certificate = signer.certify(&CertificateParams::default(), &signer.public)?;
+    with_key(vec![certificate], key, Some(provider))
 }
 
 /// What a peer's certificate from the built-in CA says. It is only ever used to refuse a peer, so another CA gains

@@ -58,7 +58,8 @@ impl AgentTls {
             EnrollmentTrust::Unverified => Arc::new(AcceptAny),
         };
         let mut config = files.client_of(verifier);
-        config.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(self_signed(key)?));
+        config.client_auth_cert_resolver =
+            Arc::new(SingleCertAndKey::from(self_signed(key, &files.provider)?));
         config.alpn_protocols = vec![ALPN.to_vec()];
         let secured = TlsConnector::from(Arc::new(config))
             .connect(setup.server_name.clone().unwrap_or(ip.into()), stream)

@@ -38,8 +38,10 @@ impl AgentTls {
         certificate: Option<&LeafCertificate>,
         key: &PrivateScalar,
     ) -> Result<(), String> {
+        let sources = self.setup.load().sources.clone();
+        let provider = sources.as_ref().map(|sources| &*sources.rpc.provider);
         let identity = certificate
-            .map(|leaf| with_key(leaf.chain.clone(), key))
+            .map(|leaf| with_key(leaf.chain.clone(), key, provider))
             .transpose()?;
         self.issued.0.send_if_modified(|issued| {
             *issued = Some(IssuedTls {

@@ -4,16 +4,20 @@
 use super::Sim;
 use muster_runtime::Runtime;
 use rustls::crypto::{
-    ActiveKeyExchange, CryptoProvider, GetRandomFailed, SecureRandom, SharedSecret,
+    ActiveKeyExchange, CryptoProvider, GetRandomFailed, KeyProvider, SecureRandom, SharedSecret,
     SupportedKxGroup, ring,
 };
+use rustls::pki_types::PrivateKeyDer;
+use rustls::sign::SigningKey;
 use rustls::{Error, NamedGroup, PeerMisbehaved};
+use std::sync::Arc;
 use x25519_dalek::{PublicKey, StaticSecret};
 
 /// ring's provider with the node's random stream as its entropy.
 pub fn provider() -> CryptoProvider {
     CryptoProvider {
         secure_random: &NodeDraws,
+        key_provider: &RepeatableKeys,
         kx_groups: vec![&DrawnX25519],
         ..ring::default_provider()
     }
@@ -22,6 +26,21 @@ pub fn provider() -> CryptoProvider {
 fn fill(bytes: &mut [u8]) {
     for chunk in bytes.chunks_mut(8) {
         chunk.copy_from_slice(&Sim::random().to_le_bytes()[..chunk.len()]);
+    }
+}
+
+/// Refuses the ECDSA keys of the built-in CA, which then signs deterministically. ring would draw each nonce itself.
+#[derive(Debug)]
+struct RepeatableKeys;
+
+impl KeyProvider for RepeatableKeys {
+    fn load_private_key(&self, key: PrivateKeyDer<'static>) -> Result<Arc<dyn SigningKey>, Error> {
+        if let PrivateKeyDer::Sec1(_) = key {
+            return Err(Error::General(
+                "ring's ECDSA signatures do not repeat".to_owned(),
+            ));
+        }
+        ring::default_provider().key_provider.load_private_key(key)
     }
 }
 
