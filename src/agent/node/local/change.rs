@@ -1,14 +1,15 @@
 //! Applies changes of registrations from the HTTP API and from definition files.
 
+use super::group_commit::CommitOutcome;
 use super::withdrawals::{DISK_TIMEOUT, PendingChange};
 use super::{LocalAgent, NotStored, records};
 use muster_config::{CheckTuning, ScriptChecks, runs_programs};
 use muster_model::simulation::refusal_of_probe;
 use muster_model::{CheckDefinition, ServiceAddress, ServiceDefinition, ServiceSpec};
-use muster_node::local::{FileChange, Local, LocalChange, LocalError, RecordFolder, lint};
+use muster_node::local::{FileChange, LocalChange, LocalError, RecordFolder, lint};
 use muster_runtime::{Runtime, timeout};
-use muster_state::journal::RemovalCause;
 use std::net::IpAddr;
+use std::sync::Arc;
 
 impl<R: Runtime> LocalAgent<R> {
     /// Applies a change. When this returns it is durable, and one sync to the catalog was attempted; a failed sync is
@@ -47,34 +48,22 @@ impl<R: Runtime> LocalAgent<R> {
         }
     }
 
-    /// Withdrawals do not wait for `changing`, so they may take effect at any await in here.
-    async fn register(&self, pending: &PendingChange) -> Result<Option<NotStored>, LocalError> {
+    async fn register(
+        &self,
+        pending: &Arc<PendingChange>,
+    ) -> Result<Option<NotStored>, LocalError> {
         let change = &pending.change;
-        let turn = self.0.changing.lock().await;
-        if pending.is_withdrawn() {
-            return Ok(None);
-        }
-
-        // Validated on a copy first: nothing may take effect before it is on disk.
-        let files_of = |local: &Local, wall| Ok(local.clone().apply(wall, change.clone())?.files);
-        let written = self.step(|core, now| files_of(&core.local, now.wall))?;
-        let undo = self.write(&written).await?;
-
-        let applied = self.step(|core, now| {
-            if pending.is_withdrawn() {
-                return Ok(None);
+        let (attempted, is_stored) = match self.commit(pending.clone()).await {
+            CommitOutcome::Applied {
+                attempted,
+                is_stored,
+            } => (attempted, is_stored),
+            CommitOutcome::Withdrawn => return Ok(None),
+            CommitOutcome::Failed(error) => return Err(error),
+            CommitOutcome::Undone(result) => {
+                let warning = self.store_files().await;
+                return result.map(|()| warning);
             }
-            let needed = files_of(&core.local, now.wall)?;
-            self.0.removals.note(change, RemovalCause::Deregistered);
-            let touched = core.change(now, change.clone(), self)?;
-            let is_stored = self.unstored().note_written(&written, needed);
-            Ok(Some((core.attempted(touched), is_stored)))
-        });
-        let Ok(Some((attempted, is_stored))) = applied else {
-            self.unstored().add_unless_changed(undo);
-            drop(turn);
-            let warning = self.store_files().await;
-            return applied.map(|_| warning);
         };
 
         let weakly_checked = match change {
@@ -89,7 +78,6 @@ impl<R: Runtime> LocalAgent<R> {
                 .expect("no panic while held")
                 .warn(&id, name, &self.view());
         }
-        drop(turn);
         self.0.aliases.notify_one();
         self.0.alias_tokens.notify_one();
         // Wait for one attempt only. Anti-entropy retries a failed one.

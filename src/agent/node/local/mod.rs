@@ -11,6 +11,7 @@ mod consul_files;
 mod containers;
 mod core;
 mod driver;
+mod group_commit;
 mod hand_back;
 mod life;
 mod lint_log;
@@ -54,6 +55,7 @@ struct SharedLocal<R: Runtime> {
     services: watch::Sender<Arc<LocalView>>,
     /// Held while a change is validated, written and applied, so that the files are in the order of the changes.
     changing: tokio::sync::Mutex<()>,
+    commits: group_commit::CommitQueue,
     /// Locked inside a step, or alone.
     unstored: Mutex<withdrawals::UnstoredFiles>,
     /// Wakes the driver.
@@ -195,6 +197,7 @@ impl<R: Runtime> LocalAgent<R> {
             view: ArcSwap::new(view.clone()),
             services: watch::channel(view).0,
             changing: tokio::sync::Mutex::default(),
+            commits: Default::default(),
             unstored: Mutex::default(),
             driver: Notify::new(),
             states: Notify::new(),

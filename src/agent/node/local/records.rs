@@ -8,7 +8,7 @@ use muster_config::ScriptChecks;
 use muster_model::CheckStatus;
 use muster_node::local::{FileChange, RecordFile, RecordFolder, StoredRecord};
 use muster_runtime::{Disk, DiskFile, Runtime, replace_file};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 /// Files that are fsynced concurrently, so that the disk can merge the writes.
@@ -80,12 +80,22 @@ pub(super) async fn write<D: Disk>(
     disk: &D,
     changes: &[FileChange],
 ) -> io::Result<Vec<FileChange>> {
+    write_concurrently(disk, &[changes]).await
+}
+
+/// Like [`write`], for `sequences` that have no file in common. They share the syncs of their directories.
+pub(super) async fn write_concurrently<D: Disk>(
+    disk: &D,
+    sequences: &[&[FileChange]],
+) -> io::Result<Vec<FileChange>> {
     let mut undo = Vec::new();
     let written = async {
-        for change in changes {
+        for step in steps_of(sequences) {
             // Noted first: a change whose directory sync fails has already replaced its file.
-            undo.push((file_of(change), existing(disk, &path_of(change))?));
-            make(disk, change).await?;
+            for change in &step {
+                undo.push((file_of(change), existing(disk, &path_of(change))?));
+            }
+            make_all(disk, &step).await?;
         }
         Ok(())
     };
@@ -113,6 +123,54 @@ pub(super) async fn write<D: Disk>(
         }
     }
     Err(error)
+}
+
+/// Groups the changes that may become durable in any order. Within a sequence those are the consecutive ones that have
+/// the same folder and kind: a power loss must not leave a later kind without an earlier one.
+fn steps_of<'a>(sequences: &[&'a [FileChange]]) -> Vec<Vec<&'a FileChange>> {
+    let kind_of = |change| (file_of(change).folder, std::mem::discriminant(change));
+    let mut steps: Vec<Vec<&FileChange>> = Vec::new();
+
+    for sequence in sequences {
+        let mut step = 0;
+        let mut files = BTreeSet::new();
+
+        for (place, change) in sequence.iter().enumerate() {
+            let is_other_kind = place > 0 && kind_of(&sequence[place - 1]) != kind_of(change);
+            if is_other_kind || files.contains(file_of(change)) {
+                step += 1;
+                files.clear();
+            }
+            files.insert(file_of(change));
+
+            steps.resize_with(steps.len().max(step + 1), Vec::new);
+            steps[step].push(change);
+        }
+    }
+    steps
+}
+
+/// Makes changes of different files durable, with one sync for each directory.
+async fn make_all<D: Disk>(disk: &D, changes: &[&FileChange]) -> io::Result<()> {
+    let making = changes
+        .iter()
+        .map(|&change| write_whole(disk, path_of(change), change.clone()));
+    // All are awaited, so that none renames its file after a rollback.
+    let made = stream::iter(Vec::from_iter(making))
+        .buffered(MAX_BATCH_SIZE)
+        .collect::<Vec<_>>()
+        .await;
+
+    let mut folders = BTreeSet::new();
+    for (change, has_changed) in changes.iter().zip(made) {
+        if has_changed? {
+            folders.insert(file_of(change).folder);
+        }
+    }
+    for folder in folders {
+        disk.sync_dir(folder.path()).await?;
+    }
+    Ok(())
 }
 
 /// Makes one change durable.
@@ -203,18 +261,27 @@ pub(super) async fn write_together<D: Disk>(disk: &D, changes: Vec<FileChange>) 
     Ok(())
 }
 
-async fn write_whole<D: Disk>(disk: &D, path: String, change: FileChange) -> io::Result<()> {
-    match change {
-        FileChange::Write { bytes, .. } => {
-            let beside = format!("{path}{UNFINISHED}");
-            let file = disk.create(&beside)?;
-            file.write_at(0, &bytes)?;
-            file.sync().await?;
-            drop(file);
-            disk.rename(&beside, &path)
-        }
-        FileChange::Remove(_) => remove(disk, &path).map(drop),
+/// Makes a change, without syncing its directory. Returns whether that has changed.
+async fn write_whole<D: Disk>(disk: &D, path: String, change: FileChange) -> io::Result<bool> {
+    let FileChange::Write { bytes, .. } = change else {
+        return remove(disk, &path);
+    };
+
+    let beside = format!("{path}{UNFINISHED}");
+    let writing = async {
+        let file = disk.create(&beside)?;
+        file.write_at(0, &bytes)?;
+        file.sync().await?;
+        drop(file);
+        disk.rename(&beside, &path)
+    };
+
+    let written = writing.await;
+    if written.is_err() {
+        // On a full disk the partial file would use up the remaining space.
+        _ = disk.remove(&beside);
     }
+    written.map(|()| true)
 }
 
 pub(super) fn file_of(change: &FileChange) -> &RecordFile {
@@ -242,5 +309,40 @@ pub(super) fn remove<D: Disk>(disk: &D, path: &str) -> io::Result<bool> {
         Ok(()) => Ok(true),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
         Err(error) => Err(error),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{FileChange, RecordFile, RecordFolder, file_of, steps_of};
+
+    fn write(folder: RecordFolder, name: &str) -> FileChange {
+        let file = RecordFile {
+            folder,
+            name: name.to_owned(),
+        };
+        FileChange::Write {
+            file,
+            bytes: Vec::new(),
+        }
+    }
+
+    #[test]
+    fn registrations_share_their_steps_and_each_keeps_its_order() {
+        let service = |name| write(RecordFolder::Services, name);
+        let check = |name| write(RecordFolder::Checks, name);
+        let removal = |name| FileChange::Remove(file_of(&check(name)).clone());
+
+        let one = [service("a"), check("a1"), check("a2"), removal("a3")];
+        let other = [service("b"), check("b1"), check("b1")];
+        let steps = steps_of(&[&one, &other]);
+
+        let names = steps
+            .iter()
+            .map(|step| Vec::from_iter(step.iter().map(|it| file_of(it).name.as_str())));
+        assert_eq!(
+            Vec::from_iter(names),
+            [&["a", "b"][..], &["a1", "a2", "b1"], &["a3", "b1"]]
+        );
     }
 }

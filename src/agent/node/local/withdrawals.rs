@@ -96,6 +96,14 @@ impl UnstoredFiles {
         Ok(pending)
     }
 
+    /// How many registrations have begun and not been answered.
+    pub(super) fn count_pending(&self) -> usize {
+        self.pending
+            .iter()
+            .filter(|it| it.strong_count() > 0)
+            .count()
+    }
+
     /// Records the files of a registration. Returns whether they are all that it has `needed` when it took effect.
     pub(super) fn note_written(
         &mut self,
