@@ -22,6 +22,7 @@ use muster_node::local::{
 };
 use muster_query::{RowFilter, RowShape, is_long, patience};
 use muster_runtime::{Runtime, sleep, watch};
+use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -205,13 +206,13 @@ pub(super) async fn health_by_id<R: Runtime, B: Backend>(
     };
     let service = view.services[service.spec.id.as_str()].clone();
 
-    let health = LocalHealth::new(call, view, rights);
+    let health = LocalHealth::new(call, view, rights, std::slice::from_ref(&service));
     let standing = health.standing(&service);
     if wants_text(call) {
         return Ok(as_text(standing));
     }
 
-    let count = health.view.checks.len();
+    let count = health.count_checks(&service);
     let writing = call.write_document::<R>(count, move |to| health.write(to, &service));
     Ok(with_standing(writing.await?, standing))
 }
@@ -225,7 +226,7 @@ pub(super) async fn health_by_name<R: Runtime, B: Backend>(
     let named = view.services.values().filter(|it| it.spec.name == *name);
     let named: Vec<_> = named.cloned().collect();
 
-    let health = LocalHealth::new(call, view, rights);
+    let health = LocalHealth::new(call, view, rights, &named);
     let Some(worst) = named.iter().map(|service| health.standing(service)).max() else {
         let reason = format!("ServiceName {name} Not Found");
         let reply = match wants_text(call) {
@@ -238,7 +239,10 @@ pub(super) async fn health_by_name<R: Runtime, B: Backend>(
         return Ok(as_text(worst));
     }
 
-    let count = named.len().saturating_mul(health.view.checks.len());
+    let count = named
+        .iter()
+        .map(|service| health.count_checks(service))
+        .sum();
     let writing = call.write_document::<R>(count, move |to| {
         to.list(&named, |to, service| health.write(to, service));
     });
@@ -251,15 +255,28 @@ struct LocalHealth {
     rights: Rights,
     node: NodeName,
     datacenter: Datacenter,
+    /// Sorted by the ID of their service, so those of the node come first, and then by their own.
+    checks: Vec<Arc<LocalCheck>>,
 }
 
 impl LocalHealth {
+    /// For the services of `view` that are `asked` about.
     fn new<B: Backend>(
         call: &RequestContext<'_, B>,
         view: Arc<LocalView>,
         rights: Rights,
+        asked: &[Arc<LocalService>],
     ) -> LocalHealth {
+        let owners = BTreeSet::from_iter(asked.iter().map(|it| it.spec.id.as_str()).chain([""]));
+        let relevant = view
+            .checks
+            .values()
+            .filter(|it| owners.contains(it.definition.service_id.as_str()));
+        let mut checks = Vec::from_iter(relevant.cloned());
+        checks.sort_by(|one, other| one.definition.service_id.cmp(&other.definition.service_id));
+
         LocalHealth {
+            checks,
             view,
             rights,
             node: call.backend.node_name().clone(),
@@ -267,13 +284,33 @@ impl LocalHealth {
         }
     }
 
-    /// The checks of a service and of its node.
-    fn checks_of<'a>(&'a self, service: &'a LocalService) -> impl Iterator<Item = &'a LocalCheck> {
-        let checks = self.view.checks.values().map(|check| &**check);
-        checks.filter(|check| {
-            let owner = &check.definition.service_id;
-            owner.is_empty() || *owner == service.spec.id
-        })
+    /// The checks of the service with this ID, or of the node if it is empty.
+    fn own_checks(&self, owner: &str) -> &[Arc<LocalCheck>] {
+        let start = self
+            .checks
+            .partition_point(|it| it.definition.service_id.as_str() < owner);
+        let end = self
+            .checks
+            .partition_point(|it| it.definition.service_id.as_str() <= owner);
+        &self.checks[start..end]
+    }
+
+    fn count_checks(&self, service: &LocalService) -> usize {
+        self.own_checks("").len() + self.own_checks(&service.spec.id).len()
+    }
+
+    /// The checks of a service and of its node, by ID.
+    fn checks_of<'a>(
+        &'a self,
+        service: &LocalService,
+    ) -> impl Iterator<Item = &'a LocalCheck> + use<'a> {
+        let all = self
+            .own_checks("")
+            .iter()
+            .chain(self.own_checks(&service.spec.id));
+        let mut checks = Vec::from_iter(all.map(|check| &**check));
+        checks.sort_by(|one, other| one.definition.id.cmp(&other.definition.id));
+        checks.into_iter()
     }
 
     fn is_visible(&self, check: &LocalCheck) -> bool {
