@@ -60,7 +60,24 @@ fn a_check_of_another_address_and_a_replaced_instance_are_named() {
 fn a_command_at_the_limit_of_connections_names_that_limit() {
     let site = Site::new("explain-connections");
     let agent = lone(&site, &["-hcl=limits { http_max_conns_per_client = 4 }"]);
-    let _held = [(); 4].map(|()| std::net::TcpStream::connect(&agent.http).expect("accepted"));
+
+    // A connection that has just been closed may still count, so one is held only once it was served.
+    let mut held = Vec::new();
+    agent.until("four connections are open", || {
+        use std::io::{Read, Write};
+
+        let mut connection = std::net::TcpStream::connect(&agent.http).expect("accepted");
+        let mut status = [0; 12];
+        let sent = connection.write_all(b"GET /v1/status/leader HTTP/1.1\r\nHost: agent\r\n\r\n");
+        if sent
+            .and_then(|()| connection.read_exact(&mut status))
+            .is_ok()
+            && status.ends_with(b"200")
+        {
+            held.push(connection);
+        }
+        held.len() == 4
+    });
 
     agent.says("doctor", &["Too many connections from your address"]);
 }
