@@ -34,9 +34,12 @@ fn has_delays(plan: &Plan) -> bool {
         || points.iter().any(|point| plan.rare.contains(point))
 }
 
-/// Whether the coverage point is that of a fallback.
+/// A write that needs the new format level is retried until the leader has applied its raise.
+const FORMAT_RAISE: &str = "finalized-upgrade";
+
+/// Whether the coverage point is that of a fallback, or of a cause that no fault shows.
 pub fn is_fallback(point: &str) -> bool {
-    FALLBACKS.iter().any(|(name, _)| *name == point)
+    point == FORMAT_RAISE || FALLBACKS.iter().any(|(name, _)| *name == point)
 }
 
 /// The first fallback of one of `agents` without a cause.
@@ -62,8 +65,14 @@ pub fn violation(
     }
 
     let is_provoked = |point| FALLBACKS.iter().any(|it| it.0 == point && it.1(plan));
+    let awaits_raise = |at: Nanos, point: &str| {
+        let mut raises = record.fallbacks.iter().filter(|it| it.2 == FORMAT_RAISE);
+        point == "retried-write" && raises.any(|(began, ..)| (*began..began + SECOND).contains(&at))
+    };
     let (at, agent, point) = *record.fallbacks.iter().find(|(at, agent, point)| {
-        agents.contains(agent) && !is_provoked(*point) && !has_cause(*agent, *at)
+        let is_explained =
+            *point == FORMAT_RAISE || is_provoked(*point) || awaits_raise(*at, point);
+        agents.contains(agent) && !is_explained && !has_cause(*agent, *at)
     })?;
 
     Some(Violation {
