@@ -2,8 +2,10 @@
 
 use super::permission::{Access, Permission, Resource};
 use super::rules::{Disposition, Rule, RuleScope};
+use super::scope::{ReadRule, ReadScope};
 use muster_config::DefaultPolicy;
 use std::collections::BTreeMap;
+use std::sync::OnceLock;
 
 /// Authorizes against a set of rules. An exact rule beats a prefix, and a longer prefix beats a shorter one.
 ///
@@ -23,6 +25,7 @@ struct RuleTable {
     exact: Vec<(Box<[u8]>, Disposition)>,
     prefixes: Vec<PrefixRule>,
     has_denials: bool,
+    scope: OnceLock<ReadScope>,
 }
 
 #[derive(Debug)]
@@ -103,6 +106,69 @@ impl Authorizer {
     /// Whether every name of `resource` may be read, so that a list of them needs no filter.
     pub fn reads_all(&self, resource: Resource) -> bool {
         !self.tables[resource as usize].has_denials && self.allows_by_prefix(resource.read(), b"")
+    }
+
+    /// The names of `resource` that may be read.
+    pub(super) fn scope(&self, resource: Resource) -> ReadScope {
+        if self.reads_all(resource) {
+            return ReadScope::ALL;
+        }
+
+        let table = &self.tables[resource as usize];
+        let all_rules = || self.scope_by(resource, 0..table.exact.len(), 0..table.prefixes.len());
+        table.scope.get_or_init(all_rules).clone()
+    }
+
+    /// The spellings of the service `name` that may be read.
+    pub(super) fn scope_of_service(&self, name: &str) -> ReadScope {
+        let resource = Resource::Service;
+        let has_other_spellings = self.caseless[resource as usize].is_some() || !name.is_ascii();
+        if has_other_spellings || self.reads_all(resource) {
+            return self.scope(resource);
+        }
+
+        // All rules are in lower case, so one that matches any spelling matches this one.
+        let name = name.to_ascii_lowercase().into_bytes();
+        let table = &self.tables[resource as usize];
+        let longest = table.longest_prefix(&name);
+        let prefixes = std::iter::successors(longest, |at| table.prefixes[*at].parent);
+        self.scope_by(resource, table.exact_at(&name).into_iter(), prefixes)
+    }
+
+    /// The scope that the rules at these positions give, without those that repeat a less specific one.
+    fn scope_by(
+        &self,
+        resource: Resource,
+        exact: impl Iterator<Item = usize>,
+        prefixes: impl Iterator<Item = usize>,
+    ) -> ReadScope {
+        let table = &self.tables[resource as usize];
+        let is_readable = |disposition| self.decides(resource.read(), disposition);
+
+        let exact = exact.map(|at| {
+            let (name, disposition) = &table.exact[at];
+            (RuleScope::Exact, name, *disposition, table.by_prefix(name))
+        });
+        let prefixes = prefixes.map(|at| {
+            let rule = &table.prefixes[at];
+            let inherited = rule.parent.map(|at| table.prefixes[at].disposition);
+            (RuleScope::Prefix, &rule.prefix, rule.disposition, inherited)
+        });
+
+        // A rule that repeats another here may still decide in the lowercased table.
+        let keeps_all = self.caseless[resource as usize].is_some();
+        let mut rules = Vec::new();
+        for (scope, name, disposition, inherited) in exact.chain(prefixes) {
+            let is_allowed = is_readable(Some(disposition));
+            if keeps_all || is_allowed != is_readable(inherited) {
+                rules.push(ReadRule {
+                    scope,
+                    name: name.clone(),
+                    is_readable: is_allowed,
+                });
+            }
+        }
+        ReadScope::new(is_readable(None), rules)
     }
 
     /// A key or prefix at or below `prefix` that may not be written; `None` if the whole tree may.
@@ -203,13 +269,15 @@ impl RuleTable {
 
     /// The disposition of the most specific matching rule.
     fn find(&self, name: &[u8]) -> Option<Disposition> {
-        let exact = self
-            .exact
-            .binary_search_by(|(ruled, _)| (**ruled).cmp(name))
-            .ok();
-        exact
+        self.exact_at(name)
             .map(|at| self.exact[at].1)
             .or_else(|| self.by_prefix(name))
+    }
+
+    fn exact_at(&self, name: &[u8]) -> Option<usize> {
+        self.exact
+            .binary_search_by(|(ruled, _)| (**ruled).cmp(name))
+            .ok()
     }
 
     fn by_prefix(&self, name: &[u8]) -> Option<Disposition> {

@@ -11,6 +11,7 @@ mod grant;
 mod permission;
 mod rights;
 mod rules;
+mod scope;
 mod template;
 #[cfg(test)]
 mod tests;
@@ -24,6 +25,7 @@ pub use rules::{
     Disposition, Rule, RuleScope, RulesError, UnknownWords, parse_rules, translate_legacy_rules,
     write_rules,
 };
+pub use scope::ReadScope;
 pub use template::PolicyTemplate;
 
 use muster_model::AclId;

@@ -6,6 +6,7 @@ use super::compiled::compile;
 use super::grant::Grant;
 use super::permission::{Access, Permission, Resource};
 use super::rules::{Disposition, Rule, RuleScope};
+use super::scope::ReadScope;
 use muster_config::DefaultPolicy;
 use muster_model::simulation::if_planted;
 use muster_model::{AclId, ErrorKind, Index, NodeName, Timestamp, quote};
@@ -214,6 +215,29 @@ impl Rights {
         self.0
             .as_ref()
             .is_none_or(|restriction| restriction.authorizer.reads_all(resource))
+    }
+
+    /// The names of `resource` that may be read.
+    pub fn scope(&self, resource: Resource) -> ReadScope {
+        let restriction = self.0.as_ref();
+        restriction.map_or(ReadScope::ALL, |it| it.authorizer.scope(resource))
+    }
+
+    /// The spellings of the service `name` that may be read.
+    pub fn scope_of_service(&self, name: &str) -> ReadScope {
+        let restriction = self.0.as_ref();
+        restriction.map_or(ReadScope::ALL, |it| it.authorizer.scope_of_service(name))
+    }
+
+    /// The same rules without their token, for a result that several tokens share.
+    #[must_use]
+    pub fn without_holder(&self) -> Rights {
+        Rights(self.0.as_ref().map(|restriction| {
+            Arc::new(Restriction {
+                holder: RightsHolder::Other("a shared view"),
+                authorizer: restriction.authorizer.clone(),
+            })
+        }))
     }
 
     /// Fails unless `permission` is granted on `name`.

@@ -7,7 +7,9 @@ use futures_util::TryFutureExt;
 use muster_agent::cluster::requests::{CallContext, CallOrigin};
 use muster_agent::support::meters::AgentCount;
 use muster_agent::support::pending_responses::PendingResponses;
-use muster_agent::wire::{self, AgentRequest, AgentResponse, CallAccess, Refusal, Relay, liveness};
+use muster_agent::wire::{
+    self, AgentRequest, AgentResponse, Answered, CallAccess, Refusal, Relay, liveness,
+};
 use muster_model::{FormatLevel, Requester};
 use muster_query::ReadOptions;
 use muster_raft::method;
@@ -247,6 +249,22 @@ async fn encode_large<R: Runtime>(
 }
 
 impl<R: Runtime> Agent<R> {
+    /// Cuts a large list to its first page, if the caller takes pages.
+    async fn first_page(
+        &self,
+        caller: Caller,
+        answered: Answered,
+        options: &ReadOptions,
+        takes_offer: bool,
+    ) -> Result<Answered, Refusal> {
+        if !options.takes_pages {
+            return Ok(answered);
+        }
+
+        let pages = self.router().pages();
+        Box::pin(pages.first_page(caller.address.ip(), answered, takes_offer)).await
+    }
+
     async fn respond(
         &self,
         caller: Caller,
@@ -279,19 +297,38 @@ impl<R: Runtime> Agent<R> {
                     takes_pages,
                     ..options
                 };
-                let mut answered = router
+                let answered = router
                     .read(&query, &options, CallOrigin::Peer(relay))
                     .await?;
 
-                if takes_pages {
-                    let reader = caller.address.ip();
-                    answered =
-                        Box::pin(router.pages().first_page(reader, answered, takes_offer)).await?;
-                }
+                let answered = self
+                    .first_page(caller, answered, &options, takes_offer)
+                    .await?;
                 if takes_offer {
                     return Box::pin(router.answers().offer(answered)).await;
                 }
                 Ok(answered.into())
+            }
+            AgentRequest::ReadOrConfirm {
+                query,
+                options,
+                request,
+            } => {
+                let options = ReadOptions {
+                    requester,
+                    takes_pages,
+                    min_index: 0,
+                    ..options
+                };
+                let confirming = self
+                    .subscriptions()
+                    .read_or_confirm(&query, &options, request);
+                let answered = Box::pin(confirming).await?;
+
+                Ok(self
+                    .first_page(caller, answered, &options, false)
+                    .await?
+                    .into())
             }
             AgentRequest::ListPage(cursor) => Box::pin(router.pages().page_for_peer(cursor))
                 .await
@@ -324,6 +361,9 @@ impl<R: Runtime> Agent<R> {
             }
             AgentRequest::Subscribe(ask) => Ok(AgentResponse::Subscription(
                 self.subscriptions().publish(ask).await,
+            )),
+            AgentRequest::SubscribeSharing(ask) => Ok(AgentResponse::Subscription(
+                self.subscriptions().publish_sharing(ask).await,
             )),
             AgentRequest::ChangeSubscription(ask) => {
                 Ok(self.subscriptions().change_subscription(ask).await)

@@ -21,6 +21,7 @@ impl Query {
         match self {
             Query::NodeBelow { .. } | Query::PreparedBelow { .. } => FormatLevel::new(1),
             Query::Acl(AclQuery::Auth(_)) => FormatLevel::IDENTITY,
+            Query::ViewOf { .. } if self.is_confirmed_view() => FormatLevel::SHARED_VIEWS,
             Query::Acl(_) | Query::ViewOf { .. } => FormatLevel::ACL,
             Query::HealthHistory { .. } => FormatLevel::ACL,
             Query::WebLogin(_) => FormatLevel::WEB_LOGINS,

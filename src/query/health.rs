@@ -136,12 +136,17 @@ pub(super) fn state(
 
 /// The number of checks with the status `word`. If they must be counted, stops once the list is long.
 pub(super) fn count_in(state: &State, word: &str) -> usize {
+    count_up_to(state, word, LONG_FROM)
+}
+
+/// The same, stopping at `enough`.
+pub(super) fn count_up_to(state: &State, word: &str, enough: usize) -> usize {
     match word {
         ANY => state.checks().len(),
         word => state
             .checks()
             .standing(&CatalogStatus::parse(word))
-            .take(LONG_FROM)
+            .take(enough)
             .count(),
     }
 }

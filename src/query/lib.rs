@@ -262,7 +262,7 @@ pub enum Query {
     KvIndexAt(Timestamp),
 }
 
-/// The service views that a subscription supports. A separate type from [`Query`], so that queries cannot nest.
+/// The views that a subscription supports. A separate type from [`Query`], so that queries cannot nest.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum ServiceView {
     /// The instances of this service with their health.
@@ -271,6 +271,8 @@ pub enum ServiceView {
     Instances(String),
     /// The names of services.
     Names(RowFilter),
+    /// A list whose readers need a server's confirmation.
+    Confirmed(subscriptions::ConfirmedList),
 }
 
 impl ServiceView {
@@ -286,6 +288,7 @@ impl ServiceView {
                 choice: RowFilter::default(),
             },
             ServiceView::Names(choice) => Query::CatalogServices { choice },
+            ServiceView::Confirmed(list) => list.into_query(),
         }
     }
 }

@@ -28,6 +28,9 @@ pub struct Execution {
     pub segment: String,
     /// Seed for shuffling the instances.
     pub seed: u64,
+    /// Whether the caller shuffles the instances itself, so that a view may answer. A server is not told.
+    #[serde(skip)]
+    pub is_unordered: bool,
 }
 
 /// The result of a prepared query.
@@ -166,12 +169,14 @@ fn run(
     visible: &dyn VisibleRows,
 ) -> PreparedResult {
     let mut instances = instances(state, &query, visible);
-    instances.shuffle(&mut ChaCha8Rng::seed_from_u64(execution.seed));
     let near = if execution.near.is_empty() {
         query.near.as_str()
     } else {
         execution.near.as_str()
     };
+    if !execution.is_unordered || !near.is_empty() {
+        instances.shuffle(&mut ChaCha8Rng::seed_from_u64(execution.seed));
+    }
     if let Some(node) = origin(state, near, execution, visible) {
         let names = instances
             .iter()

@@ -1,16 +1,22 @@
 //! Sharing of one result among many readers: reference-counted rows, and a version to check that they are current.
 
 use super::fingerprint::Fingerprint;
+use super::size::BYTES_PER_ROW;
 use super::{Query, Rows};
 use muster_model::Index;
 use muster_model::simulation::is_at_bound;
 use muster_state::State;
+use muster_state::kv::Entry;
 use muster_state::nodes::fold;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::ops::{Deref, DerefMut};
 use std::sync::{Arc, OnceLock, Weak};
 
-/// Smaller results are recomputed about as fast as they are looked up.
+/// A smaller result is rebuilt and encoded about as fast as it is looked up, and its body is not compressed.
+const SHARED_FROM_BYTES: usize = 1_024;
+/// About the JSON of an instance with its node and checks.
+const INSTANCE_BYTES: usize = 1_024;
+/// A list of this many rows is worth sharing even where that saves no encoding, or costs a round trip.
 const SHARED_FROM: usize = 32;
 /// This many rows take about a millisecond, too long to block other requests.
 pub const LONG_FROM: usize = 512;
@@ -18,9 +24,14 @@ pub const LONG_FROM: usize = 512;
 /// The size of shared rows is remembered up to this.
 const MAX_MEASURED_BYTES: usize = 16 << 20;
 
-/// Whether a result of this many rows is computed once and shared.
+/// Whether a list of this many rows is worth sharing, whatever their size.
 pub fn is_worth_sharing(rows: usize) -> bool {
     is_at_bound("shared-answer", rows, SHARED_FROM, 1)
+}
+
+/// Whether a result of about this size is built and encoded once for all its readers.
+fn is_large_enough(bytes: usize) -> bool {
+    is_at_bound("shared-answer", bytes, SHARED_FROM_BYTES, 1)
 }
 
 /// Whether this many rows are processed outside the tasks that serve requests.
@@ -59,11 +70,23 @@ impl PartialEq for RowsIdentity {
     }
 }
 
+impl RowsIdentity {
+    /// The same as [`SharedRows::address`]. It is not reused while this identity exists.
+    pub fn address(&self) -> usize {
+        self.0.as_ptr().addr()
+    }
+
+    /// Whether anything still holds the rows.
+    pub fn is_held(&self) -> bool {
+        self.0.strong_count() > 0
+    }
+}
+
 impl SharedRows {
     /// A cache key for data derived from these rows, if they are worth sharing and have another holder.
     pub fn identity(&self) -> Option<RowsIdentity> {
-        (Arc::strong_count(&self.0) > 1 && is_worth_sharing(self.count()))
-            .then(|| RowsIdentity(Arc::downgrade(&self.0)))
+        let is_shared = Arc::strong_count(&self.0) > 1 && is_large_enough(self.rough_bytes());
+        is_shared.then(|| RowsIdentity(Arc::downgrade(&self.0)))
     }
 
     /// The rows themselves, copied if they are shared.
@@ -194,6 +217,22 @@ impl Rows {
             _ => 0,
         }
     }
+
+    /// About the size of their JSON, up to [`SHARED_FROM_BYTES`].
+    fn rough_bytes(&self) -> usize {
+        match self {
+            Rows::Entry(entry) => bytes_of_entries(entry.iter()),
+            Rows::Entries(entries) => bytes_of_entries(entries.iter()),
+            Rows::Instances(instances) => instances.len() * INSTANCE_BYTES,
+            _ => self.count() * BYTES_PER_ROW,
+        }
+    }
+}
+
+/// It stops early where the number of entries settles whether they are worth sharing.
+fn bytes_of_entries<'a>(entries: impl Iterator<Item = &'a Arc<Entry>>) -> usize {
+    let first = entries.take(SHARED_FROM_BYTES / BYTES_PER_ROW);
+    first.map(|entry| BYTES_PER_ROW + entry.value.len()).sum()
 }
 
 /// A list's size and version, known before it is built.
@@ -201,7 +240,8 @@ impl Rows {
 pub struct ListExtent {
     /// Rows to visit. If they must be counted, counting stops once the list [`is_long`].
     pub rows: usize,
-    /// Two states of one cluster with the same version give the same answer, with the same index.
+    /// Two states of one cluster with the same version give the same rows. Their indexes are the same too, once
+    /// [`Query::min_index_in`] has raised them.
     version: (Index, Index),
     restored_at: Index,
 }
@@ -222,11 +262,24 @@ impl Query {
         }
     }
 
-    /// `None` unless the answer is a list that is worth sharing.
+    /// The lowest index of this query's answer in `state`. That of the service list follows every instance, although
+    /// few of them change its rows.
+    pub fn min_index_in(&self, state: &State) -> Index {
+        match self {
+            Query::CatalogServices { .. } => state.services().index(),
+            _ => 0,
+        }
+    }
+
+    /// `None` unless the answer is worth sharing.
     pub fn extent(&self, state: &State) -> Option<ListExtent> {
         let (nodes, services, checks) = (state.nodes(), state.services(), state.checks());
         let catalog = (nodes.index().max(services.index()), checks.index());
         let (rows, version) = match self {
+            Query::KvGet { key } => (
+                1,
+                (state.kv().get(key)?.modify_index, state.kv().version().0),
+            ),
             Query::KvList { prefix } | Query::KvKeys { prefix, .. } => (
                 state.kv().below(prefix).take(LONG_FROM).count(),
                 state.kv().version(),
@@ -246,6 +299,9 @@ impl Query {
                 (services.on(&fold(node)).take(LONG_FROM).count(), catalog)
             }
             Query::CatalogNodes { .. } => (nodes.len(), (nodes.index(), 0)),
+            Query::CatalogServices { choice } if choice.takes_all() => {
+                (services.len(), (services.marks_of_list().changed, 0))
+            }
             Query::CatalogServices { .. } | Query::Usage => (services.len(), (catalog.0, 0)),
             Query::Browse(browse) => (
                 browse.rows_to_visit(state),
@@ -254,7 +310,16 @@ impl Query {
             Query::Sessions => (state.sessions().len(), (state.sessions().marks().index, 0)),
             _ => return None,
         };
-        (is_worth_sharing(rows) || self.may_be_slow()).then(|| ListExtent {
+
+        let bytes = match self {
+            Query::KvGet { key } => bytes_of_entries(state.kv().get(key).into_iter()),
+            Query::KvList { prefix } => bytes_of_entries(state.kv().below(prefix)),
+            Query::HealthService { .. } | Query::CatalogService { .. } => rows * INSTANCE_BYTES,
+            // These are built for one reader.
+            Query::Browse(_) | Query::Usage if !is_worth_sharing(rows) => 0,
+            _ => rows * BYTES_PER_ROW,
+        };
+        (is_large_enough(bytes) || self.may_be_slow()).then(|| ListExtent {
             rows,
             version,
             restored_at: state.restored_at(),

@@ -35,6 +35,10 @@ pub const BUGGIFY_POINTS: &[(&str, &str)] = &[
     ),
     ("late-append", "a follower handles an append late"),
     ("late-apply", "committed entries are applied late"),
+    (
+        "late-confirmation",
+        "a view's confirmation reaches its readers late",
+    ),
     ("late-sync", "the log is synced late"),
     (
         "late-watch",
@@ -122,6 +126,10 @@ pub const PLACES: &[(&str, &str)] = &[
         "a server with a bootstrap secret takes over another's CA",
     ),
     (
+        "awaited-view-update",
+        "a confirmed read waits for an update of its view",
+    ),
+    (
         "before-proposal",
         "a leader has authorized a write, and has not proposed it",
     ),
@@ -132,6 +140,10 @@ pub const PLACES: &[(&str, &str)] = &[
     (
         "before-vote-reply",
         "a vote is durable, and has not been sent",
+    ),
+    (
+        "confirmed-read",
+        "a client agent answers from a view that its server has confirmed",
     ),
     (
         "converted-rows",
@@ -196,6 +208,14 @@ pub const PLACES: &[(&str, &str)] = &[
         "replication to a follower works again after it failed for seconds",
     ),
     ("retried-write", "a write that had no effect is tried again"),
+    (
+        "shared-confirmation",
+        "concurrent reads at a client agent share a confirmation",
+    ),
+    (
+        "shared-view",
+        "two views of a client agent share their rows",
+    ),
     (
         "snapshot-begun",
         "a server has created the file of a snapshot",

@@ -29,12 +29,10 @@ impl PreparedOutcome {
                 service: &executed.query.service,
                 datacenter: &self.datacenter,
                 ttl: duration::parse(&executed.dns_ttl).ok().map(DnsTtl::of),
-                order: match self.looked.origin {
-                    // A cached order is shuffled again, unless it is sorted by distance.
-                    AnswerOrigin::Recalled if executed.query.near.is_empty() => {
-                        InstanceOrder::Shuffled
-                    }
-                    AnswerOrigin::Recalled | AnswerOrigin::Learned => InstanceOrder::AsFound,
+                order: if executed.query.near.is_empty() {
+                    InstanceOrder::Shuffled
+                } else {
+                    InstanceOrder::AsFound
                 },
                 age: self.looked.age,
             },
@@ -57,6 +55,7 @@ impl<R: Runtime> Dns<R> {
             agent: config.node_name.as_str().to_owned(),
             client: client.to_string(),
             seed: R::random(),
+            is_unordered: true,
             ..Execution::default()
         };
         let query = Query::ExecutePrepared {

@@ -1,12 +1,14 @@
-//! Encodes the documents that are sent whole, each up to a bound. That of a large list is encoded and compressed once
-//! for all clients with the same rows.
+//! Encodes the documents that are sent whole, each up to a bound. One is encoded and compressed once for all clients
+//! with the same rows, and kept for as long as those rows are.
 
 use super::endpoints::unexpected_response;
-use super::finish::gzip;
+use super::finish::{COMPRESS_APART_FROM, COMPRESS_FROM};
+use super::gzip::gzip;
 use crate::support::pending_responses::PendingResponses;
-use crate::support::shared_work::{SharedWork, SideThreads};
+use crate::support::shared_work::{SharedWork, SideThreads, WorkKey};
 use crate::wire::{Refusal, RequestError};
 use bytes::Bytes;
+use futures_util::TryFutureExt;
 use muster_api::ApiError;
 use muster_api::document::{Document, DocumentParts};
 use muster_api::json::Layout;
@@ -35,9 +37,47 @@ pub(super) enum DocumentForm {
         route: &'static str,
         layout: Layout,
         is_compressed: bool,
+        /// The only parameter that changes how the same rows are written.
+        shows_ttls: bool,
     },
     /// An event of a `?stream` response.
     Event(Index),
+    /// The compressed value of a key.
+    Value,
+}
+
+/// An encoded document.
+#[derive(Clone)]
+pub(super) struct EncodedDocument {
+    pub bytes: Bytes,
+    pub is_compressed: bool,
+}
+
+impl WorkKey<EncodedDocument> for (RowsIdentity, DocumentForm) {
+    type Group = usize;
+
+    fn group(&self) -> usize {
+        self.0.address()
+    }
+
+    /// A larger document holds room in the budget, which other responses may need.
+    fn idle_bytes(&self, document: &EncodedDocument, _: &Self) -> Option<usize> {
+        let bytes = document.bytes.len();
+        let is_event = matches!(self.1, DocumentForm::Event(_));
+        (self.0.is_held() && !is_event && bytes <= MAX_UNBUDGETED_BYTES).then_some(bytes)
+    }
+}
+
+impl WorkKey<SharedRows> for (RowsIdentity, String, Requester) {
+    type Group = usize;
+
+    fn group(&self) -> usize {
+        self.0.address()
+    }
+
+    fn key_bytes(&self) -> usize {
+        self.1.len()
+    }
 }
 
 /// A document that is yet to be encoded.
@@ -49,9 +89,9 @@ pub(super) struct DocumentDraft {
     pub weight: usize,
 }
 
-/// The recently encoded large documents.
+/// The recently encoded documents.
 pub(super) struct Documents {
-    written: SharedWork<(RowsIdentity, DocumentForm), Bytes>,
+    written: SharedWork<(RowsIdentity, DocumentForm), EncodedDocument>,
     /// Rows sorted by distance from a node, using the coordinates that the requester may read.
     pub sorted: SharedWork<(RowsIdentity, String, Requester), SharedRows>,
     pub threads: SideThreads,
@@ -83,7 +123,7 @@ impl Documents {
         identity: Option<RowsIdentity>,
         draft: &DocumentDraft,
         form: DocumentForm,
-    ) -> Result<Option<Bytes>, ApiError> {
+    ) -> Result<Option<EncodedDocument>, ApiError> {
         let expected = expected_bytes(&draft.rows, MAX_UNBUDGETED_BYTES);
         let work = self.encode::<R>(draft, form, expected, MAX_UNBUDGETED_BYTES);
         if_whole(self.once::<R>(identity, form, work).await)
@@ -95,7 +135,7 @@ impl Documents {
         identity: RowsIdentity,
         draft: &DocumentDraft,
         form: DocumentForm,
-    ) -> Result<Option<Bytes>, ApiError> {
+    ) -> Result<Option<EncodedDocument>, ApiError> {
         if !self.responses.can_share(&draft.rows) {
             return Ok(None);
         }
@@ -106,8 +146,11 @@ impl Documents {
             let room = room.ok_or(NotWhole::TooLarge)?;
 
             let max_bytes = expected + expected / 2;
-            let (body, encoded) = self.encode::<R>(draft, form, expected, max_bytes).await?;
-            Ok((room.fill(body), encoded))
+            let mut document = self.encode::<R>(draft, form, expected, max_bytes).await?;
+            if document.bytes.len() > MAX_UNBUDGETED_BYTES {
+                document.bytes = room.fill(document.bytes);
+            }
+            Ok(document)
         };
         if_whole(self.once::<R>(Some(identity), form, work).await)
     }
@@ -123,7 +166,7 @@ impl Documents {
         if draft.rows.bytes_up_to(PAGE_BYTES) <= PAGE_BYTES
             && let Some(body) = self.write_small::<R>(identity.clone(), draft, form).await?
         {
-            return Ok(body);
+            return Ok(body.bytes);
         }
 
         let refused = |refusal: Refusal| NotWhole::Failed(RequestError::from(refusal).into());
@@ -134,11 +177,56 @@ impl Documents {
                 .reserve_reply::<R>(reader, length, Some(&draft.rows));
             let room = reserving.await.map_err(refused)?;
 
-            let (body, encoded) = self.encode::<R>(draft, form, length, usize::MAX).await?;
-            Ok((room.fill(body), encoded))
+            let document = self.encode::<R>(draft, form, length, usize::MAX).await?;
+            Ok(EncodedDocument {
+                bytes: room.fill(document.bytes),
+                ..document
+            })
         };
         let body = if_whole(self.once::<R>(identity, form, work).await)?;
-        Ok(body.expect("it was encoded without a bound"))
+        Ok(body.expect("it was encoded without a bound").bytes)
+    }
+
+    /// Compresses a key's `value` once for all readers of its rows. `None` if it is too small, or the budget is full.
+    pub async fn compress_value<R: Runtime>(
+        &self,
+        identity: RowsIdentity,
+        value: Bytes,
+    ) -> Result<Option<EncodedDocument>, ApiError> {
+        if value.len() < COMPRESS_FROM {
+            return Ok(None);
+        }
+
+        let work = async {
+            // Compression may gain nothing.
+            let room = match value.len() {
+                ..=MAX_UNBUDGETED_BYTES => None,
+                length => Some(
+                    self.responses
+                        .reserve_document(length)
+                        .ok_or(NotWhole::TooLarge)?,
+                ),
+            };
+
+            let is_long = value.len() >= COMPRESS_APART_FROM;
+            let packing = self.threads.run::<R, _>(is_long, move || gzip(&value));
+            let bytes = packing
+                .await
+                .map_err(|error| NotWhole::Failed(ApiError::internal(error)))?;
+
+            let bytes = match room.filter(|_| bytes.len() > MAX_UNBUDGETED_BYTES) {
+                Some(room) => room.fill(bytes),
+                None => bytes,
+            };
+            Ok(EncodedDocument {
+                bytes,
+                is_compressed: true,
+            })
+        };
+        if_whole(
+            self.once::<R>(Some(identity), DocumentForm::Value, work)
+                .await,
+        )
     }
 
     /// The length of the compact document, if it may be sent whole.
@@ -168,33 +256,40 @@ impl Documents {
         &self,
         identity: Option<RowsIdentity>,
         form: DocumentForm,
-        work: impl Future<Output = Result<(Bytes, usize), NotWhole>>,
-    ) -> Result<Bytes, NotWhole> {
-        match identity {
-            Some(identity) => self.written.once::<R, _>((identity, form), work).await,
-            None => work.await.map(|(body, _)| body),
-        }
+        work: impl Future<Output = Result<EncodedDocument, NotWhole>>,
+    ) -> Result<EncodedDocument, NotWhole> {
+        let Some(identity) = identity else {
+            return work.await;
+        };
+
+        let measured = work.map_ok(|document| {
+            let bytes = document.bytes.len();
+            (document, bytes)
+        });
+        self.written.once::<R, _>((identity, form), measured).await
     }
 
-    /// The document, and its length before compression. It gives up soon after `max_bytes`.
+    /// It gives up soon after `max_bytes`.
     async fn encode<R: Runtime>(
         &self,
         draft: &DocumentDraft,
         form: DocumentForm,
         expected_bytes: usize,
         max_bytes: usize,
-    ) -> Result<(Bytes, usize), NotWhole> {
+    ) -> Result<EncodedDocument, NotWhole> {
         let (layout, is_compressed) = match form {
             DocumentForm::Body {
                 layout,
                 is_compressed,
                 ..
             } => (layout, is_compressed),
-            DocumentForm::Event(_) => (Layout::Compact, false),
+            DocumentForm::Event(_) | DocumentForm::Value => (Layout::Compact, false),
         };
 
         let DocumentDraft { rows, writer, .. } = draft.clone();
-        let written = self.threads.run::<R, _>(is_long(draft.weight), move || {
+        let is_slow =
+            is_long(draft.weight) || (is_compressed && expected_bytes >= COMPRESS_APART_FROM);
+        let written = self.threads.run::<R, _>(is_slow, move || {
             let mut parts = DocumentParts::new(layout);
             let mut outcome = None;
             let plain = parts.next(max_bytes, expected_bytes, |to| outcome = writer(to, &rows));
@@ -204,18 +299,25 @@ impl Documents {
             }
 
             let length = plain.len();
-            let body = if is_compressed {
+            let is_compressed = is_compressed && length >= COMPRESS_FROM;
+            let bytes = if is_compressed {
                 gzip(&plain)
             } else {
-                plain.into()
+                plain.into_boxed_slice().into()
             };
-            Ok((body, length))
+            Ok((
+                EncodedDocument {
+                    bytes,
+                    is_compressed,
+                },
+                length,
+            ))
         });
 
         let stopping = |error| NotWhole::Failed(ApiError::internal(error));
-        let (body, length) = written.await.map_err(stopping)??;
+        let (document, length) = written.await.map_err(stopping)??;
         self.count_encoded(length);
-        Ok((body, length))
+        Ok(document)
     }
 
     pub fn count_encoded(&self, bytes: usize) {
@@ -240,7 +342,9 @@ fn expected_bytes(rows: &SharedRows, max: usize) -> usize {
     json.min(max)
 }
 
-fn if_whole(written: Result<Bytes, NotWhole>) -> Result<Option<Bytes>, ApiError> {
+fn if_whole(
+    written: Result<EncodedDocument, NotWhole>,
+) -> Result<Option<EncodedDocument>, ApiError> {
     match written {
         Ok(body) => Ok(Some(body)),
         Err(NotWhole::TooLarge) => Ok(None),

@@ -1,12 +1,11 @@
 //! The last steps for every response: common headers and gzip.
 
 use super::answer::AnswerBody;
+use super::gzip::gzip;
 use super::reply::HttpReply;
 use super::settings::HttpSettings;
+use crate::support::shared_work::SideThreads;
 use arc_swap::ArcSwap;
-use bytes::Bytes;
-use flate2::Compression;
-use flate2::write::GzEncoder;
 use http_body_util::Full;
 use hyper::body::Body;
 use hyper::header::{
@@ -16,14 +15,13 @@ use muster_api::date::http_date;
 use muster_config::DefaultPolicy;
 use muster_model::Timestamp;
 use muster_runtime::Runtime;
-use std::io::Write;
 use std::sync::Arc;
 
 const DEFAULT_ACL_POLICY: HeaderName = HeaderName::from_static("x-consul-default-acl-policy");
 /// A body that fits in one packet is not compressed.
-const COMPRESS_FROM: u64 = 1_400;
+pub(super) const COMPRESS_FROM: usize = 1_400;
 /// A larger body is compressed on a side thread.
-const COMPRESS_APART_FROM: u64 = 64 * 1_024;
+pub(super) const COMPRESS_APART_FROM: usize = 64 * 1_024;
 
 /// The `Date` header, cached for a second.
 #[derive(Debug)]
@@ -92,8 +90,8 @@ pub(super) fn takes_gzip(headers: &HeaderMap) -> bool {
 }
 
 /// Compresses the body if it is large enough.
-pub(super) async fn compress<R: Runtime>(reply: HttpReply) -> HttpReply {
-    let length = reply.body().size_hint().lower();
+pub(super) async fn compress<R: Runtime>(reply: HttpReply, threads: &SideThreads) -> HttpReply {
+    let length = reply.body().size_hint().lower() as usize;
     if length < COMPRESS_FROM || reply.headers().contains_key(CONTENT_ENCODING) {
         return reply;
     }
@@ -107,7 +105,9 @@ pub(super) async fn compress<R: Runtime>(reply: HttpReply) -> HttpReply {
         Some(gzip(&plain))
     } else {
         let plain = plain.clone();
-        R::spawn_blocking(move || gzip(&plain)).await.ok()
+        Box::pin(threads.run::<R, _>(true, move || gzip(&plain)))
+            .await
+            .ok()
     };
     let body = match packed {
         Some(packed) => {
@@ -119,12 +119,6 @@ pub(super) async fn compress<R: Runtime>(reply: HttpReply) -> HttpReply {
         None => plain,
     };
     HttpReply::from_parts(parts, AnswerBody::Whole(Full::new(body)))
-}
-
-pub(super) fn gzip(plain: &[u8]) -> Bytes {
-    let mut packer = GzEncoder::new(Vec::with_capacity(plain.len() / 2), Compression::fast());
-    packer.write_all(plain).expect("a Vec takes every byte");
-    packer.finish().expect("a Vec takes every byte").into()
 }
 
 #[cfg(test)]

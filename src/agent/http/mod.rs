@@ -13,6 +13,7 @@ mod browser;
 mod documents;
 mod endpoints;
 mod finish;
+mod gzip;
 mod paged_body;
 mod parking;
 mod reply;

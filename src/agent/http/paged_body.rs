@@ -6,7 +6,6 @@ use super::documents::{DocumentWriter, Documents};
 use crate::support::connections::{ConnectionActivity, ConnectionPhase};
 use crate::wire::Refusal;
 use bytes::Bytes;
-use flate2::Compression;
 use flate2::write::GzEncoder;
 use futures_util::{StreamExt, stream};
 use muster_api::document::DocumentParts;
@@ -284,7 +283,7 @@ impl CurrentPage {
 
 impl PageJoiner {
     fn new(encoding: DocumentEncoding) -> PageJoiner {
-        let compressor = || GzEncoder::new(Vec::new(), Compression::fast());
+        let compressor = || GzEncoder::new(Vec::new(), super::gzip::LEVEL);
         PageJoiner {
             writer: encoding.writer,
             layout: encoding.layout,

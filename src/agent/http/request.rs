@@ -75,7 +75,7 @@ pub async fn answer<R: Runtime, B: Backend>(
         PathTarget::Malformed => reply::empty(StatusCode::BAD_REQUEST),
     };
     if finish::takes_gzip(&head.headers) {
-        reply = finish::compress::<R>(reply).await;
+        reply = finish::compress::<R>(reply, &shared.documents.threads).await;
     }
     let ended = R::now();
     log_request(&head, client, reply.status(), ended.since(began));

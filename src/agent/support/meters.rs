@@ -41,6 +41,7 @@ pub enum AgentCount {
     CacheFetch,
     CacheError,
     CacheBypass,
+    ConfirmedRead,
     Reload,
     ReloadRefused,
 }
@@ -65,6 +66,7 @@ const COUNT_METRICS: [&str; AgentCount::ReloadRefused as usize + 1] = [
     "cache.fetch_success",
     "cache.fetch_error",
     "cache.bypass",
+    "cache.confirmed",
     "agent.reloads",
     "agent.reloads.failed",
 ];

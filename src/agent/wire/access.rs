@@ -84,7 +84,9 @@ impl AgentRequest {
             | AgentRequest::ReadOrOffer { .. }
             | AgentRequest::Write { .. }
             | AgentRequest::Renew { .. }
+            | AgentRequest::ReadOrConfirm { .. }
             | AgentRequest::Subscribe(_)
+            | AgentRequest::SubscribeSharing(_)
             | AgentRequest::ChangeSubscription(_) => CallAccess::ByContent,
         }
     }

@@ -35,7 +35,9 @@ use muster_leader::expiry::RenewalResult;
 use muster_model::codec::optional_fields;
 use muster_model::codec::{self, CodecError};
 use muster_model::{FormatLevel, Index, NodeId, Requester, Verification, octets};
-use muster_query::subscriptions::{self, Delta, SubscriptionReply, SubscriptionRequest, ViewState};
+use muster_query::subscriptions::{
+    self, ConfirmationRequest, Delta, SubscriptionReply, SubscriptionRequest, ViewState,
+};
 use muster_query::{Answer, ListCursor, Query, Rows, SharedRows};
 use muster_raft::{LeaderHint, Server};
 use muster_route::budget::StateUsage;
@@ -152,14 +154,23 @@ pub enum AgentRequest {
     ReadIndex(ReadIndexRequest),
     /// The next page of a list. It goes only to the server that has sent the cursor.
     ListPage(ListCursor),
+    /// Like [`AgentRequest::Subscribe`], for the first poll of a subscription whose views may share their rows.
+    SubscribeSharing(SubscriptionRequest),
+    /// A client agent's [`AgentRequest::Read`] that does not block. The server that has the subscription may answer
+    /// with [`AgentResponse::Confirmed`] instead of the rows.
+    ReadOrConfirm {
+        query: Query,
+        options: ReadOptions,
+        request: ConfirmationRequest,
+    },
 }
 
 impl AgentRequest {
     pub(crate) fn takes_pages(&self) -> bool {
         match self {
-            AgentRequest::Read { options, .. } | AgentRequest::ReadOrOffer { options, .. } => {
-                options.takes_pages
-            }
+            AgentRequest::Read { options, .. }
+            | AgentRequest::ReadOrOffer { options, .. }
+            | AgentRequest::ReadOrConfirm { options, .. } => options.takes_pages,
             _ => false,
         }
     }
@@ -189,6 +200,9 @@ impl AgentRequest {
                 ..
             } => FormatLevel::UPGRADES,
             AgentRequest::ReadIndex(_) => FormatLevel::FOLLOWER_READS,
+            AgentRequest::SubscribeSharing(_) | AgentRequest::ReadOrConfirm { .. } => {
+                FormatLevel::SHARED_VIEWS
+            }
             AgentRequest::OfferedRows(_) => FormatLevel::SHARED_ANSWERS,
             AgentRequest::Federation(_)
             | AgentRequest::Operate {
@@ -290,6 +304,8 @@ pub enum AgentResponse {
     StateUsage(StateUsage),
     ListPage(Rows),
     BudgetSource(Option<String>),
+    /// An answer without rows, and its [`Answered::confirmed_updates`].
+    Confirmed(Answered, u64),
 }
 
 impl AgentResponse {
@@ -301,6 +317,10 @@ impl AgentResponse {
                     filtered: true,
                     ..answered.answer
                 },
+                ..answered
+            }),
+            AgentResponse::Confirmed(answered, updates) => Ok(Answered {
+                confirmed_updates: Some(updates),
                 ..answered
             }),
             other => Err(other.unexpected()),
@@ -329,6 +349,8 @@ impl AgentResponse {
             AgentResponse::Subscription(SubscriptionReply::Batch(batch)) => {
                 batch.news.iter().any(|update| match &update.verdict {
                     ViewState::Changed(delta) | ViewState::Filtered(delta) => is_of_level_5(delta),
+                    // A caller that gets these reads optional fields.
+                    ViewState::Stamped(..) | ViewState::Lagging => false,
                     ViewState::Refused => false,
                 })
             }
@@ -394,7 +416,9 @@ pub struct RowsOffer {
 
 impl From<Answered> for AgentResponse {
     fn from(answered: Answered) -> AgentResponse {
-        if answered.answer.filtered {
+        if let Some(updates) = answered.confirmed_updates {
+            AgentResponse::Confirmed(answered, updates)
+        } else if answered.answer.filtered {
             AgentResponse::Filtered(answered)
         } else {
             AgentResponse::Answered(answered)
@@ -426,6 +450,10 @@ pub struct Answered {
     pub mode: ReadMode,
     /// The newer fields.
     pub optional: AnsweredFields,
+    /// If it is set, the answer has no rows: they are those of the caller's view after this many updates. In RPCs the
+    /// kind of response carries this.
+    #[serde(skip)]
+    pub confirmed_updates: Option<u64>,
 }
 
 optional_fields! {
@@ -657,6 +685,7 @@ mod tests {
                 known_leader: true,
                 last_contact: Duration::from_millis(12),
                 mode: ReadMode::Consistent,
+                confirmed_updates: None,
                 optional: Default::default(),
             }),
             AgentResponse::Written {

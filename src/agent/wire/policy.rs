@@ -122,6 +122,8 @@ impl AgentRequest {
         let (read, change) = (RequestPolicy::read, RequestPolicy::change);
 
         match self {
+            AgentRequest::ReadOrConfirm { query, options, .. } =>
+                row!(of_read(query, options), Response::Answered(_) | Response::Filtered(_) | Response::Confirmed(..)),
             AgentRequest::Read { query, options, .. } =>
                 row!(of_read(query, options), Response::Answered(_) | Response::Filtered(_)),
             AgentRequest::ReadOrOffer { query, options, .. } =>
@@ -135,7 +137,8 @@ impl AgentRequest {
             AgentRequest::Operate { operation, .. } => operation.policy(),
             AgentRequest::Federation(request) => request.policy(),
 
-            AgentRequest::Subscribe(_) => row!(read(InTurn, Fixed(POLL_TIMEOUT)), Response::Subscription(_)),
+            AgentRequest::Subscribe(_) | AgentRequest::SubscribeSharing(_) =>
+                row!(read(InTurn, Fixed(POLL_TIMEOUT)), Response::Subscription(_)),
             AgentRequest::ChangeSubscription(_) =>
                 row!(read(InTurn, Fixed(CHANGE_TIMEOUT)), Response::Operated | Response::Subscription(_)),
 

@@ -233,6 +233,12 @@ const METRICS: &[(&str, MetricKind, &str, &str)] = &[
         "Reads with ?cached that are not cacheable.",
     ),
     (
+        "cache.confirmed",
+        Counter,
+        "",
+        "Reads for which a server confirmed this client agent's view instead of sending the rows.",
+    ),
+    (
         "cache.entries_count",
         Gauge,
         "",

@@ -18,7 +18,7 @@ use muster_config::Config;
 use muster_gossip::{Member, MemberList};
 use muster_model::Index;
 use muster_node::antientropy::{SyncInput, SyncStatus};
-use muster_query::{Answer, CacheControl, Query, ReadOptions};
+use muster_query::{Answer, Query, ReadOptions};
 use muster_rpc::{RpcPool, SourceAddress};
 use muster_runtime::Runtime;
 use muster_runtime::tokio::Tokio;
@@ -96,11 +96,10 @@ impl LightAgent {
         })
     }
 
-    /// A blocking query with `?cached`, which subscribes to its view.
+    /// A blocking query in the default consistency mode.
     pub async fn watch(&self, query: &Query, min_index: Index) -> Result<Answer, Refusal> {
         let options = ReadOptions {
             min_index,
-            cached: Some(CacheControl::default()),
             ..ReadOptions::default()
         };
         let answered = self.subscriptions.read_for_client(query, &options).await?;

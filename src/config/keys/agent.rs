@@ -520,7 +520,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "use_streaming_backend",
         Bool,
         "true",
-        "serve stale blocking queries for a service from the agent's materialized view",
+        "serve blocking queries and repeated reads of lists from a client agent's views",
     ),
     live(
         "verify_incoming",

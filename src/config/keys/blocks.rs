@@ -409,7 +409,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "cache.entry_fetch_rate",
         Float,
         "0",
-        "rate limit for cache fetches, per second; 0 means no limit",
+        "rate limit for cache fetches, per second; 0 means no limit. With a limit, only cached and stale reads of services use views",
     ),
     live(
         "dns_config.a_record_limit",

@@ -113,6 +113,7 @@ impl<'a, R: Runtime> Forwarding<'a, R> {
             last_contact: Duration::ZERO,
             mode,
             optional: AnsweredFields { is_of_consul: true },
+            confirmed_updates: None,
         };
         Some(answer.map(answered).map(AgentResponse::from))
     }

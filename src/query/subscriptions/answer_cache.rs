@@ -1,22 +1,25 @@
 //! The server's cache of the latest result of every subscribed view.
 
+use super::MAX_CONFIRMED_BYTES;
+use super::confirmed::ConfirmedList;
 use super::delta::Delta;
-use crate::access::{AccessContext, AnswerByNode, answer_for, answer_from};
-use crate::{Answer, ListPlan, ListSubject, Query, Rows, Selection, ServiceList};
+use super::shared_list::{AuthorizedView, ListAccess, SharedList};
+use super::wire::{HiddenRows, ViewStamp};
+use crate::access::{AnswerByNode, answer_for, answer_from};
+use crate::{
+    Answer, HealthFilter, ListPlan, ListSubject, Query, RowFilter, Rows, Selection, ServiceList,
+};
 use bytes::Bytes;
-use muster_acl::Rights;
 use muster_model::Index;
-use muster_state::State;
+use muster_state::{IndexMarks, State};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
-/// The latest result of every subscribed view, so that a change is evaluated once for all subscribers.
+/// The latest result of every subscribed list, so that a change is evaluated once for all subscribers and tokens.
 #[derive(Debug, Default)]
 pub struct AnswerCache {
-    entries: BTreeMap<Query, CacheEntry>,
-    /// Highest serial number issued.
-    serial: u64,
+    entries: BTreeMap<Arc<SharedList>, CacheEntry>,
     reader: ViewReader,
 }
 
@@ -69,6 +72,8 @@ struct ViewReader {
     /// Work counter: views evaluated plus rows read.
     rows_visited: u64,
     budget: EncodingBudget,
+    /// Highest serial number issued.
+    serial: u64,
 }
 
 /// State kept for the incremental evaluation of a view.
@@ -83,14 +88,15 @@ impl ViewReader {
     /// Like [`evaluate`](Self::evaluate), but `None` also if the result is too large to be sent.
     fn read(
         &mut self,
-        view: &Query,
+        query: &Query,
         kept: &mut ViewMemory,
         state: &State,
-        rights: &Rights,
-        access: &dyn AccessContext,
+        access: &ListAccess,
     ) -> Option<Answer> {
-        view.check_cost(state, rights, self.budget.max_bytes).ok()?;
-        let answer = self.evaluate(view, kept, state, rights, access)?;
+        query
+            .check_cost(state, &access.0, self.budget.max_bytes)
+            .ok()?;
+        let answer = self.evaluate(query, kept, state, access)?;
 
         // It is encoded as a delta, and copied into a reply.
         let max_bytes = self.budget.max_bytes / 2;
@@ -100,21 +106,17 @@ impl ViewReader {
         }
     }
 
-    /// Evaluates a view and updates `kept`, which must come from a call with the same permissions.
+    /// Evaluates a list and updates `kept`, which must come from a call with the same permissions.
     fn evaluate(
         &mut self,
-        view: &Query,
+        query: &Query,
         kept: &mut ViewMemory,
         state: &State,
-        rights: &Rights,
-        access: &dyn AccessContext,
+        access: &ListAccess,
     ) -> Option<Answer> {
         let before = std::mem::take(kept);
-        let query = if let Query::ViewOf { view, .. } = view {
-            view.query()
-        } else {
-            view.clone()
-        };
+        let rights = &access.0;
+
         let (answer, visited) = if let Some((subject, choice)) = query.large_list_for(state, rights)
         {
             let (list, before) = (
@@ -132,17 +134,36 @@ impl ViewReader {
                 .insert(before.by_node.unwrap_or_default())
                 .update(scan, state, rights)
         } else {
-            return answer_for(view, state, rights, access)
+            return answer_for(query, state, rights, access)
                 .ok()
                 .inspect(|answer| self.rows_visited += answer.rows.count() as u64);
         };
         debug_assert_eq!(
             Some(&answer),
-            answer_for(view, state, rights, access).ok().as_ref(),
+            answer_for(query, state, rights, access).ok().as_ref(),
             "a cached result equals a fresh one"
         );
         self.rows_visited += visited as u64;
         Some(answer)
+    }
+
+    fn version(
+        &mut self,
+        list: Arc<SharedList>,
+        answer: Answer,
+        step: Option<(u64, KeptEncoding)>,
+        size: ListSize,
+    ) -> Arc<AnswerVersion> {
+        self.serial += 1;
+        Arc::new(AnswerVersion {
+            serial: self.serial,
+            list,
+            answer,
+            step,
+            size,
+            whole: OnceLock::new(),
+            budget: self.budget.clone(),
+        })
     }
 
     fn list(&mut self, subject: &ListSubject, state: &State) -> Arc<ServiceList> {
@@ -163,23 +184,70 @@ impl ViewReader {
 #[derive(Debug)]
 struct CacheEntry {
     version: Arc<AnswerVersion>,
-    /// The index up to which the version is known to be current.
+    /// The current indexes. They may rise while the rows stay the same.
+    marks: IndexMarks,
+    hidden: HiddenRows,
+    /// The index up to which all that is known to be current.
     checked: Index,
-    /// The permissions that it was filtered by.
-    rights: Rights,
+    /// The version of the inputs at the last evaluation.
+    inputs: Option<[Index; 3]>,
+    access: ListAccess,
     memory: ViewMemory,
+    /// For the same list with `?passing`, which is evaluated only if rows are hidden.
+    passing_memory: ViewMemory,
 }
 
-/// One version of a view's result.
+/// One version of a list's rows.
 #[derive(Debug)]
 pub(super) struct AnswerVersion {
     /// Unique and increasing.
     pub(super) serial: u64,
+    pub(super) list: Arc<SharedList>,
+    /// With the indexes of its first evaluation, which its encodings have too.
     pub(super) answer: Answer,
     /// The previous version's serial number, and the encoded delta from it.
     pub(super) step: Option<(u64, KeptEncoding)>,
+    pub(super) size: ListSize,
     whole: OnceLock<KeptEncoding>,
     budget: EncodingBudget,
+}
+
+/// The size of a list. Measuring visits every row, so it is done again only after many changes.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct ListSize {
+    measured: usize,
+    /// The deltas since then.
+    added: usize,
+}
+
+impl ListSize {
+    fn of(answer: &Answer) -> ListSize {
+        ListSize {
+            measured: answer.rows.bytes_up_to(MAX_CONFIRMED_BYTES),
+            added: 0,
+        }
+    }
+
+    fn after(self, delta_bytes: usize, answer: &Answer) -> ListSize {
+        let added = self.added + delta_bytes;
+        // A small delta can remove most of a list that was too large.
+        if added > self.measured / 8 || self.measured + added > MAX_CONFIRMED_BYTES {
+            return ListSize::of(answer);
+        }
+        ListSize { added, ..self }
+    }
+
+    pub(super) fn bytes(self) -> usize {
+        self.measured + self.added
+    }
+}
+
+/// The current result of a view.
+pub(super) struct ViewResult {
+    pub(super) version: Arc<AnswerVersion>,
+    pub(super) stamp: ViewStamp,
+    /// The index for which it is valid.
+    pub(super) index: Index,
 }
 
 impl AnswerVersion {
@@ -204,6 +272,111 @@ fn is_grant(answer: &Answer) -> bool {
     matches!(*answer.rows, Rows::Grant(_))
 }
 
+impl CacheEntry {
+    fn new(
+        reader: &mut ViewReader,
+        view: &AuthorizedView,
+        index: Index,
+        state: &State,
+    ) -> Option<CacheEntry> {
+        let access = view.list_access();
+        let mut memory = ViewMemory::default();
+        let answer = reader.read(&view.list.query, &mut memory, state, &access)?;
+
+        let (marks, is_filtered) = (answer.marks, answer.filtered);
+        let size = ListSize::of(&answer);
+        let mut entry = CacheEntry {
+            version: reader.version(Arc::new(view.list.clone()), answer, None, size),
+            marks,
+            hidden: HiddenRows::None,
+            checked: index,
+            inputs: view.list.inputs(state).map(|inputs| inputs.version),
+            access,
+            memory,
+            passing_memory: ViewMemory::default(),
+        };
+        entry.hidden = entry.find_hidden(reader, is_filtered, state)?;
+        Some(entry)
+    }
+
+    /// Evaluates the list again. `None` if it has become too large.
+    fn evaluate(&mut self, reader: &mut ViewReader, state: &State) -> Option<()> {
+        let old = self.version.clone();
+        let answer = reader.read(&old.list.query, &mut self.memory, state, &self.access)?;
+        self.hidden = self.find_hidden(reader, answer.filtered, state)?;
+
+        let delta = Delta::between(&old.answer, &answer);
+        if delta
+            .as_ref()
+            .is_some_and(|delta| delta.keeps_rows(&old.answer))
+        {
+            self.keep_rows(answer.marks, state);
+            return Some(());
+        }
+
+        let encoded = delta
+            .filter(|_| !is_grant(&answer))
+            .map(|delta| delta.encode());
+        let size = old
+            .size
+            .after(encoded.as_ref().map_or(0, Bytes::len), &answer);
+        let step = encoded.and_then(|bytes| reader.budget.keep(bytes));
+
+        self.marks = answer.marks;
+        self.version = reader.version(
+            old.list.clone(),
+            answer,
+            step.map(|kept| (old.serial, kept)),
+            size,
+        );
+        Some(())
+    }
+
+    /// Takes the indexes of a result with the same rows.
+    fn keep_rows(&mut self, marks: IndexMarks, state: &State) {
+        // Reaping a tombstone raises the index of every prefix, which must not end their blocking queries.
+        let is_prefix = matches!(
+            self.version.list.query,
+            Query::KvList { .. } | Query::KvKeys { .. }
+        );
+        let is_reaping = is_prefix && marks.changed == state.kv().reaped();
+
+        self.marks.index = marks.index;
+        if !is_reaping {
+            self.marks.changed = marks.changed;
+        }
+    }
+
+    fn find_hidden(
+        &mut self,
+        reader: &mut ViewReader,
+        is_filtered: bool,
+        state: &State,
+    ) -> Option<HiddenRows> {
+        if !is_filtered {
+            self.passing_memory = ViewMemory::default();
+            return Some(HiddenRows::None);
+        }
+        let Query::HealthService { service, .. } = &self.version.list.query else {
+            return Some(HiddenRows::Some);
+        };
+
+        let passing = Query::HealthService {
+            service: service.clone(),
+            choice: RowFilter {
+                health: HealthFilter::Passing,
+                ..RowFilter::default()
+            },
+        };
+        let answer = reader.evaluate(&passing, &mut self.passing_memory, state, &self.access)?;
+        Some(if answer.filtered {
+            HiddenRows::Some
+        } else {
+            HiddenRows::OnlyFailing
+        })
+    }
+}
+
 impl AnswerCache {
     /// A cache for a server whose responses may take `max_bytes`. It refuses the views that would not fit.
     pub fn with_budget(max_bytes: usize) -> AnswerCache {
@@ -212,7 +385,7 @@ impl AnswerCache {
         cache
     }
 
-    /// Number of subscribed views.
+    /// Number of subscribed lists.
     pub fn len(&self) -> usize {
         self.entries.len()
     }
@@ -222,88 +395,46 @@ impl AnswerCache {
         self.entries.is_empty()
     }
 
-    /// A view's result in `state` (at `index`), or in a later state that another caller has passed, and the index for
-    /// which it is valid. `None` if the view's token is denied, or its result too large.
-    pub(super) fn version(
+    /// The result of `view` in `state` (at `index`), or in a later state that another caller has passed. `None` if it
+    /// is too large. `confirmed` is its list, if it is a confirmed view.
+    pub(super) fn result(
         &mut self,
-        view: &Query,
+        view: &AuthorizedView,
+        confirmed: Option<&ConfirmedList>,
         index: Index,
         state: &State,
-        access: &dyn AccessContext,
-    ) -> Option<(Arc<AnswerVersion>, Index)> {
+    ) -> Option<ViewResult> {
         self.reader.rows_visited += 1;
-        let rights = access.rights_of(state, view.viewer()).ok()?;
-        let Some(entry) = self.entries.get_mut(view) else {
-            self.serial += 1;
-            let mut memory = ViewMemory::default();
-            let answer = self
-                .reader
-                .read(view, &mut memory, state, &rights, access)?;
-            let version = Arc::new(AnswerVersion {
-                serial: self.serial,
-                answer,
-                step: None,
-                whole: OnceLock::new(),
-                budget: self.reader.budget.clone(),
-            });
-            self.entries.insert(
-                view.clone(),
-                CacheEntry {
-                    version: version.clone(),
-                    checked: index,
-                    rights,
-                    memory,
-                },
-            );
-            return Some((version, index));
-        };
-        // A reload can change permissions without a state change.
-        let same_rights = entry.rights.is_same_as(&rights);
-        // Another subscription has already evaluated a later state. A newer result is just as good.
-        if entry.checked > index || entry.checked == index && same_rights {
-            return Some((entry.version.clone(), entry.checked));
+        let is_too_long = || confirmed.is_some_and(|list| list.is_too_long(state));
+
+        if !self.entries.contains_key(&view.list) {
+            if is_too_long() {
+                return None;
+            }
+            let entry = CacheEntry::new(&mut self.reader, view, index, state)?;
+            self.entries.insert(entry.version.list.clone(), entry);
         }
-        (entry.checked, entry.rights) = (index, rights.clone());
-        if !same_rights {
-            entry.memory = ViewMemory::default();
+        let entry = self
+            .entries
+            .get_mut(&view.list)
+            .expect("it was just inserted");
+
+        if entry.checked < index {
+            let inputs = view.list.inputs(state);
+            match inputs.filter(|inputs| entry.inputs == Some(inputs.version)) {
+                Some(same) => entry.keep_rows(same.marks.unwrap_or(entry.marks), state),
+                None if is_too_long() => return None,
+                None => entry.evaluate(&mut self.reader, state)?,
+            }
+            entry.inputs = inputs.map(|inputs| inputs.version);
+            entry.checked = index;
         }
-        // Unchanged data keeps its change index, since history does not diverge while a server runs.
-        let old = &entry.version;
-        let answer = match view
-            .marks(state)
-            .filter(|_| same_rights)
-            .map(|marks| marks.at_least(rights.changed_at()))
-        {
-            Some(marks) if marks == old.answer.marks => return Some((old.clone(), index)),
-            // Only other rows of the table changed: report the higher index without rereading the rows.
-            Some(marks) if marks.changed == old.answer.marks.changed => Answer {
-                marks,
-                ..old.answer.clone()
-            },
-            Some(_) | None => self
-                .reader
-                .read(view, &mut entry.memory, state, &rights, access)?,
-        };
-        let delta = Delta::between(&old.answer, &answer);
-        if answer.filtered != old.answer.filtered
-            || delta
-                .as_ref()
-                .is_none_or(|delta| !delta.is_idle(&old.answer))
-        {
-            self.serial += 1;
-            let step = delta
-                .filter(|_| !is_grant(&answer))
-                .and_then(|delta| self.reader.budget.keep(delta.encode()))
-                .map(|kept| (old.serial, kept));
-            entry.version = Arc::new(AnswerVersion {
-                serial: self.serial,
-                answer,
-                step,
-                whole: OnceLock::new(),
-                budget: self.reader.budget.clone(),
-            });
-        }
-        Some((entry.version.clone(), index))
+
+        Some(ViewResult {
+            version: entry.version.clone(),
+            stamp: view.stamp(entry.marks, entry.hidden, state),
+            index: entry.checked,
+        })
     }
 
     /// Total work spent on keeping views current.
@@ -311,11 +442,11 @@ impl AnswerCache {
         self.reader.rows_visited
     }
 
-    /// Evicts `view` if it has no subscriber. Unlike [`AnswerCache::tidy`] it scans nothing.
-    pub(super) fn release(&mut self, view: &Query) {
-        let entry = self.entries.get(view);
+    /// Evicts `list` if it has no subscriber. Unlike [`AnswerCache::tidy`] it scans nothing.
+    pub(super) fn release(&mut self, list: &SharedList) {
+        let entry = self.entries.get(list);
         if entry.is_some_and(|entry| Arc::strong_count(&entry.version) == 1) {
-            self.entries.remove(view);
+            self.entries.remove(list);
         }
         if self.entries.is_empty() {
             self.reader.lists.clear();

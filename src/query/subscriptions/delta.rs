@@ -2,12 +2,16 @@
 
 use super::edit::{self, Edit, EditScript, ServiceName};
 use super::{MalformedUpdate, VERSION};
-use crate::{Answer, Instance, InstanceList, Rows};
+use crate::{Answer, Instance, InstanceList, PreparedResult, Rows};
 use bytes::Bytes;
 use muster_acl::Grant;
-use muster_model::FormatLevel;
 use muster_model::codec::{self, CodecError};
+use muster_model::{FormatLevel, Key};
 use muster_state::IndexMarks;
+use muster_state::checks::Check;
+use muster_state::kv::Entry;
+use muster_state::nodes::Node;
+use muster_state::queries::ServiceQuery;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hasher};
@@ -38,6 +42,28 @@ enum Edits {
     Names(Vec<Edit<ServiceName>>),
     /// A token's permissions, which are always sent in full.
     Grant(Arc<Grant>),
+    // The others are for confirmed views, which older releases do not ask for.
+    Nodes(Vec<Edit<Arc<Node>>>),
+    Checks(Vec<Edit<Arc<Check>>>),
+    Entries(Vec<Edit<Arc<Entry>>>),
+    Keys(Vec<Edit<Key>>),
+    /// A list of at most one.
+    Entry(Vec<Edit<Arc<Entry>>>),
+    Executed {
+        query: Box<ServiceQuery>,
+        dns_ttl: String,
+        instances: Vec<Edit<Instance>>,
+    },
+}
+
+impl Edits {
+    fn executed(result: &PreparedResult, instances: Vec<Edit<Instance>>) -> Edits {
+        Edits::Executed {
+            query: Box::new(result.query.clone()),
+            dns_ttl: result.dns_ttl.clone(),
+            instances,
+        }
+    }
 }
 
 /// Digests of the rows that a subscriber holds, so that it can resume on another server without a full snapshot.
@@ -57,6 +83,12 @@ enum ViewRows<'a> {
     Instances(&'a InstanceList),
     Names(&'a [ServiceName]),
     Grant(&'a Arc<Grant>),
+    Nodes(&'a [Arc<Node>]),
+    Checks(&'a [Arc<Check>]),
+    Entries(&'a [Arc<Entry>]),
+    Keys(&'a [Key]),
+    Entry(&'a [Arc<Entry>]),
+    Executed(&'a PreparedResult),
 }
 
 impl ViewRows<'_> {
@@ -65,15 +97,16 @@ impl ViewRows<'_> {
             Rows::Instances(rows) => Some(ViewRows::Instances(rows)),
             Rows::ServiceNames(rows) => Some(ViewRows::Names(rows)),
             Rows::Grant(Ok(grant)) => Some(ViewRows::Grant(grant)),
+            Rows::Nodes(rows) => Some(ViewRows::Nodes(rows)),
+            Rows::Checks(rows) => Some(ViewRows::Checks(rows)),
+            Rows::Entries(rows) => Some(ViewRows::Entries(rows)),
+            Rows::Keys(rows) => Some(ViewRows::Keys(rows)),
+            Rows::Entry(entry) => Some(ViewRows::Entry(entry.as_slice())),
+            Rows::Executed(Ok(result)) => Some(ViewRows::Executed(result)),
             Rows::Grant(Err(_))
             | Rows::CheckHistories(_)
             | Rows::Acl(_)
             | Rows::Auth(_)
-            | Rows::Entry(_)
-            | Rows::Entries(_)
-            | Rows::Keys(_)
-            | Rows::Nodes(_)
-            | Rows::Checks(_)
             | Rows::NodeServices(_)
             | Rows::WholeNode(_)
             | Rows::WholeNodes(_)
@@ -84,7 +117,7 @@ impl ViewRows<'_> {
             | Rows::Changes { .. }
             | Rows::OutsideWindow(_)
             | Rows::PreparedQueries(_)
-            | Rows::Executed(_)
+            | Rows::Executed(Err(_))
             | Rows::Explained(_)
             | Rows::Autopilot(_)
             | Rows::Usage(_)
@@ -100,6 +133,28 @@ impl ViewRows<'_> {
             ViewRows::Instances(rows) => rows.len(),
             ViewRows::Names(rows) => rows.len(),
             ViewRows::Grant(_) => 0,
+            ViewRows::Nodes(rows) => rows.len(),
+            ViewRows::Checks(rows) => rows.len(),
+            ViewRows::Entries(rows) | ViewRows::Entry(rows) => rows.len(),
+            ViewRows::Keys(rows) => rows.len(),
+            ViewRows::Executed(result) => result.instances.len(),
+        }
+    }
+
+    /// A script that keeps the rows with these digests, and sends the others.
+    fn edits_from(&self, holding: &HeldRows) -> Edits {
+        match self {
+            ViewRows::Instances(rows) => Edits::Instances(found(holding, rows.iter())),
+            ViewRows::Names(rows) => Edits::Names(found(holding, rows.iter())),
+            ViewRows::Grant(grant) => Edits::Grant(Arc::clone(grant)),
+            ViewRows::Nodes(rows) => Edits::Nodes(found(holding, rows.iter())),
+            ViewRows::Checks(rows) => Edits::Checks(found(holding, rows.iter())),
+            ViewRows::Entries(rows) => Edits::Entries(found(holding, rows.iter())),
+            ViewRows::Keys(rows) => Edits::Keys(found(holding, rows.iter())),
+            ViewRows::Entry(rows) => Edits::Entry(found(holding, rows.iter())),
+            ViewRows::Executed(result) => {
+                Edits::executed(result, found(holding, result.instances.iter()))
+            }
         }
     }
 }
@@ -110,6 +165,11 @@ impl HeldRows {
         let rows = match ViewRows::of(&answer.rows) {
             Some(ViewRows::Instances(rows)) => digests(salt, rows.iter()),
             Some(ViewRows::Names(rows)) => digests(salt, rows.iter()),
+            Some(ViewRows::Nodes(rows)) => digests(salt, rows.iter()),
+            Some(ViewRows::Checks(rows)) => digests(salt, rows.iter()),
+            Some(ViewRows::Entries(rows) | ViewRows::Entry(rows)) => digests(salt, rows.iter()),
+            Some(ViewRows::Keys(rows)) => digests(salt, rows.iter()),
+            Some(ViewRows::Executed(result)) => digests(salt, result.instances.iter()),
             Some(ViewRows::Grant(_)) | None => Vec::new(),
         };
         HeldRows { salt, rows }
@@ -124,13 +184,11 @@ impl HeldRows {
 impl Delta {
     /// A full snapshot. Like the constructors below, returns `None` if views do not support this kind of rows.
     pub(super) fn whole(answer: &Answer) -> Option<Delta> {
-        let edits = match ViewRows::of(&answer.rows)? {
-            ViewRows::Instances(rows) => {
-                Edits::Instances(edit::between_lists(InstanceList::EMPTY, rows))
-            }
-            ViewRows::Names(rows) => Edits::Names(edit::between(&[], rows)),
-            ViewRows::Grant(grant) => Edits::Grant(grant.clone()),
+        let nothing = HeldRows {
+            salt: 0,
+            rows: Vec::new(),
         };
+        let edits = ViewRows::of(&answer.rows)?.edits_from(&nothing);
         Some(Delta {
             marks: answer.marks,
             base: Base::Nothing,
@@ -146,7 +204,21 @@ impl Delta {
             }
             (ViewRows::Names(old), ViewRows::Names(new)) => Edits::Names(edit::between(old, new)),
             (ViewRows::Grant(_), ViewRows::Grant(new)) => Edits::Grant(new.clone()),
-            (ViewRows::Instances(_) | ViewRows::Names(_) | ViewRows::Grant(_), _) => return None,
+            (ViewRows::Nodes(old), ViewRows::Nodes(new)) => Edits::Nodes(edit::between(old, new)),
+            (ViewRows::Checks(old), ViewRows::Checks(new)) => {
+                Edits::Checks(edit::between_by(old, new, |one, other| {
+                    one.place().cmp(&other.place())
+                }))
+            }
+            (ViewRows::Entries(old), ViewRows::Entries(new)) => {
+                Edits::Entries(edit::between(old, new))
+            }
+            (ViewRows::Keys(old), ViewRows::Keys(new)) => Edits::Keys(edit::between(old, new)),
+            (ViewRows::Entry(old), ViewRows::Entry(new)) => Edits::Entry(edit::between(old, new)),
+            (ViewRows::Executed(old), ViewRows::Executed(new)) => {
+                Edits::executed(new, edit::between_lists(&old.instances, &new.instances))
+            }
+            _ => return None,
         };
         Some(Delta {
             marks: new.marks,
@@ -157,36 +229,64 @@ impl Delta {
 
     /// The delta from the rows of `holding` to `new`.
     pub(super) fn resumed(holding: &HeldRows, new: &Answer) -> Option<Delta> {
-        let edits = match ViewRows::of(&new.rows)? {
-            ViewRows::Instances(rows) => Edits::Instances(found(holding, rows.iter())),
-            ViewRows::Names(rows) => Edits::Names(found(holding, rows.iter())),
-            ViewRows::Grant(grant) => Edits::Grant(grant.clone()),
-        };
         Some(Delta {
             marks: new.marks,
+            base: Base::Held,
+            edits: ViewRows::of(&new.rows)?.edits_from(holding),
+        })
+    }
+
+    /// The delta of a cached view that changes only its indexes. It visits no row.
+    pub(super) fn unchanged(answer: &Answer) -> Option<Delta> {
+        let edits = match ViewRows::of(&answer.rows)? {
+            ViewRows::Instances(rows) => Edits::Instances(edit::keeping(rows.len())),
+            ViewRows::Names(rows) => Edits::Names(edit::keeping(rows.len())),
+            _ => return Delta::between(answer, answer),
+        };
+        Some(Delta {
+            marks: answer.marks,
             base: Base::Held,
             edits,
         })
     }
 
-    /// Whether applying it to `old` changes nothing.
-    pub(super) fn is_idle(&self, old: &Answer) -> bool {
-        let rows = match (&self.edits, ViewRows::of(&old.rows)) {
-            (Edits::Instances(edits), Some(ViewRows::Instances(rows))) => {
-                edit::is_idle(edits, rows.len())
-            }
-            (Edits::Names(edits), Some(ViewRows::Names(rows))) => edit::is_idle(edits, rows.len()),
-            (Edits::Grant(new), Some(ViewRows::Grant(old))) => new == old,
-            (Edits::Instances(_) | Edits::Names(_) | Edits::Grant(_), _) => false,
+    /// Whether applying it to `old` changes no row.
+    pub(super) fn keeps_rows(&self, old: &Answer) -> bool {
+        let (Base::Held, Some(old)) = (self.base, ViewRows::of(&old.rows)) else {
+            return false;
         };
-        rows && self.base == Base::Held && self.marks == old.marks
+
+        let rows = old.len();
+        match (&self.edits, old) {
+            (Edits::Instances(edits), ViewRows::Instances(_)) => edit::is_idle(edits, rows),
+            (Edits::Names(edits), ViewRows::Names(_)) => edit::is_idle(edits, rows),
+            (Edits::Grant(new), ViewRows::Grant(old)) => new == old,
+            (Edits::Nodes(edits), ViewRows::Nodes(_)) => edit::is_idle(edits, rows),
+            (Edits::Checks(edits), ViewRows::Checks(_)) => edit::is_idle(edits, rows),
+            (Edits::Entries(edits), ViewRows::Entries(_))
+            | (Edits::Entry(edits), ViewRows::Entry(_)) => edit::is_idle(edits, rows),
+            (Edits::Keys(edits), ViewRows::Keys(_)) => edit::is_idle(edits, rows),
+            (
+                Edits::Executed {
+                    query,
+                    dns_ttl,
+                    instances,
+                },
+                ViewRows::Executed(old),
+            ) => **query == old.query && *dns_ttl == old.dns_ttl && edit::is_idle(instances, rows),
+            _ => false,
+        }
     }
 
-    /// Applies the delta.
+    /// Applies the delta. Rows that it leaves as they are stay shared with `old`, and so keep their encoded body.
     ///
     /// # Errors
     /// If it was not computed for `old`.
     pub(super) fn apply(self, old: Option<&Answer>) -> Result<Answer, MalformedUpdate> {
+        if let Some(old) = old.filter(|old| self.keeps_rows(old)) {
+            return Ok(Answer::new(self.marks, old.rows.clone()));
+        }
+
         let old = match (self.base, old) {
             // A snapshot replaces whatever is held.
             (Base::Nothing, _) => None,
@@ -195,20 +295,45 @@ impl Delta {
                 return Err(MalformedUpdate("it changes an answer that was never sent"));
             }
         };
-        let rows = match (self.edits, old) {
-            (Edits::Instances(edits), None) => {
-                Rows::Instances(edit::apply_to_list(InstanceList::EMPTY, edits)?)
+
+        /// The old rows, which must be of this kind.
+        macro_rules! held {
+            ($kind:ident($rows:pat) => $list:expr, $empty:expr) => {
+                match old {
+                    None => $empty,
+                    Some(ViewRows::$kind($rows)) => $list,
+                    Some(_) => return Err(MalformedUpdate("it is about rows of another kind")),
+                }
+            };
+            ($kind:ident) => {
+                held!($kind(rows) => rows, &[])
+            };
+        }
+
+        let rows = match self.edits {
+            Edits::Instances(edits) => {
+                let old = held!(Instances(rows) => rows, InstanceList::EMPTY);
+                Rows::Instances(edit::apply_to_list(old, edits)?)
             }
-            (Edits::Names(edits), None) => Rows::ServiceNames(edit::apply(&[], edits)?),
-            (Edits::Instances(edits), Some(ViewRows::Instances(rows))) => {
-                Rows::Instances(edit::apply_to_list(rows, edits)?)
-            }
-            (Edits::Names(edits), Some(ViewRows::Names(rows))) => {
-                Rows::ServiceNames(edit::apply(rows, edits)?)
-            }
-            (Edits::Grant(grant), None | Some(ViewRows::Grant(_))) => Rows::Grant(Ok(grant)),
-            (Edits::Instances(_) | Edits::Names(_) | Edits::Grant(_), Some(_)) => {
-                return Err(MalformedUpdate("it is about rows of another kind"));
+            Edits::Names(edits) => Rows::ServiceNames(edit::apply(held!(Names), edits)?),
+            Edits::Grant(grant) => Rows::Grant(Ok(held!(Grant(_) => grant, grant))),
+            Edits::Nodes(edits) => Rows::Nodes(edit::apply(held!(Nodes), edits)?),
+            Edits::Checks(edits) => Rows::Checks(edit::apply(held!(Checks), edits)?),
+            Edits::Entries(edits) => Rows::Entries(edit::apply(held!(Entries), edits)?),
+            Edits::Keys(edits) => Rows::Keys(edit::apply(held!(Keys), edits)?),
+            Edits::Entry(edits) => Rows::Entry(edit::apply(held!(Entry), edits)?.pop()),
+            Edits::Executed {
+                query,
+                dns_ttl,
+                instances,
+            } => {
+                let old = held!(Executed(result) => &result.instances, InstanceList::EMPTY);
+                let instances = edit::apply_to_list(old, instances)?;
+                Rows::Executed(Ok(Box::new(PreparedResult {
+                    query: *query,
+                    dns_ttl,
+                    instances,
+                })))
             }
         };
         Ok(Answer::new(self.marks, rows))
@@ -264,7 +389,8 @@ fn found<'a, T: edit::ViewRow + 'a>(
     // Example: the agent holds a, b, c, d and the view now has a, d, c, e. The script is: keep a, skip b and c, keep d,
     // put c, put e. A script only goes forward, so c, which is now behind d, is sent again.
     for row in rows {
-        match places.get(&digest(holding.salt, row, &mut scratch)) {
+        let digest = (!places.is_empty()).then(|| digest(holding.salt, row, &mut scratch));
+        match digest.and_then(|digest| places.get(&digest)) {
             Some(&place) if place >= at => {
                 script.skip(place - at);
                 script.keep(1);

@@ -2,7 +2,9 @@
 
 use super::MalformedUpdate;
 use crate::{Instance, InstanceList, ListBuilder};
+use muster_model::Key;
 use muster_state::checks::Check;
+use muster_state::kv::Entry;
 use muster_state::nodes::Node;
 use muster_state::services::Service;
 use serde::de::DeserializeOwned;
@@ -106,8 +108,24 @@ impl<T: ViewRow> EditScript<T> {
 
 /// The script from `old` to `new`. Always correct, and minimal if both are sorted.
 pub(super) fn between<T: ViewRow>(old: &[T], new: &[T]) -> Vec<Edit<T>> {
+    between_by(old, new, T::order)
+}
+
+/// Like [`between`], for lists that are sorted by `order`.
+pub(super) fn between_by<T: ViewRow>(
+    old: &[T],
+    new: &[T],
+    order: fn(&T, &T) -> Ordering,
+) -> Vec<Edit<T>> {
     let mut script = EditScript::new();
-    add_steps(&mut script, old, new);
+    add_steps(&mut script, old, new, order);
+    script.finish()
+}
+
+/// The script that keeps all of `rows` rows.
+pub(super) fn keeping<T: ViewRow>(rows: usize) -> Vec<Edit<T>> {
+    let mut script = EditScript::new();
+    script.keep(rows);
     script.finish()
 }
 
@@ -115,7 +133,7 @@ pub(super) fn between<T: ViewRow>(old: &[T], new: &[T]) -> Vec<Edit<T>> {
 pub(super) fn between_lists(old: &InstanceList, new: &InstanceList) -> Vec<Edit<Instance>> {
     let mut script = EditScript::new();
     for stretch in old.stretches_to(new) {
-        add_steps(&mut script, &stretch.old, &stretch.new);
+        add_steps(&mut script, &stretch.old, &stretch.new, Instance::order);
         script.keep(stretch.shared);
     }
     script.finish()
@@ -125,6 +143,7 @@ fn add_steps<T: ViewRow>(
     script: &mut EditScript<T>,
     old: &[impl Borrow<T>],
     new: &[impl Borrow<T>],
+    order: fn(&T, &T) -> Ordering,
 ) {
     // Merge the two sorted lists. Example, `c2` is a later `c`:
     // | next of `old` | next of `new` | step |
@@ -144,7 +163,7 @@ fn add_steps<T: ViewRow>(
                 at += 1;
                 break;
             }
-            match held.order(row) {
+            match order(held, row) {
                 Ordering::Equal => {
                     script.change(held, row);
                     at += 1;
@@ -248,7 +267,7 @@ impl ViewRow for Instance {
     type Patch = InstancePatch;
 
     fn order(&self, other: &Instance) -> Ordering {
-        let node = without_case(self.node.spec.name.as_str(), other.node.spec.name.as_str());
+        let node = order_of_nodes(&self.node, &other.node);
         node.then_with(|| self.service.id().cmp(other.service.id()))
     }
 
@@ -284,50 +303,51 @@ impl ViewRow for Instance {
     }
 }
 
-impl ViewRow for Arc<Check> {
-    type Patch = NoPatch;
-
-    fn order(&self, other: &Arc<Check>) -> Ordering {
-        let of_service = |check: &Check| !check.service_id().is_empty();
-        of_service(self)
-            .cmp(&of_service(other))
-            .then_with(|| self.id().cmp(other.id()))
-    }
-
-    fn is_same(&self, other: &Arc<Check>) -> bool {
-        same(self, other)
-    }
-
-    fn patch(&self, _later: &Arc<Check>) -> Option<NoPatch> {
-        None
-    }
-
-    fn patched(&self, patch: NoPatch) -> Result<Arc<Check>, MalformedUpdate> {
-        match patch {}
-    }
-}
-
 /// The name of a service with the tags of its instances.
 pub type ServiceName = (Arc<str>, Vec<Arc<str>>);
 
-impl ViewRow for ServiceName {
-    type Patch = NoPatch;
+/// Declares rows that are sent whole when they change, with their order and their equality.
+macro_rules! whole_rows {
+    ($row:ty, $order:expr, $is_same:expr) => {
+        impl ViewRow for $row {
+            type Patch = NoPatch;
 
-    fn order(&self, other: &ServiceName) -> Ordering {
-        self.0.cmp(&other.0)
-    }
+            fn order(&self, other: &$row) -> Ordering {
+                let order: fn(&$row, &$row) -> Ordering = $order;
+                order(self, other)
+            }
 
-    fn is_same(&self, other: &ServiceName) -> bool {
-        self == other
-    }
+            fn is_same(&self, other: &$row) -> bool {
+                $is_same(self, other)
+            }
 
-    fn patch(&self, _later: &ServiceName) -> Option<NoPatch> {
-        None
-    }
+            fn patch(&self, _later: &$row) -> Option<NoPatch> {
+                None
+            }
 
-    fn patched(&self, patch: NoPatch) -> Result<ServiceName, MalformedUpdate> {
-        match patch {}
-    }
+            fn patched(&self, patch: NoPatch) -> Result<$row, MalformedUpdate> {
+                match patch {}
+            }
+        }
+    };
+}
+
+whole_rows!(Arc<Check>, order_in_instance, same);
+whole_rows!(Arc<Node>, order_of_nodes, same);
+whole_rows!(Arc<Entry>, |one, other| one.key.cmp(&other.key), same);
+whole_rows!(ServiceName, |one, other| one.0.cmp(&other.0), PartialEq::eq);
+whole_rows!(Key, Ord::cmp, PartialEq::eq);
+
+/// An instance lists the checks of its node first.
+fn order_in_instance(one: &Arc<Check>, other: &Arc<Check>) -> Ordering {
+    let of_service = |check: &Check| !check.service_id().is_empty();
+    of_service(one)
+        .cmp(&of_service(other))
+        .then_with(|| one.id().cmp(other.id()))
+}
+
+fn order_of_nodes(one: &Arc<Node>, other: &Arc<Node>) -> Ordering {
+    without_case(one.spec.name.as_str(), other.spec.name.as_str())
 }
 
 fn same<T: PartialEq>(one: &Arc<T>, other: &Arc<T>) -> bool {

@@ -1,6 +1,7 @@
 //! Inputs and outputs of the subscriber state machine.
 
 use super::MAX_VIEWS;
+use super::confirmed::ViewCopy;
 use super::wire::{SubscriptionReply, SubscriptionRequest};
 use crate::{Answer, Query};
 use muster_model::{Index, Instant};
@@ -49,6 +50,8 @@ pub enum SubscriberInput {
     Woke,
     /// No reader will use this view again.
     Release(Query),
+    /// The subscription's server is of a release that cannot serve the view with this number, and was not asked for it.
+    Unsupported(u64),
 }
 
 /// An action for the driver.
@@ -68,6 +71,10 @@ pub enum SubscriberOutput {
     Drop(Query),
     /// Log a protocol violation by the server.
     Fault(String),
+    /// A confirmed view has a new version.
+    Advance(Query, Arc<ViewCopy>),
+    /// A confirmed view gets no timely updates until the next [`Advance`](SubscriberOutput::Advance).
+    Suspend(Query),
 }
 
 /// The freshness reported with the last batch.

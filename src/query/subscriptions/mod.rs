@@ -1,10 +1,13 @@
-//! Materialized views: query results that an agent caches and a server keeps current, so that slightly stale reads are
-//! served from memory.
+//! Materialized views: query results that an agent caches and a server keeps current. A *cached* view serves reads
+//! that may be slightly stale. A *confirmed* view serves the others, after a [`Confirmation`] by the server.
 //!
 //! An agent has one subscription for all its views. [`SubscribedViews`] is the agent's side, a
 //! [`Machine`](muster_model::Machine) that handles contents, eviction and retries. [`Publisher`] is the server's side
 //! and tracks what was sent. [`AnswerCache`] holds the latest result of every subscribed view, so that a change is
 //! evaluated, diffed and encoded once for all subscribers.
+//!
+//! Each token has views of its own, and the server authorizes each. Those that may see the same rows share them: the
+//! server sends the rows for one, and refers the others to it ([`RowsUpdate::SameAs`]).
 //!
 //! The agent long-polls for the next [`UpdateBatch`], and each [`SubscriptionRequest`] acknowledges the previous one.
 //! That gives back-pressure, and coalesces changes into one batch. Nothing is retransmitted: a lost batch ends the
@@ -15,26 +18,31 @@
 //! cluster was rebuilt ([`HistoryMatch::Anew`]).
 
 mod answer_cache;
+mod confirmed;
 mod delta;
+mod demand;
 mod edit;
 mod interface;
 mod publisher;
 mod recent;
 mod scope;
+mod shared_list;
 mod subscriber;
 #[cfg(test)]
 mod tests;
 mod wire;
 
 pub use answer_cache::AnswerCache;
+pub use confirmed::{Confirmation, ConfirmationRequest, ConfirmedList, ViewCopy, ViewId};
 pub use delta::{Delta, HeldRows};
+pub use demand::ViewDemand;
 pub use interface::{LastContact, SubscriberInput, SubscriberOutput, SubscriptionTuning};
 pub use publisher::{PublishedChange, Publisher};
 pub use recent::{RecentViews, ViewUse};
 pub use subscriber::SubscribedViews;
 pub use wire::{
-    HistoryMatch, SubscriptionChanges, SubscriptionReply, SubscriptionRequest, UpdateBatch,
-    ViewState, ViewUpdate, WantedView,
+    HiddenRows, HistoryMatch, RowsUpdate, SubscriptionChanges, SubscriptionReply,
+    SubscriptionRequest, UpdateBatch, ViewStamp, ViewState, ViewUpdate, WantedView,
 };
 
 use std::time::Duration;
@@ -44,6 +52,12 @@ const VERSION: u8 = 1;
 
 /// Maximum views per agent. Reads that would need another go to the servers.
 pub const MAX_VIEWS: usize = 8_192;
+/// The most rows that a confirmed view may have to visit. A longer list is read from the servers.
+const MAX_CONFIRMED_ROWS: usize = 32_768;
+/// The same for its size.
+pub const MAX_CONFIRMED_BYTES: usize = 8 << 20;
+/// The size of all confirmed views of one agent. Rows that tokens share count once.
+pub const MAX_CONFIRMED_BYTES_PER_AGENT: usize = 32 << 20;
 /// Longest query that becomes a view, in encoded bytes.
 const MAX_NAME_LEN: usize = 4_096;
 /// Maximum views named in one request.

@@ -1,15 +1,19 @@
 //! The server's side of a subscription.
 
-use super::answer_cache::{AnswerCache, AnswerVersion};
+use super::answer_cache::{AnswerCache, AnswerVersion, ViewResult};
+use super::confirmed::{Confirmation, ConfirmationRequest, ConfirmedList};
 use super::delta::{Delta, HeldRows};
-use super::wire::{SubscriptionChanges, ViewState, ViewUpdate, WantedView};
-use super::{BATCH_BYTES, MAX_VIEWS};
+use super::shared_list::AuthorizedView;
+use super::wire::{
+    HiddenRows, RowsUpdate, SubscriptionChanges, ViewStamp, ViewState, ViewUpdate, WantedView,
+};
+use super::{BATCH_BYTES, MAX_CONFIRMED_BYTES, MAX_CONFIRMED_BYTES_PER_AGENT, MAX_VIEWS};
 use crate::access::AccessContext;
-use crate::{Query, topics_of_grant};
+use crate::{Answer, Query, topics_of_grant};
 use bytes::Bytes;
-use muster_model::simulation::is_at_bound;
+use muster_model::simulation::{is_at_bound, reached};
 use muster_model::{Index, Topic};
-use muster_state::State;
+use muster_state::{IndexMarks, State};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -23,13 +27,32 @@ pub struct Publisher {
     next: u64,
     /// Views that were added, removed or possibly changed since their last evaluation.
     due: BTreeSet<u64>,
+    held: HeldVersions,
+    /// How many views are of a single key.
+    key_views: usize,
     is_for_tokens_only: bool,
+    /// Whether the agent's release reads [`ViewState::Stamped`].
+    shares_rows: bool,
 }
 
 #[derive(Debug)]
 struct PublishedQuery {
     query: Query,
     last: LastSent,
+    /// How many updates were sent.
+    updates: u64,
+    delivery: UpdateDelivery,
+}
+
+/// When a view's changes are sent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum UpdateDelivery {
+    /// As they happen.
+    Push,
+    /// When a read asks for a confirmation. So a list that changes faster than it is polled costs no more than before.
+    OnRead,
+    /// Such a read waits for the next update.
+    Promised,
 }
 
 /// What the subscriber has of a view.
@@ -38,7 +61,18 @@ enum LastSent {
     /// The digests that it reported.
     Held(Option<HeldRows>),
     /// The version last sent.
-    Sent(Arc<AnswerVersion>),
+    Sent(Arc<AnswerVersion>, ViewStamp),
+}
+
+/// The versions that the subscriber holds.
+#[derive(Debug, Default)]
+struct HeldVersions {
+    /// The serial number of a version, and the number of a view that has it.
+    holders: BTreeSet<(u64, u64)>,
+    /// By serial number: how many confirmed views have it.
+    confirmed: BTreeMap<u64, usize>,
+    /// The size of those.
+    confirmed_bytes: usize,
 }
 
 /// The result of [`Publisher::look`].
@@ -54,44 +88,78 @@ pub struct PublishedChange {
     pub topics: Vec<(u64, Vec<Topic>)>,
 }
 
+/// A view cannot be served: its token is denied, it is too large, or views do not support its kind of rows.
+struct NotServed;
+
 impl Publisher {
     /// From now on, rejects all views but those of tokens. The agent then reads from the servers without delay.
     pub fn serve_only_tokens(&mut self) {
         self.is_for_tokens_only = true;
     }
 
+    /// From now on, sends rows once for all views that have the same, and accepts confirmed views.
+    pub fn share_rows(&mut self) {
+        self.shares_rows = true;
+    }
+
     /// Adds and removes views. Invalid ones and those beyond [`MAX_VIEWS`] are rejected in the next batch.
     pub fn change(&mut self, changes: SubscriptionChanges) {
         for number in changes.remove {
-            self.due.extend(self.views.remove(&number).map(|_| number));
+            if self.remove(number).is_some() {
+                self.due.insert(number);
+            }
         }
+
         for WantedView {
             number,
             query,
             holding,
         } in changes.add
         {
-            let is_served = !self.is_for_tokens_only || matches!(query, Query::Acl(_));
-            if is_served && query.is_view() && self.views.len() < MAX_VIEWS {
-                self.views.insert(
-                    number,
-                    PublishedQuery {
-                        query,
-                        last: LastSent::Held(holding),
-                    },
-                );
-                self.due.insert(number);
-            } else if self.refused.len() < MAX_VIEWS {
-                self.refused.push(number);
+            let is_served = match &query {
+                Query::Acl(_) => true,
+                _ => !self.is_for_tokens_only && (self.shares_rows || !query.is_confirmed_view()),
+            };
+            if !is_served || !query.is_view() || self.views.len() >= MAX_VIEWS {
+                if self.refused.len() < MAX_VIEWS {
+                    self.refused.push(number);
+                }
+                continue;
             }
+
+            let delivery = if query.is_confirmed_view() {
+                UpdateDelivery::Promised
+            } else {
+                UpdateDelivery::Push
+            };
+            let view = PublishedQuery {
+                query,
+                last: LastSent::Held(holding),
+                updates: 0,
+                delivery,
+            };
+            self.remove(number);
+            self.key_views += usize::from(view.is_of_one_key());
+            self.views.insert(number, view);
+            self.due.insert(number);
         }
     }
 
-    /// Ends the subscription, and evicts the views that had no other subscriber.
+    fn remove(&mut self, number: u64) -> Option<PublishedQuery> {
+        let view = self.views.remove(&number)?;
+        self.held.forget(number, &view);
+        self.key_views -= usize::from(view.is_of_one_key());
+        Some(view)
+    }
+
+    /// Ends the subscription, and evicts the lists that had no other subscriber.
     pub fn close(self, answers: &mut AnswerCache) {
-        for PublishedQuery { query, last } in self.views.into_values() {
-            drop(last);
-            answers.release(&query);
+        for view in self.views.into_values() {
+            if let LastSent::Sent(version, _) = view.last {
+                let list = version.list.clone();
+                drop(version);
+                answers.release(&list);
+            }
         }
     }
 
@@ -105,6 +173,21 @@ impl Publisher {
         self.views.is_empty()
     }
 
+    /// Whether the agent must be told if this server lags.
+    pub fn has_confirmed_views(&self) -> bool {
+        !self.held.confirmed.is_empty()
+    }
+
+    /// Whether a change may be held back to batch it with later ones. The watchers of a key may be waiting for a lock.
+    pub fn may_delay(&self) -> bool {
+        self.key_views == 0
+    }
+
+    /// Whether a view waits for [`look`](Publisher::look).
+    pub fn has_due_views(&self) -> bool {
+        !self.due.is_empty()
+    }
+
     /// Marks views as due because their topics fired.
     pub fn touch(&mut self, numbers: impl IntoIterator<Item = u64>) {
         self.due.extend(numbers);
@@ -116,6 +199,47 @@ impl Publisher {
         self
     }
 
+    /// Says what the agent needs for its `view` to be as new as `state`, which is at `index`. If that is another
+    /// update, the view becomes due. `None` if the read needs its rows instead.
+    pub fn confirm(
+        &mut self,
+        (request, view): (ConfirmationRequest, &Query),
+        answers: &mut AnswerCache,
+        (index, state): (Index, &State),
+        access: &dyn AccessContext,
+    ) -> Option<Confirmation> {
+        let number = request.view.number;
+        let published = self.views.get_mut(&number).filter(|it| it.query == *view)?;
+        let list = view.confirmed_list()?;
+
+        let authorized = AuthorizedView::of(view, state, access);
+        let result = authorized.and_then(|view| answers.result(&view, Some(list), index, state));
+        let Some(result) = result.filter(|result| self.held.has_room(published, &result.version))
+        else {
+            // The next batch rejects it.
+            published.delivery = UpdateDelivery::Promised;
+            self.due.insert(number);
+            return None;
+        };
+
+        let is_behind = reached("awaited-view-update", published.lacks(&result));
+        let delivery = match published.delivery {
+            _ if request.is_watched => UpdateDelivery::Push,
+            UpdateDelivery::OnRead if is_behind => UpdateDelivery::Promised,
+            same => same,
+        };
+        // A view that begins to push needs its topics.
+        if is_behind || delivery != published.delivery {
+            self.due.insert(number);
+        }
+        published.delivery = delivery;
+
+        Some(Confirmation {
+            updates: published.updates + u64::from(is_behind),
+            marks: result.stamp.marks,
+        })
+    }
+
     /// Computes the updates for the due views from `state`, which is at `index`. They count as sent: a lost batch ends
     /// the subscription.
     pub fn look(
@@ -125,18 +249,17 @@ impl Publisher {
         state: &State,
         access: &dyn AccessContext,
     ) -> PublishedChange {
-        let refused = std::mem::take(&mut self.refused).into_iter();
+        let refusal = |number| ViewUpdate {
+            number,
+            verdict: ViewState::Refused,
+        };
         let mut found = PublishedChange {
-            news: refused
-                .map(|number| ViewUpdate {
-                    number,
-                    verdict: ViewState::Refused,
-                })
-                .collect(),
+            news: self.refused.drain(..).map(refusal).collect(),
             index,
             all: true,
             topics: Vec::new(),
         };
+
         let mut bytes = 0;
         // Resume where the last full batch stopped and wrap around, so that busy low-numbered views cannot starve the
         // others.
@@ -146,78 +269,211 @@ impl Publisher {
                 break;
             }
             self.due.remove(&number);
-            let mut topics = Vec::new();
-            if let Some(shown) = self.views.get_mut(&number) {
-                let version = answers.version(&shown.query, index, state, access);
-                let is_filtered = version
-                    .as_ref()
-                    .is_some_and(|(version, _)| version.answer.filtered);
-                found.index = found
-                    .index
-                    .max(version.as_ref().map_or(0, |(_, shows)| *shows));
-                topics.extend(
-                    shown
-                        .query
-                        .topics(state)
-                        .into_iter()
-                        .chain(topics_of_grant(shown.query.viewer(), state)),
-                );
-                match version.map_or(PublishStep::Impossible, |(version, _)| {
-                    shown.step_to(version)
-                }) {
-                    PublishStep::None => {}
-                    PublishStep::Delta(delta) => {
-                        bytes += delta.len();
-                        let verdict = if is_filtered {
-                            ViewState::Filtered(delta)
-                        } else {
-                            ViewState::Changed(delta)
-                        };
-                        found.news.push(ViewUpdate { number, verdict });
-                    }
-                    PublishStep::Impossible => {
-                        topics.clear();
-                        self.views.remove(&number);
-                        found.news.push(ViewUpdate {
-                            number,
-                            verdict: ViewState::Refused,
-                        });
-                    }
+
+            match self.update(number, answers, (index, state), access) {
+                Ok(None) => {}
+                Ok(Some((verdict, valid_at))) => {
+                    bytes += verdict.delta_bytes();
+                    found.index = found.index.max(valid_at);
+                    found.news.push(ViewUpdate { number, verdict });
+                }
+                Err(NotServed) => {
+                    self.remove(number);
+                    found.news.push(refusal(number));
                 }
             }
-            found.topics.push((number, topics));
+
+            let topics = self.views.get(&number).map(|view| view.topics(state));
+            found.topics.push((number, topics.unwrap_or_default()));
         }
         found
     }
-}
 
-/// What to send to bring a subscriber to a version.
-enum PublishStep {
-    /// Nothing: it is up to date.
-    None,
-    Delta(Bytes),
-    /// Its token is denied, it is too large, or views do not support this kind of rows.
-    Impossible,
+    /// The update that a view lacks, if any, and the index for which it is valid.
+    fn update(
+        &mut self,
+        number: u64,
+        answers: &mut AnswerCache,
+        (index, state): (Index, &State),
+        access: &dyn AccessContext,
+    ) -> Result<Option<(ViewState, Index)>, NotServed> {
+        let Some(view) = self.views.get_mut(&number) else {
+            return Ok(None);
+        };
+        let authorized = AuthorizedView::of(&view.query, state, access).ok_or(NotServed)?;
+
+        // Even without a reader, the agent must drop the rows that the token may no longer see.
+        let has_same_scope =
+            matches!(&view.last, LastSent::Sent(sent, _) if *sent.list == authorized.list);
+        match view.delivery {
+            UpdateDelivery::OnRead if has_same_scope => return Ok(None),
+            UpdateDelivery::Promised => view.delivery = UpdateDelivery::OnRead,
+            UpdateDelivery::OnRead | UpdateDelivery::Push => {}
+        }
+
+        let result = answers.result(&authorized, view.query.confirmed_list(), index, state);
+        let result = result
+            .filter(|result| self.held.has_room(view, &result.version))
+            .ok_or(NotServed)?;
+        if !view.lacks(&result) {
+            return Ok(None);
+        }
+
+        let verdict = if self.shares_rows {
+            view.stamped_update(&result, &self.held)
+        } else {
+            view.plain_update(&result)
+        };
+        let verdict = verdict.ok_or(NotServed)?;
+
+        self.held.forget(number, view);
+        view.last = LastSent::Sent(result.version, result.stamp);
+        view.updates += 1;
+        self.held.note(number, view);
+        Ok(Some((verdict, result.index)))
+    }
 }
 
 impl PublishedQuery {
-    fn step_to(&mut self, version: Arc<AnswerVersion>) -> PublishStep {
-        let delta = match &self.last {
-            LastSent::Sent(sent) if sent.serial == version.serial => return PublishStep::None,
-            LastSent::Sent(sent) => match &version.step {
-                // Most subscribers have the previous version and share one encoded delta. One that missed a version
-                // gets its own.
-                Some((from, delta)) if *from == sent.serial => Some(delta.bytes.clone()),
-                Some(_) | None => {
-                    Delta::between(&sent.answer, &version.answer).map(|delta| delta.encode())
-                }
-            },
-            LastSent::Held(Some(holding)) => {
-                Delta::resumed(holding, &version.answer).map(|delta| delta.encode())
-            }
-            LastSent::Held(None) => version.whole(),
+    fn is_of_one_key(&self) -> bool {
+        matches!(self.query.confirmed_list(), Some(ConfirmedList::Entry(_)))
+    }
+
+    fn topics(&self, state: &State) -> Vec<Topic> {
+        let mut topics = topics_of_grant(self.query.viewer(), state);
+        if self.delivery == UpdateDelivery::Push {
+            topics.extend(self.query.topics(state));
+        }
+        topics
+    }
+
+    /// Whether the subscriber needs an update to have `result`.
+    fn lacks(&self, result: &ViewResult) -> bool {
+        let LastSent::Sent(version, stamp) = &self.last else {
+            return true;
         };
-        self.last = LastSent::Sent(version);
-        delta.map_or(PublishStep::Impossible, PublishStep::Delta)
+        if version.serial != result.version.serial {
+            return true;
+        }
+
+        // A confirmation carries the indexes, so they need an update only where they end a blocking query.
+        let new = result.stamp;
+        match self.query.confirmed_list() {
+            None => *stamp != new,
+            Some(list) => {
+                let wakes = list.wakes_by_index() && stamp.marks.changed != new.marks.changed;
+                wakes || (stamp.hidden, stamp.restored_at) != (new.hidden, new.restored_at)
+            }
+        }
+    }
+
+    fn stamped_update(&self, result: &ViewResult, held: &HeldVersions) -> Option<ViewState> {
+        let version = &result.version;
+        let is_unchanged =
+            matches!(&self.last, LastSent::Sent(sent, _) if sent.serial == version.serial);
+
+        let rows = match held.holder_of(version) {
+            _ if is_unchanged => RowsUpdate::Unchanged,
+            Some(number) => {
+                reached("shared-view", true);
+                RowsUpdate::SameAs(number)
+            }
+            None => RowsUpdate::Delta(self.delta_to(version, version.answer.marks)?),
+        };
+        Some(ViewState::Stamped(result.stamp, rows))
+    }
+
+    /// The update for an agent of 0.5.0 or earlier.
+    fn plain_update(&self, result: &ViewResult) -> Option<ViewState> {
+        let delta = self.delta_to(&result.version, result.stamp.marks)?;
+
+        Some(match result.stamp.hidden {
+            HiddenRows::None => ViewState::Changed(delta),
+            HiddenRows::OnlyFailing | HiddenRows::Some => ViewState::Filtered(delta),
+        })
+    }
+
+    /// The encoded delta to the rows of `version`, with `marks`.
+    fn delta_to(&self, version: &AnswerVersion, marks: IndexMarks) -> Option<Bytes> {
+        // Most subscribers have the previous version and share one encoding. One that missed a version gets its own.
+        if marks == version.answer.marks {
+            match (&self.last, &version.step) {
+                (LastSent::Sent(sent, _), Some((from, step))) if *from == sent.serial => {
+                    return Some(step.bytes.clone());
+                }
+                (LastSent::Held(None), _) => return version.whole(),
+                _ => {}
+            }
+        }
+
+        let answer = Answer {
+            marks,
+            ..version.answer.clone()
+        };
+        let delta = match &self.last {
+            LastSent::Sent(sent, _) if sent.serial == version.serial => Delta::unchanged(&answer),
+            LastSent::Sent(sent, _) => Delta::between(&sent.answer, &answer),
+            LastSent::Held(Some(holding)) => Delta::resumed(holding, &answer),
+            LastSent::Held(None) => Delta::whole(&answer),
+        };
+        Some(delta?.encode())
+    }
+}
+
+impl HeldVersions {
+    fn holder_of(&self, version: &AnswerVersion) -> Option<u64> {
+        let mut holders = self
+            .holders
+            .range((version.serial, 0)..=(version.serial, u64::MAX));
+        holders.next().map(|(_, number)| *number)
+    }
+
+    /// Whether `view` may have `version` within the limits of confirmed views.
+    fn has_room(&self, view: &PublishedQuery, version: &AnswerVersion) -> bool {
+        if !view.query.is_confirmed_view() || self.confirmed.contains_key(&version.serial) {
+            return true;
+        }
+
+        let replaced = match &view.last {
+            LastSent::Sent(sent, _) => sent.size.bytes(),
+            LastSent::Held(_) => 0,
+        };
+        let bytes = version.size.bytes();
+        bytes <= MAX_CONFIRMED_BYTES
+            && self.confirmed_bytes - replaced + bytes <= MAX_CONFIRMED_BYTES_PER_AGENT
+    }
+
+    fn note(&mut self, number: u64, view: &PublishedQuery) {
+        let LastSent::Sent(version, _) = &view.last else {
+            return;
+        };
+        self.holders.insert((version.serial, number));
+
+        if view.query.is_confirmed_view() {
+            let count = self.confirmed.entry(version.serial).or_default();
+            if *count == 0 {
+                self.confirmed_bytes += version.size.bytes();
+            }
+            *count += 1;
+        }
+    }
+
+    fn forget(&mut self, number: u64, view: &PublishedQuery) {
+        let LastSent::Sent(version, _) = &view.last else {
+            return;
+        };
+        self.holders.remove(&(version.serial, number));
+
+        if view.query.is_confirmed_view() {
+            let count = self
+                .confirmed
+                .get_mut(&version.serial)
+                .expect("it was noted");
+            *count -= 1;
+            if *count == 0 {
+                self.confirmed.remove(&version.serial);
+                self.confirmed_bytes -= version.size.bytes();
+            }
+        }
     }
 }

@@ -5,14 +5,16 @@ use crate::{
     Selection, ServiceView,
 };
 use muster_model::{Requester, Secret};
-use muster_state::{IndexMarks, State};
 
 /// How long a view of instances and their health is kept after its last use, as in Consul's streaming.
 const STREAMED: std::time::Duration = std::time::Duration::from_secs(20 * 60);
 /// How long any other view is kept, as in Consul's cache.
 const CACHED: std::time::Duration = std::time::Duration::from_secs(72 * 60 * 60);
 
-/// A query that a view can serve.
+/// How long a confirmed view is kept. Unlike the others it is of no use in an outage.
+const CONFIRMED: std::time::Duration = std::time::Duration::from_secs(2 * 60);
+
+/// A query that a cached view can serve.
 enum ViewScope<'a> {
     /// The instances of a service with their health.
     Health {
@@ -96,7 +98,7 @@ impl Query {
         })
     }
 
-    /// This view as `requester` sees it. Servers filter it, so each token has a copy of its own.
+    /// This view as `requester` sees it. Servers filter it for each token.
     #[must_use]
     pub fn seen_by(self, requester: &Requester) -> Query {
         let (Requester::Token(token), Some(shown)) = (requester, self.shown()) else {
@@ -132,6 +134,7 @@ impl Query {
     /// How long its view is kept after its last use.
     pub(super) fn view_life(&self) -> std::time::Duration {
         match self {
+            _ if self.is_confirmed_view() => CONFIRMED,
             Query::ViewOf { view, .. } => view.query().view_life(),
             _ if self.is_streamed() => STREAMED,
             _ => CACHED,
@@ -141,24 +144,6 @@ impl Query {
     /// Whether Consul also serves it by streaming.
     pub fn is_streamed(&self) -> bool {
         matches!(self, Query::HealthService { .. })
-    }
-
-    /// The index marks of its view, if they can be found without evaluating it.
-    pub(super) fn marks(&self, state: &State) -> Option<IndexMarks> {
-        match self {
-            Query::ViewOf { view, .. } => view.query().marks(state),
-            _ => self
-                .marks_of_rows(state)
-                .map(|marks| marks.at_least(state.restored_at())),
-        }
-    }
-
-    fn marks_of_rows(&self, state: &State) -> Option<IndexMarks> {
-        match self.shown()? {
-            ViewScope::Health { service, .. } => Some(state.services().marks_of_health(service)),
-            ViewScope::Rows { service, .. } => Some(state.services().marks_of_rows(service)),
-            ViewScope::Names { .. } => None,
-        }
     }
 
     /// Whether it filters out rows of its view.

@@ -19,13 +19,14 @@
 //! After an outage, a new subscription may need several requests to name the views, and several batches to update
 //! them. The cache keeps its age until that *resync* is over, because a view that is still waiting is as old as before.
 
+use super::confirmed::{ViewCopy, ViewId};
 use super::delta::{Delta, HeldRows};
 use super::interface::{LastContact, SubscriberInput, SubscriberOutput, SubscriptionTuning};
 use super::wire::{
-    HistoryMatch, SubscriptionChanges, SubscriptionReply, SubscriptionRequest, UpdateBatch,
-    ViewState, ViewUpdate, WantedView,
+    HiddenRows, HistoryMatch, RowsUpdate, SubscriptionChanges, SubscriptionReply,
+    SubscriptionRequest, UpdateBatch, ViewStamp, ViewState, ViewUpdate, WantedView,
 };
-use super::{MAX_DIGESTS, MAX_NAME_LEN, NAMES_IN_REQUEST};
+use super::{MAX_DIGESTS, MAX_NAME_LEN, MalformedUpdate, NAMES_IN_REQUEST};
 use crate::{Answer, Query, Rows};
 use muster_acl::PolicyTexts;
 use muster_model::simulation::{bound, is_at_bound};
@@ -70,6 +71,10 @@ pub struct SubscribedViews {
     contact: LastContact,
     /// How many more batches the resync can take. Each updates at least one view, in turn.
     resync_batches: usize,
+    /// How many of the views are confirmed ones.
+    confirmed_views: usize,
+    /// Whether the last batch said that its server lags.
+    is_lagging: bool,
     policy_texts: PolicyTexts,
     /// No view expires before this time.
     sweep: Option<Instant>,
@@ -82,6 +87,8 @@ struct SubscribedView {
     used: Instant,
     answer: Option<Arc<Answer>>,
     refused: Option<Instant>,
+    /// The current version of a confirmed view. `None` until this subscription has sent one.
+    copy: Option<Arc<ViewCopy>>,
 }
 
 /// The state of the subscription.
@@ -125,6 +132,8 @@ impl SubscribedViews {
                 ..LastContact::default()
             },
             resync_batches: 0,
+            confirmed_views: 0,
+            is_lagging: false,
             policy_texts: PolicyTexts::default(),
             sweep: None,
             outputs: VecDeque::new(),
@@ -144,6 +153,16 @@ impl SubscribedViews {
     /// Whether there are no views.
     pub fn is_empty(&self) -> bool {
         self.views.is_empty()
+    }
+
+    /// Whether there is a view that may answer without a server.
+    pub fn has_cached_views(&self) -> bool {
+        self.views.len() > self.confirmed_views
+    }
+
+    /// Whether a confirmed view that is suspended or new is likely to be filled within a round trip.
+    pub fn is_filling(&self) -> bool {
+        matches!(self.link, SubscriptionLink::Asking { .. }) && !self.is_lagging
     }
 
     /// Time since a server last confirmed the cached data; zero while a subscription is live.
@@ -180,12 +199,13 @@ impl SubscribedViews {
             return;
         }
         let too_long = codec::encode(0, &query).len() > MAX_NAME_LEN;
-        if too_long
-            || (is_at_bound("view-count", self.views.len(), self.tuning.most, 2)
-                && !self.make_room(now))
-        {
+        let is_confirmed = query.is_confirmed_view();
+        let is_full = is_at_bound("view-count", self.views.len(), self.tuning.most, 2);
+        // A confirmed view only saves work, so it never displaces another.
+        if too_long || (is_full && (is_confirmed || !self.make_room(now))) {
             return self.outputs.push_back(SubscriberOutput::Refuse(query));
         }
+        self.confirmed_views += usize::from(is_confirmed);
         self.last_number += 1;
         let number = self.last_number;
         let drop_at = now + query.view_life();
@@ -198,22 +218,22 @@ impl SubscribedViews {
                 used: now,
                 answer: None,
                 refused: None,
+                copy: None,
             },
         );
         self.unknown.insert(number);
         self.tell(now);
     }
 
-    /// Evicts the least recently used view, unless it is still warm.
+    /// Evicts the least recently used confirmed view, or else the least recently used view unless it is still warm.
     fn make_room(&mut self, now: Instant) -> bool {
         let oldest = self
             .views
             .iter()
-            .min_by_key(|(_, view)| (view.used, view.number));
+            .min_by_key(|(query, view)| (!query.is_confirmed_view(), view.used, view.number));
+        let warm = || bound("view-count", WARM, Duration::from_secs(1));
         match oldest
-            .filter(|(_, view)| {
-                now.since(view.used) >= bound("view-count", WARM, Duration::from_secs(1))
-            })
+            .filter(|(query, view)| query.is_confirmed_view() || now.since(view.used) >= warm())
             .map(|(query, _)| query.clone())
         {
             Some(query) => {
@@ -236,6 +256,7 @@ impl SubscribedViews {
             return;
         };
         self.queries.remove(&view.number);
+        self.confirmed_views -= usize::from(query.is_confirmed_view());
         // The server needs a removal only for a view that it knows.
         if !self.unknown.remove(&view.number) {
             self.dropped.push(view.number);
@@ -284,6 +305,7 @@ impl SubscribedViews {
                 .collect();
             self.dropped.clear();
             self.changing = false;
+            self.is_lagging = false;
         }
         self.pace.spend(now);
         self.link = SubscriptionLink::Asking { id };
@@ -311,11 +333,14 @@ impl SubscribedViews {
         // Digests are short. A new salt each time keeps a collision from persisting.
         let salt = self.rng.random();
         let mut digests = 0;
+        // Of the views that share their rows, the first reports them. The server refers the others to it.
+        let mut reported_rows = BTreeSet::new();
         while let Some(number) = self.unknown.first().copied()
             && !is_at_bound("view-names", changes.add.len(), NAMES_IN_REQUEST, 1)
         {
             let query = &self.queries[&number];
             let answer = self.views[query].answer.as_deref();
+            let answer = answer.filter(|answer| !reported_rows.contains(&answer.rows.address()));
             let size = answer.map_or(0, HeldRows::size);
             let holding = answer.filter(|_| size <= MAX_DIGESTS);
             // This one would make the request too long: it goes with the next.
@@ -323,6 +348,7 @@ impl SubscribedViews {
                 break;
             }
             digests += holding.map_or(0, |_| size);
+            reported_rows.extend(holding.map(|answer| answer.rows.address()));
             changes.add.push(WantedView {
                 number,
                 query: query.clone(),
@@ -380,40 +406,17 @@ impl SubscribedViews {
         }
         let is_full = batch.is_full();
 
-        for ViewUpdate { number, verdict } in batch.news {
-            // Skip views that were dropped meanwhile.
-            let Some(query) = self.queries.get(&number) else {
-                continue;
-            };
-            let view = self
-                .views
-                .get_mut(query)
-                .expect("a number belongs to a view");
-            let filtered = matches!(verdict, ViewState::Filtered(_));
-            match verdict {
-                ViewState::Changed(delta) | ViewState::Filtered(delta) => {
-                    // A partly applied batch is harmless: the next subscription reports what each view holds.
-                    let delta = Delta::decode(&delta).map_err(|e| e.to_string())?;
-                    let mut answer = delta
-                        .apply(view.answer.as_deref())
-                        .map_err(|e| e.to_string())?;
-                    if matches!(*answer.rows, Rows::Grant(Ok(_)))
-                        && let Rows::Grant(Ok(grant)) = &mut *answer.rows
-                    {
-                        self.policy_texts.share(grant);
-                    }
+        let is_lagging =
+            !batch.known_leader || batch.news.iter().any(|it| it.verdict == ViewState::Lagging);
+        self.set_lagging(is_lagging);
 
-                    let answer = Arc::new(Answer { filtered, ..answer });
-                    view.answer = Some(answer.clone());
-                    self.outputs
-                        .push_back(SubscriberOutput::Fill(query.clone(), answer));
-                }
-                ViewState::Refused => {
-                    (view.refused, view.answer) = (Some(now + REFUSED), None);
-                    self.outputs
-                        .push_back(SubscriberOutput::Refuse(query.clone()));
-                }
-            }
+        // A partly applied batch is harmless: the next subscription reports what each view holds.
+        for ViewUpdate { number, verdict } in batch.news {
+            let id = ViewId {
+                subscription: batch.subscription,
+                number,
+            };
+            self.update(now, id, verdict)?;
         }
 
         self.advance_resync(is_full);
@@ -427,11 +430,169 @@ impl SubscribedViews {
         Ok(batch.subscription)
     }
 
+    fn update(&mut self, now: Instant, id: ViewId, verdict: ViewState) -> Result<(), String> {
+        // Skip views that were dropped meanwhile.
+        let Some(query) = self.queries.get(&id.number).cloned() else {
+            return Ok(());
+        };
+        let old = self.views[&query].answer.as_deref();
+        let apply = |delta: &[u8]| {
+            let delta = Delta::decode(delta).map_err(|e| e.to_string())?;
+            delta.apply(old).map_err(|e| e.to_string())
+        };
+
+        let (answer, stamp) = match verdict {
+            ViewState::Changed(delta) => (apply(&delta)?, None),
+            ViewState::Filtered(delta) => (
+                Answer {
+                    filtered: true,
+                    ..apply(&delta)?
+                },
+                None,
+            ),
+            ViewState::Stamped(stamp, update) => {
+                let rows = match update {
+                    RowsUpdate::Delta(delta) => apply(&delta)?.rows,
+                    RowsUpdate::Unchanged => {
+                        let never_sent = MalformedUpdate("it keeps rows that were never sent");
+                        old.ok_or(never_sent.to_string())?.rows.clone()
+                    }
+                    RowsUpdate::SameAs(other) => {
+                        match self.queries.get(&other).and_then(|it| self.answer(it)) {
+                            Some(other) => other.rows.clone(),
+                            // It was dropped before the server knew.
+                            None => {
+                                self.renumber(query);
+                                return Ok(());
+                            }
+                        }
+                    }
+                };
+                let filtered = stamp.hidden != HiddenRows::None;
+                (
+                    Answer {
+                        marks: stamp.marks,
+                        rows,
+                        filtered,
+                    },
+                    Some(stamp),
+                )
+            }
+            ViewState::Refused => {
+                self.refuse(now, id.number);
+                return Ok(());
+            }
+            ViewState::Lagging => return Ok(()),
+        };
+        self.fill(query, id, answer, stamp)
+    }
+
+    fn fill(
+        &mut self,
+        query: Query,
+        id: ViewId,
+        mut answer: Answer,
+        stamp: Option<ViewStamp>,
+    ) -> Result<(), String> {
+        if matches!(*answer.rows, Rows::Grant(Ok(_)))
+            && let Rows::Grant(Ok(grant)) = &mut *answer.rows
+        {
+            self.policy_texts.share(grant);
+        }
+
+        let view = self
+            .views
+            .get_mut(&query)
+            .expect("a number belongs to a view");
+        let answer = view.answer.insert(Arc::new(answer)).clone();
+        if !query.is_confirmed_view() {
+            self.outputs
+                .push_back(SubscriberOutput::Fill(query, answer));
+            return Ok(());
+        }
+
+        let copy = Arc::new(ViewCopy {
+            id,
+            updates: view.copy.as_ref().map_or(0, |copy| copy.updates) + 1,
+            answer: Answer::clone(&answer),
+            stamp: stamp.ok_or("the update of a confirmed view has no stamp")?,
+        });
+        view.copy = Some(copy.clone());
+        if !self.is_lagging {
+            self.outputs
+                .push_back(SubscriberOutput::Advance(query, copy));
+        }
+        Ok(())
+    }
+
+    fn refuse(&mut self, now: Instant, number: u64) {
+        let Some(query) = self.queries.get(&number) else {
+            return;
+        };
+
+        let view = self
+            .views
+            .get_mut(query)
+            .expect("a number belongs to a view");
+        (view.refused, view.answer, view.copy) = (Some(now + REFUSED), None, None);
+        self.outputs
+            .push_back(SubscriberOutput::Refuse(query.clone()));
+    }
+
+    /// Requests a view again under a new number, so that the updates in flight for the old one are skipped.
+    fn renumber(&mut self, query: Query) {
+        let view = self
+            .views
+            .get_mut(&query)
+            .expect("a number belongs to a view");
+        self.last_number += 1;
+        let old_number = std::mem::replace(&mut view.number, self.last_number);
+        if view.copy.take().is_some() {
+            self.outputs
+                .push_back(SubscriberOutput::Suspend(query.clone()));
+        }
+
+        self.queries.remove(&old_number);
+        self.unknown.remove(&old_number);
+        self.dropped.push(old_number);
+        self.queries.insert(self.last_number, query);
+        self.unknown.insert(self.last_number);
+    }
+
+    /// Suspends the confirmed views while their server lags.
+    fn set_lagging(&mut self, is_lagging: bool) {
+        if std::mem::replace(&mut self.is_lagging, is_lagging) == is_lagging {
+            return;
+        }
+
+        for (query, view) in &self.views {
+            self.outputs
+                .extend(view.copy.as_ref().map(|copy| match is_lagging {
+                    true => SubscriberOutput::Suspend(query.clone()),
+                    false => SubscriberOutput::Advance(query.clone(), copy.clone()),
+                }));
+        }
+    }
+
+    /// Suspends the confirmed views, whose updates were counted in a subscription that has ended.
+    fn end_copies(&mut self) {
+        for (query, view) in &mut self.views {
+            if view.copy.take().is_some() {
+                self.outputs
+                    .push_back(SubscriberOutput::Suspend(query.clone()));
+            }
+        }
+    }
+
     fn begin_resync(&mut self, now: Instant) {
         let gap = now
             .since(self.contact.at)
             .saturating_add(self.contact.last_contact);
-        let has_answers = self.views.values().any(|view| view.answer.is_some());
+        let mut cached = self
+            .views
+            .iter()
+            .filter(|(query, _)| !query.is_confirmed_view());
+        let has_answers = cached.any(|(_, view)| view.answer.is_some());
 
         self.resync_batches = if has_answers && gap > MAX_SEAMLESS_GAP {
             self.views.len()
@@ -469,6 +630,7 @@ impl SubscribedViews {
             self.note_live_until(now);
         }
         self.changing = false;
+        self.end_copies();
         let delay = self.backoff.next_delay(self.rng.random());
         let until = self.pace.next(now + delay);
         self.link = if self.views.is_empty() {
@@ -526,6 +688,7 @@ impl SubscribedViews {
     fn reset(&mut self, now: Instant) {
         self.outputs.push_back(SubscriberOutput::HangUp);
         self.changing = false;
+        self.end_copies();
         self.ask_when_due(now, None);
     }
 
@@ -577,6 +740,7 @@ impl Machine for SubscribedViews {
             SubscriberInput::Move => self.move_on(now),
             SubscriberInput::Woke => self.wake(now),
             SubscriberInput::Release(query) => self.release(&query),
+            SubscriberInput::Unsupported(number) => self.refuse(now, number),
         }
     }
 
@@ -624,6 +788,14 @@ impl Machine for SubscribedViews {
             self.views.len(),
             self.queries.len(),
             "each view has one number"
+        );
+        assert_eq!(
+            self.confirmed_views,
+            self.views
+                .keys()
+                .filter(|query| query.is_confirmed_view())
+                .count(),
+            "the confirmed views are counted"
         );
         for (query, view) in &self.views {
             assert_eq!(

@@ -1,5 +1,6 @@
 //! Agents and servers without sockets: under any faults, views converge to the servers' results and never go back.
 
+mod confirmed;
 mod world;
 
 use super::wire::ViewUpdate;
@@ -27,7 +28,7 @@ fn delta_bytes(found: &crate::subscriptions::PublishedChange, number: u64) -> Op
         .find(|news| news.number == number)
         .map(|news| match &news.verdict {
             ViewState::Changed(delta) | ViewState::Filtered(delta) => delta.len(),
-            ViewState::Refused => panic!("view {number} was refused"),
+            other => panic!("view {number} got {other:?}"),
         })
 }
 
@@ -153,13 +154,10 @@ fn a_large_view_is_filtered_again_when_the_rights_of_its_token_change() {
         DefaultPolicy::Deny,
     );
     let mut rows_seen = |rights| {
-        answers
-            .version(&health("a"), index, &state, &Fixed(rights))
-            .unwrap()
-            .0
-            .answer
-            .rows
-            .count()
+        let view =
+            super::shared_list::AuthorizedView::of(&health("a"), &state, &Fixed(rights)).unwrap();
+        let result = answers.result(&view, None, index, &state).unwrap();
+        result.version.answer.rows.count()
     };
     assert_eq!(
         [rows_seen(Rights::UNRESTRICTED), rows_seen(nothing)],

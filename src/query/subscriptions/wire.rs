@@ -6,6 +6,7 @@ use crate::Query;
 use bytes::Bytes;
 use muster_model::simulation::bound;
 use muster_model::{Index, octets};
+use muster_state::IndexMarks;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -80,11 +81,8 @@ pub struct UpdateBatch {
 impl UpdateBatch {
     /// Whether it has reached the size at which a server leaves further updates for the next.
     pub(super) fn is_full(&self) -> bool {
-        let size = |update: &ViewUpdate| match &update.verdict {
-            ViewState::Changed(delta) | ViewState::Filtered(delta) => delta.len(),
-            ViewState::Refused => 0,
-        };
-        self.news.iter().map(size).sum::<usize>() >= bound("view-batch", BATCH_BYTES, 1)
+        let bytes = self.news.iter().map(|update| update.verdict.delta_bytes());
+        bytes.sum::<usize>() >= bound("view-batch", BATCH_BYTES, 1)
     }
 }
 
@@ -115,4 +113,53 @@ pub enum ViewState {
     Refused,
     /// Like `Changed`, with rows filtered out by ACLs.
     Filtered(#[serde(with = "octets")] Bytes),
+    /// Replaces `Changed` and `Filtered` in a subscription whose views share their rows.
+    Stamped(ViewStamp, RowsUpdate),
+    /// About no single view: this server learns of changes late or not at all, so blocking queries must not wait on its
+    /// confirmed views. Every batch says so for as long as it holds.
+    Lagging,
+}
+
+impl ViewState {
+    pub(super) fn delta_bytes(&self) -> usize {
+        match self {
+            ViewState::Changed(delta)
+            | ViewState::Filtered(delta)
+            | ViewState::Stamped(_, RowsUpdate::Delta(delta)) => delta.len(),
+            ViewState::Stamped(..) | ViewState::Refused | ViewState::Lagging => 0,
+        }
+    }
+}
+
+/// What a view has besides its rows. It may differ between tokens that share them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ViewStamp {
+    /// The result's indexes.
+    pub marks: IndexMarks,
+    /// What ACLs have filtered out.
+    pub hidden: HiddenRows,
+    /// The index of the last restore, which ends every blocking query.
+    pub restored_at: Index,
+}
+
+/// The rows that ACLs hide from a view.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum HiddenRows {
+    /// No row.
+    None,
+    /// Only instances that `?passing` would leave out anyway.
+    OnlyFailing,
+    /// Any others.
+    Some,
+}
+
+/// The new rows of a view.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RowsUpdate {
+    /// As before.
+    Unchanged,
+    /// An encoded [`Delta`](super::Delta). Its indexes are replaced by the stamp's.
+    Delta(#[serde(with = "octets")] Bytes),
+    /// Those that the view with this number has at this point of the batch.
+    SameAs(u64),
 }

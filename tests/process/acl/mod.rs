@@ -5,6 +5,7 @@ mod audit;
 mod auto_encrypt;
 mod backups;
 mod commands;
+mod confirmed_views;
 mod consul_samples;
 mod first_year;
 mod follower_reads;

@@ -212,6 +212,71 @@ fn add_clients(plan: &mut Plan, rng: &mut Prng) {
         request(RandomRequest(rng).write_far_ttl())
     });
     probes::add_prober(plan, has_acls);
+    add_readers_of_one_list(plan, client, has_acls);
+}
+
+/// In some plans, clients of one agent poll and watch the same list with several tokens. So they share its view, and
+/// their reads overlap.
+fn add_readers_of_one_list(plan: &mut Plan, agent: HostId, has_acls: bool) {
+    let mut rng = Prng::new(plan.seed, "one-list", 0);
+    if !rng.chance(500_000) {
+        return;
+    }
+
+    let path = *rng.pick(&[
+        "health/service/web",
+        "health/service/web?passing",
+        "health/service/db?passing",
+        "catalog/service/web",
+        "catalog/services",
+        "catalog/nodes",
+        "health/state/any",
+        "kv/?recurse",
+        "kv/?keys",
+    ]);
+    let until = plan.workload_end();
+
+    plan.generate_program(
+        Job::Client,
+        &Pacing {
+            think: 100..600,
+            until,
+        },
+        |rng| {
+            get(with(
+                path.to_owned(),
+                RandomRequest(rng).token_param(has_acls),
+            ))
+        },
+    );
+    last_steps(plan).for_each(|step| step.agent = agent);
+
+    let polls = Vec::from_iter(last_steps(plan).map(|step| step.clone()));
+    for max_micros in [2_000, 40_000] {
+        let mut echo = polls.clone();
+        for step in &mut echo {
+            step.at += Duration::from_micros(rng.below(max_micros));
+        }
+        plan.add_program(Job::Client, echo);
+    }
+
+    for _ in 0..3 {
+        plan.generate_program(
+            Job::Client,
+            &Pacing {
+                think: 3_200..3_800,
+                until,
+            },
+            |rng| {
+                let path = with(path.to_owned(), RandomRequest(rng).token_param(has_acls));
+                Op::Follow(format!("/v1/{path}").into(), 3 * SECOND)
+            },
+        );
+        last_steps(plan).for_each(|step| {
+            step.agent = agent;
+            step.at = step.at.saturating_sub(SECOND);
+        });
+    }
 }
 
 /// Clients that stay with one agent: they change its registrations, send heartbeats, and repeat DNS queries.

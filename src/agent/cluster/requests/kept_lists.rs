@@ -31,8 +31,8 @@ pub(super) type ListSlot = HeldSlot<ListSubject, tokio::sync::Mutex<Option<Arc<S
 pub(super) enum SelectionSource {
     /// This server's state, as seen with the permissions of this [identity](Rights::identity).
     State(usize),
-    /// This client agent's cached view.
-    Copy(Query),
+    /// This client agent's view. A selection is right for any list, so the tokens have one.
+    Copy,
 }
 
 /// Keeps one filter's selection and its list alive. Without it the next answer needs a full scan.
@@ -98,14 +98,9 @@ impl KeptLists {
         )
     }
 
-    /// For a query that a client agent answers from its cached `view`.
-    pub fn of_copy(&self, view: &Query, query: &Query) -> ListHold {
-        self.hold(
-            SelectionSource::Copy(view.clone()),
-            query,
-            &Rights::UNRESTRICTED,
-            None,
-        )
+    /// For a query that a client agent answers from a view.
+    pub fn of_copy(&self, query: &Query) -> ListHold {
+        self.hold(SelectionSource::Copy, query, &Rights::UNRESTRICTED, None)
     }
 
     fn hold(
@@ -264,7 +259,7 @@ mod tests {
     #[tokio::test]
     async fn a_selection_outlasts_its_last_holder_for_a_while() {
         let kept = KeptLists::default();
-        let hold = kept.of_copy(&query("view"), &query("a"));
+        let hold = kept.of_copy(&query("a"));
         hold.keep_selection(Selection::default());
         (0..2).for_each(|_| hold.linger::<Tokio>());
         assert_eq!(Arc::strong_count(&hold.0), 2, "one task holds it");
@@ -280,8 +275,7 @@ mod tests {
     #[test]
     fn selections_share_a_bound_and_go_with_their_last_holder() {
         let kept = KeptLists::default();
-        let [one, same, other] =
-            ["a", "a", "b"].map(|node| kept.of_copy(&query("view"), &query(node)));
+        let [one, same, other] = ["a", "a", "b"].map(|node| kept.of_copy(&query(node)));
         let used = || {
             (
                 kept.selections.0.lock().unwrap().len(),
@@ -299,7 +293,7 @@ mod tests {
         assert_eq!(used(), (1, MAX_BYTES - 5));
         drop(same);
         assert_eq!(used(), (0, 0));
-        let large = kept.of_copy(&query("view"), &query("c"));
+        let large = kept.of_copy(&query("c"));
         assert!(large.by_node().is_some());
         large.0.value.replace(MAX_BYTES + 1, TakenRows::Nothing);
         assert!(

@@ -37,6 +37,7 @@ pub(crate) use call::RoutedRequest;
 pub use delegate::Delegate;
 pub use delegate::RequestSubject;
 pub(crate) use lock_delay::HeldForLocks;
+pub(crate) use routed_read::ReadersView;
 pub(crate) use rpc::{busy, too_large_to_forward};
 
 use crate::cluster::access::{AccessControl, ClusterAcl};
@@ -164,6 +165,17 @@ impl<R: Runtime> Router<R> {
         origin: CallOrigin,
     ) -> impl Future<Output = Result<Answered, Refusal>> + Send + 'a {
         self.call(routed_read::RoutedRead::new(self, query, options, origin))
+    }
+
+    /// Like [`Router::read`], for a reader that holds a view of the rows. The answer may just confirm that view.
+    pub(crate) fn read_or_confirm<'a>(
+        &'a self,
+        query: &'a Query,
+        options: &'a ReadOptions,
+        origin: CallOrigin,
+        view: &'a ReadersView<'a>,
+    ) -> impl Future<Output = Result<Answered, Refusal>> + Send + 'a {
+        self.call(routed_read::RoutedRead::new(self, query, options, origin).with_view(view))
     }
 
     /// Commits this agent's own `command` through the leader.

@@ -116,6 +116,7 @@ impl<R: Runtime> Reads<'_, R> {
                 last_contact: Duration::ZERO,
                 mode: options.mode,
                 optional: Default::default(),
+                confirmed_updates: None,
             })),
             Err(Refusal::NotLeader(_)) => AttemptEnd::NotTaken,
             Err(refusal) => AttemptEnd::refused(refusal),
@@ -160,6 +161,7 @@ impl<R: Runtime> Reads<'_, R> {
             last_contact,
             mode: options.mode,
             optional: Default::default(),
+            confirmed_updates: None,
         }))
     }
 

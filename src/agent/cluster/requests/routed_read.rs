@@ -16,6 +16,7 @@ use futures_util::future::BoxFuture;
 use muster_api::read::{ReadMode, ReadOptions};
 use muster_model::simulation::is_planted;
 use muster_model::{FormatLevel, Instant};
+use muster_query::subscriptions::{Confirmation, ConfirmationRequest};
 use muster_query::{Query, ReadSource};
 use muster_raft::Raft;
 use muster_route::{Destination, HoldRestart, Hop, RouteRules};
@@ -34,6 +35,14 @@ enum ReadMethod {
     Detour,
 }
 
+/// The view that a reader holds, which spares sending it the rows.
+pub(crate) enum ReadersView<'a> {
+    /// This client agent's. Its server is asked to confirm it.
+    Own(ConfirmationRequest),
+    /// A client agent's. The function confirms it against this server's newest state, if it can.
+    OfPeer(&'a (dyn Fn() -> Option<Confirmation> + Sync)),
+}
+
 pub(super) struct RoutedRead<'a, R: Runtime> {
     router: &'a Router<R>,
     query: &'a Query,
@@ -45,6 +54,7 @@ pub(super) struct RoutedRead<'a, R: Runtime> {
     /// A follower tries once, and then forwards the read.
     may_follow: bool,
     method: ReadMethod,
+    view: Option<&'a ReadersView<'a>>,
 }
 
 impl<'a, R: Runtime> RoutedRead<'a, R> {
@@ -63,6 +73,14 @@ impl<'a, R: Runtime> RoutedRead<'a, R> {
             began: R::now(),
             may_follow: origin != CallOrigin::Peer(Relay::Server) && !query.is_for_leader(),
             method: ReadMethod::Leader,
+            view: None,
+        }
+    }
+
+    pub fn with_view(self, view: &'a ReadersView<'a>) -> Self {
+        RoutedRead {
+            view: Some(view),
+            ..self
         }
     }
 
@@ -114,8 +132,25 @@ impl<'a, R: Runtime> RoutedRead<'a, R> {
             && router.format_in_force() >= FormatLevel::SHARED_ANSWERS;
         options.takes_pages &= format >= Some(FormatLevel::OPTIONAL_FIELDS);
 
+        let mut confirmation = match self.view {
+            Some(ReadersView::Own(request))
+                if router.format_read_via(hop.addr) >= FormatLevel::SHARED_VIEWS =>
+            {
+                Some(*request)
+            }
+            _ => None,
+        };
+
         loop {
-            let offer = match self.ask(hop, &options, takes_offer, deadline).await {
+            let offer = match self
+                .ask(hop, &options, (takes_offer, confirmation), deadline)
+                .await
+            {
+                // The server may have been rolled back before gossip has said so.
+                AttemptEnd::Done(Err(Refusal::Refused(_))) if confirmation.is_some() => {
+                    confirmation = None;
+                    continue;
+                }
                 AttemptEnd::Done(Ok(AgentResponse::Offered(offer))) if takes_offer => offer,
                 // Release 0.4.0 has the same format level, and lacks the method. It has not looked at the request.
                 AttemptEnd::Done(Err(refusal))
@@ -154,7 +189,7 @@ impl<'a, R: Runtime> RoutedRead<'a, R> {
         &self,
         hop: Hop,
         options: &ReadOptions,
-        takes_offer: bool,
+        (takes_offer, confirmation): (bool, Option<ConfirmationRequest>),
         deadline: Instant,
     ) -> AttemptEnd<AgentResponse> {
         let router = self.router;
@@ -162,7 +197,13 @@ impl<'a, R: Runtime> RoutedRead<'a, R> {
         let timeout = router.rpc_timeout(relay, deadline) + router.reads().max_wait(self.options());
 
         let query = self.query.readable_at(|| router.format_read_via(addr));
-        let request = Box::new(if takes_offer {
+        let request = Box::new(if let Some(request) = confirmation {
+            AgentRequest::ReadOrConfirm {
+                query,
+                options: options.clone(),
+                request,
+            }
+        } else if takes_offer {
             AgentRequest::ReadOrOffer {
                 query,
                 options: options.clone(),
@@ -186,6 +227,49 @@ impl<'a, R: Runtime> RoutedRead<'a, R> {
                 router.ask_within(&options.requester, addr, &request, timeout),
             )
             .await
+    }
+
+    /// Proves this server's state as the read requires, and then confirms the reader's view against it. `None` if the
+    /// read needs its rows after all.
+    async fn confirm_here(
+        &self,
+        confirm: &(dyn Fn() -> Option<Confirmation> + Sync),
+        deadline: Instant,
+    ) -> Option<AttemptEnd<Answered>> {
+        // This query has no rows, and fails for the same reasons as any other.
+        let mut answered = match self.answer_here(&Query::LastChange, deadline).await {
+            AttemptEnd::Done(Ok(answered)) => answered,
+            failed => return Some(failed),
+        };
+
+        let confirmation = confirm()?;
+        answered.answer.marks = confirmation.marks;
+        answered.confirmed_updates = Some(confirmation.updates);
+        Some(AttemptEnd::Done(Ok(answered)))
+    }
+
+    async fn answer_here(&self, query: &Query, deadline: Instant) -> AttemptEnd<Answered> {
+        let reads = self.router.reads();
+        let raft = self.router.raft().expect("only a server has the state");
+        let options = self.options();
+
+        match self.method {
+            ReadMethod::Leader | ReadMethod::Detour => {
+                reads.read_proven(raft, query, options, deadline).await
+            }
+            ReadMethod::Stale(last_contact) => {
+                reads.read_stale(raft, query, options, last_contact).await
+            }
+            ReadMethod::Follower => {
+                if !reads.has_caught_up(consistency_of(options.mode)).await {
+                    return AttemptEnd::Outdated;
+                }
+                self.router.meters.count(AgentCount::FollowerRead);
+                reads
+                    .read_current(raft, raft.view(), ViewProof::OfFollower, query, options)
+                    .await
+            }
+        }
     }
 
     async fn wait_by_detour(&self, hop: Hop, deadline: Instant) -> AttemptEnd<Answered> {
@@ -251,35 +335,12 @@ impl<R: Runtime> RoutedRequest for RoutedRead<'_, R> {
     }
 
     async fn serve(&mut self, deadline: Instant) -> AttemptEnd<Answered> {
-        let reads = self.router.reads();
-        let raft = self.router.raft().expect("only a server has the state");
-        let options = self.options();
-
-        match self.method {
-            ReadMethod::Leader | ReadMethod::Detour => {
-                reads.read_proven(raft, self.query, options, deadline).await
-            }
-            ReadMethod::Stale(last_contact) => {
-                reads
-                    .read_stale(raft, self.query, options, last_contact)
-                    .await
-            }
-            ReadMethod::Follower => {
-                if !reads.has_caught_up(consistency_of(options.mode)).await {
-                    return AttemptEnd::Outdated;
-                }
-                self.router.meters.count(AgentCount::FollowerRead);
-                reads
-                    .read_current(
-                        raft,
-                        raft.view(),
-                        ViewProof::OfFollower,
-                        self.query,
-                        options,
-                    )
-                    .await
-            }
+        if let Some(ReadersView::OfPeer(confirm)) = self.view
+            && let Some(end) = Box::pin(self.confirm_here(*confirm, deadline)).await
+        {
+            return end;
         }
+        self.answer_here(self.query, deadline).await
     }
 
     async fn send(&mut self, hop: Hop, deadline: Instant) -> AttemptEnd<Answered> {

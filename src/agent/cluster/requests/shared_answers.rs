@@ -1,28 +1,34 @@
-//! Large answers are built once for identical queries, and sent once to each agent.
+//! Answers are built once for identical queries, and large ones are sent once to each agent.
 //!
-//! Example: 200 clients of an agent watch a service of 10,000 instances. Each query goes to a server separately, so
-//! each is linearizable. When an instance changes, the server builds the list once and answers all 200 with the ID of
+//! Example: 200 clients of an agent watch a service in another datacenter, for which it has no view. Each query goes to
+//! a server separately. When an instance changes, the server builds the list once and answers all 200 with the ID of
 //! an *offer*. The agent fetches that offer once.
 
 use super::Router;
 use super::kept_lists::{KeptLists, ListHold, ListSlot};
 use super::router_part;
-use crate::support::shared_work::{SharedWork, SideThreads};
+use crate::support::shared_work::{SharedWork, SideThreads, WorkKey};
 use crate::wire::{self, AgentResponse, Answered, Refusal, RowsOffer};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use muster_acl::{Denial, Rights};
-use muster_model::{Requester, Secret};
+use muster_model::{Requester, Secret, codec};
 use muster_query::access::{AccessContext, answer_for, answer_from};
 use muster_query::{
     Answer, LONG_FROM, ListExtent, ListPlan, ListSubject, Query, ROW_BYTES, RowFilter, Rows,
-    RowsIdentity, ServiceList, SharedRows, is_long,
+    RowsIdentity, ServiceList, SharedRows, is_long, is_worth_sharing,
 };
 use muster_raft::View;
 use muster_runtime::Runtime;
 use muster_state::State;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+
+/// A larger list is not kept for readers that may come later.
+const MAX_IDLE_LIST_BYTES: usize = 8 << 20;
+const USUAL_ROW_BYTES: usize = 512;
+/// Smaller rows are sent to each blocking query, which saves the round trip of an offer.
+const OFFERED_FROM_BYTES: usize = 8 << 10;
 
 /// An answer, and the handle that makes a blocking query's next one incremental.
 pub(crate) type HeldAnswer = (Answer, Option<ListHold>);
@@ -43,6 +49,86 @@ pub(super) struct SharedAnswers {
 
 /// The flag is set if the answer is built node by node.
 type ListKey = (ListExtent, ListReader, Query, bool);
+
+impl WorkKey<HeldAnswer> for ListKey {
+    type Group = Query;
+
+    fn group(&self) -> Query {
+        self.2.clone()
+    }
+
+    fn key_bytes(&self) -> usize {
+        2 * bytes_of(&self.2)
+    }
+
+    fn idle_bytes(&self, (answer, hold): &HeldAnswer, newest: &ListKey) -> Option<usize> {
+        // The rows may have been deleted from the state since. A hold keeps those that the filter has left out, too.
+        let left_out = if hold.is_some() {
+            self.0.rows.saturating_sub(answer.rows.count())
+        } else {
+            0
+        };
+        let bytes = answer.rows.bytes_up_to(MAX_IDLE_LIST_BYTES) + left_out * USUAL_ROW_BYTES;
+        (self.0 == newest.0 && bytes <= MAX_IDLE_LIST_BYTES).then_some(bytes)
+    }
+}
+
+impl WorkKey<Arc<Answer>> for (ListExtent, ListReader, Query) {
+    type Group = Query;
+
+    fn group(&self) -> Query {
+        self.2.clone()
+    }
+
+    fn key_bytes(&self) -> usize {
+        2 * bytes_of(&self.2)
+    }
+}
+
+impl WorkKey<(SharedRows, ListHold)> for (RowsIdentity, Query) {
+    type Group = usize;
+
+    fn group(&self) -> usize {
+        self.0.address()
+    }
+
+    fn key_bytes(&self) -> usize {
+        2 * bytes_of(&self.1)
+    }
+
+    /// Its rows are those of a view, which holds them anyway.
+    fn idle_bytes(&self, (rows, _): &(SharedRows, ListHold), _: &Self) -> Option<usize> {
+        self.0.is_held().then(|| rows.count() * ROW_BYTES)
+    }
+}
+
+impl WorkKey<SharedRows> for RowsIdentity {
+    type Group = usize;
+
+    fn group(&self) -> usize {
+        self.address()
+    }
+}
+
+/// One group, so that an offer can be found by its ID.
+impl WorkKey<(u128, Bytes)> for RowsIdentity {
+    type Group = ();
+
+    fn group(&self) {}
+}
+
+impl WorkKey<SharedRows> for u128 {
+    type Group = u128;
+
+    fn group(&self) -> u128 {
+        *self
+    }
+}
+
+/// A filter or a key may be long.
+fn bytes_of(query: &Query) -> usize {
+    codec::encoded_length(query) as usize
+}
 
 /// Whether the reader will want the answer again after a change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -102,12 +188,13 @@ impl SharedAnswers {
     fn share(&self, query: &Query, (mut answer, hold): HeldAnswer) -> (HeldAnswer, usize) {
         let rows = answer.rows.count();
         let mut bytes = answer.rows.own_bytes().max(rows * ROW_BYTES);
-        // Many tokens see the same rows. Sharing the pointer also shares the encoded document.
-        let other = self
-            .made
-            .find(|(_, _, asked, _), _| asked == query)
-            .map(|(other, _)| other);
-        match other.filter(|other| other.marks == answer.marks && other.rows == answer.rows) {
+        // Many tokens see the same rows, and many changes leave them as they were. Sharing the pointer also shares the
+        // encoded document.
+        let other = self.made.find(query, |_, _| true).map(|(other, _)| other);
+        let may_be_same = |other: &Answer| {
+            other.marks == answer.marks || !other.rows.fingerprint_differs(&answer.rows)
+        };
+        match other.filter(|other| may_be_same(other) && other.rows == answer.rows) {
             Some(other) => (answer.rows, bytes) = (other.rows, rows * ROW_BYTES / 16),
             None if is_long(rows) => answer.rows.prepare_for_waiting(),
             None => {}
@@ -174,7 +261,11 @@ impl<R: Runtime> Answers<'_, R> {
                 self.router.access(),
             )?))
         };
-        let Some(extent) = query.extent(state) else {
+        // No body is encoded from it, so a short list is rebuilt faster than it is looked up.
+        let Some(extent) = query
+            .extent(state)
+            .filter(|extent| is_worth_sharing(extent.rows))
+        else {
             return build();
         };
         let key = (
@@ -191,7 +282,12 @@ impl<R: Runtime> Answers<'_, R> {
             Ok((answer, bytes))
         });
         // Another thread may be building it.
-        let answer = shared.now_or_never().unwrap_or_else(build);
+        let mut answer = shared.now_or_never().unwrap_or_else(build);
+        if let Ok(answer) = &mut answer
+            && answer.marks.index < query.min_index_in(state)
+        {
+            Arc::make_mut(answer).marks = answer.marks.at_least(query.min_index_in(state));
+        }
         debug_assert_eq!(answer, build(), "a cached list equals a rebuilt one");
         answer
     }
@@ -214,6 +310,7 @@ impl<R: Runtime> Answers<'_, R> {
             key_list_policy: self.router.access().key_list_policy(),
         };
         let key = (extent, reader.clone(), query.clone(), by_node);
+        let min_index = query.min_index_in(&view.state);
         let work = async {
             if by_node {
                 return Box::pin(self.answer_by_node(extent, reader, query.clone(), view)).await;
@@ -231,7 +328,8 @@ impl<R: Runtime> Answers<'_, R> {
             self.answer_by_scan(extent, reader, query.clone(), view, None)
                 .await
         };
-        let (answer, hold) = self.router.shared.made.once::<R, _>(key, work).await?;
+        let (mut answer, hold) = self.router.shared.made.once::<R, _>(key, work).await?;
+        answer.marks = answer.marks.at_least(min_index);
         Ok((answer, hold.inspect(ListHold::linger::<R>)))
     }
 
@@ -373,8 +471,8 @@ impl<R: Runtime> Answers<'_, R> {
             .map_err(Refusal::Refused)
     }
 
-    /// An incremental [`Query::narrow`], shared by all readers of a large cached `view`.
-    pub(crate) async fn narrow(self, query: &Query, view: &Query, wide: &Answer) -> HeldAnswer {
+    /// An incremental [`Query::narrow`], shared by all readers of the rows of a view.
+    pub(crate) async fn narrow(self, query: &Query, wide: &Answer) -> HeldAnswer {
         let own = wide.rows.clone();
         let (Some(identity), Rows::Instances(instances)) =
             (own.identity().filter(|_| query.narrows()), &*own)
@@ -383,7 +481,7 @@ impl<R: Runtime> Answers<'_, R> {
         };
         let work = async {
             let (hold, query, instances) = (
-                self.router.shared.kept.of_copy(view, query),
+                self.router.shared.kept.of_copy(query),
                 query.clone(),
                 instances.clone(),
             );
@@ -453,9 +551,15 @@ impl<R: Runtime> Answers<'_, R> {
 
     /// The response for an agent that fetches large answers separately.
     pub async fn offer(self, mut answered: Answered) -> Result<AgentResponse, Refusal> {
-        let Some(identity) = answered.answer.rows.identity() else {
+        let rows = &answered.answer.rows;
+        let is_large = || {
+            is_worth_sharing(rows.count())
+                || rows.bytes_up_to(OFFERED_FROM_BYTES) > OFFERED_FROM_BYTES
+        };
+        let Some(identity) = rows.identity().filter(|_| is_large()) else {
             return Ok(answered.into());
         };
+
         // The offer is kept besides each reply that copies it.
         let max_bytes = self.router.responses.max_reply_bytes() / 2;
         if answered.answer.rows.bytes_up_to(max_bytes) > max_bytes {
@@ -493,7 +597,7 @@ impl<R: Runtime> Answers<'_, R> {
             .router
             .shared
             .offered
-            .find(|_, (offered, _)| *offered == number);
+            .find(&(), |_, (offered, _)| *offered == number);
         found
             .map(|(_, rows)| AgentResponse::OfferedRows(rows))
             .ok_or_else(|| Refusal::Refused("the offer has expired".to_owned()))

@@ -2,13 +2,16 @@
 
 use super::{RequestContext, history};
 use crate::http::body::ApiBody;
+use crate::http::finish::takes_gzip;
 use crate::http::paged_body::ListSource;
 use crate::http::reply::{self, HttpReply};
 use crate::http::routes::Verb;
 use crate::http::{Backend, QueryAnswer};
 use bytes::Bytes;
 use hyper::StatusCode;
-use hyper::header::{CONTENT_SECURITY_POLICY, HeaderName, HeaderValue, X_CONTENT_TYPE_OPTIONS};
+use hyper::header::{
+    CONTENT_ENCODING, CONTENT_SECURITY_POLICY, HeaderName, HeaderValue, X_CONTENT_TYPE_OPTIONS,
+};
 use muster_api::ApiError;
 use muster_api::document::Document;
 use muster_api::history::HistoryRequest;
@@ -161,13 +164,50 @@ pub(super) async fn one<R: Runtime, B: Backend>(
     let Rows::Entry(Some(entry)) = &*answered.answer.rows else {
         return Ok(reply::empty(StatusCode::NOT_FOUND));
     };
-    match form {
-        EntryForm::Raw => Ok(raw(entry.clone())),
-        EntryForm::Json if entry.key.len() + entry.value.len() <= PAGE_BYTES => {
+    let rows = &answered.answer.rows;
+    let is_small = entry.key.len() + entry.value.len() <= PAGE_BYTES;
+
+    match (form, rows.identity()) {
+        (EntryForm::Raw, Some(identity)) if takes_gzip(call.headers) => {
+            let value = value_of(entry.clone());
+            let packing = call.documents.compress_value::<R>(identity, value.clone());
+            let Some(packed) = Box::pin(packing).await? else {
+                return Ok(raw(value));
+            };
+
+            let mut reply = raw(packed.bytes);
+            reply
+                .headers_mut()
+                .insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
+            Ok(reply)
+        }
+        (EntryForm::Raw, _) => Ok(raw(value_of(entry.clone()))),
+
+        (EntryForm::Json, None) if is_small => {
             Ok(reply::json(call.layout, &[EntryShape::from(&**entry)]))
         }
-        EntryForm::Json => Box::pin(large_entry::<R, B>(call, entry.clone())).await,
+        (EntryForm::Json, Some(_)) if is_small => {
+            let writing = call.write_rows::<R>(rows.clone(), |to, rows, _| write_entry(to, rows));
+            Box::pin(writing).await
+        }
+        (EntryForm::Json, identity) => {
+            if let Some(identity) = identity.filter(|_| call.params.has("index")) {
+                let writing = call.write_shared_rows::<R>((identity, rows.clone()), write_entry);
+                if let Some(reply) = Box::pin(writing).await? {
+                    return Ok(reply);
+                }
+            }
+            Box::pin(large_entry::<R, B>(call, entry.clone())).await
+        }
     }
+}
+
+fn write_entry(to: &mut Document, rows: &Rows) -> Option<()> {
+    let Rows::Entry(entry) = rows else {
+        return None;
+    };
+    to.list(entry, |to, entry| to.value(&plain_entry(entry)));
+    Some(())
 }
 
 /// The JSON of a value that needs room in the budget.
@@ -180,15 +220,20 @@ async fn large_entry<R: Runtime, B: Backend>(
         .await
 }
 
-/// The raw value, without a copy, and with headers that keep a browser from executing it.
-fn raw(entry: Arc<Entry>) -> HttpReply {
+/// The value, without a copy.
+fn value_of(entry: Arc<Entry>) -> Bytes {
     struct RawValue(Arc<Entry>);
     impl AsRef<[u8]> for RawValue {
         fn as_ref(&self) -> &[u8] {
             &self.0.value
         }
     }
-    let mut reply = reply::of_type("text/plain", Bytes::from_owner(RawValue(entry)));
+    Bytes::from_owner(RawValue(entry))
+}
+
+/// A raw value, with headers that keep a browser from executing it.
+fn raw(value: Bytes) -> HttpReply {
+    let mut reply = reply::of_type("text/plain", value);
     reply
         .headers_mut()
         .insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
@@ -209,7 +254,7 @@ pub(super) async fn list<R: Runtime, B: Backend>(
         return Ok(reply::empty(StatusCode::NOT_FOUND));
     }
 
-    let shape = if call.params.has("at") || call.params.has("with-ttl") {
+    let shape = if call.shows_ttls() {
         entry_with_ttl
     } else {
         plain_entry

@@ -2,7 +2,7 @@
 
 use super::RequestContext;
 use crate::http::backend::Backend;
-use crate::http::finish::gzip;
+use crate::http::gzip::gzip;
 use crate::http::reply::{self, HttpReply};
 use crate::support::connections::ConnectionSignal;
 use bytes::Bytes;

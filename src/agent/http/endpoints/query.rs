@@ -197,6 +197,7 @@ async fn execute<R: Runtime, B: Backend>(
         client: call.client().to_string(),
         segment: String::new(),
         seed: R::random(),
+        is_unordered: false,
     };
     let asked = Query::ExecutePrepared {
         name: name.to_owned(),

@@ -2,7 +2,7 @@
 
 use super::RequestContext;
 use crate::http::answer::AnswerBody;
-use crate::http::documents::{DocumentDraft, DocumentForm};
+use crate::http::documents::{DocumentDraft, DocumentForm, EncodedDocument};
 use crate::http::finish::takes_gzip;
 use crate::http::paged_body::{DocumentEncoding, ListSource, PagedBody};
 use crate::http::reply::{self, HttpReply};
@@ -12,7 +12,7 @@ use hyper::StatusCode;
 use muster_api::ApiError;
 use muster_api::document::Document;
 use muster_model::Datacenter;
-use muster_query::{PAGE_BYTES, Rows, RowsIdentity, SharedRows};
+use muster_query::{PAGE_BYTES, Rows, RowsIdentity, SharedRows, is_worth_sharing};
 use muster_runtime::Runtime;
 use std::sync::Arc;
 
@@ -41,6 +41,26 @@ impl<B: Backend> RequestContext<'_, B> {
             rows,
         };
         Box::pin(self.respond::<R>(draft, source)).await
+    }
+
+    /// The same for large rows with many readers. `None` if the budget has no room for the document.
+    pub(super) async fn write_shared_rows<R: Runtime>(
+        &self,
+        (identity, rows): (RowsIdentity, SharedRows),
+        write: impl Fn(&mut Document, &Rows) -> Option<()> + Send + Sync + 'static,
+    ) -> Result<Option<HttpReply>, ApiError> {
+        let draft = DocumentDraft {
+            weight: rows.weight(),
+            writer: Arc::new(write),
+            rows,
+        };
+        let form = self.document_form(takes_gzip(self.headers));
+
+        let document = self
+            .documents
+            .write_shared::<R>(identity, &draft, form)
+            .await?;
+        Ok(document.map(whole_reply))
     }
 
     /// The same for rows that are known to be large.
@@ -88,10 +108,7 @@ impl<B: Backend> RequestContext<'_, B> {
                 .documents
                 .write_small::<R>(identity.clone(), &draft, form);
             if let Some(body) = writing.await? {
-                return Ok(document_reply(
-                    AnswerBody::Whole(body.into()),
-                    is_compressed,
-                ));
+                return Ok(whole_reply(body));
             }
         }
 
@@ -105,17 +122,17 @@ impl<B: Backend> RequestContext<'_, B> {
         source: Option<Box<ListSource>>,
     ) -> Result<HttpReply, ApiError> {
         let is_compressed = takes_gzip(self.headers);
-        if let Some(identity) = identity {
+
+        // A few large values are worth the memory of their whole document only if one change wakes many readers.
+        let has_many_readers = is_worth_sharing(draft.rows.count()) || self.params.has("index");
+        if let Some(identity) = identity.filter(|_| has_many_readers) {
             let form = self.document_form(is_compressed);
             if let Some(body) = self
                 .documents
                 .write_shared::<R>(identity, &draft, form)
                 .await?
             {
-                return Ok(document_reply(
-                    AnswerBody::Whole(body.into()),
-                    is_compressed,
-                ));
+                return Ok(whole_reply(body));
             }
         }
 
@@ -135,8 +152,21 @@ impl<B: Backend> RequestContext<'_, B> {
             route: self.route,
             layout: self.layout,
             is_compressed,
+            shows_ttls: self.shows_ttls(),
         }
     }
+
+    /// Whether a list of entries includes their TTLs.
+    pub(super) fn shows_ttls(&self) -> bool {
+        self.params.has("at") || self.params.has("with-ttl")
+    }
+}
+
+fn whole_reply(document: EncodedDocument) -> HttpReply {
+    document_reply(
+        AnswerBody::Whole(document.bytes.into()),
+        document.is_compressed,
+    )
 }
 
 fn document_reply(body: AnswerBody, is_compressed: bool) -> HttpReply {

@@ -1,11 +1,13 @@
 //! Drives [`muster_query::subscriptions`]: a client agent's subscription, the subscriptions that a server serves, and
-//! the cached reads that they answer. A *view* is the cached result of one query.
+//! the reads that they answer. A *view* is the cached result of one query.
 
+mod confirmed_read;
 mod driver;
 mod local_answer;
 mod own_verdicts;
 mod publish;
 mod read;
+mod rounds;
 mod served;
 mod subscription_cache;
 mod tokens;
@@ -30,6 +32,8 @@ pub struct Subscriptions<R: Runtime> {
     router: Arc<Router<R>>,
     /// A client agent's cached views. Empty on a server.
     cache: SubscriptionCache,
+    /// The reads of a client agent that wait for a confirmation.
+    confirmations: confirmed_read::ConfirmationRounds,
     /// The views that a server's clients read recently. A first read counts as a cache miss.
     recent_views: Mutex<RecentViews>,
     /// The subscriptions of client agents that this server keeps.
@@ -53,6 +57,7 @@ impl<R: Runtime> Subscriptions<R> {
         Subscriptions {
             router,
             cache,
+            confirmations: Default::default(),
             recent_views: Mutex::default(),
             served,
             tokens: Mutex::new(tokens::KnownTokens::new(R::memory_limit())),

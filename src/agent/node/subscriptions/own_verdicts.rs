@@ -68,7 +68,7 @@ impl<R: Runtime> Subscriptions<R> {
 
         // A pause that `cache.entry_fetch_rate` imposes is no outage.
         let is_heard = freshness.age <= self.router.config().cache.fetch_interval;
-        self.held() > 0 && !(freshness.had_leader && is_heard)
+        self.cache.has_cached_views() && !(freshness.had_leader && is_heard)
     }
 
     /// The verdicts to overlay on the answer to `query`, if there is an outage.

@@ -2,12 +2,14 @@
 
 use super::Subscriptions;
 use super::served::{ServedSubscriptions, WaitingPoll};
-use crate::wire::AgentResponse;
+use crate::cluster::requests::{CallOrigin, ReadersView};
+use crate::wire::{AgentResponse, Answered, Refusal, Relay};
 use muster_model::{Index, Instant};
 use muster_query::subscriptions::{
-    HEARTBEAT, HistoryMatch, MIN_BATCH_INTERVAL, PublishedChange, SUBSCRIPTION_LIFE,
-    SubscriptionReply, SubscriptionRequest, UpdateBatch,
+    ConfirmationRequest, HEARTBEAT, HistoryMatch, MIN_BATCH_INTERVAL, PublishedChange,
+    SUBSCRIPTION_LIFE, SubscriptionReply, SubscriptionRequest, UpdateBatch, ViewState, ViewUpdate,
 };
+use muster_query::{Query, ReadOptions};
 use muster_raft::{Consistency, Raft};
 use muster_runtime::{Runtime, sleep, timeout};
 use std::time::Duration;
@@ -28,6 +30,34 @@ enum WakeReason {
 impl<R: Runtime> Subscriptions<R> {
     /// Answers a subscriber's poll with the next batch of updates, or with a heartbeat.
     pub async fn publish(&self, ask: SubscriptionRequest) -> SubscriptionReply {
+        self.answer_poll(ask, false).await
+    }
+
+    /// The same for the first poll of a subscription whose views may share their rows.
+    pub async fn publish_sharing(&self, ask: SubscriptionRequest) -> SubscriptionReply {
+        self.answer_poll(ask, true).await
+    }
+
+    /// Answers a client agent's read. If this server can, it confirms that agent's view instead of sending the rows.
+    pub async fn read_or_confirm(
+        &self,
+        query: &Query,
+        options: &ReadOptions,
+        request: ConfirmationRequest,
+    ) -> Result<Answered, Refusal> {
+        let confirm = || {
+            let view = query.confirmed_view(&options.requester)?;
+            self.served
+                .confirm(request, &view, self.router.raft()?, self.router.access())
+        };
+
+        let origin = CallOrigin::Peer(Relay::Client);
+        self.router
+            .read_or_confirm(query, options, origin, &ReadersView::OfPeer(&confirm))
+            .await
+    }
+
+    async fn answer_poll(&self, ask: SubscriptionRequest, shares_rows: bool) -> SubscriptionReply {
         let Some(raft) = self.router.raft() else {
             return SubscriptionReply::Full;
         };
@@ -52,6 +82,9 @@ impl<R: Runtime> Subscriptions<R> {
         };
         if !self.router.config().cache.publish {
             poll.subscription.serve_only_tokens();
+        }
+        if shares_rows {
+            poll.subscription.share_rows();
         }
         poll.subscription.change(ask.changes);
         // A new subscriber, or one whose cluster was rebuilt, cannot use its cache until it learns how current it is.
@@ -124,6 +157,7 @@ impl<R: Runtime> Subscriptions<R> {
         let until = R::now() + HEARTBEAT;
         let mut access_news = self.router.access().news();
         let mut cut_off = raft.watch_cut_off();
+        let mut lagging = raft.watch_lagging();
         loop {
             // The agent takes silence to mean that its server has a leader, or still has none.
             if poll.subscription.note_cut_off(*cut_off.borrow_and_update()) {
@@ -132,9 +166,20 @@ impl<R: Runtime> Subscriptions<R> {
 
             // Read before the view, so that the view is at least as new.
             let unconfirmed = self.router.cluster_acl().unconfirmed_for();
-            let found = served.look(&poll.subscription, raft, self.router.access());
+            let mut found = served.look(&poll.subscription, raft, self.router.access());
+
+            let is_lagging = *lagging.borrow_and_update() || raft.is_quarantined();
+            let (tells_lag, is_lag_news) = poll.subscription.note_lagging(is_lagging);
+            let has_news = is_lag_news || !found.news.is_empty();
+            if tells_lag {
+                found.news.push(ViewUpdate {
+                    number: 0,
+                    verdict: ViewState::Lagging,
+                });
+            }
+
             if poll.subscription.note_unconfirmed(unconfirmed.is_some())
-                || !found.news.is_empty()
+                || has_news
                 || timing == BatchTiming::Now
             {
                 return Some((found, unconfirmed));
@@ -143,6 +188,7 @@ impl<R: Runtime> Subscriptions<R> {
                 biased;
                 _ = access_news.changed() => WakeReason::ByChange,
                 Ok(()) = cut_off.changed() => WakeReason::ByChange,
+                Ok(()) = lagging.changed() => WakeReason::ByChange,
                 reason = self.await_change(poll, until) => reason,
             };
             match reason {
@@ -169,8 +215,8 @@ impl<R: Runtime> Subscriptions<R> {
         // Example: a deployment changes 50 checks within 8 ms. This delay makes them one batch instead of 50.
         let backoff =
             MIN_BATCH_INTERVAL.saturating_sub(R::now().since(poll.subscription.answered()));
-        if !backoff.is_zero() {
-            sleep::<R>(backoff).await;
+        if !backoff.is_zero() && poll.subscription.may_delay() {
+            _ = timeout::<R, _>(backoff, poll.subscription.changed()).await;
         }
         WakeReason::ByChange
     }

@@ -12,6 +12,7 @@
 //! | `news_of_copy` | waits for a change, if the client gave an index |
 
 use super::Subscriptions;
+use super::confirmed_read::ConfirmedRead;
 use super::subscription_cache::{CacheFreshness, CachedView, CopyTime, SubscriptionCache};
 use crate::cluster::requests::CallOrigin;
 use muster_model::simulation::is_planted;
@@ -91,7 +92,7 @@ impl<R: Runtime> Subscriptions<R> {
             self.router.reads().reader_role(),
             &self.router.config().cache,
         ) else {
-            return match self.read_servers(query, options).await {
+            return match self.read_servers(query, options, true).await {
                 // A stale read accepts any age, so an unconfirmed cached view is better than an error.
                 Err(Refusal::NoServers) => Box::pin(self.read_alone(query, options)).await,
                 // The same, before gossip has noticed that all servers are down.
@@ -111,7 +112,10 @@ impl<R: Runtime> Subscriptions<R> {
         };
         let answered = match held {
             Some(answered) => answered,
-            None => Box::pin(self.resume_at_servers(query, options, &policy, began)).await?,
+            None => {
+                let rest = self.rest_of(options, began);
+                Box::pin(self.read_servers_instead(query, &rest, &policy)).await?
+            }
         };
         // Consul sends cache headers only with `?cached`.
         let origin = if options.cached.is_some() {
@@ -122,10 +126,12 @@ impl<R: Runtime> Subscriptions<R> {
         Ok(QueryAnswer { origin, ..answered })
     }
 
+    /// `may_confirm` allows the servers to confirm a view instead of sending the rows.
     async fn read_servers(
         &self,
         query: &Query,
         options: &ReadOptions,
+        may_confirm: bool,
     ) -> Result<QueryAnswer, Refusal> {
         // `cached` refers to this agent's cache, which is not involved here.
         let uncached = options.cached.map(|_| {
@@ -135,7 +141,15 @@ impl<R: Runtime> Subscriptions<R> {
             })
         });
         let options = uncached.as_deref().unwrap_or(options);
-        let answered = self.router.read(query, options, CallOrigin::Client).await?;
+        let confirmed = may_confirm
+            .then(|| self.confirmed_read(query, options))
+            .flatten();
+        let answered =
+            match confirmed.map(|read| Box::pin(self.read_confirmed(read, query, options))) {
+                Some(reading) => reading.await?,
+                None => self.router.read(query, options, CallOrigin::Client).await?,
+            };
+
         // A view that is filled from now on must not be older than what this client has just seen.
         if let Some(index) = answered.raft_index() {
             self.cache.saw(index);
@@ -144,25 +158,40 @@ impl<R: Runtime> Subscriptions<R> {
         Ok(shown(answered, CacheStatus::Servers, query_backend))
     }
 
-    /// Continues a read that `began` at the cache. A blocking query whose view was evicted has used part of its wait.
-    async fn resume_at_servers(
+    async fn read_confirmed(
         &self,
+        mut read: ConfirmedRead<'_, R>,
         query: &Query,
         options: &ReadOptions,
-        policy: &CachePolicy,
-        began: Instant,
-    ) -> Result<QueryAnswer, Refusal> {
-        let waited = R::now().since(began);
-        if options.min_index == 0 || waited.is_zero() {
-            return self.read_servers_instead(query, options, policy).await;
+    ) -> Result<wire::Answered, Refusal> {
+        let began = R::now();
+        if let Some(answered) = read.answer().await? {
+            return Ok(answered);
         }
 
-        let left = self.router.reads().wait_of(options).saturating_sub(waited);
-        let rest = ReadOptions {
-            wait: Some(left.max(MIN_WAIT)),
-            ..options.clone()
-        };
-        self.read_servers_instead(query, &rest, policy).await
+        // The view may expire meanwhile.
+        let origin = read.origin;
+        drop(read);
+
+        let rest = self.rest_of(options, began);
+        Box::pin(self.router.read(query, &rest, origin)).await
+    }
+
+    /// The options of a read that `began` at a view and continues at the servers. A blocking query has used part of its
+    /// wait.
+    fn rest_of(&self, options: &ReadOptions, began: Instant) -> Box<ReadOptions> {
+        let mut rest = Box::new(options.clone());
+
+        let waited = R::now().since(began);
+        if options.min_index > 0 && !waited.is_zero() {
+            let left = self
+                .router
+                .reads()
+                .plain_wait(options)
+                .saturating_sub(waited);
+            rest.wait = Some(left.max(MIN_WAIT));
+        }
+        rest
     }
 
     /// Reads from the servers what the cache may serve next time.
@@ -172,7 +201,7 @@ impl<R: Runtime> Subscriptions<R> {
         options: &ReadOptions,
         policy: &CachePolicy,
     ) -> Result<QueryAnswer, Refusal> {
-        let answered = self.read_servers(query, options).await?;
+        let answered = self.read_servers(query, options, false).await?;
         if !is_planted("forgotten-server-answer") {
             self.cache.note_shown(
                 self.view_for(policy.view.clone(), &options.requester),
@@ -447,7 +476,7 @@ impl<R: Runtime> Subscriptions<R> {
         let mut _held_selection = None;
         loop {
             let mut answer;
-            (answer, _held_selection) = self.router.answers().narrow(query, view, &copy).await;
+            (answer, _held_selection) = self.router.answers().narrow(query, &copy).await;
             answer.marks.index = self
                 .cache
                 .index_to_tell(view, copy.marks)

@@ -3,8 +3,10 @@
 use crate::cluster::access::{AccessControl, ReplicatedTokens};
 use futures_util::FutureExt;
 use muster_model::Instant;
+use muster_query::Query;
 use muster_query::subscriptions::{
-    AnswerCache, HEARTBEAT, PublishedChange, Publisher, SUBSCRIPTION_LIFE, SubscriptionChanges,
+    AnswerCache, Confirmation, ConfirmationRequest, HEARTBEAT, PublishedChange, Publisher,
+    SUBSCRIPTION_LIFE, SubscriptionChanges,
 };
 use muster_raft::{Raft, TopicFeed, TouchedNumbers};
 use muster_runtime::{Runtime, watch};
@@ -33,13 +35,15 @@ pub(super) struct Subscription {
     /// Set at its first evaluation.
     tracking: Mutex<Option<ChangeTracking>>,
     pub(super) touched: Arc<TouchedNumbers>,
-    /// Signals a change of its views.
+    /// Signals a change of its views, or a read that waits for an update.
     changed: Notify,
     last_heard: Mutex<LastHeard>,
     /// Whether its agent knows that the leader has not confirmed this server's state.
     told_unconfirmed: AtomicBool,
     /// Whether its agent knows that this server is cut off from the leader.
     told_cut_off: AtomicBool,
+    /// Whether its agent knows that this server lags.
+    told_lagging: AtomicBool,
 }
 
 /// Tracks which views of a subscription must be evaluated again.
@@ -153,18 +157,50 @@ impl ServedSubscriptions {
             *all_due = R::now();
             publisher.touch_all();
         }
+
+        // Locked first, so that no cached list is newer than the state that authorizes its readers.
+        let mut answers = self.answers();
         let (view, touched) = feed.take();
         publisher.touch(touched);
         let mut found = publisher.look(
-            &mut self.answers(),
+            &mut answers,
             view.index,
             &view.state,
             &ReplicatedTokens(access),
         );
+        drop(answers);
+
         std::mem::take(&mut found.topics)
             .into_iter()
             .for_each(|(number, topics)| feed.follow(number, topics, view.index));
         found
+    }
+
+    /// What an agent needs for its `view` to be as new as this server's state.
+    pub(super) fn confirm<R: Runtime>(
+        &self,
+        request: ConfirmationRequest,
+        view: &Query,
+        raft: &Raft<R>,
+        access: &AccessControl<R>,
+    ) -> Option<Confirmation> {
+        let subscription = self.find(request.view.subscription)?;
+        let mut publisher = subscription.publisher();
+        let mut answers = self.answers();
+
+        let newest = raft.view();
+        let state = (newest.index, &newest.state);
+        let confirmation = publisher.confirm(
+            (request, view),
+            &mut answers,
+            state,
+            &ReplicatedTokens(access),
+        );
+
+        if publisher.has_due_views() {
+            subscription.changed.notify_one();
+        }
+        confirmation
     }
 
     pub(super) fn rows_visited(&self) -> u64 {
@@ -193,7 +229,22 @@ impl Subscription {
         self.publisher().serve_only_tokens();
     }
 
-    /// Completes when its views change.
+    pub(super) fn share_rows(&self) {
+        self.publisher().share_rows();
+    }
+
+    pub(super) fn may_delay(&self) -> bool {
+        self.publisher().may_delay()
+    }
+
+    /// Records whether this server lags. Returns whether the agent cares, and whether it must be told at once.
+    pub(super) fn note_lagging(&self, is_lagging: bool) -> (bool, bool) {
+        let is_relevant = is_lagging && self.publisher().has_confirmed_views();
+        let is_news = self.told_lagging.swap(is_relevant, Ordering::Relaxed) != is_relevant;
+        (is_relevant, is_news)
+    }
+
+    /// Completes when its views change, or a read waits for an update.
     pub(super) async fn changed(&self) {
         self.changed.notified().await;
     }

@@ -5,6 +5,7 @@ use muster_model::simulation::audit;
 use muster_model::{Deadline, Index, Instant, Machine};
 use muster_query::subscriptions::{
     SubscribedViews, SubscriberInput, SubscriberOutput, SubscriptionRequest, SubscriptionTuning,
+    ViewCopy, ViewDemand,
 };
 use muster_query::{Answer, Query};
 use muster_runtime::{Runtime, watch};
@@ -24,6 +25,16 @@ pub(super) enum CachedView {
     Held(Arc<Answer>),
     /// The cache is full, so reads go to the servers.
     Refused,
+}
+
+/// The state of a confirmed view.
+#[derive(Debug, Clone)]
+pub(super) enum ConfirmedView {
+    /// Not filled yet, or its server does not keep it current.
+    Suspended,
+    Held(Arc<ViewCopy>),
+    /// Refused or dropped, so reads go to the servers.
+    Gone,
 }
 
 /// A command for the subscription's driver.
@@ -108,6 +119,8 @@ struct CacheCore {
     watched: BTreeMap<Query, watch::Sender<CachedView>>,
     /// For some watched views: the newest answer that the servers gave instead of the cache.
     shown: BTreeMap<Query, IndexMarks>,
+    confirmed: BTreeMap<Query, watch::Sender<ConfirmedView>>,
+    demand: ViewDemand,
     commands: VecDeque<CacheCommand>,
     /// The last time at which the subscription was known not to span a suspend.
     awake: CopyTime,
@@ -124,6 +137,8 @@ impl SubscriptionCache {
             views: SubscribedViews::new(time.now, tuning, seed),
             watched: BTreeMap::new(),
             shown: BTreeMap::new(),
+            confirmed: BTreeMap::new(),
+            demand: ViewDemand::default(),
             commands: VecDeque::new(),
             awake: time,
         };
@@ -209,6 +224,39 @@ impl SubscriptionCache {
         watched
     }
 
+    /// Like [`want`](Self::want), for a confirmed view. `None` if it is not read often enough to subscribe to it.
+    pub(super) fn want_confirmed(
+        &self,
+        now: Instant,
+        view: Query,
+        is_blocking: bool,
+    ) -> Option<watch::Receiver<ConfirmedView>> {
+        let mut core = self.core();
+        let watched = match core.confirmed.get(&view).map(watch::Sender::subscribe) {
+            Some(watched) => watched,
+            None if core.demand.note(now, &view, is_blocking) => {
+                let (sender, watched) = watch::channel(ConfirmedView::Suspended);
+                core.confirmed.insert(view.clone(), sender);
+                watched
+            }
+            None => return None,
+        };
+
+        core.feed(now, SubscriberInput::Want(view));
+        self.announce(&core);
+        Some(watched)
+    }
+
+    /// See [`SubscribedViews::is_filling`].
+    pub(super) fn is_filling(&self) -> bool {
+        self.core().views.is_filling()
+    }
+
+    /// See [`SubscribedViews::has_cached_views`].
+    pub(super) fn has_cached_views(&self) -> bool {
+        self.core().views.has_cached_views()
+    }
+
     /// Feeds an input to the subscriber state machine.
     pub(super) fn feed(&self, now: Instant, input: SubscriberInput) {
         let mut core = self.core();
@@ -219,6 +267,16 @@ impl SubscriptionCache {
     /// Handles expired timers.
     pub(super) fn fall_due(&self, now: Instant) {
         let mut core = self.core();
+
+        // A blocking query may wait for longer than an unused view is kept.
+        let awaited = core
+            .confirmed
+            .iter()
+            .filter(|(_, view)| view.receivers() > 0);
+        for view in Vec::from_iter(awaited.map(|(view, _)| view.clone())) {
+            core.feed(now, SubscriberInput::Want(view));
+        }
+
         core.views.handle_timeout(now);
         core.drain();
         self.announce(&core);
@@ -301,6 +359,14 @@ impl CacheCore {
                     self.show(&view, CachedView::Refused);
                     self.watched.remove(&view);
                     self.shown.remove(&view);
+                    self.show_confirmed(&view, ConfirmedView::Gone);
+                    self.confirmed.remove(&view);
+                }
+                SubscriberOutput::Advance(view, copy) => {
+                    self.show_confirmed(&view, ConfirmedView::Held(copy))
+                }
+                SubscriberOutput::Suspend(view) => {
+                    self.show_confirmed(&view, ConfirmedView::Suspended)
                 }
                 SubscriberOutput::Fault(why) => {
                     tracing::warn!(why, "subscription protocol violation by a server")
@@ -312,6 +378,12 @@ impl CacheCore {
     fn show(&self, view: &Query, copy: CachedView) {
         if let Some(watched) = self.watched.get(view) {
             watched.send(copy);
+        }
+    }
+
+    fn show_confirmed(&self, view: &Query, state: ConfirmedView) {
+        if let Some(watched) = self.confirmed.get(view) {
+            watched.send(state);
         }
     }
 }

@@ -4,7 +4,9 @@ use super::{AgentUnderTest, PeakMeter, ROOT, Site};
 use muster_agent::cluster::requests::AttemptEnd;
 use muster_agent::wire::{AgentRequest, Relay};
 use muster_model::{Key, NodeId, Requester, Secret};
-use muster_query::subscriptions::{SubscriptionChanges, SubscriptionRequest, WantedView};
+use muster_query::subscriptions::{
+    ConfirmationRequest, SubscriptionChanges, SubscriptionRequest, ViewId, WantedView,
+};
 use muster_query::{Query, ReadMode, ReadOptions, RowFilter};
 use muster_state::txn::TxnRead;
 use serde::de::DeserializeOwned;
@@ -163,7 +165,35 @@ fn requests() -> Vec<AgentRequest> {
             remove: Vec::new(),
         };
 
+        let confirmed = query.confirmed_view(&Requester::Anonymous).map(|view| {
+            let wanted = |number| WantedView {
+                number,
+                query: view.clone(),
+                holding: None,
+            };
+            AgentRequest::SubscribeSharing(SubscriptionRequest {
+                subscription: None,
+                seen: 0,
+                changes: SubscriptionChanges {
+                    add: Vec::from_iter((0..4).map(wanted)),
+                    remove: Vec::new(),
+                },
+            })
+        });
+        requests.extend(confirmed);
+
         requests.extend([
+            AgentRequest::ReadOrConfirm {
+                query: query.clone(),
+                options: options.clone(),
+                request: ConfirmationRequest {
+                    view: ViewId {
+                        subscription: 1,
+                        number: 1,
+                    },
+                    is_watched: false,
+                },
+            },
             AgentRequest::Subscribe(SubscriptionRequest {
                 subscription: None,
                 seen: 0,

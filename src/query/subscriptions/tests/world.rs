@@ -375,6 +375,9 @@ impl World {
                 SubscriberOutput::Drop(query) => drop(self.shown.remove(&query)),
                 SubscriberOutput::Refuse(query) => panic!("{query:?} was refused"),
                 SubscriberOutput::Fault(why) => panic!("{why}"),
+                SubscriberOutput::Advance(query, _) | SubscriberOutput::Suspend(query) => {
+                    panic!("{query:?} is no confirmed view")
+                }
             }
         }
         self.views.check_invariants();

@@ -1,0 +1,466 @@
+//! An agent and its server without sockets: a confirmed view answers as the server would, for every token.
+
+use super::world::{Change, change, state_of};
+use crate::access::{AccessContext, answer_for};
+use crate::subscriptions::{
+    AnswerCache, Confirmation, ConfirmationRequest, HistoryMatch, MAX_CONFIRMED_BYTES,
+    MAX_CONFIRMED_BYTES_PER_AGENT, Publisher, SubscribedViews, SubscriberInput, SubscriberOutput,
+    SubscriptionReply, SubscriptionTuning, UpdateBatch, ViewCopy, ViewState, ViewUpdate,
+};
+use crate::{Answer, HealthFilter, Query, RowFilter};
+use muster_acl::{Denial, Grant, GrantedPolicy, Rights};
+use muster_config::DefaultPolicy;
+use muster_model::{
+    AclId, CheckStatus, Index, Instant, Key, Machine, Requester, Secret, Timestamp,
+};
+use muster_state::{Command, Condition, KvCommand, Stamped, State};
+use proptest::collection::vec;
+use proptest::prelude::{Just, Strategy, any, prop_oneof, proptest};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+const ALL_NODES: &str = r#"node_prefix "" { policy = "read" }"#;
+const POLICIES: [&str; 5] = [
+    r#"node_prefix "" { policy = "read" } service_prefix "" { policy = "read" } key_prefix "" { policy = "read" }"#,
+    r#"node_prefix "" { policy = "read" } service "a" { policy = "read" } key_prefix "k/a" { policy = "read" }"#,
+    r#"node_prefix "" { policy = "read" } service "a" { policy = "write" } service "b" { policy = "read" }"#,
+    r#"node "n0" { policy = "read" } node "n2" { policy = "read" } service_prefix "" { policy = "read" }"#,
+    "",
+];
+const KEYS: [&str; 4] = ["k/a", "k/a/x", "k/b/x", "other"];
+
+fn queries() -> Vec<Query> {
+    let all = RowFilter::default;
+    let passing = RowFilter {
+        health: HealthFilter::Passing,
+        ..all()
+    };
+    let tagged = RowFilter {
+        tags: vec!["t1".to_owned()],
+        ..all()
+    };
+    let in_rack = || RowFilter {
+        node_meta: vec![("rack".to_owned(), "0".to_owned())],
+        ..all()
+    };
+    let health = |service: &str, choice| Query::HealthService {
+        service: service.to_owned(),
+        choice,
+    };
+    let checks = |state: &str, choice| Query::HealthState {
+        state: state.to_owned(),
+        choice,
+    };
+
+    vec![
+        health("a", all()),
+        health("a", passing),
+        health("a", tagged.clone()),
+        health("b", all()),
+        Query::CatalogService {
+            service: "a".to_owned(),
+            choice: tagged,
+        },
+        Query::CatalogServices { choice: all() },
+        Query::CatalogServices { choice: in_rack() },
+        Query::CatalogNodes { choice: all() },
+        Query::CatalogNodes { choice: in_rack() },
+        checks("any", all()),
+        checks("critical", in_rack()),
+        Query::HealthChecks {
+            service: "a".to_owned(),
+            choice: all(),
+        },
+        list("k/"),
+        Query::KvKeys {
+            prefix: Key::from("k/"),
+            separator: Key::from("/"),
+        },
+        Query::KvGet {
+            key: Key::from("k/a"),
+        },
+    ]
+}
+
+fn list(prefix: &str) -> Query {
+    Query::KvList {
+        prefix: Key::from(prefix),
+    }
+}
+
+fn secret(token: usize) -> Secret {
+    Secret::new(&format!("secret-{token}"))
+}
+
+#[derive(Default)]
+struct Tokens(BTreeMap<Secret, Rights>);
+
+impl AccessContext for Tokens {
+    fn rights_of(&self, _: &State, secret: &Secret) -> Result<Rights, Denial> {
+        self.0.get(secret).cloned().ok_or(Denial::NotFound)
+    }
+
+    fn key_list_policy(&self) -> bool {
+        false
+    }
+}
+
+struct AgentAndServer {
+    state: State,
+    index: Index,
+    tokens: Tokens,
+    answers: AnswerCache,
+    publisher: Publisher,
+    subscription: u64,
+    views: SubscribedViews,
+    copies: BTreeMap<Query, Arc<ViewCopy>>,
+}
+
+impl AgentAndServer {
+    fn new((state, index): (State, Index)) -> AgentAndServer {
+        AgentAndServer {
+            state,
+            index,
+            tokens: Tokens::default(),
+            answers: AnswerCache::default(),
+            publisher: Publisher::default(),
+            subscription: 0,
+            views: SubscribedViews::new(Instant::ZERO, SubscriptionTuning::default(), 1),
+            copies: BTreeMap::new(),
+        }
+    }
+
+    fn grant(&mut self, token: usize, rules: &str) {
+        self.index += 1;
+        let policy = GrantedPolicy {
+            name: "policy".to_owned(),
+            role: None,
+            rules: rules.into(),
+        };
+        let grant = Grant {
+            changed: self.index,
+            policies: vec![policy],
+            ..Grant::empty(AclId::from_u128(100 + token as u128))
+        };
+        self.tokens
+            .0
+            .insert(secret(token), Rights::of(grant.into(), DefaultPolicy::Deny));
+    }
+
+    fn change(&mut self, change: &Change) {
+        self.index += 1;
+        change.apply(&mut self.state, self.index);
+    }
+
+    /// Deletes the key if `bytes` is 0.
+    fn put(&mut self, key: &str, bytes: usize) {
+        self.index += 1;
+        let (key, condition) = (Key::from(key), Condition::Always);
+        let command = match bytes {
+            0 => KvCommand::Delete { key, condition },
+            _ => KvCommand::Put {
+                key,
+                value: vec![self.index as u8; bytes].into(),
+                flags: 0,
+                condition,
+            },
+        };
+        self.state.apply(
+            self.index,
+            &Stamped::new(Timestamp::default(), Command::Kv(command)),
+        );
+    }
+
+    fn feed(&mut self, input: SubscriberInput) {
+        self.views.handle(Instant::ZERO, input);
+
+        let mut has_changed = false;
+        while let Some(output) = self.views.poll_output() {
+            match output {
+                SubscriberOutput::Ask(ask) => {
+                    if ask.subscription.is_none() {
+                        std::mem::take(&mut self.publisher).close(&mut self.answers);
+                        self.publisher.share_rows();
+                        self.subscription += 1;
+                    }
+                    self.publisher.change(ask.changes);
+                }
+                SubscriberOutput::Change(ask) => {
+                    self.publisher.change(ask.changes);
+                    has_changed = true;
+                }
+                SubscriberOutput::Advance(view, copy) => _ = self.copies.insert(view, copy),
+                SubscriberOutput::Suspend(view)
+                | SubscriberOutput::Refuse(view)
+                | SubscriberOutput::Drop(view) => {
+                    self.copies.remove(&view);
+                }
+                SubscriberOutput::HangUp => {}
+                SubscriberOutput::Fill(..) | SubscriberOutput::Fault(_) => panic!("{output:?}"),
+            }
+        }
+
+        self.views.check_invariants();
+        if has_changed {
+            self.feed(SubscriberInput::Changed);
+        }
+    }
+
+    fn next_news(&mut self) -> Vec<ViewUpdate> {
+        self.publisher
+            .look(&mut self.answers, self.index, &self.state, &self.tokens)
+            .news
+    }
+
+    fn deliver(&mut self, news: Vec<ViewUpdate>) {
+        self.feed(SubscriberInput::Reply(SubscriptionReply::Batch(
+            UpdateBatch {
+                subscription: self.subscription,
+                index: self.index,
+                history: HistoryMatch::Same,
+                known_leader: true,
+                last_contact: Duration::ZERO,
+                news,
+            },
+        )));
+    }
+
+    /// Sends batches until no view is due, and returns the bytes of their deltas.
+    fn publish(&mut self) -> usize {
+        let mut bytes = 0;
+        while self.publisher.has_due_views() {
+            let news = self.next_news();
+            bytes += news
+                .iter()
+                .map(|update| update.verdict.delta_bytes())
+                .sum::<usize>();
+            self.deliver(news);
+        }
+        bytes
+    }
+
+    fn view(token: usize, query: &Query) -> Query {
+        query
+            .confirmed_view(&Requester::Token(secret(token)))
+            .unwrap()
+    }
+
+    /// `None` if the read would go to the servers.
+    fn confirm(&mut self, view: &Query, is_watched: bool) -> Option<Confirmation> {
+        self.feed(SubscriberInput::Want(view.clone()));
+        self.publish();
+
+        let request = ConfirmationRequest {
+            view: self.copies.get(view)?.id,
+            is_watched,
+        };
+        self.publisher.confirm(
+            (request, view),
+            &mut self.answers,
+            (self.index, &self.state),
+            &self.tokens,
+        )
+    }
+
+    fn read(&mut self, token: usize, query: &Query, is_watched: bool) -> Option<Answer> {
+        let view = Self::view(token, query);
+        let confirmation = self.confirm(&view, is_watched)?;
+        if !self.copies[&view].has_reached(confirmation) {
+            self.publish();
+        }
+
+        let copy = &self.copies[&view];
+        assert!(
+            copy.has_reached(confirmation),
+            "the promised update has come"
+        );
+        Some(query.narrow(&copy.answer_to(query, confirmation)))
+    }
+
+    fn read_at_server(&self, token: usize, query: &Query) -> Option<Answer> {
+        let rights = self.tokens.rights_of(&self.state, &secret(token)).ok()?;
+        answer_for(query, &self.state, &rights, &self.tokens).ok()
+    }
+}
+
+#[derive(Debug, Clone)]
+enum ViewStep {
+    Change(Change),
+    Put(usize, usize),
+    Grant(usize, usize),
+    Read {
+        token: usize,
+        query: usize,
+        is_watched: bool,
+    },
+    Heartbeat,
+    Move,
+}
+
+fn step() -> impl Strategy<Value = ViewStep> {
+    let read = (0..4usize, 0..queries().len(), any::<bool>());
+    prop_oneof![
+        6 => change().prop_map(ViewStep::Change),
+        3 => (0..KEYS.len(), 0..3usize).prop_map(|(key, bytes)| ViewStep::Put(key, bytes)),
+        1 => (0..4usize, 0..POLICIES.len()).prop_map(|(token, policy)| ViewStep::Grant(token, policy)),
+        20 => read.prop_map(|(token, query, is_watched)| ViewStep::Read { token, query, is_watched }),
+        1 => Just(ViewStep::Heartbeat),
+        1 => Just(ViewStep::Move),
+    ]
+}
+
+proptest! {
+    #[test]
+    fn a_confirmed_read_has_the_rows_indexes_and_acl_header_of_the_server(steps in vec(step(), 0..250)) {
+        let (mut world, queries) = (AgentAndServer::new(state_of(3, "a")), queries());
+        (0..4).for_each(|token| world.grant(token, POLICIES[token]));
+
+        for step in steps {
+            match step {
+                ViewStep::Change(change) => world.change(&change),
+                ViewStep::Put(key, bytes) => world.put(KEYS[key], bytes),
+                ViewStep::Grant(token, policy) => world.grant(token, POLICIES[policy]),
+                ViewStep::Heartbeat => _ = world.publisher.touch_all(),
+                ViewStep::Move => world.feed(SubscriberInput::Move),
+                ViewStep::Read { token, query, is_watched } => {
+                    let query = &queries[query];
+                    let expected = world.read_at_server(token, query);
+                    match world.read(token, query, is_watched) {
+                        // Only a key can be denied, and its view then stays refused for a while.
+                        None => assert!(matches!(query, Query::KvGet { .. }), "{query:?}"),
+                        answer => assert_eq!(answer, expected, "{query:?}"),
+                    }
+                }
+            }
+        }
+    }
+}
+
+fn health() -> Query {
+    queries().swap_remove(0)
+}
+
+/// `tokens` tokens with policies of their own watch 200 instances.
+fn watched_by(tokens: usize) -> AgentAndServer {
+    let mut world = AgentAndServer::new(state_of(200, "a"));
+    for token in 0..tokens {
+        let rules = format!(
+            r#"{ALL_NODES} service "a" {{ policy = "read" }} service "own-{token}" {{ policy = "write" }}"#
+        );
+        world.grant(token, &rules);
+        assert_eq!(
+            world.read(token, &health(), true).unwrap().rows.count(),
+            200
+        );
+    }
+    world.publish();
+    world
+}
+
+fn fail_one(world: &mut AgentAndServer) {
+    world.change(&Change::Check {
+        node: 7,
+        service: 0,
+        status: CheckStatus::Critical,
+    });
+    world.publisher.touch_all();
+}
+
+#[test]
+fn tokens_that_see_the_same_rows_share_one_copy_and_one_delta() {
+    let [one, many] = [1, 30].map(|tokens| {
+        let mut world = watched_by(tokens);
+        fail_one(&mut world);
+        let bytes = world.publish();
+
+        let mut addresses =
+            Vec::from_iter(world.copies.values().map(|copy| copy.answer.rows.address()));
+        addresses.dedup();
+        assert_eq!(
+            (world.copies.len(), addresses.len(), world.answers.len()),
+            (tokens, 1, 1)
+        );
+        bytes
+    });
+    assert!(
+        one == many && (1..200).contains(&one),
+        "{one} and {many} bytes"
+    );
+}
+
+#[test]
+fn the_rows_leave_the_agent_with_the_last_token_that_may_read_them() {
+    let mut world = watched_by(2);
+    let held = |world: &mut AgentAndServer| {
+        world.publisher.touch_all();
+        world.publish();
+        Vec::from_iter(world.copies.values().map(|copy| copy.answer.rows.count()))
+    };
+
+    world.tokens.0.remove(&secret(0));
+    assert_eq!(held(&mut world), [200]);
+    world.grant(1, ALL_NODES);
+    assert_eq!(held(&mut world), [0]);
+}
+
+#[test]
+fn a_view_whose_rows_were_dropped_with_another_is_requested_again() {
+    let mut world = watched_by(3);
+    fail_one(&mut world);
+    let news = world.next_news();
+
+    world.feed(SubscriberInput::Release(AgentAndServer::view(0, &health())));
+    world.deliver(news);
+    assert!(world.copies.is_empty());
+
+    for token in [1, 2] {
+        assert_eq!(
+            world.read(token, &health(), true),
+            world.read_at_server(token, &health())
+        );
+    }
+}
+
+#[test]
+fn a_list_that_is_only_polled_is_updated_only_when_it_is_read() {
+    let mut world = AgentAndServer::new(state_of(200, "a"));
+    world.grant(0, POLICIES[0]);
+    world.read(0, &health(), false).unwrap();
+
+    fail_one(&mut world);
+    assert_eq!(world.publish(), 0);
+
+    let view = AgentAndServer::view(0, &health());
+    let confirmation = world.confirm(&view, false).unwrap();
+    assert!(!world.copies[&view].has_reached(confirmation));
+    assert!(world.publish() > 0 && world.copies[&view].has_reached(confirmation));
+}
+
+#[test]
+fn a_server_that_lags_suspends_the_confirmed_views() {
+    let mut world = watched_by(1);
+
+    world.deliver(vec![ViewUpdate {
+        number: 0,
+        verdict: ViewState::Lagging,
+    }]);
+    assert!(world.copies.is_empty() && !world.views.is_filling());
+    world.deliver(Vec::new());
+    assert_eq!(world.copies.len(), 1);
+}
+
+#[test]
+fn lists_beyond_the_limits_of_a_view_and_of_an_agent_are_left_to_the_servers() {
+    let mut world = AgentAndServer::new((State::default(), 0));
+    world.grant(0, POLICIES[0]);
+
+    world.put("large", MAX_CONFIRMED_BYTES + 1);
+    assert_eq!(world.read(0, &list("large"), false), None);
+
+    // Each of these prefixes is a list of its own with the same key.
+    let bytes = MAX_CONFIRMED_BYTES_PER_AGENT / 5 - 1_000;
+    world.put("abcdefg", bytes);
+    let held = (1..=7).filter(|end| world.read(0, &list(&"abcdefg"[..*end]), false).is_some());
+    assert_eq!(held.count(), 5);
+}
