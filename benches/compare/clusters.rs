@@ -3,7 +3,7 @@
 use crate::agent::{Agent, cluster_of, own_binary};
 use crate::etcd::Etcd;
 use crate::link::{Links, relay_datagrams};
-use crate::load::{Load, Operation, Target, Turn};
+use crate::load::{KeyWatchers, Load, Operation, Target, Turn};
 use crate::results::Results;
 use crate::{CONNECTIONS, TURNS, bare, http_address, output};
 use std::net::SocketAddr;
@@ -127,6 +127,25 @@ pub fn writer(results: &mut Results, peer: &Product) {
         results.loads(&what, &peer.name(), &beside(&turns, 1));
         results.loads(&what, "bare servers", &beside(&turns, 2));
     }
+}
+
+pub fn watchers(results: &mut Results, peer: &Product) {
+    crate::agent::raise_open_files();
+    let clusters = start_both(peer, 1, None);
+    let mut sides = clusters
+        .each_ref()
+        .map(|it| KeyWatchers::on(it.target(Asked::Leader), 1_000));
+
+    let turns = (0..TURNS * 3).map(|_| {
+        sides
+            .each_mut()
+            .map(|side| side.change().as_secs_f64() * 1e3)
+    });
+    results.ratio(
+        "ms from a write to the last of 1,000 watchers of its key",
+        &peer.name(),
+        turns,
+    );
 }
 
 pub fn busy(results: &mut Results, peer: &Product) {

@@ -4,6 +4,7 @@ use crate::agent::{Connection, wait_until};
 use crate::link::Links;
 use bytes::Bytes;
 use h2::client::SendRequest;
+use h2::{RecvStream, SendStream};
 use serde_json::Value;
 use std::net::SocketAddr;
 use std::process::{Child, Command, Stdio};
@@ -131,4 +132,43 @@ pub async fn call(channel: &mut SendRequest<Bytes>, key: &str, value: &str) {
             .expect("the call succeeds")["grpc-status"],
         "0"
     );
+}
+
+/// Starts to watch `key`, which must be shorter than 126 bytes. The stream ends when its two halves are dropped.
+pub async fn watch(channel: &mut SendRequest<Bytes>, key: &str) -> (SendStream<Bytes>, RecvStream) {
+    let length = key.len() as u8;
+    let fields = [&[0x0a, length + 2, 0x0a, length], key.as_bytes()].concat();
+    let message = [&[0][..], &(fields.len() as u32).to_be_bytes(), &fields].concat();
+    let head = http::Request::post("http://etcd/etcdserverpb.Watch/Watch")
+        .header("content-type", "application/grpc")
+        .header("te", "trailers")
+        .body(());
+
+    std::future::poll_fn(|cx| channel.poll_ready(cx))
+        .await
+        .expect("an open connection");
+    let (response, mut request) = channel
+        .send_request(head.expect("a request"), false)
+        .expect("an open connection");
+    request
+        .send_data(message.into(), false)
+        .expect("an open stream");
+
+    // The first message says that the watch was created.
+    let mut events = response.await.expect("etcd responds").into_body();
+    next_event(&mut events).await;
+    (request, events)
+}
+
+/// Waits for a message of a watch. One this small comes in one frame.
+pub async fn next_event(events: &mut RecvStream) {
+    let event = events
+        .data()
+        .await
+        .expect("the watch goes on")
+        .expect("a whole frame");
+    events
+        .flow_control()
+        .release_capacity(event.len())
+        .expect("it was received");
 }

@@ -80,6 +80,112 @@ impl Load {
     }
 }
 
+/// Connections that watch one key, and one that changes it.
+pub struct KeyWatchers {
+    watchers: Vec<KeyWatcher>,
+    writer: Client,
+    changes: usize,
+    runtime: Runtime,
+}
+
+enum KeyWatcher {
+    /// With the index of its last response.
+    Http(BufReader<TcpStream>, u64),
+    Grpc {
+        events: h2::RecvStream,
+        _request: h2::SendStream<Bytes>,
+    },
+}
+
+impl KeyWatchers {
+    const KEY: &str = "watched";
+
+    pub fn on(target: Target, count: usize) -> KeyWatchers {
+        let runtime = Builder::new_current_thread()
+            .enable_all()
+            .build()
+            .expect("a runtime");
+
+        let (writer, watchers) = runtime.block_on(async {
+            let mut writer = Client::connect(target).await;
+            writer.call(Operation::Write, Self::KEY, "0").await;
+
+            let mut watchers = Vec::new();
+            for _ in 0..count {
+                watchers.push(KeyWatcher::open(target).await);
+            }
+            (writer, watchers)
+        });
+        KeyWatchers {
+            watchers,
+            writer,
+            changes: 0,
+            runtime,
+        }
+    }
+
+    /// The time from a write until the last watcher has it.
+    pub fn change(&mut self) -> Duration {
+        self.changes += 1;
+        let value = self.changes.to_string();
+
+        self.runtime.block_on(async {
+            // Untimed, as it would be between changes that are seconds apart.
+            join_all(self.watchers.iter_mut().map(KeyWatcher::ask)).await;
+            tokio::time::sleep(Duration::from_millis(200)).await;
+
+            let start = Instant::now();
+            let writing = self.writer.call(Operation::Write, Self::KEY, &value);
+            futures_util::future::join(
+                writing,
+                join_all(self.watchers.iter_mut().map(KeyWatcher::receive)),
+            )
+            .await;
+            start.elapsed()
+        })
+    }
+}
+
+impl KeyWatcher {
+    async fn open(target: Target) -> KeyWatcher {
+        match Client::connect(target).await {
+            Client::Grpc(mut channel) => {
+                let (_request, events) = crate::etcd::watch(&mut channel, KeyWatchers::KEY).await;
+                KeyWatcher::Grpc { events, _request }
+            }
+            Client::Http(stream) => {
+                let mut watcher = KeyWatcher::Http(stream, 0);
+                watcher.ask().await;
+                watcher.receive().await;
+                watcher
+            }
+        }
+    }
+
+    async fn ask(&mut self) {
+        if let KeyWatcher::Http(stream, index) = self {
+            let request = format!(
+                "GET /v1/kv/{}?index={index} HTTP/1.1\r\nHost: agent\r\n\r\n",
+                KeyWatchers::KEY
+            );
+            stream
+                .write_all(request.as_bytes())
+                .await
+                .expect("the server takes it");
+        }
+    }
+
+    async fn receive(&mut self) {
+        match self {
+            KeyWatcher::Grpc { events, .. } => crate::etcd::next_event(events).await,
+            KeyWatcher::Http(stream, index) => {
+                let head = read_response(stream).await;
+                *index = crate::number_after(&head, "X-Consul-Index:") as u64;
+            }
+        }
+    }
+}
+
 impl Client {
     async fn connect(target: Target) -> Client {
         let (Target::Http(address) | Target::Grpc(address)) = target;
@@ -113,19 +219,25 @@ impl Client {
             .write_all(request.as_bytes())
             .await
             .expect("the server takes it");
-        let mut head = String::with_capacity(512);
-        while stream
-            .read_line(&mut head)
-            .await
-            .expect("the server responds")
-            > 2
-        {}
-        assert!(head.starts_with("HTTP/1.1 200"), "{head}");
-        let length =
-            crate::agent::first_number(head.split_once("Content-Length:").expect("a length").1);
-        stream
-            .read_exact(&mut vec![0; length as usize])
-            .await
-            .expect("a whole body");
+        read_response(stream).await;
     }
+}
+
+/// Reads a successful response, and returns its head.
+async fn read_response(stream: &mut BufReader<TcpStream>) -> String {
+    let mut head = String::with_capacity(512);
+    while stream
+        .read_line(&mut head)
+        .await
+        .expect("the server responds")
+        > 2
+    {}
+    assert!(head.starts_with("HTTP/1.1 200"), "{head}");
+
+    let length = crate::number_after(&head, "Content-Length:");
+    stream
+        .read_exact(&mut vec![0; length as usize])
+        .await
+        .expect("a whole body");
+    head
 }

@@ -32,10 +32,11 @@ use std::process::Command;
 
 type Part = fn(&mut Results, &Product);
 
-const PARTS: [(&str, Part); 8] = [
+const PARTS: [(&str, Part); 9] = [
     ("delay", clusters::delay),
     ("busy", clusters::busy),
     ("writer", clusters::writer),
+    ("watchers", clusters::watchers),
     ("gets", |results, _| gets(results)),
     ("follower", |results, _| follower(results)),
     ("dns", |results, _| dns(results)),

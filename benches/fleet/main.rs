@@ -1,6 +1,6 @@
 //! Three real servers and a fleet of light agents: `cargo bench --bench fleet [-- AGENTS]`, 10,000 by default.
 //!
-//! Each agent has ten instances and three subscriptions. The agents do not gossip, so they never learn that a server
+//! Each agent has ten instances and three default watches. The agents do not gossip, so they never learn that a server
 //! has failed, and find out by RPC alone. They run in one process if its limit on open files allows four for each.
 #![allow(
     clippy::disallowed_methods,
@@ -12,7 +12,7 @@
 mod agent;
 mod agents;
 
-use agent::{Agent, cluster, raise_open_files, wait_until};
+use agent::{Agent, cluster, raise_open_files, rpc_bytes_sent, wait_until};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Write};
 use std::path::PathBuf;
@@ -24,6 +24,7 @@ const INSTANCES: usize = 10;
 const SHARED: &str = "shared";
 const IDLE_TIME: Duration = Duration::from_secs(20);
 const CHANGES: usize = 5;
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 const TIMEOUT: Duration = Duration::from_secs(600);
 
 fn main() {
@@ -114,16 +115,39 @@ impl FleetBench {
     }
 
     fn changes(&mut self) {
-        let mut times = Vec::from_iter((0..CHANGES).map(|_| {
+        let (mut times, mut percentiles, mut bytes) = (Vec::new(), Vec::new(), Vec::new());
+
+        for _ in 0..CHANGES {
+            let before = rpc_bytes_sent(&self.servers);
+            let began = Instant::now();
+            self.register_shared();
+
+            let seen = format!("shared {}", self.shared);
+            self.await_count(&seen, self.size * 99 / 100, POLL_INTERVAL);
+            percentiles.push(began.elapsed());
+            self.await_count(&seen, self.size, POLL_INTERVAL);
+            times.push(began.elapsed());
+
+            // The watchers' next queries belong to this change.
             std::thread::sleep(Duration::from_secs(1));
-            self.change_shared(Instant::now())
-        }));
+            bytes.push((rpc_bytes_sent(&self.servers) - before) as usize / self.size);
+        }
 
         times.sort();
+        percentiles.sort();
+        bytes.sort_unstable();
+        println!(
+            "| one change, until 99 % of the agents have it | median {:.2?} |",
+            percentiles[CHANGES / 2]
+        );
         println!(
             "| one change, until all agents have it | median {:.2?}, slowest {:.2?} |",
             times[CHANGES / 2],
             times[CHANGES - 1]
+        );
+        println!(
+            "| one change: bytes to each agent, with the heartbeats meanwhile | median {} |",
+            bytes[CHANGES / 2]
         );
     }
 
@@ -204,11 +228,7 @@ impl FleetBench {
     /// Adds an instance to the shared service, and returns the time from `began` until all agents see it.
     fn change_shared(&mut self, began: Instant) -> Duration {
         self.register_shared();
-        self.await_count(
-            &format!("shared {}", self.shared),
-            self.size,
-            Duration::from_millis(10),
-        );
+        self.await_count(&format!("shared {}", self.shared), self.size, POLL_INTERVAL);
         began.elapsed()
     }
 
@@ -237,7 +257,7 @@ impl FleetBench {
         let began = Instant::now();
         loop {
             let found = self.ask(command);
-            if found == count {
+            if found >= count {
                 return;
             }
             assert!(began.elapsed() < TIMEOUT, "{command}: {found} of {count}");

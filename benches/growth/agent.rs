@@ -6,7 +6,7 @@ use std::fs;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::{Duration, Instant};
 use test_support::agent::{AgentLauncher, AgentProcess};
@@ -299,6 +299,22 @@ pub fn cluster_of(binary: &Path, size: usize, flags_for: &FlagsFor) -> Vec<Agent
     servers
 }
 
+/// The bytes that `servers` have sent on the open connections to their RPC ports. It needs `ss`.
+#[allow(dead_code, reason = "the growth tables count no traffic")]
+pub fn rpc_bytes_sent(servers: &[Agent]) -> f64 {
+    let sent_by = |server: &Agent| {
+        let port = format!("{}:8300", server.address);
+        let listed = Command::new("ss").args(["-tinH", "src", &port]).output();
+        let sockets = String::from_utf8(listed.expect("ss is installed").stdout).expect("text");
+        sockets
+            .split("bytes_sent:")
+            .skip(1)
+            .map(first_number)
+            .sum::<f64>()
+    };
+    servers.iter().map(sent_by).sum()
+}
+
 /// Raises the open-file limit to the hard limit, and returns it.
 pub fn raise_open_files() -> u64 {
     let max = getrlimit(Resource::Nofile).maximum;
@@ -328,8 +344,8 @@ pub fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
     }
 }
 
-/// A keep-alive connection.
-pub struct Connection(BufReader<TcpStream>);
+/// A keep-alive connection, and the further header lines of its requests.
+pub struct Connection(BufReader<TcpStream>, String);
 
 #[derive(Default)]
 pub struct Answer {
@@ -354,12 +370,25 @@ impl Connection {
             .set_nodelay(true)
             .and_then(|()| stream.set_read_timeout(Some(TIMEOUT)))
             .expect("an open socket");
-        Connection(BufReader::new(stream))
+        Connection(BufReader::new(stream), String::new())
+    }
+
+    #[allow(dead_code, reason = "the growth tables send no headers")]
+    pub fn with_header(mut self, name: &str, value: &str) -> Connection {
+        self.1 += &format!("{name}: {value}\r\n");
+        self
+    }
+
+    /// A handle with which another thread can end a blocking query.
+    #[allow(dead_code, reason = "the growth tables have one thread")]
+    pub fn socket(&self) -> TcpStream {
+        self.0.get_ref().try_clone().expect("an open socket")
     }
 
     pub fn send(&mut self, method: &str, path: &str, body: &str) {
         let request = format!(
-            "{method} {path} HTTP/1.1\r\nHost: agent\r\nContent-Length: {}\r\n\r\n{body}",
+            "{method} {path} HTTP/1.1\r\nHost: agent\r\n{}Content-Length: {}\r\n\r\n{body}",
+            self.1,
             body.len()
         );
         self.0
