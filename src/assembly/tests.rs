@@ -3,8 +3,8 @@
 use super::handle::Agent;
 use muster_agent::cluster::requests::CallOrigin;
 use muster_agent::cluster::requests::Router;
-use muster_agent::http::SharedHttp;
 use muster_agent::http::request::answer;
+use muster_agent::http::{Backend, SharedHttp};
 use muster_agent::node::subscriptions::Subscriptions;
 use muster_runtime::tokio::Tokio;
 use std::net::Ipv4Addr;
@@ -37,8 +37,13 @@ fn a_read_that_waits_takes_little_memory() {
             subscriptions.read_for_client(query, options)
         },
     );
+    let whole = size(
+        |agent: &'static Agent<Tokio>, _: &'static (), (query, options)| agent.read(query, options),
+    );
+
+    // The allocator's next size is 2,560 bytes.
     assert!(
-        read < 2_048 && for_client < 4_096,
-        "read: {read} bytes, read_for_client: {for_client} bytes"
+        whole <= 2_048,
+        "{whole} bytes, with {for_client} for read_for_client and {read} for the router's read"
     );
 }

@@ -56,7 +56,8 @@ impl<R: Runtime> ProposalBatcher<R> {
     ) -> Result<(), Fatal<Types<R>>> {
         let is_busy = is_at_bound("proposal-batch", in_flight, BATCH_FROM, 1);
         if !is_busy && self.queued.load(Ordering::Acquire) == 0 {
-            return self.core.client_write_ff(command, Some(responder)).await;
+            // Boxed, or every write of a batch would copy room for it.
+            return Box::pin(self.core.client_write_ff(command, Some(responder))).await;
         }
 
         // There is always room, because each responder holds one of the permits for proposals.

@@ -95,23 +95,33 @@ impl<R: Runtime> Backend for Agent<R> {
             .map_err(|error| RequestError::Refused(format!("failed to persist the token: {error}")))
     }
 
-    async fn read(&self, query: Query, options: ReadOptions) -> Result<QueryAnswer, RequestError> {
-        let timed = self
-            .router()
-            .meters()
-            .meter_of(&query)
-            .map(|meter| (meter, R::now()));
-        let answered = self.subscriptions().read_for_client(&query, &options).await;
-        if let Some((meter, began)) = timed {
-            meter.since::<R>(began);
+    #[expect(
+        clippy::manual_async_fn,
+        reason = "an `async fn` would hold its arguments twice, for every blocking query"
+    )]
+    fn read(
+        &self,
+        query: Query,
+        options: ReadOptions,
+    ) -> impl Future<Output = Result<QueryAnswer, RequestError>> + Send {
+        async move {
+            let timed = self
+                .router()
+                .meters()
+                .meter_of(&query)
+                .map(|meter| (meter, R::now()));
+            let answered = self.subscriptions().read_for_client(&query, &options).await;
+            if let Some((meter, began)) = timed {
+                meter.since::<R>(began);
+            }
+            self.router().meters().count_read(
+                R::now,
+                &query,
+                options.cached.is_some(),
+                answered.as_ref().ok(),
+            );
+            Ok(answered?)
         }
-        self.router().meters().count_read(
-            R::now,
-            &query,
-            options.cached.is_some(),
-            answered.as_ref().ok(),
-        );
-        Ok(answered?)
     }
 
     fn write(

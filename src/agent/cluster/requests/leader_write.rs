@@ -295,7 +295,7 @@ impl<'a, R: Runtime> LeaderWrite<'a, R> {
         }
 
         // The entry stays in the log's way if its client gives up, so its room stays taken too.
-        // It is pinned here, because every future that it is moved into would hold another copy of its 9 kB.
+        // It is pinned here, because every future that it is moved into would hold another copy of it.
         let permit = Arc::new(permit);
         let author = author_of(&command, rights, self.source);
         let proposal = pin!(

@@ -237,7 +237,12 @@ impl<R: Runtime> Reads<'_, R> {
                 (answer, _held_list) = self
                     .router
                     .answers()
-                    .answer_as(requester, query, &view, ReadPurpose::Watching)
+                    .answer_as(
+                        requester,
+                        query,
+                        &view,
+                        ReadPurpose::Watching(options.min_index),
+                    )
                     .await?;
                 if_planted!("index-newer-than-body" => answer.rows = planted_rows.replace(answer.rows.clone()).unwrap_or(answer.rows));
                 let rights_changed = || {

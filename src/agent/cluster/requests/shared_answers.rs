@@ -12,11 +12,11 @@ use crate::wire::{self, AgentResponse, Answered, Refusal, RowsOffer};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use muster_acl::{Denial, Rights};
-use muster_model::{Requester, Secret, codec};
+use muster_model::{Index, Requester, Secret, codec};
 use muster_query::access::{AccessContext, answer_for, answer_from};
 use muster_query::{
-    Answer, LONG_FROM, ListExtent, ListPlan, ListSubject, Query, ROW_BYTES, RowFilter, Rows,
-    RowsIdentity, ServiceList, SharedRows, is_long, is_worth_sharing,
+    Answer, BlockingDecision, LONG_FROM, ListExtent, ListPlan, ListSubject, Query, ROW_BYTES,
+    RowFilter, Rows, RowsIdentity, ServiceList, SharedRows, is_long, is_worth_sharing, judge,
 };
 use muster_raft::View;
 use muster_runtime::Runtime;
@@ -134,7 +134,8 @@ fn bytes_of(query: &Query) -> usize {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ReadPurpose {
     Once,
-    Watching,
+    /// A blocking query, with its client's index.
+    Watching(Index),
 }
 
 /// Everything that determines which rows a reader sees.
@@ -237,6 +238,17 @@ impl<R: Runtime> Answers<'_, R> {
             return Ok((Box::pin(self.read_txn(reads, view, rights)).await?, None));
         }
         if let Some(extent) = query.extent(&view.state) {
+            // A short list is shared for the sake of its body, which a query that goes on waiting does not need.
+            if let ReadPurpose::Watching(min_index) = purpose
+                && !is_worth_sharing(extent.rows)
+                && !query.may_be_slow()
+            {
+                let answer = answer_for(query, &view.state, &rights, self.router.access())?;
+                if judge(min_index, &answer) == BlockingDecision::Wait {
+                    self.router.shared.count(answer.rows.count());
+                    return Ok((answer, None));
+                }
+            }
             return Box::pin(self.answer_once(extent, rights, query, view.clone(), purpose)).await;
         }
         let answer = answer_for(query, &view.state, &rights, self.router.access())?;
@@ -301,7 +313,7 @@ impl<R: Runtime> Answers<'_, R> {
         purpose: ReadPurpose,
     ) -> Result<HeldAnswer, Refusal> {
         // The first per-node answer is slower than a plain scan.
-        let by_node = purpose == ReadPurpose::Watching
+        let by_node = purpose != ReadPurpose::Once
             && query
                 .node_scan(&view.state, !rights.reads_catalog())
                 .is_some();

@@ -276,25 +276,29 @@ impl<B: Backend> RequestContext<'_, B> {
     }
 
     /// Reads from the backend. A blocking query returns its current result when the server drains.
-    async fn read(
+    fn read(
         &self,
         query: Query,
         mut options: ReadOptions,
-    ) -> Result<QueryAnswer, RequestError> {
+    ) -> impl Future<Output = Result<QueryAnswer, RequestError>> {
         options.requester = self.requester.clone();
-        if options.min_index == 0 {
-            // Boxed, or every blocking query would reserve space for it.
-            return Box::pin(self.backend.read(query, options)).await;
-        }
-        let mut waiting = Box::pin(self.backend.read(query.clone(), options.clone()));
-        let answered = tokio::select! {
-            biased;
-            answered = &mut waiting => Some(answered),
-            () = self.activity.ordered(ConnectionSignal::Finish) => None,
-        };
-        match answered {
-            Some(answered) => answered,
-            None => Box::pin(self.read_at_drain(query, options)).await,
+
+        // An `async fn` would hold its arguments twice.
+        async move {
+            if options.min_index == 0 {
+                // Boxed, or every blocking query would reserve space for it.
+                return Box::pin(self.backend.read(query, options)).await;
+            }
+            let mut waiting = Box::pin(self.backend.read(query.clone(), options.clone()));
+            let answered = tokio::select! {
+                biased;
+                answered = &mut waiting => Some(answered),
+                () = self.activity.ordered(ConnectionSignal::Finish) => None,
+            };
+            match answered {
+                Some(answered) => answered,
+                None => Box::pin(self.read_at_drain(query, options)).await,
+            }
         }
     }
 
@@ -331,12 +335,12 @@ impl<B: Backend> RequestContext<'_, B> {
     }
 
     /// Writes with the request's token, in the datacenter `dc`.
-    async fn write(
+    fn write(
         &self,
         command: Command,
         dc: Option<String>,
-    ) -> Result<(Index, Reply), RequestError> {
-        self.write_as(self.requester, command, dc).await
+    ) -> impl Future<Output = Result<(Index, Reply), RequestError>> {
+        self.write_as(self.requester, command, dc)
     }
 
     async fn write_as(

@@ -15,6 +15,7 @@ use super::Subscriptions;
 use super::confirmed_read::ConfirmedRead;
 use super::subscription_cache::{CacheFreshness, CachedView, CopyTime, SubscriptionCache};
 use crate::cluster::requests::CallOrigin;
+use futures_util::future::BoxFuture;
 use muster_model::simulation::is_planted;
 use muster_model::{FormatLevel, Index, Instant, Requester};
 use muster_node::local::OwnVerdicts;
@@ -141,14 +142,10 @@ impl<R: Runtime> Subscriptions<R> {
             })
         });
         let options = uncached.as_deref().unwrap_or(options);
-        let confirmed = may_confirm
-            .then(|| self.confirmed_read(query, options))
-            .flatten();
-        let answered =
-            match confirmed.map(|read| Box::pin(self.read_confirmed(read, query, options))) {
-                Some(reading) => reading.await?,
-                None => self.router.read(query, options, CallOrigin::Client).await?,
-            };
+        let answered = match self.confirmed_reading(query, options, may_confirm) {
+            Some(reading) => reading.await?,
+            None => self.router.read(query, options, CallOrigin::Client).await?,
+        };
 
         // A view that is filled from now on must not be older than what this client has just seen.
         if let Some(index) = answered.raft_index() {
@@ -156,6 +153,17 @@ impl<R: Runtime> Subscriptions<R> {
         }
         let query_backend = self.query_backend(query, options);
         Ok(shown(answered, CacheStatus::Servers, query_backend))
+    }
+
+    /// Boxed, because the blocking queries of a server never need it.
+    fn confirmed_reading<'a>(
+        &'a self,
+        query: &'a Query,
+        options: &'a ReadOptions,
+        may_confirm: bool,
+    ) -> Option<BoxFuture<'a, Result<wire::Answered, Refusal>>> {
+        let read = may_confirm.then(|| self.confirmed_read(query, options))??;
+        Some(Box::pin(self.read_confirmed(read, query, options)))
     }
 
     async fn read_confirmed(
