@@ -72,6 +72,8 @@ struct ViewReader {
     /// Work counter: views evaluated plus rows read.
     rows_visited: u64,
     budget: EncodingBudget,
+    /// The size of the replaced versions that subscribers still have. They may keep deleted rows in memory.
+    outdated_bytes: Arc<AtomicUsize>,
     /// Highest serial number issued.
     serial: u64,
 }
@@ -163,6 +165,7 @@ impl ViewReader {
             size,
             whole: OnceLock::new(),
             budget: self.budget.clone(),
+            outdated: OnceLock::new(),
         })
     }
 
@@ -210,6 +213,16 @@ pub(super) struct AnswerVersion {
     pub(super) size: ListSize,
     whole: OnceLock<KeptEncoding>,
     budget: EncodingBudget,
+    /// Set once it is replaced: the total that its size counts towards.
+    outdated: OnceLock<Arc<AtomicUsize>>,
+}
+
+impl Drop for AnswerVersion {
+    fn drop(&mut self) {
+        if let Some(total) = self.outdated.get() {
+            total.fetch_sub(self.size.bytes(), Ordering::Relaxed);
+        }
+    }
 }
 
 /// The size of a list. Measuring visits every row, so it is done again only after many changes.
@@ -321,6 +334,11 @@ impl CacheEntry {
             .size
             .after(encoded.as_ref().map_or(0, Bytes::len), &answer);
         let step = encoded.and_then(|bytes| reader.budget.keep(bytes));
+
+        reader
+            .outdated_bytes
+            .fetch_add(old.size.bytes(), Ordering::Relaxed);
+        old.outdated.get_or_init(|| reader.outdated_bytes.clone());
 
         self.marks = answer.marks;
         self.version = reader.version(
@@ -435,6 +453,13 @@ impl AnswerCache {
             stamp: view.stamp(entry.marks, entry.hidden, state),
             index: entry.checked,
         })
+    }
+
+    /// Whether a view that is not updated must give up `version`, because replaced ones take too much memory.
+    pub(super) fn must_evict(&self, version: &AnswerVersion) -> bool {
+        let is_full =
+            self.reader.outdated_bytes.load(Ordering::Relaxed) > self.reader.budget.max_bytes / 2;
+        is_full && version.outdated.get().is_some()
     }
 
     /// Total work spent on keeping views current.

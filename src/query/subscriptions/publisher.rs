@@ -216,8 +216,10 @@ impl Publisher {
         let result = authorized.and_then(|view| answers.result(&view, Some(list), index, state));
         let Some(result) = result.filter(|result| self.held.has_room(published, &result.version))
         else {
-            // The next batch rejects it.
-            published.delivery = UpdateDelivery::Promised;
+            // The next batch rejects it, unless the cause is gone by then. Its watchers then still need their updates.
+            if published.delivery == UpdateDelivery::OnRead {
+                published.delivery = UpdateDelivery::Promised;
+            }
             self.due.insert(number);
             return None;
         };
@@ -305,7 +307,9 @@ impl Publisher {
         // Even without a reader, the agent must drop the rows that the token may no longer see.
         let has_same_scope =
             matches!(&view.last, LastSent::Sent(sent, _) if *sent.list == authorized.list);
+        let is_evicted = matches!(&view.last, LastSent::Sent(sent, _) if answers.must_evict(sent));
         match view.delivery {
+            UpdateDelivery::OnRead if is_evicted => return Err(NotServed),
             UpdateDelivery::OnRead if has_same_scope => return Ok(None),
             UpdateDelivery::Promised => view.delivery = UpdateDelivery::OnRead,
             UpdateDelivery::OnRead | UpdateDelivery::Push => {}

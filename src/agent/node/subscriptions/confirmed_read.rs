@@ -25,8 +25,8 @@ const MAX_DELAY: Duration = Duration::from_millis(100);
 /// How long a read waits for the update that its confirmation has promised. It left the server at the same time.
 const UPDATE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Reads with the same key may share a response. The view stands for their token.
-type ConfirmationKey = (ConfirmationRequest, ReadMode, Query);
+/// Reads with the same key may share a response. The view stands for their token, and for a prepared query.
+type ConfirmationKey = (ConfirmationRequest, ReadMode, Option<Query>);
 
 pub(super) type ConfirmationRounds = SharedRounds<ConfirmationKey, Result<Answered, Refusal>>;
 
@@ -341,17 +341,20 @@ impl<R: Runtime> ConfirmedRead<'_, R> {
             .await
         };
 
-        let key = (request, mode, self.query.clone());
+        // Each execution of a prepared query has its own seed and client, which a confirmation does not depend on.
+        let is_prepared = matches!(self.query, Query::ExecutePrepared { .. });
+        let key = (request, mode, (!is_prepared).then(|| self.query.clone()));
         let (response, is_own) = self
             .subscriptions
             .confirmations
             .join::<R>(&key, asking)
             .await;
 
-        // The server hands out the rest of a long list only once.
-        let is_paged = response
-            .as_ref()
-            .is_ok_and(|it| matches!(*it.answer.rows, Rows::Partial(_)));
-        (is_own || !is_paged).then_some(response)
+        // Its rows do. And the server hands out the rest of a long list only once.
+        let is_personal = response.as_ref().is_ok_and(|it| {
+            it.confirmed_updates.is_none()
+                && (is_prepared || matches!(*it.answer.rows, Rows::Partial(_)))
+        });
+        (is_own || !is_personal).then_some(response)
     }
 }

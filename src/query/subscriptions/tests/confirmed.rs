@@ -464,3 +464,34 @@ fn lists_beyond_the_limits_of_a_view_and_of_an_agent_are_left_to_the_servers() {
     let held = (1..=7).filter(|end| world.read(0, &list(&"abcdefg"[..*end]), false).is_some());
     assert_eq!(held.count(), 5);
 }
+
+#[test]
+fn a_watched_view_goes_on_after_a_confirmation_that_failed_for_a_moment() {
+    let mut world = watched_by(1);
+    let view = AgentAndServer::view(0, &health());
+
+    let rights = world.tokens.0.remove(&secret(0)).unwrap();
+    assert_eq!(world.confirm(&view, false), None);
+    world.tokens.0.insert(secret(0), rights);
+    world.publish();
+
+    fail_one(&mut world);
+    assert!(world.publish() > 0);
+}
+
+#[test]
+fn polled_views_give_up_replaced_rows_when_those_exceed_the_servers_budget() {
+    let mut world = AgentAndServer::new((State::default(), 0));
+    world.answers = AnswerCache::with_budget(50_000);
+
+    let held = (0..5).map(|token| {
+        world.put("k/a", 10_000);
+        world.grant(token, POLICIES[0]);
+        world.read(token, &list("k/"), false).unwrap();
+
+        world.publisher.touch_all();
+        world.publish();
+        world.copies.len()
+    });
+    assert_eq!(Vec::from_iter(held), [1, 2, 3, 3, 3]);
+}
