@@ -322,7 +322,8 @@ proptest! {
             let after = query.answer(&state);
             assert!(after.marks.index >= before.marks.index, "an index went back");
             assert!(after.marks.changed <= after.marks.index);
-            assert!(extent.is_none() || extent != query.extent(&state) || after == before, "a shared answer would be out of date");
+            let shared = crate::Answer { marks: before.marks.at_least(query.min_index_in(&state)), ..before.clone() };
+            assert!(extent.is_none() || extent != query.extent(&state) || after == shared, "a shared answer would be out of date");
             assert!(after.marks.index <= state.last_change(), "a client that was told more would be taken for another cluster's");
             let differs = *after.rows != client.rows;
             if woken {

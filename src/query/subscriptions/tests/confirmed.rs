@@ -229,7 +229,10 @@ impl AgentAndServer {
     /// Sends batches until no view is due, and returns the bytes of their deltas.
     fn publish(&mut self) -> usize {
         let mut bytes = 0;
-        while self.publisher.has_due_views() {
+        // The first poll of a subscription is answered even without news.
+        let mut is_first = true;
+
+        while std::mem::take(&mut is_first) || self.publisher.has_due_views() {
             let news = self.next_news();
             bytes += news
                 .iter()
