@@ -1,8 +1,8 @@
 //! Views for reads that a cache alone may not answer: default, `consistent` and `stale` reads without `cached`.
 //!
 //! The agent sends such a read to its server as usual, and names the view that it holds. The server proves its state
-//! current as for any read. Instead of the rows it returns a [`Confirmation`]: how many updates of that view the agent
-//! needs to have the same rows. The agent answers once it has applied that many.
+//! current as for any read. Instead of the rows it returns a [`ViewConfirmation`]: how many updates of that view the
+//! agent needs to have the same rows. The agent answers once it has applied that many.
 //!
 //! ```text
 //! read `web`, I hold view 4 of subscription 7   ─▶ read index, ACLs; view 4 has had 11 updates, and is behind
@@ -159,7 +159,7 @@ pub struct ConfirmationRequest {
 
 /// What a view needs to be as new as the server's state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Confirmation {
+pub struct ViewConfirmation {
     /// The number of updates, from the start of the subscription.
     pub updates: u64,
     /// The result's indexes. They may rise without an update.
@@ -181,12 +181,12 @@ pub struct ViewCopy {
 
 impl ViewCopy {
     /// Whether this version may answer the read that has received `confirmation`.
-    pub fn has_reached(&self, confirmation: Confirmation) -> bool {
+    pub fn has_reached(&self, confirmation: ViewConfirmation) -> bool {
         self.updates >= confirmation.updates
     }
 
     /// The unfiltered rows, with the indexes and the ACL header that the server would give `query`.
-    pub fn answer_to(&self, query: &Query, confirmation: Confirmation) -> Answer {
+    pub fn answer_to(&self, query: &Query, confirmation: ViewConfirmation) -> Answer {
         let takes_only_passing = matches!(query, Query::HealthService { choice, .. } if choice.health == HealthFilter::Passing);
         let filtered = match self.stamp.hidden {
             HiddenRows::None => false,

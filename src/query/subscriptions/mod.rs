@@ -1,5 +1,5 @@
 //! Materialized views: query results that an agent caches and a server keeps current. A *cached* view serves reads
-//! that may be slightly stale. A *confirmed* view serves the others, after a [`Confirmation`] by the server.
+//! that may be slightly stale. A *confirmed* view serves the others, after a [`ViewConfirmation`] by the server.
 //!
 //! An agent has one subscription for all its views. [`SubscribedViews`] is the agent's side, a
 //! [`Machine`](muster_model::Machine) that handles contents, eviction and retries. [`Publisher`] is the server's side
@@ -33,7 +33,7 @@ mod tests;
 mod wire;
 
 pub use answer_cache::AnswerCache;
-pub use confirmed::{Confirmation, ConfirmationRequest, ConfirmedList, ViewCopy, ViewId};
+pub use confirmed::{ConfirmationRequest, ConfirmedList, ViewConfirmation, ViewCopy, ViewId};
 pub use delta::{Delta, HeldRows};
 pub use demand::ViewDemand;
 pub use interface::{LastContact, SubscriberInput, SubscriberOutput, SubscriptionTuning};

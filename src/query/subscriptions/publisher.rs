@@ -1,7 +1,7 @@
 //! The server's side of a subscription.
 
 use super::answer_cache::{AnswerCache, AnswerVersion, ViewResult};
-use super::confirmed::{Confirmation, ConfirmationRequest, ConfirmedList};
+use super::confirmed::{ConfirmationRequest, ConfirmedList, ViewConfirmation};
 use super::delta::{Delta, HeldRows};
 use super::shared_list::AuthorizedView;
 use super::wire::{
@@ -207,7 +207,7 @@ impl Publisher {
         answers: &mut AnswerCache,
         (index, state): (Index, &State),
         access: &dyn AccessContext,
-    ) -> Option<Confirmation> {
+    ) -> Option<ViewConfirmation> {
         let number = request.view.number;
         let published = self.views.get_mut(&number).filter(|it| it.query == *view)?;
         let list = view.confirmed_list()?;
@@ -236,7 +236,7 @@ impl Publisher {
         }
         published.delivery = delivery;
 
-        Some(Confirmation {
+        Some(ViewConfirmation {
             updates: published.updates + u64::from(is_behind),
             marks: result.stamp.marks,
         })

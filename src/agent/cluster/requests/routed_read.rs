@@ -16,7 +16,7 @@ use futures_util::future::BoxFuture;
 use muster_api::read::{ReadMode, ReadOptions};
 use muster_model::simulation::is_planted;
 use muster_model::{FormatLevel, Instant};
-use muster_query::subscriptions::{Confirmation, ConfirmationRequest};
+use muster_query::subscriptions::{ConfirmationRequest, ViewConfirmation};
 use muster_query::{Query, ReadSource};
 use muster_raft::Raft;
 use muster_route::{Destination, HoldRestart, Hop, RouteRules};
@@ -40,7 +40,7 @@ pub(crate) enum ReadersView<'a> {
     /// This client agent's. Its server is asked to confirm it.
     Own(ConfirmationRequest),
     /// A client agent's. The function confirms it against this server's newest state, if it can.
-    OfPeer(&'a (dyn Fn() -> Option<Confirmation> + Sync)),
+    OfPeer(&'a (dyn Fn() -> Option<ViewConfirmation> + Sync)),
 }
 
 pub(super) struct RoutedRead<'a, R: Runtime> {
@@ -233,7 +233,7 @@ impl<'a, R: Runtime> RoutedRead<'a, R> {
     /// read needs its rows after all.
     async fn confirm_here(
         &self,
-        confirm: &(dyn Fn() -> Option<Confirmation> + Sync),
+        confirm: &(dyn Fn() -> Option<ViewConfirmation> + Sync),
         deadline: Instant,
     ) -> Option<AttemptEnd<Answered>> {
         // This query has no rows, and fails for the same reasons as any other.

@@ -12,7 +12,7 @@ use crate::wire::{Answered, Refusal};
 use muster_model::simulation::{announced_format, is_planted, reached};
 use muster_model::{FormatLevel, Instant};
 use muster_query::subscriptions::{
-    Confirmation, ConfirmationRequest, ViewCopy, ViewDemand, ViewId,
+    ConfirmationRequest, ViewConfirmation, ViewCopy, ViewDemand, ViewId,
 };
 use muster_query::{BlockingDecision, Query, ReadMode, ReadOptions, Rows, Wait, judge};
 use muster_runtime::{Runtime, timeout, watch};
@@ -43,7 +43,7 @@ pub(super) struct ConfirmedRead<'a, R: Runtime> {
 /// A version of the view that may answer, and the response that says so.
 struct ConfirmedCopy {
     copy: Arc<ViewCopy>,
-    confirmation: Confirmation,
+    confirmation: ViewConfirmation,
     /// Without rows.
     answered: Answered,
 }
@@ -58,7 +58,7 @@ enum ConfirmationOutcome {
 }
 
 /// Why a blocking query has stopped waiting on its view.
-enum WaitEnd {
+enum ViewWaitEnd {
     Answer(Answered),
     /// The view must be confirmed again, if it returns.
     Interrupted,
@@ -139,7 +139,7 @@ impl<R: Runtime> ConfirmedRead<'_, R> {
                 return Ok(None);
             }
 
-            if let WaitEnd::Answer(answered) = self.wait_for_change(confirmed, until).await? {
+            if let ViewWaitEnd::Answer(answered) = self.wait_for_change(confirmed, until).await? {
                 return Ok(Some(answered));
             }
         }
@@ -149,7 +149,7 @@ impl<R: Runtime> ConfirmedRead<'_, R> {
         &mut self,
         mut confirmed: ConfirmedCopy,
         until: Instant,
-    ) -> Result<WaitEnd, Refusal> {
+    ) -> Result<ViewWaitEnd, Refusal> {
         let router = &self.subscriptions.router;
         let restored_before = confirmed.copy.stamp.restored_at;
         let mut wait = Wait::of_query(self.query, self.options.min_index);
@@ -165,7 +165,7 @@ impl<R: Runtime> ConfirmedRead<'_, R> {
                 // After a restore, indexes say nothing about whether rows changed.
                 let is_restored = confirmed.copy.stamp.restored_at != restored_before;
                 if is_restored || wait.look(answer.marks.index, &answer) == BlockingDecision::Send {
-                    return Ok(WaitEnd::Answer(Answered {
+                    return Ok(ViewWaitEnd::Answer(Answered {
                         answer,
                         ..confirmed.answered
                     }));
@@ -187,11 +187,11 @@ impl<R: Runtime> ConfirmedRead<'_, R> {
                 Some(Ok(ConfirmedView::Held(copy))) if copy.id == confirmed.copy.id => {
                     confirmed.copy = copy
                 }
-                Some(_) => return Ok(WaitEnd::Interrupted),
+                Some(_) => return Ok(ViewWaitEnd::Interrupted),
                 None => {
                     return Box::pin(self.answer_at_timeout(confirmed))
                         .await
-                        .map(WaitEnd::Answer);
+                        .map(ViewWaitEnd::Answer);
                 }
             }
             self.renew_staleness(&mut confirmed.answered);
@@ -278,14 +278,14 @@ impl<R: Runtime> ConfirmedRead<'_, R> {
         let Some(updates) = answered.confirmed_updates.take() else {
             return Ok(ConfirmationOutcome::Rows(answered));
         };
-        let mut confirmation = Confirmation {
+        let mut confirmation = ViewConfirmation {
             updates,
             marks: answered.answer.marks,
         };
         if is_planted("unconfirmed-view")
             && let Some(copy) = self.held()
         {
-            confirmation = Confirmation {
+            confirmation = ViewConfirmation {
                 updates: copy.updates,
                 marks: copy.stamp.marks,
             };

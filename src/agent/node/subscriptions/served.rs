@@ -5,8 +5,8 @@ use futures_util::FutureExt;
 use muster_model::Instant;
 use muster_query::Query;
 use muster_query::subscriptions::{
-    AnswerCache, Confirmation, ConfirmationRequest, HEARTBEAT, PublishedChange, Publisher,
-    SUBSCRIPTION_LIFE, SubscriptionChanges,
+    AnswerCache, ConfirmationRequest, HEARTBEAT, PublishedChange, Publisher, SUBSCRIPTION_LIFE,
+    SubscriptionChanges, ViewConfirmation,
 };
 use muster_raft::{Raft, TopicFeed, TouchedNumbers};
 use muster_runtime::{Runtime, watch};
@@ -183,7 +183,7 @@ impl ServedSubscriptions {
         view: &Query,
         raft: &Raft<R>,
         access: &AccessControl<R>,
-    ) -> Option<Confirmation> {
+    ) -> Option<ViewConfirmation> {
         let subscription = self.find(request.view.subscription)?;
         let mut publisher = subscription.publisher();
         let mut answers = self.answers();

@@ -3,9 +3,10 @@
 use super::world::{Change, change, state_of};
 use crate::access::{AccessContext, answer_for};
 use crate::subscriptions::{
-    AnswerCache, Confirmation, ConfirmationRequest, HistoryMatch, MAX_CONFIRMED_BYTES,
+    AnswerCache, ConfirmationRequest, HistoryMatch, MAX_CONFIRMED_BYTES,
     MAX_CONFIRMED_BYTES_PER_AGENT, Publisher, SubscribedViews, SubscriberInput, SubscriberOutput,
-    SubscriptionReply, SubscriptionTuning, UpdateBatch, ViewCopy, ViewState, ViewUpdate,
+    SubscriptionReply, SubscriptionTuning, UpdateBatch, ViewConfirmation, ViewCopy, ViewState,
+    ViewUpdate,
 };
 use crate::{Answer, HealthFilter, Query, RowFilter};
 use muster_acl::{Denial, Grant, GrantedPolicy, Rights};
@@ -250,7 +251,7 @@ impl AgentAndServer {
     }
 
     /// `None` if the read would go to the servers.
-    fn confirm(&mut self, view: &Query, is_watched: bool) -> Option<Confirmation> {
+    fn confirm(&mut self, view: &Query, is_watched: bool) -> Option<ViewConfirmation> {
         self.feed(SubscriberInput::Want(view.clone()));
         self.publish();
 
