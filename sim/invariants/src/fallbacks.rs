@@ -34,7 +34,7 @@ fn has_delays(plan: &Plan) -> bool {
         || points.iter().any(|point| plan.rare.contains(point))
 }
 
-/// A write that needs the new format level is retried until the leader has applied its raise.
+/// While an upgrade is pending, a write that needs the new format level is retried until the leader has raised it.
 const FORMAT_RAISE: &str = "finalized-upgrade";
 
 /// Whether the coverage point is that of a fallback, or of a cause that no fault shows.
@@ -65,9 +65,11 @@ pub fn violation(
     }
 
     let is_provoked = |point| FALLBACKS.iter().any(|it| it.0 == point && it.1(plan));
+    let raise = record.fallbacks.iter().rfind(|it| it.2 == FORMAT_RAISE);
     let awaits_raise = |at: Nanos, point: &str| {
-        let mut raises = record.fallbacks.iter().filter(|it| it.2 == FORMAT_RAISE);
-        point == "retried-write" && raises.any(|(began, ..)| (*began..began + SECOND).contains(&at))
+        let is_pending = plan.rare.contains(&"pending-upgrade")
+            && raise.is_none_or(|(began, ..)| at < began + SECOND);
+        point == "retried-write" && is_pending
     };
     let (at, agent, point) = *record.fallbacks.iter().find(|(at, agent, point)| {
         let is_explained =
