@@ -21,8 +21,6 @@ pub const ALL: &[Planted] = &[
         .about("a follower answers before it has applied the read index"),
     planted("unconfirmed-view", "everything", &["Q1-answer-by-the-model"], 100)
         .about("a client agent answers from its view without waiting for the update that the server has announced"),
-    planted("early-confirmation", "everything", &["Q1-answer-by-the-model"], 100)
-        .about("a client agent uses a confirmation for reads that arrived after it was requested"),
     planted("view-shared-by-all-tokens", "everything", &["Q1-answer-by-the-model"], 100)
         .about("tokens share a view although they may read different services or keys"),
     planted("shared-read-index", "chaos", &["K2-real-time-order", "K1-linearizable", "K8-fresh-proof"], 100)

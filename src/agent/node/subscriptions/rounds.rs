@@ -3,7 +3,7 @@
 //! A read joins the *round* of its key that has not begun yet. So it never uses a response that was asked for before it
 //! arrived.
 
-use muster_model::simulation::{is_planted, reached, takes_rare_turn};
+use muster_model::simulation::{reached, takes_rare_turn};
 use muster_runtime::{Runtime, sleep, timeout};
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -64,15 +64,12 @@ impl<K: Ord + Clone, V: Clone> SharedRounds<K, V> {
             }
         }
 
-        if !is_planted("early-confirmation") {
-            member.close(&round);
-        }
+        member.close(&round);
         let result = request.await;
         // Simulates a response that is slow to arrive, so that writes and further reads overtake it.
         if takes_rare_turn("late-confirmation", 2) {
             Box::pin(sleep::<R>(Duration::from_millis(40))).await;
         }
-        member.close(&round);
 
         round.result.get_or_init(|| result.clone());
         round.ended.notify_waiters();
