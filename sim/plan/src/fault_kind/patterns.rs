@@ -76,9 +76,10 @@ impl FaultGenerator<'_> {
         ]
     }
 
-    /// The servers' volumes share their storage, so they all hang at once.
+    /// The servers' volumes share their storage, so they all hang at once. Few other faults outlast the timeouts of a
+    /// request and leave its leader in place.
     pub(super) fn stalled_storage(&mut self) -> Vec<ScheduledFault> {
-        let lasts = self.rng.millis(1_000..15_000);
+        let lasts = self.rng.millis(3_000..15_000);
         let hang = |host: &_| scheduled(self.at, lasts, Fault::HangDisk(FaultTarget::At(*host)));
         self.plan.servers.iter().map(hang).collect()
     }

@@ -2,9 +2,12 @@
 //! checks the responses.
 
 use super::connection::Connection;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use hyper::Method;
 use muster_runtime::sleep;
+use serde_json::json;
 use sim_invariants::api::{PRIMARY, datacenter_of};
 use sim_plan::{Plan, Workload};
 use sim_record::{HostId, Prng};
@@ -23,6 +26,16 @@ const MAX_KEYS: u32 = 12;
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// The trials of the recovery phase report a cluster that still fails by then.
 const MAX_DELETIONS: u32 = 100;
+
+/// The ways to create a key, as a path and a body. The budget has a rule for each.
+const WRITE_SPELLINGS: [fn(&str, String) -> (String, String); 3] = [
+    |key, value| (format!("/v1/kv/{key}"), value),
+    |key, value| (format!("/v1/kv/{key}?cas=0"), value),
+    |key, value| {
+        let set = json!([{"KV": {"Verb": "set", "Key": key, "Value": STANDARD.encode(value)}}]);
+        ("/v1/txn".to_owned(), set.to_string())
+    },
+];
 
 struct Filler {
     agents: Vec<HostId>,
@@ -64,12 +77,14 @@ impl Filler {
 
     async fn fill(&mut self) {
         for bytes in VALUE_BYTES {
+            let spelling = *self.rng.pick(&WRITE_SPELLINGS);
+
             for key in 0..MAX_KEYS {
-                let path = format!("/v1/kv/fill/{bytes}/{key}");
                 let value = format!("{:.<bytes$}", now());
+                let (path, body) = spelling(&format!("fill/{bytes}/{key}"), value);
                 let put = self
                     .connection
-                    .ask(Method::PUT, &path, value.into(), TIMEOUT);
+                    .ask(Method::PUT, &path, body.into(), TIMEOUT);
 
                 match put.await {
                     Ok(reply) if reply.status == 200 => {}
