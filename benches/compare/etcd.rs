@@ -90,6 +90,32 @@ impl Drop for Etcd {
     }
 }
 
+/// Sends a gRPC call's first message, and waits for the head of its response.
+async fn begin_call(
+    channel: &mut SendRequest<Bytes>,
+    method: &str,
+    fields: &[u8],
+    is_last: bool,
+) -> (SendStream<Bytes>, RecvStream) {
+    let message = [&[0][..], &(fields.len() as u32).to_be_bytes(), fields].concat();
+    let head = http::Request::post(format!("http://etcd/etcdserverpb.{method}"))
+        .header("content-type", "application/grpc")
+        .header("te", "trailers")
+        .body(());
+
+    std::future::poll_fn(|cx| channel.poll_ready(cx))
+        .await
+        .expect("an open connection");
+    let (response, mut request) = channel
+        .send_request(head.expect("a request"), false)
+        .expect("an open connection");
+    request
+        .send_data(message.into(), is_last)
+        .expect("an open stream");
+
+    (request, response.await.expect("etcd responds").into_body())
+}
+
 /// Puts `value`, or reads linearizably if it is empty. Key and value must be shorter than 128 bytes.
 pub async fn call(channel: &mut SendRequest<Bytes>, key: &str, value: &str) {
     let fields = [
@@ -99,26 +125,13 @@ pub async fn call(channel: &mut SendRequest<Bytes>, key: &str, value: &str) {
         value.as_bytes(),
     ]
     .concat();
-    let message = [&[0][..], &(fields.len() as u32).to_be_bytes(), &fields].concat();
-    let uri = if value.is_empty() {
-        "http://etcd/etcdserverpb.KV/Range"
+    let method = if value.is_empty() {
+        "KV/Range"
     } else {
-        "http://etcd/etcdserverpb.KV/Put"
+        "KV/Put"
     };
-    let head = http::Request::post(uri)
-        .header("content-type", "application/grpc")
-        .header("te", "trailers")
-        .body(());
-    std::future::poll_fn(|cx| channel.poll_ready(cx))
-        .await
-        .expect("an open connection");
-    let (response, mut request) = channel
-        .send_request(head.expect("a request"), false)
-        .expect("an open connection");
-    request
-        .send_data(message.into(), true)
-        .expect("an open stream");
-    let mut body = response.await.expect("etcd responds").into_body();
+    let (_, mut body) = begin_call(channel, method, &fields, true).await;
+
     while let Some(chunk) = body.data().await {
         body.flow_control()
             .release_capacity(chunk.expect("a whole body").len())
@@ -138,24 +151,9 @@ pub async fn call(channel: &mut SendRequest<Bytes>, key: &str, value: &str) {
 pub async fn watch(channel: &mut SendRequest<Bytes>, key: &str) -> (SendStream<Bytes>, RecvStream) {
     let length = key.len() as u8;
     let fields = [&[0x0a, length + 2, 0x0a, length], key.as_bytes()].concat();
-    let message = [&[0][..], &(fields.len() as u32).to_be_bytes(), &fields].concat();
-    let head = http::Request::post("http://etcd/etcdserverpb.Watch/Watch")
-        .header("content-type", "application/grpc")
-        .header("te", "trailers")
-        .body(());
-
-    std::future::poll_fn(|cx| channel.poll_ready(cx))
-        .await
-        .expect("an open connection");
-    let (response, mut request) = channel
-        .send_request(head.expect("a request"), false)
-        .expect("an open connection");
-    request
-        .send_data(message.into(), false)
-        .expect("an open stream");
+    let (request, mut events) = begin_call(channel, "Watch/Watch", &fields, false).await;
 
     // The first message says that the watch was created.
-    let mut events = response.await.expect("etcd responds").into_body();
     next_event(&mut events).await;
     (request, events)
 }

@@ -31,6 +31,9 @@ pub fn hold(arguments: &[String]) {
     let servers = Vec::from_iter(servers.iter().map(member));
 
     crate::agent::raise_open_files();
+
+    // Real agents have hosts of their own. Here thousands would starve the servers, until those lose their leader.
+    rustix::process::nice(10).expect("a lower priority");
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     let seen = Arc::new(Observations::default());
     let agents = runtime.block_on(start(first..end, fleet, &arguments[3], &servers, &seen));

@@ -1,7 +1,7 @@
 //! Default reads and watches through a client agent, which its server confirms instead of sending the rows.
 
 use super::super::mixed::old_binary;
-use super::{Agent, CLOSED, LONG, ROOT, Site, client, server, text};
+use super::{Agent, CLOSED, LONG, ROOT, Site, client, metric, server, text};
 use crate::http::{self, Answer, Request};
 use serde_json::{Value, json};
 use std::io::Read;
@@ -20,18 +20,6 @@ const LISTS: [&str; 8] = [
     "/v1/kv/app/?recurse",
     "/v1/kv/app/?keys&consistent",
 ];
-
-fn metric(agent: &Agent, name: &str) -> u64 {
-    let page = text(
-        &agent
-            .ask(ROOT, "GET /v1/agent/metrics?format=prometheus", "")
-            .body,
-    );
-    let value = page
-        .lines()
-        .find_map(|line| line.strip_prefix(&format!("consul_{name} "))?.parse().ok());
-    value.unwrap_or_else(|| panic!("no {name} in {page}"))
-}
 
 fn get(agent: &Agent, token: &str, path: &str) -> Answer {
     agent.ask(token, &format!("GET {path}"), "")
@@ -124,6 +112,36 @@ fn every_list_is_read_and_watched_from_a_view_with_the_servers_answer() {
             "{path}"
         );
     }
+}
+
+#[test]
+fn views_follow_a_restore_and_a_restart_of_their_server() {
+    let site = Site::new("confirmed-restore");
+    let mut server = server(&site, &[PROMETHEUS]);
+    let agent = client(&site, 2, &[PROMETHEUS]);
+    let archive = site.folder.join("one.snap").display().to_string();
+
+    add_instance(&server, 0);
+    server.prints(ROOT, "snapshot save", &[&archive]);
+    add_instance(&server, 1);
+    await_view(&agent, ROOT, WEB);
+
+    let woken = watch(&agent, ROOT, WEB, || {
+        server.prints(ROOT, "snapshot restore", &[&archive]);
+    });
+    assert_eq!(text(&woken.body), text(&get(&server, ROOT, WEB).body));
+    assert!(!text(&woken.body).contains("x1"));
+
+    server.kill();
+    server.start();
+    server.until("it leads again", || server.leader().is_some());
+    add_instance(&server, 2);
+
+    await_view(&agent, ROOT, WEB);
+    assert_eq!(
+        content(&get(&agent, ROOT, WEB)),
+        content(&get(&server, ROOT, WEB))
+    );
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Default and consistent reads at followers.
 
-use super::{Agent, CLOSED, LONG, ROOT, Site, server, text};
+use super::{Agent, CLOSED, LONG, ROOT, Site, metric, server, text};
 use crate::http::{self, Request, header};
 use rustix::process::Signal;
 use serde_json::Value;
@@ -30,18 +30,6 @@ fn three(site: &Site) -> [Agent; 3] {
         answers_itself(&follower, "GET /v1/kv/k")
     });
     [leader, follower, open]
-}
-
-fn metric(server: &Agent, name: &str) -> u64 {
-    let page = text(
-        &server
-            .ask(ROOT, "GET /v1/agent/metrics?format=prometheus", "")
-            .body,
-    );
-    let value = page
-        .lines()
-        .find_map(|line| line.strip_prefix(&format!("consul_{name} "))?.parse().ok());
-    value.unwrap_or_else(|| panic!("no {name} in {page}"))
 }
 
 fn answers_itself(server: &Agent, line: &str) -> bool {

@@ -192,6 +192,19 @@ impl Agent {
     }
 }
 
+/// A value on the agent's page for Prometheus.
+fn metric(agent: &Agent, name: &str) -> u64 {
+    let page = text(
+        &agent
+            .ask(ROOT, "GET /v1/agent/metrics?format=prometheus", "")
+            .body,
+    );
+    let value = page
+        .lines()
+        .find_map(|line| line.strip_prefix(&format!("consul_{name} "))?.parse().ok());
+    value.unwrap_or_else(|| panic!("no {name} in {page}"))
+}
+
 fn string(value: &Value) -> String {
     value.as_str().expect("a string").to_owned()
 }
