@@ -91,11 +91,11 @@ fn of_node(instance: &Instance, kind: RecordType) {
         match data {
             RData::A(address) => assert_eq!(
                 Ok(IpAddr::from(address.0)),
-                instance.node.spec.address.parse()
+                ip_of(&instance.node.spec.address)
             ),
             RData::AAAA(address) => assert_eq!(
                 Ok(IpAddr::from(address.0)),
-                instance.node.spec.address.parse()
+                ip_of(&instance.node.spec.address)
             ),
             RData::CNAME(name) => assert!(is_name(&name.0, &instance.node.spec.address)),
             RData::TXT(text) => judge_text(&text.txt_data.concat(), &instance.node.spec.meta),
@@ -136,16 +136,32 @@ fn told(name: &str, kind: RecordType, rows: &Rows) -> Vec<(ReadName, RData)> {
         .collect()
 }
 
+/// The instance's address, or its node's if it has none but the service's own name.
+fn address_of(instance: &Instance) -> &str {
+    let own = instance.service.address();
+    let in_zone = own.to_ascii_lowercase();
+    let in_zone = in_zone
+        .trim_end_matches('.')
+        .strip_suffix(".service.consul");
+
+    if own.is_empty() || in_zone == Some(instance.service.name()) {
+        &instance.node.spec.address
+    } else {
+        own
+    }
+}
+
+/// `::ffff:10.0.0.1` is an IPv4 address.
+fn ip_of(address: &str) -> Result<IpAddr, std::net::AddrParseError> {
+    address.parse().map(|ip: IpAddr| ip.to_canonical())
+}
+
 fn judge(instance: &Instance, data: &RData) {
     let (service, node) = (&instance.service, &instance.node.spec);
-    let address = if service.address().is_empty() {
-        &node.address
-    } else {
-        service.address()
-    };
+    let address = address_of(instance);
     match data {
-        RData::A(read) => assert_eq!(Ok(IpAddr::from(read.0)), address.parse()),
-        RData::AAAA(read) => assert_eq!(Ok(IpAddr::from(read.0)), address.parse()),
+        RData::A(read) => assert_eq!(Ok(IpAddr::from(read.0)), ip_of(address)),
+        RData::AAAA(read) => assert_eq!(Ok(IpAddr::from(read.0)), ip_of(address)),
         RData::CNAME(name) => assert!(is_name(&name.0, address)),
         RData::SRV(srv) => {
             assert_eq!((i64::from(srv.port), srv.priority), (service.port(), 1));
@@ -176,7 +192,7 @@ fn judge_target(instance: &Instance, target: &ReadName) {
             .next()
             .is_some_and(|hex| matches!(hex.len(), 8 | 32));
     assert!(
-        is_ours || is_hex || is_name(target, service.address()),
+        is_ours || is_hex || is_name(target, address_of(instance)),
         "{target}"
     );
 }

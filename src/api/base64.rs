@@ -1,7 +1,14 @@
 //! Base64 as clients send it.
 
 use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
+use base64::alphabet;
+use base64::engine::general_purpose::{GeneralPurpose, PAD};
+
+/// Go ignores the unused bits of the last symbol.
+const LENIENT: GeneralPurpose = GeneralPurpose::new(
+    &alphabet::STANDARD,
+    PAD.with_decode_allow_trailing_bits(true),
+);
 
 /// Decodes base64 (RFC 4648 section 4). Line breaks are ignored, as in Go: `base64` and PEM tools insert one every 64
 /// or 76 characters.
@@ -12,9 +19,9 @@ pub fn from_base64(text: &str) -> Result<Vec<u8>, usize> {
     use base64::DecodeError::{InvalidByte, InvalidLastSymbol, InvalidLength, InvalidPadding};
     let is_end = |c: char| matches!(c, '\r' | '\n');
     let decoded = if text.contains(is_end) {
-        STANDARD.decode(text.replace(is_end, ""))
+        LENIENT.decode(text.replace(is_end, ""))
     } else {
-        STANDARD.decode(text)
+        LENIENT.decode(text)
     };
     decoded.map_err(|error| match error {
         InvalidByte(at, _) | InvalidLastSymbol(at, _) => {
@@ -31,6 +38,11 @@ pub fn from_base64(text: &str) -> Result<Vec<u8>, usize> {
 #[cfg(test)]
 mod tests {
     use super::from_base64;
+
+    #[test]
+    fn the_unused_bits_of_the_last_symbol_may_be_set() {
+        assert_eq!(from_base64("eB=="), Ok(b"x".to_vec()));
+    }
 
     #[test]
     fn ends_of_lines_are_overlooked_and_other_bytes_are_told_where_they_stand() {

@@ -4,7 +4,11 @@ use muster_acl::Denial;
 use muster_model::ErrorKind;
 use std::borrow::Cow;
 
-/// A client agent's RPC rate limit was hit. Consul responds with 429 and no body.
+/// The body of a client agent's 429. Consul sends none.
+const RPC_RATE_ADVICE: &str =
+    "the agent's rate limit exceeded: try again later, or raise its limits.rpc_rate";
+
+/// A client agent's RPC rate limit was hit.
 pub const RPC_RATE_EXCEEDED: &str = "RPC rate limit exceeded";
 
 /// An HTTP status and message. Consul's clients match on the message.
@@ -30,7 +34,7 @@ impl ApiError {
     /// The error with Consul's status for `kind`: 500, except for ACLs and limits.
     pub fn of_kind(kind: ErrorKind, text: impl Into<Cow<'static, str>>) -> ApiError {
         let (status, text) = match kind {
-            ErrorKind::RateLimited => (429, Cow::Borrowed("")),
+            ErrorKind::RateLimited => (429, Cow::Borrowed(RPC_RATE_ADVICE)),
             ErrorKind::Overloaded => (503, text.into()),
             ErrorKind::TooLarge => (413, text.into()),
             ErrorKind::AclDisabled => (401, text.into()),
@@ -70,7 +74,7 @@ impl ApiError {
     /// by [`ErrorKind`].
     pub fn of_refusal(text: String) -> ApiError {
         let status = match text.as_str() {
-            RPC_RATE_EXCEEDED => return ApiError::new(429, ""),
+            RPC_RATE_EXCEEDED => return ApiError::new(429, RPC_RATE_ADVICE),
             super::acl::DISABLED => 401,
             text if Denial::is_text_of(text) => 403,
             _ => 500,

@@ -37,6 +37,8 @@ pub mod read;
 pub mod registration;
 pub mod reload;
 pub mod remote_exec;
+#[doc(hidden)]
+pub mod request_target;
 pub mod session;
 pub mod txn;
 pub mod ui;

@@ -224,7 +224,8 @@ pub fn parse_heartbeat(body: &[u8]) -> Result<HeartbeatBody, ApiError> {
         return Err(refused("EOF"));
     }
     let fields: BTreeMap<String, Option<String>> =
-        serde_json::from_slice(body).map_err(|error| refused(&error.to_string()))?;
+        serde_json::from_str(&muster_model::repair_json(body))
+            .map_err(|error| refused(&error.to_string()))?;
     let (mut status, mut output) = (String::new(), String::new());
     for (name, value) in fields {
         match name.to_lowercase().as_str() {

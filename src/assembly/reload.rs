@@ -28,7 +28,9 @@ pub enum ReloadError {
     #[error("{0}")]
     Unreadable(String),
     /// It has script checks, which are disabled on this agent.
-    #[error(transparent)]
+    #[error(
+        "{0}\nThese switches take effect only at a restart: once one of them is set, restart the agent instead of reloading it"
+    )]
     Scripts(#[from] ScriptsRefused),
     /// A service or check definition is invalid.
     #[error(transparent)]

@@ -1,15 +1,25 @@
-//! Connecting to `host:port`, with the error texts of Go's `net`, which operators know from Consul.
+//! Connecting to `host:port` as Go does, with the error texts of its `net`, which operators know from Consul.
+//!
+//! The host may be empty for this machine, or an IPv6 address with a zone. The port may be a name in `/etc/services`.
 
 pub use muster_runtime::os_text;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use muster_runtime::{Runtime, sleep};
 use std::fmt;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::pin::pin;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6};
+use std::path::Path;
 use std::time::Duration;
 
-/// Happy Eyeballs delay before the second address family is tried (RFC 8305, section 5, with Go's value).
+/// The delay before the next address of a name is tried too (RFC 8305, section 5, with Go's value).
 const HEAD_START: Duration = Duration::from_millis(300);
+
+const MAX_SERVICES_FILE_BYTES: usize = 2 << 20;
+/// For hosts without `/etc/services`, such as a minimal container.
+const WELL_KNOWN_PORTS: &str = "ftp 21/tcp\nssh 22/tcp\nsmtp 25/tcp\ndomain 53/tcp\ndomain 53/udp\nhttp 80/tcp\n\
+    pop3 110/tcp\nimap2 143/tcp\nhttps 443/tcp\nimaps 993/tcp\npop3s 995/tcp";
 
 /// Why no connection could be opened.
 #[derive(Debug)]
@@ -23,6 +33,7 @@ enum DialFailure {
     MissingPort(String),
     UnknownPort(String),
     UnknownHost(String),
+    UnknownZone(String),
     NotConnected { to: SocketAddr, cause: io::Error },
 }
 
@@ -39,6 +50,12 @@ impl fmt::Display for DialError {
             DialFailure::UnknownHost(host) => {
                 write!(f, "dial {network}: lookup {host}: no such host")
             }
+            DialFailure::UnknownZone(host) => {
+                write!(
+                    f,
+                    "dial {network}: address {host}: no such network interface"
+                )
+            }
             DialFailure::NotConnected { to, cause } => {
                 write!(f, "dial {network} {to}: connect: {}", os_text(cause))
             }
@@ -48,30 +65,59 @@ impl fmt::Display for DialError {
 
 impl std::error::Error for DialError {}
 
+/// The system's own error, where it has reported one.
+impl From<DialError> for io::Error {
+    fn from(error: DialError) -> io::Error {
+        match error.cause {
+            DialFailure::NotConnected { cause, .. } => cause,
+            _ => io::Error::new(io::ErrorKind::NotFound, error.cause_text()),
+        }
+    }
+}
+
+impl DialError {
+    fn cause_text(&self) -> String {
+        let text = self.to_string();
+        text.split_once(": ")
+            .map_or(&*text, |(_, cause)| cause)
+            .to_owned()
+    }
+}
+
 /// Splits `addr` into host and port. The host may be in brackets; otherwise the port follows the last colon.
 pub fn split(addr: &str) -> Option<(&str, &str)> {
     let (host, port) = addr.rsplit_once(':')?;
     match host.strip_prefix('[') {
         Some(host) => Some((host.strip_suffix(']')?, port)),
-        None if host.contains(':') => host.parse::<Ipv6Addr>().ok().map(|_| (host, port)),
+        None if host.contains(':') => without_zone(host)
+            .parse::<Ipv6Addr>()
+            .ok()
+            .map(|_| (host, port)),
         None => Some((host, port)),
     }
 }
 
+/// `fe80::1` for `fe80::1%eth0`. A zone means nothing to another host, so no header or certificate has it.
+#[doc(hidden)]
+pub fn without_zone(host: &str) -> &str {
+    host.split_once('%').map_or(host, |(address, _)| address)
+}
+
 /// Connects to `addr`. The caller sets the timeout.
 pub async fn tcp<R: Runtime>(addr: &str) -> Result<R::TcpStream, DialError> {
-    let mut addrs = addresses::<R>("tcp", addr).await?;
-    let Some(last) = addrs.pop() else {
-        return Err(DialError {
-            network: "tcp",
-            cause: DialFailure::UnknownHost(addr.to_owned()),
-        });
-    };
-    if addrs.is_empty() {
-        return one::<R>(last).await;
-    }
-    addrs.push(last);
-    race::<R>(addrs).await
+    let addrs = addresses::<R>("tcp", addr).await?;
+    first_to_accept::<R>(addrs).await
+}
+
+/// Like [`tcp`], for a host and a port that are given apart.
+#[doc(hidden)]
+pub async fn tcp_at<R: Runtime>(host: &str, port: u16) -> Result<R::TcpStream, DialError> {
+    let addrs = resolve::<R>(host, port).await;
+    let addrs = addrs.map_err(|cause| DialError {
+        network: "tcp",
+        cause,
+    })?;
+    first_to_accept::<R>(addrs).await
 }
 
 /// Resolves `addr` to at least one address.
@@ -82,23 +128,65 @@ pub async fn addresses<R: Runtime>(
     if let Ok(addr) = addr.parse::<SocketAddr>() {
         return Ok(vec![addr]);
     }
+
     let failed = |cause| DialError { network, cause };
     let (host, port) =
         split(addr).ok_or_else(|| failed(DialFailure::MissingPort(addr.to_owned())))?;
-    let port: u16 = port
-        .parse()
-        .map_err(|_| failed(DialFailure::UnknownPort(port.to_owned())))?;
+    let number = port_number::<R>(network, port).await;
+    let number = number.ok_or_else(|| failed(DialFailure::UnknownPort(port.to_owned())))?;
+
+    resolve::<R>(host, number).await.map_err(failed)
+}
+
+async fn port_number<R: Runtime>(network: &str, port: &str) -> Option<u16> {
+    if port
+        .bytes()
+        .all(|byte| byte.is_ascii_digit() || byte == b'+')
+    {
+        return port.parse().ok();
+    }
+
+    let file = R::read_file(Path::new("/etc/services"), MAX_SERVICES_FILE_BYTES).await;
+    let file = file.unwrap_or_default();
+    let tables = [&*String::from_utf8_lossy(&file), WELL_KNOWN_PORTS];
+    tables
+        .iter()
+        .find_map(|table| named_port(table, network, port))
+}
+
+/// Looks `name` up in a table whose lines are `name port/network alias... # comment`.
+fn named_port(table: &str, network: &str, name: &str) -> Option<u16> {
+    table.lines().find_map(|line| {
+        let mut words = line.split('#').next()?.split_whitespace();
+        let first_name = words.next()?;
+        let (port, own_network) = words.next()?.split_once('/')?;
+
+        let mut names = words.chain([first_name]);
+        let is_wanted = own_network == network && names.any(|own| own.eq_ignore_ascii_case(name));
+        port.parse().ok().filter(|_| is_wanted)
+    })
+}
+
+async fn resolve<R: Runtime>(host: &str, port: u16) -> Result<Vec<SocketAddr>, DialFailure> {
     if host.is_empty() {
         return Ok(vec![(Ipv4Addr::LOCALHOST, port).into()]);
     }
+
+    if let Some((ip, zone)) = host.split_once('%')
+        && let Ok(ip) = ip.parse()
+    {
+        let index = zone.parse().ok().or_else(|| R::interface_index(zone));
+        let index = index.ok_or_else(|| DialFailure::UnknownZone(host.to_owned()))?;
+        return Ok(vec![SocketAddrV6::new(ip, port, 0, index).into()]);
+    }
+
     let found: Vec<IpAddr> = R::resolve(host).await.unwrap_or_default();
     if found.is_empty() {
-        return Err(failed(DialFailure::UnknownHost(host.to_owned())));
+        return Err(DialFailure::UnknownHost(host.to_owned()));
     }
-    Ok(found
-        .into_iter()
-        .map(|ip| SocketAddr::new(ip, port))
-        .collect())
+    Ok(Vec::from_iter(
+        found.into_iter().map(|ip| SocketAddr::new(ip, port)),
+    ))
 }
 
 async fn one<R: Runtime>(to: SocketAddr) -> Result<R::TcpStream, DialError> {
@@ -108,57 +196,117 @@ async fn one<R: Runtime>(to: SocketAddr) -> Result<R::TcpStream, DialError> {
     })
 }
 
-/// Tries the addresses in order. Returns the first error if all fail.
-async fn in_turn<R: Runtime>(addrs: Vec<SocketAddr>) -> Result<R::TcpStream, DialError> {
-    let mut first = None;
-    for to in addrs {
-        match one::<R>(to).await {
-            Ok(stream) => return Ok(stream),
-            Err(cause) => first = first.or(Some(cause)),
+/// Starts on the next address when an attempt fails, or after [`HEAD_START`]. Earlier attempts go on, so one that
+/// drops packets does not use up the timeout of the others. Returns the earliest error if all fail.
+async fn first_to_accept<R: Runtime>(addrs: Vec<SocketAddr>) -> Result<R::TcpStream, DialError> {
+    if let [only] = addrs[..] {
+        return one::<R>(only).await;
+    }
+
+    let mut untried = alternating_families(addrs).into_iter();
+    let mut attempts = FuturesUnordered::new();
+    let mut first_error = None;
+
+    loop {
+        attempts.extend(untried.next().map(one::<R>));
+
+        tokio::select! {
+            biased;
+            ended = attempts.next() => match ended {
+                Some(Ok(stream)) => return Ok(stream),
+                Some(Err(error)) => first_error = first_error.or(Some(error)),
+                None => return Err(first_error.expect("a name has at least one address")),
+            },
+            () = sleep::<R>(HEAD_START), if untried.len() > 0 => {}
         }
     }
-    Err(first.expect("there is an address"))
 }
 
-/// Tries the family of the first address, and the other one after [`HEAD_START`] or once the first has failed.
-async fn race<R: Runtime>(addrs: Vec<SocketAddr>) -> Result<R::TcpStream, DialError> {
-    let is_first_family = addrs[0].is_ipv6();
-    let (first, second): (Vec<SocketAddr>, Vec<SocketAddr>) = addrs
-        .into_iter()
-        .partition(|addr| addr.is_ipv6() == is_first_family);
-    let mut leading = pin!(in_turn::<R>(first));
-    if second.is_empty() {
-        return leading.await;
-    }
-    let failed = tokio::select! {
-        biased;
-        done = &mut leading => match done {
-            Ok(stream) => return Ok(stream),
-            Err(cause) => Some(cause),
-        },
-        () = sleep::<R>(HEAD_START) => None,
-    };
-    let mut following = pin!(in_turn::<R>(second));
-    if let Some(cause) = failed {
-        return following.await.map_err(|_| cause);
-    }
-    tokio::select! {
-        biased;
-        done = &mut leading => match done {
-            Ok(stream) => Ok(stream),
-            Err(cause) => following.await.map_err(|_| cause),
-        },
-        done = &mut following => match done {
-            Ok(stream) => Ok(stream),
-            Err(_) => leading.await,
-        },
-    }
+/// The resolver's order, with IPv4 and IPv6 taking turns (RFC 8305, section 4).
+fn alternating_families(addrs: Vec<SocketAddr>) -> Vec<SocketAddr> {
+    let mut counts = [0, 0];
+    let mut ranked = Vec::from_iter(addrs.into_iter().map(|addr| {
+        let count = &mut counts[usize::from(addr.is_ipv6())];
+        *count += 1;
+        (*count, addr)
+    }));
+
+    ranked.sort_by_key(|(rank, _)| *rank);
+    Vec::from_iter(ranked.into_iter().map(|(_, addr)| addr))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{os_text, split};
+    use super::{
+        WELL_KNOWN_PORTS, addresses, alternating_families, first_to_accept, named_port, os_text,
+        split,
+    };
+    use muster_runtime::{Runtime, timeout, tokio::Tokio};
     use std::io;
+    use std::net::{SocketAddr, TcpListener, TcpStream};
+    use std::time::Duration;
+
+    #[test]
+    fn a_port_is_found_by_its_name_or_an_alias() {
+        let table = "# http-alt 1/tcp\nhttp-alt 2/udp\nhttp-alt\t8080/tcp webcache # proxy\n";
+        let port = |name| named_port(table, "tcp", name);
+        assert_eq!(
+            ["HTTP-alt", "webcache", "proxy"].map(port),
+            [Some(8080), Some(8080), None]
+        );
+        assert_eq!(named_port(WELL_KNOWN_PORTS, "tcp", "pop3"), Some(110));
+    }
+
+    #[test]
+    fn a_zone_names_an_interface() {
+        let resolved = |addr: &str| {
+            let found = Tokio::block_on(addresses::<Tokio>("tcp", addr));
+            found
+                .map(|found| found[0].to_string())
+                .map_err(|error| error.to_string())
+        };
+        let loopback = if cfg!(target_os = "linux") {
+            "lo"
+        } else {
+            "lo0"
+        };
+
+        assert_eq!(
+            resolved(&format!("[fe80::1%{loopback}]:https")).as_deref(),
+            Ok("[fe80::1%1]:443")
+        );
+        assert_eq!(
+            resolved("[fe80::1%none7]:80").unwrap_err(),
+            "dial tcp: address fe80::1%none7: no such network interface"
+        );
+    }
+
+    #[test]
+    fn families_take_turns() {
+        let parsed = |all: [&str; 4]| all.map(|it| it.parse::<SocketAddr>().unwrap());
+        assert_eq!(
+            alternating_families(parsed(["[::1]:1", "[::2]:1", "[::3]:1", "10.0.0.1:1"]).into()),
+            parsed(["[::1]:1", "10.0.0.1:1", "[::2]:1", "[::3]:1"])
+        );
+    }
+
+    #[test]
+    fn a_silent_address_does_not_hold_up_the_next() {
+        let [silent, open] = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+        let addrs = [&silent, &open].map(|listener| listener.local_addr().unwrap());
+
+        // With a full accept queue it drops further packets.
+        rustix::net::listen(&silent, 0).unwrap();
+        let _first = TcpStream::connect(addrs[0]).unwrap();
+        let _second = TcpStream::connect_timeout(&addrs[0], Duration::from_millis(100));
+
+        let reached = Tokio::block_on(async {
+            let connecting = first_to_accept::<Tokio>(addrs.into());
+            let stream = timeout::<Tokio, _>(Duration::from_secs(20), connecting).await;
+            stream.unwrap().unwrap().peer_addr().unwrap()
+        });
+        assert_eq!(reached, addrs[1]);
+    }
 
     #[test]
     fn a_host_may_stand_in_brackets() {

@@ -4,7 +4,6 @@ use super::script::{captured, status_of};
 use super::{ProbeSetting, RunLimits, critical};
 use crate::docker::{Exec, execute};
 use muster_health::CheckResult;
-use muster_model::duration;
 use muster_runtime::{OutputTail, Runtime, timeout};
 
 /// Runs a command in a container. After a timeout it keeps running there, because an exec cannot be stopped.
@@ -25,10 +24,7 @@ pub async fn run<R: Runtime>(
             output: captured(&output),
         },
         Ok(Err(cause)) => critical(cause.to_string()),
-        Err(_) => critical(format!(
-            "Timed out ({}) running check",
-            duration::format(bounds.timeout)
-        )),
+        Err(_) => super::script::timed_out(bounds, &output),
     }
 }
 

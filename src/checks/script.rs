@@ -19,11 +19,8 @@ pub async fn run<R: Runtime>(args: &[String], bounds: RunLimits) -> CheckResult 
     match R::run_command(command).await {
         Ok(ProgramOutcome {
             ended: ProgramEnd::TimedOut,
-            ..
-        }) => critical(format!(
-            "Timed out ({}) running check",
-            duration::format(bounds.timeout)
-        )),
+            output,
+        }) => timed_out(bounds, &output),
         Ok(ProgramOutcome {
             ended: ProgramEnd::Exited(code),
             output,
@@ -37,6 +34,23 @@ pub async fn run<R: Runtime>(args: &[String], bounds: RunLimits) -> CheckResult 
         }) => critical(captured(&output)),
         Err(cause) => critical(not_started(args, &cause)),
     }
+}
+
+/// The result of a program that has run into its timeout. What it printed often says what it was waiting for.
+pub(super) fn timed_out(bounds: RunLimits, output: &OutputTail) -> CheckResult {
+    let notice = format!(
+        "Timed out ({}) running check",
+        duration::format(bounds.timeout)
+    );
+    if output.bytes().is_empty() {
+        return critical(notice);
+    }
+
+    // The notice counts towards the limit, which would cut off the last lines.
+    let text = output.text();
+    let room = bounds.output.saturating_sub(notice.len() + 2);
+    let start = text.ceil_char_boundary(text.len().saturating_sub(room));
+    critical(format!("{notice}\n\n{}", &text[start..]))
 }
 
 pub fn status_of(code: i64) -> CheckStatus {
@@ -115,7 +129,10 @@ mod tests {
         );
         assert_eq!(
             (verdict.status, verdict.output.as_str()),
-            (CheckStatus::Critical, "Timed out (300ms) running check")
+            (
+                CheckStatus::Critical,
+                "Timed out (300ms) running check\n\nbegun\n"
+            )
         );
     }
 

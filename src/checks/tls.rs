@@ -87,7 +87,7 @@ pub async fn secure<R: Runtime, S: AsyncRead + AsyncWrite + Unpin>(
     clients: &TlsClients,
 ) -> Result<MaybeTls<S>, TlsError> {
     let host = if tls.server_name.is_empty() {
-        dial::split(addr).map_or(addr, |(host, _)| host)
+        dial::split(addr).map_or(addr, |(host, _)| dial::without_zone(host))
     } else {
         &tls.server_name
     };

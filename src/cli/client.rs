@@ -1,6 +1,6 @@
 //! The HTTP client of commands: the agent's address, the ACL token and error messages.
 
-use super::args::{Args, FlagSpec, switch, value};
+use super::args::{Args, FlagSpec, NO_EFFECT, switch, value};
 use super::files::read_file;
 use super::http::{HttpAddress, HttpRequest, HttpResponse, SinkError};
 use super::https::{self, Https};
@@ -76,6 +76,11 @@ pub(super) const SERVER_FLAGS: &[FlagSpec] = &[
         "Let any server respond, not only the leader. The result may be stale.",
     ),
 ];
+
+/// The same flags for commands that the agent serves itself.
+pub(super) const IGNORED_SERVER_FLAGS: &[FlagSpec] =
+    &[value("datacenter", "name", NO_EFFECT), IGNORED_STALE];
+pub(super) const IGNORED_STALE: FlagSpec = switch("stale", NO_EFFECT);
 
 /// The process environment and I/O of a command. Tests substitute canned responses.
 pub(super) trait CommandEnvironment {
@@ -303,7 +308,7 @@ impl<'a> Client<'a> {
 fn token(args: &Args, env: &dyn CommandEnvironment) -> Result<Option<String>, String> {
     match (token_file(args, env), args.value("token")) {
         (Some(file), _) => read_token(&file).map(Some),
-        (None, Some(token)) => Ok(Some(token.to_owned()).filter(|token| !token.is_empty())),
+        (None, Some(token)) => Ok(Some(token.to_owned())),
         (None, None) => Ok(env.var("CONSUL_HTTP_TOKEN")),
     }
 }
@@ -345,7 +350,9 @@ fn located(
             let GivenAddress { host, port, scheme } = endpoint(address)?;
             let in_tls = scheme == Some(AddressScheme::Https)
                 || scheme.is_none() && https::is_asked_for(env);
-            let https = in_tls.then(|| Https::new(args, env, &host)).transpose()?;
+            let https = in_tls
+                .then(|| Https::new(args, env, muster_checks::dial::without_zone(&host)))
+                .transpose()?;
             Ok(HttpAddress::Tcp { host, port, https })
         }
     }
@@ -400,10 +407,12 @@ fn endpoint(address: &str) -> Result<GivenAddress, String> {
             .map_or((rest, None), |(host, port)| (host, Some(port))),
     };
     let port = port.map_or(Some(default_port), |port| port.parse().ok());
+    // As in Go, an empty host is this machine.
+    let host = if host.is_empty() { "127.0.0.1" } else { host };
     match port {
-        Some(port) if !host.is_empty() && !host.contains(['/', ' ', '?', '#', '@']) => {
+        Some(port) if !rest.is_empty() && !host.contains(['/', ' ', '?', '#', '@']) => {
             Ok(GivenAddress {
-                host: host.to_owned(),
+                host: host.replacen("%25", "%", 1),
                 port,
                 scheme,
             })
@@ -427,11 +436,13 @@ mod tests {
             ("localhost", "localhost", 8500),
             ("[::1]:8500", "::1", 8500),
             ("::1", "::1", 8500),
+            (":8500", "127.0.0.1", 8500),
+            ("http://[fe80::1%25eth0]:8500", "fe80::1%eth0", 8500),
         ] {
             let found = endpoint(text).unwrap();
             assert_eq!((found.host.as_str(), found.port), (host, port), "{text}");
         }
-        for text in ["ftp://x", "x:port", "", ":8500", "http://user@x", "x/y"] {
+        for text in ["ftp://x", "x:port", "", "http://user@x", "x/y"] {
             assert!(endpoint(text).is_err(), "{text}");
         }
     }

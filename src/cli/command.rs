@@ -1,7 +1,7 @@
 //! The list of all commands.
 
 use super::call::{Action, CliCommand};
-use super::client::{CLIENT_FLAGS, DATACENTER, SERVER_FLAGS};
+use super::client::{CLIENT_FLAGS, DATACENTER, IGNORED_SERVER_FLAGS, IGNORED_STALE, SERVER_FLAGS};
 use super::report::FORMAT;
 use super::{
     agent, catalog, completion, debug, docker, event, exec, info, join, keyring, kv, leave, lock,
@@ -157,7 +157,7 @@ const COMMANDS: &[CliCommand] = &[
         arguments: "",
         about: "Lists the known datacenters.",
         example: "",
-        flags: || [&[FORMAT], CLIENT_FLAGS].concat(),
+        flags: || [&[FORMAT], CLIENT_FLAGS, IGNORED_SERVER_FLAGS].concat(),
         action: Action::Report(catalog::datacenters),
     },
     CliCommand {
@@ -301,7 +301,7 @@ const COMMANDS: &[CliCommand] = &[
         arguments: "PREFIX COMMAND [ARGUMENT...]",
         about: "Runs a command while holding a distributed lock or semaphore.",
         example: "-try=10s locks/backup ./backup.sh",
-        flags: || [lock::FLAGS, CLIENT_FLAGS, DATACENTER].concat(),
+        flags: || [lock::FLAGS, CLIENT_FLAGS, DATACENTER, &[IGNORED_STALE]].concat(),
         action: Action::Report(lock::run),
     },
     CliCommand {

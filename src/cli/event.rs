@@ -77,7 +77,7 @@ pub(super) fn fire(call: &Invocation<'_>) -> CommandResult {
     };
     let payload = match call.args.words.as_slice() {
         [] => Vec::new(),
-        [payload] => payload.clone().into_bytes(),
+        [payload] => super::raw_args::last_word(payload),
         [_, more @ ..] => {
             return Err(format!(
                 "Too many command line arguments: {} beside the payload",

@@ -5,13 +5,13 @@ use super::upload::FileBody;
 use bytes::Bytes;
 use http_body_util::Full;
 use muster_api::lock::TOKEN_HEADER;
+use muster_checks::dial;
 use muster_http::{HttpConnection, OutgoingBody};
 use muster_model::ErrorKind;
 use muster_runtime::tokio::Tokio;
 use muster_runtime::{Runtime, os_text, timeout};
 use std::fmt;
 use std::io;
-use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -51,7 +51,9 @@ impl HttpAddress {
     /// The value of the `Host` header.
     pub(super) fn authority(&self) -> String {
         match self {
-            HttpAddress::Tcp { host, port, .. } if host.contains(':') => format!("[{host}]:{port}"),
+            HttpAddress::Tcp { host, port, .. } if host.contains(':') => {
+                format!("[{}]:{port}", dial::without_zone(host))
+            }
             HttpAddress::Tcp { host, port, .. } => format!("{host}:{port}"),
             HttpAddress::Unix(_) => "localhost".to_owned(),
         }
@@ -204,31 +206,15 @@ pub(super) async fn connect(to: &HttpAddress) -> io::Result<AgentStream> {
                 .map_err(|e| undialled("unix", e))?,
         )),
         HttpAddress::Tcp { host, port, https } => {
-            let stream = connect_tcp(host, *port)
+            let stream = dial::tcp_at::<Tokio>(host, *port)
                 .await
-                .map_err(|e| undialled("tcp", e))?;
+                .map_err(|e| undialled("tcp", e.into()))?;
             match https {
                 None => Ok(Box::new(stream)),
                 Some(https) => Ok(Box::new(https.secure(stream).await?)),
             }
         }
     }
-}
-
-/// Connects to the first of the host's addresses that accepts.
-async fn connect_tcp(host: &str, port: u16) -> io::Result<<Tokio as Runtime>::TcpStream> {
-    let addresses = match host.parse() {
-        Ok(ip) => vec![ip],
-        Err(_) => Tokio::resolve(host).await?,
-    };
-    let mut last = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
-    for ip in addresses {
-        match Tokio::tcp_connect(SocketAddr::new(ip, port)).await {
-            Ok(stream) => return Ok(stream),
-            Err(error) => last = error,
-        }
-    }
-    Err(last)
 }
 
 async fn exchange(

@@ -37,6 +37,7 @@ mod operator;
 mod preflight;
 mod program;
 mod proxy;
+mod raw_args;
 mod registrator;
 mod reload;
 mod remote;
@@ -54,6 +55,7 @@ mod upload;
 mod validate;
 mod version;
 mod watch;
+mod zero_values;
 
 #[cfg(test)]
 mod tests;
@@ -116,7 +118,7 @@ fn execute(args: &[String], env: &dyn CommandEnvironment) -> CommandEnd {
 
 fn call(command: &CliCommand, args: &[String], env: &dyn CommandEnvironment) -> CommandEnd {
     let program = env.program();
-    let args = match Args::parse(args, &(command.flags)()) {
+    let args = match zero_values::parse(command.name, args, (command.flags)()) {
         Ok(args) => args,
         Err(ArgsError::HelpAsked) => {
             return CommandEnd::Report(Report::text(help::of_command(command, program)));

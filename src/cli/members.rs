@@ -8,6 +8,7 @@ use super::report::{CommandResult, FORMAT, OutputFormat, Report};
 use super::table::{header, table};
 use muster_api::agent::MEMBER_FIELDS;
 use muster_filter::{FieldValue, Filter, Filterable};
+use muster_model::go_regex;
 use muster_model::{MemberTags, TagSelector};
 use regex::Regex;
 use serde::Deserialize;
@@ -219,7 +220,8 @@ fn detailed(members: &[ListedMember]) -> String {
 
 /// A regular expression, found anywhere in a status unless it is anchored.
 fn status_pattern(text: &str) -> Result<Regex, String> {
-    Regex::new(text).map_err(|error| format!("Failed to compile status regexp: {error}"))
+    go_regex::compile(text, go_regex::DEFAULT_MAX_BYTES)
+        .map_err(|error| format!("Failed to compile status regexp: {error}"))
 }
 
 #[cfg(test)]

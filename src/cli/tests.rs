@@ -372,7 +372,7 @@ fn kv_put_says_what_was_written_or_why_not() {
     );
     assert_eq!(
         refusal(&fake.line("kv put -cas a x")),
-        "Error! Must specify -modify-index with -cas"
+        "Error! Did not write to a: CAS performed with index=0 and key already exists."
     );
     assert_eq!(
         refusal(&fake.line("kv put big x")),

@@ -6,10 +6,12 @@ use super::reader::SettingsReader;
 use super::template;
 use super::{Listen, SocketAccess};
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 const ANY: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
+/// A socket on `::` takes IPv4 too.
+const ANY_FAMILY: IpAddr = IpAddr::V6(Ipv6Addr::UNSPECIFIED);
 
 /// Whether the agent is a server: only servers listen for RPC and WAN gossip.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -23,21 +25,18 @@ pub(super) struct Addresses {
     pub(super) listen: Listen,
     pub(super) advertise: IpAddr,
     pub(super) advertise_wan: IpAddr,
+    /// Tagged addresses from `advertise_addr_ipv6` and its like.
+    by_family: BTreeMap<String, String>,
 }
 
 /// Reads `bind_addr`, `client_addr`, `advertise_addr*`, `serf_*`, `addresses` and `ports`.
 pub(super) fn read(reader: &mut SettingsReader<'_>, role: AgentRole) -> Addresses {
     let bind = bind(reader);
-    let advertise = advertise(reader, bind);
-    let advertise_wan = [
-        "advertise_addr_wan",
-        "advertise_addr_wan_ipv4",
-        "advertise_addr_wan_ipv6",
-    ];
-    let advertise_wan = advertise_wan
-        .iter()
-        .find_map(|key| reader.address(key))
-        .unwrap_or(advertise);
+    let lan = AdvertisedKeys::read(reader, "advertise_addr");
+    let wan = AdvertisedKeys::read(reader, "advertise_addr_wan");
+
+    let advertise = advertise(reader, bind, lan.primary(bind));
+    let advertise_wan = wan.primary(bind).unwrap_or(advertise);
     if advertise_wan.is_unspecified() && !advertise.is_unspecified() {
         reader.broken("Advertise WAN address cannot be 0.0.0.0, :: or [::]");
     }
@@ -47,24 +46,57 @@ pub(super) fn read(reader: &mut SettingsReader<'_>, role: AgentRole) -> Addresse
         listen,
         advertise,
         advertise_wan,
+        by_family: lan.tags("lan").chain(wan.tags("wan")).collect(),
     }
 }
 
-/// `tagged_addresses`, without the tags that follow the advertised addresses.
+/// The values of `advertise_addr` or `advertise_addr_wan`, and of its keys `_ipv4` and `_ipv6`.
+struct AdvertisedKeys {
+    plain: Option<IpAddr>,
+    by_family: Vec<IpAddr>,
+}
+
+impl AdvertisedKeys {
+    fn read(reader: &mut SettingsReader<'_>, key: &str) -> AdvertisedKeys {
+        let plain = reader.address(key);
+        let by_family = ["ipv4", "ipv6"].map(|family| reader.address(&format!("{key}_{family}")));
+        AdvertisedKeys {
+            plain,
+            by_family: by_family.into_iter().flatten().collect(),
+        }
+    }
+
+    /// The address at which other agents reach this one. That of a family serves only if the agent listens on it.
+    fn primary(&self, bind: IpAddr) -> Option<IpAddr> {
+        let is_bound = |ip: &IpAddr| ip.is_ipv4() == bind.is_ipv4() || bind == ANY_FAMILY;
+        self.plain.or(self.by_family.iter().copied().find(is_bound))
+    }
+
+    fn tags(&self, network: &str) -> impl Iterator<Item = (String, String)> {
+        let usable = self.by_family.iter().filter(|ip| !ip.is_unspecified());
+        usable.map(move |ip| (family_tag(network, *ip), ip.to_string()))
+    }
+}
+
+fn family_tag(network: &str, ip: IpAddr) -> String {
+    format!("{network}_ipv{}", if ip.is_ipv4() { 4 } else { 6 })
+}
+
+/// The node's tagged addresses, without those that follow the advertised addresses.
 pub(super) fn tagged(
     reader: &mut SettingsReader<'_>,
-    lan: IpAddr,
-    wan: IpAddr,
+    addresses: &Addresses,
 ) -> BTreeMap<String, String> {
     let mut tagged = reader.settings.map("tagged_addresses");
+    let mut by_family = addresses.by_family.clone();
+
     for (way, ip, key) in [
-        ("lan", lan, "advertise_addr"),
-        ("wan", wan, "advertise_addr_wan"),
+        ("lan", addresses.advertise, "advertise_addr"),
+        ("wan", addresses.advertise_wan, "advertise_addr_wan"),
     ] {
-        for tag in [
-            way.to_owned(),
-            format!("{way}_ipv{}", if ip.is_ipv4() { 4 } else { 6 }),
-        ] {
+        by_family.retain(|tag, given| *tag != family_tag(way, ip) || *given != ip.to_string());
+
+        for tag in [way.to_owned(), family_tag(way, ip)] {
             if tagged
                 .remove(&tag)
                 .is_some_and(|given| given.parse() != Ok(ip))
@@ -75,6 +107,8 @@ pub(super) fn tagged(
             }
         }
     }
+
+    tagged.extend(by_family);
     tagged
 }
 
@@ -108,14 +142,7 @@ fn bind(reader: &mut SettingsReader<'_>) -> IpAddr {
 }
 
 /// The configured address, else the bind address, else the host's only suitable address.
-fn advertise(reader: &mut SettingsReader<'_>, bind: IpAddr) -> IpAddr {
-    let given = [
-        "advertise_addr",
-        "advertise_addr_ipv4",
-        "advertise_addr_ipv6",
-    ]
-    .iter()
-    .find_map(|key| reader.address(key));
+fn advertise(reader: &mut SettingsReader<'_>, bind: IpAddr, given: Option<IpAddr>) -> IpAddr {
     match given {
         None if reader.is_part && bind.is_unspecified() => LOOPBACK,
         Some(ip) if ip.is_unspecified() => {
@@ -148,7 +175,11 @@ fn listen(reader: &mut SettingsReader<'_>, role: AgentRole, bind: IpAddr) -> Lis
         .addresses("addresses.https")
         .unwrap_or_else(|| client.clone());
     let dns = reader.addresses("addresses.dns").unwrap_or(client);
-    let at = |ips: Vec<IpAddr>, port: Option<u16>| {
+    let at = |mut ips: Vec<IpAddr>, port: Option<u16>| {
+        // The second of `0.0.0.0 ::` would find its port taken.
+        if ips.contains(&ANY_FAMILY) {
+            ips.retain(|ip| *ip != ANY);
+        }
         port.iter()
             .flat_map(|port| ips.iter().map(|ip| SocketAddr::new(*ip, *port)))
             .collect()

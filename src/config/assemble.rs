@@ -68,6 +68,7 @@ fn read(reader: &mut SettingsReader<'_>, profile: DefaultsProfile) -> Option<Con
         cluster::bootstrap_expect(reader, role, profile),
         addresses::read(reader, role),
     );
+    let tagged_addresses = addresses::tagged(reader, &addresses);
     let tls = tls(
         reader,
         role == AgentRole::Server,
@@ -98,7 +99,7 @@ fn read(reader: &mut SettingsReader<'_>, profile: DefaultsProfile) -> Option<Con
         federation,
         advertise_addr: addresses.advertise,
         advertise_addr_wan: addresses.advertise_wan,
-        tagged_addresses: addresses::tagged(reader, addresses.advertise, addresses.advertise_wan),
+        tagged_addresses,
         retry_join: cluster::join_addresses(reader, "retry_join"),
         retry_interval: reader.span(
             "retry_interval",

@@ -4,6 +4,7 @@ use super::definition::{
     DefinitionError, DefinitionValue, Dialect, FieldSpec, Fields, ObjectShape, field,
 };
 use super::tree::ConfigTree;
+use muster_model::typed_key;
 use muster_model::{CertificateTrust, Datacenter, HttpProbe, Redirects, Secret, TlsProbe};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -84,8 +85,12 @@ impl WatchTarget {
             some(name).ok_or_else(|| format!("a watch of type {kind} must have a {name}"))
         };
         Ok(match kind {
-            "key" => WatchTarget::Key(needed("key")?),
-            "keyprefix" => WatchTarget::KeyPrefix(needed("prefix")?),
+            "key" => match needed("key")? {
+                // No key has an empty name.
+                slash if slash == "/" => WatchTarget::Key(slash),
+                name => WatchTarget::Key(typed_key(&name).to_owned()),
+            },
+            "keyprefix" => WatchTarget::KeyPrefix(typed_key(&needed("prefix")?).to_owned()),
             "services" => WatchTarget::Services,
             "nodes" => WatchTarget::Nodes,
             "service" => WatchTarget::Service {
@@ -347,7 +352,10 @@ fn http(fields: &Fields<'_>) -> Result<WatchHandler, DefinitionError> {
         fields.path_of("HTTPHandlerConfig"),
     )?;
     let url = config.text("Path")?;
-    if !url.starts_with("http://") && !url.starts_with("https://") {
+    let scheme = url
+        .split_once("://")
+        .map(|(scheme, _)| scheme.to_ascii_lowercase());
+    if !matches!(scheme.as_deref(), Some("http" | "https")) {
         return Err(config.broken(
             "Path",
             format!(
@@ -359,9 +367,15 @@ fn http(fields: &Fields<'_>) -> Result<WatchHandler, DefinitionError> {
     let method = Some(config.text("Method")?)
         .filter(|method| !method.is_empty())
         .unwrap_or_else(|| "POST".to_owned());
-    let timeout = Some(config.span("Timeout")?)
-        .filter(|timeout| !timeout.is_zero())
-        .unwrap_or(HTTP_TIMEOUT);
+    let timeout = match config.given("Timeout") {
+        Some(given) if !given.is_blank() => config.span("Timeout")?,
+        Some(_) | None => Duration::ZERO,
+    };
+    let timeout = if timeout.is_zero() {
+        HTTP_TIMEOUT
+    } else {
+        timeout
+    };
     let trust = if config.switch("TLSSkipVerify")?.unwrap_or(false) {
         CertificateTrust::Any
     } else {
@@ -411,6 +425,25 @@ mod tests {
 
     fn watches(text: &str) -> Vec<WatchConfig> {
         config(text).unwrap().watches
+    }
+
+    #[test]
+    fn a_watch_may_have_a_leading_slash_a_capital_scheme_and_an_empty_timeout() {
+        let handler = r#"handler_type = "http", http_handler_config = { path = "HTTP://:80/", timeout = "" }"#;
+        let target = |subject: &str| {
+            watches(&format!("watches = [{{ {subject}, {handler} }}]"))
+                .remove(0)
+                .target
+        };
+
+        assert_eq!(
+            target(r#"type = "key", key = "//a""#),
+            WatchTarget::Key("/a".to_owned())
+        );
+        assert_eq!(
+            target(r#"type = "keyprefix", prefix = "/""#),
+            WatchTarget::KeyPrefix(String::new())
+        );
     }
 
     #[test]

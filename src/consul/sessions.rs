@@ -92,7 +92,7 @@ pub fn read_query(row: ConsulRow<'_>) -> Result<Option<PreparedQuery>, String> {
     })?;
     let mut datacenters: Vec<String> = failover.field("Datacenters")?;
     datacenters.extend(targets.into_iter().filter(|name| !name.is_empty()));
-    let spec = QuerySpec {
+    let mut spec = QuerySpec {
         name: row.field("Name")?,
         session: row.field("Session")?,
         token: row.field("Token")?,
@@ -116,6 +116,9 @@ pub fn read_query(row: ConsulRow<'_>) -> Result<Option<PreparedQuery>, String> {
         dns_ttl: row.child("DNS").field("TTL")?,
         ..QuerySpec::default()
     };
+
+    // The cluster that takes the row may not have finalized its upgrade.
+    spec.choose_dialect(muster_model::FormatLevel::FIRST);
     check_template(&spec).map_err(|error| format!("template {}: {error}", quote(&spec.name)))?;
     Ok(Some(PreparedQuery::imported(
         row.text("ID")?.to_lowercase(),

@@ -2,12 +2,14 @@
 
 use super::context::{InstanceOrder, LookupResult, QuestionContext};
 use super::grammar::NameMeaning;
+use super::kind::RecordType;
 use super::plan::QuestionPlan;
-use super::service::{is_called, is_wanted};
+use super::service::{is_called, is_wanted, takes_alias};
 use foldhash::fast::FixedState;
 use indexmap::IndexSet;
-use muster_model::CheckStatus;
+use muster_model::{CheckStatus, IpFamily, parse_ip};
 use muster_query::{Instance, InstanceList, RowPosition, Rows};
+use muster_state::nodes::NodeSpec;
 use rand::{Rng, RngExt};
 use std::hash::Hash;
 use std::net::IpAddr;
@@ -33,16 +35,15 @@ pub(super) enum Locality {
 impl Locality {
     /// Classifies a registered address.
     pub(super) fn of(address: &str) -> Locality {
-        address.parse().map_or(Locality::Named, Locality::At)
+        parse_ip(address).map_or(Locality::Named, Locality::At)
     }
 }
 
-/// The address of an instance: its own, or its node's.
-pub(super) fn address_of(instance: &Instance) -> &str {
-    match instance.service.address() {
-        "" => &instance.node.spec.address,
-        own => own,
-    }
+/// A node's IP addresses, at most one of each family.
+pub(super) fn node_addresses(node: &NodeSpec) -> impl Iterator<Item = IpAddr> {
+    IpFamily::ALL
+        .into_iter()
+        .filter_map(|family| node.ip_address(family))
 }
 
 /// The worst status among an instance's checks. An unknown status is neither passing nor critical, as in Consul.
@@ -104,7 +105,7 @@ impl<'a> QuestionContext<'a> {
             if !self.takes(instance) || label.is_some_and(|label| !is_called(instance, label)) {
                 continue;
             }
-            let place = Locality::of(address_of(instance));
+            let place = self.place_of(instance);
             if enough.is_some()
                 && matches!(place, Locality::At(address) if is_wanted(address, self.request.kind))
             {
@@ -123,6 +124,89 @@ impl<'a> QuestionContext<'a> {
             }
         }
         picks.truncate(kept);
+
+        if self.request.kind == RecordType::Any {
+            self.add_ipv6_picks(picks);
+        }
+    }
+
+    /// Picks each dual-stack instance once more, with its IPv6 address.
+    fn add_ipv6_picks(&self, picks: &mut Vec<ChosenInstance>) {
+        for at in 0..picks.len() {
+            let first = picks[at];
+            let address = self.ip_of(&self.instances()[first.row], IpFamily::V6);
+            let place = address.map(Locality::At).filter(|it| *it != first.place);
+            picks.extend(place.map(|place| ChosenInstance { place, ..first }));
+        }
+    }
+
+    /// For an address query it is of the queried family if possible, and a name only without any IP address.
+    fn place_of(&self, instance: &Instance) -> Locality {
+        let families = match self.request.kind {
+            RecordType::Aaaa => [IpFamily::V6, IpFamily::V4],
+            kind if takes_alias(kind) => IpFamily::ALL,
+            _ => return Locality::of(self.address_of(instance)),
+        };
+
+        let mut addresses = families
+            .into_iter()
+            .filter_map(|it| self.ip_of(instance, it));
+        addresses.next().map_or(Locality::Named, Locality::At)
+    }
+
+    fn ip_of(&self, instance: &Instance, family: IpFamily) -> Option<IpAddr> {
+        let own = instance.service.ip_address(family);
+        if own.is_none() && self.uses_node_address(instance) {
+            return instance.node.spec.ip_address(family);
+        }
+        own
+    }
+
+    /// The main address of an instance: its own, or its node's.
+    pub(super) fn address_of<'i>(&self, instance: &'i Instance) -> &'i str {
+        if self.uses_node_address(instance) {
+            &instance.node.spec.address
+        } else {
+            instance.service.address()
+        }
+    }
+
+    /// Whether an instance has no address, or one that would be a CNAME loop. Vault registers its own DNS name.
+    pub(super) fn uses_node_address(&self, instance: &Instance) -> bool {
+        let service = &instance.service;
+        let address = service.address();
+
+        // This spares the large lists of IP addresses a second parse.
+        let is_numeric = address
+            .bytes()
+            .all(|byte| byte.is_ascii_digit() || byte == b'.');
+        if is_numeric || address.contains(':') {
+            return address.is_empty();
+        }
+
+        let Some(name) = self.name_at(address) else {
+            return false;
+        };
+        if name.as_name() == self.request.name {
+            return true;
+        }
+
+        let QuestionPlan::Ask(lookup) =
+            QuestionPlan::of(name.as_name(), RecordType::A, self.settings)
+        else {
+            return false;
+        };
+        let has_tag = |tag: &String| {
+            service
+                .tags()
+                .iter()
+                .any(|own| own.eq_ignore_ascii_case(tag))
+        };
+        matches!(
+            &lookup.subject,
+            NameMeaning::Service { name, tag }
+                if name.eq_ignore_ascii_case(service.name()) && tag.as_ref().is_none_or(has_tag)
+        )
     }
 
     /// The label of the queried instance, if the query names one.

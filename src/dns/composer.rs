@@ -325,6 +325,10 @@ impl ResponseBuilder<'_, '_> {
         let Some(name) = self.query.name_at(address) else {
             return;
         };
+        if name.as_name() == self.query.request.name {
+            return self.fail();
+        }
+
         if self
             .answer(ttl, RecordContent::Cname(NameTarget::Whole(name.as_name())))
             .is_err()
@@ -362,30 +366,33 @@ impl ResponseBuilder<'_, '_> {
         }
     }
 
-    /// Appends a target's resolved addresses to the additional section.
-    pub(super) fn target_addresses(&mut self, target: Name<'_>) -> Result<(), RecordTooLong> {
-        let mut next = Some(target);
-        for _ in 0..=MAX_HOPS {
-            let Some(owner) = next.take() else { break };
-            for record in self
+    /// The end of the CNAME chain that begins at `name`, as far as it was resolved.
+    pub(super) fn canonical_name(&self, mut name: OwnedName) -> OwnedName {
+        for _ in 0..MAX_HOPS {
+            let alias = self
                 .followed
                 .iter()
-                .filter(|record| record.owner.as_name() == owner)
+                .find_map(|record| match &record.content {
+                    Followed::Alias(target) if record.owner == name => Some(target),
+                    _ => None,
+                });
+            match alias {
+                Some(target) => name = target.clone(),
+                None => break,
+            }
+        }
+        name
+    }
+
+    /// Appends a target's resolved addresses to the additional section.
+    pub(super) fn target_addresses(&mut self, target: Name<'_>) -> Result<(), RecordTooLong> {
+        for record in self.followed {
+            if let Followed::Address(address) = record.content
+                && record.owner.as_name() == target
             {
-                let content = match &record.content {
-                    Followed::Address(address) => RecordContent::Address(*address),
-                    Followed::Alias(name) => {
-                        next = Some(name.as_name());
-                        RecordContent::Cname(NameTarget::Whole(name.as_name()))
-                    }
-                    Followed::Nonexistent | Followed::CutShort => continue,
-                };
-                self.writer.record(
-                    MessageSection::Additional,
-                    NameTarget::Whole(owner),
-                    record.ttl,
-                    content,
-                )?;
+                let (owner, content) = (NameTarget::Whole(target), RecordContent::Address(address));
+                self.writer
+                    .record(MessageSection::Additional, owner, record.ttl, content)?;
             }
         }
         Ok(())
@@ -418,7 +425,8 @@ impl ResponseBuilder<'_, '_> {
 
     /// Makes the response NODATA if no answer was written.
     pub(super) fn settle(&mut self) {
-        if self.writer.counts[MessageSection::Answer as usize] == 0 {
+        if self.writer.counts[MessageSection::Answer as usize] == 0 && self.rcode != Rcode::ServFail
+        {
             self.negative(Rcode::NoError);
         }
     }

@@ -1,6 +1,6 @@
 //! CNAME chasing for addresses that are host names.
 
-use super::choose::{ChosenInstance, Locality, address_of, distinct};
+use super::choose::{ChosenInstance, Locality, distinct, node_addresses};
 use super::context::{FollowedTarget, LookedUpRecord, LookupResult, QuestionContext};
 use super::grammar::NameMeaning;
 use super::kind::RecordType;
@@ -10,6 +10,7 @@ use super::request::DnsRequest;
 use super::service::{is_wanted, takes_alias};
 use super::settings::DnsTtl;
 use muster_query::Rows;
+use muster_state::nodes::NodeSpec;
 use rand::Rng;
 use std::net::IpAddr;
 
@@ -39,14 +40,13 @@ impl<'a> QuestionContext<'a> {
     /// The names to resolve for the response: the CNAME target, or the SRV targets in our own zone.
     pub(super) fn names_to_follow(&self, picks: &[ChosenInstance]) -> Vec<OwnedName> {
         match self.request.kind {
-            RecordType::A | RecordType::Aaaa | RecordType::Any => match self.places(picks) {
-                FollowedAddresses::Addresses => Vec::new(),
-                FollowedAddresses::Name(name) => self.name_at(name).into_iter().collect(),
-            },
+            RecordType::A | RecordType::Aaaa | RecordType::Any => {
+                Vec::from_iter(self.alias_of(picks).and_then(|name| self.name_at(name)))
+            }
             RecordType::Srv | RecordType::Svcb | RecordType::Https => {
                 let mut names: Vec<OwnedName> = Vec::new();
                 for pick in picks.iter().filter(|pick| pick.place == Locality::Named) {
-                    let name = self.name_at(address_of(&self.instances()[pick.row]));
+                    let name = self.name_at(self.address_of(&self.instances()[pick.row]));
                     let name = name.filter(|name| {
                         self.settings.zone_of(name.as_name()).is_some() && !names.contains(name)
                     });
@@ -82,26 +82,23 @@ impl<'a> QuestionContext<'a> {
         Some(moved.unwrap_or(name))
     }
 
-    fn places(&self, picks: &[ChosenInstance]) -> FollowedAddresses<'a> {
-        let kind = self.request.kind;
-        let is_address =
-            |place: Locality| matches!(place, Locality::At(address) if is_wanted(address, kind));
-        if picks.iter().any(|pick| is_address(pick.place)) {
-            return FollowedAddresses::Addresses;
+    /// The host name that the queried name is an alias of. One with an IP address of either family is no alias: a
+    /// resolver that has cached a CNAME follows it for every type (RFC 1034 section 3.6.2).
+    pub(super) fn alias_of(&self, picks: &[ChosenInstance]) -> Option<&'a str> {
+        if let Some(node) = self.node() {
+            return node_addresses(node)
+                .next()
+                .is_none()
+                .then_some(&node.address);
         }
-        let named = picks
-            .iter()
-            .find(|pick| pick.place == Locality::Named)
-            .map(|pick| address_of(&self.instances()[pick.row]));
-        let named = named.or_else(|| {
-            self.node_address()
-                .filter(|address| Locality::of(address) == Locality::Named)
-        });
-        named.map_or(FollowedAddresses::Addresses, FollowedAddresses::Name)
+
+        let first = picks.first()?;
+        let are_named = picks.iter().all(|pick| pick.place == Locality::Named);
+        are_named.then(|| self.address_of(&self.instances()[first.row]))
     }
 
-    /// The address of the node that was asked for.
-    fn node_address(&self) -> Option<&'a str> {
+    /// The node that was asked for.
+    fn node(&self) -> Option<&'a NodeSpec> {
         match (self.plan, self.found) {
             (
                 QuestionPlan::Ask(ask),
@@ -109,7 +106,7 @@ impl<'a> QuestionContext<'a> {
                     rows: Rows::NodeServices(Some(found)),
                     ..
                 },
-            ) if matches!(ask.subject, NameMeaning::Node(_)) => Some(&found.node.spec.address),
+            ) if matches!(ask.subject, NameMeaning::Node(_)) => Some(&found.node.spec),
             _ => None,
         }
     }
@@ -127,7 +124,7 @@ impl<'a> QuestionContext<'a> {
             ttl,
             content,
         };
-        if let FollowedAddresses::Name(name) = self.places(&picks) {
+        if let Some(name) = self.alias_of(&picks) {
             return self
                 .name_at(name)
                 .map(|name| record(self.ttl(), FollowedTarget::Alias(name)))
@@ -139,8 +136,9 @@ impl<'a> QuestionContext<'a> {
             Locality::Named => None,
         };
         distinct(&mut picks, rng.next_u64(), address_of);
-        let of_one = self
-            .sole_address()
+        let of_node = self.node().into_iter().flat_map(node_addresses);
+        let of_one = of_node
+            .chain(self.encoded_address())
             .filter(|address| is_wanted(*address, kind));
         let addresses = picks.iter().filter_map(address_of).chain(of_one);
         addresses
@@ -148,14 +146,14 @@ impl<'a> QuestionContext<'a> {
             .collect()
     }
 
-    /// The address of a node, or the one encoded in the name.
-    fn sole_address(&self) -> Option<IpAddr> {
+    /// The address that is encoded in the name.
+    fn encoded_address(&self) -> Option<IpAddr> {
         match self.plan {
             QuestionPlan::Settled(KnownAnswer::Address(address)) => Some(*address),
             QuestionPlan::Settled(_)
             | QuestionPlan::Ask(_)
             | QuestionPlan::PreparedQuery { .. }
-            | QuestionPlan::Recurse => self.node_address()?.parse().ok(),
+            | QuestionPlan::Recurse => None,
         }
     }
 
@@ -189,12 +187,4 @@ impl<'a> QuestionContext<'a> {
             ) => self.settings.node_ttl,
         }
     }
-}
-
-/// The result of an address query.
-enum FollowedAddresses<'a> {
-    /// Addresses, or nothing.
-    Addresses,
-    /// A CNAME.
-    Name(&'a str),
 }

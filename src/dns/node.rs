@@ -1,6 +1,6 @@
 //! Responses to node lookups.
 
-use super::choose::Locality;
+use super::choose::node_addresses;
 use super::composer::ResponseBuilder;
 use super::kind::RecordType;
 use super::service::{is_wanted, takes_alias};
@@ -12,14 +12,18 @@ use muster_state::nodes::Node;
 pub(super) fn answer(response: &mut ResponseBuilder<'_, '_>, node: &Node) {
     let ttl = response.query.settings.node_ttl;
     let kind = response.kind();
-    match Locality::of(&node.spec.address) {
-        Locality::At(address) if is_wanted(address, kind) => {
-            // If the address does not fit, TC is set.
-            let _ = response.answer(ttl, RecordContent::Address(address));
-        }
-        Locality::Named if takes_alias(kind) => response.alias(ttl, &node.spec.address),
-        Locality::At(_) | Locality::Named => {}
+
+    // An alias has no other records (RFC 1034 section 3.6.2).
+    if takes_alias(kind) && node_addresses(&node.spec).next().is_none() {
+        response.alias(ttl, &node.spec.address);
+        return response.settle();
     }
+
+    for address in node_addresses(&node.spec).filter(|address| is_wanted(*address, kind)) {
+        // If the address does not fit, TC is set.
+        let _ = response.answer(ttl, RecordContent::Address(address));
+    }
+
     let section = match kind {
         RecordType::Txt | RecordType::Any => Some(MessageSection::Answer),
         RecordType::A | RecordType::Aaaa if response.query.settings.node_meta_txt => {

@@ -1,6 +1,6 @@
 //! Responses to service lookups.
 
-use super::choose::{ChosenInstance, Locality, address_of, distinct, seen_keys, worst};
+use super::choose::{ChosenInstance, Locality, distinct, node_addresses, seen_keys, worst};
 use super::composer::ResponseBuilder;
 use super::context::QuestionContext;
 use super::kind::{Rcode, RecordType};
@@ -81,18 +81,10 @@ fn addresses(response: &mut ResponseBuilder<'_, '_>, ttl: DnsTtl) {
         Locality::At(address) if is_wanted(address, kind) => Some(address),
         Locality::At(_) | Locality::Named => None,
     };
-    if !response.picks.iter().any(|pick| wanted(pick).is_some()) {
-        let named = response
-            .picks
-            .iter()
-            .find(|pick| pick.place == Locality::Named)
-            .map(|pick| pick.row);
-        if let Some(row) = named {
-            let instances = response.query.instances();
-            response.alias(ttl, address_of(&instances[row]));
-        }
-        return;
+    if let Some(address) = response.query.alias_of(response.picks) {
+        return response.alias(ttl, address);
     }
+
     response.picks.retain(|pick| wanted(pick).is_some());
     distinct(response.picks, response.hash_seed, |pick| pick.place);
     match response.query.settings.a_record_limit {
@@ -127,11 +119,14 @@ enum SrvTarget<'a> {
 }
 
 impl<'a> SrvTarget<'a> {
-    fn of(instance: &'a Instance, place: Locality) -> SrvTarget<'a> {
-        match (instance.service.address(), place) {
-            ("", _) => SrvTarget::Node(instance.node.spec.name.as_str()),
-            (_, Locality::At(address)) => SrvTarget::Address(address),
-            (name, Locality::Named) => SrvTarget::Name(name),
+    fn of(query: &QuestionContext<'_>, instance: &'a Instance, place: Locality) -> SrvTarget<'a> {
+        match place {
+            // Also for a node: its own name is then an alias, which a target must not be (RFC 2782).
+            Locality::Named => SrvTarget::Name(query.address_of(instance)),
+            Locality::At(_) if query.uses_node_address(instance) => {
+                SrvTarget::Node(instance.node.spec.name.as_str())
+            }
+            Locality::At(address) => SrvTarget::Address(address),
         }
     }
 }
@@ -164,7 +159,8 @@ fn places(response: &mut ResponseBuilder<'_, '_>, ttl: DnsTtl) {
             continue;
         };
 
-        let (target, leads_target) = targets.insert_full(SrvTarget::of(instance, pick.place));
+        let (target, leads_target) =
+            targets.insert_full(SrvTarget::of(&query, instance, pick.place));
         if !endpoints.insert((target, port)) {
             continue;
         }
@@ -214,11 +210,12 @@ fn place(
     let mark = response.writer.mark();
     let instances = response.query.instances();
     let named;
-    let target = match SrvTarget::of(&instances[pick.row], pick.place) {
+    let target = match SrvTarget::of(&response.query, &instances[pick.row], pick.place) {
         SrvTarget::Node(name) => NameTarget::Node(name),
         SrvTarget::Address(address) => NameTarget::Hex(address),
         SrvTarget::Name(name) => {
-            named = response.query.name_at(name).ok_or(RecordTooLong::NoName)?;
+            let name = response.query.name_at(name).ok_or(RecordTooLong::NoName)?;
+            named = response.canonical_name(name);
             NameTarget::Whole(named.as_name())
         }
     };
@@ -251,30 +248,30 @@ fn place_behind(
     response
         .writer
         .record(MessageSection::Answer, NameTarget::Question, ttl, content)?;
-    let own_name = match target {
-        NameTarget::Whole(name) => Some(name),
-        _ => None,
-    };
-    let target = response
+    let written = response
         .writer
         .name_in(record, skipped)
         .map_or(target, NameTarget::Written);
+
+    let node = &instance.node.spec;
     if extras.addresses {
-        match (pick.place, own_name) {
-            (Locality::At(address), _) => response.writer.record(
-                MessageSection::Additional,
-                target,
-                ttl,
-                RecordContent::Address(address),
-            )?,
-            (Locality::Named, Some(name)) => response.target_addresses(name)?,
-            (Locality::Named, None) => named(response, ttl, target, &instance.node.spec.address)?,
+        let mut add = |address| {
+            let content = RecordContent::Address(address);
+            response
+                .writer
+                .record(MessageSection::Additional, written, ttl, content)
+        };
+        match target {
+            NameTarget::Hex(address) => add(address)?,
+            NameTarget::Whole(name) => response.target_addresses(name)?,
+            _ => node_addresses(node).try_for_each(add)?,
         }
     }
+
     if extras.meta {
-        let node = &instance.node.spec;
-        let owner = if instance.service.address().is_empty() {
-            target
+        let is_of_node = pick.place != Locality::Named && query.uses_node_address(instance);
+        let owner = if is_of_node {
+            written
         } else {
             NameTarget::Node(node.name.as_str())
         };
@@ -292,23 +289,6 @@ fn place_behind(
         }
     }
     Ok(())
-}
-
-/// Writes a CNAME for a node whose address is a host name, and its target's records, if they can be encoded.
-fn named(
-    response: &mut ResponseBuilder<'_, '_>,
-    ttl: DnsTtl,
-    owner: NameTarget<'_>,
-    address: &str,
-) -> Result<(), RecordTooLong> {
-    let Some(name) = response.query.name_at(address) else {
-        return Ok(());
-    };
-    let alias = RecordContent::Cname(NameTarget::Whole(name.as_name()));
-    response
-        .writer
-        .record(MessageSection::Additional, owner, ttl, alias)?;
-    response.target_addresses(name.as_name())
 }
 
 /// An instance's record data, and the offset of the target within it.

@@ -1,5 +1,6 @@
 //! Tests of responses, decoded by an independent parser.
 
+mod addresses;
 mod between;
 mod beyond;
 mod names;

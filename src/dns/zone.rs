@@ -1,6 +1,6 @@
 //! Responses for the zone apex, address names and DNS-SD enumeration.
 
-use super::choose::{Locality, distinct};
+use super::choose::{distinct, node_addresses};
 use super::composer::ResponseBuilder;
 use super::kind::RecordType;
 use super::service::is_wanted;
@@ -15,9 +15,11 @@ const MAX_SERVERS: usize = 3;
 /// Writes SOA and NS. The zone exists even if no server is known.
 pub(super) fn apex(response: &mut ResponseBuilder<'_, '_>) {
     let instances = response.query.instances();
-    response
-        .picks
-        .retain(|pick| instances[pick.row].node.spec.name.is_dns_safe());
+    // The name of a node without an IP address is an alias, which an NS record must not name (RFC 2181 section 10.3).
+    response.picks.retain(|pick| {
+        let node = &instances[pick.row].node.spec;
+        node.name.is_dns_safe() && node_addresses(node).next().is_some()
+    });
     distinct(response.picks, response.hash_seed, |pick| {
         instances[pick.row].node.spec.name.as_str()
     });
@@ -55,15 +57,12 @@ pub(super) fn apex(response: &mut ResponseBuilder<'_, '_>) {
                     .writer
                     .name_in(record, 0)
                     .map_or(name, NameTarget::Written);
-                match Locality::of(&node.address) {
-                    Locality::At(address) => response.writer.record(
-                        MessageSection::Additional,
-                        owner,
-                        ttl,
-                        RecordContent::Address(address),
-                    ),
-                    Locality::Named => Ok(()),
-                }
+                node_addresses(node).try_for_each(|address| {
+                    let content = RecordContent::Address(address);
+                    response
+                        .writer
+                        .record(MessageSection::Additional, owner, ttl, content)
+                })
             });
         match named {
             Ok(()) => {}

@@ -5,6 +5,7 @@ use super::fields::{self, Field, FieldType, SelectorStep};
 use super::{
     Expression, FieldValue, FilterError, Filterable, MAX_REGEX_BYTES, Match, Operator, TextList,
 };
+use muster_model::go_regex;
 use regex::{Regex, RegexBuilder};
 
 /// How deeply groups of a regular expression may be nested.
@@ -206,27 +207,16 @@ impl FieldPredicate {
     }
 }
 
-/// A regular expression of RE2's language, matched in linear time.
+/// A regular expression in Go's syntax, matched in linear time.
 fn regex(expression: &str) -> Result<Regex, FilterError> {
-    let built = RegexBuilder::new(expression)
-        .size_limit(MAX_REGEX_BYTES)
-        .nest_limit(DEEPEST_REGEX)
-        .build();
-    built.map_err(|error| {
-        let why = match &error {
-            regex::Error::CompiledTooBig(_) => "expression too large".to_owned(),
-            // The last line has the message; the earlier ones point at the location.
-            error => error
-                .to_string()
-                .lines()
-                .last()
-                .unwrap_or_default()
-                .trim_start_matches("error: ")
-                .to_owned(),
-        };
-        FilterError::Regex {
-            expression: expression.to_owned(),
-            why,
-        }
+    let build = |text: &str| {
+        RegexBuilder::new(text)
+            .size_limit(MAX_REGEX_BYTES)
+            .nest_limit(DEEPEST_REGEX)
+            .build()
+    };
+    go_regex::compile_with(expression, build).map_err(|error| FilterError::Regex {
+        expression: expression.to_owned(),
+        why: error.to_string(),
     })
 }

@@ -17,7 +17,7 @@ use std::fmt;
 /// | 4 | 0.3.0 | auth methods; the built-in CA; fields, check types and limits of Consul after 1.10; follower reads |
 /// | 5 | 0.4.0 | optional fields; finalized upgrades; renewals, reusable join tokens; staged switch; logins; journal |
 /// | 6 | 0.5.0 | changes of ACLs, revocations and rotations in the journal, with authors; key history by time |
-/// | 7 | 0.6.0 | log entries that are larger than an RPC frame; shared and confirmed views |
+/// | 7 | 0.6.0 | log entries that are larger than an RPC frame; shared and confirmed views; Go's syntax in templates |
 ///
 /// A level is frozen by the release that introduces it. Until then new formats are added to it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -76,6 +76,9 @@ impl FormatLevel {
     /// Required for views that tokens share, and for reads that a server confirms instead of sending their rows.
     #[doc(hidden)]
     pub const SHARED_VIEWS: FormatLevel = FormatLevel(7);
+    /// Required for a query template whose regular expression is in Go's dialect.
+    #[doc(hidden)]
+    pub const GO_TEMPLATES: FormatLevel = FormatLevel(7);
     /// The newest level that comes into force as soon as all servers read it. In an upgraded cluster a
     /// later one waits until the upgrade is finalized.
     #[doc(hidden)]

@@ -19,10 +19,13 @@ pub mod duration;
 mod empty_fields;
 mod error_kind;
 mod format;
+#[doc(hidden)]
+pub mod go_regex;
 mod gossip_key;
 mod history;
 mod ids;
 mod incident;
+mod ip_family;
 mod join_token;
 mod key;
 mod machine;
@@ -74,7 +77,11 @@ pub use ids::{AclId, Datacenter, IdError, Index, NodeId, NodeName, SessionId, is
 pub use incident::IncidentKind;
 #[doc(hidden)]
 pub use incident::IncidentReport;
+#[doc(hidden)]
+pub use ip_family::{IpFamily, parse_ip};
 pub use join_token::JoinToken;
+#[doc(hidden)]
+pub use key::typed_key;
 pub use key::{Key, octets};
 pub use machine::{Deadline, Machine};
 pub use member_tags::{MemberTags, TagEdit, TagSelector};
@@ -84,6 +91,8 @@ pub use secret::{Requester, Secret, SecretDigest, without_credentials};
 pub use service::{Mesh, ServiceAddress, ServiceSpec, TagAuthority, Weights};
 pub use status::{CatalogStatus, CheckStatus};
 pub use stored_meta::{NamedPort, RegionAndZone, StoredMeta, field_key};
+#[doc(hidden)]
+pub use text::repair_json;
 pub use text::{TextError, decode_text, json_fault};
 pub use time::{Instant, Timestamp};
 pub use token::LockToken;

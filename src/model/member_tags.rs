@@ -1,6 +1,7 @@
 //! Tags that an operator gives to a member, and how members are selected by them.
 
-use regex::{Regex, RegexBuilder};
+use crate::go_regex;
+use regex::Regex;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -137,18 +138,10 @@ impl TagSelector {
             let (name, text) = pair.ok_or_else(|| {
                 format!("tag filter {filter:?} must be name=expression, in one line")
             })?;
-            let built = RegexBuilder::new(&format!("^(?:{text})$"))
-                .size_limit(MAX_EXPRESSION_BYTES)
-                .build();
-            let expression = built.map_err(|error| {
-                let error = error.to_string();
-                let why = error
-                    .lines()
-                    .last()
-                    .unwrap_or_default()
-                    .trim_start_matches("error: ");
-                format!("tag filter {filter:?} must have a regular expression: {why}")
-            })?;
+            let expression =
+                go_regex::compile_anchored(text, MAX_EXPRESSION_BYTES).map_err(|why| {
+                    format!("tag filter {filter:?} must have a regular expression: {why}")
+                })?;
             parsed.push((name.to_owned(), expression));
         }
         Ok(TagSelector(parsed))

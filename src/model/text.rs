@@ -1,5 +1,7 @@
 //! Decodes text files in the encodings that common editors write.
 
+use std::borrow::Cow;
+
 /// A text decoding error.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TextError {
@@ -33,6 +35,33 @@ pub fn decode_text(bytes: Vec<u8>) -> Result<String, TextError> {
         [0, 1..=255, 0, ..] => utf16(&bytes, u16::from_be_bytes),
         _ => utf8(bytes),
     }
+}
+
+/// Replaces what is not Unicode in a JSON document by U+FFFD, as Go's decoder does: bytes that are not UTF-8, and
+/// escaped surrogates without their other half. Programs produce both when they cut a text short.
+#[doc(hidden)]
+pub fn repair_json(document: &[u8]) -> Cow<'_, str> {
+    let mut text = String::from_utf8_lossy(document);
+    let mut at = 0;
+
+    while let Some(distance) = text.bytes().skip(at).position(|byte| byte == b'\\') {
+        at += distance;
+        at += match (escaped_unit(&text, at), escaped_unit(&text, at + 6)) {
+            (Some(0xd800..0xdc00), Some(0xdc00..0xe000)) => 12,
+            (Some(0xd800..0xe000), _) => {
+                text.to_mut().replace_range(at..at + 6, r"\ufffd");
+                6
+            }
+            _ => 2,
+        };
+    }
+    text
+}
+
+/// The UTF-16 code unit that is escaped at byte `at`.
+fn escaped_unit(text: &str, at: usize) -> Option<u16> {
+    let digits = text.get(at..at + 6)?.strip_prefix(r"\u")?;
+    u16::from_str_radix(digits, 16).ok()
 }
 
 /// Describes a JSON syntax error, with a hint for common causes.
@@ -81,6 +110,22 @@ fn utf8(bytes: Vec<u8>) -> Result<String, TextError> {
 #[cfg(test)]
 mod tests {
     use super::{TextError, decode_text, json_fault};
+
+    #[test]
+    fn json_that_was_cut_inside_a_character_is_repaired() {
+        for (document, text) in [
+            (&b"\"gr\xc3\""[..], "gr\u{fffd}"),
+            (br#""ok \ud83d""#, "ok \u{fffd}"),
+            (
+                br#""\ude00\ud83d\uD83D\ude00""#,
+                "\u{fffd}\u{fffd}\u{1f600}",
+            ),
+            (br#""\\ud83d\n""#, "\\ud83d\n"),
+        ] {
+            let repaired = super::repair_json(document);
+            assert_eq!(serde_json::from_str::<String>(&repaired).unwrap(), text);
+        }
+    }
 
     #[test]
     fn what_windows_saves_is_the_same_text() {

@@ -1,8 +1,9 @@
 //! `translate_wan_addrs`: rewrites results from another datacenter to use WAN addresses.
 
 use crate::{Instance, Rows};
+use muster_model::{IpFamily, parse_ip};
 use muster_state::nodes::Node;
-use muster_state::services::Service;
+use muster_state::services::{Service, TaggedAddress};
 use std::sync::Arc;
 
 const WAN: &str = "wan";
@@ -28,7 +29,7 @@ pub fn translate_instances(instances: &mut [Instance]) {
 }
 
 /// Like [`translate`], but an instance without an address also gets its node's. SRV records then point at that address,
-/// since an agent that does not translate might resolve the node's name.
+/// since an agent that does not translate might resolve the node's name. Only the tags of the two families remain.
 pub fn translate_for_dns(rows: &mut Rows) {
     change_instances(rows, |instances| {
         for Instance { node, service, .. } in instances
@@ -36,11 +37,73 @@ pub fn translate_for_dns(rows: &mut Rows) {
             .filter(|instance| instance.service.address().is_empty())
         {
             if let Some(address) = wan_address(node) {
-                *service = Arc::new(service.reached_at(address, service.port()));
+                let inherited = node.spec.tagged_addresses.iter();
+                let inherited = inherited.map(|(tag, address)| TaggedAddress {
+                    tag: tag.as_str().into(),
+                    address: address.as_str().into(),
+                    port: 0,
+                });
+                // Its own tags come first, and so are found first.
+                let tags = service.tagged_addresses().iter().cloned().chain(inherited);
+
+                let moved = service.reached_at(address, service.port());
+                *service = Arc::new(moved.with_tagged_addresses(tags.collect()));
             }
         }
     });
     translate(rows);
+
+    if let Rows::NodeServices(Some(found)) = rows {
+        translate_node_families(&mut found.node);
+    }
+    change_instances(rows, |instances| {
+        for instance in instances {
+            translate_node_families(&mut instance.node);
+            translate_service_families(&mut instance.service);
+        }
+    });
+}
+
+/// DNS reads the tags `lan_ipv4` and `lan_ipv6`. This is their value for a row whose `main` address is translated.
+///
+/// That comes first: `wan_ipv4` is filled in with the LAN address where only `wan` is given.
+fn family_address<'a>(
+    family: IpFamily,
+    main: &'a str,
+    tagged: impl Fn(&str) -> Option<&'a str>,
+) -> Option<&'a str> {
+    let is_translated = tagged(WAN) == Some(main);
+    if is_translated && (family.parse(main).is_some() || parse_ip(main).is_none()) {
+        return None;
+    }
+    tagged(family.wan_tag()).or_else(|| tagged(family.lan_tag()))
+}
+
+fn translate_node_families(node: &mut Arc<Node>) {
+    let spec = &mut Arc::make_mut(node).spec;
+    let tagged = |tag: &str| spec.tagged_addresses.get(tag).map(String::as_str);
+
+    let families = IpFamily::ALL.into_iter().filter_map(|family| {
+        let address = family_address(family, &spec.address, tagged)?;
+        Some((family.lan_tag().to_owned(), address.to_owned()))
+    });
+    spec.tagged_addresses = families.collect();
+}
+
+fn translate_service_families(service: &mut Arc<Service>) {
+    let tagged = |tag: &str| {
+        let found = service.tagged_addresses().iter().find(|it| &*it.tag == tag);
+        found.map(|it| &*it.address)
+    };
+
+    let families = IpFamily::ALL.into_iter().filter_map(|family| {
+        Some(TaggedAddress {
+            tag: family.lan_tag().into(),
+            address: family_address(family, service.address(), tagged)?.into(),
+            port: service.port(),
+        })
+    });
+    *service = Arc::new(service.with_tagged_addresses(families.collect()));
 }
 
 fn change_instances(rows: &mut Rows, change: impl FnOnce(&mut [Instance])) {

@@ -187,6 +187,12 @@ pub trait Runtime:
         let _ = ip;
         None
     }
+    /// The index of the network interface `name`, for the zone of an IPv6 address. The default has no interfaces.
+    #[doc(hidden)]
+    fn interface_index(name: &str) -> Option<u32> {
+        let _ = name;
+        None
+    }
     /// Listens on a Unix socket until the stream of its connections is dropped. Each comes with its file descriptor.
     fn unix_listen(
         path: &Path,

@@ -42,6 +42,9 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 use sys::system;
 
+/// That of tokio's own listeners.
+const LISTEN_BACKLOG: u32 = 128;
+
 /// [`Runtime`] on tokio.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Tokio;
@@ -212,7 +215,7 @@ impl Runtime for Tokio {
     }
 
     async fn udp_bind(addr: SocketAddr) -> io::Result<tokio::net::UdpSocket> {
-        tokio::net::UdpSocket::bind(addr).await
+        udp::bind(addr)
     }
 
     async fn udp_bind_shared(
@@ -223,7 +226,16 @@ impl Runtime for Tokio {
     }
 
     async fn tcp_listen(addr: SocketAddr) -> io::Result<tokio::net::TcpListener> {
-        tokio::net::TcpListener::bind(addr).await
+        if addr.ip() != std::net::Ipv6Addr::UNSPECIFIED {
+            return tokio::net::TcpListener::bind(addr).await;
+        }
+
+        // `::` takes IPv4 too, whatever `net.ipv6.bindv6only` says, as in Go.
+        let socket = tokio::net::TcpSocket::new_v6()?;
+        rustix::net::sockopt::set_ipv6_v6only(&socket, false)?;
+        socket.set_reuseaddr(true)?;
+        socket.bind(addr)?;
+        socket.listen(LISTEN_BACKLOG)
     }
 
     async fn tcp_connect(addr: SocketAddr) -> io::Result<tokio::net::TcpStream> {
@@ -237,6 +249,18 @@ impl Runtime for Tokio {
             Ok(_) => Some(true),
             Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => Some(false),
             Err(_) => None,
+        }
+    }
+
+    fn interface_index(name: &str) -> Option<u32> {
+        // The C library reads a zone on every system, and looks nothing up for a numeric address.
+        let zoned = (format!("fe80::1%{name}"), 0);
+        match std::net::ToSocketAddrs::to_socket_addrs(&zoned)
+            .ok()?
+            .next()?
+        {
+            SocketAddr::V6(addr) => Some(addr.scope_id()).filter(|index| *index > 0),
+            SocketAddr::V4(_) => None,
         }
     }
 

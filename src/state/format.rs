@@ -40,11 +40,7 @@ impl Command {
                 | RestoreCommand::Commit { .. }
                 | RestoreCommand::Forget { .. },
             ) => FIRST,
-            Command::Query(
-                QueryCommand::Create { .. }
-                | QueryCommand::Update { .. }
-                | QueryCommand::Delete { .. },
-            ) => FIRST,
+            Command::Query(command) => command.needs(),
             Command::Acl(
                 AclCommand::Initialize(_)
                 | AclCommand::Bootstrap { .. }
@@ -64,6 +60,17 @@ impl Command {
             }
             // Servers that do not support the level must stop participating.
             Command::RaiseFormat(level) => *level,
+        }
+    }
+}
+
+impl QueryCommand {
+    pub(crate) fn needs(&self) -> FormatLevel {
+        match self {
+            QueryCommand::Create { query, .. } | QueryCommand::Update { query, .. } => {
+                query.needs()
+            }
+            QueryCommand::Delete { .. } => FIRST,
         }
     }
 }

@@ -178,13 +178,16 @@ impl MigrationStep {
             MigrationStep::Start(..)
             | MigrationStep::Abort
             | MigrationStep::CopyAcls(..)
-            | MigrationStep::CopyQueries(_)
             | MigrationStep::Mirror(_)
             | MigrationStep::Freeze(_)
             | MigrationStep::Lift(_)
             | MigrationStep::Follow
             | MigrationStep::Activate(_)
             | MigrationStep::Finish => FormatLevel::IDENTITY,
+            MigrationStep::CopyQueries(changes) => changes
+                .iter()
+                .map(QueryCommand::needs)
+                .fold(FormatLevel::IDENTITY, FormatLevel::max),
             MigrationStep::Fence { .. } | MigrationStep::Pause | MigrationStep::AwaitBackup => {
                 FormatLevel::STAGED_SWITCH
             }

@@ -299,10 +299,11 @@ impl Nodes {
     pub(super) fn put(&mut self, slot: NodeSlot) {
         let (folded, row) = (slot.home.folded.clone(), slot.row.clone());
         if let Some(old) = self.rows.insert(folded.clone(), slot) {
-            self.by_address.take(&old.row.spec.address, folded.clone());
+            self.by_address
+                .take(old.row.spec.lan_addresses(), folded.clone());
         }
         self.dotted.put(&folded);
-        self.by_address.put(&row.spec.address, folded);
+        self.by_address.put(row.spec.lan_addresses(), folded);
     }
 
     /// Removes a node's row, but not its instances and checks.
@@ -310,7 +311,7 @@ impl Nodes {
         self.rows.remove(&slot.home.folded);
         self.dotted.take(&slot.home.folded);
         self.by_address
-            .take(&slot.row.spec.address, slot.home.folded.clone());
+            .take(slot.row.spec.lan_addresses(), slot.home.folded.clone());
         if let Some(id) = slot.row.spec.id {
             self.names.remove(&id);
         }

@@ -105,8 +105,8 @@ impl SnapshotSection {
             | SnapshotSection::CoordinateMark(_)
             | SnapshotSection::Lineage(_)
             | SnapshotSection::Restoring(..)
-            | SnapshotSection::Piece(_)
-            | SnapshotSection::Queries(_) => FormatLevel::FIRST,
+            | SnapshotSection::Piece(_) => FormatLevel::FIRST,
+            SnapshotSection::Queries(section) => section.needs(),
             SnapshotSection::Format(level) => *level,
             SnapshotSection::Acl(section) => section.needs(),
             SnapshotSection::CheckHistories(_) => FormatLevel::ACL,

@@ -243,7 +243,7 @@ impl UiValue {
             Some(what) => UiValue::Failed(ApiError::new(status, what.to_owned())),
             // Autopilot reports an unhealthy cluster with a 429.
             None if status == 200 || status == 429 && json.is_object() => UiValue::Json(json),
-            None if status == 429 && body.is_empty() => {
+            None if status == 429 && body.ends_with(b"limits.rpc_rate") => {
                 UiValue::Failed(ApiError::new(503, "The agent has exceeded limits.rpc_rate"))
             }
             None => UiValue::Failed(ApiError {

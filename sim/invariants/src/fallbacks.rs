@@ -34,12 +34,12 @@ fn has_delays(plan: &Plan) -> bool {
         || points.iter().any(|point| plan.rare.contains(point))
 }
 
-/// While an upgrade is pending, a write that needs the new format level is retried until the leader has raised it.
-const FORMAT_RAISE: &str = "finalized-upgrade";
+/// The leader holds a write back until it has raised the format level, so its agent retries it.
+const AWAITED_FORMAT: &str = "write-awaits-format";
 
 /// Whether the coverage point is that of a fallback, or of a cause that no fault shows.
 pub fn is_fallback(point: &str) -> bool {
-    point == FORMAT_RAISE || FALLBACKS.iter().any(|(name, _)| *name == point)
+    point == AWAITED_FORMAT || FALLBACKS.iter().any(|(name, _)| *name == point)
 }
 
 /// The first fallback of one of `agents` without a cause.
@@ -65,15 +65,13 @@ pub fn violation(
     }
 
     let is_provoked = |point| FALLBACKS.iter().any(|it| it.0 == point && it.1(plan));
-    let raise = record.fallbacks.iter().rfind(|it| it.2 == FORMAT_RAISE);
-    let awaits_raise = |at: Nanos, point: &str| {
-        let is_pending = plan.rare.contains(&"pending-upgrade")
-            && raise.is_none_or(|(began, ..)| at < began + SECOND);
-        point == "retried-write" && is_pending
+    let follows_held_write = |at: Nanos, point: &str| {
+        let mut held = record.fallbacks.iter().filter(|it| it.2 == AWAITED_FORMAT);
+        point == "retried-write" && held.any(|it| (it.0..it.0 + SECOND).contains(&at))
     };
     let (at, agent, point) = *record.fallbacks.iter().find(|(at, agent, point)| {
         let is_explained =
-            *point == FORMAT_RAISE || is_provoked(*point) || awaits_raise(*at, point);
+            *point == AWAITED_FORMAT || is_provoked(*point) || follows_held_write(*at, point);
         agents.contains(agent) && !is_explained && !has_cause(*agent, *at)
     })?;
 

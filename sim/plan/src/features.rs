@@ -56,6 +56,8 @@ pub enum Feature {
     Icmp,
     /// Damage to a file is not withheld from the last good copy of an entry.
     LastCopies,
+    /// Agents publish a second address, of the other family.
+    DualStack,
 }
 
 words!(Feature, "a feature";
@@ -63,7 +65,7 @@ words!(Feature, "a feature";
     "auto-config" => AutoConfig, "node-tokens" => NodeTokens, "logins" => Logins, "ipv6" => Ipv6, "migration" => Migration,
     "bootstrap-secret" => BootstrapSecret, "patient-clients" => PatientClients,
     "full-state" => FullState, "idle-log" => IdleLog, "lease-reads" => LeaseReads,
-    "preemption" => Preemption, "icmp" => Icmp, "last-copies" => LastCopies,
+    "preemption" => Preemption, "icmp" => Icmp, "last-copies" => LastCopies, "dual-stack" => DualStack,
 );
 
 impl Feature {
@@ -144,6 +146,8 @@ impl Plan {
         if identity == Some(Feature::Secure) && rng.chance(400_000) {
             drawn.push(Feature::BootstrapSecret);
         }
+        let is_dual_stack = Prng::new(self.seed, "dual-stack", 0).chance(400_000);
+        drawn.extend(is_dual_stack.then_some(Feature::DualStack));
         drawn.retain(|feature| supported.contains(feature));
 
         if runbooks.contains(&FaultKind::KeyRotation) {
@@ -270,6 +274,7 @@ impl Plan {
             | Feature::Tls
             | Feature::Acls
             | Feature::Ipv6
+            | Feature::DualStack
             | Feature::PatientClients
             | Feature::FullState
             | Feature::LeaseReads

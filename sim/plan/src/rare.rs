@@ -242,6 +242,10 @@ pub const PLACES: &[(&str, &str)] = &[
         "withdrawn-frame",
         "a chunked RPC frame is cancelled before it is sent",
     ),
+    (
+        "write-awaits-format",
+        "a leader holds a write back until it has raised the format level",
+    ),
 ];
 
 /// The points at which generated traps wait. A plan may name any other.

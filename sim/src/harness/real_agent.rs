@@ -158,6 +158,15 @@ fn configure(member: &Member) -> Result<Config, ConfigError> {
         text["server"] = json!(true);
         text["bootstrap_expect"] = json!(member.servers.len());
     }
+    if current_plan().has(sim_plan::Feature::DualStack) {
+        // The network does not route it, so an agent that advertised it would be unreachable.
+        let [high, low] = host.0.to_be_bytes();
+        if host.ip().is_ipv4() {
+            text["advertise_addr_ipv6"] = json!(format!("fd01::{:x}", host.0));
+        } else {
+            text["advertise_addr_ipv4"] = json!(format!("10.1.{high}.{low}"));
+        }
+    }
     if world::with(|w| w.encrypted) {
         text["encrypt"] = json!(GOSSIP_KEY);
     }

@@ -27,10 +27,10 @@ fn journal_of(lines: &str) -> String {
 
 #[test]
 fn generated_plans_have_every_feature_and_runbook_and_the_manual_too() {
-    let [operator, core] = ["operator", "core"].map(|name| Scenario::find(name).unwrap());
+    let scenarios = ["operator", "core", "everything"].map(|name| Scenario::find(name).unwrap());
     let mut used = BTreeSet::new();
 
-    for plan in (0..200).flat_map(|seed| [operator.plan(seed), core.plan(seed)]) {
+    for plan in (0..200).flat_map(|seed| scenarios.each_ref().map(|it| it.plan(seed))) {
         used.extend(plan.features.iter().map(Feature::word));
         for scheduled in &plan.scheduled_faults {
             if let Fault::Runbook(runbook) = scheduled.fault {

@@ -211,16 +211,17 @@ impl<R: Runtime> Dns<R> {
                 return MessageAction::Answered(standing);
             }
         }
-        let below = match lookup.names_below() {
-            Some(NamesBelow::Certain) => true,
-            // Skipped in an outage, where it would wait for unreachable servers.
+        // NXDOMAIN denies all names below (RFC 8020), so it needs evidence that there are none.
+        let may_have_below = match lookup.names_below() {
             Some(NamesBelow::Ask(query)) if learned.is_of_now() => dns
                 .look(&query, &current.freshness)
                 .await
-                .is_some_and(|below| lookup.has_below(&below.answer.rows)),
-            Some(NamesBelow::Ask(_)) | None => false,
+                .is_none_or(|below| lookup.has_below(&below.answer.rows)),
+            // In an outage the lookup would wait for unreachable servers.
+            Some(NamesBelow::Certain | NamesBelow::Ask(_)) => true,
+            None => false,
         };
-        if below {
+        if may_have_below {
             lookup.found = LookupResult::Between;
         }
         let (mut followed, mut is_told) = (Vec::new(), true);
@@ -275,7 +276,7 @@ impl<R: Runtime> Dns<R> {
         reply.extend_from_slice(composer.message());
     }
 
-    /// Follows the CNAME chain of a name that is used as an address. `None` if the recursors are needed and fail.
+    /// Follows the CNAME chain of a name that is used as an address. `None` if a lookup fails, or the chain loops.
     async fn follow(
         &self,
         current: &ConfiguredDns,
@@ -295,7 +296,7 @@ impl<R: Runtime> Dns<R> {
             let more = match current.answers.zone_of(name.as_name()) {
                 Some(_) => {
                     self.own_records(current, &request.about(name.as_name()), client.address)
-                        .await
+                        .await?
                 }
                 None => {
                     // Recursors answer ANY as they please (RFC 8482).
@@ -323,6 +324,10 @@ impl<R: Runtime> Dns<R> {
                 | FollowedTarget::CutShort => None,
             });
             records.extend(more);
+
+            if records.iter().any(|it| Some(&it.owner) == next.as_ref()) {
+                return None;
+            }
         }
         Some(records)
     }
@@ -364,23 +369,26 @@ impl<R: Runtime> Dns<R> {
         }
     }
 
-    /// The catalog's records for a name in our domain.
+    /// The catalog's records for a name in our domain. `None` if the lookup fails.
     async fn own_records(
         &self,
         current: &ConfiguredDns,
         request: &DnsRequest<'_>,
         client: IpAddr,
-    ) -> Vec<LookedUpRecord> {
+    ) -> Option<Vec<LookedUpRecord>> {
         let (dns, settings, plan) = self.plan_anywhere(request, &current.answers).await;
         let learned = dns.learn_for(&plan, current, client).await;
-        let found = learned.found();
-        QuestionContext {
+        if matches!(learned, LookupOutcome::Unknown) {
+            return None;
+        }
+
+        let lookup = QuestionContext {
             settings: &settings,
             request,
             plan: &plan,
-            found,
-        }
-        .records(&mut RuntimeRng::<R>::new())
+            found: learned.found(),
+        };
+        Some(lookup.records(&mut RuntimeRng::<R>::new()))
     }
 
     /// Adds a server cookie for a client that sent a client cookie. Returns whether it already had a valid one.

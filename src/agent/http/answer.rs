@@ -54,14 +54,33 @@ impl AnswerBody {
         };
         activity.set_open_ended_body(true);
 
-        // It is not reached after an error, at which hyper drops the body.
         let activity = activity.clone();
-        let end = stream::poll_fn(move |_| {
-            activity.set_open_ended_body(false);
-            Poll::Ready(None)
-        });
-        AnswerBody::Pages(pages.chain(end).boxed())
+        at_end(pages, move || activity.set_open_ended_body(false))
     }
+
+    /// This body, which clears [`ConnectionActivity::owes_response`] once hyper has all of it. A stream has no end, so
+    /// the client's EOF ends it.
+    pub(super) fn settling_debt(self, activity: &Arc<ConnectionActivity>) -> AnswerBody {
+        let AnswerBody::Pages(pages) = self else {
+            activity.set_owes_response(false);
+            return self;
+        };
+
+        let activity = activity.clone();
+        at_end(pages, move || activity.set_owes_response(false))
+    }
+}
+
+/// Calls `action` after the last page. It is not called after an error, at which hyper drops the body.
+fn at_end(
+    pages: BoxStream<'static, io::Result<Bytes>>,
+    action: impl Fn() + Send + 'static,
+) -> AnswerBody {
+    let end = stream::poll_fn(move |_| {
+        action();
+        Poll::Ready(None)
+    });
+    AnswerBody::Pages(pages.chain(end).boxed())
 }
 
 impl Drop for Stream {

@@ -16,6 +16,7 @@ mod finish;
 mod gzip;
 mod paged_body;
 mod parking;
+mod parse_error;
 mod reply;
 pub mod request;
 mod routes;
@@ -54,7 +55,7 @@ use muster_runtime::{
     Runtime, TcpListener, TcpStream, UnixConnections, absorb_own_wakes, sleep, timeout,
 };
 use muster_tls::{AgentTls, MaybeTls, PeekedStream};
-use parking::{Driven, MAX_BUFFERED_IDLE, ParkingSlot, may_wait, park_idle, stand_in};
+use parking::{Driven, MAX_BUFFERED_IDLE, ParkingSlot, is_blocking, may_wait, park_idle, stand_in};
 use reply::HttpReply;
 use std::convert::Infallible;
 use std::io;
@@ -403,6 +404,9 @@ impl<R: Runtime, B: Backend> Http<R, B> {
                 let brought = place.brought();
                 let parks_after = parks_idle && request.body().is_end_stream();
                 let place = &place;
+                // A blocking query that cannot be parked ends at the client's EOF.
+                activity
+                    .set_owes_response(request.body().is_end_stream() || !is_blocking(&request));
 
                 async move {
                     let reply = match brought {
@@ -414,7 +418,7 @@ impl<R: Runtime, B: Backend> Http<R, B> {
                     if parks_after {
                         place.finish(&reply);
                     }
-                    Ok::<_, Infallible>(reply)
+                    Ok::<_, Infallible>(reply.map(|body| body.settling_debt(activity)))
                 }
             });
             // Boxed, so that a parked request does not keep its memory.

@@ -23,7 +23,7 @@
 
 use super::answer::AnswerBody;
 use super::reply::HttpReply;
-use super::stream::WatchedStream;
+use super::stream::{InputEnd, WatchedStream};
 use crate::support::connections::{ConnectionActivity, ConnectionPhase, ConnectionSignal};
 use bytes::Bytes;
 use hyper::body::{Body, Incoming};
@@ -34,10 +34,15 @@ use std::future::{Future, poll_fn};
 use std::pin::Pin;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 /// Connections that are opened while this many exist are parked between requests. The others keep their buffers, which
 /// saves them two allocations a request.
 pub(super) const MAX_BUFFERED_IDLE: usize = 256;
+
+/// A client that has closed its sending side looks like one that has gone. And a blocking query whose result is on its
+/// way from a server looks like one that waits. So an EOF ends a query only once that is this old.
+const HALF_CLOSE_GRACE: Duration = Duration::from_secs(1);
 
 type PendingAnswer<'a> = Pin<Box<dyn Future<Output = HttpReply> + Send + 'a>>;
 
@@ -71,10 +76,14 @@ pub(super) enum Driven<'a> {
 
 /// Whether a request may block and can be parked. One with a body cannot.
 pub(super) fn may_wait(request: &Request<Incoming>) -> bool {
-    let blocks = |query: &str| query.contains("index=") || query.contains("hash=");
-    request.method() == Method::GET
-        && request.body().is_end_stream()
-        && request.uri().query().is_some_and(blocks)
+    request.body().is_end_stream() && is_blocking(request)
+}
+
+/// Whether a request has the parameters of a blocking query.
+pub(super) fn is_blocking(request: &Request<Incoming>) -> bool {
+    let blocks = |pair: &str| matches!(pair.split_once('='), Some(("index" | "hash", value)) if !matches!(value, "" | "0"));
+    let mut pairs = request.uri().query().unwrap_or_default().split('&');
+    request.method() == Method::GET && pairs.any(blocks)
 }
 
 /// A stand-in head that makes hyper frame the response like the original. For a GET without a body, only the HTTP
@@ -190,10 +199,17 @@ impl ParkedRequest<'_> {
         activity: &ConnectionActivity,
     ) -> Option<HttpReply> {
         activity.enter(ConnectionPhase::Parked, R::now());
+        let grace_end = R::now() + HALF_CLOSE_GRACE;
+        let abandoned = async {
+            if stream.input_end().await == InputEnd::Closed {
+                Box::pin(R::sleep_until(grace_end)).await;
+            }
+        };
+
         // A disconnect comes first, because nobody would read the response.
         let reply = tokio::select! {
             biased;
-            () = stream.gone() => None,
+            () = abandoned => None,
             reply = &mut self.answer => Some(reply),
             () = activity.ordered(ConnectionSignal::Cut) => None,
         }?;

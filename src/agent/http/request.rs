@@ -71,8 +71,11 @@ pub async fn answer<R: Runtime, B: Backend>(
             Box::pin(record_unrouted::<R, B>(shared, peer, &head, reply)).await
         }
         PathTarget::Elsewhere(path) => moved(&head.method, &path, head.uri.query()),
-        PathTarget::Nowhere => reply::empty(StatusCode::NOT_FOUND),
-        PathTarget::Malformed => reply::empty(StatusCode::BAD_REQUEST),
+        PathTarget::Nowhere => reply::text(
+            StatusCode::NOT_FOUND,
+            "No endpoint has this path: check its spelling, and that it begins with /v1/",
+        ),
+        PathTarget::Malformed(rule) => reply::text(StatusCode::BAD_REQUEST, rule),
     };
     if finish::takes_gzip(&head.headers) {
         reply = finish::compress::<R>(reply, &shared.documents.threads).await;
@@ -152,17 +155,21 @@ enum PathTarget<'a> {
     Elsewhere(Vec<u8>),
     /// No route.
     Nowhere,
-    /// The path has invalid escapes or unprintable characters.
-    Malformed,
+    /// The path has invalid escapes or unprintable characters. Has the text of the refusal.
+    Malformed(&'static str),
 }
 
 fn way<'a, B>(shared: &SharedHttp<B>, method: &Method, uri: &'a Uri) -> PathTarget<'a> {
     let raw = uri.path().as_bytes();
     let Some(path) = path::unescape(raw) else {
-        return PathTarget::Malformed;
+        return PathTarget::Malformed(
+            "The path has a % without two hex digits: write a percent sign as %25",
+        );
     };
     if !shared.settings.allow_unprintable && !path::is_printable(&path) {
-        return PathTarget::Malformed;
+        return PathTarget::Malformed(
+            "The path has a character that cannot be printed: remove it, or set disable_http_unprintable_char_filter",
+        );
     }
     let verb = Verb::parse(method);
     let before_name = |start: &[u8]| {

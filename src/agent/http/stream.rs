@@ -1,8 +1,10 @@
 //! A client's byte stream, with activity tracking.
 
+use super::parse_error;
 use crate::support::connections::{ConnectionActivity, ConnectionPhase, WriteProgress};
 use bytes::{Buf, Bytes};
 use futures_util::future::BoxFuture;
+use muster_api::request_target::TargetEscaper;
 use muster_runtime::{Runtime, TcpStream};
 use muster_tls::{MaybeTls, PeekedStream};
 use std::future::poll_fn;
@@ -80,6 +82,9 @@ impl<R: Runtime> AsyncWrite for ClientStream<R> {
 ///
 /// Large responses are written in turns, a few connections at a time. Otherwise 200 watchers with 10 MB each would all
 /// be copying at once, and a small request would queue behind them.
+///
+/// It also adapts hyper to what Go's server does. Request targets are escaped, parse errors get a body, and a client's
+/// EOF is hidden until its response is sent. hyper's own `half_close` would never end an abandoned stream.
 pub(super) struct WatchedStream<R: Runtime> {
     stream: ClientStream<R>,
     activity: Arc<ConnectionActivity>,
@@ -88,6 +93,21 @@ pub(super) struct WatchedStream<R: Runtime> {
     turn: WriteTurn,
     /// Whether the socket is reset when it is closed, also by the kernel after a crash.
     resets_on_close: bool,
+    escaper: TargetEscaper,
+    /// Whether the client has closed its sending side after a complete request.
+    is_half_closed: bool,
+    /// Whether hyper waits for a read at which that was hidden.
+    has_hidden_eof: bool,
+    /// What is yet to be sent in place of hyper's response to a parse error.
+    substitute: Bytes,
+}
+
+/// How a client's input has ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum InputEnd {
+    /// In order. The client may still read.
+    Closed,
+    Broken,
 }
 
 enum WriteTurn {
@@ -109,6 +129,10 @@ impl<R: Runtime> WatchedStream<R> {
             turns,
             turn: WriteTurn::None,
             resets_on_close: false,
+            escaper: TargetEscaper::default(),
+            is_half_closed: false,
+            has_hidden_eof: false,
+            substitute: Bytes::new(),
         }
     }
 
@@ -149,18 +173,15 @@ impl<R: Runtime> WatchedStream<R> {
         }
     }
 
-    /// Completes when the client disconnects. After a client has pipelined data nothing more is read, so that it cannot
-    /// fill our memory, and its disconnect is noticed later. hyper behaves the same during a request.
-    pub(super) async fn gone(&mut self) {
-        poll_fn(|cx| self.poll_gone(cx)).await;
-    }
-
-    fn poll_gone(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        if ready!(self.poll_input(cx)) {
-            Poll::Pending
-        } else {
-            Poll::Ready(())
-        }
+    /// Completes when the client's input ends. After a client has pipelined data nothing more is read, so that it
+    /// cannot fill our memory, and its disconnect is noticed later. hyper behaves the same during a request.
+    pub(super) async fn input_end(&mut self) -> InputEnd {
+        poll_fn(|cx| match ready!(self.poll_input(cx)) {
+            true => Poll::Pending,
+            false if self.is_half_closed => Poll::Ready(InputEnd::Closed),
+            false => Poll::Ready(InputEnd::Broken),
+        })
+        .await
     }
 
     /// Waits for input without consuming it. Returns false if the client disconnects first.
@@ -174,12 +195,66 @@ impl<R: Runtime> WatchedStream<R> {
         }
         let mut space = [0; GLANCE];
         let mut buf = ReadBuf::new(&mut space);
-        let read = ready!(Pin::new(&mut *self).poll_read(cx, &mut buf));
+        let read = ready!(self.poll_socket(cx, &mut buf));
         if read.is_err() || buf.filled().is_empty() {
             return Poll::Ready(false);
         }
         self.put_back(buf.filled());
         Poll::Ready(true)
+    }
+
+    /// Reads from the socket, and escapes request targets.
+    fn poll_socket(&mut self, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        if self.is_half_closed {
+            return Poll::Ready(Ok(()));
+        }
+
+        let before = buf.filled().len();
+        match ready!(Pin::new(&mut self.stream).poll_read(cx, buf)) {
+            // TLS without `close_notify`. No request is cut short by it.
+            Err(error)
+                if error.kind() == io::ErrorKind::UnexpectedEof
+                    && self.escaper.is_at_boundary() => {}
+            read => read?,
+        }
+
+        let input = &buf.filled()[before..];
+        if input.is_empty() {
+            self.is_half_closed = buf.remaining() > 0 && self.escaper.is_at_boundary();
+            return Poll::Ready(Ok(()));
+        }
+
+        if self.activity.phase() == ConnectionPhase::Idle {
+            self.activity.enter(ConnectionPhase::Arriving, R::now());
+        }
+        if let Some(escaped) = self.escaper.escape(input) {
+            buf.set_filled(before);
+            self.ahead = escaped.into();
+            self.read_ahead(buf);
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    fn read_ahead(&mut self, buf: &mut ReadBuf<'_>) {
+        let count = self.ahead.len().min(buf.remaining());
+        buf.put_slice(&self.ahead[..count]);
+        self.ahead.advance(count);
+    }
+
+    /// Whether hyper must not see the EOF yet, at which it would drop the request and its response.
+    fn hides_eof(&self) -> bool {
+        self.is_half_closed && (self.activity.owes_response() || self.activity.is_sending())
+    }
+
+    fn poll_substitute(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        while !self.substitute.is_empty() {
+            let count = ready!(Pin::new(&mut self.stream).poll_write(cx, &self.substitute))?;
+            if count == 0 {
+                return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
+            }
+            self.substitute.advance(count);
+        }
+        Poll::Ready(Ok(()))
     }
 
     /// Records progress: a connection that is receiving its response is not idle.
@@ -197,15 +272,15 @@ impl<R: Runtime> AsyncRead for WatchedStream<R> {
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         if !self.ahead.is_empty() {
-            let count = self.ahead.len().min(buf.remaining());
-            buf.put_slice(&self.ahead[..count]);
-            self.ahead.advance(count);
+            self.read_ahead(buf);
             return Poll::Ready(Ok(()));
         }
-        let before = buf.filled().len();
-        ready!(Pin::new(&mut self.stream).poll_read(cx, buf))?;
-        if buf.filled().len() > before && self.activity.phase() == ConnectionPhase::Idle {
-            self.activity.enter(ConnectionPhase::Arriving, R::now());
+
+        ready!(self.poll_socket(cx, buf))?;
+        self.has_hidden_eof = self.hides_eof();
+        if self.has_hidden_eof {
+            // `poll_flush` wakes the task once the response is sent.
+            return Poll::Pending;
         }
         Poll::Ready(Ok(()))
     }
@@ -225,7 +300,17 @@ impl<R: Runtime> AsyncWrite for WatchedStream<R> {
         cx: &mut Context<'_>,
         bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        // The rest of a value could look like anything, so only the start of a response counts.
+        let is_start = !self.activity.is_sending();
         self.activity.sends(WriteProgress::Begun);
+        if is_start
+            && let [written] = bufs
+            && let Some(substitute) = parse_error::explained(written)
+        {
+            self.substitute = substitute;
+            return Poll::Ready(Ok(written.len()));
+        }
+
         if self.activity.has_open_ended_body() {
             self.set_reset_on_close(true);
         }
@@ -250,8 +335,14 @@ impl<R: Runtime> AsyncWrite for WatchedStream<R> {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        ready!(self.poll_substitute(cx))?;
         ready!(Pin::new(&mut self.stream).poll_flush(cx))?;
         self.activity.sends(WriteProgress::Done);
+
+        if self.has_hidden_eof && !self.hides_eof() {
+            self.has_hidden_eof = false;
+            cx.waker().wake_by_ref();
+        }
         Poll::Ready(Ok(()))
     }
 

@@ -65,6 +65,7 @@ pub struct ConnectionActivity {
     sending: AtomicBool,
     is_tls: AtomicBool,
     has_open_ended_body: AtomicBool,
+    owes_response: AtomicBool,
     peer_port: AtomicU16,
 }
 
@@ -78,6 +79,7 @@ impl ConnectionActivity {
             sending: AtomicBool::new(false),
             is_tls: AtomicBool::new(false),
             has_open_ended_body: AtomicBool::new(false),
+            owes_response: AtomicBool::new(false),
             peer_port: AtomicU16::new(0),
         }
     }
@@ -107,6 +109,15 @@ impl ConnectionActivity {
     pub(crate) fn set_open_ended_body(&self, is_unfinished: bool) {
         self.has_open_ended_body
             .store(is_unfinished, Ordering::Relaxed);
+    }
+
+    /// Whether a response is being produced that the client gets even if it has closed its sending side.
+    pub(crate) fn owes_response(&self) -> bool {
+        self.owes_response.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_owes_response(&self, owes: bool) {
+        self.owes_response.store(owes, Ordering::Relaxed);
     }
 
     /// Whether there is output that the socket has not accepted yet.

@@ -1,6 +1,7 @@
 //! Assertions on a response beyond its status (`http-body`, a Muster extension).
 
 use muster_model::HttpExpectation;
+use muster_model::go_regex::{self, PatternError};
 use regex::bytes::Regex;
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -15,12 +16,12 @@ pub struct Patterns {
 }
 
 impl Patterns {
-    fn pattern(&self, text: &str) -> Result<Regex, regex::Error> {
+    fn pattern(&self, text: &str) -> Result<Regex, PatternError> {
         let mut made = self.made.lock().expect("no panic while held");
         if let Some(pattern) = made.get(text) {
             return Ok(pattern.clone());
         }
-        let pattern = Regex::new(text)?;
+        let pattern = go_regex::compile_for_body(text, go_regex::DEFAULT_MAX_BYTES)?;
         if made.len() >= MAX_PATTERNS {
             made.clear();
         }

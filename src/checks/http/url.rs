@@ -40,6 +40,8 @@ pub struct Url {
     pub scheme: Scheme,
     /// `user:password`, percent-encoded.
     user: Option<String>,
+    /// The zone of an IPv6 host.
+    zone: Option<String>,
     /// Host and optional port, as in the `Host` header.
     pub authority: String,
     /// Path and query, encoded; it begins with `/`.
@@ -79,9 +81,9 @@ impl Url {
             Some((user, authority)) => (Some(user.to_owned()), authority),
             None => (None, authority),
         };
-        let authority = with_brackets(authority);
-        if authority.is_empty()
-            || authority.starts_with(':')
+        let (authority, zone) = split_zone(authority);
+        let authority = with_brackets(&authority);
+        if matches!(authority.as_str(), "" | ":")
             || authority.contains(|c: char| c.is_whitespace() || c.is_control())
         {
             return Err(UrlError::NoHost);
@@ -89,6 +91,7 @@ impl Url {
         Ok(Url {
             scheme,
             user,
+            zone,
             authority,
             target: target_of(rest),
         })
@@ -132,10 +135,15 @@ impl Url {
             Scheme::Http => 80,
             Scheme::Https => 443,
         };
-        match self.authority.strip_suffix(':') {
+        let address = match self.authority.strip_suffix(':') {
             Some(host) => format!("{host}:{port}"),
             None if has_port(&self.authority) => self.authority.clone(),
             None => format!("{}:{port}", self.authority),
+        };
+
+        match &self.zone {
+            Some(zone) => address.replacen(']', &format!("%{zone}]"), 1),
+            None => address,
         }
     }
 
@@ -174,6 +182,16 @@ pub fn redacted(text: &str) -> String {
 
 fn scheme_of(text: &str) -> &str {
     text.split_once(':').map_or("", |(scheme, _)| scheme)
+}
+
+/// Takes the zone out of `[fe80::1%25eth0]:80` (RFC 6874). People also leave its percent sign unescaped.
+fn split_zone(authority: &str) -> (String, Option<String>) {
+    let split = || {
+        let (host, port) = authority.split_once(']')?;
+        let (address, zone) = host.split_once("%25").or_else(|| host.split_once('%'))?;
+        Some((format!("{address}]{port}"), Some(zone.to_owned())))
+    };
+    split().unwrap_or_else(|| (authority.to_owned(), None))
 }
 
 /// Adds missing brackets around an IPv6 address. Clients that concatenate host and port omit them, and Go reads
@@ -244,6 +262,19 @@ mod tests {
             ("http://[fe80::1]/p", "[fe80::1]:80", "fe80::1", "/p"),
             ("http://::1:8080/p", "[::1]:8080", "::1", "/p"),
             ("http://fd00::1/p", "[fd00::1]:80", "fd00::1", "/p"),
+            ("http://:8080/", ":8080", "", "/"),
+            (
+                "http://[fe80::1%25eth0]:81",
+                "[fe80::1%eth0]:81",
+                "fe80::1",
+                "/",
+            ),
+            (
+                "http://[fe80::1%eth0]/",
+                "[fe80::1%eth0]:80",
+                "fe80::1",
+                "/",
+            ),
             ("http://web:/", "web:80", "web:", "/"),
             ("http://u:p@web/%7Ex", "web:80", "web", "/%7Ex"),
         ] {
@@ -268,7 +299,7 @@ mod tests {
             Err("unsupported protocol scheme \"ftp\"".into())
         );
         assert_eq!(Url::parse("http:///x"), Err(UrlError::NoHost));
-        assert_eq!(Url::parse("http://:80/x"), Err(UrlError::NoHost));
+        assert_eq!(Url::parse("http://:/x"), Err(UrlError::NoHost));
         assert_eq!(Url::parse("http://a\r\nb/"), Err(UrlError::NoHost));
     }
 

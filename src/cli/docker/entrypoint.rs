@@ -95,7 +95,7 @@ pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
         ContainerTask::Program(program, args) => {
             variables::write_local_config(call.env)?;
             let mut command = Command::new(program);
-            command.args(args);
+            command.args(crate::raw_args::program_words(&args));
             command
         }
     };

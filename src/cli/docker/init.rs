@@ -19,7 +19,9 @@ pub(super) fn own(name: ProgramName, args: &[String]) -> Result<Command, String>
         .map_err(|error| format!("cannot find this program's file: {error}"))?;
 
     let mut command = Command::new(program);
-    command.arg0(name.to_string()).args(args);
+    command
+        .arg0(name.to_string())
+        .args(crate::raw_args::program_words(args));
     Ok(command)
 }
 

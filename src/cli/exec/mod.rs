@@ -15,9 +15,9 @@ use super::report::{CommandResult, Report};
 use super::supervise::interruption;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use muster_model::go_regex;
 use muster_runtime::Runtime;
 use muster_runtime::tokio::Tokio;
-use regex::Regex;
 use serde_json::json;
 use std::time::Duration;
 
@@ -122,7 +122,7 @@ fn scope(args: &Args) -> Result<QueryParams, String> {
         .into_iter()
         .try_fold(QueryParams::default(), |query, flag| {
             given(flag)
-                .map(Regex::new)
+                .map(|text| go_regex::compile(text, go_regex::DEFAULT_MAX_BYTES))
                 .transpose()
                 .map_err(|e| format!("Failed to compile {flag} filter regexp: {e}"))?;
             Ok(query.with_some(flag, given(flag)))

@@ -1,10 +1,11 @@
 //! `kv delete`.
 
-use super::{path, took_effect, without_slash};
+use super::{path, took_effect};
 use crate::args::{FlagSpec, switch, too_many, value};
 use crate::call::Invocation;
 use crate::client::QueryParams;
 use crate::report::{CommandResult, Report};
+use muster_model::typed_key;
 
 pub(crate) const FLAGS: &[FlagSpec] = &[
     switch(
@@ -25,7 +26,7 @@ pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
     );
     let key = match args.words.as_slice() {
         [] => "",
-        [key] => without_slash(key),
+        [key] => typed_key(key),
         words => return Err(too_many(1, words.len())),
     };
     match (recurse, cas, index) {

@@ -1,10 +1,11 @@
 //! `kv export`.
 
-use super::{pairs, without_slash};
+use super::pairs;
 use crate::args::too_many;
 use crate::call::Invocation;
 use crate::client::{QueryParams, ServerFlags};
 use crate::report::{CommandResult, Report};
+use muster_model::typed_key;
 use serde::Serialize;
 
 /// One exported key; `value` is base64.
@@ -18,7 +19,7 @@ struct Exported {
 pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
     let prefix = match call.args.words.as_slice() {
         [] => "",
-        [prefix] => without_slash(prefix),
+        [prefix] => typed_key(prefix),
         words => return Err(too_many(1, words.len())),
     };
     let query = QueryParams::default()

@@ -1,11 +1,12 @@
 //! `kv get`.
 
-use super::{KvPair, STANDARD, decoded, pairs, path, unexpected, without_slash};
+use super::{KvPair, STANDARD, decoded, pairs, path, unexpected};
 use crate::args::{Args, FlagSpec, switch, too_many, value};
 use crate::call::Invocation;
 use crate::client::{Client, QueryParams, ServerFlags};
 use crate::report::{CommandResult, FORMAT, OutputFormat, Report};
 use base64::Engine;
+use muster_model::typed_key;
 use muster_model::visible;
 
 pub(crate) const FLAGS: &[FlagSpec] = &[
@@ -30,7 +31,7 @@ pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
     let key = match args.words.as_slice() {
         [] if args.is_on("keys") || args.is_on("recurse") => "",
         [] => return Err("Error! Missing KEY argument".to_owned()),
-        [key] => without_slash(key),
+        [key] => typed_key(key),
         words => return Err(too_many(1, words.len())),
     };
     if key.is_empty() && !args.is_on("keys") && !args.is_on("recurse") {
@@ -65,8 +66,12 @@ pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
             recursed(&found, args)
         };
     }
-    let found =
-        pairs(&client, key, QueryParams::default().with_server_flags(args)).map_err(asked)?;
+    let read = |key| pairs(&client, key, QueryParams::default().with_server_flags(args));
+    let mut found = read(key).map_err(asked)?;
+    // `kv import` keeps names exactly, so a key may begin with a slash. A token need not be allowed to read that one.
+    if found.is_empty() && args.words[0] != key {
+        found = read(&args.words[0]).unwrap_or_default();
+    }
     match found.first() {
         None => Err(format!("Error! No key exists at: {key}")),
         Some(pair) if format == OutputFormat::Json => Ok(Report::json(pair)),

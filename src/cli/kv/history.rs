@@ -1,11 +1,12 @@
 //! `kv history`.
 
-use super::{STANDARD, path, without_slash};
+use super::{STANDARD, path};
 use crate::args::FlagSpec;
 use crate::call::Invocation;
 use crate::client::{Client, QueryParams, ServerFlags, decoded, unexpected};
 use crate::report::{CommandResult, FORMAT, OutputFormat, Report};
 use base64::Engine;
+use muster_model::typed_key;
 use muster_model::visible;
 use serde::{Deserialize, Serialize};
 
@@ -33,7 +34,7 @@ struct KeyChange {
 /// Prints a key's retained changes, oldest first.
 pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
     let format = OutputFormat::of(&call.args)?;
-    let key = without_slash(call.args.only_word("KEY")?);
+    let key = typed_key(call.args.only_word("KEY")?);
     let history = fetch(
         &call.client()?,
         key,

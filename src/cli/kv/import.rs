@@ -1,12 +1,13 @@
 //! `kv import`.
 
-use super::{content, path, without_slash};
+use super::{content, path};
 use crate::args::{FlagSpec, too_many, value};
 use crate::call::Invocation;
 use crate::client::QueryParams;
 use crate::report::{CommandResult, Report};
 use muster_api::from_base64;
 use muster_config::definition::DefinitionValue;
+use muster_model::typed_key;
 use muster_model::{decode_text, json_fault, visible};
 use serde::de::{Deserialize, Deserializer, Error};
 use std::path::Path;
@@ -20,12 +21,12 @@ const WAYS: &str = "give @FILE, - for standard input, or the JSON itself";
 /// A key as printed by `kv export` or returned by `GET /v1/kv/?recurse`. Extra fields are ignored.
 #[derive(serde::Deserialize)]
 struct ImportedKey {
-    #[serde(alias = "Key")]
+    #[serde(alias = "Key", alias = "KEY")]
     key: String,
-    #[serde(alias = "Flags", default, deserialize_with = "flags")]
+    #[serde(alias = "Flags", alias = "FLAGS", default, deserialize_with = "flags")]
     flags: u64,
     /// Base64; null for a key without a value, such as a directory marker.
-    #[serde(alias = "Value", default)]
+    #[serde(alias = "Value", alias = "VALUE", default)]
     value: Option<String>,
 }
 
@@ -49,7 +50,7 @@ pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
     }
     let entries: Vec<ImportedKey> = serde_json::from_str(&text)
         .map_err(|e| format!("Cannot unmarshal data: {}", json_fault(&text, &e)))?;
-    let prefix = without_slash(call.args.value("prefix").unwrap_or(""));
+    let prefix = typed_key(call.args.value("prefix").unwrap_or(""));
     let client = call.client()?;
     let mut report = Report::default();
     for entry in entries {

@@ -130,11 +130,6 @@ impl KvPair {
     }
 }
 
-/// Strips a leading slash from a key.
-fn without_slash(key: &str) -> &str {
-    key.strip_prefix('/').unwrap_or(key)
-}
-
 /// The pairs under a key or prefix; none if there is nothing there.
 fn pairs(client: &Client<'_>, key: &str, query: QueryParams) -> Result<Vec<KvPair>, String> {
     visible_pairs(client, key, query).map(|(pairs, _)| pairs)
@@ -164,7 +159,7 @@ pub(super) fn content(call: &Invocation<'_>, argument: &str) -> Result<Vec<u8>, 
             .map_err(|e| format!("Error! Failed to read stdin: {e}")),
         (_, Some(file)) => read_file(file, MAX_INPUT_BYTES)
             .map_err(|e| format!("Error! Failed to read file {file:?}: {e}")),
-        (literal, None) => Ok(literal.as_bytes().to_vec()),
+        (literal, None) => Ok(super::raw_args::last_word(literal)),
     }
 }
 

@@ -1,12 +1,13 @@
 //! `kv put`.
 
-use super::{content, path, took_effect, without_slash};
+use super::{content, path, took_effect};
 use crate::args::{FlagSpec, switch, too_many, value};
 use crate::call::Invocation;
 use crate::client::QueryParams;
 use crate::report::{CommandResult, Report};
 use muster_api::from_base64;
 use muster_model::decode_text;
+use muster_model::typed_key;
 
 pub(crate) const FLAGS: &[FlagSpec] = &[
     switch("acquire", "Acquire the lock on the key for -session."),
@@ -26,7 +27,8 @@ pub(crate) const FLAGS: &[FlagSpec] = &[
         "modify-index",
         "n",
         "The ModifyIndex that -cas expects; 0 means that the key must not exist.",
-    ),
+    )
+    .or("0"),
     switch(
         "release",
         "Release the lock that -session holds on the key.",
@@ -48,13 +50,15 @@ pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
     let args = &call.args;
     let (key, argument) = match args.words.as_slice() {
         [] => return Err("Error! Missing KEY argument".to_owned()),
-        [key] => (without_slash(key), ""),
-        [key, argument] => (without_slash(key), argument.as_str()),
+        [key] => (typed_key(key), ""),
+        [key, argument] => (typed_key(key), argument.as_str()),
         words => return Err(too_many(2, words.len())),
     };
     if key.is_empty() {
         return Err("Error! Missing KEY argument".to_owned());
     }
+    crate::raw_args::require_text(&args.words[0])?;
+
     let (acquire, release, cas) = (
         args.is_on("acquire"),
         args.is_on("release"),
@@ -71,14 +75,13 @@ pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
         (true, _, _, None, _) | (_, true, _, None, _) => {
             return Err("Error! Missing -session (required with -acquire and -release)".to_owned());
         }
-        (_, _, true, _, None) => {
-            return Err("Error! Must specify -modify-index with -cas".to_owned());
-        }
-        (_, _, false, _, Some(_)) => {
+        (_, _, false, _, Some(1..)) => {
             return Err("Error! Cannot specify -modify-index without -cas".to_owned());
         }
         (_, _, _, _, _) => {}
     }
+    let index = cas.then_some(index.unwrap_or(0));
+
     let mut value = content(call, argument)?;
     if args.is_on("base64") {
         let text =
@@ -93,7 +96,7 @@ pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
             args.number_of_any_base("flags")?
                 .filter(|flags| *flags != 0),
         )
-        .with_some("cas", index.filter(|_| cas))
+        .with_some("cas", index)
         .with_some("acquire", session.filter(|_| acquire))
         .with_some("release", session.filter(|_| release))
         .with_some("fence", args.value("fence"))

@@ -3,7 +3,7 @@
 //! Every write is a compare-and-set on what the difference has shown. So a key that is changed or locked meanwhile is
 //! left alone, and a second run writes only what the first has not.
 
-use super::{KvPair, STANDARD, pairs, path, took_effect, visible_pairs, without_slash};
+use super::{KvPair, STANDARD, pairs, path, took_effect, visible_pairs};
 use crate::args::{FlagSpec, switch, value};
 use crate::backup::{recover_from, target, warnings};
 use crate::call::Invocation;
@@ -11,6 +11,7 @@ use crate::client::{Client, QueryParams, unexpected};
 use crate::report::{CommandResult, Report};
 use crate::snapshot;
 use base64::Engine;
+use muster_model::typed_key;
 use muster_model::{Key, duration, visible};
 use muster_runtime::Runtime;
 use muster_runtime::tokio::Tokio;
@@ -61,7 +62,7 @@ enum KeyRemedy {
 type EarlierKeys = BTreeMap<String, EarlierKey>;
 
 pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
-    let prefix = without_slash(call.args.only_word("PREFIX")?);
+    let prefix = typed_key(call.args.only_word("PREFIX")?);
     let client = call.client()?;
     let dc = || QueryParams::default().with_some("dc", call.args.value("datacenter"));
 

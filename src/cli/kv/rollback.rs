@@ -1,10 +1,11 @@
 //! `kv rollback`.
 
-use super::{KvPair, decoded, path, unexpected, without_slash};
+use super::{KvPair, decoded, path, unexpected};
 use crate::args::{FlagSpec, value};
 use crate::call::Invocation;
 use crate::client::{Client, QueryParams};
 use crate::report::{CommandResult, Report};
+use muster_model::typed_key;
 
 pub(crate) const FLAGS: &[FlagSpec] = &[value(
     "index",
@@ -14,7 +15,7 @@ pub(crate) const FLAGS: &[FlagSpec] = &[value(
 
 /// Restores a key's earlier value, unless it is modified concurrently.
 pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
-    let key = without_slash(call.args.only_word("KEY")?);
+    let key = typed_key(call.args.only_word("KEY")?);
     let index = call
         .args
         .number("index")?

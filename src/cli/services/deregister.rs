@@ -17,7 +17,7 @@ pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
         (None, []) => return Err("Give at least one file, - for standard input, or -id".to_owned()),
         (Some(_), [_, ..]) => return Err("Give either files or -id, not both".to_owned()),
         (Some(id), []) => vec![id.to_owned()],
-        (None, files) => defined_in(files)?
+        (None, _) => defined_in(&call.args)?
             .into_iter()
             .map(|service| service.spec.id)
             .collect(),

@@ -1,7 +1,7 @@
 //! `services lint`: finds services whose checks say little about their health.
 
 use super::defined_in;
-use crate::args::FlagSpec;
+use crate::args::{Args, FlagSpec};
 use crate::call::Invocation;
 use crate::client::QueryParams;
 use crate::report::{CommandResult, FORMAT, OutputFormat, Report};
@@ -59,7 +59,7 @@ pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
     let findings = if call.args.words.is_empty() {
         of_agent(call)?
     } else {
-        of_files(&call.args.words)?
+        of_files(&call.args)?
     };
     match OutputFormat::of(&call.args)? {
         OutputFormat::Json => Ok(Report::json(&findings)),
@@ -78,8 +78,8 @@ pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
     }
 }
 
-fn of_files(paths: &[String]) -> Result<Vec<LintFinding>, String> {
-    let found = defined_in(paths)?.into_iter().filter_map(|service| {
+fn of_files(args: &Args) -> Result<Vec<LintFinding>, String> {
+    let found = defined_in(args)?.into_iter().filter_map(|service| {
         let finding = lint(&service.checks)?;
         Some(LintFinding {
             service: service.spec.id,

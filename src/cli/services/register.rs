@@ -46,7 +46,7 @@ pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
                 "Give either files or the flags that describe a service, not both".to_owned(),
             );
         }
-        files => defined_in(files)?,
+        _ => defined_in(&call.args)?,
     };
     let client = call.client()?;
     let mut report = Report::default();

@@ -25,6 +25,7 @@ use muster_runtime::Runtime;
 use muster_runtime::tokio::Tokio;
 use muster_runtime::tokio::sys::system;
 use rustix::process::{Pid, Signal, kill_process_group};
+use std::ffi::OsString;
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixStream;
@@ -110,7 +111,7 @@ async fn guard(grace: Duration) -> io::Result<Option<LockHandoff>> {
 
 #[derive(Default)]
 struct SupervisedCommand {
-    words: Vec<String>,
+    words: Vec<OsString>,
     stdin: Option<OwnedFd>,
     poised: Option<ReadyCommand>,
     /// Set once it runs.

@@ -14,6 +14,7 @@ use rustix::net::{
 use rustix::process::Signal;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use std::ffi::OsString;
 use std::io::{self, IoSlice, IoSliceMut, Write};
 use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -28,7 +29,7 @@ const MAX_MESSAGE_BYTES: usize = 8 << 20;
 pub(super) enum GuardOrder {
     /// Announces the command. One without standard input is forked ahead of time (`is_poised`).
     Prepare {
-        command: Vec<String>,
+        command: Vec<OsString>,
         is_poised: bool,
     },
     /// Starts the command, with these additional environment variables.
@@ -170,7 +171,7 @@ mod tests {
             );
             let words = [
                 GuardOrder::Prepare {
-                    command: vec!["sh".to_owned(), "-c".to_owned(), "echo '\n'".to_owned()],
+                    command: vec!["sh".into(), "-c".into(), "echo '\n'".into()],
                     is_poised: true,
                 },
                 GuardOrder::Run {

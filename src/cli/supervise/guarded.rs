@@ -4,6 +4,7 @@ use super::guard::NAME;
 use super::guard_channel::{GuardChannel, GuardOrder, GuardReport, hand_over};
 use super::{ChildExit, GRACE, children, now, parent_death};
 use crate::lock::LockHandoff;
+use crate::raw_args;
 use muster_model::Instant;
 use muster_runtime::tokio::sys::system;
 use rustix::process::{Pid, Signal, kill_process};
@@ -64,7 +65,7 @@ impl GuardedCommand {
             passed: None,
         };
         guarded.line.send(&GuardOrder::Prepare {
-            command: command.to_vec(),
+            command: raw_args::program_words(command),
             is_poised,
         })?;
         Ok(guarded)
@@ -167,8 +168,7 @@ fn run_unguarded(
     stdin: OwnedFd,
 ) -> io::Result<ChildExit> {
     parent_death::check(command)?;
-    let status = Command::new(&command[0])
-        .args(&command[1..])
+    let status = raw_args::program(command)
         .envs(variables.iter().cloned())
         .stdin(stdin)
         .status()?;

@@ -6,11 +6,13 @@
 
 use crate::args::{FlagSpec, switch, value};
 use crate::call::Invocation;
+use crate::raw_args;
 use crate::report::{CommandResult, Report};
 use muster_runtime::tokio::sys::system;
 use rustix::fs::{Access, access};
 use rustix::io::Errno;
 use rustix::process::{Signal, getpid, getppid};
+use std::ffi::OsString;
 use std::io::{self, Read, Write};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -49,7 +51,7 @@ pub(super) fn check(command: &[String]) -> io::Result<()> {
 }
 
 /// Builds a process that runs `command` in its own process group and gets SIGTERM when this process dies.
-fn tethered(command: &[String], flags: &[&str]) -> io::Result<Command> {
+fn tethered(command: &[OsString], flags: &[&str]) -> io::Result<Command> {
     let mut own = Command::new(system().own_executable()?);
     own.arg(NAME)
         .arg(format!("-parent={}", getpid().as_raw_nonzero()))
@@ -62,7 +64,7 @@ fn tethered(command: &[String], flags: &[&str]) -> io::Result<Command> {
 
 /// Starts `command` with the additional environment `variables`.
 pub(super) fn start(
-    command: &[String],
+    command: &[OsString],
     variables: &[(String, String)],
     stdin: Stdio,
 ) -> io::Result<Child> {
@@ -79,7 +81,7 @@ pub(super) struct ReadyCommand {
 
 impl ReadyCommand {
     /// Spawns the process that will exec `command`.
-    pub(super) fn start(command: &[String]) -> io::Result<ReadyCommand> {
+    pub(super) fn start(command: &[OsString]) -> io::Result<ReadyCommand> {
         Ok(ReadyCommand {
             child: tethered(command, &["-poised"])?
                 .stdin(Stdio::piped())
@@ -141,7 +143,7 @@ pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
         .args
         .number("parent")?
         .ok_or("tethered is for the guard of a command to start")?;
-    let (program, args) = call.args.words.split_first().ok_or("no program is named")?;
+    let program = call.args.words.first().ok_or("no program is named")?;
     system()
         .signal_at_parent_death(Signal::TERM)
         .map_err(|e| format!("Error tying {program} to its parent: {e}"))?;
@@ -160,8 +162,7 @@ pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
             "{program} is not started: its parent process {parent} has exited"
         ));
     }
-    let mut command = Command::new(program);
-    command.args(args);
+    let mut command = raw_args::program(&call.args.words);
     if call.args.is_on("poised") {
         let mut message = Vec::new();
         io::stdin()

@@ -80,7 +80,7 @@ pub fn parse(body: &[u8]) -> Result<DefinitionValue, DefinitionError> {
             decode_text(body.to_vec())
                 .map_err(|error| DefinitionError::unreadable("", error.to_string()))?,
         ),
-        body => String::from_utf8_lossy(body),
+        body => muster_model::repair_json(body),
     };
     if text.trim().is_empty() {
         return Err(DefinitionError::unreadable("", "EOF"));

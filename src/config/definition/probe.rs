@@ -232,10 +232,7 @@ fn expectation(fields: &Fields<'_>, url: &str) -> Result<Option<HttpExpectation>
             format!("{expected} constrains an HTTP response: set HTTP too"),
         ));
     }
-    if let Err(error) = regex::RegexBuilder::new(&body)
-        .size_limit(MAX_PATTERN_BYTES)
-        .build()
-    {
+    if let Err(error) = muster_model::go_regex::compile_for_body(&body, MAX_PATTERN_BYTES) {
         return Err(fields.broken(
             "HTTPBody",
             format!("HTTPBody must be a regular expression: {error}"),

@@ -190,6 +190,18 @@ fn add_address_by_family(spec: &mut ServiceSpec) {
     }
 }
 
+/// Whether all its fields have their zero value, as when a program serializes an unset struct.
+fn is_empty_check(check: &DefinitionValue) -> bool {
+    let is_zero = |value: &DefinitionValue| {
+        value.is_blank()
+            || matches!(value, DefinitionValue::Text(text) if text == "0s" || text == "0")
+    };
+    match check {
+        DefinitionValue::Object(fields) => fields.iter().all(|(_, value)| is_zero(value)),
+        other => other.is_blank(),
+    }
+}
+
 /// The checks of `Check` and `Checks`, numbered in this order where they have no id of their own.
 fn checks(
     fields: &Fields<'_>,
@@ -202,7 +214,7 @@ fn checks(
         Some(DefinitionValue::List(_)) if fields.dialect == Dialect::File => {
             given.extend(fields.objects("Check")?)
         }
-        Some(one) if !one.is_blank() => given.push((one, fields.path_of("Check"))),
+        Some(one) if !is_empty_check(one) => given.push((one, fields.path_of("Check"))),
         Some(_) | None => {}
     }
     given.extend(fields.objects("Checks")?);

@@ -733,7 +733,7 @@ fn a_protocol_is_one_word_or_a_block() {
     );
     assert!(
         refused_check(r#""HTTP":"x","HTTPBody":"(a{500}){500}","Interval":"1s""#)
-            .contains("size limit")
+            .contains("too large")
     );
     assert_eq!(
         refused_check(r#""Redis":{"Rol":"x"},"Interval":"1s""#),

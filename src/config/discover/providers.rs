@@ -3,6 +3,7 @@
 use super::JoinEntry;
 use super::pairs::is_name;
 use crate::nearest_by_words;
+use muster_model::go_regex;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -224,7 +225,8 @@ impl CloudQuery {
                     has("tag_value") || has("label_key"),
                     "needs tag_value, or label_key and label_value",
                 )?;
-                let is_pattern = |text| regex::Regex::new(text).is_ok();
+                let is_pattern =
+                    |text| go_regex::compile(text, go_regex::DEFAULT_MAX_BYTES).is_ok();
                 require(
                     self.value("zone_pattern").is_none_or(is_pattern),
                     "must have a regular expression as zone_pattern",

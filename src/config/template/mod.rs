@@ -13,6 +13,7 @@ mod tests;
 use super::error::Problem;
 use super::host::{Host, HostAddress, is_forwardable, is_private};
 use bits::{AddressMath, attribute, attribute_name};
+use muster_model::go_regex;
 use regex::Regex;
 use select::select;
 use std::cmp::Ordering;
@@ -185,7 +186,7 @@ fn of_interface(host: &Host, name: &str) -> Result<Vec<HostAddress>, String> {
 }
 
 fn pattern(text: &str) -> Result<Regex, String> {
-    Regex::new(text)
+    go_regex::compile(text, go_regex::DEFAULT_MAX_BYTES)
         .map_err(|_| format!("has the pattern {text:?}, which must be a regular expression"))
 }
 

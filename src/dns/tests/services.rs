@@ -351,11 +351,7 @@ fn an_address_that_is_a_name_is_an_alias_only_where_there_is_no_address() {
         )
     );
     let response = world.ask("web.service.consul", RecordType::Aaaa);
-    assert_eq!(
-        response.answers(),
-        ["web.service.consul. 0 IN CNAME www.example.test."]
-    );
-    assert_eq!(response.follow, [name("www.example.test")]);
+    assert!(response.answers().is_empty() && response.follow.is_empty());
     let targets = world.ask("web.service.consul", RecordType::Srv);
     assert!(
         targets
@@ -515,8 +511,12 @@ fn a_target_that_is_a_name_of_ours_brings_its_addresses_along() {
         "others' names are the asker's to resolve"
     );
     assert_eq!(response.answers().len(), 3);
+    assert!(
+        response
+            .answers()
+            .contains(&"web.service.consul. 0 IN SRV 1 1 81 n7.node.consul.".to_owned())
+    );
     let reported = [
-        "db.service.consul. 0 IN CNAME n7.node.consul.",
         "n1.node.dc1.consul. 0 IN A 10.0.0.1",
         "n7.node.consul. 0 IN A 10.0.0.7",
     ];

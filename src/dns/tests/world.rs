@@ -180,6 +180,14 @@ impl World {
         self.register(spec(name, address, meta), None, Vec::new());
     }
 
+    pub fn tagged_node(&mut self, name: &str, address: &str, tagged: &[(&str, &str)]) {
+        let node = NodeSpec {
+            tagged_addresses: pairs(tagged),
+            ..spec(name, address, &[])
+        };
+        self.register(node, None, Vec::new());
+    }
+
     /// Adds a check to an existing node.
     pub fn check_node(&mut self, name: &str, status: CheckStatus) {
         let node = self.state.nodes().get(name).expect("a node").spec.clone();

@@ -10,7 +10,6 @@ use muster_model::Instant;
 use muster_runtime::{Runtime, TcpStream, timeout};
 use std::future::poll_fn;
 use std::io;
-use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -307,13 +306,7 @@ async fn dial<R: Runtime>(
     let mut stream: Box<dyn ProxySocket> = match address {
         UpstreamAddress::Unix(path) => Box::new(UnixSide(R::unix_connect(path).await?)),
         UpstreamAddress::Tcp(host, port) => {
-            let mut dialled = Err(io::Error::other("the name has no address"));
-            for ip in R::resolve(host).await? {
-                if dialled.is_err() {
-                    dialled = R::tcp_connect(SocketAddr::new(ip, *port)).await;
-                }
-            }
-            let stream = dialled?;
+            let stream = muster_checks::dial::tcp_at::<R>(host, *port).await?;
             if let (Ok(from), Ok(to)) = (stream.local_addr(), stream.peer_addr())
                 && leads_to_itself(listen, from, to)
             {

@@ -8,7 +8,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use http::Method;
 use muster_config::CloudQuery;
 use muster_model::Timestamp;
-use regex::Regex;
+use muster_model::go_regex;
 use ring::signature::{RSA_PKCS1_SHA256, RsaKeyPair};
 use rustls::pki_types::PrivateKeyDer;
 use rustls::pki_types::pem::PemObject;
@@ -106,13 +106,14 @@ pub fn instances(base: &str, query: &CloudQuery, project: &str, token: &str) -> 
     )
     .query("returnPartialSuccess", Some("true"))
     .query("fields", Some(FIELDS));
-    let (zones, query) = (
-        Regex::new(&format!(
-            "^zones/(?:{})$",
-            query.value("zone_pattern").unwrap_or(".*")
-        )),
-        query.clone(),
-    );
+    let zone_pattern = query.value("zone_pattern").unwrap_or(".*");
+    let zones = go_regex::compile_anchored(zone_pattern, go_regex::DEFAULT_MAX_BYTES);
+    let is_in_zones = move |scope: &str| {
+        let zone = scope.strip_prefix("zones/");
+        zone.is_some_and(|zone| zones.as_ref().is_ok_and(|zones| zones.is_match(zone)))
+    };
+
+    let query = query.clone();
     CloudList::of_json(request, PageCursor::Query("pageToken"), move |page| {
         let is_wanted =
             |instance: &&Value| {
@@ -129,7 +130,7 @@ pub fn instances(base: &str, query: &CloudQuery, project: &str, token: &str) -> 
             .as_object()
             .into_iter()
             .flatten()
-            .filter(|(zone, _)| zones.as_ref().is_ok_and(|zones| zones.is_match(zone)));
+            .filter(|(scope, _)| is_in_zones(scope));
         let instances = scopes
             .flat_map(|(_, scope)| elements(scope, "/instances"))
             .filter(is_wanted);

@@ -2,8 +2,8 @@
 
 use crate::local::LocalView;
 use muster_gossip::{Scope, Tags};
-use muster_model::{MemberTags, TagSelector};
-use regex::{Regex, RegexBuilder};
+use muster_model::{MemberTags, TagSelector, go_regex};
+use regex::Regex;
 
 /// Size limit of a compiled expression, in bytes: any member can send one.
 const MAX_REGEX_BYTES: usize = 1 << 20;
@@ -84,16 +84,8 @@ fn expression(which: &'static str, text: &str) -> Result<Option<Regex>, ScopeErr
     if text.is_empty() {
         return Ok(None);
     }
-    let built = RegexBuilder::new(text).size_limit(MAX_REGEX_BYTES).build();
-    let expression = built.map_err(|error| {
-        // The last line is the message; the earlier ones only mark the position.
-        let why = error
-            .to_string()
-            .lines()
-            .last()
-            .unwrap_or_default()
-            .trim_start_matches("error: ")
-            .to_owned();
+    let expression = go_regex::compile(text, MAX_REGEX_BYTES).map_err(|error| {
+        let why = error.to_string();
         ScopeError::Expression { which, why }
     })?;
     Ok(Some(expression))

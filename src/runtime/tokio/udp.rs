@@ -54,6 +54,20 @@ fn addresses(all: IpAddr) -> BTreeSet<IpAddr> {
 
 /// A socket with `SO_REUSEPORT` (Linux 3.9), so that the kernel spreads senders over several.
 fn shared_socket(addr: SocketAddr) -> io::Result<tokio::net::UdpSocket> {
+    let socket = unbound_socket(addr)?;
+    rustix::net::sockopt::set_socket_reuseport(&socket, true)?;
+    rustix::net::bind(&socket, &addr)?;
+    tokio::net::UdpSocket::from_std(socket.into())
+}
+
+pub(super) fn bind(addr: SocketAddr) -> io::Result<tokio::net::UdpSocket> {
+    let socket = unbound_socket(addr)?;
+    rustix::net::bind(&socket, &addr)?;
+    tokio::net::UdpSocket::from_std(socket.into())
+}
+
+/// On `::` it takes IPv4 too, whatever `net.ipv6.bindv6only` says, as in Go.
+fn unbound_socket(addr: SocketAddr) -> io::Result<std::os::fd::OwnedFd> {
     let family = if addr.is_ipv4() {
         AddressFamily::INET
     } else {
@@ -61,9 +75,10 @@ fn shared_socket(addr: SocketAddr) -> io::Result<tokio::net::UdpSocket> {
     };
     let socket = system().socket(family, SocketType::DGRAM)?;
     rustix::io::ioctl_fionbio(&socket, true)?;
-    rustix::net::sockopt::set_socket_reuseport(&socket, true)?;
-    rustix::net::bind(&socket, &addr)?;
-    tokio::net::UdpSocket::from_std(socket.into())
+    if addr.is_ipv6() && addr.ip().is_unspecified() {
+        rustix::net::sockopt::set_ipv6_v6only(&socket, false)?;
+    }
+    Ok(socket)
 }
 
 impl UdpSocket for tokio::net::UdpSocket {

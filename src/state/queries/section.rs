@@ -3,7 +3,7 @@
 use super::{PreparedQuery, Queries, template};
 use crate::State;
 use crate::snapshot::batches;
-use muster_model::Index;
+use muster_model::{FormatLevel, Index};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -16,6 +16,17 @@ pub(crate) enum QuerySection {
 }
 
 impl QuerySection {
+    /// The format level that its readers need.
+    pub(crate) fn needs(&self) -> FormatLevel {
+        match self {
+            QuerySection::Rows(rows) => rows
+                .iter()
+                .map(|row| row.spec.needs())
+                .fold(FormatLevel::FIRST, FormatLevel::max),
+            QuerySection::Mark(_) => FormatLevel::FIRST,
+        }
+    }
+
     /// Number of rows.
     pub(crate) fn len(&self) -> usize {
         match self {

@@ -1,6 +1,7 @@
 //! Templates of prepared queries: `${...}` in their text fields, in the syntax of HIL as far as Consul documents it.
 
 use super::spec::{NAME_PREFIX_MATCH, QuerySpec};
+use muster_model::{FormatLevel, go_regex};
 use regex::{Regex, RegexBuilder};
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -77,18 +78,8 @@ pub fn check(spec: &QuerySpec) -> Result<Option<Regex>, TemplateError> {
     }
     let regexp = match spec.template.regexp.as_str() {
         "" => None,
-        text => {
-            let made = RegexBuilder::new(text).size_limit(MAX_REGEXP_BYTES).build();
-            // The error message would otherwise span several lines.
-            Some(made.map_err(|e| {
-                TemplateError::Regexp(
-                    e.to_string()
-                        .split_whitespace()
-                        .collect::<Vec<_>>()
-                        .join(" "),
-                )
-            })?)
-        }
+        text if spec.sent_empty.has_go_regexp => Some(compile_go(text)?),
+        text => Some(compile_released(text)?),
     };
     // With an empty name nothing is interpolated, so all releases accept the same templates.
     render(
@@ -100,6 +91,45 @@ pub fn check(spec: &QuerySpec) -> Result<Option<Regex>, TemplateError> {
         &TemplateInput::default(),
     )?;
     Ok(regexp)
+}
+
+/// The dialect of the releases up to 0.5.0. Their log entries must keep their result, errors included.
+fn compile_released(text: &str) -> Result<Regex, TemplateError> {
+    let built = RegexBuilder::new(text).size_limit(MAX_REGEXP_BYTES).build();
+
+    // The message would otherwise span several lines.
+    built.map_err(|error| {
+        let message = error.to_string();
+        TemplateError::Regexp(Vec::from_iter(message.split_whitespace()).join(" "))
+    })
+}
+
+fn compile_go(text: &str) -> Result<Regex, TemplateError> {
+    go_regex::compile(text, MAX_REGEXP_BYTES)
+        .map_err(|error| TemplateError::Regexp(error.to_string()))
+}
+
+impl QuerySpec {
+    /// Marks a new template as being in Go's dialect, unless both dialects read it alike.
+    ///
+    /// The mark needs a format level. Below that, only a template that could not be stored otherwise gets it.
+    #[doc(hidden)]
+    pub fn choose_dialect(&mut self, level: FormatLevel) {
+        let text = &self.template.regexp;
+        let differs = self.is_template() && go_regex::translate(text).is_ok_and(|it| it != *text);
+
+        self.sent_empty.has_go_regexp =
+            differs && (level >= FormatLevel::GO_TEMPLATES || compile_released(text).is_err());
+    }
+
+    /// The format level that its readers need.
+    pub(crate) fn needs(&self) -> FormatLevel {
+        if self.sent_empty.has_go_regexp {
+            FormatLevel::GO_TEMPLATES
+        } else {
+            FormatLevel::FIRST
+        }
+    }
 }
 
 /// Renders a template for `asked`.
@@ -222,6 +252,7 @@ fn expression(text: &str) -> Result<TemplatePart, String> {
 mod tests {
     use super::{TemplateError, TemplateInput, TemplatePart, check, parse, render};
     use crate::queries::{NAME_PREFIX_MATCH, QuerySpec, ServiceQuery, TemplateSpec};
+    use muster_model::FormatLevel;
     use proptest::prelude::{prop_assert_eq, proptest};
 
     fn template(name: &str, regexp: &str, service: &str, tags: &[&str]) -> QuerySpec {
@@ -254,6 +285,36 @@ mod tests {
         )
         .unwrap();
         (made.service.service, made.service.tags)
+    }
+
+    #[test]
+    fn a_template_keeps_the_dialect_that_it_was_stored_in() {
+        let mut spec = template("g", r"^g(\w+)", "${match(1)}", &[]);
+        spec.choose_dialect(FormatLevel::new(6));
+        assert_eq!(spec.needs(), FormatLevel::FIRST);
+        assert_eq!(made(&spec, "grün").0, "rün");
+
+        spec.choose_dialect(FormatLevel::GO_TEMPLATES);
+        assert_eq!(spec.needs(), FormatLevel::GO_TEMPLATES);
+        assert_eq!(made(&spec, "grün").0, "r");
+    }
+
+    #[test]
+    fn only_a_template_that_needs_gos_dialect_waits_for_its_level() {
+        let needs = |regexp, level| {
+            let mut spec = template("g", regexp, "web", &[]);
+            spec.choose_dialect(level);
+            assert!(check(&spec).is_ok(), "{regexp}");
+            spec.needs()
+        };
+
+        for regexp in [r"[\w-.]", r"\w{1,63}"] {
+            assert!(check(&template("g", regexp, "web", &[])).is_err());
+            assert_eq!(needs(regexp, FormatLevel::FIRST), FormatLevel::GO_TEMPLATES);
+        }
+        for regexp in ["", "^g(.*)$", "(?x) g"] {
+            assert_eq!(needs(regexp, FormatLevel::NEWEST), FormatLevel::FIRST);
+        }
     }
 
     #[test]

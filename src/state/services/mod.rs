@@ -262,7 +262,7 @@ impl Services {
     /// Loads a snapshot row, and returns whether it is in order. It is found by its name only after
     /// [`set_own`](Self::set_own) or [`index_by_name`](Self::index_by_name).
     pub(super) fn append(&mut self, row: Arc<Service>) -> bool {
-        self.by_address.put(row.address(), place(&row));
+        self.by_address.put(row.lan_addresses(), place(&row));
         self.count_in(row.folded_name());
         self.rows.append(row)
     }
@@ -306,9 +306,9 @@ impl Services {
             own,
         });
         if let Some(old) = self.rows.put(row.clone()) {
-            self.by_address.take(old.address(), place(&old));
+            self.by_address.take(old.lan_addresses(), place(&old));
         }
-        self.by_address.put(row.address(), place(&row));
+        self.by_address.put(row.lan_addresses(), place(&row));
         if !known {
             self.count_in(&name);
         }
@@ -339,7 +339,7 @@ impl Services {
     /// Removes an instance, and its service if it was the last.
     pub(super) fn take(&mut self, row: &Arc<Service>, index: Index) {
         self.rows.remove(ByNodeAndId::key(row));
-        self.by_address.take(row.address(), place(row));
+        self.by_address.take(row.lan_addresses(), place(row));
         self.by_name.remove(key_by_name(row));
         let Some(name) = self.names.get_mut(row.folded_name()) else {
             return;

@@ -188,6 +188,15 @@ impl Service {
         }
     }
 
+    /// A copy with other tagged addresses.
+    #[doc(hidden)]
+    pub fn with_tagged_addresses(&self, tagged_addresses: Box<[TaggedAddress]>) -> Service {
+        Service {
+            tagged_addresses,
+            ..self.clone()
+        }
+    }
+
     /// Releases the parts interned by [`Service::pooled`].
     pub(crate) fn release(&self, pools: &mut RowInterner) {
         pools.release_label(&self.shape.label);

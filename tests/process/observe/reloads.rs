@@ -194,7 +194,10 @@ fn a_client_agent_keeps_to_the_rate_of_a_reload_and_still_reports_its_checks() {
         let refused = client.answer_to(method, path, "");
         assert_eq!(
             (refused.status, text(&refused.body).as_str()),
-            (429, ""),
+            (
+                429,
+                "the agent's rate limit exceeded: try again later, or raise its limits.rpc_rate"
+            ),
             "{method} {path}"
         );
     }

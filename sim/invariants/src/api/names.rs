@@ -6,6 +6,7 @@ use super::answers::ModelInstance;
 use super::reads::BY_THE_MODEL;
 use super::{ApiCall, ApiRun, failover};
 use crate::state_model::{Permissions, StateModel};
+use muster_state::nodes::NodeSpec;
 use serde_json::Value;
 use sim_record::Violation;
 use sim_record::judgements::{judged, judges};
@@ -43,8 +44,9 @@ pub(super) fn violation(run: &ApiRun, call: &ApiCall) -> Option<Violation> {
                 .filter(|node| may.reads("node", node.node.name.as_str()));
             // The query is for A records.
             node.iter()
-                .filter(|node| !node.node.address.contains(':'))
-                .map(|node| node.node.address.clone().into())
+                .map(|node| preferred_address(&node.node))
+                .filter(|address| !address.contains(':'))
+                .map(Value::from)
                 .collect()
         })),
         [name, "query"] => Box::new(
@@ -71,12 +73,16 @@ pub(super) fn violation(run: &ApiRun, call: &ApiCall) -> Option<Violation> {
     let is_synced = run.is_synced(call);
 
     // During an outage an agent applies its own check results.
-    let own = format!("{}:", call.agent.ip());
+    let [high, low] = call.agent.0.to_be_bytes();
+    let own = [
+        format!("{}:", call.agent.ip()),
+        format!("10.1.{high}.{low}:"),
+    ];
     let compared = |records: &[Value]| {
         let mut records: Vec<String> = records
             .iter()
             .filter_map(Value::as_str)
-            .filter(|it| is_synced || !it.starts_with(&own))
+            .filter(|it| is_synced || !own.iter().any(|own| it.starts_with(own)))
             .map(Into::into)
             .collect();
         records.sort();
@@ -139,9 +145,15 @@ fn pointers(model: &StateModel, may: &Permissions, address: &str) -> Vec<Vec<Val
     answers.chain(names.is_empty().then(Vec::new)).collect()
 }
 
+/// The client takes a node's A record if there is one.
+fn preferred_address(node: &NodeSpec) -> &str {
+    let tagged = node.tagged_addresses.get("lan_ipv4");
+    tagged.unwrap_or(&node.address)
+}
+
 fn target(instance: ModelInstance<'_>) -> Value {
     let address = if instance.spec.address.is_empty() {
-        &instance.node.rows.node.address
+        preferred_address(&instance.node.rows.node)
     } else {
         &instance.spec.address
     };

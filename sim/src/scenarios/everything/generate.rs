@@ -39,6 +39,7 @@ pub const PROFILE: FaultProfile = FaultProfile {
         Feature::AutoConfig,
         Feature::NodeTokens,
         Feature::Ipv6,
+        Feature::DualStack,
         Feature::BootstrapSecret,
     ],
     runbooks: FaultKind::MAINTENANCE,

@@ -356,7 +356,7 @@ impl RandomRequest<'_> {
             0 | 1 => {
                 let (name, regexp, service) = self.of(&[
                     ("geo-", "", "${name.suffix}"),
-                    ("geo-", "^geo-(.*)$", "${match(1)}"),
+                    ("geo-", r"^geo-([\w.-]*)$", "${match(1)}"),
                     ("", "", "${name.suffix}"),
                 ]);
                 (query["Name"], query["Service"]["Service"]) = (name.into(), service.into());

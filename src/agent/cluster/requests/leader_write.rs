@@ -11,7 +11,7 @@ use futures_util::FutureExt;
 use muster_acl::{Denial, Rights};
 use muster_api::session;
 use muster_config::IdentityMode;
-use muster_model::simulation::{TRAP_PAUSE, if_planted, springs_trap};
+use muster_model::simulation::{TRAP_PAUSE, if_planted, reached, springs_trap};
 use muster_model::{AclId, FormatLevel, Instant, Requester, SessionId};
 use muster_query::access::{WriteDenial, authorize_write, filter_txn, hide_txn_reads};
 use muster_raft::{Consistency, ProposeError, Raft, Retry, View};
@@ -19,7 +19,7 @@ use muster_route::admission::WriteSource;
 use muster_runtime::{Runtime, sleep, timeout};
 use muster_state::acl::{AclCommand, AuthCommand};
 use muster_state::timers::Timer;
-use muster_state::{Command, KvCommand, Reply, SessionCommand, TxnOp, TxnReply};
+use muster_state::{Command, KvCommand, QueryCommand, Reply, SessionCommand, TxnOp, TxnReply};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -53,29 +53,38 @@ struct ResponseFacts {
 
 impl<'a, R: Runtime> LeaderWrite<'a, R> {
     pub async fn execute(&self, command: &Command) -> AttemptEnd<Written> {
-        if self.awaits_format(command.needs()) {
+        let mut command = command.clone();
+        if let Command::Query(
+            QueryCommand::Create { query, .. } | QueryCommand::Update { query, .. },
+        ) = &mut command
+        {
+            query.choose_dialect(self.router.format_in_force());
+        }
+
+        if reached("write-awaits-format", self.awaits_format(command.needs())) {
             return AttemptEnd::NotTaken;
         }
 
-        match self.run_stages(command.clone()).await {
+        match self.run_stages(&mut command).await {
             Ok(written) => AttemptEnd::Done(Ok(written)),
             Err(end) => end,
         }
     }
 
-    async fn run_stages(&self, mut command: Command) -> Stage<Written> {
-        let authorization = self.authorize(&mut command).await?;
+    /// `command` is borrowed, because a future holds two copies of each argument. It is left empty.
+    async fn run_stages(&self, command: &mut Command) -> Stage<Written> {
+        let authorization = self.authorize(command).await?;
         let rights = match &authorization {
             Authorization::Token(rights) => {
-                self.validate(&mut command, rights).await?;
+                self.validate(command, rights).await?;
                 rights
             }
             Authorization::VerifiedLogin => &Rights::UNRESTRICTED,
         };
-        let facts = ResponseFacts::of(&command, &authorization);
+        let facts = ResponseFacts::of(command, &authorization);
 
-        let (permit, _result_room) = self.admit(&command, rights).await?;
-        let charge = self.charge(&command).await?;
+        let (permit, _result_room) = self.admit(command, rights).await?;
+        let charge = self.charge(command).await?;
         let written = self.propose(command, rights, permit, charge).await?;
 
         self.respond(written, rights, facts).await
@@ -285,7 +294,7 @@ impl<'a, R: Runtime> LeaderWrite<'a, R> {
     /// Commits the command. The charge is released only then, when the state's size includes the write.
     async fn propose(
         &self,
-        command: Command,
+        command: &mut Command,
         rights: &Rights,
         permit: WritePermit,
         _charge: Option<BudgetCharge<'_>>,
@@ -297,11 +306,12 @@ impl<'a, R: Runtime> LeaderWrite<'a, R> {
         // The entry stays in the log's way if its client gives up, so its room stays taken too.
         // It is pinned here, because every future that it is moved into would hold another copy of it.
         let permit = Arc::new(permit);
-        let author = author_of(&command, rights, self.source);
-        let proposal = pin!(
-            self.raft
-                .propose_holding(command, author, Some(permit.clone()))
-        );
+        let author = author_of(command, rights, self.source);
+        let proposal = pin!(self.raft.propose_holding(
+            std::mem::replace(command, Command::Nothing),
+            author,
+            Some(permit.clone())
+        ));
 
         // A leader without a quorum never commits, so the wait ends with an unknown outcome.
         let outcome = self

@@ -66,11 +66,17 @@ fn paths_are_cleaned_by_redirect_and_unprintable_ones_refused() {
         }
         for target in ["/v1/kv/a%0a", "/v1/kv/a%00", "/v1/kv/%zz", "/nope%7f"] {
             let reply = served.get(target).await;
-            assert_eq!((reply.status, reply.text()), (400, ""), "{target}");
+            assert!(
+                reply.status == 400 && reply.text().starts_with("The path has"),
+                "{target}"
+            );
         }
         for target in ["/v1/nope", "/nope", "/v2/kv/x", "/v1/status/leader/", "/v1"] {
             let reply = served.get(target).await;
-            assert_eq!((reply.status, reply.text()), (404, ""), "{target}");
+            assert!(
+                reply.status == 404 && reply.text().starts_with("No endpoint"),
+                "{target}"
+            );
         }
         assert_eq!(served.get("/").await.text(), "Consul Agent");
     });

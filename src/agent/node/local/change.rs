@@ -1,5 +1,6 @@
 //! Applies changes of registrations from the HTTP API and from definition files.
 
+use super::core::StatusTurn;
 use super::group_commit::CommitOutcome;
 use super::withdrawals::{DISK_TIMEOUT, PendingChange};
 use super::{LocalAgent, NotStored, records};
@@ -10,6 +11,11 @@ use muster_node::local::{FileChange, LocalChange, LocalError, RecordFolder, lint
 use muster_runtime::{Runtime, timeout};
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
+
+/// How long a TTL update that changes a status waits for the catalog, so that a read after it sees the status, as in
+/// Consul. It is short, because in an outage the client's next update must not be late.
+const HEARTBEAT_SYNC_TIMEOUT: Duration = Duration::from_millis(250);
 
 impl<R: Runtime> LocalAgent<R> {
     /// Applies a change. When this returns it is durable, and one sync to the catalog was attempted; a failed sync is
@@ -36,16 +42,23 @@ impl<R: Runtime> LocalAgent<R> {
     }
 
     async fn heartbeat(&self, change: LocalChange) -> Result<Option<NotStored>, LocalError> {
-        let Some(kept) = self.step(|core, now| core.heartbeat(now, change, self))? else {
+        let turn = self.step(|core, now| core.heartbeat(now, change, self))?;
+        let Some(StatusTurn { kept, attempted }) = turn else {
             return Ok(None);
         };
 
         self.0.urgent.notify_one();
-        // The state writer logs its errors, and replies only with one.
-        match timeout::<R, _>(DISK_TIMEOUT, kept).await {
-            Ok(warning) => Ok(warning.ok()),
-            Err(_) => Ok(Some(NotStored::timed_out())),
-        }
+        let stored = async {
+            // The state writer logs its errors, and replies only with one.
+            match timeout::<R, _>(DISK_TIMEOUT, kept?).await {
+                Ok(warning) => warning.ok(),
+                Err(_) => Some(NotStored::timed_out()),
+            }
+        };
+        let synced = timeout::<R, _>(HEARTBEAT_SYNC_TIMEOUT, attempted);
+
+        let (warning, _) = tokio::join!(biased; stored, synced);
+        Ok(warning)
     }
 
     async fn register(

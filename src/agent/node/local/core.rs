@@ -20,6 +20,14 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use tokio::sync::oneshot;
 
+/// A TTL update that has changed its check's status.
+pub struct StatusTurn {
+    /// Completes after the attempt to persist it, so that a crash cannot undo an acknowledged update.
+    pub kept: Option<oneshot::Receiver<NotStored>>,
+    /// Completes after the attempt to sync it to the catalog.
+    pub attempted: oneshot::Receiver<()>,
+}
+
 /// The time of a step, on both clocks.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct StepTime {
@@ -393,29 +401,33 @@ impl<T> LocalCore<T> {
         }
     }
 
-    /// Records a TTL update. If it changes the status, returns a receiver that completes after the attempt to persist
-    /// it, so that a crash cannot undo an acknowledged update.
+    /// Records a TTL update. Returns what its response waits for if it changes the status.
     pub fn heartbeat(
         &mut self,
         now: StepTime,
         heartbeat: LocalChange,
         executor: &impl RunExecutor<Held = T>,
-    ) -> Result<Option<oneshot::Receiver<NotStored>>, LocalError> {
+    ) -> Result<Option<StatusTurn>, LocalError> {
         let LocalChange::Heartbeat { id, .. } = &heartbeat else {
             return self.change(now, heartbeat, executor).map(|_| None);
         };
         let id = id.clone();
+
         let before = self.status(&id);
         self.change(now, heartbeat, executor)?;
-        let turned = self.status(&id) != before;
-        let waiting = self.unkept.as_mut().filter(|_| turned);
-        Ok(waiting.map(|waiting| {
+        if self.status(&id) == before {
+            return Ok(None);
+        }
+
+        let kept = self.unkept.as_mut().map(|waiting| {
             let (kept, written) = oneshot::channel();
             // A hung disk must not accumulate waiters that have given up.
             waiting.retain(|other| !other.is_closed());
             waiting.push(kept);
             written
-        }))
+        });
+        let attempted = self.attempted(vec![TouchedRegistration::Check(id.into())]);
+        Ok(Some(StatusTurn { kept, attempted }))
     }
 
     fn status(&self, check: &str) -> Option<CheckStatus> {
