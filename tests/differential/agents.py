@@ -4,17 +4,21 @@ import contextlib
 import http.client
 import json
 import pathlib
+import socket
 import subprocess
 import tempfile
 import time
 
 START_TIMEOUT = 20
+NODE = "one"
+# The descriptions of the token below, in Consul and in Muster.
+MANAGEMENT_TOKENS = ("Master Token", "Initial Management Token")
 TOKEN = "0f0f0f0f-0000-4000-8000-000000000001"
 
 
 def server_config(folder, ip="127.0.0.1"):
     return {
-        "server": True, "node_name": "one", "data_dir": f"{folder}/data", "bind_addr": ip, "client_addr": ip,
+        "server": True, "node_name": NODE, "data_dir": f"{folder}/data", "bind_addr": ip, "client_addr": ip,
         "disable_update_check": True, "performance": {"raft_multiplier": 1},
     }
 
@@ -69,18 +73,40 @@ def spawned(program, directory, log):
 class Server:
     """A single server with ACLs, which is asked with its management token."""
 
-    def __init__(self, ip):
-        self.ip = ip
+    def __init__(self, program, ip):
+        self.program, self.ip = program, ip
+        self.running = contextlib.ExitStack()
+
+    def start(self):
+        """Starts it with an empty state, in place of the process that runs."""
+        acl = {"enabled": True, "default_policy": "deny", "tokens": {"master": TOKEN, "agent": TOKEN}}
+        config = {"bootstrap": True, "primary_datacenter": "dc1", "disable_coordinates": True, "acl": acl}
+        config |= {"log_level": "err", "enable_script_checks": True}
+
+        self.running.close()
+        folder = self.running.enter_context(tempfile.TemporaryDirectory(dir="/dev/shm"))
+        log = pathlib.Path(folder, "log")
+        self.running.enter_context(spawned(self.program, write_files(folder, [server_config(folder, self.ip), config]), log))
+
+        deadline = time.monotonic() + START_TIMEOUT
+        while not self.is_ready():
+            assert time.monotonic() < deadline, f"{self.program} has not started:\n{log.read_text()}"
+            time.sleep(0.1)
 
     def ask(self, method, path, body=None):
         """Returns the status, the index and the body."""
-        connection = http.client.HTTPConnection(self.ip, 8500, timeout=30)
-        try:
-            connection.request(method, path, None if body is None else json.dumps(body), {"X-Consul-Token": TOKEN})
-            response = connection.getresponse()
+        return self.send(method, path, b"" if body is None else json.dumps(body).encode())
+
+    def send(self, method, target, body):
+        """Like `ask`, but sends the target and the body as they are."""
+        head = f"{method} {target} HTTP/1.1\r\nHost: {self.ip}\r\nX-Consul-Token: {TOKEN}\r\nContent-Length: {len(body)}\r\n"
+
+        # The agent closes first, so that thousands of requests do not use up this side's ports.
+        with socket.create_connection((self.ip, 8500), timeout=15) as connection:
+            connection.sendall(f"{head}Connection: close\r\n\r\n".encode() + body)
+            response = http.client.HTTPResponse(connection, method=method)
+            response.begin()
             return response.status, response.getheader("X-Consul-Index"), response.read().decode(errors="replace")
-        finally:
-            connection.close()
 
     def json(self, method, path, body=None):
         status, _, text = self.ask(method, path, body)
@@ -96,15 +122,7 @@ class Server:
 
 @contextlib.contextmanager
 def server(program, ip):
-    acl = {"enabled": True, "default_policy": "deny", "tokens": {"master": TOKEN, "agent": TOKEN}}
-    config = {"bootstrap": True, "primary_datacenter": "dc1", "disable_coordinates": True, "acl": acl}
-
-    with tempfile.TemporaryDirectory() as folder:
-        log = pathlib.Path(folder, "log")
-        with spawned(program, write_files(folder, [server_config(folder, ip), config]), log):
-            agent = Server(ip)
-            deadline = time.monotonic() + START_TIMEOUT
-            while not agent.is_ready():
-                assert time.monotonic() < deadline, f"{program} has not started:\n{log.read_text()}"
-                time.sleep(0.1)
-            yield agent
+    agent = Server(program, ip)
+    with agent.running:
+        agent.start()
+        yield agent
