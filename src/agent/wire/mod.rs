@@ -350,7 +350,7 @@ impl AgentResponse {
                 batch.news.iter().any(|update| match &update.verdict {
                     ViewState::Changed(delta) | ViewState::Filtered(delta) => is_of_level_5(delta),
                     // A caller that gets these reads optional fields.
-                    ViewState::Stamped(..) | ViewState::Lagging => false,
+                    ViewState::Stamped(..) | ViewState::Lagging | ViewState::Announced => false,
                     ViewState::Refused => false,
                 })
             }

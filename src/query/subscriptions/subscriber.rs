@@ -46,6 +46,8 @@ const REFUSED: Duration = Duration::from_secs(60);
 /// A cache that is at most this far behind, as after rebalancing, needs no resync to count as current.
 const MAX_SEAMLESS_GAP: Duration = Duration::from_secs(1);
 
+/// How long an announced batch may hold up the watchers of other views.
+const MAX_TRANSFER_TIME: Duration = Duration::from_millis(500);
 /// Between subscriptions that fail.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
 
@@ -75,6 +77,7 @@ pub struct SubscribedViews {
     confirmed_views: usize,
     /// Whether the last batch said that its server lags.
     is_lagging: bool,
+    transfer: Option<AnnouncedTransfer>,
     policy_texts: PolicyTexts,
     /// No view expires before this time.
     sweep: Option<Instant>,
@@ -89,6 +92,15 @@ struct SubscribedView {
     refused: Option<Instant>,
     /// The current version of a confirmed view. `None` until this subscription has sent one.
     copy: Option<Arc<ViewCopy>>,
+}
+
+/// A large batch that is on its way.
+#[derive(Debug)]
+struct AnnouncedTransfer {
+    /// The views that it is large for. Their readers would get the rows no sooner from a server.
+    numbers: BTreeSet<u64>,
+    /// When the other confirmed views are suspended. `None` once they are.
+    stalls_at: Option<Instant>,
 }
 
 /// The state of the subscription.
@@ -134,6 +146,7 @@ impl SubscribedViews {
             resync_batches: 0,
             confirmed_views: 0,
             is_lagging: false,
+            transfer: None,
             policy_texts: PolicyTexts::default(),
             sweep: None,
             outputs: VecDeque::new(),
@@ -364,6 +377,17 @@ impl SubscribedViews {
             return;
         };
         match reply {
+            SubscriptionReply::Batch(batch) if id.is_some() && batch.is_announcement() => {
+                self.transfer.get_or_insert(AnnouncedTransfer {
+                    numbers: batch.news.iter().map(|update| update.number).collect(),
+                    stalls_at: Some(now + MAX_TRANSFER_TIME),
+                });
+
+                // The batch was made for the previous request.
+                let floor = self.floor;
+                self.ask(now, id);
+                self.floor = floor;
+            }
             SubscriptionReply::Batch(batch) => match self.take(now, id, batch) {
                 Ok(id) => {
                     self.backoff.reset();
@@ -419,6 +443,7 @@ impl SubscribedViews {
             self.update(now, id, verdict)?;
         }
 
+        self.end_transfer();
         self.advance_resync(is_full);
         if self.resync_batches == 0 {
             self.contact = LastContact {
@@ -482,7 +507,7 @@ impl SubscribedViews {
                 self.refuse(now, id.number);
                 return Ok(());
             }
-            ViewState::Lagging => return Ok(()),
+            ViewState::Lagging | ViewState::Announced => return Ok(()),
         };
         self.fill(query, id, answer, stamp)
     }
@@ -574,8 +599,43 @@ impl SubscribedViews {
         }
     }
 
+    /// Suspends the confirmed views that wait behind a late batch.
+    fn stall(&mut self, now: Instant) {
+        let Some(transfer) = &mut self.transfer else {
+            return;
+        };
+        if transfer.stalls_at.take_if(|at| *at <= now).is_none() {
+            return;
+        }
+
+        for (query, view) in &self.views {
+            if view.copy.is_some() && !transfer.numbers.contains(&view.number) {
+                self.outputs
+                    .push_back(SubscriberOutput::Suspend(query.clone()));
+            }
+        }
+    }
+
+    /// Resumes those views.
+    fn end_transfer(&mut self) {
+        let has_stalled = self
+            .transfer
+            .take()
+            .is_some_and(|it| it.stalls_at.is_none());
+        if !has_stalled || self.is_lagging {
+            return;
+        }
+
+        for (query, view) in &self.views {
+            let copy = view.copy.clone();
+            self.outputs
+                .extend(copy.map(|copy| SubscriberOutput::Advance(query.clone(), copy)));
+        }
+    }
+
     /// Suspends the confirmed views, whose updates were counted in a subscription that has ended.
     fn end_copies(&mut self) {
+        self.transfer = None;
         for (query, view) in &mut self.views {
             if view.copy.take().is_some() {
                 self.outputs
@@ -749,6 +809,7 @@ impl Machine for SubscribedViews {
         if self.sweep.is_some_and(|sweep| sweep <= now) {
             self.drop_unused(now);
         }
+        self.stall(now);
         if let SubscriptionLink::Resting { id, until } = self.link
             && until <= now
         {
@@ -772,9 +833,18 @@ impl Machine for SubscribedViews {
             at,
             reason: "drop what is not used",
         });
+        let stall = self
+            .transfer
+            .as_ref()
+            .and_then(|it| it.stalls_at)
+            .map(|at| Deadline {
+                at,
+                reason: "suspend the views behind a large batch",
+            });
         resting
             .into_iter()
             .chain(sweep)
+            .chain(stall)
             .min_by_key(|deadline| deadline.at)
     }
 

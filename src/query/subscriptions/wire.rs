@@ -10,6 +10,9 @@ use muster_state::IndexMarks;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
+/// A batch of this size takes half a second at 1 Mbit/s.
+const LARGE_BATCH_BYTES: usize = 64 << 10;
+
 /// Requests the next batch and acknowledges the previous one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SubscriptionRequest {
@@ -79,6 +82,35 @@ pub struct UpdateBatch {
 }
 
 impl UpdateBatch {
+    /// What to send first if this batch is large. On a slow link it delays every other view's changes, and an agent
+    /// cannot tell that from silence. An announced batch that is late makes it send their watchers to the servers.
+    ///
+    /// An announcement says nothing about the state. It names the views that make up most of the batch.
+    #[doc(hidden)]
+    pub fn announcement(&self) -> Option<UpdateBatch> {
+        let bytes: usize = self.news.iter().map(|it| it.verdict.delta_bytes()).sum();
+        if bytes < bound("view-batch", LARGE_BATCH_BYTES, 16 << 10) {
+            return None;
+        }
+
+        let is_large =
+            |update: &&ViewUpdate| update.verdict.delta_bytes() * self.news.len() >= bytes;
+        let news = self.news.iter().filter(is_large).map(|update| ViewUpdate {
+            number: update.number,
+            verdict: ViewState::Announced,
+        });
+        Some(UpdateBatch {
+            news: news.collect(),
+            ..*self
+        })
+    }
+
+    pub(super) fn is_announcement(&self) -> bool {
+        self.news
+            .first()
+            .is_some_and(|it| it.verdict == ViewState::Announced)
+    }
+
     /// Whether it has reached the size at which a server leaves further updates for the next.
     pub(super) fn is_full(&self) -> bool {
         let bytes = self.news.iter().map(|update| update.verdict.delta_bytes());
@@ -118,6 +150,8 @@ pub enum ViewState {
     /// About no single view: this server learns of changes late or not at all, so blocking queries must not wait on its
     /// confirmed views. Every batch says so for as long as it holds.
     Lagging,
+    /// The next batch has a large update of this view. See [`UpdateBatch::announcement`].
+    Announced,
 }
 
 impl ViewState {
@@ -126,7 +160,10 @@ impl ViewState {
             ViewState::Changed(delta)
             | ViewState::Filtered(delta)
             | ViewState::Stamped(_, RowsUpdate::Delta(delta)) => delta.len(),
-            ViewState::Stamped(..) | ViewState::Refused | ViewState::Lagging => 0,
+            ViewState::Stamped(..)
+            | ViewState::Refused
+            | ViewState::Lagging
+            | ViewState::Announced => 0,
         }
     }
 }

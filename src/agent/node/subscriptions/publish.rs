@@ -87,6 +87,15 @@ impl<R: Runtime> Subscriptions<R> {
             poll.subscription.share_rows();
         }
         poll.subscription.change(ask.changes);
+
+        if let Some(batch) = poll.subscription.take_announced() {
+            if history == HistoryMatch::Anew {
+                return SubscriptionReply::Unknown;
+            }
+            poll.answer(R::now());
+            return SubscriptionReply::Batch(batch);
+        }
+
         // A new subscriber, or one whose cluster was rebuilt, cannot use its cache until it learns how current it is.
         // All others wait for a change.
         let timing = if ask.subscription.is_none() || history == HistoryMatch::Anew {
@@ -102,16 +111,22 @@ impl<R: Runtime> Subscriptions<R> {
         };
         // This is how a client agent learns that its tokens are unconfirmed.
         let last_contact = last_contact.max(unconfirmed.unwrap_or_default());
-        poll.answer(R::now());
         let known_leader = self.router.keeps_up(raft) && !*raft.watch_cut_off().borrow();
-        SubscriptionReply::Batch(UpdateBatch {
+        let mut batch = UpdateBatch {
             subscription: id,
             index: found.index,
             history,
             known_leader,
             last_contact,
             news: found.news,
-        })
+        };
+
+        // Nobody waits on a view of a new subscription.
+        if timing == BatchTiming::WhenThereIsNews {
+            batch = poll.subscription.announce(batch);
+        }
+        poll.answer(R::now());
+        SubscriptionReply::Batch(batch)
     }
 
     /// Changes the views of a subscription whose poll is waiting here.

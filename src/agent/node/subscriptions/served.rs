@@ -6,7 +6,7 @@ use muster_model::Instant;
 use muster_query::Query;
 use muster_query::subscriptions::{
     AnswerCache, ConfirmationRequest, HEARTBEAT, PublishedChange, Publisher, SUBSCRIPTION_LIFE,
-    SubscriptionChanges, ViewConfirmation,
+    SubscriptionChanges, UpdateBatch, ViewConfirmation,
 };
 use muster_raft::{Raft, TopicFeed, TouchedNumbers};
 use muster_runtime::{Runtime, watch};
@@ -38,6 +38,8 @@ pub(super) struct Subscription {
     /// Signals a change of its views, or a read that waits for an update.
     changed: Notify,
     last_heard: Mutex<LastHeard>,
+    /// The batch that was announced, for the next poll.
+    announced: Mutex<Option<UpdateBatch>>,
     /// Whether its agent knows that the leader has not confirmed this server's state.
     told_unconfirmed: AtomicBool,
     /// Whether its agent knows that this server is cut off from the leader.
@@ -235,6 +237,21 @@ impl Subscription {
 
     pub(super) fn may_delay(&self) -> bool {
         self.publisher().may_delay()
+    }
+
+    /// What to send for `batch`: its announcement if it needs one, and then it is kept for the next poll.
+    pub(super) fn announce(&self, batch: UpdateBatch) -> UpdateBatch {
+        let has_watchers = || self.publisher().has_confirmed_views();
+        let Some(announcement) = batch.announcement().filter(|_| has_watchers()) else {
+            return batch;
+        };
+
+        *self.announced.lock().expect("no panic while held") = Some(batch);
+        announcement
+    }
+
+    pub(super) fn take_announced(&self) -> Option<UpdateBatch> {
+        self.announced.lock().expect("no panic while held").take()
     }
 
     /// Records whether this server lags. Returns whether the agent cares, and whether it must be told at once.

@@ -455,6 +455,51 @@ fn a_server_that_lags_suspends_the_confirmed_views() {
 }
 
 #[test]
+fn a_large_batch_that_is_late_suspends_the_other_views_until_it_arrives() {
+    let mut world = AgentAndServer::new((State::default(), 0));
+    world.grant(0, POLICIES[0]);
+    for prefix in ["large", "small"] {
+        world.read(0, &list(prefix), true).unwrap();
+    }
+
+    let batch_after = |world: &mut AgentAndServer, bytes| {
+        world.put("large", bytes);
+        world.publisher.touch_all();
+        UpdateBatch {
+            subscription: world.subscription,
+            index: world.index,
+            history: HistoryMatch::Same,
+            known_leader: true,
+            last_contact: Duration::ZERO,
+            news: world.next_news(),
+        }
+    };
+    let small = batch_after(&mut world, 1_000);
+    assert_eq!(small.announcement(), None);
+    world.deliver(small.news);
+
+    let large = batch_after(&mut world, 500_000);
+    let announcement = SubscriptionReply::Batch(large.announcement().unwrap());
+    world.feed(SubscriberInput::Reply(announcement));
+    assert_eq!(world.copies.len(), 2);
+
+    let small_view = AgentAndServer::view(0, &list("small"));
+    let deadline = world.views.poll_timeout().unwrap().at;
+    assert!(deadline < Instant::ZERO + Duration::from_secs(1));
+    world.views.handle_timeout(deadline);
+    assert!(
+        matches!(world.views.poll_output(), Some(SubscriberOutput::Suspend(view)) if view == small_view)
+    );
+    assert!(world.views.poll_output().is_none());
+    world.copies.remove(&small_view);
+
+    // A read at a server may have seen a later index meanwhile.
+    world.feed(SubscriberInput::Seen(world.index + 1));
+    world.deliver(large.news);
+    assert_eq!(world.copies.len(), 2);
+}
+
+#[test]
 fn lists_beyond_the_limits_of_a_view_and_of_an_agent_are_left_to_the_servers() {
     let mut world = AgentAndServer::new((State::default(), 0));
     world.grant(0, POLICIES[0]);
