@@ -18,6 +18,8 @@ pub struct TargetEscaper {
     /// The start of the current line, and that line's length.
     line: [u8; MAX_LINE_BYTES],
     line_length: u8,
+    /// Whether the current line, however long, ends with a carriage return so far.
+    ends_with_return: bool,
 }
 
 /// Where in a request the next byte is.
@@ -58,6 +60,7 @@ impl Default for TargetEscaper {
             body: BodyFraming::Absent,
             line: [0; MAX_LINE_BYTES],
             line_length: 0,
+            ends_with_return: false,
         }
     }
 }
@@ -136,6 +139,9 @@ impl TargetEscaper {
         let kept = part.len().min(MAX_LINE_BYTES - start);
         self.line[start..start + kept].copy_from_slice(&part[..kept]);
         self.line_length += kept as u8;
+        if let Some(last) = part.last() {
+            self.ends_with_return = *last == b'\r';
+        }
 
         let Some(end) = end else {
             return input.len();
@@ -149,6 +155,8 @@ impl TargetEscaper {
         use RequestPosition::{Boundary, Data, Line};
 
         let line = &self.line[..usize::from(std::mem::take(&mut self.line_length))];
+        let ends_with_return = std::mem::take(&mut self.ends_with_return);
+
         match kind {
             FramingLine::Version => {
                 self.body = BodyFraming::Absent;
@@ -163,13 +171,19 @@ impl TargetEscaper {
                 self.body = with_header(self.body, line)?;
                 Some(Line(FramingLine::Header))
             }
-            FramingLine::ChunkSize => match number(line.strip_suffix(b"\r")?, 16)? {
-                _ if line.len() == MAX_LINE_BYTES => None,
-                0 => Some(Line(FramingLine::Trailer)),
-                size => Some(Data(size)),
-            },
+            // Within a chunked body hyper takes no bare line feed for the end of a line.
+            _ if !ends_with_return => None,
+            FramingLine::ChunkSize => {
+                // Padding or an extension may follow.
+                let digits = line.iter().position(|byte| !byte.is_ascii_hexdigit())?;
+                match number(&line[..digits], 16)? {
+                    0 => Some(Line(FramingLine::Trailer)),
+                    size => Some(Data(size)),
+                }
+            }
             FramingLine::ChunkEnd => (line == b"\r").then_some(Line(FramingLine::ChunkSize)),
-            FramingLine::Trailer => (line == b"\r").then_some(Boundary),
+            FramingLine::Trailer if line == b"\r" => Some(Boundary),
+            FramingLine::Trailer => Some(Line(FramingLine::Trailer)),
         }
     }
 }
@@ -196,7 +210,8 @@ fn with_header(body: BodyFraming, line: &[u8]) -> Option<BodyFraming> {
     } else {
         return Some(body);
     };
-    (body == BodyFraming::Absent && line.len() < MAX_LINE_BYTES).then_some(framing)
+    let is_consistent = body == BodyFraming::Absent || body == framing;
+    (is_consistent && line.len() < MAX_LINE_BYTES).then_some(framing)
 }
 
 /// Digits alone, without a sign.
@@ -230,14 +245,13 @@ mod tests {
         let long_coding = format!("Transfer-Encoding: chunked{:20}, gzip\r\n\r\n0\r\n\r\n", "");
 
         for framing in [
-            "Content-Length: 0\r\nContent-Length: 0\r\n\r\n",
+            "Content-Length: 0\r\nContent-Length: 1\r\n\r\n",
             "Content-Length: 0, 0\r\n\r\n",
             "Content-Length: +0\r\n\r\n",
             "Content-Length: 0\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n",
             "Transfer-Encoding: gzip, chunked\r\n\r\n0\r\n\r\n",
-            "Transfer-Encoding: chunked\r\n\r\n0;name\r\n\r\n",
             "Transfer-Encoding: chunked\r\n\r\n0\n\n",
-            "Transfer-Encoding: chunked\r\n\r\n0\r\nTrailer: a\r\n\r\n",
+            "Transfer-Encoding: chunked\r\n\r\n0\r\nTrailer: a\n\r\n",
             &long_length,
             &long_coding,
         ] {
@@ -260,8 +274,8 @@ mod tests {
         fn targets_are_escaped_and_bodies_never(copies in 0..3_usize, size in 1..200_usize) {
             let body = RAW.repeat(copies);
             let with_length = format!("PUT / HTTP/1.1\r\ncontent-LENGTH:  {}\r\n\r\n{body}\r\n", body.len());
-            let chunks = format!("{:X}\r\n{RAW}\r\n", RAW.len()).repeat(copies);
-            let chunked = format!("PUT / HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n{chunks}0\r\n\r\n");
+            let chunks = format!("0{:X} ;a={size:050}\r\n{RAW}\r\n", RAW.len()).repeat(copies);
+            let chunked = format!("PUT / HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n{chunks}0\r\nA: <\r\n\r\n");
 
             let around = |request: &str| [request, &with_length, request, &chunked, request].concat();
             let (output, is_at_boundary) = escaped(&around(RAW), size);

@@ -4,8 +4,8 @@
 
 pub use muster_runtime::os_text;
 
-use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
 use muster_runtime::{Runtime, sleep};
 use std::fmt;
 use std::io;
@@ -106,7 +106,9 @@ pub fn without_zone(host: &str) -> &str {
 /// Connects to `addr`. The caller sets the timeout.
 pub async fn tcp<R: Runtime>(addr: &str) -> Result<R::TcpStream, DialError> {
     let addrs = addresses::<R>("tcp", addr).await?;
-    first_to_accept::<R>(addrs).await
+
+    // Boxed, because the futures of its callers would be nested too deeply for the compiler.
+    first_to_accept::<R>(addrs).boxed().await
 }
 
 /// Like [`tcp`], for a host and a port that are given apart.
@@ -117,7 +119,7 @@ pub async fn tcp_at<R: Runtime>(host: &str, port: u16) -> Result<R::TcpStream, D
         network: "tcp",
         cause,
     })?;
-    first_to_accept::<R>(addrs).await
+    first_to_accept::<R>(addrs).boxed().await
 }
 
 /// Resolves `addr` to at least one address.
@@ -125,7 +127,9 @@ pub async fn addresses<R: Runtime>(
     network: &'static str,
     addr: &str,
 ) -> Result<Vec<SocketAddr>, DialError> {
-    if let Ok(addr) = addr.parse::<SocketAddr>() {
+    if let Ok(addr) = addr.parse::<SocketAddr>()
+        && addr.ip() != Ipv6Addr::UNSPECIFIED
+    {
         return Ok(vec![addr]);
     }
 
@@ -170,6 +174,14 @@ fn named_port(table: &str, network: &str, name: &str) -> Option<u16> {
 async fn resolve<R: Runtime>(host: &str, port: u16) -> Result<Vec<SocketAddr>, DialFailure> {
     if host.is_empty() {
         return Ok(vec![(Ipv4Addr::LOCALHOST, port).into()]);
+    }
+
+    // This machine, in either family.
+    if host == "::" {
+        return Ok(vec![
+            (Ipv6Addr::UNSPECIFIED, port).into(),
+            (Ipv4Addr::LOCALHOST, port).into(),
+        ]);
     }
 
     if let Some((ip, zone)) = host.split_once('%')

@@ -1,8 +1,9 @@
 //! Arguments that are not valid UTF-8.
 //!
-//! Commands are parsed as text, in which such bytes have become U+FFFD. A value, a payload or a program's argument must
-//! keep its bytes, so they are looked up again.
+//! Commands are parsed as text, in which such bytes have become U+FFFD. A key, a value, a payload or a program's argument
+//! must keep its bytes, so they are looked up again.
 
+use muster_model::typed_key;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 use std::process::Command;
@@ -49,19 +50,17 @@ fn restore(words: &[String], arguments: impl Iterator<Item = OsString>) -> Vec<O
     restored
 }
 
-/// Fails if `word` stands for bytes that are not UTF-8. A repaired name would be that of another key.
-pub(super) fn require_text(word: &str) -> Result<(), String> {
-    let mut arguments = std::env::args_os();
-    let Some(raw) = arguments.find(|raw| raw.to_string_lossy() == word) else {
-        return Ok(());
-    };
-
-    match raw.to_str() {
-        Some(_) => Ok(()),
-        None => Err(format!(
-            "Error! The key {raw:?} must be UTF-8: convert it with iconv, or percent-encode it in the HTTP API"
-        )),
+/// The original bytes of `key`, if it was given as an argument that is not UTF-8. As text it would name another key.
+pub(super) fn invalid_key(key: &str) -> Option<Vec<u8>> {
+    if !key.contains(char::REPLACEMENT_CHARACTER) {
+        return None;
     }
+
+    let raw = std::env::args_os().find(|raw| typed_key(&raw.to_string_lossy()) == key)?;
+    let bytes = raw.as_encoded_bytes();
+    raw.to_str()
+        .is_none()
+        .then(|| bytes.strip_prefix(b"/").unwrap_or(bytes).to_vec())
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! Flags at their zero value.
 //!
-//! Consul's commands cannot tell `-token=""` or `-modify-index=0` from a missing flag, and scripts rely on that when
+//! Consul's commands cannot tell `-token=""` or `-port=0` from a missing flag, and scripts rely on that when
 //! they pass `-token="$UNSET"`. So the flags that are listed here are dropped at that value. Any other flag keeps it,
 //! either as a meaning (`kv get -separator=`) or as a mistake to refuse (`maint -service=`, `-fence=`).
 
@@ -26,7 +26,6 @@ const BY_COMMAND: &[(&str, &str, &[&str])] = &[
     ("debug", "", &["output"]),
     ("event", "", &["node", "service", "tag"]),
     ("keyring", "", &["install", "remove", "use"]),
-    ("kv delete", "0", &["modify-index"]),
     ("kv put", "", &["session"]),
     ("lock", "", &["name"]),
     ("maint", "", &["reason"]),

@@ -40,6 +40,21 @@ pub(super) fn read(reader: &mut SettingsReader<'_>, role: AgentRole) -> Addresse
     if advertise_wan.is_unspecified() && !advertise.is_unspecified() {
         reader.broken("Advertise WAN address cannot be 0.0.0.0, :: or [::]");
     }
+
+    let advertises_ipv6 =
+        advertise.is_ipv6() || role == AgentRole::Server && advertise_wan.is_ipv6();
+    let bind = if bind == ANY && advertises_ipv6 {
+        ANY_FAMILY
+    } else {
+        bind
+    };
+    if !bind.is_unspecified() && bind.is_ipv4() != advertise.is_ipv4() {
+        reader.warnings.push(format!(
+            "advertise_addr {advertise} is of another family than bind_addr {bind}, so other agents reach this one \
+             only through a proxy: set bind_addr to \"::\""
+        ));
+    }
+
     let listen = listen(reader, role, bind);
     refuse_shared_sockets(reader, &listen);
     Addresses {

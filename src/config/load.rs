@@ -75,6 +75,15 @@ impl ConfigSource {
             .collect())
     }
 
+    /// Whether this is the body of `PUT /v1/agent/service/register`, whose fields would get the hints for agents' keys.
+    #[doc(hidden)]
+    pub fn is_request_body(&self) -> bool {
+        self.tree().is_ok_and(|(tree, _)| {
+            let has = |name: &str| tree.keys().any(|key| key.eq_ignore_ascii_case(name));
+            has("name") && !has("service") && !has("services")
+        })
+    }
+
     /// Whether this is another program's file: it has keys, but none of ours. Vault's shares some, such as `ui`, and is
     /// known by its blocks.
     #[doc(hidden)]

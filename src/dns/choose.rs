@@ -46,6 +46,12 @@ pub(super) fn node_addresses(node: &NodeSpec) -> impl Iterator<Item = IpAddr> {
         .filter_map(|family| node.ip_address(family))
 }
 
+/// Whether an instance has an IP address of its own, be it only a tagged one.
+pub(super) fn has_own_ip(instance: &Instance) -> bool {
+    let mut families = IpFamily::ALL.into_iter();
+    families.any(|family| instance.service.ip_address(family).is_some())
+}
+
 /// The worst status among an instance's checks. An unknown status is neither passing nor critical, as in Consul.
 pub(super) fn worst(instance: &Instance) -> CheckStatus {
     muster_query::worst_status(instance.checks.iter().map(|check| check.status()))
@@ -145,6 +151,12 @@ impl<'a> QuestionContext<'a> {
         let families = match self.request.kind {
             RecordType::Aaaa => [IpFamily::V6, IpFamily::V4],
             kind if takes_alias(kind) => IpFamily::ALL,
+            _ if instance.service.address().is_empty() && has_own_ip(instance) => {
+                let mut own = IpFamily::ALL
+                    .into_iter()
+                    .filter_map(|it| instance.service.ip_address(it));
+                return own.next().map_or(Locality::Named, Locality::At);
+            }
             _ => return Locality::of(self.address_of(instance)),
         };
 
@@ -154,7 +166,7 @@ impl<'a> QuestionContext<'a> {
         addresses.next().map_or(Locality::Named, Locality::At)
     }
 
-    fn ip_of(&self, instance: &Instance, family: IpFamily) -> Option<IpAddr> {
+    pub(super) fn ip_of(&self, instance: &Instance, family: IpFamily) -> Option<IpAddr> {
         let own = instance.service.ip_address(family);
         if own.is_none() && self.uses_node_address(instance) {
             return instance.node.spec.ip_address(family);

@@ -1,13 +1,15 @@
 //! Responses to service lookups.
 
-use super::choose::{ChosenInstance, Locality, distinct, node_addresses, seen_keys, worst};
+use super::choose::{
+    ChosenInstance, Locality, distinct, has_own_ip, node_addresses, seen_keys, worst,
+};
 use super::composer::ResponseBuilder;
 use super::context::QuestionContext;
 use super::kind::{Rcode, RecordType};
 use super::settings::DnsTtl;
 use super::svcb;
 use super::writer::{MessageSection, NameTarget, RecordContent, RecordTooLong};
-use muster_model::CheckStatus;
+use muster_model::{CheckStatus, IpFamily};
 use muster_query::Instance;
 use std::net::IpAddr;
 
@@ -123,7 +125,7 @@ impl<'a> SrvTarget<'a> {
         match place {
             // Also for a node: its own name is then an alias, which a target must not be (RFC 2782).
             Locality::Named => SrvTarget::Name(query.address_of(instance)),
-            Locality::At(_) if query.uses_node_address(instance) => {
+            Locality::At(_) if query.uses_node_address(instance) && !has_own_ip(instance) => {
                 SrvTarget::Node(instance.node.spec.name.as_str())
             }
             Locality::At(address) => SrvTarget::Address(address),
@@ -255,21 +257,34 @@ fn place_behind(
 
     let node = &instance.node.spec;
     if extras.addresses {
-        let mut add = |address| {
+        let add = |address| {
             let content = RecordContent::Address(address);
             response
                 .writer
                 .record(MessageSection::Additional, written, ttl, content)
         };
         match target {
-            NameTarget::Hex(address) => add(address)?,
+            // The name encodes one address, so only this section can give that of the other family.
+            NameTarget::Hex(address) => {
+                let other = if address.is_ipv4() {
+                    IpFamily::V6
+                } else {
+                    IpFamily::V4
+                };
+                std::iter::once(address)
+                    .chain(query.ip_of(instance, other))
+                    .try_for_each(add)?
+            }
             NameTarget::Whole(name) => response.target_addresses(name)?,
             _ => node_addresses(node).try_for_each(add)?,
         }
     }
 
     if extras.meta {
-        let is_of_node = pick.place != Locality::Named && query.uses_node_address(instance);
+        let is_of_node = matches!(
+            SrvTarget::of(&query, instance, pick.place),
+            SrvTarget::Node(_)
+        );
         let owner = if is_of_node {
             written
         } else {

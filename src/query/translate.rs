@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 const WAN: &str = "wan";
 
-/// Replaces the address of each node and instance with its `wan` tagged address, if any.
+/// Replaces the address of each node and instance with its tagged address `wan`, or else that of its family.
 pub fn translate(rows: &mut Rows) {
     match rows {
         Rows::Nodes(nodes) => nodes.iter_mut().for_each(translate_node),
@@ -114,10 +114,20 @@ fn change_instances(rows: &mut Rows, change: impl FnOnce(&mut [Instance])) {
     }
 }
 
+/// The tags that may replace the address `main`, best first.
+fn wan_tags(main: &str) -> [&'static str; 2] {
+    let family = if main.contains(':') {
+        IpFamily::V6
+    } else {
+        IpFamily::V4
+    };
+    [WAN, family.wan_tag()]
+}
+
 fn wan_address(node: &Node) -> Option<&String> {
-    node.spec
-        .tagged_addresses
-        .get(WAN)
+    let tags = wan_tags(&node.spec.address);
+    tags.iter()
+        .find_map(|tag| node.spec.tagged_addresses.get(*tag))
         .filter(|address| !address.is_empty() && **address != node.spec.address)
 }
 
@@ -128,11 +138,8 @@ fn translate_node(node: &mut Arc<Node>) {
 }
 
 fn translate_service(service: &mut Arc<Service>) {
-    if let Some(wan) = service
-        .tagged_addresses()
-        .iter()
-        .find(|tagged| &*tagged.tag == WAN)
-    {
+    let tagged = |tag| service.tagged_addresses().iter().find(|it| &*it.tag == tag);
+    if let Some(wan) = wan_tags(service.address()).into_iter().find_map(tagged) {
         let address = if wan.address.is_empty() {
             service.address()
         } else {
@@ -146,5 +153,76 @@ fn translate_service(service: &mut Arc<Service>) {
                 wan.port
             },
         ));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{IpFamily, Rows, translate_for_dns};
+    use crate::Instance;
+    use muster_model::{NodeName, ServiceAddress, ServiceSpec};
+    use muster_state::nodes::{Node, NodeSpec};
+    use muster_state::services::Service;
+    use std::sync::Arc;
+
+    /// The main, IPv4 and IPv6 address that another datacenter gets for an instance at 10.0.0.1.
+    fn translated(tags: &[(&str, &str)]) -> String {
+        let tagged = tags.iter().map(|(tag, address)| {
+            let address = (*address).to_owned();
+            ((*tag).to_owned(), ServiceAddress { address, port: 0 })
+        });
+        let service = ServiceSpec {
+            address: "10.0.0.1".to_owned(),
+            tagged_addresses: tagged.collect(),
+            ..ServiceSpec::new("web", "web")
+        };
+        let spec = NodeSpec {
+            id: None,
+            name: NodeName::parse("n1").unwrap(),
+            address: "10.0.0.9".to_owned(),
+            tagged_addresses: Default::default(),
+            meta: Default::default(),
+            optional: Default::default(),
+        };
+        let instance = Instance {
+            service: Arc::new(Service::new(&spec.name, &service, 1, 1)),
+            node: Arc::new(Node {
+                spec,
+                create_index: 1,
+                modify_index: 1,
+            }),
+            checks: Vec::new(),
+        };
+
+        let mut rows = Rows::Instances([instance].into_iter().collect());
+        translate_for_dns(&mut rows);
+
+        let Rows::Instances(instances) = rows else {
+            unreachable!()
+        };
+        let service = &instances.first().unwrap().service;
+        let addresses = IpFamily::ALL
+            .into_iter()
+            .filter_map(|it| service.ip_address(it));
+        addresses.fold(service.address().to_owned(), |text, ip| {
+            format!("{text} {ip}")
+        })
+    }
+
+    #[test]
+    fn each_family_gets_its_wan_address() {
+        let filled_in = [("lan_ipv4", "10.0.0.1"), ("wan_ipv4", "10.0.0.1")];
+        assert_eq!(translated(&filled_in), "10.0.0.1 10.0.0.1");
+        assert_eq!(
+            translated(&[filled_in[0], filled_in[1], ("wan", "192.0.2.1")]),
+            "192.0.2.1 192.0.2.1"
+        );
+
+        let by_family = [
+            ("lan_ipv6", "fd00::1"),
+            ("wan_ipv4", "192.0.2.1"),
+            ("wan_ipv6", "2001:db8::1"),
+        ];
+        assert_eq!(translated(&by_family), "192.0.2.1 192.0.2.1 2001:db8::1");
     }
 }

@@ -47,6 +47,9 @@ fn a_client_that_half_closes_gets_every_response_that_has_an_end() {
     assert_eq!(pipelined.matches(" 200 OK").count(), 2, "{pipelined}");
     assert!(pipelined.ends_with("new"), "{pipelined}");
 
+    let chunked = "PUT /v1/kv/c HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n1;a=b\r\nx\r\n0\r\nA: b\r\n\r\n";
+    assert!(piped(&agent, chunked).contains(" 200 OK"));
+
     for index in [0, 1] {
         let response = piped(
             &agent,
@@ -113,6 +116,11 @@ fn a_target_is_served_as_it_was_typed_and_a_refusal_says_why() {
     let many_headers = format!("GET / HTTP/1.1\r\n{}\r\n", "A: b\r\n".repeat(101));
     for (request, status, advice) in [
         ("GET /v1/kv/a b HTTP/1.1\r\n\r\n", " 400 ", "%20"),
+        (
+            "GET / HTTP/1.0\r\nConnection: keep-alive\r\n\r\nGET /a b HTTP/1.0\r\n\r\n",
+            " 400 ",
+            "%20",
+        ),
         ("GET /v1/kv/100% HTTP/1.1\r\n\r\n", " 400 ", "%25"),
         ("GET /v2/kv/a HTTP/1.1\r\n\r\n", " 404 ", "/v1/"),
         (&many_headers, " 431 ", "max_header_bytes"),
@@ -145,7 +153,13 @@ fn arguments_keep_their_bytes_and_lose_one_slash() {
             .success()
     );
     assert_eq!(run(&["kv", "get"], "colour".as_ref()).stdout, b"gr\xfcn\n");
-    assert!(text(&run(&["kv", "put"], latin).stderr).contains("must be UTF-8"));
+    assert!(agent.put("gr%FCn", "1") && agent.put("gr%EF%BF%BDn", "2"));
+    assert_eq!(run(&["kv", "get"], latin).stdout, b"1\n");
+    assert!(run(&["kv", "delete"], latin).status.success());
+    assert_eq!(
+        (agent.value("gr%FCn"), agent.value("gr%EF%BF%BDn")),
+        (None, Some("2".to_owned()))
+    );
     assert_eq!(
         run(&["lock", "-shell=false", "job", "echo"], latin).stdout,
         b"gr\xfcn\n"

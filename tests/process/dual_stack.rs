@@ -143,7 +143,7 @@ fn a_server_on_every_address_serves_an_agent_that_has_only_ipv4() {
 
 #[test]
 fn hosts_without_ipv4_form_a_cluster() {
-    let server = r#"bind_addr = "::" advertise_addr = "fd77::1""#;
+    let server = r#"advertise_addr = "fd77::1""#;
     let Some(pair) = Pair::start(
         "only-ipv6",
         false,

@@ -325,7 +325,14 @@ impl<R: Runtime> Dns<R> {
             });
             records.extend(more);
 
-            if records.iter().any(|it| Some(&it.owner) == next.as_ref()) {
+            let mut visited = records
+                .iter()
+                .map(|it| it.owner.as_name())
+                .chain([request.name]);
+            if next
+                .as_ref()
+                .is_some_and(|next| visited.any(|name| name == next.as_name()))
+            {
                 return None;
             }
         }

@@ -2,8 +2,12 @@
 
 use bytes::Bytes;
 
-/// What follows the status in such a response. Every response of the agent has a `Date`, so none looks like this.
-const BARE_HEADERS: &[u8] = b"\r\nConnection: close\r\nContent-Length: 0\r\n\r\n";
+/// What follows the status in such a response, after HTTP/1.1 and after HTTP/1.0. Every response of the agent has a
+/// `Date`, so none looks like this.
+const BARE_HEADERS: [&[u8]; 2] = [
+    b"\r\nConnection: close\r\nContent-Length: 0\r\n\r\n",
+    b"\r\nContent-Length: 0\r\n\r\n",
+];
 
 const EXPLANATIONS: [(&str, &str); 3] = [
     (
@@ -22,7 +26,9 @@ const EXPLANATIONS: [(&str, &str); 3] = [
 
 /// The response to send instead of `written`, if that is one of hyper's own.
 pub(super) fn explained(written: &[u8]) -> Option<Bytes> {
-    let status_line = written.strip_suffix(BARE_HEADERS)?;
+    let status_line = BARE_HEADERS
+        .iter()
+        .find_map(|headers| written.strip_suffix(*headers))?;
     let (status, text) = EXPLANATIONS
         .iter()
         .find(|(status, _)| status_line.get("HTTP/1.1 ".len()..) == Some(status.as_bytes()))?;

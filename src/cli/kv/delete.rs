@@ -22,7 +22,7 @@ pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
     let (recurse, cas, index) = (
         args.is_on("recurse"),
         args.is_on("cas"),
-        args.number("modify-index")?,
+        args.number("modify-index")?.filter(|index| *index > 0),
     );
     let key = match args.words.as_slice() {
         [] => "",
@@ -32,7 +32,7 @@ pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
     match (recurse, cas, index) {
         (false, _, _) if key.is_empty() => return Err("Error! Missing KEY argument".to_owned()),
         (true, true, _) => return Err("Error! Cannot specify both -cas and -recurse".to_owned()),
-        (_, true, None | Some(0)) => {
+        (_, true, None) => {
             return Err("Error! Must specify -modify-index with -cas, above 0".to_owned());
         }
         (_, false, Some(_)) => {

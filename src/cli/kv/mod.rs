@@ -13,7 +13,7 @@ use super::args::{FlagSpec, value};
 use super::backup::TARGET_FLAGS;
 use super::call::{Action, CliCommand, Invocation};
 use super::client::{
-    CLIENT_FLAGS, Client, DATACENTER, QueryParams, SERVER_FLAGS, decoded, path, unexpected,
+    CLIENT_FLAGS, Client, DATACENTER, QueryParams, SERVER_FLAGS, decoded, unexpected,
 };
 use super::files::{MAX_INPUT_BYTES, read_file};
 use base64::engine::general_purpose::STANDARD;
@@ -127,6 +127,14 @@ impl KvPair {
                 self.key
             )
         })
+    }
+}
+
+/// Escapes a key for a URL path.
+fn path(key: &str) -> String {
+    match super::raw_args::invalid_key(key) {
+        Some(bytes) => bytes.iter().map(|byte| format!("%{byte:02X}")).collect(),
+        None => super::client::path(key),
     }
 }
 

@@ -57,8 +57,6 @@ pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
     if key.is_empty() {
         return Err("Error! Missing KEY argument".to_owned());
     }
-    crate::raw_args::require_text(&args.words[0])?;
-
     let (acquire, release, cas) = (
         args.is_on("acquire"),
         args.is_on("release"),

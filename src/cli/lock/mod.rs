@@ -184,14 +184,12 @@ fn timeout(args: &Args) -> Result<Option<Duration>, String> {
     {
         return Err(format!("Timeout must be positive: -{flag} is {given}"));
     }
-    match (args.duration("try")?, args.duration("timeout")?) {
-        (Some(Duration::ZERO), _) => {
-            Err("Timeout must be positive: -try is how long to try".to_owned())
-        }
+
+    // As in Consul, zero means no timeout.
+    let given = |flag| Ok::<_, String>(args.duration(flag)?.filter(|it| !it.is_zero()));
+    match (given("try")?, given("timeout")?) {
         (Some(_), Some(_)) => Err("Give either -try or -timeout, not both".to_owned()),
-        (Some(trying), None) => Ok(Some(trying)),
-        // As in Consul, zero means no timeout.
-        (None, given) => Ok(given.filter(|timeout| !timeout.is_zero())),
+        (trying, timeout) => Ok(trying.or(timeout)),
     }
 }
 

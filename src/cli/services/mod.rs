@@ -10,7 +10,7 @@ use super::args::{Args, FlagSpec, value};
 use super::call::{Action, CliCommand};
 use super::client::{CLIENT_FLAGS, IGNORED_SERVER_FLAGS, SERVER_FLAGS};
 use super::report::FORMAT;
-use muster_config::{ConfigSource, SourceFormat, Sources};
+use muster_config::{SourceFormat, Sources};
 use muster_model::ServiceDefinition;
 
 /// Flags of the commands that read definitions from files.
@@ -81,7 +81,12 @@ fn defined_in(args: &Args) -> Result<Vec<ServiceDefinition>, String> {
 
     let mut services = Vec::new();
     for source in &sources.files {
-        refuse_request_body(source)?;
+        if source.is_request_body() {
+            return Err(format!(
+                "{}: this is the body of an HTTP request. Wrap it in {{\"service\": ...}}, or in HCL in service {{ ... }}",
+                source.name
+            ));
+        }
         services.extend(source.services().map_err(|e| e.to_string())?);
     }
     if services.is_empty() {
@@ -93,18 +98,4 @@ fn defined_in(args: &Args) -> Result<Vec<ServiceDefinition>, String> {
         return Err(text.join("\n"));
     }
     Ok(services)
-}
-
-/// Fails for the body of `PUT /v1/agent/service/register`. Its fields would get the hints for an agent's keys.
-fn refuse_request_body(source: &ConfigSource) -> Result<(), String> {
-    let fields: serde_json::Map<_, _> = serde_json::from_str(&source.text).unwrap_or_default();
-    let has = |name: &str| fields.keys().any(|key| key.eq_ignore_ascii_case(name));
-    if !has("name") || has("service") || has("services") {
-        return Ok(());
-    }
-
-    Err(format!(
-        "{}: this is the body of an HTTP request. In a file, wrap it in {{\"service\": ...}}",
-        source.name
-    ))
 }

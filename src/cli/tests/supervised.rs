@@ -18,10 +18,6 @@ fn lock_needs_a_prefix_a_command_and_flags_that_make_sense() {
             "invalid value \"-1\" for flag -n: must be a whole number, not negative",
         ),
         (
-            "lock -try=0s x true",
-            "Timeout must be positive: -try is how long to try",
-        ),
-        (
             "lock -try=1s -timeout=1s x true",
             "Give either -try or -timeout, not both",
         ),

@@ -64,6 +64,23 @@ fn an_instance_with_an_address_never_gets_its_nodes() {
 }
 
 #[test]
+fn an_srv_target_has_the_addresses_that_its_instance_answers_with() {
+    for (address, expected) in [
+        ("10.1.0.5", ["10.1.0.5", "fd00::5"]),
+        ("", ["10.0.0.1", "fd00::5"]),
+    ] {
+        let mut world = dual_stack_node();
+        world.service("n1", web_at(80, address, &[("lan_ipv6", "fd00::5")]), &[]);
+
+        assert_eq!(answers(&mut world, "web.service.consul", Any), expected);
+        assert_eq!(
+            data_of(world.ask("web.service.consul", Srv).additionals()),
+            expected
+        );
+    }
+}
+
+#[test]
 fn a_reverse_lookup_follows_the_tagged_addresses() {
     let mut world = World::new();
     let reversed =
