@@ -272,7 +272,7 @@ fn a_heartbeat_that_turns_its_check_is_on_disk_when_it_is_answered() {
             status: CheckStatus::Passing,
             output: "o".to_owned(),
         });
-        assert_eq!(turn.now_or_never(), Some(Ok(None)));
+        assert_eq!(turn.await, Ok(None));
         again.rest().await;
         assert_eq!(
             stands(&place.open().await, "c1"),

@@ -12,8 +12,11 @@ use muster_query::subscriptions::{
 use muster_query::{Query, ReadOptions};
 use muster_raft::{Consistency, Raft};
 use muster_runtime::{Runtime, sleep, timeout};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+/// How often a poll looks whether the election that its agent has heard of is over.
+const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a server may take to apply an index that the agent has seen. It lags either by milliseconds or for a
 /// lasting reason.
 pub(super) const CATCH_UP: Duration = Duration::from_secs(2);
@@ -111,7 +114,10 @@ impl<R: Runtime> Subscriptions<R> {
         };
         // This is how a client agent learns that its tokens are unconfirmed.
         let last_contact = last_contact.max(unconfirmed.unwrap_or_default());
-        let known_leader = self.router.keeps_up(raft) && !*raft.watch_cut_off().borrow();
+        let known_leader = self.knows_leader(raft);
+        poll.subscription
+            .told_leaderless
+            .store(!known_leader, Ordering::Relaxed);
         let mut batch = UpdateBatch {
             subscription: id,
             index: found.index,
@@ -127,6 +133,10 @@ impl<R: Runtime> Subscriptions<R> {
         }
         poll.answer(R::now());
         SubscriptionReply::Batch(batch)
+    }
+
+    fn knows_leader(&self, raft: &Raft<R>) -> bool {
+        self.router.keeps_up(raft) && !*raft.watch_cut_off().borrow()
     }
 
     /// Changes the views of a subscription whose poll is waiting here.
@@ -179,6 +189,13 @@ impl<R: Runtime> Subscriptions<R> {
                 timing = BatchTiming::Now;
             }
 
+            // A batch that left during an election said so, although this server was never cut off.
+            let told_leaderless = poll.subscription.told_leaderless.load(Ordering::Relaxed);
+            if told_leaderless && self.knows_leader(raft) {
+                timing = BatchTiming::Now;
+            }
+            let awaits_leader = told_leaderless && !*cut_off.borrow();
+
             // Read before the view, so that the view is at least as new.
             let unconfirmed = self.router.cluster_acl().unconfirmed_for();
             let mut found = served.look(&poll.subscription, raft, self.router.access());
@@ -205,6 +222,7 @@ impl<R: Runtime> Subscriptions<R> {
                 Ok(()) = cut_off.changed() => WakeReason::ByChange,
                 Ok(()) = lagging.changed() => WakeReason::ByChange,
                 reason = self.await_change(poll, until) => reason,
+                () = async { sleep::<R>(LEADER_CHECK_INTERVAL).await }, if awaits_leader => WakeReason::ByChange,
             };
             match reason {
                 WakeReason::ByChange => {}

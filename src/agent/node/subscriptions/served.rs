@@ -44,6 +44,8 @@ pub(super) struct Subscription {
     told_unconfirmed: AtomicBool,
     /// Whether its agent knows that this server is cut off from the leader.
     told_cut_off: AtomicBool,
+    /// Whether the last batch said that this server knows no leader.
+    pub(super) told_leaderless: AtomicBool,
     /// Whether its agent knows that this server lags.
     told_lagging: AtomicBool,
 }
