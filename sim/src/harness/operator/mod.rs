@@ -50,6 +50,8 @@ struct Logbook {
     /// Whether agents may differ in their gossip keys. A new agent could then get the wrong one.
     has_open_key_rotation: bool,
     is_rotating_key: bool,
+    /// The gossip keys whose install has an unknown outcome.
+    abandoned_keys: Vec<String>,
     /// The agent that is kept down while secrets are replaced.
     absent: Option<HostId>,
     /// Whether a server has a needless `peers.json`, and may have to be replaced.

@@ -41,13 +41,24 @@ impl Operator {
         let new = GossipKey::of(&bytes.concat()).expect("a length that AES has");
         let new = new.reveal();
 
-        self.keyring("POST", Some(&new)).await?;
+        if let Err(abandoned) = self.keyring("POST", Some(&new)).await {
+            LOGBOOK.with_borrow_mut(|log| log.abandoned_keys.push(new));
+            return Err(abandoned);
+        }
         self.keyring("PUT", Some(&new)).await?;
         for key in &old {
             self.keyring("DELETE", Some(key)).await?;
         }
 
-        let left = keys_of(&self.keyring("GET", None).await?);
+        // An install whose client has gone goes on, and may reach a member after the removal.
+        let mut left = keys_of(&self.keyring("GET", None).await?);
+        for key in LOGBOOK.with_borrow(|log| log.abandoned_keys.clone()) {
+            if left.contains(&key) {
+                self.keyring("DELETE", Some(&key)).await?;
+                left = keys_of(&self.keyring("GET", None).await?);
+            }
+        }
+
         if judges(KEYS_PART_NOBODY, true) && left != BTreeSet::from([new.clone()]) {
             let message = format!("after a rotation to {new} the members have {left:?}");
             fail(KEYS_PART_NOBODY, message);
