@@ -1,7 +1,7 @@
 //! Arguments that are not valid UTF-8.
 //!
-//! Commands are parsed as text, in which such bytes have become U+FFFD. A key, a value, a payload or a program's argument
-//! must keep its bytes, so they are looked up again.
+//! Commands are parsed as text, in which such bytes have become U+FFFD. A key, a value, a payload or a program's
+//! argument must keep its bytes, so they are looked up again.
 
 use muster_model::typed_key;
 use std::ffi::OsString;
