@@ -156,7 +156,13 @@ fn a_name_is_ok_only_if_a_real_query_gets_an_address() {
             "192.0.2.1:8080",
             "CRITICAL: A query for port.service.consul gets no address",
         ),
-        ("loop", "loop.service.consul", "which leads to no address"),
+        (
+            "own",
+            "own.service.consul",
+            "OK: own.service.consul resolves to 127.",
+        ),
+        ("ping", "pong.service.consul", "which leads to no address"),
+        ("pong", "ping.service.consul", "which leads to no address"),
         ("dangling", "gone.node.consul", "which leads to no address"),
     ] {
         let service = json!({"Name": name, "Address": address});

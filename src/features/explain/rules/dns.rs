@@ -103,7 +103,9 @@ impl Inquiry {
         let addresses: BTreeSet<_> = served
             .iter()
             .map(|one| {
-                if one.service.address().is_empty() {
+                // DNS does not answer a name with a CNAME for itself.
+                let address = one.service.address().trim_end_matches('.');
+                if address.is_empty() || address.eq_ignore_ascii_case(name.trim_end_matches('.')) {
                     &one.node.spec.address
                 } else {
                     one.service.address()
