@@ -102,7 +102,7 @@ impl TargetEscaper {
         self.position = match (self.position, input[0]) {
             (Unknown, _) => return input.len(),
             (Line(kind), _) => return self.advance_line(kind, input),
-            (Data(remaining), _) => return self.advance_data(remaining, input),
+            (Data(remaining), _) => return self.advance_body(remaining, input),
             (Boundary, b'\r' | b'\n') => Boundary,
             (Method | Target, b'\r' | b'\n') => Unknown,
             (Method, b' ') => Target,
@@ -120,7 +120,7 @@ impl TargetEscaper {
         1
     }
 
-    fn advance_data(&mut self, remaining: u64, input: &[u8]) -> usize {
+    fn advance_body(&mut self, remaining: u64, input: &[u8]) -> usize {
         let count = remaining.min(input.len() as u64);
 
         self.position = match (remaining - count, self.body) {

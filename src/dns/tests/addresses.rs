@@ -6,10 +6,10 @@ use muster_model::{ServiceAddress, ServiceSpec};
 
 /// The data of each answer, such as its address.
 fn answers(world: &mut World, name: &str, kind: RecordType) -> Vec<String> {
-    data_of(world.ask(name, kind).answers())
+    values_of(world.ask(name, kind).answers())
 }
 
-fn data_of(records: Vec<String>) -> Vec<String> {
+fn values_of(records: Vec<String>) -> Vec<String> {
     let last_word = |record: &String| record.rsplit(' ').next().unwrap().to_owned();
     records.iter().map(last_word).collect()
 }
@@ -44,7 +44,7 @@ fn a_dual_stack_node_and_its_instances_have_both_addresses() {
     }
 
     let additionals = world.ask("web.service.consul", Srv).additionals();
-    assert_eq!(data_of(additionals), ["10.0.0.1", "fd00::1"]);
+    assert_eq!(values_of(additionals), ["10.0.0.1", "fd00::1"]);
 }
 
 #[test]
@@ -74,7 +74,7 @@ fn an_srv_target_has_the_addresses_that_its_instance_answers_with() {
 
         assert_eq!(answers(&mut world, "web.service.consul", Any), expected);
         assert_eq!(
-            data_of(world.ask("web.service.consul", Srv).additionals()),
+            values_of(world.ask("web.service.consul", Srv).additionals()),
             expected
         );
     }
