@@ -33,10 +33,10 @@ pub struct Step {
 }
 
 /// The conditions and effects of a step.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct Deed {
     /// Each cell with a condition or an effect on it.
-    pub effects: Vec<(u32, Effect)>,
+    pub effects: Box<[(u32, Effect)]>,
     /// Whether one of its conditions failed.
     pub is_refused: bool,
 }
@@ -87,6 +87,13 @@ impl Problem {
 
 /// Partitions a history into independent problems. Failed requests, unanswered reads and stale reads are omitted.
 pub fn problems(history: &History) -> Vec<Problem> {
+    let groups = groups(history);
+    let compile = |sources: Vec<usize>| Compiler::default().compile(history, &sources);
+    groups.into_iter().map(compile).collect()
+}
+
+/// The positions of the operations that have to be searched together.
+fn groups(history: &History) -> Vec<Vec<usize>> {
     let mut ties = Ties::default();
     let firsts: Vec<(usize, usize)> = history
         .operations
@@ -95,15 +102,13 @@ pub fn problems(history: &History) -> Vec<Problem> {
         .filter(|(_, it)| is_judged(it))
         .map(|(at, it)| (at, ties.tie(it)))
         .collect();
-    let mut sources = vec![Vec::new(); ties.parents.len()];
+
+    let mut groups = vec![Vec::new(); ties.parents.len()];
     for (at, first) in firsts {
-        sources[ties.root(first)].push(at);
+        groups[ties.root(first)].push(at);
     }
-    sources
-        .iter()
-        .filter(|all| !all.is_empty())
-        .map(|all| Compiler::default().compile(history, all))
-        .collect()
+    groups.retain(|group| !group.is_empty());
+    groups
 }
 
 /// Whether the search must or may linearize the operation.
@@ -209,12 +214,30 @@ impl<'a> Compiler<'a> {
                 .entry((cell, value))
                 .and_modify(|value| value.writers += 1);
         }
+
+        self.problem.steps.reserve_exact(sources.len());
         operations().for_each(|(source, operation)| self.add(source, operation));
-        self.problem
+        self.finish()
+    }
+
+    fn finish(self) -> Problem {
+        let mut problem = self.problem;
+        drop((self.values, self.texts, self.versions));
+
+        problem.deeds = vec![Deed::default(); self.deeds.len()];
+        for (deed, number) in self.deeds {
+            problem.deeds[number as usize] = deed;
+        }
+
+        problem
             .steps
             .sort_by_key(|step| (step.returned, step.invoked));
-        self.problem.keys.sort();
-        self.problem
+        problem.keys.sort();
+
+        // A history may have a million problems of one key each.
+        problem.keys.shrink_to_fit();
+        problem.start.shrink_to_fit();
+        problem
     }
 
     fn cell(&mut self, subject: Subject<'a>) -> u32 {
@@ -342,7 +365,7 @@ impl<'a> Compiler<'a> {
 
     fn add(&mut self, source: usize, operation: &'a Operation) {
         let deed = Deed {
-            effects: self.effects(operation),
+            effects: self.effects(operation).into(),
             is_refused: operation.is_refused(),
         };
         let (invoked, returned) = (operation.invoked, operation.returned());
@@ -350,7 +373,7 @@ impl<'a> Compiler<'a> {
         for clause in operation.action.clauses() {
             if let Verb::CreateSession(SessionRules { expires: true, .. }) = clause.verb {
                 // Its expiry is modelled as a destroy request with an unknown outcome.
-                let effects = self.end_of(&clause.key);
+                let effects = self.end_of(&clause.key).into();
                 self.push(
                     source,
                     Deed {
@@ -365,10 +388,8 @@ impl<'a> Compiler<'a> {
     }
 
     fn push(&mut self, source: usize, deed: Deed, invoked: Nanos, returned: Option<Nanos>) {
-        let deed = *self.deeds.entry(deed).or_insert_with_key(|deed| {
-            self.problem.deeds.push(deed.clone());
-            self.problem.deeds.len() as u32 - 1
-        });
+        let next = self.deeds.len() as u32;
+        let deed = *self.deeds.entry(deed).or_insert(next);
         let need = if returned.is_some() {
             Need::Required
         } else {

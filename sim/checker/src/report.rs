@@ -4,7 +4,7 @@ use crate::compile::{is_judged, problems};
 use crate::counterexample::{Counterexample, explain};
 use crate::history::History;
 use crate::lanes::{counted, printable};
-use crate::rounds::{Budget, search_fairly};
+use crate::rounds::{Budget, CONFIGURATION_BYTES, search_fairly};
 use crate::witness::{self, Broken, Log};
 use std::fmt;
 use std::sync::Arc;
@@ -75,8 +75,19 @@ pub fn check(history: &History, log: Option<&Log>, budget: Budget) -> Report {
 
 /// Runs only the search. Use it after a restore, when indexes no longer imply an order.
 pub fn check_apart_from_indexes(history: &History, budget: Budget) -> Report {
+    search(history, budget, usize::MAX)
+}
+
+/// Runs the search with memo tables of at most `memo_bytes`.
+pub(crate) fn search(history: &History, budget: Budget, memo_bytes: usize) -> Report {
     let problems = problems(history);
-    let outcomes = search_fairly(&problems, budget);
+    let outcomes = search_fairly(&problems, budget, memo_bytes);
+
+    // An exact search cannot forget, and gets less room instead.
+    let budget = Budget {
+        room: budget.room.min(memo_bytes / CONFIGURATION_BYTES),
+        ..budget
+    };
     let mut undecided = outcomes.undecided;
     let counterexample = outcomes.illegal.and_then(|(at, excerpt)| {
         let explained = explain(history, &problems[at], excerpt, budget);

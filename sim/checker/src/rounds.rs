@@ -5,6 +5,14 @@ use crate::search::{Progress, Search, Start};
 use crate::seen::Fingerprints;
 use crate::shrink::{Excerpt, locate};
 
+const MILLION: usize = 1_000_000;
+/// The memory for the check of a recording, for each million operations. The allocator needs the rest of 1 GB.
+const RECORDING_BYTES: usize = 850_000_000;
+/// What an operation takes in a recording, a problem and a search together.
+const OPERATION_BYTES: usize = 640;
+/// The unit of [`Budget::room`].
+pub(crate) const CONFIGURATION_BYTES: usize = 48;
+
 /// Resource limits of a check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Budget {
@@ -34,6 +42,17 @@ impl Budget {
     pub fn for_recording(operations: usize) -> Budget {
         Budget::of(250_000_000 + 200 * operations as u64)
     }
+
+    /// What the memo tables may take in the check of a recording: the part of its memory that the operations leave.
+    /// It grows with any steps beyond the usual ones, so that a larger budget decides more.
+    pub(crate) fn memo_bytes(self, operations: usize) -> usize {
+        let usual = Budget::for_recording(operations).steps;
+        let allowed = RECORDING_BYTES as u128 * operations.max(MILLION) as u128 / MILLION as u128;
+        let scaled = allowed * u128::from(self.steps.max(usual)) / u128::from(usual);
+
+        let left = scaled - OPERATION_BYTES as u128 * operations as u128;
+        usize::try_from(left).unwrap_or(usize::MAX)
+    }
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -48,21 +67,37 @@ pub(crate) struct Outcomes {
 
 pub(crate) const FIRST_PORTION: u64 = 1_024;
 
-/// Searches all problems until one is illegal, all are decided, or the budget is spent.
-pub(crate) fn search_fairly(problems: &[Problem], budget: Budget) -> Outcomes {
+/// Searches all problems until one is illegal, all are decided, or the budget is spent. Their memo tables together
+/// stay within `memo_bytes`.
+pub(crate) fn search_fairly(problems: &[Problem], budget: Budget, memo_bytes: usize) -> Outcomes {
     let steps: usize = problems.iter().map(|problem| problem.steps.len()).sum();
-    let search = |(at, problem)| {
+    let begin = |problem| {
         let problem: &Problem = problem;
         let room = (budget.room as u128 * problem.steps.len() as u128 / steps as u128) as usize;
-        (
-            at,
-            Search::<Fingerprints>::new(problem, problem.steps.clone(), Start::Empty, room),
-        )
+        let steps = problem.steps.clone();
+        Box::new(Search::<Fingerprints>::new(
+            problem,
+            steps,
+            Start::Empty,
+            room,
+        ))
     };
-    let mut going: Vec<_> = problems.iter().enumerate().map(search).collect();
-    let (mut outcomes, mut portion) = (Outcomes::default(), FIRST_PORTION);
+
+    // A search is set up at its first turn, in which most of them also end.
+    let mut going = Vec::from_iter((0..problems.len()).map(|at| (at, None)));
+    let mut outcomes = Outcomes::default();
+    let mut portion = FIRST_PORTION;
+    let mut waiting_bytes = 0;
+
     while !going.is_empty() && outcomes.spent < budget.steps {
-        for (at, mut search) in std::mem::take(&mut going) {
+        let is_shared = going.len() > 1;
+        for (at, search) in std::mem::take(&mut going) {
+            let mut search = search.unwrap_or_else(|| begin(&problems[at]));
+            waiting_bytes -= search.seen().bytes();
+            search
+                .seen()
+                .limit(memo_bytes.saturating_sub(waiting_bytes));
+
             let (allowed, before) = (
                 portion.min(budget.steps - outcomes.spent),
                 search.furthest(),
@@ -73,7 +108,10 @@ pub(crate) fn search_fairly(problems: &[Problem], budget: Budget) -> Outcomes {
             let is_stuck = progress == Progress::OutOfRoom
                 || (progress == Progress::Going && search.furthest() == before);
             if progress == Progress::Illegal {
-                let located = locate(&problems[at], search.furthest(), &mut (budget.steps / 4));
+                let furthest = search.furthest();
+                drop(search);
+
+                let located = locate(&problems[at], furthest, &mut (budget.steps / 4));
                 return Outcomes {
                     illegal: Some((at, located.unwrap_or_else(|| Excerpt::whole(&problems[at])))),
                     ..outcomes
@@ -87,7 +125,14 @@ pub(crate) fn search_fairly(problems: &[Problem], budget: Budget) -> Outcomes {
             }
             match progress {
                 _ if outcomes.illegal.is_some() => return outcomes,
-                Progress::Going => going.push((at, search)),
+                Progress::Going => {
+                    // Half is kept for whichever runs. Portions double, so forgetting repeats little of the work.
+                    if is_shared && waiting_bytes + search.seen().bytes() > memo_bytes / 2 {
+                        search.seen().forget();
+                    }
+                    waiting_bytes += search.seen().bytes();
+                    going.push((at, Some(search)));
+                }
                 Progress::OutOfRoom => outcomes.undecided.push(at),
                 Progress::Linearizable | Progress::Illegal => {}
             }

@@ -194,6 +194,11 @@ impl<'a, S: Seen> Search<'a, S> {
         self.furthest
     }
 
+    /// The memo table.
+    pub fn seen(&mut self) -> &mut S {
+        &mut self.seen
+    }
+
     /// The longest order found, if [`Self::explaining`] enabled recording it.
     pub fn deepest(&self) -> Option<&Deepest> {
         self.deepest.as_ref().filter(|_| self.depth.is_some())

@@ -20,10 +20,13 @@ pub trait Seen: Default {
 }
 
 /// Fingerprints in an open-addressed table of 16-byte cells; the fingerprint is its own hash.
+///
+/// A table that may not grow starts over when it fills. That is sound: a forgotten configuration is explored again.
 #[derive(Debug, Default)]
 pub struct Fingerprints {
     cells: Vec<u128>,
     used: usize,
+    max_bytes: Option<usize>,
 }
 
 const FIRST_CELLS: usize = 64;
@@ -31,11 +34,12 @@ const FIRST_CELLS: usize = 64;
 impl Seen for Fingerprints {
     fn visit(&mut self, fingerprint: u128, _: impl FnOnce() -> Vec<u64>, room: usize) -> Visit {
         if self.used * 2 >= self.cells.len() {
-            if self.used >= room {
+            if self.cells.len() / 2 >= room {
                 return Visit::Full;
             }
-            self.grow();
+            self.make_room();
         }
+
         let fingerprint = fingerprint.max(1);
         let cell = find(&self.cells, fingerprint);
         if self.cells[cell] == fingerprint {
@@ -48,6 +52,32 @@ impl Seen for Fingerprints {
 }
 
 impl Fingerprints {
+    /// The size of the table.
+    pub fn bytes(&self) -> usize {
+        size_of_val(&self.cells[..])
+    }
+
+    /// Stops the table from growing beyond `max_bytes`.
+    pub fn limit(&mut self, max_bytes: usize) {
+        self.max_bytes = Some(max_bytes);
+    }
+
+    /// Frees the table.
+    pub fn forget(&mut self) {
+        self.cells = Vec::new();
+        self.used = 0;
+    }
+
+    fn make_room(&mut self) {
+        // While it grows, the old table exists beside one of twice its size.
+        if self.max_bytes.is_none_or(|max| 3 * self.bytes() <= max) {
+            self.grow();
+        } else if self.used * 4 >= self.cells.len() * 3 {
+            self.cells.fill(0);
+            self.used = 0;
+        }
+    }
+
     fn grow(&mut self) {
         let old = std::mem::take(&mut self.cells);
         self.cells = vec![0; (old.len() * 2).max(FIRST_CELLS)];
@@ -58,7 +88,7 @@ impl Fingerprints {
     }
 }
 
-/// The cell that holds `fingerprint`, or the empty one where it belongs. At least half of the cells are empty.
+/// The cell that holds `fingerprint`, or the empty one where it belongs. A quarter of the cells or more are empty.
 fn find(cells: &[u128], fingerprint: u128) -> usize {
     let mask = cells.len() - 1;
     let mut at = fingerprint as usize & mask;
@@ -71,7 +101,7 @@ fn find(cells: &[u128], fingerprint: u128) -> usize {
 /// Stores whole configurations, so there are no collisions.
 #[derive(Debug, Default)]
 pub struct Exact {
-    been: BTreeSet<Vec<u64>>,
+    been: BTreeSet<Box<[u64]>>,
     /// How many fingerprints would fit into the same memory.
     used: usize,
 }
@@ -83,7 +113,7 @@ impl Seen for Exact {
         }
         let whole = whole();
         let size = 1 + whole.len() / 6;
-        if !self.been.insert(whole) {
+        if !self.been.insert(whole.into()) {
             return Visit::Known;
         }
         self.used += size;
@@ -108,5 +138,18 @@ mod tests {
     fn both_memories_know_where_they_have_been_until_they_are_full() {
         remembers::<Fingerprints>();
         remembers::<Exact>();
+    }
+
+    #[test]
+    fn a_limited_table_forgets_instead_of_growing() {
+        let mut seen = Fingerprints::default();
+        seen.limit(10_000);
+
+        for n in 0..5_000 {
+            let mut visit = || seen.visit(scatter([n, 0, 0]), Vec::new, usize::MAX);
+            assert_eq!(visit(), Visit::New);
+            assert_ne!(visit(), Visit::Full);
+        }
+        assert_eq!(seen.bytes(), 4_096);
     }
 }

@@ -9,6 +9,10 @@ use std::fmt;
 
 /// The first stale read of a value whose write was not yet invoked, or had no effect.
 pub fn invented(history: &History) -> Option<Broken> {
+    if history.operations.iter().all(Operation::is_linearizable) {
+        return None;
+    }
+
     let mut first: Table<(&str, &str), Nanos> = Table::default();
     for operation in history
         .operations

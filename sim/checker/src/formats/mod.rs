@@ -13,7 +13,7 @@ pub(crate) use jepsen::unquoted;
 use crate::history::{Action, Clock, History, Mode, Nanos, Operation};
 use crate::initial::INITIAL_CLIENT;
 use crate::lanes::{label, printable};
-use crate::report::{Report, check};
+use crate::report::{Report, search};
 use crate::rounds::Budget;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -224,7 +224,10 @@ impl Recording {
             strict
         });
         let history = strict.as_ref().unwrap_or(&self.history);
-        let mut report = check(history, None, budget);
+        let broken = crate::witness::verify(history).err();
+        let memo_bytes = budget.memo_bytes(history.operations.len());
+        let mut report = search(history, budget, memo_bytes);
+        report.broken = broken;
         report.operations -= history
             .operations
             .iter()
