@@ -2,6 +2,7 @@
 
 use crate::Table;
 use crate::history::{Action, Found, History, Nanos, Operation, Outcome, SessionRules, Verb};
+use crate::initial::INITIAL_CLIENT;
 use crate::store::{ABSENT, ANY, Appends, Cell, Effect, NAMELESS, NOBODY};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -35,7 +36,7 @@ pub struct Step {
 /// The conditions and effects of a step.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct Deed {
-    /// Each cell with a condition or an effect on it.
+    /// Each cell with a condition or an effect on it. A counter comes last.
     pub effects: Box<[(u32, Effect)]>,
     /// Whether one of its conditions failed.
     pub is_refused: bool,
@@ -86,9 +87,17 @@ impl Problem {
 }
 
 /// Partitions a history into independent problems. Failed requests, unanswered reads and stale reads are omitted.
-pub fn problems(history: &History) -> Vec<Problem> {
+///
+/// `write_counts` is empty, or has for each operation the number of writes that its key had afterwards, where known.
+pub fn problems(history: &History, write_counts: &[Option<u64>]) -> Vec<Problem> {
     let groups = groups(history);
-    let compile = |sources: Vec<usize>| Compiler::default().compile(history, &sources);
+    let compile = |sources: Vec<usize>| {
+        let compiler = Compiler {
+            write_counts,
+            ..Compiler::default()
+        };
+        compiler.compile(history, &sources)
+    };
     groups.into_iter().map(compile).collect()
 }
 
@@ -124,6 +133,8 @@ pub fn is_judged(operation: &Operation) -> bool {
 enum Subject<'a> {
     Key(&'a Arc<str>),
     Session(&'a Arc<str>),
+    /// The number of writes of a key.
+    Counter(&'a Arc<str>),
 }
 
 fn subjects(operation: &Operation) -> impl Iterator<Item = Subject<'_>> {
@@ -197,6 +208,7 @@ struct Compiler<'a> {
     /// The rules of each session, and the keys that it tried to lock.
     sessions: Table<u32, (SessionRules, Vec<u32>)>,
     deeds: Table<Deed, u32>,
+    write_counts: &'a [Option<u64>],
 }
 
 impl<'a> Compiler<'a> {
@@ -243,19 +255,22 @@ impl<'a> Compiler<'a> {
     fn cell(&mut self, subject: Subject<'a>) -> u32 {
         *self.cells.entry(subject).or_insert_with(|| {
             let problem = &mut self.problem;
-            match subject {
-                Subject::Key(key) => problem.keys.push(key.clone()),
-                Subject::Session(_) => problem.has_sessions = true,
-            }
-            // A session that the history does not create existed before it.
-            problem.start.push(Cell {
-                value: if matches!(subject, Subject::Key(_)) {
-                    ABSENT
-                } else {
-                    NAMELESS
-                },
-                ..Cell::EMPTY
-            });
+            let start = match subject {
+                Subject::Key(key) => {
+                    problem.keys.push(key.clone());
+                    Cell::EMPTY
+                }
+                // A session that the history does not create existed before it.
+                Subject::Session(_) => {
+                    problem.has_sessions = true;
+                    Cell {
+                        value: NAMELESS,
+                        ..Cell::EMPTY
+                    }
+                }
+                Subject::Counter(_) => Cell::NO_WRITES,
+            };
+            problem.start.push(start);
             problem.start.len() as u32 - 1
         })
     }
@@ -364,8 +379,10 @@ impl<'a> Compiler<'a> {
     }
 
     fn add(&mut self, source: usize, operation: &'a Operation) {
+        let mut effects = self.effects(operation);
+        effects.extend(self.count(source, operation));
         let deed = Deed {
-            effects: self.effects(operation).into(),
+            effects: effects.into(),
             is_refused: operation.is_refused(),
         };
         let (invoked, returned) = (operation.invoked, operation.returned());
@@ -385,6 +402,25 @@ impl<'a> Compiler<'a> {
                 );
             }
         }
+    }
+
+    /// What an operation requires of the counter of its key, and does to it.
+    fn count(&mut self, source: usize, operation: &'a Operation) -> Option<(u32, Effect)> {
+        if self.write_counts.is_empty() || operation.is_refused() {
+            return None;
+        }
+
+        let count = self.write_counts.get(source).copied().flatten();
+        let version = count.map(|count| count.saturating_add(1));
+        let effect = if operation.client == INITIAL_CLIENT {
+            // Any number of writes may have led to an initial value.
+            Effect::Delete
+        } else if operation.action.writes() {
+            Effect::Increment(version.unwrap_or(0))
+        } else {
+            Effect::HasCount(version?)
+        };
+        Some((self.cell(Subject::Counter(&operation.key)), effect))
     }
 
     fn push(&mut self, source: usize, deed: Deed, invoked: Nanos, returned: Option<Nanos>) {

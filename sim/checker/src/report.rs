@@ -80,7 +80,7 @@ pub fn check_apart_from_indexes(history: &History, budget: Budget) -> Report {
 
 /// Runs the search with memo tables of at most `memo_bytes`.
 pub(crate) fn search(history: &History, budget: Budget, memo_bytes: usize) -> Report {
-    let problems = problems(history);
+    let problems = problems(history, &[]);
     let outcomes = search_fairly(&problems, budget, memo_bytes);
 
     // An exact search cannot forget, and gets less room instead.

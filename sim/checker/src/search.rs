@@ -4,12 +4,13 @@
 //! comes next. The search places one that fits, takes it and its return out of the list and starts over; if none is
 //! left to try, it backtracks. A configuration (placed set, state) that was already explored is not entered again.
 //!
-//! Four rules prune orders that cannot be the only legal ones:
+//! Five rules prune orders that cannot be the only legal ones:
 //!
 //! 1. A step that only reads, and fits, is placed at once, and no alternative is tried.
 //! 2. Of open steps that do the same, only the one that returns first is tried.
 //! 3. An unanswered step comes as late as it can, and only where it matters: see [`Search::is_idle_before`].
 //! 4. No value is lost that is still needed: see [`Demand`].
+//! 5. An unanswered write does not raise a counter that an open step needs as it is: see [`Search::overtakes`].
 
 use crate::compile::{Need, Problem, Step};
 use crate::demand::Demand;
@@ -268,7 +269,7 @@ impl<'a, S: Seen> Search<'a, S> {
             return;
         }
         let is_needless = match step.need {
-            Need::Unanswered if !self.store.differs_from(mark) => true,
+            Need::Unanswered if !self.store.differs_from(mark) || self.overtakes(&step) => true,
             _ => {
                 self.has_earlier_twin(at)
                     || self
@@ -354,6 +355,26 @@ impl<'a, S: Seen> Search<'a, S> {
             other < at
                 && self.steps[other as usize].deed == step.deed
                 && self.steps[other as usize].need == need
+        })
+    }
+
+    /// Rule 5, for the `unanswered` step that was just applied. A counter never falls, so an open step that needs a
+    /// lower one could not be placed any more. If that step is optional and due, it can be left out first.
+    fn overtakes(&self, unanswered: &Step) -> bool {
+        let Some((cell, Effect::Increment(_))) = self.problem.deed(unanswered).effects.last()
+        else {
+            return false;
+        };
+        let version = self.store.cells()[*cell as usize].version;
+
+        self.open().any(|at| {
+            let step = &self.steps[at as usize];
+            let is_due = matches!(self.cursor, Cursor::Unanswered { due, .. } if due == at);
+            let effects = self.problem.deed(step).effects.iter();
+            let mut needed = effects
+                .filter(|(other, _)| other == cell)
+                .filter_map(|(_, effect)| effect.needs_count());
+            (is_due || step.need == Need::Required) && needed.any(|needed| needed < version)
         })
     }
 

@@ -8,6 +8,7 @@ use crate::compile::{Need, Problem, Step};
 use crate::history::Nanos;
 use crate::search::{Progress, Search, Start};
 use crate::seen::Fingerprints;
+use crate::store::Effect;
 use std::collections::BTreeSet;
 
 /// The steps that must be linearized, while all others are relaxed.
@@ -138,6 +139,11 @@ pub fn with_writers(problem: &Problem, kept: &[usize]) -> BTreeSet<usize> {
         .map(|at| &problem.steps[*at])
         .filter(|step| !problem.deed(step).is_refused && kept.len() <= EXPLAINED)
     {
+        if let Some(writer) = writer_of_count(problem, reader) {
+            shown.insert(writer);
+            continue;
+        }
+
         for value in problem
             .deed(reader)
             .effects
@@ -161,6 +167,20 @@ pub fn with_writers(problem: &Problem, kept: &[usize]) -> BTreeSet<usize> {
         }
     }
     shown
+}
+
+/// The write that gave a counter the version that `reader` observed. It is more exact than a write of the same value.
+fn writer_of_count(problem: &Problem, reader: &Step) -> Option<usize> {
+    let effects = &problem.deed(reader).effects;
+    let (cell, effect) = *effects.last()?;
+    let observes = effects.iter().any(|(_, effect)| !effect.writes());
+    let version = effect
+        .needs_count()
+        .filter(|version| observes && *version > 0)?;
+
+    let increment = (cell, Effect::Increment(version));
+    let mut steps = problem.steps.iter();
+    steps.position(|step| problem.deed(step).effects.contains(&increment))
 }
 
 struct Shrinking<'a> {

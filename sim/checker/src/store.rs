@@ -2,6 +2,9 @@
 //!
 //! A version is an opaque token here (Consul's `ModifyIndex`), compared for equality only. A write does not return its
 //! version, so that is learned from readers. An unknown never causes a violation.
+//!
+//! If a history counts the writes of its keys, as etcd does, each key has a second cell: its *counter*. The version of
+//! a counter is one more than the number of writes, so that 0 stands for an unknown one there too.
 
 use std::sync::Arc;
 
@@ -14,7 +17,7 @@ pub const ANY: u32 = u32::MAX;
 /// The holder of a key that is not locked.
 pub const NOBODY: u32 = u32::MAX - 1;
 
-/// The state of a key or a session.
+/// The state of a key, a session or a counter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Cell {
     /// The ID of the current value.
@@ -35,6 +38,11 @@ impl Cell {
         version: 0,
         holder: NOBODY,
         is_delayed: false,
+    };
+    /// The counter of a key that was never written.
+    pub const NO_WRITES: Cell = Cell {
+        version: 1,
+        ..Cell::EMPTY
     };
     /// A cell about which nothing is known.
     pub const UNKNOWN: Cell = Cell {
@@ -79,6 +87,10 @@ pub enum Effect {
     Release(u32),
     /// Ends this session, which may hold the key.
     Abandon { session: u32, deletes: bool },
+    /// Requires that a counter has this version.
+    HasCount(u64),
+    /// Raises the version of a counter by one, and requires this result.
+    Increment(u64),
 }
 
 /// For each suffix, the values before and after it is appended, sorted. Any other value becomes [`NAMELESS`].
@@ -89,7 +101,10 @@ impl Effect {
     pub fn writes(self) -> bool {
         !matches!(
             self,
-            Effect::Holds { .. } | Effect::HasVersion { .. } | Effect::HeldBy(_)
+            Effect::Holds { .. }
+                | Effect::HasVersion { .. }
+                | Effect::HeldBy(_)
+                | Effect::HasCount(_)
         )
     }
 
@@ -105,6 +120,15 @@ impl Effect {
             return None;
         };
         is_named(value).then_some(value)
+    }
+
+    /// The version that it requires a counter to have before it, if any.
+    pub fn needs_count(self) -> Option<u64> {
+        match self {
+            Effect::HasCount(version) => Some(version),
+            Effect::Increment(version) => version.checked_sub(1),
+            _ => None,
+        }
     }
 
     /// The named values that it may write.
@@ -267,6 +291,11 @@ impl Store {
                     Fit::Yes
                 })
             }
+            Effect::HasCount(_) | Effect::Increment(_) => match effect.needs_count() {
+                None => Fit::Yes,
+                Some(_) if cell.version == 0 => Fit::Maybe,
+                Some(version) => Fit::of(cell.version == version),
+            },
             Effect::Write { .. } | Effect::Append(_) | Effect::Delete | Effect::Abandon { .. } => {
                 Fit::Yes
             }
@@ -286,6 +315,11 @@ fn after(cell: Cell, effect: Effect, appends: &Appends) -> Cell {
             Cell { version, ..cell }
         }
         Effect::HasVersion { .. } => cell,
+        Effect::Increment(0) if cell.version != 0 => Cell {
+            version: cell.version.saturating_add(1),
+            ..cell
+        },
+        Effect::HasCount(version) | Effect::Increment(version) => Cell { version, ..cell },
         Effect::HeldBy(holder) | Effect::Acquire(holder) => Cell { holder, ..cell },
         Effect::Write { value, version } => Cell {
             value,
