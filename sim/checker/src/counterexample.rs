@@ -20,6 +20,9 @@ pub struct Part {
     pub at: usize,
     /// The operation and its response, in the words of the file that it was read from.
     pub words: String,
+    /// Its times in that file, if those of `operation` had to be moved to give the order.
+    #[doc(hidden)]
+    pub interval: Option<String>,
 }
 
 impl Part {
@@ -28,6 +31,7 @@ impl Part {
             operation: history.operations[at].clone(),
             at,
             words: label(&history.operations[at]),
+            interval: None,
         }
     }
 
@@ -42,6 +46,7 @@ impl Part {
             words: words.clone(),
             invoked: operation.invoked,
             returned: operation.returned(),
+            interval: self.interval.as_deref(),
         }
     }
 }

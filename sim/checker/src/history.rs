@@ -245,6 +245,13 @@ impl Operation {
         }
     }
 
+    pub(crate) fn returned_mut(&mut self) -> Option<&mut Nanos> {
+        match &mut self.outcome {
+            Outcome::Wrote { at, .. } | Outcome::Read { at, .. } => Some(at),
+            Outcome::Failed | Outcome::Unknown => None,
+        }
+    }
+
     /// The keys and values that it writes if it succeeds.
     pub fn puts(&self) -> impl Iterator<Item = (&Arc<str>, &Arc<str>)> {
         let clauses = self.action.clauses().iter();

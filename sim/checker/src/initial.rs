@@ -2,10 +2,11 @@
 
 use crate::Table;
 use crate::formats::{Recording, unquoted};
-use crate::history::{Action, Nanos, Operation, Outcome, Verb};
+use crate::history::{Action, History, Nanos, Operation, Outcome, Verb};
 use crate::lanes::printable;
 use crate::report::Verdict;
 use crate::rounds::Budget;
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -71,9 +72,58 @@ impl Recording {
     /// Lets keys begin with these values instead of none. Each becomes a put at the end of the history's operations,
     /// with a time before all others.
     pub fn start_with(&mut self, initial: &InitialValues) -> Result<(), InitialError> {
-        let operations = &self.history.operations;
+        let puts = initial.puts(&self.history)?;
+        self.source.times.delay += make_room(&mut self.history);
+
+        for (put, value) in puts {
+            let words = format!("{} begins as {value}", put.key);
+            self.words.insert(self.history.operations.len(), words);
+            self.history.operations.push(put);
+        }
+        Ok(())
+    }
+
+    /// Initial values that would make this history linearizable, if it shows values before anybody writes them.
+    pub fn missing_initial_values(&self, budget: Budget) -> Option<InitialValues> {
+        let keys = unwritten_values(&self.history)?;
+        let for_all = InitialValues {
+            default: Some(keys.values().next()?.clone()),
+            keys: BTreeMap::new(),
+        };
+        let for_each = InitialValues {
+            default: None,
+            keys,
+        };
+
+        [for_all, for_each].into_iter().find(|initial| {
+            let Ok(puts) = initial.puts(&self.history) else {
+                return false;
+            };
+
+            let mut history = History::default();
+            history
+                .operations
+                .reserve_exact(self.history.operations.len() + puts.len());
+            history
+                .operations
+                .extend_from_slice(&self.history.operations);
+            make_room(&mut history);
+            history
+                .operations
+                .extend(puts.into_iter().map(|(put, _)| put));
+
+            let report = self.check_variant(&mut Cow::Owned(history), budget);
+            report.verdict() == Verdict::Linearizable
+        })
+    }
+}
+
+impl InitialValues {
+    /// A put for each key of `history` that has a value, with that value as it was given.
+    fn puts(&self, history: &History) -> Result<Vec<(Operation, &str)>, InitialError> {
+        let operations = &history.operations;
         let keys: BTreeSet<Arc<str>> = operations.iter().flat_map(keys_of).cloned().collect();
-        if let Some(key) = initial.keys.keys().find(|given| {
+        if let Some(key) = self.keys.keys().find(|given| {
             !keys
                 .iter()
                 .any(|key| **key == **given || bare(key) == *given)
@@ -96,98 +146,82 @@ impl Recording {
                 .cloned()
                 .unwrap_or(unquoted(value).into())
         };
-        if operations.iter().any(|operation| operation.invoked == 0) {
-            self.history.operations.iter_mut().for_each(postpone);
-        }
+
+        let mut puts = Vec::new();
         for key in keys {
-            let value = initial
+            let value = self
                 .keys
                 .get(&*key)
-                .or(initial.keys.get(bare(&key)))
-                .or(initial.default.as_ref());
+                .or(self.keys.get(bare(&key)))
+                .or(self.default.as_ref());
             let Some(value) = value.filter(|value| {
                 !unquoted(value).is_empty() && *value != "nil" || seen.contains(value.as_str())
             }) else {
                 continue;
             };
-            self.words.insert(
-                self.history.operations.len(),
-                format!("{key} begins as {value}"),
-            );
-            let (action, outcome) = (
-                Action::Put {
+            let put = Operation {
+                client: INITIAL_CLIENT,
+                asked: Arc::default(),
+                key,
+                action: Action::Put {
                     value: spelled(value),
                 },
-                Outcome::Wrote { at: 0, took: true },
-            );
-            self.history.operations.push(Operation {
-                client: INITIAL_CLIENT,
-                asked: "".into(),
-                key,
-                action,
                 invoked: 0,
-                outcome,
-            });
-        }
-        Ok(())
-    }
-
-    /// Initial values that would make this history linearizable, if it shows values before anybody writes them.
-    pub fn missing_initial_values(&self, budget: Budget) -> Option<InitialValues> {
-        let mut written: Table<(&str, &str), Nanos> = Table::default();
-        for operation in self
-            .history
-            .operations
-            .iter()
-            .filter(|it| it.outcome != Outcome::Failed && !it.is_refused())
-        {
-            for (key, value) in operation.puts() {
-                written
-                    .entry((key, value))
-                    .and_modify(|at| *at = operation.invoked.min(*at))
-                    .or_insert(operation.invoked);
-            }
-        }
-        let mut keys = BTreeMap::new();
-        for operation in &self.history.operations {
-            let is_unwritten = |(key, value): &(&Arc<str>, &Arc<str>)| {
-                written
-                    .get(&(key, value))
-                    .is_none_or(|at| Some(*at) > operation.returned())
+                outcome: Outcome::Wrote { at: 0, took: true },
             };
-            for (key, value) in observed(operation).filter(is_unwritten) {
-                if keys
-                    .insert(key.to_string(), value.to_string())
-                    .is_some_and(|other| other != **value)
-                {
-                    return None;
-                }
-            }
+            puts.push((put, value.as_str()));
         }
-        let for_all = InitialValues {
-            default: Some(keys.values().next()?.clone()),
-            keys: BTreeMap::new(),
-        };
-        [
-            for_all,
-            InitialValues {
-                default: None,
-                keys,
-            },
-        ]
-        .into_iter()
-        .find(|initial| {
-            let mut recording = self.clone();
-            recording.start_with(initial).is_ok()
-                && recording.check(budget).verdict() == Verdict::Linearizable
-        })
+        Ok(puts)
     }
 }
 
-/// Operations that touch are concurrent, so none may be invoked at the time of the initial values.
-fn postpone(operation: &mut Operation) {
-    operation.invoked = operation.invoked.saturating_add(1);
-    if let Outcome::Wrote { at, .. } | Outcome::Read { at, .. } = &mut operation.outcome {
-        *at = at.saturating_add(1);
+/// The value that each key shows before anybody writes it; `None` if a key shows several.
+fn unwritten_values(history: &History) -> Option<BTreeMap<String, String>> {
+    let mut written: Table<(&str, &str), Nanos> = Table::default();
+    for operation in history
+        .operations
+        .iter()
+        .filter(|it| it.outcome != Outcome::Failed && !it.is_refused())
+    {
+        for (key, value) in operation.puts() {
+            written
+                .entry((key, value))
+                .and_modify(|at| *at = operation.invoked.min(*at))
+                .or_insert(operation.invoked);
+        }
     }
+
+    let mut keys = BTreeMap::new();
+    for operation in &history.operations {
+        let is_unwritten = |(key, value): &(&Arc<str>, &Arc<str>)| {
+            written
+                .get(&(key, value))
+                .is_none_or(|at| Some(*at) > operation.returned())
+        };
+        for (key, value) in observed(operation).filter(is_unwritten) {
+            if keys
+                .insert(key.to_string(), value.to_string())
+                .is_some_and(|other| other != **value)
+            {
+                return None;
+            }
+        }
+    }
+    Some(keys)
+}
+
+/// Operations that touch are concurrent, so none may be invoked at the time of the initial values. Returns by how much
+/// all were postponed.
+fn make_room(history: &mut History) -> Nanos {
+    if history.operations.iter().all(|it| it.invoked > 0) {
+        return 0;
+    }
+
+    for operation in &mut history.operations {
+        operation.invoked = operation.invoked.saturating_add(1);
+        if let Some(returned) = operation.returned_mut() {
+            *returned = returned.saturating_add(1);
+        }
+    }
+    1
 }

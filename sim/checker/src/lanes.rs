@@ -120,6 +120,8 @@ pub struct Row<'a> {
     pub words: String,
     pub invoked: Nanos,
     pub returned: Option<Nanos>,
+    /// Is listed instead of the two times, which then only give the order.
+    pub interval: Option<&'a str>,
 }
 
 impl Row<'_> {
@@ -133,9 +135,13 @@ impl Row<'_> {
         } else {
             format!(" at {}", printable(self.asked))
         };
+        let interval = self.interval.map_or_else(
+            || format!("{} ..{until}", moment(self.invoked)),
+            str::to_owned,
+        );
         let place = self
             .client
-            .map(|client| format!("client {client}{asked}, {} ..{until}", moment(self.invoked)));
+            .map(|client| format!("client {client}{asked}, {interval}"));
         format!(
             "{:<34} {}",
             self.words,

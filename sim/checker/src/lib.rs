@@ -42,6 +42,7 @@ mod stale;
 mod store;
 #[cfg(test)]
 mod tests;
+mod warning;
 pub mod witness;
 
 pub use counterexample::{Counterexample, Part};
@@ -54,6 +55,8 @@ pub use initial::{InitialError, InitialValues};
 pub use lanes::counted;
 pub use report::{Report, Verdict, check, check_apart_from_indexes};
 pub use stale::Staleness;
+#[doc(hidden)]
+pub use warning::Warning;
 
 /// For lookups only: nothing may depend on its iteration order.
 #[expect(

@@ -5,6 +5,7 @@ use crate::counterexample::{Counterexample, explain};
 use crate::history::History;
 use crate::lanes::{counted, printable};
 use crate::rounds::{Budget, CONFIGURATION_BYTES, search_fairly};
+use crate::warning::Warning;
 use crate::witness::{self, Broken, Log};
 use std::fmt;
 use std::sync::Arc;
@@ -16,7 +17,8 @@ pub enum Verdict {
     Linearizable,
     /// There is a counterexample.
     Illegal,
-    /// Undecided: the budget ran out before the search ended, or no operation succeeded.
+    /// Undecided: the budget ran out before the search ended, no operation succeeded, or the order of a file's lines
+    /// and that of its times give different verdicts.
     Unknown,
 }
 
@@ -58,6 +60,12 @@ pub struct Report {
     pub undecided: Vec<Arc<str>>,
     /// Whether a recording has no successful operation. Any system could have produced it.
     pub lacks_evidence: bool,
+    /// Whether a recording passes in the order of its lines and fails in that of its times, or the reverse.
+    #[doc(hidden)]
+    pub depends_on_order: bool,
+    /// What a recording's file has that was not checked, or that contradicts the rest.
+    #[doc(hidden)]
+    pub warnings: Vec<Warning>,
 }
 
 /// Runs both checks. The index-guided one verifies the order of `log` if given, and otherwise the order that readers
@@ -75,12 +83,17 @@ pub fn check(history: &History, log: Option<&Log>, budget: Budget) -> Report {
 
 /// Runs only the search. Use it after a restore, when indexes no longer imply an order.
 pub fn check_apart_from_indexes(history: &History, budget: Budget) -> Report {
-    search(history, budget, usize::MAX)
+    search(history, &[], budget, usize::MAX)
 }
 
 /// Runs the search with memo tables of at most `memo_bytes`.
-pub(crate) fn search(history: &History, budget: Budget, memo_bytes: usize) -> Report {
-    let problems = problems(history, &[]);
+pub(crate) fn search(
+    history: &History,
+    write_counts: &[Option<u64>],
+    budget: Budget,
+    memo_bytes: usize,
+) -> Report {
+    let problems = problems(history, write_counts);
     let outcomes = search_fairly(&problems, budget, memo_bytes);
 
     // An exact search cannot forget, and gets less room instead.
@@ -109,15 +122,17 @@ pub(crate) fn search(history: &History, budget: Budget, memo_bytes: usize) -> Re
             .map(|at| problems[at].name())
             .collect(),
         lacks_evidence: false,
+        depends_on_order: false,
+        warnings: Vec::new(),
     }
 }
 
 impl Report {
-    /// The verdict: illegal on any counterexample, else unknown on any undecided key or without evidence.
+    /// The verdict: illegal on any counterexample, else unknown on any undecided key or without clear evidence.
     pub fn verdict(&self) -> Verdict {
         if self.counterexample.is_some() || self.broken.is_some() {
             Verdict::Illegal
-        } else if self.undecided.is_empty() && !self.lacks_evidence {
+        } else if self.undecided.is_empty() && !self.lacks_evidence && !self.depends_on_order {
             Verdict::Linearizable
         } else {
             Verdict::Unknown
@@ -145,6 +160,9 @@ impl Report {
             Verdict::Unknown if self.lacks_evidence => {
                 "Undecided: no operation succeeded, so the history shows nothing."
             }
+            Verdict::Unknown if self.depends_on_order => {
+                "Undecided: the order of the lines and the order of the times give different verdicts."
+            }
             Verdict::Unknown => "Undecided: nothing wrong was found, but the search did not end.",
         }
     }
@@ -162,7 +180,9 @@ impl Report {
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let verdict = match self.verdict() {
-            Verdict::Unknown if self.lacks_evidence => "unknown".to_owned(),
+            Verdict::Unknown if self.lacks_evidence || self.depends_on_order => {
+                "unknown".to_owned()
+            }
             verdict => verdict.to_string(),
         };
         let (operations, keys) = (
@@ -181,9 +201,12 @@ impl fmt::Display for Report {
         for key in &self.undecided {
             writeln!(f, "undecided: key {}", printable(key))?;
         }
-        match &self.counterexample {
-            Some(counterexample) => counterexample.fmt(f),
-            None => Ok(()),
+        if let Some(counterexample) = &self.counterexample {
+            counterexample.fmt(f)?;
         }
+        for warning in &self.warnings {
+            writeln!(f, "warning: {warning}")?;
+        }
+        Ok(())
     }
 }

@@ -145,3 +145,54 @@ pub(crate) fn search_fairly(problems: &[Problem], budget: Budget, memo_bytes: us
     outcomes.undecided.sort_unstable();
     outcomes
 }
+
+#[cfg(test)]
+mod tests {
+    use super::{Budget, search_fairly};
+    use crate::Recording;
+    use crate::compile::problems;
+
+    #[test]
+    fn a_million_operations_leave_the_memo_a_part_of_a_gigabyte_unless_the_budget_is_raised() {
+        let usual = Budget::for_recording(1_000_000);
+        let raised = Budget::of(4 * usual.steps);
+
+        assert!((100_000_000..300_000_000).contains(&usual.memo_bytes(1_000_000)));
+        assert!(raised.memo_bytes(1_000_000) > 2_000_000_000);
+    }
+
+    #[test]
+    fn a_search_that_has_to_forget_takes_more_steps_to_the_same_verdict() {
+        // The read shows that the delete is the last of the concurrent writes, but the search tries it first. Without
+        // the later reads, all the other values would be alike.
+        let values = ["nil", "1", "2", "3", "4", "5", "6", "7"];
+        let log_of = |key: u32| {
+            let write =
+                |kind: &str, at: usize| format!("{at} {kind} :write [{key} {}]\n", values[at]);
+            let read = |at: usize| {
+                format!(
+                    "0 :invoke :read [{key} nil]\n0 :ok :read [{key} {}]\n",
+                    values[at]
+                )
+            };
+
+            let concurrent = [":invoke", ":ok"]
+                .into_iter()
+                .flat_map(|kind| (0..8).map(move |at| write(kind, at)));
+            let serial = (1..8).flat_map(|at| [write(":invoke", at), write(":ok", at), read(at)]);
+            String::from_iter(concurrent.chain([read(0)]).chain(serial))
+        };
+        let recording = Recording::parse(&String::from_iter((0..3).map(log_of))).unwrap();
+        let problems = problems(&recording.history, &[]);
+
+        let [free, limited] =
+            [usize::MAX, 0].map(|bytes| search_fairly(&problems, Budget::default(), bytes));
+        for outcomes in [&free, &limited] {
+            assert!(
+                outcomes.illegal.is_none() && outcomes.undecided.is_empty(),
+                "{outcomes:?}"
+            );
+        }
+        assert!(limited.spent > free.spent, "{limited:?} {free:?}");
+    }
+}

@@ -1,6 +1,7 @@
 //! The subset of EDN that Jepsen writes, with line numbers. Tags are skipped: a record is read as its map.
 
 use super::LineError;
+use std::borrow::Cow;
 use std::fmt;
 
 /// A value.
@@ -28,6 +29,15 @@ impl<'a> Edn<'a> {
             .chunks_exact(2)
             .find(|entry| matches!(entry[0], Edn::Atom(key) if key == keyword))
             .map_or(&Edn::Nil, |entry| &entry[1])
+    }
+
+    /// The value as it is displayed and compared.
+    pub fn text(&self) -> Cow<'a, str> {
+        match self {
+            Edn::Nil => "nil".into(),
+            Edn::Atom(text) | Edn::Text(text) => (*text).into(),
+            Edn::List(_) | Edn::Map(_) => self.to_string().into(),
+        }
     }
 
     /// The two elements, if this is a list of two.
@@ -62,7 +72,14 @@ impl fmt::Display for Edn<'_> {
         match self {
             Edn::Nil => f.write_str("nil"),
             Edn::Atom(text) | Edn::Text(text) => f.write_str(text),
-            Edn::List(values) => write!(f, "[{}]", joined(values)),
+            Edn::List(values) => {
+                f.write_str("[")?;
+                for (at, value) in values.iter().enumerate() {
+                    f.write_str(if at > 0 { " " } else { "" })?;
+                    value.fmt(f)?;
+                }
+                f.write_str("]")
+            }
             Edn::Map(values) => {
                 // Values are compared as text, and a map has no order.
                 let mut entries: Vec<String> = values.chunks(2).map(joined).collect();

@@ -1,24 +1,24 @@
 //! Histories as files: our JSON lines, and Jepsen's operations as EDN, as JSON or as the lines of its log.
 
+mod check;
 mod edn;
 mod jepsen;
-mod jepsen_json;
 mod jsonl;
+mod strings;
 #[cfg(test)]
 mod tests;
+mod times;
 
 pub use jepsen::FailedCas;
 pub(crate) use jepsen::unquoted;
 
-use crate::history::{Action, Clock, History, Mode, Nanos, Operation};
-use crate::initial::INITIAL_CLIENT;
-use crate::lanes::{label, printable};
-use crate::report::{Report, search};
-use crate::rounds::Budget;
+use crate::history::{Clock, History, Nanos};
+use crate::warning::Warnings;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, Read, Write};
 use std::path::{Path, PathBuf};
+use times::FileTimes;
 
 /// A parse error in a history file.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -72,6 +72,17 @@ pub struct Recording {
     pub abandoned: BTreeMap<usize, Nanos>,
     /// Whether stale reads have to be linearizable, like all others.
     pub has_strict_stale_reads: bool,
+    #[doc(hidden)]
+    pub source: Source,
+}
+
+/// What a file says beyond its [`History`].
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Source {
+    pub(crate) warnings: Warnings,
+    pub(crate) times: FileTimes,
+    /// By position in the history, how many writes the key had after an operation. Empty if the file does not count.
+    pub(crate) write_counts: Vec<Option<u64>>,
 }
 
 /// About ten million operations.
@@ -107,6 +118,19 @@ fn begins_json_object(text: &str) -> bool {
     inside.is_some_and(|rest| rest.trim_start().starts_with('"'))
 }
 
+/// The text of a file, and its first line that is not UTF-8.
+fn decode(bytes: Vec<u8>) -> (String, Option<usize>) {
+    match String::from_utf8(bytes) {
+        Ok(text) => (text, None),
+        Err(error) => {
+            let valid = &error.as_bytes()[..error.utf8_error().valid_up_to()];
+            let line = 1 + valid.iter().filter(|byte| **byte == b'\n').count();
+            let text = String::from_utf8_lossy(error.as_bytes()).into_owned();
+            (text, Some(line))
+        }
+    }
+}
+
 impl Recording {
     /// Reads a text in any of the formats. A failed `:cas` only means that it did not happen.
     pub fn parse(text: &str) -> Result<Recording, LineError> {
@@ -120,8 +144,8 @@ impl Recording {
             return Recording::parse_as(&text.replace('\r', "\n"), failed_cas);
         }
 
-        if jepsen_json::is_its_format(text) {
-            return jepsen::read(&jepsen_json::to_edn(text)?, failed_cas);
+        if jepsen::is_json(text) {
+            return jepsen::read(text, failed_cas);
         }
 
         let start = text.trim_start();
@@ -152,7 +176,8 @@ impl Recording {
         }
 
         let file = std::fs::File::open(path).map_err(|e| refuse(e.to_string()))?;
-        Recording::read(file, path, failed_cas)
+        let size = file.metadata().map_or(0, |metadata| metadata.len());
+        Recording::read_sized(file, size, path, failed_cas)
     }
 
     /// Like [`load`](Self::load), for a stream. `path` names it in errors.
@@ -161,12 +186,22 @@ impl Recording {
         path: &Path,
         failed_cas: FailedCas,
     ) -> Result<Recording, FileError> {
+        Recording::read_sized(from, 0, path, failed_cas)
+    }
+
+    /// Reads a stream that is expected to have `size` bytes. A buffer that grows would hold them twice for a moment.
+    fn read_sized(
+        from: impl Read,
+        size: u64,
+        path: &Path,
+        failed_cas: FailedCas,
+    ) -> Result<Recording, FileError> {
         let refuse = |reason: String| FileError {
             path: path.to_owned(),
             reason,
         };
 
-        let mut bytes = Vec::new();
+        let mut bytes = Vec::with_capacity(size.min(MAX_FILE_BYTES + 1) as usize);
         let mut bounded = from.take(MAX_FILE_BYTES + 1);
         bounded
             .read_to_end(&mut bytes)
@@ -185,8 +220,18 @@ impl Recording {
             }
             _ => {}
         }
-        let recording = Recording::parse_as(&String::from_utf8_lossy(&bytes), failed_cas)
-            .map_err(|e| refuse(e.to_string()))?;
+
+        let (text, damaged_line) = decode(bytes);
+        let mut recording =
+            Recording::parse_as(&text, failed_cas).map_err(|e| refuse(e.to_string()))?;
+        if let Some(line) = damaged_line {
+            recording.source.warnings.add("encoding", line, || {
+                "this is not UTF-8. Keys and values that differ only in such bytes count as equal. \
+                 Save the file as UTF-8."
+                    .to_owned()
+            });
+        }
+
         if recording.history.operations.is_empty() {
             Err(refuse("holds no operation".to_owned()))
         } else {
@@ -194,7 +239,7 @@ impl Recording {
         }
     }
 
-    /// Writes the recording as JSON lines.
+    /// Writes the recording as JSON lines. They have no field for the versions of Jepsen's etcd test.
     pub fn write(&self, mut to: impl Write) -> io::Result<()> {
         for (at, operation) in self.history.operations.iter().enumerate() {
             jsonl::write_line(
@@ -206,74 +251,10 @@ impl Recording {
             .iter()
             .try_for_each(|fault| jsonl::write_line(fault, &mut to))
     }
-
-    /// Runs the index-guided check and the search. Unless it is checked strictly, a stale read only has to return a
-    /// value that was written.
-    pub fn check(&self, budget: Budget) -> Report {
-        let strict = self.has_strict_stale_reads.then(|| {
-            let mut strict = self.history.clone();
-            strict
-                .operations
-                .iter_mut()
-                .filter(|it| !it.is_linearizable())
-                .for_each(|it| {
-                    it.action = Action::Get {
-                        mode: Mode::Default,
-                    }
-                });
-            strict
-        });
-        let history = strict.as_ref().unwrap_or(&self.history);
-        let broken = crate::witness::verify(history).err();
-        let memo_bytes = budget.memo_bytes(history.operations.len());
-        let mut report = search(history, budget, memo_bytes);
-        report.broken = broken;
-        report.operations -= history
-            .operations
-            .iter()
-            .filter(|operation| operation.client == INITIAL_CLIENT)
-            .count();
-        report.lacks_evidence = !history.operations.iter().any(|it| self.is_evidence(it));
-        report.broken = report.broken.or_else(|| crate::stale::invented(history));
-        if let Some(broken) = &mut report.broken {
-            broken.clock = self.clock;
-            for part in &mut broken.parts {
-                broken.says = broken
-                    .says
-                    .replacen(&part.words, &self.words_of(part.at), 1);
-                (part.operation, part.words) = (
-                    self.history.operations[part.at].clone(),
-                    self.words_of(part.at),
-                );
-            }
-        }
-        if let Some(example) = &mut report.counterexample {
-            example.clock = self.clock;
-            for part in &mut example.parts {
-                (part.operation, part.words) = (
-                    self.history.operations[part.at].clone(),
-                    self.words_of(part.at),
-                );
-            }
-        }
-        report
-    }
-
-    /// Whether an operation got a successful response. Jepsen's `:fail` is none, whatever it is taken to mean.
-    fn is_evidence(&self, operation: &Operation) -> bool {
-        let is_assumed = self.has_assumed_refusals && operation.is_refused();
-        operation.client != INITIAL_CLIENT && operation.returned().is_some() && !is_assumed
-    }
-
-    pub(crate) fn words_of(&self, at: usize) -> String {
-        self.words.get(&at).map_or_else(
-            || label(&self.history.operations[at]),
-            |words| printable(words),
-        )
-    }
 }
 
-/// Reads JSON lines. Empty lines are skipped; anything not understood is an error that names its line.
+/// Reads JSON lines. Empty lines are skipped; anything not understood is an error that names its line. Only a
+/// [`Recording`] keeps the warnings about fields that are not checked.
 pub fn read_lines(from: impl BufRead) -> Result<History, LineError> {
     let text = io::read_to_string(from).map_err(|e| LineError {
         line: 1,

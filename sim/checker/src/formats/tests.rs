@@ -81,9 +81,23 @@ fn what_is_written_is_what_was_read() {
         (recording.history.operations.len(), recording.faults.len()),
         (6, 1)
     );
+    assert_eq!(recording.check(Default::default()).warnings, []);
+
     let mut out = Vec::new();
     recording.write(&mut out).unwrap();
     assert_eq!(String::from_utf8(out).unwrap(), LINES);
+}
+
+#[test]
+fn repeated_strings_are_stored_once() {
+    let log = "0 :invoke :write 1\n0 :ok :write 1\n0 :invoke :write 1";
+    for text in [LINES, log] {
+        let operations = Recording::parse(text).unwrap().history.operations;
+        assert!(std::sync::Arc::ptr_eq(
+            &operations[0].key,
+            &operations[1].key
+        ));
+    }
 }
 
 #[test]
@@ -354,6 +368,12 @@ fn keys_begin_with_the_values_that_are_given_and_missing_ones_are_suggested() {
         wrong.verdict() == Verdict::Illegal && wrong.to_string().contains("k begins as v"),
         "{wrong}"
     );
+    assert!(
+        wrong
+            .to_string()
+            .contains("client 1, 0.000000s .. 0.000000s"),
+        "{wrong}"
+    );
 }
 
 #[test]
@@ -558,7 +578,7 @@ fn edn_has_registers_with_keys_and_versions_indexes_mutexes_and_transactions() {
 #[test]
 fn the_order_of_entries_counts_and_their_times_are_shown() {
     let text = "({:process 0 :type :invoke :f :write :value 1 :time 50} {:process 0 :type :ok :f :write :value 1 :time 90}
-        {:process 1 :type :invoke :f :read :time 60} {:process 1 :type :ok :f :read :value nil :time 95})";
+        {:process 1 :type :invoke :f :read :time 90} {:process 1 :type :ok :f :read :value nil :time 95})";
     assert_eq!(
         (verdict(text), Recording::parse(text).unwrap().clock),
         (Verdict::Illegal, Clock::Time)

@@ -309,6 +309,7 @@ fn explain<M: Model>(
         words: printable(&model.describe(&call.input, call.output())),
         invoked: call.invoked,
         returned: call.returned_at(),
+        interval: None,
     });
     let order: Vec<usize> = longest.iter().map(place).collect();
     let remark = Some(format!(

@@ -150,13 +150,25 @@ impl Page {
             ..Page::default()
         };
         page.add_history(&recording.history, report);
+
+        // The bars get the words and the times of the file, and the violation moves with them.
+        page.violation = None;
         for (at, bar) in page.bars.iter_mut().enumerate() {
             bar.text = format!(
                 "{} [{}]",
                 recording.words_of(at),
                 recording.history.operations[at].key
             );
-            bar.to = bar.to.or(recording.abandoned.get(&at).copied());
+            let (invoked, returned) = recording.file_times(at);
+            let ended = returned.or(recording.abandoned.get(&at).copied());
+            bar.from = invoked;
+            bar.to = ended.map(|time| time.max(invoked));
+            if bar.shade >= Shade::Involved && bar.lane != Lane::Client(INITIAL_CLIENT) {
+                let (first, last) = page.violation.unwrap_or((invoked, invoked));
+                let end = returned.unwrap_or(0).max(invoked);
+                page.violation = Some((first.min(invoked), last.max(end)));
+            }
+
             bar.shade = if recording.has_strict_stale_reads && bar.shade == Shade::Unjudged {
                 Shade::Answered
             } else {

@@ -90,14 +90,16 @@ impl Broken {
 
 impl fmt::Display for Broken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "{}: {} (t={}.{:03} s)",
-            self.law.id(),
-            self.says,
-            self.at / 1_000_000_000,
-            self.at / 1_000_000 % 1_000
-        )
+        write!(f, "{}: {} ", self.law.id(), self.says)?;
+        match self.clock {
+            Clock::Time => write!(
+                f,
+                "(t={}.{:03} s)",
+                self.at / 1_000_000_000,
+                self.at / 1_000_000 % 1_000
+            ),
+            Clock::Lines | Clock::Entries => write!(f, "({})", moment(self.at, self.clock)),
+        }
     }
 }
 

@@ -5,6 +5,9 @@
 //! {"client":1,"asked":"s1","key":"k","op":"delete-cas","expect":7,"invoked":50,"outcome":"unknown"}
 //! ```
 
+mod unchecked;
+
+use super::strings::Strings;
 use super::{FaultSpan, LineError, Recording};
 use crate::history::{
     Action, Clause, Found, Headers, Mode, Operation, Outcome, SessionRules, Verb,
@@ -131,6 +134,24 @@ impl Line {
             invoked,
             outcome,
         })
+    }
+
+    fn share_strings(&mut self, strings: &mut Strings) {
+        let found = self.found.as_mut().map(|found| &mut found.value);
+        let expected = self.expect_value.as_mut().and_then(Option::as_mut);
+        let fields = [
+            &mut self.asked,
+            &mut self.key,
+            &mut self.value,
+            &mut self.session,
+        ];
+        for text in fields.into_iter().flatten().chain(found).chain(expected) {
+            strings.share(text);
+        }
+
+        for part in self.parts.iter_mut().flatten() {
+            part.share_strings(strings);
+        }
     }
 
     fn action(&self) -> Result<Action, String> {
@@ -456,6 +477,7 @@ fn raw(found: &Option<Found>) -> Option<RawFound> {
 /// Reads operations and faults.
 pub fn read(text: &str) -> Result<Recording, LineError> {
     let mut recording = Recording::default();
+    let mut strings = Strings::default();
     for (line, text) in (1..)
         .zip(text.lines())
         .filter(|(_, text)| !text.trim().is_empty())
@@ -466,7 +488,10 @@ pub fn read(text: &str) -> Result<Recording, LineError> {
             refuse(e.to_string().replace(" at line 1 column ", " at column "))
         };
         match serde_json::from_str::<Line>(text) {
-            Ok(raw) => {
+            Ok(mut raw) => {
+                raw.share_strings(&mut strings);
+                unchecked::warn(&raw, line, &mut recording.source.warnings);
+
                 let (ended, operation) = (raw.returned, raw.parse().map_err(refuse)?);
                 let abandoned =
                     ended.filter(|at| operation.returned().is_none() && *at >= operation.invoked);

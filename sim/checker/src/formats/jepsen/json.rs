@@ -1,0 +1,171 @@
+//! Jepsen's operations as JSON, in an array or one after the other. Each is translated to EDN.
+//!
+//! ```text
+//! {"process":3,"type":"invoke","f":"cas","value":[1,2],"time":5000}
+//! ```
+
+use super::entries::{from_map, unclosed};
+use super::{Interruption, Visitor};
+use crate::formats::LineError;
+use crate::formats::edn::Reader;
+use crate::warning::Warnings;
+use serde::Deserialize;
+use serde::de::{self, MapAccess};
+use serde_json::{Deserializer, Value};
+use std::fmt;
+
+/// The fields whose strings are keywords in EDN.
+const KEYWORD_FIELDS: [&str; 3] = ["process", "type", "f"];
+
+/// Whether the first object has Jepsen's field `type`, which our own lines lack.
+pub(in crate::formats) fn is_its_format(text: &str) -> bool {
+    let text = text.trim_start();
+    let first = text.strip_prefix('[').unwrap_or(text);
+
+    let object = Deserializer::from_str(first).into_iter::<Value>().next();
+    object.is_some_and(|object| object.is_ok_and(|object| object.get("type").is_some()))
+}
+
+/// Passes each object to `visit`, as an entry of the line on which it begins.
+pub(super) fn for_each(
+    text: &str,
+    warnings: &mut Warnings,
+    visit: &mut Visitor<'_>,
+) -> Result<(), Interruption> {
+    let mut edn = String::new();
+    let mut rest = text;
+    let mut line = 1;
+    let mut is_in_array = false;
+
+    loop {
+        let object = rest.trim_start_matches(|c: char| c.is_whitespace() || "[,]".contains(c));
+        for byte in rest[..rest.len() - object.len()].bytes() {
+            match (byte, is_in_array) {
+                (b'\n', _) => line += 1,
+                (b'[', false) | (b']', true) => is_in_array = !is_in_array,
+                (b'[' | b']', _) => {
+                    let rule = "operations must be objects, in one array or one after the other";
+                    let rule = rule.to_owned();
+                    return Err(LineError { line, rule }.into());
+                }
+                _ => {}
+            }
+        }
+
+        let mut objects = Deserializer::from_str(object).into_iter::<Fields>();
+        match objects.next() {
+            None if is_in_array => return Err(unclosed(line, b']').into()),
+            None => return Ok(()),
+            Some(Err(error)) => return Err(malformed(line, &error).into()),
+            Some(Ok(fields)) => fields.write_edn(&mut edn),
+        }
+        visit(&from_map(&mut Reader { rest: &edn, line })?, warnings)?;
+
+        let (read, after) = object.split_at(objects.byte_offset());
+        line += read.matches('\n').count();
+        rest = after;
+    }
+}
+
+/// The error in an object that begins on `line`.
+fn malformed(line: usize, error: &serde_json::Error) -> LineError {
+    let message = error.to_string();
+    let reason = message.split(" at line ").next().unwrap_or_default();
+    LineError {
+        line: line + error.line().saturating_sub(1),
+        rule: format!("must be JSON: {reason}"),
+    }
+}
+
+/// The fields of an object. A map would hide one that is repeated.
+#[derive(Default)]
+struct Fields(Vec<(String, Value)>);
+
+impl<'de> Deserialize<'de> for Fields {
+    fn deserialize<D: de::Deserializer<'de>>(from: D) -> Result<Fields, D::Error> {
+        from.deserialize_map(Fields::default())
+    }
+}
+
+impl<'de> de::Visitor<'de> for Fields {
+    type Value = Fields;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object with process, type, f and value")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(mut self, mut map: A) -> Result<Fields, A::Error> {
+        while let Some(field) = map.next_entry()? {
+            self.0.push(field);
+        }
+        Ok(self)
+    }
+}
+
+impl Fields {
+    /// Replaces the text in `edn`.
+    fn write_edn(&self, edn: &mut String) {
+        // Of a repeated field, the last counts in JSON and the first in an entry.
+        let fields = || self.0.iter().rev();
+        let function = fields().find(|(name, _)| name == "f");
+        let is_transaction = function.is_some_and(|(_, f)| keyword(f) == ":txn");
+
+        edn.clear();
+        edn.push('{');
+        for (name, value) in fields() {
+            if is_word(name) {
+                edn.extend([":", name]);
+            } else {
+                edn.push_str(&Value::from(name.as_str()).to_string());
+            }
+
+            let text = match name.as_str() {
+                "value" if is_transaction => transaction(value),
+                name if KEYWORD_FIELDS.contains(&name) => keyword(value),
+                _ => plain(value),
+            };
+            edn.extend([" ", &text, " "]);
+        }
+        edn.push('}');
+    }
+}
+
+fn is_word(text: &str) -> bool {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
+    !text.is_empty() && text.bytes().all(is_plain)
+}
+
+/// A string that is one word becomes a keyword. It may have its colon already.
+fn keyword(value: &Value) -> String {
+    let word = value.as_str().map(|word| word.trim_start_matches(':'));
+    word.filter(|word| is_word(word))
+        .map_or_else(|| plain(value), |word| [":", word].concat())
+}
+
+/// The first element of each `["r", key, value]` is a keyword.
+fn transaction(value: &Value) -> String {
+    match value.as_array().map(Vec::as_slice) {
+        Some([verb @ Value::String(_), key, value]) => {
+            format!("[{} {} {}]", keyword(verb), plain(key), plain(value))
+        }
+        Some(parts) => format!(
+            "[{}]",
+            Vec::from_iter(parts.iter().map(transaction)).join(" ")
+        ),
+        None => plain(value),
+    }
+}
+
+fn plain(value: &Value) -> String {
+    match value {
+        Value::Null => "nil".to_owned(),
+        Value::Array(values) => format!("[{}]", Vec::from_iter(values.iter().map(plain)).join(" ")),
+        Value::Object(fields) => {
+            let entries = fields
+                .iter()
+                .map(|(name, value)| format!("{} {}", Value::from(name.as_str()), plain(value)));
+            format!("{{{}}}", Vec::from_iter(entries).join(" "))
+        }
+        Value::Bool(_) | Value::Number(_) | Value::String(_) => value.to_string(),
+    }
+}
