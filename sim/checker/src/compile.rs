@@ -47,6 +47,12 @@ impl Deed {
     pub fn writes(&self) -> bool {
         !self.is_refused && self.effects.iter().any(|(_, effect)| effect.writes())
     }
+
+    /// The counter that it increments, if any.
+    pub fn counter(&self) -> Option<u32> {
+        let (cell, effect) = self.effects.last()?;
+        matches!(effect, Effect::Increment(_)).then_some(*cell)
+    }
 }
 
 /// Keys and sessions that have to be searched together.
@@ -217,6 +223,8 @@ impl<'a> Compiler<'a> {
         self.problem.cell_of = vec![0; NAMELESS as usize + 1];
         operations().for_each(|(_, operation)| self.learn(operation));
         self.learn_appends(operations().flat_map(|(_, operation)| operation.appends()));
+        self.texts = Vec::new();
+
         for (key, value) in operations()
             .filter(|(_, it)| !it.is_refused())
             .flat_map(|(_, it)| it.puts())
@@ -234,7 +242,7 @@ impl<'a> Compiler<'a> {
 
     fn finish(self) -> Problem {
         let mut problem = self.problem;
-        drop((self.values, self.texts, self.versions));
+        drop((self.values, self.versions));
 
         problem.deeds = vec![Deed::default(); self.deeds.len()];
         for (deed, number) in self.deeds {

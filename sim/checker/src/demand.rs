@@ -1,10 +1,11 @@
 //! Lookahead: a value that must still be read, and that no remaining step writes, must not be overwritten.
 //!
-//! If each value is written once, this prunes most of the search.
+//! If each value is written once, this prunes most of the search. Likewise, a counter must not pass a version that is
+//! still needed.
 
 use crate::compile::{Deed, Need, Problem, Step};
 use crate::search::Start;
-use crate::store::{ANY, Effect, Store, is_named};
+use crate::store::{ANY, Cell, Effect, Store, is_named};
 use std::collections::BTreeMap;
 
 /// How many unplaced steps read and write each value.
@@ -16,6 +17,8 @@ pub struct Demand {
     orphans: Vec<i32>,
     /// The values that a deed has to append to. It counts as their reader.
     extended: BTreeMap<u32, Vec<u32>>,
+    /// How many steps need each version of each counter. No entry is 0.
+    versions: BTreeMap<(u32, u64), i32>,
 }
 
 impl Demand {
@@ -31,6 +34,7 @@ impl Demand {
             counts: vec![(0, 0); problem.cell_of.len()],
             orphans: vec![0; problem.start.len()],
             extended,
+            versions: BTreeMap::new(),
         };
         steps.iter().for_each(|step| demand.count(problem, step, 1));
         demand
@@ -39,10 +43,15 @@ impl Demand {
     /// A step was placed (-1) or unplaced (1).
     pub fn count(&mut self, problem: &Problem, step: &Step, change: i32) {
         let deed = problem.deed(step);
+        if step.need == Need::Required {
+            self.count_version(deed, change);
+        }
+
         let Demand {
             counts,
             orphans,
             extended,
+            ..
         } = self;
         let mut add = |value: u32, (readers, writers): (i32, i32)| {
             let (orphans, counts) = (
@@ -68,12 +77,36 @@ impl Demand {
             .for_each(|value| add(*value, (change, 0)));
     }
 
-    /// Whether a reader needs a value that is lost, in a cell of the `deed` that was just placed.
+    fn count_version(&mut self, deed: &Deed, change: i32) {
+        let needed = deed.effects.last();
+        let Some(needed) = needed.and_then(|(cell, effect)| Some((*cell, effect.needs_count()?)))
+        else {
+            return;
+        };
+
+        let steps = self.versions.entry(needed).or_default();
+        *steps += change;
+        if *steps == 0 {
+            self.versions.remove(&needed);
+        }
+    }
+
+    /// Whether a step needs a value or a version that is lost, in a cell of the `deed` that was just placed.
     pub fn is_hopeless(&self, store: &Store, deed: &Deed) -> bool {
         deed.effects.iter().any(|(cell, _)| {
-            let value = store.cells()[*cell as usize].value;
-            value != ANY && self.orphans[*cell as usize] > self.orphaned(value)
+            let Cell { value, version, .. } = store.cells()[*cell as usize];
+            let is_lost = value != ANY && self.orphans[*cell as usize] > self.orphaned(value);
+            is_lost || self.is_passed(*cell, version)
         })
+    }
+
+    fn is_passed(&self, cell: u32, version: u64) -> bool {
+        !self.versions.is_empty()
+            && self
+                .versions
+                .range((cell, 0)..(cell, version))
+                .next()
+                .is_some()
     }
 
     fn orphaned(&self, value: u32) -> i32 {

@@ -16,7 +16,7 @@ use crate::compile::{Need, Problem, Step};
 use crate::demand::Demand;
 use crate::history::Nanos;
 use crate::seen::{Seen, Visit};
-use crate::store::{Cell, Effect, Store, scatter};
+use crate::store::{ANY, Cell, Effect, Store, scatter};
 use std::collections::BTreeMap;
 
 /// The state of a search.
@@ -265,16 +265,20 @@ impl<'a, S: Seen> Search<'a, S> {
 
     fn attempt(&mut self, at: u32) {
         let (step, mark) = (self.steps[at as usize], self.store.mark());
-        if !self.apply(at) {
+        let counter = self.problem.deed(&step).counter();
+        let unknown_counter =
+            counter.filter(|cell| self.store.cells()[*cell as usize].version == 0);
+        if (unknown_counter.is_some() && self.only_narrows(&step)) || !self.apply(at) {
             return;
         }
+
         let is_needless = match step.need {
             Need::Unanswered if !self.store.differs_from(mark) || self.overtakes(&step) => true,
             _ => {
                 self.has_earlier_twin(at)
                     || self
                         .last_unanswered()
-                        .is_some_and(|last| self.is_idle_before(last, &step))
+                        .is_some_and(|last| self.is_idle_before(last, &step, unknown_counter))
             }
         };
         if is_needless {
@@ -358,21 +362,28 @@ impl<'a, S: Seen> Search<'a, S> {
         })
     }
 
+    /// Rule 3 on an unknown counter: whether an unanswered step would only replace unknown values, which fit whatever
+    /// its own would.
+    fn only_narrows(&self, step: &Step) -> bool {
+        let mut effects = self.problem.deed(step).effects.iter();
+        step.need == Need::Unanswered
+            && effects.all(|(cell, _)| self.store.cells()[*cell as usize].value == ANY)
+    }
+
     /// Rule 5, for the `unanswered` step that was just applied. A counter never falls, so an open step that needs a
     /// lower one could not be placed any more. If that step is optional and due, it can be left out first.
     fn overtakes(&self, unanswered: &Step) -> bool {
-        let Some((cell, Effect::Increment(_))) = self.problem.deed(unanswered).effects.last()
-        else {
+        let Some(cell) = self.problem.deed(unanswered).counter() else {
             return false;
         };
-        let version = self.store.cells()[*cell as usize].version;
+        let version = self.store.cells()[cell as usize].version;
 
         self.open().any(|at| {
             let step = &self.steps[at as usize];
             let is_due = matches!(self.cursor, Cursor::Unanswered { due, .. } if due == at);
             let effects = self.problem.deed(step).effects.iter();
             let mut needed = effects
-                .filter(|(other, _)| other == cell)
+                .filter(|(other, _)| *other == cell)
                 .filter_map(|(_, effect)| effect.needs_count());
             (is_due || step.need == Need::Required) && needed.any(|needed| needed < version)
         })
@@ -387,7 +398,9 @@ impl<'a, S: Seen> Search<'a, S> {
 
     /// Rule 3: whether `next` is independent of the `unanswered` step just before it. If `next` overwrites all its
     /// writes, `unanswered` can be omitted. If they share no cell, `unanswered` can come later.
-    fn is_idle_before(&self, unanswered: &Step, next: &Step) -> bool {
+    ///
+    /// An increment overwrites nothing, except on an `unknown_counter`, where the earlier one has left no trace.
+    fn is_idle_before(&self, unanswered: &Step, next: &Step, unknown_counter: Option<u32>) -> bool {
         let (first, second) = (self.problem.deed(unanswered), self.problem.deed(next));
         let effects_on = |cell: u32| {
             second
@@ -414,10 +427,11 @@ impl<'a, S: Seen> Search<'a, S> {
             .all(|(cell, _)| effects_on(*cell).next().is_none() && !is_session(*cell))
             && !second.effects.iter().any(|(cell, _)| needs_session(*cell));
         let is_overwritten = |cell: u32| {
-            matches!(
-                effects_on(cell).next(),
-                Some(Effect::Write { .. } | Effect::Delete)
-            )
+            unknown_counter == Some(cell)
+                || matches!(
+                    effects_on(cell).next(),
+                    Some(Effect::Write { .. } | Effect::Delete)
+                )
         };
         // A put leaves the holder as it is.
         let overwrites = !self.problem.has_sessions

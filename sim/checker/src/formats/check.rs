@@ -12,6 +12,9 @@ use crate::warning::Warning;
 use crate::{stale, witness};
 use std::borrow::Cow;
 
+/// What a clause of a transaction takes in a recording, a problem and a search together.
+const CLAUSE_BYTES: usize = 100;
+
 impl Recording {
     /// Runs the index-guided check and the search. Unless it is checked strictly, a stale read only has to return a
     /// value that was written.
@@ -59,12 +62,7 @@ impl Recording {
         }
 
         let operations = &history.operations;
-        let copied = match history {
-            Cow::Borrowed(_) => 0,
-            Cow::Owned(_) => size_of_val(&operations[..]),
-        };
-        let memo_bytes = budget.memo_bytes(operations.len());
-        let memo_bytes = memo_bytes.saturating_sub(copied).max(memo_bytes / 2);
+        let memo_bytes = memo_bytes(history, matches!(history, Cow::Owned(_)), budget);
 
         let broken = witness::verify(history).err();
         let broken = broken.or_else(|| stale::invented(history));
@@ -118,6 +116,17 @@ impl Recording {
             |words| printable(words),
         )
     }
+}
+
+/// The memory for the search's memo tables. A copy of the history and its transactions take theirs from it.
+fn memo_bytes(history: &History, is_copy: bool, budget: Budget) -> usize {
+    let operations = &history.operations[..];
+    let copied = if is_copy { size_of_val(operations) } else { 0 };
+    let clauses: usize = operations.iter().map(|it| it.action.clauses().len()).sum();
+
+    let usual = budget.memo_bytes(operations.len());
+    let left = usual.saturating_sub(copied + clauses * CLAUSE_BYTES);
+    left.max(usual / 4)
 }
 
 impl Contradiction {

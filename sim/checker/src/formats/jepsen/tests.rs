@@ -1,4 +1,8 @@
+use crate::compile::problems;
 use crate::page::Page;
+use crate::search::{Progress, Search, Start};
+use crate::seen::Exact;
+use crate::shrink::Excerpt;
 use crate::{FailedCas, InitialValues, Recording, Report, Verdict};
 use proptest::collection::vec;
 use proptest::prelude::{ProptestConfig, any, prop_assert_eq, proptest};
@@ -153,6 +157,28 @@ fn many_unanswered_writes_do_not_hide_an_old_version() {
     assert!(report.steps < 1_000, "{report}");
 }
 
+#[test]
+fn an_old_version_is_found_without_trying_every_way_to_fill_the_gaps_before_it() {
+    let values = Vec::from_iter((0..30).map(|value| format!("[0 [nil {value}]]")));
+    let lost = values
+        .iter()
+        .map(|value| (":write", &**value, ":info :timeout"));
+
+    // Any unanswered write may have made any of the versions in between. The swaps tell their values apart.
+    let swaps = Vec::from_iter((0..30).map(|value| format!("[0 [nil [{value} 99]]]")));
+    let lost_swaps = swaps
+        .iter()
+        .map(|value| (":cas", &**value, ":info :timeout"));
+    let late = (":write", "[0 [nil 3]]", ":ok [0 [20 3]]");
+    let answered = [FIRST, late, read(":ok [0 [1 3]]")];
+
+    let report = report(&serial(&Vec::from_iter(
+        lost.chain(lost_swaps).chain(answered),
+    )));
+    assert_eq!(report.verdict(), Verdict::Illegal);
+    assert!(report.steps < 100_000, "{report}");
+}
+
 /// An operation on a versioned register.
 #[derive(Debug, Clone, Copy)]
 struct Call {
@@ -246,6 +272,22 @@ proptest! {
 
         let log = log_of(&calls);
         prop_assert_eq!(report(&log).verdict(), expected, "{}", log);
+    }
+
+    #[test]
+    fn no_excerpt_of_a_legal_history_with_versions_is_illegal(dice in vec(any::<[u8; 6]>(), 1..10), mask: u16) {
+        let calls = calls(&dice);
+        let log = log_of(&calls);
+        let recording = Recording::parse(&log).unwrap();
+        let problems = problems(&recording.history, &recording.source.write_counts);
+
+        for problem in problems.iter().filter(|_| has_legal_order(&calls, 0, 0)) {
+            let mut excerpt = Excerpt { start: Start::Unknown, ..Excerpt::whole(problem) };
+            excerpt.kept.retain(|at| mask >> at & 1 == 1);
+
+            let mut search = Search::<Exact>::new(problem, excerpt.steps(problem), excerpt.start, usize::MAX);
+            prop_assert_eq!(search.run(&mut 1_000_000), Progress::Linearizable, "{}", log);
+        }
     }
 }
 
