@@ -209,6 +209,9 @@ impl<'a> HistoryChecker<'a> {
         text += &remarks(&recording, &report, budget);
         let [median, p99, max] =
             [50, 99, 100].map(|percent| staleness.percentile(percent) as f64 / 1e9);
+        let warnings = Vec::from_iter(report.warnings.iter().map(
+            |warning| json!({"line": warning.line, "count": warning.count, "text": warning.text}),
+        ));
         terminal::print(match self.json {
             false => format!("{name}: {text}"),
             true => json!({
@@ -216,6 +219,7 @@ impl<'a> HistoryChecker<'a> {
                 "operations": report.operations, "keys": report.keys, "steps": report.steps,
                 "counterexample": report.counterexample.iter().flat_map(|it| &it.parts).map(|part| part.at).collect::<Vec<_>>(),
                 "stale_reads": {"answered": staleness.reads, "out_of_date": staleness.outdated.len(), "median": median, "p99": p99, "max": max},
+                "warnings": warnings,
                 "text": text,
             })
             .to_string(),
