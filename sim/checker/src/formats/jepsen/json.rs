@@ -6,8 +6,8 @@
 
 use super::entries::{from_map, unclosed};
 use super::{Interruption, Visitor};
-use crate::formats::LineError;
 use crate::formats::edn::Reader;
+use crate::formats::{LineError, begins_json_object};
 use crate::warning::Warnings;
 use serde::Deserialize;
 use serde::de::{self, MapAccess};
@@ -17,13 +17,20 @@ use std::fmt;
 /// The fields whose strings are keywords in EDN.
 const KEYWORD_FIELDS: [&str; 3] = ["process", "type", "f"];
 
-/// Whether the first object has Jepsen's field `type`, which our own lines lack.
+/// Whether the first object has Jepsen's field `type` or `f`, which our own lines lack.
 pub(in crate::formats) fn is_its_format(text: &str) -> bool {
     let text = text.trim_start();
     let first = text.strip_prefix('[').unwrap_or(text);
 
-    let object = Deserializer::from_str(first).into_iter::<Value>().next();
-    object.is_some_and(|object| object.is_ok_and(|object| object.get("type").is_some()))
+    match Deserializer::from_str(first).into_iter::<Fields>().next() {
+        Some(Ok(Fields(fields))) => fields.iter().any(|(name, _)| name == "type" || name == "f"),
+        // A malformed object is refused in any format, but only its own has the right advice.
+        Some(Err(_)) if begins_json_object(first) => {
+            let head = first.split('}').next().unwrap_or_default();
+            head.contains("\"type\":")
+        }
+        Some(Err(_)) | None => false,
+    }
 }
 
 /// Passes each object to `visit`, as an entry of the line on which it begins.

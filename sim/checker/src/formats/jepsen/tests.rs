@@ -522,3 +522,24 @@ fn bytes_that_are_not_utf_8_get_a_warning() {
         "{told}"
     );
 }
+
+#[test]
+fn a_mistake_in_the_first_json_object_is_named() {
+    for (text, expected) in [
+        (
+            r#"[{"process":NaN,"type":"invoke","f":"read"}]"#,
+            "line 1: must be JSON: expected value",
+        ),
+        (
+            r#"{"process":0,"f":"read"}"#,
+            "line 1: an operation must be a map with",
+        ),
+        (
+            r#"{"process":0,"type":"invoke","f":"read"}]"#,
+            "line 1: operations must be objects",
+        ),
+    ] {
+        let refusal = Recording::parse(text).unwrap_err().to_string();
+        assert!(refusal.starts_with(expected), "{refusal}");
+    }
+}
