@@ -179,6 +179,21 @@ fn an_old_version_is_found_without_trying_every_way_to_fill_the_gaps_before_it()
     assert!(report.steps < 100_000, "{report}");
 }
 
+#[test]
+fn unanswered_writes_are_not_tried_while_nothing_is_known() {
+    let swaps = Vec::from_iter((0..25).map(|n| format!("[0 [nil [{} {}]]]", n / 5, n % 5)));
+    let lost = swaps
+        .iter()
+        .map(|value| (":cas", &**value, ":info :timeout"));
+    let answered = [read(":ok [0 [7 3]]"), read(":ok [0 [6 3]]")];
+    let recording = Recording::parse(&serial(&Vec::from_iter(lost.chain(answered)))).unwrap();
+
+    let problem = &problems(&recording.history, &recording.source.write_counts)[0];
+    let mut search =
+        Search::<Exact>::new(problem, problem.steps.clone(), Start::Unknown, usize::MAX);
+    assert_eq!(search.run(&mut 1_000), Progress::Illegal);
+}
+
 /// An operation on a versioned register.
 #[derive(Debug, Clone, Copy)]
 struct Call {
