@@ -139,8 +139,12 @@ fn from_line(line: usize, text: &str) -> Result<Entry<'_>, LineError> {
     let mut reader = Reader { rest: text, line };
     let mut fields = Vec::with_capacity(10);
     for keyword in [":process", ":type", ":f"] {
-        let rule = "must be a JSON object, an EDN map, or process, type, function and value as in `3 :invoke :cas [1 2]`";
-        let value = reader.value().ok().filter(|value| matches!(value, Edn::Atom(word) if keyword == ":process" || word.starts_with(':')));
+        let rule = "must be a JSON object, an EDN map, or process, type, function and value \
+                    as in `3 :invoke :cas [1 2]`";
+        let value = reader.value().ok().filter(|value| match value {
+            Edn::Atom(word) => keyword == ":process" || word.starts_with(':'),
+            _ => false,
+        });
         fields.extend([
             Edn::Atom(keyword),
             value.ok_or_else(|| LineError {

@@ -10,6 +10,8 @@ use std::sync::Arc;
 
 /// The key of a history that names none.
 const REGISTER: &str = "register";
+const FUNCTION_RULE: &str =
+    "must be :read, :write, :append, :delete, :cas, :cas-index, :acquire, :release or :txn";
 
 /// How the values of a history are built.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -125,28 +127,51 @@ impl Decoder {
         entry: &Entry<'_>,
     ) -> Result<Action, LineError> {
         let value = self.shape.payload(entry);
+        let invalid = |rule| entry.refuse(":value", rule);
 
         Ok(match entry.word(":f") {
-            ":read" | ":get" => Action::Get { mode: Mode::Default },
-            ":write" | ":put" => self.text_of(value).map_or(Action::Delete, |value| Action::Put { value }),
-            ":append" if matches!(value, Edn::Text(_)) => Action::on_key(key, [Verb::Append(self.text_of(value).unwrap_or_default())]),
-            ":append" => return Err(entry.refuse(":value", "must be a string for :append")),
+            ":read" | ":get" => Action::Get {
+                mode: Mode::Default,
+            },
+            ":write" | ":put" => self
+                .text_of(value)
+                .map_or(Action::Delete, |value| Action::Put { value }),
+            ":append" if matches!(value, Edn::Text(_)) => {
+                let suffix = self.text_of(value).unwrap_or_default();
+                Action::on_key(key, [Verb::Append(suffix)])
+            }
+            ":append" => return Err(invalid("must be a string for :append")),
             ":delete" => Action::Delete,
             ":cas" => {
-                let (from, to) = value.pair().ok_or_else(|| entry.refuse(":value", "must be [old new] for :cas"))?;
-                Action::on_key(key, [Verb::CheckValue(self.text_of(from)), self.text_of(to).map_or(Verb::Delete, Verb::Put)])
+                let (from, to) = value
+                    .pair()
+                    .ok_or_else(|| invalid("must be [old new] for :cas"))?;
+                let check = Verb::CheckValue(self.text_of(from));
+                let write = self.text_of(to).map_or(Verb::Delete, Verb::Put);
+                Action::on_key(key, [check, write])
             }
             ":cas-index" => {
-                let cas = value.pair().and_then(|(index, to)| Some(Action::Cas { expect: index.number()?, value: self.text_of(to)? }));
-                cas.ok_or_else(|| entry.refuse(":value", "must be [index new] for :cas-index"))?
+                let cas = value.pair().and_then(|(index, to)| {
+                    Some(Action::Cas {
+                        expect: index.number()?,
+                        value: self.text_of(to)?,
+                    })
+                });
+                cas.ok_or_else(|| invalid("must be [index new] for :cas-index"))?
             }
             // Jepsen's mutex has no owner.
-            ":acquire" => Action::on_key(key, [Verb::CheckValue(None), Verb::Put(self.strings.intern("held"))]),
-            ":release" => Action::on_key(key, [Verb::CheckValue(Some(self.strings.intern("held"))), Verb::Delete]),
+            ":acquire" => {
+                let held = self.strings.intern("held");
+                Action::on_key(key, [Verb::CheckValue(None), Verb::Put(held)])
+            }
+            ":release" => {
+                let held = self.strings.intern("held");
+                Action::on_key(key, [Verb::CheckValue(Some(held)), Verb::Delete])
+            }
             ":txn" => self
                 .transaction(key, value)
-                .ok_or_else(|| entry.refuse(":value", "must list [:r key value] and [:w key value] for :txn"))?,
-            _ => return Err(entry.refuse(":f", "must be :read, :write, :append, :delete, :cas, :cas-index, :acquire, :release or :txn")),
+                .ok_or_else(|| invalid("must list [:r key value] and [:w key value] for :txn"))?,
+            _ => return Err(entry.refuse(":f", FUNCTION_RULE)),
         })
     }
 
