@@ -2,8 +2,6 @@
 
 use super::NotStored;
 use super::consul_files::{is_consuls, take_up};
-use futures_util::StreamExt;
-use futures_util::stream;
 use muster_config::ScriptChecks;
 use muster_model::CheckStatus;
 use muster_node::local::{FileChange, RecordFile, RecordFolder, StoredRecord};
@@ -11,7 +9,7 @@ use muster_runtime::{Disk, DiskFile, Runtime, replace_file};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-/// Files that are fsynced concurrently, so that the disk can merge the writes.
+/// Files that are open at once, and synced together.
 const MAX_BATCH_SIZE: usize = 64;
 
 /// The suffix of a file until it is complete.
@@ -83,19 +81,30 @@ pub(super) async fn write<D: Disk>(
     write_concurrently(disk, &[changes]).await
 }
 
-/// Like [`write`], for `sequences` that have no file in common. They share the syncs of their directories.
+/// Like [`write`], for `sequences` that have no file in common. They share their syncs.
 pub(super) async fn write_concurrently<D: Disk>(
     disk: &D,
     sequences: &[&[FileChange]],
 ) -> io::Result<Vec<FileChange>> {
     let mut undo = Vec::new();
     let written = async {
-        for step in steps_of(sequences) {
-            // Noted first: a change whose directory sync fails has already replaced its file.
-            for change in &step {
-                undo.push((file_of(change), existing(disk, &path_of(change))?));
-            }
-            make_all(disk, &step).await?;
+        for stage in stages_of(steps_of(sequences)) {
+            let changes = stage.concat();
+            let making = async {
+                prepare(disk, &changes).await?;
+
+                for step in &stage {
+                    // Noted first: a change whose directory sync fails has already replaced its file.
+                    for change in step {
+                        undo.push((file_of(change), existing(disk, &path_of(change))?));
+                    }
+                    for folder in publish(disk, step)? {
+                        disk.sync_dir(folder.path()).await?;
+                    }
+                }
+                io::Result::Ok(())
+            };
+            making.await.inspect_err(|_| discard(disk, &changes))?;
         }
         Ok(())
     };
@@ -150,27 +159,68 @@ fn steps_of<'a>(sequences: &[&'a [FileChange]]) -> Vec<Vec<&'a FileChange>> {
     steps
 }
 
-/// Makes changes of different files durable, with one sync for each directory.
-async fn make_all<D: Disk>(disk: &D, changes: &[&FileChange]) -> io::Result<()> {
-    let making = changes
-        .iter()
-        .map(|&change| write_whole(disk, path_of(change), change.clone()));
-    // All are awaited, so that none renames its file after a rollback.
-    let made = stream::iter(Vec::from_iter(making))
-        .buffered(MAX_BATCH_SIZE)
-        .collect::<Vec<_>>()
-        .await;
+/// Groups consecutive steps that have no file in common, so that all their contents can be synced at once.
+fn stages_of(steps: Vec<Vec<&FileChange>>) -> Vec<Vec<Vec<&FileChange>>> {
+    let mut stages: Vec<Vec<Vec<&FileChange>>> = Vec::new();
+    let mut files = BTreeSet::new();
 
+    for step in steps {
+        let is_apart = step.iter().all(|change| !files.contains(file_of(change)));
+        if stages.is_empty() || !is_apart {
+            stages.push(Vec::new());
+            files.clear();
+        }
+
+        files.extend(step.iter().map(|change| file_of(change)));
+        stages.last_mut().expect("pushed above").push(step);
+    }
+    stages
+}
+
+/// Makes the contents of changes of different files durable, beside those files.
+async fn prepare<D: Disk>(disk: &D, changes: &[&FileChange]) -> io::Result<()> {
+    let contents = Vec::from_iter(changes.iter().filter_map(|change| match change {
+        FileChange::Write { bytes, .. } => Some((unfinished_path_of(change), bytes)),
+        FileChange::Remove(_) => None,
+    }));
+
+    for batch in contents.chunks(MAX_BATCH_SIZE) {
+        let mut files = Vec::new();
+        for (path, bytes) in batch {
+            let file = disk.create(path)?;
+            file.write_at(0, bytes)?;
+            files.push(file);
+        }
+        disk.sync_files(files).await?;
+    }
+    Ok(())
+}
+
+/// Makes prepared changes visible. Returns the directories that have changed, and are yet to be synced.
+fn publish<D: Disk>(disk: &D, changes: &[&FileChange]) -> io::Result<BTreeSet<RecordFolder>> {
     let mut folders = BTreeSet::new();
-    for (change, has_changed) in changes.iter().zip(made) {
-        if has_changed? {
+
+    for change in changes {
+        let path = path_of(change);
+        let has_changed = match change {
+            FileChange::Write { .. } => {
+                disk.rename(&unfinished_path_of(change), &path)?;
+                true
+            }
+            FileChange::Remove(_) => remove(disk, &path)?,
+        };
+        if has_changed {
             folders.insert(file_of(change).folder);
         }
     }
-    for folder in folders {
-        disk.sync_dir(folder.path()).await?;
+    Ok(folders)
+}
+
+/// Removes what was prepared and not published. On a full disk it would use up the remaining space.
+fn discard<D: Disk>(disk: &D, changes: &[&FileChange]) {
+    for change in changes {
+        _ = disk.remove(&unfinished_path_of(change));
     }
-    Ok(())
 }
 
 /// Makes one change durable.
@@ -236,7 +286,7 @@ pub(super) fn write_lazily<D: Disk>(disk: &D, change: &FileChange) -> io::Result
     let path = path_of(change);
     match change {
         FileChange::Write { bytes, .. } => {
-            let beside = format!("{path}{UNFINISHED}");
+            let beside = unfinished_path_of(change);
             disk.create(&beside)?.write_at(0, bytes)?;
             disk.rename(&beside, &path)
         }
@@ -248,40 +298,15 @@ pub(super) fn write_lazily<D: Disk>(disk: &D, change: &FileChange) -> io::Result
 /// intact but may be old.
 pub(super) async fn write_together<D: Disk>(disk: &D, changes: Vec<FileChange>) -> io::Result<()> {
     // The last change of each file wins.
-    let last: BTreeMap<String, FileChange> = changes
-        .into_iter()
-        .map(|change| (path_of(&change), change))
-        .collect();
-    let mut made = stream::iter(last)
-        .map(|(path, change)| write_whole(disk, path, change))
-        .buffer_unordered(MAX_BATCH_SIZE);
-    while let Some(made) = made.next().await {
-        made?;
+    let last = BTreeMap::from_iter(changes.iter().map(|change| (file_of(change), change)));
+    let last = Vec::from_iter(last.into_values());
+
+    for batch in last.chunks(MAX_BATCH_SIZE) {
+        let prepared = prepare(disk, batch).await;
+        let published = prepared.and_then(|()| publish(disk, batch));
+        published.inspect_err(|_| discard(disk, batch))?;
     }
     Ok(())
-}
-
-/// Makes a change, without syncing its directory. Returns whether that has changed.
-async fn write_whole<D: Disk>(disk: &D, path: String, change: FileChange) -> io::Result<bool> {
-    let FileChange::Write { bytes, .. } = change else {
-        return remove(disk, &path);
-    };
-
-    let beside = format!("{path}{UNFINISHED}");
-    let writing = async {
-        let file = disk.create(&beside)?;
-        file.write_at(0, &bytes)?;
-        file.sync().await?;
-        drop(file);
-        disk.rename(&beside, &path)
-    };
-
-    let written = writing.await;
-    if written.is_err() {
-        // On a full disk the partial file would use up the remaining space.
-        _ = disk.remove(&beside);
-    }
-    written.map(|()| true)
 }
 
 pub(super) fn file_of(change: &FileChange) -> &RecordFile {
@@ -293,6 +318,10 @@ pub(super) fn file_of(change: &FileChange) -> &RecordFile {
 fn path_of(change: &FileChange) -> String {
     let file = file_of(change);
     format!("{}/{}", file.folder.path(), file.name)
+}
+
+fn unfinished_path_of(change: &FileChange) -> String {
+    path_of(change) + UNFINISHED
 }
 
 pub(super) fn existing<D: Disk>(disk: &D, path: &str) -> io::Result<Option<Vec<u8>>> {
@@ -314,7 +343,7 @@ pub(super) fn remove<D: Disk>(disk: &D, path: &str) -> io::Result<bool> {
 
 #[cfg(test)]
 mod tests {
-    use super::{FileChange, RecordFile, RecordFolder, file_of, steps_of};
+    use super::{FileChange, RecordFile, RecordFolder, file_of, stages_of, steps_of};
 
     fn write(folder: RecordFolder, name: &str) -> FileChange {
         let file = RecordFile {
@@ -344,5 +373,9 @@ mod tests {
             Vec::from_iter(names),
             [&["a", "b"][..], &["a1", "a2", "b1"], &["a3", "b1"]]
         );
+
+        let stages = stages_of(steps);
+        assert_eq!(Vec::from_iter(stages.iter().map(Vec::len)), [2, 1]);
+        assert_eq!(stages_of(steps_of(&[&one])).len(), 1);
     }
 }
