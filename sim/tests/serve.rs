@@ -231,7 +231,11 @@ fn an_agent_and_its_copy_freeze_and_die_together() {
         ("2s", "4s", "freeze a-client-1"),
         ("8s", "4s", "crash a-client-1"),
     ];
-    let mut served = Served::start(&scenario("fate", 1, "15s", &faults), &WITH_DAEMON);
+    let script = format!("{REQUEST}; {REQUEST}; {}", WITH_DAEMON[2]);
+    let mut served = Served::start(
+        &scenario("fate", 1, "15s", &faults),
+        &["bash", "-c", &script],
+    );
     let (client, daemon) = (served.address(1, "http"), served.printed("daemon "));
 
     served.event("[frozen]");
@@ -586,4 +590,154 @@ while True:
 
     let verdict = Served::start(&flags, &["python3", "-c", script]).verdict(1);
     assert_eq!(verdict["reason"], "no-recovery by copy-1", "{verdict}");
+}
+
+/// Runs `check client`, and returns its exit code and its lines of JSON.
+fn check_client(flags: &str, program: &[&str]) -> (Option<i32>, Vec<Value>) {
+    let mut run = Command::new(env!("CARGO_BIN_EXE_sim"));
+    run.args(["check", "client", "--format", "json"])
+        .args(flags.split(' '));
+    let output = run
+        .arg("--")
+        .args(program)
+        .current_dir(DIRECTORY)
+        .output()
+        .unwrap();
+
+    let text = String::from_utf8(output.stdout).unwrap();
+    let lines = text.lines().map(|line| serde_json::from_str(line).unwrap());
+    (output.status.code(), lines.collect())
+}
+
+/// Each row as `HAZARD OUTCOME REASON`.
+fn rows_of(verdict: &Value) -> Vec<String> {
+    let row = |row: &Value| {
+        let words = ["hazard", "outcome", "reason"].map(|field| row[field].as_str().unwrap());
+        words.join(" ").trim_end().to_owned()
+    };
+    verdict["hazards"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(row)
+        .collect()
+}
+
+/// Follows a key, and appends to a list. With the argument `buggy` it never lowers its index, and retries blindly.
+const FOLLOWER: &str = "import http.client, itertools, os, sys, threading, time
+is_buggy = 'buggy' in sys.argv
+def call(method, path, body=None):
+    while True:
+        try:
+            agent = http.client.HTTPConnection(os.environ['CONSUL_HTTP_ADDR'])
+            agent.request(method, '/v1/kv/' + path, body)
+            response = agent.getresponse()
+            return response.read(), int(response.getheader('X-Consul-Index', 0))
+        except (OSError, http.client.HTTPException):
+            time.sleep(0.2)
+            if method == 'PUT':
+                return None
+def follow(index=0):
+    while True:
+        new = call('GET', f'flag?index={index}')[1]
+        index = max(index, new) if is_buggy else new
+threading.Thread(target=follow, daemon=True).start()
+for number in itertools.count():
+    item = b'item%d;' % number
+    while True:
+        items = call('GET', 'list?raw')[0]
+        if item in items and not is_buggy or call('PUT', 'list', items + item):
+            break
+    time.sleep(1)";
+
+#[test]
+#[ignore = "long tier"]
+fn a_client_gets_a_row_for_each_hazard_and_its_corrected_twin_survives() {
+    if !skip::has_programs(&["python3"]) {
+        return;
+    }
+
+    let check = |twin: &str| {
+        let flags = format!(
+            "--hazards destroyed-session,lost-response,index-reset --servers 1 --copies 1 --recover-within 5s --out {twin} {PATIENT}"
+        );
+        check_client(&flags, &["python3", "-c", FOLLOWER, twin])
+    };
+    let (buggy, correct) = std::thread::scope(|scope| {
+        let buggy = scope.spawn(|| check("buggy"));
+        let correct = check("correct");
+        (buggy.join().unwrap(), correct)
+    });
+
+    const IDLE: &str = "destroyed-session not-exercised no copy had a session";
+    assert_eq!(
+        rows_of(&buggy.1[0]),
+        [
+            IDLE,
+            "lost-response failed repeated-write by copy-1",
+            "index-reset failed stuck-index by copy-1"
+        ]
+    );
+    assert_eq!(
+        rows_of(&correct.1[0]),
+        [IDLE, "lost-response survived", "index-reset survived"]
+    );
+    assert_eq!((buggy.0, correct.0), (Some(1), Some(0)));
+
+    let junit = std::fs::read_to_string(format!("{DIRECTORY}/buggy/junit.xml")).unwrap();
+    for part in [
+        r#"tests="3" failures="2" errors="0" skipped="1""#,
+        "applied, but the response was lost",
+    ] {
+        assert!(junit.contains(part), "{part}: {junit}");
+    }
+}
+
+#[test]
+#[ignore = "long tier"]
+fn a_failure_shrinks_to_the_fault_that_it_needs() {
+    let faults = [
+        ("0s", "1s", "delay all 5ms"),
+        ("1s", "3s", "agent-crash holder"),
+    ];
+    let flags = format!(
+        "{} --shrink --reruns 1 --out shrunk",
+        scenario("shrunk", 1, "10s", &faults)
+    );
+
+    let script = format!("while {REQUEST}; do sleep 0.5; done; exit 3");
+    let (code, lines) = check_client(&flags, &["bash", "-c", &script]);
+    assert_eq!(
+        rows_of(&lines[0]),
+        ["file failed copy-1 exited with code 3"]
+    );
+    assert_eq!(code, Some(1));
+
+    let shrunk = &lines[1];
+    assert_eq!(
+        (&shrunk["faults_before"], &shrunk["faults"]),
+        (&json!(2), &json!(["agent-crash holder"]))
+    );
+    assert_eq!(shrunk["with_faults"], json!({"failures": 1, "runs": 1}));
+    assert_eq!(shrunk["without_faults"], json!({"failures": 0, "runs": 1}));
+
+    let file = std::fs::read_to_string(shrunk["regression"].as_str().unwrap()).unwrap();
+    assert!(
+        file.contains("agent-crash holder") && !file.contains("delay"),
+        "{file}"
+    );
+}
+
+#[test]
+fn a_client_whose_runs_all_lag_has_neither_survived_nor_failed() {
+    // The simulator is the parent of the copy's supervisor.
+    let script = "read -r _ _ _ simulator _ </proc/$PPID/stat; kill -STOP $simulator; sleep 0.4; kill -CONT $simulator; exit 1";
+    let flags = "--hazards no-fault --servers 1 --copies 1 --max-lag 200ms --out lagging";
+
+    let (code, lines) = check_client(flags, &["bash", "-c", script]);
+    assert!(
+        rows_of(&lines[0])[0].starts_with("no-fault not-exercised the simulation fell"),
+        "{lines:?}"
+    );
+    assert_eq!(code, Some(6));
 }

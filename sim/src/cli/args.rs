@@ -73,12 +73,16 @@ impl Args {
 
     /// The arguments as a shell reads them, each after a space, without the flags `omitted`.
     pub fn line_without(&self, omitted: &[&str]) -> String {
-        let mut words = self.words.clone();
-        for (name, values) in self
-            .flags
-            .iter()
-            .filter(|(name, _)| !omitted.contains(name))
-        {
+        self.line_of(self.words.clone(), |name| !omitted.contains(&name))
+    }
+
+    /// The same with only the flags `kept`, and without positional arguments.
+    pub fn line_with(&self, kept: &[&str]) -> String {
+        self.line_of(Vec::new(), |name| kept.contains(&name))
+    }
+
+    fn line_of(&self, mut words: Vec<String>, is_kept: impl Fn(&str) -> bool) -> String {
+        for (name, values) in self.flags.iter().filter(|(name, _)| is_kept(name)) {
             for value in values {
                 words.push(format!("--{name}"));
                 words.extend((!value.is_empty()).then(|| value.clone()));

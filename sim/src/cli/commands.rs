@@ -121,51 +121,84 @@ const OF_HISTORY: &[Flag] = &[
     FORMAT,
 ];
 
+const COPIES: Flag = Flag {
+    name: "copies",
+    value: "N",
+    about: "Copies of COMMAND, each at its own client agent. Default: one for each.",
+};
+const FINAL_CHECK: Flag = Flag {
+    name: "check",
+    value: "SHELL",
+    about: "Runs at the end, while the copies still run. It must exit with 0.",
+};
+const CHECK_WITHIN: Flag = Flag {
+    name: "check-within",
+    value: "TIME",
+    about: "Retry a failing --check every second for this long. Default: 0s.",
+};
+const LEADER_BEGINS: Flag = Flag {
+    name: "leader-begins",
+    value: "REGEX",
+    about: "A line of output with which a copy begins to lead. Two leaders get a note.",
+};
+const LEADER_ENDS: Flag = Flag {
+    name: "leader-ends",
+    value: "REGEX",
+    about: "A line with which it stops leading. Default: only its exit.",
+};
+const MAX_OVERLAP: Flag = Flag {
+    name: "max-overlap",
+    value: "TIME",
+    about: "How long two copies may lead by their output. Default: 2s.",
+};
+const RECOVER_WITHIN: Flag = Flag {
+    name: "recover-within",
+    value: "TIME",
+    about: "Time to recover after the last fault. Default: 30s, two TTLs and the lock-delay.",
+};
+const WARM_UP: Flag = Flag {
+    name: "warm-up",
+    value: "TIME",
+    about: "The least time before the faults, which also wait for the program to settle. Default: 0s.",
+};
+const SERVED_SERVERS: Flag = Flag {
+    name: "servers",
+    value: "N",
+    about: "Servers, without a file. Default: 3.",
+};
+const MAX_LAG: Flag = Flag {
+    name: "max-lag",
+    value: "TIME",
+    about: "A run that falls further behind real time has no verdict. Default: 500ms.",
+};
+const SHRINK: Flag = Flag {
+    name: "shrink",
+    value: "",
+    about: "Shrink a failure's regression file by reruns, and measure how often it fails.",
+};
+const RERUNS: Flag = Flag {
+    name: "reruns",
+    value: "N",
+    about: "The runs of that measurement, with the faults and without. Default: 10.",
+};
+
 const OF_SERVE: &[Flag] = &[
     Flag {
         about: "Seeds to run, excluding B. --seed N runs one. Default: 0.",
         ..SEEDS
     },
-    Flag {
-        name: "copies",
-        value: "N",
-        about: "Copies of COMMAND, each at its own client agent. Default: one for each.",
-    },
-    Flag {
-        name: "check",
-        value: "SHELL",
-        about: "Runs at the end, while the copies still run. It must exit with 0.",
-    },
-    Flag {
-        name: "check-within",
-        value: "TIME",
-        about: "Retry a failing --check every second for this long. Default: 0s.",
-    },
+    COPIES,
+    FINAL_CHECK,
+    CHECK_WITHIN,
     Flag {
         name: "restart",
         value: "POLICY",
-        about: "Restart a copy that exits: no, on-failure or always. Default: no.",
+        about: "Restart a copy that exits: no, after-lock-loss, on-failure or always. Default: no.",
     },
-    Flag {
-        name: "leader-begins",
-        value: "REGEX",
-        about: "A line of output with which a copy begins to lead. Two leaders get a note.",
-    },
-    Flag {
-        name: "leader-ends",
-        value: "REGEX",
-        about: "A line with which it stops leading. Default: only its exit.",
-    },
-    Flag {
-        name: "max-overlap",
-        value: "TIME",
-        about: "How long two copies may lead by their output. Default: 2s.",
-    },
-    Flag {
-        name: "recover-within",
-        value: "TIME",
-        about: "Time to recover after the last fault. Default: 30s, two TTLs and the lock-delay.",
-    },
+    LEADER_BEGINS,
+    LEADER_ENDS,
+    MAX_OVERLAP,
+    RECOVER_WITHIN,
     Flag {
         name: "fail-on",
         value: "NOTE,...",
@@ -175,16 +208,8 @@ const OF_SERVE: &[Flag] = &[
         about: "Duration of a run. Default: 1m or the file's, and 1h without COMMAND.",
         ..FOR
     },
-    Flag {
-        name: "warm-up",
-        value: "TIME",
-        about: "Time without faults before that, for the copies to start. Default: 0s.",
-    },
-    Flag {
-        name: "servers",
-        value: "N",
-        about: "Servers, without a file. Default: 3.",
-    },
+    WARM_UP,
+    SERVED_SERVERS,
     Flag {
         name: "clients",
         value: "N",
@@ -208,11 +233,9 @@ const OF_SERVE: &[Flag] = &[
         value: "N",
         about: "The first agent's HTTP port. DNS is 100 higher. Default: free ports.",
     },
-    Flag {
-        name: "max-lag",
-        value: "TIME",
-        about: "A run that falls further behind real time has no verdict. Default: 500ms.",
-    },
+    MAX_LAG,
+    SHRINK,
+    RERUNS,
     Flag {
         about: "Parallel runs. Default: 1, because programs may use fixed ports.",
         ..JOBS
@@ -223,6 +246,53 @@ const OF_SERVE: &[Flag] = &[
     },
     Flag {
         about: "Directory for the pages, logs and files of runs. Default: target/serve.",
+        ..OUT
+    },
+    Flag {
+        value: "human|json|junit",
+        ..FORMAT
+    },
+];
+
+const OF_CLIENT: &[Flag] = &[
+    Flag {
+        name: "hazards",
+        value: "NAME,...",
+        about: "Run only these rows of the verdict. Default: all.",
+    },
+    Flag {
+        name: "restart",
+        value: "POLICY",
+        about: "Restart a copy that exits: no, after-lock-loss, on-failure or always. Default: after-lock-loss.",
+    },
+    Flag {
+        name: "fail-on",
+        value: "NOTE,...",
+        about: "The notes that fail a hazard. Default: all.",
+    },
+    COPIES,
+    FINAL_CHECK,
+    CHECK_WITHIN,
+    LEADER_BEGINS,
+    LEADER_ENDS,
+    MAX_OVERLAP,
+    RECOVER_WITHIN,
+    WARM_UP,
+    SERVED_SERVERS,
+    MAX_LAG,
+    SHRINK,
+    RERUNS,
+    Flag {
+        name: "seed",
+        value: "N",
+        about: "The seed of the clusters. Default: 0.",
+    },
+    Flag {
+        about: "The most clusters at once. Use 1 if the program has fixed ports. Default: 20.",
+        ..JOBS
+    },
+    Flag {
+        about: "Directory for the reports, pages and regression files. Default: target/serve.",
         ..OUT
     },
     Flag {
@@ -554,6 +624,14 @@ pub const COMMANDS: &[Command] = &[
         example: "--seeds 0..20 --fail-on all -- python3 worker.py",
         flags: OF_SERVE,
         run: serve::run,
+    },
+    Command {
+        name: "check client",
+        words: "[FILE] -- COMMAND",
+        about: "Give a verdict on any Consul client: one simulated cluster for each hazard, all at once.",
+        example: "-- python3 worker.py",
+        flags: OF_CLIENT,
+        run: serve::client::run,
     },
     Command {
         name: "check live",

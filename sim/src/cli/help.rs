@@ -104,6 +104,9 @@ pub(super) fn usage_of(command: &Command) -> String {
         installed => installed.to_owned(),
     };
     let codes = match command.name.split(' ').next() {
+        _ if command.name == "check client" => {
+            "Exit codes: 0 passed, 1 a hazard failed, 2 bad flags or a bad file, 6 undecided"
+        }
         Some("check") => {
             "Exit codes: 0 passed, 1 not linearizable or the cluster failed, 2 bad flags, a bad file or no cluster, 6 undecided"
         }

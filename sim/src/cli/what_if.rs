@@ -39,6 +39,13 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
         return Ok(Exit::Success);
     }
     let story = Arc::new(parse(word, &text)?);
+    if let Some(aimed) = story.aimed.first() {
+        let (fault, role) = (aimed.fault.word(), aimed.role.word());
+        return Err(Failure::File(format!(
+            "{word}: the fault \"{fault} {role}\" needs a program: run the file with `serve` or `check client`"
+        )));
+    }
+
     let (json, seeds) = (
         json_of(args)?,
         args.seeds("seeds")?.unwrap_or(0..story.seeds),

@@ -187,6 +187,8 @@ mod tests {
                 broken: None,
                 counterexample: None,
                 undecided: vec!["w/0".into()],
+                depends_on_order: false,
+                warnings: Vec::new(),
             };
             let alone = sim_invariants::history_violation(&report).map(|violation| violation.id);
             (

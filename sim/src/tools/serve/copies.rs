@@ -24,6 +24,8 @@ const RESTART_DELAY: Nanos = 1_000_000_000;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RestartPolicy {
     No,
+    /// As `OnFailure`, from its first exit after it has lost a lock.
+    AfterLockLoss,
     OnFailure,
     Always,
 }
@@ -36,6 +38,8 @@ pub(super) struct CopyNews {
     pub events: Vec<String>,
     /// Whether it has exited with an error, and will be restarted.
     pub has_crashed: bool,
+    /// Whether it has exited with 0 by itself, and will not be restarted.
+    pub has_retired: bool,
 }
 
 impl CopyNews {
@@ -76,6 +80,8 @@ pub(super) struct ProgramCopy {
     pub failure: Option<String>,
     pub tail: VecDeque<String>,
     pub restart: RestartPolicy,
+    /// Whether it has lost a lock, or has reason to think so.
+    pub may_have_lost_lock: bool,
     /// It does not start before this.
     starts_at: Nanos,
     command: Vec<String>,
@@ -125,6 +131,7 @@ impl ProgramCopy {
             failure: None,
             tail: VecDeque::new(),
             restart: RestartPolicy::No,
+            may_have_lost_lock: false,
             starts_at: 0,
             command: command.to_vec(),
             environment,
@@ -214,8 +221,13 @@ impl ProgramCopy {
         news.events.push(format!("[exited with code {code}]"));
 
         let is_terminating = self.state == CopyState::Terminating;
+        let steps_down = self.may_have_lost_lock && code != 0 && !is_terminating;
+        if self.restart == RestartPolicy::AfterLockLoss && steps_down {
+            self.restart = RestartPolicy::OnFailure;
+        }
+
         let restarts = match self.restart {
-            RestartPolicy::No => false,
+            RestartPolicy::No | RestartPolicy::AfterLockLoss => false,
             RestartPolicy::OnFailure => code != 0,
             RestartPolicy::Always => true,
         };
@@ -235,6 +247,7 @@ impl ProgramCopy {
             };
             self.failure = Some(format!("{} exited with code {code}{when}", self.name));
         }
+        news.has_retired = code == 0 && !is_terminating;
         self.state = CopyState::Done;
     }
 

@@ -3,15 +3,16 @@
 use super::copies::{self, HostFate, ProgramCopy, RestartPolicy};
 use super::drawing::{MAX_BARS, PageAdditions};
 use super::facts::ClusterFacts;
-use super::faults::{CopyFaults, ServedFault};
-use super::gateway::AgentPorts;
+use super::hazards::{RunExposure, quiet_time_after_any_fault};
 use super::judge::ProgramJudge;
-use super::tap::HttpExchange;
-use super::{ServeEvent, ServeSpec, ServeVerdict, ServedAgent, ServedRun};
-use crate::harness::fault::DEATHS;
+use super::locks::Standing;
+use super::notes::MisuseNote;
+use super::regression::{HostRoles, Regression};
+use super::stage::{ProgramOutlook, ServeStage};
+use super::tap::{HttpExchange, TapEvent};
+use super::{FailureKind, ServeEvent, ServeSpec, ServeVerdict, ServedAgent, ServedRun};
 use crate::harness::nodes::Condition;
 use crate::harness::real_agent::TOKEN;
-use crate::harness::{Cluster, RealAgent};
 use futures_util::FutureExt;
 use muster_checker::Nanos;
 use muster_model::Index;
@@ -20,11 +21,9 @@ use muster_state::State;
 use sim_record::{HostId, PlanSyntax};
 use sim_world::runtime::KernelWait;
 use sim_world::{self as world, Topic, now, timeline};
-use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
 use std::io;
-use std::path::Path;
 use std::sync::OnceLock;
 use std::task::Poll;
 use std::time::Duration;
@@ -46,6 +45,11 @@ const NO_REQUEST: &str = "the program sent no request to a simulated agent. If i
     foreground";
 const NO_LEADER: &str = "no line of the output matched --leader-begins";
 
+const NO_TAKEOVER: &str = "no holder lost its lock to another copy, so a former leader was not judged. \
+    Raise --for, or use `check client`";
+/// No run lasts this long: its faults set its end.
+const MAX_RUN_TIME: Duration = Duration::from_secs(86_400);
+
 /// Why a run stops before its end.
 enum EarlyEnd {
     Verdict(ServeVerdict, String),
@@ -58,95 +62,10 @@ impl From<io::Error> for EarlyEnd {
     }
 }
 
-/// What the director shares with the other tasks of a run.
-pub(super) struct ServeStage<'a> {
-    pub spec: &'a ServeSpec,
-    pub cluster: &'a Cluster<RealAgent>,
-    pub ports: &'a BTreeMap<HostId, AgentPorts>,
-    pub directory: &'a Path,
-    pub lag: Cell<Duration>,
-    pub copy_faults: RefCell<CopyFaults>,
-}
-
-impl ServeStage<'_> {
-    /// Whether a fault has killed the whole host, and not only its agent.
-    pub fn is_dead(&self, host: HostId) -> bool {
-        let alone = &self.copy_faults.borrow().of_agents_alone;
-        world::with(|w| {
-            w.injected.iter().enumerate().any(|(position, it)| {
-                it.to.is_none()
-                    && it.hosts.contains(&host)
-                    && DEATHS.contains(&it.fault.word())
-                    && alone.iter().all(|(other, _)| *other != position)
-            })
-        })
-    }
-
-    fn fate_of(&self, host: HostId) -> HostFate {
-        match self.cluster.nodes.condition(host) {
-            Condition::Dead if self.is_dead(host) => HostFate::Dead,
-            Condition::Frozen | Condition::Suspended => HostFate::Frozen,
-            Condition::Running if self.ports[&host].is_open() => HostFate::Up,
-            Condition::Running | Condition::Dead => HostFate::WithoutAgent,
-        }
-    }
-
-    /// When the last fault ended. `None` without any.
-    fn last_fault(&self) -> Option<Nanos> {
-        let now = now();
-        let of_hosts = world::with(|w| w.injected.iter().map(|it| it.to.unwrap_or(now)).max());
-        let of_sessions = self
-            .copy_faults
-            .borrow()
-            .destroyed_sessions
-            .last()
-            .and_then(|it| it.to);
-        of_hosts.max(of_sessions)
-    }
-
-    fn faults_by_kind(&self) -> BTreeMap<&'static str, u64> {
-        let record = self.copy_faults.borrow();
-        let mut words =
-            world::with(|w| Vec::from_iter(w.injected.iter().map(|it| it.fault.word())));
-        for (position, kind) in &record.of_agents_alone {
-            words[*position] = kind.word();
-        }
-        words.extend(
-            record
-                .destroyed_sessions
-                .iter()
-                .map(|_| ServedFault::DestroyedSession.word()),
-        );
-
-        let mut counts = BTreeMap::new();
-        for word in words {
-            *counts.entry(word).or_default() += 1;
-        }
-        counts
-    }
-
-    fn dns_queries(&self) -> u64 {
-        self.ports.values().map(AgentPorts::dns_queries).sum()
-    }
-
-    /// By agent: the name of its copy, or of its unknown clients.
-    fn client_names(&self) -> BTreeMap<HostId, String> {
-        let agents = self.spec.story.agents.iter();
-        let mut names =
-            BTreeMap::from_iter(agents.map(|it| (it.host, format!("a client of {}", it.name))));
-        names.extend(
-            (1..)
-                .zip(&self.spec.copies)
-                .map(|(number, agent)| (*agent, format!("copy-{number}"))),
-        );
-        names
-    }
-}
-
 pub(super) struct Director<'a> {
     stage: &'a ServeStage<'a>,
     spec: &'a ServeSpec,
-    exchanges: UnboundedReceiver<HttpExchange>,
+    exchanges: UnboundedReceiver<TapEvent>,
     next_lag_warning: Nanos,
     copies: Vec<ProgramCopy>,
     check: Option<ProgramCopy>,
@@ -160,6 +79,7 @@ pub(super) struct Director<'a> {
     next_look: Nanos,
     /// The last term whose leader was announced.
     term: u64,
+    roles: HostRoles,
     run: ServedRun,
     page: PageAdditions,
 }
@@ -168,7 +88,7 @@ impl<'a> Director<'a> {
     pub fn new(
         stage: &'a ServeStage<'a>,
         seed: u64,
-        exchanges: UnboundedReceiver<HttpExchange>,
+        exchanges: UnboundedReceiver<TapEvent>,
     ) -> Director<'a> {
         Director {
             stage,
@@ -187,15 +107,10 @@ impl<'a> Director<'a> {
             seen_index: 0,
             next_look: 0,
             term: 0,
+            roles: HostRoles::default(),
             run: ServedRun {
                 seed,
-                checked: vec![
-                    "exit codes",
-                    "unfenced writes",
-                    "leaked sessions",
-                    "backoff",
-                    "renewals",
-                ],
+                checked: vec!["exit codes"],
                 ..ServedRun::default()
             },
             page: PageAdditions::new(now(), stage.client_names()),
@@ -207,7 +122,19 @@ impl<'a> Director<'a> {
         mut self,
         broken_port: &OnceLock<String>,
     ) -> Result<(ServedRun, PageAdditions), String> {
-        match self.conduct(broken_port).await {
+        let mut ended = self.conduct(broken_port).await;
+
+        // A stall within the last tick shows only at the next, and may be why a copy has exited.
+        if self.run.failure == Some(FailureKind::Exit) {
+            KernelWait::after(TICK).await;
+            if let Err(lagged) = self.check_pace() {
+                self.forget_failure();
+                self.run.has_lagged = true;
+                ended = Err(lagged);
+            }
+        }
+
+        match ended {
             Ok(()) => {}
             Err(EarlyEnd::Verdict(verdict, reason)) => {
                 (self.run.verdict, self.run.reason) = (verdict, reason)
@@ -215,14 +142,52 @@ impl<'a> Director<'a> {
             Err(EarlyEnd::Error(error)) => return Err(error),
         }
 
+        self.add_evidence();
         self.run.seconds = self.seconds();
-        self.run.notes = self.judge.notes;
         self.run.dns_queries = self.stage.dns_queries();
         self.run.faults_by_kind = self.stage.faults_by_kind();
         self.run.faults = self.run.faults_by_kind.values().sum::<u64>() as usize;
-        self.page
-            .draw_faults(&self.stage.copy_faults.borrow().destroyed_sessions);
+        self.run.notes = self.judge.notes;
+
+        self.page.draw_faults(&self.stage.faults_without_hosts());
         Ok((self.run, self.page))
+    }
+
+    /// Says what the run has shown, what it could not, and how to repeat its failure.
+    fn add_evidence(&mut self) {
+        let tampering = self.stage.taps.tampering();
+        let exposure = RunExposure {
+            strikes: self.stage.strikes.borrow().len(),
+            lost_responses: tampering.lost_responses,
+            lowered_indexes: tampering.lowered_indexes,
+            has_contention: self.judge.locks.is_contended(),
+            has_takeover: self.judge.locks.was_taken_over(),
+        };
+        self.run.exposure = exposure;
+
+        self.run.checked.extend(self.judge.checked());
+        if exposure.lowered_indexes > 0 {
+            self.run.checked.push("indexes that go backwards");
+        }
+
+        if !self.spec.stops_at_failure && exposure.has_contention && !exposure.has_takeover {
+            self.run.caveats.push(NO_TAKEOVER.to_owned());
+        }
+        for copy in self
+            .copies
+            .iter()
+            .filter(|it| it.restart != self.spec.restart)
+        {
+            self.run.caveats.push(format!(
+                "{} exited with an error when it may have lost its lock, and was restarted",
+                copy.name
+            ));
+        }
+
+        if let Some(failed) = self.page.violation {
+            let quiet = quiet_time_after_any_fault(self.judge.takeover_time());
+            self.run.regression = Some(Regression::of(self.stage, &self.roles, failed, quiet));
+        }
     }
 
     async fn conduct(&mut self, broken_port: &OnceLock<String>) -> Result<(), EarlyEnd> {
@@ -240,42 +205,63 @@ impl<'a> Director<'a> {
         }
         let are_done = |it: &Director<'_>| it.copies.iter().all(ProgramCopy::is_done);
         let is_over = |it: &Director<'_>| {
-            !it.copies.is_empty() && are_done(it) || broken_port.get().is_some()
+            let is_due = it.stage.end.get().is_some_and(|end| now() >= end);
+            let has_failed = spec.stops_at_failure && it.fatal_note().is_some();
+            is_due
+                || has_failed
+                || !it.copies.is_empty() && are_done(it)
+                || broken_port.get().is_some()
         };
-        self.tick_until(spec.warm_up + spec.duration, is_over)
-            .await?;
+        self.tick_until(MAX_RUN_TIME, is_over).await?;
         if let Some(error) = broken_port.get() {
             return Err(EarlyEnd::Error(error.clone()));
         }
+
+        let known = self.judge.notes.len();
+        self.judge.conclude(now());
+        self.announce_notes(known);
 
         if !are_done(self) && self.fatal_note().is_none() {
             self.await_recovery().await?;
         }
         self.judged_until = Some(now());
+        self.run.caveats = self.judge.caveats();
         self.has_evidence |= self.stage.dns_queries() > 0;
 
-        if let Some(check) = &spec.check {
+        let is_decided = spec.stops_at_failure && self.fatal_note().is_some();
+        if let Some(check) = spec.check.as_ref().filter(|_| !is_decided) {
             self.run_check(check).await?;
         }
 
         self.copies.iter_mut().for_each(ProgramCopy::terminate);
-        if !self.tick_until(STOP_TIMEOUT, are_done).await? {
-            self.say(format!(
+        match self.tick_until(STOP_TIMEOUT, are_done).await {
+            Ok(true) => {}
+            Ok(false) => self.say(format!(
                 "killing the copies that still run {STOP_TIMEOUT:?} after SIGTERM"
-            ));
+            )),
+            // How a program shuts down says nothing about a hazard.
+            Err(EarlyEnd::Verdict(..)) if spec.stops_at_failure => self.forget_failure(),
+            Err(end) => return Err(end),
         }
 
         self.conclude()
     }
 
+    fn forget_failure(&mut self) {
+        self.page.violation = None;
+        self.run.failure = None;
+        self.run.has_lagged = false;
+        self.run.last_failed_request = None;
+        self.run.output.clear();
+    }
+
     /// Lets the copies run on while something is wrong with them that may still pass.
     async fn await_recovery(&mut self) -> Result<(), EarlyEnd> {
-        let within = self
-            .spec
-            .recover_within
-            .unwrap_or(self.judge.recovery_time());
+        let within = self.recovery_time();
         let mut is_announced = false;
-        self.run.checked.push("recovery");
+        if self.stage.last_fault().is_some() {
+            self.run.checked.push("recovery");
+        }
 
         loop {
             let known = self.judge.notes.len();
@@ -315,27 +301,25 @@ impl<'a> Director<'a> {
             return Ok(());
         }
         Err(self.fail(
+            FailureKind::Exit,
             format!("check has not ended after {CHECK_TIMEOUT:?}"),
             now(),
         ))
     }
 
-    /// The first note that fails the run: its reason, and its time.
-    fn fatal_note(&self) -> Option<(String, Nanos)> {
+    /// The first note that fails the run.
+    fn fatal_note(&self) -> Option<&MisuseNote> {
         let mut notes = self.judge.notes.iter();
-        let note = notes.find(|note| self.spec.fail_on.contains(&note.code))?;
-        Some((format!("{} by {}", note.code.code(), note.client), note.at))
+        notes.find(|note| self.spec.fail_on.contains(&note.code))
     }
 
     fn conclude(&mut self) -> Result<(), EarlyEnd> {
-        let has_patterns = self.spec.leader_patterns.is_some();
-        if has_patterns {
-            self.run.checked.push("two leaders in the output");
+        if let Some(note) = self.fatal_note() {
+            let reason = format!("{} by {}", note.code.code(), note.client);
+            return Err(self.fail(FailureKind::Note(note.code), reason, note.at));
         }
 
-        if let Some((reason, at)) = self.fatal_note() {
-            return Err(self.fail(reason, at));
-        }
+        let has_patterns = self.spec.leader_patterns.is_some();
         let reason = if !self.copies.is_empty() && !self.has_evidence {
             NO_REQUEST
         } else if has_patterns && !self.judge.leaders.has_seen_claim {
@@ -400,6 +384,7 @@ impl<'a> Director<'a> {
         if now() >= self.next_look || self.judged_until.is_some() {
             self.follow_state(newest);
             self.follow_requests();
+            self.update_outlook();
         }
 
         let followed = self.follow_copies();
@@ -418,6 +403,7 @@ impl<'a> Director<'a> {
             lag.as_millis()
         );
         if !self.copies.is_empty() {
+            self.run.has_lagged = true;
             return Err(EarlyEnd::Verdict(ServeVerdict::Undecided, reason));
         }
 
@@ -497,7 +483,17 @@ impl<'a> Director<'a> {
     }
 
     fn follow_requests(&mut self) {
-        while let Ok(exchange) = self.exchanges.try_recv() {
+        while let Ok(event) = self.exchanges.try_recv() {
+            let exchange = match event {
+                TapEvent::Ended(exchange) => exchange,
+                TapEvent::Waiting(query) => {
+                    if self.judged_until.is_none() {
+                        self.judge.observe_waiting(&query);
+                    }
+                    continue;
+                }
+            };
+
             self.run.requests += 1;
             self.run.failed_requests += u64::from(exchange.met_outage());
             self.has_evidence |= self.judged_until.is_none_or(|until| exchange.from <= until);
@@ -507,6 +503,50 @@ impl<'a> Director<'a> {
                 self.judge.observe(&exchange);
             }
         }
+    }
+
+    fn update_outlook(&mut self) {
+        let mut has_settled = self.stage.outlook.get().has_settled;
+        if !has_settled {
+            for (&agent, _) in self
+                .stage
+                .ports
+                .iter()
+                .filter(|(_, it)| it.dns_queries() > 0)
+            {
+                self.judge.start.observe_dns(now(), agent);
+            }
+
+            let running = self.copies.iter().filter(|it| !it.is_done());
+            has_settled = self
+                .judge
+                .has_settled(now(), &Vec::from_iter(running.map(|it| it.agent)));
+        }
+
+        let locks = &self.judge.locks;
+        self.stage.outlook.set(ProgramOutlook {
+            has_settled,
+            has_rhythm: locks.has_rhythm(),
+            weak_moment: locks.weak_moment(),
+            busiest: self.judge.busiest(),
+            takeover_time: self.judge.takeover_time(),
+            recovery_time: self.recovery_time(),
+        });
+
+        let holder = self
+            .spec
+            .copies
+            .iter()
+            .copied()
+            .find(|it| locks.standing(*it) == Standing::Leader);
+        self.roles
+            .follow(now(), self.stage.cluster.leader(), holder);
+    }
+
+    fn recovery_time(&self) -> Duration {
+        self.spec
+            .recover_within
+            .unwrap_or(self.judge.recovery_time())
     }
 
     fn draw_request(&self, exchange: &HttpExchange) {
@@ -540,9 +580,14 @@ impl<'a> Director<'a> {
         let mut lines = Vec::new();
 
         for copy in &mut self.copies {
+            copy.may_have_lost_lock = self.judge.may_have_lost_lock(now(), copy.agent);
             let news = copy.follow(fates[&copy.agent])?;
-            for line in &news.output {
+
+            for line in news.output.iter().filter(|_| self.judged_until.is_none()) {
                 self.judge.read(now(), copy.agent, line);
+            }
+            if news.has_retired && self.judged_until.is_none() {
+                self.judge.retire(now(), copy.agent);
             }
             if news.has_crashed {
                 self.judge.count_exit(now(), copy.agent);
@@ -562,13 +607,14 @@ impl<'a> Director<'a> {
         self.follow_fates(&fates);
 
         let mut programs = self.copies.iter().chain(&self.check);
-        let Some((reason, output)) =
-            programs.find_map(|it| Some((it.failure.clone()?, it.tail.clone())))
+        let Some((program, reason)) = programs.find_map(|it| Some((it, it.failure.clone()?)))
         else {
             return Ok(());
         };
-        self.run.output = output.into();
-        Err(self.fail(reason, now()))
+
+        self.run.output = program.tail.clone().into();
+        self.run.last_failed_request = self.judge.last_failure(program.agent);
+        Err(self.fail(FailureKind::Exit, reason, now()))
     }
 
     fn follow_fates(&mut self, fates: &BTreeMap<HostId, HostFate>) {
@@ -576,8 +622,12 @@ impl<'a> Director<'a> {
         for (&host, fate) in fates {
             match fate {
                 HostFate::Dead => self.judge.forget(now(), host),
-                HostFate::Frozen | HostFate::WithoutAgent => self.judge.excuse(host),
+                HostFate::Frozen => self.judge.excuse(host),
+                HostFate::WithoutAgent => self.judge.refuse(now(), host),
                 HostFate::Up => {}
+            }
+            if self.stage.is_struck(host) {
+                self.judge.strike(now(), host);
             }
             if *fate == HostFate::Frozen {
                 frozen.insert(host);
@@ -589,7 +639,8 @@ impl<'a> Director<'a> {
         }
     }
 
-    fn fail(&mut self, reason: String, at: Nanos) -> EarlyEnd {
+    fn fail(&mut self, kind: FailureKind, reason: String, at: Nanos) -> EarlyEnd {
+        self.run.failure = Some(kind);
         self.page.violation = Some(at);
         EarlyEnd::Verdict(ServeVerdict::Failed, reason)
     }

@@ -36,6 +36,8 @@ pub(super) struct LockFact {
 /// The sessions, locks and instances at one moment.
 #[derive(Debug, Default)]
 pub(super) struct ClusterFacts {
+    /// No result has a higher index.
+    pub index: Index,
     pub sessions: BTreeMap<String, SessionFact>,
     /// By key.
     pub locks: BTreeMap<String, LockFact>,
@@ -46,7 +48,10 @@ pub(super) struct ClusterFacts {
 impl ClusterFacts {
     /// `agent_of` finds an agent by its node's name.
     pub fn of(state: &State, agent_of: impl Fn(&str) -> Option<HostId>) -> ClusterFacts {
-        let mut facts = ClusterFacts::default();
+        let mut facts = ClusterFacts {
+            index: state.last_change(),
+            ..ClusterFacts::default()
+        };
 
         for session in state.sessions().iter() {
             let id = session.id.to_string();

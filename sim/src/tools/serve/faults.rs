@@ -1,40 +1,43 @@
-//! The faults of a served cluster: those of its file, or those that its seed draws.
+//! The faults of a served cluster: those of its file, those that its seed draws, or one hazard.
 //!
 //! A seed draws two kinds of lanes. The cluster's are those of any plan: they last seconds, and prefer Raft's leader.
 //! The application's lane strikes the copy that holds a lock, for long enough that another can take over.
 
-use super::ServeSpec;
-use super::facts::{ClusterFacts, SessionFact};
-use crate::harness::real_agent::leader_state;
-use crate::harness::script::{insist, until};
-use crate::harness::{Cluster, RealAgent};
-use crate::tools::what_if;
-use hyper::Method;
-use muster_checker::{FaultSpan, Nanos};
-use serde_json::Value;
+use super::hazards::ClientHazard;
+use super::stage::ServeStage;
+use super::strikes::{Striker, say};
+use super::{ServeEvent, ServeSpec};
+use crate::harness::script::until;
+use crate::tools::what_if::{self, AimedEvent, AimedFault, CopyRole};
+use futures_util::future::join_all;
+use muster_checker::Nanos;
 use sim_plan::{FaultKind, FaultProfile, Plan, ScenarioOverrides};
-use sim_record::{Crash, Fault, FaultTarget, HostId, Prng};
+use sim_record::{Fault, Prng};
+use sim_world::now;
 use sim_world::runtime::KernelWait;
-use sim_world::{self as world, Topic, now};
-use std::cell::RefCell;
 use std::ops::Range;
 use std::time::Duration;
+
+/// Where the faults of a run come from.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum FaultSource {
+    File,
+    /// The seed draws among these kinds.
+    Seed(Vec<ServedFault>),
+    Hazard(&'static ClientHazard),
+}
 
 /// A kind of fault that a seed can draw.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ServedFault {
     OfHosts(FaultKind),
-    /// An agent is killed, and its copy keeps running.
-    AgentCrash,
-    /// The same, and the agent returns with an empty data directory.
-    EmptyAgent,
-    /// An operator destroys a session.
-    DestroyedSession,
+    /// One that only copies can suffer.
+    OfCopies(AimedFault),
 }
 
 impl ServedFault {
-    pub const ALL: [ServedFault; 13] = {
-        use ServedFault::OfHosts;
+    pub const ALL: [ServedFault; 16] = {
+        use ServedFault::{OfCopies, OfHosts};
         [
             OfHosts(FaultKind::Partition),
             OfHosts(FaultKind::OneWay),
@@ -46,19 +49,29 @@ impl ServedFault {
             OfHosts(FaultKind::Stop),
             OfHosts(FaultKind::Freeze),
             OfHosts(FaultKind::LongFreeze),
-            ServedFault::AgentCrash,
-            ServedFault::EmptyAgent,
-            ServedFault::DestroyedSession,
+            OfCopies(AimedFault::AgentCrash),
+            OfCopies(AimedFault::EmptyAgent),
+            OfCopies(AimedFault::DestroyedSession),
+            OfCopies(AimedFault::LostResponse),
+            OfCopies(AimedFault::LostAcquire),
+            OfCopies(AimedFault::IndexReset),
         ]
     };
 
     pub fn word(self) -> &'static str {
         match self {
             ServedFault::OfHosts(kind) => kind.word(),
-            ServedFault::AgentCrash => "agent-crash",
-            ServedFault::EmptyAgent => "empty-agent",
-            ServedFault::DestroyedSession => "destroyed-session",
+            ServedFault::OfCopies(fault) => fault.word(),
         }
+    }
+
+    /// Whether a seed draws it without being asked. A seed's faults are the same in every release.
+    pub fn is_default(self) -> bool {
+        use AimedFault::{IndexReset, LostAcquire, LostResponse};
+        !matches!(
+            self,
+            ServedFault::OfCopies(LostResponse | LostAcquire | IndexReset)
+        )
     }
 
     /// A long freeze of servers would leave them without a quorum most of the time.
@@ -69,10 +82,15 @@ impl ServedFault {
         }
     }
 
-    fn strikes_copies(self) -> bool {
-        use FaultKind::{Partition, ProcessCrash};
-        self.of_cluster()
-            .is_none_or(|kind| matches!(kind, Partition | ProcessCrash))
+    /// What it is in the application's lane.
+    fn aimed(self) -> Option<AimedFault> {
+        match self {
+            ServedFault::OfHosts(FaultKind::Partition) => Some(AimedFault::Partition),
+            ServedFault::OfHosts(FaultKind::LongFreeze) => Some(AimedFault::Freeze),
+            ServedFault::OfHosts(FaultKind::ProcessCrash) => Some(AimedFault::ProcessCrash),
+            ServedFault::OfHosts(_) => None,
+            ServedFault::OfCopies(fault) => Some(fault),
+        }
     }
 }
 
@@ -83,44 +101,114 @@ const PAUSE: Range<u64> = 3_000..8_000;
 const SHORT: Range<u64> = 3_000..8_000;
 /// In milliseconds: how long an outage outlasts a session and its lock-delay, so that a successor gets to work.
 const TAKEOVER_MARGIN: Range<u64> = 4_000..10_000;
-/// The shortest outage: gossip has declared the node dead by then.
-const MIN_OUTAGE: Duration = Duration::from_secs(15);
-/// How long a fault waits for a lock to be held, if a program has a session.
-const HOLDER_TIMEOUT: Duration = Duration::from_secs(5);
+/// The judge ends the wait for a program to settle much sooner.
+const SETTLING_TIMEOUT: Duration = Duration::from_secs(3_600);
 
-/// What the simulator's own record of faults does not say.
-#[derive(Debug, Default)]
-pub(super) struct CopyFaults {
-    /// The crashes that spare the copy, by their positions among the injected faults, and their kinds.
-    pub of_agents_alone: Vec<(usize, ServedFault)>,
-    pub destroyed_sessions: Vec<FaultSpan>,
+/// Whether any index will be reset.
+pub(super) fn resets_indexes(spec: &ServeSpec) -> bool {
+    let reset = AimedFault::IndexReset;
+    match &spec.faults {
+        FaultSource::File => spec.story.aimed.iter().any(|event| event.fault == reset),
+        FaultSource::Seed(kinds) => kinds.contains(&ServedFault::OfCopies(reset)),
+        FaultSource::Hazard(hazard) => hazard.fault == Some(reset),
+    }
 }
 
-/// Injects and heals all faults, starting after the warm-up. `hosts` is the cluster's plan.
-pub(super) async fn inject(
-    spec: &ServeSpec,
-    hosts: &Plan,
-    cluster: &Cluster<RealAgent>,
-    record: &RefCell<CopyFaults>,
-) {
+/// Injects and heals all faults, after the warm-up and once the program has settled. It also sets the end of the run.
+/// `hosts` is the cluster's plan.
+pub(super) async fn inject(stage: &ServeStage<'_>, hosts: &Plan) {
+    let spec = stage.spec;
     KernelWait::after(spec.warm_up).await;
-    let Some(kinds) = &spec.drawn_faults else {
-        return what_if::inject(&spec.story, cluster).await;
+
+    if !spec.command.is_empty() && spec.faults != FaultSource::Seed(Vec::new()) {
+        until(SETTLING_TIMEOUT, || stage.outlook.get().has_settled).await;
+        say("the program has settled".to_owned());
+    }
+    stage.faults_begin.set(Some(now()));
+
+    let striker = Striker {
+        stage,
+        plan: hosts,
+        end: Nanos::MAX,
+    };
+    match &spec.faults {
+        FaultSource::File => inject_file(&striker).await,
+        FaultSource::Hazard(hazard) => inject_hazard(&striker, hazard).await,
+        FaultSource::Seed(kinds) => {
+            stage.end_after(spec.duration);
+
+            let plan = generate(hosts, kinds, spec.duration);
+            let end = now() + plan.storm.as_nanos() as Nanos;
+            let striker = Striker {
+                plan: &plan,
+                end,
+                ..striker
+            };
+            tokio::join!(biased; stage.cluster.inject_faults(&plan), run_lane(&striker, kinds));
+        }
+    }
+}
+
+async fn inject_file(striker: &Striker<'_>) {
+    let ServeStage { spec, cluster, .. } = striker.stage;
+    let strike = async |AimedEvent {
+                            during,
+                            fault,
+                            role,
+                        }: &AimedEvent| {
+        KernelWait::after(during.start).await;
+        let Some(&fallback) = striker.agents().first() else {
+            return;
+        };
+
+        let prey = match role {
+            CopyRole::Holder => striker.aim(fallback).await,
+            CopyRole::Copies => striker.prey(fallback),
+        };
+        striker
+            .strike(*fault, *role, &prey, during.end - during.start)
+            .await;
     };
 
-    let plan = generate(hosts, kinds, spec.duration);
-    let lane = ApplicationLane {
-        spec,
-        plan: &plan,
-        cluster,
-        record,
-        end: now() + plan.storm.as_nanos() as Nanos,
+    let begin = now();
+    let aimed = join_all(spec.story.aimed.iter().map(strike));
+    tokio::join!(biased; what_if::inject(&spec.story, cluster), aimed);
+
+    // An aimed fault may have waited for its moment, which must not shorten the time after it.
+    let elapsed = Duration::from_nanos(now() - begin);
+    let last_end = spec.story.aimed.iter().map(|it| it.during.end).max();
+    striker.stage.end_after(
+        spec.duration
+            .saturating_sub(last_end.unwrap_or(elapsed).min(elapsed)),
+    );
+}
+
+async fn inject_hazard(striker: &Striker<'_>, hazard: &ClientHazard) {
+    let stage = striker.stage;
+    let fallback = striker.agents()[0];
+    let prey = match hazard.role {
+        CopyRole::Holder => striker.aim(fallback).await,
+        CopyRole::Copies => striker.prey(fallback),
     };
-    tokio::join!(biased; cluster.inject_faults(&plan), lane.run(kinds));
+
+    let lasts = hazard.length(prey.outage());
+    let outlook = stage.outlook.get();
+    let quiet = hazard.quiet_time(outlook.takeover_time);
+    let elapsed = Duration::from_nanos(now() - stage.begin);
+    (stage.spec.announce)(ServeEvent::Forecast {
+        seconds: (elapsed + lasts + outlook.recovery_time.max(quiet)).as_secs(),
+    });
+
+    if let Some(fault) = hazard.fault {
+        striker.strike(fault, hazard.role, &prey, lasts).await;
+    }
+
+    let has_missed = hazard.fault.is_some() && stage.strikes.borrow().is_empty();
+    stage.end_after(if has_missed { Duration::ZERO } else { quiet });
 }
 
 /// The plan of the cluster's lanes.
-fn generate(hosts: &Plan, kinds: &[ServedFault], duration: Duration) -> Plan {
+pub(super) fn generate(hosts: &Plan, kinds: &[ServedFault], duration: Duration) -> Plan {
     let storm = duration - MAX_QUIET_TIME.min(duration / 4);
     let profile = FaultProfile {
         lasts: storm,
@@ -142,190 +230,60 @@ fn generate(hosts: &Plan, kinds: &[ServedFault], duration: Duration) -> Plan {
     plan
 }
 
-/// The copy that a fault strikes, and its session with the most locks.
-#[derive(Debug, PartialEq, Eq)]
-struct Prey {
-    agent: HostId,
-    session: Option<(String, SessionFact)>,
-}
-
-impl Prey {
-    /// The copy with the most locks, or else one with a session, or else `fallback`.
-    fn choose(facts: &ClusterFacts, agents: &[HostId], fallback: HostId) -> Prey {
-        let rank = |(id, session): &(&String, &SessionFact)| {
-            let locks = facts.locks.values().filter(|lock| lock.session == **id);
-            (locks.count(), session.agent == Some(fallback))
-        };
-        let of_copies = facts
-            .sessions
-            .iter()
-            .filter(|(_, it)| it.agent.is_some_and(|agent| agents.contains(&agent)));
-        let best = of_copies.max_by_key(rank);
-
-        Prey {
-            agent: best
-                .and_then(|(_, session)| session.agent)
-                .unwrap_or(fallback),
-            session: best.map(|(id, session)| (id.clone(), *session)),
-        }
+/// The application's lane.
+async fn run_lane(striker: &Striker<'_>, kinds: &[ServedFault]) {
+    let faults = Vec::from_iter(kinds.iter().filter_map(|kind| kind.aimed()));
+    let Plan { seed, storm, .. } = *striker.plan;
+    if faults.is_empty() || striker.agents().is_empty() {
+        return;
     }
 
-    /// An outage after which another copy can hold its locks.
-    fn outage(&self, rng: &mut Prng) -> Duration {
-        let takeover = self
-            .session
-            .as_ref()
-            .map_or(MIN_OUTAGE, |(_, session)| match session.ttl {
-                Some(_) => session.takeover_time(),
-                None => MIN_OUTAGE + session.lock_delay,
-            });
-        takeover.max(MIN_OUTAGE) + rng.millis(TAKEOVER_MARGIN)
-    }
-}
+    // A short run has room for one long fault. So consecutive seeds begin with each kind in turn.
+    let mut fault = faults[(seed % faults.len() as u64) as usize];
+    for number in 0.. {
+        let mut rng = Prng::new(seed, "application", number);
+        KernelWait::after(rng.millis(PAUSE).min(striker.time_left() / 2)).await;
 
-struct ApplicationLane<'a> {
-    spec: &'a ServeSpec,
-    plan: &'a Plan,
-    cluster: &'a Cluster<RealAgent>,
-    record: &'a RefCell<CopyFaults>,
-    /// No fault lasts beyond this.
-    end: Nanos,
-}
-
-impl ApplicationLane<'_> {
-    async fn run(&self, kinds: &[ServedFault]) {
-        let kinds = Vec::from_iter(kinds.iter().copied().filter(|kind| kind.strikes_copies()));
-        let agents = if self.spec.copies.is_empty() {
-            &self.plan.clients
-        } else {
-            &self.spec.copies
-        };
-        if kinds.is_empty() || agents.is_empty() {
+        let prey = striker.aim(*rng.pick(striker.agents())).await;
+        if striker.time_left() < Duration::from_millis(SHORT.start) {
             return;
         }
 
-        // A short run has room for one long fault. So consecutive seeds begin with each kind in turn.
-        let mut kind = kinds[(self.plan.seed % kinds.len() as u64) as usize];
-        for number in 0.. {
-            let mut rng = Prng::new(self.plan.seed, "application", number);
-            KernelWait::after(rng.millis(PAUSE).min(self.time_left() / 2)).await;
-
-            let has_settled =
-                |facts: ClusterFacts| facts.sessions.is_empty() || !facts.locks.is_empty();
-            until(HOLDER_TIMEOUT.min(self.time_left() / 2), || {
-                self.facts().is_some_and(has_settled)
-            })
-            .await;
-            if self.time_left() < Duration::from_millis(SHORT.start) {
-                return;
-            }
-
-            let prey = Prey::choose(&self.facts().unwrap_or_default(), agents, *rng.pick(agents));
-            self.strike(kind, &prey, &mut rng).await;
-            kind = *rng.pick(&kinds);
-        }
-    }
-
-    fn time_left(&self) -> Duration {
-        Duration::from_nanos(self.end.saturating_sub(now()))
-    }
-
-    fn facts(&self) -> Option<ClusterFacts> {
-        let state = leader_state(self.cluster)?;
-        Some(ClusterFacts::of(&state, |node| self.spec.agent_named(node)))
-    }
-
-    async fn strike(&self, kind: ServedFault, prey: &Prey, rng: &mut Prng) {
-        let target = FaultTarget::At(prey.agent);
-        let outage = prey.outage(rng);
+        let outage = prey.outage() + rng.millis(TAKEOVER_MARGIN);
         let short = rng.millis(SHORT);
-
-        let (fault, lasts) = match kind {
-            ServedFault::OfHosts(FaultKind::Partition) => (Fault::Isolate(target), outage),
-            ServedFault::OfHosts(FaultKind::LongFreeze) => (Fault::Freeze(target), outage),
-            ServedFault::OfHosts(_) => (Fault::Crash(target, Crash::Process), short),
-            ServedFault::AgentCrash => (
-                Fault::Crash(target, Crash::Process),
-                *rng.pick(&[short, outage]),
-            ),
-            ServedFault::EmptyAgent => (Fault::Wipe(target), short),
-            ServedFault::DestroyedSession => return self.destroy_session(prey).await,
+        let lasts = match fault {
+            AimedFault::Partition | AimedFault::Freeze | AimedFault::LostAcquire => outage,
+            AimedFault::AgentCrash => *rng.pick(&[short, outage]),
+            _ => short,
         };
 
-        let position = world::with(|w| w.injected.len());
-        let active = self.cluster.faults.inject(
-            &fault,
-            self.cluster.leader().or(self.plan.servers.first().copied()),
-        );
-        if !matches!(kind, ServedFault::OfHosts(_)) {
-            self.record
-                .borrow_mut()
-                .of_agents_alone
-                .push((position, kind));
-            say(format!(
-                "only the agent of {} is down, and its clients keep running",
-                prey.agent
-            ));
-        }
-
-        let session = prey
-            .session
-            .as_ref()
-            .map(|(_, session)| *session)
-            .unwrap_or_default();
+        let session = prey.session_fact();
         let shortest = session.ttl.unwrap_or_default() + session.lock_delay;
-        if lasts == outage && self.plan.storm < shortest + Duration::from_millis(PAUSE.end) {
+        if lasts == outage && storm < shortest + Duration::from_millis(PAUSE.end) {
             say(format!(
                 "the run is too short to outlast the TTL and the lock-delay of {shortest:?}: raise --for"
             ));
         }
 
-        KernelWait::after(lasts.min(self.time_left())).await;
-        self.cluster.faults.heal(active);
-    }
-
-    async fn destroy_session(&self, prey: &Prey) {
-        let Some((id, session)) = &prey.session else {
-            return;
+        let role = if fault.tampers() {
+            CopyRole::Copies
+        } else {
+            CopyRole::Holder
         };
-
-        let from = now();
-        let server = self.cluster.leader().unwrap_or(self.plan.servers[0]);
-        let path = format!("/v1/session/destroy/{id}");
-        let destruction = insist(server, Method::PUT, &path, &Value::Null);
-        let is_destroyed = tokio::select! {
-            biased;
-            result = destruction => result.is_ok(),
-            () = KernelWait::after(self.time_left()) => false,
-        };
-        if !is_destroyed {
-            return;
-        }
-
-        let fault = format!("destroy session {id}");
-        say(format!("fault: {fault} of {}", prey.agent));
-        let to = Some(now());
-        self.record
-            .borrow_mut()
-            .destroyed_sessions
-            .push(FaultSpan { fault, from, to });
+        striker.strike(fault, role, &prey, lasts).await;
 
         // The next fault should meet the successor.
-        KernelWait::after(session.lock_delay.min(self.time_left())).await;
+        if fault == AimedFault::DestroyedSession {
+            KernelWait::after(session.lock_delay.min(striker.time_left())).await;
+        }
+        fault = *rng.pick(&faults);
     }
-}
-
-fn say(text: String) {
-    world::with(|w| w.note(Topic::Fault, text));
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{
-        ClusterFacts, Duration, FaultKind, HostId, Plan, Prey, Prng, ServedFault, SessionFact,
-        generate,
-    };
-    use crate::tools::serve::facts::LockFact;
+    use super::{Duration, FaultKind, Plan, ServedFault, generate};
+    use sim_record::HostId;
 
     #[test]
     fn a_seed_repeats_the_faults_of_the_cluster_and_leaves_time_to_recover() {
@@ -353,35 +311,5 @@ mod tests {
                 []
             );
         }
-    }
-
-    #[test]
-    fn an_outage_strikes_the_holder_and_outlasts_its_session_and_lock_delay() {
-        let agents = [4, 5, 6].map(HostId);
-        let session = |agent: HostId| {
-            let fact = SessionFact {
-                agent: Some(agent),
-                ttl: Some(Duration::from_secs(15)),
-                lock_delay: Duration::from_secs(15),
-            };
-            (agent.to_string(), fact)
-        };
-        let lock = LockFact {
-            session: agents[1].to_string(),
-            generation: Default::default(),
-        };
-        let facts = ClusterFacts {
-            sessions: agents.map(session).into(),
-            locks: [("leader".to_owned(), lock)].into(),
-            ..ClusterFacts::default()
-        };
-
-        let prey = Prey::choose(&facts, &agents, agents[0]);
-        assert_eq!(prey.agent, agents[1]);
-        assert!(prey.outage(&mut Prng::new(0, "test", 0)) > Duration::from_secs(45));
-        assert_eq!(
-            Prey::choose(&ClusterFacts::default(), &agents, agents[2]).agent,
-            agents[2]
-        );
     }
 }

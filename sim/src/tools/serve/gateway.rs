@@ -3,8 +3,9 @@
 //! The real sockets belong to tasks of the agent's own process. So they close when it dies, and hang while it is
 //! frozen.
 
+use super::framing::MAX_HEAD_BYTES;
 use super::reactor::{Readiness, RealSocket};
-use super::tap::{HttpExchange, HttpTap};
+use super::tap::{HttpTap, QueryReplay, TapLink};
 use crate::harness::dns::DNS;
 use crate::harness::real_agent::HTTP;
 use crate::harness::script::until;
@@ -22,9 +23,8 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, copy_bidirectional};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional};
 use tokio::sync::Semaphore;
-use tokio::sync::mpsc::UnboundedSender;
 
 /// With fixed ports, an agent's DNS port is this far above its HTTP port.
 pub(crate) const DNS_PORT_OFFSET: u16 = 100;
@@ -105,11 +105,7 @@ fn reserve_port(port: u16) -> io::Result<(SocketAddr, OwnedFd)> {
 }
 
 /// Serves the ports of the agent on `host`, for as long as its process lives. It returns only if one cannot be bound.
-pub(super) async fn serve(
-    host: HostId,
-    ports: &AgentPorts,
-    exchanges: UnboundedSender<HttpExchange>,
-) -> io::Result<()> {
+pub(super) async fn serve(host: HostId, ports: &AgentPorts, taps: TapLink) -> io::Result<()> {
     until(START_TIMEOUT, || has_started(host)).await;
 
     // The task of the previous process may not have been dropped yet.
@@ -120,14 +116,19 @@ pub(super) async fn serve(
     let dns_udp = RealSocket::new(UdpSocket::bind(ports.dns)?)?;
 
     let count_query = || _ = ports.dns_queries.fetch_add(1, Ordering::Relaxed);
-    let counted = |stream| {
+    let relay_dns = |mut real: RealSocket<TcpStream>| {
         count_query();
-        stream
+        async move {
+            let mut simulated = tcp::connect(host.addr(DNS)).await?;
+            copy_bidirectional(&mut real, &mut simulated)
+                .await
+                .map(drop)
+        }
     };
     tokio::join!(
         biased;
-        accept(&http, host.addr(HTTP), |stream| HttpTap::new(stream, host, exchanges.clone())),
-        accept(&dns_tcp, host.addr(DNS), counted),
+        accept(&http, |real| relay_http(HttpTap::new(real, host, taps.clone()), host.addr(HTTP))),
+        accept(&dns_tcp, relay_dns),
         relay_datagrams(Arc::new(dns_udp), host.addr(DNS), count_query),
     );
     Ok(())
@@ -144,7 +145,7 @@ fn has_started(host: HostId) -> bool {
 pub(super) async fn stand_in(
     host: HostId,
     ports: &AgentPorts,
-    exchanges: &UnboundedSender<HttpExchange>,
+    taps: &TapLink,
     has_copy: impl Fn() -> bool,
 ) {
     let is_needed = || !has_started(host) && has_copy();
@@ -160,7 +161,7 @@ pub(super) async fn stand_in(
             tokio::select! {
                 biased;
                 _ = until(STAND_IN_PERIOD, || !is_needed()) => {}
-                _ = drop_requests(host, &listener, exchanges) => {}
+                _ = drop_requests(host, &listener, taps) => {}
             }
         }
     }
@@ -169,13 +170,13 @@ pub(super) async fn stand_in(
 async fn drop_requests(
     host: HostId,
     listener: &RealSocket<TcpListener>,
-    exchanges: &UnboundedSender<HttpExchange>,
+    taps: &TapLink,
 ) -> io::Result<()> {
     loop {
         let (stream, _) = listener
             .when(Readiness::Readable, TcpListener::accept)
             .await?;
-        let mut tap = HttpTap::new(RealSocket::new(stream)?, host, exchanges.clone());
+        let mut tap = HttpTap::new(RealSocket::new(stream)?, host, taps.clone());
 
         drop(Sim::spawn(async move {
             let mut request = vec![0; STAND_IN_BYTES];
@@ -186,12 +187,9 @@ async fn drop_requests(
     }
 }
 
-async fn accept<S>(
-    listener: &RealSocket<TcpListener>,
-    to: SocketAddr,
-    wrap: impl Fn(RealSocket<TcpStream>) -> S,
-) where
-    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+async fn accept<F>(listener: &RealSocket<TcpListener>, relay: impl Fn(RealSocket<TcpStream>) -> F)
+where
+    F: Future<Output = io::Result<()>> + Send + 'static,
 {
     let accept = |listener: &TcpListener| {
         let (stream, _) = listener.accept()?;
@@ -205,12 +203,37 @@ async fn accept<S>(
             continue;
         };
 
-        let mut real = wrap(real);
-        drop(Sim::spawn(async move {
-            let mut simulated = tcp::connect(to).await?;
-            copy_bidirectional(&mut real, &mut simulated).await
-        }));
+        drop(Sim::spawn(relay(real)));
     }
+}
+
+async fn relay_http(mut tap: HttpTap<RealSocket<TcpStream>>, to: SocketAddr) -> io::Result<()> {
+    let mut simulated = tcp::connect(to).await?;
+
+    loop {
+        let copied = copy_bidirectional(&mut tap, &mut simulated).await;
+        let Some(QueryReplay { head, shift }) = tap.take_replay() else {
+            return copied.map(drop);
+        };
+
+        simulated = tcp::connect(to).await?;
+        simulated.write_all(&head).await?;
+        let head = read_head(&mut simulated).await?;
+        tap.write_all(shift.apply(&head).as_bytes()).await?;
+    }
+}
+
+/// Reads a response's head, and no byte of its body.
+async fn read_head(stream: &mut tcp::Stream) -> io::Result<String> {
+    let mut head = Vec::new();
+
+    while !head.ends_with(b"\r\n\r\n") {
+        if head.len() == MAX_HEAD_BYTES {
+            return Err(io::ErrorKind::InvalidData.into());
+        }
+        head.push(stream.read_u8().await?);
+    }
+    String::from_utf8(head).map_err(io::Error::other)
 }
 
 async fn relay_datagrams(real: Arc<RealSocket<UdpSocket>>, to: SocketAddr, count_query: impl Fn()) {

@@ -245,7 +245,7 @@ impl CreatedSession {
                 self.holds_lock |= is_done;
             }
             KvEffect::Release => self.holds_lock = false,
-            KvEffect::Write | KvEffect::Delete => {}
+            KvEffect::Write | KvEffect::Delete | KvEffect::DeleteTree => {}
         }
     }
 

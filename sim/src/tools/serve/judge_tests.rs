@@ -2,7 +2,7 @@ use super::facts::{ClusterFacts, LockFact, SessionFact};
 use super::judge::ProgramJudge;
 use super::leaders::LeaderPatterns;
 use super::notes::Misuse::{self, *};
-use super::tap::HttpExchange;
+use super::tap::{HttpExchange, Undelivered};
 use muster_checker::Nanos;
 use regex::Regex;
 use sim_record::HostId;
@@ -17,6 +17,9 @@ struct Trial {
     judge: ProgramJudge,
     now: Nanos,
     lock: Option<LockFact>,
+    /// The sessions that have locked the key `slots/SESSION`, and those that have ended.
+    contenders: Vec<String>,
+    ended: Vec<String>,
     ttl: Option<Duration>,
     /// The instance `web` of client `A`, and its critical check.
     instance: Option<Option<String>>,
@@ -27,20 +30,50 @@ fn agent(client: &str) -> HostId {
     HostId(if client.ends_with('A') { 1 } else { 2 })
 }
 
+/// Reads `CLIENT METHOD ROUTE STATUS BODY`. The body is that of both messages, and the index. A slow client's request
+/// has begun at time 0.
+pub(super) fn exchange(now: Nanos, line: &str) -> Option<HttpExchange> {
+    let [client, method, route, status, body] = Vec::from_iter(line.split(' '))[..] else {
+        return None;
+    };
+
+    Some(HttpExchange {
+        agent: agent(client),
+        from: if client.starts_with("slow") { 0 } else { now },
+        to: now,
+        method: method.to_owned(),
+        target: format!("/v1/{route}"),
+        request: body.into(),
+        status: status.parse().ok(),
+        index: body.parse().ok(),
+        response: body.into(),
+        undelivered: match status {
+            "lost" => Some(Undelivered::Lost),
+            "cancelled" => Some(Undelivered::Cancelled),
+            _ => None,
+        },
+    })
+}
+
 impl Trial {
-    /// Plays requests (`CLIENT METHOD ROUTE STATUS BODY`) and events, `pause` milliseconds apart. The body is that of
-    /// both messages, and the index.
+    /// Plays [requests](exchange) and events, `pause` milliseconds apart.
     fn play(pause: u64, lines: &[&str]) -> Trial {
         let patterns = LeaderPatterns {
             begins: Regex::new("leading").unwrap(),
             ends: Regex::new("not-leading").ok(),
             max_overlap: Duration::from_secs(2),
         };
+        let patterns = lines
+            .iter()
+            .any(|it| it.ends_with("leading"))
+            .then_some(patterns);
         let names = ["A", "B"].map(|name| (agent(name), name.to_owned()));
         let mut trial = Trial {
-            judge: ProgramJudge::new(0, names.into(), Some(patterns)),
+            judge: ProgramJudge::new(0, names.into(), patterns),
             now: 0,
             lock: None,
+            contenders: Vec::new(),
+            ended: Vec::new(),
             ttl: Some(Duration::from_secs(10)),
             instance: None,
             frozen: BTreeSet::new(),
@@ -63,6 +96,8 @@ impl Trial {
                 })
             }
             ["free"] => self.lock = None,
+            ["contends", session] => self.contenders.push(session.to_owned()),
+            ["ends", session] => self.ended.push(session.to_owned()),
             ["no-ttl"] => self.ttl = None,
             ["healthy"] => self.instance = Some(None),
             ["critical"] => self.instance = Some(Some("ttl".to_owned())),
@@ -80,21 +115,18 @@ impl Trial {
             ["kill", client] => self.judge.forget(self.now, agent(client)),
             ["exit", client] => self.judge.count_exit(self.now, agent(client)),
             [client, "says", text] => self.judge.read(self.now, agent(client), text),
-            [client, method, route, status, body] => self.judge.observe(&HttpExchange {
-                agent: agent(client.trim_start_matches("slow")),
-                from: if client.starts_with("slow") {
-                    0
-                } else {
-                    self.now
-                },
-                to: self.now,
-                method: method.to_owned(),
-                target: format!("/v1/{route}"),
-                request: body.into(),
-                status: status.parse().ok(),
-                index: body.parse().ok(),
-                response: body.into(),
-            }),
+            ["down", client] => self.judge.refuse(self.now, agent(client)),
+            ["cut", client] => self.judge.strike(self.now, agent(client)),
+            ["end"] => self.judge.conclude(self.now),
+            [_, _, _, status, _] => {
+                let exchange = exchange(self.now, line).unwrap();
+                if exchange.is_blocking() {
+                    self.judge.observe_waiting(&exchange);
+                }
+                if status != "waits" {
+                    self.judge.observe(&exchange);
+                }
+            }
             _ => assert!(words.len() <= 2, "{line}"),
         }
         self.judge.check_leaders(self.now, &self.frozen);
@@ -114,7 +146,8 @@ impl Trial {
             .clone()
             .map(|critical| ((agent("A"), "web".to_owned()), critical));
 
-        ClusterFacts {
+        let mut facts = ClusterFacts {
+            index: 100,
             sessions: ["SA", "SB"].map(session).into(),
             locks: self
                 .lock
@@ -122,7 +155,20 @@ impl Trial {
                 .map(|lock| ("leader".to_owned(), lock.clone()))
                 .collect(),
             instances: instance.into_iter().collect(),
+        };
+
+        for session in &self.contenders {
+            let lock = LockFact {
+                session: session.clone(),
+                generation: (0, 1),
+            };
+            facts.locks.insert(format!("slots/{session}"), lock);
         }
+        facts.sessions.retain(|id, _| !self.ended.contains(id));
+        facts
+            .locks
+            .retain(|_, lock| !self.ended.contains(&lock.session));
+        facts
     }
 
     fn codes(&self) -> Vec<Misuse> {
@@ -280,7 +326,7 @@ fn a_wanted_lock_must_get_a_holder() {
 
     let silent = lost(&[]).recover("held SB");
     assert!(
-        silent[0].ends_with("no request about it or its session since."),
+        silent[0].ends_with("has neither read it nor contended again since."),
         "{silent:?}"
     );
 
@@ -421,4 +467,393 @@ fn a_renewal_is_late_after_the_ttl_unless_the_client_was_frozen() {
     );
     assert_eq!(found(11_000, &[CREATE, "freeze A", RENEW]), []);
     assert_eq!(found(11_000, &[CREATE, "A GET kv/a 500 -", RENEW]), []);
+}
+
+const A_RENEWS: &str = "A PUT session/renew/SA 200 -";
+
+#[test]
+fn a_cas_fences_only_if_its_index_is_older_than_the_successors_write() {
+    const A_COMPARES: &str = "A PUT kv/state?cas=5 200 true";
+    const B_COMPARES: &str = "B PUT kv/state?cas=6 200 true";
+    let after = |before: &[&str], after: &[&str]| {
+        Trial::play(
+            100,
+            &[&["held SA", A_COMPARES], before, &["held SB"], after].concat(),
+        )
+    };
+
+    let fresh = after(&[], &[B_COMPARES, A_COMPARES]);
+    assert_eq!(fresh.codes(), [UnfencedWrite]);
+    assert!(fresh.judge.notes[0].summary.contains("freshly read index"));
+    assert_eq!(after(&[], &[A_COMPARES, B_COMPARES]).codes(), []);
+
+    let counter = after(&[B_COMPARES, B_COMPARES], &[B_COMPARES, A_COMPARES, "end"]);
+    assert_eq!(counter.codes(), []);
+    assert!(counter.judge.caveats()[0].contains("also write \"state\""));
+}
+
+#[test]
+fn a_former_holder_must_not_even_try_an_unfenced_write_beyond_its_lease() {
+    let tried = |pause, write| found(pause, &["held SA", A_RENEWS, "held SB", B_WRITES, write]);
+
+    assert_eq!(tried(4_000, "A PUT kv/state 500 -"), [UnfencedWrite]);
+    assert_eq!(tried(3_000, "A PUT kv/state 500 -"), []);
+    assert_eq!(tried(4_000, "A PUT kv/state?fence=T 500 -"), []);
+}
+
+#[test]
+fn a_refused_contender_must_not_do_just_what_the_holder_does() {
+    let rounds = |round: &[&str]| {
+        Trial::play(
+            400,
+            &[&["held SA"], &round.repeat(4)[..], &["end"]].concat(),
+        )
+    };
+    let alike = [A_ACQUIRES, A_WRITES, B_IS_REFUSED, B_WRITES];
+
+    assert_eq!(rounds(&alike).codes(), [RefusedLeader]);
+    assert!(rounds(&alike).judge.caveats().is_empty());
+
+    let in_turns = [
+        A_WRITES,
+        B_IS_REFUSED,
+        B_WRITES,
+        "A PUT kv/leader?release=SA 200 true",
+    ];
+    assert_eq!(rounds(&in_turns).codes(), [RefusedLeader]);
+
+    for round in [
+        &[&alike[..], &["A PUT kv/plan 200 true"]].concat()[..],
+        &[&alike[..], &["A says working"]].concat(),
+        &[A_WRITES, B_IS_REFUSED, B_WRITES],
+        &[
+            A_ACQUIRES,
+            A_WRITES,
+            B_IS_REFUSED,
+            "B PUT kv/state?cas=1 200 true",
+        ],
+    ] {
+        let trial = rounds(round);
+        assert_eq!(trial.codes(), [], "{round:?}");
+        assert!(trial.judge.caveats()[0].contains("\"state\""), "{round:?}");
+    }
+}
+
+#[test]
+fn only_its_holder_may_delete_a_lock() {
+    const DELETES: &str = "slowA DELETE kv/leader 200 true";
+    let ending =
+        |holder, lines: &[&str]| found(300, &[&[holder, "free"], lines, &["-"; 4]].concat());
+
+    assert_eq!(ending("held SB", &[DELETES]), [DeletedLock]);
+    assert_eq!(
+        ending(
+            "held SB",
+            &["slowA DELETE kv/lead?recurse 200 true", "held SA"]
+        ),
+        [DeletedLock]
+    );
+
+    assert_eq!(ending("held SA", &[DELETES]), []);
+    assert_eq!(ending("held SB", &["A DELETE kv/leader 200 true"]), []);
+    assert_eq!(ending("held SB", &["slowA DELETE kv/lead 200 true"]), []);
+    assert_eq!(
+        ending("held SB", &["slowA DELETE kv/leader?cas=1 200 false"]),
+        []
+    );
+    assert_eq!(
+        ending(
+            "held SB",
+            &[DELETES, "slowB PUT kv/leader?release=SB 200 true"]
+        ),
+        []
+    );
+}
+
+#[test]
+fn a_former_leader_must_stop_printing_what_only_leaders_print() {
+    let takeover = |before: &[&str], line| {
+        let calm = [
+            &[
+                B_IS_REFUSED,
+                "held SA",
+                "A says job-1",
+                "A says job-2",
+                "A says job-3",
+            ],
+            before,
+        ]
+        .concat();
+        found(
+            1_000,
+            &[&calm[..], &["held SB"], &["B says job-4", line].repeat(8)].concat(),
+        )
+    };
+
+    assert_eq!(takeover(&[], "A says job-5"), [TwoLeaders]);
+    assert_eq!(takeover(&[], "A says waiting"), []);
+    assert_eq!(takeover(&["B says job-9"], "A says job-5"), []);
+    assert_eq!(
+        takeover(&["A PUT kv/state?fence=T 200 true"], "A says job-5"),
+        []
+    );
+}
+
+#[test]
+fn a_blocking_query_keeps_a_wish_alive_and_a_new_session_replaces_it() {
+    let refused =
+        |lines: &[&str]| Trial::play(1_000, &[&["held SA", "free", B_IS_REFUSED], lines].concat());
+
+    let asleep = refused(&["B GET kv/leader?index=7 waits -"]).recover("-");
+    assert!(asleep[0].contains("the end of a lock-delay"), "{asleep:?}");
+    assert_eq!(
+        refused(&[]).recover("B GET kv/leader?index=7 200 7").len(),
+        1
+    );
+    assert_eq!(
+        refused(&[]).recover("B PUT session/renew/SB 200 -").len(),
+        1
+    );
+    assert!(
+        refused(&["B GET kv/other?index=7 waits -"])
+            .recover("-")
+            .is_empty()
+    );
+
+    let starts_over = [
+        "held SA",
+        A_ACQUIRES,
+        "A PUT kv/slot?acquire=NEW 200 false",
+        "free",
+    ];
+    let after = |line| {
+        Trial::play(1_000, &[&starts_over[..], &[line]].concat())
+            .recover("-")
+            .len()
+    };
+    assert_eq!(
+        ["-", "slowA PUT session/renew/SA 200 -", A_RENEWS].map(after),
+        [0, 0, 1]
+    );
+}
+
+#[test]
+fn a_failed_renewal_is_no_reaction_to_a_lost_lock() {
+    let lost = [
+        "held SA",
+        A_ACQUIRES,
+        "held SB",
+        "A PUT session/renew/SA 404 -",
+    ];
+
+    assert_eq!(Trial::play(1_000, &lost).recover("-").len(), 1);
+    assert!(
+        Trial::play(1_000, &lost)
+            .recover("A PUT session/create 200 -")
+            .is_empty()
+    );
+}
+
+#[test]
+fn a_lock_must_not_stay_with_a_session_whose_acquire_was_lost() {
+    const ANEW: &str = "A PUT kv/leader?acquire=NEW 200 false";
+    let lost = || {
+        Trial::play(
+            1_000,
+            &[
+                "held SA",
+                "A PUT kv/leader?acquire=SA lost -",
+                ANEW,
+                A_RENEWS,
+            ],
+        )
+    };
+
+    assert!(lost().recover(ANEW)[0].contains("its own earlier session"));
+    assert!(lost().recover(A_ACQUIRES).is_empty());
+}
+
+const WATCHES: &str = "A GET health/service/web?index=7 200 7";
+
+#[test]
+fn a_watch_must_go_on_after_an_error_but_may_stop_after_a_result() {
+    const FAILS: &str = "A GET health/service/web?index=7 500 -";
+    const CANCELS: &str = "slowA GET health/service/web?index=7 cancelled -";
+    let notes = |lines: &[&str]| Trial::play(400, lines).recover("-").len();
+
+    assert_eq!(notes(&[WATCHES, FAILS]), 1);
+    assert_eq!(notes(&[WATCHES, "down A"]), 1);
+    assert_eq!(notes(&[WATCHES, "cut A", CANCELS]), 1);
+    assert_eq!(
+        notes(&[&["A GET kv/flag 200 7"; 7][..], &["A GET kv/flag 500 -"]].concat()),
+        1
+    );
+
+    assert_eq!(notes(&[WATCHES]), 0);
+    assert_eq!(notes(&[WATCHES, CANCELS]), 0);
+    assert_eq!(notes(&[WATCHES, "-", "-", "-", "down A"]), 0);
+    assert_eq!(
+        notes(&[WATCHES, FAILS, "A GET health/service/web?stale 200 7"]),
+        0
+    );
+    assert_eq!(
+        notes(&[WATCHES, FAILS, "A GET health/service/web?index=7 waits -"]),
+        0
+    );
+    assert_eq!(notes(&[WATCHES, FAILS, "kill A"]), 0);
+    assert_eq!(notes(&["A GET kv/flag 500 -"]), 0);
+
+    let of_leader = Trial::play(400, &["held SA", WATCHES, FAILS, "held SB"]);
+    assert!(of_leader.judge.caveats()[0].contains("health/service/web"));
+    assert!(of_leader.recover("-").is_empty());
+}
+
+#[test]
+fn a_watch_must_follow_an_index_that_goes_backwards() {
+    let after_reset = |next| {
+        let lines = [
+            "A GET kv/a?index=7 200 900",
+            "A GET kv/a?index=900 200 7",
+            next,
+        ];
+        Trial::play(400, &lines).recover("-")
+    };
+
+    assert!(
+        after_reset("A GET kv/a?index=900 waits -")[0].contains("index 900, which went back to 7")
+    );
+    assert!(after_reset("A GET kv/a?index=7 waits -").is_empty());
+    assert!(after_reset("A GET kv/a?index=0 200 7").is_empty());
+}
+
+#[test]
+fn a_loop_that_never_waits_spins_with_or_without_an_index() {
+    assert_eq!(found(10, &["A GET kv/a 200 7"; 200]), [SpinningQuery]);
+    assert_eq!(
+        found(100, &["A GET kv/a?index=3 200 7"; 30]),
+        [SpinningQuery]
+    );
+
+    assert_eq!(found(100, &["A GET kv/a 200 7"; 200]), []);
+    assert_eq!(found(100, &["A GET kv/a?index=7 200 7"; 30]), []);
+}
+
+#[test]
+fn a_retry_must_not_repeat_a_change_that_was_applied() {
+    let play = |writes: &[&str]| {
+        let line = |write: &&str| match *write {
+            "-" | "end" => (*write).to_owned(),
+            _ => format!("A PUT kv/{write}"),
+        };
+        let lines = Vec::from_iter(writes.iter().chain(&["end"]).map(line));
+        Trial::play(500, &Vec::from_iter(lines.iter().map(String::as_str)))
+    };
+    let list = ["l 200 []", "l 200 [a]", "l 200 [a,b]", "l lost [a,b,c]"];
+    let queue = ["q/1 200 a", "q/2 200 b", "q/3 200 c", "q/4 lost d"];
+    let counter = [
+        "n 200 0", "-", "n 200 1", "-", "n 200 2", "-", "n 200 3", "-", "n lost 4",
+    ];
+
+    for (writes, next, expected) in [
+        (&list[..], &["l 200 [a,b,c,c]"][..], &[RepeatedWrite][..]),
+        (&list, &["l 200 [a,b,c,d]"], &[]),
+        (&list, &["l 200 [a,b,c]"], &[]),
+        (&queue, &["q/5 200 d"], &[RepeatedWrite]),
+        (&queue, &["q/4 200 d"], &[]),
+        (&counter, &["n 200 5"], &[RepeatedWrite]),
+    ] {
+        assert_eq!(play(&[writes, next].concat()).codes(), expected, "{next:?}");
+    }
+
+    let in_step = play(&[&counter[..], &["-", "n 200 5"]].concat());
+    assert_eq!(in_step.codes(), []);
+    assert!(in_step.judge.caveats()[0].contains("\"n\" may be a retry"));
+}
+
+#[test]
+fn only_what_has_occurred_counts_as_checked() {
+    let checked = |lines: &[&str]| Trial::play(6_000, lines).judge.checked();
+
+    assert_eq!(checked(&["A GET kv/a 200 7", A_WRITES]), [""; 0]);
+    assert_eq!(checked(&[WATCHES, A_RENEWS]), ["watches", "renewals"]);
+    assert_eq!(
+        checked(&["held SA", B_IS_REFUSED, A_WRITES]),
+        ["refused contenders"]
+    );
+    assert_eq!(
+        checked(&["held SA", "held SB", B_WRITES]),
+        ["unfenced writes", "refused contenders"]
+    );
+}
+
+#[test]
+fn a_program_has_settled_when_every_copy_works_and_its_lock_is_held() {
+    let has_settled = |lines: &[&str]| {
+        let trial = Trial::play(1_000, lines);
+        trial.judge.has_settled(trial.now, &["A", "B"].map(agent))
+    };
+    let calm = ["-"; 3];
+
+    assert!(has_settled(
+        &[&["held SA", A_ACQUIRES, B_IS_REFUSED], &calm[..]].concat()
+    ));
+    assert!(!has_settled(&[
+        "held SA",
+        A_ACQUIRES,
+        B_IS_REFUSED,
+        "-",
+        "-"
+    ]));
+    assert!(!has_settled(
+        &[&["held SA", A_ACQUIRES], &calm[..]].concat()
+    ));
+    assert!(!has_settled(
+        &[&[A_RENEWS, B_IS_REFUSED], &calm[..]].concat()
+    ));
+    assert!(!has_settled(&["-"; 59]));
+
+    assert!(has_settled(&[&[A_RENEWS], &["-"; 30][..]].concat()));
+    assert!(has_settled(&["-"; 60]));
+}
+
+#[test]
+fn a_semaphore_must_not_keep_the_slot_of_an_ended_session_from_a_contender() {
+    let notes = |waiter, next| {
+        let lines = [
+            "contends SA",
+            "A PUT kv/slots/.lock?cas=0 200 [SA]",
+            waiter,
+            "ends SA",
+        ];
+        Trial::play(1_000, &lines).recover(next).len()
+    };
+
+    assert_eq!(notes("contends SB", "-"), 1);
+    assert_eq!(
+        notes("contends SB", "B PUT kv/slots/.lock?cas=4 200 [SB]"),
+        0
+    );
+    assert_eq!(notes("-", "-"), 0);
+}
+
+#[test]
+fn a_holder_whose_acquire_was_lost_must_work_or_let_go() {
+    let notes = |earlier, next| {
+        let lines = [
+            "held SB",
+            earlier,
+            "held SA",
+            "A PUT kv/leader?acquire=SA lost -",
+        ];
+        Trial::play(1_000, &lines).recover(next)
+    };
+    const WAITS: &str = "A GET kv/leader?index=7 200 7";
+    const READS: &str = "A GET kv/leader 200 7";
+
+    for earlier in [B_WRITES, "B PUT kv/leader?release=SB 200 true"] {
+        assert!(notes(earlier, WAITS)[0].contains("neither works nor lets go"));
+        assert!(notes(earlier, A_WRITES).is_empty());
+        assert!(notes(earlier, A_ACQUIRES).is_empty());
+    }
+    assert!(notes(READS, WAITS).is_empty());
 }

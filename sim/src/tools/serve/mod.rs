@@ -8,8 +8,10 @@ mod director;
 mod drawing;
 mod facts;
 mod faults;
+mod framing;
 mod gateway;
 mod habits;
+mod hazards;
 mod judge;
 #[cfg(test)]
 mod judge_tests;
@@ -17,17 +19,34 @@ mod leaders;
 mod locks;
 mod monitor;
 mod notes;
+mod queue;
 mod reactor;
 mod recovery;
+mod regression;
 mod requests;
+mod retries;
+mod semaphores;
+mod settling;
+mod shrinking;
+mod stage;
+mod strikes;
 mod supervisor;
+mod tampering;
 mod tap;
+mod watches;
+mod wishes;
+mod work;
+mod writers;
 
 pub(crate) use copies::RestartPolicy;
-pub(crate) use faults::ServedFault;
+pub(crate) use faults::{FaultSource, ServedFault};
 pub(crate) use gateway::DNS_PORT_OFFSET;
+pub(crate) use hazards::{HAZARDS, HazardOutcome};
 pub(crate) use leaders::LeaderPatterns;
 pub(crate) use notes::{Misuse, MisuseNote};
+pub(crate) use queue::RunQueue;
+pub(crate) use regression::Regression;
+pub(crate) use shrinking::{FaultShrinker, SHRINKING_TRIES};
 pub(crate) use supervisor::{SUPERVISE, supervise};
 
 use super::what_if::{self, WhatIf};
@@ -35,10 +54,11 @@ use crate::harness::cluster::Sidecar;
 use crate::harness::run::{ViewOptions, simulate_with};
 use crate::harness::script::configure;
 use crate::harness::{Cluster, RealAgent};
-use director::{Director, ServeStage};
+use director::Director;
 use drawing::PageAdditions;
 use futures_util::future::join_all;
 use gateway::AgentPorts;
+use hazards::RunExposure;
 use muster_checker::Nanos;
 use muster_checker::page::Page;
 use muster_model::simulation::switches;
@@ -47,22 +67,25 @@ use serde::Serialize;
 use serde_json::json;
 use sim_record::{HostId, use_loopback};
 use sim_world::{self as world, now, timeline};
+use stage::ServeStage;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
+use tampering::Tampering;
+use tap::TapLink;
 use tokio::sync::mpsc::unbounded_channel;
 
 /// The cluster forms ahead of real time. Its wall clocks begin this far behind, so that they need not be set back.
 const WALL_CLOCK_HEADROOM: Nanos = 10_000_000_000;
 
 /// What to serve, and what to run against it.
+#[derive(Clone)]
 pub(crate) struct ServeSpec {
     pub story: Arc<WhatIf>,
-    /// The kinds of faults that the seed draws. `None` for the faults of the story.
-    pub drawn_faults: Option<Vec<ServedFault>>,
-    /// How long the copies run before `duration` begins.
+    pub faults: FaultSource,
+    /// How long the copies run at least before `duration` begins.
     pub warm_up: Duration,
     pub duration: Duration,
     /// The program and its arguments. Empty if the user starts the clients.
@@ -79,12 +102,14 @@ pub(crate) struct ServeSpec {
     pub recover_within: Option<Duration>,
     /// The notes that fail a run.
     pub fail_on: Vec<Misuse>,
+    /// Whether only the first failure counts, and not how the copies shut down.
+    pub stops_at_failure: bool,
     /// The first agent's HTTP port. `None` for any free ports.
     pub first_port: Option<u16>,
     /// A run that falls further behind real time has no verdict.
     pub max_lag: Duration,
     /// Called for what happens, as it happens.
-    pub announce: fn(ServeEvent),
+    pub announce: Arc<dyn Fn(ServeEvent) + Send + Sync>,
     /// False after Ctrl-C.
     pub should_continue: fn() -> bool,
 }
@@ -115,6 +140,10 @@ pub(crate) enum ServeEvent {
         text: String,
     },
     Note(MisuseNote),
+    /// A run under one hazard takes about this long at most.
+    Forecast {
+        seconds: u64,
+    },
 }
 
 /// An agent's name and real addresses.
@@ -137,6 +166,14 @@ pub(crate) enum ServeVerdict {
     Interrupted,
 }
 
+/// What has failed a run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum FailureKind {
+    Note(Misuse),
+    /// That of a copy, or of the check.
+    Exit,
+}
+
 /// The result of one seed.
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct ServedRun {
@@ -146,6 +183,8 @@ pub(crate) struct ServedRun {
     pub reason: String,
     /// The last output of the program that has failed.
     pub output: Vec<String>,
+    /// The last of its requests that had failed.
+    pub last_failed_request: Option<String>,
     pub seconds: f64,
     pub faults: usize,
     pub faults_by_kind: BTreeMap<&'static str, u64>,
@@ -153,8 +192,18 @@ pub(crate) struct ServedRun {
     pub dns_queries: u64,
     pub failed_requests: u64,
     pub notes: Vec<MisuseNote>,
-    /// What the run has looked for.
+    /// The laws for which the run has given an occasion.
     pub checked: Vec<&'static str>,
+    /// Where its evidence is ambiguous or missing.
+    pub caveats: Vec<String>,
+    #[serde(skip)]
+    pub has_lagged: bool,
+    #[serde(skip)]
+    pub exposure: RunExposure,
+    #[serde(skip)]
+    pub failure: Option<FailureKind>,
+    #[serde(skip)]
+    pub regression: Option<Regression>,
     #[serde(skip)]
     pub page: Option<Page>,
 }
@@ -214,18 +263,14 @@ async fn serve(
     let ports = Arc::new(ports);
 
     // The director empties it at every tick, and simulated time cannot pass a tick, so it holds one tick's exchanges.
-    let (exchanges, finished) = unbounded_channel();
+    let (events, finished) = unbounded_channel();
+    let taps = TapLink::new(events, Tampering::new(faults::resets_indexes(spec)));
     let broken_port = Arc::new(OnceLock::new());
-    let (its_ports, its_exchanges, its_broken_port) =
-        (ports.clone(), exchanges.clone(), broken_port.clone());
+    let shared = (ports.clone(), taps.clone(), broken_port.clone());
     let sidecar: Sidecar = Arc::new(move |host| {
-        let (ports, exchanges, broken_port) = (
-            its_ports.clone(),
-            its_exchanges.clone(),
-            its_broken_port.clone(),
-        );
+        let (ports, taps, broken_port) = shared.clone();
         Box::pin(async move {
-            if let Err(error) = gateway::serve(host, &ports[&host], exchanges).await {
+            if let Err(error) = gateway::serve(host, &ports[&host], taps).await {
                 let AgentPorts { http, dns, .. } = &ports[&host];
                 broken_port.get_or_init(|| format!("cannot listen on {http} and {dns}: {error}"));
             }
@@ -233,7 +278,7 @@ async fn serve(
     });
 
     let (plan, cluster) = what_if::start_cluster(&spec.story, seed, Some(sidecar));
-    if spec.drawn_faults.is_none() {
+    if spec.faults == FaultSource::File {
         what_if::lay_links(&spec.story, &[]);
     }
     set_wall_clocks(&cluster, WALL_CLOCK_HEADROOM);
@@ -244,19 +289,23 @@ async fn serve(
         spec,
         cluster: &cluster,
         ports: &ports,
+        taps: &taps,
         directory: &directory,
+        begin: now(),
+        faults_begin: Default::default(),
+        end: Default::default(),
         lag: Default::default(),
-        copy_faults: Default::default(),
+        outlook: Default::default(),
+        strikes: Default::default(),
     };
     let director = Director::new(stage, seed, finished);
 
-    let stand_ins = spec.copies.iter().map(|&host| {
-        gateway::stand_in(host, &ports[&host], &exchanges, move || {
-            !stage.is_dead(host)
-        })
-    });
+    let stand_ins = spec
+        .copies
+        .iter()
+        .map(|&host| gateway::stand_in(host, &ports[&host], &taps, move || !stage.is_dead(host)));
     let faults = async {
-        let injection = faults::inject(spec, &plan, &cluster, &stage.copy_faults);
+        let injection = faults::inject(stage, &plan);
         tokio::join!(biased; injection, join_all(stand_ins));
         std::future::pending().await
     };

@@ -16,10 +16,17 @@ pub(crate) enum Misuse {
     SpinningQuery,
     NoBackoff,
     LateRenewal,
+    RefusedLeader,
+    DeletedLock,
+    StaleWatch,
+    StuckIndex,
+    RepeatedWrite,
+    LeakedSlot,
+    ForgottenLock,
 }
 
 impl Misuse {
-    pub const ALL: [Misuse; 7] = [
+    pub const ALL: [Misuse; 14] = [
         Misuse::UnfencedWrite,
         Misuse::TwoLeaders,
         Misuse::NoRecovery,
@@ -27,6 +34,13 @@ impl Misuse {
         Misuse::SpinningQuery,
         Misuse::NoBackoff,
         Misuse::LateRenewal,
+        Misuse::RefusedLeader,
+        Misuse::DeletedLock,
+        Misuse::StaleWatch,
+        Misuse::StuckIndex,
+        Misuse::RepeatedWrite,
+        Misuse::LeakedSlot,
+        Misuse::ForgottenLock,
     ];
 
     pub fn code(self) -> &'static str {
@@ -38,12 +52,20 @@ impl Misuse {
             Misuse::SpinningQuery => "spinning-query",
             Misuse::NoBackoff => "no-backoff",
             Misuse::LateRenewal => "late-renewal",
+            Misuse::RefusedLeader => "refused-leader",
+            Misuse::DeletedLock => "deleted-lock",
+            Misuse::StaleWatch => "stale-watch",
+            Misuse::StuckIndex => "stuck-index",
+            Misuse::RepeatedWrite => "repeated-write",
+            Misuse::LeakedSlot => "leaked-slot",
+            Misuse::ForgottenLock => "forgotten-lock",
         }
     }
 
-    /// Whether this word of `--fail-on` selects it. An unfenced write is the effect of two leaders.
+    /// Whether this word of `--fail-on` selects it. Two notes are effects of two leaders.
     pub fn is_selected_by(self, word: &str) -> bool {
-        let is_implied = self == Misuse::UnfencedWrite && word == Misuse::TwoLeaders.code();
+        let is_effect = matches!(self, Misuse::UnfencedWrite | Misuse::RefusedLeader);
+        let is_implied = is_effect && word == Misuse::TwoLeaders.code();
         word == "all" || word == self.code() || is_implied
     }
 
@@ -69,6 +91,30 @@ impl Misuse {
                 "Wait between attempts, with exponential backoff and jitter. Wait for a lock with a blocking query."
             }
             Misuse::LateRenewal => "Renew at half the TTL, from a thread that does nothing else.",
+            Misuse::RefusedLeader => {
+                "Read the body of the response to ?acquire=. A refusal has the status 200 and the body false."
+            }
+            Misuse::DeletedLock => {
+                "Unlock with ?release= and your session, which leaves a successor's lock alone."
+            }
+            Misuse::StaleWatch => {
+                "Catch every error and timeout in the watch loop, back off, and ask again. \
+                 If the program is only slow, raise --recover-within."
+            }
+            Misuse::StuckIndex => {
+                "When X-Consul-Index is below the index that you passed, use the result, and start again from 0."
+            }
+            Misuse::LeakedSlot => {
+                "Before you count the holders, drop those whose contender key has lost its session."
+            }
+            Misuse::ForgottenLock => {
+                "An acquire or a release without a response may or may not have been applied. Repeat it with the \
+                 same session, or destroy that session."
+            }
+            Misuse::RepeatedWrite => {
+                "A write without a response may have been applied. Give it an ID, and read whether it is there \
+                 before you retry."
+            }
         }
     }
 }

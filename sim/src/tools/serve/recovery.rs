@@ -2,6 +2,7 @@
 //! and instances that are missing or critical.
 
 use super::facts::ClusterFacts;
+use super::notes::Misuse;
 use super::requests::field_of;
 use super::tap::HttpExchange;
 use muster_checker::Nanos;
@@ -18,6 +19,8 @@ const MAX_TRACKED: usize = 1_024;
 /// A sign that a program has not recovered yet.
 #[derive(Debug)]
 pub(super) struct Symptom {
+    /// The note that it becomes.
+    pub code: Misuse,
     pub agent: HostId,
     /// A clause about the client, such as `it keeps exiting`.
     pub text: String,
@@ -73,6 +76,12 @@ impl RecoveryWatch {
         }
     }
 
+    /// The agents of the instances that running clients have registered, and whether each has been healthy.
+    pub fn instances(&self) -> impl Iterator<Item = (HostId, bool)> {
+        let instances = self.instances.iter();
+        instances.map(|((agent, _), instance)| (*agent, instance.healthy_at.is_some()))
+    }
+
     /// The client has ended. Its successor may register under another ID.
     pub fn forget(&mut self, agent: HostId) {
         self.requests.retain(|(client, _), _| *client != agent);
@@ -119,6 +128,7 @@ impl RecoveryWatch {
             .chain(exits)
             .filter(|(.., streak)| streak.length >= MIN_FAILURES && streak.last + RECENT > now)
             .map(|(agent, text, streak)| Symptom {
+                code: Misuse::NoRecovery,
                 agent: *agent,
                 text,
                 since: streak.first,
@@ -132,6 +142,7 @@ impl RecoveryWatch {
                 None => "is missing from the catalog".to_owned(),
             };
             Some(Symptom {
+                code: Misuse::NoRecovery,
                 agent: place.0,
                 text: format!("its instance {:?} {state}", place.1),
                 since: instance.healthy_at?,
@@ -147,7 +158,7 @@ impl RecoveryWatch {
             self.instances.remove(&(exchange.agent, id.to_owned()));
         }
         if route != "agent/service/register"
-            || !exchange.is_done()
+            || !exchange.is_applied()
             || self.instances.len() == MAX_TRACKED
         {
             return;

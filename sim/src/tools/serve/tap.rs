@@ -1,24 +1,70 @@
-//! Reads the HTTP messages that pass through a connection, without changing or delaying a byte.
+//! Reads the HTTP messages that pass through a connection. It changes or delays no byte, unless [`Tampering`] says so.
 
+use super::framing::{Framing, MAX_HEADERS, MessagePart, MessageReader, number};
+use super::tampering::{IndexShift, Tampering};
+use futures_util::FutureExt;
 use muster_checker::Nanos;
 use percent_encoding::percent_decode_str;
 use sim_record::HostId;
 use sim_world as world;
+use sim_world::runtime::KernelWait;
 use std::collections::VecDeque;
 use std::io;
 use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::mpsc::UnboundedSender;
 
-/// So much of a body is kept.
-pub(super) const MAX_BODY_BYTES: usize = 16 << 10;
-/// A connection that exceeds one of these is no longer read.
-const MAX_HEAD_BYTES: usize = 64 << 10;
-const MAX_HEADERS: usize = 128;
+/// A connection with more open requests is no longer read.
 const MAX_PIPELINED: usize = 64;
 /// So much of a request's target is shown.
 const MAX_SHOWN_CHARS: usize = 200;
+/// How soon a waiting query is tampered with.
+const TAMPERING_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Why a client has not got the agent's response.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Undelivered {
+    /// It had closed its connection.
+    Cancelled,
+    /// The write was applied, and a fault closed the connection.
+    Lost,
+}
+
+/// What a tap reports.
+#[derive(Debug)]
+pub(super) enum TapEvent {
+    /// A blocking query has begun. It may end much later.
+    Waiting(HttpExchange),
+    Ended(HttpExchange),
+}
+
+/// What all taps of a run share.
+#[derive(Clone)]
+pub(super) struct TapLink {
+    pub events: UnboundedSender<TapEvent>,
+    tampering: Arc<Mutex<Tampering>>,
+}
+
+impl TapLink {
+    pub fn new(events: UnboundedSender<TapEvent>, tampering: Tampering) -> TapLink {
+        let tampering = Arc::new(Mutex::new(tampering));
+        TapLink { events, tampering }
+    }
+
+    pub fn tampering(&self) -> MutexGuard<'_, Tampering> {
+        self.tampering.lock().expect("no panic while held")
+    }
+}
+
+/// A waiting query that is to be answered at once, on a new connection to the agent.
+pub(super) struct QueryReplay {
+    /// The request without its index.
+    pub head: Vec<u8>,
+    pub shift: IndexShift,
+}
 
 /// A request and its response.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -35,6 +81,7 @@ pub(super) struct HttpExchange {
     /// `X-Consul-Index`.
     pub index: Option<u64>,
     pub response: Vec<u8>,
+    pub undelivered: Option<Undelivered>,
 }
 
 impl HttpExchange {
@@ -52,7 +99,7 @@ impl HttpExchange {
         pairs.find(|(key, _)| *key == name).map(|(_, value)| value)
     }
 
-    fn parameters(&self) -> impl Iterator<Item = &str> {
+    pub fn parameters(&self) -> impl Iterator<Item = &str> {
         let query = self.target.split_once('?').map(|(_, query)| query);
         query.into_iter().flat_map(|query| query.split('&'))
     }
@@ -71,6 +118,9 @@ impl HttpExchange {
     pub fn summary(&self) -> String {
         let line = String::from_iter(self.line_without(&["token"]).chars().take(MAX_SHOWN_CHARS));
         match self.status {
+            None if self.undelivered == Some(Undelivered::Lost) => {
+                format!("{line}: applied, but the response was lost")
+            }
             Some(status) if self.response.trim_ascii() == b"false" => {
                 format!("{line}: {status} false")
             }
@@ -87,19 +137,84 @@ pub(super) struct HttpTap<S> {
     requests: MessageReader,
     responses: MessageReader,
     open: VecDeque<HttpExchange>,
-    finished: UnboundedSender<HttpExchange>,
+    /// The head of the newest request, while tampering may need it.
+    head: Vec<u8>,
+    /// Whether the open query has been sent again.
+    is_replayed: bool,
+    replay: Option<QueryReplay>,
+    next_look: Option<KernelWait>,
+    link: TapLink,
 }
 
 impl<S> HttpTap<S> {
-    pub fn new(stream: S, agent: HostId, finished: UnboundedSender<HttpExchange>) -> HttpTap<S> {
+    pub fn new(stream: S, agent: HostId, link: TapLink) -> HttpTap<S> {
         HttpTap {
             stream,
             agent,
             requests: MessageReader::default(),
             responses: MessageReader::default(),
             open: VecDeque::new(),
-            finished,
+            head: Vec::new(),
+            is_replayed: false,
+            replay: None,
+            next_look: None,
+            link,
         }
+    }
+
+    /// What to do after a read has failed. `None` if the connection has.
+    pub fn take_replay(&mut self) -> Option<QueryReplay> {
+        self.replay.take()
+    }
+
+    /// The only open request, if it is complete and its response has not begun.
+    fn unanswered(&self) -> Option<&HttpExchange> {
+        let is_idle = self.requests.is_between_messages() && self.responses.is_between_messages();
+        self.open
+            .front()
+            .filter(|_| is_idle && self.open.len() == 1)
+    }
+
+    /// Fails if the open query is to be replayed.
+    fn interrupt_query(&mut self) -> io::Result<()> {
+        let Some(query) = self.unanswered().filter(|_| !self.is_replayed) else {
+            return Ok(());
+        };
+        let Some(shift) = self.link.tampering().shift_for(query) else {
+            return Ok(());
+        };
+
+        // What follows the target: the version and the headers.
+        let line_length = query.method.len() + 1 + query.target.len();
+        let rest = self.head.get(line_length..).unwrap_or_default();
+        let head = [query.line_without(&["index", "wait"]).as_bytes(), rest].concat();
+
+        self.replay = Some(QueryReplay { head, shift });
+        self.is_replayed = true;
+        Err(io::Error::other("the query is replayed"))
+    }
+
+    /// Has the task woken while a query waits, since tampering may begin meanwhile.
+    fn look_again(&mut self, cx: &mut Context<'_>) {
+        let is_waiting = self.unanswered().is_some_and(HttpExchange::is_blocking);
+        if !is_waiting || !self.link.tampering().may_reset_indexes {
+            self.next_look = None;
+            return;
+        }
+
+        let look = self.next_look.insert(KernelWait::after(TAMPERING_INTERVAL));
+        assert!(look.poll_unpin(cx).is_pending());
+    }
+
+    /// Fails if `bytes` are a response that is to be lost.
+    fn lose_response(&mut self, bytes: &[u8]) -> io::Result<()> {
+        let is_lost = |write| self.link.tampering().loses(write, bytes);
+        if !self.unanswered().is_some_and(is_lost) {
+            return Ok(());
+        }
+
+        self.open[0].undelivered = Some(Undelivered::Lost);
+        Err(io::Error::other("the response is lost"))
     }
 
     fn read_requests(&mut self, bytes: &[u8], now: Nanos) {
@@ -108,7 +223,8 @@ impl<S> HttpTap<S> {
         while let Some(part) = self.requests.next_part() {
             match part {
                 MessagePart::Head(head) => {
-                    self.requests.framing = self.begin_request(&head, now).unwrap_or(Framing::Lost)
+                    self.requests.framing = self.begin_request(&head, now).unwrap_or(Framing::Lost);
+                    self.head = head;
                 }
                 MessagePart::Body(body) => {
                     if let Some(exchange) = self.open.back_mut() {
@@ -127,7 +243,7 @@ impl<S> HttpTap<S> {
             .ok()
             .filter(|_| self.open.len() < MAX_PIPELINED)?;
 
-        self.open.push_back(HttpExchange {
+        let exchange = HttpExchange {
             agent: self.agent,
             from: now,
             to: now,
@@ -137,7 +253,13 @@ impl<S> HttpTap<S> {
             status: None,
             index: None,
             response: Vec::new(),
-        });
+            undelivered: None,
+        };
+
+        if exchange.is_blocking() {
+            self.report(TapEvent::Waiting(exchange.clone()));
+        }
+        self.open.push_back(exchange);
         Some(Framing::of(request.headers).unwrap_or(Framing::Sized(0)))
     }
 
@@ -174,14 +296,23 @@ impl<S> HttpTap<S> {
     }
 
     fn finish(&mut self, response: Vec<u8>, to: Nanos) {
-        if let Some(exchange) = self.open.pop_front() {
-            // The receiver is gone once the run is over.
-            let _ = self.finished.send(HttpExchange {
-                to,
-                response,
-                ..exchange
-            });
+        let Some(exchange) = self.open.pop_front() else {
+            return;
+        };
+
+        if std::mem::take(&mut self.is_replayed) {
+            self.link.tampering().note_replayed(&exchange);
         }
+        self.report(TapEvent::Ended(HttpExchange {
+            to,
+            response,
+            ..exchange
+        }));
+    }
+
+    fn report(&self, event: TapEvent) {
+        // The receiver is gone once the run is over.
+        let _ = self.link.events.send(event);
     }
 }
 
@@ -201,10 +332,22 @@ impl<S: AsyncRead + Unpin> AsyncRead for HttpTap<S> {
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let before = buf.filled().len();
-        ready!(Pin::new(&mut self.stream).poll_read(cx, buf))?;
+        let Poll::Ready(read) = Pin::new(&mut self.stream).poll_read(cx, buf) else {
+            self.interrupt_query()?;
+            self.look_again(cx);
+            return Poll::Pending;
+        };
 
-        self.read_requests(&buf.filled()[before..], world::now());
-        Poll::Ready(Ok(()))
+        let bytes = &buf.filled()[before..];
+        if bytes.is_empty() {
+            for query in self.open.iter_mut().filter(|it| it.is_blocking()) {
+                query.undelivered = Some(Undelivered::Cancelled);
+            }
+            return Poll::Ready(read);
+        }
+
+        self.read_requests(bytes, world::now());
+        Poll::Ready(self.interrupt_query())
     }
 }
 
@@ -214,6 +357,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for HttpTap<S> {
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
+        self.lose_response(bytes)?;
         let length = ready!(Pin::new(&mut self.stream).poll_write(cx, bytes))?;
 
         self.read_responses(&bytes[..length], world::now());
@@ -229,107 +373,9 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for HttpTap<S> {
     }
 }
 
-/// What comes next in a stream of HTTP/1 messages.
-#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-enum Framing {
-    #[default]
-    Head,
-    /// The rest of a body with a length.
-    Sized(u64),
-    ChunkSize,
-    /// The rest of a chunk, and then its line end.
-    Chunk(u64),
-    Trailers,
-    /// The stream was not understood, or its body ends with the connection.
-    Lost,
-}
-
-impl Framing {
-    fn of(headers: &[httparse::Header<'_>]) -> Option<Framing> {
-        if headers
-            .iter()
-            .any(|it| it.name.eq_ignore_ascii_case("transfer-encoding"))
-        {
-            return Some(Framing::ChunkSize);
-        }
-        number(headers, "content-length").map(Framing::Sized)
-    }
-}
-
-fn number(headers: &[httparse::Header<'_>], name: &str) -> Option<u64> {
-    let header = headers
-        .iter()
-        .find(|it| it.name.eq_ignore_ascii_case(name))?;
-    std::str::from_utf8(header.value).ok()?.parse().ok()
-}
-
-enum MessagePart {
-    /// The caller sets the framing of the body.
-    Head(Vec<u8>),
-    Body(Vec<u8>),
-}
-
-/// Splits one direction of a connection into heads and bodies.
-#[derive(Default)]
-struct MessageReader {
-    buffer: Vec<u8>,
-    framing: Framing,
-    body: Vec<u8>,
-}
-
-impl MessageReader {
-    fn next_part(&mut self) -> Option<MessagePart> {
-        loop {
-            self.framing = match self.framing {
-                Framing::Head => return self.take_through(b"\r\n\r\n").map(MessagePart::Head),
-                Framing::Sized(0) => {
-                    self.framing = Framing::Head;
-                    return Some(MessagePart::Body(std::mem::take(&mut self.body)));
-                }
-                Framing::Sized(left) => Framing::Sized(left - self.take_body(left)?),
-                Framing::ChunkSize => {
-                    match httparse::parse_chunk_size(&self.take_through(b"\r\n")?) {
-                        Ok(httparse::Status::Complete((_, 0))) => Framing::Trailers,
-                        Ok(httparse::Status::Complete((_, size))) => Framing::Chunk(size),
-                        Ok(httparse::Status::Partial) | Err(_) => Framing::Lost,
-                    }
-                }
-                Framing::Chunk(0) => self.take_through(b"\r\n").map(|_| Framing::ChunkSize)?,
-                Framing::Chunk(left) => Framing::Chunk(left - self.take_body(left)?),
-                Framing::Trailers => match &self.take_through(b"\r\n")?[..] {
-                    b"\r\n" => Framing::Sized(0),
-                    _ => Framing::Trailers,
-                },
-                Framing::Lost => {
-                    self.buffer.clear();
-                    return None;
-                }
-            };
-        }
-    }
-
-    fn take_through(&mut self, end: &[u8]) -> Option<Vec<u8>> {
-        let found = self.buffer.windows(end.len()).position(|it| it == end);
-        if found.is_none() && self.buffer.len() > MAX_HEAD_BYTES {
-            self.framing = Framing::Lost;
-        }
-        Some(self.buffer.drain(..found? + end.len()).collect())
-    }
-
-    /// Moves up to `max` bytes to the body, and returns how many. `None` if there are none.
-    fn take_body(&mut self, max: u64) -> Option<u64> {
-        let length = max.min(self.buffer.len() as u64);
-        let room = MAX_BODY_BYTES - self.body.len();
-
-        self.body
-            .extend(self.buffer.drain(..length as usize).take(room));
-        (length > 0).then_some(length)
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use super::{HostId, HttpTap};
+    use super::{HostId, HttpTap, Tampering, TapEvent, TapLink};
     use tokio::sync::mpsc::unbounded_channel;
 
     const REQUESTS: &[u8] = b"PUT /v1/kv/a%20b?token=secret&cas=0 HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nab\r\n1\r\nc\r\n0\r\n\r\n\
@@ -341,7 +387,7 @@ mod tests {
     fn exchanges_are_read_however_the_bytes_are_split() {
         for size in [1, 2, 7, 4_096] {
             let (sender, mut finished) = unbounded_channel();
-            let mut tap = HttpTap::new((), HostId(1), sender);
+            let mut tap = HttpTap::new((), HostId(1), TapLink::new(sender, Tampering::default()));
             REQUESTS
                 .chunks(size)
                 .for_each(|bytes| tap.read_requests(bytes, 1));
@@ -350,7 +396,11 @@ mod tests {
                 .for_each(|bytes| tap.read_responses(bytes, 2));
             drop(tap);
 
-            let all = Vec::from_iter(std::iter::from_fn(|| finished.try_recv().ok()));
+            let events = std::iter::from_fn(|| finished.try_recv().ok());
+            let all = Vec::from_iter(events.filter_map(|event| match event {
+                TapEvent::Waiting(_) => None,
+                TapEvent::Ended(exchange) => Some(exchange),
+            }));
             assert_eq!(
                 Vec::from_iter(all.iter().map(|it| it.summary())),
                 [
@@ -369,7 +419,8 @@ mod tests {
 
     #[test]
     fn what_is_not_http_takes_no_memory() {
-        let mut tap = HttpTap::new((), HostId(1), unbounded_channel().0);
+        let link = TapLink::new(unbounded_channel().0, Tampering::default());
+        let mut tap = HttpTap::new((), HostId(1), link);
         (0..100).for_each(|_| tap.read_requests(&[0x16; 8_192], 1));
         assert!(tap.requests.buffer.is_empty() && tap.open.is_empty());
     }

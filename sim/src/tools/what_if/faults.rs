@@ -13,7 +13,8 @@ use std::time::Duration;
 
 /// Target names that are not zones.
 pub const GROUPS: [&str; 4] = ["leader", "servers", "clients", "all"];
-const VERBS: &str = "partition, unlink, process-crash, power-loss, stop, freeze, slow-disk, slow-cpu, loss or delay";
+const VERBS: &str = "partition, unlink, deafen, mute, reset, half-open, process-crash, power-loss, stop, freeze, \
+    slow-disk, slow-cpu, loss or delay";
 
 #[derive(Debug, Clone, PartialEq)]
 enum WhatIfTarget {
@@ -27,6 +28,10 @@ enum WhatIfTarget {
 enum WhatIfFault {
     Cut,
     Unlink(WhatIfTarget),
+    Deafen,
+    Mute,
+    Reset,
+    HalfOpen,
     Crash(Crash),
     Restart,
     Freeze,
@@ -41,7 +46,9 @@ enum WhatIfFault {
 /// A fault and its time.
 #[derive(Debug, Clone, PartialEq)]
 pub struct WhatIfEvent {
-    during: Range<Duration>,
+    pub(crate) during: Range<Duration>,
+    /// The words of the file.
+    pub(crate) what: String,
     kind: WhatIfFault,
     target: WhatIfTarget,
 }
@@ -53,17 +60,18 @@ impl WhatIfEvent {
         what: &str,
         story: &WhatIf,
     ) -> Result<WhatIfEvent, String> {
-        if during.is_empty() || during.end > story.duration {
-            return Err(
-                "a fault must last longer than 0s, and be over within the duration".to_owned(),
-            );
-        }
+        story.check_span(&during)?;
+
         let mut line = Line::new(what);
         let (verb, target) = (line.word("a fault")?, read_target(&mut line, story));
         let kind = match fault_names::among(verb, &["partition", "process-crash", "stop", "freeze"])
         {
             "partition" => WhatIfFault::Cut,
             "unlink" => WhatIfFault::Unlink(read_target(&mut line, story)?),
+            "deafen" => WhatIfFault::Deafen,
+            "mute" => WhatIfFault::Mute,
+            "reset" => WhatIfFault::Reset,
+            "half-open" => WhatIfFault::HalfOpen,
             "process-crash" => WhatIfFault::Crash(Crash::Process),
             "power-loss" => WhatIfFault::Crash(Crash::Power),
             "stop" => WhatIfFault::Restart,
@@ -92,9 +100,18 @@ impl WhatIfEvent {
         let target = target?;
         line.end().map(|()| WhatIfEvent {
             during,
+            what: what.to_owned(),
             kind,
             target,
         })
+    }
+
+    /// The host that it names, if that is only one.
+    pub(crate) fn only_host(&self) -> Option<HostId> {
+        match self.target.hosts(None)[..] {
+            [host] => Some(host),
+            _ => None,
+        }
     }
 
     /// The simulator faults that apply this event to `hosts`.
@@ -116,6 +133,10 @@ impl WhatIfEvent {
                 let pairs = others.hosts(leader).into_iter().flat_map(|other| hosts.iter().map(move |host| (*host, other)));
                 pairs.filter(|(host, other)| host != other).map(|(host, other)| Fault::Unlink(host, other)).collect()
             }
+            WhatIfFault::Deafen => each(&Fault::Deafen),
+            WhatIfFault::Mute => each(&Fault::Mute),
+            WhatIfFault::Reset => each(&Fault::Reset),
+            WhatIfFault::HalfOpen => each(&Fault::HalfOpen),
             WhatIfFault::Crash(how) => each(&|target| Fault::Crash(target, *how)),
             WhatIfFault::Restart => {
                 agents.map(|it| if it.config.leave_on_terminate { Fault::Leave } else { Fault::Stop }(FaultTarget::At(it.host))).collect()

@@ -1,10 +1,12 @@
 //! A scenario file, read and checked. `docs/test/what-if.md` lists its keys.
 
+use super::aimed::AimedEvent;
 use super::faults::WhatIfEvent;
 use super::probes::Request;
 use super::tuning;
 use muster_config::{Config, ConfigSource, SourceFormat};
 use serde::{Deserialize, Deserializer};
+use serde_json::json;
 use sim_record::{HostId, PlanSyntax};
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -171,6 +173,76 @@ pub struct WhatIf {
     pub events: Vec<WhatIfEvent>,
     /// The limits that the runs must meet.
     pub expected: Expectations,
+    /// The faults that are aimed at a program's copies.
+    pub(crate) aimed: Vec<AimedEvent>,
+    /// The tables that describe the cluster, for a file in any directory.
+    pub(crate) cluster_text: String,
+}
+
+impl RawWhatIf {
+    /// A string or a list of strings is the same in JSON and TOML.
+    fn cluster_text(&self, directory: &Path) -> String {
+        let paths = |names: &[String]| {
+            let absolute = |name: &String| {
+                std::path::absolute(directory.join(name)).unwrap_or_else(|_| name.into())
+            };
+            json!(Vec::from_iter(
+                names
+                    .iter()
+                    .map(|name| absolute(name).display().to_string())
+            ))
+        };
+        let mut lines = Vec::new();
+
+        let RawNetwork {
+            within_zone,
+            between_zones,
+        } = &self.network;
+        for (key, latency) in [
+            ("within_zone", within_zone),
+            ("between_zones", between_zones),
+        ] {
+            lines.extend(
+                latency
+                    .iter()
+                    .map(|it| format!("network.{key} = {}", json!(it.0.words()))),
+            );
+        }
+
+        let RawConfig {
+            all,
+            servers,
+            clients,
+            hcl,
+        } = &self.config;
+        for (key, names) in [("all", all), ("servers", servers), ("clients", clients)] {
+            if !names.is_empty() {
+                lines.push(format!("config.{key} = {}", paths(names)));
+            }
+        }
+        if !hcl.is_empty() {
+            lines.push(format!("config.hcl = {}", json!(hcl)));
+        }
+
+        for RawZone {
+            name,
+            servers,
+            clients,
+            config,
+        } in self.zone.iter().map(Spanned::get_ref)
+        {
+            lines.push(format!("\n[[zone]]\nname = {}", json!(name)));
+            lines.push(format!("servers = {servers}\nclients = {clients}"));
+            if !config.is_empty() {
+                lines.push(format!("config = {}", paths(config)));
+            }
+        }
+        for RawLink { zones, latency } in self.link.iter().map(Spanned::get_ref) {
+            lines.push(format!("\n[[link]]\nzones = {}", json!(zones)));
+            lines.push(format!("latency = {}", json!(latency.0.words())));
+        }
+        lines.join("\n")
+    }
 }
 
 /// Reads a small text file, in UTF-8 or as Windows saves it.
@@ -189,6 +261,8 @@ pub fn read_text(path: &Path) -> Result<String, String> {
 }
 
 impl WhatIf {
+    pub(crate) const MAX_DURATION: Duration = MAX_RUN_TIME;
+
     /// Reads a scenario. The configuration files that it names are looked for in `directory`.
     pub fn parse(text: &str, directory: &Path) -> Result<WhatIf, String> {
         let at = |span: Range<usize>, rule: &str| {
@@ -230,6 +304,8 @@ impl WhatIf {
             every: time(&raw.workload.every, 200),
             timeout: time(&raw.workload.timeout, 2_000),
             events: Vec::new(),
+            aimed: Vec::new(),
+            cluster_text: raw.cluster_text(directory),
             expected: raw.expect,
         };
         for zone in &raw.zone {
@@ -265,12 +341,30 @@ impl WhatIf {
                 lasts,
                 what,
             } = fault.get_ref();
-            story.events.push(
-                WhatIfEvent::parse(begin.0..begin.0 + lasts.0, what, &story)
-                    .map_err(|rule| at(fault.span(), &rule))?,
-            );
+            story
+                .add_fault(begin.0..begin.0 + lasts.0, what)
+                .map_err(|rule| at(fault.span(), &rule))?;
         }
         story.check().map(|()| story)
+    }
+
+    fn add_fault(&mut self, during: Range<Duration>, what: &str) -> Result<(), String> {
+        self.check_span(&during)?;
+
+        match AimedEvent::parse(during.clone(), what, &self.zones)? {
+            Some(aimed) => self.aimed.push(aimed),
+            None => self.events.push(WhatIfEvent::parse(during, what, self)?),
+        }
+        Ok(())
+    }
+
+    pub(super) fn check_span(&self, during: &Range<Duration>) -> Result<(), String> {
+        if during.is_empty() || during.end > self.duration {
+            return Err(
+                "a fault must last longer than 0s, and be over within the duration".to_owned(),
+            );
+        }
+        Ok(())
     }
 
     /// The host of a zone's clients.

@@ -2,6 +2,7 @@
 //!
 //! A [`WhatIf`] is read from a file. Each seed runs it once, and [`WhatIfStats`] aggregates the runs.
 
+mod aimed;
 mod faults;
 mod file;
 mod measure;
@@ -11,6 +12,7 @@ mod stats;
 mod tests;
 mod tuning;
 
+pub(crate) use aimed::{AimedEvent, AimedFault, CopyRole};
 pub(super) use faults::{inject, lay_links};
 pub use file::{WhatIf, read_text};
 pub use stats::WhatIfStats;
