@@ -324,7 +324,7 @@ const OF_LIVE: &[Flag] = &[
     Flag {
         name: "nemesis",
         value: "FAULT,...",
-        about: "Faults to inject in turn: kill, freeze, or (with --start) partition.",
+        about: "Faults to inject in turn: kill, freeze, or (with --start) partition and kill-all.",
     },
     Flag {
         name: "pid",
@@ -343,22 +343,52 @@ const OF_LIVE: &[Flag] = &[
     Flag {
         name: "workload",
         value: "NAME",
-        about: "keys, transactions or locks. Default: keys.",
+        about: "keys, transactions, locks, or discovery (watches, health and DNS). Default: keys.",
+    },
+    Flag {
+        name: "dns",
+        value: "ADDRESS,...",
+        about: "For discovery: the DNS address of each agent of --http. Default: DNS is checked only with --start.",
+    },
+    Flag {
+        name: "domain",
+        value: "NAME",
+        about: "For discovery: the DNS domain of the agents of --http. Default: consul.",
+    },
+    Flag {
+        name: "notify-within",
+        value: "TIME",
+        about: "For discovery: how soon a watcher must get a change. Default: 5s.",
+    },
+    Flag {
+        name: "hide-within",
+        value: "TIME",
+        about: "For discovery: how soon a failed instance must be hidden. Default: 1s.",
+    },
+    Flag {
+        name: "resync-within",
+        value: "TIME",
+        about: "For discovery: how soon --hide-within holds again after an election or an outage. Default: 8s.",
+    },
+    Flag {
+        name: "show-within",
+        value: "TIME",
+        about: "For discovery: how soon an instance must be listed after its recovery or its agent's return. Default: 15s.",
     },
     Flag {
         name: "clients",
         value: "N",
-        about: "Concurrent clients. Default: five per agent, and at least 15.",
+        about: "Concurrent clients. Default: five per agent, and at least 15. For discovery, watchers: two per key and agent.",
     },
     Flag {
         name: "keys",
         value: "N",
-        about: "Number of keys. Default: 4.",
+        about: "Number of keys in use at a time. Default: 4, and for locks at least one per four clients.",
     },
     Flag {
         name: "rate",
         value: "N",
-        about: "Requests per second, over all clients. Default: 500.",
+        about: "Requests per second, over all clients. Default: 500, and 200 for discovery.",
     },
     Flag {
         name: "timeout",
@@ -636,7 +666,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "check live",
         words: "",
-        about: "Run a workload against a real cluster, optionally with faults, and check linearizability.",
+        about: "Run a workload against a real cluster, optionally with faults, and check linearizability or service discovery.",
         example: "--http a:8500,b:8500,c:8500 --for 5m",
         flags: OF_LIVE,
         run: live::run,

@@ -2,10 +2,11 @@
 
 use super::check::{HistoryChecker, Objection};
 use super::choice::planted_of;
-use super::{Args, Exit, Failure, terminal};
+use super::{Args, Exit, Failure, json_of, terminal};
+use crate::harness::dns::DNS;
 use crate::live::{
-    self, Access, Api, Endpoint, GivenServer, Launch, LiveFault, LiveProblem, LiveWorkload,
-    Settings, StatusLine, Target,
+    self, Access, Api, DiscoveryBounds, DiscoveryReport, DiscoverySettings, Endpoint, GivenServer,
+    Launch, LiveFault, LiveProblem, LiveWorkload, Settings, StatusLine, Target,
 };
 use muster_checker::{Outcome, Recording, Verdict, counted};
 use muster_config::TlsFiles;
@@ -18,6 +19,23 @@ use std::io::{BufWriter, Write};
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;
+
+const DEFAULT_KEYS: u32 = 4;
+/// Any session may have expired at any time, so the search is exponential in the number of contenders for a lock.
+const CLIENTS_PER_LOCK: u32 = 4;
+/// The flags that only the workload `discovery` has.
+const OF_DISCOVERY: [&str; 6] = [
+    "dns",
+    "domain",
+    "notify-within",
+    "hide-within",
+    "resync-within",
+    "show-within",
+];
+/// Shorter than this, the clients' own delays would count.
+const MIN_BOUND: Duration = Duration::from_millis(500);
+/// Three times this must fit into the longest `wait` of a blocking query, which is 10 minutes.
+const MAX_BOUND: Duration = Duration::from_secs(180);
 
 /// Runs the workload, saves its history and checks it.
 pub fn run(args: &Args) -> Result<Exit, Failure> {
@@ -38,6 +56,7 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
         running(args, api, &faults)?
     };
     let settings = settings(args, api, faults, &target, seed)?;
+    let discovery = discovery(args, settings.workload, &target)?;
     if settings.faults.contains(&LiveFault::Partition) {
         live::enter_own_network().map_err(Failure::File)?;
     }
@@ -59,25 +78,52 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
         .append(true)
         .open(&path)
         .map_err(unwritable)?;
-    let (recording, problem) = live::record(&settings, target, &tell).map_err(|reason| {
+    let outcome = live::record(&settings, discovery, target, &tell).map_err(|reason| {
         is_new.then(|| std::fs::remove_file(&path));
         Failure::File(reason)
     })?;
+    let recording = outcome.recording;
     let kept = File::create(&path)
         .map(BufWriter::new)
         .and_then(|mut file| recording.write(&mut file).and_then(|()| file.flush()));
     tell(StatusLine::Remark(&summary(&recording)));
 
-    let objection = problem.map(|problem| Objection {
-        verdict: match problem {
-            LiveProblem::Broken(_) => Verdict::Illegal,
-            LiveProblem::NoFault(_) => Verdict::Unknown,
-        },
-        reason: problem.to_string(),
-    });
-    check.check(&path, recording, objection, |_, _, _| String::new())?;
+    let mut remarks = String::new();
+    if let Some(count) = outcome.keys_read {
+        remarks += &format!(
+            "After all servers were killed, every key was read: {}.\n",
+            counted(count, "key")
+        );
+    }
+    if let Some(report) = &outcome.discovery {
+        remarks += &report.to_string();
+        if json_of(args)? {
+            terminal::print(report.json());
+        }
+    }
+
+    let objection = objection(outcome.problem, outcome.discovery.as_ref());
+    check.check(&path, recording, objection, |_, _, _| remarks.clone())?;
     kept.map_err(unwritable)?;
     Ok(check.ending())
+}
+
+/// What speaks against a pass, apart from the history. A failure outweighs a lack of evidence.
+fn objection(
+    problem: Option<LiveProblem>,
+    discovery: Option<&DiscoveryReport>,
+) -> Option<Objection> {
+    let of_cluster = problem.map(|problem| match problem {
+        LiveProblem::Broken(_) => (Verdict::Illegal, problem.to_string()),
+        LiveProblem::NoFault(_) => (Verdict::Unknown, problem.to_string()),
+    });
+    let of_discovery = discovery.and_then(DiscoveryReport::objection);
+
+    of_cluster
+        .into_iter()
+        .chain(of_discovery)
+        .min_by_key(|(verdict, _)| *verdict != Verdict::Illegal)
+        .map(|(verdict, reason)| Objection { verdict, reason })
 }
 
 fn tell(update: StatusLine<'_>) {
@@ -116,7 +162,10 @@ fn count(args: &Args, flag: &str, usual: u32, allowed: RangeInclusive<u32>) -> R
 }
 
 fn own(args: &Args, api: Api, faults: &[LiveFault], seed: u64) -> Result<Target, String> {
-    if let Some(flag) = ["http", "pid"].into_iter().find(|flag| args.has(flag)) {
+    if let Some(flag) = ["http", "pid", "dns", "domain"]
+        .into_iter()
+        .find(|flag| args.has(flag))
+    {
         return Err(format!(
             "--{flag} names a running cluster, --start creates a new one; give one of them"
         ));
@@ -158,6 +207,9 @@ fn running(args: &Args, api: Api, faults: &[LiveFault]) -> Result<Target, Failur
              Give --start 3 instead"
                 .to_owned()
         }
+        None if faults.contains(&LiveFault::KillAll) => {
+            "--nemesis kill-all is refused with --http: this command could not start the servers again. Give --start 3 instead".to_owned()
+        }
         None if !faults.is_empty() && !args.has("pid") => {
             "--nemesis touches only processes that this command started or was given; name them with --pid, or give --start 3".to_owned()
         }
@@ -170,6 +222,79 @@ fn running(args: &Args, api: Api, faults: &[LiveFault]) -> Result<Target, Failur
         }
     };
     Err(refusal.into())
+}
+
+/// The settings of the workload `discovery`, if that was chosen.
+fn discovery(
+    args: &Args,
+    workload: LiveWorkload,
+    target: &Target,
+) -> Result<Option<DiscoverySettings>, String> {
+    if workload != LiveWorkload::Discovery {
+        return match OF_DISCOVERY.into_iter().find(|flag| args.has(flag)) {
+            Some(flag) => Err(format!("--{flag} needs --workload discovery")),
+            None => Ok(None),
+        };
+    }
+
+    let bound = |flag, min, default_secs| match args.value::<Duration>(flag)? {
+        Some(given) if !(min..=MAX_BOUND).contains(&given) => Err(format!(
+            "--{flag} {given:?} must be from {min:?} to {MAX_BOUND:?}"
+        )),
+        given => Ok(given.unwrap_or(Duration::from_secs(default_secs))),
+    };
+    let bounds = DiscoveryBounds {
+        notify: bound("notify-within", MIN_BOUND, 5)?,
+        hide: bound("hide-within", MIN_BOUND, 1)?,
+        resync: bound("resync-within", Duration::ZERO, 8)?,
+        show: bound("show-within", MIN_BOUND, 15)?,
+    };
+
+    let parse = |text: &str| match Endpoint::parse(text, DNS) {
+        Ok(endpoint) if !text.contains('/') => Ok(endpoint),
+        _ => Err(format!("--dns {text:?} must be host or host:port")),
+    };
+    let dns = args
+        .items("dns")
+        .map(parse)
+        .collect::<Result<Vec<_>, _>>()?;
+    if let Target::Running(agents, _) = target
+        && args.has("dns")
+        && dns.len() != agents.len()
+    {
+        return Err(format!(
+            "--dns names {} and --http {}; give one for each agent, in the same order",
+            counted(dns.len(), "agent"),
+            agents.len()
+        ));
+    }
+
+    Ok(Some(DiscoverySettings {
+        bounds,
+        dns,
+        domain: domain(args)?,
+    }))
+}
+
+fn domain(args: &Args) -> Result<String, String> {
+    // The service's name and `.service.` take the rest of a name's 253 bytes.
+    const MAX_BYTES: usize = 200;
+
+    let given = args.text("domain").unwrap_or("consul");
+    let domain = given.trim_matches('.').to_ascii_lowercase();
+    let is_label = |label: &str| {
+        (1..=63).contains(&label.len())
+            && label
+                .bytes()
+                .all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
+    };
+
+    if domain.len() > MAX_BYTES || !domain.split('.').all(is_label) {
+        return Err(format!(
+            "--domain {given:?} must be a DNS name of up to {MAX_BYTES} bytes, such as consul"
+        ));
+    }
+    Ok(domain)
 }
 
 fn settings(
@@ -228,6 +353,21 @@ fn settings(
         .then(tls)
         .transpose()
         .map_err(|e| e.to_string())?;
+
+    let (keys, clients, rate) = if workload == LiveWorkload::Discovery {
+        // A default and a stale watcher of each key at each agent. Probes and heartbeats come on top of the rate.
+        let keys = count(args, "keys", DEFAULT_KEYS, 1..=100)?;
+        let clients = count(args, "clients", (2 * keys * agents).min(200), 1..=200)?;
+        (keys, clients, 200)
+    } else {
+        let clients = count(args, "clients", (5 * agents).clamp(15, 200), 1..=200)?;
+        let keys = match workload {
+            LiveWorkload::Locks => DEFAULT_KEYS.max(clients.div_ceil(CLIENTS_PER_LOCK)),
+            _ => DEFAULT_KEYS,
+        };
+        (count(args, "keys", keys, 1..=100)?, clients, 500)
+    };
+
     Ok(Settings {
         api,
         access: Access {
@@ -236,12 +376,12 @@ fn settings(
             timeout: time("timeout", 2)?,
         },
         workload,
-        clients: count(args, "clients", (5 * agents).clamp(15, 200), 1..=200)?,
+        clients,
         prefix: format!("{}/{seed}/", prefix.trim_matches('/'))
             .trim_start_matches('/')
             .to_owned(),
-        keys: count(args, "keys", 4, 1..=100)?,
-        rate: count(args, "rate", 500, 1..=100_000)?,
+        keys,
+        rate: count(args, "rate", rate, 1..=100_000)?,
         duration: time("for", 60)?,
         faults,
         seed,

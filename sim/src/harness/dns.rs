@@ -139,7 +139,8 @@ async fn over_tcp(at: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
     Ok(reply)
 }
 
-fn question(id: u16, name: &str, kind: u16) -> Vec<u8> {
+/// A query with EDNS.
+pub(crate) fn question(id: u16, name: &str, kind: u16) -> Vec<u8> {
     let mut query = Vec::new();
     query.extend_from_slice(&id.to_be_bytes());
     query.extend_from_slice(&[1, 0, 0, 1, 0, 0, 0, 0, 0, 1]);
@@ -161,7 +162,7 @@ fn number(bytes: &[u8], at: usize) -> Option<u16> {
 }
 
 /// Parses a response strictly: every record of every section must be present, with no trailing bytes.
-fn parse(reply: &[u8], id: u16, name: &str, kind: u16) -> Option<DnsResponse> {
+pub(crate) fn parse(reply: &[u8], id: u16, name: &str, kind: u16) -> Option<DnsResponse> {
     let flags = number(reply, 2)?;
     if number(reply, 0)? != id || flags & 0x8000 == 0 || number(reply, 4)? != 1 {
         return None;

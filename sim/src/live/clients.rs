@@ -17,9 +17,12 @@ pub enum LiveWorkload {
     Transactions,
     /// Creates and destroys sessions, acquires and releases locks, and reads their holders.
     Locks,
+    /// Watches keys and a service, lets instances fail and recover, and queries DNS.
+    Discovery,
 }
 
-words!(LiveWorkload, "a workload"; "keys" => Keys, "transactions" => Transactions, "locks" => Locks);
+words!(LiveWorkload, "a workload"; "keys" => Keys, "transactions" => Transactions, "locks" => Locks,
+    "discovery" => Discovery);
 
 /// The clients of an agent take these parts in turn: `None` does everything, the others only read in one mode. At a
 /// partitioned agent a write or a consistent read blocks until its timeout, while the other modes may still be served.
@@ -34,18 +37,35 @@ const READS_ONLY: [Option<Mode>; 5] = [
 /// Delay after a write without a response. Each such write makes the search longer.
 const BACK_OFF: Duration = Duration::from_millis(250);
 
+/// Reads per million that go to the previous keys, where a write shows that was lost just before the move.
+const READS_OF_OLD_KEYS: u32 = 100_000;
+
 struct Client<'a> {
     run: &'a LiveRun<'a>,
     number: u32,
     rng: Prng,
     written: u64,
+    /// The generation of the keys that it writes.
+    generation: u32,
     /// The last entry read of each existing key.
     seen: BTreeMap<Arc<str>, Found>,
     session: Option<Arc<str>>,
-    /// The lock that the client holds, or may hold.
-    locked: Option<Arc<str>>,
+    /// The only key that its session locks. A session that locked several would join their searches into one.
+    lock: Arc<str>,
+    /// Whether it holds that lock.
+    is_holder: bool,
     /// Whether the client must destroy its session, as after any unknown outcome.
     gives_up: bool,
+}
+
+/// A linearizable read of all that a workload keeps in a key.
+pub(super) fn read_of(workload: LiveWorkload, key: &Arc<str>) -> Action {
+    match workload {
+        LiveWorkload::Locks => Action::on_key(key, [Verb::Read(None), Verb::ReadHolder(None)]),
+        LiveWorkload::Keys | LiveWorkload::Transactions | LiveWorkload::Discovery => Action::Get {
+            mode: Mode::Consistent,
+        },
+    }
 }
 
 /// Runs one client until the check ends.
@@ -56,9 +76,11 @@ pub async fn work(run: &LiveRun<'_>, number: u32) {
         number,
         rng,
         written: 0,
+        generation: 0,
         seen: BTreeMap::new(),
         session: None,
-        locked: None,
+        lock: Arc::default(),
+        is_holder: false,
         gives_up: false,
     };
     let mut connection = run.connect(number as usize);
@@ -68,9 +90,20 @@ pub async fn work(run: &LiveRun<'_>, number: u32) {
         .pause(Duration::from_nanos(period - run.now() % period))
         .await
     {
+        client.follow_generation();
         let (key, action) = client.choose();
         let operation = run.perform(number, &mut connection, key, action).await;
         client.learn(&operation);
+
+        if operation
+            .key
+            .starts_with(&run.generation_prefix(client.generation))
+        {
+            let is_unknown = operation.outcome == Outcome::Unknown;
+            run.generations
+                .borrow_mut()
+                .count(client.generation, is_unknown);
+        }
         if operation.returned().is_none() && operation.action.writes() {
             run.pause(BACK_OFF).await;
         }
@@ -87,8 +120,28 @@ pub async fn work(run: &LiveRun<'_>, number: u32) {
 }
 
 impl Client<'_> {
+    /// Moves to the current keys, and gives up the session that is tied to the old ones.
+    fn follow_generation(&mut self) {
+        let current = self.run.generations.borrow().current();
+        if self.generation != current {
+            self.generation = current;
+            self.seen.clear();
+            self.gives_up = true;
+        }
+    }
+
+    fn key_of(&mut self, generation: u32) -> Arc<str> {
+        let number = self.rng.below(self.run.settings.keys.into());
+        self.run.key(generation, number as u32)
+    }
+
     fn key(&mut self) -> Arc<str> {
-        self.run.key(self.rng.below(self.run.settings.keys.into()))
+        self.key_of(self.generation)
+    }
+
+    fn key_to_read(&mut self) -> Arc<str> {
+        let age = u32::from(self.rng.chance(READS_OF_OLD_KEYS));
+        self.key_of(self.generation.saturating_sub(age))
     }
 
     /// A value that is unique in the history.
@@ -103,15 +156,16 @@ impl Client<'_> {
             READS_ONLY[self.number as usize / self.run.endpoints.len() % READS_ONLY.len()];
         let action = match (settings.workload, reads_only) {
             (LiveWorkload::Locks, Some(Mode::Default | Mode::Consistent)) => {
-                Action::on_key(&key, [Verb::Read(None), Verb::ReadHolder(None)])
+                let key = self.key_to_read();
+                return (key.clone(), read_of(settings.workload, &key));
             }
-            (LiveWorkload::Locks, _) => return self.lock(key),
+            (LiveWorkload::Locks, _) => return self.lock(),
             (LiveWorkload::Transactions, None | Some(Mode::Consistent))
                 if self.rng.chance(400_000) =>
             {
                 self.transaction(&key, reads_only.is_some())
             }
-            (_, Some(mode)) => Action::Get { mode },
+            (_, Some(mode)) => return (self.key_to_read(), Action::Get { mode }),
             _ if self.rng.chance(350_000) => Action::Get {
                 mode: self.rng.weighted([
                     (2, Mode::Default),
@@ -119,7 +173,7 @@ impl Client<'_> {
                     (1, Mode::Stale),
                 ]),
             },
-            (LiveWorkload::Keys | LiveWorkload::Transactions, None) => self.write(&key),
+            (_, None) => self.write(&key),
         };
         (key, action)
     }
@@ -175,25 +229,37 @@ impl Client<'_> {
         )
     }
 
-    fn lock(&mut self, key: Arc<str>) -> (Arc<str>, Action) {
+    fn lock(&mut self) -> (Arc<str>, Action) {
         self.gives_up |= self.rng.chance(3_000);
-        let (key, verbs) = match (self.session.clone(), self.locked.take()) {
+        let Some(id) = self.session.clone() else {
+            // One of two neighbours: with a free choice, all clients would sometimes contend for one key.
+            let number = (self.number + self.rng.below(2) as u32) % self.run.settings.keys;
+            self.lock = self.run.key(self.generation, number);
+
             // A session also ends with its node, which autopilot may remove.
-            (None, _) => (
-                "(new)".into(),
-                vec![Verb::CreateSession(SessionRules {
-                    expires: true,
-                    deletes: false,
-                })],
-            ),
-            (Some(id), _) if self.gives_up => (id, vec![Verb::DestroySession]),
-            (Some(id), Some(held)) => (held, vec![Verb::Release(id), Verb::Put(self.value())]),
-            (Some(id), None) if self.rng.chance(100_000) => {
-                (key, vec![Verb::Release(id), Verb::Put(self.value())])
-            }
-            (Some(id), None) => (key, vec![Verb::Acquire(id), Verb::Put(self.value())]),
+            let rules = SessionRules {
+                expires: true,
+                deletes: false,
+            };
+            let unnamed: Arc<str> = "(new)".into();
+            return (
+                unnamed.clone(),
+                Action::on_key(&unnamed, [Verb::CreateSession(rules)]),
+            );
         };
-        (key.clone(), Action::on_key(&key, verbs))
+
+        let is_holder = std::mem::take(&mut self.is_holder);
+        if self.gives_up {
+            return (id.clone(), Action::on_key(&id, [Verb::DestroySession]));
+        }
+
+        let verb = if is_holder || self.rng.chance(100_000) {
+            Verb::Release(id)
+        } else {
+            Verb::Acquire(id)
+        };
+        let verbs = [verb, Verb::Put(self.value())];
+        (self.lock.clone(), Action::on_key(&self.lock, verbs))
     }
 
     fn learn(&mut self, operation: &Operation) {
@@ -213,7 +279,7 @@ impl Client<'_> {
                             (self.session, self.gives_up) = (Some(key.clone()), false)
                         }
                         Verb::DestroySession => self.session = None,
-                        Verb::Acquire(_) => self.locked = Some(key.clone()),
+                        Verb::Acquire(_) => self.is_holder = true,
                         _ => {}
                     }
                 }

@@ -117,15 +117,35 @@ pub async fn ask(
 
 /// Whether the agent reports itself as the leader.
 pub async fn leads(connection: &mut LiveConnection) -> bool {
-    let leader = send(connection, Method::GET, "status/leader", "", &[200]).await;
-    leader.is_ok_and(|leader| {
-        leader
-            .body()
-            .starts_with(format!("\"{}:", connection.host()).as_bytes())
-    })
+    let own = format!("\"{}:", connection.host());
+    leader(connection)
+        .await
+        .is_ok_and(|leader| leader.starts_with(own.as_bytes()))
 }
 
-async fn send(
+/// The address of the leader that the agent knows, as JSON.
+pub(super) async fn leader(connection: &mut LiveConnection) -> Result<Bytes, RequestError> {
+    let response = send(connection, Method::GET, "status/leader", "", &[200]).await?;
+    Ok(response.into_body())
+}
+
+/// Deletes all keys below a prefix.
+pub(super) async fn delete_tree(
+    connection: &mut LiveConnection,
+    prefix: &str,
+) -> Result<(), RequestError> {
+    write(
+        connection,
+        Method::DELETE,
+        &format!("kv/{prefix}?recurse"),
+        "",
+    )
+    .await?;
+    Ok(())
+}
+
+/// Sends a request to a path below `/v1/`. A status that is not among the `good` ones is an error.
+pub(super) async fn send(
     connection: &mut LiveConnection,
     method: Method,
     path: &str,
@@ -147,7 +167,12 @@ async fn send(
     }
 }
 
-fn document(answer: &Response<Bytes>) -> Result<Value, RequestError> {
+pub(super) fn index_of(answer: &Response<Bytes>) -> Option<u64> {
+    let index = answer.headers().get("x-consul-index")?;
+    index.to_str().ok()?.parse().ok()
+}
+
+pub(super) fn document(answer: &Response<Bytes>) -> Result<Value, RequestError> {
     serde_json::from_slice(answer.body())
         .map_err(|_| RequestError::unknown(format!("no JSON: {}", in_short(answer))))
 }
@@ -186,10 +211,7 @@ async fn read(
         &[200, 404],
     )
     .await?;
-    let index = answer
-        .headers()
-        .get("x-consul-index")
-        .and_then(|index| index.to_str().ok()?.parse().ok());
+    let index = index_of(&answer);
     match (answer.status().as_u16(), index) {
         // A 404 from a proxy says nothing about the key.
         (404, None) => Err(RequestError::failed("404 without X-Consul-Index")),
@@ -198,7 +220,7 @@ async fn read(
     }
 }
 
-fn entry(row: &Value) -> Result<Found, RequestError> {
+pub(super) fn entry(row: &Value) -> Result<Found, RequestError> {
     let value = STANDARD
         .decode(row["Value"].as_str().unwrap_or_default())
         .ok()

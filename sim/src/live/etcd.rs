@@ -75,6 +75,19 @@ pub async fn leads(connection: &mut LiveConnection) -> bool {
         .is_ok_and(|status| status["leader"] == status["header"]["member_id"])
 }
 
+/// Deletes all keys below a prefix, which ends with a slash.
+pub(super) async fn delete_tree(
+    connection: &mut LiveConnection,
+    prefix: &str,
+) -> Result<(), RequestError> {
+    // `0` follows `/` in ASCII.
+    let end = format!("{}0", prefix.strip_suffix('/').unwrap_or(prefix));
+    let range = json!({"key": STANDARD.encode(prefix), "range_end": STANDARD.encode(end)});
+
+    send(connection, "kv/deleterange", range).await?;
+    Ok(())
+}
+
 /// An etcd error does not reveal whether the write was already proposed.
 async fn send(
     connection: &mut LiveConnection,

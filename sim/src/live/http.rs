@@ -91,6 +91,12 @@ impl LiveConnection {
         }
     }
 
+    /// The same connection with another timeout per request.
+    pub(super) fn with_timeout(mut self, timeout: Duration) -> LiveConnection {
+        self.access.timeout = timeout;
+        self
+    }
+
     /// The agent's name in the history.
     pub fn name(&self) -> Arc<str> {
         self.to.name.clone()

@@ -8,27 +8,34 @@
 
 mod clients;
 mod consul;
+mod discovery;
 mod etcd;
+mod generations;
 mod http;
 mod nemesis;
 mod network;
+mod readiness;
 mod servers;
+mod sweeps;
 
 pub use clients::LiveWorkload;
+pub(crate) use discovery::{DiscoveryBounds, DiscoveryReport, DiscoverySettings};
 pub use http::{Access, Endpoint};
 pub use nemesis::{GivenServer, LiveFault};
 pub use network::enter_own_network;
 pub use servers::Launch;
 
-use futures_util::future::join_all;
+use discovery::DiscoveryRun;
+use futures_util::future::{join_all, select_all};
+use generations::KeyGenerations;
 use http::LiveConnection;
-use muster_checker::{Action, FaultSpan, Mode, Nanos, Operation, Outcome, Recording, Verb};
+use muster_checker::{Action, FaultSpan, Nanos, Operation, Outcome, Recording};
 use nemesis::Victims;
 use servers::Servers;
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::signal::unix::{SignalKind, signal};
+use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::sleep;
 
 /// The API that a cluster speaks.
@@ -118,7 +125,7 @@ pub struct Settings {
     pub clients: u32,
     /// The prefix of all keys, with a slash at its end.
     pub prefix: String,
-    /// The number of distinct keys.
+    /// The number of keys that are in use at a time.
     pub keys: u32,
     /// The rate limit in requests per second, over all clients.
     pub rate: u32,
@@ -136,14 +143,20 @@ const MAX_OPERATIONS: usize = 3_000_000;
 const GONE_AFTER: Duration = Duration::from_secs(30);
 /// How long a new or healed cluster may take to serve.
 const FORMS_WITHIN: Duration = Duration::from_secs(60);
+const INTERRUPTED: &str = "interrupted before any client began";
 const TICK: Duration = Duration::from_millis(50);
 
 /// State shared by the clients, the nemesis and the progress display.
 struct LiveRun<'a> {
     settings: &'a Settings,
     endpoints: Vec<Endpoint>,
-    began: Instant,
+    /// When the clients started.
+    began: Cell<Instant>,
     recording: RefCell<Recording>,
+    generations: RefCell<KeyGenerations>,
+    /// The size of what was recorded apart from the history, in operations.
+    evidence: Cell<usize>,
+    were_all_killed: Cell<bool>,
     /// The time of the last response, and the number of responses.
     answers: Cell<(Nanos, u64)>,
     last_failure: RefCell<String>,
@@ -159,55 +172,172 @@ pub enum StatusLine<'a> {
     Progress(&'a str),
 }
 
-/// Runs the workload. An error means that no client has started. A later problem comes with the history.
-pub fn record(
+/// What a check has found.
+pub(crate) struct LiveOutcome {
+    pub recording: Recording,
+    pub problem: Option<LiveProblem>,
+    /// How many keys were read at the end, because all servers had been killed.
+    pub keys_read: Option<usize>,
+    /// The verdict of the workload `discovery`.
+    pub discovery: Option<DiscoveryReport>,
+}
+
+/// Runs the workload, which is `discovery` if that has settings. An error means that no client has started. A later
+/// problem comes with the history.
+pub(crate) fn record(
     settings: &Settings,
+    mut discovery: Option<DiscoverySettings>,
     target: Target,
     tell: &dyn Fn(StatusLine<'_>),
-) -> Result<(Recording, Option<LiveProblem>), String> {
+) -> Result<LiveOutcome, String> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
         .map_err(|e| e.to_string())?;
+
     runtime.block_on(async {
         // Catch signals from here on: dying from one would leave servers paused or running.
-        let kinds = [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup(), SignalKind::quit()];
-        let mut signals = kinds.map(signal).into_iter().collect::<Result<Vec<_>, _>>().map_err(|e| e.to_string())?;
-        let mut interrupted = futures_util::future::select_all(signals.iter_mut().map(|signal| Box::pin(signal.recv())));
+        let kinds = [
+            SignalKind::interrupt(),
+            SignalKind::terminate(),
+            SignalKind::hangup(),
+            SignalKind::quit(),
+        ];
+        let signals: Result<Vec<_>, _> = kinds.map(signal).into_iter().collect();
+        let mut signals = signals.map_err(|e| e.to_string())?;
+
         let (endpoints, mut victims) = match target {
             Target::Running(endpoints, processes) => (endpoints, Victims::given(processes)),
-            Target::Own(launch) => Servers::start(launch, settings.api).map(|own| (own.endpoints(), Victims::Own(own)))?,
+            Target::Own(launch) => {
+                let servers = Servers::start(launch, settings.api)?;
+                if let Some(discovery) = &mut discovery {
+                    discovery.dns = servers.dns_endpoints();
+                }
+                (servers.endpoints(), Victims::Own(servers))
+            }
         };
-        let (recording, answers, last_failure, is_over) = Default::default();
-        let mut run = LiveRun { settings, endpoints, began: Instant::now(), recording, answers, last_failure, is_over, tell };
-        tokio::select! {
-            biased;
-            _ = &mut interrupted => return Err("interrupted before any client began".to_owned()),
-            ready = run.wait_for_cluster(&mut victims) => ready?,
-        }
-        run.began = Instant::now();
-        let clients = join_all((0..settings.clients).map(|client| clients::work(&run, client)));
-        let (outage, injected, _) =
-            tokio::join!(biased; run.oversee(interrupted), nemesis::inject(&run, &mut victims), clients);
-        let mut interrupted = futures_util::future::select_all(signals.iter_mut().map(|signal| Box::pin(signal.recv())));
-        let problem = tokio::select! {
-            biased;
-            _ = &mut interrupted => None,
-            judged = run.judge_cluster(&mut victims, outage, injected) => judged.err(),
-        };
-        if !run.last_failure.borrow().is_empty() {
-            run.remark(&format!("the last request without an answer: {}", run.last_failure.borrow()));
-        }
+
+        let run = LiveRun::new(settings, endpoints, tell);
+        let serving = unless_interrupted(&mut signals, run.wait_for_cluster(&mut victims))
+            .await
+            .ok_or(INTERRUPTED)??;
+        let discovery = discovery
+            .as_ref()
+            .map(|it| DiscoveryRun::new(&run, it, serving));
+
+        let outcome = run
+            .conduct(discovery.as_ref(), &mut victims, &mut signals)
+            .await;
         if matches!(victims, Victims::Given { .. }) {
-            run.remove_keys().await;
+            if let Some(discovery) = &discovery {
+                discovery.deregister().await;
+            }
+            sweeps::remove_keys(&run).await;
         }
-        Ok((run.recording.into_inner(), problem))
+        outcome
     })
 }
 
-impl LiveRun<'_> {
+/// Resolves at the next of these signals.
+async fn interruption(signals: &mut [Signal]) {
+    select_all(signals.iter_mut().map(|signal| Box::pin(signal.recv()))).await;
+}
+
+async fn unless_interrupted<T>(signals: &mut [Signal], work: impl Future<Output = T>) -> Option<T> {
+    tokio::select! {
+        biased;
+        () = interruption(signals) => None,
+        result = work => Some(result),
+    }
+}
+
+fn nanos_of(time: Duration) -> Nanos {
+    time.as_nanos() as Nanos
+}
+
+impl<'a> LiveRun<'a> {
+    fn new(
+        settings: &'a Settings,
+        endpoints: Vec<Endpoint>,
+        tell: &'a dyn Fn(StatusLine<'_>),
+    ) -> LiveRun<'a> {
+        LiveRun {
+            settings,
+            endpoints,
+            began: Cell::new(Instant::now()),
+            recording: RefCell::default(),
+            generations: RefCell::new(KeyGenerations::new(settings.clients)),
+            evidence: Cell::new(0),
+            were_all_killed: Cell::new(false),
+            answers: Cell::default(),
+            last_failure: RefCell::default(),
+            is_over: Cell::new(false),
+            tell,
+        }
+    }
+
+    /// Runs the clients and the nemesis, and then looks whether the cluster has survived.
+    async fn conduct(
+        &self,
+        discovery: Option<&DiscoveryRun<'_>>,
+        victims: &mut Victims,
+        signals: &mut [Signal],
+    ) -> Result<LiveOutcome, String> {
+        if let Some(discovery) = discovery {
+            let registered = unless_interrupted(signals, discovery.register()).await;
+            registered.ok_or(INTERRUPTED)?.map_err(|e| e.to_string())?;
+        }
+
+        self.began.set(Instant::now());
+        let clients = async {
+            match discovery {
+                Some(discovery) => discovery.work().await,
+                None => {
+                    join_all((0..self.settings.clients).map(|client| clients::work(self, client)))
+                        .await;
+                }
+            }
+        };
+        let recovery = discovery.map_or(Duration::ZERO, DiscoveryRun::recovery_time);
+        let overseen = self.oversee(Box::pin(interruption(signals)));
+        let (outage, injected, ()) =
+            tokio::join!(biased; overseen, nemesis::inject(self, victims, recovery), clients);
+
+        let aftermath = async {
+            self.judge_cluster(victims, outage, injected).await?;
+            if !self.were_all_killed.get() {
+                return Ok(None);
+            }
+
+            let last = self.generations.borrow().current();
+            sweeps::read_keys(self, 0..=last).await.map(Some)
+        };
+        let (keys_read, problem) = match unless_interrupted(signals, aftermath).await {
+            Some(Ok(keys_read)) => (keys_read, None),
+            Some(Err(problem)) => (None, Some(problem)),
+            None => (None, None),
+        };
+
+        let last_failure = self.last_failure.take();
+        if !last_failure.is_empty() {
+            self.remark(&format!(
+                "the last request without an answer: {last_failure}"
+            ));
+        }
+        Ok(LiveOutcome {
+            recording: self.recording.take(),
+            problem,
+            keys_read,
+            discovery: discovery.map(DiscoveryRun::judge),
+        })
+    }
+
+    fn elapsed(&self) -> Duration {
+        self.began.get().elapsed()
+    }
+
     fn now(&self) -> Nanos {
-        self.began.elapsed().as_nanos() as Nanos
+        nanos_of(self.elapsed())
     }
 
     fn remark(&self, text: &str) {
@@ -221,8 +351,26 @@ impl LiveRun<'_> {
         )
     }
 
-    fn key(&self, number: u64) -> Arc<str> {
-        format!("{}{number}", self.settings.prefix).into()
+    fn generation_prefix(&self, generation: u32) -> String {
+        format!("{}{generation}/", self.settings.prefix)
+    }
+
+    fn key(&self, generation: u32, number: u32) -> Arc<str> {
+        format!("{}{number}", self.generation_prefix(generation)).into()
+    }
+
+    /// Notes a response that needed a leader.
+    fn count_response(&self, at: Nanos) {
+        self.answers.set((at, self.answers.get().1 + 1));
+    }
+
+    fn count_evidence(&self, operations: usize) {
+        self.evidence.set(self.evidence.get() + operations);
+    }
+
+    /// Resolves when the run is over.
+    async fn ended(&self) {
+        while self.pause(TICK).await {}
     }
 
     /// Sleeps, but not past the end of the run. Returns whether the run continues.
@@ -278,7 +426,7 @@ impl LiveRun<'_> {
             outcome,
         };
         if operation.returned().is_some() && operation.is_linearizable() {
-            self.answers.set((at, self.answers.get().1 + 1));
+            self.count_response(at);
         }
         let Recording {
             history, abandoned, ..
@@ -294,10 +442,7 @@ impl LiveRun<'_> {
     }
 
     fn begin_fault(&self, fault: String) {
-        self.remark(&format!(
-            "{:>7.1} s  {fault}",
-            self.began.elapsed().as_secs_f64()
-        ));
+        self.remark(&format!("{:>7.1} s  {fault}", self.elapsed().as_secs_f64()));
         self.recording.borrow_mut().faults.push(FaultSpan {
             fault,
             from: self.now(),
@@ -305,137 +450,20 @@ impl LiveRun<'_> {
         });
     }
 
-    /// Probes each permission that the workload needs.
-    async fn try_out(
-        &self,
-        connection: &mut LiveConnection,
-        key: &Arc<str>,
-    ) -> Result<(), RequestError> {
-        let api = self.settings.api;
-        api.ask(connection, key, Action::Delete).await?;
-        api.ask(
-            connection,
-            key,
-            Action::Get {
-                mode: Mode::Consistent,
-            },
-        )
-        .await?;
-        if self.settings.workload == LiveWorkload::Locks {
-            let (created, _) = api
-                .ask(
-                    connection,
-                    key,
-                    Action::on_key(key, [Verb::CreateSession(Default::default())]),
-                )
-                .await?;
-            let id = &created.clauses()[0].key;
-            api.ask(connection, id, Action::on_key(id, [Verb::DestroySession]))
-                .await?;
-        }
-        Ok(())
-    }
-
-    /// The reasons of the agents that do not serve.
-    async fn probe(&self) -> Vec<String> {
-        let tries = (0..self.endpoints.len()).map(|to| async move {
-            // A probe that times out may still take effect during the run, so no client uses its key.
-            let key = format!("{}probe", self.settings.prefix).into();
-            let mut connection = self.connect(to);
-
-            let failure = self.try_out(&mut connection, &key).await.err()?;
-            Some(format!("{}: {}", connection.name(), failure.reason))
-        });
-        join_all(tries).await.into_iter().flatten().collect()
-    }
-
-    /// After the last fault, every server must run, and the cluster must serve.
-    async fn judge_cluster(
-        &self,
-        victims: &mut Victims,
-        outage: Option<String>,
-        injected: Result<(), LiveProblem>,
-    ) -> Result<(), LiveProblem> {
-        injected?;
-        victims.all_run()?;
-
-        let agents = self.endpoints.len();
-        let needed = match victims {
-            Victims::Own(_) => agents,
-            // The user has asked for a fault that this cluster cannot survive.
-            Victims::Given { killed, .. } if 2 * *killed >= agents => return Ok(()),
-            Victims::Given { .. } => 1,
-        };
-        if let Some(outage) = outage {
-            return Err(LiveProblem::Broken(outage));
-        }
-
-        let healed = Instant::now();
-        loop {
-            let problems = self.probe().await;
-            victims.all_run()?;
-
-            if agents - problems.len() >= needed {
-                let serving = agents - problems.len();
-                self.remark(&format!(
-                    "{serving} of {agents} agents serve after the last fault"
-                ));
-                return Ok(());
-            }
-            if healed.elapsed() > FORMS_WITHIN {
-                let reason = format!(
-                    "the cluster does not serve {FORMS_WITHIN:?} after the last fault: {}",
-                    problems[0]
-                );
-                return Err(LiveProblem::Broken(reason));
-            }
-
-            (self.tell)(StatusLine::Progress("waiting for the cluster to serve"));
-            sleep(4 * TICK).await;
-        }
-    }
-
-    /// Waits until every agent of a new cluster serves. In a running cluster, one must serve at once.
-    async fn wait_for_cluster(&self, victims: &mut Victims) -> Result<(), String> {
-        loop {
-            let problems = self.probe().await;
-            let Victims::Own(servers) = victims else {
-                if problems.len() == self.endpoints.len() {
-                    let advice = "Check --http, and --etcd if it is etcd. HTTPS may need --ca-file, --client-cert and --client-key. \
-                                  --token has to write the keys of --prefix, and for locks sessions.";
-                    return Err(format!(
-                        "the cluster does not serve:\n  {}\n{advice}",
-                        problems.join("\n  ")
-                    ));
-                }
-                problems.iter().for_each(|problem| {
-                    self.remark(&format!("going on although one does not serve: {problem}"))
-                });
-                return Ok(());
-            };
-            servers.all_run()?;
-            match problems.first() {
-                None => return Ok(()),
-                Some(problem) if self.began.elapsed() > FORMS_WITHIN => {
-                    return Err(format!("the servers formed no cluster: {problem}"));
-                }
-                Some(_) => sleep(4 * TICK).await,
-            }
-        }
+    fn end_fault(&self) {
+        let mut recording = self.recording.borrow_mut();
+        recording.faults.last_mut().expect("it was begun").to = Some(self.now());
     }
 
     /// Shows the progress, and ends the run. Returns the outage that has ended it early, if any.
     async fn oversee(&self, mut interrupted: impl Future + Unpin) -> Option<String> {
         let mut outage = None;
-        while !self.is_over.get() && self.began.elapsed() < self.settings.duration {
+        while !self.is_over.get() && self.elapsed() < self.settings.duration {
             let ((answered_at, answers), operations) = (
                 self.answers.get(),
-                self.recording.borrow().history.operations.len(),
+                self.recording.borrow().history.operations.len() + self.evidence.get(),
             );
-            let (passed, all) = (
-                self.began.elapsed().as_secs(),
-                self.settings.duration.as_secs(),
-            );
+            let (passed, all) = (self.elapsed().as_secs(), self.settings.duration.as_secs());
             (self.tell)(StatusLine::Progress(&format!(
                 "{passed} of {all} s, {operations} requests, {answers} responses to check"
             )));
@@ -460,28 +488,5 @@ impl LiveRun<'_> {
             "the cluster has not served for {GONE_AFTER:?} ({})",
             self.last_failure.borrow()
         )
-    }
-
-    async fn remove_keys(&self) {
-        for to in 0..self.endpoints.len() {
-            let (mut connection, mut left) = (self.connect(to), 0..u64::from(self.settings.keys));
-            while !left.is_empty()
-                && self
-                    .settings
-                    .api
-                    .ask(&mut connection, &self.key(left.start), Action::Delete)
-                    .await
-                    .is_ok()
-            {
-                left.start += 1;
-            }
-            if left.is_empty() {
-                return;
-            }
-        }
-        self.remark(&format!(
-            "the keys below {} could not be removed; delete them when the cluster serves",
-            self.settings.prefix
-        ));
     }
 }

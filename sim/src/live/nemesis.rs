@@ -1,7 +1,8 @@
 //! Faults of real processes: one at a time, with a pause between them.
 
+use super::network::Namespaces;
 use super::servers::Servers;
-use super::{Api, LiveProblem, LiveRun, consul, etcd};
+use super::{Api, LiveProblem, LiveRun, LiveWorkload, TICK, consul, etcd, sweeps};
 use futures_util::future::join_all;
 use muster_runtime::tokio::sys::system;
 use rustix::fd::{AsFd, OwnedFd};
@@ -22,12 +23,18 @@ pub enum LiveFault {
     Pause,
     /// A minority of the servers reaches the clients, but not the others.
     Partition,
+    /// `kill -9` of all servers at once, then a restart and a read of the keys.
+    KillAll,
 }
 
-words!(LiveFault, "a nemesis"; "kill" => Kill, "pause" => Pause, "partition" => Partition);
+words!(LiveFault, "a nemesis"; "kill" => Kill, "pause" => Pause, "partition" => Partition, "kill-all" => KillAll);
 
 const CALM_MS: Range<u64> = 1_500..4_000;
 const FAULT_MS: Range<u64> = 3_000..6_000;
+/// Long enough for a server that is cut off to declare all others dead.
+const LONG_PARTITION_MS: Range<u64> = 15_000..18_000;
+/// Long enough for some writes, and shorter than an election timeout.
+const HEAD_START: Duration = Duration::from_millis(300);
 /// Consul's default timers take up to 15 s to replace a leader.
 const MAX_ELECTION: Duration = Duration::from_secs(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -121,10 +128,17 @@ impl Victims {
 }
 
 /// Injects the faults in turn until the run is over. A fault that cannot be injected ends the run.
-pub async fn inject(run: &LiveRun<'_>, victims: &mut Victims) -> Result<(), LiveProblem> {
+///
+/// Every second pause is longer by `recovery`, for the laws that apply only that long after a fault.
+pub async fn inject(
+    run: &LiveRun<'_>,
+    victims: &mut Victims,
+    recovery: Duration,
+) -> Result<(), LiveProblem> {
     let mut rng = Prng::new(run.settings.seed, "nemesis", 0);
     for (turn, harm) in run.settings.faults.iter().cycle().enumerate() {
-        if !run.pause(rng.millis(CALM_MS)).await {
+        let calm = rng.millis(CALM_MS) + recovery * (turn % 2) as u32;
+        if !run.pause(calm).await {
             break;
         }
 
@@ -147,6 +161,7 @@ async fn strike(
     victims.all_run()?;
 
     match victims {
+        Victims::Own(servers) if harm == LiveFault::KillAll => kill_all(run, servers, rng).await,
         Victims::Own(servers) => strike_own(run, servers, harm, turn, rng)
             .await
             .map_err(LiveProblem::NoFault),
@@ -182,12 +197,91 @@ async fn last(run: &LiveRun<'_>, fault: String, spared: &[usize], rng: &mut Prng
         let _ = tokio::time::timeout(MAX_ELECTION, election).await;
     }
     run.pause(rng.millis(FAULT_MS)).await;
-    run.recording
-        .borrow_mut()
-        .faults
-        .last_mut()
-        .expect("it was begun")
-        .to = Some(run.now());
+    run.end_fault();
+}
+
+/// Kills and restarts all servers, and reads the keys that were in use.
+async fn kill_all(
+    run: &LiveRun<'_>,
+    servers: &mut Servers,
+    rng: &mut Prng,
+) -> Result<(), LiveProblem> {
+    let harm = LiveFault::KillAll;
+    let all = Vec::from_iter(0..run.endpoints.len());
+    servers.harm(harm, &all).map_err(LiveProblem::NoFault)?;
+    run.were_all_killed.set(true);
+
+    // A later write would hide a lost one. The writers of `discovery` keep their keys, and read before they write.
+    let generation = run.generations.borrow().current();
+    if run.settings.workload != LiveWorkload::Discovery {
+        run.generations.borrow_mut().advance();
+    }
+
+    last(run, format!("{} servers", harm.word()), &[], rng).await;
+    servers.heal(harm, &all).map_err(LiveProblem::NoFault)?;
+
+    // If the run ends first, the keys are read with all others after it.
+    tokio::select! {
+        biased;
+        () = run.ended() => Ok(()),
+        read = sweeps::read_keys(run, generation..=generation) => read.map(drop),
+    }
+}
+
+/// Cuts a follower off until its gossip takes all others for dead, and makes it the leader before its gossip works
+/// again. After a plain partition gossip corrects that view sooner than an election can end.
+async fn elect_after_partition(
+    run: &LiveRun<'_>,
+    network: &Namespaces,
+    follower: usize,
+    rng: &mut Prng,
+) -> Result<(), String> {
+    let name = &run.endpoints[follower].name;
+    network.cut(&[follower])?;
+    network.block_gossip(follower)?;
+    run.begin_fault(format!(
+        "partition {name}, whose gossip stays blocked during the next election"
+    ));
+    run.pause(rng.millis(LONG_PARTITION_MS)).await;
+    run.end_fault();
+    network.heal(&[follower])?;
+
+    let key = format!("{}probe", run.settings.prefix).into();
+    let mut connection = run.connect(follower);
+    let caught_up = async {
+        while run.try_out(&mut connection, &key).await.is_err() && run.pause(TICK).await {}
+    };
+    let _ = tokio::time::timeout(MAX_ELECTION, caught_up).await;
+
+    let leader = leader_among(run, 0..run.endpoints.len()).await;
+    if let Some(leader) = leader.filter(|leader| *leader != follower && !run.is_over.get()) {
+        depose(run, network, leader, follower, rng).await?;
+    }
+    network.unblock_gossip(follower)
+}
+
+/// Cuts the leader off so that `successor` is likely to win the election, and among three servers certain to.
+async fn depose(
+    run: &LiveRun<'_>,
+    network: &Namespaces,
+    leader: usize,
+    successor: usize,
+    rng: &mut Prng,
+) -> Result<(), String> {
+    let count = run.endpoints.len();
+    let spared = Vec::from_iter((0..count).filter(|at| *at != leader));
+
+    // The leader first loses as many others as its quorum can spare. Their logs fall behind, so they get no votes.
+    let rivals = spared.iter().copied().filter(|at| *at != successor);
+    network.mute(leader, &Vec::from_iter(rivals.take((count - 1) / 2)))?;
+    run.pause(HEAD_START).await;
+
+    // The election begins at once, so that the rivals are not without a leader for long enough to count as absent.
+    network.mute(leader, &spared)?;
+    network.cut(&[leader])?;
+    let fault = format!("partition {} (leader)", run.endpoints[leader].name);
+    last(run, fault, &spared, rng).await;
+    network.heal(&[leader])
 }
 
 async fn strike_own(
@@ -199,6 +293,18 @@ async fn strike_own(
 ) -> Result<(), String> {
     let count = run.endpoints.len();
     let leader = leader_among(run, 0..count).await;
+
+    // Only this workload sees what a new leader believes about the other nodes. Every fourth partition is plain.
+    let round = turn / run.settings.faults.len();
+    let is_long = harm == LiveFault::Partition
+        && run.settings.workload == LiveWorkload::Discovery
+        && count >= 3
+        && round % 4 < 3;
+    if let Some(leader) = leader.filter(|_| is_long) {
+        let follower = (leader + 1 + rng.below(count as u64 - 1) as usize) % count;
+        return elect_after_partition(run, servers.network(), follower, rng).await;
+    }
+
     let first = leader
         .filter(|_| turn == 0 || rng.chance(500_000))
         .unwrap_or_else(|| rng.below(count as u64) as usize);
@@ -255,6 +361,8 @@ async fn strike_given(
             last(run, fault, &[], rng).await;
             processes[at].signal(Signal::CONT)
         }
-        LiveFault::Partition => unreachable!("it is refused for a cluster that runs already"),
+        LiveFault::Partition | LiveFault::KillAll => {
+            unreachable!("it is refused for a cluster that runs already")
+        }
     }
 }

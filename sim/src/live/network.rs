@@ -12,6 +12,11 @@ use std::process::{Child, Command, Stdio};
 const CAME_FROM: &str = "MUSTER_SIM_OUTER_NETWORK";
 /// Packets to this MAC address are dropped silently.
 const NOWHERE: &str = "02:00:00:00:00:ff";
+/// An address of the private network that no server has.
+const NO_GATEWAY: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 253);
+/// The routing table that leads there.
+const DROP_TABLE: u8 = 100;
+const GOSSIP_PORT: u16 = 8301;
 const NEEDS: &str = "--nemesis partition needs unshare and nsenter (util-linux), ip (iproute2), and root or user namespaces";
 
 /// Re-executes this command in an empty network namespace, unless it is already in one.
@@ -106,9 +111,30 @@ impl Namespaces {
 
     /// Partitions these servers from the others, in both directions. Clients still reach all.
     pub fn cut(&self, side: &[usize]) -> Result<(), String> {
-        self.for_other_side(side, |peer| {
-            format!("neigh replace {peer} lladdr {NOWHERE} dev eth0 nud permanent\n")
-        })
+        self.for_other_side(side, cut_from)
+    }
+
+    /// Drops what a server sends to these others. It is quicker than a [`cut`](Namespaces::cut), which must follow
+    /// before [`heal`](Namespaces::heal) can undo it.
+    pub(super) fn mute(&self, server: usize, others: &[usize]) -> Result<(), String> {
+        let lines = others
+            .iter()
+            .map(|peer| cut_from(Namespaces::address(*peer)));
+        self.ip(Some(server), &lines.collect::<String>())
+    }
+
+    /// Drops all gossip that a server sends, over UDP and TCP. Routing rules do that without a firewall program.
+    pub(super) fn block_gossip(&self, server: usize) -> Result<(), String> {
+        let route = format!("route replace default via {NO_GATEWAY} dev eth0 table {DROP_TABLE}\n");
+        self.ip(
+            Some(server),
+            &(cut_from(NO_GATEWAY) + &route + &gossip_rules("add")),
+        )
+    }
+
+    /// Undoes [`block_gossip`](Namespaces::block_gossip).
+    pub(super) fn unblock_gossip(&self, server: usize) -> Result<(), String> {
+        self.ip(Some(server), &gossip_rules("del"))
     }
 
     /// Undoes a [`cut`](Namespaces::cut).
@@ -143,6 +169,16 @@ impl Namespaces {
             .collect();
         finish(Command::new(&words[0]).args(&words[1..]), lines)
     }
+}
+
+fn cut_from(peer: Ipv4Addr) -> String {
+    format!("neigh replace {peer} lladdr {NOWHERE} dev eth0 nud permanent\n")
+}
+
+fn gossip_rules(verb: &str) -> String {
+    ["sport", "dport"]
+        .map(|end| format!("rule {verb} {end} {GOSSIP_PORT} lookup {DROP_TABLE}\n"))
+        .concat()
 }
 
 /// Runs a command to its end.

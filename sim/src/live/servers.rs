@@ -2,6 +2,7 @@
 
 use super::network::Namespaces;
 use super::{Api, Endpoint, LiveFault};
+use crate::harness::dns::DNS;
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs::{self, DirBuilder, File};
 use std::net::Ipv4Addr;
@@ -80,6 +81,16 @@ impl Servers {
         (0..self.launch.count.into()).map(endpoint).collect()
     }
 
+    /// The servers' DNS interfaces.
+    pub(super) fn dns_endpoints(&self) -> Vec<Endpoint> {
+        let http = self.endpoints().into_iter();
+        http.map(|endpoint| Endpoint {
+            port: DNS,
+            ..endpoint
+        })
+        .collect()
+    }
+
     /// Fails with the tail of its log if a server has exited by itself.
     pub fn all_run(&mut self) -> Result<(), String> {
         let Some((at, status)) = self
@@ -106,19 +117,16 @@ impl Servers {
     /// Injects a fault into these servers.
     pub fn harm(&mut self, harm: LiveFault, some: &[usize]) -> Result<(), String> {
         match harm {
-            LiveFault::Kill => some.iter().try_for_each(|at| {
-                self.running[*at]
-                    .kill()
-                    .and_then(|()| self.running[*at].wait().map(drop))
-            }),
+            // All get the signal before any is awaited, so that none outlives the others for long.
+            LiveFault::Kill | LiveFault::KillAll => some
+                .iter()
+                .try_for_each(|at| self.running[*at].kill())
+                .and_then(|()| {
+                    some.iter()
+                        .try_for_each(|at| self.running[*at].wait().map(drop))
+                }),
             LiveFault::Pause => self.signal(some, Signal::STOP),
-            LiveFault::Partition => {
-                return self
-                    .network
-                    .as_ref()
-                    .expect("they were started apart")
-                    .cut(some);
-            }
+            LiveFault::Partition => return self.network().cut(some),
         }
         .map_err(|e| format!("{}: {e}", harm.word()))
     }
@@ -126,18 +134,19 @@ impl Servers {
     /// Ends a fault.
     pub fn heal(&mut self, harm: LiveFault, some: &[usize]) -> Result<(), String> {
         match harm {
-            LiveFault::Kill => some
+            LiveFault::Kill | LiveFault::KillAll => some
                 .iter()
                 .try_for_each(|at| self.spawn(*at).map(|child| self.running[*at] = child)),
             LiveFault::Pause => self
                 .signal(some, Signal::CONT)
                 .map_err(|e| format!("pause: {e}")),
-            LiveFault::Partition => self
-                .network
-                .as_ref()
-                .expect("they were started apart")
-                .heal(some),
+            LiveFault::Partition => self.network().heal(some),
         }
+    }
+
+    /// The network of servers that were started apart.
+    pub(super) fn network(&self) -> &Namespaces {
+        self.network.as_ref().expect("they were started apart")
     }
 
     fn signal(&self, some: &[usize], signal: Signal) -> std::io::Result<()> {
