@@ -431,6 +431,7 @@ impl LockUse {
                 since: self.held_at,
                 state,
                 was_released,
+                is_free: true,
             });
         };
 
@@ -444,6 +445,7 @@ impl LockUse {
             since: tenure.orphaned?,
             state,
             was_released: false,
+            is_free: false,
         })
     }
 

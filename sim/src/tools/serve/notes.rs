@@ -23,10 +23,11 @@ pub(crate) enum Misuse {
     RepeatedWrite,
     LeakedSlot,
     ForgottenLock,
+    SleepingContender,
 }
 
 impl Misuse {
-    pub const ALL: [Misuse; 14] = [
+    pub const ALL: [Misuse; 15] = [
         Misuse::UnfencedWrite,
         Misuse::TwoLeaders,
         Misuse::NoRecovery,
@@ -41,6 +42,7 @@ impl Misuse {
         Misuse::RepeatedWrite,
         Misuse::LeakedSlot,
         Misuse::ForgottenLock,
+        Misuse::SleepingContender,
     ];
 
     pub fn code(self) -> &'static str {
@@ -59,13 +61,21 @@ impl Misuse {
             Misuse::RepeatedWrite => "repeated-write",
             Misuse::LeakedSlot => "leaked-slot",
             Misuse::ForgottenLock => "forgotten-lock",
+            Misuse::SleepingContender => "sleeping-contender",
         }
     }
 
-    /// Whether this word of `--fail-on` selects it. Two notes are effects of two leaders.
+    /// Whether this word of `--fail-on` selects it, by its own code or by that of a wider note.
     pub fn is_selected_by(self, word: &str) -> bool {
-        let is_effect = matches!(self, Misuse::UnfencedWrite | Misuse::RefusedLeader);
-        let is_implied = is_effect && word == Misuse::TwoLeaders.code();
+        let wider = match self {
+            Misuse::UnfencedWrite | Misuse::RefusedLeader => Misuse::TwoLeaders,
+            Misuse::SleepingContender | Misuse::ForgottenLock | Misuse::LeakedSlot => {
+                Misuse::NoRecovery
+            }
+            Misuse::StaleWatch | Misuse::StuckIndex => Misuse::NoRecovery,
+            other => other,
+        };
+        let is_implied = word == wider.code();
         word == "all" || word == self.code() || is_implied
     }
 
@@ -106,6 +116,9 @@ impl Misuse {
             }
             Misuse::LeakedSlot => {
                 "Before you count the holders, drop those whose contender key has lost its session."
+            }
+            Misuse::SleepingContender => {
+                "If an acquire is refused and the key has no Session, try again after a few seconds instead of blocking."
             }
             Misuse::ForgottenLock => {
                 "An acquire or a release without a response may or may not have been applied. Repeat it with the \

@@ -1,6 +1,6 @@
 //! Decides which responses are lost, and which get another index. It does no I/O: the taps ask it.
 
-use super::framing::{MAX_HEADERS, number};
+use super::framing::{MAX_HEAD_BYTES, MAX_HEADERS, number};
 use super::requests::KvEffect;
 use super::tap::HttpExchange;
 use sim_record::HostId;
@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 const RAISE: u64 = 1_000_000_000;
 /// The most kinds of writes, and the most queries, that one fault strikes.
 const MAX_TRACKED: usize = 1_024;
+const MAX_REFUSAL_BYTES: u64 = 16;
 const INDEX_HEADER: &str = "x-consul-index";
 
 /// The writes whose responses are lost.
@@ -87,12 +88,17 @@ impl Tampering {
         }
     }
 
-    /// Whether the client must not get `response`, the first bytes that answer `write`.
+    /// Whether the response to `request` may be lost, so that no part of it must be sent before all is known.
+    pub fn may_lose(&self, request: &HttpExchange) -> bool {
+        self.losing.is_some() && request.is_write()
+    }
+
+    /// Whether the client must not get `response`.
     pub fn loses(&mut self, write: &HttpExchange, response: &[u8]) -> bool {
         let Some(writes) = &self.losing else {
             return false;
         };
-        if !write.is_write() || !is_whole_success(response) {
+        if !write.is_write() || is_success(response) != Some(true) {
             return false;
         }
 
@@ -145,17 +151,22 @@ impl Tampering {
     }
 }
 
-/// Whether these bytes are a whole response that reports an applied write.
-fn is_whole_success(bytes: &[u8]) -> bool {
+/// Whether a response reports an applied write. `None` while more of it is to come.
+pub(super) fn is_success(bytes: &[u8]) -> Option<bool> {
     let mut headers = [httparse::EMPTY_HEADER; MAX_HEADERS];
     let mut response = httparse::Response::new(&mut headers);
-    let Ok(httparse::Status::Complete(head_length)) = response.parse(bytes) else {
-        return false;
+    let body = match response.parse(bytes) {
+        Ok(httparse::Status::Complete(head_length)) => &bytes[head_length..],
+        Ok(httparse::Status::Partial) if bytes.len() < MAX_HEAD_BYTES => return None,
+        Ok(httparse::Status::Partial) | Err(_) => return Some(false),
     };
 
-    let body = &bytes[head_length..];
-    let is_whole = number(response.headers, "content-length") == Some(body.len() as u64);
-    response.code == Some(200) && is_whole && body.trim_ascii() != b"false"
+    // A long body is no refusal, so its start is enough.
+    let length = number(response.headers, "content-length").unwrap_or(0);
+    if (body.len() as u64) < length.min(MAX_REFUSAL_BYTES) {
+        return None;
+    }
+    Some(response.code == Some(200) && body.trim_ascii() != b"false")
 }
 
 #[cfg(test)]

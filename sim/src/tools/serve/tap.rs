@@ -1,7 +1,7 @@
 //! Reads the HTTP messages that pass through a connection. It changes or delays no byte, unless [`Tampering`] says so.
 
 use super::framing::{Framing, MAX_HEADERS, MessagePart, MessageReader, number};
-use super::tampering::{IndexShift, Tampering};
+use super::tampering::{IndexShift, Tampering, is_success};
 use futures_util::FutureExt;
 use muster_checker::Nanos;
 use percent_encoding::percent_decode_str;
@@ -31,6 +31,8 @@ pub(super) enum Undelivered {
     Cancelled,
     /// The write was applied, and a fault closed the connection.
     Lost,
+    /// The query still waits.
+    Pending,
 }
 
 /// What a tap reports.
@@ -121,6 +123,9 @@ impl HttpExchange {
             None if self.undelivered == Some(Undelivered::Lost) => {
                 format!("{line}: applied, but the response was lost")
             }
+            None if self.undelivered == Some(Undelivered::Pending) => {
+                format!("{line}: still waiting")
+            }
             Some(status) if self.response.trim_ascii() == b"false" => {
                 format!("{line}: {status} false")
             }
@@ -143,6 +148,9 @@ pub(super) struct HttpTap<S> {
     is_replayed: bool,
     replay: Option<QueryReplay>,
     next_look: Option<KernelWait>,
+    /// The start of a response that may be lost, and bytes that were held so and are yet to be sent.
+    held: Vec<u8>,
+    released: Vec<u8>,
     link: TapLink,
 }
 
@@ -158,6 +166,8 @@ impl<S> HttpTap<S> {
             is_replayed: false,
             replay: None,
             next_look: None,
+            held: Vec::new(),
+            released: Vec::new(),
             link,
         }
     }
@@ -206,15 +216,27 @@ impl<S> HttpTap<S> {
         assert!(look.poll_unpin(cx).is_pending());
     }
 
-    /// Fails if `bytes` are a response that is to be lost.
-    fn lose_response(&mut self, bytes: &[u8]) -> io::Result<()> {
-        let is_lost = |write| self.link.tampering().loses(write, bytes);
-        if !self.unanswered().is_some_and(is_lost) {
-            return Ok(());
+    /// Holds `bytes` back if their response may be lost, and returns whether it has. Fails if that is lost.
+    fn hold(&mut self, bytes: &[u8], now: Nanos) -> io::Result<bool> {
+        let may_lose = |request| self.link.tampering().may_lose(request);
+        if self.held.is_empty() && !self.unanswered().is_some_and(may_lose) {
+            return Ok(false);
         }
 
-        self.open[0].undelivered = Some(Undelivered::Lost);
-        Err(io::Error::other("the response is lost"))
+        self.held.extend_from_slice(bytes);
+        if is_success(&self.held).is_none() {
+            return Ok(true);
+        }
+
+        let response = std::mem::take(&mut self.held);
+        if self.link.tampering().loses(&self.open[0], &response) {
+            self.open[0].undelivered = Some(Undelivered::Lost);
+            return Err(io::Error::other("the response is lost"));
+        }
+
+        self.read_responses(&response, now);
+        self.released = response;
+        Ok(true)
     }
 
     fn read_requests(&mut self, bytes: &[u8], now: Nanos) {
@@ -257,7 +279,11 @@ impl<S> HttpTap<S> {
         };
 
         if exchange.is_blocking() {
-            self.report(TapEvent::Waiting(exchange.clone()));
+            let undelivered = Some(Undelivered::Pending);
+            self.report(TapEvent::Waiting(HttpExchange {
+                undelivered,
+                ..exchange.clone()
+            }));
         }
         self.open.push_back(exchange);
         Some(Framing::of(request.headers).unwrap_or(Framing::Sized(0)))
@@ -351,13 +377,27 @@ impl<S: AsyncRead + Unpin> AsyncRead for HttpTap<S> {
     }
 }
 
+impl<S: AsyncWrite + Unpin> HttpTap<S> {
+    fn poll_release(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        while !self.released.is_empty() {
+            let length = ready!(Pin::new(&mut self.stream).poll_write(cx, &self.released))?;
+            self.released.drain(..length);
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
 impl<S: AsyncWrite + Unpin> AsyncWrite for HttpTap<S> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        self.lose_response(bytes)?;
+        ready!(self.poll_release(cx))?;
+        if self.hold(bytes, world::now())? {
+            return Poll::Ready(Ok(bytes.len()));
+        }
+
         let length = ready!(Pin::new(&mut self.stream).poll_write(cx, bytes))?;
 
         self.read_responses(&bytes[..length], world::now());
@@ -365,10 +405,12 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for HttpTap<S> {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        ready!(self.poll_release(cx))?;
         Pin::new(&mut self.stream).poll_flush(cx)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        ready!(self.poll_release(cx))?;
         Pin::new(&mut self.stream).poll_shutdown(cx)
     }
 }
@@ -376,6 +418,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for HttpTap<S> {
 #[cfg(test)]
 mod tests {
     use super::{HostId, HttpTap, Tampering, TapEvent, TapLink};
+    use crate::tools::serve::tampering::LostWrites;
     use tokio::sync::mpsc::unbounded_channel;
 
     const REQUESTS: &[u8] = b"PUT /v1/kv/a%20b?token=secret&cas=0 HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nab\r\n1\r\nc\r\n0\r\n\r\n\
@@ -413,6 +456,26 @@ mod tests {
             assert_eq!(
                 (all[0].route().as_str(), &all[0].request[..], all[2].index),
                 ("kv/a b", &b"abc"[..], Some(7))
+            );
+        }
+    }
+
+    #[test]
+    fn a_response_is_lost_whole_or_sent_whole_however_its_bytes_are_split() {
+        for (body, is_lost) in [("true\n", true), ("false", false)] {
+            let link = TapLink::new(unbounded_channel().0, Tampering::default());
+            link.tampering().set_losing(Some(LostWrites::OneOfEachKind));
+            let mut tap = HttpTap::new((), HostId(1), link);
+            tap.read_requests(b"PUT /v1/kv/a HTTP/1.1\r\n\r\n", 1);
+
+            let response = format!("HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\n{body}");
+            let mut bytes = response.as_bytes().chunks(1);
+            let held = bytes.try_for_each(|byte| tap.hold(byte, 2).map(|is_held| assert!(is_held)));
+
+            assert_eq!(held.is_err(), is_lost);
+            assert_eq!(
+                tap.released,
+                if is_lost { b"" } else { response.as_bytes() }
             );
         }
     }

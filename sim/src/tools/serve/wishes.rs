@@ -20,6 +20,8 @@ pub(super) struct LockVacancy {
     pub state: &'static str,
     /// Whether its last holder has let go. Its work may then be done.
     pub was_released: bool,
+    /// Whether no session has it.
+    pub is_free: bool,
 }
 
 /// A client's last attempt to acquire a lock, which it has not given up.
@@ -134,13 +136,18 @@ impl LockWishes {
 
         let mut text = format!("it wants the lock {key:?}, which {}", vacancy.state);
         let mut evidence = vec![wish.attempt.clone()];
-        if let Some(&query) = query_of(wish).filter(|_| !wish.attempt.is_done()) {
+        let mut code = Misuse::NoRecovery;
+
+        let is_asleep =
+            vacancy.is_free && !wish.attempt.is_done() && wish.attempt.to + RECENT <= now;
+        if let Some(&query) = query_of(wish).filter(|_| is_asleep) {
+            code = Misuse::SleepingContender;
             text += ". It waits for the key to change, which the end of a lock-delay does not do";
             evidence.push(query.clone());
         }
 
         Some(Symptom {
-            code: Misuse::NoRecovery,
+            code,
             agent: wish.attempt.agent,
             text,
             since: vacancy.since,

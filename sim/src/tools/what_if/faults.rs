@@ -13,8 +13,8 @@ use std::time::Duration;
 
 /// Target names that are not zones.
 pub const GROUPS: [&str; 4] = ["leader", "servers", "clients", "all"];
-const VERBS: &str = "partition, unlink, deafen, mute, reset, half-open, process-crash, power-loss, stop, freeze, \
-    slow-disk, slow-cpu, loss or delay";
+const VERBS: &str = "partition, unlink, deafen, mute, clog-out, reset, half-open, process-crash, power-loss, \
+    stop, freeze, stall-disk, slow-disk, slow-cpu, loss or delay";
 
 #[derive(Debug, Clone, PartialEq)]
 enum WhatIfTarget {
@@ -30,6 +30,8 @@ enum WhatIfFault {
     Unlink(WhatIfTarget),
     Deafen,
     Mute,
+    ClogOut,
+    StallDisk,
     Reset,
     HalfOpen,
     Crash(Crash),
@@ -70,12 +72,14 @@ impl WhatIfEvent {
             "unlink" => WhatIfFault::Unlink(read_target(&mut line, story)?),
             "deafen" => WhatIfFault::Deafen,
             "mute" => WhatIfFault::Mute,
+            "clog-out" => WhatIfFault::ClogOut,
             "reset" => WhatIfFault::Reset,
             "half-open" => WhatIfFault::HalfOpen,
             "process-crash" => WhatIfFault::Crash(Crash::Process),
             "power-loss" => WhatIfFault::Crash(Crash::Power),
             "stop" => WhatIfFault::Restart,
             "freeze" => WhatIfFault::Freeze,
+            "stall-disk" => WhatIfFault::StallDisk,
             "slow-disk" => WhatIfFault::SlowDisk(line.read()?),
             "slow-cpu" => WhatIfFault::SlowCpu(
                 Some(line.read()?)
@@ -135,6 +139,8 @@ impl WhatIfEvent {
             }
             WhatIfFault::Deafen => each(&Fault::Deafen),
             WhatIfFault::Mute => each(&Fault::Mute),
+            WhatIfFault::ClogOut => each(&Fault::ClogOut),
+            WhatIfFault::StallDisk => each(&Fault::StallDisk),
             WhatIfFault::Reset => each(&Fault::Reset),
             WhatIfFault::HalfOpen => each(&Fault::HalfOpen),
             WhatIfFault::Crash(how) => each(&|target| Fault::Crash(target, *how)),
