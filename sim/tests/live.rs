@@ -292,12 +292,9 @@ fn discovery_in_a_running_cluster_removes_all_of_its_names_after_ctrl_c() {
     assert_eq!(output.status.code(), Some(0), "{output:?}");
     assert_eq!(contents(&ip), before);
 
-    let lines = Vec::from_iter(
-        text.lines()
-            .map(|line| serde_json::from_str::<Value>(line).unwrap()),
-    );
+    let verdict: Value = serde_json::from_str(&text).unwrap();
     let result_of = |name: &str| {
-        let mut laws = lines[0]["laws"].as_array().unwrap().iter();
+        let mut laws = verdict["laws"].as_array().unwrap().iter();
         &laws.find(|law| law["law"] == name).unwrap()["result"]
     };
     for law in [
@@ -308,7 +305,7 @@ fn discovery_in_a_running_cluster_removes_all_of_its_names_after_ctrl_c() {
     ] {
         assert_eq!(result_of(law), "passed", "{text}");
     }
-    assert_eq!(lines[1]["result"], "passed");
+    assert_eq!(verdict["result"], "passed");
 }
 
 #[test]

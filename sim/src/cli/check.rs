@@ -5,7 +5,7 @@ use super::{Args, Exit, Failure, json_of, terminal};
 use muster_checker::page::Page;
 use muster_checker::rounds::Budget;
 use muster_checker::{FailedCas, InitialValues, Recording, Report, Staleness, Verdict, counted};
-use serde_json::json;
+use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 use std::io::{IsTerminal, stdin};
 use std::path::Path;
@@ -147,6 +147,8 @@ pub struct HistoryChecker<'a> {
     budget: Option<Budget>,
     has_strict_stale_reads: bool,
     worst: Option<Verdict>,
+    /// The caller's own fields of a verdict in JSON.
+    pub more_fields: Map<String, Value>,
 }
 
 impl<'a> HistoryChecker<'a> {
@@ -165,6 +167,7 @@ impl<'a> HistoryChecker<'a> {
             budget,
             has_strict_stale_reads,
             worst: None,
+            more_fields: Map::new(),
         })
     }
 
@@ -212,18 +215,23 @@ impl<'a> HistoryChecker<'a> {
         let warnings = Vec::from_iter(report.warnings.iter().map(
             |warning| json!({"line": warning.line, "count": warning.count, "text": warning.text}),
         ));
-        terminal::print(match self.json {
-            false => format!("{name}: {text}"),
-            true => json!({
+        if self.json {
+            let mut object = json!({
                 "file": name, "verdict": word(report.verdict()), "result": verdict.word().to_lowercase(),
                 "operations": report.operations, "keys": report.keys, "steps": report.steps,
                 "counterexample": report.counterexample.iter().flat_map(|it| &it.parts).map(|part| part.at).collect::<Vec<_>>(),
                 "stale_reads": {"answered": staleness.reads, "out_of_date": staleness.outdated.len(), "median": median, "p99": p99, "max": max},
                 "warnings": warnings,
                 "text": text,
-            })
-            .to_string(),
-        });
+            });
+            for (field, value) in &self.more_fields {
+                object[field] = value.clone();
+            }
+            terminal::print(object);
+        } else {
+            terminal::print(format!("{name}: {text}"));
+        }
+
         let is_worse = self.worst.is_none_or(|worst| {
             worst != verdict && worst != Verdict::Illegal && verdict != Verdict::Linearizable
         });

@@ -2,7 +2,7 @@
 
 use super::check::{HistoryChecker, Objection};
 use super::choice::planted_of;
-use super::{Args, Exit, Failure, json_of, terminal};
+use super::{Args, Exit, Failure, terminal};
 use crate::harness::dns::DNS;
 use crate::live::{
     self, Access, Api, DiscoveryBounds, DiscoveryReport, DiscoverySettings, Endpoint, GivenServer,
@@ -97,9 +97,7 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
     }
     if let Some(report) = &outcome.discovery {
         remarks += &report.to_string();
-        if json_of(args)? {
-            terminal::print(report.json());
-        }
+        check.more_fields = report.json().as_object().cloned().unwrap_or_default();
     }
 
     let objection = objection(outcome.problem, outcome.discovery.as_ref());
