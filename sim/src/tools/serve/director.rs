@@ -5,7 +5,7 @@ use super::drawing::{MAX_BARS, PageAdditions};
 use super::facts::ClusterFacts;
 use super::hazards::{RunExposure, quiet_time_after_any_fault};
 use super::judge::ProgramJudge;
-use super::locks::Standing;
+use super::locks::LockStanding;
 use super::notes::MisuseNote;
 use super::regression::{HostRoles, Regression};
 use super::stage::{ProgramOutlook, ServeStage};
@@ -538,7 +538,7 @@ impl<'a> Director<'a> {
             .copies
             .iter()
             .copied()
-            .find(|it| locks.standing(*it) == Standing::Leader);
+            .find(|it| locks.standing(*it) == LockStanding::Leader);
         self.roles
             .follow(now(), self.stage.cluster.leader(), holder);
     }

@@ -176,7 +176,14 @@ async fn inject_file(striker: &Striker<'_>) {
 
     // An aimed fault may have waited for its moment, which must not shorten the time after it.
     let elapsed = Duration::from_nanos(now() - begin);
-    let last_end = spec.story.aimed.iter().map(|it| it.during.end).max();
+    let of_cluster = spec.story.events.iter().map(|it| it.during.end);
+    let last_end = spec
+        .story
+        .aimed
+        .iter()
+        .map(|it| it.during.end)
+        .chain(of_cluster)
+        .max();
     striker.stage.end_after(
         spec.duration
             .saturating_sub(last_end.unwrap_or(elapsed).min(elapsed)),

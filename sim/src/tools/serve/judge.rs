@@ -3,7 +3,7 @@
 use super::facts::ClusterFacts;
 use super::habits::ClientHabits;
 use super::leaders::{LeaderPatterns, LeaderWatch};
-use super::locks::{LockWatch, Standing};
+use super::locks::{LockStanding, LockWatch};
 use super::notes::{Misuse, MisuseFinding, MisuseNote};
 use super::recovery::{RecoveryWatch, Symptom};
 use super::requests::WriteGuard;
@@ -148,7 +148,7 @@ impl ProgramJudge {
             self.leaders.read(now, agent, line, patterns);
         }
 
-        if let Standing::Deposed { lock, .. } = standing
+        if let LockStanding::Deposed { lock, .. } = standing
             && works_on
             && self.is_work_judged()
         {

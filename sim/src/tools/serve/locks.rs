@@ -21,7 +21,7 @@ const MAX_TRACKED: usize = 256;
 const LEASE_WITHOUT_TTL: Nanos = 15_000_000_000;
 /// The response to a release may be seen this much later than its effect.
 const RELEASE_DELAY: Nanos = 1_000_000_000;
-/// A pause is most dangerous this soon after an acquisition, or before a write: the client has checked, and not written.
+/// A pause is worst this soon after an acquisition, or before a write: the client has checked, and not yet written.
 const AFTER_ACQUISITION: Nanos = 30_000_000;
 const BEFORE_WRITE: Nanos = 150_000_000;
 
@@ -54,7 +54,7 @@ struct EndedTenure {
 
 /// Where a client stands among those that contend for a lock.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Standing {
+pub(super) enum LockStanding {
     /// It holds a lock that others contend for.
     Leader,
     /// It has lost this lock without letting go. By `lease_end` it had to know.
@@ -215,25 +215,25 @@ impl LockWatch {
             .collect()
     }
 
-    pub fn standing(&self, agent: HostId) -> Standing {
+    pub fn standing(&self, agent: HostId) -> LockStanding {
         if self.contended().any(|lock| lock.holder() == Some(agent)) {
-            return Standing::Leader;
+            return LockStanding::Leader;
         }
 
         let mut contended = self.locks.iter().filter(|(_, lock)| lock.is_contended());
         let deposed =
             contended.find_map(|(key, lock)| Some((key.clone(), *lock.deposed.get(&agent)?)));
         if let Some((lock, lease_end)) = deposed {
-            return Standing::Deposed { lock, lease_end };
+            return LockStanding::Deposed { lock, lease_end };
         }
 
         let follows = self
             .contended()
             .any(|lock| lock.contenders.contains(&agent));
         if self.holds_any(agent) && !follows {
-            Standing::Alone
+            LockStanding::Alone
         } else {
-            Standing::Follower
+            LockStanding::Follower
         }
     }
 
@@ -396,7 +396,7 @@ impl LockWatch {
         operation: &KvOperation,
     ) -> Option<MisuseFinding> {
         // The key may be guarded by another lock, which the client does hold.
-        let leads_elsewhere = self.standing(write.agent) == Standing::Leader;
+        let leads_elsewhere = self.standing(write.agent) == LockStanding::Leader;
         let mut finding = None;
 
         for (name, lock) in &mut self.locks {

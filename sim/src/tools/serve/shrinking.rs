@@ -1,4 +1,4 @@
-//! Decides which subsets of a failure's faults to rerun. A program's timing differs in each run, so each is tried twice.
+//! Decides which subsets of a failure's faults to rerun. A program's timing varies, so each is tried twice.
 
 /// The runs of each candidate.
 pub(crate) const SHRINKING_TRIES: usize = 2;

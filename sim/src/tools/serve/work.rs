@@ -1,6 +1,6 @@
 //! Learns which lines of output are a leader's work, and finds a former leader that goes on printing them.
 
-use super::locks::Standing;
+use super::locks::LockStanding;
 use super::requests::shape_of;
 use muster_checker::Nanos;
 use sim_record::HostId;
@@ -36,7 +36,7 @@ pub(super) struct WorkLines(BTreeMap<String, LinePrints>);
 
 impl WorkLines {
     /// Whether the line shows that a former leader works beside its successor.
-    pub fn read(&mut self, now: Nanos, agent: HostId, line: &str, standing: &Standing) -> bool {
+    pub fn read(&mut self, now: Nanos, agent: HostId, line: &str, standing: &LockStanding) -> bool {
         let shape = shape_of(line);
         if self.0.len() == MAX_TRACKED && !self.0.contains_key(&shape) {
             return false;
@@ -44,19 +44,19 @@ impl WorkLines {
         let prints = self.0.entry(shape).or_default();
 
         match *standing {
-            Standing::Leader => {
+            LockStanding::Leader => {
                 prints.by_leaders += 1;
                 prints.last = now;
             }
-            Standing::Follower => prints.is_of_followers = true,
-            Standing::Deposed { lease_end, .. } if now > lease_end => {
+            LockStanding::Follower => prints.is_of_followers = true,
+            LockStanding::Deposed { lease_end, .. } if now > lease_end => {
                 let first = prints.overruns.entry(agent).or_insert(now);
                 if *first <= lease_end {
                     *first = now;
                 }
                 return now - *first > MAX_OVERRUN && prints.last >= *first && prints.is_work();
             }
-            Standing::Deposed { .. } | Standing::Alone => {}
+            LockStanding::Deposed { .. } | LockStanding::Alone => {}
         }
         false
     }
