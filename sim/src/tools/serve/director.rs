@@ -45,7 +45,7 @@ const NO_REQUEST: &str = "the program sent no request to a simulated agent. If i
     foreground";
 const NO_LEADER: &str = "no line of the output matched --leader-begins";
 
-const NO_TAKEOVER: &str = "no holder lost its lock to another copy, so a former leader was not judged. \
+const NO_TAKEOVER: &str = "no former holder ran beside its successor, so two leaders were not ruled out. \
     Raise --for, or use `check client`";
 /// No run lasts this long: its faults set its end.
 const MAX_RUN_TIME: Duration = Duration::from_secs(86_400);
@@ -170,7 +170,10 @@ impl<'a> Director<'a> {
             self.run.checked.push("indexes that go backwards");
         }
 
-        if !self.spec.stops_at_failure && exposure.has_contention && !exposure.has_takeover {
+        if !self.spec.stops_at_failure
+            && exposure.has_contention
+            && !self.judge.locks.has_had_rivals()
+        {
             self.run.caveats.push(NO_TAKEOVER.to_owned());
         }
         for copy in self
