@@ -219,8 +219,9 @@ impl JudgedSeed {
                     printable(request)
                 );
             }
-            text += "\n  next: Catch the error, back off and try again. If it exits on purpose and a service manager \
-                     would restart it, add --restart on-failure. That would also hide a failed assertion.";
+            text += "\n  next: If it has crashed on an error of its agent, catch that, back off and try again. If it \
+                     exits on purpose and a service manager would restart it, add --restart on-failure, which would \
+                     also hide a failed assertion.";
         }
         for note in &run.notes {
             let _ = write!(text, "\n{}", note_text(note));

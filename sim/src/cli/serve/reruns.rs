@@ -224,6 +224,6 @@ impl ShrunkFailure {
                 without.runs
             )
         };
-        format!("\nThe regression file for {reason} {finding}\nregression: {command}")
+        format!("\nFailure: {reason}.\nIts regression file {finding}\nregression: {command}")
     }
 }
