@@ -531,6 +531,7 @@ impl<'a> Director<'a> {
             has_settled,
             has_rhythm: locks.has_rhythm(),
             weak_moment: locks.weak_moment(),
+            blind_moment: locks.blind_moment(),
             busiest: self.judge.busiest(),
             takeover_time: self.judge.takeover_time(),
             recovery_time: self.recovery_time(),

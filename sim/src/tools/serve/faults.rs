@@ -162,7 +162,7 @@ async fn inject_file(striker: &Striker<'_>) {
         };
 
         let prey = match role {
-            CopyRole::Holder => striker.aim(fallback).await,
+            CopyRole::Holder => striker.aim(*fault, fallback).await,
             CopyRole::Copies => striker.prey(fallback),
         };
         striker
@@ -193,9 +193,9 @@ async fn inject_file(striker: &Striker<'_>) {
 async fn inject_hazard(striker: &Striker<'_>, hazard: &ClientHazard) {
     let stage = striker.stage;
     let fallback = striker.agents()[0];
-    let prey = match hazard.role {
-        CopyRole::Holder => striker.aim(fallback).await,
-        CopyRole::Copies => striker.prey(fallback),
+    let prey = match hazard.fault.filter(|_| hazard.role == CopyRole::Holder) {
+        Some(fault) => striker.aim(fault, fallback).await,
+        None => striker.prey(fallback),
     };
 
     let lasts = hazard.length(prey.outage());
@@ -251,7 +251,7 @@ async fn run_lane(striker: &Striker<'_>, kinds: &[ServedFault]) {
         let mut rng = Prng::new(seed, "application", number);
         KernelWait::after(rng.millis(PAUSE).min(striker.time_left() / 2)).await;
 
-        let prey = striker.aim(*rng.pick(striker.agents())).await;
+        let prey = striker.aim(fault, *rng.pick(striker.agents())).await;
         if striker.time_left() < Duration::from_millis(SHORT.start) {
             return;
         }

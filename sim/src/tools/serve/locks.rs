@@ -301,6 +301,19 @@ impl LockWatch {
         self.contended().find_map(moment_of)
     }
 
+    /// When a holder would take longest to learn that its session has ended: just after a renewal.
+    pub fn blind_moment(&self) -> Option<Nanos> {
+        let moment_of = |lock: &LockUse| {
+            let tenure = lock.tenure.as_ref().filter(|it| it.ttl.is_some())?;
+            Some(if lock.is_passed_on {
+                tenure.since
+            } else {
+                tenure.renewed
+            })
+        };
+        Some(self.contended().find_map(moment_of)? + AFTER_ACQUISITION)
+    }
+
     fn contended(&self) -> impl Iterator<Item = &LockUse> {
         self.locks.values().filter(|lock| lock.is_contended())
     }

@@ -23,6 +23,8 @@ pub(super) struct ProgramOutlook {
     /// Whether holders write or take turns, and when the present one is about to.
     pub has_rhythm: bool,
     pub weak_moment: Option<Nanos>,
+    /// When the holder has just renewed its session.
+    pub blind_moment: Option<Nanos>,
     pub busiest: Option<HostId>,
     pub takeover_time: Duration,
     pub recovery_time: Duration,

@@ -107,8 +107,8 @@ impl Striker<'_> {
         }
     }
 
-    /// Waits until a lock is held and its holder is about to write, if the program does that, and returns the holder.
-    pub async fn aim(&self, fallback: HostId) -> Prey {
+    /// Waits until a lock is held and `fault` would hurt its holder most, and returns the holder.
+    pub async fn aim(&self, fault: AimedFault, fallback: HostId) -> Prey {
         let outlook = || self.stage.outlook.get();
         let is_held = || {
             self.facts()
@@ -116,10 +116,14 @@ impl Striker<'_> {
         };
         until(HOLDER_TIMEOUT.min(self.time_left() / 2), is_held).await;
 
-        let is_weak = || {
-            let moment = outlook().weak_moment;
-            !outlook().has_rhythm
-                || moment.is_some_and(|at| (at..at + MOMENT_LENGTH).contains(&now()))
+        let destroys = matches!(
+            fault,
+            AimedFault::DestroyedSession | AimedFault::LostAcquire
+        );
+        let is_now = |at: Nanos| (at..at + MOMENT_LENGTH).contains(&now());
+        let is_weak = || match outlook().blind_moment.filter(|_| destroys) {
+            Some(moment) => is_now(moment),
+            None => !outlook().has_rhythm || outlook().weak_moment.is_some_and(is_now),
         };
         until(MOMENT_TIMEOUT.min(self.time_left() / 4), is_weak).await;
 
