@@ -49,20 +49,31 @@ fn the_list_of_services_wakes_for_every_change_of_an_instance() {
         (&client, "consistent"),
         (&client, "cached"),
     ]) {
-        // A new instance, and then another port for it.
-        for port in [number, number + 10] {
+        // Returns false if the query has not waited: a new server updates its own instance, which wakes it too.
+        let wakes_by = |port| {
             let seen = server.get("/v1/catalog/services").expect("a response");
             let index = seen.header("X-Consul-Index").expect("an index");
             let path = format!("/v1/catalog/services?{mode}&index={index}&wait=5m");
 
             thread::scope(|scope| {
                 let waiting = scope.spawn(|| agent.call("GET", &path, None, LONG));
-                agent.await_gauge("http.blocking_queries", 1);
-                register(&format!("b{number}"), port);
+                let has_begun =
+                    || waiting.is_finished() || agent.gauge("http.blocking_queries") >= Some(1);
+                eventually("the query begins", LONG, has_begun, || agent.said());
+                if waiting.is_finished() {
+                    return false;
+                }
 
+                register(&format!("b{number}"), port);
                 let woken = waiting.join().unwrap().expect("it is woken");
                 assert_eq!(text(&woken.body), text(&seen.body));
-            });
+                true
+            })
+        };
+
+        // A new instance, and then another port for it.
+        for port in [number, number + 10] {
+            eventually("the query waits", LONG, || wakes_by(port), || agent.said());
         }
     }
 }
