@@ -69,6 +69,8 @@ type Visitor<'v> = dyn FnMut(&Entry<'_>, &mut Warnings) -> Result<(), Interrupti
 
 fn read_as(text: &str, shape: Shape, failed_cas: FailedCas) -> Result<Recording, Interruption> {
     let mut pairing = Pairing::new(shape, failed_cas);
+    pairing.reserve(text.matches("invoke").count().min(text.lines().count()));
+
     let mut warnings = Warnings::default();
     let mut refusal = None;
 

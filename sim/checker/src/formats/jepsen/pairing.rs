@@ -93,6 +93,13 @@ impl Pairing {
         }
     }
 
+    /// Makes room for that many operations. Vectors that grow would leave as much again behind, while the text is
+    /// still in memory.
+    pub(super) fn reserve(&mut self, operations: usize) {
+        self.recording.history.operations.reserve_exact(operations);
+        self.words.reserve_exact(operations);
+    }
+
     /// [`has_blank_version`] of the invocation that `entry` would complete.
     pub(super) fn has_blank_version(&self, entry: &Entry<'_>) -> bool {
         let client = entry.word(":process").parse().ok();
