@@ -40,7 +40,7 @@ pub struct LogStretch {
 pub struct BackupTime {
     /// The wall time.
     pub time: Timestamp,
-    /// A leader of 0.4.0 does not tell its time, so this server's own stands in.
+    /// Whether the leader has confirmed it. One of 0.4.0 does not tell its time, and any may deny a read index.
     pub is_leaders: bool,
 }
 

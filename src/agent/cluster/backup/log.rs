@@ -31,6 +31,15 @@ pub(super) struct PendingLog {
     archive: Option<PendingArchive>,
 }
 
+/// What a server is known to have applied.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum CaughtUpTo {
+    /// Every committed entry.
+    ReadIndex,
+    /// The last entry that changed the state.
+    LastChange,
+}
+
 impl<R: Runtime> ContinuousBackup<R> {
     pub(super) async fn keep_log(&self) {
         loop {
@@ -59,26 +68,32 @@ impl<R: Runtime> ContinuousBackup<R> {
             }
 
             let commands = self.feed.commands();
-            let at = self.leader_time(limit).await?;
-            self.catch_up().await?;
+            let mut at = self.leader_time(limit).await?;
+
+            // Commands may follow the last change. Next to a confirmed time, theirs would look like a clock step.
+            if self.catch_up().await? == CaughtUpTo::LastChange {
+                if_planted!("backup-at-last-change" => return Some(BackupProof { at, commands }));
+                at.is_leaders = false;
+            }
             Some(BackupProof { at, commands })
         };
         timeout::<R, _>(limit, proof).await.ok().flatten()
     }
 
     /// Waits for a leader, and until this server has applied all that it has committed.
-    async fn catch_up(&self) -> Option<()> {
+    async fn catch_up(&self) -> Option<CaughtUpTo> {
         if self.reach_read_index().await {
-            return Some(());
+            return Some(CaughtUpTo::ReadIndex);
         }
 
         // This waits for a leader, who may grant a read index then. An older one, or one with other ACLs, never does.
         self.reach_last_change().await?;
-        self.reach_read_index().await;
-        Some(())
+        if self.reach_read_index().await {
+            return Some(CaughtUpTo::ReadIndex);
+        }
+        Some(CaughtUpTo::LastChange)
     }
 
-    /// Commands may follow the last change. If they came after the proof, their times would look like a clock step.
     async fn reach_read_index(&self) -> bool {
         if_planted!("backup-at-last-change" => return false);
 
