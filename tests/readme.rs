@@ -77,11 +77,12 @@ fn all_commands() -> Vec<String> {
         .collect()
 }
 
-/// The words that name a command, and the names of the flags after them. What follows `--` is another program's.
+/// The words that name a command, and the names of the flags after them. What follows `--` or `|` is another
+/// program's.
 fn parts(line: &str) -> (Vec<&str>, Vec<&str>) {
     let words: Vec<&str> = line
         .split_whitespace()
-        .take_while(|word| *word != "--")
+        .take_while(|word| !["--", "|"].contains(word))
         .collect();
     let named = words
         .iter()

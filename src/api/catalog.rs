@@ -2,7 +2,7 @@
 
 use super::document::Document;
 use super::json::{Layout, to_vec};
-use muster_model::{CatalogFields, Datacenter, Mesh, TagAuthority};
+use muster_model::{CatalogFields, Datacenter, Mesh, RegionAndZone, TagAuthority};
 use muster_state::nodes::Node;
 use muster_state::services::{Service, TaggedAddress};
 use serde::Serialize;
@@ -92,8 +92,18 @@ pub(super) fn write_tags(to: &mut Document, tags: &[Arc<str>], blank: EmptyList)
     }
 }
 
-/// Writes an instance, as its node's list and `/v1/health/service/` have it.
+/// Writes an instance as it was registered, as its node's list has it.
 pub fn write_service(to: &mut Document, service: &Service, blank: EmptyList) {
+    write_service_in(to, service, service.optional().locality(), blank);
+}
+
+/// The same with a `locality` that it may have inherited.
+pub(crate) fn write_service_in(
+    to: &mut Document,
+    service: &Service,
+    locality: Option<RegionAndZone<'_>>,
+    blank: EmptyList,
+) {
     to.raw("{");
     if let Some(mesh) = service.mesh().filter(|mesh| !mesh.kind.is_empty()) {
         to.raw("\"Kind\":");
@@ -124,7 +134,7 @@ pub fn write_service(to: &mut Document, service: &Service, blank: EmptyList) {
     write_weights(to, service);
     to.raw(",\"EnableTagOverride\":");
     to.truth(service.tag_authority() == TagAuthority::Catalog);
-    write_optional(to, ",\"Locality\":", service.optional().locality());
+    write_optional(to, ",\"Locality\":", locality);
     to.raw(",\"Proxy\":");
     write_proxy(to, service.mesh());
     to.raw(",\"Connect\":");
@@ -206,7 +216,8 @@ pub fn write_catalog_service(
     to.raw(",\"ServicePort\":");
     to.number(service.port());
     write_optional(to, ",\"ServicePorts\":", service.optional().ports());
-    write_optional(to, ",\"ServiceLocality\":", service.optional().locality());
+    let locality = service.optional().locality_on(&node.spec.optional);
+    write_optional(to, ",\"ServiceLocality\":", locality);
     to.raw(",\"ServiceSocketPath\":");
     to.text(service.socket_path());
     to.raw(",\"ServiceEnableTagOverride\":");

@@ -1,10 +1,10 @@
 //! JSON encoding of checks, and of instances with their checks.
 
 use super::ApiError;
-use super::catalog::{EmptyList, write_indexes, write_node, write_service, write_tags};
+use super::catalog::{EmptyList, write_indexes, write_node, write_service_in, write_tags};
 use super::document::Document;
 use super::params::Params;
-use muster_model::Datacenter;
+use muster_model::{Datacenter, Preference, quote};
 use muster_state::checks::Check;
 use muster_state::nodes::Node;
 use muster_state::services::Service;
@@ -12,6 +12,12 @@ use std::sync::Arc;
 
 /// Writes a check, as every endpoint under `/v1/health/` shows it.
 pub fn write_check(to: &mut Document, check: &Check, blank: EmptyList) {
+    write_check_granting(to, check, None, blank);
+}
+
+/// The same for an agent's own check, which may grant a `tag`.
+#[doc(hidden)]
+pub fn write_check_granting(to: &mut Document, check: &Check, tag: Option<&str>, blank: EmptyList) {
     to.raw("{\"Node\":");
     to.text(check.node().as_str());
     to.raw(",\"CheckID\":");
@@ -36,6 +42,10 @@ pub fn write_check(to: &mut Document, check: &Check, blank: EmptyList) {
     to.text(check.interval());
     to.raw(",\"Timeout\":");
     to.text(check.timeout());
+    if let Some(tag) = tag {
+        to.raw(",\"GrantsTag\":");
+        to.text(tag);
+    }
     to.raw(",\"ExposedPort\":0,\"Definition\":");
     to.raw(if check.definition().is_empty() {
         "{}"
@@ -58,10 +68,28 @@ pub fn write_instance(
     to.raw("{\"Node\":");
     write_node(to, node, datacenter);
     to.raw(",\"Service\":");
-    write_service(to, service, blank);
+    let locality = service.optional().locality_on(&node.spec.optional);
+    write_service_in(to, service, locality, blank);
     to.raw(",\"Checks\":");
     to.list(checks, |to, check| write_check(to, check, blank));
     to.raw("}");
+}
+
+/// Parses `prefer`.
+///
+/// # Errors
+/// 400 for an unknown value.
+#[doc(hidden)]
+pub fn preference(params: &Params<'_>) -> Result<Option<Preference>, ApiError> {
+    let refused = |text| {
+        ApiError::bad_request(format!(
+            "Invalid prefer {}: {}",
+            quote(text),
+            Preference::RULE
+        ))
+    };
+    let parse = |text| Preference::parse(text).ok_or_else(|| refused(text));
+    params.given("prefer").map(parse).transpose()
 }
 
 /// Parses `passing`, given alone or with a Go boolean: return only instances whose checks all pass.

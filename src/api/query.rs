@@ -6,7 +6,7 @@ use muster_config::definition::{
     self as bodies, DefinitionError, DefinitionValue, Dialect, FieldSpec, Fields, ObjectShape,
     field,
 };
-use muster_model::{EmptyFields, Index, duration, quote};
+use muster_model::{EmptyFields, Index, duration, quote, typed_key};
 use muster_state::queries::{QuerySpec, ServiceQuery, TemplateSpec};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -58,6 +58,7 @@ static SERVICE: ObjectShape = ObjectShape {
             field("NodeMeta", ""),
             field("ServiceMeta", ""),
             field("Connect", ""),
+            field("Lock", ""),
             field("Peer", ""),
             field("SamenessGroup", ""),
         ],
@@ -158,6 +159,11 @@ fn service(
         sent_empty,
     );
 
+    let lock = fields.text("Lock").map_err(unread)?;
+    if !lock.is_empty() {
+        sent_empty.lock = Some(typed_key(&lock).to_owned());
+    }
+
     let mut datacenters = failover.texts("Datacenters").map_err(unread)?;
     for (target, _) in failover.objects("Targets").map_err(unread)? {
         let target = Fields::open(target, &TARGET, Dialect::Http, String::new()).map_err(unread)?;
@@ -224,6 +230,8 @@ pub fn check(sent: &SentQuery) -> Result<(), ApiError> {
         };
         return refused(format!("Bad NearestN '{}', must be {rule}", sent.nearest_n));
     }
+    check_lock(spec)?;
+
     let mut listed = BTreeSet::new();
     if let Some(twice) = spec
         .service
@@ -244,6 +252,26 @@ pub fn check(sent: &SentQuery) -> Result<(), ApiError> {
         }
         Err(e) => refused(format!("Bad DNS TTL '{}': {e}", spec.dns_ttl)),
     }
+}
+
+fn check_lock(spec: &QuerySpec) -> Result<(), ApiError> {
+    let Some(lock) = spec.lock() else {
+        return Ok(());
+    };
+
+    let rule = if lock.is_empty() || lock.ends_with('/') {
+        "must be the key that the holder acquires, not a prefix: 'muster lock PREFIX' acquires PREFIX/.lock"
+    } else if lock.contains("${") && !spec.is_template() {
+        "has a variable, which only a template fills in: set Template.Type to name_prefix_match"
+    } else if spec.service.nearest_n > 0 || !spec.service.datacenters.is_empty() {
+        "cannot be combined with Failover, because a lock holds in only one datacenter"
+    } else {
+        return Ok(());
+    };
+    Err(ApiError::bad_request(format!(
+        "Invalid prepared query: Service.Lock {} {rule}",
+        quote(lock)
+    )))
 }
 
 /// What a path below `/v1/query/` asks for.
@@ -346,6 +374,10 @@ fn write_service(to: &mut Document, service: &ServiceQuery, sent_empty: &EmptyFi
     map(to, "ServiceMeta", &service.service_meta);
     to.raw(",\"Connect\":");
     to.truth(service.connect);
+    if let Some(lock) = &sent_empty.lock {
+        to.raw(",\"Lock\":");
+        to.text(lock);
+    }
     to.raw("}");
 }
 

@@ -49,6 +49,10 @@ pub(super) const GROUPS: &[(&str, &str)] = &[
         "Explains the state of a service, node, lock, DNS name or the leader.",
     ),
     ("join-token", "Manages the tokens that admit new agents."),
+    (
+        "kubernetes",
+        "Connects a Kubernetes cluster to the catalog.",
+    ),
     ("kv", "Reads and writes the key-value store."),
     ("migrate", "Moves a running Consul cluster to Muster."),
     ("node", "Lists and revokes the nodes of the built-in CA."),
@@ -129,6 +133,7 @@ pub(super) fn commands() -> impl Iterator<Item = &'static CliCommand> + Clone {
         super::bench::COMMANDS,
         super::explain::COMMANDS,
         super::identity::COMMANDS,
+        super::kubernetes::COMMANDS,
         kv::COMMANDS,
         super::backup::COMMANDS,
         super::migrate::COMMANDS,

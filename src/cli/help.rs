@@ -18,7 +18,10 @@ const MAIN: [&str; 7] = [
 ];
 /// The other top-level commands, which the first screen only names.
 const BY_PURPOSE: [(&str, &str); 6] = [
-    ("Workloads:", "run, proxy, maint, docker, registrator"),
+    (
+        "Workloads:",
+        "run, proxy, maint, docker, registrator, kubernetes",
+    ),
     ("Events:", "event, query, exec"),
     (
         "Cluster:",

@@ -25,6 +25,7 @@ mod identity;
 mod info;
 mod join;
 mod keyring;
+mod kubernetes;
 mod kv;
 mod leave;
 mod lock;

@@ -4,7 +4,7 @@ use super::error::Problem;
 use super::reader::SettingsReader;
 use super::template;
 use super::{DnsTuning, RecursorStrategy, SoaTuning};
-use muster_model::duration;
+use muster_model::{Preference, duration};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -37,6 +37,7 @@ pub(super) fn dns(reader: &mut SettingsReader<'_>) -> DnsTuning {
         node_ttl: reader.span("dns_config.node_ttl", Duration::ZERO, Duration::ZERO),
         service_ttl: service_ttl(reader),
         only_passing: reader.switch("dns_config.only_passing", false),
+        prefer: preference(reader),
         enable_truncate: reader.switch("dns_config.enable_truncate", false),
         udp_answer_limit: reader.count("dns_config.udp_answer_limit", 3, 0),
         a_record_limit: reader.count("dns_config.a_record_limit", 0, 0),
@@ -152,6 +153,25 @@ fn address(text: &str) -> Option<SocketAddr> {
             .map(|ip| SocketAddr::new(ip, PORT))
     });
     whole.filter(|addr: &SocketAddr| addr.port() != 0 && !addr.ip().is_unspecified())
+}
+
+fn preference(reader: &mut SettingsReader<'_>) -> Option<Preference> {
+    let key = "dns_config.prefer";
+    let text = reader.settings.text(key).filter(|it| !it.is_empty())?;
+    let preference = Preference::parse(text);
+
+    let has_zone = reader
+        .settings
+        .text("locality.zone")
+        .is_some_and(|it| !it.is_empty());
+    if preference.is_none() {
+        let problem = Problem::value(key, format!("{text:?}"), Preference::RULE);
+        reader.problems.push(problem);
+    } else if preference == Some(Preference::Zone) && !has_zone {
+        let warning = format!("{key}: \"zone\" has no effect without locality.zone");
+        reader.warnings.push(warning);
+    }
+    preference
 }
 
 fn strategy(reader: &mut SettingsReader<'_>) -> RecursorStrategy {

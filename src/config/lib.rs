@@ -449,6 +449,9 @@ pub struct DnsTuning {
     pub service_ttl: BTreeMap<String, Duration>,
     /// `dns_config.only_passing`: also exclude instances with a warning.
     pub only_passing: bool,
+    /// `dns_config.prefer` (not in Consul): narrow answers to this agent's zone or host.
+    #[doc(hidden)]
+    pub prefer: Option<muster_model::Preference>,
     /// `dns_config.enable_truncate`: set the TC bit when records are omitted.
     pub enable_truncate: bool,
     /// `dns_config.udp_answer_limit`: maximum answer records over UDP without EDNS.

@@ -5,7 +5,7 @@ use super::definition::{
 };
 use super::reader::SettingsReader;
 use super::{ConfigTree, Problem};
-use muster_model::{Secret, duration, quote};
+use muster_model::{Preference, Secret, duration, quote};
 use std::fmt;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -44,6 +44,9 @@ pub struct ProxySettings {
     pub token: Option<Secret>,
     /// The node whose nearest instances are preferred; `_agent` is the agent's.
     pub near: Option<String>,
+    /// Whether the instances in the agent's zone or on its host are preferred.
+    #[doc(hidden)]
+    pub prefer: Option<Preference>,
     /// Whether a warning counts as critical.
     pub only_passing: bool,
     /// `on_critical = "cut"`: connections end when their instance turns critical or is no longer listed.
@@ -150,6 +153,9 @@ impl ProxySettings {
             datacenter: given("datacenter"),
             token: given("token").and_then(|text| Secret::given(&text)),
             near: given("near"),
+            prefer: given("prefer")
+                .map(|text| Preference::parse(&text).ok_or_else(|| wrong("prefer", "zone or host")))
+                .transpose()?,
             only_passing: choice("only_passing", &["false", "true"])? == 1,
             cut_on_critical: choice("on_critical", &["keep", "cut"])? == 1,
             wait: time("wait", 0)?,
@@ -182,6 +188,7 @@ static PROXY: ObjectShape = ObjectShape {
             key("datacenter"),
             key("token"),
             key("near"),
+            key("prefer"),
             key("only_passing"),
         ],
         &[

@@ -175,6 +175,14 @@ impl Config {
             .map(|(place, _)| place.key("service_id"))
     }
 
+    /// The location of the service `id`.
+    #[doc(hidden)]
+    pub fn place_of_service(&self, id: &str) -> Option<SourceLocation> {
+        let mut services = self.places.services.iter().zip(&self.services);
+        let (place, _) = services.rfind(|(_, service)| service.spec.id == id)?;
+        Some(place.clone())
+    }
+
     /// The location of the check `id`.
     pub fn place_of_check(&self, id: &str) -> Option<SourceLocation> {
         self.placed_checks()

@@ -67,6 +67,7 @@ pub fn read_agent_file(
             }
         }
         RecordFolder::Checks => read_check(file)?,
+        RecordFolder::TagChecks => return Err("Consul has no tag checks".to_owned()),
         RecordFolder::States
             if file.field::<u64>("Expires")? <= now.as_unix_nanos() / 1_000_000_000 =>
         {
@@ -177,7 +178,9 @@ impl AgentFileWriter {
                     self.check_fields(definition),
                 )
             }
-            StoredRecord::State(_) | StoredRecord::Life(_) => return None,
+            StoredRecord::State(_) | StoredRecord::Life(_) | StoredRecord::TagCheck { .. } => {
+                return None;
+            }
         };
 
         let name = format!("{:032x}", u128::from_be_bytes(Md5::digest(id).into()));

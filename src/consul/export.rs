@@ -29,6 +29,9 @@ pub fn export(mut rows: StateRows, datacenter: &str) -> impl Iterator<Item = Vec
         catalog::drop_orphaned_checks(node);
     }
 
+    // Consul would ignore the lock, and return every instance.
+    rows.queries.retain(|row| row.spec.lock().is_none());
+
     let header = pack(&[], &json!({"LastIndex": rows.index}), &[]);
     std::iter::once(header).chain(records(rows, datacenter, RecordForm::Packed))
 }
@@ -90,7 +93,10 @@ fn records(rows: StateRows, datacenter: &str, form: RecordForm) -> impl Iterator
         )
     });
     let queries = rows.queries.into_iter().map(move |row| {
-        let query = merged(sessions::query_json(&row.spec), json!({"ID": row.id}));
+        let mut query = merged(sessions::query_json(&row.spec), json!({"ID": row.id}));
+        if let Some(lock) = row.spec.lock() {
+            query["Service"]["Lock"] = lock.into();
+        }
         form.write(
             kind::QUERY,
             &indexed(query, [row.create_index, row.modify_index]),
@@ -295,6 +301,15 @@ pub fn only_in_muster(state: &State) -> Vec<String> {
             "checks of Muster's own types",
             own_checks.count(),
             "no Consul agent can run them",
+        ),
+        (
+            "prepared queries with a Lock",
+            state
+                .queries()
+                .iter()
+                .filter(|row| row.spec.lock().is_some())
+                .count(),
+            "they are left out",
         ),
         (
             "node identities",

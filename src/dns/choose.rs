@@ -82,6 +82,65 @@ impl<'a> QuestionContext<'a> {
         enough: Option<usize>,
         rng: &mut R,
     ) {
+        let Some(preferred) = self.preferred_rows() else {
+            return self.pick_among(None, picks, enough, rng);
+        };
+
+        self.pick_among(Some(preferred), picks, enough, rng);
+        if picks.iter().any(|pick| self.gives_record(pick)) {
+            return;
+        }
+
+        // Others may have an address of the queried family. If none has, host names make a CNAME.
+        let mut all = Vec::new();
+        self.pick_among(None, &mut all, enough, rng);
+        let is_alias = |picks| {
+            self.alias_of(picks)
+                .and_then(|it| self.name_at(it))
+                .is_some()
+        };
+        if !(takes_alias(self.request.kind) && is_alias(picks) && is_alias(&all)) {
+            *picks = all;
+        }
+    }
+
+    /// The rows that `prefer` narrows the response to, if it does.
+    fn preferred_rows(&self) -> Option<&'a [RowPosition]> {
+        let (preference, place) = self.settings.prefer.as_ref()?;
+
+        let worst = match (self.plan, self.found) {
+            // The query has judged their health. After a failover they are all far away.
+            (_, LookupResult::Executed { datacenter, .. }) => (datacenter
+                == self.settings.datacenter.as_str())
+            .then_some(CheckStatus::Critical)?,
+            (QuestionPlan::Ask(ask), _) if matches!(ask.subject, NameMeaning::Service { .. }) => {
+                self.worst_served()
+            }
+            _ => return None,
+        };
+        self.instances().preferred_rows(place, *preference, worst)
+    }
+
+    /// Whether a pick becomes a record of the queried type.
+    fn gives_record(&self, pick: &ChosenInstance) -> bool {
+        let kind = self.request.kind;
+        match pick.place {
+            Locality::At(address) => !takes_alias(kind) || is_wanted(address, kind),
+            Locality::Named => {
+                let address = self.address_of(&self.instances()[pick.row]);
+                !takes_alias(kind) && self.name_at(address).is_some()
+            }
+        }
+    }
+
+    /// Like `pick`, among `rows` or else all instances.
+    fn pick_among<R: Rng>(
+        &self,
+        rows: Option<&[RowPosition]>,
+        picks: &mut Vec<ChosenInstance>,
+        enough: Option<usize>,
+        rng: &mut R,
+    ) {
         let (instances, label) = (self.instances(), self.label());
         let is_shuffled = matches!(
             self.found,
@@ -98,14 +157,18 @@ impl<'a> QuestionContext<'a> {
             place: Locality::Named,
         };
         picks.clear();
-        instances
-            .positions()
-            .for_each(|(row, _)| picks.push(unplaced(row)));
-        let (mut kept, mut seen) = (0, Vec::new());
-        for next in 0..picks.len() {
+        match rows {
+            Some(rows) => picks.extend(rows.iter().copied().map(unplaced)),
+            None => instances
+                .positions()
+                .for_each(|(row, _)| picks.push(unplaced(row))),
+        }
+
+        let (count, mut kept, mut seen) = (picks.len(), 0, Vec::new());
+        for next in 0..count {
             // One step of a Fisher-Yates shuffle.
-            if is_shuffled && next + 1 < picks.len() {
-                picks.swap(next, rng.random_range(next..instances.len()));
+            if is_shuffled && next + 1 < count {
+                picks.swap(next, rng.random_range(next..count));
             }
             let instance = &instances[picks[next].row];
             if !self.takes(instance) || label.is_some_and(|label| !is_called(instance, label)) {
@@ -257,11 +320,15 @@ impl<'a> QuestionContext<'a> {
             | LookupResult::Nothing
             | LookupResult::NoQuery
             | LookupResult::Between
-            | LookupResult::Unknown => match worst(instance) {
-                CheckStatus::Passing => true,
-                CheckStatus::Warning => !self.settings.only_passing,
-                CheckStatus::Critical => false,
-            },
+            | LookupResult::Unknown => worst(instance) <= self.worst_served(),
+        }
+    }
+
+    fn worst_served(&self) -> CheckStatus {
+        if self.settings.only_passing {
+            CheckStatus::Passing
+        } else {
+            CheckStatus::Warning
         }
     }
 }

@@ -1,7 +1,8 @@
 //! The settings of the DNS interface.
 
 use super::name::{Name, OwnedName};
-use muster_model::Datacenter;
+use muster_model::{Datacenter, Preference};
+use muster_query::CallerPlace;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -16,6 +17,9 @@ pub struct DnsSettings {
     pub datacenter: Datacenter,
     /// Whether an instance with a warning is left out, too (`only_passing`). A critical one always is.
     pub only_passing: bool,
+    /// Where answers are narrowed to (`prefer`).
+    #[doc(hidden)]
+    pub prefer: Option<(Preference, CallerPlace)>,
     /// The TTL of node records (`node_ttl`).
     pub node_ttl: DnsTtl,
     /// The TTLs of service records (`service_ttl`).
@@ -184,6 +188,7 @@ impl DnsSettings {
             alt_domain,
             datacenter,
             only_passing: false,
+            prefer: None,
             node_ttl: DnsTtl::ZERO,
             service_ttl: ServiceTtls::default(),
             enable_truncate: false,

@@ -5,6 +5,7 @@ mod between;
 mod beyond;
 mod names;
 mod nodes;
+mod preferences;
 mod services;
 mod sizes;
 mod upstream;

@@ -74,6 +74,24 @@ impl Expression {
         grammar::parse(text)
     }
 
+    /// Whether it selects a locality, which releases up to 0.5.0 do not know.
+    #[doc(hidden)]
+    pub fn selects_locality(&self) -> bool {
+        match self {
+            Expression::Or(parts) | Expression::And(parts) => {
+                parts.iter().any(Expression::selects_locality)
+            }
+            Expression::Not(inner) => inner.selects_locality(),
+            Expression::Match(one) => {
+                let path = Vec::from_iter(one.selector.iter().map(String::as_str));
+                matches!(
+                    path[..],
+                    ["Locality" | "ServiceLocality", ..] | ["Node" | "Service", "Locality", ..]
+                )
+            }
+        }
+    }
+
     /// How many regular expressions are in it.
     pub(super) fn regexes(&self) -> usize {
         match self {

@@ -2,7 +2,7 @@
 
 use super::selectors::PROXY;
 use super::{Field, FieldType, FieldValue, Filterable, RecordMap, TextList};
-use muster_model::{Mesh, ServiceAddress, ServiceSpec, TagAuthority, Weights};
+use muster_model::{Mesh, RegionAndZone, ServiceAddress, ServiceSpec, TagAuthority, Weights};
 use muster_state::checks::Check;
 use muster_state::services::{Service, TaggedAddress};
 use serde_json::Value as Json;
@@ -29,6 +29,7 @@ impl Filterable for Service {
             }
             "Proxy" => return test_proxy(self.mesh(), predicate),
             "Connect" => return predicate(FieldValue::Record(&Connect(self.mesh()))),
+            "Locality" => return predicate(FieldValue::Record(&self.optional().locality())),
             _ => FieldValue::Nothing,
         })
     }
@@ -52,6 +53,7 @@ impl Filterable for ServiceSpec {
             "EnableTagOverride" => FieldValue::Boolean(self.tag_authority == TagAuthority::Catalog),
             "Proxy" => return test_proxy(mesh, predicate),
             "Connect" => return predicate(FieldValue::Record(&Connect(mesh))),
+            "Locality" => return predicate(FieldValue::Record(&self.optional.locality())),
             _ => FieldValue::Nothing,
         })
     }
@@ -97,6 +99,17 @@ impl Filterable for Weights {
         predicate(match name {
             "Passing" => FieldValue::Integer(self.passing),
             "Warning" => FieldValue::Integer(self.warning),
+            _ => FieldValue::Nothing,
+        })
+    }
+}
+
+/// A missing locality has an empty region and zone.
+impl Filterable for Option<RegionAndZone<'_>> {
+    fn field(&self, name: &str, predicate: RowPredicate<'_>) -> bool {
+        predicate(match name {
+            "Region" => FieldValue::Text(self.map_or("", |it| it.region)),
+            "Zone" => FieldValue::Text(self.map_or("", |it| it.zone)),
             _ => FieldValue::Nothing,
         })
     }

@@ -12,6 +12,7 @@ const fn integer(name: &'static str) -> Field {
 
 const ADDRESS: &[Field] = &[text("Address"), integer("Port")];
 const WEIGHTS: &[Field] = &[integer("Passing"), integer("Warning")];
+const LOCALITY: &[Field] = &[text("Region"), text("Zone")];
 const CONNECT: &[Field] = &[Field::new("Native", FieldType::Boolean)];
 const MESH_GATEWAY: &[Field] = &[text("Mode")];
 
@@ -69,6 +70,7 @@ pub const NODE: &[Field] = &[
     text("Datacenter"),
     Field::new("TaggedAddresses", FieldType::TextMap),
     Field::new("Meta", FieldType::TextMap),
+    Field::new("Locality", FieldType::Record(LOCALITY)),
 ];
 
 /// An instance in a node's service list.
@@ -86,6 +88,7 @@ pub const SERVICE: &[Field] = &[
     Field::new("EnableTagOverride", FieldType::Boolean),
     Field::new("Proxy", FieldType::Record(PROXY)),
     Field::new("Connect", FieldType::Record(CONNECT)),
+    Field::new("Locality", FieldType::Record(LOCALITY)),
 ];
 
 /// A check.
@@ -133,4 +136,5 @@ pub const CATALOG_SERVICE: &[Field] = &[
     Field::new("ServiceEnableTagOverride", FieldType::Boolean),
     Field::new("ServiceProxy", FieldType::Record(PROXY)),
     Field::new("ServiceConnect", FieldType::Record(CONNECT)),
+    Field::new("ServiceLocality", FieldType::Record(LOCALITY)),
 ];

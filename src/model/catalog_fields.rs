@@ -26,7 +26,23 @@ optional_fields! {
         /// The same for a node's `TaggedAddresses`.
         #[doc(hidden)]
         4 => pub has_empty_addresses: bool,
+        /// A service's tag checks.
+        #[doc(hidden)]
+        5 => pub tag_checks: Box<[TagCheck]>,
     }
+}
+
+/// A check that grants its instance a tag. It has no row in the catalog, where clients would take it for the
+/// instance's health.
+#[doc(hidden)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct TagCheck {
+    /// The check's ID.
+    pub id: String,
+    /// The tag that it grants.
+    pub tag: String,
+    /// Whether it does so now.
+    pub is_passing: bool,
 }
 
 /// At least one part is not empty.
@@ -41,6 +57,20 @@ impl CatalogFields {
     pub fn locality(&self) -> Option<RegionAndZone<'_>> {
         let OwnedLocality { region, zone } = self.locality.as_deref()?;
         Some(RegionAndZone { region, zone })
+    }
+
+    /// A service's `Locality`, completed by that of its `node`.
+    #[doc(hidden)]
+    pub fn locality_on<'a>(&'a self, node: &'a CatalogFields) -> Option<RegionAndZone<'a>> {
+        let (Some(own), Some(inherited)) = (self.locality(), node.locality()) else {
+            return self.locality().or(node.locality());
+        };
+
+        Some(match (own.region, own.zone) {
+            ("", zone) => RegionAndZone { zone, ..inherited },
+            (region, "") if region == inherited.region => inherited,
+            _ => own,
+        })
     }
 
     /// A service's `Ports`, if it has any.
@@ -76,6 +106,7 @@ impl CatalogFields {
             ports,
             has_empty_meta,
             has_empty_addresses,
+            tag_checks: _,
         } = self;
 
         let mut pairs = self

@@ -43,6 +43,10 @@ pub struct CheckDefinition {
     pub output_limit: Option<usize>,
     /// The token its registration in the catalog uses; empty for the service's or the agent's.
     pub token: String,
+    /// Makes it a *tag check*: its instance has this tag while it passes, and is healthy either way (a Muster
+    /// extension). The released layout has no room for it, so a record stores it beside the definition.
+    #[serde(skip)]
+    pub grants_tag: Option<String>,
 }
 
 /// How many results of a kind in a row it takes to change a check's status; 0 and 1 mean at once.

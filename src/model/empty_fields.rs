@@ -9,12 +9,15 @@ use std::collections::BTreeSet;
 optional_fields! {
     /// The lists and maps of a row that were sent empty rather than omitted. Before format level 5 none is stored.
     ///
-    /// It is a row's only member that can grow, so it also holds the dialect of a query template.
+    /// It is a row's only member that can grow, so it also holds the newer fields of a prepared query.
     pub struct EmptyFields {
         1 => names: BTreeSet<String>,
         /// Whether `Template.Regexp` is in Go's dialect, and not in that of the releases up to 0.5.0.
         #[doc(hidden)]
         2 => pub has_go_regexp: bool,
+        /// `Service.Lock`.
+        #[doc(hidden)]
+        3 => pub lock: Option<String>,
     }
 }
 

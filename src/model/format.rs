@@ -17,7 +17,7 @@ use std::fmt;
 /// | 4 | 0.3.0 | auth methods; the built-in CA; fields, check types and limits of Consul after 1.10; follower reads |
 /// | 5 | 0.4.0 | optional fields; finalized upgrades; renewals, reusable join tokens; staged switch; logins; journal |
 /// | 6 | 0.5.0 | changes of ACLs, revocations and rotations in the journal, with authors; key history by time |
-/// | 7 | 0.6.0 | log entries that are larger than an RPC frame; shared and confirmed views; Go's syntax in templates |
+/// | 7 | 0.6.0 | large log entries; shared and confirmed views; Go's syntax in templates; lock queries; tag checks |
 ///
 /// A level is frozen by the release that introduces it. Until then new formats are added to it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -79,6 +79,9 @@ impl FormatLevel {
     /// Required for a query template whose regular expression is in Go's dialect.
     #[doc(hidden)]
     pub const GO_TEMPLATES: FormatLevel = FormatLevel(7);
+    /// Required for a prepared query that follows a lock, for tag checks in the catalog, and for filters on `Locality`.
+    #[doc(hidden)]
+    pub const ROLES_AND_ZONES: FormatLevel = FormatLevel(7);
     /// The newest level that comes into force as soon as all servers read it. In an upgraded cluster a
     /// later one waits until the upgrade is finalized.
     #[doc(hidden)]

@@ -35,6 +35,7 @@ pub mod metrics;
 mod pairs;
 #[doc(hidden)]
 pub mod past_time;
+mod preference;
 mod quote;
 mod secret;
 mod service;
@@ -59,7 +60,7 @@ pub use bootstrap_secret::BootstrapSecret;
 pub use builtin_ca::BuiltInCa;
 pub use catalog_fields::CatalogFields;
 #[doc(hidden)]
-pub use catalog_fields::{WithCatalogFields, is_reserved_key};
+pub use catalog_fields::{TagCheck, WithCatalogFields, is_reserved_key};
 pub use coordinate::{Coordinate, CoordinateError, DIMENSIONS};
 pub use definition::{
     CertificateTrust, CheckDefinition, HttpExpectation, HttpProbe, NativeProbe, Probe, ProbeTree,
@@ -86,6 +87,8 @@ pub use key::{Key, octets};
 pub use machine::{Deadline, Machine};
 pub use member_tags::{MemberTags, TagEdit, TagSelector};
 pub use pairs::Pairs;
+#[doc(hidden)]
+pub use preference::Preference;
 pub use quote::{quote, visible};
 pub use secret::{Requester, Secret, SecretDigest, without_credentials};
 pub use service::{Mesh, ServiceAddress, ServiceSpec, TagAuthority, Weights};

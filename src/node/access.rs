@@ -32,8 +32,7 @@ pub fn authorize_local(
         }
     };
     let known_check = |id: &str| {
-        view.checks
-            .get(id)
+        view.any_check(id)
             .map_or(Ok(()), |check| owner(&check.definition.service_id))
     };
     // These IDs control the maintenance mode of the node or of another service.
@@ -75,9 +74,9 @@ pub fn authorize_local(
             definition.checks.iter().try_for_each(alias)?;
             known_service(&definition.spec.id)
         }
-        LocalChange::DeregisterService { id } | LocalChange::ServiceMaintenance { id, .. } => {
-            known_service(id)
-        }
+        LocalChange::DeregisterService { id }
+        | LocalChange::ServiceMaintenance { id, .. }
+        | LocalChange::EditService { id, .. } => known_service(id),
         LocalChange::RegisterCheck { definition } => {
             owner(&definition.service_id)?;
             reserved_id(&definition.id)?;
@@ -121,13 +120,14 @@ pub fn authorize_scope(scope: &mut Scope, rights: &Rights) -> Result<(), Denial>
 /// The error for a change that targets a service or check missing from `view`.
 pub fn unknown_target(change: &LocalChange, view: &LocalView) -> Option<LocalError> {
     match change {
-        LocalChange::DeregisterService { id } | LocalChange::ServiceMaintenance { id, .. } => {
-            (!view.services.contains_key(id.as_str()))
-                .then(|| LocalError::UnknownService(id.clone()))
-        }
-        LocalChange::DeregisterCheck { id } | LocalChange::Heartbeat { id, .. } => {
-            (!view.checks.contains_key(id.as_str())).then(|| LocalError::UnknownCheck(id.clone()))
-        }
+        LocalChange::DeregisterService { id }
+        | LocalChange::ServiceMaintenance { id, .. }
+        | LocalChange::EditService { id, .. } => (!view.services.contains_key(id.as_str()))
+            .then(|| LocalError::UnknownService(id.clone())),
+        LocalChange::DeregisterCheck { id } | LocalChange::Heartbeat { id, .. } => view
+            .any_check(id)
+            .is_none()
+            .then(|| LocalError::UnknownCheck(id.clone())),
         LocalChange::RegisterService { .. }
         | LocalChange::RegisterCheck { .. }
         | LocalChange::NodeMaintenance(_) => None,

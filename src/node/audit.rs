@@ -96,7 +96,9 @@ impl ChangeNotes {
             LocalChange::RegisterService { definition, .. } => {
                 self.add("service", &definition.spec.id)
             }
-            LocalChange::DeregisterService { id } | LocalChange::ServiceMaintenance { id, .. } => {
+            LocalChange::DeregisterService { id }
+            | LocalChange::ServiceMaintenance { id, .. }
+            | LocalChange::EditService { id, .. } => {
                 self.add("service", id);
             }
             LocalChange::RegisterCheck { definition } => self.add("check", &definition.id),

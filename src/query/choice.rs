@@ -3,7 +3,7 @@
 use super::Instance;
 use super::records::{FlatRecord, HealthRecord, NodeRecord};
 use muster_filter::selectors;
-use muster_filter::{Field, Filter, FilterError, Filterable};
+use muster_filter::{Expression, Field, Filter, FilterError, Filterable};
 use muster_state::checks::Check;
 use muster_state::nodes::Node;
 use muster_state::services::Service;
@@ -113,6 +113,12 @@ impl RowFilter {
     /// Whether evaluation may be slow even on a few rows. `(a|b)*a(a|b){200}c` takes 25 ms on one check's output.
     pub fn may_be_slow(&self) -> bool {
         self.filter.contains("matches")
+    }
+
+    /// Whether its expression selects a locality. A server of an older release would match no row.
+    pub(crate) fn selects_locality(&self) -> bool {
+        self.filter.contains("Locality")
+            && Expression::parse(&self.filter).is_ok_and(|it| it.selects_locality())
     }
 
     /// Whether it matches all rows, so that none needs to be evaluated.

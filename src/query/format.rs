@@ -1,6 +1,6 @@
 //! The format level that a query requires, since it may be sent to an older server.
 
-use super::{AclQuery, Query};
+use super::{AclQuery, Query, RowFilter};
 use muster_model::FormatLevel;
 use muster_state::TxnRead;
 
@@ -16,9 +16,17 @@ impl Query {
         }
     }
 
+    fn selects_locality(&self) -> bool {
+        match self {
+            Query::ViewOf { view, .. } => view.query().selects_locality(),
+            query => query.row_filter().is_some_and(RowFilter::selects_locality),
+        }
+    }
+
     /// The format level required to decode this query and its result.
     pub fn needs(&self) -> FormatLevel {
         match self {
+            _ if self.selects_locality() => FormatLevel::ROLES_AND_ZONES,
             Query::NodeBelow { .. } | Query::PreparedBelow { .. } => FormatLevel::new(1),
             Query::Acl(AclQuery::Auth(_)) => FormatLevel::IDENTITY,
             Query::ViewOf { .. } if self.is_confirmed_view() => FormatLevel::SHARED_VIEWS,

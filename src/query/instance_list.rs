@@ -5,6 +5,7 @@
 
 use super::Instance;
 use super::fingerprint::Fingerprint;
+use super::preference::PreferredMemo;
 use super::size::encoded_bytes;
 use muster_model::simulation::bound;
 use serde::ser::SerializeSeq;
@@ -22,7 +23,15 @@ pub(super) fn chunk_rows() -> usize {
 pub struct InstanceList {
     chunks: Vec<Arc<InstanceChunk>>,
     len: usize,
+    /// What preferences have chosen from it.
+    pub(super) preferred: PreferredMemo,
 }
+
+static NO_INSTANCES: InstanceList = InstanceList {
+    chunks: Vec::new(),
+    len: 0,
+    preferred: PreferredMemo::new(),
+};
 
 /// A non-empty run of rows.
 #[derive(Debug, Clone)]
@@ -64,16 +73,14 @@ pub struct ListStretch<'a> {
 
 impl InstanceList {
     /// The empty list.
-    pub const EMPTY: &'static InstanceList = &InstanceList {
-        chunks: Vec::new(),
-        len: 0,
-    };
+    pub const EMPTY: &'static InstanceList = &NO_INSTANCES;
 
     pub(super) fn of_chunks(chunks: impl IntoIterator<Item = Arc<InstanceChunk>>) -> InstanceList {
         let chunks: Vec<_> = chunks.into_iter().collect();
         InstanceList {
             len: chunks.iter().map(|chunk| chunk.rows.len()).sum(),
             chunks,
+            preferred: PreferredMemo::new(),
         }
     }
 

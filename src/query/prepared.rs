@@ -2,7 +2,10 @@
 
 use super::catalog::seats;
 use super::{Answer, Instance, InstanceList, Rows, VisibleRows, sort_by_distance};
+use muster_model::NodeName;
+use muster_model::simulation::is_planted;
 use muster_state::queries::{QuerySpec, Resolved, ServiceQuery, TemplateInput};
+use muster_state::services::Service;
 use muster_state::{IndexMarks, State};
 use rand::SeedableRng;
 use rand::seq::SliceRandom;
@@ -42,6 +45,30 @@ pub struct PreparedResult {
     pub dns_ttl: String,
     /// The matching instances.
     pub instances: InstanceList,
+    /// The lock that the query follows. In RPCs the response carries this, because older releases decode this struct.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub lock: Option<FollowedLock>,
+}
+
+/// The lock that a prepared query follows, in the state that gave its instances.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FollowedLock {
+    /// The lock's key.
+    pub key: String,
+    /// The node of the session that holds it, if there is one that the reader may see.
+    pub holder: Option<NodeName>,
+}
+
+impl Rows {
+    /// The lock that these instances follow. They must be read linearizably, and never be cached.
+    #[doc(hidden)]
+    pub fn followed_lock(&self) -> Option<&FollowedLock> {
+        match self {
+            Rows::Executed(Ok(result)) => result.lock.as_ref(),
+            _ => None,
+        }
+    }
 }
 
 impl PreparedResult {
@@ -111,13 +138,8 @@ pub(super) fn execute(
     execution: &Execution,
     visible: &dyn VisibleRows,
 ) -> Answer {
-    let executed =
-        resolve(state, name, &execution.segment).map(|ResolvedQuery { spec, .. }| {
-            let QuerySpec {
-                service, dns_ttl, ..
-            } = spec;
-            Box::new(run(state, service, dns_ttl, execution, visible))
-        });
+    let resolved = resolve(state, name, &execution.segment);
+    let executed = resolved.map(|it| Box::new(run(state, it.spec, execution, visible)));
     Answer::new(IndexMarks::at(1), Rows::Executed(executed))
 }
 
@@ -128,16 +150,24 @@ pub(super) fn execute_for_other(
     execution: &Execution,
     visible: &dyn VisibleRows,
 ) -> Answer {
-    Answer::new(
-        IndexMarks::at(1),
-        Rows::Executed(Ok(Box::new(run(
-            state,
-            query.clone(),
-            String::new(),
-            execution,
-            visible,
-        )))),
-    )
+    let spec = QuerySpec {
+        service: query.clone(),
+        ..QuerySpec::default()
+    };
+    let result = Box::new(run(state, spec, execution, visible));
+    Answer::new(IndexMarks::at(1), Rows::Executed(Ok(result)))
+}
+
+/// The key of the lock that the query with this ID or name follows.
+pub(super) fn lock_of(state: &State, name: &str, segment: &str) -> Option<String> {
+    let Resolved::Query(stored) = state.queries().resolve(name) else {
+        return None;
+    };
+
+    // Other templates are not rendered for nothing.
+    stored.spec.lock()?;
+    let rendered = resolve(state, name, segment).ok()?.spec;
+    rendered.lock().map(str::to_owned)
 }
 
 /// The service that the query with this ID or name selects.
@@ -163,12 +193,31 @@ fn resolve(state: &State, name: &str, segment: &str) -> Result<ResolvedQuery, No
 
 fn run(
     state: &State,
-    query: ServiceQuery,
-    dns_ttl: String,
+    spec: QuerySpec,
     execution: &Execution,
     visible: &dyn VisibleRows,
 ) -> PreparedResult {
+    let lock = spec.lock().map(|key| FollowedLock {
+        key: key.to_owned(),
+        holder: holder_of(state, key, visible),
+    });
+    let QuerySpec {
+        service: query,
+        mut dns_ttl,
+        ..
+    } = spec;
+
     let mut instances = instances(state, &query, visible);
+    if let Some(FollowedLock { holder, .. }) = &lock {
+        let is_any_node = holder.is_none() && is_planted("free-lock-hides-nobody");
+        instances.retain(|it| holder.as_ref() == Some(&it.node.spec.name) || is_any_node);
+
+        // Otherwise `dns_config.service_ttl` would apply.
+        if dns_ttl.is_empty() {
+            "0s".clone_into(&mut dns_ttl);
+        }
+    }
+
     let near = if execution.near.is_empty() {
         query.near.as_str()
     } else {
@@ -206,7 +255,17 @@ fn run(
         query,
         dns_ttl,
         instances: instances.into(),
+        lock,
     }
+}
+
+/// The node of the session that holds `key`.
+fn holder_of(state: &State, key: &str, visible: &dyn VisibleRows) -> Option<NodeName> {
+    let entry = state.kv().get(key.as_bytes())?;
+    let session = state.sessions().get(entry.hold.as_ref()?.session?)?;
+    let node = state.nodes().get(session.spec.node.as_str())?;
+
+    visible.has_node(node).then(|| node.spec.name.clone())
 }
 
 /// The node that `near` means, if there is one.
@@ -263,6 +322,11 @@ fn instances(state: &State, query: &ServiceQuery, visible: &dyn VisibleRows) -> 
             checks: [seat.above, seat.own].concat(),
         })
         .collect()
+}
+
+/// Whether `service` has the tags that `query` requires, and none that it excludes.
+pub fn has_tags_of(query: &ServiceQuery, service: &Service) -> bool {
+    TagFilter::of(query).take(service.tags().iter().map(|tag| &**tag))
 }
 
 /// Required and excluded tags, in lower case.

@@ -24,6 +24,7 @@ impl Filterable for NodeRecord<'_> {
             "Datacenter" => FieldValue::Text(self.datacenter),
             "TaggedAddresses" => FieldValue::TextMap(&spec.tagged_addresses),
             "Meta" => FieldValue::TextMap(&spec.meta),
+            "Locality" => return predicate(FieldValue::Record(&spec.optional.locality())),
             _ => FieldValue::Nothing,
         })
     }
@@ -37,6 +38,25 @@ fn test_id(id: Option<NodeId>, predicate: Predicate<'_>) -> bool {
             .encode_lower(&mut buffer),
         None => "",
     }))
+}
+
+/// A service with the locality that it inherits from its node.
+struct ServiceRecord<'a> {
+    node: &'a Node,
+    service: &'a Service,
+}
+
+impl Filterable for ServiceRecord<'_> {
+    fn field(&self, name: &str, predicate: Predicate<'_>) -> bool {
+        if name != "Locality" {
+            return self.service.field(name, predicate);
+        }
+        let locality = self
+            .service
+            .optional()
+            .locality_on(&self.node.spec.optional);
+        predicate(FieldValue::Record(&locality))
+    }
 }
 
 /// An instance as `health/service` shows it.
@@ -54,7 +74,12 @@ impl Filterable for HealthRecord<'_> {
                     datacenter: self.datacenter,
                 }));
             }
-            "Service" => FieldValue::Record(&*self.instance.service),
+            "Service" => {
+                return predicate(FieldValue::Record(&ServiceRecord {
+                    node: &self.instance.node,
+                    service: &self.instance.service,
+                }));
+            }
             "Checks" => FieldValue::Records(&self.instance.checks),
             _ => FieldValue::Nothing,
         })
@@ -74,7 +99,11 @@ impl Filterable for FlatRecord<'_> {
             "ServiceName" => predicate(FieldValue::Text(self.service.name())),
             "NodeMeta" => predicate(FieldValue::TextMap(&self.node.spec.meta)),
             name => match name.strip_prefix("Service") {
-                Some(of_service) => self.service.field(of_service, predicate),
+                Some(of_service) => ServiceRecord {
+                    node: self.node,
+                    service: self.service,
+                }
+                .field(of_service, predicate),
                 None => NodeRecord {
                     node: self.node,
                     datacenter: self.datacenter,

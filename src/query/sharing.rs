@@ -2,7 +2,7 @@
 
 use super::fingerprint::Fingerprint;
 use super::size::BYTES_PER_ROW;
-use super::{Query, Rows};
+use super::{Query, RowFilter, Rows};
 use muster_model::Index;
 use muster_model::simulation::is_at_bound;
 use muster_state::State;
@@ -247,8 +247,12 @@ pub struct ListExtent {
 }
 
 impl Query {
-    /// Whether its filter [may be slow](super::RowFilter::may_be_slow).
+    /// Whether its filter [may be slow](RowFilter::may_be_slow).
     pub fn may_be_slow(&self) -> bool {
+        self.row_filter().is_some_and(RowFilter::may_be_slow)
+    }
+
+    pub(crate) fn row_filter(&self) -> Option<&RowFilter> {
         match self {
             Query::CatalogNodes { choice }
             | Query::CatalogServices { choice }
@@ -257,8 +261,8 @@ impl Query {
             | Query::HealthService { choice, .. }
             | Query::HealthChecks { choice, .. }
             | Query::HealthState { choice, .. }
-            | Query::HealthNode { choice, .. } => choice.may_be_slow(),
-            _ => false,
+            | Query::HealthNode { choice, .. } => Some(choice),
+            _ => None,
         }
     }
 

@@ -33,6 +33,7 @@ mod propose;
 mod raft_requests;
 mod read;
 mod read_index;
+mod readiness;
 mod recent_proof;
 mod replaced_files;
 mod replica;
@@ -68,6 +69,8 @@ pub use log_disk::{DiskSpace, LogDisk};
 pub use meters::SharedMeter;
 pub use network::{AddressBook, PeerCalls, PeerError, RpcPeers};
 pub use observe::{AppliedEntry, Observer};
+#[doc(hidden)]
+pub use readiness::NotReady;
 pub use round_pacer::RoundPacer;
 pub use setup::{LogSetup, OnFatal, PROPOSALS, WAITERS};
 pub use snapshot::SnapshotFile;

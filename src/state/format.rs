@@ -5,7 +5,7 @@ use super::restore::RestoreCommand;
 use super::timers::{Expiry, Timer};
 use super::txn::{CatalogOp, TxnRead};
 use super::{CatalogCommand, Command, KvCommand, QueryCommand, SessionCommand, State, TxnOp};
-use muster_model::FormatLevel;
+use muster_model::{FormatLevel, ServiceSpec};
 
 const FIRST: FormatLevel = FormatLevel::FIRST;
 
@@ -89,11 +89,39 @@ impl KvCommand {
     }
 }
 
+impl Command {
+    /// Drops the tag checks of a registration below their `level`. They only explain its tags, which must not wait for
+    /// an upgrade.
+    #[doc(hidden)]
+    pub fn drop_tag_checks_below(&mut self, level: FormatLevel) {
+        if level < FormatLevel::ROLES_AND_ZONES
+            && let Command::Catalog(command) | Command::Ordered { command, .. } = self
+            && let CatalogCommand::Register {
+                service: Some(service),
+                ..
+            } = command
+        {
+            service.optional.tag_checks = Box::default();
+        }
+    }
+}
+
+/// The format level that the readers of a service's row need.
+pub(crate) fn level_of_service(spec: &ServiceSpec) -> FormatLevel {
+    if spec.optional.tag_checks.is_empty() {
+        FIRST
+    } else {
+        FormatLevel::ROLES_AND_ZONES
+    }
+}
+
 impl CatalogCommand {
-    const fn needs(&self) -> FormatLevel {
+    fn needs(&self) -> FormatLevel {
         match self {
-            CatalogCommand::Register { .. }
-            | CatalogCommand::DeregisterNode { .. }
+            CatalogCommand::Register { service, .. } => {
+                service.as_ref().map_or(FIRST, level_of_service)
+            }
+            CatalogCommand::DeregisterNode { .. }
             | CatalogCommand::DeregisterService { .. }
             | CatalogCommand::DeregisterCheck { .. } => FIRST,
         }

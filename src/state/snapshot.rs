@@ -97,7 +97,6 @@ impl SnapshotSection {
             SnapshotSection::Entries(_)
             | SnapshotSection::TombstoneBatches(_)
             | SnapshotSection::Autopilot(_)
-            | SnapshotSection::Catalog(_)
             | SnapshotSection::Marks { .. }
             | SnapshotSection::End { .. }
             | SnapshotSection::Sessions(_)
@@ -106,6 +105,7 @@ impl SnapshotSection {
             | SnapshotSection::Lineage(_)
             | SnapshotSection::Restoring(..)
             | SnapshotSection::Piece(_) => FormatLevel::FIRST,
+            SnapshotSection::Catalog(section) => section.needs(),
             SnapshotSection::Queries(section) => section.needs(),
             SnapshotSection::Format(level) => *level,
             SnapshotSection::Acl(section) => section.needs(),

@@ -8,11 +8,12 @@ use super::widgets::{
 use super::{Diversion, Screen, Shown, explain};
 use maud::{Markup, html};
 use muster_acl::Resource;
-use muster_model::visible;
+use muster_model::{RegionAndZone, visible};
 use muster_query::browse::{
     Browse, BrowseSubject, BrowsedPage, GradeCounts, HealthGrade, ListedCheck, ListedEntity,
     MAX_PAGE_ROWS,
 };
+use muster_state::services::Service;
 
 /// An instance is visible with both.
 pub(super) const OF_INSTANCES: &[Resource] = &[Resource::Service, Resource::Node];
@@ -116,7 +117,8 @@ pub(super) fn service(visit: &Visit<'_>, name: &str) -> Shown {
             &format!("health/service/{}?", api_segment(name)),
         )),
     ];
-    let body = html! { (instances(visit, page, "Node")) (why) (widgets::commands(&Vec::from_iter(lines.into_iter().flatten()))) };
+    let holders = explain::lock_holders(visit, name, all);
+    let body = html! { (instances(visit, page, "Node", &holders)) (why) (widgets::commands(&Vec::from_iter(lines.into_iter().flatten()))) };
     let badge =
         html! { (status(HealthGrade::worst(all.grades))) span.muted { (passing(all.grades)) } };
     let actions = html! { @if let Some(template) = &visit.site.settings.service_dashboard {
@@ -146,25 +148,78 @@ pub(super) fn dashboard(template: &str, service: &str, dc: &str) -> String {
         })
 }
 
-/// The instances of a service with the column `Node`, or those of a node with `Service`.
-pub(super) fn instances(visit: &Visit<'_>, page: &BrowsedPage, column: &str) -> Markup {
+/// The instances of a service with the column `Node`, or those of a node with `Service`. `holders` has the node and the
+/// ID of those that hold a lock.
+pub(super) fn instances(
+    visit: &Visit<'_>,
+    page: &BrowsedPage,
+    column: &str,
+    holders: &[[&str; 2]],
+) -> Markup {
+    let has_zones = page.members.iter().any(|row| !zone(row).is_empty());
+
     let mut rows = page.members.iter().filter_map(|row| {
         let (service, node) = (row.service.as_ref()?, row.node.spec.name.as_str());
-        let (section, other) = if column == "Node" { ("nodes", node) } else { ("services", &**service.name()) };
-        Some(vec![
-            html! { (link(&visit.instance_href(service.name(), node, service.id()), service.id())) (cause(row.cause.as_ref())) },
+        let (section, other) = if column == "Node" {
+            ("nodes", node)
+        } else {
+            ("services", &**service.name())
+        };
+        let name = html! {
+            (link(&visit.instance_href(service.name(), node, service.id()), service.id()))
+            @if holders.contains(&[node, service.id()]) { " " span.tag { "lock holder" } }
+            (cause(row.cause.as_ref()))
+        };
+
+        let mut cells = vec![
+            name,
             status(row.grade()),
             link(&visit.href(section, &[other]), other),
             address(row),
-            tags(&mut service.tags().iter().map(|tag| &**tag), 6),
-        ])
+        ];
+        cells.extend(has_zones.then(|| text(zone(row))));
+        cells.push(instance_tags(service));
+        Some(cells)
     });
+
+    let mut head = vec!["Instance", "Status", column, "Address"];
+    head.extend(has_zones.then_some("Zone"));
+    head.push("Tags");
+
     let list = html! {
         (toolbar(visit, "Search instances", Some(page.grades)))
-        (table(visit, &["Instance", "Status", column, "Address", "Tags"], page.total, &mut rows))
+        (table(visit, &head, page.total, &mut rows))
         (list_end(visit, page.total, "instances", &[if column == "Node" { Resource::Node } else { Resource::Service }]))
     };
     section("Instances", list)
+}
+
+/// The locality of an instance, which it may inherit, or of a node.
+pub(super) fn locality(row: &ListedEntity) -> Option<RegionAndZone<'_>> {
+    let of_node = &row.node.spec.optional;
+    let service = row.service.as_ref();
+    service.map_or(of_node.locality(), |it| it.optional().locality_on(of_node))
+}
+
+fn zone(row: &ListedEntity) -> &str {
+    locality(row).map_or("", |it| it.zone)
+}
+
+/// The first registered tags, and then those that checks grant.
+fn instance_tags(service: &Service) -> Markup {
+    let is_granted = |tag: &&str| {
+        service
+            .optional()
+            .tag_checks
+            .iter()
+            .any(|it| it.tag == *tag)
+    };
+    let all = || service.tags().iter().map(|tag| &**tag);
+
+    html! {
+        (tags(&mut all().filter(|tag| !is_granted(tag)), 6))
+        @for tag in all().filter(is_granted) { span.tag { (text(tag)) " " small { "(granted)" } } " " }
+    }
 }
 
 /// Muster's version on a node, if gossip knows it.
@@ -181,22 +236,27 @@ pub(super) fn nodes(visit: &Visit<'_>) -> Shown {
         limit: if is_grid { MAX_PAGE_ROWS } else { browse.limit },
         ..browse
     })?;
+    let has_zones = page.members.iter().any(|row| !zone(row).is_empty());
+
     let mut rows = page.members.iter().map(|row| {
         let name = row.node.spec.name.as_str();
         let first =
             html! { (link(&visit.href("nodes", &[name]), name)) (cause(row.cause.as_ref())) };
-        vec![
-            first,
-            status(row.grade()),
-            address(row),
-            release(visit, name),
-            super::checks::meta(row, 4),
-        ]
+
+        let mut cells = vec![first, status(row.grade()), address(row)];
+        cells.extend(has_zones.then(|| text(zone(row))));
+        cells.extend([release(visit, name), super::checks::meta(row, 4)]);
+        cells
     });
+
+    let mut head = vec!["Node", "Status", "Address"];
+    head.extend(has_zones.then_some("Zone"));
+    head.extend(["Version", "Metadata"]);
+
     let body = html! {
         (toolbar(visit, "Search by name, address or metadata", Some(page.grades)))
         @if is_grid { (grid(visit, page)) }
-        @else { (table(visit, &["Node", "Status", "Address", "Version", "Metadata"], page.total, &mut rows)) }
+        @else { (table(visit, &head, page.total, &mut rows)) }
         (list_end(visit, page.total, "nodes", &[Resource::Node]))
     };
     let actions = widgets::choice(

@@ -10,7 +10,7 @@ use super::widgets::{
 use super::{Diversion, Screen, Shown, explain, maintenance};
 use maud::{Markup, html};
 use muster_acl::Resource;
-use muster_model::{CatalogFields, CatalogStatus, TagAuthority, quote};
+use muster_model::{CatalogStatus, TagAuthority, quote};
 use muster_query::browse::{
     Browse, BrowseSubject, BrowsedPage, HealthGrade, ListedCheck, ListedEntity,
 };
@@ -132,12 +132,13 @@ fn instance_facts(visit: &Visit<'_>, row: &ListedEntity, service: &Service) -> M
             all_tags(ports.map(|named| format!("{}={}", named.name, named.port))),
         ),
         ("Tagged addresses", all_tags(addresses)),
-        ("Locality", locality(service.optional())),
+        ("Locality", locality(row)),
         (
             "Weights",
             html! { (weights.passing) " when passing, " (weights.warning) " with a warning" },
         ),
         ("Tags", all_tags(service.tags())),
+        ("Tag checks", tag_checks(service)),
         (
             "Tag override",
             html! { @if service.tag_authority() == TagAuthority::Catalog { "enabled" } },
@@ -158,9 +159,16 @@ fn instance_facts(visit: &Visit<'_>, row: &ListedEntity, service: &Service) -> M
     ])
 }
 
-fn locality(fields: &CatalogFields) -> Markup {
-    let parts = fields
-        .locality()
+fn tag_checks(service: &Service) -> Markup {
+    html! { @for check in &service.optional().tag_checks { div {
+        span.tag { (text(&check.tag)) }
+        @if check.is_passing { " is granted by " } @else { " is withheld by " }
+        code { (text(&check.id)) }
+    } } }
+}
+
+fn locality(row: &ListedEntity) -> Markup {
+    let parts = catalog::locality(row)
         .into_iter()
         .flat_map(|place| [place.region, place.zone]);
     all_tags(parts.filter(|part| !part.is_empty()))
@@ -249,13 +257,13 @@ pub(super) fn node(visit: &Visit<'_>, name: &str) -> Shown {
         (facts(&[
             ("Address", html! { code { (whole(&row.node.spec.address)) } }),
             ("Tagged addresses", all_tags(addresses.map(|(tag, address)| format!("{tag}={address}")))),
-            ("Locality", locality(&row.node.spec.optional)),
+            ("Locality", locality(row)),
             ("Version", catalog::release(visit, name)),
             ("ID", html! { @if let Some(id) = row.node.spec.id { code { (id.to_string()) } } }),
             ("Metadata", all_tags(meta_pairs(row))),
         ]))
         (checks(visit, page))
-        (catalog::instances(visit, instances?, "Service"))
+        (catalog::instances(visit, instances?, "Service", &[]))
         (explain::member(visit, row))
         (widgets::commands(&lines))
     };

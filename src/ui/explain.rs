@@ -1,8 +1,10 @@
 //! The findings of `/v1/explain/`. A page does not wait long for them, and asks other agents only on request.
 
+use super::Shown;
 use super::visit::{UiCall, UiSource, Visit, items, settled, string};
 use super::widgets::{button, mark, prose, section};
 use maud::{Markup, html};
+use muster_api::ApiError;
 use muster_query::browse::{Browse, BrowseSubject, BrowsedPage, ListedEntity};
 use serde_json::Value;
 
@@ -32,6 +34,47 @@ fn round(rows: &[ListedEntity]) -> u64 {
         })
 }
 
+/// The diagnosis of `subject`, unless that is too costly.
+fn diagnosis<'a>(
+    visit: &Visit<'a>,
+    subject: &str,
+    round: u64,
+    instances: u32,
+) -> Option<Shown<Result<&'a Value, ApiError>>> {
+    let (path, is_thorough) = (format!("explain/{subject}"), visit.param("do") == "ask");
+    let (call, round) = if is_thorough {
+        (UiCall::polled(&path, 60_000), 0)
+    } else {
+        (UiCall::polled(&path, 3_000).with("quick", ""), round)
+    };
+    (is_thorough || instances <= MAX_INSTANCES)
+        .then(|| settled(visit.json(UiSource::Api(call), round, is_thorough)))
+}
+
+/// The node and the ID of each instance of a service that a prepared query returns as the holder of its lock.
+pub(super) fn lock_holders<'a>(
+    visit: &Visit<'a>,
+    name: &str,
+    all: &BrowsedPage,
+) -> Vec<[&'a str; 2]> {
+    let asked = diagnosis(
+        visit,
+        &format!("service/{name}"),
+        round(&all.members),
+        all.total,
+    );
+    let Some(Ok(Ok(diagnosis))) = asked else {
+        return Vec::new();
+    };
+
+    let holders = items(&diagnosis["Findings"])
+        .iter()
+        .filter(|it| it["Code"] == "lock-holder");
+    holders
+        .map(|it| [&it["Node"], &it["ServiceID"]].map(string))
+        .collect()
+}
+
 fn explanation(
     visit: &Visit<'_>,
     subject: &str,
@@ -39,14 +82,9 @@ fn explanation(
     instances: u32,
     is_relevant: &dyn Fn(&Value) -> bool,
 ) -> Markup {
-    let (path, is_thorough) = (format!("explain/{subject}"), visit.param("do") == "ask");
-    let (call, round) = if is_thorough {
-        (UiCall::polled(&path, 60_000), 0)
-    } else {
-        (UiCall::polled(&path, 3_000).with("quick", ""), round)
-    };
-    let asked = (is_thorough || instances <= MAX_INSTANCES)
-        .then(|| settled(visit.json(UiSource::Api(call), round, is_thorough)));
+    let asked = diagnosis(visit, subject, round, instances);
+    let is_thorough = visit.param("do") == "ask";
+
     let content = html! { .card {
         @match asked {
             Some(Ok(Ok(diagnosis))) => ul.feed {

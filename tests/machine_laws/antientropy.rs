@@ -87,6 +87,7 @@ fn local() -> impl Strategy<Value = SyncInput> {
                 Arc::from(spec.id.as_str()),
                 Arc::new(LocalService {
                     spec,
+                    granted_tags: 0,
                     origin: RegistrationOrigin::Api,
                     token: String::new(),
                 }),

@@ -84,6 +84,7 @@ fn definition(id: &str, probe: Probe) -> CheckDefinition {
         deregister_after: None,
         output_limit: None,
         token: String::new(),
+        grants_tag: None,
     }
 }
 

@@ -427,6 +427,102 @@ fn patroni_replaces_a_killed_primary_within_its_ttl_and_never_has_two() {
     let _ = fs::remove_dir_all(&root);
 }
 
+/// The address of the server that accepts a write under the name that follows Patroni's leader key.
+fn write_by_name(bin: &Path, agent: &Agent) -> Option<String> {
+    let mut dig = Command::new("dig");
+    dig.args(["+short", "-p", "8600", "primary.cluster.query.consul"])
+        .arg(format!("@{}", agent.address));
+    let addresses = text(&dig.output().expect("it runs").stdout);
+    assert!(addresses.lines().count() <= 1, "{addresses}");
+
+    let query = "create table if not exists t (); insert into t default values; select host(inet_server_addr())";
+    let mut psql = Command::new(bin.join("psql"));
+    psql.args([
+        "-h",
+        addresses.lines().next()?,
+        "-U",
+        "postgres",
+        "-qAtc",
+        query,
+    ])
+    .env("PGCONNECT_TIMEOUT", "2");
+    let output = psql.stdin(Stdio::null()).output().expect("it runs");
+
+    let server = text(&output.stdout).trim().to_owned();
+    output.status.success().then_some(server)
+}
+
+#[test]
+#[ignore = "long tier"]
+fn one_name_reaches_the_primary_through_a_switchover_and_a_kill() {
+    let Some(bin) = installed().filter(|_| has_programs(&["dig"])) else {
+        return;
+    };
+    let site = Site::new("patroni-name");
+    let short_sessions = "-hcl=session_ttl_min = \"1s\"";
+    let join = format!("-retry-join={}", site.address(1));
+    let server = site.agent(1, &["-server", "-bootstrap-expect=1", short_sessions]);
+    let server = server.started();
+    let agents = [2, 3].map(|host| {
+        let flags = [&join, "-retry-interval=1s", short_sessions];
+        site.agent(host, &flags).started()
+    });
+
+    let page = include_str!("../../docs/use/roles.md");
+    let (_, recipe) = page.split_once("```json\n").expect("the recipe");
+    let (query, _) = recipe.split_once("```").expect("its end");
+    let is_created = || {
+        let response = agents[1].call("POST", "/v1/query", Some(query), LONG);
+        response.is_ok_and(|it| it.status == 200)
+    };
+    eventually("the query is created", LONG, is_created, || server.said());
+
+    let root = std::env::temp_dir().join(format!("muster-primary-{}", std::process::id()));
+    let [mut first, mut second] =
+        [0, 1].map(|at| Database::new(&site, &root, &bin, &agents[at], at as u8 + 1));
+    let reaches = |primary: &Database| {
+        let is_reached = || write_by_name(&bin, &agents[1]).as_ref() == Some(&primary.address);
+        let took = eventually(&primary.name, TIMEOUT, is_reached, || primary.said());
+        println!("the name reaches {} after {took:?}", primary.name);
+    };
+    let is_standby = |database: &Database| {
+        let ready = Request::get("/replica", Duration::from_secs(2));
+        let response = http::call(&format!("{}:8008", database.address), &ready);
+        let streams = database.ask("select status from pg_stat_wal_receiver");
+        response.is_ok_and(|it| it.status == 200) && streams.as_deref() == Some("streaming")
+    };
+
+    first.start();
+    reaches(&first);
+    second.start();
+
+    let switchover = Request {
+        method: "POST".to_owned(),
+        body: Some(br#"{"leader": "pg1", "candidate": "pg2"}"#.to_vec()),
+        ..Request::get("/switchover", LONG)
+    };
+    let switches = || {
+        second.is_primary()
+            || is_standby(&second)
+                && http::call(&format!("{}:8008", first.address), &switchover)
+                    .is_ok_and(|it| it.status == 200)
+    };
+    eventually("a switchover", TIMEOUT, switches, || first.said());
+    reaches(&second);
+
+    eventually(
+        "pg1 follows",
+        TIMEOUT,
+        || is_standby(&first),
+        || first.said(),
+    );
+    second.kill();
+    reaches(&first);
+
+    drop((first, second));
+    let _ = fs::remove_dir_all(&root);
+}
+
 #[test]
 #[ignore = "long tier"]
 fn patroni_finds_the_shortest_ttl_where_it_looks_for_it() {

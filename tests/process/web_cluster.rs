@@ -410,3 +410,32 @@ fn pages_show_all_of_an_object_and_who_uses_it() {
         );
     }
 }
+
+#[test]
+fn a_services_page_shows_its_lock_holder_granted_tags_and_zones() {
+    let site = Site::new("web-roles");
+    let server = server(&site, &["-ui", "-hcl=locality { zone = \"west-1\" }"]);
+
+    let lag = json!({"CheckID": "lag", "TTL": "1h", "GrantsTag": "replica"});
+    write(
+        &server,
+        "agent/service/register",
+        json!({"Name": "db", "Check": lag}),
+    );
+    write(&server, "agent/check/pass/lag", Value::Null);
+
+    let query = json!({"Name": "primary", "Service": {"Service": "db", "Lock": "leader"}});
+    server.must(ROOT, "POST /v1/query", &query);
+    let session = write(&server, "session/create", json!({}));
+    let id = session["ID"].as_str().expect("an ID");
+    write(&server, &format!("kv/leader?acquire={id}"), Value::Null);
+
+    let browser = Browser::at(&server, ROOT);
+    let page = || browser.page(&server, "services/db");
+    let shows_all = || {
+        [">lock holder<", "(granted)", "west-1"]
+            .iter()
+            .all(|it| page().contains(it))
+    };
+    eventually("the page shows them", LONG, shows_all, page);
+}

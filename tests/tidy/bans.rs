@@ -140,6 +140,10 @@ fn is_of_a_driver(path: &[String]) -> bool {
         [first, module, ..] if first == "crate" => module != "rules",
         // The shapes of Docker's containers are plain data.
         [first, _, third, ..] if first == "muster_checks" && third == "container" => false,
+        // So are the client's requests and responses.
+        [first, module, ..] if first == "muster_client" => {
+            !["message", "target"].contains(&&**module)
+        }
         [first, ..] => {
             let layer = first.strip_prefix("muster_");
             first == "tokio" || layer.is_some_and(|it| ASYNC_LAYERS.contains(&it))

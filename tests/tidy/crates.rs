@@ -11,7 +11,7 @@ pub const ASYNC_LAYERS: [&str; 10] = [
 ];
 
 /// The crates of `src/features/`. Each has an async driver, and a sans-IO module `rules`.
-pub const FEATURES: [&str; 4] = ["containers", "explain", "migration", "proxy"];
+pub const FEATURES: [&str; 5] = ["containers", "explain", "kubernetes", "migration", "proxy"];
 
 fn cargo_tree(arguments: &[&str]) -> String {
     let mut tree = Command::new(env!("CARGO"));

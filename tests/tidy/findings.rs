@@ -4,7 +4,7 @@ use crate::Breach;
 use crate::source::Source;
 
 /// Hyphenated words of the diagnostics that are no code of a finding.
-const OTHER_WORDS: [&str; 1] = ["non-voter"];
+const OTHER_WORDS: [&str; 3] = ["external-sync-lock", "kubernetes-readiness", "non-voter"];
 /// Where findings get their codes.
 const DIAGNOSTICS: [&str; 3] = [
     "src/features/explain/rules/",

@@ -37,7 +37,7 @@ pub(crate) const UNNOTICED: Nanos = 5 * SECOND;
 /// How long a server may take itself for current: a commit's way to its state, or a leader's lease without a quorum.
 pub(crate) const APPLIED_WITHIN: Nanos = 3 * SECOND / 2;
 
-/// How long anti-entropy backs off after a failed write.
+/// How long anti-entropy backs off after a failed write, except that of a critical check.
 const SYNC_BACKOFF: Nanos = 8 * SECOND;
 /// After an outage of any length: an election, and a new connection.
 const MIN_RECOVERY: Nanos = 3 * SECOND;

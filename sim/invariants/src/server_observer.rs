@@ -46,6 +46,9 @@ pub(super) const MAX_INSTANCES: usize = 500;
 
 /// The state is digested at multiples of this index, so that all servers' digests are comparable.
 const DIGEST_EVERY: Index = 8;
+/// The same for a state with more than [`HUGE_CATALOG`] instances, whose digest takes up to a second.
+const DIGEST_HUGE_EVERY: Index = 1_024;
+const HUGE_CATALOG: usize = 10_000;
 /// The state is kept at multiples of this index, to be compared with the model and with its own snapshot.
 const KEEP_EVERY: Index = 16;
 /// How often an idle server's progress is sampled.
@@ -289,7 +292,14 @@ impl Observer for ServerObserver {
                 stamped,
             );
         }
-        let state = (is_genuine && entry.index.is_multiple_of(DIGEST_EVERY)).then(|| {
+
+        let is_huge = entry.state.services().len() > HUGE_CATALOG;
+        let interval = if is_huge {
+            DIGEST_HUGE_EVERY
+        } else {
+            DIGEST_EVERY
+        };
+        let state = (is_genuine && entry.index.is_multiple_of(interval)).then(|| {
             // Every state, entry and file could have raised an alarm.
             judged(false_alarm::ID, 1);
             entry.state.check_invariants();

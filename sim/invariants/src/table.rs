@@ -224,6 +224,10 @@ pub const INVARIANTS: &[Invariant] = &[
     unproven("Y1-faults-are-named",
         "`doctor` and `explain` name a fault while it lasts, report nothing after it, and agree with DNS and locks"),
     unproven("Y2-auto-join-forms", "agents that join through a failing cloud API form one cluster"),
+    proven("Y3-rows-by-the-objects",
+        "the rows of `muster kubernetes sync` converge to the API server's objects within 120 s, and no other row \
+         changes. A restart writes nothing, and a second cluster is refused"),
+    proven("Y4-mapped-rows-stay", "that sync removes an instance only after a change of its own objects"),
     proven("J1-one-cluster", "exactly one cluster forms, and not before `bootstrap_expect` servers are there"),
     unproven("J2-replaced-in-time", "a dead node's name soon becomes reusable"),
     proven("J3-living-keep-their-names", "a live node's name never does"),

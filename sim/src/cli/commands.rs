@@ -368,7 +368,7 @@ const OF_LIVE: &[Flag] = &[
     Flag {
         name: "resync-within",
         value: "TIME",
-        about: "For discovery: how soon --hide-within holds again after an election or an outage. Default: 8s.",
+        about: "For discovery: how long failures are not judged after an election or an outage. Default: 0s.",
     },
     Flag {
         name: "show-within",

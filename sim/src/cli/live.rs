@@ -244,7 +244,7 @@ fn discovery(
     let bounds = DiscoveryBounds {
         notify: bound("notify-within", MIN_BOUND, 5)?,
         hide: bound("hide-within", MIN_BOUND, 1)?,
-        resync: bound("resync-within", Duration::ZERO, 8)?,
+        resync: bound("resync-within", Duration::ZERO, 0)?,
         show: bound("show-within", MIN_BOUND, 15)?,
     };
 

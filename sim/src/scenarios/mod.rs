@@ -17,6 +17,7 @@ pub mod hello;
 pub mod integrity;
 mod isolation;
 pub mod joining;
+mod kubernetes;
 pub mod locks;
 mod membership;
 pub mod migrate;
@@ -311,6 +312,15 @@ const ALIASES: [Scenario; 8] = [
 const MIGRATIONS: Scenario = preset("migrations", &chaos::MIGRATIONS)
     .about("chaos during a live migration, with faults in both clusters");
 
+/// Not among [`ALL`], whose subject is the agent.
+const KUBERNETES: Scenario = with_script("kubernetes", |_| Box::pin(kubernetes::kubernetes()))
+    .about("two replicas sync an API server that pages, expires versions, stalls and restarts: the rows must match its objects");
+
+const LARGE_KUBERNETES: Scenario = with_script("large-kubernetes", |_| {
+    Box::pin(kubernetes::large_kubernetes())
+})
+.about("the sync with 100,000 endpoints: a change must cost one write, and a restart none");
+
 /// Not among [`ALL`], which runs the whole agent.
 const CORE: Scenario = with_profile("core", &core::PROFILE, |plan| Box::pin(core::core(plan)))
     .about("only Raft, under dense faults and an operator's mistakes: no acknowledged write may vanish without a copy");
@@ -329,6 +339,7 @@ impl Scenario {
         ALL.iter()
             .copied()
             .chain([STEADY, PRIMARY_GONE, CORE, MIGRATIONS])
+            .chain([KUBERNETES, LARGE_KUBERNETES])
             .chain(ALIASES)
             .find(|scenario| scenario.name == name)
     }

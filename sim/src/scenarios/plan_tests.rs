@@ -27,6 +27,13 @@ fn chaos(seed: u64, overrides: ScenarioOverrides) -> Plan {
 }
 
 #[test]
+fn a_repeated_fault_ends_with_the_storm() {
+    let plan = Scenario::find("everything").unwrap().plan(83_001_028);
+    let mut ends = plan.scheduled_faults.iter().map(|it| it.at + it.lasts);
+    assert!(ends.all(|end| end <= plan.storm));
+}
+
+#[test]
 #[ignore = "long tier"]
 fn drawn_plans_read_back_as_they_are_and_use_every_word() {
     let mut used = BTreeSet::new();

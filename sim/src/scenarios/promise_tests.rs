@@ -34,7 +34,7 @@ const HEADERS: Oracles = &[
 const STATEMENTS: Oracles = &[
     ("R6 R9 F4", &["An acknowledged write is durable*"]),
     ("Q14 K6", &["A write without a response*"]),
-    ("K1 Q1", &["default |*", "A default read relies on*"]),
+    ("K1 Q1", &["default |*", "A default read relies on*", "A prepared query that [follows a lock]*"]),
     ("K1 K8", &["`?consistent` |*"]),
     ("Q1 K3", &["`?stale` |*", "`?cached` |*"]),
     ("Q4 N1", &["A [blocking query]*"]),

@@ -23,7 +23,7 @@ const NOT_IN_PLANS: &[(&str, &[&str])] = &[
     ]),
     ("it chooses a name, an address or a port, and no path of the code that faults can reach", &[
         "addresses.*", "advertise_addr*", "alt_domain", "docker.dns", "docker.use_ip_from_label", "domain",
-        "locality.*", "node_id", "ports.*", "serf_lan", "serf_wan", "tagged_addresses", "tls_cipher_suites",
+        "node_id", "ports.*", "serf_lan", "serf_wan", "tagged_addresses", "tls_cipher_suites",
         "tls_min_version", "ui_config.content_path", "ui_config.dashboard_url_templates", "ui_content_path",
     ]),
     ("only the production runtime reads it", &[

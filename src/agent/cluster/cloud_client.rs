@@ -8,7 +8,7 @@ use http::{Request, Response, Uri};
 use http_body_util::Full;
 use muster_checks::dial;
 use muster_config::TlsFiles;
-use muster_http::{HttpConnection, secure};
+use muster_http::{HttpConnection, ResponseBody, secure};
 use muster_join::discover::{CloudList, CloudRequest, proxy_for};
 use muster_model::Backoff;
 use muster_runtime::{Runtime, os_text, sleep, timeout};
@@ -39,6 +39,7 @@ const MAX_PAGES: usize = 1_000;
 const MAX_ITEMS: usize = 100_000;
 
 /// Sends the requests of one lookup.
+#[derive(Clone)]
 pub(crate) struct CloudClient<R> {
     /// Unless it is given, the first HTTPS request builds it from the host's root CAs.
     tls: Option<Arc<ClientConfig>>,
@@ -163,14 +164,7 @@ impl<R: Runtime> CloudClient<R> {
                 Ok(response) => {
                     let (why, may_pass) =
                         request.refusal(response.status().as_u16(), response.body());
-                    let asked = response
-                        .headers()
-                        .get("retry-after")
-                        .and_then(|value| value.to_str().ok()?.parse().ok());
-                    (
-                        why,
-                        may_pass.then(|| Duration::from_secs(asked.unwrap_or(0))),
-                    )
+                    (why, may_pass.then(|| retry_after(&response)))
                 }
                 Err(why) => (why, Some(Duration::ZERO)),
             };
@@ -189,6 +183,14 @@ impl<R: Runtime> CloudClient<R> {
     }
 
     async fn exchange(&mut self, request: &CloudRequest) -> Result<Response<Bytes>, String> {
+        let (head, body) = self.open(request).await?.into_parts();
+        let body = body.read_all(MAX_BODY_BYTES).await;
+        let body = body.map_err(|error| error.to_string())?;
+        Ok(Response::from_parts(head, body))
+    }
+
+    /// Sends `request` once, and returns when the response's head has arrived.
+    pub async fn open(&mut self, request: &CloudRequest) -> Result<Response<ResponseBody>, String> {
         let (uri, (is_secure, host, port)) = request
             .url
             .parse::<Uri>()
@@ -218,11 +220,11 @@ impl<R: Runtime> CloudClient<R> {
         let stream =
             connected.map_err(|_| format!("no connection within {CONNECT_TIMEOUT:?}"))??;
 
-        let fetched = async {
+        let sent = async {
             let mut connection = HttpConnection::open::<R>(stream).await?;
-            connection.fetch(request, MAX_BODY_BYTES).await
+            connection.send(request).await
         };
-        fetched.await.map_err(|error| error.to_string())
+        sent.await.map_err(|error| error.to_string())
     }
 
     async fn connect(
@@ -298,6 +300,13 @@ pub(crate) fn setting<R: Runtime>(value: Option<&str>, variables: &[&str]) -> Op
             .find_map(|name| R::variable(name))
             .map(|value| value.trim().to_owned())
     })
+}
+
+/// The wait that a response asks for, or none.
+pub(crate) fn retry_after<B>(response: &Response<B>) -> Duration {
+    let header = response.headers().get("retry-after");
+    let seconds = header.and_then(|value| value.to_str().ok()?.parse().ok());
+    Duration::from_secs(seconds.unwrap_or(0))
 }
 
 /// A request's URL for errors, without its query.

@@ -1,17 +1,14 @@
 //! The providers that take a bearer token: where each finds its credentials, and which lists it reads.
 
-use super::{read, read_if_present, read_in_home, run, setting};
+use super::kube_client::{KubeClient, kube_access};
+use super::{read, read_if_present, read_in_home, setting};
 use crate::cluster::cloud_client::CloudClient;
-use muster_config::{CloudQuery, TlsFiles};
+use muster_config::CloudQuery;
 use muster_join::discover::azure::AzureProof;
-use muster_join::discover::kubeconfig::{KubeAccess, KubeSource};
+use muster_join::discover::kubeconfig::KubeAccess;
 use muster_join::discover::{azure, base_url, google, hosting, json, kubernetes, required};
 use muster_runtime::Runtime;
-use muster_tls::ServerTrust;
 use std::path::{Path, PathBuf};
-
-/// Where Kubernetes mounts a pod's service account.
-const SERVICE_ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 
 fn access_token(body: &[u8]) -> Result<String, String> {
     required(&json(body)?, "/access_token")
@@ -246,93 +243,20 @@ pub(super) async fn azure<R: Runtime>(query: &CloudQuery) -> Result<Vec<String>,
 }
 
 pub(super) async fn k8s<R: Runtime>(query: &CloudQuery) -> Result<Vec<String>, String> {
-    let mut access = kube_access::<R>(query).await?;
-    if let Some(plugin) = access.plugin.take().filter(|_| access.token.is_none()) {
-        let output = run::<R>(plugin.args, plugin.env).await?;
-        access
-            .add_plugin_output(output.as_bytes())
-            .map_err(|why| format!("the output of the kubeconfig's exec: {why}"))?;
-    }
-    let authorization = match access.token {
-        Some(token) => Some(format!(
-            "Bearer {}",
-            String::from_utf8_lossy(&load::<R>(token).await?).trim()
-        )),
-        None => access.basic,
-    };
-    let (mut files, mut contents) = (TlsFiles::default(), Vec::new());
-    if let Some(ca) = access.ca {
-        files.ca_file = Some("certificate-authority".into());
-        contents.push(("certificate-authority", load::<R>(ca).await?));
-    }
-    if let Some((certificate, key)) = access.identity {
-        files.identity = Some(("client-certificate".into(), "client-key".into()));
-        contents.extend([
-            ("client-certificate", load::<R>(certificate).await?),
-            ("client-key", load::<R>(key).await?),
-        ]);
-    }
-    let base = endpoint::<R>(query, &[], &access.server, "");
-    let trust = if access.is_insecure {
-        ServerTrust::Anybody
-    } else {
-        ServerTrust::Verified
-    };
-    let mut client = match base.starts_with("http://") {
-        true => CloudClient::<R>::new(),
-        false => CloudClient::with_tls(&files, contents, trust, access.server_name).await?,
-    };
-    client
-        .list(kubernetes::pods(&base, query, authorization))
-        .await
-}
-
-async fn load<R: Runtime>(source: KubeSource) -> Result<Vec<u8>, String> {
-    match source {
-        KubeSource::Inline(bytes) => Ok(bytes),
-        KubeSource::File(path) => read::<R>(&path).await.map(String::into_bytes),
-    }
-}
-
-/// From `kubeconfig`, `KUBECONFIG`, `~/.kube/config` or the pod's service account, whichever exists first.
-async fn kube_access<R: Runtime>(query: &CloudQuery) -> Result<KubeAccess, String> {
-    let mut files = Vec::new();
-    match (query.value("kubeconfig"), R::variable("KUBECONFIG")) {
-        (Some(path), _) => files.push((PathBuf::from(path), read::<R>(Path::new(path)).await?)),
-        (None, Some(paths)) => {
-            for path in paths.split(':') {
-                files.extend(
-                    read_if_present::<R>(Path::new(path))
-                        .await?
-                        .map(|text| (PathBuf::from(path), text)),
-                );
-            }
-        }
-        (None, None) => files.extend(read_in_home::<R>(".kube/config").await?),
-    }
-    if !files.is_empty() {
-        return KubeAccess::of_files(&files).map_err(|why| format!("kubeconfig: {why}"));
-    }
-    match R::variable("KUBERNETES_SERVICE_HOST").zip(R::variable("KUBERNETES_SERVICE_PORT")) {
-        Some((host, port)) => {
-            let file = |name| Some(KubeSource::File(Path::new(SERVICE_ACCOUNT).join(name)));
-            let server = if host.contains(':') {
-                format!("https://[{host}]:{port}")
-            } else {
-                format!("https://{host}:{port}")
-            };
-            Ok(KubeAccess {
-                server,
-                ca: file("ca.crt"),
-                token: file("token"),
-                ..KubeAccess::default()
-            })
-        }
+    let mut access = match kube_access::<R>(query.value("kubeconfig")).await? {
+        Some(access) => access,
         // `kubectl proxy` needs no credentials.
-        None if query.value("endpoint").is_some() => Ok(KubeAccess::default()),
-        None => Err(
-            "there is no kubeconfig, and this is not a pod: set kubeconfig or KUBECONFIG"
-                .to_owned(),
-        ),
-    }
+        None if query.value("endpoint").is_some() => KubeAccess::default(),
+        None => {
+            return Err(
+                "there is no kubeconfig, and this is not a pod: set kubeconfig or KUBECONFIG"
+                    .to_owned(),
+            );
+        }
+    };
+    access.server = endpoint::<R>(query, &[], &access.server, "");
+
+    let mut api = KubeClient::<R>::new(access).await?;
+    let pods = kubernetes::pods(&api.base, query, api.authorization);
+    api.client.list(pods).await
 }

@@ -75,8 +75,12 @@ impl LastAnswer {
         self.is_outage = false;
     }
 
-    /// Stores a server's answer.
+    /// Stores a server's answer, unless it names the holder of a lock.
     pub(super) fn learn(&mut self, now: Instant, query: &Query, answer: &Arc<Answer>) {
+        if answer.rows.followed_lock().is_some() {
+            return self.forget(query);
+        }
+
         self.end_outage();
         if let Some((learned, _)) = self.answers.insert(query.clone(), (now, answer.clone())) {
             self.by_age.remove(&(learned, query.clone()));
@@ -89,7 +93,7 @@ impl LastAnswer {
         }
     }
 
-    /// Drops the answer of a query that a server has denied.
+    /// Drops the answer of a query, because a server's newer one is a denial, or may not be kept.
     pub(super) fn forget(&mut self, query: &Query) {
         self.end_outage();
         if let Some((learned, _)) = self.answers.remove(query) {

@@ -53,6 +53,7 @@ impl<R: Runtime> Dns<R> {
             {
                 let mut settings = own.clone();
                 settings.datacenter = datacenter.clone();
+                settings.prefer = None;
                 let plan = QuestionPlan::of(request.name, request.kind, &settings);
                 return (
                     Dns {

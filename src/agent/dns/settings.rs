@@ -4,7 +4,7 @@ use super::recursor::Recursors;
 use muster_config::Config;
 use muster_dns::{DnsSettings, DnsTtl, Domain, DomainError, Recursion, Soa};
 use muster_model::simulation::if_planted;
-use muster_query::{CacheControl, ReadMode, ReadOptions};
+use muster_query::{CacheControl, CallerPlace, ReadMode, ReadOptions};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
@@ -89,6 +89,7 @@ impl ConfiguredDns {
         });
         let answers = DnsSettings {
             only_passing: dns.only_passing,
+            prefer: dns.prefer.map(|it| (it, CallerPlace::of(started))),
             node_ttl: DnsTtl::of(dns.node_ttl),
             service_ttl: dns.service_ttl.clone().into_iter().collect(),
             enable_truncate: dns.enable_truncate,

@@ -133,6 +133,12 @@ pub trait Backend: Clone + Send + Sync + 'static {
         dc: Option<String>,
     ) -> impl Future<Output = Result<Option<SocketAddr>, RequestError>> + Send;
 
+    /// Whether this server has caught up and votes, or why not. `None` on a client agent.
+    #[doc(hidden)]
+    fn server_readiness(&self) -> Option<Result<(), String>> {
+        None
+    }
+
     /// The cause of a missing leader, if too few servers respond.
     fn explain_no_leader(&self) -> impl Future<Output = Option<String>> + Send;
 

@@ -356,7 +356,7 @@ fn permit<B>(call: &RequestContext<'_, B>, client: IpAddr) -> Result<(), ApiErro
     match call.verb {
         Verb::Get => Ok(()),
         _ if !call.settings.may_write(client) => Err(ApiError::new(403, "Access is restricted")),
-        Verb::Put | Verb::Post | Verb::Delete => {
+        Verb::Put | Verb::Post | Verb::Delete | Verb::Patch => {
             browser::check_origin(call.headers, call.activity.is_tls(), &live)
         }
     }

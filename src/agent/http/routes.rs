@@ -10,10 +10,11 @@ pub(super) enum Verb {
     Put,
     Post,
     Delete,
+    Patch,
 }
 
 impl Verb {
-    pub(super) const ALL: [Verb; 4] = [Verb::Get, Verb::Put, Verb::Post, Verb::Delete];
+    pub(super) const ALL: [Verb; 5] = [Verb::Get, Verb::Put, Verb::Post, Verb::Delete, Verb::Patch];
 
     pub(super) const fn as_str(self) -> &'static str {
         match self {
@@ -21,6 +22,7 @@ impl Verb {
             Verb::Put => "PUT",
             Verb::Post => "POST",
             Verb::Delete => "DELETE",
+            Verb::Patch => "PATCH",
         }
     }
 
@@ -42,6 +44,7 @@ pub(super) enum Endpoint {
     Txn,
     StatusLeader,
     StatusPeers,
+    StatusReady,
     AgentSelf,
     AgentMembers,
     AgentTags,
@@ -510,7 +513,7 @@ pub(super) static ROUTES: &[EndpointRoute] = &[
     route(
         "/v1/agent/service/",
         Endpoint::AgentService,
-        &[(Verb::Get, SERVICE_READ)],
+        &[(Verb::Get, SERVICE_READ), (Verb::Patch, SERVICE_WRITE)],
     ),
     route(
         "/v1/agent/service/deregister/",
@@ -948,6 +951,11 @@ pub(super) static ROUTES: &[EndpointRoute] = &[
         Endpoint::StatusPeers,
         &[(Verb::Get, OPEN)],
     ),
+    route(
+        "/v1/status/ready",
+        Endpoint::StatusReady,
+        &[(Verb::Get, OPEN)],
+    ),
     route("/v1/txn", Endpoint::Txn, &[(Verb::Put, KEY_WRITE)]),
 ];
 
@@ -1035,6 +1043,7 @@ mod tests {
             Some(Verb::Put),
             Some(Verb::Post),
             Some(Verb::Delete),
+            Some(Verb::Patch),
         ] {
             for route in ROUTES.iter().filter(|route| route.takes_any_name(verb)) {
                 let below = |other: &&EndpointRoute| {

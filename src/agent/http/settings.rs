@@ -5,6 +5,7 @@ use arc_swap::ArcSwap;
 use hyper::header::{HeaderName, HeaderValue};
 use muster_api::json::Layout;
 use muster_config::{Config, MetricFilter, TelemetryTuning};
+use muster_query::CallerPlace;
 use muster_ui::UiSite;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -37,6 +38,9 @@ pub struct HttpSettings {
     pub discovery_max_stale: Option<Duration>,
     /// Whether network coordinates are enabled (`disable_coordinates`).
     pub coordinates: bool,
+    /// What `prefer` refers to.
+    #[doc(hidden)]
+    pub place: CallerPlace,
     /// Whether paths may contain unprintable characters.
     pub allow_unprintable: bool,
     /// The web UI; `None` if it is off.
@@ -119,6 +123,7 @@ impl HttpSettings {
             writers: config.http.allow_write_http_from.clone(),
             discovery_max_stale: Some(config.discovery_max_stale).filter(|age| !age.is_zero()),
             coordinates: !config.disable_coordinates,
+            place: CallerPlace::of(config),
             ui: UiSite::of(config),
             allow_unprintable: config.http.allow_unprintable,
         })

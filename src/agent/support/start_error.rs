@@ -167,6 +167,7 @@ impl DefinitionRefused {
         let place = match &why {
             LocalError::NoServiceForCheck(service) => config.place_of_check_for(service),
             LocalError::InvalidCheck { id, .. } => config.place_of_check(id),
+            LocalError::InvalidTagCheck { id, .. } => config.place_of_check(id),
             LocalError::CheckIdTaken { id, holder } => config.place_of_rival_check(id, holder),
             LocalError::UnknownService(_)
             | LocalError::UnknownCheck(_)
@@ -175,6 +176,10 @@ impl DefinitionRefused {
             | LocalError::UnsupportedCheck(_)
             | LocalError::Full(_)
             | LocalError::TooLarge { .. }
+            | LocalError::InvalidEdit(_)
+            | LocalError::ContentChanged { .. }
+            | LocalError::OwnedByFile { .. }
+            | LocalError::OwnedByContainer { .. }
             | LocalError::Disk(_) => None,
         };
         DefinitionRefused { place, why }

@@ -310,21 +310,28 @@ pub enum AgentResponse {
 
 impl AgentResponse {
     pub(crate) fn into_answered(self) -> Result<Answered, Refusal> {
-        match self {
-            AgentResponse::Answered(answered) => Ok(answered),
-            AgentResponse::Filtered(answered) => Ok(Answered {
+        let mut answered = match self {
+            AgentResponse::Answered(answered) => answered,
+            AgentResponse::Filtered(answered) => Answered {
                 answer: Answer {
                     filtered: true,
                     ..answered.answer
                 },
                 ..answered
-            }),
-            AgentResponse::Confirmed(answered, updates) => Ok(Answered {
+            },
+            AgentResponse::Confirmed(answered, updates) => Answered {
                 confirmed_updates: Some(updates),
                 ..answered
-            }),
-            other => Err(other.unexpected()),
+            },
+            other => return Err(other.unexpected()),
+        };
+
+        if let Some(lock) = answered.optional.lock.take()
+            && let muster_query::Rows::Executed(Ok(result)) = &mut *answered.answer.rows
+        {
+            result.lock = Some(*lock);
         }
+        Ok(answered)
     }
 
     /// Its rows, if it is an answer.
@@ -415,7 +422,9 @@ pub struct RowsOffer {
 }
 
 impl From<Answered> for AgentResponse {
-    fn from(answered: Answered) -> AgentResponse {
+    fn from(mut answered: Answered) -> AgentResponse {
+        answered.optional.lock = answered.answer.rows.followed_lock().cloned().map(Box::new);
+
         if let Some(updates) = answered.confirmed_updates {
             AgentResponse::Confirmed(answered, updates)
         } else if answered.answer.filtered {
@@ -461,6 +470,8 @@ optional_fields! {
     pub struct AnsweredFields {
         /// Whether a migration got the answer from Consul, so that its index is Consul's.
         1 => pub is_of_consul: bool,
+        /// In RPCs only: [`PreparedResult::lock`](muster_query::PreparedResult::lock).
+        2 => pub lock: Option<Box<muster_query::FollowedLock>>,
     }
 }
 

@@ -6,7 +6,7 @@ mod write;
 pub use write::service_to_json;
 
 use super::ApiError;
-use muster_config::definition::{self, DefinitionError, MistakeKind};
+use muster_config::definition::{self, DefinitionError, MistakeKind, ServiceEdit};
 use muster_model::{CheckDefinition, ServiceDefinition};
 
 /// Reads the body of a service's registration. `Token` in it is ignored, as in Consul: the request's own counts.
@@ -23,6 +23,15 @@ pub fn service_from_json(body: &[u8]) -> Result<ServiceDefinition, ApiError> {
 /// 400 in Consul's words.
 pub fn check_from_json(body: &[u8]) -> Result<CheckDefinition, ApiError> {
     definition::check_from_json(body).map_err(refused)
+}
+
+/// Reads the body of `PATCH /v1/agent/service/`.
+///
+/// # Errors
+/// 400 with the field and its rule.
+#[doc(hidden)]
+pub fn edit_from_json(body: &[u8]) -> Result<ServiceEdit, ApiError> {
+    ServiceEdit::from_json(body).map_err(refused)
 }
 
 fn refused(error: DefinitionError) -> ApiError {

@@ -101,6 +101,7 @@ fn put_span(fields: &mut FieldList, name: &str, span: Duration) {
 fn check_of_service(check: &CheckDefinition) -> Value {
     let mut fields = in_tree(check);
     put(&mut fields, "CheckID", check.id.clone());
+    put(&mut fields, "GrantsTag", check.grants_tag.clone());
     put(&mut fields, "Name", check.name.clone());
     put_span(
         &mut fields,

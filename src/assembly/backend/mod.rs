@@ -187,6 +187,11 @@ impl<R: Runtime> Backend for Agent<R> {
         Ok(peers.leader.map(|leader| leader.addr))
     }
 
+    fn server_readiness(&self) -> Option<Result<(), String>> {
+        let readiness = self.raft()?.readiness(self.config().read_replica);
+        Some(readiness.map_err(|why| why.to_string()))
+    }
+
     async fn explain_no_leader(&self) -> Option<String> {
         self.router().quorum().explain_no_leader().await
     }
@@ -449,7 +454,17 @@ impl<R: Runtime> Backend for Agent<R> {
         &self,
         change: LocalChange,
     ) -> Result<Option<NotStored>, LocalError> {
-        Agent::local(self).change(change).await
+        let mut changed = Agent::local(self).change(change).await;
+
+        if let Err(LocalError::OwnedByFile { id, file }) = &mut changed {
+            *file = self
+                .0
+                .reloaded
+                .load()
+                .place_of_service(id)
+                .map(|it| it.source);
+        }
+        changed
     }
 
     async fn reload(&self) -> Result<ChangedKeys, RequestError> {

@@ -10,6 +10,7 @@ use muster_proxy::{InstanceSource, ProxyListener, ServiceProxy};
 use muster_runtime::tokio::Tokio;
 use muster_runtime::{OpenFiles, Runtime, sleep, timeout};
 use serde_json::Value;
+use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -17,6 +18,8 @@ pub(super) const PROXIES: &str = "/v1/agent/proxies";
 const WAIT: Duration = Duration::from_secs(30);
 /// Timeout for network distances. They need a server, and must not delay health updates.
 const DISTANCES_WITHIN: Duration = Duration::from_millis(250);
+/// Timeout for the preferred instances, which come from the agent's cache.
+const PREFERENCE_WITHIN: Duration = Duration::from_secs(1);
 const REPORT_EVERY: Duration = Duration::from_millis(500);
 /// Delay after the agent rejects a report, because the token lacks write access or the agent is an older release.
 const REPORT_AGAIN: Duration = Duration::from_secs(60);
@@ -88,6 +91,27 @@ struct InstancesOverHttp {
 }
 
 impl InstancesOverHttp {
+    /// Marks the instances that a `query` with `prefer` leaves out. The agent chooses, because only it knows its zone
+    /// whatever the token. Without its response all are equal.
+    async fn mark_fallbacks(
+        &self,
+        target: &str,
+        query: QueryParams,
+        instances: &mut [ProxiedInstance],
+    ) {
+        let asking = self.agent.ask("GET", target, query, Vec::new());
+        let Ok(Ok(answer)) = timeout::<Tokio, _>(PREFERENCE_WITHIN, asking).await else {
+            return;
+        };
+
+        let rows: Vec<Value> = decoded(&answer.body).unwrap_or_default();
+        let preferred = BTreeSet::from_iter(rows.iter().map(listed).map(|it| (it.node, it.id)));
+        for instance in instances {
+            instance.is_fallback =
+                !preferred.contains(&(instance.node.clone(), instance.id.clone()));
+        }
+    }
+
     async fn own_node(&self, settings: &ProxySettings) -> Option<&str> {
         if self.config.get().is_none() {
             let config = match self
@@ -138,16 +162,24 @@ impl InstanceSource for InstancesOverHttp {
             && let Ok(Ok(sorted)) = timeout::<Tokio, _>(
                 DISTANCES_WITHIN,
                 self.agent
-                    .ask("GET", &target, query.with("near", near), Vec::new()),
+                    .ask("GET", &target, query.clone().with("near", near), Vec::new()),
             )
             .await
         {
             answer = sorted;
         }
         let rows: Vec<Value> = decoded(&answer.body).map_err(|_| unexpected(&answer))?;
+        let mut instances = Vec::from_iter(rows.iter().map(listed));
+
+        if let Some(preference) = settings.prefer {
+            let query = query
+                .with("prefer", preference.as_str())
+                .with("passing", settings.only_passing);
+            self.mark_fallbacks(&target, query, &mut instances).await;
+        }
         Ok((
             answer.index.unwrap_or(0),
-            upstreams(&rows.iter().map(listed).collect::<Vec<_>>(), settings, own),
+            upstreams(&instances, settings, own),
         ))
     }
 }
@@ -174,5 +206,6 @@ fn listed(row: &Value) -> ProxiedInstance {
         socket_path: text(&service["SocketPath"]),
         status: worst_status(statuses.iter()),
         weights: Weights { passing, warning },
+        is_fallback: false,
     }
 }

@@ -64,6 +64,11 @@ pub(super) const FLAGS: &[FlagSpec] = &[
         "Treat instances with a warning as critical.",
     ),
     value(
+        "prefer",
+        "zone|host",
+        "Prefer the instances in the agent's zone or on its host, while they can take the load.",
+    ),
+    value(
         "proxy-protocol",
         "v1|v2",
         "Send the client's address to instances with the PROXY protocol.",

@@ -25,6 +25,7 @@ struct LintedCheck {
     r#type: String,
     #[serde(default)]
     output: String,
+    grants_tag: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -54,7 +55,7 @@ struct LintFinding {
     finding: String,
 }
 
-/// Lints the services defined in files, or the agent's if there are none. LintFindings do not fail the command.
+/// Lints the services defined in files, or the agent's if there are none. Findings do not fail the command.
 pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
     let findings = if call.args.words.is_empty() {
         of_agent(call)?
@@ -69,7 +70,7 @@ pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
         OutputFormat::Pretty => {
             let row = |found: &LintFinding| [found.service.clone(), found.finding.clone()];
             Ok(Report::text(table(
-                &[header(["Service", "LintFinding"])]
+                &[header(["Service", "Finding"])]
                     .into_iter()
                     .chain(findings.iter().map(row))
                     .collect::<Vec<_>>(),
@@ -103,7 +104,7 @@ fn of_agent(call: &Invocation<'_>) -> Result<Vec<LintFinding>, String> {
         .flat_map(|(service, LintedService { meta })| {
             let kinds = checks
                 .values()
-                .filter(|check| check.service == service)
+                .filter(|check| check.service == service && check.grants_tag.is_none())
                 .map(LintedCheck::kind);
             let problem = meta
                 .and_then(|mut meta| meta.remove(PROBLEM_KEY))

@@ -4,6 +4,7 @@ pub(super) mod deregister;
 pub(super) mod history;
 pub(super) mod lint;
 pub(super) mod register;
+pub(super) mod update;
 
 use super::agent::read_argument;
 use super::args::{Args, FlagSpec, value};
@@ -65,6 +66,14 @@ pub(super) const COMMANDS: &[CliCommand] = &[
             .concat()
         },
         action: Action::Report(register::run),
+    },
+    CliCommand {
+        name: "services update",
+        arguments: "[ID]",
+        about: "Changes the tags, metadata or weights of a registered service.",
+        example: "-add-tag=canary -meta=version=2 web",
+        flags: || [update::FLAGS, CLIENT_FLAGS].concat(),
+        action: Action::Report(update::run),
     },
 ];
 

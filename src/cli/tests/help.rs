@@ -170,7 +170,7 @@ fn completed(line: &str) -> String {
 #[test]
 fn a_line_is_completed_with_what_may_stand_there() {
     for (line, words) in [
-        ("muster k", "keygen keyring kv"),
+        ("muster k", "keygen keyring kubernetes kv"),
         ("/usr/bin/muster  operator ", "autopilot raft upgrade usage"),
         ("muster help kv g", "get"),
         ("muster kv get -re", "-recurse"),

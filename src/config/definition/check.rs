@@ -6,13 +6,15 @@ use super::fields::{Dialect, Fields, ObjectShape};
 use super::native;
 use super::probe::{self, CheckPosition, ProbeFields, Timing, is_given};
 use super::value::DefinitionValue;
-use muster_model::{CheckDefinition, CheckStatus, Probe, ProbeTree, Thresholds};
+use muster_model::{CheckDefinition, CheckStatus, Probe, ProbeTree, Thresholds, quote};
 use std::time::Duration;
 
 /// Maximum nesting depth of a check tree.
 const DEEPEST_TREE: usize = 8;
 /// Maximum number of checks in a tree.
 const MAX_LEAVES: usize = 64;
+/// No DNS name is longer.
+const MAX_GRANTED_TAG_BYTES: usize = 255;
 
 /// The defaults for a check's identity and service.
 #[derive(Debug, Clone)]
@@ -66,6 +68,7 @@ pub(super) fn read(
     kinds.check_rules(fields, timing, defaults.position)?;
     let output_limit = output_limit(fields)?;
     let thresholds = thresholds(fields)?;
+    let grants_tag = granted_tag(fields, &defaults)?;
     let whole = CheckDefaults {
         interval: timing.interval,
         timeout,
@@ -104,7 +107,48 @@ pub(super) fn read(
             .filter(|after| !after.is_zero()),
         output_limit,
         token: String::new(),
+        grants_tag,
     })
+}
+
+fn granted_tag(
+    fields: &Fields<'_>,
+    defaults: &CheckDefaults,
+) -> Result<Option<String>, DefinitionError> {
+    let tag = fields.text("GrantsTag")?;
+    if tag.is_empty() {
+        return Ok(None);
+    }
+
+    let name = |field| fields.name_of(field);
+    let rule = if tag.len() > MAX_GRANTED_TAG_BYTES {
+        format!(
+            "has {} bytes, and the limit is {MAX_GRANTED_TAG_BYTES}",
+            tag.len()
+        )
+    } else if matches!(defaults.position, CheckPosition::Leaf) {
+        "belongs to the tree as a whole".to_owned()
+    } else if defaults.service_id.is_empty() {
+        format!("needs {}, because a node has no tags", name("ServiceID"))
+    } else if !fields.span("DeregisterCriticalServiceAfter")?.is_zero() {
+        let other = name("DeregisterCriticalServiceAfter");
+        format!(
+            "cannot be combined with {other}, because such a check never makes its instance critical"
+        )
+    } else if fields.text("Status")? == CheckStatus::Passing.as_str() {
+        format!(
+            "cannot be combined with {} \"passing\", because only a result grants the tag",
+            name("Status")
+        )
+    } else {
+        return Ok(Some(tag));
+    };
+
+    let subject = match fields.dialect {
+        Dialect::Http => "GrantsTag ",
+        Dialect::File => "",
+    };
+    Err(fields.broken("GrantsTag", format!("{subject}{} {rule}", quote(&tag))))
 }
 
 fn output_limit(fields: &Fields<'_>) -> Result<Option<usize>, DefinitionError> {
@@ -182,6 +226,7 @@ fn branch_of(
     bound: &mut TreeBound,
 ) -> Result<ProbeTree, DefinitionError> {
     if is_given(fields, "All") || is_given(fields, "Any") {
+        granted_tag(fields, &defaults)?;
         ProbeFields::read(fields)?.check_rules(
             fields,
             Timing {

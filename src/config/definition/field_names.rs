@@ -1,6 +1,7 @@
 //! The field names of definitions: Go's names in requests, the names in files, aliases, and their meanings.
 //!
-//! Muster's extensions: `Postgres`, `Redis`, `MySQL`, `DNS`, `SMTP`, `HTTPBody`, `HTTPStatus`, `All`, `Any`.
+//! Muster's extensions: `Postgres`, `Redis`, `MySQL`, `DNS`, `SMTP`, `HTTPBody`, `HTTPStatus`, `All`, `Any`,
+//! `GrantsTag`.
 
 use super::fields::{FieldSpec, ObjectShape, aliased, field};
 
@@ -167,6 +168,8 @@ const CHECK_FIELDS: &[FieldSpec] = &[
         &["deregister_critical_service_after"],
     )
     .means("removes the instance once it has been critical for this long"),
+    aliased("GrantsTag", "grants_tag", &["grants_tag"])
+        .means("[gives the instance this tag](../use/roles.md#a-check-grants-a-tag) while it passes, instead of judging its health"),
     field("OutputMaxSize", "output_max_size")
         .means("truncates its output earlier than `check_output_max_size` does"),
 ];

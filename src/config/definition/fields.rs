@@ -273,6 +273,11 @@ impl<'a> Fields<'a> {
 
     /// A field's path, as its dialect spells it.
     pub(crate) fn path_of(&self, field: &'static str) -> String {
+        self.path_to(self.name_of(field))
+    }
+
+    /// A field's name, as its dialect spells it.
+    pub(crate) fn name_of(&self, field: &'static str) -> &'static str {
         let known = self
             .shape
             .fields
@@ -281,10 +286,10 @@ impl<'a> Fields<'a> {
             .flatten()
             .find(|known| known.name == field);
         let known = known.unwrap_or_else(|| panic!("{} has no field {field}", self.shape.name));
-        self.path_to(match self.dialect {
+        match self.dialect {
             Dialect::Http => known.name,
             Dialect::File => known.file,
-        })
+        }
     }
 
     /// Adds those of the lists and maps `names` that are given, but empty.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 /// Maximum number of pairs.
-const MAX_PAIRS: usize = 64;
+pub(super) const MAX_PAIRS: usize = 64;
 /// Keys with Consul's reserved prefix that may still be set.
 const RESERVED_BUT_ALLOWED: [&str; 2] = ["consul-network-segment", "consul-version"];
 
@@ -48,7 +48,7 @@ pub fn fault_of_pair(key: &str, value: &str) -> Option<&'static str> {
     broken_by(MetaOwner::Node, key, value)
 }
 
-fn broken_by(owner: MetaOwner, key: &str, value: &str) -> Option<&'static str> {
+pub(super) fn broken_by(owner: MetaOwner, key: &str, value: &str) -> Option<&'static str> {
     match key {
         "" => Some("Key cannot be blank"),
         key if !key.chars().all(|letter| owner.may_use(letter)) => {

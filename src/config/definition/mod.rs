@@ -2,10 +2,11 @@
 //! defaults.
 //!
 //! Extensions: a check may be `Postgres`, `Redis`, `MySQL`, `DNS` or `SMTP` (an address, or a block with parameters);
-//! an `HTTP` check may constrain the response (`HTTPBody`, a regular expression, and `HTTPStatus`); and `All` and `Any`
-//! combine checks.
+//! an `HTTP` check may constrain the response (`HTTPBody`, a regular expression, and `HTTPStatus`); `All` and `Any`
+//! combine checks; and `GrantsTag` turns a check's result into a tag.
 
 mod check;
+mod edit;
 mod error;
 mod field_names;
 mod fields;
@@ -20,6 +21,8 @@ mod value;
 #[cfg(test)]
 mod tests;
 
+#[doc(hidden)]
+pub use edit::ServiceEdit;
 pub use error::{DefinitionError, MistakeKind};
 pub use fields::Dialect;
 #[doc(hidden)]

@@ -460,6 +460,12 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "false",
         "also exclude instances with a warning",
     ).like("DNSOnlyPassing", |it| json!(it.dns.only_passing)),
+    live(
+        "dns_config.prefer",
+        Text,
+        "",
+        "[narrow answers](../use/roles.md#stay-in-the-zone) to this agent's `zone` or `host`",
+    ),
     later("dns_config.prefer_namespace", Bool),
     live(
         "dns_config.recursor_strategy",

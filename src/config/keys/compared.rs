@@ -189,6 +189,7 @@ mod tests {
             "only Muster has them",
             &[
                 "acl.lenient_rules",
+                "dns_config.prefer",
                 "dns_config.response_rate_limit",
                 "dns_config.srv_weight_factor",
                 "http_config.allowed_hosts",

@@ -78,6 +78,7 @@ impl<R: Runtime> Collector<'_, R> {
             };
             (settings.datacenter, self.dc) = (other, Some(dc));
             self.inquiry.members.clear();
+            self.inquiry.prefer = None;
         }
         let target = target_of(parsed.as_name(), &settings);
         match target {
@@ -172,6 +173,7 @@ impl<R: Runtime> Collector<'_, R> {
                     .service_evidence(&service, tag.into_iter().collect(), rights)
                     .await?;
                 if let Some(label) = label {
+                    self.inquiry.prefer = None;
                     evidence
                         .instances
                         .retain(|instance| has_label(instance, &label));
@@ -247,7 +249,11 @@ impl<R: Runtime> Collector<'_, R> {
         let (mut in_dns, mut others) = (0, Vec::new());
         if let Ok(visible) = &executed {
             let Rows::Executed(of_dns) = self
-                .read_as(self.dns_requester(), "the prepared query", execute)
+                .read_as(
+                    self.dns_requester(),
+                    "the prepared query, with the DNS token",
+                    execute,
+                )
                 .await?
             else {
                 return None;

@@ -13,6 +13,7 @@ mod rows;
 pub mod rules;
 mod self_test;
 mod servers;
+mod synced_nodes;
 
 pub use crashes::CrashLog;
 pub use explainer::ExplainBackend;
@@ -21,7 +22,8 @@ pub use explainer::Explainer;
 
 use crate::rules::{
     AgentEvidence, DialledPorts, FLAP_WINDOW, GossipKeySource, Inquiry, JoinFailure,
-    JournalRequest, ListedInstance, MEMORY, ServiceEvidence, listed, suggestion,
+    JournalRequest, ListedInstance, LockQuery, MEMORY, ServiceEvidence, listed, lock_query_names,
+    suggestion,
 };
 use agents::VitalsQuery;
 use futures_util::FutureExt;
@@ -33,7 +35,7 @@ use muster_api::ApiError;
 use muster_api::explain::{Diagnosis, ExplainRequest, ExplainSubject, Severity};
 use muster_config::IdentityMode;
 use muster_model::{Requester, Timestamp};
-use muster_query::{Query, ReadMode, ReadOptions, RowFilter, Rows};
+use muster_query::{Execution, Query, ReadMode, ReadOptions, RowFilter, Rows};
 use muster_runtime::{Runtime, timeout};
 use servers::ServerTopic;
 
@@ -130,7 +132,9 @@ impl<R: Runtime> Explainer<'_, R> {
             mode: None,
             inquiry,
         };
-        collector.inquiry.only_passing = self.dns.settings().only_passing;
+        let dns = self.dns.settings();
+        collector.inquiry.only_passing = dns.only_passing;
+        collector.inquiry.prefer = dns.prefer.filter(|_| collector.dc.is_none());
         collector.inquiry.domain = self
             .config
             .dns
@@ -356,9 +360,13 @@ impl<R: Runtime> Collector<'_, R> {
     async fn service(&mut self, name: String, tags: Vec<String>) -> Result<Conclusion, ApiError> {
         self.require(Resource::Service, &name)?;
         let dns = self.check_dns_token().await;
-        let Some(evidence) = self.service_evidence(&name, tags, dns).await else {
+        let Some(mut evidence) = self.service_evidence(&name, tags, dns).await else {
             return Ok(undecided(name));
         };
+        if !evidence.instances.is_empty() {
+            evidence.lock_queries = self.lock_queries(&name).boxed().await;
+        }
+
         Ok(Box::new(move |inquiry| {
             let mut served = inquiry.explain_service(&evidence);
             // Not a warning: many clusters do not use DNS.
@@ -409,6 +417,8 @@ impl<R: Runtime> Collector<'_, R> {
         self.compare_with_agents((asked(), &agents), (query, rows))
             .boxed()
             .await;
+        let nodes = instances.iter().map(|it| &*it.node).collect();
+        self.check_synced_nodes(nodes).boxed().await;
         let churning = self.find_churn(&name, &instances).boxed().await;
 
         let more = match instances.is_empty() {
@@ -460,7 +470,33 @@ impl<R: Runtime> Collector<'_, R> {
             unsynced,
             others,
             dns,
+            lock_queries: Vec::new(),
         })
+    }
+
+    /// Executes the prepared queries that follow a lock to `service`. They have no stale result.
+    async fn lock_queries(&mut self, service: &str) -> Vec<LockQuery> {
+        if self.inquiry.diagnosis.stale_millis.is_some() || self.inquiry.is_migrating {
+            return Vec::new();
+        }
+        let all = Query::PreparedQueries { id: None };
+        let Some(Rows::PreparedQueries(all)) = self.read("the prepared queries", all).await else {
+            return Vec::new();
+        };
+
+        let mut found = Vec::new();
+        for (name, is_template) in lock_query_names(&all, service) {
+            let execute = Query::ExecutePrepared {
+                name: name.clone(),
+                execution: Execution::default(),
+            };
+            if let Some(Rows::Executed(Ok(result))) =
+                self.read("a query with a lock", execute).await
+            {
+                found.extend(LockQuery::of(name, is_template, &result));
+            }
+        }
+        found
     }
 
     async fn node(&mut self, name: String) -> Result<Conclusion, ApiError> {
@@ -479,6 +515,9 @@ impl<R: Runtime> Collector<'_, R> {
         self.compare_with_agents((asked(), &agents), (query, services))
             .boxed()
             .await;
+
+        let nodes = rows.iter().map(|it| &*it.node).collect();
+        self.check_synced_nodes(nodes).boxed().await;
 
         let others = if rows.is_none() {
             self.node_names().await
@@ -605,6 +644,9 @@ impl<R: Runtime> Collector<'_, R> {
                 (Query::WholeCatalog, rows),
             );
             compared.boxed().await;
+
+            let synced = nodes.iter().map(|it| &*it.node).collect();
+            self.check_synced_nodes(synced).boxed().await;
             nodes
         } else {
             Vec::new()

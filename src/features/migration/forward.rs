@@ -112,7 +112,10 @@ impl<'a, R: Runtime> Forwarding<'a, R> {
             known_leader: true,
             last_contact: Duration::ZERO,
             mode,
-            optional: AnsweredFields { is_of_consul: true },
+            optional: AnsweredFields {
+                is_of_consul: true,
+                ..AnsweredFields::default()
+            },
             confirmed_updates: None,
         };
         Some(answer.map(answered).map(AgentResponse::from))

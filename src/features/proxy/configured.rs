@@ -6,9 +6,10 @@ use muster_agent::cluster::requests::CallOrigin;
 use muster_agent::node::subscriptions::Subscriptions;
 use muster_api::proxy::ProxyStatus;
 use muster_config::ProxySettings;
-use muster_model::{Index, Instant, quote};
+use muster_model::{CheckStatus, Index, Instant, quote};
 use muster_query::{
-    CacheControl, Instance, Query, ReadMode, ReadOptions, RowFilter, Rows, sort_by_distance,
+    CacheControl, CallerPlace, Instance, Query, ReadMode, ReadOptions, RowFilter, Rows,
+    sort_by_distance,
 };
 use muster_runtime::{Runtime, timeout};
 use std::collections::{BTreeMap, BTreeSet};
@@ -188,11 +189,30 @@ impl<R: Runtime> InstanceSource for &Subscriptions<R> {
         let Rows::Instances(instances) = &*answer.rows else {
             return Err("answer of another kind".to_owned());
         };
-        let mut listed: Vec<ProxiedInstance> = instances.iter().map(listed).collect();
         let own = router
             .other_datacenter(settings.datacenter.as_deref())
             .is_none()
             .then(|| router.config().node_name.as_str());
+
+        let mut listed: Vec<ProxiedInstance> = instances.iter().map(listed).collect();
+        if let Some(preference) = settings.prefer.filter(|_| own.is_some()) {
+            let worst = if settings.only_passing {
+                CheckStatus::Passing
+            } else {
+                CheckStatus::Warning
+            };
+            let healthy = instances
+                .iter()
+                .zip(&listed)
+                .filter(|(_, it)| it.status <= worst);
+
+            let place = CallerPlace::of(router.config());
+            let scope = place.choose(preference, healthy.map(|(row, _)| row)).scope;
+            for (row, instance) in instances.iter().zip(&mut listed) {
+                instance.is_fallback = !place.includes(scope, row);
+            }
+        }
+
         if let Some(from) = settings
             .near
             .as_deref()
@@ -253,5 +273,6 @@ fn listed(
         socket_path: service.socket_path().to_owned(),
         status: worst_status(checks.iter().map(|check| check.status())),
         weights: service.weights(),
+        is_fallback: false,
     }
 }

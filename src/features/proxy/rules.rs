@@ -35,6 +35,9 @@ pub struct ProxiedInstance {
     pub status: CheckStatus,
     /// Load-balancing weights.
     pub weights: Weights,
+    /// Whether it is outside the zone or host that `prefer` has chosen.
+    #[doc(hidden)]
+    pub is_fallback: bool,
 }
 
 /// An instance that can be dialled.
@@ -47,6 +50,7 @@ pub struct Upstream {
     /// A warning counts as critical if the proxy uses only passing instances.
     pub status: CheckStatus,
     weight: u64,
+    is_fallback: bool,
     /// With `near`, the rank of its node by distance, nearest first.
     distance: usize,
 }
@@ -116,6 +120,7 @@ pub fn upstreams(
             address,
             status,
             weight: weight.clamp(0, 65_535) as u64,
+            is_fallback: instance.is_fallback,
             distance,
         })
     });
@@ -134,8 +139,8 @@ pub fn leads_to_itself(listen: &ListenAddress, from: SocketAddr, to: SocketAddr)
 }
 
 /// Picks the instance for the next connection, never a critical one. Instances that just failed or have zero weight
-/// rank last; then the nearest node wins, then the fewest connections per weight. `chance` breaks ties in proportion to
-/// weight.
+/// rank last; then the preferred zone or host wins, then the nearest node, then the fewest connections per weight.
+/// `chance` breaks ties in proportion to weight.
 pub fn choose<'a, K>(loads: impl Iterator<Item = (K, UpstreamLoad<'a>)>, chance: u64) -> Option<K> {
     let (mut best, mut equals) = (None, Vec::new());
     for (key, load) in loads.filter(|(_, load)| load.upstream.status != CheckStatus::Critical) {
@@ -143,6 +148,7 @@ pub fn choose<'a, K>(loads: impl Iterator<Item = (K, UpstreamLoad<'a>)>, chance:
         let rank = (
             load.has_failed,
             load.upstream.weight == 0,
+            load.upstream.is_fallback,
             load.upstream.distance,
             (load.open << 20) / weight,
         );
@@ -238,6 +244,7 @@ mod tests {
                 socket_path: String::new(),
                 status,
                 weights,
+                is_fallback: option.0 == "prefer" && at > 0,
             }
         });
         let all = upstreams(
@@ -299,6 +306,14 @@ mod tests {
             shares(default, [(Passing, 1, 0, true), (Critical, 1, 0, false)]),
             [12, 0]
         );
+    }
+
+    #[test]
+    fn a_fallback_gets_connections_only_while_the_preferred_instances_fail() {
+        let with = |has_failed| [(Passing, 1, 99, has_failed), (Passing, 1, 0, false)];
+
+        assert_eq!(shares(("prefer", "zone"), with(false)), [12, 0]);
+        assert_eq!(shares(("prefer", "zone"), with(true)), [0, 12]);
     }
 
     #[test]

@@ -31,6 +31,7 @@ pub fn tcp(id: &str) -> CheckDefinition {
         deregister_after: None,
         output_limit: None,
         token: String::new(),
+        grants_tag: None,
     }
 }
 

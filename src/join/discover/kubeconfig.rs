@@ -89,7 +89,7 @@ impl KubeAccess {
         ];
         if let Some((_, key)) = unsupported
             .iter()
-            .find(|(block, key)| !block[*key].is_null())
+            .find(|(block, key)| !block[*key].is_null() && block[*key] != "")
         {
             return Err(format!(
                 "{key} is not supported: use a token, a client certificate or exec, and HTTPS_PROXY for a proxy"
@@ -116,15 +116,12 @@ impl KubeAccess {
         Ok(KubeAccess {
             server: owned(cluster, "/server").ok_or("the cluster has no server")?,
             ca: source(cluster, "certificate-authority", dir)?,
-            is_insecure: matches!(
-                text(cluster, "/insecure-skip-tls-verify"),
-                Some("true" | "True" | "TRUE" | "yes")
-            ),
+            is_insecure: is_true(cluster, "/insecure-skip-tls-verify"),
             server_name: owned(cluster, "/tls-server-name"),
             identity,
             token: token_file.or_else(|| inline(user, "/token")),
             basic: text(user, "/username").map(basic),
-            plugin: plugin(&user["exec"], user_dir),
+            plugin: plugin(&user["exec"], cluster, user_dir),
         })
     }
 
@@ -145,6 +142,13 @@ impl KubeAccess {
     }
 }
 
+fn is_true(object: &Value, pointer: &str) -> bool {
+    matches!(
+        text(object, pointer),
+        Some("true" | "True" | "TRUE" | "yes")
+    )
+}
+
 fn inline(object: &Value, pointer: &str) -> Option<KubeSource> {
     text(object, pointer).map(|text| KubeSource::Inline(text.into()))
 }
@@ -160,7 +164,26 @@ fn source(block: &Value, key: &str, dir: &Path) -> Result<Option<KubeSource>, St
         .map_err(|_| format!("{key}-data must be base64"))
 }
 
-fn plugin(exec: &Value, dir: &Path) -> Option<KubePlugin> {
+/// What a plugin gets in `KUBERNETES_EXEC_INFO`.
+fn plugin_request(exec: &Value, cluster: &Value) -> Value {
+    let mut spec = serde_json::json!({"interactive": false});
+
+    if is_true(exec, "/provideClusterInfo") {
+        let mut extensions = elements(cluster, "/extensions");
+        let config = extensions.find(|it| it["name"] == "client.authentication.k8s.io/exec");
+
+        spec["cluster"] = serde_json::json!({
+            "server": cluster["server"],
+            "tls-server-name": cluster["tls-server-name"],
+            "insecure-skip-tls-verify": is_true(cluster, "/insecure-skip-tls-verify"),
+            "certificate-authority-data": cluster["certificate-authority-data"],
+            "config": config.map(|it| &it["extension"]),
+        });
+    }
+    serde_json::json!({"apiVersion": exec["apiVersion"], "kind": "ExecCredential", "spec": spec})
+}
+
+fn plugin(exec: &Value, cluster: &Value, dir: &Path) -> Option<KubePlugin> {
     let command = text(exec, "/command")?;
     let program = if command.contains('/') {
         dir.join(command).display().to_string()
@@ -171,7 +194,7 @@ fn plugin(exec: &Value, dir: &Path) -> Option<KubePlugin> {
         .into_iter()
         .chain(elements(exec, "/args").filter_map(|arg| arg.as_str().map(str::to_owned)))
         .collect();
-    let request = serde_json::json!({"apiVersion": exec["apiVersion"], "kind": "ExecCredential", "spec": {"interactive": false}});
+    let request = plugin_request(exec, cluster);
     let env = elements(exec, "/env").filter_map(|pair| {
         Some((
             owned(pair, "/name")?,

@@ -264,6 +264,25 @@ fn profiles_are_read_as_the_sdks_read_them() {
 }
 
 #[test]
+fn a_plugin_gets_the_cluster_if_it_asks_and_empty_settings_are_absent() {
+    let plugin_request = |is_asking: bool| {
+        let file = json!({
+            "current-context": "a",
+            "contexts": [{"name": "a", "context": {"cluster": "c", "user": "u"}}],
+            "clusters": [{"name": "c", "cluster": {"server": "s", "proxy-url": ""}}],
+            "users": [{"name": "u", "user": {"as": "", "exec": {"command": "x", "provideClusterInfo": is_asking}}}],
+        });
+        let access = KubeAccess::of_files(&[("/config".into(), file.to_string())]).unwrap();
+
+        let (_, request) = access.plugin.unwrap().env.pop().unwrap();
+        serde_json::from_str::<serde_json::Value>(&request).unwrap()
+    };
+
+    assert_eq!(plugin_request(true)["spec"]["cluster"]["server"], "s");
+    assert_eq!(plugin_request(false)["spec"], json!({"interactive": false}));
+}
+
+#[test]
 fn a_kubeconfig_is_merged_and_its_paths_are_relative_to_their_file() {
     let first = "current-context: b\ncontexts:\n- name: b\n  context: {cluster: c, user: u}\nusers:\n- name: u\n  user:\n    token: 0123\n";
     let second = r#"{"current-context": "x", "clusters": [{"name": "c", "cluster": {"server": "s", "certificate-authority": "ca"}}]}"#;

@@ -27,6 +27,7 @@ use super::order::WriteNumbers;
 use super::own_tags::OwnTags;
 use super::pace::{SyncPace, part};
 use super::plan::{MAX_UNDER_WAY, WritePart};
+use super::urgent::{UrgentRetries, urgent_rows, withholds_tag};
 use crate::local::{LocalView, TouchedRegistration};
 use muster_model::simulation::is_at_bound;
 use muster_model::{Deadline, Instant, Machine, TagAuthority};
@@ -65,6 +66,7 @@ pub struct AntiEntropy {
     pub(super) refused: BTreeMap<WriteSubject, super::outcome::WriteRejection>,
     pub(super) deferred: DeferredWrites,
     pub(super) pace: SyncPace,
+    pub(super) urgent: UrgentRetries,
     pub(super) numbers: WriteNumbers,
     has_restarted: bool,
     last_full: Option<Instant>,
@@ -122,6 +124,7 @@ impl AntiEntropy {
             refused: BTreeMap::new(),
             deferred: DeferredWrites::default(),
             pace: SyncPace::new(now),
+            urgent: UrgentRetries::new(),
             numbers: WriteNumbers::new(setup.id, setup.life),
             has_restarted: setup.life > 1,
             last_full: None,
@@ -147,7 +150,7 @@ impl AntiEntropy {
     /// Whether a write of this change has completed or failed, so that the caller has nothing left to wait for.
     pub fn is_attempted(&self, touched: &TouchedRegistration) -> bool {
         match touched {
-            TouchedRegistration::Service(id) => {
+            TouchedRegistration::Service(id) | TouchedRegistration::Edit(id) => {
                 !self.due.services.contains_key(id)
                     && !self.unsure.contains(id)
                     && !self.is_busy(&WriteSubject::Service(id.clone()))
@@ -176,6 +179,10 @@ impl AntiEntropy {
             match touched {
                 TouchedRegistration::Service(id) => {
                     self.own_tags.registered(&id, &before, &self.view);
+                    self.service_touched(now, id);
+                }
+                TouchedRegistration::Edit(id) => {
+                    self.own_tags.edited(&id, &before, &self.view);
                     self.service_touched(now, id);
                 }
                 TouchedRegistration::Check(id) => self.check_touched(now, &before, id),
@@ -325,6 +332,22 @@ impl AntiEntropy {
         }
     }
 
+    /// Schedules a retry if an urgent row is held. A fleet that starts before its servers waits for the full sync,
+    /// although its checks all begin as critical.
+    pub(super) fn hurry(&mut self, now: Instant) {
+        let has_synced = self.beliefs.read != CatalogRead::Never;
+        if has_synced && !urgent_rows(&self.held, &self.view).is_empty() {
+            self.urgent.schedule(now, &mut self.rng);
+        }
+    }
+
+    /// Whether the catalog may still have tags that checks granted before the restart. The node is about to count as
+    /// alive again, so those cannot wait for a staggered sync.
+    fn may_have_left_tags(&self) -> bool {
+        let is_unread = self.has_restarted && self.beliefs.read == CatalogRead::Never;
+        is_unread && self.view.services.values().any(|it| withholds_tag(it))
+    }
+
     /// Whether no check of the service is being written.
     pub(super) fn is_quiet(&self, service: &str) -> bool {
         let of_service = |sent: &WritePart| match sent {
@@ -399,7 +422,14 @@ impl Machine for AntiEntropy {
             SyncInput::FetchFailed(fetch) => self.fetch_failed(now, fetch),
             SyncInput::Written { write, outcome } => self.written(now, write, outcome),
             SyncInput::Members(members) => self.pace.set_members(members),
-            SyncInput::ServerFound => self.pace.found(now, &mut self.rng),
+            SyncInput::ServerFound => {
+                self.pace.found(now, &mut self.rng);
+                if self.may_have_left_tags() {
+                    self.pace.by(now);
+                }
+                self.urgent.reset();
+                self.hurry(now);
+            }
         }
         self.pump(now);
     }
@@ -412,6 +442,9 @@ impl Machine for AntiEntropy {
                 .get(&check)
                 .and_then(|check| service_of(&check.definition.service_id));
             self.due.add_check(&check, service);
+        }
+        if self.urgent.begin(now) {
+            self.due.merge(urgent_rows(&self.held, &self.view));
         }
         if let Some(fetch) = self.pace.begin(now) {
             self.begin_fetch(fetch);
@@ -432,8 +465,13 @@ impl Machine for AntiEntropy {
             at,
             reason: "output",
         });
+        let urgent = self.urgent.due().map(|at| Deadline {
+            at,
+            reason: "critical check",
+        });
         full.into_iter()
             .chain(output)
+            .chain(urgent)
             .min_by_key(|deadline| deadline.at)
     }
 

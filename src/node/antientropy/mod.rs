@@ -5,7 +5,8 @@
 //! agent that has restarted reads the catalog before it writes.
 //!
 //! Failed writes wait for the next full sync, which is retried four times quickly, then every 15 to 30 seconds, and
-//! within three seconds of finding a server. Meanwhile only new changes are attempted, one at a time.
+//! within three seconds of finding a server. Meanwhile only new changes are attempted, one at a time, and critical
+//! checks are retried within half a second.
 
 mod belief;
 mod compare;
@@ -22,6 +23,7 @@ mod pace;
 mod plan;
 #[cfg(test)]
 mod tests;
+mod urgent;
 
 pub use interface::{
     FetchId, SyncInput, SyncOutput, SyncSetup, WriteId, WriteOutcome, WriteSubject,

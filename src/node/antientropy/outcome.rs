@@ -6,7 +6,7 @@
 //! | refused | unknown | retried at the next full sync; logged once per reason |
 //! | denied | unknown | like refused, with an earlier full sync; the node is written separately from now on |
 //! | superseded | unknown: the node was removed, or the agent restarted | rewritten immediately, then a full sync |
-//! | unknown | either: no response | held until a write succeeds, or the next full sync |
+//! | unknown | either: no response | held until a write succeeds or the next full sync, except critical checks |
 
 use super::belief::{Belief, CatalogRead};
 use super::compare::service_of;
@@ -131,6 +131,7 @@ impl AntiEntropy {
         }
         let held = std::mem::take(&mut self.held);
         self.due.merge(held);
+        self.urgent.reset();
     }
 
     fn refused(&mut self, now: Instant, sent: Vec<WritePart>, rejection: WriteRejection) {
@@ -173,6 +174,7 @@ impl AntiEntropy {
         self.held.merge(again);
         self.held.merge(due);
         self.pace.retry(now, &mut self.rng);
+        self.hurry(now);
     }
 
     /// Handles a fenced-off write (newer `life`, or node removed): rewrites it immediately and schedules a full sync.

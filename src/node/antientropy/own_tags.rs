@@ -31,6 +31,16 @@ impl OwnTags {
             .insert(id.to_owned(), (service.spec.tags.clone(), are_new));
     }
 
+    /// The service `id` was edited between these two views.
+    pub fn edited(&mut self, id: &str, before: &LocalView, after: &LocalView) {
+        let (Some(old), Some(new)) = (before.services.get(id), after.services.get(id)) else {
+            return;
+        };
+        if new.spec.tag_authority == TagAuthority::Catalog && old.spec.tags != new.spec.tags {
+            self.0.insert(id.to_owned(), (new.spec.tags.clone(), true));
+        }
+    }
+
     /// Called before the tags of `own` are replaced with the catalog's.
     pub fn overridden(&mut self, own: &ServiceSpec) {
         self.0

@@ -119,6 +119,7 @@ mod tests {
                 id.into(),
                 Arc::new(LocalService {
                     spec,
+                    granted_tags: 0,
                     origin: RegistrationOrigin::Api,
                     token: String::new(),
                 }),

@@ -132,7 +132,7 @@ impl Local {
 
     /// Reports a local target's health to its alias check. Remote targets are skipped.
     pub(super) fn target(&self, alias: &Arc<str>, effects: &mut Effects) {
-        let Some(check) = self.view.checks.get(alias) else {
+        let Some(check) = self.view.any_check(alias) else {
             return;
         };
         if let Some(target) = self.followed(&check.definition) {
@@ -161,7 +161,7 @@ impl Local {
         self.aliases
             .values()
             .flatten()
-            .filter_map(|alias| self.token_of(self.view.checks.get(alias)?))
+            .filter_map(|alias| self.token_of(self.view.any_check(alias)?))
             .collect()
     }
 
@@ -195,8 +195,7 @@ impl Local {
     fn verdict_of(&self, alias: &str, target: &Arc<str>) -> CheckResult {
         let token = self
             .view
-            .checks
-            .get(alias)
+            .any_check(alias)
             .and_then(|alias| self.token_of(alias))
             .filter(|_| self.settings.has_acls);
         let rights = token.map_or(Some(&Rights::UNRESTRICTED), |token| {

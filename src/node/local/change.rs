@@ -1,5 +1,6 @@
 //! Requests to change the agent's local registrations.
 
+use muster_config::definition::ServiceEdit;
 use muster_health::TreeFault;
 use muster_model::{CheckDefinition, CheckStatus, Secret, ServiceDefinition};
 
@@ -46,6 +47,14 @@ pub enum LocalChange {
     },
     /// Enables or disables maintenance mode for the node.
     NodeMaintenance(Maintenance),
+    /// Changes the tags, metadata or weights of a service.
+    #[doc(hidden)]
+    EditService {
+        /// The service's id.
+        id: String,
+        /// What changes.
+        edit: Box<ServiceEdit>,
+    },
 }
 
 impl LocalChange {
@@ -57,6 +66,7 @@ impl LocalChange {
             | LocalChange::NodeMaintenance(maintenance) => *maintenance != Maintenance::Off,
             LocalChange::RegisterService { .. }
             | LocalChange::RegisterCheck { .. }
+            | LocalChange::EditService { .. }
             | LocalChange::Heartbeat { .. } => false,
         }
     }
@@ -64,8 +74,8 @@ impl LocalChange {
     /// Whether this withdrawal leaves nothing of the `earlier` change.
     pub fn undoes(&self, earlier: &LocalChange) -> bool {
         use LocalChange::{
-            DeregisterCheck, DeregisterService, NodeMaintenance, RegisterCheck, RegisterService,
-            ServiceMaintenance,
+            DeregisterCheck, DeregisterService, EditService, NodeMaintenance, RegisterCheck,
+            RegisterService, ServiceMaintenance,
         };
 
         match (self, earlier) {
@@ -75,6 +85,7 @@ impl LocalChange {
             (DeregisterService { id }, RegisterCheck { definition }) => {
                 definition.service_id == *id
             }
+            (DeregisterService { id }, EditService { id: other, .. }) => id == other,
             (DeregisterCheck { id }, RegisterCheck { definition }) => definition.id == *id,
             (
                 DeregisterService { id } | ServiceMaintenance { id, .. },
@@ -172,6 +183,57 @@ pub enum LocalError {
     /// The change could not be persisted.
     #[error("failed to persist: {0}")]
     Disk(String),
+    /// The check cannot grant its tag to its service.
+    #[doc(hidden)]
+    #[error("check {id:?} cannot grant the tag {tag:?}: {rule}")]
+    InvalidTagCheck {
+        /// The check's ID.
+        id: Box<str>,
+        /// Its tag.
+        tag: Box<str>,
+        /// What forbids it.
+        rule: Box<str>,
+    },
+    /// The edited service would break a rule.
+    #[doc(hidden)]
+    #[error("{0}")]
+    InvalidEdit(String),
+    /// The edit's precondition does not hold.
+    #[doc(hidden)]
+    #[error(
+        "service {id:?} has changed: its ContentHash is {actual:?}, not {expected:?}. Read it again, and retry"
+    )]
+    ContentChanged {
+        /// The service's ID.
+        id: Box<str>,
+        /// The hash in the request.
+        expected: Box<str>,
+        /// The service's.
+        actual: Box<str>,
+    },
+    /// The next reload or restart would revert the edit.
+    #[doc(hidden)]
+    #[error(
+        "service {id:?} is defined in {}: change it there, and run 'muster reload'",
+        file.as_deref().unwrap_or("the agent's configuration")
+    )]
+    OwnedByFile {
+        /// The service's ID.
+        id: String,
+        /// The file, which only the holder of the configuration can fill in.
+        file: Option<String>,
+    },
+    /// The container's registrar would revert the edit.
+    #[doc(hidden)]
+    #[error(
+        "service {id:?} belongs to the container {container}: change its labels, and recreate it"
+    )]
+    OwnedByContainer {
+        /// The service's ID.
+        id: String,
+        /// The container's short ID.
+        container: String,
+    },
 }
 
 fn holder_text(service: &str) -> String {

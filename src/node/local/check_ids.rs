@@ -77,8 +77,7 @@ impl Local {
     pub(super) fn give_ids(&self, requests: Vec<IdRequest<'_>>) -> Result<(), LocalError> {
         give_ids(requests, |id, _| {
             self.view
-                .checks
-                .get(id)
+                .any_check(id)
                 .map(|check| IdHolder::of_registered(check))
         })
     }
@@ -92,7 +91,7 @@ impl Local {
         stored: &StoredIds,
     ) -> Result<(), LocalError> {
         give_ids(requests, |id, wanted| {
-            let registered = self.view.checks.get(id).filter(|check| {
+            let registered = self.view.any_check(id).filter(|check| {
                 check.origin != RegistrationOrigin::File
                     || check.definition.service_id == wanted.service_id
             });
@@ -105,7 +104,7 @@ impl Local {
 
     /// An alternative ID for a check whose own is taken; `None` for a node check.
     pub(super) fn free_id(&self, check: &CheckDefinition) -> Option<String> {
-        let is_free = |id: &String| !self.view.checks.contains_key(id.as_str());
+        let is_free = |id: &String| self.view.any_check(id).is_none();
         (!check.service_id.is_empty())
             .then(|| candidates(check).find(is_free))
             .flatten()

@@ -2,6 +2,7 @@
 
 use super::record::StoredRecord;
 use muster_health as health;
+use muster_model::CheckDefinition;
 use std::sync::Arc;
 
 /// Side effects, to be applied in field order: persist, update the check runner, then sync the catalog.
@@ -80,15 +81,27 @@ pub enum RecordFolder {
     /// Check states and their timestamps. Losing the latest breaks no guarantee, so they need not be durable before a
     /// response is sent.
     States,
+    /// Tag checks registered over HTTP. Releases up to 0.5.0 do not look here, and would take them for health checks.
+    /// It is created with the first.
+    #[doc(hidden)]
+    TagChecks,
 }
 
 impl RecordFolder {
-    /// All directories, in load order.
+    /// The directories that every release and Consul have, in load order.
     pub const ALL: [RecordFolder; 3] = [
         RecordFolder::States,
         RecordFolder::Services,
         RecordFolder::Checks,
     ];
+
+    /// The directory of a check's record.
+    pub(super) fn of_check(definition: &CheckDefinition) -> RecordFolder {
+        match definition.grants_tag {
+            Some(_) => RecordFolder::TagChecks,
+            None => RecordFolder::Checks,
+        }
+    }
 
     /// The path relative to the data directory.
     pub const fn path(self) -> &'static str {
@@ -96,6 +109,7 @@ impl RecordFolder {
             RecordFolder::Services => "services",
             RecordFolder::Checks => "checks",
             RecordFolder::States => "checks/state",
+            RecordFolder::TagChecks => "tag-checks",
         }
     }
 }
@@ -109,4 +123,7 @@ pub enum TouchedRegistration {
     Check(Arc<str>),
     /// Only a check's output changed.
     Output(Arc<str>),
+    /// A service was edited. Unlike a registration, that says nothing about tags which it leaves as they are.
+    #[doc(hidden)]
+    Edit(Arc<str>),
 }

@@ -38,7 +38,10 @@ enum CheckStrength {
 
 /// The warning for a service with these checks, if any.
 pub fn lint<'a>(checks: impl IntoIterator<Item = &'a CheckDefinition>) -> Option<Lint> {
-    of_proofs(checks.into_iter().filter_map(|check| proof(&check.probe)))
+    let of_health = checks
+        .into_iter()
+        .filter(|check| check.grants_tag.is_none());
+    of_proofs(of_health.filter_map(|check| proof(&check.probe)))
 }
 
 /// Like [`lint`], given only the [`kind`](super::kind) of each check.

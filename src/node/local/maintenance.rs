@@ -56,6 +56,7 @@ impl MaintenanceTarget<'_> {
             thresholds: Thresholds::default(),
             deregister_after: None,
             output_limit: None,
+            grants_tag: None,
             token: token
                 .as_ref()
                 .filter(|_| self == MaintenanceTarget::Node)

@@ -7,6 +7,7 @@ mod alias;
 mod catalog;
 mod change;
 mod check_ids;
+mod edit;
 mod effects;
 mod fingerprint;
 pub mod lint;
@@ -19,6 +20,7 @@ mod resume;
 mod rows;
 mod standing;
 mod state;
+mod tag_checks;
 #[cfg(test)]
 mod tests;
 mod view;
@@ -38,6 +40,8 @@ pub use registry::{Local, LocalSettings, MAX_CHECKS, MAX_REPEATED_BYTES, MAX_SER
 pub use rows::{check_row, service_row};
 pub use standing::ServiceStanding;
 pub use state::FRESH;
+pub use tag_checks::MAX_TAG_CHECKS;
 pub use view::{
-    Embedding, LocalCheck, LocalService, LocalView, REGISTRATION_KEY, RegistrationOrigin,
+    CONTAINER_KEY, Embedding, LocalCheck, LocalService, LocalView, REGISTRATION_KEY,
+    RegistrationOrigin,
 };

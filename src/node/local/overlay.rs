@@ -5,8 +5,9 @@ use super::rows::check_row;
 use super::view::{LocalCheck, LocalView};
 use crate::antientropy::CONSUL_SERVICE;
 use muster_model::NodeName;
-use muster_query::{Answer, Instance, Query, Rows};
+use muster_query::{Answer, Instance, Query, Rows, has_tags_of};
 use muster_state::checks::Check;
+use muster_state::services::Service;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -45,8 +46,8 @@ impl OwnVerdicts {
 
     /// Whether `view` has the same results, ignoring check output.
     pub fn agrees_with(&self, view: &LocalView) -> bool {
-        let [old, new] = [&*self.view, view]
-            .map(|view| view.checks.iter().map(|(id, check)| (id, check.status)));
+        let [old, new] =
+            [&*self.view, view].map(|view| view.all_checks().map(|(id, check)| (id, check.status)));
         old.eq(new) && self.view.services.keys().eq(view.services.keys())
     }
 
@@ -74,9 +75,11 @@ impl OwnVerdicts {
                 instances.change(|rows| rows.retain_mut(|instance| self.correct_instance(instance)))
             }
             Rows::Checks(checks) => checks.retain_mut(|check| self.correct_check(check)),
-            Rows::Executed(Ok(found)) => found.instances.change(|rows| {
+            Rows::Executed(Ok(found)) if found.lock.is_none() => found.instances.change(|rows| {
                 rows.retain_mut(|one| {
-                    self.correct_instance(one) && found.query.accepts(&one.checks)
+                    self.correct_instance(one)
+                        && found.query.accepts(&one.checks)
+                        && has_tags_of(&found.query, &one.service)
                 })
             }),
             _ => {}
@@ -92,6 +95,17 @@ impl OwnVerdicts {
         instance
             .checks
             .retain_mut(|check| self.correct_check(check));
+
+        if let Some(own) = self.view.services.get(instance.service.id())
+            && own.spec.optional.tag_checks != instance.service.optional().tag_checks
+        {
+            let indexes = (
+                instance.service.create_index(),
+                instance.service.modify_index(),
+            );
+            instance.service = Service::new(&self.node, &own.spec, indexes.0, indexes.1).into();
+        }
+
         let id = instance.service.id();
         // Such as maintenance that began during the outage.
         for own in ["", id]

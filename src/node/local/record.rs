@@ -34,6 +34,16 @@ pub enum StoredRecord {
     State(CheckState),
     /// When the agent was last running.
     Life(SignOfLife),
+    /// A tag check registered over HTTP.
+    #[doc(hidden)]
+    TagCheck {
+        /// The check's definition, without its tag.
+        definition: CheckDefinition,
+        /// How the check was registered.
+        embedding: Embedding,
+        /// The tag that it grants.
+        tag: String,
+    },
 }
 
 /// A timestamp at which the agent was running and all check states on disk were valid.
@@ -85,12 +95,32 @@ pub enum RecordError {
 }
 
 impl StoredRecord {
+    /// The record of a check of either kind.
+    pub(super) fn of_check(definition: &CheckDefinition, embedding: Embedding) -> StoredRecord {
+        let mut definition = definition.clone();
+
+        match definition.grants_tag.take() {
+            Some(tag) => StoredRecord::TagCheck {
+                definition,
+                embedding,
+                tag,
+            },
+            None => StoredRecord::Check {
+                definition,
+                embedding,
+            },
+        }
+    }
+
     /// The file that stores this record.
     pub fn file(&self) -> RecordFile {
         match self {
             StoredRecord::Service { spec, .. } => RecordFile::of(RecordFolder::Services, &spec.id),
             StoredRecord::Check { definition, .. } => {
                 RecordFile::of(RecordFolder::Checks, &definition.id)
+            }
+            StoredRecord::TagCheck { definition, .. } => {
+                RecordFile::of(RecordFolder::TagChecks, &definition.id)
             }
             StoredRecord::State(state) => RecordFile::of(RecordFolder::States, &state.check),
             StoredRecord::Life(_) => RecordFile {

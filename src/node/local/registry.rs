@@ -56,7 +56,11 @@ pub(super) type ByService = OrdMap<Arc<str>, OrdSet<Arc<str>>>;
 pub struct Local {
     pub(super) settings: LocalSettings,
     pub(super) view: LocalView,
-    /// Checks by the service they belong to.
+    /// The IDs of the services that files define.
+    pub(super) file_services: OrdSet<Arc<str>>,
+    /// The tag checks that files define apart from a service. They return at the next start, whatever is deregistered.
+    pub(super) file_tag_checks: Arc<[CheckDefinition]>,
+    /// Checks and tag checks by the service they belong to.
     pub(super) owned: ByService,
     /// Alias checks by their local target service.
     pub(super) aliases: ByService,
@@ -94,6 +98,8 @@ impl Local {
         Local {
             settings,
             view: LocalView::default(),
+            file_services: OrdSet::new(),
+            file_tag_checks: Arc::new([]),
             owned: OrdMap::new(),
             aliases: OrdMap::new(),
             alias_rights: OrdMap::new(),
@@ -119,6 +125,7 @@ impl Local {
                 self.give_ids(IdRequest::of_service(&mut definition).collect())?;
                 self.admit(&definition.checks, Some(&definition.spec.id))?;
                 self.admit_size(&definition.spec, &definition.checks, others)?;
+                self.admit_tag_checks(&definition.spec, &definition.checks, others)?;
                 self.register_service(wall, *definition, others, &mut effects);
             }
             LocalChange::DeregisterService { id } => {
@@ -142,6 +149,7 @@ impl Local {
                 self.admit(added, None)?;
                 if let Some(service) = self.view.services.get(definition.service_id.as_str()) {
                     self.admit_size(&service.spec, added, OtherChecks::Keep)?;
+                    self.admit_tag_checks(&service.registered(), added, OtherChecks::Keep)?;
                 }
 
                 let placing = CheckOrigin {
@@ -170,6 +178,7 @@ impl Local {
             LocalChange::NodeMaintenance(maintenance) => {
                 self.maintain(wall, MaintenanceTarget::Node, &maintenance, &mut effects)
             }
+            LocalChange::EditService { id, edit } => self.edit_service(&id, &edit, &mut effects)?,
         }
         Ok(effects)
     }
@@ -190,6 +199,14 @@ impl Local {
             output: verdict.output,
             ..LocalCheck::clone(&check)
         };
+        if check.definition.grants_tag.is_some() {
+            self.view.tag_checks.insert(key, Arc::new(settled));
+            if turned {
+                self.regrant(&check.definition.service_id, &mut effects);
+            }
+            return effects;
+        }
+
         self.view.checks.insert(key.clone(), Arc::new(settled));
         if turned || self.state_is_old(wall, &check.definition) {
             self.keep_state(wall, id, &mut effects);
@@ -232,8 +249,7 @@ impl Local {
 
     pub(super) fn check(&self, id: &str) -> Result<&Arc<LocalCheck>, LocalError> {
         self.view
-            .checks
-            .get(id)
+            .any_check(id)
             .ok_or_else(|| LocalError::UnknownCheck(id.to_owned()))
     }
 
@@ -261,20 +277,20 @@ impl Local {
         }
         let fresh = checks
             .iter()
-            .filter(|check| !self.view.checks.contains_key(check.id.as_str()))
+            .filter(|check| self.view.any_check(&check.id).is_none())
             .count();
         let max = self.settings.checks;
-        if self.view.checks.len() + fresh > max {
+        let count = self.view.checks.len() + self.view.tag_checks.len();
+        if count + fresh > max {
             return Err(LocalError::Full(format!(
-                "this agent may have {max} checks and has {}",
-                self.view.checks.len()
+                "this agent may have {max} checks and has {count}"
             )));
         }
         Ok(())
     }
 
     /// Validates that the servers could return `service` with its checks, as every full sync asks them to.
-    fn admit_size(
+    pub(super) fn admit_size(
         &self,
         service: &ServiceSpec,
         added: &[CheckDefinition],
@@ -350,11 +366,12 @@ impl Local {
         spec.take_reserved_keys();
 
         let id: Arc<str> = spec.id.as_str().into();
-        let service = LocalService {
+        let service = self.with_grants(LocalService {
             spec,
+            granted_tags: 0,
             origin,
             token,
-        };
+        });
         let before = self
             .view
             .services
@@ -370,7 +387,7 @@ impl Local {
             }
             (RegistrationOrigin::Api, _) if before.as_deref() == Some(&service) => {}
             (RegistrationOrigin::Api, _) => effects.write(&StoredRecord::Service {
-                spec: service.spec,
+                spec: service.registered(),
                 token: service.token,
             }),
         }
@@ -400,7 +417,7 @@ impl Local {
         effects: &mut Effects,
     ) {
         let id: Arc<str> = definition.id.as_str().into();
-        let before = self.view.checks.get(&id).cloned();
+        let before = self.view.any_check(&id).cloned();
         // The ID belonged to a different check from a file, whose status does not carry over.
         let is_other = before.as_ref().is_some_and(|before| {
             !IdHolder::of(&before.definition, before.embedding)
@@ -422,27 +439,24 @@ impl Local {
             origin,
             embedding,
         };
-        match (origin, before.as_ref()) {
-            (RegistrationOrigin::File, Some(before))
-                if before.origin != RegistrationOrigin::File =>
-            {
-                effects.remove(RecordFolder::Checks, &id)
-            }
-            (RegistrationOrigin::File, _) => {}
-            (RegistrationOrigin::Api | RegistrationOrigin::Agent, Some(before))
-                if is_same(before, &check) => {}
-            (RegistrationOrigin::Api | RegistrationOrigin::Agent, _) => {
-                effects.write(&StoredRecord::Check {
-                    definition: CheckDefinition::clone(&definition),
-                    embedding,
-                });
-            }
-        }
+        store_check(&check, before.as_deref(), effects);
+
         if let Some(before) = &before {
             self.unlink(before);
+            if before.definition.grants_tag != definition.grants_tag {
+                self.forget_status(before, effects);
+            }
         }
         self.link(&id, &definition);
-        self.view.checks.insert(id.clone(), Arc::new(check));
+
+        if definition.grants_tag.is_some() {
+            self.view.tag_checks.insert(id.clone(), Arc::new(check));
+            self.regrant(&definition.service_id, effects);
+        } else {
+            self.view.checks.insert(id.clone(), Arc::new(check));
+            effects.touch(TouchedRegistration::Check(id.clone()));
+        }
+
         // Registration restarts a TTL. A recalled state is already on disk, and a restart does not renew it.
         if !self.kept.contains_key(&id)
             || (before.is_some() && self.state_is_old(wall, &definition))
@@ -459,7 +473,6 @@ impl Local {
                 verdict,
             }),
         }
-        effects.touch(TouchedRegistration::Check(id.clone()));
         if let Some(before) =
             before.filter(|before| before.definition.service_id != definition.service_id)
         {
@@ -470,21 +483,37 @@ impl Local {
     }
 
     pub(super) fn remove_check(&mut self, id: &str, effects: &mut Effects) {
-        let Some(check) = self.view.checks.remove(id) else {
+        let Some(check) = self.view.any_check(id).cloned() else {
             return;
         };
+
         self.unlink(&check);
         if check.origin != RegistrationOrigin::File {
-            effects.remove(RecordFolder::Checks, id);
+            effects.remove(RecordFolder::of_check(&check.definition), id);
         }
-        if self.kept.remove(id).is_some() {
+        self.forget_status(&check, effects);
+        self.retarget(&check.definition.service_id, effects);
+    }
+
+    /// Takes an unlinked check out of the view, with all that follows from its results.
+    fn forget_status(&mut self, check: &LocalCheck, effects: &mut Effects) {
+        let CheckDefinition { id, service_id, .. } = &*check.definition;
+
+        if self.kept.remove(id.as_str()).is_some() {
             effects.remove(RecordFolder::States, id);
         }
         if check.definition.probe != Probe::Maintenance {
-            effects.health.push(health::HealthInput::Forget(id.into()));
+            effects
+                .health
+                .push(health::HealthInput::Forget(id.as_str().into()));
         }
-        effects.touch(TouchedRegistration::Check(id.into()));
-        self.retarget(&check.definition.service_id, effects);
+
+        if self.view.tag_checks.remove(id.as_str()).is_some() {
+            self.regrant(service_id, effects);
+        } else {
+            self.view.checks.remove(id.as_str());
+            effects.touch(TouchedRegistration::Check(id.as_str().into()));
+        }
     }
 
     fn maintain(
@@ -519,16 +548,20 @@ impl Local {
         definition: &CheckDefinition,
         first: InitialStatus,
     ) -> CheckResult {
-        if let Some(check) = self.view.checks.get(definition.id.as_str()) {
+        let known = self.view.any_check(&definition.id);
+        if let Some(check) = known.filter(|it| it.definition.grants_tag == definition.grants_tag) {
             return CheckResult {
                 status: check.status,
                 output: check.output.clone(),
             };
         }
-        if let Some(recalled) = self.recall(wall, definition) {
+
+        let is_tag_check = definition.grants_tag.is_some();
+        if !is_tag_check && let Some(recalled) = self.recall(wall, definition) {
             return recalled;
         }
         let status = match first {
+            _ if is_tag_check => CheckStatus::Critical,
             InitialStatus::AsDefined => definition.initial.unwrap_or(CheckStatus::Critical),
             InitialStatus::Critical => CheckStatus::Critical,
         };
@@ -541,7 +574,15 @@ impl Local {
     /// Panics if the indexes disagree with the registrations.
     pub fn check_invariants(&self) {
         let (mut owned, mut aliases) = (ByService::new(), ByService::new());
-        for (id, check) in &self.view.checks {
+        for (id, check) in self.view.all_checks() {
+            assert_eq!(
+                [&self.view.checks, &self.view.tag_checks].map(|it| it.contains_key(id)),
+                [
+                    check.definition.grants_tag.is_none(),
+                    check.definition.grants_tag.is_some()
+                ],
+                "a check is of one kind"
+            );
             let service = check.definition.service_id.as_str();
             assert_eq!(**id, *check.definition.id, "a check is found by its id");
             assert!(
@@ -565,6 +606,14 @@ impl Local {
                 .all(|(id, service)| **id == *service.spec.id),
             "a service is found by its id"
         );
+        for service in self.view.services.values() {
+            let is_plain =
+                self.view.tag_checks.is_empty() && service.spec.optional.tag_checks.is_empty();
+            assert!(
+                is_plain || self.as_granted(service) == **service,
+                "granted tags follow their checks"
+            );
+        }
         let judged = self
             .view
             .checks
@@ -592,6 +641,24 @@ impl Local {
         if let Some(target) = self.followed(definition) {
             take_out(&mut self.aliases, &target, &definition.id);
         }
+    }
+}
+
+/// Writes or removes the record of a `check` that replaces `before`.
+fn store_check(check: &LocalCheck, before: Option<&LocalCheck>, effects: &mut Effects) {
+    let folder_of = |check: &LocalCheck| {
+        (check.origin != RegistrationOrigin::File)
+            .then(|| RecordFolder::of_check(&check.definition))
+    };
+
+    if folder_of(check).is_some() && before.is_none_or(|before| !is_same(before, check)) {
+        effects.write(&StoredRecord::of_check(&check.definition, check.embedding));
+    }
+    if let Some(old) = before
+        .and_then(folder_of)
+        .filter(|old| Some(*old) != folder_of(check))
+    {
+        effects.remove(old, &check.definition.id);
     }
 }
 

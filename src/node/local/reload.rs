@@ -1,6 +1,6 @@
 //! Reloading of definition files.
 
-use super::change::LocalError;
+use super::change::{LocalError, OtherChecks};
 use super::check_ids::{IdHolder, IdRequest, StoredIds};
 use super::effects::Effects;
 use super::registry::{CheckOrigin, InitialStatus, Local};
@@ -63,6 +63,9 @@ impl Local {
             next.define_service(wall, service, &mut kept, &mut effects)?;
         }
         next.drop_services(&kept, &mut effects);
+
+        let granting = checks.iter().filter(|check| check.grants_tag.is_some());
+        next.file_tag_checks = granting.cloned().collect();
         for check in checks {
             if !check.service_id.is_empty()
                 && !next.view.services.contains_key(check.service_id.as_str())
@@ -72,6 +75,13 @@ impl Local {
             next.define_check(wall, check, Embedding::Alone, &mut kept, &mut effects)?;
         }
         next.drop_checks(&kept, &mut effects);
+
+        for service in next.view.services.values() {
+            if !service.spec.optional.tag_checks.is_empty() {
+                next.admit_tag_checks(&service.registered(), &[], OtherChecks::Keep)?;
+            }
+        }
+        next.file_services = kept.services.into_iter().collect();
         *self = next;
         Ok(effects)
     }
@@ -92,7 +102,9 @@ impl Local {
         kept.services.insert(spec.id.as_str().into());
         let known = self.view.services.get(spec.id.as_str());
         if known.is_none_or(|known| {
-            known.origin != RegistrationOrigin::File || known.spec != spec || known.token != token
+            known.origin != RegistrationOrigin::File
+                || known.registered() != spec
+                || known.token != token
         }) {
             self.place_service(spec, token, RegistrationOrigin::File, effects);
         }
@@ -112,7 +124,7 @@ impl Local {
     ) -> Result<(), LocalError> {
         self.admit(std::slice::from_ref(&definition), None)?;
         kept.checks.insert(definition.id.as_str().into());
-        let known = self.view.checks.get(definition.id.as_str());
+        let known = self.view.any_check(&definition.id);
         let settled = known.is_some_and(|known| {
             known.origin == RegistrationOrigin::File
                 && *known.definition == definition
@@ -138,7 +150,7 @@ impl Local {
     }
 
     fn drop_checks(&mut self, kept: &FileDefinitions, effects: &mut Effects) {
-        let checks = self.view.checks.iter().filter(|(id, known)| {
+        let checks = self.view.all_checks().filter(|(id, known)| {
             known.origin == RegistrationOrigin::File && !kept.checks.contains(*id)
         });
         let gone: Vec<Arc<str>> = checks.map(|(id, _)| id.clone()).collect();

@@ -1,6 +1,6 @@
 //! Restores the registrations after a restart.
 
-use super::change::LocalError;
+use super::change::{LocalError, OtherChecks};
 use super::check_ids::{IdHolder, make_way_for_heartbeats};
 use super::effects::{Effects, FileChange, RecordFile, RecordFolder};
 use super::record::StoredRecord;
@@ -23,6 +23,7 @@ impl Local {
     ) -> Result<(Local, Effects), LocalError> {
         let mut local = Local::new(settings);
         let (mut served, mut checked) = (Vec::new(), Vec::new());
+        let mut tag_checks = Vec::new();
         for record in records {
             match record {
                 StoredRecord::Service { spec, token } => served.push((spec, token)),
@@ -30,6 +31,14 @@ impl Local {
                     definition,
                     embedding,
                 } => checked.push((definition, embedding)),
+                StoredRecord::TagCheck {
+                    mut definition,
+                    embedding,
+                    tag,
+                } => {
+                    definition.grants_tag = Some(tag);
+                    tag_checks.push((definition, embedding));
+                }
                 StoredRecord::State(state) => {
                     local
                         .past
@@ -39,6 +48,17 @@ impl Local {
             }
         }
         let mut effects = Effects::default();
+
+        // A crash between two files, or a release without tag checks, may have left both kinds under one ID.
+        let health_ids = BTreeSet::from_iter(checked.iter().map(|(check, _)| check.id.clone()));
+        for (check, embedding) in tag_checks {
+            if health_ids.contains(&check.id) {
+                effects.remove(RecordFolder::TagChecks, &check.id);
+            } else {
+                checked.push((check, embedding));
+            }
+        }
+
         // Files may define checks of services that were registered over HTTP.
         for (spec, token) in served {
             if services.iter().any(|service| service.spec.id == spec.id) {
@@ -98,23 +118,21 @@ impl Local {
         embedding: Embedding,
         effects: &mut Effects,
     ) -> Option<RecordFile> {
-        let homeless = !definition.service_id.is_empty()
-            && !self
-                .view
-                .services
-                .contains_key(definition.service_id.as_str());
+        let folder = RecordFolder::of_check(&definition);
+        let known = self.view.any_check(&definition.id);
+
         let mut renamed = None;
-        if let Some(known) = self.view.checks.get(definition.id.as_str()) {
+        if let Some(known) = known {
             let is_same = IdHolder::of(&known.definition, known.embedding)
                 .is_same_as(&IdHolder::of(&definition, embedding));
             renamed = self.free_id(&definition).filter(|_| !is_same);
         }
-        if homeless || renamed.is_none() && self.view.checks.contains_key(definition.id.as_str()) {
-            effects.remove(RecordFolder::Checks, &definition.id);
+        if !self.has_place_for(&definition) || renamed.is_none() && known.is_some() {
+            effects.remove(folder, &definition.id);
             return None;
         }
         if let Some(id) = &renamed {
-            effects.remove(RecordFolder::Checks, &definition.id);
+            effects.remove(folder, &definition.id);
             definition.id.clone_from(id);
         }
         let origin = if definition.probe == Probe::Maintenance {
@@ -132,6 +150,19 @@ impl Local {
             },
             effects,
         );
-        renamed.map(|id| RecordFile::of(RecordFolder::Checks, &id))
+        renamed.map(|id| RecordFile::of(folder, &id))
+    }
+
+    /// Whether the service of a stored check still exists, and still lets it grant its tag.
+    fn has_place_for(&self, check: &CheckDefinition) -> bool {
+        let Some(service) = self.view.services.get(check.service_id.as_str()) else {
+            return check.service_id.is_empty();
+        };
+
+        let added = std::slice::from_ref(check);
+        check.grants_tag.is_none()
+            || self
+                .admit_tag_checks(&service.registered(), added, OtherChecks::Keep)
+                .is_ok()
     }
 }

@@ -3,7 +3,9 @@
 use super::filter::{Visibility, filter_rows};
 use super::txn_rows::{TxnResultLimits, answer_txn};
 use crate::browse::{Browse, BrowseSubject};
-use crate::{AclQuery, Answer, AuthQuery, Execution, Query, RowFilter, Rows, VisibleRows, kv};
+use crate::{
+    AclQuery, Answer, AuthQuery, Execution, Query, RowFilter, Rows, VisibleRows, kv, prepared,
+};
 use muster_acl::{Access, Denial, Permission, Resource, Rights};
 use muster_model::simulation::if_planted;
 use muster_model::{Key, Secret};
@@ -304,6 +306,10 @@ impl RestrictedRead<'_> {
             || Ok(self.rights.clone()),
             |secret| self.context.rights_of(self.state, &secret),
         )?;
+        if let Some(key) = prepared::lock_of(self.state, name, &execution.segment) {
+            rights.require(Resource::Key.read(), &key)?;
+        }
+
         Ok(RestrictedRead {
             rights: &rights,
             ..*self

@@ -1,13 +1,17 @@
 use super::{Execution, NotExecuted, PreparedResult};
 use crate::{Query, Rows};
-use muster_model::{CheckStatus, NodeId, NodeName, ServiceSpec, Timestamp};
+use muster_model::{CheckStatus, FormatLevel, NodeId, NodeName, ServiceSpec, SessionId, Timestamp};
 use muster_state::checks::CheckSpec;
 use muster_state::nodes::NodeSpec;
 use muster_state::queries::{
     NAME_PREFIX_MATCH, QueryCommand, QuerySpec, ServiceQuery, TemplateSpec,
 };
-use muster_state::{CatalogCommand, Command, NodeUpdate, Stamped, State};
+use muster_state::sessions::{Behavior, SessionSpec};
+use muster_state::{
+    CatalogCommand, Command, KvCommand, NodeUpdate, SessionCommand, Stamped, State,
+};
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 struct World {
     state: State,
@@ -298,4 +302,54 @@ fn a_template_is_filled_in_from_the_name_and_explained_with_it() {
         world.execute(&NodeId::from_u128(1).to_string(), Execution::default()),
         Err(NotExecuted::TemplateById)
     );
+}
+
+#[test]
+fn a_query_with_a_lock_returns_the_healthy_instances_of_the_holder() {
+    use CheckStatus::{Critical, Passing};
+    let mut world = World::new(&[(1, "a", Passing), (2, "a", Passing), (3, "a", Critical)]);
+    world.apply(Command::RaiseFormat(FormatLevel::NEWEST));
+
+    let mut template = QuerySpec {
+        name: "primary.".to_owned(),
+        ..QuerySpec::default()
+    };
+    template.template.kind = NAME_PREFIX_MATCH.to_owned();
+    template.service.service = "${name.suffix}".to_owned();
+    template.sent_empty.lock = Some("leader/${name.suffix}".to_owned());
+    world.keep(template);
+
+    let primary = |world: &World| {
+        let result = world.execute("primary.web", Execution::default()).unwrap();
+        assert_eq!(result.dns_ttl, "0s");
+
+        let lock = result.lock.clone().unwrap();
+        assert_eq!(lock.key, "leader/web");
+        (lock.holder.is_some(), names(&result).concat())
+    };
+    assert_eq!(primary(&world), (false, String::new()));
+
+    for (number, returned) in [(2, "n2"), (1, "n1"), (3, "")] {
+        let id = SessionId::from_u128(number);
+        let spec = SessionSpec {
+            name: String::new(),
+            node: NodeName::parse(&format!("n{number}")).unwrap(),
+            lock_delay: Duration::ZERO,
+            behavior: Behavior::Release,
+            ttl: None,
+            node_checks: Vec::new(),
+            service_checks: Vec::new(),
+        };
+        world.apply(Command::Session(SessionCommand::Create { id, spec }));
+        world.apply(Command::Kv(KvCommand::Lock {
+            key: "leader/web".into(),
+            value: Default::default(),
+            flags: 0,
+            session: id,
+        }));
+        assert_eq!(primary(&world), (true, returned.to_owned()));
+
+        world.apply(Command::Session(SessionCommand::Destroy { id }));
+        assert_eq!(primary(&world), (false, String::new()));
+    }
 }

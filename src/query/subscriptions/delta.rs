@@ -333,6 +333,7 @@ impl Delta {
                     query: *query,
                     dns_ttl,
                     instances,
+                    lock: None,
                 })))
             }
         };

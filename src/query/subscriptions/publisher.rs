@@ -11,7 +11,7 @@ use super::{BATCH_BYTES, MAX_CONFIRMED_BYTES, MAX_CONFIRMED_BYTES_PER_AGENT, MAX
 use crate::access::AccessContext;
 use crate::{Answer, Query, topics_of_grant};
 use bytes::Bytes;
-use muster_model::simulation::{is_at_bound, reached};
+use muster_model::simulation::{bound, is_at_bound, reached};
 use muster_model::{Index, Topic};
 use muster_state::{IndexMarks, State};
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,6 +33,8 @@ pub struct Publisher {
     is_for_tokens_only: bool,
     /// Whether the agent's release reads [`ViewState::Stamped`].
     shares_rows: bool,
+    /// Whether the last evaluation filled a batch.
+    was_full: bool,
 }
 
 #[derive(Debug)]
@@ -288,7 +290,15 @@ impl Publisher {
             let topics = self.views.get(&number).map(|view| view.topics(state));
             found.topics.push((number, topics.unwrap_or_default()));
         }
+
+        self.was_full = bytes >= bound("view-batch", BATCH_BYTES, 1);
         found
+    }
+
+    /// Whether the next batch is due at once, even if it is empty. After a full one the agent expects more, and takes
+    /// its cache for outdated until it hears otherwise.
+    pub fn owes_batch(&self) -> bool {
+        self.was_full
     }
 
     /// The update that a view lacks, if any, and the index for which it is valid.

@@ -108,6 +108,10 @@ impl AuthorizedView {
                 if !stored.spec.service.near.is_empty() {
                     return None;
                 }
+                // A view does not follow the lock's key.
+                if stored.spec.lock().is_some() {
+                    return None;
+                }
                 if let Some(token) = Secret::given(&stored.spec.token) {
                     rights = access.rights_of(state, &token).ok()?;
                 }

@@ -462,6 +462,26 @@ fn after_an_outage_the_cache_keeps_its_age_until_every_view_is_updated() {
     }
 }
 
+#[test]
+fn a_full_batch_is_followed_by_another_even_without_updates() {
+    switches(|run| run.rare = ["view-batch"].into());
+    let (state, index) = state_of(1, "a");
+    let mut answers = AnswerCache::default();
+    let mut publisher = Publisher::default();
+    publisher.change(SubscriptionChanges {
+        add: vec![wanted(1, health("a"))],
+        remove: vec![],
+    });
+
+    let full = publisher.look(&mut answers, index, &state, &Unprotected);
+    assert!(full.all && full.news.len() == 1);
+    assert!(publisher.owes_batch());
+
+    let empty = publisher.look(&mut answers, index, &state, &Unprotected);
+    assert!(empty.news.is_empty());
+    assert!(!publisher.owes_batch());
+}
+
 fn first_update_of(number: u64) -> SubscriberInput {
     let (state, index) = state_of(1, "a");
     let mut publisher = Publisher::default();

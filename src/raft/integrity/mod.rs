@@ -127,6 +127,12 @@ impl<R: Runtime> Integrity<R> {
         self.replica.is_quarantined()
     }
 
+    /// Whether this server has a correct state, and every entry that it has acknowledged.
+    pub(super) fn is_intact(&self) -> bool {
+        let log = self.replica.step(|replica| replica.log_state());
+        log == crate::replica::LogStanding::Complete && !self.is_quarantined()
+    }
+
     /// On the leader: whether a follower that holds the log up to `matched` is unfit to lead.
     pub(super) fn is_impaired(&self, follower: NodeId, matched: Option<LogPoint>) -> bool {
         let notes = self.notes();

@@ -105,6 +105,7 @@ fn bytes_of(row: &PreparedQuery) -> usize {
         .chain(&service.service_meta)
         .map(|(key, value)| key.len() + value.len() + TEXT);
     texts.iter().map(|text| text.len()).sum::<usize>()
+        + spec.lock().map_or(0, str::len)
         + lists.map(|text| text.len() + TEXT).sum::<usize>()
         + pairs.sum::<usize>()
 }

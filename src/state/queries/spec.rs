@@ -41,6 +41,12 @@ impl QuerySpec {
         }
     }
 
+    /// The key of the lock whose holder's node has the only instances that it returns.
+    #[doc(hidden)]
+    pub fn lock(&self) -> Option<&str> {
+        self.sent_empty.lock.as_deref()
+    }
+
     /// Whether its fields are interpolated from the requested name.
     pub fn is_template(&self) -> bool {
         !self.template.kind.is_empty()

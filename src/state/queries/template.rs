@@ -122,9 +122,23 @@ impl QuerySpec {
             differs && (level >= FormatLevel::GO_TEMPLATES || compile_released(text).is_err());
     }
 
+    /// Renders a template that is not in the table, and so has no compiled expression. A plain query is unchanged.
+    ///
+    /// # Errors
+    /// It is not a valid template, or the name is too long for it.
+    #[doc(hidden)]
+    pub fn rendered(&self, asked: &TemplateInput<'_>) -> Result<QuerySpec, TemplateError> {
+        if !self.is_template() {
+            return Ok(self.clone());
+        }
+        render(self, check(self)?.as_ref(), asked)
+    }
+
     /// The format level that its readers need.
     pub(crate) fn needs(&self) -> FormatLevel {
-        if self.sent_empty.has_go_regexp {
+        if self.lock().is_some() {
+            FormatLevel::ROLES_AND_ZONES
+        } else if self.sent_empty.has_go_regexp {
             FormatLevel::GO_TEMPLATES
         } else {
             FormatLevel::FIRST
@@ -189,6 +203,9 @@ pub(super) fn render(
     service.tags = all("Service.Tags", &service.tags)?;
     service.node_meta = pairs("Service.NodeMeta", &service.node_meta)?;
     service.service_meta = pairs("Service.ServiceMeta", &service.service_meta)?;
+    if let Some(lock) = &mut made.sent_empty.lock {
+        *lock = one("Service.Lock", lock)?;
+    }
     if made.template.remove_empty_tags {
         made.service
             .tags

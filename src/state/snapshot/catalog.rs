@@ -3,12 +3,13 @@
 use super::{SnapshotOrigin, batches};
 use crate::State;
 use crate::checks::{Check, CheckSpec, OwnChecks};
+use crate::format::level_of_service;
 use crate::node_key::NodeKey;
 use crate::nodes::{Node, NodeSlot, NodeSpec, Nodes, folded};
 use crate::removed_names::RemovedNames;
 use crate::services::{NameSummary, Service};
 use crate::write_order::AcceptedWrites;
-use muster_model::{Index, NodeId, NodeName, ServiceSpec};
+use muster_model::{FormatLevel, Index, NodeId, NodeName, ServiceSpec};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -32,6 +33,17 @@ pub(super) enum CatalogSection {
     },
     /// The write fences of the agents.
     Fences(Vec<(NodeId, Arc<AcceptedWrites>)>),
+}
+
+impl CatalogSection {
+    /// The format level that its readers need.
+    pub(super) fn needs(&self) -> FormatLevel {
+        let CatalogSection::Services(rows) = self else {
+            return FormatLevel::FIRST;
+        };
+        let levels = rows.iter().map(|(_, spec, ..)| level_of_service(spec));
+        levels.fold(FormatLevel::FIRST, FormatLevel::max)
+    }
 }
 
 /// Node name, registration, create index and modify index.
@@ -290,7 +302,16 @@ fn bytes_of_service(spec: &ServiceSpec) -> usize {
         .mesh
         .as_ref()
         .map_or(0, |mesh| mesh.kind.len() + mesh.proxy.len());
-    texts + mesh + tags.chain(meta).chain(tagged).sum::<usize>()
+    let tag_checks = spec.optional.tag_checks.iter();
+    let tag_checks = tag_checks.map(|check| check.id.len() + check.tag.len() + TEXT);
+
+    texts
+        + mesh
+        + tags
+            .chain(meta)
+            .chain(tagged)
+            .chain(tag_checks)
+            .sum::<usize>()
 }
 
 fn bytes_of_check(spec: &CheckSpec) -> usize {

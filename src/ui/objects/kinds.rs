@@ -96,6 +96,7 @@ pub(super) static KINDS: [ObjectKind; 8] = [
             field("Service.Service", "Service", Line, "").blamed_for("service name").listed(),
             field("Service.Tags", "Tags", List, "Separated by commas. !tag excludes one.").listed(),
             field("Service.OnlyPassing", "Only passing", Flag, "Leaves out instances with a warning."),
+            field("Service.Lock", "Lock", Line, "A key. Only the instances on its holder's node are returned.").blamed_for("service.lock").listed(),
             field("Service.Failover.Datacenters", "Fail over to", List, "Datacenters, in order.").blamed_for("datacenters").listed(),
             field("DNS.TTL", "DNS TTL", Line, "Such as 10s.").blamed_for("dns ttl"),
             field("Service.Failover.NearestN", "Nearest datacenters", Number, "How many to try first.").blamed_for("nearestn").rare(),

@@ -417,6 +417,7 @@ fn results(visit: &Visit<'_>, id: &str, name: &str) -> Markup {
             let is_cut = places.len() == PAGE_ROWS as usize;
             facts(&[
                 ("Answered by", whole(string(&result["Datacenter"]))),
+                ("Lock holder", holder(visit, &result["Lock"])),
                 (
                     "Found",
                     html! { @if is_cut { "at least " } (widgets::counted(places.len() as u32, "instance")) },
@@ -439,4 +440,13 @@ fn results(visit: &Visit<'_>, id: &str, name: &str) -> Markup {
         &format!("query/{}/execute?", api_segment(name)),
     ));
     html! { (section("Result", found)) (widgets::commands(&lines)) }
+}
+
+/// The node that holds the `lock` of a prepared query's result, if it follows one.
+fn holder(visit: &Visit<'_>, lock: &Value) -> Markup {
+    html! { @match lock["Node"].as_str() {
+        None => {}
+        Some("") => "none",
+        Some(node) => (link(&visit.href("nodes", &[node]), node)),
+    } }
 }

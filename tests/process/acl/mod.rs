@@ -16,6 +16,7 @@ mod locks;
 pub(super) mod logins;
 mod member_events;
 mod migrate;
+mod roles;
 mod routes;
 mod secure;
 mod side_by_side;

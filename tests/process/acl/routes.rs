@@ -78,6 +78,7 @@ fn prepare(agent: &Agent, method: &str, path: &str) -> (String, Value) {
     }
     match route {
         "agent/service/register" => with(service),
+        "agent/service/" => with(json!({"AddTags": ["a"]})),
         "agent/check/register" => with(json!({"Name": "y", "TTL": "1h", "ServiceID": "x"})),
         "agent/check/update/" => with(json!({"Status": "passing"})),
         "agent/maintenance" | "agent/service/maintenance/" => {

@@ -50,10 +50,13 @@ fn a_check_of_another_address_and_a_replaced_instance_are_named() {
         "explain service web",
         &["CRITICAL", "web accepts TCP connections at"],
     );
-    assert!(!first.contains("has replaced the first"), "{first}");
+    assert!(!first.contains("since it was first registered"), "{first}");
 
     register(json!({"Name": "web", "Port": 2}));
-    agent.says("explain service web", &["has replaced the first, on: n1"]);
+    agent.says(
+        "explain service web",
+        &["has changed since it was first registered, on: n1"],
+    );
 }
 
 #[test]

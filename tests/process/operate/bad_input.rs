@@ -11,7 +11,7 @@ const CLOSED: &str =
     r#"-hcl=acl { enabled = true default_policy = "deny" tokens { initial_management = "root" } }"#;
 
 /// These keep running if the agent is down or denies them, and have their own tests.
-const WAITING: [&str; 2] = ["proxy", "run"];
+const WAITING: [&str; 3] = ["kubernetes sync", "proxy", "run"];
 
 struct Example {
     name: String,

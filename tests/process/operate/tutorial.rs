@@ -1,4 +1,4 @@
-//! Runs the commands of `docs/start/tutorial.md` in order, and compares their output with the page.
+//! Runs the commands of the pages that a reader can follow on one machine, and compares their output with the page.
 
 use super::pages::{Typed, section};
 use super::{MUSTER, shell, source};
@@ -69,8 +69,8 @@ impl Drop for Terminal {
     }
 }
 
-#[test]
-fn every_command_prints_what_the_page_shows() {
+/// Runs all commands of a page in `docs/`, in order.
+fn follow(path: &str) {
     if !has_programs(&["curl", "dig", "python3"]) {
         return;
     }
@@ -83,15 +83,25 @@ fn every_command_prints_what_the_page_shows() {
         group_leader,
         site: Site::new("tutorial"),
     };
-    let page = source("docs/start/tutorial.md");
+    let page = source(&format!("docs/{path}"));
     let commands: Vec<Typed> = page
         .lines()
         .filter_map(|line| line.strip_prefix("## "))
-        .flat_map(|heading| section("start/tutorial.md", heading))
+        .flat_map(|heading| section(path, heading))
         .collect();
     assert_eq!(
         commands.len(),
         page.lines().filter(|line| line.starts_with("$ ")).count()
     );
     commands.iter().for_each(|typed| terminal.run(typed));
+}
+
+#[test]
+fn every_command_prints_what_the_page_shows() {
+    follow("start/tutorial.md");
+}
+
+#[test]
+fn the_recipes_for_roles_and_zones_print_what_the_page_shows() {
+    follow("use/roles.md");
 }

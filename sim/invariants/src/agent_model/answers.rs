@@ -55,6 +55,10 @@ impl Expectation {
 impl PoolModel {
     /// Everything that an agent must show.
     pub fn expectations(&self, host: HostId) -> Vec<Expectation> {
+        self.with_granted_tags().shown_by(host)
+    }
+
+    fn shown_by(&self, host: HostId) -> Vec<Expectation> {
         let (agent, http) = (&self.agents[&host], |path: &str| {
             Observable::Http(path.to_owned())
         });
@@ -70,6 +74,9 @@ impl PoolModel {
                 .iter()
                 .map(|(id, check)| (id.clone(), self.check_row(host, check)))
         };
+        let health_checks = checks()
+            .map(|(_, row)| row)
+            .filter(|row| row["GrantsTag"].is_null());
         let (serf, server) = (
             json!({"CheckID": "serfHealth", "Status": "passing"}),
             ("consul".to_owned(), json!({"Service": "consul"})),
@@ -93,17 +100,24 @@ impl PoolModel {
             ),
             (
                 http(&format!("health/node/{host}")),
-                checks().map(|(_, row)| row).chain([serf]).collect(),
+                health_checks.chain([serf]).collect(),
             ),
             (
                 http("health/service/db?cached&passing"),
-                self.passing_rows("db"),
+                self.passing_rows("db", host, ""),
+            ),
+            (
+                http("health/service/web?passing&prefer=zone"),
+                self.passing_rows("web", host, "zone"),
             ),
             (
                 Observable::Addresses(format!("{host}.node.consul")),
                 json!([format!("{node_ttl} {}", host.ip())]),
             ),
-            (Observable::ServiceHandler, self.passing_rows("web")),
+            (
+                Observable::ServiceHandler,
+                self.passing_rows("web", host, ""),
+            ),
             (Observable::MemberHandler, closed(zones)),
             (
                 Observable::EventHandler(agent.may_repeat_events.then(|| agent.events.clone())),
@@ -130,6 +144,7 @@ impl PoolModel {
                 ("web.service", "web", ""),
                 ("_db._tcp.service", "db", ""),
                 ("_web._a.service", "web", "a"),
+                ("granted.web.service", "web", "granted"),
             ]
             .into_iter()
             .flat_map(|it| self.records(host, it)),
@@ -187,8 +202,41 @@ impl PoolModel {
         })
     }
 
-    fn passing_rows(&self, name: &str) -> Value {
-        self.instances(name, 0).map(|(host, it)| json!({"Node": {"Node": host.to_string()}, "Service": service_row(it)})).collect()
+    fn passing_rows(&self, name: &str, caller: HostId, preference: &str) -> Value {
+        let row = |instance @ (host, service): (HostId, &Value)| {
+            let mut row =
+                json!({"Node": {"Node": host.to_string()}, "Service": service_row(service)});
+            row["Service"]["Locality"] = json!({"Zone": self.zone_of(instance)});
+            row
+        };
+
+        let preferred = self.preferred(self.instances(name, 0).collect(), caller, preference);
+        preferred.into_iter().map(row).collect()
+    }
+
+    fn zone_of<'a>(&'a self, (host, service): (HostId, &'a Value)) -> &'a str {
+        let of_node = &self.agents[&host].files["locality"];
+        text(&service.get("locality").unwrap_or(of_node)["zone"])
+    }
+
+    /// Those of the `healthy` instances that a caller gets. Its zone must have at least 5/7 of an even share of them.
+    fn preferred<'a>(
+        &self,
+        healthy: Vec<(HostId, &'a Value)>,
+        caller: HostId,
+        preference: &str,
+    ) -> Vec<(HostId, &'a Value)> {
+        let all = || healthy.iter().copied();
+        let own_zone = self.zone_of((caller, &Value::Null));
+        let zones = BTreeSet::from_iter(all().map(|it| self.zone_of(it))).len();
+
+        let on_host = Vec::from_iter(all().filter(|(host, _)| *host == caller));
+        let in_zone = Vec::from_iter(all().filter(|it| self.zone_of(*it) == own_zone));
+        match preference {
+            "host" if !on_host.is_empty() => on_host,
+            "host" | "zone" if 7 * in_zone.len() * zones >= 5 * healthy.len() => in_zone,
+            _ => healthy,
+        }
     }
 
     fn check_row(&self, host: HostId, check: &ModelDefinition) -> Value {
@@ -198,7 +246,7 @@ impl PoolModel {
             .get(text(&fields["service_id"]))
             .map_or(&Value::Null, |it| &it.fields);
         json!({
-            "CheckID": fields["id"], "Status": status, "Notes": fields["notes"],
+            "CheckID": fields["id"], "Status": status, "Notes": fields["notes"], "GrantsTag": fields["grants_tag"],
             "ServiceID": service["id"], "ServiceName": service["name"], "ServiceTags": service["tags"],
         })
     }
@@ -216,9 +264,10 @@ impl PoolModel {
             .map_or("0", seconds);
         let (mut addresses, mut targets) = (BTreeSet::new(), Vec::new());
         let served = self.instances(name, usize::from(settings["only_passing"] != true));
-        for (node, service) in served
-            .filter(|(_, service)| tag.is_empty() || list(&service["tags"]).any(|own| own == tag))
-        {
+        let tagged = served
+            .filter(|(_, service)| tag.is_empty() || list(&service["tags"]).any(|own| own == tag));
+
+        for (node, service) in self.preferred(tagged.collect(), host, text(&settings["prefer"])) {
             let number = |value: &Value| value.as_u64().unwrap_or(1);
             let weight =
                 number(&service["weights"][STATUSES[self.health(node, text(&service["id"]))]])
@@ -246,8 +295,9 @@ impl PoolModel {
 
 fn service_row(service: &Value) -> Value {
     let (weights, wan) = (&service["weights"], &service["tagged_addresses"]["wan"]);
+    let meta = service["meta"].as_object().cloned().unwrap_or_default();
     json!({
-        "ID": service["id"], "Service": service["name"], "Tags": service["tags"], "Meta": service["meta"],
+        "ID": service["id"], "Service": service["name"], "Tags": service["tags"], "Meta": closed(meta),
         "Address": service["address"], "Port": service["port"], "EnableTagOverride": service["enable_tag_override"] == true,
         "Weights": {"Passing": weights["passing"], "Warning": weights["warning"]},
         "TaggedAddresses": {"wan": {"Address": wan["address"], "Port": wan["port"]}},

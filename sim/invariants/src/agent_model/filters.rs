@@ -12,6 +12,7 @@ const SKIPPED: &[&str] = &[
     "Definition",
     "Datacenter",
     "Output",
+    "GrantsTag",
 ];
 
 /// A random expression, and whether each row meets it. `None` if it finds no field to test.
@@ -38,15 +39,20 @@ fn condition(rows: &[&Value], rng: &mut Prng) -> Option<(String, Vec<bool>)> {
     let is_word = value
         .as_str()
         .filter(|text| text.chars().all(char::is_alphanumeric));
-    let text = match is_word {
+    let pattern = is_word.filter(|_| !*is_item && rng.chance(300_000));
+    let text = match pattern {
         _ if *is_item => format!("{value} in {selector}"),
-        Some(word) if rng.chance(300_000) => format!("{selector} matches \"^{word}$\""),
-        _ => format!("{selector} == {value}"),
+        Some(word) => format!("{selector} matches \"^{word}$\""),
+        None => format!("{selector} == {value}"),
     };
-    Some((
-        text,
-        fields.iter().map(|of_row| of_row.contains(leaf)).collect(),
-    ))
+
+    // As in Consul, a key that a map lacks matches every regular expression.
+    let is_of_map = selector.contains("Meta.") || selector.contains("TaggedAddresses.");
+    let holds = |of_row: &Vec<(String, &Value, bool)>| {
+        let is_absent = of_row.iter().all(|(other, ..)| other != selector);
+        of_row.contains(leaf) || pattern.is_some() && is_of_map && is_absent
+    };
+    Some((text, fields.iter().map(holds).collect()))
 }
 
 /// Each scalar with its selector, and whether it is an item of a list. Empty ones may be omitted from JSON.

@@ -10,7 +10,7 @@ pub use answers::{Expectation, Observable};
 
 use serde_json::{Value, json};
 use sim_record::{HostId, PlanSyntax};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// From the best to the worst. The model stores a status as its position here.
 pub const STATUSES: [&str; 3] = ["passing", "warning", "critical"];
@@ -53,6 +53,12 @@ pub struct PoolModel {
     pub targets: [usize; 3],
 }
 
+impl ModelDefinition {
+    fn grants_tag(&self) -> bool {
+        self.fields["grants_tag"].is_string()
+    }
+}
+
 impl AgentModel {
     /// Registers a service with its checks. It keeps its other checks.
     pub fn put_service(&mut self, fields: &Value, is_from_file: bool) {
@@ -67,7 +73,30 @@ impl AgentModel {
         list(&fields["checks"]).for_each(|check| self.put_check(check, is_from_file));
     }
 
-    /// Registers a check. One that exists keeps its status.
+    /// Applies the body of a `PATCH` to a service that exists.
+    pub fn edit_service(&mut self, id: &str, edit: &Value) {
+        let service = &mut self.services.get_mut(id).expect("it is registered").fields;
+
+        let before = edit.get("Tags").unwrap_or(&service["tags"]);
+        let all = list(before).chain(list(&edit["AddTags"]));
+        let kept = all.filter(|tag| list(&edit["RemoveTags"]).all(|other| other != *tag));
+        service["tags"] = json!(BTreeSet::from_iter(kept.map(text)));
+
+        for (field, changes) in [("meta", &edit["Meta"]), ("weights", &edit["Weights"])] {
+            let pairs = service[field].as_object_mut().expect("it is generated");
+            for (key, value) in changes.as_object().into_iter().flatten() {
+                pairs.insert(key.to_lowercase(), value.clone());
+            }
+            pairs.retain(|_, value| !value.is_null());
+        }
+    }
+
+    /// Whether an edit of the service must be refused.
+    pub fn is_owned_by_file(&self, id: &str) -> bool {
+        list(&self.files["services"]).any(|service| service["id"] == id)
+    }
+
+    /// Registers a check. One that exists keeps its status, unless it becomes a tag check or ceases to be one.
     pub fn put_check(&mut self, fields: &Value, is_from_file: bool) {
         let (id, initial) = (
             text(&fields["id"]),
@@ -78,6 +107,7 @@ impl AgentModel {
         let heartbeat = self
             .checks
             .get(id)
+            .filter(|old| old.fields["grants_tag"] == fields["grants_tag"])
             .map_or(initial, |old| old.heartbeat)
             .filter(|_| fields["ttl"].is_string());
         self.checks.insert(
@@ -120,7 +150,7 @@ impl AgentModel {
         self.files = files;
     }
 
-    /// Only a graceful shutdown is sure to save the status of checks.
+    /// Only a graceful shutdown is sure to save the status of checks, and none saves that of tag checks.
     pub fn restart(&mut self, was_graceful: bool) {
         let (files, before) = (self.files.take(), self.checks.clone());
         self.reload(files);
@@ -128,6 +158,12 @@ impl AgentModel {
             .iter_mut()
             .filter(|(id, _)| !was_graceful || !before.contains_key(*id))
             .for_each(|(_, check)| check.heartbeat = None);
+
+        for check in self.checks.values_mut() {
+            if check.grants_tag() && check.fields["ttl"].is_string() {
+                check.heartbeat = Some(CRITICAL);
+            }
+        }
     }
 
     /// Turns maintenance of a service on or off; of the node if `service` is empty.
@@ -148,6 +184,22 @@ impl AgentModel {
 }
 
 impl PoolModel {
+    /// The same agents, with the tags that checks grant among those of their services.
+    fn with_granted_tags(&self) -> PoolModel {
+        let mut shown = self.clone();
+        for (host, agent) in &mut shown.agents {
+            let passing = agent.checks.values();
+            for check in passing.filter(|it| it.grants_tag() && self.status(*host, it) == 0) {
+                let service = agent.services.get_mut(text(&check.fields["service_id"]));
+                let tags = &mut service.expect("it has a service").fields["tags"];
+
+                let all = list(tags).chain([&check.fields["grants_tag"]]);
+                *tags = json!(BTreeSet::from_iter(all.map(text)));
+            }
+        }
+        shown
+    }
+
     /// The worst status among the checks of a service and of its node.
     fn health(&self, host: HostId, service: &str) -> usize {
         let agent = &self.agents[&host];
@@ -159,6 +211,7 @@ impl PoolModel {
             .values()
             .filter(|check| ["", service].contains(&text(&check.fields["service_id"])));
         checks
+            .filter(|check| !check.grants_tag())
             .map(|check| self.status(host, check))
             .max()
             .unwrap_or(0)

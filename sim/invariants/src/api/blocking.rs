@@ -128,10 +128,11 @@ fn differs_throughout(
 
     let history = run.datacenters.get(call.datacenter())?;
     let millis = (time.end - time.start) / MILLISECOND;
-    let permissions = run.permissions_of(&ApiCall {
+    let mut permissions = run.permissions_of(&ApiCall {
         time,
         ..call.clone()
     });
+    permissions.extend(run.permissions_without_local_token(call));
 
     let mut last = None;
     for moment in states {

@@ -154,7 +154,9 @@ pub(super) fn comparable(command: &Command) -> Command {
     match &mut command {
         Command::Acl(AclCommand::SetPolicy(_, spec)) => spec.sent_empty = Default::default(),
         Command::Query(QueryCommand::Create { query, .. } | QueryCommand::Update { query, .. }) => {
+            let lock = query.sent_empty.lock.take();
             query.sent_empty = Default::default();
+            query.sent_empty.lock = lock;
         }
         _ => {}
     }
@@ -446,14 +448,17 @@ fn query(body: &Value) -> QuerySpec {
         regexp: text(&template["Regexp"]),
         remove_empty_tags: false,
     };
-    QuerySpec {
+
+    let mut query = QuerySpec {
         name: text(&body["Name"]),
         session: text(&body["Session"]),
         token: text(&body["Token"]),
         template,
         service,
         ..QuerySpec::default()
-    }
+    };
+    query.sent_empty.lock = wanted["Lock"].as_str().map(str::to_owned);
+    query
 }
 
 fn acl(path: &[&str], body: &Value, is_delete: bool) -> Option<AclCommand> {

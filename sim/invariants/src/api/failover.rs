@@ -1,4 +1,5 @@
-//! The results that a prepared query may have: local instances, or else those of the first datacenter that has any.
+//! The results that a prepared query may have: local instances, or else those of the first datacenter that has any. One
+//! that follows a lock has those on the holder's node.
 
 use super::answers::{ModelInstance, rendered, selected};
 use super::pattern::ModelResponse;
@@ -51,7 +52,7 @@ fn results_within(
     show: Show,
     depth: usize,
 ) -> Vec<Executed> {
-    let mut found = Vec::new();
+    let mut found = results_by_lock(run, call, name, show, depth);
     let mut queries: Vec<_> = run
         .states(call, call.datacenter())
         .take(depth)
@@ -68,6 +69,10 @@ fn results_within(
             found.push(Err(404));
             continue;
         };
+        if query.lock().is_some() {
+            continue;
+        }
+
         let secret = Some(&*query.token)
             .filter(|token| !token.is_empty())
             .or(run.secret_of(call));
@@ -87,6 +92,47 @@ fn results_within(
             has_evidence: true,
         }
         .fail_over();
+    }
+    found
+}
+
+/// The definition, the holder and the instances are those of one state, which is current whatever the request's mode.
+fn results_by_lock(
+    run: &ApiRun,
+    call: &ApiCall,
+    name: &str,
+    show: Show,
+    depth: usize,
+) -> Vec<Executed> {
+    let datacenter = call.datacenter();
+    let history = run.datacenters.get(datacenter);
+    let current = history.map_or(&[][..], |it| it.during(call.time.clone()));
+
+    let mut found = Vec::new();
+    for model in current.iter().rev().take(depth).map(|it| &it.model) {
+        let Some((_, row)) = model.find_query(name) else {
+            continue;
+        };
+        let query = rendered(&row.spec, name);
+        let Some(key) = query.lock() else {
+            continue;
+        };
+
+        let own_token = Some(&*query.token).filter(|token| !token.is_empty());
+        let holder = model.holder_node(key);
+        let is_on_holder = |it: &ModelInstance<'_>| {
+            holder.is_some_and(|node| node.as_str().eq_ignore_ascii_case(it.node.name()))
+        };
+
+        for may in run.permissions(call, own_token.or(run.secret_of(call)), datacenter) {
+            let Some(may) = may.filter(|may| may.reads("key", key)) else {
+                found.push(Err(403));
+                continue;
+            };
+            let instances = selected(model, &may, &query.service).into_iter();
+            let shown = instances.filter(is_on_holder).map(show).collect();
+            found.push(Ok((datacenter.to_owned(), shown)));
+        }
     }
     found
 }

@@ -228,6 +228,26 @@ impl ApiRun {
         self.permissions(call, self.secret_of(call), call.datacenter())
     }
 
+    /// The anonymous permissions, if the request may have left its datacenter with a local token. That token stays
+    /// behind, so its later deletion does not concern the request.
+    fn permissions_without_local_token(&self, call: &ApiCall) -> Vec<Option<Permissions>> {
+        let Some(secret) = self.secret_of(call) else {
+            return Vec::new();
+        };
+
+        let sent = ApiCall {
+            time: call.time.start..call.time.start,
+            ..call.clone()
+        };
+        let states = self.datacenters[PRIMARY].during(self.lagging(&sent, call.datacenter()));
+        let mut tokens = states.iter().filter_map(|it| it.model.acl.token_of(secret));
+
+        if call.datacenter() == PRIMARY || !tokens.any(|(_, token)| token.spec.local) {
+            return Vec::new();
+        }
+        self.permissions(call, Some("anonymous"), call.datacenter())
+    }
+
     /// `None` if ACLs are off.
     fn secret_of<'a>(&'a self, call: &'a ApiCall) -> Option<&'a str> {
         let tokens = self.tokens.as_ref()?;

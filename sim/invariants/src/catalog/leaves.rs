@@ -22,7 +22,7 @@ pub(super) fn violations(
         // A span that ends before its deadline promises nothing.
         let spans = truth.unhealthy_spans().into_iter();
         for bad in spans.filter(|bad| bad.seen_by < bad.to) {
-            let held = availability.syncs_promptly(truth.instance.agent, &(bad.from..bad.seen_by));
+            let held = availability.is_prompt(truth.instance.agent, &(bad.from..bad.seen_by));
             if judges(ID, held) {
                 found.extend(on_servers(seen, history, availability, &truth, &bad));
                 found.extend(in_answers(seen, availability, &truth, &bad));
@@ -44,7 +44,7 @@ fn on_servers(
     let well = seen
         .servers
         .iter()
-        .filter(|server| availability.syncs_promptly(**server, &(bad.from..bad.seen_by)));
+        .filter(|server| availability.is_prompt(**server, &(bad.from..bad.seen_by)));
     let shows = well.filter(|server| {
         history
             .at(history.reached(**server, bad.seen_by))
@@ -78,7 +78,7 @@ fn in_answers(
         observed_read.invoked >= bad.seen_by && observed_read.returned <= bad.to
     };
     let well = |observed_read: &&ObservedRead| {
-        availability.syncs_promptly(observed_read.asked, &(bad.from..observed_read.returned))
+        availability.is_prompt(observed_read.asked, &(bad.from..observed_read.returned))
     };
     let shows = |observed_read: &&ObservedRead| observed_read.lines.contains(&line);
     let reads = seen

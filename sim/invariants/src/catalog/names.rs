@@ -144,7 +144,7 @@ fn named_although_critical(
         .into_iter()
         .filter(|bad| bad.least == CheckStatus::Critical && bad.seen_by < bad.to)
     {
-        let held = |host, to: Nanos| availability.syncs_promptly(host, &(bad.from..to));
+        let held = |host, to: Nanos| availability.is_prompt(host, &(bad.from..to));
         let is_about_it = |lookup: &&ObservedLookup| {
             lookup.service == truth.instance.service
                 && lookup.invoked >= bad.seen_by

@@ -1,7 +1,7 @@
 //! The model of prepared queries.
 
 use super::{StateModel, Versioned, store};
-use muster_model::Index;
+use muster_model::{FormatLevel, Index, Key, NodeName};
 use muster_state::QueryCommand;
 use muster_state::queries::QuerySpec;
 use std::sync::Arc;
@@ -37,12 +37,21 @@ impl StateModel {
             is_template(other) == is_template(query) && other.name.eq_ignore_ascii_case(&query.name)
         };
         let is_named = is_template(query) || !query.name.is_empty();
+        let is_too_new = query.lock().is_some() && self.format() < FormatLevel::ROLES_AND_ZONES;
+
         !has_session
+            || is_too_new
             || is_named
                 && self
                     .queries
                     .iter()
                     .any(|(other, row)| other != id && clashes(&row.spec))
+    }
+
+    /// The node of the session that holds the lock on `key`.
+    pub(crate) fn holder_node(&self, key: &str) -> Option<&NodeName> {
+        let session = self.row(&Key::from(key))?.holder?;
+        Some(&self.sessions.get(&session)?.spec.node)
     }
 
     /// The prepared query with this ID or name, or else the template with the longest matching prefix.

@@ -330,6 +330,26 @@ pub const ALL: &[Planted] = &[
     planted("claimed-repair", "integrity", &["F16-claims-are-true"], 200)
         .with_features()
         .about("the scrub reports a damaged snapshot as repaired, and writes none"),
+    planted("stale-lock-holder", "everything", &["Q1-answer-by-the-model"], 40)
+        .with_features()
+        .about("a query that follows a lock is read stale, and names a former holder"),
+    planted("free-lock-hides-nobody", "everything", &["Q1-answer-by-the-model"], 20)
+        .with_features()
+        .about("a query that follows a lock returns all instances while nobody holds it"),
+    planted("warning-grants-tag", "agents", &["C14-agents-by-the-model"], 20)
+        .about("a check grants its tag while it only warns"),
+    planted("unstored-edit", "agents", &["C14-agents-by-the-model"], 20)
+        .about("an edit of a service is acknowledged, and not written to the disk"),
+    planted("zone-never-spills", "agents", &["C14-agents-by-the-model"], 20)
+        .about("a zone with too few healthy instances keeps all of its callers"),
+    planted("removal-before-lists", "kubernetes", &["Y4-mapped-rows-stay", "Y3-rows-by-the-objects"], 10)
+        .about("the Kubernetes sync removes instances before it has listed the objects"),
+    planted("first-page-as-list", "kubernetes", &["Y3-rows-by-the-objects", "Y4-mapped-rows-stay"], 10)
+        .about("the Kubernetes sync takes the first page of a list for all of it"),
+    planted("ignored-expiry", "kubernetes", &["Y3-rows-by-the-objects"], 20)
+        .about("the Kubernetes sync goes on watching from a version that has expired"),
+    planted("unfenced-sync", "kubernetes", &["Y3-rows-by-the-objects", "Y4-mapped-rows-stay"], 10)
+        .about("a replica of the Kubernetes sync writes after it has lost the lock"),
 ];
 
 /// Faults that older plan files may plant, but that violate no invariant.

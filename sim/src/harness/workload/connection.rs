@@ -195,6 +195,27 @@ impl Connection {
             .await
     }
 
+    /// [`ask`](Self::ask) for the product's own client.
+    pub(crate) async fn ask_for_client(
+        &mut self,
+        request: muster_client::HttpRequest,
+        timeout: Duration,
+    ) -> std::io::Result<muster_client::HttpResponse> {
+        let method = request.method.parse().map_err(std::io::Error::other)?;
+        let reply = self.ask(method, &request.target, request.body.into(), timeout);
+        let reply = reply.await;
+        let reply = reply.map_err(|silence| std::io::Error::other(format!("{silence:?}")))?;
+
+        let header = |name: &str| reply.headers.get(name).and_then(|it| it.to_str().ok());
+        Ok(muster_client::HttpResponse {
+            status: reply.status,
+            index: header("x-consul-index").and_then(|index| index.parse().ok()),
+            error_name: header(muster_model::ErrorKind::HEADER).map(str::to_owned),
+            body: reply.body.to_vec(),
+            ..Default::default()
+        })
+    }
+
     /// [`ask`](Self::ask) with request headers.
     pub async fn ask_with(
         &mut self,

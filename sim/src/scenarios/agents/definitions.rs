@@ -28,7 +28,30 @@ pub(super) fn service(host: HostId, number: usize, rng: &mut Prng) -> Value {
         service["tagged_addresses"] =
             json!({"wan": {"address": format!("198.51.100.{}", host.0), "port": 443}});
     }
+    if rng.chance(200_000) {
+        service["locality"] = json!({"region": "r", "zone": rng.pick(&["a", "b", "c"])});
+    }
     service
+}
+
+/// Two edits of different fields.
+pub(super) fn edits(rng: &mut Prng) -> [Value; 2] {
+    let (field, tag) = (
+        *rng.pick(&["Tags", "AddTags", "RemoveTags"]),
+        *rng.pick(&["a", "b"]),
+    );
+    let value = *rng.pick(&[None, Some("a"), Some("c")]);
+    let [tags, meta, weights] = [
+        json!({field: [tag]}),
+        json!({"Meta": {*rng.pick(&["v", "w"]): value}}),
+        json!({"Weights": {"Passing": rng.within(5..8)}}),
+    ];
+
+    match rng.below(3) {
+        0 => [tags, meta],
+        1 => [meta, weights],
+        _ => [weights, tags],
+    }
 }
 
 /// A check of a service; of the node if `service` is empty.
@@ -47,9 +70,16 @@ pub(super) fn check(service: &str, place: u64, rng: &mut Prng) -> Value {
         check["service_id"] = service.into();
     }
     let (id, notes) = (format!("c{place}{service}"), rng.below(2).to_string());
+
+    // The first service may get `enable_tag_override`, which rules out tag checks.
+    if SERVICES[1..].contains(&service) && rng.chance(300_000) {
+        check["grants_tag"] = "granted".into();
+    } else {
+        check["status"] = STATUSES[status(rng)].into();
+    }
     merged(
         check,
-        json!({"id": id, "name": "check", "notes": notes, "status": STATUSES[status(rng)], "token": TOKEN}),
+        json!({"id": id, "name": "check", "notes": notes, "token": TOKEN}),
     )
 }
 
@@ -89,9 +119,10 @@ pub(super) fn write_files(host: HostId, rng: &mut Prng) -> Value {
     let files = json!({
         "server": host == SERVER, "enable_script_checks": true, "services": services, "checks": checks,
         "node_meta": {"rack": rng.pick(&["a", "b"])}, "member_tags": {"zone": rng.pick(&["a", "b"])},
+        "locality": {"region": "r", "zone": if host == AGENTS[2] { "b" } else { "a" }},
         "dns_config": {
             "only_passing": rng.chance(300_000), "node_ttl": rng.pick(&["0s", "9s"]), "service_ttl": ttls,
-            "srv_weight_factor": rng.pick(&[1, 256]),
+            "srv_weight_factor": rng.pick(&[1, 256]), "prefer": rng.pick(&["", "zone", "host"]),
         },
         "watches": [
             {"type": "service", "service": "web", "passingonly": true, "args": ["service"], "token": TOKEN},

@@ -4,6 +4,7 @@ use super::definitions::{self, SERVICES};
 use super::{AGENTS, AgentOperator, PROMPTLY, SERVER, WEB_TOKEN, targets};
 use crate::harness::run::current_plan;
 use crate::harness::script::{configure, insist, note, request};
+use futures_util::future::join_all;
 use hyper::Method;
 use serde_json::{Value, json};
 use sim_invariants::agent_model::{AgentModel, Expectation, Observable, STATUSES, list, text};
@@ -21,7 +22,7 @@ impl AgentOperator {
     pub(super) async fn operate(&mut self, hosts: &[HostId]) -> Result<(), String> {
         for _ in 0..self.rng.within(2..12) {
             let host = *self.rng.pick(hosts);
-            match self.rng.below(12) {
+            match self.rng.below(13) {
                 0 => {
                     let (target, result) = (
                         self.rng.below(3) as usize,
@@ -40,6 +41,7 @@ impl AgentOperator {
                     self.agent(host).reload(files);
                 }
                 2 | 3 => self.fire(host).await?,
+                4 => self.edit(host).await?,
                 _ => {
                     let mut next = self.agent(host).clone();
                     let (path, body, service) = self.change(host, &mut next);
@@ -164,6 +166,44 @@ impl AgentOperator {
         }
     }
 
+    /// Edits two fields of a service, without a fault at the same time.
+    async fn edit(&mut self, host: HostId) -> Result<(), String> {
+        let id = *self.rng.pick(&SERVICES);
+        let path = format!("agent/service/{id}");
+        let edits = definitions::edits(&mut self.rng);
+
+        let agent = &self.model.agents[&host];
+        let Some(service) = agent.services.get(id) else {
+            return Ok(());
+        };
+        let is_of_web = service.fields["name"] == "web";
+        let is_refused = agent.is_owned_by_file(id);
+
+        if !is_refused && self.rng.chance(400_000) {
+            let response = self.send(host, Method::PATCH, &path, &edits[0], is_of_web);
+            if response.await?.is_some() {
+                self.agent(host).edit_service(id, &edits[0]);
+            }
+        } else if self.fault.is_none() {
+            let patches = edits
+                .iter()
+                .map(|edit| request(host, Method::PATCH, &path, edit));
+
+            for (edit, response) in edits.iter().zip(join_all(patches).await) {
+                match (response?, is_refused) {
+                    ((409, _), true) => {}
+                    ((200, _), false) => self.agent(host).edit_service(id, edit),
+                    ((status, text), _) => {
+                        return Err(format!(
+                            "{host} answers PATCH {path} {edit} with {status} {text}"
+                        ));
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// Fires an event, and sends a query to the same recipients. An agent applies the scope when the event arrives, so
     /// under a fault the scope is one that cannot change.
     async fn fire(&mut self, host: HostId) -> Result<(), String> {
@@ -175,10 +215,9 @@ impl AgentOperator {
                 agent.tags.get("zone").is_some_and(|zone| zone == "a")
             }),
             ("service=web&tag=b", |_, agent| {
-                agent
-                    .services
-                    .values()
-                    .any(|it| it.fields["name"] == "web" && it.fields["tags"][1] == "b")
+                agent.services.values().any(|it| {
+                    it.fields["name"] == "web" && list(&it.fields["tags"]).any(|tag| tag == "b")
+                })
             }),
         ];
         let ((scope, selects), payload) = (
@@ -225,11 +264,22 @@ impl AgentOperator {
         .check(&responses)
     }
 
-    /// Returns the response, or `None` if a fault made the agent reject the request. Unless the request concerns only
-    /// the service `web`, that service's token must be denied first.
     async fn put(
         &mut self,
         host: HostId,
+        path: &str,
+        body: &Value,
+        is_of_web: bool,
+    ) -> Result<Option<Value>, String> {
+        self.send(host, Method::PUT, path, body, is_of_web).await
+    }
+
+    /// Returns the response, or `None` if a fault made the agent reject the request. Unless the request concerns only
+    /// the service `web`, that service's token must be denied first.
+    async fn send(
+        &mut self,
+        host: HostId,
+        method: Method,
         path: &str,
         body: &Value,
         is_of_web: bool,
@@ -240,14 +290,14 @@ impl AgentOperator {
                 "{path}{}token={WEB_TOKEN}",
                 if path.contains('?') { '&' } else { '?' }
             );
-            if request(host, Method::PUT, &path, body).await?.0 != 403 {
-                return Err(format!("{host} does not deny PUT {path} {body}"));
+            if request(host, method.clone(), &path, body).await?.0 != 403 {
+                return Err(format!("{host} does not deny {method} {path} {body}"));
             }
         }
         let fails_in =
             matches!(self.fault, Some(Fault::WriteErrors(..))).then(|| self.rng.below(12));
         world::with(|w| w.host(host).disk_state.hardware.fails_in = fails_in);
-        let response = request(host, Method::PUT, path, body).await;
+        let response = request(host, method.clone(), path, body).await;
         world::with(|w| w.host(host).disk_state.hardware.fails_in = None);
         match response? {
             (200, response) => Ok(Some(response)),
@@ -266,7 +316,7 @@ impl AgentOperator {
                 Ok(None)
             }
             (status, response) => Err(format!(
-                "{host} answers PUT {path} {body} with {status} {response}"
+                "{host} answers {method} {path} {body} with {status} {response}"
             )),
         }
     }

@@ -35,7 +35,7 @@ const UNSENT: &[(&str, &[&str])] = &[
     ]),
     ("a scenario with a script sends it", &[
         "GET agent/self", "PUT agent/tags", "PUT event/fire/*", "GET event/list", "GET explain/*", "GET status/leader",
-        "GET internal/ui/services",
+        "GET internal/ui/services", "PATCH agent/service/*", "?prefer",
     ]),
     ("it becomes the same command or call as one that is sent", &[
         "PUT acl/auth-method/*", "PUT agent/check/fail/*", "PUT agent/check/pass/*", "PUT agent/check/warn/*",
@@ -51,6 +51,7 @@ const UNSENT: &[(&str, &[&str])] = &[
     ("it concerns one process, and no other agent sees it", &[
         "GET /", "GET /debug/*", "GET agent/host", "GET agent/log-level", "PUT agent/log-level", "GET agent/metrics",
         "GET agent/monitor", "GET agent/proxies", "PUT agent/proxies", "PUT agent/token/*", "GET agent/version",
+        "GET status/ready",
     ]),
     ("its response is a constant", &[
         "GET acl/templated-*", "POST acl/templated-*", "POST agent/connect/*", "GET agent/connect/*",

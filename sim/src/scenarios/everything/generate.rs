@@ -214,6 +214,7 @@ fn add_clients(plan: &mut Plan, rng: &mut Prng) {
     });
     probes::add_prober(plan, has_acls);
     add_readers_of_one_list(plan, client, has_acls);
+    probes::add_switchovers(plan, has_acls);
 }
 
 /// In some plans, clients of one agent poll and watch the same list with several tokens. So they share its view, and
@@ -340,9 +341,11 @@ fn lone_faults(plan: &Plan, client: HostId, rng: &mut Prng) -> Vec<ScheduledFaul
     };
     let repeated = |lasts: Duration, every: Duration, fault: Fault| {
         (0..3)
-            .map(|n| ScheduledFault {
-                at: at + every * n,
-                lasts,
+            .map(|n| at + every * n)
+            .filter(|at| *at < plan.storm)
+            .map(|at| ScheduledFault {
+                at,
+                lasts: lasts.min(plan.storm - at),
                 fault: fault.clone(),
             })
             .collect::<Vec<_>>()

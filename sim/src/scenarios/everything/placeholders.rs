@@ -111,6 +111,11 @@ fn value(name: &str, argument: &str, state: &State) -> Option<String> {
         "session" => {
             or_unknown(nth(state.sessions().iter(), number).map(|session| session.id.to_string()))
         }
+        "session-on" => {
+            let mut sessions = state.sessions().iter();
+            let own = sessions.find(|session| session.spec.node.as_str() == argument);
+            or_unknown(own.map(|session| session.id.to_string()))
+        }
         "holder" => or_unknown(
             state
                 .kv()

@@ -40,21 +40,9 @@ impl AgentTransport for SimTransport {
     type Runtime = Sim;
 
     async fn send(&self, request: HttpRequest, timeout: Duration) -> io::Result<HttpResponse> {
-        let method = request.method.parse().map_err(io::Error::other)?;
-        let reply = Connection::new(self.0)
-            .ask(method, &request.target, request.body.into(), timeout)
-            .await;
-        let reply = reply.map_err(|silence| io::Error::other(format!("{silence:?}")))?;
-        let index = reply
-            .headers
-            .get("x-consul-index")
-            .and_then(|index| index.to_str().ok()?.parse().ok());
-        Ok(HttpResponse {
-            status: reply.status,
-            index,
-            body: reply.body.to_vec(),
-            ..HttpResponse::default()
-        })
+        Connection::new(self.0)
+            .ask_for_client(request, timeout)
+            .await
     }
 }
 

@@ -80,6 +80,13 @@ impl<R: Runtime> Federation<'_, R> {
         let Rows::Explained(Ok(resolved)) = &*explained.answer.rows else {
             return Ok(found);
         };
+
+        // The query has just been replaced by one that follows a lock. The caller's empty result proves nothing.
+        if resolved.spec.lock().is_some() {
+            found.silent = 1;
+            return Ok(found);
+        }
+
         let options = ReadOptions {
             requester: Secret::given(&resolved.spec.token)
                 .map_or_else(|| requester.clone(), Requester::Token),

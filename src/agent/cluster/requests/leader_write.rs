@@ -60,6 +60,7 @@ impl<'a, R: Runtime> LeaderWrite<'a, R> {
         {
             query.choose_dialect(self.router.format_in_force());
         }
+        command.drop_tag_checks_below(self.router.format_in_force());
 
         if reached("write-awaits-format", self.awaits_format(command.needs())) {
             return AttemptEnd::NotTaken;

@@ -107,6 +107,10 @@ impl<'a, R: Runtime> RoutedRead<'a, R> {
         };
 
         match source {
+            // A restarted server that is cut off from its leader would never catch up.
+            ReadSource::NobodyYet if router.detours.via().is_some() => {
+                self.revise().mode = ReadMode::Default;
+            }
             ReadSource::NobodyYet => return None,
             ReadSource::OwnState { last_contact } => return Some(ReadMethod::Stale(last_contact)),
             // The leader would serve a stale read without confirming its leadership.
@@ -340,7 +344,17 @@ impl<R: Runtime> RoutedRequest for RoutedRead<'_, R> {
         {
             return end;
         }
-        self.answer_here(self.query, deadline).await
+        let end = self.answer_here(self.query, deadline).await;
+
+        // Only the result tells whether a prepared query follows a lock. A stale one could name a former holder.
+        if let (ReadMethod::Stale(_), AttemptEnd::Done(Ok(answered))) = (self.method, &end)
+            && answered.answer.rows.followed_lock().is_some()
+            && !is_planted("stale-lock-holder")
+        {
+            self.revise().mode = ReadMode::Default;
+            return AttemptEnd::Outdated;
+        }
+        end
     }
 
     async fn send(&mut self, hop: Hop, deadline: Instant) -> AttemptEnd<Answered> {

@@ -34,7 +34,7 @@ pub(super) fn config_entries<B: Backend>(
     let name = call.name();
     let (kind, name) = name.split_once('/').unwrap_or((&name, ""));
     match (call.verb, name) {
-        (Verb::Put | Verb::Post, _) => Err(ApiError::internal(
+        (Verb::Put | Verb::Post | Verb::Patch, _) => Err(ApiError::internal(
             "Config entries belong to a service mesh, which this agent does not have",
         )),
         _ if kind.is_empty() => Err(ApiError::new(404, "Must provide a kind")),

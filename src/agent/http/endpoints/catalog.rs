@@ -137,6 +137,12 @@ pub(super) fn write_service_names(to: &mut Document, names: &[(Arc<str>, Vec<Arc
 async fn service<R: Runtime, B: Backend>(
     call: &RequestContext<'_, B>,
 ) -> Result<HttpReply, ApiError> {
+    if call.params.has("prefer") {
+        return Err(ApiError::bad_request(
+            "Invalid parameter prefer: it needs the health of instances, so use /v1/health/service/",
+        ));
+    }
+
     let options = call.catalog_options()?;
     let choice = call.tagged_choice(RowShape::CatalogServices)?;
     let service = call.needed("Missing service name")?;

@@ -75,6 +75,7 @@ async fn service<R: Runtime, B: Backend>(
 ) -> Result<HttpReply, ApiError> {
     let options = call.catalog_options()?;
     let choice = call.healthy_choice()?;
+    let preference = call.preference()?;
     let service = call.needed("Missing service name")?;
     if call.params.has("stream") {
         return Box::pin(super::list_stream::follow::<R, B>(
@@ -84,9 +85,13 @@ async fn service<R: Runtime, B: Backend>(
         ))
         .await;
     }
-    let (rows, reported) = call
+    let (mut rows, reported) = call
         .ask_list::<R>(Query::HealthService { service, choice }, options)
         .await?;
+    if let Some(preference) = preference {
+        preference.narrow(&mut rows);
+    }
+
     let reported = if call.params.value("near").is_some() {
         reported.via_blocking_query()
     } else {

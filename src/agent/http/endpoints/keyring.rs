@@ -18,7 +18,7 @@ pub(super) async fn keyring<R: Runtime, B: Backend>(
     body: ApiBody,
 ) -> Result<HttpReply, ApiError> {
     let change: Option<ChangeOfKey> = match verb {
-        Verb::Get => None,
+        Verb::Get | Verb::Patch => None,
         Verb::Post => Some(KeyringChange::Install),
         Verb::Put => Some(KeyringChange::Use),
         Verb::Delete => Some(KeyringChange::Remove),

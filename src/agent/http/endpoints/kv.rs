@@ -34,7 +34,8 @@ pub(super) async fn answer<R: Runtime, B: Backend>(
     match call.verb {
         Verb::Get => lookup::<R, B>(call).await,
         Verb::Put => Box::pin(put::<R, B>(call, body)).await,
-        Verb::Delete | Verb::Post => Box::pin(delete(call)).await,
+        Verb::Delete => Box::pin(delete(call)).await,
+        Verb::Post | Verb::Patch => unreachable!("the route has no such method"),
     }
 }
 

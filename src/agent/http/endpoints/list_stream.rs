@@ -7,6 +7,7 @@ use super::RequestContext;
 use super::catalog::write_service_names;
 use super::health::write_instances;
 use super::history::{AGAIN, ALIVE, event_stream, never_reached};
+use super::rows::RequestPreference;
 use crate::http::documents::{DocumentDraft, DocumentForm, Documents};
 use crate::http::reply::{self, HttpReply};
 use crate::http::{Backend, QueryAnswer};
@@ -34,6 +35,7 @@ struct ListFollower<B> {
     client: IpAddr,
     query: Query,
     options: ReadOptions,
+    preference: Option<RequestPreference>,
     /// The client has the list as of this index; 0 if it has none.
     cursor: Index,
     /// The list at `cursor`, if known. Its rows are shared with the state.
@@ -77,6 +79,7 @@ pub(super) async fn follow<R: Runtime, B: Backend>(
         client: call.peer,
         query,
         options,
+        preference: call.preference()?,
         cursor,
         sent: None,
         first: Some(first.clone()),
@@ -138,7 +141,11 @@ impl<B: Backend> ListFollower<B> {
             );
             (self.cursor, self.sent) = (0, None);
         }
-        let rows = answer.rows;
+        let mut rows = answer.rows;
+        if let Some(preference) = &self.preference {
+            preference.narrow(&mut rows);
+        }
+
         // The client's list may have included this agent's local check results, which its index does not reflect.
         let may_be_old =
             self.options.cached.is_some() || matches!(self.options.mode, ReadMode::Stale { .. });

@@ -10,7 +10,7 @@ use muster_acl::{Resource, Rights};
 use muster_api::ApiError;
 use muster_api::catalog::EmptyList;
 use muster_api::document::Document;
-use muster_api::health::write_check;
+use muster_api::health::write_check_granting;
 use muster_api::json::to_vec;
 use muster_api::local::{HealthCheckShape, ServiceHealthShape, ServiceShape};
 use muster_api::read::ReadOptions;
@@ -84,13 +84,14 @@ pub(super) async fn checks<R: Runtime, B: Backend>(
 ) -> Result<HttpReply, ApiError> {
     let choice = choice(call, RowShape::Checks, "")?;
     let (view, node) = (call.backend.local(), call.backend.node_name().clone());
-    let all = view.checks.len();
+    let all = view.checks.len() + view.tag_checks.len();
 
     // A row copies its service, so each is built only while it is looked at.
     let (is_slow, sees) = (choice.may_be_slow(), rights.clone());
     let choose = move || {
         let chooser = choice.ready(RowShape::Checks);
-        let mut checks: Vec<_> = view.checks.values().cloned().collect();
+        let mut checks = Vec::from_iter(view.all_checks().map(|(_, check)| check.clone()));
+        checks.sort_by(|one, other| one.definition.id.cmp(&other.definition.id));
         checks.retain(|check| sees_local_check(check, &view, &node, &sees));
         let visible = checks.len();
 
@@ -108,7 +109,8 @@ pub(super) async fn checks<R: Runtime, B: Backend>(
     let writing = call.write_document::<R>(checks.len(), move |to| {
         let checks = checks.iter().map(|it| (it.definition.id.as_str(), it));
         to.object(checks, |to, check| {
-            write_check(to, &check_row(&node, &view, check), EmptyList::List);
+            let tag = check.definition.grants_tag.as_deref();
+            write_check_granting(to, &check_row(&node, &view, check), tag, EmptyList::List);
         });
     });
     Ok(partly(writing.await?, rights, visible, all))
@@ -153,15 +155,23 @@ pub(super) async fn service<R: Runtime, B: Backend>(
             .ok_or_else(|| ApiError::new(404, format!("unknown service ID: {id}")))?;
         let hash = content_hash(&found.spec);
         if hash != known || !changed::<R, B>(call, &rights, &mut views, over.as_mut()).await {
-            let shape = ServiceShape::new(&found.spec, call.backend.datacenter()).with_hash(&hash);
-            let mut reply = reply::json(call.layout, &shape);
-            reply.headers_mut().insert(
-                CONTENT_HASH,
-                HeaderValue::from_str(&hash).expect("hex digits"),
-            );
-            return Ok(reply);
+            return Ok(hashed_service(call, found));
         }
     }
+}
+
+/// A service with its `ContentHash`.
+pub(super) fn hashed_service<B: Backend>(
+    call: &RequestContext<'_, B>,
+    service: &LocalService,
+) -> HttpReply {
+    let hash = content_hash(&service.spec);
+    let shape = ServiceShape::new(&service.spec, call.backend.datacenter()).with_hash(&hash);
+
+    let mut reply = reply::json(call.layout, &shape);
+    let hash = HeaderValue::from_str(&hash).expect("hex digits");
+    reply.headers_mut().insert(CONTENT_HASH, hash);
+    reply
 }
 
 /// Waits for a new view or the next token check. Returns `false` at the timeout or when the server drains.

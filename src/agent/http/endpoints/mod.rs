@@ -138,6 +138,7 @@ async fn answer_other<R: Runtime, B: Backend>(
         Endpoint::Profile => profile::answer::<R, B>(call).await,
         Endpoint::StatusLeader => status::leader(call).await,
         Endpoint::StatusPeers => status::peers(call).await,
+        Endpoint::StatusReady => status::ready(call).await,
         Endpoint::AgentSelf => agent::itself(call).await,
         Endpoint::AgentMembers => agent::members::<R, B>(call).await,
         Endpoint::AgentTags => member_tags::answer::<R, B>(call, body).await,
@@ -152,6 +153,9 @@ async fn answer_other<R: Runtime, B: Backend>(
         Endpoint::AgentProxies => proxy::answer::<R, B>(call, body).await,
         Endpoint::AgentReload => agent::reload::<R, B>(call, body).await,
         Endpoint::AgentServices => local::services::<R, B>(call, &call.rights().await?).await,
+        Endpoint::AgentService if call.verb == Verb::Patch => {
+            registration::edit_service::<R, B>(call, body).await
+        }
         Endpoint::AgentService => local::service::<R, B>(call).await,
         Endpoint::AgentServiceRegister => registration::register_service::<R, B>(call, body).await,
         Endpoint::AgentServiceDeregister => registration::deregister_service(call).await,

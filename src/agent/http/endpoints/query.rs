@@ -14,7 +14,7 @@ use muster_api::catalog::EmptyList;
 use muster_api::document::Document;
 use muster_api::query::{self, QueryPath, write_query};
 use muster_api::{ApiError, number};
-use muster_model::{Datacenter, NodeId};
+use muster_model::{CheckStatus, Datacenter, NodeId, NodeName};
 use muster_query::{Execution, NotExecuted, PreparedResult, Query, ReadOptions, Rows};
 use muster_runtime::Runtime;
 use muster_state::{Command, QueryCommand};
@@ -33,7 +33,7 @@ pub(super) async fn all<R: Runtime, B: Backend>(
 ) -> Result<HttpReply, ApiError> {
     match call.verb {
         Verb::Get => list::<R, B>(call, None).await,
-        Verb::Post | Verb::Put | Verb::Delete => create::<R, B>(call, body).await,
+        Verb::Post | Verb::Put | Verb::Delete | Verb::Patch => create::<R, B>(call, body).await,
     }
 }
 
@@ -46,7 +46,7 @@ pub(super) async fn one<R: Runtime, B: Backend>(
     match (QueryPath::of(&name), call.verb) {
         (QueryPath::Itself(id), Verb::Get) => list::<R, B>(call, Some(query::id(id)?)).await,
         (QueryPath::Itself(id), Verb::Put) => update::<R, B>(call, id, body).await,
-        (QueryPath::Itself(id), Verb::Delete | Verb::Post) => {
+        (QueryPath::Itself(id), Verb::Delete) => {
             let command = QueryCommand::Delete { id: query::id(id)? };
             change(call, command)
                 .await
@@ -54,7 +54,7 @@ pub(super) async fn one<R: Runtime, B: Backend>(
         }
         (QueryPath::Execute(name), Verb::Get) => execute::<R, B>(call, name).await,
         (QueryPath::Explain(name), Verb::Get) => explain(call, name).await,
-        (QueryPath::Execute(_) | QueryPath::Explain(_), verb) => {
+        (_, verb) => {
             let mut refused = reply::text(
                 StatusCode::METHOD_NOT_ALLOWED,
                 format!("method {} not allowed", verb.as_str()),
@@ -190,8 +190,10 @@ async fn execute<R: Runtime, B: Backend>(
     name: &str,
 ) -> Result<HttpReply, ApiError> {
     let options = options_of(call)?;
+    let (limit, preference) = (limit(call)?, call.preference()?);
     let execution = Execution {
-        limit: limit(call)?,
+        // A preference must count all instances.
+        limit: if preference.is_some() { 0 } else { limit },
         near: call.params.value("near").unwrap_or_default().to_owned(),
         agent: call.backend.node_name().as_str().to_owned(),
         client: call.client().to_string(),
@@ -236,6 +238,18 @@ async fn execute<R: Runtime, B: Backend>(
             );
         }
     }
+    if let Some(preference) = preference {
+        // The query has judged their health.
+        let preferred = preference.among(&found.instances, CheckStatus::Critical);
+        if let Some(preferred) = preferred.filter(|_| failovers == 0) {
+            found.instances = preferred;
+        }
+        if limit > 0 {
+            let limit = usize::try_from(limit).unwrap_or(usize::MAX);
+            found.instances.change(|rows| rows.truncate(limit));
+        }
+    }
+
     let of_nodes =
         Datacenter::parse(&datacenter).unwrap_or_else(|_| call.backend.datacenter().clone());
     let meta = answered.clone();
@@ -257,6 +271,13 @@ async fn execute<R: Runtime, B: Backend>(
         to.text(&datacenter);
         to.raw(",\"Failovers\":");
         to.number(failovers);
+        if let Some(lock) = &found.lock {
+            to.raw(",\"Lock\":{\"Key\":");
+            to.text(&lock.key);
+            to.raw(",\"Node\":");
+            to.text(lock.holder.as_ref().map_or("", NodeName::as_str));
+            to.raw("}");
+        }
         write_meta(to, &meta);
         Some(())
     });

@@ -1,6 +1,7 @@
 //! Writes to the agent's own services and checks, below `/v1/agent/`.
 
 use super::RequestContext;
+use super::local::hashed_service;
 use crate::http::authorize::token;
 use crate::http::backend::Backend;
 use crate::http::body::ApiBody;
@@ -9,11 +10,11 @@ use crate::node::local::NotStored;
 use hyper::StatusCode;
 use hyper::header::HeaderValue;
 use muster_api::ApiError;
-use muster_api::definition::{check_from_json, service_from_json};
+use muster_api::definition::{check_from_json, edit_from_json, service_from_json};
 use muster_api::limit::BodyLimit;
 use muster_api::local::{HeartbeatBody, parse_heartbeat};
 use muster_model::{CheckStatus, Secret, quote};
-use muster_node::access::{authorize_local, unknown_target};
+use muster_node::access::{authorize_local, local_service, unknown_target};
 use muster_node::local::{LocalChange, LocalError, Maintenance, OtherChecks};
 use muster_runtime::Runtime;
 
@@ -49,6 +50,32 @@ pub(super) async fn register_service<R: Runtime, B: Backend>(
         },
     )
     .await
+}
+
+/// `PATCH /v1/agent/service/:id`. It responds with the service, as a read does.
+pub(super) async fn edit_service<R: Runtime, B: Backend>(
+    call: &RequestContext<'_, B>,
+    body: ApiBody,
+) -> Result<HttpReply, ApiError> {
+    call.check_namespace()?;
+    let id = call.needed("Missing service ID")?;
+    let edit = Box::new(edit_from_json(&call.body::<R>(body, MAX_BODY).await?)?);
+    let unknown = || ApiError::new(404, format!("unknown service ID: {id}"));
+
+    let change = LocalChange::EditService {
+        id: id.clone(),
+        edit,
+    };
+    match if_allowed(call, change).await? {
+        Ok(None) => {}
+        Err(LocalError::UnknownService(_)) => return Err(unknown()),
+        other => return finish(other),
+    }
+
+    // Meanwhile the ID may have been deregistered, or been given to a service that the token may not read.
+    let (view, rights) = (call.backend.local(), call.rights().await?);
+    let service = local_service(&view, &id, &rights).ok().flatten();
+    Ok(hashed_service(call, service.ok_or_else(unknown)?))
 }
 
 pub(super) async fn register_check<R: Runtime, B: Backend>(
@@ -226,9 +253,17 @@ fn finish(done: Result<Option<NotStored>, LocalError>) -> Result<HttpReply, ApiE
         Err(LocalError::UnknownCheck(id)) => {
             Err(ApiError::internal(LocalError::NoTtl(id).to_string()))
         }
-        Err(error @ (LocalError::CheckIdTaken { .. } | LocalError::UnsupportedCheck(_))) => {
-            Err(ApiError::bad_request(error.to_string()))
-        }
+        Err(
+            error @ (LocalError::CheckIdTaken { .. }
+            | LocalError::UnsupportedCheck(_)
+            | LocalError::InvalidTagCheck { .. }
+            | LocalError::InvalidEdit(_)),
+        ) => Err(ApiError::bad_request(error.to_string())),
+        Err(
+            error @ (LocalError::ContentChanged { .. }
+            | LocalError::OwnedByFile { .. }
+            | LocalError::OwnedByContainer { .. }),
+        ) => Err(ApiError::new(409, error.to_string())),
         Err(error) => Err(ApiError::internal(error.to_string())),
     }
 }

@@ -4,10 +4,10 @@ use super::RequestContext;
 use crate::http::reply::{self, HttpReply};
 use crate::http::{Backend, QueryAnswer, QueryBackend};
 use muster_api::ApiError;
-use muster_model::NodeName;
+use muster_model::{CheckStatus, NodeName, Preference};
 use muster_query::{
-    HealthFilter, Query, ROW_BYTES, ReadMode, ReadOptions, RowFilter, RowShape, Rows, SharedRows,
-    sort_by_distance,
+    CallerPlace, HealthFilter, InstanceList, Query, ROW_BYTES, ReadMode, ReadOptions, RowFilter,
+    RowShape, Rows, SharedRows, sort_by_distance,
 };
 use muster_runtime::Runtime;
 use std::collections::BTreeSet;
@@ -40,7 +40,42 @@ impl PreparedAnswer {
     }
 }
 
+/// The `prefer` of a request.
+#[derive(Clone)]
+pub(super) struct RequestPreference {
+    place: CallerPlace,
+    preference: Preference,
+}
+
+impl RequestPreference {
+    /// Drops the instances outside the preferred scope.
+    pub(super) fn narrow(&self, rows: &mut SharedRows) {
+        if let Rows::Instances(instances) = &**rows
+            && let Some(preferred) = self.among(instances, CheckStatus::Warning)
+        {
+            *rows = Rows::Instances(preferred).into();
+        }
+    }
+
+    /// See [`InstanceList::preferred`].
+    pub(super) fn among(&self, list: &InstanceList, worst: CheckStatus) -> Option<InstanceList> {
+        list.preferred(&self.place, self.preference, worst)
+    }
+}
+
 impl<B: Backend> RequestContext<'_, B> {
+    /// `None` without `prefer`, and for another datacenter, which has neither this agent's node nor its zone.
+    pub(super) fn preference(&self) -> Result<Option<RequestPreference>, ApiError> {
+        let preference = muster_api::health::preference(self.params)?;
+        let preference =
+            preference.filter(|_| self.asked_datacenter() == *self.backend.datacenter());
+
+        Ok(preference.map(|preference| RequestPreference {
+            place: self.settings.place.clone(),
+            preference,
+        }))
+    }
+
     /// The options of a catalog read. Without an explicit mode, the configuration may allow a stale answer.
     pub(super) fn catalog_options(&self) -> Result<ReadOptions, ApiError> {
         let options = self.read_options()?;

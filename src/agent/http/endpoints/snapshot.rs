@@ -22,7 +22,7 @@ pub(super) async fn answer<R: Runtime, B: Backend>(
 ) -> Result<HttpReply, ApiError> {
     match call.verb {
         Verb::Get => save::<R, B>(call).await,
-        Verb::Put | Verb::Post | Verb::Delete => restore::<R, B>(call, body).await,
+        Verb::Put | Verb::Post | Verb::Delete | Verb::Patch => restore::<R, B>(call, body).await,
     }
 }
 

@@ -27,6 +27,7 @@ fn check(
         deregister_after: None,
         output_limit: None,
         token: String::new(),
+        grants_tag: None,
     };
     let check = LocalCheck {
         definition: Arc::new(definition),
@@ -47,6 +48,7 @@ fn service(id: &str, name: &str, port: i64) -> (Arc<str>, Arc<LocalService>) {
         id.into(),
         Arc::new(LocalService {
             spec,
+            granted_tags: 0,
             origin: RegistrationOrigin::Api,
             token: String::new(),
         }),
@@ -65,6 +67,7 @@ fn view() -> LocalView {
         ]
         .into_iter()
         .collect(),
+        ..LocalView::default()
     }
 }
 

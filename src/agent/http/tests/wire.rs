@@ -42,6 +42,10 @@ pub(super) fn settings() -> HttpSettings {
         writers: vec![],
         discovery_max_stale: None,
         coordinates: true,
+        place: muster_query::CallerPlace::new(
+            muster_model::NodeName::parse("n1").unwrap(),
+            Default::default(),
+        ),
         allow_unprintable: false,
     }
 }

@@ -33,7 +33,7 @@ type Followers = BTreeSet<(CheckId, String)>;
 /// The followed nodes, by lower-case name and token.
 fn followed(view: &LocalView, own: &NodeName) -> BTreeMap<(String, Option<Secret>), Followers> {
     let mut nodes: BTreeMap<(String, Option<Secret>), Followers> = BTreeMap::new();
-    for (id, check) in &view.checks {
+    for (id, check) in view.all_checks() {
         if let Some(AliasTarget::Elsewhere { node, service }) =
             alias_target(&check.definition.probe, own)
         {
@@ -58,7 +58,11 @@ fn followed(view: &LocalView, own: &NodeName) -> BTreeMap<(String, Option<Secret
 /// Whether an alias check or a service's token changed. It compares only the differing entries.
 fn may_follow_others(before: &LocalView, now: &LocalView, own: &NodeName) -> bool {
     let is_alias = |probe| alias_target(probe, own).is_some();
-    let checks = before.checks.diff(&now.checks).any(|item| match item {
+    let mut changes = before
+        .checks
+        .diff(&now.checks)
+        .chain(before.tag_checks.diff(&now.tag_checks));
+    let checks = changes.any(|item| match item {
         DiffItem::Add(_, check) | DiffItem::Remove(_, check) => is_alias(&check.definition.probe),
         DiffItem::Update { old, new } => {
             is_alias(&old.1.definition.probe) || is_alias(&new.1.definition.probe)

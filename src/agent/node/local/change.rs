@@ -153,6 +153,7 @@ impl<R: Runtime> LocalAgent<R> {
             | LocalChange::DeregisterCheck { .. }
             | LocalChange::Heartbeat { .. }
             | LocalChange::ServiceMaintenance { .. }
+            | LocalChange::EditService { .. }
             | LocalChange::NodeMaintenance(_) => &[],
         };
         if let Some(why) = checks.iter().find_map(|it| refusal_of_probe(&it.probe)) {

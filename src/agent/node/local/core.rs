@@ -419,6 +419,15 @@ impl<T> LocalCore<T> {
             return Ok(None);
         }
 
+        // A tag check has no stored status, and no row of its own.
+        if let Some(check) = self.view().tag_checks.get(id.as_str()) {
+            let service = TouchedRegistration::Service(check.definition.service_id.as_str().into());
+            return Ok(Some(StatusTurn {
+                kept: None,
+                attempted: self.attempted(vec![service]),
+            }));
+        }
+
         let kept = self.unkept.as_mut().map(|waiting| {
             let (kept, written) = oneshot::channel();
             // A hung disk must not accumulate waiters that have given up.
@@ -431,7 +440,7 @@ impl<T> LocalCore<T> {
     }
 
     fn status(&self, check: &str) -> Option<CheckStatus> {
-        self.view().checks.get(check).map(|check| check.status)
+        self.view().any_check(check).map(|check| check.status)
     }
 
     /// The waiters for the states that [`LocalCore::take_states`] returned in the same step. Drop them after the write.

@@ -287,17 +287,13 @@ impl<R: Runtime> RegistrationDriver<R> {
     ) -> Result<(Index, Reply), Refusal> {
         let mut denials = Vec::new();
         for writer in self.writers(command, token) {
-            match self
-                .router
-                .write(
-                    &writer,
-                    Command::Ordered {
-                        order: order.clone(),
-                        command: command.clone(),
-                    },
-                )
-                .await
-            {
+            let mut ordered = Command::Ordered {
+                order: order.clone(),
+                command: command.clone(),
+            };
+            ordered.drop_tag_checks_below(self.router.format_in_force());
+
+            match self.router.write(&writer, ordered).await {
                 Err(denial) if denial.is_denial() => denials.push(denial.to_string()),
                 done => return done,
             }

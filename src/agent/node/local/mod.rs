@@ -316,7 +316,9 @@ impl<R: Runtime> LocalAgent<R> {
     fn show(&self, view: &LocalView) {
         let shown = self.0.view.load();
         let same_services = shown.services.ptr_eq(&view.services);
-        if same_services && shown.checks.ptr_eq(&view.checks) {
+        let same_checks =
+            shown.checks.ptr_eq(&view.checks) && shown.tag_checks.ptr_eq(&view.tag_checks);
+        if same_services && same_checks {
             return;
         }
         let view = Arc::new(view.clone());

@@ -35,13 +35,16 @@ fn read_own<D: Disk>(
     consuls: &mut Vec<(RecordFile, Vec<u8>)>,
 ) -> io::Result<Vec<StoredRecord>> {
     let mut records = Vec::new();
-    for folder in RecordFolder::ALL {
+    for folder in RecordFolder::ALL
+        .into_iter()
+        .chain([RecordFolder::TagChecks])
+    {
         for name in disk.list(folder.path())? {
             let path = format!("{}/{name}", folder.path());
             let bytes = disk
                 .read(&path)
                 .map_err(|error| io::Error::new(error.kind(), format!("{path}: {error}")))?;
-            if is_consuls(&name, &bytes) {
+            if folder != RecordFolder::TagChecks && is_consuls(&name, &bytes) {
                 consuls.extend(
                     (!name.ends_with("tmp")).then_some((RecordFile { folder, name }, bytes)),
                 );
@@ -70,6 +73,17 @@ pub(super) fn create_directories<D: Disk>(disk: &D) -> io::Result<()> {
     RecordFolder::ALL
         .iter()
         .try_for_each(|folder| disk.create_dir(folder.path()))
+}
+
+/// Creates the directory of tag checks if one of `changes` needs it. An agent without any starts on a full disk too.
+async fn create_tag_check_directory<D: Disk>(disk: &D, changes: &[&FileChange]) -> io::Result<()> {
+    let needs_it = |change: &&FileChange| matches!(change, FileChange::Write { file, .. } if file.folder == RecordFolder::TagChecks);
+
+    if changes.iter().any(needs_it) {
+        disk.create_dir(RecordFolder::TagChecks.path())?;
+        disk.sync_dir("").await?;
+    }
+    Ok(())
 }
 
 /// Makes all changes durable. If one fails, all are rolled back as far as the disk allows. Returns the changes that
@@ -179,6 +193,8 @@ fn stages_of(steps: Vec<Vec<&FileChange>>) -> Vec<Vec<Vec<&FileChange>>> {
 
 /// Makes the contents of changes of different files durable, beside those files.
 async fn prepare<D: Disk>(disk: &D, changes: &[&FileChange]) -> io::Result<()> {
+    create_tag_check_directory(disk, changes).await?;
+
     let contents = Vec::from_iter(changes.iter().filter_map(|change| match change {
         FileChange::Write { bytes, .. } => Some((unfinished_path_of(change), bytes)),
         FileChange::Remove(_) => None,
@@ -225,6 +241,8 @@ fn discard<D: Disk>(disk: &D, changes: &[&FileChange]) {
 
 /// Makes one change durable.
 pub(super) async fn make<D: Disk>(disk: &D, change: &FileChange) -> io::Result<()> {
+    create_tag_check_directory(disk, &[change]).await?;
+
     let path = path_of(change);
     match change {
         FileChange::Write { bytes, .. } => replace_file(disk, &path, bytes).await,

@@ -79,6 +79,7 @@ fn check(id: &str, service: &str, probe: Probe) -> CheckDefinition {
         deregister_after: None,
         output_limit: None,
         token: String::new(),
+        grants_tag: None,
     }
 }
 

@@ -85,6 +85,7 @@ impl UnstoredFiles {
         let definition_bytes = match &change {
             LocalChange::RegisterService { definition, .. } => codec::encoded_length(definition),
             LocalChange::RegisterCheck { definition } => codec::encoded_length(definition),
+            LocalChange::EditService { edit, .. } => edit.bytes(),
             _ => 0,
         };
         let pending = Arc::new(PendingChange {

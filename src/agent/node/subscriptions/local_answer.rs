@@ -53,6 +53,7 @@ impl<R: Runtime> Subscriptions<R> {
     }
 
     /// Answers from a server's state. `None` until it has had a leader, because it knows nothing of what was committed.
+    /// The holder of a lock needs a linearizable read.
     fn viewed(&self, raft: &Raft<R>, query: &Query, rights: &Rights) -> Option<LocalAnswer> {
         let behind = raft.last_contact()?;
         let age = if self.router.keeps_up(raft) {
@@ -60,15 +61,20 @@ impl<R: Runtime> Subscriptions<R> {
         } else {
             behind
         };
-        Some(LocalAnswer {
-            answer: self
-                .router
-                .answers()
-                .answer_inline(query, &raft.view().state, rights)
-                .ok()?,
-            behind,
-            age,
-        })
+        let answers = self.router.answers();
+        let answer = answers
+            .answer_inline(query, &raft.view().state, rights)
+            .ok()?;
+
+        answer
+            .rows
+            .followed_lock()
+            .is_none()
+            .then_some(LocalAnswer {
+                answer,
+                behind,
+                age,
+            })
     }
 
     fn copied(&self, query: &Query, requester: &Requester) -> Option<LocalAnswer> {

@@ -179,6 +179,10 @@ impl<R: Runtime> Subscriptions<R> {
         poll: &WaitingPoll<'_>,
         mut timing: BatchTiming,
     ) -> Option<(PublishedChange, Option<Duration>)> {
+        if poll.subscription.owes_batch() {
+            timing = BatchTiming::Now;
+        }
+
         let until = R::now() + HEARTBEAT;
         let mut access_news = self.router.access().news();
         let mut cut_off = raft.watch_cut_off();

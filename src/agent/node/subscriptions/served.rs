@@ -278,6 +278,11 @@ impl Subscription {
         self.told_cut_off.swap(is_cut_off, Ordering::Relaxed) != is_cut_off
     }
 
+    /// See [`Publisher::owes_batch`].
+    pub(super) fn owes_batch(&self) -> bool {
+        self.publisher().owes_batch()
+    }
+
     /// When its last batch was sent.
     pub(super) fn answered(&self) -> Instant {
         self.last_heard().answered

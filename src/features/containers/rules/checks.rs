@@ -262,6 +262,7 @@ fn check(prefix: &str, name: String, spec: &ServiceSpec, probe: Probe) -> CheckD
         deregister_after: None,
         output_limit: None,
         token: String::new(),
+        grants_tag: None,
     }
 }
 

@@ -10,12 +10,9 @@ use super::{Container, RegistrarOptions};
 use muster_config::definition::fault_of_pair;
 use muster_health::CheckResult;
 use muster_model::{ServiceDefinition, ServiceSpec};
-pub use muster_node::local::{REGISTRATION_KEY, definition_hash};
+pub use muster_node::local::{CONTAINER_KEY, REGISTRATION_KEY, definition_hash};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-
-/// Metadata key for the container's ID, which differs when a container is recreated under the same name.
-pub const CONTAINER_KEY: &str = "docker-container";
 
 /// Metadata key that lists the container's invalid variables. `muster services lint` shows it.
 pub const PROBLEM_KEY: &str = "docker-problem";

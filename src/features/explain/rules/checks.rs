@@ -11,6 +11,8 @@ use muster_state::nodes::fold;
 use std::sync::Arc;
 
 const EXTERNAL_CHECK: &str = "external-check";
+/// The type of a check that mirrors a pod's readiness. The kubelet runs it.
+const POD_READINESS: &str = "kubernetes-readiness";
 const RUN_EXTERNAL: &str = "An external node has no agent to run its checks. Register the service with an agent, or have a monitor \
     such as consul-esm update the check through /v1/catalog/register.";
 
@@ -31,7 +33,7 @@ impl Inquiry {
     }
 
     fn is_external(&self, check: &Check) -> bool {
-        self.external_nodes.contains(&*fold(check.node().as_str()))
+        check.kind() != POD_READINESS && self.external_nodes.contains(&*fold(check.node().as_str()))
     }
 
     /// Notes the passing checks of an external node that look as if an agent ran them.
@@ -176,6 +178,11 @@ fn failure(check: &Check) -> (&'static str, &'static str, String) {
             "check-pending",
             "has waited for its first heartbeat",
             heartbeat(),
+        ),
+        POD_READINESS => (
+            "check-failing",
+            "has failed",
+            "Its pod is not ready. Run 'kubectl describe pod' on the one in the instance's external-k8s-ref-name.".to_owned(),
         ),
         "" => (
             "check-failing",

@@ -265,6 +265,10 @@ const RISKS: &[FindingCode] = &[
         "instance-churning",
         "an instance was another in each of several reads",
     ),
+    warning(
+        "sync-down",
+        "no [Kubernetes sync](../operate/kubernetes.md) keeps a node's instances up to date. It needs `key:read` on the sync's lock",
+    ),
     warning("no-check", "an instance has no check"),
 ];
 
@@ -348,6 +352,38 @@ const OF_EXPLAIN: &[FindingCode] = &[
     detail("no-such-tag", "no instance has the tag"),
     detail("other-tags", "some instances lack the tag"),
     detail(
+        "tag-granted",
+        "the instance has a tag because its tag check passes",
+    ),
+    detail(
+        "tag-withheld",
+        "the instance lacks a tag because its tag check does not pass",
+    ),
+    detail(
+        "lock-holder",
+        "a prepared query returns the instance because its node holds the lock",
+    ),
+    detail(
+        "not-holder",
+        "a prepared query leaves instances out because their nodes do not hold the lock",
+    ),
+    detail(
+        "no-holder",
+        "the lock that a prepared query follows has no holder",
+    ),
+    detail(
+        "holder-not-served",
+        "the holder's node has no healthy instance that the prepared query selects",
+    ),
+    detail(
+        "preferred",
+        "DNS leaves out the instances outside this agent's zone or host",
+    ),
+    detail(
+        "zone-spillover",
+        "DNS returns all instances although it prefers a zone",
+    ),
+    detail(
         "bad-address",
         "the instance's address is neither an IP address nor a host name",
     ),
@@ -358,7 +394,7 @@ const OF_EXPLAIN: &[FindingCode] = &[
     detail("no-port", "no port is registered"),
     detail(
         "default-id",
-        "an instance without an ID of its own was registered again with other values",
+        "an instance without an ID of its own has changed since it was first registered",
     ),
     detail(
         "dotted-name",

@@ -1,7 +1,7 @@
 //! Why a DNS name resolves or does not.
 
 use super::words::{argument, counted, listed, suggestion};
-use super::{Inquiry, ServiceEvidence};
+use super::{Inquiry, LockQuery, ServiceEvidence};
 use muster_acl::{Resource, Rights};
 use muster_api::explain::Severity;
 use muster_query::{Instance, NotExecuted, PreparedResult};
@@ -100,8 +100,9 @@ impl Inquiry {
         let mut served = self.explain_service(evidence);
         let healthy = served.len();
         self.apply_dns_token(evidence, &mut served, Severity::Critical);
-        let addresses: BTreeSet<_> = served
-            .iter()
+        let addresses: BTreeSet<_> = self
+            .preferred(&served)
+            .into_iter()
             .map(|one| {
                 // DNS does not answer a name with a CNAME for itself.
                 let address = one.service.address().trim_end_matches('.');
@@ -225,6 +226,11 @@ impl Inquiry {
         executed: Result<(&PreparedResult, usize), &NotExecuted>,
         others: &[String],
     ) {
+        let result = executed.ok().map(|(result, _)| result);
+        if let Some(query) = result.and_then(|it| LockQuery::of(query.to_owned(), false, it)) {
+            self.note_lock_query(&query, &[]);
+        }
+
         let (finding, outcome) = match executed {
             Err(NotExecuted::NotFound) => (
                 (Severity::Critical, "not-registered"),
@@ -255,12 +261,9 @@ impl Inquiry {
                 let verdict = format!(
                     "{name} {end}: the prepared query shows no healthy instance of {service}."
                 );
-                let verdict = match self
-                    .diagnosis
-                    .findings
-                    .iter()
-                    .find(|it| it.code == "no-such-tag")
-                {
+                let verdict = match self.diagnosis.findings.iter().find(|it| {
+                    ["no-such-tag", "no-holder", "holder-not-served"].contains(&&*it.code)
+                }) {
                     Some(cause) => format!("{verdict} {}", cause.summary),
                     None => verdict,
                 };

@@ -4,7 +4,8 @@ use super::checks::revive;
 use super::service::weakness;
 use super::words::{argument, counted, excerpt, listed, span};
 use super::{
-    AgentEvidence, Exposure, Inquiry, OUTAGES, ServerEvidence, UnsyncedRow, impact_rank, release_of,
+    AgentEvidence, Exposure, Inquiry, OUTAGES, ServerEvidence, UnsyncedRow, impact_rank,
+    release_of, sync_lock_of,
 };
 use muster_acl::Resource;
 use muster_api::explain::{Finding, Severity};
@@ -598,10 +599,12 @@ impl Inquiry {
                         .any(|check| self.is_hidden_by(check)),
                 );
                 *all += 1;
-                weak.extend(
-                    weakness(service.name(), of(service.id()))
-                        .map(|lint| (lint, &**service.name())),
-                );
+
+                // Nobody can add a check to a synced instance.
+                if sync_lock_of(&node.node).is_none() {
+                    let lint = weakness(service.name(), of(service.id()));
+                    weak.extend(lint.map(|lint| (lint, &**service.name())));
+                }
             }
         }
         self.report_weak_checks(weak.into_iter(), Severity::Warning);

@@ -19,7 +19,9 @@ mod own_faults;
 mod ownership;
 mod ports;
 mod reach;
+mod roles;
 mod service;
+mod synced_nodes;
 mod timeline;
 mod vitals;
 mod words;
@@ -34,7 +36,9 @@ pub use own_faults::OwnFault;
 pub use ownership::{InstanceDigest, ListedInstance, OwnInstances, RowMismatch, row_mismatches};
 pub use ports::{DialledPorts, PortFailure, instance_address};
 pub use reach::{DialledAgent, DnsProbe};
+pub use roles::{LockQuery, lock_query_names};
 pub use service::{CHURN_READS, ServiceEvidence};
+pub(crate) use synced_nodes::sync_lock_of;
 pub(crate) use timeline::JournalExcerpt;
 pub use timeline::{FLAP_WINDOW, JournalRequest, MEMORY};
 pub(crate) use vitals::Exposure;
@@ -46,7 +50,8 @@ use muster_acl::{Resource, Rights};
 use muster_api::explain::{Diagnosis, Finding, Severity};
 use muster_api::vitals::LoggedProblem;
 use muster_gossip::{Member, MemberStatus};
-use muster_model::Timestamp;
+use muster_model::{Preference, Timestamp};
+use muster_query::CallerPlace;
 use muster_state::nodes::fold;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -69,6 +74,8 @@ pub struct Inquiry {
     pub members: BTreeMap<Arc<str>, Member>,
     /// `dns_config.only_passing` of this agent.
     pub only_passing: bool,
+    /// `dns_config.prefer` of this agent, if the subject is in its datacenter.
+    pub prefer: Option<(Preference, CallerPlace)>,
     /// The entries about the subject, if a server has answered.
     pub journal: Option<JournalExcerpt>,
     pub join_failure: Option<JoinFailure>,
@@ -113,6 +120,7 @@ impl Inquiry {
             rights,
             members,
             only_passing: false,
+            prefer: None,
             journal: None,
             join_failure: None,
             key_source: GossipKeySource::default(),

@@ -3,7 +3,7 @@
 use super::checks::TTL_EXPIRED;
 use super::reach::address_fault;
 use super::words::{argument, counted, excerpt, listed, suggestion};
-use super::{AgentEvidence, DialledPorts, Inquiry, UnsyncedRow};
+use super::{AgentEvidence, DialledPorts, Inquiry, LockQuery, UnsyncedRow};
 use muster_acl::{Resource, Rights};
 use muster_api::explain::{Finding, Severity};
 use muster_gossip::MemberStatus;
@@ -41,6 +41,8 @@ pub struct ServiceEvidence {
     pub others: Vec<Arc<str>>,
     /// The rights of the agent's DNS token.
     pub dns: Rights,
+    /// The prepared queries that follow a lock to its instances.
+    pub lock_queries: Vec<LockQuery>,
 }
 
 type ChangesByCheck<'a> = BTreeMap<(&'a str, &'a str), &'a [StatusChange]>;
@@ -62,6 +64,12 @@ impl Inquiry {
 
         let mut served = self.match_tags(evidence);
         served.retain(|instance| self.judge_instance(instance, &changes));
+        self.note_tag_checks(evidence);
+        self.note_preference(&served);
+        for query in &evidence.lock_queries {
+            self.note_lock_query(query, instances);
+        }
+
         let mut total = instances.len();
         let places: BTreeSet<_> = instances
             .iter()
@@ -220,8 +228,8 @@ impl Inquiry {
             };
             self.add(Severity::Critical, "no-such-tag", summary)
                 .advise(format!(
-                    "Change the query or the registration. Tags in use: {in_use}. An agent reverts tags that are set through the \
-                     catalog, unless the service has enable_tag_override."
+                    "Change the query, or the tags with 'muster services update'. Tags in use: {in_use}. An agent reverts tags \
+                     that are set through the catalog, unless the service has enable_tag_override."
                 ));
         } else if !others.is_empty() {
             self.add(
@@ -341,10 +349,10 @@ impl Inquiry {
 
         if !nodes.is_empty() {
             let summary = format!(
-                "The service's name is the instance's ID, and a later registration has replaced the first, on: {nodes}."
+                "The service's name is the instance's ID, and the instance has changed since it was first registered, on: {nodes}."
             );
             self.add(Severity::Ok, "default-id", summary).advise(
-                "If several instances run on one node, give each its own ID. Not checked: whether one program or two have registered.",
+                "If several instances run on one node, give each its own ID. Not checked: whether an edit, a tag check or a second program has changed it.",
             );
         }
     }

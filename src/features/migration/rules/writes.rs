@@ -18,6 +18,8 @@ use muster_state::{
 use serde_json::{Value, json};
 
 pub const ONLY_IN_MUSTER: &str = "Consul has no key TTLs, fencing tokens, sequences, history or key streams: they work after 'muster migrate switch'";
+const NO_LOCK_QUERIES: &str =
+    "Consul has no Service.Lock in prepared queries: it works after 'muster migrate switch'";
 const NO_OWNER: &str = "until 'muster migrate switch', a transaction may use either keys or the catalog of hosts that have moved";
 
 /// Whether the migration handles `command`. Nodes without an agent stay Consul's, so that an abort loses none.
@@ -65,6 +67,11 @@ pub fn request(command: &Command, state: &State) -> Result<ConsulRequest, String
         }
         Command::Session(SessionCommand::Destroy { id }) => {
             ConsulRequest::new("PUT", format!("session/destroy/{id}"))
+        }
+        Command::Query(QueryCommand::Create { query, .. } | QueryCommand::Update { query, .. })
+            if query.lock().is_some() =>
+        {
+            return Err(NO_LOCK_QUERIES.to_owned());
         }
         Command::Query(QueryCommand::Create { query, .. }) => ConsulRequest {
             method: "POST",

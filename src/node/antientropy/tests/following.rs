@@ -233,6 +233,7 @@ fn a_service_with_a_token_of_its_own_is_written_with_it() {
     let spec = ServiceSpec::new("web", "web");
     let service = crate::local::LocalService {
         spec,
+        granted_tags: 0,
         origin: crate::local::RegistrationOrigin::File,
         token: "t".to_owned(),
     };

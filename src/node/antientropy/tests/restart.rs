@@ -67,3 +67,24 @@ fn a_read_that_fails_holds_up_no_write() {
 
     assert!(written_services(&world) > 0);
 }
+
+#[test]
+fn a_tag_that_a_check_had_granted_is_withdrawn_as_soon_as_a_server_is_found() {
+    let mut world = restarted(Servers::Fail);
+    let mut service = world.catalog.services["s0"].clone();
+    service.optional.tag_checks = [muster_model::TagCheck {
+        id: "lag".to_owned(),
+        tag: "replica".to_owned(),
+        is_passing: false,
+    }]
+    .into();
+    world.register(service);
+    world.catalog.services.get_mut("s0").unwrap().tags = vec!["replica".to_owned()];
+    world.run_for(secs(0));
+
+    world.servers = Servers::Answer;
+    world.input(SyncInput::ServerFound);
+    world.run_for(secs(0));
+
+    assert_eq!(world.catalog.services["s0"].tags, [""; 0]);
+}

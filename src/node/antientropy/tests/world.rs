@@ -301,6 +301,7 @@ impl World {
         let id: Arc<str> = spec.id.as_str().into();
         let service = LocalService {
             spec,
+            granted_tags: 0,
             origin: RegistrationOrigin::Api,
             token: String::new(),
         };
@@ -312,6 +313,7 @@ impl World {
     pub fn register_with(&mut self, id: &str, checks: &[&str]) {
         let service = LocalService {
             spec: ServiceSpec::new(id, id),
+            granted_tags: 0,
             origin: RegistrationOrigin::Api,
             token: String::new(),
         };
@@ -430,6 +432,7 @@ pub fn local_check(service: &str, id: &str) -> LocalCheck {
         deregister_after: None,
         output_limit: None,
         token: String::new(),
+        grants_tag: None,
     };
     let (status, output) = (CheckStatus::Critical, String::new());
     LocalCheck {

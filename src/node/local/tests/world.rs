@@ -47,6 +47,7 @@ pub fn check_of(service: &str, id: &str) -> CheckDefinition {
         deregister_after: None,
         output_limit: None,
         token: String::new(),
+        grants_tag: None,
     }
 }
 

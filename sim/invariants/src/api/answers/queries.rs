@@ -49,7 +49,10 @@ fn definition(id: &str, spec: &QuerySpec, version: RowVersion, shows_token: bool
         datacenters,
         ..
     } = &spec.service;
-    let service = json!({"Service": service, "OnlyPassing": only_passing, "Tags": tags, "Failover": {"Datacenters": datacenters}});
+    let service = json!({
+        "Service": service, "OnlyPassing": only_passing, "Tags": tags, "Failover": {"Datacenters": datacenters},
+        "Lock": spec.lock(),
+    });
     let token = if shows_token || spec.token.is_empty() {
         &spec.token
     } else {
@@ -68,11 +71,12 @@ pub(in crate::api) fn rendered(spec: &QuerySpec, name: &str) -> QuerySpec {
         .get(spec.name.len()..)
         .filter(|_| !spec.template.kind.is_empty())
     {
-        spec.service.service = spec
-            .service
-            .service
-            .replace("${name.suffix}", suffix)
-            .replace("${match(1)}", suffix);
+        let filled = |text: &str| {
+            text.replace("${name.suffix}", suffix)
+                .replace("${match(1)}", suffix)
+        };
+        spec.sent_empty.lock = spec.lock().map(filled);
+        spec.service.service = filled(&spec.service.service);
     }
     spec
 }

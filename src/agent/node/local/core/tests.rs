@@ -184,6 +184,7 @@ fn check(id: &str, probe: Probe, interval: Duration) -> CheckDefinition {
         deregister_after: None,
         output_limit: None,
         token: String::new(),
+        grants_tag: None,
     }
 }
 
