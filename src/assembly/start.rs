@@ -658,6 +658,13 @@ async fn start_gossip<R: Runtime>(
     let file = muster_agent::identity::lan_keyring(config, disk);
     let file = file.map_err(|why| StartError::Keyring(std::io::Error::other(why)))?;
     let keys = keyring::<R>(config, disk, file).await?;
+
+    // Another founder may gossip with its own key before the task that waits for the CA has started.
+    let identity = &config.identity;
+    keys.expect_other_keys(
+        config.server && identity.creates_ca && identity.bootstrap_secret.is_some(),
+    );
+
     let mut lan = setup(
         config.node_name.clone(),
         with_acl_tags(

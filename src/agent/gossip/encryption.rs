@@ -33,6 +33,9 @@ const MAX_RECENT_CHANGES: usize = 16;
 /// A member with a wrong key sends several messages a second.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
+/// A message with a founder's former key may still be in flight when the founders agree.
+const FORMER_KEY_GRACE: Duration = Duration::from_secs(10);
+
 /// Consul's error for an encrypted message at an agent without a key.
 const NOT_CONFIGURED: &str = "Remote state is encrypted and encryption is not configured";
 
@@ -75,6 +78,8 @@ pub struct PoolEncryption<R: Runtime> {
     repeated: AtomicU64,
     /// Whether the founders of a secure cluster have yet to agree on a key.
     expects_other_keys: AtomicBool,
+    /// When they agreed, in nanoseconds; 0 is never.
+    agreed: AtomicU64,
 }
 
 impl<R: Runtime> PoolEncryption<R> {
@@ -120,6 +125,7 @@ impl<R: Runtime> PoolEncryption<R> {
             complained: AtomicU64::new(0),
             repeated: AtomicU64::new(0),
             expects_other_keys: AtomicBool::new(false),
+            agreed: AtomicU64::new(0),
         })
     }
 
@@ -136,6 +142,7 @@ impl<R: Runtime> PoolEncryption<R> {
             complained,
             repeated: AtomicU64::new(0),
             expects_other_keys: AtomicBool::new(false),
+            agreed: AtomicU64::new(0),
         }
     }
 
@@ -178,7 +185,8 @@ impl<R: Runtime> PoolEncryption<R> {
     /// Counts a message that could not be decrypted, and logs a rate-limited warning.
     pub(super) fn complain(&self, from: SocketAddr, why: &str) {
         let messages = self.unopened.fetch_add(1, Ordering::Relaxed) + 1;
-        if self.expects_other_keys() {
+        let agreed = self.agreed.load(Ordering::Relaxed);
+        if self.expects_other_keys() || Self::is_within(agreed, FORMER_KEY_GRACE) {
             return tracing::debug!(%from, why, "gossip: cannot decrypt a message while the cluster forms");
         }
 
@@ -206,12 +214,16 @@ impl<R: Runtime> PoolEncryption<R> {
     }
 
     /// While this is set, a message that cannot be decrypted is no sign of a fault.
-    pub(crate) fn expect_other_keys(&self, is_expected: bool) {
-        self.expects_other_keys
-            .store(is_expected, Ordering::Relaxed);
+    pub fn expect_other_keys(&self, is_expected: bool) {
         if is_expected {
             self.repeated.store(0, Ordering::Relaxed);
+        } else if self.expects_other_keys() {
+            self.agreed
+                .store(R::now().as_nanos().max(1), Ordering::Relaxed);
         }
+
+        self.expects_other_keys
+            .store(is_expected, Ordering::Relaxed);
     }
 
     /// Whether the pool still expects to be given other keys.
@@ -226,7 +238,11 @@ impl<R: Runtime> PoolEncryption<R> {
 
     /// Agents retry a join more often than that.
     fn is_recent(nanos: u64) -> bool {
-        nanos != 0 && R::now().since(Instant::from_nanos(nanos)) < WARNING_INTERVAL * 2
+        Self::is_within(nanos, WARNING_INTERVAL * 2)
+    }
+
+    fn is_within(nanos: u64, span: Duration) -> bool {
+        nanos != 0 && R::now().since(Instant::from_nanos(nanos)) < span
     }
 
     /// How many messages could not be decrypted since startup.
@@ -406,6 +422,24 @@ mod tests {
         assert!(!pool.has_recent_unopened());
         pool.complain(from, "no key");
         assert!(pool.has_recent_unopened());
+    }
+
+    #[test]
+    fn a_former_key_is_no_finding_just_after_the_founders_have_agreed() {
+        let is_reported = |expectations: [bool; 2]| {
+            let pool = in_memory(&setup(Some(1)));
+            for is_expected in expectations {
+                pool.expect_other_keys(is_expected);
+            }
+
+            for _ in 0..2 {
+                pool.complain(([127, 0, 0, 1], 8301).into(), "no key");
+            }
+            pool.has_recent_unopened()
+        };
+
+        assert!(!is_reported([true, false]));
+        assert!(is_reported([false, false]));
     }
 
     const HELLO: Bytes = Bytes::from_static(b"\0hello");
