@@ -2,11 +2,11 @@
 //!
 //! ```text
 //! Identify → Probe → ReadNode ⇄ WriteNode
-//!    ▲                  ▼
-//!    │            CreateSession → Lock → ReadServices → ReadChecks → Write ⇄ VerifyLock
-//!    └───────── AwaitLock ◄───────┘ ▲         ▲                        │          │
-//!                                   │         └───────── resync ───────┤          │
-//!                                   └───────────────── any failure ────┴──────────┘
+//!    ▲            ▲     ▼
+//!    │ new holder │ CreateSession → Lock → ReadServices → ReadChecks → Write ⇄ VerifyLock
+//!    └──────── AwaitLock ◄──────────┘ ▲         ▲                        │          │
+//!                                     │         └───────── resync ───────┤          │
+//!                                     └───────────────── any failure ────┴──────────┘
 //! ```
 
 use super::calls::{self, LockEntry, NodeListing, TxnOutcome};
