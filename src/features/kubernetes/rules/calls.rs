@@ -16,9 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Above an agent's own deadline for a request.
-const CALL_TIMEOUT: Duration = Duration::from_secs(30);
-/// For all rows of the node, on a slow link.
-const FULL_READ_TIMEOUT: Duration = Duration::from_secs(300);
+pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// A graceful shutdown waits no longer. The session then expires.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 const LOCK_WAIT: Duration = Duration::from_secs(10);
@@ -107,15 +105,15 @@ pub(super) fn await_lock(options: &SyncOptions, index: u64) -> CatalogCall {
 }
 
 /// `?consistent` overrules an agent's `discovery_max_stale`.
-pub(super) fn read_services(options: &SyncOptions) -> CatalogCall {
+pub(super) fn read_services(options: &SyncOptions, timeout: Duration) -> CatalogCall {
     let node = path(options.node.as_str());
     let target = format!("/v1/catalog/node-services/{node}?consistent");
-    call("GET", target, String::new(), FULL_READ_TIMEOUT)
+    call("GET", target, String::new(), timeout)
 }
 
-pub(super) fn read_checks(options: &SyncOptions) -> CatalogCall {
+pub(super) fn read_checks(options: &SyncOptions, timeout: Duration) -> CatalogCall {
     let target = format!("/v1/health/node/{}?consistent", path(options.node.as_str()));
-    call("GET", target, String::new(), FULL_READ_TIMEOUT)
+    call("GET", target, String::new(), timeout)
 }
 
 /// Each write requires the index that the last one has given the lock's key, and gives it a new one. So it fails after

@@ -158,8 +158,15 @@ impl CatalogSync {
                 calls::lock(options, session, self.sequence)
             }
             SyncStep::AwaitLock { index, .. } => calls::await_lock(options, *index),
-            SyncStep::ReadServices => calls::read_services(options),
-            SyncStep::ReadChecks(_) => calls::read_checks(options),
+            SyncStep::ReadServices => {
+                let tenure = self.tenure.as_mut().expect("only a holder reads");
+                tenure.read_timeout.begin(now);
+                calls::read_services(options, tenure.read_timeout.current(options))
+            }
+            SyncStep::ReadChecks(_) => {
+                let tenure = self.tenure.as_ref().expect("only a holder reads");
+                calls::read_checks(options, tenure.read_timeout.current(options))
+            }
             SyncStep::Write(_) => return self.write(now),
             SyncStep::VerifyLock => {
                 let tenure = self.tenure.as_ref().expect("only a holder verifies");
@@ -262,6 +269,11 @@ impl CatalogSync {
         };
         let step = std::mem::replace(&mut self.step, fallback);
         let purpose = step.purpose();
+
+        if matches!(self.step, SyncStep::ReadServices) && response.is_err() {
+            let tenure = self.tenure.as_mut().expect("only a holder reads");
+            tenure.read_timeout.fail(now);
+        }
 
         let handled = response.and_then(|response| match step {
             SyncStep::ReadNode => self.handle_node(&response),
@@ -408,6 +420,7 @@ impl CatalogSync {
         let catalog = calls::with_checks(rows, response)?;
 
         let tenure = self.tenure.as_mut().expect("only a holder reads");
+        tenure.read_timeout.succeed(now);
         tenure.writer.load(catalog, &tenure.mirror);
         tenure.resync_at = now + self.options.resync;
         tenure.verify_at = now + VERIFY_INTERVAL;

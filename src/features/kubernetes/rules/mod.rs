@@ -12,6 +12,7 @@ mod options;
 mod outbox;
 mod ownership;
 mod queue;
+mod read_timeout;
 mod reflector;
 mod rows;
 mod tenure;

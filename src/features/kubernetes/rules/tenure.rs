@@ -8,6 +8,7 @@ use super::mirror::ObjectMirror;
 use super::objects::KubeResource;
 use super::options::SyncOptions;
 use super::outbox::SyncOutbox;
+use super::read_timeout::FullReadTimeout;
 use super::reflector::{Reflected, Reflector};
 use super::writer::{RowWriter, WriteBatch};
 use super::{KubeResponse, SyncRequestId};
@@ -24,6 +25,7 @@ pub(super) struct SyncTenure {
     pub reflectors: [Reflector; 3],
     pub mirror: ObjectMirror,
     pub writer: RowWriter,
+    pub read_timeout: FullReadTimeout,
     /// When the next full comparison with the catalog is due.
     pub resync_at: Instant,
     /// When it next makes sure of the lock, unless a write does.
@@ -39,6 +41,7 @@ impl SyncTenure {
             reflectors: KubeResource::ALL.map(Reflector::new),
             mirror: ObjectMirror::default(),
             writer: RowWriter::new(),
+            read_timeout: FullReadTimeout::new(),
             resync_at: Instant::ZERO,
             verify_at: Instant::ZERO,
             logged_refusals: None,

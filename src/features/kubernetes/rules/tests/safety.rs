@@ -328,3 +328,45 @@ fn a_dry_run_fails_if_the_node_is_hidden() {
         matches!(world.end, Some(SyncEnd::Failed(SyncError::Unavailable(why))) if why.contains("node:read"))
     );
 }
+
+/// Makes the holder read the catalog again, and adds an endpoint that it can only write afterwards.
+fn change_during_reads(world: &mut World, seconds: &[u64], slice_name: &str, address: &str) {
+    world.read_times.extend(seconds);
+    world.lock_index += 1;
+    world.put(Slices, slice(slice_name, &[(address, true)]));
+}
+
+#[test]
+fn a_silent_server_holds_up_changes_for_one_short_timeout() {
+    let mut world = World::synced();
+
+    change_during_reads(&mut world, &[3_600], "web-2", "10.0.0.2");
+    world.pass(25);
+    assert_eq!(world.rows.len(), 1);
+
+    world.pass(10);
+    assert_eq!(world.rows.len(), 2);
+}
+
+#[test]
+fn the_timeout_of_a_full_read_follows_the_link() {
+    let mut world = World::synced();
+
+    // After timeouts of about 30, 60, 120 and 240 s.
+    change_during_reads(&mut world, &[280; 5], "web-2", "10.0.0.2");
+    world.pass(800);
+    assert_eq!(world.rows.len(), 2);
+
+    change_during_reads(&mut world, &[280; 1], "web-3", "10.0.0.3");
+    world.problems.clear();
+    world.pass(290);
+    assert_eq!(world.rows.len(), 3);
+    assert!(!world.problems.concat().contains("timed out"));
+
+    // One quick read makes it short again.
+    change_during_reads(&mut world, &[], "web-4", "10.0.0.4");
+    world.pass(5);
+    change_during_reads(&mut world, &[3_600], "web-5", "10.0.0.5");
+    world.pass(35);
+    assert_eq!(world.rows.len(), 5);
+}

@@ -34,6 +34,10 @@ pub(super) struct World {
     pub holder: Option<&'static str>,
     /// A blocking query on the lock.
     lock_query: Option<SyncRequestId>,
+    /// How long each of the next reads of the node's services takes, in seconds. Later ones take no time.
+    pub read_times: VecDeque<u64>,
+    /// The response to such a read, or its timeout, and when that is due.
+    slow_read: Option<(Instant, SyncEvent)>,
     /// The operations of each write that was sent, with its fence.
     pub writes: Vec<Vec<Value>>,
     pub problems: Vec<String>,
@@ -95,6 +99,8 @@ impl World {
             lock_index: 0,
             holder: None,
             lock_query: None,
+            read_times: VecDeque::new(),
+            slow_read: None,
             writes: Vec::new(),
             problems: Vec::new(),
             end: None,
@@ -124,6 +130,16 @@ impl World {
     pub(super) fn pass(&mut self, seconds: u64) {
         let end = self.now + Duration::from_secs(seconds);
 
+        while self.now < end {
+            self.pass_until(self.now + Duration::from_secs(1));
+
+            let now = self.now;
+            let due = self.slow_read.take_if(|(at, _)| *at <= now);
+            self.feed(due.map(|(_, event)| event));
+        }
+    }
+
+    fn pass_until(&mut self, end: Instant) {
         while let Some(deadline) = self.machine.poll_timeout().filter(|it| it.at <= end) {
             self.now = self.now.max(deadline.at);
             self.machine.handle_timeout(self.now);
@@ -183,6 +199,12 @@ impl World {
                     SyncAction::Catalog(id, request, _) if request.target.contains("?index=1&") => {
                         self.lock_query = Some(id);
                     }
+                    SyncAction::Catalog(id, request, timeout)
+                        if request.target.contains("node-services")
+                            && !self.read_times.is_empty() =>
+                    {
+                        self.read_slowly(id, &request, timeout);
+                    }
                     SyncAction::Catalog(id, request, _) => {
                         events.push_back(SyncEvent::Catalog(id, self.serve_agent(&request)));
                     }
@@ -198,6 +220,18 @@ impl World {
             };
             self.machine.handle(self.now, event);
         }
+    }
+
+    fn read_slowly(&mut self, id: SyncRequestId, request: &HttpRequest, timeout: Duration) {
+        let takes = Duration::from_secs(self.read_times.pop_front().unwrap());
+
+        let response = if takes < timeout {
+            self.serve_agent(request)
+        } else {
+            Err("timed out".to_owned())
+        };
+        let at = self.now + takes.min(timeout);
+        self.slow_read = Some((at, SyncEvent::Catalog(id, response)));
     }
 
     fn serve_api(&mut self, id: SyncRequestId, target: &str) -> Vec<KubeResponse> {
