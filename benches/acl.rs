@@ -1,14 +1,14 @@
 //! Cost of ACLs: resolving and authorizing a token, and filtering a list. `cargo bench --bench acl`.
 
-use muster::acl::Resource;
-use muster::api::registration::parse_registration;
-use muster::config::DefaultPolicy;
-use muster::logic::access::{RightsCache, filter_rows};
-use muster::logic::query::{Query, RowFilter};
-use muster::model::{AclId, Datacenter, Secret, Timestamp};
-use muster::runtime::{Runtime, tokio::Tokio};
-use muster::state::acl::{AclCommand, AclLinks, AclWrite, PolicySpec, TokenIds, TokenSpec};
-use muster::state::{Command, Stamped, State};
+use muster_acl::Resource;
+use muster_api::registration::parse_registration;
+use muster_config::DefaultPolicy;
+use muster_model::{AclId, Datacenter, Secret, Timestamp};
+use muster_query::access::{RightsCache, filter_rows};
+use muster_query::{Query, RowFilter};
+use muster_runtime::{Runtime, tokio::Tokio};
+use muster_state::acl::{AclCommand, AclLinks, AclWrite, PolicySpec, TokenIds, TokenSpec};
+use muster_state::{Command, Stamped, State};
 use std::hint::black_box;
 
 const TOKENS: usize = 1_000;

@@ -3,13 +3,13 @@
 //!
 //! The catalog has that many instances (default: a million) of 1,000 services, ten per node, with one check each.
 
-use muster::logic::query::{Query, RowFilter, Rows};
-use muster::model::{CheckStatus, NodeId, NodeName, ServiceSpec, Timestamp, Topic};
-use muster::runtime::{Runtime, tokio::Tokio};
-use muster::state::checks::CheckSpec;
-use muster::state::nodes::NodeSpec;
-use muster::state::{CatalogCommand, Command, NodeUpdate, Stamped, State, Touched};
-use muster::watch::Watches;
+use muster_model::{CheckStatus, NodeId, NodeName, ServiceSpec, Timestamp, Topic};
+use muster_query::{Query, RowFilter, Rows};
+use muster_runtime::{Runtime, tokio::Tokio};
+use muster_state::checks::CheckSpec;
+use muster_state::nodes::NodeSpec;
+use muster_state::{CatalogCommand, Command, NodeUpdate, Stamped, State, Touched};
+use muster_watch::Watches;
 use std::hint::black_box;
 
 /// Instances per node.

@@ -1,16 +1,16 @@
 //! Cost of a DNS response from datagram to datagram, compared with other libraries: `cargo bench --bench dns_answer`.
 
 use hickory_proto::op::Message;
-use muster::dns::{
+use muster_dns::{
     Composer, DnsRequest, DnsSettings, Domain, InstanceOrder, LookupResult, OwnedName,
     QuestionContext, QuestionPlan, RecordType, Transport, question,
 };
-use muster::logic::query::Rows;
-use muster::model::{CheckStatus, Datacenter, NodeName, ServiceSpec, Timestamp};
-use muster::runtime::{Runtime, tokio::Tokio};
-use muster::state::checks::CheckSpec;
-use muster::state::nodes::NodeSpec;
-use muster::state::{CatalogCommand, Command, NodeUpdate, Stamped, State};
+use muster_model::{CheckStatus, Datacenter, NodeName, ServiceSpec, Timestamp};
+use muster_query::Rows;
+use muster_runtime::{Runtime, tokio::Tokio};
+use muster_state::checks::CheckSpec;
+use muster_state::nodes::NodeSpec;
+use muster_state::{CatalogCommand, Command, NodeUpdate, Stamped, State};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::SeedableRng;
 use std::hint::black_box;

@@ -1,16 +1,16 @@
 //! Cost of a health query beyond the lookup: compiling the filter, evaluating it and encoding the response. `cargo
 //! bench --bench filter`.
 
-use muster::api::catalog::EmptyList;
-use muster::api::document::Document;
-use muster::api::health::write_instance;
-use muster::api::json::Layout;
-use muster::logic::query::{HealthFilter, Instance, RowFilter, RowShape};
-use muster::model::{CheckStatus, Datacenter, NodeId, NodeName, ServiceSpec};
-use muster::runtime::{Runtime, tokio::Tokio};
-use muster::state::checks::{Check, CheckSpec};
-use muster::state::nodes::{Node, NodeSpec};
-use muster::state::services::Service;
+use muster_api::catalog::EmptyList;
+use muster_api::document::Document;
+use muster_api::health::write_instance;
+use muster_api::json::Layout;
+use muster_model::{CheckStatus, Datacenter, NodeId, NodeName, ServiceSpec};
+use muster_query::{HealthFilter, Instance, RowFilter, RowShape};
+use muster_runtime::{Runtime, tokio::Tokio};
+use muster_state::checks::{Check, CheckSpec};
+use muster_state::nodes::{Node, NodeSpec};
+use muster_state::services::Service;
 use std::hint::black_box;
 use std::sync::Arc;
 

@@ -2,13 +2,13 @@
 //! gossip_round`.
 
 use bytes::Bytes;
-use muster::config::GossipTuning;
-use muster::gossip::packet::{self, Alive, Packet, ProbeMessage, Rumor};
-use muster::gossip::{
+use muster_config::GossipTuning;
+use muster_gossip::packet::{self, Alive, Packet, ProbeMessage, Rumor};
+use muster_gossip::{
     Clocks, Gossip, GossipInput, GossipOutput, GossipSetup, Profile, RejoinKind, Tags, Versions,
 };
-use muster::model::{Datacenter, Instant, Machine, NodeName};
-use muster::runtime::{Runtime, tokio::Tokio};
+use muster_model::{Datacenter, Instant, Machine, NodeName};
+use muster_runtime::{Runtime, tokio::Tokio};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;

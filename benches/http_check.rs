@@ -1,8 +1,8 @@
 //! CPU time of an HTTP check, against a local server in a separate process. `cargo bench --bench http_check`.
 
-use muster::agent::checks::{ProbeSetting, run};
-use muster::model::{CheckStatus, HttpProbe, Probe, Redirects, TlsProbe};
-use muster::runtime::{Runtime, tokio::Tokio};
+use muster_checks::{ProbeSetting, run};
+use muster_model::{CheckStatus, HttpProbe, Probe, Redirects, TlsProbe};
+use muster_runtime::{Runtime, tokio::Tokio};
 use rustix::time::{ClockId, clock_gettime};
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Read, Write};

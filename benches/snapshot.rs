@@ -1,11 +1,11 @@
 //! Cost of writing, verifying and importing a snapshot archive (default: a million keys), and the overhead of history
 //! per write. `cargo bench --bench snapshot [keys]`.
 
-use muster::logic::consul::{export, import_archive};
-use muster::model::{Key, Timestamp};
-use muster::runtime::{Runtime, tokio::Tokio};
-use muster::state::archive::{ArchiveReader, Meta, write, write_encoded};
-use muster::state::{Command, Condition, KvCommand, Stamped, State};
+use muster_consul::{export, import_archive};
+use muster_model::{Key, Timestamp};
+use muster_runtime::{Runtime, tokio::Tokio};
+use muster_state::archive::{ArchiveReader, Meta, write, write_encoded};
+use muster_state::{Command, Condition, KvCommand, Stamped, State};
 use std::fs::File;
 use std::io::BufReader;
 

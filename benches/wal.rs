@@ -3,9 +3,9 @@
 //!
 //! Each row appends batches one after the other, as a leader under load does, and waits until each is durable.
 
-use muster::raft::wal::{EntryId, Options, Wal};
-use muster::runtime::tokio::Tokio;
-use muster::runtime::{Disk, DiskFile, Runtime};
+use muster_raft::wal::{EntryId, Options, Wal};
+use muster_runtime::tokio::Tokio;
+use muster_runtime::{Disk, DiskFile, Runtime};
 use std::path::PathBuf;
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Property tests of the [`muster::model::Machine`] contract.
+//! Property tests of the [`muster_model::Machine`] contract.
 
 #[path = "machine_laws/mod.rs"]
 mod machine_laws;

@@ -1,11 +1,11 @@
 //! A process that holds light agents. It reads commands on its standard input, and answers each with one line.
 
 use crate::{INSTANCES, SHARED};
-use muster::agent::LightAgent;
-use muster::config::{ConfigSource, Host, SourceFormat, Sources, load};
-use muster::gossip::{Doubt, Member, MemberStatus, Profile, Tags, Versions};
-use muster::logic::query::{HealthFilter, Query, RowFilter};
-use muster::model::NodeName;
+use muster_assembly::LightAgent;
+use muster_config::{ConfigSource, Host, SourceFormat, Sources, load};
+use muster_gossip::{Doubt, Member, MemberStatus, Profile, Tags, Versions};
+use muster_model::NodeName;
+use muster_query::{HealthFilter, Query, RowFilter};
 use serde_json::{Value, json};
 use std::ops::Range;
 use std::sync::Arc;

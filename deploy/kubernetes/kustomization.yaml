@@ -14,4 +14,4 @@ configMapGenerator:
 images:
   - name: muster
     newName: muster
-    newTag: 0.6.0
+    newTag: 0.7.0

@@ -1,9 +1,9 @@
 //! Fuzzes ACL rules. Accepted rules compile and decide as their explanation says; an error names a line.
 
-use muster::acl::{
+use muster_acl::{
     Grant, GrantedPolicy, PolicyTemplate, Resource, Rights, UnknownWords, parse_rules,
 };
-use muster::config::DefaultPolicy;
+use muster_config::DefaultPolicy;
 use std::sync::Arc;
 
 /// Parses `input` as rules.

@@ -1,9 +1,9 @@
 //! Fuzzes all that auto-join parses: entries, providers' responses, credentials files and DNS responses.
 
-use muster::config::JoinEntry;
-use muster::logic::discover::kubeconfig::KubeAccess;
-use muster::logic::discover::{aws, aws_profile, azure, google, hosting, json, kubernetes, srv};
-use muster::model::Timestamp;
+use muster_config::JoinEntry;
+use muster_join::discover::kubeconfig::KubeAccess;
+use muster_join::discover::{aws, aws_profile, azure, google, hosting, json, kubernetes, srv};
+use muster_model::Timestamp;
 
 const BASE: &str = "https://api.test";
 

@@ -1,8 +1,8 @@
 //! Fuzzes the body of a catalog registration or deregistration.
 
-use muster::api::ApiError;
-use muster::api::registration::{parse_deregistration, parse_registration};
-use muster::state::CatalogCommand;
+use muster_api::ApiError;
+use muster_api::registration::{parse_deregistration, parse_registration};
+use muster_state::CatalogCommand;
 
 /// Parses `input` as both.
 pub fn run(input: &[u8]) {

@@ -1,10 +1,10 @@
 //! Consul's `state.bin`, and the files in a client agent's data directory.
 
-use muster::logic::consul::{export, import_archive, import_state, read_agent_file};
-use muster::logic::local::RecordFolder;
-use muster::model::Timestamp;
-use muster::state::State;
-use muster::state::archive::ArchiveReader;
+use muster_consul::{export, import_archive, import_state, read_agent_file};
+use muster_model::Timestamp;
+use muster_node::local::RecordFolder;
+use muster_state::State;
+use muster_state::archive::ArchiveReader;
 
 /// What an import accepts, a server must load, and the way back must write.
 pub fn run(input: &[u8]) {

@@ -1,8 +1,8 @@
 //! Fuzzes the body of an agent registration, as a service and as a check. An accepted one must round-trip.
 
-use muster::api::ApiError;
-use muster::api::definition::{check_from_json, service_from_json, service_to_json};
-use muster::model::{CheckDefinition, Probe, ProbeTree, ServiceDefinition};
+use muster_api::ApiError;
+use muster_api::definition::{check_from_json, service_from_json, service_to_json};
+use muster_model::{CheckDefinition, Probe, ProbeTree, ServiceDefinition};
 
 /// Parses `input` as both.
 pub fn run(input: &[u8]) {

@@ -1,15 +1,15 @@
 //! Fuzzes DNS queries, answered from a catalog of unusual names and addresses.
 
 use hickory_proto::op::Message;
-use muster::dns::{
+use muster_dns::{
     Composer, DnsRequest, DnsSettings, Domain, InstanceOrder, LookupResult, MAX_UDP_BYTES, Name,
     OwnedName, QuestionContext, QuestionPlan, RecordType, Recursion, Transport, judge, question,
     read_records,
 };
-use muster::model::{CheckStatus, Datacenter, NodeName, ServiceSpec, Timestamp};
-use muster::state::checks::CheckSpec;
-use muster::state::nodes::NodeSpec;
-use muster::state::{CatalogCommand, Command, NodeUpdate, Stamped, State};
+use muster_model::{CheckStatus, Datacenter, NodeName, ServiceSpec, Timestamp};
+use muster_state::checks::CheckSpec;
+use muster_state::nodes::NodeSpec;
+use muster_state::{CatalogCommand, Command, NodeUpdate, Stamped, State};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::SeedableRng;
 use std::sync::LazyLock;

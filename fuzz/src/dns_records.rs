@@ -2,14 +2,14 @@
 
 use hickory_proto::op::Message;
 use hickory_proto::rr::{Name as ReadName, RData};
-use muster::dns::{
+use muster_dns::{
     Composer, DnsRequest, DnsSettings, Domain, InstanceOrder, LookupResult, OwnedName,
     QuestionContext, QuestionPlan, RecordType, Transport, question,
 };
-use muster::logic::query::{Instance, NodeServices, Rows};
-use muster::model::{Datacenter, NodeName, ServiceSpec, Timestamp, Weights};
-use muster::state::nodes::{Node, NodeSpec};
-use muster::state::services::Service;
+use muster_model::{Datacenter, NodeName, ServiceSpec, Timestamp, Weights};
+use muster_query::{Instance, NodeServices, Rows};
+use muster_state::nodes::{Node, NodeSpec};
+use muster_state::services::Service;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::SeedableRng;
 use std::collections::BTreeMap;

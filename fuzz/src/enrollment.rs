@@ -1,10 +1,10 @@
 //! What a server reads from a peer that is not authenticated yet: its certificate, its request and its join token.
 
-use muster::agent::{CertificateRequest, EnrollmentRequest};
-use muster::api::identity::IdentityOperation;
-use muster::config::check_sans;
-use muster::model::{JoinToken, NodeName, NodeRole};
-use muster::tls::{CertificateSubject, IssuedPeer, PublicPoint};
+use muster_agent::wire::enrollment::{CertificateRequest, EnrollmentRequest};
+use muster_api::identity::IdentityOperation;
+use muster_config::check_sans;
+use muster_model::{JoinToken, NodeName, NodeRole};
+use muster_tls::{CertificateSubject, IssuedPeer, PublicPoint};
 
 /// Reads `input` as each of them.
 pub fn run(input: &[u8]) {

@@ -1,17 +1,17 @@
 //! Fuzzes gossip datagrams and streams.
 
 use bytes::Bytes;
-use muster::config::GossipTuning;
-use muster::gossip::frame::{
+use muster_config::GossipTuning;
+use muster_gossip::frame::{
     self, EventSummary, LastingCondition, MemberRow, MissingEvents, SyncFrame, SyncOpening,
 };
-use muster::gossip::packet::{self, Alive, Claim, ClaimKind, Packet, ProbeMessage, Rumor};
-use muster::gossip::{
+use muster_gossip::packet::{self, Alive, Claim, ClaimKind, Packet, ProbeMessage, Rumor};
+use muster_gossip::{
     Clocks, CompactCoordinate, EventMark, Gossip, GossipInput, GossipOutput, GossipSetup, Profile,
     Question, QuestionReply, RejoinKind, RelayedReply, Scope, StreamEvent, StreamId, Tags,
     UserEvent, Versions,
 };
-use muster::model::{Coordinate, Datacenter, Instant, Machine, NodeName};
+use muster_model::{Coordinate, Datacenter, Instant, Machine, NodeName};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;

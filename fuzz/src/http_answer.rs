@@ -1,6 +1,6 @@
 //! Fuzzes the response to an HTTP check.
 
-use muster::agent::checks::http::{Body, ResponseError, ResponseHead, ResponseReader};
+use muster_checks::http::{Body, ResponseError, ResponseHead, ResponseReader};
 use std::mem::{Discriminant, discriminant};
 
 /// The result of parsing: head, body and the kind of error. An error's text depends on how much had arrived.

@@ -1,7 +1,7 @@
 //! Fuzzes the gossip keyring file. An accepted one has a usable primary key, and an error never shows its contents.
 
-use muster::agent::gossip::parse_ring;
-use muster::gossip::MAX_KEYS;
+use muster_agent::gossip::parse_ring;
+use muster_gossip::MAX_KEYS;
 
 /// A key of 16 bytes, for the seeds.
 const KEY: &str = "AAECAwQFBgcICQoLDA0ODw==";

@@ -1,8 +1,8 @@
 //! Fuzzes the request line of `/v1/kv/`: path cleaning, decoding, parameters and the resulting operation.
 
-use muster::api::params::Params;
-use muster::api::read::{ReadMode, ReadOptions};
-use muster::api::{ApiError, kv, path};
+use muster_api::params::Params;
+use muster_api::read::{ReadMode, ReadOptions};
+use muster_api::{ApiError, kv, path};
 
 /// Parses `input` as `METHOD TARGET`, as the server does.
 pub fn run(input: &[u8]) {

@@ -1,10 +1,10 @@
 //! Fuzzes everything that a login parses: configurations, rules, bearer tokens, claims and the responses of issuers.
 
-use muster::api::acl::{parse_auth_method, parse_binding_rule, parse_login};
-use muster::logic::login::{
+use muster_api::acl::{parse_auth_method, parse_binding_rule, parse_login};
+use muster_login::{
     JwtConfig, JwtKeys, LoginIdentity, MethodConfig, ServiceAccount, bind, check_rule,
 };
-use muster::model::Timestamp;
+use muster_model::Timestamp;
 use serde_json::{Value, json};
 use std::sync::LazyLock;
 

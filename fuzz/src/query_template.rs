@@ -1,7 +1,7 @@
 //! The body of a prepared query, and its template.
 
-use muster::api::query;
-use muster::state::queries::check_template;
+use muster_api::query;
+use muster_state::queries::check_template;
 
 /// Reads `input` as a body, checks its rules and reads its template.
 pub fn run(input: &[u8]) {

@@ -1,7 +1,7 @@
 //! Fuzzes a stream of RPC frames.
 
 use bytes::BytesMut;
-use muster::rpc::{FrameError, read_frame};
+use muster_rpc::{FrameError, read_frame};
 
 /// The body limit, small enough for inputs to reach it.
 const LIMIT: usize = 4096;

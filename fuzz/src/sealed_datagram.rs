@@ -1,7 +1,7 @@
 //! Fuzzes gossip encryption: a datagram decrypts only if it was encrypted with a key of the keyring.
 
-use muster::gossip::{Keyring, is_sealed};
-use muster::model::GossipKey;
+use muster_gossip::{Keyring, is_sealed};
+use muster_model::GossipKey;
 
 fn ring(keys: [u8; 2]) -> Keyring {
     let [primary, second] =

@@ -1,8 +1,8 @@
 //! Fuzzes snapshot archives.
 
-use muster::model::Timestamp;
-use muster::state::archive::{ArchiveReader, Meta, Tally, write};
-use muster::state::{Command, Condition, KvCommand, Stamped, State};
+use muster_model::Timestamp;
+use muster_state::archive::{ArchiveReader, Meta, Tally, write};
+use muster_state::{Command, Condition, KvCommand, Stamped, State};
 use std::io::Cursor;
 
 /// Bytes of state per read.

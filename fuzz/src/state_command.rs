@@ -1,9 +1,9 @@
 //! Fuzzes the commands of the Raft log.
 
 use super::state_snapshot::registration;
-use muster::model::codec::{decode_compact, encode_compact_into};
-use muster::model::{FormatLevel, NodeName, Timestamp};
-use muster::state::{CatalogCommand, Command, Stamped, State};
+use muster_model::codec::{decode_compact, encode_compact_into};
+use muster_model::{FormatLevel, NodeName, Timestamp};
+use muster_state::{CatalogCommand, Command, Stamped, State};
 
 const VERSION: u8 = 1;
 

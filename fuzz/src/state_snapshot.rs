@@ -1,9 +1,9 @@
 //! Fuzzes state snapshots.
 
-use muster::model::{NodeName, ServiceSpec, Timestamp};
-use muster::state::checks::CheckSpec;
-use muster::state::nodes::NodeSpec;
-use muster::state::{CatalogCommand, Command, Condition, KvCommand, NodeUpdate, Stamped, State};
+use muster_model::{NodeName, ServiceSpec, Timestamp};
+use muster_state::checks::CheckSpec;
+use muster_state::nodes::NodeSpec;
+use muster_state::{CatalogCommand, Command, Condition, KvCommand, NodeUpdate, Stamped, State};
 
 /// Parses `input`. An accepted snapshot must round-trip.
 pub fn run(input: &[u8]) {

@@ -3,7 +3,7 @@
 //! Checksums would stop most mutations early, so an input is used three ways: as a segment's bytes, as instructions for
 //! arbitrary records with valid checksums, and as corruption of a valid log.
 
-use muster::raft::wal::{LogDamage, Recovered, recover_bytes};
+use muster_raft::wal::{LogDamage, Recovered, recover_bytes};
 
 /// The offset of the first record, and the size of a record's header.
 const RECORDS: usize = 4096;

@@ -7,7 +7,7 @@ use std::process::ExitCode;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 #[cfg(feature = "cli")]
-use muster::cli::run as muster;
+use muster::run as muster;
 
 /// Stands in for the real agent, which this build lacks.
 #[cfg(not(feature = "cli"))]

@@ -5,20 +5,14 @@
 //! A directory imports only those before it: `wire`, `support`, `gossip`, `cluster`, `node`, `discover`, `identity`,
 //! `http`, `dns`.
 
-#[doc(hidden)]
 pub mod cluster;
 pub mod discover;
-#[doc(hidden)]
 pub mod dns;
 pub mod gossip;
 pub mod http;
-#[doc(hidden)]
 pub mod identity;
-#[doc(hidden)]
 pub mod node;
-#[doc(hidden)]
 pub mod support;
-#[doc(hidden)]
 pub mod wire;
 
 pub use support::logging::public_target;

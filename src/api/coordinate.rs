@@ -115,8 +115,6 @@ pub fn parse_update(body: &[u8]) -> Result<Located, ApiError> {
     Ok(Located { node, coordinate })
 }
 
-muster_model::renamed_constant!(LONGEST: BodyLimit = MAX_BODY);
-
 #[cfg(test)]
 mod tests {
     use super::{LocatedShape, datacenter_maps, parse_update};

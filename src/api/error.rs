@@ -70,18 +70,6 @@ impl ApiError {
         ApiError::of_kind(ErrorKind::Rejected, text)
     }
 
-    /// Maps an error message of Consul, or of a release up to 0.3.0, to a status. The agent itself goes
-    /// by [`ErrorKind`].
-    pub fn of_refusal(text: String) -> ApiError {
-        let status = match text.as_str() {
-            RPC_RATE_EXCEEDED => return ApiError::new(429, RPC_RATE_ADVICE),
-            super::acl::DISABLED => 401,
-            text if Denial::is_text_of(text) => 403,
-            _ => 500,
-        };
-        ApiError::new(status, text)
-    }
-
     /// An error with an arbitrary status.
     pub fn new(status: u16, text: impl Into<Cow<'static, str>>) -> ApiError {
         ApiError {

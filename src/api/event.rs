@@ -269,8 +269,6 @@ impl<'a> From<&'a GossipAnswers> for AnswersShape<'a> {
     }
 }
 
-muster_model::renamed_constant!(LONGEST: BodyLimit = MAX_BODY);
-
 #[cfg(test)]
 mod tests {
     use super::{AnswersShape, EventShape, GossipAnswers, event, question};

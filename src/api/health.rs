@@ -16,7 +16,6 @@ pub fn write_check(to: &mut Document, check: &Check, blank: EmptyList) {
 }
 
 /// The same for an agent's own check, which may grant a `tag`.
-#[doc(hidden)]
 pub fn write_check_granting(to: &mut Document, check: &Check, tag: Option<&str>, blank: EmptyList) {
     to.raw("{\"Node\":");
     to.text(check.node().as_str());
@@ -79,7 +78,6 @@ pub fn write_instance(
 ///
 /// # Errors
 /// 400 for an unknown value.
-#[doc(hidden)]
 pub fn preference(params: &Params<'_>) -> Result<Option<Preference>, ApiError> {
     let refused = |text| {
         ApiError::bad_request(format!(

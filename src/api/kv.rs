@@ -304,8 +304,6 @@ fn display<S: Serializer>(session: &Option<SessionId>, to: S) -> Result<S::Ok, S
     }
 }
 
-muster_model::renamed_constant!(SHORTEST_TTL: Duration = MIN_TTL);
-
 #[cfg(test)]
 mod tests {
     use super::{Delete, EntryForm, EntryShape, KvRead, Put, delete, fence, lookup, put};

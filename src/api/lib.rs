@@ -37,7 +37,6 @@ pub mod read;
 pub mod registration;
 pub mod reload;
 pub mod remote_exec;
-#[doc(hidden)]
 pub mod request_target;
 pub mod session;
 pub mod txn;
@@ -45,7 +44,6 @@ pub mod ui;
 pub mod upgrade;
 pub mod usage;
 pub mod verification;
-#[doc(hidden)]
 pub mod vitals;
 pub mod watch;
 

@@ -481,5 +481,3 @@ pub fn parse_deregistration(body: &[u8]) -> Result<CatalogWrite, ApiError> {
 
 #[cfg(test)]
 mod tests;
-
-muster_model::renamed_constant!(LONGEST: BodyLimit = MAX_BODY);

@@ -282,5 +282,3 @@ impl<'a> From<&'a Session> for SessionShape<'a> {
 
 #[cfg(test)]
 mod tests;
-
-muster_model::renamed_constant!(LONGEST_TTL: Duration = MAX_TTL);

@@ -43,22 +43,12 @@ use systemd::SystemdSocket;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use unit_status::UnitActivity;
 
-/// Runs an agent until it is stopped. `started` is called once it serves requests.
+/// Runs an agent until it is stopped. It logs to `outputs`, and calls `started` once it serves requests.
 ///
 /// SIGTERM and SIGINT start a graceful shutdown, with a leave if the configuration says so. A second signal exits at
 /// once. SIGHUP reloads the configuration through `reread`; see [`Agent::reload`].
 ///
 /// It replaces the process's panic hook: a panic outside a request, on any thread, exits with code 70.
-pub fn run_production(
-    config: Config,
-    reread: impl Fn() -> Result<Config, String> + Send + Sync + 'static,
-    started: impl FnOnce(&Agent<Tokio>),
-) -> ExitCode {
-    let outputs = LogOutputs::start(&config, ConsoleStream::Stderr);
-    run_with_outputs(config, &outputs, reread, started)
-}
-
-/// [`run_production`], for a caller that prints to `outputs` too.
 pub fn run_with_outputs(
     config: Config,
     outputs: &LogOutputs,

@@ -98,7 +98,6 @@ pub fn split(addr: &str) -> Option<(&str, &str)> {
 }
 
 /// `fe80::1` for `fe80::1%eth0`. A zone means nothing to another host, so no header or certificate has it.
-#[doc(hidden)]
 pub fn without_zone(host: &str) -> &str {
     host.split_once('%').map_or(host, |(address, _)| address)
 }
@@ -112,7 +111,6 @@ pub async fn tcp<R: Runtime>(addr: &str) -> Result<R::TcpStream, DialError> {
 }
 
 /// Like [`tcp`], for a host and a port that are given apart.
-#[doc(hidden)]
 pub async fn tcp_at<R: Runtime>(host: &str, port: u16) -> Result<R::TcpStream, DialError> {
     let addrs = resolve::<R>(host, port).await;
     let addrs = addrs.map_err(|cause| DialError {

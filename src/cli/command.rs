@@ -78,23 +78,21 @@ pub(super) const GROUPS: &[(&str, &str)] = &[
 ];
 
 /// Commands that only Muster itself starts. They work, but help, completion and man pages do not list them.
-pub(super) const INTERNAL: [&str; 5] = [
+pub(super) const INTERNAL: [&str; 4] = [
     "docker entrypoint",
     "docker health",
     supervise::guard::NAME,
-    "lock-guard",
     supervise::parent_death::NAME,
 ];
 
 /// Commands that must end all processes of a program, or that set up a Linux host or container.
-pub(super) const LINUX_ONLY: [&str; 10] = [
+pub(super) const LINUX_ONLY: [&str; 9] = [
     "docker dns-setup",
     "docker entrypoint",
     "docker health",
     "docker run-line",
     supervise::guard::NAME,
     "lock",
-    "lock-guard",
     "migrate host",
     "run",
     supervise::parent_death::NAME,
@@ -308,14 +306,6 @@ const COMMANDS: &[CliCommand] = &[
         example: "-try=10s locks/backup ./backup.sh",
         flags: || [lock::FLAGS, CLIENT_FLAGS, DATACENTER, &[IGNORED_STALE]].concat(),
         action: Action::Report(lock::run),
-    },
-    CliCommand {
-        name: "lock-guard",
-        arguments: "",
-        about: "Internal: the name of 'guard' in release 0.1.0.",
-        example: "-grace-millis=5000",
-        flags: || [supervise::guard::FLAGS].concat(),
-        action: Action::Report(supervise::guard::run),
     },
     super::acl::LOGIN,
     super::acl::LOGOUT,

@@ -2,7 +2,7 @@
 
 use super::args::Args;
 use super::client::CommandEnvironment;
-use muster_assembly::read_certificates;
+use muster_agent::support::certificates::read_certificates;
 use muster_config::TlsFiles;
 use muster_runtime::Runtime;
 use muster_runtime::tokio::Tokio;

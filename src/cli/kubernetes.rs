@@ -6,7 +6,7 @@ use super::client::CLIENT_FLAGS;
 use super::report::{CommandResult, FORMAT, OutputFormat, Report};
 use super::supervise::Notices;
 use super::table::{header, table};
-use muster_assembly::log_to_stderr;
+use muster_agent::support::logging::log_to_stderr;
 use muster_kubernetes::rules::{ChangeKind, NodePortAddress, PlannedChange, SyncEnd, SyncOptions};
 use muster_kubernetes::{KubernetesSync, kube_access};
 use muster_model::{NodeName, duration, is_dns_label};

@@ -1,4 +1,4 @@
-//! Layer 6: the command line. Looks the command up, runs it, prints its report and returns the exit code.
+//! Layer 7: the command line. Looks the command up, runs it, prints its report and returns the exit code.
 //!
 //! This crate may use all other layers.
 
@@ -61,14 +61,13 @@ mod zero_values;
 #[cfg(test)]
 mod tests;
 
-pub use muster_client::{AgentTransport, HttpRequest, HttpResponse, LockContender};
-
 use args::{Args, ArgsError};
 use call::{Action, CliCommand, Invocation};
 use client::CommandEnvironment;
 use help::HelpTopic;
 use http::HttpAddress;
 use muster_assembly::{ConsoleStream, LogOutputs, run_with_outputs};
+use muster_client::{HttpRequest, HttpResponse};
 use muster_config::Config;
 use muster_runtime::tokio::Tokio;
 use muster_runtime::tokio::sys::{require_linux, system};

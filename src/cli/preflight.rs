@@ -3,9 +3,11 @@
 //! Ports and the lock of the data directory are not tried, because the agent that is to be replaced holds them.
 
 use crate::agent::resolve_recursor;
-use muster_assembly::{
-    SECURE_MARK, StartError, check_start, read_certificates, refuse_consul_server,
-};
+use muster_agent::identity::SECURE_MARK;
+use muster_agent::support::certificates::read_certificates;
+use muster_agent::support::data_dir::refuse_consul_server;
+use muster_agent::support::start_error::StartError;
+use muster_assembly::check_start;
 use muster_config::{Config, IdentityMode, PathSetting, WrittenPath};
 use muster_runtime::Runtime;
 use muster_runtime::tokio::{Tokio, unix};

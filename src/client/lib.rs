@@ -3,13 +3,9 @@
 //! The command line gives it real connections, and the simulator its own. This crate may use `model`, `api` and
 //! `runtime`.
 
-#[doc(hidden)]
 pub mod lock;
-#[doc(hidden)]
 pub mod message;
-#[doc(hidden)]
 pub mod remote;
-#[doc(hidden)]
 pub mod target;
 
 pub use lock::contender::LockContender;

@@ -36,7 +36,6 @@ pub struct HttpResponse {
 
 impl HttpResponse {
     /// Why the request failed. The message counts only if the agent names no kind.
-    #[doc(hidden)]
     pub fn error_kind(&self) -> Option<ErrorKind> {
         match &self.error_name {
             Some(name) => ErrorKind::of_name(name),

@@ -26,7 +26,6 @@ pub struct BackupSettings {
 
 impl BackupSettings {
     /// Whether `dir` is like `s3://bucket`. Earlier releases took that for a relative path, so the agent still starts.
-    #[doc(hidden)]
     pub fn is_dir_url(&self) -> bool {
         let dir = self.dir.to_string_lossy();
         let is_scheme = |text: &str| {
@@ -38,7 +37,6 @@ impl BackupSettings {
     }
 
     /// Why no backup can be kept with these settings.
-    #[doc(hidden)]
     pub fn fault(&self) -> Option<String> {
         self.is_dir_url().then(|| {
             format!(

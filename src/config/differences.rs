@@ -308,7 +308,6 @@ pub fn consul_differences(sources: &Sources) -> Vec<ConsulDifference> {
 }
 
 /// The keys with another effect in Markdown, as [`consul_differences`] reports them.
-#[doc(hidden)]
 pub fn changed_key_reference() -> String {
     let mut text = "| keys | difference | what to do |\n|---|---|---|\n".to_owned();
     for changed in &CHANGED_KEYS {
@@ -321,7 +320,6 @@ pub fn changed_key_reference() -> String {
 }
 
 /// The keys without effect in Markdown, grouped as [`consul_differences`] groups them.
-#[doc(hidden)]
 pub fn ignored_key_reference() -> String {
     let mut ignored: BTreeSet<String> = keys::all()
         .filter(|key| key.effect == KeyEffect::NotYet)

@@ -33,19 +33,16 @@ impl Flag {
     }
 
     /// False if its key is accepted and ignored. `about` then describes what the flag does in Consul.
-    #[doc(hidden)]
     pub fn has_effect(&self) -> bool {
         self.key().effect != KeyEffect::NotYet
     }
 
     /// Empty unless the default is a single fixed value.
-    #[doc(hidden)]
     pub fn default_value(&self) -> &'static str {
         self.key().default
     }
 
     /// The type of its value as help shows it.
-    #[doc(hidden)]
     pub fn placeholder(&self) -> &'static str {
         match self.key().kind {
             ValueType::Int => "n",

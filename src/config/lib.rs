@@ -56,26 +56,21 @@ pub use backup::BackupSettings;
 pub use changed_keys::{ChangedKeys, MergedSettings};
 pub use containers::{ContainerRules, DeregisterMode, DockerTuning};
 pub use differences::{ConsulDifference, DifferenceImpact, consul_differences};
-#[doc(hidden)]
 pub use differences::{changed_key_reference, ignored_key_reference};
 pub use discover::{CloudProvider, CloudQuery, JoinEntry};
 pub use error::{ConfigError, Problem};
 pub use federation::FederationSettings;
 pub use flags::Flag;
 pub use gossip::{GossipEncryption, GossipTuning};
-#[doc(hidden)]
 pub use hcl::{parse_hcl_or_json, place_of_words};
 pub use host::{Host, HostAddress};
 pub use identity::{IdentityMode, IdentitySettings, IntroAuthorizer, check_sans};
 pub use keys::key_reference;
-#[doc(hidden)]
 pub use keys::{ComparedKey, Comparison, compared_keys};
-#[doc(hidden)]
 pub use load::UNREAD_FILES;
 pub use load::{ConfigSource, DefaultsProfile, SourceFormat, Sources, load};
 pub use log::{LogFileSettings, LogOutputSettings, SyslogSettings};
 pub use nearest::nearest;
-#[doc(hidden)]
 pub use nearest::nearest_by_words;
 pub use network::Network;
 pub use proxy::{ListenAddress, ProxyProblem, ProxyProtocol, ProxySettings};
@@ -85,14 +80,12 @@ pub use source_location::{SourceLocation, SourceLocations};
 pub use telemetry::{MetricFilter, StatsdAddress, TelemetryTuning};
 pub use tls::{TlsFiles, TlsSettings};
 pub use tls_names::{CipherSuites, TlsVersion};
-#[doc(hidden)]
 pub use tree::ConfigTree;
 pub use tuning::{MAX_SESSION_TTL, MAX_VALUE_BYTES};
 pub use ui::UiSettings;
 pub use watch::{
     HandlerInput, HandlerProgram, MemberTransition, WatchConfig, WatchHandler, WatchTarget,
 };
-#[doc(hidden)]
 pub use written_paths::{PathSetting, WrittenPath};
 
 use muster_model::{CheckDefinition, Datacenter, MemberTags, NodeId, NodeName, ServiceDefinition};
@@ -450,7 +443,6 @@ pub struct DnsTuning {
     /// `dns_config.only_passing`: also exclude instances with a warning.
     pub only_passing: bool,
     /// `dns_config.prefer` (not in Consul): narrow answers to this agent's zone or host.
-    #[doc(hidden)]
     pub prefer: Option<muster_model::Preference>,
     /// `dns_config.enable_truncate`: set the TC bit when records are omitted.
     pub enable_truncate: bool,
@@ -493,6 +485,3 @@ pub struct SoaTuning {
     /// `min_ttl`: the negative caching TTL (RFC 2308).
     pub min_ttl: u32,
 }
-
-muster_model::renamed_constant!(LONGEST_SESSION_TTL: Duration = MAX_SESSION_TTL);
-muster_model::renamed_constant!(LONGEST_VALUE: u32 = MAX_VALUE_BYTES);

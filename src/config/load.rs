@@ -76,7 +76,6 @@ impl ConfigSource {
     }
 
     /// Whether this is the body of `PUT /v1/agent/service/register`, whose fields would get the hints for agents' keys.
-    #[doc(hidden)]
     pub fn is_request_body(&self) -> bool {
         self.tree().is_ok_and(|(tree, _)| {
             let has = |name: &str| tree.keys().any(|key| key.eq_ignore_ascii_case(name));
@@ -86,7 +85,6 @@ impl ConfigSource {
 
     /// Whether this is another program's file: it has keys, but none of ours. Vault's shares some, such as `ui`, and is
     /// known by its blocks.
-    #[doc(hidden)]
     pub fn is_foreign(&self) -> bool {
         let Ok((tree, _)) = self.tree() else {
             return false;

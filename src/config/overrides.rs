@@ -47,7 +47,6 @@ impl Sources {
     }
 
     /// One message for each value that another file replaces. Values may be secret, so they are not shown.
-    #[doc(hidden)]
     pub fn overridden_values(&self) -> Vec<String> {
         let mut in_effect = ValuesInEffect::new();
         let mut messages = Vec::new();

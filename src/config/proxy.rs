@@ -45,7 +45,6 @@ pub struct ProxySettings {
     /// The node whose nearest instances are preferred; `_agent` is the agent's.
     pub near: Option<String>,
     /// Whether the instances in the agent's zone or on its host are preferred.
-    #[doc(hidden)]
     pub prefer: Option<Preference>,
     /// Whether a warning counts as critical.
     pub only_passing: bool,

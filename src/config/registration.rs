@@ -176,7 +176,6 @@ impl Config {
     }
 
     /// The location of the service `id`.
-    #[doc(hidden)]
     pub fn place_of_service(&self, id: &str) -> Option<SourceLocation> {
         let mut services = self.places.services.iter().zip(&self.services);
         let (place, _) = services.rfind(|(_, service)| service.spec.id == id)?;

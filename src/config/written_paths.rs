@@ -106,20 +106,17 @@ impl WrittenPath {
 
 impl AuditSinkSettings {
     /// Whether the sink is the process's standard output.
-    #[doc(hidden)]
     pub fn is_stdout(&self) -> bool {
         self.file.path == Path::new("/dev/stdout")
     }
 
     /// Whether the sink is the process's standard error.
-    #[doc(hidden)]
     pub fn is_stderr(&self) -> bool {
         self.file.path == Path::new("/dev/stderr")
     }
 
     /// Where a relative path goes if it cannot be written in the working directory. Consul without a licence ignores
     /// the block, so files keep the relative path from its manual, while units run in `/`.
-    #[doc(hidden)]
     pub fn path_below(&self, data_dir: &Path) -> Option<PathBuf> {
         let path = &self.file.path;
         let names = path
@@ -132,7 +129,6 @@ impl AuditSinkSettings {
 
 impl Config {
     /// Everything that an agent with this configuration writes, except for temporary files.
-    #[doc(hidden)]
     pub fn written_paths(&self) -> Vec<WrittenPath> {
         let backup = self.backup.iter().filter(|it| !it.is_dir_url());
         let sinks = self

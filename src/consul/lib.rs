@@ -4,7 +4,6 @@
 //! A row has nearly the same fields in a snapshot as in Consul's HTTP API. So `msgpack` converts between snapshot
 //! records and JSON, and one set of parsers and writers serves both snapshots and the live migration.
 
-#[doc(hidden)]
 pub mod acl;
 mod agent_files;
 pub mod catalog;
@@ -12,7 +11,6 @@ pub mod export;
 mod feed;
 mod import;
 mod msgpack;
-#[doc(hidden)]
 pub mod record;
 mod report;
 pub mod sessions;

@@ -52,8 +52,3 @@ pub use upstream::{
 
 #[cfg(test)]
 mod tests;
-
-muster_model::renamed_constant!(LONGEST_NAME: usize = MAX_NAME_LEN);
-muster_model::renamed_constant!(LONGEST_TCP: usize = MAX_TCP_BYTES);
-muster_model::renamed_constant!(LONGEST_UDP: usize = MAX_UDP_BYTES);
-muster_model::renamed_constant!(MOST_HOPS: usize = MAX_HOPS);

@@ -147,11 +147,6 @@ impl QuestionPlan {
 }
 
 impl CatalogLookup {
-    /// Whether to try a recursor if the catalog has no match, as for reverse lookups of external addresses.
-    pub fn falls_to_recursors(&self, settings: &DnsSettings) -> bool {
-        matches!(self.subject, NameMeaning::Reverse(_)) && settings.recursion == Recursion::Offered
-    }
-
     fn of(subject: NameMeaning) -> CatalogLookup {
         let service = |name: &str, tag: Option<&String>| Query::HealthService {
             service: name.to_owned(),

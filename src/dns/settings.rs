@@ -18,7 +18,6 @@ pub struct DnsSettings {
     /// Whether an instance with a warning is left out, too (`only_passing`). A critical one always is.
     pub only_passing: bool,
     /// Where answers are narrowed to (`prefer`).
-    #[doc(hidden)]
     pub prefer: Option<(Preference, CallerPlace)>,
     /// The TTL of node records (`node_ttl`).
     pub node_ttl: DnsTtl,

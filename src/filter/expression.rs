@@ -75,7 +75,6 @@ impl Expression {
     }
 
     /// Whether it selects a locality, which releases up to 0.5.0 do not know.
-    #[doc(hidden)]
     pub fn selects_locality(&self) -> bool {
         match self {
             Expression::Or(parts) | Expression::And(parts) => {

@@ -74,8 +74,3 @@ impl Filter {
 
 #[cfg(test)]
 mod tests;
-
-muster_model::renamed_constant!(DEEPEST: usize = MAX_DEPTH);
-muster_model::renamed_constant!(LARGEST_REGEX: usize = MAX_REGEX_BYTES);
-muster_model::renamed_constant!(LONGEST: usize = MAX_EXPRESSION_BYTES);
-muster_model::renamed_constant!(MOST_REGEXES: usize = MAX_REGEXES);

@@ -26,5 +26,3 @@ pub use interface::{CheckId, CheckResult, HealthInput, HealthOutput, HealthSetup
 pub use machine::{Checks, GIVE_UP_LOOK, GRACE, MIN_DEREGISTER_AFTER, STALL};
 pub use output::capped;
 pub use tree::{MAX_TREE_DEPTH, MAX_TREE_LEAVES, TreeFault, examine};
-
-muster_model::renamed_constant!(SHORTEST_GIVE_UP: std::time::Duration = MIN_DEREGISTER_AFTER);

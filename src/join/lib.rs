@@ -2,7 +2,6 @@
 //!
 //! This crate may use layers 0 to 2.
 
-#[doc(hidden)]
 pub mod cluster_choice;
 pub mod discover;
 pub mod server_tags;

@@ -5,7 +5,6 @@ use std::time::Duration;
 /// The delays between attempts. Each is drawn from the upper half of a ceiling that doubles, so that agents which
 /// failed together do not retry together.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct Backoff {
     initial: Duration,
     max: Duration,

@@ -7,7 +7,6 @@ use ring::hmac;
 const MIN_LENGTH: usize = 32;
 
 /// An HMAC-SHA-256.
-#[doc(hidden)]
 pub type BootstrapMac = [u8; 32];
 
 /// `bootstrap_secret`. It only keys MACs: it never crosses the network, and no key is derived from it.
@@ -16,7 +15,6 @@ pub struct BootstrapSecret(Secret);
 
 impl BootstrapSecret {
     /// The error is the broken rule, and never quotes the text.
-    #[doc(hidden)]
     pub fn parse(text: &str) -> Result<BootstrapSecret, String> {
         let text = text.trim();
         if text.len() < MIN_LENGTH {
@@ -27,14 +25,12 @@ impl BootstrapSecret {
         Ok(BootstrapSecret(Secret::new(text)))
     }
 
-    #[doc(hidden)]
     pub fn sign(&self, message: &[u8]) -> BootstrapMac {
         let tag = hmac::sign(&self.key(), message);
         tag.as_ref().try_into().expect("SHA-256 has 32 bytes")
     }
 
     /// Compares in constant time.
-    #[doc(hidden)]
     pub fn verifies(&self, message: &[u8], mac: &BootstrapMac) -> bool {
         hmac::verify(&self.key(), message, mac).is_ok()
     }

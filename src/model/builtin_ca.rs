@@ -20,7 +20,6 @@ pub struct BuiltInCa {
 
 impl BuiltInCa {
     /// Returns whether the rotation has begun.
-    #[doc(hidden)]
     pub fn rotate(
         &mut self,
         now: Timestamp,
@@ -42,7 +41,6 @@ impl BuiltInCa {
     }
 
     /// Returns whether the rotation to `root` was in progress.
-    #[doc(hidden)]
     pub fn finish_rotation(&mut self, now: Timestamp, root: &str) -> bool {
         let Some(began) = self
             .trust
@@ -60,7 +58,6 @@ impl BuiltInCa {
     }
 
     /// The version follows the clock, so that it also overtakes changes that a recovery from a lost majority dropped.
-    #[doc(hidden)]
     pub fn next_version(&mut self, now: Timestamp) -> &mut TrustBundle {
         let trust = Arc::make_mut(&mut self.trust);
         trust.version = trust

@@ -18,23 +18,18 @@ optional_fields! {
     pub struct CatalogFields {
         1 => locality: Option<Box<OwnedLocality>>,
         /// A service's `Ports`.
-        #[doc(hidden)]
         2 => pub ports: Box<[NamedPort]>,
         /// Whether `Meta` was registered as `{}`, which reads back differently from an omitted one.
-        #[doc(hidden)]
         3 => pub has_empty_meta: bool,
         /// The same for a node's `TaggedAddresses`.
-        #[doc(hidden)]
         4 => pub has_empty_addresses: bool,
         /// A service's tag checks.
-        #[doc(hidden)]
         5 => pub tag_checks: Box<[TagCheck]>,
     }
 }
 
 /// A check that grants its instance a tag. It has no row in the catalog, where clients would take it for the
 /// instance's health.
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct TagCheck {
     /// The check's ID.
@@ -60,7 +55,6 @@ impl CatalogFields {
     }
 
     /// A service's `Locality`, completed by that of its `node`.
-    #[doc(hidden)]
     pub fn locality_on<'a>(&'a self, node: &'a CatalogFields) -> Option<RegionAndZone<'a>> {
         let (Some(own), Some(inherited)) = (self.locality(), node.locality()) else {
             return self.locality().or(node.locality());
@@ -92,13 +86,11 @@ impl CatalogFields {
     }
 
     /// Whether the layout that is being encoded needs [reserved keys](Self::reserved_pairs).
-    #[doc(hidden)]
     pub fn needs_reserved_keys(&self) -> bool {
         !has_optional_fields() && *self != CatalogFields::default()
     }
 
     /// The fields as metadata.
-    #[doc(hidden)]
     pub fn reserved_pairs(&self) -> MetaMap {
         // A field that older releases do not know gets no key: bind it to `_`.
         let CatalogFields {
@@ -131,7 +123,6 @@ impl CatalogFields {
     /// A value that [`reserved_pairs`](Self::reserved_pairs) would not write again stays where it
     /// is. A row thus encodes as the bytes that it came from, and is the same on servers of every
     /// release.
-    #[doc(hidden)]
     pub fn take_reserved_keys(&mut self, meta: &mut MetaMap) {
         if !has_reserved_keys(meta) {
             return;
@@ -185,7 +176,6 @@ fn parse_ports(json: &str) -> Option<Box<[NamedPort]>> {
 }
 
 /// A registration that has metadata and [`CatalogFields`].
-#[doc(hidden)]
 pub trait WithCatalogFields: Clone {
     fn parts(&self) -> (&MetaMap, &CatalogFields);
 

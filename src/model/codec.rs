@@ -5,7 +5,6 @@
 mod optional_fields;
 
 pub(crate) use optional_fields::has_optional_fields;
-#[doc(hidden)]
 pub use optional_fields::{TaggedFields, optional_fields};
 
 use super::FormatLevel;
@@ -196,7 +195,6 @@ fn decode_with<T: DeserializeOwned>(
 }
 
 #[cfg(any(test, feature = "testing"))]
-#[doc(hidden)]
 pub mod samples;
 
 #[cfg(test)]

@@ -40,7 +40,6 @@ pub fn parse(text: &str) -> Result<Duration, DurationError> {
 }
 
 /// Like [`parse`], with the unit `d` for 24 hours. It is for settings, flags and the parameters that Consul lacks.
-#[doc(hidden)]
 pub fn parse_with_days(text: &str) -> Result<Duration, DurationError> {
     parse_up_to(text, DAY)
 }

@@ -13,22 +13,18 @@ optional_fields! {
     pub struct EmptyFields {
         1 => names: BTreeSet<String>,
         /// Whether `Template.Regexp` is in Go's dialect, and not in that of the releases up to 0.5.0.
-        #[doc(hidden)]
         2 => pub has_go_regexp: bool,
         /// `Service.Lock`.
-        #[doc(hidden)]
         3 => pub lock: Option<String>,
     }
 }
 
 impl EmptyFields {
     /// Records the field with this name in the HTTP API.
-    #[doc(hidden)]
     pub fn insert(&mut self, name: &str) {
         self.names.insert(name.to_owned());
     }
 
-    #[doc(hidden)]
     pub fn contains(&self, name: &str) -> bool {
         self.names.contains(name)
     }

@@ -39,7 +39,6 @@ pub enum ErrorKind {
 
 /// What became of a request that failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum RequestOutcome {
     /// It is safe to retry, and that may succeed.
     NoEffect,
@@ -51,7 +50,6 @@ pub enum RequestOutcome {
 
 impl ErrorKind {
     /// The response header that [names](ErrorKind::name) the kind.
-    #[doc(hidden)]
     pub const HEADER: &str = "x-muster-error";
 
     const ALL: [ErrorKind; 13] = [
@@ -70,19 +68,16 @@ impl ErrorKind {
         ErrorKind::TooLarge,
     ];
 
-    #[doc(hidden)]
     pub fn code(self) -> u16 {
         self as u16
     }
 
     /// `None` for the kind of a newer release.
-    #[doc(hidden)]
     pub fn of_code(code: u16) -> Option<ErrorKind> {
         ErrorKind::ALL.into_iter().find(|kind| kind.code() == code)
     }
 
     /// The kind's name over HTTP.
-    #[doc(hidden)]
     pub fn name(self) -> &'static str {
         match self {
             ErrorKind::Unavailable => "unavailable",
@@ -102,13 +97,11 @@ impl ErrorKind {
     }
 
     /// `None` for the kind of a newer release.
-    #[doc(hidden)]
     pub fn of_name(name: &str) -> Option<ErrorKind> {
         ErrorKind::ALL.into_iter().find(|kind| kind.name() == name)
     }
 
     /// The kinds that Consul and releases up to 0.3.0 tell from other failures only by the message.
-    #[doc(hidden)]
     pub fn of_older_text(message: &str) -> Option<ErrorKind> {
         if message.contains("invalid session") {
             return Some(ErrorKind::SessionNotFound);
@@ -119,7 +112,6 @@ impl ErrorKind {
         None
     }
 
-    #[doc(hidden)]
     pub fn outcome(self) -> RequestOutcome {
         match self {
             ErrorKind::Unavailable | ErrorKind::RateLimited | ErrorKind::Overloaded => {
@@ -139,7 +131,6 @@ impl ErrorKind {
     }
 
     /// Whether the request's token is at fault, and not its permissions.
-    #[doc(hidden)]
     pub fn is_of_the_token(self) -> bool {
         matches!(self, ErrorKind::TokenNotFound | ErrorKind::TokenInvalid)
     }

@@ -41,50 +41,35 @@ impl FormatLevel {
     /// Required for linearizable reads at followers.
     pub const FOLLOWER_READS: FormatLevel = FormatLevel(4);
     /// Required for the layout with optional fields.
-    #[doc(hidden)]
     pub const OPTIONAL_FIELDS: FormatLevel = FormatLevel(5);
     /// Required for a restore to take the current locks into account.
-    #[doc(hidden)]
     pub const FENCED_RESTORES: FormatLevel = FormatLevel(5);
     /// Required for the RPCs that show and finalize an upgrade, and that verify the servers.
-    #[doc(hidden)]
     pub const UPGRADES: FormatLevel = FormatLevel(5);
     /// Required to record renewals, to replace agent tokens, and for reusable join tokens.
-    #[doc(hidden)]
     pub const RENEWALS: FormatLevel = FormatLevel(5);
     /// Required to rehearse a migration, to fence Consul before the pause, and to take over from a backup.
-    #[doc(hidden)]
     pub const STAGED_SWITCH: FormatLevel = FormatLevel(5);
     /// Required to share the web UI's logins between agents, and to list deleted keys.
-    #[doc(hidden)]
     pub const WEB_LOGINS: FormatLevel = FormatLevel(5);
     /// Required for the journal, and for the authors of changes.
-    #[doc(hidden)]
     pub const JOURNAL: FormatLevel = FormatLevel(5);
     /// Required for the journal's entries about access, and for the authors of entries.
-    #[doc(hidden)]
     pub const AUTHORED_JOURNAL: FormatLevel = FormatLevel(6);
     /// Required to read the history of keys by time.
-    #[doc(hidden)]
     pub const TIMED_HISTORY: FormatLevel = FormatLevel(6);
     /// A migration lists locks, and an operator can declare Consul's addresses dead.
-    #[doc(hidden)]
     pub const MIGRATION_EVIDENCE: FormatLevel = FormatLevel(6);
     /// Required for a log entry that is larger than an RPC frame, unless there is only one server.
-    #[doc(hidden)]
     pub const LARGE_ENTRIES: FormatLevel = FormatLevel(7);
     /// Required for views that tokens share, and for reads that a server confirms instead of sending their rows.
-    #[doc(hidden)]
     pub const SHARED_VIEWS: FormatLevel = FormatLevel(7);
     /// Required for a query template whose regular expression is in Go's dialect.
-    #[doc(hidden)]
     pub const GO_TEMPLATES: FormatLevel = FormatLevel(7);
     /// Required for a prepared query that follows a lock, for tag checks in the catalog, and for filters on `Locality`.
-    #[doc(hidden)]
     pub const ROLES_AND_ZONES: FormatLevel = FormatLevel(7);
     /// The newest level that comes into force as soon as all servers read it. In an upgraded cluster a
     /// later one waits until the upgrade is finalized.
-    #[doc(hidden)]
     pub const LAST_IMMEDIATE: FormatLevel = FormatLevel(4);
     /// The newest level that this release reads.
     pub const NEWEST: FormatLevel = FormatLevel(7);
@@ -114,7 +99,6 @@ impl FormatLevel {
 
     /// The oldest release that reads this level. For a level beyond [`FormatLevel::NEWEST`] only a lower
     /// bound is known.
-    #[doc(hidden)]
     pub const fn oldest_release(self) -> &'static str {
         match self.0 {
             0 => "0.1.0",
@@ -127,7 +111,6 @@ impl FormatLevel {
     }
 
     /// The level to encode for a reader of this one: it has optional fields if the reader knows them.
-    #[doc(hidden)]
     pub fn layout(self) -> FormatLevel {
         if self >= FormatLevel::OPTIONAL_FIELDS {
             FormatLevel::OPTIONAL_FIELDS

@@ -17,7 +17,6 @@ const MAX_KNOWN: usize = 8;
 ///
 /// Releases up to 0.4.0 only count recoveries. One whose ID is unknown matches any other of its epoch.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct RaftHistory {
     epoch: u64,
     /// The ID of the recovery that started each epoch.
@@ -26,7 +25,6 @@ pub struct RaftHistory {
 
 /// What one history is to another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum Kinship {
     Ancestor,
     Same,

@@ -5,14 +5,12 @@ use serde::{Deserialize, Serialize};
 macro_rules! incident_kinds {
     ($($name:ident $code:literal: $summary:literal, $advice:expr;)*) => {
         /// What an agent has detected or repaired.
-        #[doc(hidden)]
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
         pub enum IncidentKind {
             $(#[doc = $summary] $name,)*
         }
 
         impl IncidentKind {
-            #[doc(hidden)]
             pub const ALL: &[IncidentKind] = &[$(IncidentKind::$name,)*];
 
             /// Its name in logs, in metrics and in the findings of `doctor`.
@@ -23,7 +21,6 @@ macro_rules! incident_kinds {
             }
 
             /// What happened, as a phrase that follows the agent's name.
-            #[doc(hidden)]
             pub const fn summary(self) -> &'static str {
                 match self {
                     $(IncidentKind::$name => $summary,)*
@@ -31,7 +28,6 @@ macro_rules! incident_kinds {
             }
 
             /// What the operator should do.
-            #[doc(hidden)]
             pub const fn advice(self) -> &'static str {
                 match self {
                     $(IncidentKind::$name => $advice,)*
@@ -125,7 +121,6 @@ incident_kinds! {
 /// The incidents of one kind since an agent started. It travels as JSON.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[doc(hidden)]
 pub struct IncidentReport {
     /// See [`IncidentKind::code`]. A later release may know more kinds.
     pub code: String,

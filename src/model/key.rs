@@ -58,7 +58,6 @@ impl<'de> Deserialize<'de> for Key {
 }
 
 /// The key or prefix that a name in a command or a watch stands for: one leading slash is dropped, as in Consul.
-#[doc(hidden)]
 pub fn typed_key(name: &str) -> &str {
     name.strip_prefix('/').unwrap_or(name)
 }

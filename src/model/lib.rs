@@ -11,7 +11,6 @@ mod backoff;
 mod bootstrap_secret;
 mod builtin_ca;
 mod catalog_fields;
-#[cfg_attr(doc, doc(hidden))]
 pub mod codec;
 mod coordinate;
 mod definition;
@@ -19,7 +18,6 @@ pub mod duration;
 mod empty_fields;
 mod error_kind;
 mod format;
-#[doc(hidden)]
 pub mod go_regex;
 mod gossip_key;
 mod history;
@@ -30,16 +28,13 @@ mod join_token;
 mod key;
 mod machine;
 mod member_tags;
-#[doc(hidden)]
 pub mod metrics;
 mod pairs;
-#[doc(hidden)]
 pub mod past_time;
 mod preference;
 mod quote;
 mod secret;
 mod service;
-#[cfg_attr(doc, doc(hidden))]
 pub mod simulation;
 mod status;
 mod stored_meta;
@@ -51,15 +46,11 @@ mod trust;
 mod verification;
 mod voter_sets;
 
-#[doc(hidden)]
 pub use backoff::Backoff;
-#[doc(hidden)]
 pub use bootstrap_secret::BootstrapMac;
 pub use bootstrap_secret::BootstrapSecret;
-#[doc(hidden)]
 pub use builtin_ca::BuiltInCa;
 pub use catalog_fields::CatalogFields;
-#[doc(hidden)]
 pub use catalog_fields::{TagCheck, WithCatalogFields, is_reserved_key};
 pub use coordinate::{Coordinate, CoordinateError, DIMENSIONS};
 pub use definition::{
@@ -68,40 +59,32 @@ pub use definition::{
 };
 pub use empty_fields::EmptyFields;
 pub use error_kind::ErrorKind;
-#[doc(hidden)]
 pub use error_kind::RequestOutcome;
 pub use format::FormatLevel;
 pub use gossip_key::{GossipKey, GossipKeyError};
-#[doc(hidden)]
 pub use history::{Kinship, RaftHistory};
 pub use ids::{AclId, Datacenter, IdError, Index, NodeId, NodeName, SessionId, is_dns_label};
 pub use incident::IncidentKind;
-#[doc(hidden)]
 pub use incident::IncidentReport;
-#[doc(hidden)]
 pub use ip_family::{IpFamily, parse_ip};
 pub use join_token::JoinToken;
-#[doc(hidden)]
 pub use key::typed_key;
 pub use key::{Key, octets};
 pub use machine::{Deadline, Machine};
 pub use member_tags::{MemberTags, TagEdit, TagSelector};
 pub use pairs::Pairs;
-#[doc(hidden)]
 pub use preference::Preference;
 pub use quote::{quote, visible};
 pub use secret::{Requester, Secret, SecretDigest, without_credentials};
 pub use service::{Mesh, ServiceAddress, ServiceSpec, TagAuthority, Weights};
 pub use status::{CatalogStatus, CheckStatus};
 pub use stored_meta::{NamedPort, RegionAndZone, StoredMeta, field_key};
-#[doc(hidden)]
 pub use text::repair_json;
 pub use text::{TextError, decode_text, json_fault};
 pub use time::{Instant, Timestamp};
 pub use token::LockToken;
 pub use topic::{Table, Topic, Touched};
 pub use trust::{CaRoot, NodeRole, PrivateScalar, TrustBundle, sha256, short_id};
-#[doc(hidden)]
 pub use verification::{StateAgreement, Verification, VerifiedServer};
 pub use voter_sets::{Suffrage, VoterSets, majority};
 
@@ -110,17 +93,3 @@ pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// The Consul version whose API Muster implements. Clients use it for feature detection.
 pub const CONSUL_VERSION: &str = "1.10.11";
-
-/// Keeps the released name of a public constant as a deprecated alias.
-#[doc(hidden)]
-#[macro_export]
-macro_rules! renamed_constant {
-    ($old:ident: $type:ty = $new:ident) => {
-        #[doc = concat!("Renamed to [`", stringify!($new), "`].")]
-        #[deprecated(
-            since = "0.3.0",
-            note = "renamed: its documentation links to the new name"
-        )]
-        pub const $old: $type = $new;
-    };
-}

@@ -81,7 +81,6 @@ pub fn is_planted(name: &'static str) -> bool {
 }
 
 /// Runs `$bug` if the fault is planted. The code around the statement is the correct code, so a reader can skip it.
-#[doc(hidden)]
 #[macro_export]
 macro_rules! if_planted {
     ($name:literal => $bug:expr) => {
@@ -90,7 +89,6 @@ macro_rules! if_planted {
         }
     };
 }
-#[doc(hidden)]
 pub use if_planted;
 
 /// [`is_planted`], but only at one call in `every`.

@@ -39,7 +39,6 @@ pub fn decode_text(bytes: Vec<u8>) -> Result<String, TextError> {
 
 /// Replaces what is not Unicode in a JSON document by U+FFFD, as Go's decoder does: bytes that are not UTF-8, and
 /// escaped surrogates without their other half. Programs produce both when they cut a text short.
-#[doc(hidden)]
 pub fn repair_json(document: &[u8]) -> Cow<'_, str> {
     let mut text = String::from_utf8_lossy(document);
     let mut at = 0;

@@ -23,7 +23,6 @@ pub enum Topic {
     /// The ACL token with this accessor.
     Token(AclId),
     /// The ACL policy or role with this ID.
-    #[doc(hidden)]
     PolicyOrRole(AclId),
 }
 

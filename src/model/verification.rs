@@ -5,7 +5,6 @@ use serde::{Deserialize, Serialize};
 
 /// What each server of the Raft configuration found.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct Verification {
     /// The log index at which the states were compared.
     pub index: Index,
@@ -14,7 +13,6 @@ pub struct Verification {
 
 /// One server's part of a [`Verification`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct VerifiedServer {
     pub id: NodeId,
     pub name: String,
@@ -30,7 +28,6 @@ pub struct VerifiedServer {
 
 /// How a server's state compares with the others'.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub enum StateAgreement {
     /// A majority of the voters has this state.
     Agrees,

@@ -4,7 +4,6 @@
 
 pub mod access;
 pub mod antientropy;
-#[doc(hidden)]
 pub mod audit;
 pub mod events;
 pub mod local;

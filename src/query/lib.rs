@@ -44,11 +44,8 @@ pub use muster_filter::CheckRecord;
 pub use near::sort_by_distance;
 pub use node_scan::NodeScan;
 pub use pages::{ListCursor, PAGE_BYTES, PageRows, PartialList, PinnedSample};
-#[doc(hidden)]
 pub use preference::{CallerPlace, MAX_ZONE_LOAD_PERCENT, PreferredScope, ScopeChoice};
-#[doc(hidden)]
 pub use prepared::FollowedLock;
-#[doc(hidden)]
 pub use prepared::has_tags_of;
 pub use prepared::{Execution, NotExecuted, PreparedResult, ResolvedQuery};
 pub use selection::{ROW_BYTES, RowVerdict, Selection};

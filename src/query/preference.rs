@@ -143,7 +143,6 @@ impl PreferredMemo {
 impl InstanceList {
     /// The rows in the scope that `caller` prefers, healthy or not. `None` if that is all of them. Instances count as
     /// healthy up to the status `worst`.
-    #[doc(hidden)]
     pub fn preferred_rows(
         &self,
         caller: &CallerPlace,
@@ -181,7 +180,6 @@ impl InstanceList {
     }
 
     /// The same as a list.
-    #[doc(hidden)]
     pub fn preferred(
         &self,
         caller: &CallerPlace,

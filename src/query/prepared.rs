@@ -46,7 +46,6 @@ pub struct PreparedResult {
     /// The matching instances.
     pub instances: InstanceList,
     /// The lock that the query follows. In RPCs the response carries this, because older releases decode this struct.
-    #[doc(hidden)]
     #[serde(skip)]
     pub lock: Option<FollowedLock>,
 }
@@ -62,7 +61,6 @@ pub struct FollowedLock {
 
 impl Rows {
     /// The lock that these instances follow. They must be read linearizably, and never be cached.
-    #[doc(hidden)]
     pub fn followed_lock(&self) -> Option<&FollowedLock> {
         match self {
             Rows::Executed(Ok(result)) => result.lock.as_ref(),

@@ -38,7 +38,6 @@ mod recent_proof;
 mod replaced_files;
 mod replica;
 mod round_pacer;
-#[doc(hidden)]
 pub mod salvage;
 mod setup;
 mod snapshot;
@@ -69,7 +68,6 @@ pub use log_disk::{DiskSpace, LogDisk};
 pub use meters::SharedMeter;
 pub use network::{AddressBook, PeerCalls, PeerError, RpcPeers};
 pub use observe::{AppliedEntry, Observer};
-#[doc(hidden)]
 pub use readiness::NotReady;
 pub use round_pacer::RoundPacer;
 pub use setup::{LogSetup, OnFatal, PROPOSALS, WAITERS};

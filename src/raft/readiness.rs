@@ -55,7 +55,6 @@ impl ReadinessFacts {
 
 impl<R: Runtime> Raft<R> {
     /// Whether this server has caught up and votes. A read replica need not vote.
-    #[doc(hidden)]
     pub fn readiness(&self, is_read_replica: bool) -> Result<(), NotReady> {
         let stats = self.stats();
         let voter_sets = stats.configuration.voter_sets.sets();

@@ -2,15 +2,12 @@
 //!
 //! This crate may use `join` and layers 0 to 2.
 
-#[doc(hidden)]
 pub mod admission;
-#[doc(hidden)]
 pub mod budget;
 pub mod federation;
 mod hold;
 mod machine;
 pub mod rate_limit;
-#[doc(hidden)]
 pub mod response_budget;
 mod servers;
 

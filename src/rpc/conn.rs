@@ -60,7 +60,7 @@ pub(super) async fn run<R: Runtime>(queue: Arc<Queue>, side: Arc<PoolSide>, peer
     let mut departures = side.guard.watch_departures();
     let opened = match timeout::<R, _>(side.limits.dial, open::<R>(&side, peer)).await {
         Ok(opened) => opened,
-        Err(_) => Err(Cause::dial_timeout()),
+        Err(_) => Err(Cause::DialTimeout),
     };
     match opened {
         Ok(wire) => {

@@ -36,6 +36,8 @@ impl CallError {
 pub enum Cause {
     /// Connecting failed.
     Dial(String),
+    /// The connection was not established in time.
+    DialTimeout,
     /// The peer rejected our hello with this message.
     Hello(String),
     /// The TLS handshake failed: one side does not trust the other's certificate, or has none.
@@ -61,17 +63,10 @@ pub enum Cause {
     Closed,
 }
 
-/// The released API has no variant for it.
-const DIAL_TIMEOUT: &str = "deadline elapsed";
-
 impl Cause {
-    pub(crate) fn dial_timeout() -> Cause {
-        Cause::Dial(DIAL_TIMEOUT.to_owned())
-    }
-
     /// Whether nothing has arrived in time, not even an error.
     pub fn is_timeout(&self) -> bool {
-        matches!(self, Cause::Silent | Cause::Patience) || *self == Cause::dial_timeout()
+        matches!(self, Cause::Silent | Cause::Patience | Cause::DialTimeout)
     }
 }
 
@@ -79,6 +74,7 @@ impl fmt::Display for Cause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Cause::Dial(why) => write!(f, "cannot connect: {why}"),
+            Cause::DialTimeout => f.write_str("cannot connect: deadline elapsed"),
             Cause::Hello(text) => write!(f, "the peer refused the connection: {text}"),
             Cause::Tls(why) => write!(f, "no connection in TLS: {why}"),
             Cause::TooLong { length, limit } => {

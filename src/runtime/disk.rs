@@ -30,7 +30,6 @@ pub trait Disk: Clone + Send + Sync + 'static {
     /// Makes the entries of directory `dir` durable.
     fn sync_dir(&self, dir: &str) -> impl Future<Output = io::Result<()>> + Send;
     /// The same as [`DiskFile::sync`] for each of `files`, which a disk may do at less cost.
-    #[doc(hidden)]
     fn sync_files(&self, files: Vec<Self::File>) -> impl Future<Output = io::Result<()>> + Send {
         async move { sync_each(&files).await }
     }
@@ -64,7 +63,6 @@ pub trait FileSyncer<F>: Send {
     fn sync(&mut self, file: &F) -> impl Future<Output = io::Result<()>> + Send;
 
     /// Writes each of `writes` at its offset, in order, and then syncs. The calling task may block meanwhile.
-    #[doc(hidden)]
     fn write_and_sync(
         &mut self,
         file: &F,
@@ -98,18 +96,12 @@ pub trait DiskFile: Send + Sync + 'static {
     fn read_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<()>;
     /// Writes all of `bytes` at `offset`, growing the file as needed. Not durable yet.
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()>;
-    /// The same as [`write_at`](Self::write_at). It is released, and nothing here calls it.
-    #[doc(hidden)]
-    fn write_log_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        self.write_at(offset, bytes)
-    }
     /// Sets the file's length to `size` and reserves the space, so that writes within it do not fail on a full disk.
     /// New bytes read as zeros.
     fn allocate(&self, size: u64) -> io::Result<()>;
     /// Truncates or extends the file to `size` bytes.
     fn set_size(&self, size: u64) -> io::Result<()>;
     /// Drops at least the first `_length` bytes from the page cache, so that reads reach the device. Default: nothing.
-    #[doc(hidden)]
     fn evict(&self, _length: u64) {}
 
     /// Makes all earlier writes durable (fdatasync). After an error the contents are unknown, so do not retry.

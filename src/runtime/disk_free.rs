@@ -28,7 +28,6 @@ pub(crate) fn marked<T>(name: Option<&'static str>, poll: impl FnOnce() -> T) ->
 }
 
 /// Runs `task`, which is called `name` in the report of a disk call.
-#[doc(hidden)]
 pub fn without_disk<F: Future>(name: impl Into<Option<&'static str>>, task: F) -> DiskFree<F> {
     let name = name.into();
     DiskFree { name, task }
@@ -36,7 +35,6 @@ pub fn without_disk<F: Future>(name: impl Into<Option<&'static str>>, task: F) -
 
 pin_project_lite::pin_project! {
     /// The future of [`without_disk`].
-    #[doc(hidden)]
     pub struct DiskFree<F> {
         name: Option<&'static str>,
         #[pin]
@@ -54,7 +52,6 @@ impl<F: Future> Future for DiskFree<F> {
 }
 
 /// The name of the running task, if it must not call a disk.
-#[doc(hidden)]
 pub fn disk_free_task() -> Option<&'static str> {
     POLLED.get()
 }

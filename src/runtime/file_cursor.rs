@@ -5,7 +5,6 @@ use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::sync::Arc;
 
 /// A file, or a value that owns one.
-#[doc(hidden)]
 pub trait FileHolder {
     type File: DiskFile;
 
@@ -21,7 +20,6 @@ impl<F: DiskFile> FileHolder for F {
 }
 
 /// A position in a file.
-#[doc(hidden)]
 pub struct FileCursor<H> {
     holder: Arc<H>,
     offset: u64,

@@ -13,7 +13,6 @@ const MAX_DETAIL_BYTES: usize = 600;
 
 /// The incidents since the agent started, by kind. Clones share them.
 #[derive(Clone)]
-#[doc(hidden)]
 pub struct Incidents(Arc<IncidentTable>);
 
 struct IncidentTable {

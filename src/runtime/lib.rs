@@ -10,7 +10,6 @@
 //! tokio I/O traits and `tokio::select! { biased; .. }`. Not allowed: `tokio::sync::watch` and `broadcast` (their wake
 //! order depends on process-wide state), unbiased `select!`, std's clocks, threads, and `HashMap` iteration.
 
-#[doc(hidden)]
 pub mod checked_file;
 mod command;
 mod disk;
@@ -20,7 +19,6 @@ mod incidents;
 mod net;
 mod open_files;
 mod own_wakes;
-#[doc(hidden)]
 pub mod panics;
 mod profile;
 #[cfg(any(test, feature = "contract-suite"))]
@@ -30,28 +28,21 @@ mod timeout;
 pub mod tokio;
 pub mod watch;
 
-#[doc(hidden)]
 pub use self::tokio::without_forced_yields;
 pub use command::{ProgramEnd, ProgramOutcome, ProgramSpec, shell};
-#[doc(hidden)]
 pub use disk::is_media_error;
 pub use disk::{Disk, DiskFile, FileSyncer, is_no_room, replace_file};
-#[doc(hidden)]
 pub use disk_free::{DiskFree, disk_free_task, without_disk};
-#[doc(hidden)]
 pub use file_cursor::{FileCursor, FileHolder};
-#[doc(hidden)]
 pub use incidents::Incidents;
 pub use net::{TcpListener, TcpStream, UdpSocket, os_text};
 pub use open_files::OpenFiles;
 pub use own_wakes::absorb_own_wakes;
 #[cfg(any(test, feature = "testing"))]
 pub use own_wakes::own_wakes_let_others_run;
-#[doc(hidden)]
 pub use panics::contain_with_disk;
 pub use profile::CpuSamples;
 pub use tail::OutputTail;
-#[doc(hidden)]
 pub use timeout::yield_now;
 pub use timeout::{Elapsed, sleep, timeout};
 
@@ -100,7 +91,6 @@ pub trait Runtime:
     /// of [`now`](Runtime::now).
     fn boot_time() -> Instant;
     /// Whether [`boot_time`](Runtime::boot_time) keeps that promise on this system. If not, reads use no lease.
-    #[doc(hidden)]
     fn boot_time_counts_sleep() -> bool {
         true
     }
@@ -142,7 +132,6 @@ pub trait Runtime:
     }
 
     /// The bytes of memory that this process may use, if that is known.
-    #[doc(hidden)]
     fn memory_limit() -> Option<u64> {
         None
     }
@@ -188,7 +177,6 @@ pub trait Runtime:
         None
     }
     /// The index of the network interface `name`, for the zone of an IPv6 address. The default has no interfaces.
-    #[doc(hidden)]
     fn interface_index(name: &str) -> Option<u32> {
         let _ = name;
         None

@@ -54,7 +54,6 @@ pub trait TcpStream: AsyncRead + AsyncWrite + Send + Sync + Unpin + 'static {
     /// Makes dropping the stream send a reset instead of a clean EOF.
     fn reset_on_close(&self) {}
     /// Undoes [`reset_on_close`](TcpStream::reset_on_close).
-    #[doc(hidden)]
     fn close_in_order(&self) {}
 }
 

@@ -36,7 +36,6 @@ impl OpenFiles {
     }
 
     /// How many clients can be connected. `None` without a limit.
-    #[doc(hidden)]
     pub fn for_clients(self) -> Option<usize> {
         (self != OpenFiles::UNLIMITED).then(|| self.limit - self.kept())
     }

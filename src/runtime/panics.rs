@@ -182,7 +182,6 @@ pub fn contain<F: Future>(future: F) -> Contained<F> {
 }
 
 /// Runs a part of a request that calls the disk, on a task of its own. Dropping the result cancels it.
-#[doc(hidden)]
 pub async fn contain_with_disk<R: Runtime, T: Send + 'static>(
     future: impl Future<Output = T> + Send + 'static,
 ) -> Result<T, RequestPanic> {

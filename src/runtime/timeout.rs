@@ -27,7 +27,6 @@ pub fn sleep<R: Runtime>(duration: Duration) -> R::Sleep {
 }
 
 /// Lets the tasks that are ready run first.
-#[doc(hidden)]
 pub async fn yield_now() {
     let mut has_yielded = false;
     std::future::poll_fn(|cx| {

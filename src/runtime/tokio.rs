@@ -6,16 +6,12 @@ pub mod descendants;
 mod descriptors;
 mod ownership;
 mod profile;
-#[doc(hidden)]
 pub mod resolver;
 mod sync_thread;
-#[doc(hidden)]
 pub mod sys;
 mod udp;
-#[doc(hidden)]
 pub mod unix;
 #[cfg(any(test, feature = "testing"))]
-#[doc(hidden)]
 pub mod virtual_time;
 
 use super::panics::{supervise_blocking, supervise_task};
@@ -24,7 +20,6 @@ use super::{
     Runtime, TcpListener, TcpStream, UnixConnections,
 };
 use blocking::may_block;
-#[doc(hidden)]
 pub use blocking::statvfs_unless_hung;
 use descriptors::opened;
 use futures_util::future::{BoxFuture, LocalBoxFuture};
@@ -111,7 +106,6 @@ pub(super) fn is_unwinding() -> bool {
 
 /// Replaces the memory limit of a test's process.
 #[cfg(feature = "testing")]
-#[doc(hidden)]
 pub static PRETENDED_MEMORY_LIMIT: std::sync::OnceLock<u64> = std::sync::OnceLock::new();
 
 impl Runtime for Tokio {
@@ -419,7 +413,6 @@ pub struct TokioDisk {
 }
 
 /// The file whose `flock` marks the directory as in use.
-#[doc(hidden)]
 pub const LOCK_FILE: &str = ".lock";
 
 impl Disk for TokioDisk {
@@ -539,7 +532,6 @@ fn files_in(dir: &Path) -> io::Result<Vec<String>> {
 }
 
 /// Exempts `future` from tokio's cooperative budget. Futures that run out of that resume in reverse order.
-#[doc(hidden)]
 pub fn without_forced_yields<F: Future>(future: F) -> impl Future<Output = F::Output> {
     tokio::task::coop::unconstrained(future)
 }

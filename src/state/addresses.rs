@@ -10,7 +10,6 @@ use std::net::IpAddr;
 
 impl NodeSpec {
     /// Its address of this family.
-    #[doc(hidden)]
     pub fn ip_address(&self, family: IpFamily) -> Option<IpAddr> {
         family.choose(self.tagged_address(family.lan_tag()), &self.address)
     }
@@ -26,7 +25,6 @@ impl NodeSpec {
 
 impl Service {
     /// Its own address of this family, not its node's.
-    #[doc(hidden)]
     pub fn ip_address(&self, family: IpFamily) -> Option<IpAddr> {
         family.choose(self.tagged_address(family.lan_tag()), self.address())
     }

@@ -92,7 +92,6 @@ impl KvCommand {
 impl Command {
     /// Drops the tag checks of a registration below their `level`. They only explain its tags, which must not wait for
     /// an upgrade.
-    #[doc(hidden)]
     pub fn drop_tag_checks_below(&mut self, level: FormatLevel) {
         if level < FormatLevel::ROLES_AND_ZONES
             && let Command::Catalog(command) | Command::Ordered { command, .. } = self

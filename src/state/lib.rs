@@ -9,11 +9,9 @@
 pub mod acl;
 mod addresses;
 #[cfg(any(test, feature = "testing"))]
-#[doc(hidden)]
 pub mod arbitrary;
 pub mod archive;
 pub mod autopilot;
-#[doc(hidden)]
 pub mod backup;
 mod catalog;
 pub mod checks;
@@ -408,5 +406,3 @@ impl State {
 
 #[cfg(test)]
 mod tests;
-
-muster_model::renamed_constant!(MOST_OPEN: usize = MAX_OPEN_WRITES);

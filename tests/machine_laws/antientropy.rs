@@ -1,13 +1,13 @@
 //! Anti-entropy, with random local changes and random catalog responses.
 
-use muster::logic::antientropy::{
+use muster_model::{Instant, NodeId, NodeName, ServiceSpec, TagAuthority};
+use muster_node::antientropy::{
     AntiEntropy, FetchId, SyncInput, SyncOutput, SyncSetup, WriteId, WriteOutcome, node_spec,
 };
-use muster::logic::local::{LocalService, LocalView, RegistrationOrigin, TouchedRegistration};
-use muster::logic::query::WholeNode;
-use muster::model::{Instant, NodeId, NodeName, ServiceSpec, TagAuthority};
-use muster::state::nodes::{Node, NodeSpec};
-use muster::state::services::Service;
+use muster_node::local::{LocalService, LocalView, RegistrationOrigin, TouchedRegistration};
+use muster_query::WholeNode;
+use muster_state::nodes::{Node, NodeSpec};
+use muster_state::services::Service;
 use proptest::collection::vec;
 use proptest::prelude::{BoxedStrategy, Just, Strategy, prop_oneof};
 use proptest::sample::select;

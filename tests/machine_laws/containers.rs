@@ -1,11 +1,11 @@
 //! A registrar, with containers that start and stop, solicited and unsolicited responses, and a broken event stream.
 
-use muster::config::{ContainerRules, DeregisterMode};
-use muster::logic::containers::{
+use muster_config::{ContainerRules, DeregisterMode};
+use muster_containers::rules::{
     Container, HostScripts, ListedContainer, RegisteredServices, Registrar, RegistrarInput,
     RegistrarOptions, RegistrarOutput,
 };
-use muster::model::Instant;
+use muster_model::Instant;
 use proptest::collection::vec;
 use proptest::prelude::{BoxedStrategy, Strategy, any, prop_oneof};
 use proptest::sample::select;

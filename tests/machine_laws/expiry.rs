@@ -1,11 +1,11 @@
 //! The leader's expiry timers: set, renewed, restored and expired at random.
 
-use muster::logic::expiry::{
+use muster_leader::expiry::{
     ExpiryInput, ExpiryOutput, ExpiryTimers, LeaderProof, Lifetimes, ProposalResult, TimerRows,
     TimerSnapshot,
 };
-use muster::model::{Instant, Key, SessionId};
-use muster::state::timers::{Span, Timer};
+use muster_model::{Instant, Key, SessionId};
+use muster_state::timers::{Span, Timer};
 use proptest::collection::vec;
 use proptest::prelude::{BoxedStrategy, Strategy, prop_oneof};
 use proptest::sample::select;

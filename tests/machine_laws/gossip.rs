@@ -1,18 +1,18 @@
 //! Gossip, given datagrams, streams and requests of every kind, valid and invalid.
 
 use bytes::Bytes;
-use muster::config::GossipTuning;
-use muster::gossip::frame::{
+use muster_config::GossipTuning;
+use muster_gossip::frame::{
     self, BucketDigests, Digest, EventSummary, LastingCondition, MemberRow, MissingEvents,
     SyncFrame, SyncOpening,
 };
-use muster::gossip::packet::{self, Alive, Claim, ClaimKind, Packet, ProbeMessage, Rumor};
-use muster::gossip::{
+use muster_gossip::packet::{self, Alive, Claim, ClaimKind, Packet, ProbeMessage, Rumor};
+use muster_gossip::{
     Clocks, CompactCoordinate, Gossip, GossipInput, GossipOutput, GossipSetup, Profile, Prune,
     Question, QuestionReply, QuestionSpec, RejoinKind, RelayedReply, Scope, StreamEvent, StreamId,
     Tags, UserEvent, Versions,
 };
-use muster::model::{Coordinate, Datacenter, Instant, NodeName};
+use muster_model::{Coordinate, Datacenter, Instant, NodeName};
 use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::{BoxedStrategy, Just, Strategy, any, prop_oneof};

@@ -1,7 +1,7 @@
 //! An agent's checks: registered, run, updated and removed at random.
 
-use muster::health::{CheckResult, Checks, HealthInput, HealthOutput, HealthSetup, RunNumber};
-use muster::model::{CheckDefinition, CheckStatus, Instant, Probe, ProbeTree, Thresholds};
+use muster_health::{CheckResult, Checks, HealthInput, HealthOutput, HealthSetup, RunNumber};
+use muster_model::{CheckDefinition, CheckStatus, Instant, Probe, ProbeTree, Thresholds};
 use proptest::prelude::{BoxedStrategy, Strategy, prop_oneof};
 use proptest::sample::select;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! A small machine for testing the laws: it retries a request with backoff until it gets a response. It can be built
 //! with one fault for each law.
 
-use muster::model::{Deadline, Instant, Machine};
+use muster_model::{Deadline, Instant, Machine};
 use proptest::prelude::{BoxedStrategy, Just, Strategy, any, prop_oneof};
 use std::cell::Cell;
 use std::collections::VecDeque;

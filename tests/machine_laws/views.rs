@@ -1,11 +1,11 @@
 //! An agent's views, with random readers and arbitrary server responses.
 
-use muster::logic::query::{Query, RowFilter};
-use muster::logic::subscriptions::{
+use muster_model::Instant;
+use muster_query::subscriptions::{
     HistoryMatch, SubscribedViews, SubscriberInput, SubscriberOutput, SubscriptionReply,
     SubscriptionTuning, UpdateBatch, ViewState, ViewUpdate,
 };
-use muster::model::Instant;
+use muster_query::{Query, RowFilter};
 use proptest::collection::vec;
 use proptest::prelude::{BoxedStrategy, Just, Strategy, any, prop_oneof};
 use proptest::sample::select;

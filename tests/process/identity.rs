@@ -41,7 +41,7 @@ fn an_agent_takes_the_configuration_of_consuls_test_server_and_says_where_it_is(
     );
     assert_eq!(
         itself["Meta"],
-        json!({"consul-network-segment": "", "consul-version": muster::CONSUL_VERSION})
+        json!({"consul-network-segment": "", "consul-version": muster_model::CONSUL_VERSION})
     );
     let metrics = agent.json("/v1/agent/metrics").expect("it serves");
     let gauges = metrics["Gauges"].as_array().expect("a list");

@@ -5,7 +5,7 @@
 use super::cluster::Cluster;
 use super::load::Load;
 use super::{Agent, LONG, Site, eventually, text};
-use muster::model::FormatLevel;
+use muster_model::FormatLevel;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use test_support::skip::skip;

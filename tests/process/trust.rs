@@ -2,11 +2,11 @@
 //! them.
 
 use super::{Agent, LONG, Site, eventually, muster, text};
-use muster::agent::read_certificates;
-use muster::config::{TlsFiles, TlsSettings};
-use muster::runtime::Runtime;
-use muster::runtime::tokio::Tokio;
-use muster::tls::{AgentTls, TlsSetup, https_client};
+use muster_agent::support::certificates::read_certificates;
+use muster_config::{TlsFiles, TlsSettings};
+use muster_runtime::Runtime;
+use muster_runtime::tokio::Tokio;
+use muster_tls::{AgentTls, TlsSetup, https_client};
 use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
@@ -267,7 +267,7 @@ fn a_certificate_outside_its_dates_stops_no_start_and_replaces_no_other() {
     assert!(
         Tokio::block_on(https_client::<Tokio>(
             &files,
-            muster::tls::ServerTrust::Verified,
+            muster_tls::ServerTrust::Verified,
             &read_certificates
         ))
         .is_err()

@@ -6,7 +6,9 @@
 //! It may use the product and `sim-world`, and nothing that judges or drives a run.
 
 use futures_util::future::LocalBoxFuture;
-use muster_assembly::{Agent, AgentHooks, StartError};
+use muster_agent::support::hooks::AgentHooks;
+use muster_agent::support::start_error::StartError;
+use muster_assembly::Agent;
 use muster_config::Config;
 use sim_world::runtime::Sim;
 

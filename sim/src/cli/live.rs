@@ -342,7 +342,7 @@ fn settings(
         Tokio::block_on(https_client::<Tokio>(
             &files,
             ServerTrust::Verified,
-            &muster_assembly::read_certificates,
+            &muster_agent::support::certificates::read_certificates,
         ))
     };
     let tls = endpoints

@@ -7,8 +7,11 @@ use crate::harness::run::current_plan;
 use crate::harness::{
     Agent, Cluster, Inspected, audit_log, certificates, identities, secure_start,
 };
+use muster_agent::support::hooks::AgentHooks;
+use muster_agent::support::log_stream::LogStream;
+use muster_agent::support::start_error::StartError;
 use muster_api::agent::{HostFacts, HostShape as HostReport, MemoryShape};
-use muster_assembly::{AgentHooks, LogStream, ShutdownMode, StartError};
+use muster_assembly::ShutdownMode;
 use muster_config::{self as config, Config, ConfigError};
 use muster_gossip::MemberStatus;
 use muster_raft::Observer;
@@ -86,7 +89,7 @@ impl Agent for RealAgent {
         let mut env = AgentHooks {
             on_fatal: Arc::new(move |why| fatal(&dying, why)),
             host: Arc::new(unknown_host),
-            process: muster_assembly::ResourceUsage::default,
+            process: muster_agent::support::hooks::ResourceUsage::default,
             certificates: Arc::new(certificates::read),
             reread: Arc::new(move || configure(&reloading).map_err(|e| e.to_string())),
             notify: Arc::new(|_| ()),

@@ -3,7 +3,6 @@
 //! Nothing is cached. Every attempt reads the credentials again, so that it picks up rotated ones.
 
 mod aws;
-#[doc(hidden)]
 pub mod kube_client;
 mod providers;
 mod srv;

@@ -54,14 +54,10 @@ pub trait Backend: Clone + Send + Sync + 'static {
     fn cluster_rights(
         &self,
         requester: &Requester,
-    ) -> impl Future<Output = Result<Rights, RequestError>> + Send {
-        self.rights(requester)
-    }
+    ) -> impl Future<Output = Result<Rights, RequestError>> + Send;
 
     /// Whether this agent or its servers have ACLs enabled.
-    fn has_acls(&self) -> bool {
-        self.acl().enabled
-    }
+    fn has_acls(&self) -> bool;
 
     /// Sets or clears one of the agent's own tokens.
     fn set_agent_token(
@@ -81,22 +77,14 @@ pub trait Backend: Clone + Send + Sync + 'static {
     fn read_page(
         &self,
         cursor: ListCursor,
-    ) -> impl Future<Output = Result<Rows, RequestError>> + Send {
-        drop(cursor);
-        std::future::ready(Err(RequestError::Refused(
-            "this agent has no pages".to_owned(),
-        )))
-    }
+    ) -> impl Future<Output = Result<Rows, RequestError>> + Send;
 
     /// Where the state's budget comes from, if the leader says.
     fn budget_source(
         &self,
         requester: &Requester,
         dc: Option<String>,
-    ) -> impl Future<Output = Option<String>> + Send {
-        drop((requester, dc));
-        std::future::ready(None)
-    }
+    ) -> impl Future<Output = Option<String>> + Send;
 
     /// Commits and applies a command. It may still take effect if the future is dropped or fails with
     /// [`RequestError::Unknown`].
@@ -114,10 +102,7 @@ pub trait Backend: Clone + Send + Sync + 'static {
         requester: &Requester,
         command: Command,
         dc: Option<String>,
-    ) -> impl Future<Output = Result<(Index, Reply), RequestError>> + Send {
-        let _ = client;
-        self.write(requester, command, dc)
-    }
+    ) -> impl Future<Output = Result<(Index, Reply), RequestError>> + Send;
 
     /// Restarts the TTL of a session or key, without a log entry.
     fn renew(
@@ -134,10 +119,7 @@ pub trait Backend: Clone + Send + Sync + 'static {
     ) -> impl Future<Output = Result<Option<SocketAddr>, RequestError>> + Send;
 
     /// Whether this server has caught up and votes, or why not. `None` on a client agent.
-    #[doc(hidden)]
-    fn server_readiness(&self) -> Option<Result<(), String>> {
-        None
-    }
+    fn server_readiness(&self) -> Option<Result<(), String>>;
 
     /// The cause of a missing leader, if too few servers respond.
     fn explain_no_leader(&self) -> impl Future<Output = Option<String>> + Send;
@@ -172,80 +154,50 @@ pub trait Backend: Clone + Send + Sync + 'static {
         dc: Option<String>,
     ) -> impl Future<Output = Result<(), RequestError>> + Send;
 
-    /// Executes an operation on the built-in CA. Default: there is none.
+    /// Executes an operation on the built-in CA.
     fn manage_identity(
         &self,
         requester: &Requester,
         operation: IdentityOperation,
         dc: Option<String>,
-    ) -> impl Future<Output = Result<IdentityOutcome, RequestError>> + Send {
-        drop((requester, operation, dc));
-        std::future::ready(Err(RequestError::Refused(
-            "there is no built-in CA".to_owned(),
-        )))
-    }
+    ) -> impl Future<Output = Result<IdentityOutcome, RequestError>> + Send;
 
-    /// Executes an operation of a live migration. Default: there can be none.
+    /// Executes an operation of a live migration.
     fn manage_migration(
         &self,
         requester: &Requester,
         operation: MigrationOperation,
         dc: Option<String>,
-    ) -> impl Future<Output = Result<MigrationStatus, RequestError>> + Send {
-        drop((requester, operation, dc));
-        std::future::ready(Err(RequestError::Refused(
-            "this backend cannot migrate".to_owned(),
-        )))
-    }
+    ) -> impl Future<Output = Result<MigrationStatus, RequestError>> + Send;
 
-    /// Has every server check its files, and compares their states. Default: it cannot.
+    /// Has every server check its files, and compares their states.
     fn verify_servers(
         &self,
         requester: &Requester,
         dc: Option<String>,
-    ) -> impl Future<Output = Result<VerificationReport, RequestError>> + Send {
-        drop((requester, dc));
-        std::future::ready(Err(RequestError::Refused(
-            "this backend cannot be verified".to_owned(),
-        )))
-    }
+    ) -> impl Future<Output = Result<VerificationReport, RequestError>> + Send;
 
-    /// The state's size and budget, and its largest tables and prefixes. Default: they are unknown.
+    /// The state's size and budget, and its largest tables and prefixes.
     fn state_usage(
         &self,
         requester: &Requester,
         dc: Option<String>,
-    ) -> impl Future<Output = Result<StateUsage, RequestError>> + Send {
-        drop((requester, dc));
-        std::future::ready(Err(RequestError::Refused(
-            "this backend has no state to measure".to_owned(),
-        )))
-    }
+    ) -> impl Future<Output = Result<StateUsage, RequestError>> + Send;
 
-    /// Shows or finalizes an upgrade. Default: there can be none.
+    /// Shows or finalizes an upgrade.
     fn manage_upgrade(
         &self,
         requester: &Requester,
         operation: UpgradeOperation,
         dc: Option<String>,
-    ) -> impl Future<Output = Result<UpgradeStatus, RequestError>> + Send {
-        drop((requester, operation, dc));
-        std::future::ready(Err(RequestError::Refused(
-            "this backend cannot be upgraded".to_owned(),
-        )))
-    }
+    ) -> impl Future<Output = Result<UpgradeStatus, RequestError>> + Send;
 
-    /// Explains the state of a subject, from what `requester` may read. Default: it cannot.
+    /// Explains the state of a subject, from what `requester` may read.
     fn explain(
         &self,
         requester: &Requester,
         request: ExplainRequest,
-    ) -> impl Future<Output = Result<Diagnosis, RequestError>> + Send {
-        drop((requester, request));
-        std::future::ready(Err(RequestError::Refused(
-            "this backend cannot explain".to_owned(),
-        )))
-    }
+    ) -> impl Future<Output = Result<Diagnosis, RequestError>> + Send;
 
     /// Autopilot's health report.
     fn autopilot_health(
@@ -307,9 +259,7 @@ pub trait Backend: Clone + Send + Sync + 'static {
     fn node_name(&self) -> &NodeName;
 
     /// The agent's current registrations.
-    fn local(&self) -> Arc<LocalView> {
-        self.watch_local().borrow().clone()
-    }
+    fn local(&self) -> Arc<LocalView>;
 
     /// Watches the registrations for changes of services. The check results in it may be stale.
     fn watch_local(&self) -> watch::Receiver<Arc<LocalView>>;
@@ -325,10 +275,7 @@ pub trait Backend: Clone + Send + Sync + 'static {
     fn change_local_or_warn(
         &self,
         change: LocalChange,
-    ) -> impl Future<Output = Result<Option<NotStored>, LocalError>> + Send {
-        let changing = self.change_local(change);
-        async move { changing.await.map(|()| None) }
-    }
+    ) -> impl Future<Output = Result<Option<NotStored>, LocalError>> + Send;
 
     /// Reloads the configuration. After an error, which names the problem, nothing has changed.
     fn reload(&self) -> impl Future<Output = Result<ChangedKeys, RequestError>> + Send;
@@ -408,15 +355,12 @@ pub trait Backend: Clone + Send + Sync + 'static {
         trace: LeaveTrace,
     ) -> impl Future<Output = Result<(), RequestError>> + Send;
 
-    /// Revokes a node that is being pruned, if it is a server of a `secure` cluster. Default: it is none.
+    /// Revokes a node that is being pruned, if it is a server of a `secure` cluster.
     fn revoke_pruned(
         &self,
         requester: &Requester,
         node: &str,
-    ) -> impl Future<Output = Result<Option<NodeRevocation>, RequestError>> + Send {
-        let _ = (requester, node);
-        std::future::ready(Ok(None))
-    }
+    ) -> impl Future<Output = Result<Option<NodeRevocation>, RequestError>> + Send;
 
     /// The body of `/v1/agent/host`.
     fn host(&self) -> impl Future<Output = Result<HostShape, RequestError>> + Send;

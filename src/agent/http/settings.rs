@@ -39,7 +39,6 @@ pub struct HttpSettings {
     /// Whether network coordinates are enabled (`disable_coordinates`).
     pub coordinates: bool,
     /// What `prefer` refers to.
-    #[doc(hidden)]
     pub place: CallerPlace,
     /// Whether paths may contain unprintable characters.
     pub allow_unprintable: bool,

@@ -79,23 +79,19 @@ impl LogStream {
     }
 
     /// Installs the counters of [`metrics`](LogStream::metrics). Later calls are ignored.
-    #[doc(hidden)]
     pub fn count_drops_in(&self, counters: DroppedLines) {
         let _ = self.0.dropped.set(counters);
     }
 
     /// Installs the audit log. Later calls are ignored.
-    #[doc(hidden)]
     pub fn audit_to(&self, sink: AuditSink) {
         let _ = self.0.audit.set(sink);
     }
 
-    #[doc(hidden)]
     pub fn audit_sink(&self) -> Option<AuditSink> {
         self.0.audit.get().cloned()
     }
 
-    #[doc(hidden)]
     pub fn metrics(&self) -> impl Iterator<Item = Metric> {
         let outputs = self.0.dropped.get().into_iter().flatten();
 
@@ -106,7 +102,6 @@ impl LogStream {
     }
 
     /// The number of lines that the audit log has lost.
-    #[doc(hidden)]
     pub fn dropped_audit_lines(&self) -> u64 {
         let outputs = self.0.dropped.get().into_iter().flatten();
         let audit = outputs.filter(|(output, _)| *output == "audit");
@@ -119,7 +114,6 @@ impl LogStream {
     }
 
     /// The recent errors and repeated warnings, the newest first.
-    #[doc(hidden)]
     pub fn problems(&self, now: Timestamp) -> Vec<LoggedProblem> {
         self.0.warnings().problems(now)
     }

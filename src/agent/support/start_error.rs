@@ -162,7 +162,6 @@ pub struct DefinitionRefused {
 
 impl DefinitionRefused {
     /// Finds the definition in `config` that `why` refers to.
-    #[doc(hidden)]
     pub fn of(config: &Config, why: LocalError) -> DefinitionRefused {
         let place = match &why {
             LocalError::NoServiceForCheck(service) => config.place_of_check_for(service),

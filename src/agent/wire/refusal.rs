@@ -82,7 +82,6 @@ impl Refusal {
     }
 
     /// The error of a write that has taken effect, but whose result cannot be sent because of this refusal.
-    #[doc(hidden)]
     pub fn after_effect(self) -> Refusal {
         Refusal::Unknown(format!(
             "the write was applied, but its result cannot be returned: {self}"
@@ -131,7 +130,6 @@ impl Refusal {
         }
     }
 
-    #[doc(hidden)]
     pub fn outcome(&self) -> RequestOutcome {
         self.kind().outcome()
     }
@@ -142,7 +140,6 @@ impl Refusal {
     }
 
     /// Whether the request's token is invalid or lacks a permission.
-    #[doc(hidden)]
     pub fn is_denial(&self) -> bool {
         matches!(self, Refusal::Denied(_))
     }

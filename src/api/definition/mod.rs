@@ -29,7 +29,6 @@ pub fn check_from_json(body: &[u8]) -> Result<CheckDefinition, ApiError> {
 ///
 /// # Errors
 /// 400 with the field and its rule.
-#[doc(hidden)]
 pub fn edit_from_json(body: &[u8]) -> Result<ServiceEdit, ApiError> {
     ServiceEdit::from_json(body).map_err(refused)
 }

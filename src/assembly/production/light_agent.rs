@@ -25,7 +25,6 @@ use muster_runtime::tokio::Tokio;
 use std::sync::Arc;
 
 /// A client agent that only speaks RPC. Its tasks run as long as the runtime.
-#[doc(hidden)]
 pub struct LightAgent {
     subscriptions: Arc<Subscriptions<Tokio>>,
     local: LocalAgent<Tokio>,

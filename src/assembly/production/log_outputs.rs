@@ -30,7 +30,6 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// One of the process's own streams.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum ConsoleStream {
     /// Standard output.
     Stdout,
@@ -66,7 +65,6 @@ impl ConsoleStream {
 
 /// The queues of the process's outputs. Clones share them.
 #[derive(Clone)]
-#[doc(hidden)]
 pub struct LogOutputs {
     /// The stream that gets the log, and its queue.
     stream: ConsoleStream,

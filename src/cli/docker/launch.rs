@@ -12,7 +12,7 @@ use crate::args::Args;
 use crate::client::CommandEnvironment;
 use crate::program::ProgramName;
 use crate::supervise::say;
-use muster_assembly::refuse_consul_server;
+use muster_agent::support::data_dir::refuse_consul_server;
 use muster_checks::docker::USUAL_SOCKET;
 use muster_config::{Config, ConfigSource, PathSetting, SourceFormat};
 use muster_runtime::Runtime;

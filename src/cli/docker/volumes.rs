@@ -1,6 +1,6 @@
 //! Chooses between the image's two data directories.
 
-use muster_assembly::LAYOUT_FILE;
+use muster_agent::support::data_dir::LAYOUT_FILE;
 use std::path::{Path, PathBuf};
 
 /// The data directories of Muster's image and of Consul's. Both are volumes.

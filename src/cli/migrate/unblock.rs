@@ -5,7 +5,7 @@ use crate::call::Invocation;
 use crate::client::{QueryParams, decoded, unexpected};
 use crate::report::{CommandResult, OutputFormat, Report};
 use muster_api::migration::MigrationStatus;
-use muster_assembly::ConsulClient;
+use muster_migration::ConsulClient;
 use muster_model::visible;
 use muster_runtime::Runtime;
 use muster_runtime::tokio::Tokio;

@@ -1,8 +1,8 @@
 //! A standalone proxy in a command's process. It gets the instances from an agent and reports its status back.
 
-use crate::HttpResponse;
 use crate::client::{QueryParams, decoded, path, unexpected};
 use crate::remote::{HttpAgent, RemoteError};
+use muster_client::HttpResponse;
 use muster_config::{ListenAddress, ProxySettings};
 use muster_model::{CatalogStatus, Index, Weights};
 use muster_proxy::rules::{ProxiedInstance, Upstream, upstreams, worst_status};

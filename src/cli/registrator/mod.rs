@@ -8,7 +8,7 @@ use super::client::CommandEnvironment;
 use super::remote::HttpAgent;
 use super::report::{CommandResult, Report};
 use super::supervise::{Notices, say};
-use muster_assembly::log_to_stderr;
+use muster_agent::support::logging::log_to_stderr;
 use muster_checks::docker::USUAL_SOCKET;
 use muster_config::{ContainerRules, DeregisterMode};
 use muster_containers::ContainerRegistrar;

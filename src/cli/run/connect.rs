@@ -46,7 +46,7 @@ pub(super) async fn open<'a>(
 ) -> Result<Vec<(&'a str, String)>, String> {
     let mut variables = Vec::new();
     if !wanted.is_empty() {
-        muster_assembly::log_to_stderr();
+        muster_agent::support::logging::log_to_stderr();
     }
     for (variable, settings) in wanted {
         variables.push((

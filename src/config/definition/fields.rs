@@ -33,7 +33,6 @@ const REPLACED: [(&str, &str); 2] = [("Script", "ScriptArgs"), ("Tag", "Tags")];
 
 /// A field and how it may be spelt.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct FieldSpec {
     /// Go's name, which is the field's name here.
     pub(crate) name: &'static str,
@@ -97,7 +96,6 @@ impl FieldSpec {
 
 /// The fields an object may have.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct ObjectShape {
     /// What Go calls it, for errors.
     pub name: &'static str,
@@ -130,7 +128,6 @@ impl ObjectShape {
 
 /// The fields of one object.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct Fields<'a> {
     pub(crate) dialect: Dialect,
     /// The object's own path, empty at the root.

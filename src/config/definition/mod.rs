@@ -21,18 +21,13 @@ mod value;
 #[cfg(test)]
 mod tests;
 
-#[doc(hidden)]
 pub use edit::ServiceEdit;
 pub use error::{DefinitionError, MistakeKind};
 pub use fields::Dialect;
-#[doc(hidden)]
 pub use fields::{FieldSpec, Fields, ObjectShape, field};
 pub use meta::fault_of_pair;
-#[doc(hidden)]
 pub use reference::field_reference;
-#[doc(hidden)]
 pub use stored_fields::{catalog_meta, node_fields, service_fields, service_port};
-#[doc(hidden)]
 pub use value::DefinitionValue;
 pub(super) use value::written_number;
 
@@ -76,7 +71,6 @@ pub(super) fn check_from_file(block: &ConfigTree) -> Result<CheckDefinition, Def
 }
 
 /// Invalid UTF-8 becomes U+FFFD, as in Go's decoder; Windows encodings are accepted. The parser limits nesting.
-#[doc(hidden)]
 pub fn parse(body: &[u8]) -> Result<DefinitionValue, DefinitionError> {
     let text = match body {
         [0xef, 0xbb, 0xbf, ..] | [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => Cow::Owned(
@@ -93,7 +87,6 @@ pub fn parse(body: &[u8]) -> Result<DefinitionValue, DefinitionError> {
 }
 
 /// Rejects any namespace or partition but the default.
-#[doc(hidden)]
 pub fn refuse_enterprise(fields: &Fields<'_>) -> Result<(), DefinitionError> {
     for field in ["Namespace", "Partition"] {
         let name = fields.text(field)?;

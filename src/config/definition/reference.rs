@@ -8,7 +8,6 @@ use crate::watch::WATCH;
 ///
 /// # Panics
 /// If a field has no description.
-#[doc(hidden)]
 pub fn field_reference() -> [String; 4] {
     let is_among =
         |field: &FieldSpec, group: &[FieldSpec]| group.iter().any(|it| it.name == field.name);

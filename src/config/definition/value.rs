@@ -9,7 +9,6 @@ use std::fmt;
 
 /// A value without a schema.
 #[derive(Debug, Clone, PartialEq)]
-#[doc(hidden)]
 pub enum DefinitionValue {
     Null,
     Bool(bool),

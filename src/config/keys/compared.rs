@@ -9,7 +9,6 @@ use std::time::Duration;
 
 /// How Muster's setting must relate to Consul's, so that no program notices the switch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum Comparison {
     Equal,
     /// Consul reports its default as zero.
@@ -29,7 +28,6 @@ pub(super) struct ConsulField {
 
 /// A key that affects authorization or responses.
 #[derive(Debug, Clone, Copy)]
-#[doc(hidden)]
 pub struct ComparedKey {
     pub path: &'static str,
     pub default: &'static str,
@@ -40,7 +38,6 @@ pub struct ComparedKey {
     pub value: fn(&Config) -> Value,
 }
 
-#[doc(hidden)]
 pub fn compared_keys() -> impl Iterator<Item = ComparedKey> {
     all().filter_map(|key| {
         let field = key.in_consul?;

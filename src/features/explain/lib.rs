@@ -9,7 +9,6 @@ mod explainer;
 mod lock;
 mod probes;
 mod rows;
-#[doc(hidden)]
 pub mod rules;
 mod self_test;
 mod servers;

@@ -12,7 +12,6 @@ mod forward;
 mod gate;
 mod mirror;
 mod rehearsal;
-#[doc(hidden)]
 pub mod rules;
 mod survey;
 mod switch;

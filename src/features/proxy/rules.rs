@@ -36,7 +36,6 @@ pub struct ProxiedInstance {
     /// Load-balancing weights.
     pub weights: Weights,
     /// Whether it is outside the zone or host that `prefer` has chosen.
-    #[doc(hidden)]
     pub is_fallback: bool,
 }
 

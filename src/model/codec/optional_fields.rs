@@ -137,7 +137,6 @@ impl<'de> Deserialize<'de> for TaggedFields {
 /// Declares a struct of optional fields, each as `TAG => name: Type`.
 ///
 /// Tags ascend. A released tag keeps its type for good, and is never used again.
-#[doc(hidden)]
 #[macro_export]
 macro_rules! optional_fields {
     (
@@ -168,7 +167,6 @@ macro_rules! optional_fields {
         }
     };
 }
-#[doc(hidden)]
 pub use optional_fields;
 
 #[cfg(test)]

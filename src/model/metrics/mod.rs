@@ -3,7 +3,6 @@
 mod meter;
 
 pub use meter::Meter;
-#[doc(hidden)]
 pub use meter::value_at;
 
 use std::collections::BTreeMap;

@@ -48,7 +48,6 @@ pub enum LocalChange {
     /// Enables or disables maintenance mode for the node.
     NodeMaintenance(Maintenance),
     /// Changes the tags, metadata or weights of a service.
-    #[doc(hidden)]
     EditService {
         /// The service's id.
         id: String,
@@ -184,7 +183,6 @@ pub enum LocalError {
     #[error("failed to persist: {0}")]
     Disk(String),
     /// The check cannot grant its tag to its service.
-    #[doc(hidden)]
     #[error("check {id:?} cannot grant the tag {tag:?}: {rule}")]
     InvalidTagCheck {
         /// The check's ID.
@@ -195,11 +193,9 @@ pub enum LocalError {
         rule: Box<str>,
     },
     /// The edited service would break a rule.
-    #[doc(hidden)]
     #[error("{0}")]
     InvalidEdit(String),
     /// The edit's precondition does not hold.
-    #[doc(hidden)]
     #[error(
         "service {id:?} has changed: its ContentHash is {actual:?}, not {expected:?}. Read it again, and retry"
     )]
@@ -212,7 +208,6 @@ pub enum LocalError {
         actual: Box<str>,
     },
     /// The next reload or restart would revert the edit.
-    #[doc(hidden)]
     #[error(
         "service {id:?} is defined in {}: change it there, and run 'muster reload'",
         file.as_deref().unwrap_or("the agent's configuration")
@@ -224,7 +219,6 @@ pub enum LocalError {
         file: Option<String>,
     },
     /// The container's registrar would revert the edit.
-    #[doc(hidden)]
     #[error(
         "service {id:?} belongs to the container {container}: change its labels, and recreate it"
     )]

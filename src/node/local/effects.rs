@@ -83,7 +83,6 @@ pub enum RecordFolder {
     States,
     /// Tag checks registered over HTTP. Releases up to 0.5.0 do not look here, and would take them for health checks.
     /// It is created with the first.
-    #[doc(hidden)]
     TagChecks,
 }
 
@@ -124,6 +123,5 @@ pub enum TouchedRegistration {
     /// Only a check's output changed.
     Output(Arc<str>),
     /// A service was edited. Unlike a registration, that says nothing about tags which it leaves as they are.
-    #[doc(hidden)]
     Edit(Arc<str>),
 }

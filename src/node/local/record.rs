@@ -35,7 +35,6 @@ pub enum StoredRecord {
     /// When the agent was last running.
     Life(SignOfLife),
     /// A tag check registered over HTTP.
-    #[doc(hidden)]
     TagCheck {
         /// The check's definition, without its tag.
         definition: CheckDefinition,

@@ -17,19 +17,16 @@ pub struct LocalView {
     /// Checks by ID, including maintenance checks.
     pub checks: OrdMap<Arc<str>, Arc<LocalCheck>>,
     /// The checks that grant tags, by ID. They are kept apart, so that nothing takes them for an instance's health.
-    #[doc(hidden)]
     pub tag_checks: OrdMap<Arc<str>, Arc<LocalCheck>>,
 }
 
 impl LocalView {
     /// The check or tag check with this ID. The two share their IDs.
-    #[doc(hidden)]
     pub fn any_check(&self, id: &str) -> Option<&Arc<LocalCheck>> {
         self.checks.get(id).or_else(|| self.tag_checks.get(id))
     }
 
     /// The checks, and then the tag checks.
-    #[doc(hidden)]
     pub fn all_checks(&self) -> impl Iterator<Item = (&Arc<str>, &Arc<LocalCheck>)> {
         self.checks.iter().chain(&self.tag_checks)
     }
@@ -41,7 +38,6 @@ pub struct LocalService {
     /// The registered fields, and what its tag checks add.
     pub spec: ServiceSpec,
     /// How many tags at the end of `spec.tags` its checks have granted.
-    #[doc(hidden)]
     pub granted_tags: usize,
     /// Where the registration comes from.
     pub origin: RegistrationOrigin,

@@ -92,7 +92,3 @@ const _: () = assert!(
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("a delta does not fit: {0}")]
 pub struct MalformedUpdate(pub(super) &'static str);
-
-muster_model::renamed_constant!(LEAST_PAUSE: Duration = MIN_BATCH_INTERVAL);
-muster_model::renamed_constant!(MOST_DIGESTS: usize = MAX_DIGESTS);
-muster_model::renamed_constant!(MOST_VIEWS: usize = MAX_VIEWS);

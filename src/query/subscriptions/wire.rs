@@ -86,7 +86,6 @@ impl UpdateBatch {
     /// cannot tell that from silence. An announced batch that is late makes it send their watchers to the servers.
     ///
     /// An announcement says nothing about the state. It names the views that make up most of the batch.
-    #[doc(hidden)]
     pub fn announcement(&self) -> Option<UpdateBatch> {
         let bytes: usize = self.news.iter().map(|it| it.verdict.delta_bytes()).sum();
         if bytes < bound("view-batch", LARGE_BATCH_BYTES, 16 << 10) {

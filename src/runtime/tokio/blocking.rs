@@ -33,7 +33,6 @@ pub(super) fn may_block<T>(operation: impl FnOnce() -> T) -> T {
 
 /// For callers that cannot wait. `statvfs` hangs with a network volume, so a thread calls it. While one is stuck, the
 /// result is `None` at once.
-#[doc(hidden)]
 pub fn statvfs_unless_hung(path: &Path) -> Option<StatVfs> {
     static STUCK: Mutex<Option<Receiver<Option<StatVfs>>>> = Mutex::new(None);
 

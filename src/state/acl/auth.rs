@@ -240,15 +240,6 @@ impl AclTables {
             .ok_or_else(|| Denial::Forbidden("this token was not made by a login".to_owned()))
     }
 
-    /// The links of a login's token. Fails if it would have none, or at the limit of such tokens.
-    pub fn admit_login(&self, login: &VerifiedLogin) -> Result<AclLinks, String> {
-        let links = self
-            .links_of_login(login)
-            .map_err(|denial| denial.to_string())?;
-        self.has_room_for_login()?;
-        Ok(links)
-    }
-
     /// The links of a login's token. A login that would have none is denied.
     pub fn links_of_login(&self, login: &VerifiedLogin) -> Result<AclLinks, Denial> {
         let links = self.current(&login.links);

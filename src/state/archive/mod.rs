@@ -30,5 +30,3 @@ pub const MAX_STATE_BYTES: u64 = 64 << 30;
 
 #[cfg(test)]
 mod tests;
-
-muster_model::renamed_constant!(MOST_STATE: u64 = MAX_STATE_BYTES);

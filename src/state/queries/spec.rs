@@ -42,7 +42,6 @@ impl QuerySpec {
     }
 
     /// The key of the lock whose holder's node has the only instances that it returns.
-    #[doc(hidden)]
     pub fn lock(&self) -> Option<&str> {
         self.sent_empty.lock.as_deref()
     }

@@ -113,7 +113,6 @@ impl QuerySpec {
     /// Marks a new template as being in Go's dialect, unless both dialects read it alike.
     ///
     /// The mark needs a format level. Below that, only a template that could not be stored otherwise gets it.
-    #[doc(hidden)]
     pub fn choose_dialect(&mut self, level: FormatLevel) {
         let text = &self.template.regexp;
         let differs = self.is_template() && go_regex::translate(text).is_ok_and(|it| it != *text);
@@ -126,7 +125,6 @@ impl QuerySpec {
     ///
     /// # Errors
     /// It is not a valid template, or the name is too long for it.
-    #[doc(hidden)]
     pub fn rendered(&self, asked: &TemplateInput<'_>) -> Result<QuerySpec, TemplateError> {
         if !self.is_template() {
             return Ok(self.clone());

@@ -189,7 +189,6 @@ impl Service {
     }
 
     /// A copy with other tagged addresses.
-    #[doc(hidden)]
     pub fn with_tagged_addresses(&self, tagged_addresses: Box<[TaggedAddress]>) -> Service {
         Service {
             tagged_addresses,

@@ -442,5 +442,3 @@ pub(super) fn restore_delay(state: &mut State, id: SessionId, delay: LockDelays)
     state.sessions.delay(id, delay);
     ascends && free
 }
-
-muster_model::renamed_constant!(LONGEST_LOCK_DELAY: Duration = MAX_LOCK_DELAY);

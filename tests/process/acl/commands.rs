@@ -1,7 +1,7 @@
 //! `muster acl`, against a real server.
 
 use super::{ROOT, Site, column, secrets, server};
-use muster::model::Timestamp;
+use muster_model::Timestamp;
 use serde_json::json;
 use std::time::UNIX_EPOCH;
 

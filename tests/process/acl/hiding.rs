@@ -47,7 +47,7 @@ fn hidden_rows_change_the_answer_of_no_route() {
     server.until("it is synced", || {
         server.has("/v1/catalog/service/web", "n1")
     });
-    let reads = muster::agent::http::route_permissions()
+    let reads = muster_agent::http::route_permissions()
         .filter(|(verb, path, _)| *verb == "GET" && !OF_NO_ROWS.contains(path));
     let paths = reads.flat_map(|(_, path, _)| {
         ["db", "web", "web-2"]

@@ -2,8 +2,8 @@
 
 use super::{Agent, CLOSED, ROOT, Site, client, server, string, text};
 use crate::http::Answer;
-use muster::acl::{Access, Permission, Resource};
-use muster::agent::http::route_permissions;
+use muster_acl::{Access, Permission, Resource};
+use muster_agent::http::route_permissions;
 use serde_json::{Value, json};
 
 /// The routes that need no permission begin with one of these.

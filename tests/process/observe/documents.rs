@@ -2,7 +2,7 @@
 
 use super::constants::filled;
 use super::document;
-use muster::agent::http::route_permissions;
+use muster_agent::http::route_permissions;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -41,19 +41,19 @@ fn assert_current(name: &str, generated: &[String]) {
 
 #[test]
 fn the_reference_of_keys_is_the_table_of_keys() {
-    assert_current("configuration.md", &[muster::config::key_reference()]);
+    assert_current("configuration.md", &[muster_config::key_reference()]);
 }
 
 #[test]
 fn the_reference_of_metrics_is_the_table_of_metrics() {
-    assert_current("metrics.md", &[muster::api::metrics::metric_reference()]);
+    assert_current("metrics.md", &[muster_api::metrics::metric_reference()]);
 }
 
 #[test]
 fn the_reference_of_definitions_is_the_tables_of_fields() {
     assert_current(
         "definitions.md",
-        &muster::config::definition::field_reference(),
+        &muster_config::definition::field_reference(),
     );
 }
 
@@ -75,8 +75,8 @@ fn the_reference_of_differences_is_openapi_and_the_tables_of_validate() {
         "consul.md",
         &[
             added.collect(),
-            muster::config::changed_key_reference(),
-            muster::config::ignored_key_reference(),
+            muster_config::changed_key_reference(),
+            muster_config::ignored_key_reference(),
         ],
     );
 }

@@ -1,7 +1,7 @@
 //! Metrics of real agents, and the documents that use them.
 
 use super::{Agent, LONG, PROMETHEUS, Site, configured, document, serving, text, value_of};
-use muster::api::metrics::metric_names;
+use muster_api::metrics::metric_names;
 use rustix::process::Signal;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::UdpSocket;

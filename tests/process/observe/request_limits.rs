@@ -2,7 +2,7 @@
 
 use super::super::mixed::old_binary;
 use super::{Agent, PROMETHEUS, Site, configure, configured, serving, text, value_of};
-use muster::api::RPC_RATE_EXCEEDED;
+use muster_api::RPC_RATE_EXCEEDED;
 
 fn limits(settings: &str) -> String {
     format!("{PROMETHEUS} limits {{ request_limits {{ {settings} }} }}")

@@ -15,9 +15,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Size limit of a page.
 pub const MAX_PAGE_BYTES: usize = 2_000_000;
-/// Renamed to [`MAX_PAGE_BYTES`].
-#[deprecated(since = "0.3.0", note = "renamed to `MAX_PAGE_BYTES`")]
-pub const LARGEST_PAGE: usize = MAX_PAGE_BYTES;
 const TEMPLATE: &str = include_str!("page.html");
 const SCRIPT: &str = include_str!("page.js");
 /// Further lanes share the last one.

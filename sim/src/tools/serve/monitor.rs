@@ -1,8 +1,8 @@
 //! Passes each agent's log to its readers of `/v1/agent/monitor`.
 
 use madsim::runtime::Handle;
+use muster_agent::support::log_stream::LogStream;
 use muster_api::monitor::{Level, LogLine};
-use muster_assembly::LogStream;
 use muster_runtime::Runtime;
 use sim_world::{self as world, runtime::Sim};
 use std::fmt;

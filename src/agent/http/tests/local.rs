@@ -5,6 +5,7 @@ use crate::http::{
     AnswerSource, Backend, CacheStatus, LeaveTrace, PoolKind, QueryAnswer, QueryBackend,
     RequestError,
 };
+use crate::node::local::NotStored;
 use crate::support::log_stream::{LogLines, LogStream};
 use crate::wire::FailoverResult;
 use bytes::Bytes;
@@ -16,11 +17,16 @@ use muster_api::agent::{
 };
 use muster_api::coordinate::DatacenterMap;
 use muster_api::event::GossipAnswers;
+use muster_api::explain::{Diagnosis, ExplainRequest};
+use muster_api::identity::{IdentityOperation, IdentityOutcome, NodeRevocation};
 use muster_api::keyring::{KeyringCall, RingReport};
 use muster_api::metrics::{Metric, Reading};
+use muster_api::migration::{MigrationOperation, MigrationStatus};
 use muster_api::monitor::{Level, Monitor};
 use muster_api::operator::{AutopilotState, PeerSelector, RaftConfiguration, ServersHealth};
 use muster_api::proxy::ProxyStatus;
+use muster_api::upgrade::{UpgradeOperation, UpgradeStatus};
+use muster_api::verification::VerificationReport;
 use muster_config::{AclSettings, AgentTokenKind, ChangedKeys};
 use muster_gossip::{QuestionSpec, UserEvent};
 use muster_leader::expiry::RenewalResult;
@@ -32,6 +38,8 @@ use muster_node::local::{LocalChange, LocalError, LocalView};
 use muster_query::{
     Answer, BlockingDecision, Execution, Query, ReadMode, ReadOptions, judge, patience,
 };
+use muster_query::{ListCursor, Rows};
+use muster_route::budget::StateUsage;
 use muster_runtime::tokio::Tokio;
 use muster_runtime::{timeout, watch};
 use muster_state::coordinates::Located;
@@ -39,6 +47,7 @@ use muster_state::timers::Timer;
 use muster_state::{Command, Reply, Stamped, State};
 use muster_watch::{WaiterId, Watches};
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -231,6 +240,10 @@ impl Local {
     }
 }
 
+fn refused<T>(why: &str) -> Result<T, RequestError> {
+    Err(RequestError::Refused(why.to_owned()))
+}
+
 impl Backend for Local {
     fn acl(&self) -> Arc<AclSettings> {
         Arc::default()
@@ -238,6 +251,102 @@ impl Backend for Local {
 
     async fn rights(&self, _: &Requester) -> Result<Rights, RequestError> {
         Ok(Rights::UNRESTRICTED)
+    }
+
+    async fn cluster_rights(&self, _: &Requester) -> Result<Rights, RequestError> {
+        Ok(Rights::UNRESTRICTED)
+    }
+
+    fn has_acls(&self) -> bool {
+        false
+    }
+
+    async fn read_page(&self, _: ListCursor) -> Result<Rows, RequestError> {
+        refused("this agent has no pages")
+    }
+
+    async fn budget_source(&self, _: &Requester, _: Option<String>) -> Option<String> {
+        None
+    }
+
+    fn server_readiness(&self) -> Option<Result<(), String>> {
+        None
+    }
+
+    async fn manage_identity(
+        &self,
+        _: &Requester,
+        _: IdentityOperation,
+        _: Option<String>,
+    ) -> Result<IdentityOutcome, RequestError> {
+        refused("there is no built-in CA")
+    }
+
+    async fn manage_migration(
+        &self,
+        _: &Requester,
+        _: MigrationOperation,
+        _: Option<String>,
+    ) -> Result<MigrationStatus, RequestError> {
+        refused("this backend cannot migrate")
+    }
+
+    async fn verify_servers(
+        &self,
+        _: &Requester,
+        _: Option<String>,
+    ) -> Result<VerificationReport, RequestError> {
+        refused("this backend cannot be verified")
+    }
+
+    async fn state_usage(
+        &self,
+        _: &Requester,
+        _: Option<String>,
+    ) -> Result<StateUsage, RequestError> {
+        refused("this backend has no state to measure")
+    }
+
+    async fn manage_upgrade(
+        &self,
+        _: &Requester,
+        _: UpgradeOperation,
+        _: Option<String>,
+    ) -> Result<UpgradeStatus, RequestError> {
+        refused("this backend cannot be upgraded")
+    }
+
+    async fn explain(&self, _: &Requester, _: ExplainRequest) -> Result<Diagnosis, RequestError> {
+        refused("this backend cannot explain")
+    }
+
+    async fn revoke_pruned(
+        &self,
+        _: &Requester,
+        _: &str,
+    ) -> Result<Option<NodeRevocation>, RequestError> {
+        Ok(None)
+    }
+
+    fn local(&self) -> Arc<LocalView> {
+        self.watch_local().borrow().clone()
+    }
+
+    async fn write_for(
+        &self,
+        _: IpAddr,
+        requester: &Requester,
+        command: Command,
+        dc: Option<String>,
+    ) -> Result<(Index, Reply), RequestError> {
+        self.write(requester, command, dc).await
+    }
+
+    async fn change_local_or_warn(
+        &self,
+        change: LocalChange,
+    ) -> Result<Option<NotStored>, LocalError> {
+        self.change_local(change).await.map(|()| None)
     }
 
     async fn set_agent_token(

@@ -100,7 +100,6 @@ pub trait System: Sync {
     /// Drops a file from the page cache, if possible.
     fn evict(&self, file: &File);
     /// Makes all `files` durable with one call, if that is cheap. After `false` each still needs a sync of its own.
-    #[doc(hidden)]
     fn sync_at_once(&self, _files: &[Arc<File>]) -> bool {
         false
     }
