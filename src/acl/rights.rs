@@ -62,13 +62,13 @@ impl Denial {
     /// The message for an unknown token while no management token has been created.
     pub const NOT_BOOTSTRAPPED: &str = "ACL system must be bootstrapped before making any requests that require authorization: ACL not found";
 
-    /// Whether `text` is a denial's message. That is all that Consul and releases up to 0.3.0 send.
+    /// Whether `text` is a denial's message. That is all that Consul sends.
     pub fn is_text_of(text: &str) -> bool {
-        Denial::from_older_text(text).is_some()
+        Denial::from_consul_text(text).is_some()
     }
 
-    /// The denial that Consul or a release up to 0.3.0 means by this message.
-    pub fn from_older_text(text: &str) -> Option<Denial> {
+    /// The denial that Consul means by this message.
+    pub fn from_consul_text(text: &str) -> Option<Denial> {
         if let Some(reason) = text.strip_prefix(FORBIDDEN_PREFIX) {
             return Some(Denial::Forbidden(reason.to_owned()));
         }

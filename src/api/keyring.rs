@@ -47,31 +47,11 @@ pub struct RingReport {
     pub errors: BTreeMap<NodeName, String>,
     /// Members that did not answer.
     pub silent: Vec<NodeName>,
-    /// How many of `errors` say that the request did not get through. A server of 0.3.0 or earlier
-    /// omits it.
-    #[serde(default)]
-    pub unreached: Option<usize>,
+    /// How many of `errors` say that the request did not get through.
+    pub unreached: usize,
 }
 
 impl RingReport {
-    /// Decodes the report of another datacenter.
-    pub fn decode(json: &[u8]) -> Option<RingReport> {
-        let mut report: RingReport = serde_json::from_slice(json).ok()?;
-
-        if report.unreached.is_none() {
-            let kinds = report
-                .errors
-                .values()
-                .filter_map(|error| ErrorKind::of_older_text(error));
-            report.unreached = Some(
-                kinds
-                    .filter(|kind| *kind == ErrorKind::MembersUnreached)
-                    .count(),
-            );
-        }
-        Some(report)
-    }
-
     fn name(&self) -> String {
         if self.wan {
             "WAN".to_owned()
@@ -114,7 +94,7 @@ pub fn complaint(rings: &[RingReport]) -> Option<String> {
 /// The response to a request that failed on any member.
 pub fn failure(rings: &[RingReport]) -> Option<ApiError> {
     let text = complaint(rings)?;
-    let has_unreached = |ring: &RingReport| !ring.silent.is_empty() || ring.unreached > Some(0);
+    let has_unreached = |ring: &RingReport| !ring.silent.is_empty() || ring.unreached > 0;
 
     Some(if rings.iter().any(has_unreached) {
         ApiError::of_kind(ErrorKind::MembersUnreached, text)
@@ -257,31 +237,6 @@ mod tests {
         .unwrap_err()
         .text
         .into_owned()
-    }
-
-    #[test]
-    fn only_the_messages_of_an_older_server_decide_the_kind() {
-        let is_unreached = |error: &str, rest: &str| {
-            let json = format!(
-                r#"{{"wan": false, "datacenter": "", "members": 2, "keys": {{}}, "primary": {{}},
-                    "errors": {{"n1": "{error}"}}, {rest}}}"#
-            );
-            let report = RingReport::decode(json.as_bytes()).unwrap();
-            super::failure(&[report]).unwrap().kind == Some(super::ErrorKind::MembersUnreached)
-        };
-
-        assert!(is_unreached("none could decrypt", r#""silent": []"#));
-        assert!(!is_unreached("it is in use", r#""silent": []"#));
-
-        assert!(!is_unreached(
-            "none could decrypt",
-            r#""silent": [], "unreached": 0"#
-        ));
-        assert!(is_unreached("reworded", r#""silent": [], "unreached": 1"#));
-        assert!(is_unreached(
-            "it is in use",
-            r#""silent": ["n2"], "unreached": 0"#
-        ));
     }
 
     #[test]

@@ -91,7 +91,7 @@ pub(crate) async fn call_any<R: Runtime>(
 
     let mut calls = FuturesUnordered::new();
     for (name, addr) in servers {
-        let request = wire::encode_peers_request();
+        let request = wire::encode_request(&wire::AgentRequest::Peers);
         let call = pool.call(*addr, wire::AGENT, request, pool.limits().dial * 2);
         calls.push(call.map(move |reply| (name, reply)));
     }

@@ -355,7 +355,7 @@ impl<R: Runtime> Agent<R> {
             .call(
                 SocketAddr::new(addr.ip(), port),
                 wire::AGENT,
-                wire::encode_peers_request(),
+                wire::encode_request(&wire::AgentRequest::Peers),
                 own.limits().silence,
             )
             .await

@@ -8,6 +8,7 @@ use muster_explain::rules::{JoinFailure, LimitUse};
 use muster_explain::{ExplainBackend, Explainer};
 use muster_query::{Execution, ReadOptions};
 use muster_runtime::Runtime;
+use std::collections::BTreeMap;
 
 impl<R: Runtime> Agent<R> {
     pub(super) fn explainer(&self) -> Explainer<'_, R> {
@@ -41,6 +42,10 @@ impl<R: Runtime> ExplainBackend for Agent<R> {
 
     fn is_wan_join_failing(&self) -> bool {
         Agent::is_wan_join_failing(self)
+    }
+
+    fn older_datacenters(&self) -> BTreeMap<String, String> {
+        Agent::older_datacenters(self)
     }
 
     fn alarming_limits(&self) -> Vec<LimitUse> {

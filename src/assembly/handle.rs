@@ -1,6 +1,7 @@
 //! The running agent: its parts and its shutdown.
 
 use crate::cluster_choice::ChoiceDriver;
+use crate::first_start::FirstStart;
 use crate::member_tags::MemberTagState;
 use crate::wan_pool::WanMemory;
 use arc_swap::ArcSwap;
@@ -29,7 +30,7 @@ use muster_gossip::Tags;
 use muster_join::server_tags::ServerTags;
 use muster_leader::reconcile::WAN_ADDR_TAG;
 use muster_migration::Migrations;
-use muster_model::simulation::announced_format;
+use muster_model::simulation::{announced_format, announced_release};
 use muster_model::{Instant, NodeId};
 use muster_proxy::ConfiguredProxies;
 use muster_raft::Raft;
@@ -96,6 +97,7 @@ pub(crate) struct AgentInner<R: Runtime> {
     pub reloads: tokio::sync::Mutex<CertificatesDigest>,
     /// The configuration of the last reload. Only its reloadable keys are in effect.
     pub reloaded: ArcSwap<Config>,
+    pub first_start: FirstStart,
     pub http_settings: Arc<ArcSwap<LiveHttpSettings>>,
     /// Returns the HTTP server while it runs.
     pub http: OnceLock<Box<dyn Fn() -> Option<Http<R, Agent<R>>> + Send + Sync>>,
@@ -264,7 +266,7 @@ impl<R: Runtime> Agent<R> {
         tag("id", node_id.to_string());
         tag(
             "build",
-            format!("{}:{}", muster_model::CONSUL_VERSION, muster_model::VERSION),
+            format!("{}:{}", muster_model::CONSUL_VERSION, announced_release()),
         );
         tag("vsn", "2".to_owned());
         tag("vsn_min", "2".to_owned());

@@ -157,8 +157,7 @@ impl<R: Runtime> Agent<R> {
         let server = server.or_else(|| Some(directory.preferred()?.addr))?;
         let reply = self.call_with_heartbeat(server, &heartbeat).await;
 
-        // An older release refuses the method, which is an answer too.
-        directory.note_answer(server, matches!(reply, Ok(_) | Err(CallError::Refused(_))));
+        directory.note_answer(server, reply.is_ok());
         if reply.is_ok_and(|body| liveness::decode(&body).unwrap_or(false)) {
             Some(server)
         } else {

@@ -3,7 +3,6 @@
 use futures_util::FutureExt;
 use muster_agent::wire::{self, AgentRequest, AgentResponse, Relay};
 use muster_api::read::{ReadMode, ReadOptions};
-use muster_model::FormatLevel;
 use muster_query::Query;
 use muster_raft::peers_file::{LeaderProbe, PeerTestimony};
 use muster_rpc::RpcPool;
@@ -46,7 +45,7 @@ async fn ask<R: Runtime>(
     server: SocketAddr,
     request: AgentRequest,
 ) -> Option<AgentResponse> {
-    let body = wire::encode_request(FormatLevel::FIRST, &request);
+    let body = wire::encode_request(&request);
     let time_limit = pool.limits().dial * 2;
     let reply = pool.call(server, wire::AGENT, body, time_limit).await;
     wire::decode_response(&reply.ok()?).ok()

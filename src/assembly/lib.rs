@@ -9,6 +9,7 @@ mod check_start;
 mod cluster_choice;
 mod cluster_mark;
 mod explain;
+mod first_start;
 mod handle;
 mod heartbeats;
 mod identity;

@@ -102,6 +102,7 @@ impl<R: Runtime> Agent<R> {
     ) -> Result<usize, JoinRefused> {
         let (addrs, failures) =
             resolve_all::<R>(hosts, self.config().listen.serf_lan.port()).await?;
+        self.check_releases(&addrs).await?;
         let chosen = Box::pin(self.choose_cluster(addrs.clone(), origin)).await;
 
         let joined = join_addrs(self.lan(), &chosen, failures).await;
@@ -124,6 +125,19 @@ impl<R: Runtime> Agent<R> {
         }
     }
 
+    /// Refuses the first join of a first start if the pool at `addrs` has a live member that is too old.
+    async fn check_releases(&self, addrs: &[SocketAddr]) -> Result<(), JoinRefused> {
+        let first_start = &self.0.first_start;
+        if self.lan().member_list().count() > 1 {
+            first_start.note_member();
+        }
+
+        let checked = first_start
+            .check_join(self.config(), self.lan().encryption(), addrs)
+            .await;
+        checked.map_err(|why| JoinRefused::of(JoinFailureKind::OtherVersions, why.to_string()))
+    }
+
     pub(super) fn knows_server_with_log(&self) -> bool {
         let members = self.lan().member_list();
         members.servers().iter().any(|it| it.profile.may_hold_log())
@@ -132,15 +146,13 @@ impl<R: Runtime> Agent<R> {
     /// Lets the bootstrap go ahead, unless the join has found a cluster and has not got in yet.
     fn note_join_tried(&self, joined: &Result<usize, JoinRefused>) {
         let is_outside = self.lan().cluster().is_some() && !self.knows_server_with_log();
-        let waits_for_name = joined
-            .as_ref()
-            .is_err_and(|why| why.1 == JoinObstacle::NameConflict);
+        let is_kept_out = joined.as_ref().is_err_and(|why| {
+            why.1 == JoinObstacle::NameConflict || why.kind() == JoinFailureKind::OtherVersions
+        });
 
         // A successful join may have met only the client agents of a lost cluster, so it does not prolong the wait.
         if joined.is_err() || !is_outside {
-            self.0
-                .bootstrap
-                .set_join_pending(is_outside || waits_for_name);
+            self.0.bootstrap.set_join_pending(is_outside || is_kept_out);
         }
     }
 
@@ -305,14 +317,18 @@ impl<R: Runtime> Agent<R> {
                         false => return Err(why),
                     }
                 }
+                Err(why) if why.kind() == JoinFailureKind::OtherVersions => {
+                    if self.0.first_start.is_first() {
+                        return Err(why);
+                    }
+                    break;
+                }
                 Err(_) if self.is_among(pool, &targets).await => break,
                 Err(why) => return Err(why),
             }
             sleep::<R>(NAME_AGAIN).await;
         }
-        tracing::info!(
-            "the join at startup reached only this agent itself: it keeps trying the others"
-        );
+        tracing::info!("the join at startup reached no other member: this agent keeps trying");
         let (agent, entries) = (self.clone(), entries.clone());
         self.keep(async move { _ = agent.join_with_retries(pool, &entries, 0).await });
         Ok(())

@@ -10,7 +10,7 @@ use muster_agent::support::pending_responses::PendingResponses;
 use muster_agent::wire::{
     self, AgentRequest, AgentResponse, Answered, CallAccess, Refusal, Relay, liveness,
 };
-use muster_model::{FormatLevel, Requester};
+use muster_model::Requester;
 use muster_query::ReadOptions;
 use muster_raft::method;
 use muster_route::admission::WriteSource;
@@ -34,7 +34,7 @@ impl<R: Runtime> Handler for Agent<R> {
         body: Bytes,
     ) -> impl Future<Output = Result<Bytes, String>> + Send {
         contain(self.dispatch_rpc(caller, method, body))
-            .unwrap_or_else(move |panic| reply_to_panic(caller, method, panic))
+            .unwrap_or_else(move |panic| reply_to_panic(method, panic))
     }
 
     async fn enroll(
@@ -70,17 +70,14 @@ async fn claimed<R: Runtime>(
 }
 
 /// An `Err` would tell the caller that its request had no effect, and a write may have had one.
-fn reply_to_panic(caller: Caller, method: Method, panic: RequestPanic) -> Result<Bytes, String> {
+fn reply_to_panic(method: Method, panic: RequestPanic) -> Result<Bytes, String> {
     match method {
         wire::AGENT
         | wire::AGENT_WITH_TOKEN
         | wire::AGENT_IN_PAGES
         | wire::AGENT_FOR_DATACENTER => {
             let refusal = Refusal::Unknown(format!("rpc error making call: {panic}"));
-            Ok(wire::encode_response(
-                caller.layout,
-                &AgentResponse::Refused(refusal),
-            ))
+            Ok(wire::encode_response(&AgentResponse::Refused(refusal)))
         }
         _ => Err(panic.to_string()),
     }
@@ -124,10 +121,7 @@ impl<R: Runtime> Agent<R> {
                     .request_limiter()
                     .charge(self.raft(), rate_class)
                 {
-                    return Ok(wire::encode_response(
-                        caller.layout,
-                        &AgentResponse::Refused(refusal),
-                    ));
+                    return Ok(wire::encode_response(&AgentResponse::Refused(refusal)));
                 }
                 let changes = policy.changes_state;
                 // Counted before shutdown is checked, so that the write is either awaited or refused.
@@ -138,10 +132,9 @@ impl<R: Runtime> Agent<R> {
                     AgentRequest::Read { options, .. } | AgentRequest::ReadOrOffer { options, .. } if options.min_index > 0
                 );
                 if (changes || blocks) && self.0.lifecycle.is_draining() {
-                    return Ok(wire::encode_response(
-                        caller.layout,
-                        &AgentResponse::Refused(Refusal::NotLeader(None)),
-                    ));
+                    return Ok(wire::encode_response(&AgentResponse::Refused(
+                        Refusal::NotLeader(None),
+                    )));
                 }
                 let response = match self.router().other_datacenter(dc.as_deref()) {
                     Some(datacenter) => {
@@ -186,32 +179,20 @@ impl<R: Runtime> Agent<R> {
                 Some(raft) => raft.handle_rpc(asked, body).await,
                 None => Err("not a server".to_owned()),
             },
-            Method(number) => Err(format!("method {number} {}", wire::UNKNOWN_METHOD)),
+            Method(number) => Err(format!("method {number} is unknown to this release")),
         }
     }
 }
 
-/// Encodes `response` in the layout that `caller` reads.
+/// Encodes `response` for `caller`, or else the reason why it is too large.
 async fn encode_for<R: Runtime>(
     responses: &PendingResponses,
     caller: Caller,
-    mut response: AgentResponse,
+    response: AgentResponse,
 ) -> Result<Bytes, String> {
-    if caller.layout < FormatLevel::OPTIONAL_FIELDS && response.holds_optional_fields() {
-        muster_model::simulation::reached("converted-rows", true);
-
-        // The rows may be many, and this task serves all of the caller's RPCs.
-        let converting = Box::pin(R::spawn_blocking(move || {
-            response.without_optional_fields()
-        }));
-        let converted = converting.await.map_err(|error| error.to_string())?;
-        response = converted.map_err(|error| error.to_string())?;
-    }
-
     room_for_reply().await;
-    let layout = caller.layout;
-    if let Some(length) = response.length_up_to(layout, wire::LARGE_RESPONSE_BYTES) {
-        return Ok(wire::encode_measured_response(layout, &response, length));
+    if let Some(length) = response.length_up_to(wire::LARGE_RESPONSE_BYTES) {
+        return Ok(wire::encode_measured_response(&response, length));
     }
 
     let has_had_effect = matches!(response, AgentResponse::Written { .. });
@@ -220,10 +201,7 @@ async fn encode_for<R: Runtime>(
         Err(refusal) if has_had_effect => refusal.after_effect(),
         Err(refusal) => refusal,
     };
-    Ok(wire::encode_response(
-        layout,
-        &AgentResponse::Refused(refusal),
-    ))
+    Ok(wire::encode_response(&AgentResponse::Refused(refusal)))
 }
 
 /// Measures `response`, waits for that much room in the budget, and only then encodes it.
@@ -233,18 +211,18 @@ async fn encode_large<R: Runtime>(
     response: AgentResponse,
 ) -> Result<Bytes, Refusal> {
     let stopping = |error: std::io::Error| Refusal::Full(error.to_string());
-    let (layout, max_bytes) = (caller.layout, responses.max_reply_bytes());
+    let max_bytes = responses.max_reply_bytes();
     let response = Arc::new(response);
 
     let measured = response.clone();
-    let measuring = R::spawn_blocking(move || measured.length_up_to(layout, max_bytes));
+    let measuring = R::spawn_blocking(move || measured.length_up_to(max_bytes));
     let length = measuring.await.map_err(stopping)?;
     let length = length.ok_or(ResultTooLarge { max_bytes })?;
 
     let reserving = responses.reserve_reply::<R>(caller.address.ip(), length, response.rows());
     let room = reserving.await?;
 
-    let encode = move || room.fill(wire::encode_measured_response(layout, &response, length));
+    let encode = move || room.fill(wire::encode_measured_response(&response, length));
     R::spawn_blocking(encode).await.map_err(stopping)
 }
 
@@ -359,12 +337,9 @@ impl<R: Runtime> Agent<R> {
                     .operate(CallContext::of_peer(&requester, relay), operation)
                     .await
             }
-            AgentRequest::Subscribe(ask) => Ok(AgentResponse::Subscription(
-                self.subscriptions().publish(ask).await,
-            )),
-            AgentRequest::SubscribeSharing(ask) => Ok(AgentResponse::Subscription(
-                self.subscriptions().publish_sharing(ask).await,
-            )),
+            AgentRequest::Subscribe(ask) | AgentRequest::SubscribeSharing(ask) => Ok(
+                AgentResponse::Subscription(self.subscriptions().publish(ask).await),
+            ),
             AgentRequest::ChangeSubscription(ask) => {
                 Ok(self.subscriptions().change_subscription(ask).await)
             }

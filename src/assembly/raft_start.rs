@@ -205,7 +205,8 @@ impl<R: Runtime> RaftStart<'_, R> {
         }
 
         // The file does not say which of them are servers, so each call begins at another one.
-        let mut members = remembered_members(self.data_dir, LAN_MEMBERS);
+        let mut members =
+            Vec::from_iter(remembered_members(self.data_dir, LAN_MEMBERS).into_values());
         if members.len() > MAX_GUESSES {
             let first = R::random() as usize % members.len();
             members.rotate_left(first);
@@ -232,12 +233,9 @@ impl<R: Runtime> Handler for RebuildingServer<R> {
                 self.rebuild.handle_rpc(method, body).await
             }
             // The caller knows that this had no effect, and tries another server.
-            wire::AGENT | wire::AGENT_WITH_TOKEN | wire::AGENT_FOR_DATACENTER => {
-                Ok(wire::encode_response(
-                    caller.layout,
-                    &AgentResponse::Refused(Refusal::NotLeader(None)),
-                ))
-            }
+            wire::AGENT | wire::AGENT_WITH_TOKEN | wire::AGENT_FOR_DATACENTER => Ok(
+                wire::encode_response(&AgentResponse::Refused(Refusal::NotLeader(None))),
+            ),
             _ => Err("this server is rebuilding its log".to_owned()),
         }
     }

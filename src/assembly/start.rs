@@ -3,6 +3,7 @@
 use crate::access_control::with_acl_tags;
 use crate::cluster_choice::ChoiceDriver;
 use crate::cluster_mark::{open_guard, settle_guard, with_cluster_tags};
+use crate::first_start::FirstStart;
 use crate::handle::{Agent, AgentInner, ShutdownMode};
 use crate::listeners::Listeners;
 use crate::member_tags::MemberTagState;
@@ -100,7 +101,11 @@ async fn open_agent<R: Runtime>(
 ) -> Result<Agent<R>, StartError> {
     let path = config.data_dir.clone().ok_or(StartError::NoDataDir)?;
     let settings = HttpSettings::from_config(&config)?;
-    let DataDir { disk, node_id } = data_dir::open::<R>(path.clone(), &config).await?;
+    let disk = data_dir::lock::<R>(&path, &config)?;
+    let first_start = Box::pin(FirstStart::check::<R>(&config, &disk));
+    let first_start = wait.during(RemoteStep::Join, first_start).await?;
+
+    let DataDir { disk, node_id } = data_dir::open_locked::<R>(disk, path.clone(), &config).await?;
     check_claim(&disk)?;
     if let Some(backup) = &config.backup {
         let checked = check_backup_dir::<R>(backup).await;
@@ -122,7 +127,7 @@ async fn open_agent<R: Runtime>(
         hooks,
         supervisor,
         settings,
-        (path, DataDir { disk, node_id }),
+        (path, DataDir { disk, node_id }, first_start),
         identity,
         wait,
     )
@@ -134,7 +139,7 @@ async fn assemble<R: Runtime>(
     hooks: AgentHooks,
     supervisor: Supervisor,
     settings: HttpSettings,
-    (path, DataDir { disk, node_id }): (PathBuf, DataDir<R::Disk>),
+    (path, DataDir { disk, node_id }, first_start): (PathBuf, DataDir<R::Disk>, FirstStart),
     identity: Option<AgentIdentity<R>>,
     wait: StartWait,
 ) -> Result<Agent<R>, StartError> {
@@ -246,6 +251,7 @@ async fn assemble<R: Runtime>(
         crashes: CrashLog::open(disk.clone()),
         refusals: Default::default(),
         explain: Default::default(),
+        first_start,
         join_error: Mutex::default(),
         has_wan_join_failed: false.into(),
         has_reload_failed: false.into(),
@@ -295,6 +301,10 @@ impl<R: Runtime> Agent<R> {
             self.shutdown(ShutdownMode::Vanish).await;
             return Err(e);
         }
+
+        let agent = self.clone();
+        let disk = disk.clone();
+        self.keep(async move { agent.0.first_start.record(&disk).await });
         Ok(self)
     }
 

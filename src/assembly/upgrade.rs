@@ -3,6 +3,7 @@
 use crate::handle::Agent;
 use muster_leader::autopilot::UpgradeTimer;
 use muster_model::FormatLevel;
+use muster_model::simulation::announced_format;
 use muster_model::simulation::bound;
 
 use muster_runtime::{Disk, Runtime, replace_file, sleep};
@@ -30,7 +31,7 @@ impl<R: Runtime> Agent<R> {
 
         loop {
             let active = raft.view().state.format();
-            if active >= FormatLevel::NEWEST {
+            if active >= announced_format() {
                 break;
             }
 

@@ -17,10 +17,11 @@ use muster_gossip::{
 };
 use muster_leader::reconcile::WAN_ADDR_TAG;
 use muster_model::simulation::if_planted;
-use muster_model::{Backoff, Datacenter, NodeName};
+use muster_model::{Backoff, Datacenter, NodeName, PREVIOUS_RELEASE, is_unsupported_release};
 use muster_route::federation::{KnownServers, SECONDARY_TAG, WanServer};
 use muster_runtime::panics::ChangeInProgress;
 use muster_runtime::{Disk, Runtime, replace_file, timeout};
+use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -253,8 +254,20 @@ impl<R: Runtime> Agent<R> {
 
     async fn follow_wan(&self, wan: &GossipPool<R>) {
         let mut events = wan.events();
+        let mut reported = BTreeMap::new();
         loop {
             self.learn_wan(wan).await;
+
+            let older = self.older_datacenters();
+            for (datacenter, release) in older.iter().filter(|it| !reported.contains_key(it.0)) {
+                tracing::warn!(
+                    datacenter,
+                    release,
+                    "requests between this datacenter and that one may fail: upgrade its servers to {PREVIOUS_RELEASE} or later"
+                );
+            }
+            reported = older;
+
             match timeout::<R, _>(SEARCH_EVERY, events.next()).await {
                 Ok(None) => return,
                 // A pruned member disappears from the list before its leave can be seen there.
@@ -267,6 +280,23 @@ impl<R: Runtime> Agent<R> {
                 Ok(Some(_)) | Err(_) => {}
             }
         }
+    }
+
+    /// The other datacenters with a live server of an unsupported release, each with that release.
+    pub(super) fn older_datacenters(&self) -> BTreeMap<String, String> {
+        let members = self.wan().map(GossipPool::members).unwrap_or_default();
+
+        let older = members.iter().filter_map(|member| {
+            let release = member
+                .profile
+                .release()
+                .filter(|it| is_unsupported_release(it))?;
+            let datacenter = member.profile.datacenter()?;
+            let counts =
+                member.status == MemberStatus::Alive && datacenter != self.config().datacenter;
+            counts.then(|| (datacenter.to_string(), release.to_owned()))
+        });
+        older.collect()
     }
 
     async fn learn_wan(&self, wan: &GossipPool<R>) {

@@ -130,7 +130,7 @@ impl<R: Runtime> Agent<R> {
         let others = others.map(|KnownDatacenter { name, .. }| async move {
             let failed = |why: Refusal| RingReport {
                 members: 1,
-                unreached: Some(usize::from(why.outcome() == RequestOutcome::Unknown)),
+                unreached: usize::from(why.outcome() == RequestOutcome::Unknown),
                 errors: [(wan.local().name().clone(), why.to_string())].into(),
                 ..RingReport::default()
             };
@@ -182,7 +182,7 @@ impl<R: Runtime> Agent<R> {
             AgentResponse::Federation(FederationResponse::Keyring(sealed)) => wan
                 .encryption()
                 .open_secret(&sealed)
-                .and_then(|report| RingReport::decode(&report))
+                .and_then(|report| serde_json::from_slice(&report).ok())
                 .ok_or_else(no_key),
             other => Err(other.unexpected()),
         }

@@ -12,8 +12,7 @@ use muster_model::past_time::PastTime;
 use muster_model::{duration, visible};
 
 pub(super) const DOCTOR: &str = "doctor";
-pub(super) const NO_ROUTE: &str =
-    "the agent has no /v1/explain/: it must run Muster 0.3.0 or later";
+pub(super) const NO_ROUTE: &str = "the agent has no /v1/explain/: it must run Muster";
 const TAG: FlagSpec = value(
     "tag",
     "tag",
@@ -201,9 +200,6 @@ fn fetch(call: &Invocation<'_>, subject: &str) -> Result<Diagnosis, String> {
         .send("GET", &format!("/v1/explain/{subject}"), query, Vec::new())
         .and_then(|response| match response.status {
             200 => decoded(&response.body),
-            404 if subject == "timeline" => {
-                Err("the agent has no timeline: it must run Muster 0.4.0 or later".to_owned())
-            }
             404 => Err(NO_ROUTE.to_owned()),
             _ => Err(unexpected(&response)),
         });

@@ -26,7 +26,7 @@ pub struct HttpResponse {
     pub index: Option<u64>,
     /// The fencing token of the lock that was just taken.
     pub lock_token: Option<String>,
-    /// `X-Muster-Error`, which Consul and releases up to 0.3.0 do not send.
+    /// `X-Muster-Error`, which Consul does not send.
     pub error_name: Option<String>,
     /// Whether ACLs have hidden some of the results.
     pub is_filtered: bool,
@@ -40,7 +40,7 @@ impl HttpResponse {
         match &self.error_name {
             Some(name) => ErrorKind::of_name(name),
             None if self.status >= 500 => {
-                ErrorKind::of_older_text(&String::from_utf8_lossy(&self.body))
+                ErrorKind::of_consul_text(&String::from_utf8_lossy(&self.body))
             }
             None => None,
         }

@@ -15,7 +15,7 @@ use std::time::Duration;
 /// How long the original must be silent before its clone may join. It covers a restart.
 const ORIGINAL_GRACE: Duration = Duration::from_secs(60);
 
-/// The answer of an original that has left. Release 0.4.0 takes it for silence.
+/// The answer of an original that has left.
 pub(super) const HAS_LEFT: &str = "that agent has left the cluster";
 
 /// The head start of the lower address. Without it, two processes that started together would each seem older to the
@@ -71,7 +71,7 @@ impl Gossip {
             .asked
             .is_none_or(|asked| now.since(asked) >= pause);
 
-        if is_due && twin.versions.reads_labels() {
+        if is_due {
             self.clone_check.asked = Some(now);
             self.dial(twin.addr, StreamPurpose::AskOriginal { addr: twin.addr });
         }

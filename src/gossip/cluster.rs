@@ -1,14 +1,14 @@
 //! Keeps the LAN pools of clusters with one datacenter name apart.
 //!
 //! Every message has a label with its sender's cluster, and is dropped by the agents of any other. A server also names
-//! its cluster in a tag, which holds where an agent of an older release passes its row on. A new agent takes the
+//! its cluster in a tag, which holds where an agent without a cluster passes its row on. A new agent takes the
 //! cluster of the first agent that it joins or that asks for it, but not of one that only dials a reused address.
 
 use super::claimants::Claimants;
 use super::envelope::SenderLabel;
 use super::frame::{LastingCondition, SyncFrame, SyncOpening};
 use super::intents::Intents;
-use super::join_failure::{JoinFailureKind, SyncRefusal};
+use super::join_failure::SyncRefusal;
 use super::machine::{Gossip, RejoinKind};
 use super::member::{IdentityConflict, JoinRefusal, Profile, Versions};
 use super::order::CausalOrder;
@@ -39,9 +39,9 @@ impl Profile {
         self.tags.get("role") == Some("consul")
     }
 
-    /// Whether this is a server that holds a log, or one of an older release, which does not say.
+    /// Whether this is a server that holds a log.
     pub fn may_hold_log(&self) -> bool {
-        self.is_server() && (self.cluster().is_some() || !self.versions.reads_labels())
+        self.is_server() && self.cluster().is_some()
     }
 }
 
@@ -113,8 +113,7 @@ impl Gossip {
         label: Option<SenderLabel>,
     ) -> bool {
         let Some(theirs) = label.and_then(|label| label.cluster) else {
-            let former = self.former_members.get(&from);
-            return former.is_none_or(|name| self.table.find(name).is_some());
+            return true;
         };
 
         if let Some(conflict) = self.cluster_conflict(Some(theirs), &from) {
@@ -143,10 +142,6 @@ impl Gossip {
     ) -> Option<SyncRefusal> {
         let theirs = label.and_then(|label| label.cluster);
         let conflict = match frame {
-            SyncFrame::Open(open) if !open.offers_labels() && self.is_former_member(open) => {
-                let reason = format!("'{}' has moved to another cluster", self.setup.name);
-                return Some(SyncRefusal::new(JoinFailureKind::Other, reason));
-            }
             // The listener's refusal of the repeated opening ends this stream, so that both sides report it.
             SyncFrame::Introduction { profile, .. } => {
                 if let Some(conflict) = self.cluster_conflict(theirs, &profile.addr)
@@ -178,11 +173,6 @@ impl Gossip {
         let refusal = JoinRefusal::from(conflict);
         self.report(now, &refusal);
         Some(SyncRefusal::from(&refusal))
-    }
-
-    fn is_former_member(&self, open: &SyncOpening) -> bool {
-        self.table.find(&open.from).is_none()
-            && self.former_members.values().any(|name| *name == open.from)
     }
 
     /// The sender of `open`, if it is joining or is a member.
@@ -239,13 +229,6 @@ impl Gossip {
             self.transmit(self.table[witness].profile.addr, None, Some(&leave));
         }
 
-        let older = self
-            .table
-            .iter()
-            .filter(|slot| !slot.profile.versions.reads_labels());
-        self.former_members = older
-            .map(|slot| (slot.profile.addr, slot.profile.name.clone()))
-            .collect();
         self.forget_pool(now, "this agent moves to another cluster");
         self.cluster = cluster;
 

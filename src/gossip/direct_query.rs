@@ -41,7 +41,7 @@ pub(super) struct DirectSends {
 }
 
 impl Gossip {
-    /// Like [`Gossip::start_query`], for `members` only. It is broadcast after all if one is of an older release.
+    /// Like [`Gossip::start_query`], for `members` only.
     pub(super) fn start_direct_query(
         &mut self,
         now: Instant,
@@ -54,12 +54,6 @@ impl Gossip {
         let live = slots
             .map(|slot| &self.table[slot])
             .filter(|slot| slot.mark() == LastingCondition::Here);
-        if live
-            .clone()
-            .any(|slot| !slot.profile.versions.reads_labels())
-        {
-            return self.start_query(now, ticket, id, ask);
-        }
 
         let members = BTreeSet::from_iter(live.map(|slot| slot.profile.name.clone()));
         let at = self.query_clock.last();

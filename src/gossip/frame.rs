@@ -78,12 +78,12 @@ pub enum SyncFrame {
         /// For how many milliseconds it must have been running.
         min_uptime: u64,
     },
-    /// The dialer is rejected because another member has its name, which may soon be free.
+    /// Never sent. It keeps the number of the next variant.
     NameTaken {
         /// Why, for the operator.
         reason: String,
     },
-    /// The dialer is rejected. It replaces `Refused` and `NameTaken` for a dialer of version 6 or later.
+    /// The dialer is rejected. It replaces `Refused` for a dialer of version 6 or later.
     Rejected {
         /// The kind of the refusal.
         code: u8,
@@ -167,6 +167,13 @@ pub enum LastingCondition {
     Failed,
     /// Gone after a leave intent.
     Left,
+}
+
+impl LastingCondition {
+    /// Whether the member has neither failed nor left.
+    pub(super) fn is_live(self) -> bool {
+        matches!(self, LastingCondition::Here | LastingCondition::Leaving)
+    }
 }
 
 /// A member's full state, as exchanged in a sync.

@@ -3,6 +3,7 @@
 use super::join_failure::JoinFailureKind;
 use super::member::{IdentityConflict, MemberEvent, Tags};
 use super::question::{Question, QuestionReply, QuestionResult, QuestionSpec};
+use super::releases::UnsupportedMember;
 use super::user_event::UserEvent;
 use bytes::Bytes;
 use muster_config::GossipTuning;
@@ -222,6 +223,8 @@ pub enum GossipOutput {
     Event(MemberEvent),
     /// A node was rejected for an identity conflict, or claims the local node's identity.
     Conflict(IdentityConflict),
+    /// An agent was turned away for its release.
+    TurnedAway(UnsupportedMember),
     /// A join is done.
     Joined {
         /// The ticket of the join request.

@@ -22,7 +22,7 @@ pub enum JoinFailureKind {
     NoClusterYet,
     /// An address is outside the allowed networks.
     AddressNotAllowed,
-    /// The two agents share no protocol version.
+    /// The releases of two agents do not share a cluster.
     OtherVersions,
     /// The two agents share no gossip key.
     OtherKey,
@@ -40,23 +40,21 @@ pub enum JoinFailureKind {
     Other,
 }
 
-/// The kinds that a refusal can have: the code on the wire, and the phrase in the text of a peer that sends no code.
-const WIRE_KINDS: [(JoinFailureKind, u8, &str); 10] = [
-    (JoinFailureKind::PoolFull, 1, "members, its limit"),
-    (JoinFailureKind::OtherDatacenter, 2, "wrong datacenter"),
-    (JoinFailureKind::NameTaken, 3, "is taken"),
-    (JoinFailureKind::SameName, 4, "is this agent's own"),
-    (JoinFailureKind::NodeIdTaken, 5, "conflicting node ID"),
-    (JoinFailureKind::OtherCluster, 6, "clusters do not merge"),
-    (
-        JoinFailureKind::AddressNotAllowed,
-        7,
-        "outside serf_lan_allowed",
-    ),
-    (JoinFailureKind::OtherVersions, 8, "speaks gossip versions"),
-    (JoinFailureKind::OtherKey, 9, "decrypt"),
-    (JoinFailureKind::OtherKey, 9, "encryption is not configured"),
+/// The kinds that a refusal can have, with their codes on the wire.
+const WIRE_KINDS: [(JoinFailureKind, u8); 9] = [
+    (JoinFailureKind::PoolFull, 1),
+    (JoinFailureKind::OtherDatacenter, 2),
+    (JoinFailureKind::NameTaken, 3),
+    (JoinFailureKind::SameName, 4),
+    (JoinFailureKind::NodeIdTaken, 5),
+    (JoinFailureKind::OtherCluster, 6),
+    (JoinFailureKind::AddressNotAllowed, 7),
+    (JoinFailureKind::OtherVersions, 8),
+    (JoinFailureKind::OtherKey, 9),
 ];
+
+/// How a peer says that it could not decrypt our opening.
+const UNDECRYPTED: [&str; 2] = ["decrypt", "encryption is not configured"];
 
 /// Why one side of a stream refuses the other.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -74,18 +72,18 @@ impl SyncRefusal {
 
     /// Decodes [`SyncFrame::Rejected`]. A code of a later release is [`JoinFailureKind::Other`].
     pub(crate) fn of_code(code: u8, reason: String) -> SyncRefusal {
-        let known = WIRE_KINDS.into_iter().find(|(_, it, _)| *it == code);
+        let known = WIRE_KINDS.into_iter().find(|(_, it)| *it == code);
         let kind = known.map_or(JoinFailureKind::Other, |(kind, ..)| kind);
         SyncRefusal { kind, reason }
     }
 
-    /// Decodes [`SyncFrame::Refused`], which is from release 0.4.0 or earlier, or from a peer that could not read our
-    /// version.
+    /// Decodes [`SyncFrame::Refused`], which is from a peer that has not read our version.
     pub(crate) fn of_text(reason: String) -> SyncRefusal {
-        let known = WIRE_KINDS
-            .into_iter()
-            .find(|(.., phrase)| reason.contains(phrase));
-        let kind = known.map_or(JoinFailureKind::Other, |(kind, ..)| kind);
+        let kind = if UNDECRYPTED.iter().any(|phrase| reason.contains(phrase)) {
+            JoinFailureKind::OtherKey
+        } else {
+            JoinFailureKind::Other
+        };
         SyncRefusal { kind, reason }
     }
 
@@ -95,10 +93,8 @@ impl SyncRefusal {
 
         if version >= Versions::REFUSAL_KINDS {
             let known = WIRE_KINDS.into_iter().find(|(it, ..)| *it == self.kind);
-            let code = known.map_or(0, |(_, code, _)| code);
+            let code = known.map_or(0, |(_, code)| code);
             SyncFrame::Rejected { code, reason }
-        } else if version >= Versions::LABELS && self.kind == JoinFailureKind::NameTaken {
-            SyncFrame::NameTaken { reason }
         } else {
             SyncFrame::Refused { reason }
         }
@@ -110,7 +106,9 @@ impl From<&JoinRefusal> for SyncRefusal {
         let kind = match refusal {
             JoinRefusal::Full { .. } => JoinFailureKind::PoolFull,
             JoinRefusal::Datacenter { .. } => JoinFailureKind::OtherDatacenter,
-            JoinRefusal::Versions { .. } => JoinFailureKind::OtherVersions,
+            JoinRefusal::Versions { .. } | JoinRefusal::Release(_) => {
+                JoinFailureKind::OtherVersions
+            }
             JoinRefusal::NotAllowed { .. } => JoinFailureKind::AddressNotAllowed,
             JoinRefusal::Conflict(conflict) => match conflict {
                 IdentityConflict::Name { .. } | IdentityConflict::Cloned { .. } => {
@@ -134,8 +132,7 @@ impl From<&JoinRefusal> for SyncRefusal {
 mod tests {
     use super::{JoinFailureKind as Kind, SyncRefusal, WIRE_KINDS};
     use crate::frame::SyncFrame;
-    use crate::member::{IdentityConflict, JoinRefusal, Versions};
-    use muster_model::NodeName;
+    use crate::member::Versions;
 
     fn received(frame: SyncFrame) -> SyncRefusal {
         match frame {
@@ -160,52 +157,9 @@ mod tests {
     }
 
     #[test]
-    fn an_older_peer_gets_a_frame_that_it_knows() {
-        let taken = SyncRefusal::new(Kind::NameTaken, "no");
-        let full = SyncRefusal::new(Kind::PoolFull, "no");
-
-        assert!(matches!(taken.frame(5), SyncFrame::NameTaken { .. }));
-        assert!(matches!(taken.frame(4), SyncFrame::Refused { .. }));
-        assert!(matches!(full.frame(5), SyncFrame::Refused { .. }));
-    }
-
-    #[test]
-    fn the_texts_that_older_peers_exchange_keep_their_kinds() {
-        let name = || NodeName::parse("a").unwrap();
-        let addr = ([10, 0, 0, 1], 8301).into();
-        let taken = IdentityConflict::Name {
-            name: name(),
-            holder: addr,
-            claimant: addr,
-        };
-
-        for (refusal, kind) in [
-            (JoinRefusal::Full { name: name() }, Kind::PoolFull),
-            (
-                JoinRefusal::Datacenter {
-                    name: name(),
-                    datacenter: "dc2".to_owned(),
-                },
-                Kind::OtherDatacenter,
-            ),
-            (
-                JoinRefusal::NotAllowed { name: name(), addr },
-                Kind::AddressNotAllowed,
-            ),
-            (
-                JoinRefusal::Versions {
-                    name: name(),
-                    min: 8,
-                    max: 9,
-                },
-                Kind::OtherVersions,
-            ),
-            (JoinRefusal::Conflict(taken), Kind::NameTaken),
-            (JoinRefusal::NameHash { name: name() }, Kind::Other),
-        ] {
-            let sent = SyncRefusal::from(&refusal);
-            assert_eq!(sent.kind, kind, "{refusal}");
-            assert_eq!(received(sent.frame(4)), sent);
-        }
+    fn an_agent_that_reads_no_kinds_gets_the_text() {
+        let refusal = SyncRefusal::new(Kind::OtherVersions, "upgrade it");
+        let reason = refusal.reason.clone();
+        assert_eq!(refusal.frame(5), SyncFrame::Refused { reason });
     }
 }

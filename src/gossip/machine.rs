@@ -99,8 +99,8 @@ pub struct Gossip {
     pub(super) has_address: bool,
     /// The cluster of this LAN pool, once it is known.
     pub(super) cluster: Option<u64>,
-    /// Members of the previous cluster whose messages have no label to reject them by.
-    pub(super) former_members: BTreeMap<SocketAddr, NodeName>,
+    /// The members of an unsupported release that this agent has known alive. See [`super::releases`].
+    pub(super) tolerated: BTreeSet<NodeName>,
     pub(super) clone_check: CloneCheck,
     pub(super) intents: Intents,
     pub(super) departure: LeaveProgress,
@@ -166,7 +166,7 @@ impl Gossip {
             awaiting_names: BTreeMap::new(),
             has_address: true,
             cluster: None,
-            former_members: BTreeMap::new(),
+            tolerated: BTreeSet::new(),
             clone_check: CloneCheck::new(now),
             intents: Intents::default(),
             departure: LeaveProgress::Member,

@@ -1,5 +1,6 @@
 //! Pool members, as exposed to the rest of the agent.
 
+use super::releases::UnsupportedMember;
 use muster_model::{Datacenter, NodeId, NodeName};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -311,13 +312,6 @@ pub enum IdentityConflict {
     },
 }
 
-impl IdentityConflict {
-    /// Whether the rejection by a member of release 0.3.0 or earlier reports a name conflict.
-    pub fn is_of_a_name(reason: &str) -> bool {
-        reason.contains("node name ") && reason.contains(" is taken: ")
-    }
-}
-
 /// Why a member is rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum JoinRefusal {
@@ -361,6 +355,9 @@ pub enum JoinRefusal {
         /// Its newest supported version.
         max: u8,
     },
+    /// Its release does not share a cluster with this one.
+    #[error(transparent)]
+    Release(#[from] UnsupportedMember),
     /// The advertised address is unusable.
     #[error("Member '{name}' gives {addr} as its address, where nobody can be reached")]
     Address {
@@ -403,30 +400,7 @@ pub enum JoinRefusal {
 
 #[cfg(test)]
 mod tests {
-    use super::{IdentityConflict, MemberStatus, Versions};
-    use muster_model::{NodeId, NodeName};
-
-    #[test]
-    fn a_name_that_is_taken_is_told_from_other_refusals() {
-        let name = |text: &str| NodeName::parse(text).unwrap();
-        let (holder, claimant) = (([10, 0, 0, 1], 8301).into(), ([10, 0, 0, 2], 8301).into());
-        assert!(IdentityConflict::is_of_a_name(
-            &IdentityConflict::Name {
-                name: name("a"),
-                holder,
-                claimant
-            }
-            .to_string()
-        ));
-        assert!(!IdentityConflict::is_of_a_name(
-            &IdentityConflict::Id {
-                id: NodeId::default(),
-                holder: name("a"),
-                claimant: name("b")
-            }
-            .to_string()
-        ));
-    }
+    use super::{MemberStatus, Versions};
 
     #[test]
     fn versions_meet_at_the_newest_both_speak() {

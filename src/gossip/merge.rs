@@ -43,6 +43,7 @@ impl Gossip {
     /// Handles one gossip message. If it is stale, `from` is sent a correction.
     pub(super) fn handle_rumor(&mut self, now: Instant, rumor: Rumor, from: Option<SocketAddr>) {
         match rumor {
+            Rumor::Alive(alive) if !self.admits_rumored(&alive.profile, from) => {}
             Rumor::Alive(alive) => {
                 if let Err(refusal) = self.handle_alive(now, alive, from) {
                     self.report(now, &refusal);
@@ -71,7 +72,7 @@ impl Gossip {
         from: Option<SocketAddr>,
         announcement: Announcement,
     ) -> Result<(), JoinRefusal> {
-        let cluster = alive.profile.cluster();
+        let profile = alive.profile.clone();
         match self.table.find(&alive.profile.name) {
             // An echo of our own message, or another node using our name.
             Some(SlotId::SELF) => self.handle_own_alive(now, alive, from),
@@ -85,8 +86,9 @@ impl Gossip {
             }
         }?;
 
-        // Agents of an older release pass on a server's tags, but no label.
-        self.adopt_cluster(cluster);
+        // Agents without a cluster pass on a server's tags, but no label.
+        self.adopt_cluster(profile.cluster());
+        self.note_release(&profile);
         Ok(())
     }
 
@@ -285,10 +287,8 @@ impl Gossip {
             }
             LastingCondition::Here | LastingCondition::Leaving => {
                 if_planted!("unasked-original" => return same_node);
-                // An older release cannot say whether it is the claimant, reached by its former address.
-                let has_moved = !slot.profile.versions.reads_labels()
-                    || self
-                        .claimants
+                let has_moved =
+                    self.claimants
                         .outlived(&alive.profile, slot.profile.addr, slot.since);
                 same_node && alive.incarnation > slot.incarnation && has_moved
             }
@@ -654,6 +654,7 @@ impl Gossip {
         self.forget_probe_of(now, id);
         self.forget_position(id);
         let member = self.table[id].member();
+        self.tolerated.remove(member.name());
         self.table.remove(id);
         self.output(GossipOutput::Event(MemberEvent {
             kind: EventKind::Reaped,

@@ -24,7 +24,7 @@ use super::envelope::SenderLabel;
 use super::frame::{self, BucketDigests, MemberRow, SyncFrame, SyncOpening};
 use super::join_failure::{JoinFailureKind, SyncRefusal};
 use super::machine::{Gossip, GossipOutput, StreamId};
-use super::member::{IdentityConflict, MAX_TAG_BYTES, Profile, Versions};
+use super::member::{MAX_TAG_BYTES, Profile, Versions};
 use super::merge::Announcement;
 use super::probe::AckPath;
 use super::table::{BUCKETS, MAX_MEMBERS, SlotId};
@@ -513,12 +513,18 @@ impl Gossip {
                 if !is_join && theirs.is_none() && !self.may_recruit(&profile) {
                     return self.abandon_stream(id, "another node has this address now");
                 }
+                if let Err(refusal) = self.turn_away_unsupported(now, &profile) {
+                    return self.close_refused(id, &refusal);
+                }
                 self.adopt_cluster_of(&profile, theirs);
                 self.ask(now, id);
             }
             SyncFrame::Open(ref open) => {
                 if let Some(profile) = self.dialer_of(open) {
-                    self.adopt_cluster_of(&profile, theirs);
+                    self.adopt_cluster_of(
+                        &profile,
+                        theirs.filter(|_| profile.unsupported().is_none()),
+                    );
                 } else if self.cluster.is_none() && theirs.is_some() {
                     // It may be meant for a previous owner of this address. The dialer comes back with its row if not.
                     self.send_frame(id, &self.introduction());
@@ -531,12 +537,6 @@ impl Gossip {
                 if self.may_recruit(&profile) {
                     self.dial(profile.addr, StreamPurpose::Rejoin);
                 }
-            }
-            // Up to release 0.3.0 only the text says so.
-            SyncFrame::Refused { reason }
-                if label.is_none() && IdentityConflict::is_of_a_name(&reason) =>
-            {
-                self.stream_frame(now, id, SyncFrame::NameTaken { reason });
             }
             SyncFrame::Buckets { .. } => {
                 self.adopt_cluster(theirs);
@@ -611,10 +611,6 @@ impl Gossip {
                 }
                 self.close_refused(id, &SyncRefusal::of_text(reason))
             }
-            (SyncStage::Asked { .. }, SyncFrame::NameTaken { reason }) => {
-                let refusal = SyncRefusal::new(JoinFailureKind::NameTaken, reason);
-                self.accept_refusal(id, purpose.as_ref(), &refusal)
-            }
             (SyncStage::Asked { .. }, SyncFrame::Rejected { code, reason }) => {
                 self.accept_refusal(id, purpose.as_ref(), &SyncRefusal::of_code(code, reason))
             }
@@ -628,12 +624,10 @@ impl Gossip {
             }
             (SyncStage::Compared { peer, spoken }, SyncFrame::Rows { rows, wanted, more }) => {
                 // The listener may accept us even though we reject it.
-                if let Some(Err(refusal)) = rows
-                    .iter()
-                    .find(|row| row.profile.name == peer)
-                    .map(|row| self.vet_pool(&row.profile))
+                if let Some(row) = rows.iter().find(|row| row.profile.name == peer)
+                    && let Err(refusal) = self.vet_listener(now, &row.profile)
                 {
-                    return self.close_refused(id, &SyncRefusal::from(&refusal));
+                    return self.close_refused(id, &refusal);
                 }
                 self.handle_rows(now, rows, &peer);
                 // Rows may span several frames; only the last lists the rows that the listener wants.
@@ -659,6 +653,12 @@ impl Gossip {
                 self.abandon_stream(id, "a frame out of turn");
             }
         }
+    }
+
+    fn vet_listener(&mut self, now: Instant, listener: &Profile) -> Result<(), SyncRefusal> {
+        self.vet_pool(listener)
+            .map_err(|refusal| SyncRefusal::from(&refusal))?;
+        self.turn_away_unsupported(now, listener)
     }
 
     /// Serves queued syncs while slots are free.
@@ -721,6 +721,8 @@ impl Gossip {
         own: &MemberRow,
         open: &SyncOpening,
     ) -> Result<(), SyncRefusal> {
+        self.turn_away_unsupported(now, &own.profile)?;
+
         let Err(refusal) = self.handle_row(now, own.clone(), &open.from, Announcement::Broadcast)
         else {
             return Ok(());

@@ -23,7 +23,11 @@ impl Gossip {
             Announcement::Broadcast
         };
 
+        let is_vouched_for = self.is_supported_peer(peer, &rows);
         for row in rows {
+            if row.mark.is_live() && !is_vouched_for && self.vet_release(&row.profile).is_err() {
+                continue;
+            }
             if let Err(refusal) = self.handle_row(now, row, peer, announcement) {
                 self.report(now, &refusal);
             }

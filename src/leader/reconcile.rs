@@ -380,10 +380,7 @@ impl Reconciler {
         let is_trusted = is_confirmed || is_believed && (self.is_witnessed(by) || !can_ask);
         if !is_trusted {
             self.withheld = true;
-            // An older release sends no heartbeats, so its silence proves nothing before the pool has settled.
-            if is_believed || member.profile.versions.reads_labels() {
-                self.unconfirmed.extend(node.spec.id);
-            }
+            self.unconfirmed.extend(node.spec.id);
             return None;
         }
 

@@ -8,7 +8,7 @@ pub(crate) use optional_fields::has_optional_fields;
 pub use optional_fields::{TaggedFields, optional_fields};
 
 use super::FormatLevel;
-use super::simulation::{is_older_release, newest_readable};
+use super::simulation::newest_readable;
 use bincode::Options;
 use optional_fields::LayoutScope;
 use serde::Serialize;
@@ -92,27 +92,14 @@ pub fn encode_compact_into<T: Serialize + ?Sized>(out: &mut Vec<u8>, version: u8
     encode_with(bincode::DefaultOptions::new(), out, version, value);
 }
 
-/// Like [`encode_into`], but in the version of level 5 if `value` has an optional field set. Data
-/// without any stays readable by older releases.
-pub fn encode_whole_into<T: Serialize + ?Sized>(out: &mut Vec<u8>, version: u8, value: &T) {
-    encode_whole_with(options(), out, version, value);
-}
-
-/// [`encode_whole_into`] with varints.
+/// Like [`encode_compact_into`], but in the version of level 5 if `value` has an optional field set. Data without any
+/// stays readable below that level.
 pub fn encode_compact_whole_into<T: Serialize + ?Sized>(out: &mut Vec<u8>, version: u8, value: &T) {
-    encode_whole_with(bincode::DefaultOptions::new(), out, version, value);
-}
-
-fn encode_whole_with<T: Serialize + ?Sized>(
-    options: impl Options + Copy,
-    out: &mut Vec<u8>,
-    version: u8,
-    value: &T,
-) {
+    let options = bincode::DefaultOptions::new();
     let start = out.len();
 
     let has_omitted = encode_with(options, out, version, value);
-    if has_omitted && !is_older_release() {
+    if has_omitted {
         out.truncate(start);
         encode_with(options, out, FormatLevel::OPTIONAL_FIELDS.version(), value);
     }

@@ -101,8 +101,8 @@ impl ErrorKind {
         ErrorKind::ALL.into_iter().find(|kind| kind.name() == name)
     }
 
-    /// The kinds that Consul and releases up to 0.3.0 tell from other failures only by the message.
-    pub fn of_older_text(message: &str) -> Option<ErrorKind> {
+    /// The kinds that Consul tells from other failures only by the message.
+    pub fn of_consul_text(message: &str) -> Option<ErrorKind> {
         if message.contains("invalid session") {
             return Some(ErrorKind::SessionNotFound);
         }

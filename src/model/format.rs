@@ -19,7 +19,7 @@ use std::fmt;
 /// | 6 | 0.5.0 | changes of ACLs, revocations and rotations in the journal, with authors; key history by time |
 /// | 7 | 0.6.0 | large log entries; shared and confirmed views; Go's syntax in templates; lock queries; tag checks |
 ///
-/// A level is frozen by the release that introduces it. Until then new formats are added to it.
+/// All of these are frozen, because they are released. A new format opens level 8, which waits for `finalize`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct FormatLevel(u8);
 
@@ -71,6 +71,8 @@ impl FormatLevel {
     /// The newest level that comes into force as soon as all servers read it. In an upgraded cluster a
     /// later one waits until the upgrade is finalized.
     pub const LAST_IMMEDIATE: FormatLevel = FormatLevel(4);
+    /// The newest level that the previous release reads. So does every agent of the cluster.
+    pub const PREVIOUS: FormatLevel = FormatLevel(7);
     /// The newest level that this release reads.
     pub const NEWEST: FormatLevel = FormatLevel(7);
     /// The gossip tag in which a server advertises its newest level. Without it, level 0 is assumed.
@@ -79,6 +81,11 @@ impl FormatLevel {
     /// The level with this number.
     pub const fn new(level: u8) -> FormatLevel {
         FormatLevel(level)
+    }
+
+    /// The level after this one.
+    pub const fn next(self) -> FormatLevel {
+        FormatLevel(self.0.saturating_add(1))
     }
 
     /// Parses a member's tag.

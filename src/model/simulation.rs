@@ -6,15 +6,16 @@
 //!
 //! The simulator keeps tables of both kinds of names, and a test there finds any that are missing.
 
-use super::{FormatLevel, Probe};
+use super::{FormatLevel, PREVIOUS_RELEASE, Probe, VERSION};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// How long a task waits at a point where a fault is about to strike.
 pub const TRAP_PAUSE: Duration = Duration::from_micros(1);
 
-/// The level that a simulated older release reads: the last that comes into force without a finalized upgrade.
-const OLDER_LEVEL: FormatLevel = FormatLevel::new(4);
+/// The buggify point at which this release reads one more format level than it has formats for. So a run reaches the
+/// steps of an upgrade that only a new level takes.
+pub const NEXT_LEVEL: &str = "next-level";
 
 /// The switches of a run, and their counters.
 #[derive(Debug, Default)]
@@ -149,33 +150,45 @@ pub fn springs_trap(name: &'static str) -> bool {
     trap.is_some_and(|trap| trap(name))
 }
 
-/// Whether this agent stands in for the previous release. It then announces and reads only the format level and the
-/// RPC protocol of that release.
+/// Whether this agent stands in for the previous release. It then announces that release, and reads only its formats.
 #[inline]
 pub fn is_older_release() -> bool {
     switches(|run| run.is_older_release).is_some_and(|is_older| is_older())
 }
 
-/// The format level that this server announces.
+/// The release that this agent announces.
+#[inline]
+pub fn announced_release() -> &'static str {
+    if is_older_release() {
+        PREVIOUS_RELEASE
+    } else {
+        VERSION
+    }
+}
+
+/// The newest format level that this agent reads, and announces if it is a server.
 #[inline]
 pub fn announced_format() -> FormatLevel {
     if is_older_release() {
-        OLDER_LEVEL
+        FormatLevel::PREVIOUS
+    } else if switches(|run| run.rare.contains(NEXT_LEVEL)) {
+        FormatLevel::NEWEST.next()
     } else {
         FormatLevel::NEWEST
     }
 }
 
-/// The newest version of `what` that this agent decodes: `known`, unless it is an older release and `found` is too new
-/// for that.
+/// The newest version of `what` that this agent decodes. That is `known`, unless the version is a format level's.
 #[inline]
 pub(super) fn newest_readable(what: &'static str, found: u8, known: u8) -> u8 {
-    if found <= OLDER_LEVEL.version() || !is_older_release() {
+    if found <= FormatLevel::PREVIOUS.version() || known != FormatLevel::NEWEST.version() {
         return known;
     }
 
-    switches(|run| _ = run.unreadable.get_or_insert(what));
-    known.min(OLDER_LEVEL.version())
+    if is_older_release() {
+        switches(|run| _ = run.unreadable.get_or_insert(what));
+    }
+    announced_format().version()
 }
 
 /// Now and then runs `check`, which scans a state machine and panics if it is inconsistent.

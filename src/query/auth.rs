@@ -3,7 +3,7 @@
 use super::acl::role;
 use super::{AclQuery, Answer, Rows};
 use muster_model::{AclId, Secret, Table, Topic};
-use muster_state::acl::{AclLink, AclPolicy, AclRow, AclTables, AclToken, AuthRow};
+use muster_state::acl::{AclPolicy, AclRow, AclTables, AclToken, AuthRow};
 use muster_state::{IndexMarks, State};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -57,15 +57,6 @@ impl AuthQuery {
             AuthQuery::Token(_, TokenDetail::Expanded)
                 | AuthQuery::TokenOf(_, TokenDetail::Expanded)
         )
-    }
-
-    /// The equivalent query for servers that cannot have auth methods yet, if there is one.
-    pub(super) fn for_older_servers(&self) -> Option<AclQuery> {
-        // No role has the empty name, and looking for it needs the same permission.
-        (!self.is_expanded()).then(|| {
-            self.of_tokens()
-                .unwrap_or(AclQuery::Role(AclLink::default()))
-        })
     }
 
     pub(super) fn answer(&self, state: &State) -> Answer {

@@ -5,17 +5,6 @@ use muster_model::FormatLevel;
 use muster_state::TxnRead;
 
 impl Query {
-    /// The query to send to servers that read `level`: an older equivalent if they cannot read this one.
-    #[must_use]
-    pub fn readable_at(&self, level: impl FnOnce() -> FormatLevel) -> Query {
-        match self {
-            Query::Acl(AclQuery::Auth(query)) if level() < self.needs() => query
-                .for_older_servers()
-                .map_or_else(|| self.clone(), Query::Acl),
-            _ => self.clone(),
-        }
-    }
-
     fn selects_locality(&self) -> bool {
         match self {
             Query::ViewOf { view, .. } => view.query().selects_locality(),

@@ -40,7 +40,7 @@ pub struct LogStretch {
 pub struct BackupTime {
     /// The wall time.
     pub time: Timestamp,
-    /// Whether the leader has confirmed it. One of 0.4.0 does not tell its time, and any may deny a read index.
+    /// Whether the leader has confirmed it. It may deny a read index.
     pub is_leaders: bool,
 }
 

@@ -19,7 +19,7 @@ pub(super) const VOTE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a read waits for a quorum: up to two round trips, plus queueing on a narrow link.
 pub(super) const PROOF_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// This server's promise to its leader. A leader of release 0.2.0 assumes that it equals its own setting.
+/// This server's promise to its leader.
 pub(super) fn lease(tuning: &RaftTuning) -> Duration {
     tuning.election_timeout().1
 }

@@ -2,35 +2,31 @@
 //! packet after verifying it.
 //!
 //! A frame follows two CRC-32s, of its header and of its body. The header has its own so that a damaged length is
-//! rejected at once, and not after waiting for bytes that never come. A hello must stay readable for older releases, so
-//! its checksum is in header fields that they ignore.
+//! rejected at once, and not after waiting for bytes that never come. A hello must stay readable for every release, so
+//! its checksum is in header fields.
 
 use super::frame::{self, Frame, FrameError, FrameKind, HEADER};
 use bytes::{Buf, Bytes, BytesMut};
-use muster_model::simulation::{if_planted, is_older_release};
+use muster_model::simulation::if_planted;
 
 /// The size of a frame's checksums.
 pub(super) const CHECKSUMS: usize = 8;
 
-/// The `id` of a hello whose `patience` is the CRC-32 of its body. Older releases send zeros in both.
+/// The `id` of a hello whose `patience` is the CRC-32 of its body.
 const CHECKED_HELLO: u64 = u64::from_le_bytes(*b"checksum");
 
 pub(super) fn checked_hello(body: Bytes) -> Frame {
-    if is_older_release() {
-        return Frame::plain(FrameKind::Hello, 0, body);
-    }
-
     Frame {
         patience: crc32fast::hash(&body),
         ..Frame::plain(FrameKind::Hello, CHECKED_HELLO, body)
     }
 }
 
-/// Whether the hello has a checksum. Fails if that is wrong.
-pub(super) fn verify_hello(hello: &Frame) -> Result<bool, FrameError> {
+/// Fails if the hello's checksum is wrong. One without any passes, so that its release is refused by name.
+pub(super) fn verify_hello(hello: &Frame) -> Result<(), FrameError> {
     match (hello.id, hello.patience) {
-        (0, 0) => Ok(false),
-        (CHECKED_HELLO, sum) if sum == crc32fast::hash(&hello.body) => Ok(true),
+        (0, 0) => Ok(()),
+        (CHECKED_HELLO, sum) if sum == crc32fast::hash(&hello.body) => Ok(()),
         _ => Err(FrameError::Checksum),
     }
 }
@@ -114,15 +110,15 @@ mod tests {
     }
 
     #[test]
-    fn no_flipped_bit_changes_a_hello_or_turns_checksums_off() {
+    fn no_flipped_bit_changes_a_hello() {
         let hello = checked_hello(Bytes::from_static(b"a node of dc1"));
-        assert_eq!(verify_hello(&hello), Ok(true));
+        assert_eq!(verify_hello(&hello), Ok(()));
 
         for mut damaged in with_each_bit_flipped(&[&hello.header()[..], &hello.body].concat()) {
             if let Ok(Some(read)) = frame::read_frame(&mut damaged, 99)
-                && let Ok(is_checked) = verify_hello(&read)
+                && verify_hello(&read).is_ok()
             {
-                assert!(is_checked && read.body == hello.body, "{read:?}");
+                assert_eq!(read.body, hello.body);
             }
         }
     }

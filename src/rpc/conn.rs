@@ -65,11 +65,7 @@ pub(super) async fn run<R: Runtime>(queue: Arc<Queue>, side: Arc<PoolSide>, peer
     match opened {
         Ok(wire) => {
             count(&side.counters.connected);
-            queue.note(|peer| {
-                peer.is_connected = true;
-                peer.is_upgraded = wire.is_upgraded();
-                peer.layout = wire.peer_layout();
-            });
+            queue.note(|peer| peer.is_connected = true);
             let revoked = side.tls.revoked(wire.stream().issued_peer());
             let mut carrier = ConnectionDriver::<R, _>::new(&queue, &side, peer, wire);
             let cause = tokio::select! {
@@ -130,11 +126,11 @@ async fn open<R: Runtime>(
     wire.set_reply_limit(side.limits.reply);
     match answer.kind {
         FrameKind::Hello => {
-            let is_checked = verify_hello(&answer).map_err(|error| {
+            verify_hello(&answer).map_err(|error| {
                 side.guard.note_frame_error(peer, error);
                 Cause::Dial(error.to_string())
             })?;
-            wire.adapt_to_hello(&answer.body, is_checked, R::now);
+            wire.end_handshake(R::now);
             side.hello
                 .meet(&answer.body)
                 .map(|_| wire)
@@ -277,15 +273,9 @@ impl<'a, R: Runtime, S: AsyncRead + AsyncWrite + Unpin> ConnectionDriver<'a, R, 
             return Ok(true);
         }
         let wire = &mut self.wire;
-        let max_bytes = if wire.reads_long_requests() {
-            usize::MAX
-        } else {
-            self.side.limits.frame
-        };
-        let taken = self.queue.take(cx, now, max_bytes, |frame, lane| {
+        let taken = self.queue.take(cx, now, |frame, lane| {
             let cluster = self.side.guard.cluster();
-            if wire.reads_credentials()
-                && self.announced.replace(cluster) != Some(cluster)
+            if self.announced.replace(cluster) != Some(cluster)
                 && let Some(credentials) = self.side.guard.credentials(cluster)
             {
                 wire.push(&credentials);
@@ -370,7 +360,7 @@ impl<'a, R: Runtime, S: AsyncRead + AsyncWrite + Unpin> ConnectionDriver<'a, R, 
                 frame.id,
                 Err(CallError::NotSent(Cause::Hello(text(&frame.body)))),
             ),
-            // A server's credentials are meant for release 0.4.0.
+            // Release 0.6.0 sends its credentials to a server that has missed a recovery.
             FrameKind::Credentials | FrameKind::Alive => {}
             FrameKind::CutOff | FrameKind::Serving => {
                 self.queue

@@ -5,9 +5,7 @@
 //! everything after itself. `id` matches a reply to its request, and is never reused on a connection. `patience` is the
 //! caller's remaining timeout in milliseconds. Unused fields are zero.
 //!
-//! The kinds from [`FrameKind::Part`] on are sent only to a peer whose hello names protocol 2. The header is the same.
-//! Those from [`FrameKind::Credentials`] on need protocol 3, in which a frame without TLS follows its checksums
-//! (`checksum.rs`).
+//! After the hellos, a frame without TLS follows its checksums (`checksum.rs`).
 
 use super::Method;
 use bytes::{Buf, Bytes, BytesMut};
@@ -17,14 +15,8 @@ use std::time::Duration;
 /// the hello.
 pub(super) const PROTOCOL: u8 = 1;
 
-/// The protocol that added the frames from [`FrameKind::Part`] on.
-pub(super) const CHUNKS_PROTOCOL: u8 = 2;
-
-/// A peer of this protocol reads bodies with optional fields, checksums and credentials.
-pub(super) const OPTIONAL_FIELDS_PROTOCOL: u8 = 3;
-
-/// A server of this protocol reads a request of another server that is larger than a frame, in chunks.
-pub(super) const LONG_REQUESTS_PROTOCOL: u8 = 4;
+/// The oldest protocol that a peer must speak: it has chunks, checksums, credentials and optional fields.
+pub(super) const REQUIRED_PROTOCOL: u8 = 3;
 
 /// The newest protocol that this release speaks.
 pub(super) const NEWEST_PROTOCOL: u8 = 4;

@@ -1,7 +1,7 @@
 //! Rejects the calls of another cluster, and of clones.
 //!
 //! A caller sends its credentials before its first request and whenever they change, and the server checks every
-//! request against them. An older release and a server of another datacenter send none, and pass. This guards against
+//! request against them. A server of another datacenter sends none, and passes. This guards against
 //! accidents; against attackers there is TLS.
 
 use super::frame::{Frame, FrameError, FrameKind};
@@ -19,7 +19,7 @@ const CREDENTIALS_VERSION: u8 = 1;
 pub struct ClusterMark {
     /// `None` until it is known. A server knows it once it is committed.
     pub id: Option<u64>,
-    /// The number of recoveries by `peers.json` that a server's log has been through. Release 0.4.0 fences by it.
+    /// The number of recoveries by `peers.json` that a server's log has been through.
     pub epoch: u64,
 }
 
@@ -151,11 +151,6 @@ impl ClusterGuard {
         Some(Frame::plain(FrameKind::Credentials, 0, body.into()))
     }
 
-    /// Whether `caller` is a server that may have missed a recovery. Release 0.4.0 learns that from credentials.
-    pub(super) fn is_behind(&self, caller: &PeerCredentials) -> bool {
-        caller.cluster.id.is_some() && caller.cluster.epoch < self.cluster().epoch
-    }
-
     pub(super) fn check_incoming(&self, caller: &PeerCredentials) -> Result<(), GuardRefusal> {
         let Some(node) = &self.node else {
             return Ok(());
@@ -246,13 +241,6 @@ mod tests {
         for (ours, theirs) in [(Some(7), Some(7)), (Some(7), None), (None, Some(8))] {
             assert_eq!(guard(ours, 0).check_incoming(&peer(2, theirs, 0)), Ok(()));
         }
-    }
-
-    #[test]
-    fn only_a_caller_of_an_earlier_epoch_is_behind() {
-        let callers = [peer(2, Some(7), 0), peer(2, Some(7), 1), peer(2, None, 0)];
-        let are_behind = callers.map(|caller| guard(Some(7), 1).is_behind(&caller));
-        assert_eq!(are_behind, [true, false, false]);
     }
 
     #[test]

@@ -1,8 +1,8 @@
 //! The hello: the first frame from each side of a connection.
 
-use super::frame::{NEWEST_PROTOCOL, PROTOCOL};
+use super::frame::{NEWEST_PROTOCOL, PROTOCOL, REQUIRED_PROTOCOL};
 use bytes::Bytes;
-use muster_model::{Datacenter, NodeName, codec};
+use muster_model::{Datacenter, NodeName, PREVIOUS_RELEASE, codec};
 use serde::{Deserialize, Serialize};
 
 /// The version of the hello's own encoding. It outlives protocol versions, so that incompatible releases can still
@@ -72,7 +72,13 @@ impl Hello {
             node,
         } = codec::decode("rpc hello", HELLO_VERSION, body)
             .map_err(|e| format!("node {}: {e}", self.node))?;
-        if oldest > PROTOCOL || newest < PROTOCOL {
+        if newest < REQUIRED_PROTOCOL {
+            return Err(format!(
+                "node {node} runs a release that is too old for node {}: upgrade it to {PREVIOUS_RELEASE} or later",
+                self.node
+            ));
+        }
+        if oldest > PROTOCOL {
             return Err(format!(
                 "node {} speaks rpc protocol {PROTOCOL}, not {oldest} to {newest} as {node} does",
                 self.node
@@ -91,12 +97,6 @@ impl Hello {
             datacenter,
             node,
         })
-    }
-
-    /// The newest protocol that the sender of this hello speaks.
-    pub(super) fn newest_protocol(body: &[u8]) -> u8 {
-        codec::decode::<HelloBody>("rpc hello", HELLO_VERSION, body)
-            .map_or(PROTOCOL, |hello| hello.newest)
     }
 }
 
@@ -148,6 +148,15 @@ mod tests {
         );
         let text = hello("dc1", "a").meet(&body).unwrap_err();
         assert_eq!(text, "node a speaks rpc protocol 1, not 9 to 12 as b does");
+    }
+
+    #[test]
+    fn the_hello_of_release_0_3_is_refused_with_the_upgrade_step() {
+        let body = codec::encode(1, &(1u8, 2u8, 0u32, "dc1", "b"));
+        assert_eq!(
+            hello("dc1", "a").meet(&body).unwrap_err(),
+            "node b runs a release that is too old for node a: upgrade it to 0.6.0 or later"
+        );
     }
 
     #[test]

@@ -49,7 +49,6 @@ pub use serve::serve_guarded;
 pub use source::SourceAddress;
 
 use bytes::Bytes;
-use muster_model::FormatLevel;
 use muster_runtime::watch;
 use muster_tls::PublicPoint;
 use std::future::Future;
@@ -66,8 +65,6 @@ pub struct Caller {
     pub address: SocketAddr,
     /// Its role. With `verify_server_hostname`, its certificate proves it.
     pub role: PeerRole,
-    /// The format level whose layout it reads, by its hello.
-    pub layout: FormatLevel,
 }
 
 /// The status that a server announces to its RPC clients.

@@ -18,9 +18,6 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// How many blocking queries of one connection a server of protocol 1 holds.
-const MAX_WAITING_OF_PROTOCOL_1: usize = 16_000;
-
 /// A call's timeout policy. The duration is the time that the peer needs to handle it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CallTimeout {
@@ -268,7 +265,7 @@ impl<R: Runtime> RpcPool<R> {
         if peer.is_transferring {
             Some(self.shared.side.limits.silence)
         } else {
-            overtime.take().filter(|_| peer.is_upgraded)
+            overtime.take().filter(|_| peer.is_connected)
         }
     }
 
@@ -309,21 +306,6 @@ impl<R: Runtime> RpcPool<R> {
     /// The round trip to `peer`, if the last few that were measured were all above 100 ms, and recent.
     pub fn long_round_trip(&self, peer: SocketAddr) -> Option<Duration> {
         self.shared.side.round_trips().long(peer, R::now())
-    }
-
-    /// The limit behind [`Cause::Busy`] from `peer`.
-    pub fn max_waiting(&self, peer: SocketAddr) -> usize {
-        if self.condition(peer).is_upgraded {
-            self.shared.side.limits.waiting
-        } else {
-            MAX_WAITING_OF_PROTOCOL_1
-        }
-    }
-
-    /// The format level whose layout `peer` reads. Only an open connection is evidence of that,
-    /// because the peer may restart with an older release.
-    pub fn layout_of(&self, peer: SocketAddr) -> muster_model::FormatLevel {
-        self.condition(peer).layout
     }
 
     fn condition(&self, peer: SocketAddr) -> PeerCondition {

@@ -59,10 +59,6 @@ struct PendingCalls {
 pub(super) struct PeerCondition {
     /// The hello is complete.
     pub(super) is_connected: bool,
-    /// It speaks protocol 2, and so keeps handling a call beyond its timeout.
-    pub(super) is_upgraded: bool,
-    /// The format level whose layout it reads.
-    pub(super) layout: muster_model::FormatLevel,
     /// It owes a reply, and has been silent for [`RpcLimits::unresponsive`].
     pub(super) is_unresponsive: bool,
     /// It has reported that it has no leader.
@@ -166,7 +162,6 @@ impl Queue {
         &self,
         cx: &mut Context<'_>,
         now: Instant,
-        max_bytes: usize,
         mut send: impl FnMut(&Frame, FrameLane) -> bool,
     ) -> TakenCall {
         let mut calls = self.calls();
@@ -200,11 +195,6 @@ impl Queue {
             }) = calls.unsent.pop_front()
         {
             calls.unsent_bytes -= body.len();
-            if body.len() > max_bytes {
-                let (length, limit) = (body.len(), max_bytes);
-                calls.refuse_unsent(id, Cause::TooLong { length, limit });
-                continue;
-            }
             let Some(lane) = calls.mark_sent(id) else {
                 continue;
             };
@@ -379,14 +369,6 @@ impl PendingCalls {
         Some(FrameLane::InOrder)
     }
 
-    /// Fails call `id`, which was never sent.
-    fn refuse_unsent(&mut self, id: u64, cause: Cause) {
-        if let Some(waiter) = self.waiting.remove(&id) {
-            // The caller may have given up.
-            let _ = waiter.reply.send(Err(CallError::NotSent(cause)));
-        }
-    }
-
     /// True every other time, while many calls are in flight and one is unsent.
     fn waits_to_gather(&mut self) -> bool {
         self.gathering =
@@ -452,7 +434,7 @@ mod tests {
             let mut lane = None;
             while lane.is_none() {
                 let mut context = Context::from_waker(Waker::noop());
-                queue.take(&mut context, Instant::ZERO, usize::MAX, |_, taken| {
+                queue.take(&mut context, Instant::ZERO, |_, taken| {
                     lane = Some(taken);
                     true
                 });

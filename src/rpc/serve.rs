@@ -261,7 +261,6 @@ async fn converse<R: Runtime, H: Handler, S: AsyncRead + AsyncWrite + Unpin>(
     let caller = Caller {
         address: peer,
         role: them.role,
-        layout: wire.peer_layout(),
     };
     let start = |id, method, body| {
         let handler = side.handler.clone();
@@ -334,12 +333,14 @@ async fn greet<R: Runtime, H, S: AsyncRead + AsyncWrite + Unpin>(
         }
         e.to_string()
     })?;
-    let is_checked = first.kind == FrameKind::Hello
-        && verify_hello(&first).map_err(|error| {
+    if first.kind == FrameKind::Hello {
+        verify_hello(&first).map_err(|error| {
             count(&side.counters.malformed);
             side.guard.note_frame_error(peer, error);
             error.to_string()
         })?;
+    }
+
     let met = match first.kind {
         FrameKind::Hello if admission == PeerAdmission::Nobody => Err(PLAINTEXT.to_owned()),
         FrameKind::Hello if admission == PeerAdmission::Revoked => {
@@ -381,7 +382,7 @@ async fn greet<R: Runtime, H, S: AsyncRead + AsyncWrite + Unpin>(
     if met.is_err() {
         wire.shutdown().await;
     } else {
-        wire.adapt_to_hello(&first.body, is_checked, R::now);
+        wire.end_handshake(R::now);
     }
     met
 }

@@ -24,9 +24,6 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-/// The methods by which releases up to 0.4.0 replicate.
-const RAFT_METHODS: std::ops::Range<Method> = Method(1)..Method(7);
-
 /// Backpressure: with more bytes of replies queued, handlers [pause](super::backpressure) and nothing is read.
 const REPLIES: usize = 1 << 20;
 
@@ -165,9 +162,7 @@ where
                         .map_or_else(|e| e.to_string(), |()| "graceful shutdown".to_owned());
                 }
             };
-            if self.wire.is_upgraded() {
-                self.push(&Frame::plain(kind, 0, Bytes::new()));
-            }
+            self.push(&Frame::plain(kind, 0, Bytes::new()));
         }
     }
 
@@ -188,14 +183,13 @@ where
         }
 
         self.wire.flush().await?;
-        if self.wire.is_upgraded() {
-            let started = self.in_flight.keys().chain(&unfinished);
-            let mut list: Bytes = started.flat_map(|id| id.to_le_bytes()).collect();
-            if_planted!("unlisted-calls" => list.clear());
-            self.wire
-                .send(&Frame::plain(FrameKind::GoAway, 0, list))
-                .await?;
-        }
+
+        let started = self.in_flight.keys().chain(&unfinished);
+        let mut list: Bytes = started.flat_map(|id| id.to_le_bytes()).collect();
+        if_planted!("unlisted-calls" => list.clear());
+        self.wire
+            .send(&Frame::plain(FrameKind::GoAway, 0, list))
+            .await?;
 
         self.wire.shutdown().await;
         self.wire.linger().await;
@@ -414,15 +408,6 @@ where
             ));
             return Ok(());
         }
-        if RAFT_METHODS.contains(&method)
-            && self
-                .credentials
-                .as_ref()
-                .is_some_and(|it| self.guard.is_behind(it))
-            && let Some(ours) = self.guard.credentials(self.guard.cluster())
-        {
-            self.push(&ours);
-        }
 
         let timeout = Duration::from_millis(timeout.into());
         let weight = if timeout > self.limits.long_wait {
@@ -440,17 +425,12 @@ where
         } else {
             body.len()
         };
-        let overtime = if self.wire.is_upgraded() {
-            self.limits.overtime
-        } else {
-            Duration::ZERO
-        };
         self.waits += usize::from(weight == RequestWeight::Wait);
         self.bytes += bytes;
         self.in_flight.insert(
             id,
             RequestInProgress {
-                until: self.heard + timeout + overtime,
+                until: self.heard + timeout + self.limits.overtime,
                 bytes,
                 weight,
                 abort,

@@ -79,13 +79,7 @@ async fn a_write_is_not_sent_to_a_server_that_reports_being_cut_off_and_receives
     pool.connect(addr);
 
     let (stream, _) = TcpListener::accept(&listener).await.unwrap();
-    let mut wire = FrameStream::new(stream, 1 << 10);
-    wire.push(&Frame::plain(
-        FrameKind::Hello,
-        0,
-        hello_as(PeerRole::Server).encode(),
-    ));
-    wire.flush().await.unwrap();
+    let mut wire = greeted(stream).await;
     while !pool.is_connected(addr) {
         tokio::task::yield_now().await;
     }
@@ -112,10 +106,7 @@ async fn a_server_sends_no_write_on_an_idle_connection_that_its_peer_has_forgott
     pool.connect(addr);
 
     let (stream, _) = TcpListener::accept(&listener).await.unwrap();
-    let mut wire = FrameStream::new(stream, 1 << 10);
-    assert_eq!(wire.receive().await.unwrap().kind, FrameKind::Hello);
-    let greeting = Frame::plain(FrameKind::Hello, 0, hello().encode());
-    wire.send(&greeting).await.unwrap();
+    let mut wire = greeted(stream).await;
     while !pool.is_connected(addr) {
         tokio::task::yield_now().await;
     }
@@ -151,6 +142,10 @@ fn hello() -> Hello {
     }
 }
 
+async fn greeted(stream: tokio::net::TcpStream) -> FrameStream<MaybeTls<tokio::net::TcpStream>> {
+    suite::greeted::<Tokio, _>(MaybeTls::Plain(stream), &hello()).await
+}
+
 /// Replies with 256 KiB and counts how many it made.
 #[derive(Clone, Default)]
 struct Generous(Arc<AtomicUsize>);
@@ -178,10 +173,7 @@ async fn a_peer_that_reads_nothing_costs_a_bounded_amount_of_replies_and_then_it
         (limits, Arc::default()),
         Arc::default(),
     ));
-    let mut wire = FrameStream::new(Tokio::tcp_connect(addr).await.unwrap(), 1 << 20);
-    wire.send(&Frame::plain(FrameKind::Hello, 0, hello().encode()))
-        .await
-        .unwrap();
+    let mut wire = greeted(Tokio::tcp_connect(addr).await.unwrap()).await;
     for id in 1..=1000 {
         wire.push(&Frame {
             kind: FrameKind::Request,
@@ -248,8 +240,7 @@ async fn the_handlers_of_a_peer_that_reads_nothing_keep_no_permit_from_others() 
         Arc::default(),
     ));
 
-    let mut slow = FrameStream::new(Tokio::tcp_connect(addr).await.unwrap(), 1 << 20);
-    slow.push(&Frame::plain(FrameKind::Hello, 0, hello().encode()));
+    let mut slow = greeted(Tokio::tcp_connect(addr).await.unwrap()).await;
     for id in 1..=REQUESTS as u64 {
         slow.push(&Frame {
             kind: FrameKind::Request,
@@ -387,12 +378,7 @@ async fn idle_tls_connection() -> (impl Sized, TlsFrames) {
 
     let socket = tokio::net::TcpStream::connect(addr).await.unwrap();
     let stream = tls.call(socket, HOST, "dc1").await.unwrap();
-    let mut wire = FrameStream::new(stream, 1 << 20);
-    let greeting = Frame::plain(FrameKind::Hello, 0, hello().encode());
-    wire.send(&greeting).await.unwrap();
-    assert_eq!(wire.receive().await.unwrap().kind, FrameKind::Hello);
-
-    (server, wire)
+    (server, suite::greeted::<Tokio, _>(stream, &hello()).await)
 }
 
 /// Sends the first bytes of 8 KiB of application data.

@@ -1,14 +1,12 @@
 //! A buffered stream of frames, with as few reads and writes as possible.
 
-use super::Hello;
 use super::checksum::{CHECKSUMS, CheckedReader, checksums};
 use super::frame::{self, Frame, FrameError, FrameKind, HEADER};
-use super::frame::{CHUNKS_PROTOCOL, LONG_REQUESTS_PROTOCOL, OPTIONAL_FIELDS_PROTOCOL};
 use super::limits::MIN_RATE;
 use super::parts::{self, PartReceiver, PartSender};
 use super::queue::FrameLane;
 use bytes::{Buf, Bytes, BytesMut};
-use muster_model::{FormatLevel, Instant};
+use muster_model::Instant;
 use muster_tls::MaybeTls;
 use std::collections::VecDeque;
 use std::future::Future;
@@ -37,14 +35,11 @@ pub(super) struct FrameStream<S> {
     limit: usize,
     /// The same for a body that arrives in chunks.
     chunked_limit: usize,
-    reads_long_requests: bool,
     input: BytesMut,
     output: OutgoingBytes,
     unflushed: bool,
-    /// The clock for sending chunks, if the peer speaks protocol 2.
+    /// The clock for sending chunks, once the hellos are exchanged.
     clock: Option<fn() -> Instant>,
-    peer_layout: FormatLevel,
-    reads_credentials: bool,
     /// Set if frames have checksums.
     checked: Option<CheckedReader>,
     large_out: PartSender,
@@ -62,13 +57,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> FrameStream<S> {
             stream,
             limit,
             chunked_limit: limit,
-            reads_long_requests: false,
             input,
             output,
             unflushed: false,
             clock: None,
-            peer_layout: FormatLevel::FIRST,
-            reads_credentials: false,
             checked: None,
             large_out,
             large_in,
@@ -79,38 +71,6 @@ impl<S: AsyncRead + AsyncWrite + Unpin> FrameStream<S> {
 
     pub(super) fn stream(&self) -> &S {
         &self.stream
-    }
-
-    /// Adapts to a peer that speaks the protocols up to `newest`.
-    pub(super) fn adapt_to(&mut self, newest: u8, clock: fn() -> Instant) {
-        if newest >= CHUNKS_PROTOCOL {
-            self.upgrade(clock);
-        }
-        if newest >= OPTIONAL_FIELDS_PROTOCOL
-            && !muster_model::simulation::takes_rare_turn("older-peer", 2)
-        {
-            self.peer_layout = FormatLevel::OPTIONAL_FIELDS;
-        }
-    }
-
-    /// Whether the peer reads [`FrameKind::Credentials`].
-    pub(super) fn reads_credentials(&self) -> bool {
-        self.reads_credentials
-    }
-
-    /// The format level whose layout the peer reads.
-    pub(super) fn peer_layout(&self) -> FormatLevel {
-        self.peer_layout
-    }
-
-    /// Switches to protocol 2.
-    pub(super) fn upgrade(&mut self, clock: fn() -> Instant) {
-        self.clock = Some(clock);
-    }
-
-    /// Whether the peer speaks protocol 2.
-    pub(super) fn is_upgraded(&self) -> bool {
-        self.clock.is_some()
     }
 
     /// A side that has paused reading sees no acknowledgements, so it must not wait for them.
@@ -135,11 +95,6 @@ impl<S: AsyncRead + AsyncWrite + Unpin> FrameStream<S> {
         self.chunked_limit = limit;
     }
 
-    /// Whether the peer reads a server's request that is larger than a frame.
-    pub(super) fn reads_long_requests(&self) -> bool {
-        self.reads_long_requests
-    }
-
     /// Queues a frame. Its body must fit the limit of the other side.
     pub(super) fn push(&mut self, frame: &Frame) {
         self.push_in(FrameLane::BySize, frame);
@@ -155,7 +110,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> FrameStream<S> {
 
         // An empty chunk would withdraw the frame, so a body needs two bytes to be split.
         let is_chunked = parts::is_large(frame) || (is_held_back && frame.body.len() > 1);
-        if self.is_upgraded() && is_chunked {
+        if self.clock.is_some() && is_chunked {
             self.large_out.push(frame.clone());
         } else {
             self.output.push(frame);
@@ -309,17 +264,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> FrameStream<S> {
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> FrameStream<MaybeTls<S>> {
-    /// Adapts to the peer's verified hello, once ours is written.
-    pub(super) fn adapt_to_hello(&mut self, body: &[u8], is_checked: bool, clock: fn() -> Instant) {
-        let newest = Hello::newest_protocol(body);
-        if !is_checked || muster_model::simulation::is_older_release() {
-            // Every hello of a later protocol has a checksum.
-            return self.adapt_to(newest.min(CHUNKS_PROTOCOL), clock);
-        }
-
-        self.adapt_to(newest, clock);
-        self.reads_credentials = true;
-        self.reads_long_requests = newest >= LONG_REQUESTS_PROTOCOL;
+    /// Turns on chunks and checksums. Call it when the peer's hello is verified, and ours is written.
+    pub(super) fn end_handshake(&mut self, clock: fn() -> Instant) {
+        self.clock = Some(clock);
         if matches!(self.stream, MaybeTls::Plain(_)) {
             self.checked = Some(CheckedReader::default());
             self.output.has_checksums = true;

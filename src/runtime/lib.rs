@@ -60,6 +60,8 @@ use std::path::Path;
 use std::time::Duration;
 
 /// An implementation of the agent's environment, as a zero-sized type. The module lists what may be used beside it.
+///
+/// No method has a default, so each world decides every one of them.
 pub trait Runtime:
     Debug + Default + Copy + Ord + Send + Sync + Unpin + UnwindSafe + RefUnwindSafe + 'static
 {
@@ -91,9 +93,7 @@ pub trait Runtime:
     /// of [`now`](Runtime::now).
     fn boot_time() -> Instant;
     /// Whether [`boot_time`](Runtime::boot_time) keeps that promise on this system. If not, reads use no lease.
-    fn boot_time_counts_sleep() -> bool {
-        true
-    }
+    fn boot_time_counts_sleep() -> bool;
     /// This node's wall clock. It may be wrong and may jump.
     fn wall() -> Timestamp;
     /// Waits until the monotonic clock reaches `deadline`.
@@ -108,45 +108,31 @@ pub trait Runtime:
     where
         F: FnOnce() -> T + Send + 'static,
         T: Send + 'static;
-    /// Runs `work` to completion even if the caller is dropped. The default runs it inline, and so does not.
+    /// Runs `work` to completion even if the caller is dropped.
     fn run_to_end<T: Send + 'static>(
         work: impl Future<Output = T> + Send + 'static,
-    ) -> impl Future<Output = io::Result<T>> + Send {
-        async move { Ok(work.await) }
-    }
+    ) -> impl Future<Output = io::Result<T>> + Send;
     /// Cancels a task at its next await.
     fn abort<T: Send + 'static>(task: &Self::JoinHandle<T>);
     /// 64 random bits.
     fn random() -> u64;
 
     /// The available parallelism.
-    fn cores() -> usize {
-        2
-    }
+    fn cores() -> usize;
     /// Runs `task` to completion from outside any runtime. Timers and other runtime resources must be created inside
     /// it.
     fn block_on<F: Future>(task: F) -> F::Output;
     /// How many files and sockets this process may have open.
-    fn open_files() -> OpenFiles {
-        OpenFiles::UNLIMITED
-    }
+    fn open_files() -> OpenFiles;
 
     /// The bytes of memory that this process may use, if that is known.
-    fn memory_limit() -> Option<u64> {
-        None
-    }
+    fn memory_limit() -> Option<u64>;
 
     /// Samples this process's CPU time for `length`, or until `enough` completes. Only one profile can run at a time.
     fn sample_cpu(
         length: Duration,
         enough: impl Future<Output = ()> + Send,
-    ) -> impl Future<Output = io::Result<CpuSamples>> + Send {
-        drop((length, enough));
-        std::future::ready(Err(io::Error::new(
-            io::ErrorKind::Unsupported,
-            "this runtime has no profiler",
-        )))
-    }
+    ) -> impl Future<Output = io::Result<CpuSamples>> + Send;
 
     /// Binds a UDP socket; port 0 picks a free one.
     fn udp_bind(addr: SocketAddr) -> impl Future<Output = io::Result<Self::UdpSocket>> + Send;
@@ -156,97 +142,54 @@ pub trait Runtime:
     fn udp_bind_shared(
         addr: SocketAddr,
         max: usize,
-    ) -> impl Future<Output = io::Result<Vec<Self::UdpSocket>>> + Send {
-        let _ = max;
-        async move { Ok(vec![Self::udp_bind(addr).await?]) }
-    }
+    ) -> impl Future<Output = io::Result<Vec<Self::UdpSocket>>> + Send;
     /// Listens for TCP connections; port 0 picks a free one.
     fn tcp_listen(addr: SocketAddr) -> impl Future<Output = io::Result<Self::TcpListener>> + Send;
     /// Connects. An unreachable host fails only when the SYN retries end, so callers add a [`timeout`].
     fn tcp_connect(addr: SocketAddr) -> impl Future<Output = io::Result<Self::TcpStream>> + Send;
-    /// Like [`tcp_connect`](Runtime::tcp_connect), from the local address `source`. By default a host has only one.
+    /// Like [`tcp_connect`](Runtime::tcp_connect), from the local address `source`.
     fn tcp_connect_from(
-        _source: IpAddr,
+        source: IpAddr,
         addr: SocketAddr,
-    ) -> impl Future<Output = io::Result<Self::TcpStream>> + Send {
-        Self::tcp_connect(addr)
-    }
-    /// Whether an interface of this host has the address `ip`. The default cannot tell.
-    fn has_address(ip: IpAddr) -> Option<bool> {
-        let _ = ip;
-        None
-    }
-    /// The index of the network interface `name`, for the zone of an IPv6 address. The default has no interfaces.
-    fn interface_index(name: &str) -> Option<u32> {
-        let _ = name;
-        None
-    }
+    ) -> impl Future<Output = io::Result<Self::TcpStream>> + Send;
+    /// Whether an interface of this host has the address `ip`. `None` if that cannot be told.
+    fn has_address(ip: IpAddr) -> Option<bool>;
+    /// The index of the network interface `name`, for the zone of an IPv6 address.
+    fn interface_index(name: &str) -> Option<u32>;
     /// Listens on a Unix socket until the stream of its connections is dropped. Each comes with its file descriptor.
     fn unix_listen(
         path: &Path,
     ) -> impl Future<Output = io::Result<UnixConnections<Self::UnixStream>>> + Send;
-    /// The same, with the socket's owner and mode set before it accepts connections. The default ignores them, for
-    /// runtimes without users.
+    /// The same, with the socket's owner and mode set before it accepts connections.
     fn unix_listen_with(
         path: &Path,
         access: &SocketAccess,
-    ) -> impl Future<Output = io::Result<UnixConnections<Self::UnixStream>>> + Send {
-        let _ = access;
-        Self::unix_listen(path)
-    }
+    ) -> impl Future<Output = io::Result<UnixConnections<Self::UnixStream>>> + Send;
     /// Connects to the Unix socket at `path`.
     fn unix_connect(path: &Path) -> impl Future<Output = io::Result<Self::UnixStream>> + Send;
     /// Resolves a host name, in the resolver's order. An IP address resolves to itself.
-    fn resolve(host: &str) -> impl Future<Output = io::Result<Vec<IpAddr>>> + Send {
-        let parsed = host.parse::<IpAddr>().map(|ip| vec![ip]);
-        let unknown = |_| {
-            io::Error::new(
-                io::ErrorKind::NotFound,
-                format!("host {host:?}: this runtime has no resolver"),
-            )
-        };
-        std::future::ready(parsed.map_err(unknown))
-    }
+    fn resolve(host: &str) -> impl Future<Output = io::Result<Vec<IpAddr>>> + Send;
     /// Runs a command to its end. It fails only if the command cannot start (`NotFound`, `PermissionDenied`, ..).
     /// Dropping the future kills its process group.
     fn run_command(command: ProgramSpec)
     -> impl Future<Output = io::Result<ProgramOutcome>> + Send;
-    /// The same, and streams the command's output to `output` with backpressure. The default sends the tail from
-    /// [`run_command`](Runtime::run_command) at the end.
+    /// The same, and streams the command's output to `output` with backpressure.
     fn stream_command(
         command: ProgramSpec,
         output: mpsc::Sender<Vec<u8>>,
-    ) -> impl Future<Output = io::Result<ProgramEnd>> + Send {
-        async move {
-            let outcome = Self::run_command(command).await?;
-            // The receiver may be gone.
-            let _ = output.send(outcome.output.bytes().to_vec()).await;
-            Ok(outcome.ended)
-        }
-    }
-    /// Like [`run_command`](Runtime::run_command), but returns the tail of stderr apart. The default keeps both streams
-    /// in the outcome.
+    ) -> impl Future<Output = io::Result<ProgramEnd>> + Send;
+    /// Like [`run_command`](Runtime::run_command), but returns the tail of stderr apart.
     fn capture_command(
         command: ProgramSpec,
-    ) -> impl Future<Output = io::Result<(ProgramOutcome, OutputTail)>> + Send {
-        async move { Ok((Self::run_command(command).await?, OutputTail::new(0))) }
-    }
-    /// An environment variable, unless it is unset or empty. The default has none.
-    fn variable(name: &str) -> Option<String> {
-        let _ = name;
-        None
-    }
-    /// Reads a file outside the data directory, and fails if it has more than `max` bytes. The default has no files.
-    fn read_file(path: &Path, max: usize) -> impl Future<Output = io::Result<Vec<u8>>> + Send {
-        let _ = (path, max);
-        std::future::ready(Err(io::ErrorKind::NotFound.into()))
-    }
+    ) -> impl Future<Output = io::Result<(ProgramOutcome, OutputTail)>> + Send;
+    /// An environment variable, unless it is unset or empty.
+    fn variable(name: &str) -> Option<String>;
+    /// Reads a file outside the data directory, and fails if it has more than `max` bytes.
+    fn read_file(path: &Path, max: usize) -> impl Future<Output = io::Result<Vec<u8>>> + Send;
     /// The host's root CA certificates, in DER.
     fn trusted_authorities() -> impl Future<Output = Vec<Vec<u8>>> + Send;
     /// The crypto provider for TLS.
-    fn crypto() -> CryptoProvider {
-        rustls::crypto::ring::default_provider()
-    }
+    fn crypto() -> CryptoProvider;
     /// Opens the directory `root`, and creates it durably if it is missing.
     fn disk(root: &Path) -> io::Result<Self::Disk>;
 }

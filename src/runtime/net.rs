@@ -36,9 +36,7 @@ pub trait UdpSocket: Send + Sync + 'static {
         buf: &mut [u8],
     ) -> impl Future<Output = io::Result<(usize, SocketAddr)>> + Send;
     /// The file descriptor's number, for [`OpenFiles`](super::OpenFiles).
-    fn descriptor(&self) -> usize {
-        0
-    }
+    fn descriptor(&self) -> usize;
 }
 
 /// A connected TCP stream.
@@ -48,9 +46,7 @@ pub trait TcpStream: AsyncRead + AsyncWrite + Send + Sync + Unpin + 'static {
     /// The address of the remote end.
     fn peer_addr(&self) -> io::Result<SocketAddr>;
     /// The file descriptor's number, for [`OpenFiles`](super::OpenFiles).
-    fn descriptor(&self) -> usize {
-        0
-    }
+    fn descriptor(&self) -> usize;
     /// Makes dropping the stream send a reset instead of a clean EOF.
     fn reset_on_close(&self) {}
     /// Undoes [`reset_on_close`](TcpStream::reset_on_close).

@@ -15,7 +15,7 @@ pub struct OpenFiles {
 }
 
 impl OpenFiles {
-    /// Without a limit, as in the simulator.
+    /// Without a limit.
     pub const UNLIMITED: OpenFiles = OpenFiles { limit: usize::MAX };
 
     /// A limit of `limit` file descriptors.

@@ -345,6 +345,10 @@ impl Runtime for Tokio {
             .unwrap_or_default()
     }
 
+    fn crypto() -> rustls::crypto::CryptoProvider {
+        rustls::crypto::ring::default_provider()
+    }
+
     fn disk(root: &Path) -> io::Result<TokioDisk> {
         let missing: Vec<&Path> = root
             .ancestors()

@@ -30,6 +30,7 @@ use super::web_logins::WebLogin;
 use bytes::Bytes;
 use catalog::CatalogSection;
 use muster_model::codec::{self, CodecError};
+use muster_model::simulation::announced_format;
 use muster_model::simulation::is_at_bound;
 use muster_model::{FormatLevel, Index, Key, Timestamp, octets};
 use serde::{Deserialize, Serialize};
@@ -388,7 +389,7 @@ impl State {
                     .is_some_and(|on| on.take(on.at, &piece).is_ok()),
             ),
             // Accepting it would make this server write snapshots that it cannot read.
-            SnapshotSection::Format(level) if level > FormatLevel::NEWEST => {
+            SnapshotSection::Format(level) if level > announced_format() => {
                 Err(malformed("its format level is newer than its version"))
             }
             SnapshotSection::Format(level) => {

@@ -2,9 +2,9 @@
 //! node's agent turns into its own maintenance; see [`CATALOG_MAINTENANCE`].
 
 use super::forms::{self, FormControl};
-use super::visit::{UiCall, UiSource, Visit, settled, unexpected};
+use super::visit::{UiCall, Visit, unexpected};
 use super::widgets::{button, copyable, notice, text};
-use super::{Screen, Shown, redirect};
+use super::{Shown, redirect};
 use maud::{Markup, html};
 use muster_acl::Resource;
 use muster_node::antientropy::CONSUL_SERVICE;
@@ -15,16 +15,14 @@ use muster_state::checks::{Check, SERF_HEALTH};
 use serde_json::json;
 use std::sync::Arc;
 
+const KEPT_IN_CATALOG: &str = "No agent manages it, so the maintenance is kept in the catalog. Deregistering it ends the maintenance too.";
+
 /// Who keeps the maintenance of a node or instance.
 #[derive(Clone, Copy, PartialEq)]
 enum MaintenanceKeeper {
     ThisAgent,
-    /// It follows requests in the catalog. In another datacenter its release is unknown, so that is assumed.
+    /// It follows requests in the catalog.
     OtherAgent,
-    /// Release 0.3 leaves a request in the catalog.
-    AgentThatIgnores,
-    /// Earlier ones and Consul remove it.
-    AgentThatRemoves,
     /// An external node, or the service `consul`, which the leader registers.
     Catalog,
 }
@@ -60,18 +58,9 @@ fn keeper(visit: &Visit<'_>, node: &str, id: &str) -> Shown<MaintenanceKeeper> {
         return Ok(MaintenanceKeeper::ThisAgent);
     }
 
-    let releases = settled(visit.json(UiSource::Releases, 0, true))?.ok();
-    let release = releases
-        .filter(|_| visit.is_local())
-        .and_then(|releases| releases[node].as_str());
-    let is_of = |prefix| release.is_some_and(|release| release.starts_with(prefix));
     let checks = checks_on(visit, node)?;
 
-    Ok(if release == Some("") || is_of("0.1.") || is_of("0.2.") {
-        MaintenanceKeeper::AgentThatRemoves
-    } else if is_of("0.3.") {
-        MaintenanceKeeper::AgentThatIgnores
-    } else if checks.iter().any(|check| check.id() == SERF_HEALTH) {
+    Ok(if checks.iter().any(|check| check.id() == SERF_HEALTH) {
         MaintenanceKeeper::OtherAgent
     } else {
         MaintenanceKeeper::Catalog
@@ -103,8 +92,8 @@ pub(super) fn progress(visit: &Visit<'_>, row: &ListedEntity) -> Shown<Markup> {
     let content = if is_ending {
         html! {
             b { "The agent on " (text(node)) " has not ended the maintenance yet." }
-            " It does so as soon as it reaches the servers, if it runs 0.4 or later. Otherwise run this there:"
-            (command(id, "disable"))
+            " It does so as soon as it reaches the servers. To end it at once, run this there:"
+            (command_to_end(id))
         }
     } else if !is_request(active) {
         return Ok(html! {});
@@ -114,36 +103,21 @@ pub(super) fn progress(visit: &Visit<'_>, row: &ListedEntity) -> Shown<Markup> {
     ) {
         html! {
             b { "The agent on " (text(node)) " has not taken over the maintenance yet." }
-            " It does so as soon as it reaches the servers, if it runs 0.4 or later. Until then the maintenance is only "
+            " It does so as soon as it reaches the servers. Until then the maintenance is only "
             "in the catalog, and a graceful leave would end it."
         }
     } else {
-        caveat(keeper, node, id)
+        html! { (KEPT_IN_CATALOG) }
     };
     Ok(html! { #maintenance { (notice("warning", content)) } })
 }
 
-/// What it means that no agent takes over a maintenance.
-fn caveat(keeper: MaintenanceKeeper, node: &str, id: &str) -> Markup {
-    match keeper {
-        MaintenanceKeeper::Catalog => html! {
-            "No agent manages it, so the maintenance is kept in the catalog. Deregistering it ends the maintenance too."
-        },
-        MaintenanceKeeper::AgentThatIgnores | MaintenanceKeeper::AgentThatRemoves => html! {
-            b { "The agent on " (text(node)) " runs an older release, so the maintenance is only in the catalog." }
-            " It ends when that agent leaves, as in a reboot. For one that lasts, run this there:"
-            (command(id, "enable"))
-        },
-        MaintenanceKeeper::ThisAgent | MaintenanceKeeper::OtherAgent => html! {},
-    }
-}
-
-fn command(id: &str, switch: &str) -> Markup {
+fn command_to_end(id: &str) -> Markup {
     let service = match id {
         "" => String::new(),
         id => format!(" -service='{}'", id.replace('\'', r"'\''")),
     };
-    copyable(&format!("muster maint -{switch}{service}"))
+    copyable(&format!("muster maint -disable{service}"))
 }
 
 /// The form that the URL asks for, if any.
@@ -158,21 +132,21 @@ pub(super) fn page(visit: &Visit<'_>, row: &ListedEntity) -> Option<Shown> {
     }
 }
 
-/// The write that ends `active`, or else starts maintenance; `None` if only the node's own API can.
+/// The write that ends `active`, or else starts maintenance.
 fn call(
     keeper: MaintenanceKeeper,
     node: &str,
     id: &str,
     active: Option<&Check>,
     reason: &str,
-) -> Option<UiCall> {
+) -> UiCall {
     let in_catalog = |verb: &str, check_id: &str, name: &str, status: &str| {
         let check = json!({"Node": node, "CheckID": check_id, "ServiceID": id, "Name": name, "Status": status, "Notes": reason});
         UiCall::new("PUT", "txn").sending(&json!([{"Check": {"Verb": verb, "Check": check}}]))
     };
     let request = format!("{CATALOG_MAINTENANCE}{id}");
 
-    Some(match (keeper, active) {
+    match (keeper, active) {
         (MaintenanceKeeper::ThisAgent, _) if !active.is_some_and(is_request) => {
             let path = match id {
                 "" => "agent/maintenance".to_owned(),
@@ -182,17 +156,15 @@ fn call(
                 .with("enable", &active.is_none().to_string())
                 .with("reason", reason)
         }
-        (MaintenanceKeeper::AgentThatRemoves, None) => return None,
         (_, None) => in_catalog("set", &request, "Maintenance", "critical"),
         // It replaces a request to start, which the agent may be following just now.
         (MaintenanceKeeper::ThisAgent | MaintenanceKeeper::OtherAgent, Some(_)) => {
             in_catalog("set", &request, "End of maintenance", "passing")
         }
-        (_, Some(check)) if keeper == MaintenanceKeeper::Catalog || is_request(check) => {
+        (MaintenanceKeeper::Catalog, Some(check)) => {
             in_catalog("delete", check.id(), "Maintenance", "critical")
         }
-        (_, Some(_)) => return None,
-    })
+    }
 }
 
 /// Ends the maintenance that `active` stands for, or else starts one.
@@ -201,21 +173,15 @@ fn switch(visit: &Visit<'_>, row: &ListedEntity, active: Option<&Check>) -> Show
     let id = row.service.as_ref().map_or("", |service| service.id());
     let keeper = keeper(visit, node, id)?;
     let starts = active.is_none();
-    let (submit, flag) = if starts {
-        ("Start maintenance", "enable")
+    let submit = if starts {
+        "Start maintenance"
     } else {
-        ("End maintenance", "disable")
+        "End maintenance"
     };
     let title = format!("{submit} of {}?", if id.is_empty() { node } else { id });
 
     let reason = visit.posted("reason").unwrap_or_default();
-    let Some(call) = call(keeper, node, id, active, reason) else {
-        let body = html! { .card.dialog {
-            p { "The agent on " (text(node)) " runs an older release, which takes this only from its own API. Run this there:" }
-            (command(id, flag))
-        } };
-        return Ok(Screen::new(title, body));
-    };
+    let call = call(keeper, node, id, active, reason);
 
     let mut form = forms::submit(visit, call, &visit.here(), "done")?;
     let (resource, name) = row
@@ -240,7 +206,7 @@ fn switch(visit: &Visit<'_>, row: &ListedEntity, active: Option<&Check>) -> Show
             @if starts { " will be hidden from DNS and from ?passing queries until the maintenance is ended." }
             @else { " will be visible again if its checks pass." }
         }
-        @if starts { div { (caveat(keeper, node, id)) } }
+        @if starts && keeper == MaintenanceKeeper::Catalog { div { (KEPT_IN_CATALOG) } }
     };
     Ok(forms::confirmation(
         title,

@@ -2,7 +2,7 @@
 
 use super::cluster::Cluster;
 use super::large_lists::fill;
-use super::mixed::old_binary;
+use super::older_releases::older_binary;
 use super::{Agent, LONG, Site, text};
 use serde_json::{Value, json};
 use std::fs;
@@ -69,7 +69,7 @@ fn an_entry_that_is_larger_than_a_frame_reaches_every_server() {
 #[test]
 #[ignore = "long tier"]
 fn a_large_entry_in_the_log_of_a_release_is_replicated_and_a_new_one_waits_for_the_upgrade() {
-    let Some(old) = old_binary() else { return };
+    let Some(old) = older_binary() else { return };
     let site = Site::new("old-large-entry");
     let mut first = site.agent(1, &["-server", "-bootstrap-expect=1", LARGE_LIMIT]);
     let this_release = std::mem::replace(&mut first.program, old);

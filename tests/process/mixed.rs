@@ -1,12 +1,12 @@
 //! Servers of two releases in one cluster, as while it is upgraded.
 //!
-//! `OLD_BIN` names the binary of an older release. `.ci/full mixed` builds those and runs these tests with each.
+//! `OLD_BIN` names the binary of the previous release. `.ci/full mixed` builds it and runs these tests.
 
 use super::cluster::Cluster;
 use super::load::Load;
 use super::{Agent, LONG, Site, eventually, text};
 use muster_model::FormatLevel;
-use serde_json::{Value, json};
+use serde_json::Value;
 use std::path::{Path, PathBuf};
 use test_support::skip::skip;
 
@@ -22,20 +22,26 @@ const ORDERS: [[usize; 3]; 6] = [
     [2, 1, 0],
 ];
 
-/// The binary of the older release, or `None` if the test is skipped.
+/// The binary of the previous release, or `None` if the test is skipped.
 pub(super) fn old_binary() -> Option<PathBuf> {
-    let Some(path) = std::env::var_os("OLD_BIN") else {
-        skip("OLD_BIN does not name the binary of an older release");
+    binary_in("OLD_BIN")
+}
+
+pub(super) fn binary_in(variable: &str) -> Option<PathBuf> {
+    let Some(path) = std::env::var_os(variable) else {
+        skip(&format!(
+            "{variable} does not name the binary of an older release"
+        ));
         return None;
     };
     Some(
         Path::new(&path)
             .canonicalize()
-            .unwrap_or_else(|error| panic!("OLD_BIN={}: {error}", path.display())),
+            .unwrap_or_else(|error| panic!("{variable}={}: {error}", path.display())),
     )
 }
 
-fn this_release() -> &'static Path {
+pub(super) fn this_release() -> &'static Path {
     Path::new(env!("CARGO_BIN_EXE_muster"))
 }
 
@@ -177,11 +183,9 @@ fn one_server_of_the_old_release_and_two_of_this_are_restarted_in_every_order() 
         }
     });
 
-    let mut findings = vec!["mixed releases: ", " on n1, n4; "];
-    if format_of(&cluster.servers[0]) < FormatLevel::new(4) {
-        findings.push("Not checked: the agent on n1, n4: that release");
-    }
-    cluster.other.says("doctor", &findings);
+    cluster
+        .other
+        .says("doctor", &["mixed releases: ", " on n1, n4; "]);
 
     let load = Load::on(cluster.everyone());
     for order in ORDERS {
@@ -206,8 +210,7 @@ fn a_cluster_is_upgraded_one_server_at_a_time_in_every_order() {
         }
 
         if old_level < FormatLevel::NEWEST {
-            let kept = old_level.max(FormatLevel::LAST_IMMEDIATE);
-            cluster.servers[0].await_level(kept.version() - 1);
+            cluster.servers[0].await_level(old_level.version() - 1);
             assert!(!is_newest_in_force(&cluster.said()), "{}", cluster.said());
         }
 
@@ -238,11 +241,7 @@ fn an_upgrade_is_rolled_back_and_repeated_under_load() {
         agent.flags.push(snapshots.to_owned());
     });
 
-    // Levels up to 4 come into force at once, so there is no way back to the releases before 0.3.0.
     let old_level = format_of(&cluster.servers[0]);
-    if old_level < FormatLevel::new(4) {
-        return;
-    }
     let has_new_level = old_level < FormatLevel::NEWEST;
 
     // `client` stays on the old release.
@@ -395,88 +394,6 @@ fn a_server_of_the_old_release_that_joins_later_is_added_only_if_it_reads_the_fo
         "{}{}",
         new.said(),
         late.said()
-    );
-}
-
-#[test]
-#[ignore = "long tier"]
-fn tokens_are_read_across_releases_and_auth_methods_wait_for_the_servers() {
-    let Some(old) = old_binary() else { return };
-    let site = Site::new("mixed-logins");
-    let mut probe = site.agent(9, &["-server"]);
-    probe.program.clone_from(&old);
-    if !(FormatLevel::ACL..FormatLevel::IDENTITY).contains(&format_of(&probe.started())) {
-        return;
-    }
-    let closed = r#"-hcl=acl { enabled=true default_policy="deny" tokens { initial_management="boss-secret" } }"#;
-    let join = format!("-retry-join={}", site.address(1));
-    let mut agents = [
-        site.agent(1, &[closed, "-server", "-bootstrap"]),
-        site.agent(2, &[closed, &join]),
-        site.agent(3, &[closed, &join]),
-    ];
-    agents[..2]
-        .iter_mut()
-        .for_each(|agent| agent.program.clone_from(&old));
-    let [mut server, old_client, client] = agents.map(Agent::started);
-    let answers = |agent: &Agent, method: &str, path: &str, body: Option<&str>, part: &str| {
-        let answer = || {
-            agent
-                .call(
-                    method,
-                    &format!("/v1/acl/{path}?token=boss-secret"),
-                    body,
-                    LONG,
-                )
-                .map(|it| text(&it.body))
-                .unwrap_or_default()
-        };
-        eventually(path, LONG, || answer().contains(part), answer);
-    };
-    let key = super::acl::logins::sample("EdDSA");
-    let method =
-        json!({"Name": "m", "Type": "jwt", "Config": {"JWTValidationPubKeys": [key["pem"]]}})
-            .to_string();
-    answers(
-        &client,
-        "GET",
-        "token/self",
-        None,
-        "Initial Management Token",
-    );
-    answers(&client, "GET", "auth-methods", None, "[]");
-    answers(
-        &client,
-        "PUT",
-        "auth-method",
-        Some(&method),
-        "upgrade all servers first",
-    );
-
-    server.kill();
-    server.program.clone_from(&client.program);
-    server.start();
-    answers(&client, "PUT", "auth-method", Some(&method), "CreateIndex");
-    answers(
-        &client,
-        "PUT",
-        "binding-rule",
-        Some(r#"{"AuthMethod": "m", "BindType": "service", "BindName": "web"}"#),
-        "CreateIndex",
-    );
-    answers(
-        &client,
-        "POST",
-        "login",
-        Some(&json!({"AuthMethod": "m", "BearerToken": key["token"]}).to_string()),
-        "SecretID",
-    );
-    answers(
-        &old_client,
-        "GET",
-        "tokens",
-        None,
-        "token created via login",
     );
 }
 

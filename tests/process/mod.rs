@@ -36,6 +36,7 @@ mod locks;
 mod minority;
 mod mixed;
 mod observe;
+mod older_releases;
 mod open_files;
 mod operate;
 mod panics;

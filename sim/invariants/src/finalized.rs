@@ -1,4 +1,4 @@
-//! E4: an upgrade is finalized only after every voter has run the new release. One that is down counts too.
+//! E4: a new format level comes into force only after every voter has run the new release. One that is down counts too.
 
 use super::state_model::entries;
 use muster_model::FormatLevel;
@@ -30,5 +30,5 @@ pub(super) fn violation(record: &Record) -> Option<Violation> {
 }
 
 fn finalizes(entry: &Applied) -> bool {
-    entry.whole.as_deref() == Some(&Command::RaiseFormat(FormatLevel::NEWEST))
+    matches!(entry.whole.as_deref(), Some(Command::RaiseFormat(level)) if *level > FormatLevel::PREVIOUS)
 }

@@ -2,10 +2,12 @@
 
 use super::outsiders::{ABANDONED_SERVER, is_remote};
 use super::{FaultKind, Job, Op, Plan, ScenarioOverrides, ScheduledFault, Workload};
+use muster_model::simulation::NEXT_LEVEL;
 use serde_json::json;
 use sim_record::fault::RottingFile;
 use sim_record::syntax::words;
 use sim_record::{Fault, FaultTarget, HostId, Prng, Runbook};
+use sim_world::HostResources;
 use std::time::Duration;
 
 /// The `backup.dir` of generated plans, as a path on a simulated disk.
@@ -114,6 +116,12 @@ impl Plan {
         Feature::OF_BUILT_IN_CA.iter().any(|it| self.has(*it))
     }
 
+    /// Whether the new release reads a format level that the previous one does not. One planted bug has no effect
+    /// otherwise.
+    pub fn has_next_level(&self) -> bool {
+        self.rare.contains(&NEXT_LEVEL) || self.planted == Some("finalize-without-the-failed")
+    }
+
     /// Whether the leader finalizes an upgrade within the run, without an operator.
     pub fn finalizes_by_itself(&self) -> bool {
         self.settings.contains_key("upgrade") || self.rare.contains(&"pending-upgrade")
@@ -177,6 +185,10 @@ impl Plan {
             self.older = self.agents();
             self.older
                 .retain(|host| rng.chance(share) || upgrades && *host == certain);
+
+            if Prng::new(self.seed, NEXT_LEVEL, 0).chance(500_000) {
+                self.rare.push(NEXT_LEVEL);
+            }
         }
         if upgrades && rng.chance(300_000) {
             let upgrade = json!({"finalize_delay": "5s"});
@@ -218,6 +230,8 @@ impl Plan {
 
     /// Draws the features of the world, which no workload depends on. Call it when the faults are known.
     pub fn generate_world(&mut self) {
+        self.resources = HostResources::generate(self.seed);
+
         let spoils_files = self.has_fault(|it| matches!(it, Fault::Rot(..) | Fault::BadSector(..)));
         // The operator who restores a last copy must find all servers and their files in place.
         let moves_copies = self.has_fault(|it| {

@@ -9,6 +9,7 @@ use crate::planted::Planted;
 use crate::rare;
 use sim_record::PlanSyntax;
 use sim_record::syntax::Line;
+use sim_world::HostResources;
 use std::fmt;
 use std::io::Read;
 use std::path::Path;
@@ -38,7 +39,7 @@ const FORMER_SCRIPTS: [&str; 16] = [
 /// Far larger than the plan of any run.
 const MAX_BYTES: u64 = 64 << 20;
 /// Statements that may appear at most once.
-const SINGLE: [&str; 13] = [
+const SINGLE: [&str; 14] = [
     "scenario",
     "seed",
     "plant",
@@ -46,6 +47,7 @@ const SINGLE: [&str; 13] = [
     "latency",
     "features",
     "rare",
+    "resources",
     "servers",
     "clients",
     "users",
@@ -77,6 +79,9 @@ impl fmt::Display for Plan {
             self.features.words(),
             rare.words()
         )?;
+        if self.resources != HostResources::default() {
+            writeln!(f, "resources {}", self.resources.words())?;
+        }
         self.settings
             .iter()
             .try_for_each(|(key, value)| writeln!(f, "set {key} {value}"))?;
@@ -240,6 +245,7 @@ impl Plan {
             breaks: self.breaks,
             latency: self.latency,
             rare: self.rare,
+            resources: self.resources,
             ..generated
         }
     }
@@ -264,9 +270,11 @@ impl Plan {
                 self.rare = line
                     .read::<Vec<Arc<str>>>()?
                     .iter()
+                    .filter(|name| !rare::RETIRED.contains(&name.as_ref()))
                     .map(|name| rare::find(name))
                     .collect::<Result<_, _>>()?
             }
+            "resources" => self.resources = line.read()?,
             "set" => return set(&mut self.settings, rest, false),
             "set-on" if profile.is_some() => {
                 let host = rules::agent(self, line.read()?)?;

@@ -32,6 +32,7 @@ pub use schedule::Schedule;
 pub use settings::SHIP_COMMAND;
 
 use sim_record::{Fault, HostId};
+use sim_world::HostResources;
 use sim_world::{LinkConfig, NetworkConfig};
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -73,6 +74,8 @@ pub struct Plan {
     pub links: BTreeMap<(HostId, HostId), LinkConfig>,
     /// Clock drift of hosts, in parts per million.
     pub drifts: Vec<(HostId, i64)>,
+    /// The memory limit, open files and cores of every agent.
+    pub resources: HostResources,
     /// The enabled features.
     pub features: Vec<Feature>,
     /// The agents that start as the previous release.
@@ -108,6 +111,7 @@ impl Plan {
             latency: NetworkConfig::healthy().latency,
             links: BTreeMap::new(),
             drifts: Vec::new(),
+            resources: HostResources::default(),
             features: Vec::new(),
             older: Vec::new(),
             settings: serde_json::Map::new(),

@@ -1,5 +1,6 @@
 //! Rare code paths of the product, and the buggify points that force them, like FoundationDB's BUGGIFY.
 
+use muster_model::simulation::NEXT_LEVEL;
 use sim_record::Prng;
 use std::ops::Range;
 
@@ -58,8 +59,8 @@ pub const BUGGIFY_POINTS: &[(&str, &str)] = &[
         "a response is encoded outside its connection's task",
     ),
     (
-        "older-peer",
-        "an RPC connection uses the layout of 0.3.0, without optional fields",
+        "next-level",
+        "this release reads one more format level than the previous, so an upgrade waits to be finalized",
     ),
     (
         "paged-list",
@@ -144,10 +145,6 @@ pub const PLACES: &[(&str, &str)] = &[
     (
         "confirmed-read",
         "a client agent answers from a view that its server has confirmed",
-    ),
-    (
-        "converted-rows",
-        "rows that all callers share are encoded again for an older one",
     ),
     (
         "exposed-root",
@@ -248,6 +245,9 @@ pub const PLACES: &[(&str, &str)] = &[
     ),
 ];
 
+/// Points of deleted code, which saved plans may name. They have no effect.
+pub(crate) const RETIRED: [&str; 2] = ["converted-rows", "older-peer"];
+
 /// The points at which generated traps wait. A plan may name any other.
 pub(crate) const WINDOWS: &[&str] = &[
     "before-proposal",
@@ -290,7 +290,7 @@ const OF_LAN_PLANS: [&str; 2] = ["frame-window", "write-drain"];
 pub fn generate(seed: u64) -> Vec<&'static str> {
     let names = BUGGIFY_POINTS.iter().map(|(name, _)| *name);
     names
-        .filter(|name| *name != LATE_APPLY && !OF_LAN_PLANS.contains(name))
+        .filter(|name| ![LATE_APPLY, NEXT_LEVEL].contains(name) && !OF_LAN_PLANS.contains(name))
         .filter(|name| Prng::new(seed, name, 0).chance(250_000))
         .collect()
 }
@@ -316,7 +316,7 @@ pub(crate) fn check_point(name: &str) -> Result<(), String> {
     let all = PLACES.iter().chain(BUGGIFY_POINTS);
     let names: Vec<&str> = all.map(|(name, _)| *name).collect();
 
-    if names.contains(&name) {
+    if names.contains(&name) || RETIRED.contains(&name) {
         Ok(())
     } else {
         Err(format!("{name:?} must be a point: {}", names.join(", ")))

@@ -52,6 +52,7 @@ use crate::harness::fault::watch_coverage_points;
 use crate::harness::run::{ViewOptions, set_plan, simulate_with};
 use crate::harness::{Findings, Report};
 use crate::scenarios::federation::{WanFault, federation};
+use muster_model::simulation::NEXT_LEVEL;
 use muster_model::simulation::switches;
 use sim_plan::planted::Planted;
 use sim_plan::{FaultKind, FaultProfile, Feature, Job, Logs, Plan, ScenarioOverrides};
@@ -434,6 +435,10 @@ pub fn simulate(plan: Plan, options: ViewOptions) -> Report {
     let (shared, until) = (Arc::new(plan.clone()), options.until);
     let simulated = simulate_with(plan.seed, options, move || async move {
         switches(|run| (run.planted, run.rare) = (switch, shared.rare.iter().copied().collect()));
+        switches(|run| {
+            run.rare
+                .extend(shared.has_next_level().then_some(NEXT_LEVEL))
+        });
         switches(|run| run.audits = shared.seed.is_multiple_of(2));
         switches(|run| run.queries = Some(Default::default()));
         prepare_world(&shared);
@@ -459,6 +464,7 @@ fn prepare_world(plan: &Arc<Plan>) {
         world::runtime::preemption::enable(plan.seed);
     }
     world::with(|w| w.rejects_dials = plan.has(Feature::Icmp));
+    world::with(|w| w.resources = plan.resources);
 
     watch_coverage_points();
     set_plan(plan.clone());

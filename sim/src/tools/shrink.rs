@@ -225,6 +225,7 @@ impl Shrinker<'_> {
             usize::MAX,
         );
         self.take_first([|plan: &mut Plan| plan.drifts.clear()]);
+        self.take_first([|plan: &mut Plan| plan.resources = Default::default()]);
         self.take_first([|plan: &mut Plan| plan.links.clear()]);
         self.take_first([|plan: &mut Plan| plan.settings.clear()]);
         self.take_first([|plan: &mut Plan| plan.agent_settings.clear()]);

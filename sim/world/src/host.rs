@@ -1,6 +1,7 @@
 //! A simulated host: its clock, disk, sockets and power.
 
 use super::NodeClock;
+use crate::resources::DescriptorTable;
 use crate::runtime::disk::DiskState;
 use crate::runtime::tcp::Listening;
 use crate::runtime::udp::Mailbox;
@@ -73,6 +74,7 @@ pub struct Host {
     pub program_inputs: BTreeMap<String, Vec<String>>,
     /// The listeners on its Unix sockets. Scenarios install them.
     pub unix_sockets: BTreeMap<PathBuf, UnboundedSender<UnixStream>>,
+    pub(crate) descriptors: DescriptorTable,
     host_id: HostId,
     next_port: u16,
 }
@@ -108,6 +110,7 @@ impl Host {
             shipped: BTreeMap::new(),
             program_inputs: BTreeMap::new(),
             unix_sockets: BTreeMap::new(),
+            descriptors: DescriptorTable::default(),
             host_id,
             next_port: FIRST_EPHEMERAL,
         }

@@ -15,6 +15,7 @@ mod journal;
 mod link;
 pub mod log;
 mod network;
+mod resources;
 pub mod runtime;
 pub mod timeline;
 
@@ -25,6 +26,7 @@ pub(crate) use host::{collide, takes};
 pub use journal::{JournalEntry, Topic};
 pub use link::{Congestion, LinkConfig};
 pub use network::{ECHO, FIRST_RETRANSMISSION, Network, NetworkConfig};
+pub use resources::HostResources;
 
 use crate::runtime::disk::DiskState;
 use crate::runtime::meter;
@@ -94,6 +96,8 @@ pub struct World {
     pub has_backups: bool,
     /// Whether a dial across a partition fails at once, instead of getting no response.
     pub rejects_dials: bool,
+    /// The limits of every process.
+    pub resources: HostResources,
     /// The files outside the data directories, the same on every host.
     pub files: BTreeMap<std::path::PathBuf, Vec<u8>>,
     /// Extra configuration keys per host.
@@ -149,6 +153,7 @@ pub fn begin(seed: u64, text: Option<Box<dyn Write + Send>>) {
         with_acls: false,
         has_backups: false,
         rejects_dials: false,
+        resources: HostResources::default(),
         in_tls: false,
         files: BTreeMap::new(),
         settings: BTreeMap::new(),

@@ -19,7 +19,7 @@ impl<R: Runtime> Router<R> {
     }
 
     /// The highest format level for a request to the server at `to`, which may forward it.
-    pub(crate) fn format_read_via(&self, to: SocketAddr) -> FormatLevel {
+    fn format_read_via(&self, to: SocketAddr) -> FormatLevel {
         // A server that has just started may not have applied the level yet, though all have announced it.
         let announced = self.directory().format_including(to);
         let applied = self.raft().map(|raft| raft.view().state.format());
@@ -27,7 +27,7 @@ impl<R: Runtime> Router<R> {
         announced.max(applied.unwrap_or(FormatLevel::FIRST))
     }
 
-    /// Encodes `request` for the server at `to`. A release without ACLs gets no token, which it would ignore.
+    /// Encodes `request` for the server at `to`.
     pub(crate) fn call_for(
         &self,
         to: SocketAddr,
@@ -36,25 +36,12 @@ impl<R: Runtime> Router<R> {
     ) -> Result<(Method, Bytes), Refusal> {
         self.is_read_by_servers(to, request)?;
 
-        let layout = self.rpc_pool().layout_of(to);
-        if request.takes_pages() {
-            let body = wire::encode_with_token(layout, requester, request);
-            return Ok((wire::AGENT_IN_PAGES, body));
-        }
-
-        let reads_tokens = || {
-            self.directory()
-                .format_at(to)
-                .unwrap_or_else(|| self.format_in_force())
-                >= FormatLevel::ACL
+        let method = match requester {
+            _ if request.takes_pages() => wire::AGENT_IN_PAGES,
+            Requester::Anonymous => return Ok((wire::AGENT, wire::encode_request(request))),
+            Requester::Token(_) | Requester::Server => wire::AGENT_WITH_TOKEN,
         };
-        Ok(match *requester != Requester::Anonymous && reads_tokens() {
-            true => (
-                wire::AGENT_WITH_TOKEN,
-                wire::encode_with_token(layout, requester, request),
-            ),
-            false => (wire::AGENT, wire::encode_request(layout, request)),
-        })
+        Ok((method, wire::encode_with_token(requester, request)))
     }
 
     /// Whether it is still unknown if the server at `to` can decode `request`.
@@ -63,16 +50,15 @@ impl<R: Runtime> Router<R> {
     pub(crate) fn lacks_format_of(&self, to: SocketAddr, request: &AgentRequest) -> bool {
         let needed = request.needs();
 
-        needed > FormatLevel::FIRST
+        needed > FormatLevel::PREVIOUS
             && needed > self.format_in_force()
-            && needed > self.rpc_pool().layout_of(to)
             && self.directory().format_at(to).is_none()
     }
 
     /// Refuses to send what an older server would not understand.
     fn is_read_by_servers(&self, to: SocketAddr, request: &AgentRequest) -> Result<(), Refusal> {
         let needed = request.needs();
-        if needed == FormatLevel::FIRST {
+        if needed <= FormatLevel::PREVIOUS {
             return Ok(());
         }
         let in_force = self.format_read_via(to);

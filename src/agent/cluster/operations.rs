@@ -9,7 +9,7 @@ use crate::wire::{
 use futures_util::FutureExt;
 use muster_acl::Resource;
 use muster_api::operator::{PeerSelector, RaftConfiguration, RaftServer};
-use muster_model::{FormatLevel, NodeId, Requester, Suffrage, Verification};
+use muster_model::{NodeId, Requester, Suffrage, Verification};
 use muster_raft::{ChangeError, Raft, TransferError};
 use muster_runtime::{Runtime, sleep, timeout};
 use std::future::ready;
@@ -50,14 +50,6 @@ impl<R: Runtime> Operations<'_, R> {
 
     /// Has the leader verify all its servers.
     pub async fn verify_servers(self, context: CallContext<'_>) -> Result<Verification, Refusal> {
-        let outdated = self.outdated_servers(context);
-        if !outdated.is_empty() && self.router.format_in_force() < FormatLevel::UPGRADES {
-            return Err(Refusal::Refused(format!(
-                "servers before 0.4.0 cannot be verified: upgrade {} first",
-                outdated.join(", ")
-            )));
-        }
-
         self.operate(context, Operation::Verify).await
     }
 

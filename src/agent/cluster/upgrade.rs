@@ -6,6 +6,7 @@ use crate::wire::{AgentResponse, Operation, Refusal};
 use muster_api::upgrade::{UpgradeOperation, UpgradeStatus};
 use muster_gossip::MemberStatus;
 use muster_model::FormatLevel;
+use muster_model::simulation::announced_format;
 use muster_raft::{Consistency, Raft};
 use muster_runtime::{Runtime, sleep};
 use std::collections::BTreeSet;
@@ -22,18 +23,10 @@ impl<R: Runtime> Operations<'_, R> {
         context: CallContext<'_>,
         operation: UpgradeOperation,
     ) -> Result<UpgradeStatus, Refusal> {
-        // The leader may be one of the outdated servers, which do not know the request.
-        let outdated = self.outdated_servers(context);
-        if !outdated.is_empty() && self.router.format_in_force() < FormatLevel::UPGRADES {
-            return match (operation, self.router.raft()) {
-                (UpgradeOperation::Status, Some(raft)) => Ok(self.upgrade_status(raft)),
-                _ => Err(upgrade_first(&outdated)),
-            };
-        }
-
         let status: UpgradeStatus = self.operate(context, Operation::Upgrade(operation)).await?;
 
         // An outdated leader answers for the last upgrade, because it knows no later level than its own.
+        let outdated = self.outdated_servers(context);
         let servers = self.router.directory().all();
         let has_begun = servers.iter().any(|it| it.format > status.newest_level);
         if !has_begun || outdated.is_empty() {
@@ -44,7 +37,7 @@ impl<R: Runtime> Operations<'_, R> {
             UpgradeOperation::Finalize => Err(upgrade_first(&outdated)),
             _ => Ok(UpgradeStatus {
                 finalized: false,
-                newest_level: FormatLevel::NEWEST,
+                newest_level: announced_format(),
                 outdated_servers: outdated,
                 finalizes_in_seconds: None,
                 ..status
@@ -67,7 +60,7 @@ impl<R: Runtime> Operations<'_, R> {
         };
 
         match operation {
-            UpgradeOperation::Finalize if active < FormatLevel::NEWEST => self.finalize(raft).await,
+            UpgradeOperation::Finalize if active < announced_format() => self.finalize(raft).await,
             // The first leader is about to raise it.
             UpgradeOperation::Require(_) if active == FormatLevel::FIRST => AttemptEnd::NotTaken,
             UpgradeOperation::Require(needed) if active < needed => {
@@ -110,7 +103,7 @@ impl<R: Runtime> Operations<'_, R> {
     /// The status as this server knows it.
     pub fn upgrade_status(self, raft: &Raft<R>) -> UpgradeStatus {
         let active_level = raft.view().state.format();
-        let finalized = active_level >= FormatLevel::NEWEST;
+        let finalized = active_level >= announced_format();
 
         let known = self.router.directory().all();
         let mut outdated: BTreeSet<String> = self.servers_announcing_less().into_iter().collect();
@@ -119,7 +112,7 @@ impl<R: Runtime> Operations<'_, R> {
         for (id, configured) in &raft.configuration().servers {
             let name = configured.server.name.to_string();
             match known.iter().find(|server| server.id == *id) {
-                Some(server) if server.format < FormatLevel::NEWEST => _ = outdated.insert(name),
+                Some(server) if server.format < announced_format() => _ = outdated.insert(name),
                 Some(server) if !server.is_alive() => failed_servers.push(name),
                 Some(_) => {}
                 None => _ = outdated.insert(name),
@@ -137,7 +130,7 @@ impl<R: Runtime> Operations<'_, R> {
         UpgradeStatus {
             finalized,
             active_level,
-            newest_level: FormatLevel::NEWEST,
+            newest_level: announced_format(),
             oldest_release: active_level.oldest_release().to_owned(),
             outdated_servers: outdated.into_iter().collect(),
             failed_servers,
@@ -146,7 +139,7 @@ impl<R: Runtime> Operations<'_, R> {
     }
 
     /// The outdated servers that would get a request. Those of another datacenter are unknown here.
-    pub(super) fn outdated_servers(self, context: CallContext<'_>) -> Vec<String> {
+    fn outdated_servers(self, context: CallContext<'_>) -> Vec<String> {
         match self.router.other_datacenter(context.datacenter) {
             Some(_) => Vec::new(),
             None => self.servers_announcing_less(),
@@ -160,7 +153,7 @@ impl<R: Runtime> Operations<'_, R> {
         servers
             .iter()
             .filter(|server| {
-                server.status != MemberStatus::Left && server.format < FormatLevel::NEWEST
+                server.status != MemberStatus::Left && server.format < announced_format()
             })
             .map(|server| server.name.to_string())
             .collect()
@@ -170,7 +163,7 @@ impl<R: Runtime> Operations<'_, R> {
 fn upgrade_first(outdated: &[String]) -> Refusal {
     Refusal::Refused(format!(
         "not every server reads format level {}: upgrade {} first. Remove a server that is gone for good with 'muster force-leave'",
-        FormatLevel::NEWEST,
+        announced_format(),
         outdated.join(", ")
     ))
 }

@@ -316,6 +316,7 @@ impl<R: Runtime> Driver<R> {
             GossipOutput::StreamClose { id } => drop(self.streams.remove(&id)),
             GossipOutput::Event(event) => self.events.push(event),
             GossipOutput::Conflict(conflict) => self.report(&conflict),
+            GossipOutput::TurnedAway(why) => tracing::warn!(%why, "gossip: member rejected"),
             GossipOutput::Joined {
                 ticket,
                 contacted,

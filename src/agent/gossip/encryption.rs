@@ -129,6 +129,20 @@ impl<R: Runtime> PoolEncryption<R> {
         })
     }
 
+    /// The keys that [`open`](Self::open) would load from the file `name`, without a change to the disk.
+    pub fn read_only(setup: &GossipEncryption, disk: &R::Disk, name: &str) -> PoolEncryption<R> {
+        let file = disk.read(name).ok().filter(|_| setup.keyring_file);
+        let kept = file.and_then(|bytes| parse_ring(&bytes).ok());
+        let ring = kept.or_else(|| setup.key.clone().map(Keyring::new));
+
+        PoolEncryption {
+            ring: ring.map(ArcSwap::from_pointee),
+            takes_clear: !setup.verify_incoming,
+            speaks_clear: !setup.verify_outgoing,
+            ..PoolEncryption::off()
+        }
+    }
+
     /// A pool without encryption.
     pub fn off() -> PoolEncryption<R> {
         let (unopened, complained) = (AtomicU64::new(0), AtomicU64::new(0));

@@ -1,10 +1,12 @@
-//! Asks an agent which cluster it belongs to, without joining it.
+//! Asks an agent about its cluster, without joining it.
 
+use super::encryption::PoolEncryption;
 use super::pool::GossipPool;
 use super::wire::{take_frame, write_frame};
-use bytes::BytesMut;
-use muster_gossip::Profile;
+use bytes::{Bytes, BytesMut};
 use muster_gossip::frame::{self, SyncFrame};
+use muster_gossip::{PoolSurvey, Profile, SurveyStep, SurveyedPool};
+use muster_model::NodeName;
 use muster_runtime::{Runtime, timeout};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -28,7 +30,7 @@ pub struct IdentifiedAgent {
 }
 
 impl<R: Runtime> GossipPool<R> {
-    /// The agent of this datacenter at `addr`. `None` if there is none, or it has another key or an older release.
+    /// The agent of this datacenter at `addr`. `None` if there is none, or it has another key.
     pub async fn identify(&self, addr: SocketAddr) -> Option<IdentifiedAgent> {
         let agent = timeout::<R, _>(IDENTIFY_TIMEOUT, self.ask_identity(addr))
             .await
@@ -39,21 +41,11 @@ impl<R: Runtime> GossipPool<R> {
     }
 
     async fn ask_identity(&self, addr: SocketAddr) -> Option<IdentifiedAgent> {
-        let mut stream = R::tcp_connect(addr).await.ok()?;
-        let request = frame::encode_labelled(None, &SyncFrame::Identify);
-        write_frame(&mut stream, &self.encryption.outgoing(&request))
-            .await
-            .ok()?;
-
-        let mut arrived = BytesMut::new();
-        let response = loop {
-            if let Some(response) = take_frame(&mut arrived).ok()? {
-                break self.encryption.incoming(response).ok()?;
-            }
-            if stream.read_buf(&mut arrived).await.ok()? == 0 {
-                return None;
-            }
-        };
+        let mut inquiry = PoolInquiry::<R>::connect(addr, &self.encryption).await?;
+        inquiry
+            .send(&frame::encode_labelled(None, &SyncFrame::Identify))
+            .await?;
+        let response = inquiry.receive().await?;
 
         let SyncFrame::Introduction {
             profile,
@@ -68,5 +60,68 @@ impl<R: Runtime> GossipPool<R> {
             cluster: frame::cluster_of(&response),
             has_server,
         })
+    }
+}
+
+/// A gossip stream that is no part of any pool. Each step returns `None` if it fails or makes no progress.
+pub struct PoolInquiry<'a, R: Runtime> {
+    stream: R::TcpStream,
+    arrived: BytesMut,
+    encryption: &'a PoolEncryption<R>,
+}
+
+impl<'a, R: Runtime> PoolInquiry<'a, R> {
+    /// Dials the gossip port at `addr`.
+    pub async fn connect(
+        addr: SocketAddr,
+        encryption: &'a PoolEncryption<R>,
+    ) -> Option<PoolInquiry<'a, R>> {
+        let stream = timeout::<R, _>(IDENTIFY_TIMEOUT, R::tcp_connect(addr))
+            .await
+            .ok()?
+            .ok()?;
+        Some(PoolInquiry {
+            stream,
+            arrived: BytesMut::new(),
+            encryption,
+        })
+    }
+
+    /// Reads the peer's member table, as the agent called `own_name`.
+    pub async fn survey(mut self, own_name: NodeName) -> Option<SurveyedPool> {
+        let mut survey = PoolSurvey::new(own_name);
+        self.send(&survey.opening()).await?;
+
+        loop {
+            match survey.handle(&self.receive().await?) {
+                SurveyStep::Send(frame) => self.send(&frame).await?,
+                SurveyStep::Read => {}
+                SurveyStep::Done(pool) => return pool,
+            }
+        }
+    }
+
+    async fn send(&mut self, frame: &[u8]) -> Option<()> {
+        write_frame(&mut self.stream, &self.encryption.outgoing(frame))
+            .await
+            .ok()
+    }
+
+    async fn receive(&mut self) -> Option<Bytes> {
+        loop {
+            if let Some(frame) = take_frame(&mut self.arrived).ok()? {
+                return self.encryption.incoming(frame).ok();
+            }
+
+            let reading = self.stream.read_buf(&mut self.arrived);
+            if timeout::<R, _>(IDENTIFY_TIMEOUT, reading)
+                .await
+                .ok()?
+                .ok()?
+                == 0
+            {
+                return None;
+            }
+        }
     }
 }

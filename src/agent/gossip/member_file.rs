@@ -219,11 +219,11 @@ impl WantedMembers {
     }
 }
 
-/// The gossip addresses in the file `name`, or none if it cannot be read.
-pub fn remembered_members(disk: &impl Disk, name: &str) -> Vec<SocketAddr> {
+/// The members and their gossip addresses in the file `name`, or none if it cannot be read.
+pub fn remembered_members(disk: &impl Disk, name: &str) -> BTreeMap<NodeName, SocketAddr> {
     match MemberFileWriter::open(disk.clone(), name.to_owned()) {
-        Ok((_, file)) => file.members.into_values().collect(),
-        Err(_) => Vec::new(),
+        Ok((_, file)) => file.members,
+        Err(_) => BTreeMap::new(),
     }
 }
 

@@ -23,7 +23,7 @@ pub(crate) use encryption::LAN_KEYRING;
 pub use encryption::WAN_KEYRING;
 pub use encryption::{KeyringChangeError, PoolEncryption, parse_ring};
 pub use events::{EventReader, PoolNotice};
-pub use identify::IdentifiedAgent;
+pub use identify::{IdentifiedAgent, PoolInquiry};
 pub use member_file::remembered_members;
 pub use pool::{GossipPool, JoinError, Prune, PublicPool, UnknownMember};
 pub use query_replies::{QueryReplies, QueryReply};

@@ -258,8 +258,7 @@ impl<R: Runtime> IdentityKeeper<'_, R> {
         let stored = settings.acl.map(|(default_policy, ..)| default_policy);
         let servers = self.router.directory().all();
         let mut live = servers.iter().filter(|it| it.is_alive()).peekable();
-        live.peek().is_some()
-            && live.all(|it| it.format >= FormatLevel::RENEWALS && it.acl_policy != stored)
+        live.peek().is_some() && live.all(|it| it.acl_policy != stored)
     }
 
     async fn renew(

@@ -29,7 +29,7 @@ pub async fn ask_ring<R: Runtime>(pool: &GossipPool<R>, call: &KeyringCall) -> R
         let own = pool.local().name().clone();
         return RingReport {
             members: 1,
-            unreached: Some(0),
+            unreached: 0,
             errors: [(own, why.to_owned())].into(),
             ..RingReport::default()
         };
@@ -63,7 +63,7 @@ pub async fn ask_ring<R: Runtime>(pool: &GossipPool<R>, call: &KeyringCall) -> R
         }
     }
     // These also include members that joined during the request.
-    report.unreached = Some(report.errors.len());
+    report.unreached = report.errors.len();
 
     for (member, answer) in message.answers {
         let opened = pool

@@ -2,15 +2,11 @@
 //! otherwise be unknown.
 
 use muster_model::simulation::takes_rare_turn;
-use muster_runtime::{Runtime, sleep, timeout};
+use muster_runtime::{Runtime, timeout};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::sync::Notify;
-
-/// How long a stopping server refuses writes before it closes its connections, so that busy agents switch servers. This
-/// matters for agents of release 0.2.0, which are not told which of their RPCs had started.
-const NOTICE: Duration = Duration::from_millis(250);
 
 /// Clones share the count.
 #[derive(Debug, Clone, Default)]
@@ -19,7 +15,6 @@ pub struct ChangesUnderWay(Arc<ChangeCount>);
 #[derive(Debug, Default)]
 struct ChangeCount {
     count: AtomicUsize,
-    was_asked: AtomicBool,
     none_left: Notify,
 }
 
@@ -29,12 +24,10 @@ pub struct ChangeUnderWay(Arc<ChangeCount>);
 impl ChangesUnderWay {
     pub fn begin(&self) -> ChangeUnderWay {
         self.0.count.fetch_add(1, Ordering::SeqCst);
-        self.0.was_asked.store(true, Ordering::Relaxed);
         ChangeUnderWay(self.0.clone())
     }
 
-    /// Waits until no write is in flight or the timeout expires, and then for [`NOTICE`] if there ever was one. New
-    /// writes are refused meanwhile.
+    /// Waits until no write is in flight or the timeout expires. New writes are refused meanwhile.
     pub async fn finished<R: Runtime>(&self, time_limit: Duration) {
         if takes_rare_turn("write-drain", 1) {
             return;
@@ -51,9 +44,6 @@ impl ChangesUnderWay {
                 left,
                 "graceful shutdown timed out with forwarded writes in flight: their outcome is unknown"
             );
-        }
-        if self.0.was_asked.load(Ordering::Relaxed) {
-            sleep::<R>(NOTICE).await;
         }
     }
 }
@@ -83,13 +73,8 @@ mod tests {
                 let changes = changes.clone();
                 async move { changes.finished::<Tokio>(Duration::from_secs(60)).await }
             });
-            let ended = Tokio::now();
             drop((one, other));
             waiting.await.expect("it ends with the last change");
-            assert!(
-                Tokio::now().since(ended) >= super::NOTICE,
-                "those who asked get time to turn elsewhere"
-            );
             let _endless = changes.begin();
             changes.finished::<Tokio>(Duration::from_millis(10)).await;
         });

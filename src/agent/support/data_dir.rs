@@ -112,21 +112,40 @@ pub async fn open<R: Runtime>(
     path: PathBuf,
     config: &Config,
 ) -> Result<DataDir<R::Disk>, DataDirError> {
+    let disk = lock::<R>(&path, config)?;
+    open_locked::<R>(disk, path, config).await
+}
+
+/// The first step of [`open`]. It changes no data.
+pub fn lock<R: Runtime>(path: &Path, config: &Config) -> Result<R::Disk, DataDirError> {
     let io_error = |source| DataDirError::Io {
-        path: path.clone(),
+        path: path.to_owned(),
         source,
     };
-    let disk = R::disk(&path).map_err(io_error)?;
+    let disk = R::disk(path).map_err(io_error)?;
     if config.server {
-        refuse_consul_server(&disk, &path)?;
+        refuse_consul_server(&disk, path)?;
     }
     if is_shared_with_consul(&disk) {
         disk.share_with_owner();
     }
     disk.lock().map_err(|e| match e.kind() {
-        io::ErrorKind::AddrInUse => DataDirError::InUse(path.clone()),
+        io::ErrorKind::AddrInUse => DataDirError::InUse(path.to_owned()),
         _ => io_error(e),
     })?;
+    Ok(disk)
+}
+
+/// The rest of [`open`].
+pub async fn open_locked<R: Runtime>(
+    disk: R::Disk,
+    path: PathBuf,
+    config: &Config,
+) -> Result<DataDir<R::Disk>, DataDirError> {
+    let io_error = |source| DataDirError::Io {
+        path: path.clone(),
+        source,
+    };
     check_layout(&disk, &path).await?;
     let file = path.join(NODE_ID_FILE);
     let kept = match read_line(&disk, NODE_ID_FILE).map_err(io_error)? {

@@ -32,7 +32,7 @@ pub struct ServerEntry {
     pub read_replica: bool,
     /// The newest format level that it reads.
     pub format: FormatLevel,
-    /// Its default policy, if it has ACLs enabled. Releases before 0.4.0 do not tell, and count as `allow`.
+    /// Its default policy, if it has ACLs enabled.
     pub acl_policy: Option<DefaultPolicy>,
     pub is_secure: bool,
 }
@@ -216,7 +216,8 @@ impl Directory {
         staying
             .map(|server| server.format)
             .min()
-            .unwrap_or(FormatLevel::FIRST)
+            // A failed member may be older, and is turned away if it returns.
+            .map_or(FormatLevel::PREVIOUS, |it| it.max(FormatLevel::PREVIOUS))
     }
 
     /// Like [`format`](Self::format), but the server at `addr` counts even if it has left gossip: it may still lead.

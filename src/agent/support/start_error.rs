@@ -49,6 +49,9 @@ pub enum StartError {
     /// The Raft log could not be recovered.
     #[error("{0}")]
     Raft(#[from] raft::OpenError),
+    /// At the first start on this release, the cluster has a live member that is too old.
+    #[error("this agent cannot join, and has not changed its data: {0}")]
+    Release(#[from] muster_gossip::UnsupportedMember),
     /// None of `start_join` answered.
     #[error("start_join failed: {0}")]
     Join(String),

@@ -1,4 +1,4 @@
-//! The RPCs by which direct evidence corrects gossip. Releases up to 0.3.0 refuse both.
+//! The RPCs by which direct evidence corrects gossip.
 
 use bytes::Bytes;
 use muster_model::codec::{self, CodecError};

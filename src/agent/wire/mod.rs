@@ -19,9 +19,8 @@ pub use federation::FederationResponse;
 pub(crate) use read_index::{AclEnforcement, ReadIndexRequest};
 
 pub use muster_route::Relay;
-pub(crate) use refusal::OF_DATACENTER;
 pub use refusal::Refusal;
-pub(crate) use refusal::{names_no_leader, names_unknown_method};
+pub(crate) use refusal::names_no_leader;
 pub use response_type::FromResponse;
 
 use bytes::Bytes;
@@ -36,7 +35,7 @@ use muster_model::codec::optional_fields;
 use muster_model::codec::{self, CodecError};
 use muster_model::{FormatLevel, Index, NodeId, Requester, Verification, octets};
 use muster_query::subscriptions::{
-    self, ConfirmationRequest, Delta, SubscriptionReply, SubscriptionRequest, ViewState,
+    self, ConfirmationRequest, SubscriptionReply, SubscriptionRequest,
 };
 use muster_query::{Answer, ListCursor, Query, Rows, SharedRows};
 use muster_raft::{LeaderHint, Server};
@@ -58,23 +57,22 @@ pub const AGENT_FOR_DATACENTER: Method = Method(102);
 pub const DISTANT_SERVER: Method = Method(103);
 /// Asks a server for its memory limit. The reply is eight bytes, little-endian, or empty if it has none.
 pub const MEMORY_LIMIT: Method = Method(106);
-/// Like [`AGENT_WITH_TOKEN`], for a read whose caller takes a large list in pages. 0.4.0 does not know it.
+/// Like [`AGENT_WITH_TOKEN`], for a read whose caller takes a large list in pages.
 pub const AGENT_IN_PAGES: Method = Method(107);
 /// Asks the leader for its wall clock. The reply is eight bytes of Unix nanoseconds, little-endian, or empty if the
-/// server does not lead. 0.4.0 does not know it.
+/// server does not lead.
 pub const LEADER_CLOCK: Method = Method(108);
 /// Asks a server about itself, for `/v1/explain/`. Request and reply are JSON.
 pub const SERVER_VITALS: Method = Method(110);
 
-/// How every release ends its refusal of a method that it lacks.
-pub const UNKNOWN_METHOD: &str = "is unknown to this release";
-
 /// The newest version of requests and responses.
 ///
 /// A request is encoded in the level that it [needs](AgentRequest::needs). A response needs none,
-/// because only a new kind of request can have a new kind of response. Both get optional fields if
-/// the peer's hello says that it reads them.
+/// because only a new kind of request can have a new kind of response.
 const VERSION: u8 = FormatLevel::NEWEST.version();
+
+/// The lowest level in which they are encoded, so that they have their optional fields.
+const LAYOUT: FormatLevel = FormatLevel::OPTIONAL_FIELDS;
 
 /// A larger response is sent in pages if its caller takes them. Otherwise it needs room in the budget, and is encoded
 /// and decoded on a side thread. Up to this size a read can move to another server without its client noticing.
@@ -345,46 +343,8 @@ impl AgentResponse {
     }
 
     /// The length of its encoding, unless that exceeds `max`.
-    pub fn length_up_to(&self, layout: FormatLevel, max: usize) -> Option<usize> {
-        codec::encoded_length_up_to(layout.version(), self, max)
-    }
-
-    /// Whether it holds rows that were encoded earlier, for all callers, with optional fields.
-    pub fn holds_optional_fields(&self) -> bool {
-        match self {
-            AgentResponse::OfferedRows(rows) => is_of_level_5(rows),
-            AgentResponse::Subscription(SubscriptionReply::Batch(batch)) => {
-                batch.news.iter().any(|update| match &update.verdict {
-                    ViewState::Changed(delta) | ViewState::Filtered(delta) => is_of_level_5(delta),
-                    // A caller that gets these reads optional fields.
-                    ViewState::Stamped(..) | ViewState::Lagging | ViewState::Announced => false,
-                    ViewState::Refused => false,
-                })
-            }
-            _ => false,
-        }
-    }
-
-    /// Encodes those rows again, for a caller that reads no optional fields.
-    pub fn without_optional_fields(mut self) -> Result<AgentResponse, CodecError> {
-        match &mut self {
-            AgentResponse::OfferedRows(rows) => {
-                *rows = codec::encode(FormatLevel::FIRST.version(), &decode_rows(rows)?).into();
-            }
-            AgentResponse::Subscription(SubscriptionReply::Batch(batch)) => {
-                for update in &mut batch.news {
-                    if let ViewState::Changed(delta) | ViewState::Filtered(delta) =
-                        &mut update.verdict
-                        && is_of_level_5(delta)
-                    {
-                        *delta = Delta::without_optional_fields(delta)?;
-                    }
-                }
-            }
-            _ => {}
-        }
-
-        Ok(self)
+    pub fn length_up_to(&self, max: usize) -> Option<usize> {
+        codec::encoded_length_up_to(LAYOUT.version(), self, max)
     }
 
     /// The error for a response of the wrong kind. That is the peer's bug, so it must not panic this agent.
@@ -394,17 +354,12 @@ impl AgentResponse {
     }
 }
 
-fn is_of_level_5(encoded: &[u8]) -> bool {
-    codec::level_of(encoded) >= FormatLevel::OPTIONAL_FIELDS
-}
-
 pub(crate) fn encode_for_datacenter(
-    layout: FormatLevel,
     datacenter: &str,
     requester: &Requester,
     request: &AgentRequest,
 ) -> Bytes {
-    let level = request.needs().max(FormatLevel::FEDERATION).max(layout);
+    let level = request.needs().max(LAYOUT);
     codec::encode(level.version(), &(datacenter, requester, request)).into()
 }
 
@@ -435,11 +390,9 @@ impl From<Answered> for AgentResponse {
     }
 }
 
-/// Encodes rows once for all callers. See [`AgentResponse::without_optional_fields`].
+/// Encodes rows once for all callers.
 pub(crate) fn encode_rows(rows: &SharedRows) -> Bytes {
-    let mut out = Vec::new();
-    codec::encode_whole_into(&mut out, FormatLevel::FIRST.version(), rows);
-    out.into()
+    codec::encode(LAYOUT.version(), rows).into()
 }
 
 pub(crate) fn decode_rows(body: &[u8]) -> Result<SharedRows, CodecError> {
@@ -492,12 +445,8 @@ pub struct RaftPeers {
     pub index: Index,
 }
 
-pub(crate) fn encode_with_token(
-    layout: FormatLevel,
-    requester: &Requester,
-    request: &AgentRequest,
-) -> Bytes {
-    let level = request.needs().max(FormatLevel::ACL).max(layout);
+pub(crate) fn encode_with_token(requester: &Requester, request: &AgentRequest) -> Bytes {
+    let level = request.needs().max(LAYOUT);
     codec::encode(level.version(), &(requester, request)).into()
 }
 
@@ -505,27 +454,18 @@ pub fn decode_with_token(body: &[u8]) -> Result<(Requester, AgentRequest), Codec
     codec::decode("request with a token", VERSION, body)
 }
 
-pub fn encode_request(layout: FormatLevel, request: &AgentRequest) -> Bytes {
-    codec::encode(request.needs().max(layout).version(), request).into()
+pub fn encode_request(request: &AgentRequest) -> Bytes {
+    codec::encode(request.needs().max(LAYOUT).version(), request).into()
 }
 
-/// [`AgentRequest::Peers`], for a server of any release.
-pub fn encode_peers_request() -> Bytes {
-    encode_request(FormatLevel::FIRST, &AgentRequest::Peers)
-}
-
-pub fn encode_response(layout: FormatLevel, response: &AgentResponse) -> Bytes {
-    codec::encode(layout.version(), response).into()
+pub fn encode_response(response: &AgentResponse) -> Bytes {
+    codec::encode(LAYOUT.version(), response).into()
 }
 
 /// The same for a response whose `length` is known, so that its buffer never grows.
-pub fn encode_measured_response(
-    layout: FormatLevel,
-    response: &AgentResponse,
-    length: usize,
-) -> Bytes {
+pub fn encode_measured_response(response: &AgentResponse, length: usize) -> Bytes {
     let mut out = Vec::with_capacity(length);
-    codec::encode_into(&mut out, layout.version(), response);
+    codec::encode_into(&mut out, LAYOUT.version(), response);
     out.into()
 }
 
@@ -534,26 +474,7 @@ pub fn decode_request(body: &[u8]) -> Result<AgentRequest, CodecError> {
 }
 
 pub fn decode_response(body: &[u8]) -> Result<AgentResponse, CodecError> {
-    let response = codec::decode("agent response", VERSION, body)?;
-
-    // Up to 0.3.0 denials and missing sessions arrive as a reply with their message.
-    if codec::level_of(body) < FormatLevel::OPTIONAL_FIELDS
-        && let AgentResponse::Written {
-            reply: Reply::Refused(text),
-            ..
-        } = &response
-    {
-        match Refusal::Refused(text.clone()).with_kind_of_older_text() {
-            denied @ Refusal::Denied(_) => return Ok(AgentResponse::Refused(denied)),
-            // Only a lock's begins with these words. That of a prepared query stays a reply.
-            Refusal::NoSession(reason) if reason.starts_with("invalid session") => {
-                return Ok(AgentResponse::Refused(Refusal::no_session(&reason)));
-            }
-            _ => {}
-        }
-    }
-
-    Ok(response)
+    codec::decode("agent response", VERSION, body)
 }
 
 #[cfg(test)]
@@ -565,8 +486,8 @@ mod tests {
     use muster_api::operator::PeerSelector;
     use muster_api::read::{ReadMode, ReadOptions};
     use muster_leader::expiry::RenewalResult;
+    use muster_model::SessionId;
     use muster_model::codec::CodecError;
-    use muster_model::{FormatLevel, SessionId};
     use muster_model::{Key, NodeId, NodeName};
     use muster_query::subscriptions::{
         HistoryMatch, SubscriptionChanges, SubscriptionReply, SubscriptionRequest, UpdateBatch,
@@ -731,10 +652,7 @@ mod tests {
     fn requests_and_responses_arrive_as_they_were_sent() {
         for request in requests() {
             assert_eq!(
-                format!(
-                    "{:?}",
-                    decode_request(&encode_request(FormatLevel::FIRST, &request)).unwrap()
-                ),
+                format!("{:?}", decode_request(&encode_request(&request)).unwrap()),
                 format!("{request:?}")
             );
         }
@@ -742,7 +660,7 @@ mod tests {
             assert_eq!(
                 format!(
                     "{:?}",
-                    decode_response(&encode_response(FormatLevel::NEWEST, &response)).unwrap()
+                    decode_response(&encode_response(&response)).unwrap()
                 ),
                 format!("{response:?}")
             );
@@ -750,76 +668,10 @@ mod tests {
     }
 
     #[test]
-    fn only_an_older_leaders_reply_is_searched_for_a_denial() {
-        let reply = Reply::Refused("ACL not found".to_owned());
-        let sent = AgentResponse::Written { index: 9, reply };
-        let received = |layout| decode_response(&encode_response(layout, &sent)).unwrap();
-
-        assert!(matches!(
-            received(FormatLevel::FIRST),
-            AgentResponse::Refused(Refusal::Denied(_))
-        ));
-        assert!(matches!(
-            received(FormatLevel::OPTIONAL_FIELDS),
-            AgentResponse::Written { .. }
-        ));
-    }
-
-    #[test]
-    fn shared_rows_are_converted_for_an_older_caller() {
-        let mut spec = muster_model::ServiceSpec::new("web", "web");
-        spec.optional.set_locality("eu", "eu-1");
-        let node = muster_state::nodes::NodeSpec {
-            id: None,
-            name: NodeName::parse("n1").unwrap(),
-            address: String::new(),
-            tagged_addresses: Default::default(),
-            meta: Default::default(),
-            optional: Default::default(),
-        };
-        let register = muster_state::CatalogCommand::Register {
-            node,
-            update: muster_state::NodeUpdate::Apply,
-            service: Some(spec),
-            checks: Vec::new(),
-        };
-
-        let mut state = State::default();
-        state.apply(
-            1,
-            &muster_state::Stamped {
-                optional: Default::default(),
-                checksum: None,
-                at: Default::default(),
-                command: Command::Catalog(register),
-            },
-        );
-        let query = Query::HealthService {
-            service: "web".to_owned(),
-            choice: RowFilter::default(),
-        };
-        let rows = query.answer(&state).rows;
-
-        let shared = AgentResponse::OfferedRows(super::encode_rows(&rows));
-        assert!(shared.holds_optional_fields());
-
-        let converted = shared.without_optional_fields().unwrap();
-        assert!(!converted.holds_optional_fields());
-        let AgentResponse::OfferedRows(bytes) = converted else {
-            panic!("{converted:?}")
-        };
-        assert_eq!(super::decode_rows(&bytes), Ok(rows));
-    }
-
-    #[test]
     fn what_a_newer_release_sends_is_refused_by_version() {
         let newer = |version: u8, bytes: &[u8]| [&[version], &bytes[1..]].concat();
         let found = VERSION + 1;
-        let request = decode_request(&newer(
-            found,
-            &encode_request(FormatLevel::FIRST, &requests()[0]),
-        ))
-        .unwrap_err();
+        let request = decode_request(&newer(found, &encode_request(&requests()[0]))).unwrap_err();
         assert_eq!(
             request,
             CodecError::NewerVersion {
@@ -828,11 +680,8 @@ mod tests {
                 known: VERSION
             }
         );
-        let response = decode_response(&newer(
-            VERSION + 1,
-            &encode_response(FormatLevel::NEWEST, &responses()[0]),
-        ))
-        .unwrap_err();
+        let response =
+            decode_response(&newer(VERSION + 1, &encode_response(&responses()[0]))).unwrap_err();
         assert!(
             matches!(response, CodecError::NewerVersion { .. }),
             "{response}"
@@ -842,7 +691,7 @@ mod tests {
     #[test]
     fn what_is_cut_short_or_has_something_behind_it_is_refused() {
         for request in requests() {
-            let bytes = encode_request(FormatLevel::FIRST, &request);
+            let bytes = encode_request(&request);
             for length in 0..bytes.len() {
                 assert!(
                     decode_request(&bytes[..length]).is_err(),

@@ -9,10 +9,6 @@ use muster_route::RefusalClass;
 use muster_route::response_budget::ResultTooLarge;
 use serde::{Deserialize, Serialize};
 
-/// Stands between a server's address and its datacenter in the error of an RPC across the WAN. Older
-/// agents recognize [`Refusal::UnknownRemote`] by it.
-pub(crate) const OF_DATACENTER: &str = " of datacenter ";
-
 /// Why a request failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 #[serde(from = "RefusalLayout", into = "RefusalLayout")]
@@ -134,11 +130,6 @@ impl Refusal {
         self.kind().outcome()
     }
 
-    /// Whether the peer's release lacks the RPC's method.
-    pub(crate) fn is_of_unknown_method(&self) -> bool {
-        matches!(self, Refusal::Refused(text) if names_unknown_method(text))
-    }
-
     /// Whether the request's token is invalid or lacks a permission.
     pub fn is_denial(&self) -> bool {
         matches!(self, Refusal::Denied(_))
@@ -160,32 +151,6 @@ impl Refusal {
             ErrorKind::PermissionDenied => Refusal::Denied(Denial::forbidden_with(&message)),
         }
     }
-
-    /// Recovers the kind of an error from a release up to 0.3.0, which sends only the outcome and
-    /// the message.
-    pub(super) fn with_kind_of_older_text(self) -> Refusal {
-        let names_no_session =
-            |text: &str| ErrorKind::of_older_text(text) == Some(ErrorKind::SessionNotFound);
-
-        match self {
-            Refusal::Full(text) if text == RPC_RATE_EXCEEDED => Refusal::RateLimited,
-            Refusal::Refused(text) if text == acl::DISABLED => Refusal::AclDisabled,
-            // During a migration, Consul's rejection arrives as an unknown outcome.
-            Refusal::Unknown(text) if names_no_session(&text) => Refusal::NoSession(text),
-            Refusal::Refused(text) => match Denial::from_older_text(&text) {
-                Some(denial) => Refusal::Denied(denial),
-                None if names_no_session(&text) => Refusal::NoSession(text),
-                None => Refusal::Refused(text),
-            },
-            Refusal::Unknown(text) if text.contains(OF_DATACENTER) => Refusal::UnknownRemote(text),
-            other => other,
-        }
-    }
-}
-
-/// Whether a peer has refused an RPC because its release lacks the method. Such a refusal has no kind.
-pub(crate) fn names_unknown_method(message: &str) -> bool {
-    message.ends_with(super::UNKNOWN_METHOD)
 }
 
 /// Whether an error has the words by which Consul's clients recognize a missing leader, also inside a longer message.
@@ -226,7 +191,7 @@ enum BaseRefusal {
 
 optional_fields! {
     struct RefusalFields {
-        /// An [`ErrorKind`]'s code. Only an older release omits it.
+        /// An [`ErrorKind`]'s code.
         1 => kind: Option<u16>,
         /// Set if a server's request limit was reached: whether that of the leader, for a write.
         2 => is_leaders_limit: Option<bool>,
@@ -242,10 +207,6 @@ impl From<Refusal> for RefusalLayout {
             (Refusal::NoLeader, _) => BaseRefusal::NoLeader,
             (Refusal::NoServers, _) => BaseRefusal::NoServers,
             (Refusal::NoPath, _) => BaseRefusal::NoPath,
-            // An older agent responds with 429 only to this message.
-            (Refusal::ServerRateLimited | Refusal::LeaderRateLimited, _) => {
-                BaseRefusal::NoEffect(RPC_RATE_EXCEEDED.to_owned())
-            }
             (_, RequestOutcome::NoEffect) => BaseRefusal::NoEffect(refusal.to_string()),
             (_, RequestOutcome::Unknown) => BaseRefusal::Unknown(refusal.to_string()),
             (_, RequestOutcome::Rejected) => BaseRefusal::Rejected(refusal.to_string()),
@@ -288,10 +249,8 @@ impl From<RefusalLayout> for Refusal {
             return Refusal::ByConsul(status, message);
         }
 
-        let refusal = match optional.kind {
-            Some(code) => Refusal::of_kind(ErrorKind::of_code(code).unwrap_or(base_kind), message),
-            None => Refusal::of_kind(base_kind, message).with_kind_of_older_text(),
-        };
+        let kind = optional.kind.and_then(ErrorKind::of_code);
+        let refusal = Refusal::of_kind(kind.unwrap_or(base_kind), message);
 
         match (refusal, optional.is_leaders_limit) {
             (Refusal::RateLimited, Some(true)) => Refusal::LeaderRateLimited,
@@ -308,13 +267,13 @@ mod tests {
     use muster_model::codec::{decode, encode};
     use serde::Serialize;
 
-    fn received(layout: FormatLevel, sent: &impl Serialize) -> Refusal {
-        let what = "refusal";
-        decode(what, layout.version(), &encode(layout.version(), sent)).unwrap()
+    fn received(sent: &impl Serialize) -> Refusal {
+        let version = FormatLevel::OPTIONAL_FIELDS.version();
+        decode("refusal", version, &encode(version, sent)).unwrap()
     }
 
     #[test]
-    fn every_kind_arrives_in_both_layouts() {
+    fn every_kind_arrives() {
         let refusals = [
             Refusal::NotLeader(None),
             Refusal::NoPath,
@@ -331,13 +290,12 @@ mod tests {
         ];
 
         for refusal in refusals {
-            assert_eq!(received(FormatLevel::FIRST, &refusal), refusal);
-            assert_eq!(received(FormatLevel::OPTIONAL_FIELDS, &refusal), refusal);
+            assert_eq!(received(&refusal), refusal);
         }
     }
 
     #[test]
-    fn at_level_5_the_message_decides_nothing() {
+    fn the_message_decides_nothing() {
         let refusals = [
             Refusal::Refused("Permission denied: says a key's name".to_owned()),
             Refusal::Refused("ACL not found".to_owned()),
@@ -355,14 +313,7 @@ mod tests {
         ];
 
         for refusal in refusals {
-            assert_eq!(received(FormatLevel::OPTIONAL_FIELDS, &refusal), refusal);
-        }
-    }
-
-    #[test]
-    fn a_request_limit_reaches_an_older_agent_as_the_rate_limit_that_it_knows() {
-        for refusal in [Refusal::ServerRateLimited, Refusal::LeaderRateLimited] {
-            assert_eq!(received(FormatLevel::FIRST, &refusal), Refusal::RateLimited);
+            assert_eq!(received(&refusal), refusal);
         }
     }
 
@@ -376,9 +327,6 @@ mod tests {
             },
         };
 
-        assert_eq!(
-            received(FormatLevel::OPTIONAL_FIELDS, &sent),
-            Refusal::Unknown("why".to_owned())
-        );
+        assert_eq!(received(&sent), Refusal::Unknown("why".to_owned()));
     }
 }

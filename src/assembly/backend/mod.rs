@@ -40,9 +40,7 @@ use muster_api::verification::VerificationReport;
 use muster_config::{AclSettings, AgentTokenKind, ChangedKeys};
 use muster_gossip::{QuestionSpec, UserEvent};
 use muster_leader::expiry::RenewalResult;
-use muster_model::{
-    Datacenter, FormatLevel, Index, MemberTags, NodeName, Requester, Secret, TagEdit,
-};
+use muster_model::{Datacenter, Index, MemberTags, NodeName, Requester, Secret, TagEdit};
 use muster_node::events::EventRing;
 use muster_node::local::{LocalChange, LocalError, LocalView};
 use muster_query::{Execution, ListCursor, Query, Rows};
@@ -417,12 +415,8 @@ impl<R: Runtime> Backend for Agent<R> {
     }
 
     async fn acl_replication(&self, dc: Option<String>) -> Result<ReplicationShape, RequestError> {
-        // A client agent may not know the primary, so it asks its servers, unless they are too old for federation.
-        let may_copy = if self.config().server {
-            self.config().federation.primary.is_some()
-        } else {
-            self.router().format_in_force() >= FormatLevel::FEDERATION
-        };
+        // A client agent may not know the primary, so it asks its servers.
+        let may_copy = !self.config().server || self.config().federation.primary.is_some();
         if !may_copy && self.router().other_datacenter(dc.as_deref()).is_none() {
             return Ok(ReplicationShape::of_primary());
         }

@@ -53,18 +53,11 @@ pub(super) fn create(call: &Invocation<'_>) -> CommandResult {
         return Err("-config cannot be combined with -format=json".to_owned());
     }
 
-    // Release 0.3.0 refuses fields that it does not know.
-    let mut body = json!({"Role": role, "TTL": call.args.value("ttl")});
     let uses = call.args.value("uses").unwrap_or("1");
     let uses: u32 = uses
         .parse()
         .map_err(|_| format!("invalid value {uses:?} for flag -uses: must be a number"))?;
-    if uses != 1 {
-        body["Uses"] = uses.into();
-    }
-    if let Some(pattern) = call.args.value("name-pattern") {
-        body["NamePattern"] = pattern.into();
-    }
+    let body = json!({"Role": role, "TTL": call.args.value("ttl"), "Uses": uses, "NamePattern": call.args.value("name-pattern")});
 
     let answer = call.client()?.succeed(
         "PUT",

@@ -15,9 +15,7 @@ pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
     let found: StateUsageJson = call
         .client()?
         .json("/v1/operator/usage/state", query)
-        .map_err(|error| {
-            format!("Error fetching the state's usage, which needs Muster 0.4.0 or later: {error}")
-        })?;
+        .map_err(|error| format!("Error fetching the state's usage: {error}"))?;
     if format == OutputFormat::Json {
         return Ok(Report::json(&found));
     }

@@ -42,9 +42,7 @@ fn request(
     let status: UpgradeStatus = match response.status {
         200 => decoded(&response.body)?,
         404 => {
-            return Err(format!(
-                "{failure}: the agent must run Muster 0.4.0 or later"
-            ));
+            return Err(format!("{failure}: the agent must run Muster"));
         }
         _ => {
             return Err(format!(

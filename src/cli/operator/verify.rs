@@ -33,7 +33,7 @@ fn request(call: &Invocation<'_>) -> Result<VerificationReport, String> {
 
     match response.status {
         200 => decoded(&response.body),
-        404 => Err("the agent must run Muster 0.4.0 or later".to_owned()),
+        404 => Err("the agent must run Muster".to_owned()),
         _ => Err(unexpected(&response)),
     }
 }

@@ -200,7 +200,6 @@ impl<R: Runtime> Explainer<'_, R> {
         query: &VitalsQuery,
         nodes: &BTreeSet<String>,
     ) -> QueryReplies {
-        // With an older agent among them, the query is broadcast.
         let digits = self.lan.member_list().count().max(1).ilog10() + 1;
         let limit = self.config.gossip_lan.gossip_interval * TIMEOUT_INTERVALS * digits
             + self.config.raft.max_round_trip()

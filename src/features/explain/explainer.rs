@@ -20,6 +20,7 @@ use muster_model::{Instant, NodeId};
 use muster_query::{Execution, ReadOptions};
 use muster_runtime::{Incidents, Runtime};
 use muster_tls::AgentTls;
+use std::collections::BTreeMap;
 use std::sync::atomic::AtomicBool;
 use tokio::sync::Semaphore;
 
@@ -88,6 +89,9 @@ pub trait ExplainBackend: Sync {
 
     /// Whether the last configured WAN join has failed, and no other datacenter has joined this one instead.
     fn is_wan_join_failing(&self) -> bool;
+
+    /// The other datacenters with a live server of an unsupported release, each with that release.
+    fn older_datacenters(&self) -> BTreeMap<String, String>;
 
     /// The limits that are near, or have recently caused refusals.
     fn alarming_limits(&self) -> Vec<LimitUse>;

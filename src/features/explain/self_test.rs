@@ -15,7 +15,7 @@ use muster_config::UNREAD_FILES;
 use muster_dns::Transport;
 use muster_leader::reconcile::SERVERS;
 use muster_model::{Instant, Requester};
-use muster_rpc::{CallError, transfer_time};
+use muster_rpc::transfer_time;
 use muster_runtime::{Runtime, timeout};
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
@@ -296,8 +296,7 @@ impl<R: Runtime> Explainer<'_, R> {
         let limit =
             pool.limits().dial + self.config.raft.max_round_trip() + transfer_time(2 * bytes);
 
-        // An older release refuses the topic, which is an answer too.
         let reply = pool.call(server, wire::SERVER_VITALS, body, limit).await;
-        matches!(reply, Ok(_) | Err(CallError::Refused(_)))
+        reply.is_ok()
     }
 }

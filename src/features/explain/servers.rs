@@ -112,7 +112,12 @@ impl<R: Runtime> Explainer<'_, R> {
         }
         match wire::decode_response(
             &self
-                .call_server(to, wire::AGENT, wire::encode_peers_request(), limit)
+                .call_server(
+                    to,
+                    wire::AGENT,
+                    wire::encode_request(&wire::AgentRequest::Peers),
+                    limit,
+                )
                 .await?,
         ) {
             Ok(AgentResponse::Peers(peers)) => Ok(peers),
@@ -501,6 +506,7 @@ impl<R: Runtime> Explainer<'_, R> {
         }
         ServerVitals {
             lost_datacenters: self.lost_datacenters(),
+            older_datacenters: self.backend.older_datacenters(),
             load: self.load_counters(metrics),
             pending_fsync: raft.pending_fsync(),
             lacks_space: raft.space() == muster_raft::DiskSpace::Short,

@@ -54,8 +54,7 @@ impl<'a, R: Runtime> MigrationAdmin<'a, R> {
             let state = &view.state;
 
             // A new cluster's leader is about to do both.
-            let awaits_format = state.format() < FormatLevel::IDENTITY
-                && self.router.directory().format() >= FormatLevel::IDENTITY;
+            let awaits_format = state.format() < FormatLevel::IDENTITY;
             let is_new =
                 awaits_format || self.router.access().is_enabled() && !state.acl().is_initialized();
             let migrator = self.migrations.current.load_full();

@@ -7,7 +7,7 @@ use crate::frame::{LastingCondition, MemberRow};
 use crate::packet::{Alive, ClaimKind, ProbeMessage, Rumor};
 use crate::{
     DIRECT_BURST, EventKind, Gossip, GossipInput, GossipOutput, JoinRefusal, MAX_MEMBERS,
-    MemberList, Profile, QuestionReply, QuestionSpec, Scope, Tags, Versions,
+    MemberList, Profile, QuestionReply, QuestionSpec, Scope, Tags,
 };
 use muster_model::Machine;
 use std::sync::Arc;
@@ -234,15 +234,4 @@ fn a_retransmission_is_dropped_by_a_process_that_started_after_the_first_copy() 
             is_delivered
         );
     }
-}
-
-#[test]
-fn a_query_for_a_member_of_an_older_release_is_broadcast() {
-    let mut older = row(2, LastingCondition::Here, 0);
-    Arc::make_mut(&mut older.profile).versions = Versions { min: 3, max: 4 };
-    let mut machine = machine_with([older]);
-
-    machine.handle(start(), ask_directly([2]));
-    assert_eq!(recipients(&drain(&mut machine)), 0);
-    assert_eq!(machine.stats().shout_queue, 1);
 }

@@ -11,6 +11,7 @@ mod probing;
 mod questions;
 mod random;
 mod refuting;
+mod releases;
 mod story;
 mod syncing;
 mod wire;

@@ -364,6 +364,7 @@ impl Net {
                 }
                 GossipOutput::Event(event) => self.events.push((self.now, n, event.clone())),
                 GossipOutput::Conflict(_)
+                | GossipOutput::TurnedAway(_)
                 | GossipOutput::Joined { .. }
                 | GossipOutput::Departed
                 | GossipOutput::Fired(_)
@@ -421,6 +422,7 @@ impl Net {
                     event.member.incarnation
                 )
             }
+            GossipOutput::TurnedAway(why) => format!("n{n}: {why}"),
             GossipOutput::Conflict(conflict) => format!("n{n}: {conflict}"),
             GossipOutput::Joined { contacted, .. } => format!("n{n} joined {contacted}"),
             GossipOutput::Departed => format!("n{n} departed"),

@@ -408,28 +408,6 @@ fn a_name_may_be_taken_over_from_the_left_at_once_and_from_the_failed_after_a_wh
 }
 
 #[test]
-fn a_node_of_an_older_release_that_moved_keeps_its_name_under_a_new_address() {
-    let mut machine = machine_among(1, &[]);
-    let mut older = Profile::clone(&profile(2));
-    older.versions.max = 4;
-    machine.acquaint(start(), [(older.into(), 0)]);
-
-    let text = tell(
-        &mut machine,
-        start(),
-        9,
-        vec![stranger(2, |profile| profile.addr = addr(9))],
-    );
-    assert_eq!(
-        (
-            events(&text)[0].kind,
-            machine.member(&name(2)).unwrap().addr()
-        ),
-        (EventKind::Updated, addr(9))
-    );
-}
-
-#[test]
 fn a_living_twin_with_our_id_does_not_make_us_bid_without_end() {
     let mut machine = machine_among(1, &[2]);
     for n in 0..10 {

@@ -2,6 +2,7 @@
 
 use super::cluster_snapshot::{ClusterSnapshot, ObservedServer, PooledServer};
 use muster_gossip::MemberStatus;
+use muster_model::simulation::announced_format;
 use muster_model::simulation::if_planted;
 use muster_model::{FormatLevel, NodeId};
 
@@ -9,7 +10,7 @@ impl ObservedServer {
     /// The newest format level that the server supports. A failed server is assumed to return unchanged; one unknown to
     /// gossip counts as supporting nothing newer.
     fn format(&self) -> FormatLevel {
-        if_planted!("finalize-without-the-failed" => if !self.is_alive() { return FormatLevel::NEWEST });
+        if_planted!("finalize-without-the-failed" => if !self.is_alive() { return announced_format() });
 
         self.pooled
             .as_ref()
@@ -40,17 +41,6 @@ impl ClusterSnapshot {
             .map(ObservedServer::format)
             .min()
             .unwrap_or(FormatLevel::FIRST)
-    }
-
-    /// Whether a server is known that reads only the first level, alive or not.
-    pub fn has_first_release(&self) -> bool {
-        self.known_formats()
-            .any(|format| format == FormatLevel::FIRST)
-    }
-
-    fn known_formats(&self) -> impl Iterator<Item = FormatLevel> {
-        let servers = self.servers.values();
-        servers.filter_map(|server| Some(server.pooled.as_ref()?.format))
     }
 
     /// Whether all servers in the Raft configuration are alive.

@@ -5,13 +5,14 @@
 //! the time counts that a server has seen pass on its monotonic clock: neither a jump of the wall
 //! clock nor a day with all servers stopped ends the way back.
 
-use muster_model::{FormatLevel, Instant};
+use muster_model::Instant;
+use muster_model::simulation::announced_format;
 use std::time::Duration;
 
 /// A longer gap between two observations was a freeze, in which anything may have happened.
 const MAX_STEP: Duration = Duration::from_secs(5);
 
-/// The time for which all servers have read [`FormatLevel::NEWEST`].
+/// The time for which all servers have read the newest format level.
 #[derive(Debug, Default)]
 pub struct UpgradeTimer {
     elapsed: Duration,
@@ -25,7 +26,7 @@ impl UpgradeTimer {
     /// Every release counts its starts as lives. If one is missing, an older release may have run
     /// on this data directory in between, and the time starts again.
     pub fn resume(saved: &[u8], life: u64) -> UpgradeTimer {
-        let expected = format!("{} {} ", FormatLevel::NEWEST, life.wrapping_sub(1));
+        let expected = format!("{} {} ", announced_format(), life.wrapping_sub(1));
 
         let text = str::from_utf8(saved).unwrap_or_default();
         let millis = text
@@ -42,7 +43,7 @@ impl UpgradeTimer {
     pub fn save(&self, life: u64) -> String {
         format!(
             "{} {life} {}\n",
-            FormatLevel::NEWEST,
+            announced_format(),
             self.elapsed.as_millis()
         )
     }

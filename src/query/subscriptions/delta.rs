@@ -349,15 +349,6 @@ impl Delta {
     pub(super) fn decode(bytes: &[u8]) -> Result<Delta, CodecError> {
         codec::decode_compact("delta of a view", FormatLevel::NEWEST.version(), bytes)
     }
-
-    /// Converts an encoded delta for an agent that reads no optional fields.
-    pub fn without_optional_fields(bytes: &[u8]) -> Result<Bytes, CodecError> {
-        let delta = Delta::decode(bytes)?;
-
-        let mut out = Vec::new();
-        codec::encode_compact_into(&mut out, VERSION, &delta);
-        Ok(out.into())
-    }
 }
 
 fn digests<'a, T: Serialize + 'a>(salt: u64, rows: impl Iterator<Item = &'a T>) -> Vec<u64> {

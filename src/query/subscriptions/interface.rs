@@ -50,8 +50,6 @@ pub enum SubscriberInput {
     Woke,
     /// No reader will use this view again.
     Release(Query),
-    /// The subscription's server is of a release that cannot serve the view with this number, and was not asked for it.
-    Unsupported(u64),
 }
 
 /// An action for the driver.

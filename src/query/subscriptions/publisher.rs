@@ -4,9 +4,7 @@ use super::answer_cache::{AnswerCache, AnswerVersion, ViewResult};
 use super::confirmed::{ConfirmationRequest, ConfirmedList, ViewConfirmation};
 use super::delta::{Delta, HeldRows};
 use super::shared_list::AuthorizedView;
-use super::wire::{
-    HiddenRows, RowsUpdate, SubscriptionChanges, ViewStamp, ViewState, ViewUpdate, WantedView,
-};
+use super::wire::{RowsUpdate, SubscriptionChanges, ViewStamp, ViewState, ViewUpdate, WantedView};
 use super::{BATCH_BYTES, MAX_CONFIRMED_BYTES, MAX_CONFIRMED_BYTES_PER_AGENT, MAX_VIEWS};
 use crate::access::AccessContext;
 use crate::{Answer, Query, topics_of_grant};
@@ -31,8 +29,6 @@ pub struct Publisher {
     /// How many views are of a single key.
     key_views: usize,
     is_for_tokens_only: bool,
-    /// Whether the agent's release reads [`ViewState::Stamped`].
-    shares_rows: bool,
     /// Whether the last evaluation filled a batch.
     was_full: bool,
 }
@@ -99,11 +95,6 @@ impl Publisher {
         self.is_for_tokens_only = true;
     }
 
-    /// From now on, sends rows once for all views that have the same, and accepts confirmed views.
-    pub fn share_rows(&mut self) {
-        self.shares_rows = true;
-    }
-
     /// Adds and removes views. Invalid ones and those beyond [`MAX_VIEWS`] are rejected in the next batch.
     pub fn change(&mut self, changes: SubscriptionChanges) {
         for number in changes.remove {
@@ -120,7 +111,7 @@ impl Publisher {
         {
             let is_served = match &query {
                 Query::Acl(_) => true,
-                _ => !self.is_for_tokens_only && (self.shares_rows || !query.is_confirmed_view()),
+                _ => !self.is_for_tokens_only,
             };
             if !is_served || !query.is_view() || self.views.len() >= MAX_VIEWS {
                 if self.refused.len() < MAX_VIEWS {
@@ -333,12 +324,7 @@ impl Publisher {
             return Ok(None);
         }
 
-        let verdict = if self.shares_rows {
-            view.stamped_update(&result, &self.held)
-        } else {
-            view.plain_update(&result)
-        };
-        let verdict = verdict.ok_or(NotServed)?;
+        let verdict = view.stamped_update(&result, &self.held).ok_or(NotServed)?;
 
         self.held.forget(number, view);
         view.last = LastSent::Sent(result.version, result.stamp);
@@ -395,16 +381,6 @@ impl PublishedQuery {
             None => RowsUpdate::Delta(self.delta_to(version, version.answer.marks)?),
         };
         Some(ViewState::Stamped(result.stamp, rows))
-    }
-
-    /// The update for an agent of 0.5.0 or earlier.
-    fn plain_update(&self, result: &ViewResult) -> Option<ViewState> {
-        let delta = self.delta_to(&result.version, result.stamp.marks)?;
-
-        Some(match result.stamp.hidden {
-            HiddenRows::None => ViewState::Changed(delta),
-            HiddenRows::OnlyFailing | HiddenRows::Some => ViewState::Filtered(delta),
-        })
     }
 
     /// The encoded delta to the rows of `version`, with `marks`.

@@ -467,14 +467,9 @@ impl SubscribedViews {
         };
 
         let (answer, stamp) = match verdict {
-            ViewState::Changed(delta) => (apply(&delta)?, None),
-            ViewState::Filtered(delta) => (
-                Answer {
-                    filtered: true,
-                    ..apply(&delta)?
-                },
-                None,
-            ),
+            ViewState::Changed(_) | ViewState::Filtered(_) => {
+                return Err(MalformedUpdate("it has no stamp").to_string());
+            }
             ViewState::Stamped(stamp, update) => {
                 let rows = match update {
                     RowsUpdate::Delta(delta) => apply(&delta)?.rows,
@@ -500,7 +495,7 @@ impl SubscribedViews {
                         rows,
                         filtered,
                     },
-                    Some(stamp),
+                    stamp,
                 )
             }
             ViewState::Refused => {
@@ -517,7 +512,7 @@ impl SubscribedViews {
         query: Query,
         id: ViewId,
         mut answer: Answer,
-        stamp: Option<ViewStamp>,
+        stamp: ViewStamp,
     ) -> Result<(), String> {
         if matches!(*answer.rows, Rows::Grant(Ok(_)))
             && let Rows::Grant(Ok(grant)) = &mut *answer.rows
@@ -540,7 +535,7 @@ impl SubscribedViews {
             id,
             updates: view.copy.as_ref().map_or(0, |copy| copy.updates) + 1,
             answer: Answer::clone(&answer),
-            stamp: stamp.ok_or("the update of a confirmed view has no stamp")?,
+            stamp,
         });
         view.copy = Some(copy.clone());
         if !self.is_lagging {
@@ -800,7 +795,6 @@ impl Machine for SubscribedViews {
             SubscriberInput::Move => self.move_on(now),
             SubscriberInput::Woke => self.wake(now),
             SubscriberInput::Release(query) => self.release(&query),
-            SubscriberInput::Unsupported(number) => self.refuse(now, number),
         }
     }
 

@@ -3,6 +3,7 @@
 mod confirmed;
 mod world;
 
+use super::RowsUpdate;
 use super::wire::ViewUpdate;
 use crate::access::{AccessContext, Unprotected};
 use crate::subscriptions::delta::{Delta, HeldRows};
@@ -27,7 +28,8 @@ fn delta_bytes(found: &crate::subscriptions::PublishedChange, number: u64) -> Op
         .iter()
         .find(|news| news.number == number)
         .map(|news| match &news.verdict {
-            ViewState::Changed(delta) | ViewState::Filtered(delta) => delta.len(),
+            ViewState::Stamped(_, RowsUpdate::Delta(delta)) => delta.len(),
+            ViewState::Stamped(..) => 0,
             other => panic!("view {number} got {other:?}"),
         })
 }
@@ -107,7 +109,7 @@ fn a_change_of_a_large_view_visits_few_rows_at_both_ends() {
         let found = publisher
             .touch_all()
             .look(&mut answers, index, &state, &Unprotected);
-        let ViewState::Changed(delta) = &found.news[0].verdict else {
+        let ViewState::Stamped(_, RowsUpdate::Delta(delta)) = &found.news[0].verdict else {
             panic!("{found:?}")
         };
         let answer = Delta::decode(delta).unwrap().apply(copy.as_ref()).unwrap();
@@ -186,8 +188,10 @@ fn everyone_who_has_the_same_is_sent_the_same_bytes() {
                     .news
             })
             .collect();
-        let [ViewState::Changed(one), ViewState::Changed(other)] =
-            [&sent[0][0].verdict, &sent[1][0].verdict]
+        let [
+            ViewState::Stamped(_, RowsUpdate::Delta(one)),
+            ViewState::Stamped(_, RowsUpdate::Delta(other)),
+        ] = [&sent[0][0].verdict, &sent[1][0].verdict]
         else {
             panic!("{sent:?}")
         };

@@ -138,13 +138,13 @@ pub struct ViewUpdate {
 /// The content of an update.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ViewState {
-    /// An encoded [`Delta`](super::Delta), shared by all subscribers with the same base.
+    /// Never sent. It keeps the numbers of the later variants.
     Changed(#[serde(with = "octets")] Bytes),
     /// Rejected: too many views, or not a valid view.
     Refused,
-    /// Like `Changed`, with rows filtered out by ACLs.
+    /// Never sent, like `Changed`.
     Filtered(#[serde(with = "octets")] Bytes),
-    /// Replaces `Changed` and `Filtered` in a subscription whose views share their rows.
+    /// The view's new indexes, and how its rows have changed.
     Stamped(ViewStamp, RowsUpdate),
     /// About no single view: this server learns of changes late or not at all, so blocking queries must not wait on its
     /// confirmed views. Every batch says so for as long as it holds.

@@ -212,7 +212,7 @@ async fn request_pre_vote<R: Runtime, P: PeerCalls>(
 /// teaches the candidate that term. Without this, servers with the best logs but low terms could
 /// never win.
 fn counts_as_granted<R: Runtime>(request: &VoteRequest<R>, reply: &VoteReply<R>) -> bool {
-    // Only servers that have applied a recovery's file elect its first leader. One of release 0.4.0 would without it.
+    // Only servers that have applied a recovery's file elect its first leader.
     let candidate = LogPosition::of::<R>(&request.vote, request.last_log_id);
     let voter = LogPosition::of::<R>(&reply.vote, reply.last_log_id);
     if candidate.is_between_epochs() && !voter.is_between_epochs() {

@@ -177,9 +177,8 @@ impl<R: Runtime> Raft<R> {
             return;
         }
 
-        // A leader of an older release refuses, and would do so again.
         let asked = self.ask::<()>(leader.id, IntegrityRequest::Compare).await;
-        if matches!(asked, Err(PeerError::Unreachable(_) | PeerError::Silent(_))) {
+        if asked.is_err() {
             self.0.integrity.notes().is_announced = false;
         }
     }

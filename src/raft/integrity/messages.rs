@@ -1,4 +1,4 @@
-//! The requests and replies of [`INTEGRITY`](crate::method::INTEGRITY). Releases up to 0.3.0 refuse that method.
+//! The requests and replies of [`INTEGRITY`](crate::method::INTEGRITY).
 
 use super::outline::{LogOutline, LogPoint};
 use crate::types::{Membership, Server};

@@ -33,7 +33,7 @@ const NOTICE_INTERVAL: Duration = Duration::from_secs(15);
 /// The pause before a snapshot that could not be fetched is tried again.
 const SNAPSHOT_PAUSE: Duration = Duration::from_secs(3);
 
-/// Unlike the text of release 0.4.0, it does not make the caller take this server for an older one.
+/// How a server without a log refuses an RPC.
 const REBUILDING: &str = "this server is rebuilding its log";
 
 /// Whom a server counts as having voted for if that vote is lost.
@@ -224,7 +224,7 @@ impl<R: Runtime> LogRebuild<R> {
             if is_notice_due {
                 tracing::warn!(
                     servers_answering = found.reports.len(),
-                    "this server cannot start yet: {obstacle}. Start the other servers, with release 0.4.0 or later. If that is impossible, keep every data_dir and see 'muster operator raft salvage'"
+                    "this server cannot start yet: {obstacle}. Start the other servers. If that is impossible, keep every data_dir and see 'muster operator raft salvage'"
                 );
             }
             sleep::<R>(RETRY_PAUSE).await;

@@ -23,15 +23,9 @@ impl<R: Runtime> Integrity<R> {
         last: LogId<R>,
     ) -> Result<(), PeerError> {
         let last = LogPoint::of::<R>(last);
-        match self
-            .peers
-            .ask((follower, addr), IntegrityRequest::LostEntries(last))
-            .await
-        {
-            // An older release refuses the request, and must catch up all the same.
-            Ok(()) | Err(PeerError::Refused(_)) => {}
-            Err(error) => return Err(error),
-        }
+        self.peers
+            .ask::<()>((follower, addr), IntegrityRequest::LostEntries(last))
+            .await?;
 
         tracing::warn!(server = %follower, "a follower has lost its log up to {last}, which it had acknowledged: sending it again");
         let mut notes = self.notes();

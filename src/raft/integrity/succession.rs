@@ -8,7 +8,6 @@ use super::comparison::POLL_INTERVAL;
 use super::messages::IntegrityRequest;
 use crate::election::pause_after_transfer;
 use crate::handle::{Raft, RaftInner};
-use crate::network::PeerError;
 use futures_util::future::join_all;
 use muster_model::NodeId;
 use muster_runtime::{Runtime, sleep, timeout};
@@ -46,12 +45,7 @@ impl<R: Runtime> Raft<R> {
     async fn poll_quarantine(&self, follower: NodeId) -> Option<bool> {
         let request = self.ask::<bool>(follower, IntegrityRequest::IsQuarantined);
         let reply = timeout::<R, _>(self.transfer_timeout(), request).await;
-
-        let has_replicated = self
-            .peers()
-            .get(&follower)
-            .is_some_and(|it| it.matched.is_some());
-        let is_quarantined = read_quarantine(reply.ok()?, has_replicated)?;
+        let is_quarantined = reply.ok()?.ok()?;
 
         if is_quarantined {
             self.0.integrity.notes().quarantined.insert(follower);
@@ -86,33 +80,5 @@ impl<R: Runtime> Raft<R> {
             }
             candidates.remove(&candidate);
         }
-    }
-}
-
-/// What a follower's reply says about its quarantine, if anything.
-fn read_quarantine(reply: Result<bool, PeerError>, has_replicated: bool) -> Option<bool> {
-    match reply {
-        Ok(is_quarantined) => Some(is_quarantined),
-        // An older release refuses, and has no quarantine. Replicated entries show that it is running Raft.
-        Err(PeerError::Refused(_)) if has_replicated => Some(false),
-        Err(_) => None,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::{PeerError, read_quarantine};
-
-    #[test]
-    fn a_follower_of_an_older_release_may_succeed_a_quarantined_leader_once_it_replicates() {
-        let refused = || Err(PeerError::Refused("method 6 is unknown".to_owned()));
-        assert_eq!(read_quarantine(refused(), true), Some(false));
-        assert_eq!(read_quarantine(refused(), false), None);
-
-        assert_eq!(
-            read_quarantine(Err(PeerError::Silent(String::new())), true),
-            None
-        );
-        assert_eq!(read_quarantine(Ok(true), true), Some(true));
     }
 }

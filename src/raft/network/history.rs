@@ -1,7 +1,7 @@
 //! Names the caller's history in Raft's RPCs, and keeps a superseded leader's RPCs from leaving.
 //!
 //! An RPC of a recovered cluster travels inside one of [`IN_HISTORY`](method::IN_HISTORY). A cluster that was never
-//! recovered sends plain ones, and so does any server to a release that refuses that method.
+//! recovered sends plain ones.
 
 use super::{PeerCalls, PeerError};
 use crate::integrity::ReplicaDriver;
@@ -11,23 +11,12 @@ use bytes::Bytes;
 use muster_model::{Instant, NodeId, RaftHistory, codec};
 use muster_rpc::Method;
 use muster_runtime::Runtime;
-use std::collections::BTreeMap;
 use std::marker::PhantomData;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 const VERSION: u8 = 1;
-
-/// How long a server that has refused the method gets plain RPCs. It may be upgraded at any time.
-const OLDER_RELEASE_TTL: Duration = Duration::from_secs(5);
-
-/// The texts with which releases up to 0.4.0 refuse it, while running and while repairing their log.
-const OLDER_RELEASE_REFUSALS: [&str; 3] = [
-    "is unknown to this release",
-    "is not one of Raft's",
-    "this server is repairing its log",
-];
 
 /// An RPC, and the history that its caller has named.
 pub(crate) struct HistoryCall {
@@ -82,8 +71,6 @@ pub(crate) enum HistorySource<R: Runtime> {
 pub(crate) struct HistoryPeers<R: Runtime, P> {
     transport: P,
     source: HistorySource<R>,
-    /// Until when each server counts as one of an older release.
-    older: Arc<Mutex<BTreeMap<SocketAddr, Instant>>>,
     runtime: PhantomData<R>,
 }
 
@@ -92,15 +79,8 @@ impl<R: Runtime, P: PeerCalls> HistoryPeers<R, P> {
         HistoryPeers {
             transport,
             source,
-            older: Arc::default(),
             runtime: PhantomData,
         }
-    }
-
-    fn older(&self) -> MutexGuard<'_, BTreeMap<SocketAddr, Instant>> {
-        let mut older = self.older.lock().expect("no panic while held");
-        older.retain(|_, until| R::now() < *until);
-        older
     }
 
     /// The history to name in an RPC of `method`, if any.
@@ -116,34 +96,19 @@ impl<R: Runtime, P: PeerCalls> HistoryPeers<R, P> {
         }
     }
 
-    /// Sends an RPC with its history through `send`. It is sent again without, if the server is of an older release.
+    /// Sends an RPC with its history through `send`.
     async fn call_through<F: Future<Output = Result<Bytes, PeerError>>>(
         &self,
-        known: SocketAddr,
         method: Method,
         body: Bytes,
-        send: impl Fn(Method, Bytes) -> F,
+        send: impl FnOnce(Method, Bytes) -> F,
     ) -> Result<Bytes, PeerError> {
-        let mut response = None;
-        if let Some(history) = self.history_for(method)?
-            && !self.older().contains_key(&known)
-        {
-            // Boxed, so that the futures of a cluster without recoveries stay small.
-            let wrapped = wrap(&history, method, &body);
-            response = Some(Box::pin(send(method::IN_HISTORY, wrapped)).await);
-        }
-
-        if let Some(Err(PeerError::Refused(text))) = &response
-            && OLDER_RELEASE_REFUSALS.iter().any(|it| text.contains(it))
-        {
-            self.older().insert(known, R::now() + OLDER_RELEASE_TTL);
-            response = None;
-        }
-
-        let response = match response {
-            Some(response) => response,
-            None => send(method, body).await,
+        let sending = match self.history_for(method)? {
+            Some(history) => send(method::IN_HISTORY, wrap(&history, method, &body)),
+            None => send(method, body),
         };
+
+        let response = sending.await;
         self.learn_from(&response);
         response
     }
@@ -169,7 +134,7 @@ impl<R: Runtime, P: PeerCalls> PeerCalls for HistoryPeers<R, P> {
         time_limit: Duration,
     ) -> Result<Bytes, PeerError> {
         let send = |method, body| self.transport.call(to, known, method, body, time_limit);
-        self.call_through(known, method, body, send).await
+        self.call_through(method, body, send).await
     }
 
     async fn call_in_order(
@@ -182,7 +147,7 @@ impl<R: Runtime, P: PeerCalls> PeerCalls for HistoryPeers<R, P> {
     ) -> Result<Bytes, PeerError> {
         let transport = &self.transport;
         let send = |method, body| transport.call_in_order(to, known, method, body, time_limit);
-        self.call_through(known, method, body, send).await
+        self.call_through(method, body, send).await
     }
 
     fn urgent(&self) -> HistoryPeers<R, P> {

@@ -127,7 +127,7 @@ pub(crate) enum CallKind {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct PeerCall<'a> {
     pub kind: CallKind,
-    /// `None` from a server that has had no recovery, or is of an older release.
+    /// `None` from a server that has had no recovery.
     pub history: Option<&'a RaftHistory>,
 }
 
@@ -260,8 +260,7 @@ impl Replica {
 
     /// The history to name in gossip, which fences its ancestors.
     ///
-    /// A pending recovery must fence nobody. But once another server names its epoch, silence protects nobody, and
-    /// release 0.4.0 would reject this server for it.
+    /// A pending recovery must fence nobody. But once another server names its epoch, silence protects nobody.
     pub(crate) fn announced_history(&self, own: LogPosition, knows_leader: bool) -> RaftHistory {
         let is_secret = !knows_leader && !self.is_recovery_announced;
         if is_secret {

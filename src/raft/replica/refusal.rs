@@ -32,7 +32,7 @@ pub(crate) enum ReplicaRefusal {
     StaleVoters,
 }
 
-/// The caller's epoch and the one that has superseded it, if `refusal` says so. Release 0.4.0 uses the same words.
+/// The caller's epoch and the one that has superseded it, if `refusal` says so.
 pub(crate) fn epochs_in(refusal: &str) -> Option<(u64, u64)> {
     let (_, rest) = refusal.split_once("whose log is of epoch ")?;
     let (epoch, rest) = rest.split_once(" and not ")?;

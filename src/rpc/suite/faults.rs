@@ -1,12 +1,10 @@
 //! RPCs to peers that crash, hang or restart.
 
-use super::{
-    ECHO, Frame, FrameKind, FrameStream, GATED, LONG, Server, counted, hello, pool, soon,
-    spawn_call,
-};
+use super::{ECHO, GATED, LONG, Server, counted, hello, pool, soon, spawn_call};
 use crate::{CallError, Cause, RpcLimits};
 use bytes::Bytes;
 use muster_runtime::{Runtime, TcpListener, sleep};
+use muster_tls::MaybeTls;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
@@ -47,15 +45,7 @@ pub async fn a_dead_peer_leaves_the_outcome_unknown<R: Runtime>(host: IpAddr) {
 /// Accepts one connection, sends its hello, and then nothing.
 async fn mute<R: Runtime>(listener: R::TcpListener) {
     let (stream, _) = listener.accept().await.expect("somebody connects");
-    let mut wire = FrameStream::new(stream, 1 << 20);
-    wire.receive().await.expect("a hello comes");
-    wire.send(&Frame::plain(
-        FrameKind::Hello,
-        0,
-        hello("dc1", "mute").encode(),
-    ))
-    .await
-    .expect("the caller is there");
+    let wire = super::greeted::<R, _>(MaybeTls::Plain(stream), &hello("dc1", "mute")).await;
     super::read_to_end(wire).await;
 }
 

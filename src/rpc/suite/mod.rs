@@ -33,6 +33,7 @@ pub use progress::{
     a_stopping_server_tells_which_calls_it_began,
 };
 
+use super::checksum::checked_hello;
 use super::frame::{Frame, FrameKind};
 use super::wire::FrameStream;
 use super::{
@@ -42,6 +43,7 @@ use super::{
 use bytes::Bytes;
 use muster_model::{Datacenter, NodeName};
 use muster_runtime::{Runtime, TcpListener, sleep, timeout, watch};
+use muster_tls::MaybeTls;
 use std::future::Future;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex};
@@ -252,19 +254,24 @@ fn spawn_call<R: Runtime>(
 }
 
 /// A raw connection that has completed the hello.
-async fn met<R: Runtime>(to: SocketAddr) -> FrameStream<R::TcpStream> {
-    let mut wire = FrameStream::new(R::tcp_connect(to).await.expect("it listens"), 8 << 20);
-    wire.send(&Frame::plain(
-        FrameKind::Hello,
-        0,
-        hello("dc1", "raw").encode(),
-    ))
-    .await
-    .expect("it listens");
-    assert_eq!(
-        wire.receive().await.expect("a hello comes back").kind,
-        FrameKind::Hello
-    );
+async fn met<R: Runtime>(to: SocketAddr) -> FrameStream<MaybeTls<R::TcpStream>> {
+    let stream = R::tcp_connect(to).await.expect("it listens");
+    greeted::<R, _>(MaybeTls::Plain(stream), &hello("dc1", "raw")).await
+}
+
+/// Exchanges hellos on either end of a raw connection.
+pub(super) async fn greeted<R: Runtime, S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin>(
+    stream: MaybeTls<S>,
+    own: &Hello,
+) -> FrameStream<MaybeTls<S>> {
+    let mut wire = FrameStream::new(stream, 8 << 20);
+    wire.send(&checked_hello(own.encode()))
+        .await
+        .expect("the peer is there");
+
+    let first = wire.receive().await.expect("a hello comes");
+    assert_eq!(first.kind, FrameKind::Hello);
+    wire.end_handshake(R::now);
     wire
 }
 

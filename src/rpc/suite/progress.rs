@@ -4,9 +4,11 @@ use super::{
     ECHO, Frame, FrameKind, FrameStream, GATED, LONG, SWELL, Server, TURN, hello, met, pool, soon,
     spawn_call,
 };
+use crate::checksum::{checked_hello, checksums};
 use crate::{CallError, CallTimeout, Cause, RpcLimits, ServerStatus};
 use bytes::Bytes;
 use muster_runtime::{Runtime, TcpListener, sleep};
+use muster_tls::MaybeTls;
 use std::future::poll_fn;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -49,7 +51,7 @@ pub async fn ordered_calls_are_not_overtaken<R: Runtime>(host: IpAddr) {
     }
 }
 
-/// A server sends keepalives while a request is still arriving, which is all that an older client relies on.
+/// A server sends keepalives while a request is still arriving.
 pub async fn a_request_on_its_way_is_answered_with_signs_of_life<R: Runtime>(host: IpAddr) {
     let server = Server::<R>::start(
         host,
@@ -60,7 +62,7 @@ pub async fn a_request_on_its_way_is_answered_with_signs_of_life<R: Runtime>(hos
     )
     .await;
     let mut stream = R::tcp_connect(server.addr).await.expect("it listens");
-    let greeting = Frame::plain(FrameKind::Hello, 0, hello("dc1", "raw").encode());
+    let greeting = checked_hello(hello("dc1", "raw").encode());
     let request = Frame {
         kind: FrameKind::Request,
         method: ECHO,
@@ -68,12 +70,24 @@ pub async fn a_request_on_its_way_is_answered_with_signs_of_life<R: Runtime>(hos
         patience: 9_000,
         body: vec![0; 100].into(),
     };
+    let sums = checksums(&request.header(), &request.body);
     stream
-        .write_all(&[&greeting.header()[..], &greeting.body, &request.header()].concat())
+        .write_all(
+            &[
+                &greeting.header()[..],
+                &greeting.body,
+                &sums,
+                &request.header(),
+            ]
+            .concat(),
+        )
         .await
         .expect("the server reads");
-    let mut wire = FrameStream::new(stream, 1 << 10);
-    for kind in [FrameKind::Hello, FrameKind::Alive, FrameKind::Alive] {
+
+    let mut wire = FrameStream::new(MaybeTls::Plain(stream), 1 << 10);
+    wire.receive().await.expect("a hello comes");
+    wire.end_handshake(R::now);
+    for kind in [FrameKind::Alive, FrameKind::Alive] {
         assert_eq!(
             soon::<R, _>("a frame", wire.receive())
                 .await
@@ -133,17 +147,8 @@ pub async fn a_short_silence_fails_only_calls_that_can_go_elsewhere<R: Runtime>(
     let call =
         |limit: fn(Duration) -> CallTimeout| pool.call_with(addr, ECHO, Bytes::new(), limit(LONG));
     let peer = async {
-        let mut wire = FrameStream::new(
-            listener.accept().await.expect("somebody connects").0,
-            1 << 10,
-        );
-        wire.send(&Frame::plain(
-            FrameKind::Hello,
-            0,
-            hello("dc1", "slow").encode(),
-        ))
-        .await
-        .expect("the caller is there");
+        let (stream, _) = listener.accept().await.expect("somebody connects");
+        let mut wire = super::greeted::<R, _>(MaybeTls::Plain(stream), &hello("dc1", "slow")).await;
         while wire.receive().await.expect("the caller is there").kind != FrameKind::Cancel {}
         assert!(pool.is_unresponsive(addr));
         assert_eq!(

@@ -1,5 +1,6 @@
 //! The archive's `meta.json`.
 
+use muster_model::simulation::announced_format;
 use muster_model::{FormatLevel, Index};
 use serde::{Deserialize, Serialize};
 
@@ -115,7 +116,7 @@ fn known(format: &str) -> Option<FormatLevel> {
     version
         .checked_sub(1)
         .map(FormatLevel::new)
-        .filter(|level| *level <= FormatLevel::NEWEST)
+        .filter(|level| *level <= announced_format())
 }
 
 #[cfg(test)]

@@ -110,7 +110,7 @@ impl Agent {
     }
 
     /// Whether the response for `path` contains this text as a string.
-    fn has(&self, path: &str, string: &str) -> bool {
+    pub(in crate::process) fn has(&self, path: &str, string: &str) -> bool {
         text(&self.ask(ROOT, &format!("GET {path}"), "").body).contains(&format!("\"{string}\""))
     }
 

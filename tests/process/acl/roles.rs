@@ -1,7 +1,6 @@
 //! Names that follow a lock, tag checks, edits and preferences, through a client agent with tokens.
 
 use super::{Agent, ROOT, Site, client, secure, server, string, text};
-use crate::process::mixed::old_binary;
 use serde_json::{Value, json};
 use std::fs;
 
@@ -200,34 +199,4 @@ fn all_work_in_a_secure_cluster_and_a_lock_needs_its_quorum() {
 
     let stale = |line: &str| agents[3].ask(&root, &format!("{line}?stale"), "").status;
     assert_eq!(["GET /v1/kv/leader/db", PRIMARY].map(stale), [200, 500]);
-}
-
-#[test]
-#[ignore = "long tier"]
-fn the_old_release_sees_edits_but_neither_tag_checks_nor_their_tags() {
-    let Some(old) = old_binary() else { return };
-    let site = Site::new("roles-rollback");
-
-    // An older server keeps the cluster at a format level that every release reads.
-    let mut server = site.agent(1, &["-server", "-bootstrap-expect=1"]);
-    server.program = old.clone();
-    server.start();
-    let mut agent = client(&site, 2, &["-retry-interval=1s"]);
-
-    agent.register_db("");
-    agent.must("", "PUT /v1/agent/check/pass/lag", &Value::Null);
-    agent.prints("", "services update -add-tag=new db", &[]);
-    agent.await_tags("", &["own", "new", "replica"]);
-
-    let this_release = agent.program.clone();
-    for (program, has_check) in [(old, false), (this_release, true)] {
-        agent.kill();
-        agent.program = program;
-        agent.start();
-        agent.until("it has a leader", || agent.leader().is_some());
-
-        agent.await_tags("", &["own", "new"]);
-        let checks = agent.must("", "GET /v1/agent/checks", &Value::Null);
-        assert_eq!(checks.get("lag").is_some(), has_check, "{checks}");
-    }
 }

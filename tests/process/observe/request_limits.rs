@@ -1,8 +1,6 @@
 //! `limits.request_limits`.
 
-use super::super::mixed::old_binary;
 use super::{Agent, PROMETHEUS, Site, configure, configured, serving, text, value_of};
-use muster_api::RPC_RATE_EXCEEDED;
 
 fn limits(settings: &str) -> String {
     format!("{PROMETHEUS} limits {{ request_limits {{ {settings} }} }}")
@@ -136,31 +134,4 @@ fn a_write_through_a_follower_meets_its_limit_and_then_the_leaders() {
     configure(&site, 2, &format!("{settings} {}", limits(NOTHING)));
     assert_eq!(status(&follower, "PUT", "/v1/agent/reload"), 200);
     assert_limited(&follower, "PUT", 429);
-}
-
-#[test]
-#[ignore = "long tier"]
-fn a_client_agent_of_the_old_release_passes_the_refusal_on_and_syncs() {
-    let Some(old) = old_binary() else {
-        return;
-    };
-    let site = Site::new("request-limits-old");
-    let server = serving(&site, "");
-    server.reload_with(&site, &limits(NOTHING));
-
-    let mut client = joining(&site, &server, "");
-    client.program = old;
-    client.start();
-    client.wait_until("it knows the leader", || client.leader().is_some());
-
-    for (method, status) in [("GET", 429), ("PUT", 503)] {
-        let refused = client.answer_to(method, "/v1/kv/a", "");
-        let body = text(&refused.body);
-
-        // Releases 0.2.0 and 0.3.0 have one status for both limits. 0.1.0 has none, and shows the message.
-        let is_as_documented = refused.status == status && body.starts_with("rate limit exceeded");
-        let is_passed_on = is_as_documented || refused.status == 429 || body == RPC_RATE_EXCEEDED;
-        assert!(is_passed_on, "{method}: {}: {body}", refused.status);
-    }
-    sync_a_check(&client, &server);
 }

@@ -1,7 +1,7 @@
 //! Agents that stand in for the previous release.
 //!
-//! Such an agent runs this build's code, but announces the older format level, speaks the older RPC protocol, and
-//! cannot decode anything newer. E2 requires that it never has to.
+//! Such an agent runs this build's code, but announces that release and its format level, and cannot decode anything
+//! newer. E2 requires that it never has to.
 
 use crate::harness::run::current_plan;
 use madsim::task::NodeId;

@@ -46,8 +46,7 @@ pub(super) fn add_prober(plan: &mut Plan, has_acls: bool) {
 pub(super) fn add_switchovers(plan: &mut Plan, has_acls: bool) {
     let mut rng = Prng::new(plan.seed, "switchovers", 0);
 
-    // The layout of 0.3.0 has no place for a query's lock.
-    if plan.rare.contains(&"older-peer") || !rng.chance(600_000) {
+    if !rng.chance(600_000) {
         return;
     }
 

@@ -489,6 +489,7 @@ impl GossipWorld {
                     event,
                 }),
                 GossipOutput::Conflict(_)
+                | GossipOutput::TurnedAway(_)
                 | GossipOutput::Joined { .. }
                 | GossipOutput::Departed => {}
                 GossipOutput::Asked(_)

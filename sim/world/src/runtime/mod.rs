@@ -26,14 +26,19 @@ pub use task::{JoinError, JoinHandle};
 pub use unix::UnixStream;
 
 use crate::World;
+use muster_config::SocketAccess;
 use muster_model::simulation::if_planted;
 use muster_model::{Instant, Timestamp};
-use muster_runtime::{ProgramOutcome, ProgramSpec, Runtime, UnixConnections};
+use muster_runtime::{
+    CpuSamples, OpenFiles, OutputTail, ProgramEnd, ProgramOutcome, ProgramSpec, Runtime,
+    UnixConnections,
+};
 use std::future::Future;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::time::Duration;
+use tokio::sync::mpsc;
 
 pub(crate) use crate::{collide, takes};
 
@@ -86,6 +91,10 @@ impl Runtime for Sim {
 
         spinning::count_reading(now);
         Instant::from_nanos(reading)
+    }
+
+    fn boot_time_counts_sleep() -> bool {
+        true
     }
 
     fn wall() -> Timestamp {
@@ -154,8 +163,32 @@ impl Runtime for Sim {
         value
     }
 
+    fn cores() -> usize {
+        crate::with(|w| w.resources.cores())
+    }
+
+    fn open_files() -> OpenFiles {
+        crate::with(|w| w.resources.open_files())
+    }
+
+    fn memory_limit() -> Option<u64> {
+        crate::with(|w| w.resources.memory_limit())
+    }
+
+    async fn sample_cpu(_: Duration, _: impl Future<Output = ()> + Send) -> io::Result<CpuSamples> {
+        Err(io::Error::new(
+            io::ErrorKind::Unsupported,
+            "this runtime has no profiler",
+        ))
+    }
+
     async fn udp_bind(addr: SocketAddr) -> io::Result<udp::Socket> {
         udp::bind(addr)
+    }
+
+    // The simulated kernel has no SO_REUSEPORT.
+    async fn udp_bind_shared(addr: SocketAddr, _max: usize) -> io::Result<Vec<udp::Socket>> {
+        Ok(vec![udp::bind(addr)?])
     }
 
     async fn tcp_listen(addr: SocketAddr) -> io::Result<tcp::Listener> {
@@ -167,6 +200,16 @@ impl Runtime for Sim {
             Some(dial) => dial(addr).await,
             None => tcp::connect(addr).await,
         }
+    }
+
+    // A host has one address.
+    async fn tcp_connect_from(_source: IpAddr, addr: SocketAddr) -> io::Result<tcp::Stream> {
+        Sim::tcp_connect(addr).await
+    }
+
+    // Its interface has no name.
+    fn interface_index(_name: &str) -> Option<u32> {
+        None
     }
 
     fn has_address(ip: IpAddr) -> Option<bool> {
@@ -194,12 +237,40 @@ impl Runtime for Sim {
         })))
     }
 
+    // A host has no users.
+    async fn unix_listen_with(
+        path: &Path,
+        _: &SocketAccess,
+    ) -> io::Result<UnixConnections<UnixStream>> {
+        Sim::unix_listen(path).await
+    }
+
     async fn unix_connect(path: &Path) -> io::Result<UnixStream> {
         unix::connect(crate::me(), path)
     }
 
     async fn run_command(command: ProgramSpec) -> io::Result<ProgramOutcome> {
         program::run(command).await
+    }
+
+    // A fake program writes all its output as it exits.
+    async fn stream_command(
+        command: ProgramSpec,
+        output: mpsc::Sender<Vec<u8>>,
+    ) -> io::Result<ProgramEnd> {
+        let outcome = program::run(command).await?;
+        let _nobody_reads = output.send(outcome.output.bytes().to_vec()).await;
+        Ok(outcome.ended)
+    }
+
+    // It writes nothing to stderr.
+    async fn capture_command(command: ProgramSpec) -> io::Result<(ProgramOutcome, OutputTail)> {
+        Ok((program::run(command).await?, OutputTail::new(0)))
+    }
+
+    // The environment is empty, so that no run depends on that of the simulator.
+    fn variable(_name: &str) -> Option<String> {
+        None
     }
 
     async fn read_file(path: &std::path::Path, _: usize) -> std::io::Result<Vec<u8>> {

@@ -1,5 +1,6 @@
 //! UDP: a datagram may silently be lost, duplicated, delayed or reordered.
 
+use crate::resources::SocketDescriptor;
 use crate::runtime::packet_size;
 use crate::{Event, Host, World};
 use bytes::Bytes;
@@ -45,6 +46,7 @@ pub struct Socket {
     host_id: HostId,
     process: u64,
     addr: SocketAddr,
+    descriptor: SocketDescriptor,
 }
 
 /// Binds a socket of the running task's host.
@@ -71,6 +73,7 @@ pub fn bind(addr: SocketAddr) -> io::Result<Socket> {
         );
         w.record(host_id, Entry::plain("udp.bind", u64::from(addr.port()), 0));
         Ok(Socket {
+            descriptor: w.host(host_id).descriptors.open(process),
             host_id,
             process,
             addr,
@@ -106,6 +109,10 @@ pub(super) fn free_address(
 impl UdpSocket for Socket {
     fn local_addr(&self) -> io::Result<SocketAddr> {
         Ok(self.addr)
+    }
+
+    fn descriptor(&self) -> usize {
+        self.descriptor.number
     }
 
     async fn connect(&self, peer: SocketAddr) -> io::Result<()> {
@@ -234,6 +241,8 @@ impl Socket {
 impl Drop for Socket {
     fn drop(&mut self) {
         crate::try_with(|w| {
+            w.host(self.host_id).descriptors.close(self.descriptor);
+
             let mailboxes = &mut w.host(self.host_id).mailboxes;
             if mailboxes
                 .get(&self.addr)

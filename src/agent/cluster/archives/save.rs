@@ -268,8 +268,10 @@ fn parts_from<R: Runtime>(
         }
         drop(parts);
 
-        // A request beyond the end releases the offer. Servers of 0.5.0 wait for one even after the last part.
-        fetch_part(&router, &requester, &holder, offer.id, offer.bytes).await;
+        // The last part releases the offer, and so does a request beyond the end.
+        if offset < offer.bytes {
+            fetch_part(&router, &requester, &holder, offer.id, offer.bytes).await;
+        }
     }));
     stream::poll_fn(move |cx| fetched.poll_recv(cx))
 }

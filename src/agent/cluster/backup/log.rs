@@ -10,7 +10,6 @@ use muster_model::simulation::if_planted;
 use muster_model::{Instant, Timestamp};
 use muster_query::{Query, ReadOptions};
 use muster_raft::{BackupProof, BackupTime, LogStretch};
-use muster_rpc::CallError;
 use muster_runtime::{Runtime, sleep, timeout};
 use muster_state::backup::{BackupFile, append_leader_time};
 use std::io;
@@ -115,27 +114,23 @@ impl<R: Runtime> ContinuousBackup<R> {
 
     async fn leader_time(&self, limit: Duration) -> Option<BackupTime> {
         let leadership = self.raft.leadership();
-        let own = |is_leaders| BackupTime {
-            time: R::wall(),
-            is_leaders,
-        };
         if leadership.is_us() {
-            return Some(own(true));
+            return Some(BackupTime {
+                time: R::wall(),
+                is_leaders: true,
+            });
         }
 
         let leader = leadership.leader?.addr;
         let pool = self.router.rpc_pool();
-        match pool
+        let reply = pool
             .call(leader, wire::LEADER_CLOCK, Bytes::new(), limit)
             .await
-        {
-            Ok(reply) => Some(BackupTime {
-                time: Timestamp::from_unix_nanos(u64::from_le_bytes(reply[..].try_into().ok()?)),
-                is_leaders: true,
-            }),
-            Err(CallError::Refused(text)) if wire::names_unknown_method(&text) => Some(own(false)),
-            Err(_) => None,
-        }
+            .ok()?;
+        Some(BackupTime {
+            time: Timestamp::from_unix_nanos(u64::from_le_bytes(reply[..].try_into().ok()?)),
+            is_leaders: true,
+        })
     }
 
     /// Writes all entries so far. What cannot be written is kept for the next call, and meanwhile the feed fills up.

@@ -39,18 +39,12 @@ impl<R: Runtime> Federation<'_, R> {
             execution,
             mode: options.mode,
         };
-        match self
-            .ask_datacenter(
-                home,
-                CallContext::of_agent(&options.requester),
-                request.into(),
-            )
-            .await
-        {
-            // An older server has no federation.
-            Err(Refusal::NoPath) => Ok(FailoverResult::default()),
-            found => found,
-        }
+        self.ask_datacenter(
+            home,
+            CallContext::of_agent(&options.requester),
+            request.into(),
+        )
+        .await
     }
 
     pub async fn fail_over_here(

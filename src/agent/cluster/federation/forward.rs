@@ -12,7 +12,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use muster_config::AgentTokenKind;
 use muster_model::simulation::if_planted;
-use muster_model::{FormatLevel, Instant, Requester};
+use muster_model::{Instant, Requester};
 use muster_query::{Query, ReadOptions};
 use muster_route::federation::KnownDatacenter;
 use muster_route::{Destination, HoldRestart, Hop, Repeat, RouteRules};
@@ -49,21 +49,8 @@ impl<R: Runtime> RoutedRequest for CallThroughServer<'_, R> {
 
     async fn send(&mut self, hop: Hop, _: Instant) -> AttemptEnd<AgentResponse> {
         let router = self.router;
-        if router
-            .directory()
-            .format_at(hop.addr)
-            .is_some_and(|format| format < FormatLevel::FEDERATION)
-        {
-            return AttemptEnd::refused(Refusal::NoPath);
-        }
-
-        let layout = router.rpc_pool().layout_of(hop.addr);
-        let body = wire::encode_for_datacenter(
-            layout,
-            self.datacenter,
-            self.context.requester,
-            &self.request,
-        );
+        let body =
+            wire::encode_for_datacenter(self.datacenter, self.context.requester, &self.request);
         let call = (wire::AGENT_FOR_DATACENTER, body);
         router
             .ask_encoded(hop.addr, call, &self.request.policy(), self.timeout)
@@ -141,7 +128,7 @@ impl<'a, R: Runtime> Federation<'a, R> {
         let call = RemoteCall {
             datacenter,
             requester: self.abroad(context.requester),
-            request: &|_| request.clone(),
+            request: &|| request.clone(),
             policy,
             delivery: self.delivery_of(&request),
             until: R::now() + timeout,
@@ -232,11 +219,11 @@ impl<'a, R: Runtime> Federation<'a, R> {
             options.min_index,
         );
         loop {
-            let request = &move |format| {
+            let request = &move || {
                 // A blocking query that moves to another server keeps its deadline.
                 let wait = Some(wait_ends.since(R::now()).max(ReadOptions::MIN_WAIT));
                 let (query, options) = (
-                    query.readable_at(|| format),
+                    query.clone(),
                     ReadOptions {
                         mode: options.mode,
                         min_index,
@@ -244,7 +231,7 @@ impl<'a, R: Runtime> Federation<'a, R> {
                         ..ReadOptions::default()
                     },
                 );
-                match min_index > 0 && format >= FormatLevel::SHARED_ANSWERS {
+                match min_index > 0 {
                     true => AgentRequest::ReadOrOffer {
                         query,
                         options,
@@ -257,7 +244,7 @@ impl<'a, R: Runtime> Federation<'a, R> {
                     },
                 }
             };
-            let attempt = request(FormatLevel::FIRST);
+            let attempt = request();
             let policy = attempt.policy();
             let timeout = policy.deadline.remote(config.rpc_hold_timeout);
             let delivery = self.delivery_of(&attempt);
@@ -281,7 +268,7 @@ impl<'a, R: Runtime> Federation<'a, R> {
             };
             let number = offer.number;
             let fetch = RemoteCall {
-                request: &move |_| AgentRequest::OfferedRows(number),
+                request: &move || AgentRequest::OfferedRows(number),
                 delivery: Delivery::Pinned(server),
                 ..call
             };
@@ -304,14 +291,8 @@ impl<'a, R: Runtime> Federation<'a, R> {
 
         let own = self.router.config().datacenter.as_str();
         let context = CallContext::of_agent(&Requester::Anonymous);
-        match self
-            .ask_datacenter(own, context, FederationRequest::Datacenters.into())
+        self.ask_datacenter(own, context, FederationRequest::Datacenters.into())
             .await
-        {
-            // An older server has no federation.
-            Err(Refusal::NoPath) => Ok(Vec::new()),
-            known => known,
-        }
     }
 
     /// Whether rows from `datacenter` are shown with their `wan` addresses.

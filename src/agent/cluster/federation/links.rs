@@ -43,8 +43,8 @@ pub(super) enum Delivery {
 pub(super) struct RemoteCall<'a> {
     pub datacenter: &'a str,
     pub requester: &'a Requester,
-    /// Builds the request for each attempt, given the server's format level.
-    pub request: &'a (dyn Fn(FormatLevel) -> AgentRequest + Sync),
+    /// Builds the request for each attempt.
+    pub request: &'a (dyn Fn() -> AgentRequest + Sync),
     pub policy: RequestPolicy,
     pub delivery: Delivery,
     pub until: Instant,
@@ -153,7 +153,7 @@ impl<R: Runtime> DatacenterLinks<R> {
             if !server.is_fresh {
                 let ping = RemoteCall {
                     requester: &Requester::Anonymous,
-                    request: &|_| AgentRequest::Peers,
+                    request: &|| AgentRequest::Peers,
                     delivery: Delivery::Hedged,
                     ..*call
                 };
@@ -244,9 +244,7 @@ impl<R: Runtime> DatacenterLinks<R> {
         server: RouteChoice,
     ) -> Result<(SocketAddr, AgentResponse), CallMiss> {
         let (datacenter, addr, sent) = (call.datacenter, server.addr, R::now());
-        let pool = self.pools.load().get(datacenter).cloned();
-        let layout = pool.map_or(FormatLevel::FIRST, |pool| pool.layout_of(addr));
-        let (method, body) = encode(call, server.format, layout).map_err(CallMiss::NotTaken)?;
+        let (method, body) = encode(call, server.format).map_err(CallMiss::NotTaken)?;
         let found_failed = async {
             let mut failures = self.failures.subscribe();
             // The servers behind a partition fail together. An RPC that has just moved to the next one must learn of
@@ -279,10 +277,7 @@ impl<R: Runtime> DatacenterLinks<R> {
             () = self.left_behind(datacenter, addr, call.delivery == Delivery::InTurn) => return Err(CallMiss::NotTaken(Refusal::NotLeader(None))),
         };
         let text = |why: &dyn std::fmt::Display| {
-            format!(
-                "rpc error making call: server {addr}{}{datacenter}: {why}",
-                wire::OF_DATACENTER
-            )
+            format!("rpc error making call: server {addr} of datacenter {datacenter}: {why}")
         };
         match reply.map(|body| wire::decode_response(&body)) {
             Ok(Ok(AgentResponse::Refused(Refusal::NotLeader(_)))) => {
@@ -398,7 +393,7 @@ impl<R: Runtime> DatacenterLinks<R> {
     }
 
     async fn ping(&self, server: WanServer) {
-        let (sent, body) = (R::now(), wire::encode_peers_request());
+        let (sent, body) = (R::now(), wire::encode_request(&wire::AgentRequest::Peers));
         let limit = CallTimeout::Fixed(RpcLimits::default().silence + PING_MARGIN);
         let reply = self
             .send(
@@ -438,13 +433,9 @@ impl<R: Runtime> DatacenterLinks<R> {
     }
 }
 
-/// Encodes `call` for a server that announces `format`, and whose connection reads `layout`.
-fn encode(
-    call: &RemoteCall<'_>,
-    format: FormatLevel,
-    layout: FormatLevel,
-) -> Result<(Method, Bytes), Refusal> {
-    let request = (call.request)(format);
+/// Encodes `call` for a server that announces `format`.
+fn encode(call: &RemoteCall<'_>, format: FormatLevel) -> Result<(Method, Bytes), Refusal> {
+    let request = (call.request)();
     if request.needs() > format {
         let (needed, datacenter) = (request.needs(), call.datacenter);
         return Err(Refusal::Refused(format!(
@@ -452,13 +443,11 @@ fn encode(
         )));
     }
     Ok(match call.requester {
-        Requester::Token(_) if format >= FormatLevel::ACL => (
+        Requester::Token(_) => (
             wire::AGENT_WITH_TOKEN,
-            wire::encode_with_token(layout, call.requester, &request),
+            wire::encode_with_token(call.requester, &request),
         ),
-        Requester::Token(_) | Requester::Anonymous | Requester::Server => {
-            (wire::AGENT, wire::encode_request(layout, &request))
-        }
+        Requester::Anonymous | Requester::Server => (wire::AGENT, wire::encode_request(&request)),
     })
 }
 

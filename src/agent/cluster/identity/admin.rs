@@ -14,8 +14,8 @@ use muster_api::identity::{
 use muster_config::{Config, IdentityMode};
 use muster_gossip::{Member, MemberStatus};
 use muster_model::{
-    AclId, FormatLevel, JoinToken, NodeId, NodeName, NodeRole, Requester, Timestamp, TrustBundle,
-    sha256, short_id,
+    AclId, JoinToken, NodeId, NodeName, NodeRole, Requester, Timestamp, TrustBundle, sha256,
+    short_id,
 };
 use muster_raft::Raft;
 use muster_route::admission::WriteSource;
@@ -232,9 +232,7 @@ impl<'a, R: Runtime> CaAdmin<'a, R> {
 
     /// Whether this datacenter is about to get a CA. The first leader stores it once every server can read it.
     fn awaits_ca(self, raft: &Raft<R>) -> bool {
-        self.router.config().tls.accepts_enrollment
-            && self.router.directory().format() >= FormatLevel::IDENTITY
-            && raft.view().state.identity().ca().is_none()
+        self.router.config().tls.accepts_enrollment && raft.view().state.identity().ca().is_none()
     }
 
     /// `had_seat` says whether the node of a revocation has just been removed from Raft.

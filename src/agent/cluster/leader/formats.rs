@@ -9,6 +9,7 @@ use super::duties::TermDuties;
 use super::term::LeaderTerm;
 use muster_leader::autopilot::ClusterSnapshot;
 use muster_leader::reconcile::SERVERS;
+use muster_model::simulation::announced_format;
 use muster_model::simulation::{if_planted, reached, takes_rare_turn};
 use muster_model::{FormatLevel, Instant, NodeId};
 use muster_raft::ProposeError;
@@ -105,8 +106,7 @@ impl<R: Runtime> TermDuties<'_, R> {
             }
             if_planted!("single-first-raise" => return);
 
-            let is_pending =
-                is_unused(&self.leader.raft.view().state) && !self.snapshot().has_first_release();
+            let is_pending = is_unused(&self.leader.raft.view().state);
             if !is_pending || term.is_over() || R::now() >= deadline {
                 return;
             }
@@ -125,6 +125,7 @@ impl<R: Runtime> TermDuties<'_, R> {
             return;
         }
         reached("finalized-upgrade", active >= FormatLevel::LAST_IMMEDIATE);
+        reached("next-level", level > FormatLevel::NEWEST);
 
         self.set_proposed(level);
         match self.leader.raft.propose(Command::RaiseFormat(level)).await {
@@ -157,13 +158,12 @@ impl<R: Runtime> TermDuties<'_, R> {
             .finalize_until
             .is_some_and(|deadline| R::now() < deadline);
         if is_requested || is_due {
-            return FormatLevel::NEWEST;
+            return announced_format();
         }
 
         // A new cluster starts as its oldest release would. Of one that is gone, only the fact may be known.
-        let lowest = formats.lowest_met.unwrap_or(FormatLevel::NEWEST);
-        let is_oldest_known =
-            lowest < FormatLevel::NEWEST || !has_met_older.load(Ordering::Relaxed);
+        let lowest = formats.lowest_met.unwrap_or(announced_format());
+        let is_oldest_known = lowest < announced_format() || !has_met_older.load(Ordering::Relaxed);
         if formats.is_new_cluster && is_oldest_known {
             lowest.max(FormatLevel::LAST_IMMEDIATE)
         } else {

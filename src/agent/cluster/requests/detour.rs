@@ -228,7 +228,7 @@ impl<R: Runtime> ServerFailover<'_, R> {
         }
 
         let (request, limit) = (
-            wire::encode_peers_request(),
+            wire::encode_request(&wire::AgentRequest::Peers),
             self.router.rpc_pool.limits().dial,
         );
         let _ = self
@@ -277,7 +277,7 @@ impl<R: Runtime> ServerFailover<'_, R> {
             let call = self.router.rpc_pool.call(
                 server,
                 wire::AGENT,
-                wire::encode_peers_request(),
+                wire::encode_request(&wire::AgentRequest::Peers),
                 self.router.rpc_pool.limits().silence,
             );
             let has_leader = matches!(wire::decode_response(&call.await.ok()?), Ok(AgentResponse::Peers(peers)) if peers.leader.is_some());

@@ -72,10 +72,8 @@ impl<R: Runtime> Reads<'_, R> {
         if raft.leadership().is_us() || raft.is_lagging() {
             return false;
         }
-        // The level rules out an older leader in later terms too, whose own reads could fall behind a follower's. A
-        // server without a replica of the ACLs caches tokens, and only the leader's cache sees every change.
-        let state = &raft.view().state;
-        state.format() >= FormatLevel::FOLLOWER_READS && !self.router.access().lacks_replica(state)
+        // A server without a replica of the ACLs caches tokens, and only the leader's cache sees every change.
+        !self.router.access().lacks_replica(&raft.view().state)
     }
 
     /// Whether this follower has now applied every write that was acknowledged or read before this call.

@@ -241,10 +241,12 @@ impl<R: Runtime> QuorumWatch<'_, R> {
     }
 
     async fn is_answering(self, addr: SocketAddr) -> bool {
-        let call =
-            self.router
-                .rpc_pool
-                .call(addr, wire::AGENT, wire::encode_peers_request(), TIMEOUT);
+        let call = self.router.rpc_pool.call(
+            addr,
+            wire::AGENT,
+            wire::encode_request(&wire::AgentRequest::Peers),
+            TIMEOUT,
+        );
         matches!(timeout::<R, _>(TIMEOUT, call).await, Ok(Ok(_)))
     }
 }
@@ -278,10 +280,9 @@ mod tests {
                     .0
                     .map(Bytes::from)
                     .ok_or_else(|| "unknown method".to_owned()),
-                _ => Ok(wire::encode_response(
-                    muster_model::FormatLevel::FIRST,
-                    &wire::AgentResponse::Peers(wire::RaftPeers::default()),
-                )),
+                _ => Ok(wire::encode_response(&wire::AgentResponse::Peers(
+                    wire::RaftPeers::default(),
+                ))),
             }
         }
     }

@@ -14,8 +14,8 @@ use crate::wire::{AgentRequest, AgentResponse, Answered, Refusal, Relay};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use muster_api::read::{ReadMode, ReadOptions};
+use muster_model::Instant;
 use muster_model::simulation::is_planted;
-use muster_model::{FormatLevel, Instant};
 use muster_query::subscriptions::{ConfirmationRequest, ViewConfirmation};
 use muster_query::{Query, ReadSource};
 use muster_raft::Raft;
@@ -127,21 +127,12 @@ impl<'a, R: Runtime> RoutedRead<'a, R> {
 
     async fn forward(&self, hop: Hop, deadline: Instant) -> AttemptEnd<Answered> {
         let router = self.router;
-        let format = router.directory.format_at(hop.addr);
         let mut options = self.options().clone();
 
         // Only blocking queries wake many at once. For other reads an offer would just add a round trip.
-        let mut takes_offer = options.min_index > 0
-            && format >= Some(FormatLevel::SHARED_ANSWERS)
-            && router.format_in_force() >= FormatLevel::SHARED_ANSWERS;
-        options.takes_pages &= format >= Some(FormatLevel::OPTIONAL_FIELDS);
-
-        let mut confirmation = match self.view {
-            Some(ReadersView::Own(request))
-                if router.format_read_via(hop.addr) >= FormatLevel::SHARED_VIEWS =>
-            {
-                Some(*request)
-            }
+        let mut takes_offer = options.min_index > 0;
+        let confirmation = match self.view {
+            Some(ReadersView::Own(request)) => Some(*request),
             _ => None,
         };
 
@@ -150,19 +141,7 @@ impl<'a, R: Runtime> RoutedRead<'a, R> {
                 .ask(hop, &options, (takes_offer, confirmation), deadline)
                 .await
             {
-                // The server may have been rolled back before gossip has said so.
-                AttemptEnd::Done(Err(Refusal::Refused(_))) if confirmation.is_some() => {
-                    confirmation = None;
-                    continue;
-                }
                 AttemptEnd::Done(Ok(AgentResponse::Offered(offer))) if takes_offer => offer,
-                // Release 0.4.0 has the same format level, and lacks the method. It has not looked at the request.
-                AttemptEnd::Done(Err(refusal))
-                    if options.takes_pages && refusal.is_of_unknown_method() =>
-                {
-                    options.takes_pages = false;
-                    continue;
-                }
                 end => {
                     return end.and_then(|response| {
                         let mut answered = response.into_answered()?;
@@ -200,7 +179,7 @@ impl<'a, R: Runtime> RoutedRead<'a, R> {
         let Hop { addr, relay } = hop;
         let timeout = router.rpc_timeout(relay, deadline) + router.reads().max_wait(self.options());
 
-        let query = self.query.readable_at(|| router.format_read_via(addr));
+        let query = self.query.clone();
         let request = Box::new(if let Some(request) = confirmation {
             AgentRequest::ReadOrConfirm {
                 query,
@@ -362,14 +341,7 @@ impl<R: Runtime> RoutedRequest for RoutedRead<'_, R> {
             return Box::pin(self.wait_by_detour(hop, deadline)).await;
         }
 
-        let mut end = Box::pin(self.forward(hop, deadline)).await;
-        // A leader of release 0.3 does not mark a delegate's answer. A server can tell by itself.
-        if let AttemptEnd::Done(Ok(answered)) = &mut end {
-            answered.optional.is_of_consul |= self
-                .router
-                .is_delegated_now(RequestSubject::Read(self.query, self.asked));
-        }
-        end
+        Box::pin(self.forward(hop, deadline)).await
     }
 
     /// A blocking query keeps the end of its wait.

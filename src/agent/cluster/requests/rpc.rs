@@ -256,7 +256,7 @@ async fn decode<R: Runtime>(body: Bytes) -> Result<AgentResponse, String> {
 pub(crate) fn busy<R: Runtime>(pool: &RpcPool<R>, to: SocketAddr) -> Refusal {
     Refusal::Full(format!(
         "busy: server {to} holds {} blocking queries of one agent, its limit",
-        pool.max_waiting(to)
+        pool.limits().waiting
     ))
 }
 

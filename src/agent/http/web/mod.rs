@@ -97,7 +97,7 @@ impl WebUi {
     }
 
     /// Browsers send a cookie to every port of a host, and a login is valid in one datacenter of one cluster. So the
-    /// name has the port that the browser uses. At the usual ones it has none, as at agents of earlier releases.
+    /// name has the port that the browser uses. At the usual ones it has none.
     fn cookie_name(&self, head: &Parts) -> String {
         let first = |name| header(&head.headers, name).and_then(|list| list.split(',').next());
         let authority = first("x-forwarded-host").or(first("host"));

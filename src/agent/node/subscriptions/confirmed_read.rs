@@ -9,8 +9,8 @@ use super::subscription_cache::{ConfirmedView, CopyTime};
 use crate::cluster::requests::{CallOrigin, ReadersView};
 use crate::support::meters::AgentCount;
 use crate::wire::{Answered, Refusal};
-use muster_model::simulation::{announced_format, is_planted, reached};
-use muster_model::{FormatLevel, Instant};
+use muster_model::Instant;
+use muster_model::simulation::{is_planted, reached};
 use muster_query::subscriptions::{
     ConfirmationRequest, ViewConfirmation, ViewCopy, ViewDemand, ViewId,
 };
@@ -77,10 +77,7 @@ impl<R: Runtime> Subscriptions<R> {
         // `cache.entry_fetch_rate` would hold back the updates that a read waits for.
         let is_enabled =
             self.router.raft().is_none() && tuning.streaming && tuning.fetch_interval.is_zero();
-        if !is_enabled
-            || !ViewDemand::may_use_view(query, is_blocking)
-            || self.router.format_in_force().min(announced_format()) < FormatLevel::SHARED_VIEWS
-        {
+        if !is_enabled || !ViewDemand::may_use_view(query, is_blocking) {
             return None;
         }
 

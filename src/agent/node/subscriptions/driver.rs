@@ -8,8 +8,7 @@ use crate::wire::policy::{CHANGE_TIMEOUT, POLL_TIMEOUT};
 use crate::wire::{AgentRequest, AgentResponse};
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, OptionFuture};
-use muster_model::simulation::announced_format;
-use muster_model::{FormatLevel, Instant};
+use muster_model::Instant;
 use muster_query::subscriptions::{
     HEARTBEAT, HistoryMatch, SubscriberInput, SubscriptionReply, SubscriptionRequest, UpdateBatch,
 };
@@ -18,8 +17,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The agent switches away from a server that has had no leader for this long. Release 0.2.0 does not announce that
-/// itself.
+/// The agent switches away from a server that has had no leader for this long.
 const CUT_OFF: Duration = Duration::from_secs(10);
 
 const _: () = assert!(
@@ -36,8 +34,6 @@ const _: () = assert!(
 struct SubscriptionCalls {
     /// The subscription's server, and since when it is in use.
     server: Option<(SocketAddr, Instant)>,
-    /// Whether its views may share their rows, which confirmed views need.
-    shares_rows: bool,
     question: Option<BoxFuture<'static, SubscriberInput>>,
     change: Option<BoxFuture<'static, SubscriberInput>>,
 }
@@ -76,7 +72,7 @@ impl<R: Runtime> Subscriptions<R> {
 
     fn carry_out(&self, command: CacheCommand, calls: &mut SubscriptionCalls) {
         match command {
-            CacheCommand::Ask(mut ask) => {
+            CacheCommand::Ask(ask) => {
                 // Only the first poll picks a server. The others go to the server that holds the subscription.
                 if ask.subscription.is_none() {
                     let server = self
@@ -86,13 +82,11 @@ impl<R: Runtime> Subscriptions<R> {
                         .map(|server| (server.addr, R::boot_time()));
                     *calls = SubscriptionCalls {
                         server,
-                        shares_rows: server.is_none_or(|(server, _)| self.can_share_rows(server)),
                         ..SubscriptionCalls::default()
                     };
                 }
-                self.drop_unsupported(&mut ask, calls);
 
-                let request = if calls.shares_rows && ask.subscription.is_none() {
+                let request = if ask.subscription.is_none() {
                     AgentRequest::SubscribeSharing(ask)
                 } else {
                     AgentRequest::Subscribe(ask)
@@ -102,34 +96,13 @@ impl<R: Runtime> Subscriptions<R> {
                     None => std::future::ready(SubscriberInput::Failed).boxed(),
                 });
             }
-            CacheCommand::Change(mut ask) => {
-                self.drop_unsupported(&mut ask, calls);
+            CacheCommand::Change(ask) => {
                 calls.change = Some(match calls.server {
                     Some((server, _)) => put_change(self.router.clone(), server, ask).boxed(),
                     None => std::future::ready(SubscriberInput::NotChanged).boxed(),
                 });
             }
             CacheCommand::HangUp => *calls = SubscriptionCalls::default(),
-        }
-    }
-
-    fn can_share_rows(&self, server: SocketAddr) -> bool {
-        self.router.format_read_via(server).min(announced_format()) >= FormatLevel::SHARED_VIEWS
-    }
-
-    /// Leaves out the views that would make an older server refuse the whole request.
-    fn drop_unsupported(&self, ask: &mut SubscriptionRequest, calls: &SubscriptionCalls) {
-        if calls.shares_rows {
-            return;
-        }
-
-        let unsupported = ask
-            .changes
-            .add
-            .extract_if(.., |view| view.query.is_confirmed_view());
-        for view in unsupported {
-            self.cache
-                .feed(R::boot_time(), SubscriberInput::Unsupported(view.number));
         }
     }
 
@@ -165,8 +138,7 @@ impl<R: Runtime> Subscriptions<R> {
         // The subscription follows the agent's requests, after a failover and when it rebalances.
         let preferred = self.router.directory().preferred();
         let has_other_server = preferred.is_some_and(|preferred| preferred.addr != server);
-        let is_upgraded = !calls.shares_rows && self.can_share_rows(server);
-        if has_other_server || is_upgraded {
+        if has_other_server {
             tracing::debug!(%server, since = since.as_nanos(), "the subscription moves to another server");
             self.cache.feed(now, SubscriberInput::Move);
         }

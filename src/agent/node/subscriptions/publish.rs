@@ -31,16 +31,6 @@ enum WakeReason {
 }
 
 impl<R: Runtime> Subscriptions<R> {
-    /// Answers a subscriber's poll with the next batch of updates, or with a heartbeat.
-    pub async fn publish(&self, ask: SubscriptionRequest) -> SubscriptionReply {
-        self.answer_poll(ask, false).await
-    }
-
-    /// The same for the first poll of a subscription whose views may share their rows.
-    pub async fn publish_sharing(&self, ask: SubscriptionRequest) -> SubscriptionReply {
-        self.answer_poll(ask, true).await
-    }
-
     /// Answers a client agent's read. If this server can, it confirms that agent's view instead of sending the rows.
     pub async fn read_or_confirm(
         &self,
@@ -60,7 +50,8 @@ impl<R: Runtime> Subscriptions<R> {
             .await
     }
 
-    async fn answer_poll(&self, ask: SubscriptionRequest, shares_rows: bool) -> SubscriptionReply {
+    /// Answers a subscriber's poll with the next batch of updates, or with a heartbeat.
+    pub async fn publish(&self, ask: SubscriptionRequest) -> SubscriptionReply {
         let Some(raft) = self.router.raft() else {
             return SubscriptionReply::Full;
         };
@@ -85,9 +76,6 @@ impl<R: Runtime> Subscriptions<R> {
         };
         if !self.router.config().cache.publish {
             poll.subscription.serve_only_tokens();
-        }
-        if shares_rows {
-            poll.subscription.share_rows();
         }
         poll.subscription.change(ask.changes);
 

@@ -17,7 +17,7 @@ use super::subscription_cache::{CacheFreshness, CachedView, CopyTime, Subscripti
 use crate::cluster::requests::CallOrigin;
 use futures_util::future::BoxFuture;
 use muster_model::simulation::is_planted;
-use muster_model::{FormatLevel, Index, Instant, Requester};
+use muster_model::{Index, Instant, Requester};
 use muster_node::local::OwnVerdicts;
 
 use crate::wire::{self, CacheStatus, QueryAnswer, QueryBackend, Refusal};
@@ -372,12 +372,9 @@ impl<R: Runtime> Subscriptions<R> {
         ))
     }
 
-    /// The view filtered for `requester`. Without ACLs all requesters share one.
+    /// The view filtered for `requester`. Those without a token share one.
     pub(super) fn view_for(&self, view: Query, requester: &Requester) -> Query {
-        let has_own = *requester != Requester::Anonymous
-            && (self.router.access().is_enabled()
-                || self.router.format_in_force() >= FormatLevel::ACL);
-        if has_own {
+        if *requester != Requester::Anonymous {
             view.seen_by(requester)
         } else {
             view

@@ -233,10 +233,6 @@ impl Subscription {
         self.publisher().serve_only_tokens();
     }
 
-    pub(super) fn share_rows(&self) {
-        self.publisher().share_rows();
-    }
-
     pub(super) fn may_delay(&self) -> bool {
         self.publisher().may_delay()
     }

@@ -212,6 +212,10 @@ const RISKS: &[FindingCode] = &[
     warning("clock-skew", "an agent's clock differs from the others"),
     warning("mixed-releases", "agents differ in their release"),
     warning(
+        "unsupported-release",
+        "an agent or another datacenter is older than the previous release",
+    ),
+    warning(
         "mixed-timers",
         "agents differ in `raft_multiplier` or the timers of `gossip_lan`",
     ),

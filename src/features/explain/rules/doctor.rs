@@ -11,6 +11,7 @@ use muster_acl::Resource;
 use muster_api::explain::{Finding, Severity};
 use muster_gossip::MemberStatus;
 use muster_model::IncidentKind;
+use muster_model::PREVIOUS_RELEASE;
 use muster_model::Timestamp;
 use muster_node::antientropy::SyncObstacle;
 use muster_query::WholeNode;
@@ -93,6 +94,7 @@ impl Inquiry {
         }
         self.judge_incidents(servers, agents);
         self.judge_datacenters(servers);
+        self.judge_releases(servers);
         self.judge_budget(servers);
         self.judge_identities(servers);
         self.judge_backups(servers);
@@ -434,6 +436,38 @@ impl Inquiry {
             self.add(Severity::Warning, "datacenter-unreachable", summary).advise(
                 "Check that its servers run, their RPC port (8300 by default) and the TLS settings. If it is gone for good, remove them with 'muster force-leave -wan -prune'.",
             );
+        }
+    }
+
+    fn judge_releases(&mut self, servers: &[ServerEvidence]) {
+        let advice = format!(
+            "Upgrade it to {PREVIOUS_RELEASE} or later, as docs/operate/upgrading.md describes."
+        );
+
+        let vitals = servers.iter().flat_map(|server| &server.vitals);
+        for (datacenter, release) in
+            BTreeMap::from_iter(vitals.flat_map(|it| &it.older_datacenters))
+        {
+            let summary = format!(
+                "Datacenter {datacenter} runs release {release}, so requests to it and from it may fail."
+            );
+            self.add(Severity::Warning, "unsupported-release", summary)
+                .advise(&advice);
+        }
+
+        let alive = self
+            .members
+            .values()
+            .filter(|member| member.status == MemberStatus::Alive);
+        let older = alive.filter(|member| member.profile.unsupported().is_some());
+        let older = Vec::from_iter(older.map(|member| member.name().to_string()));
+        if !older.is_empty() {
+            let summary = format!(
+                "The agent on {} is too old for this cluster, so its requests may fail.",
+                listed(older)
+            );
+            self.add(Severity::Warning, "unsupported-release", summary)
+                .advise(&advice);
         }
     }
 

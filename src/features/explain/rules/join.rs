@@ -113,8 +113,8 @@ fn cause_of(kind: JoinFailureKind, key_source: GossipKeySource) -> (&'static str
             "Add its network to that key on every agent, or correct advertise_addr.",
         ),
         JoinFailureKind::OtherVersions => (
-            "its release and that of the agents that it joins have no gossip version in common",
-            "Upgrade one release at a time.",
+            "its release does not share a cluster with that of a member",
+            "Upgrade one release at a time, as docs/operate/upgrading.md describes.",
         ),
         JoinFailureKind::OtherKey => cause_of_other_key(key_source),
         JoinFailureKind::NoKey => (

@@ -240,8 +240,5 @@ impl Inquiry {
 
 /// Muster's release, from a member's tag `build`.
 pub fn release_of(member: &Member) -> &str {
-    member
-        .tag("build")
-        .and_then(|build| build.rsplit(':').next())
-        .unwrap_or_default()
+    member.profile.release().unwrap_or_default()
 }

@@ -202,6 +202,8 @@ pub struct ServerVitals {
     pub link_advice: Option<String>,
     /// The other datacenters that it cannot send requests to, each with the reason.
     pub lost_datacenters: BTreeMap<String, String>,
+    /// The other datacenters with a live server of an unsupported release, each with that release.
+    pub older_datacenters: BTreeMap<String, String>,
     pub load: LoadCounters,
     pub incidents: Vec<IncidentReport>,
     pub identity: Option<IdentityVitals>,

@@ -149,7 +149,7 @@ impl ConsulResponse {
 
     /// Whether the response reports that the request's session does not exist.
     pub fn lacks_session(&self) -> bool {
-        ErrorKind::of_older_text(&self.message()) == Some(ErrorKind::SessionNotFound)
+        ErrorKind::of_consul_text(&self.message()) == Some(ErrorKind::SessionNotFound)
     }
 
     fn message(&self) -> String {

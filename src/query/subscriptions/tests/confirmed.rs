@@ -182,7 +182,6 @@ impl AgentAndServer {
                 SubscriberOutput::Ask(ask) => {
                     if ask.subscription.is_none() {
                         std::mem::take(&mut self.publisher).close(&mut self.answers);
-                        self.publisher.share_rows();
                         self.subscription += 1;
                     }
                     self.publisher.change(ask.changes);

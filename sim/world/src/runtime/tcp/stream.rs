@@ -3,6 +3,7 @@
 use super::connection::{ConnectionId, Segment, Side, SideOf, WINDOW};
 use super::flow;
 use crate::World;
+use crate::resources::SocketDescriptor;
 use bytes::{Buf, Bytes};
 use muster_runtime::TcpStream;
 use sim_record::trace::digest;
@@ -28,6 +29,7 @@ pub struct Stream {
     peer: SocketAddr,
     /// Whether the process has written anything.
     spoke: bool,
+    descriptor: SocketDescriptor,
 }
 
 const AGENTS_PORT: u16 = 8300;
@@ -42,11 +44,15 @@ impl Stream {
         let connection = w.connections.find(id)?;
         let (host_id, local) = (connection.side(side).host_id, connection.side(side).addr);
         let peer = connection.side(side.other()).addr;
+        let peer_host = connection.side(side.other()).host_id;
+
+        let host = w.host(host_id);
         Some(Stream {
+            descriptor: host.descriptors.open(host.process),
             id,
             side,
             host_id,
-            peer_host: connection.side(side.other()).host_id,
+            peer_host,
             local,
             peer,
             spoke: false,
@@ -214,10 +220,17 @@ impl TcpStream for Stream {
     fn peer_addr(&self) -> io::Result<SocketAddr> {
         Ok(self.peer)
     }
+
+    fn descriptor(&self) -> usize {
+        self.descriptor.number
+    }
 }
 
 impl Drop for Stream {
     fn drop(&mut self) {
-        crate::try_with(|w| flow::close(w, self.id, self.side));
+        crate::try_with(|w| {
+            w.host(self.host_id).descriptors.close(self.descriptor);
+            flow::close(w, self.id, self.side)
+        });
     }
 }
