@@ -10,6 +10,7 @@ use std::time::Duration;
 /// Timeout of a non-blocking request.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
+/// Why a request to the agent failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RemoteError {
     /// Transient: no response, or no leader.
@@ -44,7 +45,9 @@ pub trait AgentTransport: Clone + std::fmt::Display {
 /// An agent and the target datacenter.
 #[derive(Debug, Clone)]
 pub struct RemoteAgent<T> {
+    /// How the agent is reached.
     pub endpoint: T,
+    /// The headers that go with each request.
     pub headers: Vec<(&'static str, String)>,
     datacenter: Option<String>,
 }

@@ -28,6 +28,7 @@ pub fn path(text: &str) -> String {
 pub struct QueryParams(pub String);
 
 impl QueryParams {
+    /// Appends `name=value`. Only the value is percent-encoded.
     pub fn with(mut self, name: &str, value: impl ToString) -> QueryParams {
         self.0.push(if self.0.is_empty() { '?' } else { '&' });
         self.0.push_str(name);

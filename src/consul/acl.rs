@@ -241,6 +241,7 @@ pub fn token_json(accessor: AclId, spec: &TokenSpec) -> Value {
     ))
 }
 
+/// Reads a policy. Rules that Muster cannot apply as Consul does are an error.
 pub fn read_policy(row: ConsulRow<'_>) -> Result<Vec<AuthRow>, String> {
     let rules = row.text("Rules")?;
     let spec = PolicySpec {
@@ -278,12 +279,14 @@ pub fn read_policy(row: ConsulRow<'_>) -> Result<Vec<AuthRow>, String> {
     Ok(vec![AuthRow::Acl(AclRow::Policy(Arc::new(policy)), None)])
 }
 
+/// A policy as the body of a request to Consul.
 pub fn policy_json(spec: &PolicySpec) -> Value {
     compact(
         json!({"Name": spec.name, "Description": spec.description, "Rules": *spec.rules, "Datacenters": spec.datacenters}),
     )
 }
 
+/// Reads a role with its links.
 pub fn read_role(row: ConsulRow<'_>) -> Result<Vec<AuthRow>, String> {
     let name: String = row.field("Name")?;
     let links = read_links(row).map_err(|why| format!("role {}: {why}", quote(&name)))?;
@@ -302,6 +305,7 @@ pub fn read_role(row: ConsulRow<'_>) -> Result<Vec<AuthRow>, String> {
     )])
 }
 
+/// A role as the body of a request to Consul.
 pub fn role_json(spec: &RoleSpec) -> Value {
     compact(merged(
         links_json(&spec.links),
@@ -309,6 +313,7 @@ pub fn role_json(spec: &RoleSpec) -> Value {
     ))
 }
 
+/// Reads an auth method.
 pub fn read_method(row: ConsulRow<'_>) -> Result<Vec<AuthRow>, String> {
     let spec = AuthMethodSpec {
         name: row.field("Name")?,
@@ -327,6 +332,7 @@ pub fn read_method(row: ConsulRow<'_>) -> Result<Vec<AuthRow>, String> {
     }))])
 }
 
+/// An auth method as the body of a request to Consul. It contains the method's secrets.
 pub fn method_json(spec: &AuthMethodSpec) -> Value {
     compact(json!({
         "Name": spec.name, "Type": spec.kind, "DisplayName": spec.display_name, "Description": spec.description,
@@ -335,6 +341,7 @@ pub fn method_json(spec: &AuthMethodSpec) -> Value {
     }))
 }
 
+/// Reads a binding rule. An unknown `BindType` is an error.
 pub fn read_rule(row: ConsulRow<'_>) -> Result<Vec<AuthRow>, String> {
     let kind = row.text("BindType")?;
     let spec = BindingRuleSpec {
@@ -359,6 +366,7 @@ pub fn read_rule(row: ConsulRow<'_>) -> Result<Vec<AuthRow>, String> {
     )])
 }
 
+/// A binding rule as the body of a request to Consul.
 pub fn rule_json(spec: &BindingRuleSpec) -> Value {
     compact(json!({
         "AuthMethod": spec.method, "Description": spec.description, "Selector": spec.selector, "BindType": spec.bind_type.as_str(),

@@ -11,6 +11,7 @@ use std::time::Duration;
 pub struct ConsulRow<'a>(pub &'a Value);
 
 impl<'a> ConsulRow<'a> {
+    /// The field `name`, or the default if it is missing or null. A value of another type is an error.
     pub fn field<T: Deserialize<'a> + Default>(self, name: &str) -> Result<T, String> {
         if !self.0.is_object() && !self.0.is_null() {
             return Err(format!("{name} must be a field of an object"));
@@ -20,10 +21,12 @@ impl<'a> ConsulRow<'a> {
             .map_err(|error| format!("{name}: {error}"))
     }
 
+    /// A string field; empty if it is missing or null.
     pub fn text(self, name: &str) -> Result<&'a str, String> {
         self.field(name)
     }
 
+    /// The object in the field `name`. If that is missing, so are all of its fields.
     pub fn child(self, name: &str) -> ConsulRow<'a> {
         ConsulRow(&self.0[name])
     }
@@ -40,6 +43,7 @@ impl<'a> ConsulRow<'a> {
         }
     }
 
+    /// A string field, parsed as an ID or a name.
     pub fn id<T>(self, name: &str, parse: fn(&str) -> Result<T, IdError>) -> Result<T, String> {
         parse(self.text(name)?)
             .map_err(|error| format!("{name} {} {}", quote(&error.value), error.rule))
@@ -56,6 +60,7 @@ impl<'a> ConsulRow<'a> {
         }
     }
 
+    /// An RFC 3339 time; `None` if it is empty or Go's zero time. From the year 2262 on it is clamped.
     pub fn time(self, name: &str) -> Result<Option<Timestamp>, String> {
         match self.text(name)? {
             "" | "0001-01-01T00:00:00Z" => Ok(None),
@@ -66,10 +71,12 @@ impl<'a> ConsulRow<'a> {
         }
     }
 
+    /// `CreateIndex` and `ModifyIndex`, each 0 if it is missing.
     pub fn indexes(self) -> Result<[Index; 2], String> {
         Ok([self.field("CreateIndex")?, self.field("ModifyIndex")?])
     }
 
+    /// Refuses a row outside the default namespace and partition.
     pub fn check_tenancy(self) -> Result<(), String> {
         check_tenancy(self.text("Namespace")?, self.text("Partition")?)
     }

@@ -33,13 +33,16 @@ const MAX_DECLINED: usize = 8;
 /// Who asked for a join.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum JoinOrigin {
+    /// `muster join`, or the same over HTTP.
     Operator,
     /// `retry_join` or `start_join`.
     Configuration,
 }
 
+/// A cluster that an agent belongs to, or has belonged to.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RememberedCluster {
+    /// The cluster's ID.
     pub id: u64,
     /// Their gossip addresses.
     pub servers: Vec<SocketAddr>,
@@ -89,9 +92,12 @@ pub struct RivalInquiry {
     pub servers: Vec<SocketAddr>,
 }
 
+/// How firmly an agent belongs to a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Binding {
+    /// It has not learnt a cluster yet.
     Unbound,
+    /// It belongs to one cluster, and remembers no former one.
     Bound,
     /// It would return to a former cluster.
     Provisional,
@@ -100,14 +106,18 @@ pub enum Binding {
 /// An agent that has answered at an address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FoundAgent {
+    /// The address at which it has answered.
     pub addr: SocketAddr,
+    /// The ID of its cluster; `None` if it has none yet.
     pub cluster: Option<u64>,
+    /// Whether it is a server itself.
     pub is_server: bool,
     /// Whether it knows a live server of its cluster.
     pub has_server: bool,
 }
 
 impl FoundAgent {
+    /// Whether it belongs to `cluster` and knows a live server of it.
     pub fn serves(&self, cluster: u64) -> bool {
         self.cluster == Some(cluster) && self.has_server
     }
@@ -116,15 +126,19 @@ impl FoundAgent {
 /// Why an agent changes its cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum MoveCause {
+    /// An operator has joined it to another cluster.
     #[error("an operator joined it there")]
     Operator,
+    /// Its configured join addresses have changed.
     #[error("its join addresses have changed")]
     NewAddresses,
+    /// All servers of its cluster are dead. The move is provisional.
     #[error(
         "all its servers are dead. It returns if they have a leader again; a restore here, or `muster join` on this \
          agent, makes the move final"
     )]
     DeadServers,
+    /// The servers of its former cluster have a leader again.
     #[error("its former servers have a leader again")]
     Return,
 }
@@ -132,22 +146,29 @@ pub enum MoveCause {
 /// What follows from the answers at the addresses of a join.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum JoinVerdict {
+    /// The agent stays in its cluster.
     Stay,
+    /// The agent moves to the cluster of the one that was found.
     Move(FoundAgent, MoveCause),
     /// It moves there if [`are_servers_dead`], after these addresses have been asked too.
     AskOwnServers(FoundAgent, Vec<SocketAddr>),
 }
 
+/// An input of [`ClusterChoice`].
 #[derive(Debug, Clone)]
 pub enum ChoiceEvent {
     /// The pool's cluster or its servers have changed.
     Pool {
+        /// The cluster's ID; `None` if the pool has none yet.
         cluster: Option<u64>,
+        /// The servers among the pool's members.
         servers: Vec<Member>,
     },
     /// A join has succeeded. The fingerprint is that of the configured addresses.
     Joined {
+        /// Who asked for it.
         origin: JoinOrigin,
+        /// Identifies the configured join addresses.
         fingerprint: u32,
     },
     /// The agent changes its cluster.
@@ -156,6 +177,7 @@ pub enum ChoiceEvent {
     Answered(RivalInquiry, RaftHistory),
 }
 
+/// What [`ClusterChoice`] asks its driver to do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ChoiceAction {
     /// Writes the memories.
@@ -164,6 +186,7 @@ pub enum ChoiceAction {
     Inquire,
 }
 
+/// The state machine that decides which cluster and which history an agent keeps to.
 pub struct ClusterChoice {
     clusters: ClusterMemory,
     histories: HistoryMemory,
@@ -175,6 +198,7 @@ pub struct ClusterChoice {
 }
 
 impl ClusterChoice {
+    /// Resumes from the saved memories. A provisional move becomes final `reconnect_timeout` after `now`.
     pub fn new(
         now: Instant,
         clusters: ClusterMemory,
@@ -191,6 +215,7 @@ impl ClusterChoice {
         }
     }
 
+    /// How firmly the agent belongs to a cluster.
     pub fn binding(&self) -> Binding {
         match (&self.clusters.current, &self.clusters.former[..]) {
             (_, [_, ..]) => Binding::Provisional,
@@ -199,10 +224,12 @@ impl ClusterChoice {
         }
     }
 
+    /// What [`ChoiceAction::Save`] writes.
     pub fn memories(&self) -> (&ClusterMemory, &HistoryMemory) {
         (&self.clusters, &self.histories)
     }
 
+    /// The agent's cluster, if it has learnt one.
     pub fn current(&self) -> Option<&RememberedCluster> {
         self.clusters.current.as_ref()
     }

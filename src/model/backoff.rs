@@ -41,6 +41,7 @@ impl Backoff {
         self.failures
     }
 
+    /// Forgets the failures, so that the next delay is the shortest again.
     pub fn reset(&mut self) {
         self.failures = 0;
     }

@@ -25,6 +25,7 @@ impl BootstrapSecret {
         Ok(BootstrapSecret(Secret::new(text)))
     }
 
+    /// The HMAC-SHA-256 of `message` under this secret.
     pub fn sign(&self, message: &[u8]) -> BootstrapMac {
         let tag = hmac::sign(&self.key(), message);
         tag.as_ref().try_into().expect("SHA-256 has 32 bytes")

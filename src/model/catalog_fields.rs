@@ -177,8 +177,10 @@ fn parse_ports(json: &str) -> Option<Box<[NamedPort]>> {
 
 /// A registration that has metadata and [`CatalogFields`].
 pub trait WithCatalogFields: Clone {
+    /// Its metadata and its optional fields.
     fn parts(&self) -> (&MetaMap, &CatalogFields);
 
+    /// The same, for changing them.
     fn parts_mut(&mut self) -> (&mut MetaMap, &mut CatalogFields);
 
     /// The value to serialize in the layout that is being encoded.

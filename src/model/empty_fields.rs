@@ -25,6 +25,7 @@ impl EmptyFields {
         self.names.insert(name.to_owned());
     }
 
+    /// Whether the field `name` was sent empty.
     pub fn contains(&self, name: &str) -> bool {
         self.names.contains(name)
     }

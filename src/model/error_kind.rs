@@ -68,6 +68,7 @@ impl ErrorKind {
         ErrorKind::TooLarge,
     ];
 
+    /// The number that stands for this kind.
     pub fn code(self) -> u16 {
         self as u16
     }
@@ -112,6 +113,7 @@ impl ErrorKind {
         None
     }
 
+    /// Whether a request that failed this way may have had an effect.
     pub fn outcome(self) -> RequestOutcome {
         match self {
             ErrorKind::Unavailable | ErrorKind::RateLimited | ErrorKind::Overloaded => {

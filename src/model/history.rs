@@ -26,8 +26,11 @@ pub struct RaftHistory {
 /// What one history is to another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kinship {
+    /// The other has been through the same recoveries, and later ones.
     Ancestor,
+    /// Both have been through the same recoveries.
     Same,
+    /// It has been through the other's recoveries, and later ones.
     Descendant,
     /// Each has writes that the other lacks.
     Rival,

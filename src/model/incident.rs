@@ -11,6 +11,7 @@ macro_rules! incident_kinds {
         }
 
         impl IncidentKind {
+            /// Every kind.
             pub const ALL: &[IncidentKind] = &[$(IncidentKind::$name,)*];
 
             /// Its name in logs, in metrics and in the findings of `doctor`.
@@ -124,6 +125,7 @@ incident_kinds! {
 pub struct IncidentReport {
     /// See [`IncidentKind::code`]. A later release may know more kinds.
     pub code: String,
+    /// How many there were.
     pub count: u64,
     /// Seconds since the last one.
     pub age: u64,

@@ -14,7 +14,9 @@ const DAY: Duration = Duration::from_hours(24);
 /// A time that was given.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PastTime {
+    /// An absolute time.
     At(Timestamp),
+    /// So long before now.
     Ago(Duration),
 }
 
@@ -39,6 +41,7 @@ impl PastTime {
         Some(PastTime::At(timestamp_of(time, offset)))
     }
 
+    /// The absolute time, counting back from `now` if it is relative.
     pub fn resolve(self, now: Timestamp) -> Timestamp {
         match self {
             PastTime::At(time) => time,

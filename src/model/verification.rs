@@ -8,17 +8,22 @@ use serde::{Deserialize, Serialize};
 pub struct Verification {
     /// The log index at which the states were compared.
     pub index: Index,
+    /// One entry for each server.
     pub servers: Vec<VerifiedServer>,
 }
 
 /// One server's part of a [`Verification`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VerifiedServer {
+    /// Its node ID.
     pub id: NodeId,
+    /// Its node name.
     pub name: String,
+    /// Whether it votes.
     pub is_voter: bool,
     /// The hash of its state, if it could compute one at that index.
     pub hash: Option<u128>,
+    /// How its state compares with the others'.
     pub state: StateAgreement,
     /// What the scrub of its log and snapshots found. The repair has begun.
     pub damage: Vec<String>,

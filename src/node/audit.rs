@@ -16,7 +16,9 @@ const MAX_NAME_BYTES: usize = 512;
 /// What the endpoint has learnt about its request.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct ChangeNotes {
+    /// The objects that the request changes, each as `KIND:NAME`.
     pub objects: Vec<String>,
+    /// Whether it deletes all keys below a prefix.
     pub deletes_tree: bool,
     /// The index of the change, once it is committed.
     pub index: Option<Index>,
@@ -41,6 +43,7 @@ impl ChangeNotes {
         }
     }
 
+    /// Notes the objects that `command` changes.
     pub fn note_command(&mut self, command: &Command) {
         match command {
             Command::Kv(write)
@@ -66,6 +69,7 @@ impl ChangeNotes {
         }
     }
 
+    /// Notes the index of a write, whether it was applied, and the objects that only its reply names.
     pub fn note_reply(&mut self, index: Index, reply: &Reply) {
         self.index = Some(index);
 
@@ -84,6 +88,7 @@ impl ChangeNotes {
         }
     }
 
+    /// Notes whether ACLs denied an operation of a failed transaction.
     pub fn note_txn_reply(&mut self, reply: &TxnReply) {
         if let TxnReply::Failed(errors) = reply {
             let mut texts = errors.iter().map(|error| &error.what);
@@ -91,6 +96,7 @@ impl ChangeNotes {
         }
     }
 
+    /// Notes the service or check of this agent that `change` concerns.
     pub fn note_local(&mut self, change: &LocalChange) {
         match change {
             LocalChange::RegisterService { definition, .. } => {

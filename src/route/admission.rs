@@ -35,6 +35,7 @@ const MAX_SMALL_BYTES: u64 = 16 << 10;
 
 /// The writes and the bytes that may wait in one lane, besides one of any size.
 pub const MAX_QUEUED_WRITES: usize = 8_192;
+/// The bytes that may wait in one lane. A write that waits alone may be larger.
 pub const MAX_QUEUED_BYTES: u64 = 32 << 20;
 
 /// The lane of a write.
@@ -44,11 +45,14 @@ pub enum WriteClass {
     Health,
     /// Sessions, locks and deletes: what keeps coordination working, and what an operator needs to clean up.
     Control,
+    /// Any other write that is not large.
     Small,
+    /// A write above a size limit, whatever it does.
     Large,
 }
 
 impl WriteClass {
+    /// Every class.
     pub const ALL: [WriteClass; 4] = [
         WriteClass::Health,
         WriteClass::Control,
@@ -139,6 +143,7 @@ impl AdmittedWrite {
 /// Where the writes of a lane go next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WriteTarget {
+    /// This server's own Raft log.
     Log,
     /// Another agent. On that connection small writes overtake large ones, so a wide window delays none.
     Peer,
@@ -177,6 +182,7 @@ pub struct WriteLane<W> {
 }
 
 impl<W> WriteLane<W> {
+    /// An empty lane. `memory_limit`, in bytes, bounds how wide its window may grow.
     pub fn new(class: WriteClass, target: WriteTarget, memory_limit: Option<u64>) -> WriteLane<W> {
         let max_window = memory_limit.map_or(u64::MAX, |bytes| bytes / MEMORY_SHARE);
 

@@ -33,6 +33,7 @@ const SEMAPHORE_KEY: &[u8] = b"/.lock";
 /// What a command adds to the state at most.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StateGrowth {
+    /// An estimate of the added size.
     pub bytes: u64,
     /// Whether it is a session, a small lock or semaphore, a registration or a login, all of which services need.
     pub is_reserved: bool,
@@ -44,6 +45,7 @@ impl StateGrowth {
         is_reserved: true,
     };
 
+    /// What `command` would add to `state`.
     pub fn of(command: &Command, state: &State) -> StateGrowth {
         let new_row = |is_reserved| StateGrowth {
             bytes: codec::encoded_length(command) + ROW_OVERHEAD,
@@ -281,6 +283,7 @@ fn of_operation(operation: &TxnOp, state: &State) -> StateGrowth {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct BudgetStatus {
+    /// The size of the state.
     pub used_bytes: u64,
     /// `None` if there is no limit, or none is known.
     pub max_bytes: Option<u64>,
@@ -289,10 +292,12 @@ pub struct BudgetStatus {
 }
 
 impl BudgetStatus {
+    /// How much of the budget is used, rounded down; `None` without a limit.
     pub fn percent(&self) -> Option<u64> {
         Some(self.used_bytes.saturating_mul(100) / self.max_bytes?.max(1))
     }
 
+    /// Whether enough of the budget is used to warn. Never without a limit.
     pub fn is_tight(&self) -> bool {
         self.percent() >= Some(WARN_PERCENT)
     }
@@ -302,8 +307,11 @@ impl BudgetStatus {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct UsageRow {
+    /// The table's name, or the prefix.
     pub name: String,
+    /// The number of rows or keys.
     pub rows: u64,
+    /// Their total size.
     pub bytes: u64,
 }
 
@@ -311,8 +319,11 @@ pub struct UsageRow {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct StateUsage {
+    /// The state's size and its budget.
     pub budget: BudgetStatus,
+    /// The usage of each table.
     pub tables: Vec<UsageRow>,
+    /// The largest key prefixes of one and of two path segments.
     pub prefixes: Vec<UsageRow>,
 }
 
@@ -320,6 +331,7 @@ pub struct StateUsage {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct StateUsageJson {
+    /// The budget and the lists, whose fields are at the top level of the JSON.
     #[serde(flatten)]
     pub usage: StateUsage,
     /// Where the budget comes from. A leader of 0.4.0 does not say.

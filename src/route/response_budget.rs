@@ -30,14 +30,17 @@ pub fn max_response_bytes(memory_limit: Option<u64>) -> u64 {
     max_bytes >> 20
 )]
 pub struct ResultTooLarge {
+    /// The limit that the result exceeds.
     pub max_bytes: usize,
 }
 
 /// Why a list was cut off.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum CutOffCause {
+    /// Its reader has stalled.
     #[error("its reader has stalled")]
     Stalled,
+    /// It keeps too many values in memory that were replaced while it was being read.
     #[error("too many of its values were replaced while it was being read")]
     PinsTooMuch,
 }
@@ -67,6 +70,7 @@ struct BudgetedList<T> {
 }
 
 impl<T> ResponseBudget<T> {
+    /// An empty budget for a process with this memory limit, in bytes.
     pub fn new(memory_limit: Option<u64>) -> ResponseBudget<T> {
         ResponseBudget {
             max_bytes: max_response_bytes(memory_limit),
@@ -77,14 +81,17 @@ impl<T> ResponseBudget<T> {
         }
     }
 
+    /// The size of the budget.
     pub fn max_bytes(&self) -> u64 {
         self.max_bytes
     }
 
+    /// What documents, replies and open lists take of the budget.
     pub fn used_bytes(&self) -> u64 {
         self.document_bytes + self.replies.values().sum::<u64>() + self.bytes_of(|_| true)
     }
 
+    /// Whether no list is open. Documents and replies do not count.
     pub fn is_empty(&self) -> bool {
         self.lists.is_empty()
     }
@@ -121,6 +128,7 @@ impl<T> ResponseBudget<T> {
         fits
     }
 
+    /// Returns the room that [`reserve_reply`](Self::reserve_reply) has made.
     pub fn release_reply(&mut self, reader: IpAddr, bytes: u64) {
         let reserved = self.replies.entry(reader).or_default();
         *reserved -= bytes;
@@ -142,6 +150,7 @@ impl<T> ResponseBudget<T> {
         true
     }
 
+    /// Ends one wait that [`begin_wait`](Self::begin_wait) has allowed. Panics if there is none.
     pub fn end_wait(&mut self, rows: usize) {
         let (readers, _) = self.waiting.get_mut(&rows).expect("a wait ends once");
         *readers -= 1;
@@ -185,6 +194,7 @@ impl<T> ResponseBudget<T> {
         Some(&list.content)
     }
 
+    /// Removes the list `id` and returns its content; `None` if it is not open.
     pub fn close(&mut self, id: u128) -> Option<T> {
         Some(self.lists.remove(&id)?.content)
     }

@@ -6,8 +6,10 @@ use std::sync::Arc;
 
 /// A file, or a value that owns one.
 pub trait FileHolder {
+    /// The type of the file.
     type File: DiskFile;
 
+    /// The file that is held.
     fn file(&self) -> &Self::File;
 }
 
@@ -26,6 +28,7 @@ pub struct FileCursor<H> {
 }
 
 impl<H> FileCursor<H> {
+    /// A cursor at the first byte of the file.
     pub fn start(holder: Arc<H>) -> FileCursor<H> {
         FileCursor { holder, offset: 0 }
     }

@@ -31,6 +31,7 @@ struct IncidentRow {
 }
 
 impl Incidents {
+    /// An empty record that uses the clock of `R`.
     pub fn new<R: Runtime>() -> Incidents {
         Incidents(Arc::new(IncidentTable {
             now: R::now,

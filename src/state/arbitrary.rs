@@ -94,6 +94,7 @@ fn some_checks() -> impl Strategy<Value = Vec<CheckSpec>> {
     })
 }
 
+/// A registration, or the deregistration of a node, a service or a check.
 pub fn a_catalog_command() -> impl Strategy<Value = CatalogCommand> {
     let update = prop_oneof![3 => Just(NodeUpdate::Apply), 1 => Just(NodeUpdate::Skip)];
     let register = (a_node(), update, of(a_service()), some_checks()).prop_map(
@@ -234,6 +235,7 @@ fn an_order() -> impl Strategy<Value = WriteOrder> {
     })
 }
 
+/// A command for keys, the catalog, coordinates, autopilot, prepared queries, ACLs or logins, or a no-op.
 pub fn a_command() -> impl Strategy<Value = Command> {
     let key = || "[ab]{0,2}".prop_map(|key| Key::from(key.as_str()));
     let settings = (0u32..3).prop_map(|min_quorum| AutopilotSettings {

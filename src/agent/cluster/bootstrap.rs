@@ -47,6 +47,7 @@ pub struct Bootstrap<R: Runtime> {
 }
 
 impl<R: Runtime> Bootstrap<R> {
+    /// The bootstrap of the server `node_id`.
     pub fn new(router: Arc<Router<R>>, node_id: NodeId, disk: R::Disk) -> Bootstrap<R> {
         Bootstrap {
             router,

@@ -20,8 +20,11 @@ const INCIDENT_INTERVAL: Duration = Duration::from_secs(600);
 
 /// A server's task that writes these entries.
 pub struct JournalWriter<'a, R: Runtime> {
+    /// This server's name.
     pub node: &'a NodeName,
+    /// This server's request path.
     pub router: &'a Router<R>,
+    /// The incidents that this server has recorded.
     pub incidents: &'a Incidents,
 }
 

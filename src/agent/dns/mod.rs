@@ -93,10 +93,12 @@ impl SharedDns {
         self.current.load().answers.clone()
     }
 
+    /// The DNS server's metrics.
     pub fn metrics(&self) -> Vec<Metric> {
         counters::metrics(self.counters.iter())
     }
 
+    /// How many TCP connections were refused since the start.
     pub fn refused_connections(&self) -> u64 {
         let each = self.counters.iter();
         each.map(|it| it.total(counters::CountedEvent::ConnectionRefused))

@@ -15,6 +15,7 @@ pub struct IntroVerifier {
 }
 
 impl IntroVerifier {
+    /// The verifier for `auto_config.authorization`; `None` if that is not set. An error says why it is invalid.
     pub fn of(config: &Config) -> Result<Option<IntroVerifier>, String> {
         let Some(authorizer) = &config.identity.authorizer else {
             return Ok(None);

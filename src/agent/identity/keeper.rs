@@ -20,18 +20,29 @@ use std::net::SocketAddr;
 pub struct IdentityKeeper<'a, R: Runtime> {
     /// `None` unless the agent gets or issues certificates. A server can create the CA all the same.
     pub identity: Option<&'a AgentIdentity<R>>,
+    /// This agent's configuration.
     pub config: &'a Config,
+    /// This agent's node ID.
     pub node_id: NodeId,
     /// Runs the command lines of auto-join.
     pub shell: &'a str,
+    /// Tells when the agent is stopping.
     pub lifecycle: &'a Lifecycle,
+    /// The TLS settings, which get each new certificate and root.
     pub tls: &'a AgentTls,
+    /// The gossip pool of this datacenter.
     pub lan: &'a GossipPool<R>,
+    /// The WAN pool, if this agent is in one.
     pub wan: Option<&'a GossipPool<R>>,
+    /// This agent's request path.
     pub router: &'a Router<R>,
+    /// This agent's part in the cluster's bootstrap.
     pub bootstrap: &'a Bootstrap<R>,
+    /// The subscriptions that this agent holds or serves.
     pub subscriptions: &'a Subscriptions<R>,
+    /// This agent's own node and its registrations.
     pub local: &'a LocalAgent<R>,
+    /// What only the whole agent knows or can do.
     pub backend: &'a dyn IdentityBackend<R>,
 }
 

@@ -64,6 +64,7 @@ impl<R: Runtime> AgentIdentity<R> {
         self.credentials.load().configure(config);
     }
 
+    /// The ID of the root that issued this agent's certificate, or else of the active root, if it knows one.
     pub fn root_in_use(&self) -> Option<String> {
         self.credentials.load().root_in_use()
     }

@@ -128,6 +128,7 @@ fn list(ring: &Keyring) -> String {
         .join("\n")
 }
 
+/// The request as text for [`parse`]. It contains the key in the clear.
 pub fn in_words(request: &KeyringRequest) -> String {
     match request {
         KeyringRequest::List => "list".to_owned(),
@@ -137,6 +138,7 @@ pub fn in_words(request: &KeyringRequest) -> String {
     }
 }
 
+/// Reads the text of [`in_words`]; `None` for an unknown verb or an invalid key.
 pub fn parse(text: &str) -> Option<KeyringRequest> {
     let Some((verb, key)) = text.split_once(' ') else {
         return (text == "list").then_some(KeyringRequest::List);

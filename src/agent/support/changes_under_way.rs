@@ -22,6 +22,7 @@ struct ChangeCount {
 pub struct ChangeUnderWay(Arc<ChangeCount>);
 
 impl ChangesUnderWay {
+    /// Counts one write until the result is dropped.
     pub fn begin(&self) -> ChangeUnderWay {
         self.0.count.fetch_add(1, Ordering::SeqCst);
         ChangeUnderWay(self.0.clone())

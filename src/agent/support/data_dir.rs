@@ -103,7 +103,9 @@ pub enum DataDirError {
 /// A locked data directory, with its node ID.
 #[derive(Debug)]
 pub struct DataDir<D> {
+    /// The files in the directory.
     pub disk: D,
+    /// The ID of the agent that uses the directory.
     pub node_id: NodeId,
 }
 

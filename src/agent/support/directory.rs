@@ -21,10 +21,13 @@ pub const SECURE_TAG: &str = "secure_mode";
 /// A server, from its gossip tags.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ServerEntry {
+    /// Its node ID.
     pub id: NodeId,
+    /// Its node name.
     pub name: NodeName,
     /// Its RPC address.
     pub addr: SocketAddr,
+    /// Its status as a member of the pool.
     pub status: MemberStatus,
     /// Its `bootstrap_expect`; 0 if it only joins.
     pub expect: u32,
@@ -34,6 +37,7 @@ pub struct ServerEntry {
     pub format: FormatLevel,
     /// Its default policy, if it has ACLs enabled.
     pub acl_policy: Option<DefaultPolicy>,
+    /// Whether it runs in `secure` mode.
     pub is_secure: bool,
 }
 
@@ -64,6 +68,7 @@ impl ServerEntry {
         })
     }
 
+    /// Whether its status is alive.
     pub fn is_alive(&self) -> bool {
         self.status == MemberStatus::Alive
     }
@@ -199,6 +204,7 @@ impl Directory {
         )))
     }
 
+    /// The server with this ID, if it is alive.
     pub fn find(&self, id: NodeId) -> Option<ServerEntry> {
         self.servers
             .load()

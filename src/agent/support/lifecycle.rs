@@ -2,8 +2,10 @@
 
 use muster_runtime::watch;
 
+/// How far an agent is on its way to stopping. The phases are in order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum AgentPhase {
+    /// It has not begun to leave or stop.
     Running,
     /// It still serves requests while it leaves the cluster.
     Leaving,
@@ -11,6 +13,7 @@ pub enum AgentPhase {
     Left,
     /// It finishes in-flight requests and accepts no new ones.
     Draining,
+    /// Its shutdown is complete.
     Stopped,
 }
 
@@ -34,10 +37,12 @@ impl Lifecycle {
         })
     }
 
+    /// Whether the agent is draining or has stopped.
     pub fn is_draining(&self) -> bool {
         *self.0.borrow() >= AgentPhase::Draining
     }
 
+    /// Waits until the agent is in `phase` or a later one.
     pub async fn reached(&self, phase: AgentPhase) {
         let mut current = self.0.subscribe();
         while *current.borrow_and_update() < phase {

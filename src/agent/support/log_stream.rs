@@ -88,10 +88,12 @@ impl LogStream {
         let _ = self.0.audit.set(sink);
     }
 
+    /// Where the lines of the audit log go, if there is one.
     pub fn audit_sink(&self) -> Option<AuditSink> {
         self.0.audit.get().cloned()
     }
 
+    /// The number of dropped log lines, for each output.
     pub fn metrics(&self) -> impl Iterator<Item = Metric> {
         let outputs = self.0.dropped.get().into_iter().flatten();
 

@@ -21,28 +21,50 @@ const EXPIRY_INTERVAL: Duration = Duration::from_secs(10);
 /// The label of all other services.
 const OTHER_SERVICES: &str = "_other";
 
+/// An event that [`AgentMeters`] counts.
 #[derive(Debug, Clone, Copy)]
 pub enum AgentCount {
+    /// An RPC was sent to a server.
     CallSent,
+    /// A request exceeded this agent's RPC rate limit.
     CallOverRate,
+    /// An RPC to a server failed.
     CallFailed,
+    /// A write was rejected because its queue had no room.
     WriteOverloaded,
+    /// A request was sent to another datacenter.
     CallToDatacenter,
+    /// An RPC from another agent arrived.
     CallServed,
+    /// An RPC could not be decoded, or its sender may not make it.
     CallRefused,
+    /// This server took a query to answer from its state.
     QueryServed,
+    /// This server, as a follower, caught up with the leader to answer a read itself.
     FollowerRead,
+    /// A token's rights were known without asking.
     TokenAtHand,
+    /// A token had to be resolved by a server.
     TokenAsked,
+    /// ACLs denied the registration of this agent's node.
     NodeDenied,
+    /// ACLs denied the registration of one of this agent's services.
     ServiceDenied,
+    /// ACLs denied the registration of one of this agent's checks.
     CheckDenied,
+    /// A cached read was answered from the cache.
     CacheHit,
+    /// A cached read missed, and its result was fetched.
     CacheFetch,
+    /// A cached read failed.
     CacheError,
+    /// A cached read went to the servers without involving the cache.
     CacheBypass,
+    /// A server confirmed a view instead of sending its rows.
     ConfirmedRead,
+    /// The configuration was reloaded.
     Reload,
+    /// A reload of the configuration failed.
     ReloadRefused,
 }
 
@@ -77,16 +99,19 @@ pub struct AgentMeters {
     counts: [AtomicU64; COUNT_METRICS.len()],
     catalog: ServiceQueryCounts,
     health: ServiceQueryCounts,
+    /// How long session renewals in this datacenter take.
     pub renewals: SharedMeter,
     read_transactions: SharedMeter,
     prepared_queries: SharedMeter,
 }
 
 impl AgentMeters {
+    /// Counts one event.
     pub fn count(&self, what: AgentCount) {
         self.counts[what as usize].fetch_add(1, Ordering::Relaxed);
     }
 
+    /// How often the event was counted since the start.
     pub fn total(&self, what: AgentCount) -> u64 {
         self.counts[what as usize].load(Ordering::Relaxed)
     }
@@ -134,6 +159,7 @@ impl AgentMeters {
         }
     }
 
+    /// All counters and timers, as metrics.
     pub fn metrics(&self, now: Instant) -> Vec<Metric> {
         let counts = self
             .counts

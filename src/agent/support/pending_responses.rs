@@ -67,6 +67,7 @@ struct WaitForRoom<'a> {
 }
 
 impl PendingResponses {
+    /// An empty budget, sized by the process's memory limit.
     pub fn new<R: Runtime>() -> PendingResponses {
         let budget = ResponseBudget::new(R::memory_limit());
         PendingResponses(Arc::new(SharedResponses {
@@ -96,6 +97,7 @@ impl PendingResponses {
             && rows.bytes_up_to(max_bytes) <= max_bytes
     }
 
+    /// Reserves room for a shared document until the result is dropped; `None` if there is no room.
     pub fn reserve_document(&self, bytes: usize) -> Option<ResponseRoom> {
         let bytes = bytes as u64;
         let fits = self.budget().reserve_document(bytes);
@@ -240,6 +242,7 @@ impl PendingResponses {
         self.budget().read(id, Instant::from_nanos(u64::MAX));
     }
 
+    /// Forgets the list `id`, if it is open, and wakes those that wait for room.
     pub fn close(&self, id: u128) {
         let closed = self.budget().close(id);
         if closed.is_some() {
@@ -269,6 +272,7 @@ impl PendingResponses {
         }
     }
 
+    /// The bytes that are pending, and the number of lists that were cut off.
     pub fn metrics(&self) -> [Metric; 2] {
         let cut_off = self.0.cut_off.load(Ordering::Relaxed);
         [

@@ -5,8 +5,11 @@ use std::sync::{Arc, Mutex};
 /// A step of the start that depends on other hosts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RemoteStep {
+    /// A server has to enroll this agent.
     Enrollment,
+    /// Other servers have to repair this server's log.
     Repair,
+    /// The agents of `start_join` have to respond.
     Join,
 }
 
@@ -15,6 +18,7 @@ pub enum RemoteStep {
 pub struct StartWait(Arc<Mutex<Option<RemoteStep>>>);
 
 impl StartWait {
+    /// Runs `work`, and reports `step` as the current one until it completes.
     pub async fn during<T>(&self, step: RemoteStep, work: impl Future<Output = T>) -> T {
         self.set(Some(step));
         let outcome = work.await;
@@ -22,6 +26,7 @@ impl StartWait {
         outcome
     }
 
+    /// The step that the start is waiting for, if any.
     pub fn current(&self) -> Option<RemoteStep> {
         *self.0.lock().expect("no panic while held")
     }

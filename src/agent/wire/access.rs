@@ -21,6 +21,7 @@ pub enum CallAccess<'a> {
 }
 
 impl AgentRequest {
+    /// Who may send this request.
     pub fn access(&self) -> CallAccess<'_> {
         match self {
             AgentRequest::Peers | AgentRequest::WanCoordinates => CallAccess::Open,

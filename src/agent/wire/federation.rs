@@ -10,35 +10,51 @@ use muster_route::federation::KnownDatacenter;
 use muster_state::acl::{AclChanges, ReplicationPosition};
 use serde::{Deserialize, Serialize};
 
+/// A request that concerns more than one datacenter.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum FederationRequest {
     /// The other datacenters, nearest first.
     Datacenters,
+    /// Runs a prepared query's failover on a server of the query's own datacenter.
     FailOver {
+        /// The query's name or ID.
         name: String,
+        /// The parameters of this execution.
         execution: Execution,
+        /// The consistency of its reads.
         mode: ReadMode,
     },
     /// A long poll for the ACL changes after this position.
     AclChanges(Option<ReplicationPosition>),
     /// This and the next two act on the receiving server's LAN pool.
     Fire(UserEvent),
+    /// Sends a gossip query, and collects the answers.
     AskEverybody(QuestionSpec),
     /// The request and its report are encrypted with the WAN gossip key, because the RPC itself may be plaintext.
     Keyring {
+        /// The encrypted request.
         sealed: Vec<u8>,
+        /// How many members also relay each response.
         relays: u8,
     },
 }
 
+/// What a server returns to a request about other datacenters.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum FederationResponse {
+    /// The other datacenters, nearest first.
     Datacenters(Vec<KnownDatacenter>),
+    /// The result of a prepared query's failover.
     FailedOver(FailoverResult),
+    /// The ACL changes after the requested position.
     AclChanges(AclChanges),
+    /// The status of ACL replication.
     Replication(ReplicationShape),
+    /// The user event was fired.
     Fired,
+    /// The answers to a gossip query.
     Answers(GossipAnswers),
+    /// The report of a keyring operation, encrypted with the WAN gossip key.
     Keyring(Vec<u8>),
 }
 
@@ -49,6 +65,7 @@ impl From<FederationRequest> for AgentRequest {
 }
 
 impl FederationRequest {
+    /// Who may send this request.
     pub fn access(&self) -> CallAccess<'_> {
         match self {
             FederationRequest::Datacenters => CallAccess::Open,

@@ -17,16 +17,20 @@ const VERSION: u8 = 1;
 /// Says that an agent is alive, while its gossip does not work.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AgentHeartbeat {
+    /// The agent's node ID.
     pub id: NodeId,
+    /// The agent's node name.
     pub name: NodeName,
     /// Whether a server has sent it to the leader already.
     pub is_forwarded: bool,
 }
 
+/// Encodes a liveness request or response.
 pub fn encode(message: &impl Serialize) -> Bytes {
     codec::encode(VERSION, message).into()
 }
 
+/// Decodes a body made by [`encode`].
 pub fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, CodecError> {
     codec::decode("liveness message", VERSION, body)
 }

@@ -90,28 +90,41 @@ const _: () = assert!(
     "an agent can name its views and what it holds of them"
 );
 
+/// What an agent asks of a server.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[expect(
     clippy::large_enum_variant,
     reason = "boxing a command would cost every write an allocation"
 )]
 pub enum AgentRequest {
+    /// Runs a query, which may block.
     Read {
+        /// What to read.
         query: Query,
+        /// How to read it.
         options: ReadOptions,
+        /// Who forwarded the request, which limits further forwarding.
         relay: Relay,
     },
+    /// Commits and applies a command.
     Write {
+        /// The change to make.
         command: Command,
+        /// Who forwarded the request, which limits further forwarding.
         relay: Relay,
     },
+    /// Runs an operation on the leader.
     Operate {
+        /// What the leader is to do.
         operation: Operation,
+        /// Who forwarded the request, which limits further forwarding.
         relay: Relay,
     },
     /// Restarts a TTL on the leader.
     Renew {
+        /// The timer to restart.
         timer: Timer,
+        /// Who forwarded the request, which limits further forwarding.
         relay: Relay,
     },
     /// The Raft configuration and the leader, as the receiving server knows them.
@@ -122,33 +135,44 @@ pub enum AgentRequest {
     ChangeSubscription(SubscriptionRequest),
     /// The sender, the first of `servers` by ID, proposes to bootstrap the cluster with exactly these.
     Claim {
+        /// The sender's ID.
         by: NodeId,
+        /// The proposed servers.
         servers: Vec<NodeId>,
     },
     /// Whether the receiver, the first of `servers` by ID, still proposes this set or may have bootstrapped with it.
     ClaimStands {
+        /// The servers that were proposed.
         servers: Vec<NodeId>,
     },
     /// The WAN coordinates of all servers.
     WanCoordinates,
     /// Writes a snapshot archive for a client agent to fetch.
     SaveSnapshot {
+        /// How current the archived state must be.
         mode: ReadMode,
     },
     /// The bytes of an archive from `offset`.
     SnapshotPart {
+        /// The archive's ID, from its offer.
         id: u64,
+        /// In bytes from the archive's start.
         offset: u64,
     },
     /// Like [`AgentRequest::Read`], but a large list may come as [`AgentResponse::Offered`].
     ReadOrOffer {
+        /// What to read.
         query: Query,
+        /// How to read it.
         options: ReadOptions,
+        /// Who forwarded the request, which limits further forwarding.
         relay: Relay,
     },
     /// The rows of the offer with this ID.
     OfferedRows(u128),
+    /// A request that concerns more than one datacenter.
     Federation(FederationRequest),
+    /// Asks the leader for the log position that a follower must apply before it answers a read.
     ReadIndex(ReadIndexRequest),
     /// The next page of a list. It goes only to the server that has sent the cursor.
     ListPage(ListCursor),
@@ -157,8 +181,11 @@ pub enum AgentRequest {
     /// A client agent's [`AgentRequest::Read`] that does not block. The server that has the subscription may answer
     /// with [`AgentResponse::Confirmed`] instead of the rows.
     ReadOrConfirm {
+        /// What to read.
         query: Query,
+        /// How to read it.
         options: ReadOptions,
+        /// The view that the server may confirm.
         request: ConfirmationRequest,
     },
 }
@@ -267,24 +294,41 @@ pub enum Operation {
     BudgetSource,
 }
 
+/// What a server returns to an [`AgentRequest`].
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum AgentResponse {
+    /// The answer to a read.
     Answered(Answered),
+    /// A command was committed and applied.
     Written {
+        /// The index of the write.
         index: Index,
+        /// What applying the command returned.
         reply: Reply,
     },
+    /// The request succeeded, and has no result.
     Operated,
+    /// The result of a renewal.
     Renewed(RenewalResult),
+    /// The servers' health, according to autopilot.
     Health(ServersHealth),
+    /// Autopilot's state.
     State(AutopilotState),
+    /// The Raft configuration, from the leader.
     Configuration(RaftConfiguration),
+    /// The Raft configuration and the leader, as the responding server knows them.
     Peers(RaftPeers),
+    /// Whether a bootstrap claim was granted, or still stands.
     Claimed(bool),
+    /// The response to a subscription's poll or change.
     Subscription(SubscriptionReply),
+    /// The request failed.
     Refused(Refusal),
+    /// Each server's datacenter and WAN coordinate.
     WanCoordinates(Vec<(String, Located)>),
+    /// An archive that is ready to be fetched.
     Snapshot(ArchiveOffer),
+    /// The requested bytes of an archive.
     SnapshotPart(#[serde(with = "octets")] Bytes),
     /// An answer from which ACLs removed rows.
     Filtered(Answered),
@@ -292,15 +336,23 @@ pub enum AgentResponse {
     Offered(RowsOffer),
     /// Made by `encode_rows`.
     OfferedRows(#[serde(with = "octets")] Bytes),
+    /// A response that concerns more than one datacenter.
     Federation(FederationResponse),
+    /// The result of an operation on the built-in CA.
     Identity(IdentityOutcome),
+    /// The status of the migration from Consul.
     Migration(#[serde(with = "status_layout")] Box<MigrationStatus>),
     /// A log position, which a restore does not shift.
     ReadIndex(Index),
+    /// The status of the upgrade.
     Upgrade(UpgradeStatus),
+    /// What each server found when it verified its state.
     Verified(Verification),
+    /// What takes up the state.
     StateUsage(StateUsage),
+    /// The next page of a list.
     ListPage(Rows),
+    /// Where the state's budget comes from, if it has one.
     BudgetSource(Option<String>),
     /// An answer without rows, and its [`Answered::confirmed_updates`].
     Confirmed(Answered, u64),
@@ -363,6 +415,7 @@ pub(crate) fn encode_for_datacenter(
     codec::encode(level.version(), &(datacenter, requester, request)).into()
 }
 
+/// Decodes a request for a named datacenter, with that name and the requester.
 pub fn decode_for_datacenter(body: &[u8]) -> Result<(String, Requester, AgentRequest), CodecError> {
     codec::decode("request for a datacenter", VERSION, body)
 }
@@ -370,9 +423,13 @@ pub fn decode_for_datacenter(body: &[u8]) -> Result<(String, Requester, AgentReq
 /// An answer without its rows. Answers with the same rows have the same ID.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct RowsOffer {
+    /// The offer's ID, for [`AgentRequest::OfferedRows`].
     pub number: u128,
+    /// The number of rows.
     pub rows: u64,
+    /// Whether ACLs removed rows.
     pub filtered: bool,
+    /// The rest of the answer.
     pub answered: Answered,
 }
 
@@ -438,8 +495,11 @@ impl Answered {
 /// The Raft configuration, as one server knows it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RaftPeers {
+    /// `None` if the server knows no leader.
     pub leader: Option<LeaderHint>,
+    /// The servers that vote.
     pub voters: Vec<(NodeId, Server)>,
+    /// The servers that only replicate the log.
     pub non_voters: Vec<(NodeId, Server)>,
     /// The index of the configuration's log entry.
     pub index: Index,
@@ -450,14 +510,17 @@ pub(crate) fn encode_with_token(requester: &Requester, request: &AgentRequest) -
     codec::encode(level.version(), &(requester, request)).into()
 }
 
+/// Decodes a request that comes with its requester.
 pub fn decode_with_token(body: &[u8]) -> Result<(Requester, AgentRequest), CodecError> {
     codec::decode("request with a token", VERSION, body)
 }
 
+/// Encodes a request without a token, in the level that it needs.
 pub fn encode_request(request: &AgentRequest) -> Bytes {
     codec::encode(request.needs().max(LAYOUT).version(), request).into()
 }
 
+/// Encodes a response.
 pub fn encode_response(response: &AgentResponse) -> Bytes {
     codec::encode(LAYOUT.version(), response).into()
 }
@@ -469,10 +532,12 @@ pub fn encode_measured_response(response: &AgentResponse, length: usize) -> Byte
     out.into()
 }
 
+/// Decodes a body made by [`encode_request`].
 pub fn decode_request(body: &[u8]) -> Result<AgentRequest, CodecError> {
     codec::decode("agent request", VERSION, body)
 }
 
+/// Decodes a response. A denial or a missing session that an older layout sends as a reply becomes a refusal.
 pub fn decode_response(body: &[u8]) -> Result<AgentResponse, CodecError> {
     codec::decode("agent response", VERSION, body)
 }

@@ -114,6 +114,7 @@ const IDEMPOTENT_LEADER_CHANGE: RequestPolicy = RequestPolicy {
 };
 
 impl AgentRequest {
+    /// Its timeout, when it may be repeated, and which responses fit it.
     #[rustfmt::skip]
     pub fn policy(&self) -> RequestPolicy {
         use AgentResponse as Response;

@@ -126,6 +126,7 @@ impl Refusal {
         }
     }
 
+    /// Whether the request may have had an effect.
     pub fn outcome(&self) -> RequestOutcome {
         self.kind().outcome()
     }

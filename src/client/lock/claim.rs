@@ -17,16 +17,23 @@ const GUARD_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// How waiting with one session ended.
 pub enum SessionWaitEnd {
+    /// The session holds the lock.
     Ours(HeldPlace),
+    /// The deadline has passed.
     TimedOut,
+    /// The session no longer exists.
     SessionGone,
+    /// The process was told to stop.
     Interrupted,
+    /// An error that retrying will not help with.
     Failed(String),
 }
 
 /// A session that holds a lock or waits for it.
 pub struct LockClaim<T> {
+    /// The mutex or semaphore.
     pub place: LockPlace<T>,
+    /// Where the session lists itself as a holder or a waiter.
     pub roster: LockRoster<T>,
 }
 

@@ -16,11 +16,16 @@ use std::time::Duration;
 #[derive(Debug, Clone, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct KeyRow {
+    /// The full key.
     pub key: String,
+    /// The number that the writer has stored with the value.
     pub flags: u64,
+    /// The ID of the session that holds the key, if any.
     #[serde(default)]
     pub session: Option<String>,
+    /// In Base64; `None` if the value is empty.
     pub value: Option<String>,
+    /// The index of the last change.
     pub modify_index: u64,
 }
 
@@ -92,6 +97,7 @@ pub struct LockObservation {
 
 /// A mutex or semaphore, as one session sees it.
 pub enum LockPlace<T> {
+    /// A lock with one holder at a time.
     Mutex(Mutex<T>),
     /// A lock with several holders at once.
     Semaphore(Semaphore<T>),

@@ -18,7 +18,9 @@ const SWEPT: usize = 16;
 /// Whether a contender holds the lock or waits for it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ContenderRole {
+    /// It holds the lock.
     Holder,
+    /// It waits for the lock.
     Waiter,
 }
 
@@ -26,9 +28,11 @@ pub enum ContenderRole {
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct RosterEntry {
+    /// Whether it holds the lock or waits.
     pub role: ContenderRole,
     /// RFC 3339, by the contender's clock.
     pub since: String,
+    /// The text by which the contender describes itself.
     pub value: String,
 }
 
@@ -39,9 +43,13 @@ pub fn key(prefix: &str, session: &str) -> String {
 
 /// The roster as one session writes it.
 pub struct LockRoster<T> {
+    /// The agent that takes the writes.
     pub agent: RemoteAgent<T>,
+    /// The lock's key prefix.
     pub prefix: String,
+    /// The `value` of this session's entry.
     pub value: String,
+    /// The session's ID.
     pub session: String,
 }
 

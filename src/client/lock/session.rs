@@ -78,6 +78,7 @@ async fn text_at<T: AgentTransport>(
 pub struct LockSession<T> {
     agent: RemoteAgent<T>,
     terms: HoldTerms,
+    /// The ID that the servers gave it.
     pub id: String,
     asked: Cell<Instant>,
 }

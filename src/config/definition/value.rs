@@ -10,14 +10,19 @@ use std::fmt;
 /// A value without a schema.
 #[derive(Debug, Clone, PartialEq)]
 pub enum DefinitionValue {
+    /// An explicit `null`.
     Null,
+    /// `true` or `false`.
     Bool(bool),
+    /// An integer that fits an `i64`.
     Int(i64),
     /// An integer above `i64::MAX`.
     Big(u64),
     /// Any other number.
     Float(f64),
+    /// A string.
     Text(String),
+    /// The elements of an array, in order.
     List(Vec<DefinitionValue>),
     /// Fields in the order given, repeated ones repeated.
     Object(Vec<(String, DefinitionValue)>),

@@ -10,6 +10,7 @@ use std::time::Duration;
 /// How Muster's setting must relate to Consul's, so that no program notices the switch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Comparison {
+    /// Both must have the same value.
     Equal,
     /// Consul reports its default as zero.
     AtLeast,
@@ -29,15 +30,19 @@ pub(super) struct ConsulField {
 /// A key that affects authorization or responses.
 #[derive(Debug, Clone, Copy)]
 pub struct ComparedKey {
+    /// Its path in Muster's configuration.
     pub path: &'static str,
+    /// Muster's default, as the table of keys gives it.
     pub default: &'static str,
     /// Its path in the `DebugConfig` of Consul's `/v1/agent/self`, with slashes.
     pub field: &'static str,
+    /// How the two values must relate.
     pub comparison: Comparison,
     /// The effective value, as Consul would report it.
     pub value: fn(&Config) -> Value,
 }
 
+/// The keys that have a counterpart in Consul's `DebugConfig`.
 pub fn compared_keys() -> impl Iterator<Item = ComparedKey> {
     all().filter_map(|key| {
         let field = key.in_consul?;

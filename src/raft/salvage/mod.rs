@@ -33,25 +33,41 @@ pub enum GapPolicy {
     Skip,
 }
 
+/// Why no state could be salvaged.
 #[derive(Debug, thiserror::Error)]
 pub enum SalvageError {
+    /// A directory could not be read.
     #[error("{directory}: {source}")]
     Unreadable {
+        /// The directory's name.
         directory: String,
+        /// The error of the read.
         source: io::Error,
     },
+    /// These two directories belong to different clusters.
     #[error("{0} and {1} belong to different clusters: salvage each by itself")]
     DifferentClusters(String, String),
+    /// Two directories disagree on an entry, so they do not share one history.
     #[error(
         "{one} and {other} disagree on entry {index}, so they do not share one history: salvage each by itself"
     )]
     DifferentEntries {
+        /// The name of one directory.
         one: String,
+        /// The name of the other.
         other: String,
+        /// The entry on which they disagree.
         index: Index,
     },
+    /// A snapshot already contains the entry before which the salvage is to stop.
     #[error("the snapshot of {directory} already contains entry {index}: leave that directory out")]
-    SnapshotTooNew { directory: String, index: Index },
+    SnapshotTooNew {
+        /// The name of the snapshot's directory.
+        directory: String,
+        /// The entry that was to be left out.
+        index: Index,
+    },
+    /// Applying the entry at this index panicked.
     #[error("applying entry {0} panicked: add -stop-before={0} to save the state before it")]
     Panicked(Index),
 }
@@ -60,7 +76,9 @@ pub enum SalvageError {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct EntryRange {
+    /// The lowest index.
     pub first: Index,
+    /// The highest index, inclusive.
     pub last: Index,
 }
 
@@ -80,9 +98,11 @@ impl fmt::Display for EntryRange {
 pub struct SalvageAccount {
     /// The last entry of the snapshot that is the base.
     pub snapshot_index: Option<Index>,
+    /// The entries that were applied to the base.
     pub applied: Vec<EntryRange>,
     /// Applied, but not known to be committed.
     pub unconfirmed: Vec<EntryRange>,
+    /// The entries for which no directory has a usable copy.
     pub missing: Vec<EntryRange>,
     /// Intact, but after a gap, or not before `stopped_before`.
     pub left_out: Vec<EntryRange>,
@@ -92,16 +112,20 @@ pub struct SalvageAccount {
     /// Whether a majority of the voters' logs were read to their end. Otherwise later entries may
     /// have been committed.
     pub has_majority: bool,
+    /// The damage that was found, each text beginning with its directory.
     pub damage: Vec<String>,
 }
 
+/// A rebuilt state, and how it came about.
 #[derive(Default)]
 pub struct SalvagedState {
+    /// The state after the last applied entry.
     pub state: State,
     /// The last entry in the state. `None` if nothing could be used.
     pub last: Option<EntryId>,
     /// When the last applied command was proposed.
     pub last_write: Option<Timestamp>,
+    /// Which entries it contains, and which it lacks.
     pub account: SalvageAccount,
 }
 

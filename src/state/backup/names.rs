@@ -10,7 +10,9 @@ const NANOS_PER_MILLI: u64 = 1_000_000;
 /// Whose files these are.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ChainName {
+    /// The cluster's ID.
     pub cluster: u64,
+    /// It rises with every recovery by `peers.json`, after which indexes are used again.
     pub epoch: u64,
     /// The first digits of the server's node ID.
     pub server: u32,
@@ -26,9 +28,11 @@ pub(crate) enum BackupFileKind {
 /// One file of a continuous backup, as its name describes it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct BackupFile {
+    /// The cluster, the epoch and the server that it belongs to.
     pub chain: ChainName,
     /// A log continues the state at this index. For the other kinds it equals `through`.
     pub after: Index,
+    /// The last index that it covers.
     pub through: Index,
     /// In whole milliseconds: a time at which `through` was the cluster's newest index.
     pub time: Timestamp,
@@ -46,6 +50,7 @@ impl BackupFile {
         self.time.as_unix_nanos() / NANOS_PER_MILLI
     }
 
+    /// The archive of the state at `index`.
     pub fn archive(chain: ChainName, index: Index, time: Timestamp) -> BackupFile {
         BackupFile {
             kind: BackupFileKind::Archive,
@@ -53,6 +58,7 @@ impl BackupFile {
         }
     }
 
+    /// The log of the commands after `after`, up to and including `through`. Panics if `through` is the smaller.
     pub fn log(chain: ChainName, after: Index, through: Index, time: Timestamp) -> BackupFile {
         assert!(after <= through, "a log runs forward");
         BackupFile {
@@ -72,10 +78,12 @@ impl BackupFile {
         }
     }
 
+    /// Whether it is an archive of the state.
     pub fn is_archive(&self) -> bool {
         self.kind == BackupFileKind::Archive
     }
 
+    /// Whether it is a log of commands.
     pub fn is_log(&self) -> bool {
         self.kind == BackupFileKind::Log
     }

@@ -17,6 +17,7 @@ use std::sync::Arc;
     reason = "one exists at a time, and nearly all are commands"
 )]
 pub enum BackupStep<'a> {
+    /// A command that is replayed as it is.
     Command(Cow<'a, Command>),
     /// A command for a table that archives omit, with what it did to the ACL tokens.
     Withheld(Vec<AclCommand>),

@@ -15,16 +15,22 @@ const ABANDONED_ROUNDS: u32 = 3;
 /// How much of a backup is kept.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BackupRetention {
+    /// How far back files are kept: `backup.retain`.
     pub age: Duration,
+    /// The total size above which older files are removed: `backup.retain_bytes`.
     pub bytes: u64,
+    /// The time between log files. It limits how much age the step from one to the next can prove.
     pub log_interval: Duration,
 }
 
 /// A file in the directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RetainedFile {
+    /// What its name says.
     pub file: BackupFile,
+    /// Its size.
     pub bytes: u64,
+    /// Whether it was found damaged.
     pub is_damaged: bool,
     /// Whether it waits to be shipped. Only the byte limit removes it, or any later file.
     pub is_held: bool,

@@ -10,8 +10,11 @@ use std::io::{self, Read};
 /// A span that cannot be recovered, although the backup has files of it or on both sides of it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BackupHole {
+    /// The epoch that the indexes belong to.
     pub epoch: u64,
+    /// The index and the time at which it begins.
     pub from: (Index, Timestamp),
+    /// The index and the time at which it ends.
     pub to: (Index, Timestamp),
 }
 
@@ -20,6 +23,7 @@ pub struct BackupHole {
 pub struct BackupVerdict {
     /// What was replayed.
     pub windows: Vec<RecoveryWindow>,
+    /// The spans that cannot be recovered.
     pub holes: Vec<BackupHole>,
     /// The files that no recovery can use, each with the reason.
     pub unusable: BTreeMap<BackupFile, String>,

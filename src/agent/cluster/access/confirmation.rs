@@ -86,6 +86,7 @@ impl LeaderConfirmation {
 }
 
 impl<R: Runtime> ClusterAcl<'_, R> {
+    /// Records whether the leader is unreachable, and signals a change.
     pub fn set_leader_away(&self, away: bool) {
         if self
             .router

@@ -46,9 +46,11 @@ pub struct AccessControl<R: Runtime> {
     remote: Mutex<remote::RemoteTokens>,
     validators: Mutex<login::MethodValidators>,
     recovery: Rights,
+    /// How recently the leader has confirmed this agent's view of the tokens.
     pub confirmation: LeaderConfirmation,
     /// Signals that the settings or the leader's reachability changed.
     news: watch::Sender<()>,
+    /// Whether the background tasks for ACLs have been started.
     pub has_tasks: AtomicBool,
 }
 
@@ -74,10 +76,12 @@ impl<R: Runtime> AccessControl<R> {
         }
     }
 
+    /// The current settings, including the tokens set over HTTP.
     pub fn settings(&self) -> Guard<Arc<AclSettings>> {
         self.settings.load()
     }
 
+    /// Whether ACLs are enabled on this agent.
     pub fn is_enabled(&self) -> bool {
         self.settings().enabled
     }
@@ -231,6 +235,7 @@ pub struct ClusterAcl<'a, R: Runtime> {
 }
 
 impl<'a, R: Runtime> ClusterAcl<'a, R> {
+    /// The ACLs of the cluster that `router` reaches.
     pub fn new(router: &'a Router<R>) -> ClusterAcl<'a, R> {
         ClusterAcl { router }
     }

@@ -118,6 +118,7 @@ impl<R: Runtime> AccessControl<R> {
         Ok(())
     }
 
+    /// Applies reloaded settings. A token set over HTTP stays, unless it is not persisted and its setting changed.
     pub async fn configure(&self, new: &AclSettings) {
         let mut sources = self.sources.lock().await;
         let old = std::mem::replace(&mut sources.configured, new.clone());

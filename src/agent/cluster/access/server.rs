@@ -222,6 +222,7 @@ impl<R: Runtime> ClusterAcl<'_, R> {
             .ok()
     }
 
+    /// Removes `acl-bootstrap-reset` once it has been used. A failure is only logged.
     pub async fn remove_reset_file(&self) {
         let disk = self.router.access().disk.clone();
         let removed = R::spawn_blocking(move || disk.remove(RESET_FILE)).await;

@@ -36,6 +36,7 @@ pub struct SnapshotArchives<R: Runtime> {
 }
 
 impl<R: Runtime> SnapshotArchives<R> {
+    /// Offers no archive yet. Archives are kept in `temp_files`.
     pub fn new(router: Arc<Router<R>>, temp_files: TemporaryFiles<R::Disk>) -> SnapshotArchives<R> {
         SnapshotArchives {
             router,

@@ -16,6 +16,7 @@ pub(super) const MAX_FILES: usize = 4;
 /// How long a request waits for one of them.
 const PLACE_TIMEOUT: Duration = Duration::from_millis(500);
 
+/// Creates a limited number of temporary files, and deletes the discarded ones.
 pub struct TemporaryFiles<D: Disk> {
     disk: D,
     places: Arc<Semaphore>,

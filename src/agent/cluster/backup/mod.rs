@@ -57,6 +57,7 @@ struct BackupFailures {
     errors: BTreeMap<BackupTask, String>,
 }
 
+/// Writes a server's archives and logs to `backup.dir`, and ships them.
 pub struct ContinuousBackup<R: Runtime> {
     settings: BackupSettings,
     server: u32,
@@ -221,6 +222,7 @@ impl<R: Runtime> ContinuousBackup<R> {
         self.planner.lock().expect("no panic while held")
     }
 
+    /// The backup's state and its current errors, for `doctor`.
     pub fn vitals(&self) -> BackupVitals {
         let vitals = self.planner().vitals(R::boot_time());
         let failures = self.failures();
@@ -233,6 +235,7 @@ impl<R: Runtime> ContinuousBackup<R> {
         }
     }
 
+    /// The `backup.*` metrics.
     pub fn metrics(&self) -> Vec<Metric> {
         let vitals = self.vitals();
         let seconds = |time: Timestamp| time.since(Timestamp::default()).as_secs() as f64;

@@ -47,6 +47,7 @@ impl<R: Runtime> Federation<'_, R> {
         .await
     }
 
+    /// Runs the failover of the prepared query `name` on this server. The result is empty if there is no such query.
     pub async fn fail_over_here(
         &self,
         name: String,

@@ -42,6 +42,7 @@ router_part! {
 }
 
 impl<'a, R: Runtime> Federation<'a, R> {
+    /// The routes to other datacenters.
     pub fn links(&self) -> &'a DatacenterLinks<R> {
         &self.router.federation.links
     }

@@ -62,6 +62,7 @@ impl LeaderState {
             .expect("no panic while held")
     }
 
+    /// Records what is left of `upgrade.finalize_delay`; `None` while the delay is not running.
     pub fn set_finalize_delay_left(&self, left: Option<Duration>) {
         *self
             .finalize_delay_left

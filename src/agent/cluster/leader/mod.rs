@@ -47,6 +47,7 @@ pub struct LeaderState {
 }
 
 impl LeaderState {
+    /// Locks the heartbeats that the leader's loop has not taken yet.
     pub fn heard(&self) -> MutexGuard<'_, HeardNodes> {
         self.heard.lock().expect("no panic while held")
     }
@@ -63,11 +64,16 @@ struct LeaderMeters {
 
 /// The leader's tasks. Each runs as long as the server does, and idles while another server is the leader.
 pub struct LeaderDuties<R: Runtime> {
+    /// This server's configuration.
     pub config: Arc<Config>,
+    /// This server's ID.
     pub node_id: NodeId,
+    /// This server's Raft node.
     pub raft: Raft<R>,
     /// The pool whose members are reconciled with the catalog.
     pub lan: GossipPool<R>,
+    /// The connections to other servers.
     pub rpc_pool: RpcPool<R>,
+    /// The in-memory state that the duties share with the request path.
     pub state: Arc<LeaderState>,
 }

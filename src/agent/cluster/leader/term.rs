@@ -29,6 +29,7 @@ pub struct LeaderTerm<'a, R: Runtime> {
 }
 
 impl<R: Runtime> LeaderTerms<R> {
+    /// Follows the leadership of `raft`.
     pub fn of(raft: &Raft<R>) -> LeaderTerms<R> {
         LeaderTerms {
             raft: raft.clone(),

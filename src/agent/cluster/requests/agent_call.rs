@@ -16,18 +16,25 @@ type ServeHere<'a> = &'a (dyn Fn() -> BoxFuture<'a, AttemptEnd<AgentResponse>> +
 /// Who executes an [`AgentCall`] in this datacenter.
 #[derive(Clone, Copy)]
 pub enum CallTarget<'a> {
+    /// The leader. The function runs if that is this agent.
     Leader(ServeHere<'a>),
     /// The request is not held, because its callers ask whether the servers are there.
     AnyServer(ServeHere<'a>),
+    /// This agent, by running the function.
     ThisAgent(ServeHere<'a>),
+    /// Only the server at this address, which holds the rest of a list or a snapshot.
     Holder(SocketAddr),
 }
 
 /// An [`AgentRequest`] on its way.
 pub struct AgentCall<'a, R: Runtime> {
+    /// This agent's request path.
     pub router: &'a Router<R>,
+    /// Who asks, and in which datacenter.
     pub context: CallContext<'a>,
+    /// What is sent if another agent executes the call.
     pub request: AgentRequest,
+    /// Who executes it.
     pub target: CallTarget<'a>,
 }
 

@@ -34,13 +34,16 @@ pub enum CallOrigin {
 /// Who asks, and in which datacenter.
 #[derive(Debug, Clone, Copy)]
 pub struct CallContext<'a> {
+    /// Whose permissions apply.
     pub requester: &'a Requester,
+    /// Where the request comes from.
     pub origin: CallOrigin,
     /// `None` means this agent's.
     pub datacenter: Option<&'a str>,
 }
 
 impl<'a> CallContext<'a> {
+    /// A request of one of this agent's clients. A `datacenter` of `None` means this agent's.
     pub fn of_client(requester: &'a Requester, datacenter: Option<&'a str>) -> Self {
         CallContext {
             requester,
@@ -49,6 +52,7 @@ impl<'a> CallContext<'a> {
         }
     }
 
+    /// This agent's own request, in its datacenter.
     pub fn of_agent(requester: &'a Requester) -> Self {
         CallContext {
             requester,
@@ -57,6 +61,7 @@ impl<'a> CallContext<'a> {
         }
     }
 
+    /// A request that another agent has sent, for this datacenter.
     pub fn of_peer(requester: &'a Requester, relay: Relay) -> Self {
         CallContext {
             requester,
@@ -65,6 +70,7 @@ impl<'a> CallContext<'a> {
         }
     }
 
+    /// The same context for `datacenter`. `None` means this agent's.
     pub fn in_datacenter(self, datacenter: Option<&'a str>) -> Self {
         CallContext { datacenter, ..self }
     }
@@ -90,15 +96,18 @@ impl<'a> CallContext<'a> {
 pub enum AttemptEnd<T> {
     /// A server has responded.
     Done(Result<T, Refusal>),
+    /// The request was not sent, or its receiver did not take it. It had no effect.
     NotTaken,
     /// The error is reported if the leader does not get ready in time.
     NotReady(Refusal),
+    /// The destination may have changed while the attempt was prepared. It had no effect.
     Outdated,
     /// The error is reported if the request is not repeated.
     Lost(Refusal),
 }
 
 impl<T> AttemptEnd<T> {
+    /// An attempt that has ended with this error as its response.
     pub fn refused(refusal: Refusal) -> AttemptEnd<T> {
         AttemptEnd::Done(Err(refusal))
     }

@@ -13,9 +13,13 @@ use muster_state::{Command, State};
 /// A request, as a [`Delegate`] sees it.
 #[derive(Clone, Copy)]
 pub enum RequestSubject<'a> {
+    /// A query, and how it is to be read.
     Read(&'a Query, &'a ReadOptions),
+    /// A command for the log.
     Write(&'a Command),
+    /// The renewal of a TTL.
     Renewal(&'a Timer),
+    /// An operation for the leader.
     Operation(&'a Operation),
 }
 

@@ -116,6 +116,7 @@ pub struct Router<R: Runtime> {
 }
 
 impl<R: Runtime> Router<R> {
+    /// A router without a delegate. `raft` is `None` on a client agent.
     pub fn new(
         config: Arc<Config>,
         raft: Option<Raft<R>>,
@@ -150,6 +151,7 @@ impl<R: Runtime> Router<R> {
         }
     }
 
+    /// Lets `delegate` take requests over from this cluster.
     pub fn with_delegate(self, delegate: Arc<dyn Delegate<R>>) -> Router<R> {
         Router {
             delegate: Some(delegate),
@@ -210,78 +212,97 @@ impl<R: Runtime> Router<R> {
         })
     }
 
+    /// Runs operations, such as an operator's, on the leader.
     pub fn operations(&self) -> Operations<'_, R> {
         Operations { router: self }
     }
 
+    /// Administers the built-in CA.
     pub fn ca_admin(&self) -> CaAdmin<'_, R> {
         CaAdmin { router: self }
     }
 
+    /// Answers reads and blocking queries from this server's state.
     pub fn reads(&self) -> read::Reads<'_, R> {
         read::Reads { router: self }
     }
 
+    /// Shares answers between identical queries.
     pub fn answers(&self) -> shared_answers::Answers<'_, R> {
         shared_answers::Answers { router: self }
     }
 
+    /// Transfers large lists of keys in pages.
     pub fn pages(&self) -> pages::Pages<'_, R> {
         pages::Pages { router: self }
     }
 
+    /// Routes around a server that has no leader while another server has one.
     pub fn failover(&self) -> detour::ServerFailover<'_, R> {
         detour::ServerFailover { router: self }
     }
 
+    /// Explains a missing leader by counting the voters that respond.
     pub fn quorum(&self) -> majority::QuorumWatch<'_, R> {
         majority::QuorumWatch { router: self }
     }
 
+    /// Enforces the state's budget on the leader.
     pub fn budget(&self) -> state_budget::BudgetKeeper<'_, R> {
         state_budget::BudgetKeeper { router: self }
     }
 
+    /// The rate limits on a server's reads and writes.
     pub fn request_limiter(&self) -> &RequestLimiter {
         &self.request_limiter
     }
 
+    /// This agent's local ACL state.
     pub fn access(&self) -> &AccessControl<R> {
         &self.access
     }
 
+    /// This agent's own counters and timers.
     pub fn meters(&self) -> &AgentMeters {
         &self.meters
     }
 
+    /// The large responses that this agent is still sending.
     pub fn responses(&self) -> &PendingResponses {
         &self.responses
     }
 
+    /// Resolves tokens and authorizes requests.
     pub fn cluster_acl(&self) -> ClusterAcl<'_, R> {
         ClusterAcl::new(self)
     }
 
+    /// Sends and serves requests between datacenters.
     pub fn federation(&self) -> Federation<'_, R> {
         Federation { router: self }
     }
 
+    /// The configuration that the agent started with.
     pub fn config(&self) -> &Config {
         &self.config
     }
 
+    /// This server's Raft node; `None` on a client agent.
     pub fn raft(&self) -> Option<&Raft<R>> {
         self.raft.as_ref()
     }
 
+    /// The connections to this datacenter's servers.
     pub fn rpc_pool(&self) -> &RpcPool<R> {
         &self.rpc_pool
     }
 
+    /// The known servers of this datacenter.
     pub fn directory(&self) -> &Directory {
         &self.directory
     }
 
+    /// The in-memory state that this agent has as the leader.
     pub fn leader(&self) -> &LeaderState {
         &self.leader
     }

@@ -73,8 +73,11 @@ impl UserEventStore {
 
 /// Filters, stores and answers the user events and queries from gossip.
 pub struct EventReceiver<R: Runtime> {
+    /// Keeps the events that pass the filters.
     pub store: Arc<UserEventStore>,
+    /// This agent's configuration.
     pub config: Arc<Config>,
+    /// The pool that delivers the events and queries.
     pub lan: GossipPool<R>,
     /// Its services decide which event filters match.
     pub local: LocalAgent<R>,

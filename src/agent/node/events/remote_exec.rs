@@ -39,6 +39,7 @@ const FAILED: i32 = 255;
 /// Holds running scripts, below `data_dir`.
 const DIRECTORY: &str = "exec";
 
+/// Runs a limited number of `muster exec` jobs at once on this agent.
 pub struct RemoteJobs<R: Runtime> {
     router: Arc<Router<R>>,
     disk: R::Disk,

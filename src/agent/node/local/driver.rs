@@ -62,6 +62,7 @@ impl<R: Runtime> LocalAgent<R> {
         })
     }
 
+    /// Passes an input to the state machine that syncs the catalog.
     pub fn tell(&self, input: antientropy::SyncInput) {
         self.step(|core, now| core.tell(now, input));
     }
@@ -146,12 +147,15 @@ fn log_first_sync() {
 
 /// Keeps the catalog, the disk and the alias checks in sync with the registrations.
 pub struct RegistrationDriver<R: Runtime> {
+    /// The agent's own node, which holds the registrations.
     pub local: LocalAgent<R>,
     /// Reads and writes the catalog.
     pub router: Arc<Router<R>>,
     /// Supplies the cluster size, and events about new servers. An agent without gossip reports them itself.
     pub lan: Option<GossipPool<R>>,
+    /// Tells when the agent is stopping.
     pub lifecycle: Lifecycle,
+    /// The tokens that rows were registered with, for their removal.
     pub tokens: Mutex<RegisteredTokens>,
 }
 

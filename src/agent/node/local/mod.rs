@@ -273,6 +273,7 @@ impl<R: Runtime> LocalAgent<R> {
         self.0.write_failures.lock().expect("no panic while held")
     }
 
+    /// How far the catalog is in sync with the registrations.
     pub fn sync_status(&self) -> antientropy::SyncStatus {
         self.0
             .core

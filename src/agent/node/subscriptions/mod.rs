@@ -45,6 +45,7 @@ pub struct Subscriptions<R: Runtime> {
 }
 
 impl<R: Runtime> Subscriptions<R> {
+    /// Starts without views, and serves no subscription yet.
     pub fn new(router: Arc<Router<R>>) -> Subscriptions<R> {
         // Only client agents need the random seed.
         let seed = if router.config().server {
@@ -65,6 +66,7 @@ impl<R: Runtime> Subscriptions<R> {
         }
     }
 
+    /// The request path by which it reaches the servers.
     pub fn router(&self) -> &Router<R> {
         &self.router
     }

@@ -45,6 +45,7 @@ pub struct ConfiguredWatches<R: Runtime> {
 }
 
 impl<R: Runtime> ConfiguredWatches<R> {
+    /// Runs no watch yet. `docker` is the Docker socket, if not the default.
     pub fn new(
         subscriptions: Arc<Subscriptions<R>>,
         events: Arc<UserEventStore>,

@@ -21,6 +21,7 @@ fn absence(is_limited: bool) -> (Severity, &'static str) {
 }
 
 impl Inquiry {
+    /// Warns that this agent's DNS token is unknown or expired.
     pub fn report_unknown_dns_token(&mut self) {
         self.add(
             Severity::Warning,
@@ -30,6 +31,7 @@ impl Inquiry {
         .advise(SET_TOKEN);
     }
 
+    /// Concludes with an `outcome` for `name` that is already known, and the advice for its code.
     pub fn explain_settled_name(
         &mut self,
         name: &str,
@@ -51,6 +53,7 @@ impl Inquiry {
         self.conclude(severity, format!("{name} {outcome}"));
     }
 
+    /// Concludes that `name` has an unknown datacenter, and suggests a similar one of the `known`.
     pub fn explain_unknown_datacenter(&mut self, name: &str, datacenter: &str, known: &[String]) {
         let outcome = format!(
             "does not resolve: no datacenter is named {datacenter}.{}",
@@ -59,6 +62,7 @@ impl Inquiry {
         self.explain_settled_name(name, (Severity::Critical, "unknown-datacenter"), &outcome);
     }
 
+    /// Concludes that `name` does not resolve because this server's WAN join fails.
     pub fn explain_unjoined_datacenter(&mut self, name: &str, datacenter: &str) {
         let outcome = format!(
             "does not resolve: this server does not know {datacenter}, and its WAN join fails."
@@ -96,6 +100,7 @@ impl Inquiry {
         .advise(SET_TOKEN);
     }
 
+    /// Explains whether the DNS name of a service resolves, and why.
     pub fn explain_service_name(&mut self, name: &str, evidence: &ServiceEvidence) {
         let mut served = self.explain_service(evidence);
         let healthy = served.len();
@@ -148,6 +153,7 @@ impl Inquiry {
         }
     }
 
+    /// Explains whether the DNS name of a node resolves. `dns` has the rights of the agent's DNS token.
     pub fn explain_node_name(
         &mut self,
         name: &str,

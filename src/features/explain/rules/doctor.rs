@@ -64,6 +64,7 @@ const EXPOSURES: [(Exposure, &str, &str, &str); 5] = [
 ];
 
 impl Inquiry {
+    /// Judges the whole datacenter by its servers, its agents and its catalog.
     pub fn explain_cluster(
         &mut self,
         servers: &[ServerEvidence],
@@ -256,6 +257,7 @@ impl Inquiry {
         }
     }
 
+    /// Notes the unsynced instances that did not fit into an agent's response.
     pub fn note_truncation(&mut self, AgentEvidence { node, vitals, .. }: &AgentEvidence) {
         if vitals.more_unsynced > 0 {
             let rest = counted(vitals.more_unsynced, "more unsynced instance");

@@ -6,6 +6,7 @@ use muster_gossip::JoinFailureKind;
 /// This agent's last join of its configured addresses.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JoinFailure {
+    /// How it failed.
     pub kind: JoinFailureKind,
     /// The error of that kind. Only for a token that may read this agent's log.
     pub attempt: Option<String>,

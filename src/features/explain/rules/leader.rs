@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
+/// From this round trip on, the link between two servers counts as slow.
 pub const SLOW_LINK: Duration = Duration::from_millis(100);
 const SLOW_DISK: Duration = Duration::from_millis(100);
 /// Twice the longest supported round trip.
@@ -56,10 +57,15 @@ const OBSTACLES: [ElectionObstacle; 4] = [
 /// A server that gossip or a Raft configuration lists.
 #[derive(Debug, Clone)]
 pub struct ServerEvidence {
+    /// Its node ID.
     pub id: NodeId,
+    /// Its node name.
     pub name: String,
+    /// Its RPC address.
     pub address: SocketAddr,
+    /// The version of Muster that it runs.
     pub version: String,
+    /// Whether gossip lists it as alive.
     pub is_alive: bool,
     /// Its `bootstrap_expect`.
     pub expect: u32,
@@ -67,17 +73,20 @@ pub struct ServerEvidence {
     pub opinion: Result<RaftOpinion, String>,
     /// The kind of the error in `opinion`.
     pub failure: CallFailureKind,
+    /// What it reports about itself; `None` if that is not known.
     pub vitals: Option<ServerVitals>,
 }
 
 /// How an RPC to a server has failed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum CallFailureKind {
+    /// The TLS handshake has failed.
     TlsHandshake,
     /// It has answered with an error.
     Rejected,
     /// Neither a response nor an error has arrived.
     Timeout,
+    /// Any other failure, or none.
     #[default]
     Other,
 }
@@ -85,13 +94,16 @@ pub enum CallFailureKind {
 /// The leader and the voters, as one server knows them.
 #[derive(Debug, Clone, Default)]
 pub struct RaftOpinion {
+    /// `None` if the server knows no leader.
     pub leader: Option<NodeId>,
+    /// The voters of its Raft configuration.
     pub voters: BTreeSet<NodeId>,
     /// The index of the configuration.
     pub index: Index,
 }
 
 impl ServerEvidence {
+    /// The leader that this server names; `None` if it knows none or did not respond.
     pub fn leader(&self) -> Option<NodeId> {
         self.opinion.as_ref().ok()?.leader
     }

@@ -11,16 +11,27 @@ const NEAR_PERCENT: u64 = 80;
 /// Something of which an agent accepts only so many.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum FleetLimit {
+    /// Live members of the gossip pool.
     Members,
+    /// Subscriptions of client agents.
     Subscriptions,
+    /// Open files for connections.
     OpenFiles,
+    /// RPC connections from one address.
     RpcPerAddress,
+    /// HTTP connections.
     Http,
+    /// HTTP connections from one address.
     HttpPerAddress,
+    /// DNS connections over TCP.
     DnsTcp,
+    /// Gossip connections over TCP.
     GossipTcp,
+    /// RPCs a second.
     RpcRate,
+    /// Reads a second.
     ReadRate,
+    /// Writes a second.
     WriteRate,
     /// One that a later release has added.
     #[serde(other)]
@@ -98,7 +109,9 @@ impl FleetLimit {
 /// How much of a limit an agent uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LimitUse {
+    /// What is limited.
     pub limit: FleetLimit,
+    /// The most that the agent accepts.
     pub max: u64,
     /// `None` for a rate, and for a limit that applies to each address.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -108,6 +121,7 @@ pub struct LimitUse {
 }
 
 impl LimitUse {
+    /// Whether the limit has refused anything, or is nearly reached.
     pub fn is_alarming(&self) -> bool {
         let is_near = |used: u64| used * 100 >= self.max * NEAR_PERCENT;
         self.refused > 0 || self.used.is_some_and(is_near)

@@ -10,12 +10,16 @@ use muster_state::sessions::{Session, SessionSpec};
 use std::sync::Arc;
 use std::time::Duration;
 
+/// What is known about a lock or a semaphore.
 #[derive(Default)]
 pub struct LockEvidence {
+    /// The lock's key.
     pub key: String,
+    /// `None` if the key does not exist.
     pub entry: Option<Arc<Entry>>,
     /// The sessions of the holders, as far as the token may read them.
     pub sessions: Vec<Arc<Session>>,
+    /// The key's recorded changes; empty if they could not be read.
     pub history: Vec<Arc<Change>>,
     /// `None` if no server reported them.
     pub timers: Option<LockTimers>,
@@ -39,6 +43,7 @@ pub fn semaphore_of(entry: &Entry) -> Option<(u64, Vec<SessionId>)> {
 }
 
 impl Inquiry {
+    /// Explains who holds the lock or semaphore, and when it will be free.
     pub fn explain_lock(&mut self, evidence: &LockEvidence) {
         let LockEvidence {
             key, entry, timers, ..

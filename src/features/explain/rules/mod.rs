@@ -68,7 +68,9 @@ fn impact_rank(finding: &Finding) -> usize {
 
 /// A diagnosis in the making, with the evidence that all subjects share.
 pub struct Inquiry {
+    /// The time of the diagnosis, by this agent's clock.
     pub now: Timestamp,
+    /// The rights of the token that asks.
     pub rights: Rights,
     /// The gossip members that the token may read, by folded name.
     pub members: BTreeMap<Arc<str>, Member>,
@@ -78,7 +80,9 @@ pub struct Inquiry {
     pub prefer: Option<(Preference, CallerPlace)>,
     /// The entries about the subject, if a server has answered.
     pub journal: Option<JournalExcerpt>,
+    /// Why this agent's last join failed, if it did.
     pub join_failure: Option<JoinFailure>,
+    /// Where this agent's gossip key comes from.
     pub key_source: GossipKeySource,
     /// Whether Consul's agents own nodes of the catalog.
     pub is_migrating: bool,
@@ -92,6 +96,7 @@ pub struct Inquiry {
     pub own_node: String,
     /// The problems in this agent's log, if the token may read it.
     pub own_log: Vec<LoggedProblem>,
+    /// The members whose gossip addresses were dialled.
     pub dialled: Vec<DialledAgent>,
     /// Whether no other agent has answered this one over UDP, although several were asked.
     pub hears_no_udp: bool,
@@ -101,10 +106,12 @@ pub struct Inquiry {
     has_foreign_alias: bool,
     /// This agent's DNS domain.
     pub domain: String,
+    /// The findings and the verdict so far.
     pub diagnosis: Diagnosis,
 }
 
 impl Inquiry {
+    /// An inquiry without findings. It keeps those `members` that `rights` may read.
     pub fn new(now: Timestamp, rights: Rights, members: &[Member]) -> Inquiry {
         let is_visible = |one: &&Member| {
             one.status != MemberStatus::None
@@ -147,6 +154,7 @@ impl Inquiry {
             .max(Some(age.as_millis() as u64));
     }
 
+    /// Notes, once, a source of evidence that is missing from the diagnosis.
     pub fn could_not_ask(&mut self, source: String) {
         if !self.diagnosis.not_asked.contains(&source) {
             self.diagnosis.not_asked.push(source);
@@ -215,6 +223,7 @@ impl Inquiry {
         is_limited
     }
 
+    /// The diagnosis, with the worst findings first and their number limited. A stale one is never `Ok`.
     pub fn finish(mut self) -> Diagnosis {
         if let Some(millis) = self.diagnosis.stale_millis {
             let age = words::span(Duration::from_millis(millis));

@@ -22,12 +22,15 @@ pub(super) const CHECK_HUNG_DISK: &str = "Check that the volume with data_dir is
 pub enum OwnFault {
     /// The servers do not know its agent token.
     AgentToken,
+    /// Its DNS token is unknown or expired.
     DnsToken,
     /// Its DNS port does not respond over UDP.
     DnsUdp,
+    /// Its DNS port does not respond over TCP.
     DnsTcp,
     /// Its DNS port responds with an error to a query in its domain.
     DnsError,
+    /// Its recursors fail.
     Recursors,
     /// They fail, and one of them is the DNS port of a member.
     RecursorLoop,
@@ -62,6 +65,7 @@ impl OwnFault {
 }
 
 impl Inquiry {
+    /// Notes that the self-tests were skipped, because there are more than `max` agents.
     pub fn note_skipped_self_tests(&mut self, max: usize) {
         let summary = format!(
             "With more than {max} agents, their tokens, DNS ports and paths to each server are not tested."

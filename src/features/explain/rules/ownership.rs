@@ -94,6 +94,7 @@ pub struct ListedInstance {
 }
 
 impl ListedInstance {
+    /// The instance, which is critical if one of its own checks is.
     pub fn of_instance(instance: &Instance) -> ListedInstance {
         let mut critical = critical_instances(&instance.checks);
         ListedInstance {
@@ -102,6 +103,7 @@ impl ListedInstance {
         }
     }
 
+    /// All instances on `node`.
     pub fn all_on(node: &WholeNode) -> impl Iterator<Item = ListedInstance> {
         let critical = BTreeSet::from_iter(critical_instances(&node.checks));
         node.services.iter().map(move |row| ListedInstance {
@@ -119,6 +121,7 @@ fn critical_instances(checks: &[Arc<Check>]) -> impl Iterator<Item = &str> {
 /// How the catalog differs from an agent's own list.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RowMismatch {
+    /// The name of the agent's node.
     pub node: String,
     /// Empty if the catalog lacks it, or the agent's list was too long to tell.
     pub id: String,

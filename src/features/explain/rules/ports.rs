@@ -14,12 +14,16 @@ type PortFailures = BTreeMap<SocketAddr, PortFailure>;
 /// The addresses of instances that this agent has dialled.
 #[derive(Debug, Default)]
 pub struct DialledPorts {
+    /// Those that accepted a connection.
     pub open: BTreeSet<SocketAddr>,
+    /// Those that did not, each with the reason.
     pub failures: PortFailures,
 }
 
+/// Why a connection to an instance failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PortFailure {
+    /// The host has refused the connection.
     Refused,
     /// A timeout, or no route.
     Unreachable,

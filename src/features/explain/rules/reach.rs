@@ -11,7 +11,9 @@ const NAME_ERROR: u8 = 3;
 /// A live member whose gossip address was dialled.
 #[derive(Debug, Clone)]
 pub struct DialledAgent {
+    /// Its node name.
     pub node: String,
+    /// Its gossip address.
     pub address: SocketAddr,
     /// Whether it has not answered the gossip query, which travels over UDP.
     pub is_silent: bool,
@@ -24,7 +26,14 @@ pub struct DialledAgent {
 /// What this agent's own DNS port has answered.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum DnsProbe {
-    Answered { code: u8, has_records: bool },
+    /// A response has arrived.
+    Answered {
+        /// The DNS response code.
+        code: u8,
+        /// Whether the response has any records.
+        has_records: bool,
+    },
+    /// No response has arrived. The text has the error or the timeout.
     Silent(String),
 }
 
@@ -43,6 +52,7 @@ impl DnsProbe {
         }
     }
 
+    /// Whether a response with records has arrived.
     pub fn has_records(&self) -> bool {
         matches!(
             self,

@@ -19,6 +19,7 @@ const MAX_SINGLE_FINDINGS: usize = 8;
 pub struct LockQuery {
     /// The name under which it selects the service.
     pub name: String,
+    /// The lock, in the state that gave the result.
     pub lock: FollowedLock,
     /// The IDs of the instances that it returns.
     pub returned: Vec<String>,

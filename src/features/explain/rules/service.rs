@@ -25,15 +25,21 @@ const FLAP_WINDOW: Duration = Duration::from_secs(600);
 /// How often an instance that has just changed is read within a second.
 pub const CHURN_READS: usize = 5;
 
+/// What is known about a service and its instances.
 pub struct ServiceEvidence {
+    /// The service's name.
     pub name: String,
+    /// The tags that the caller has asked for.
     pub tags: Vec<String>,
     /// All instances, whatever their tags and health.
     pub instances: Vec<Instance>,
+    /// The checks that affect its instances, with their recent status changes.
     pub histories: Vec<CheckHistory>,
+    /// The agents' registrations that differ from the catalog.
     pub unsynced: Vec<UnsyncedRow>,
     /// The agents whose configuration may not be in effect.
     pub misconfigured: Vec<AgentEvidence>,
+    /// Which addresses of its instances accept connections.
     pub ports: DialledPorts,
     /// The node and the ID of each instance that was another in each of [`CHURN_READS`] reads.
     pub churning: Vec<(String, String)>,

@@ -20,6 +20,7 @@ use std::time::Duration;
 /// can take three elections.
 const FLAP_ELECTIONS: usize = 4;
 const FLAP_FAILURES: usize = 3;
+/// How far back elections, failures and restores count as recent.
 pub const FLAP_WINDOW: Duration = Duration::from_secs(600);
 /// How far back an explanation of a service or a node looks.
 pub const MEMORY: Duration = Duration::from_hours(24);
@@ -38,6 +39,7 @@ const TERMS_PER_EPOCH: u64 = 1_000_000_000;
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct JournalRequest {
+    /// How far back to look.
     pub since: Duration,
     /// In place of `since`, for a server that knows it.
     pub from: Option<Timestamp>,
@@ -383,6 +385,7 @@ fn end_of_session(cause: &SessionEnd) -> String {
 }
 
 impl Inquiry {
+    /// Lists the journal's events of the last `since`, and notes why some may be missing.
     pub fn explain_timeline(&mut self, since: Duration) {
         let Some(journal) = self.journal.take() else {
             return self.undecided("the journal");

@@ -15,9 +15,11 @@ use std::time::Duration;
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct AgentVitals {
+    /// Its wall clock when it responded.
     pub clock: Timestamp,
     /// The values of the configuration keys that should be the same on all agents that have them.
     pub settings: BTreeMap<String, String>,
+    /// Its listeners beyond loopback that lack a protection.
     pub exposures: Vec<Exposure>,
     /// When its certificate and its CA expire, if they are from files.
     pub expiry: [Option<Timestamp>; 2],
@@ -75,6 +77,7 @@ fn is_zero(count: &usize) -> bool {
 /// A registration that differs from its row in the catalog.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct UnsyncedRow {
+    /// Why it has not been written to the catalog.
     pub obstacle: SyncObstacle,
     /// Filled in by the receiver.
     #[serde(skip)]
@@ -167,8 +170,11 @@ impl AgentVitals {
 /// An agent's response, with the asker's clock before and after it.
 #[derive(Debug, Clone, Default)]
 pub struct AgentEvidence {
+    /// The agent's node name.
     pub node: String,
+    /// What it has reported.
     pub vitals: AgentVitals,
+    /// The asker's clock before the query and after the response.
     pub between: [Timestamp; 2],
 }
 
@@ -176,6 +182,7 @@ pub struct AgentEvidence {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ServerVitals {
+    /// Since when it leads; `None` unless it is the leader.
     pub leader_since: Option<Timestamp>,
     /// Whether the cluster follows Consul.
     pub is_migrating: bool,
@@ -183,7 +190,9 @@ pub struct ServerVitals {
     pub behind: Option<Duration>,
     /// On the leader: the entries by which each server trails, by name.
     pub lags: BTreeMap<String, u64>,
+    /// The median duration of its log's `fsync`.
     pub fsync: Option<Duration>,
+    /// For how long its log's current `fsync` has been running, if there is one.
     pub pending_fsync: Option<Duration>,
     /// Whether its log's disk is so full that it rejects writes.
     pub lacks_space: bool,
@@ -195,6 +204,7 @@ pub struct ServerVitals {
     pub in_contact: Vec<String>,
     /// The servers whose release cannot read the format in force.
     pub too_old: Vec<String>,
+    /// The status of the upgrade, as it knows it.
     pub upgrade: Option<muster_api::upgrade::UpgradeStatus>,
     /// The round trip to each other server by name, or why it does not respond.
     pub links: BTreeMap<String, Result<Duration, String>>,
@@ -204,19 +214,26 @@ pub struct ServerVitals {
     pub lost_datacenters: BTreeMap<String, String>,
     /// The other datacenters with a live server of an unsupported release, each with that release.
     pub older_datacenters: BTreeMap<String, String>,
+    /// Its work since its start.
     pub load: LoadCounters,
+    /// Its integrity incidents since its start, by kind.
     pub incidents: Vec<IncidentReport>,
+    /// On the leader: what it knows of the built-in CA.
     pub identity: Option<IdentityVitals>,
     /// With `backup.dir`.
     pub backup: Option<BackupVitals>,
+    /// The timers of the lock that was asked about.
     pub lock: Option<LockTimers>,
+    /// The journal's entries that were asked for.
     pub journal: Option<super::JournalExcerpt>,
     /// When each check of a node last changed its status.
     pub changed: BTreeMap<String, Timestamp>,
 }
 
+/// The lock-delay or the TTL that decides when a lock will be free.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub struct LockTimers {
+    /// Whether a lock-delay is in force.
     pub is_delayed: bool,
     /// The rest of the lock-delay, or of the holder's TTL. Only the leader knows it.
     pub left: Option<Duration>,

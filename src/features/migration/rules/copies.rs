@@ -24,6 +24,7 @@ pub struct SkippedObject {
 }
 
 impl SkippedObject {
+    /// An object that is skipped for `reason`, with no place yet.
     pub fn new(reason: impl Into<String>) -> SkippedObject {
         SkippedObject {
             place: Vec::new(),
@@ -31,6 +32,7 @@ impl SkippedObject {
         }
     }
 
+    /// Names what contains the object, in front of the places that it has.
     #[must_use]
     pub fn within(mut self, place: impl Into<String>) -> SkippedObject {
         self.place.insert(0, place.into());
@@ -68,6 +70,7 @@ impl Display for SkippedObject {
 pub struct AclCopies {
     /// Each comes after those that it links. For a policy or role that is set aside, one that denies everything.
     pub rows: Vec<AclRow>,
+    /// The rows that could not be read, each with the reason.
     pub set_aside: BTreeMap<AclRowId, String>,
 }
 
@@ -103,10 +106,12 @@ impl AclCopies {
 pub struct QueryCopies {
     /// By ID, and without sessions: those are in Consul, which deletes a query with its session.
     pub specs: BTreeMap<String, QuerySpec>,
+    /// The queries that could not be read.
     pub set_aside: Vec<SkippedObject>,
 }
 
 impl QueryCopies {
+    /// Reads Consul's list of prepared queries, and sets the unreadable ones aside. A malformed list is an error.
     pub fn parse(list: &Value) -> Result<QueryCopies, String> {
         let mut copies = QueryCopies::default();
 

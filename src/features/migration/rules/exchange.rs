@@ -34,6 +34,7 @@ impl ConsulIndex {
         self.0
     }
 
+    /// Reads `X-Consul-Index`; `None` if it is no unsigned integer.
     pub fn parse(header: &str) -> Option<ConsulIndex> {
         header.parse().ok().map(ConsulIndex)
     }
@@ -45,15 +46,19 @@ impl Display for ConsulIndex {
     }
 }
 
+/// A request to Consul's HTTP API.
 #[derive(Clone)]
 pub struct ConsulRequest {
+    /// The HTTP method.
     pub method: &'static str,
     /// The path and query after `/v1/`.
     pub target: String,
+    /// Empty if the request has none.
     pub body: Bytes,
 }
 
 impl ConsulRequest {
+    /// A request without a body.
     pub fn new(method: &'static str, target: impl Into<String>) -> ConsulRequest {
         ConsulRequest {
             method,
@@ -67,6 +72,7 @@ impl ConsulRequest {
         ConsulRequest::new("GET", target).with("consistent", "")
     }
 
+    /// A `PUT` with a JSON body.
     pub fn put(target: impl Into<String>, body: &Value) -> ConsulRequest {
         ConsulRequest {
             body: body.to_string().into(),
@@ -87,8 +93,10 @@ impl ConsulRequest {
     }
 }
 
+/// A response from Consul's HTTP API.
 #[derive(Clone, Default)]
 pub struct ConsulResponse {
+    /// The HTTP status code.
     pub status: u16,
     /// `X-Consul-Index`.
     pub index: Option<ConsulIndex>,
@@ -96,6 +104,7 @@ pub struct ConsulResponse {
     pub is_filtered: bool,
     /// `X-Consul-Default-Acl-Policy`, likewise.
     pub default_policy: Option<String>,
+    /// The whole body.
     pub body: Bytes,
 }
 

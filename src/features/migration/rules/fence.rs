@@ -39,6 +39,7 @@ fn links(row: &AclRow) -> Option<&AclLinks> {
     }
 }
 
+/// The path of an ACL row in Consul's API, after `/v1/`.
 pub fn path(id: AclRowId) -> String {
     match id {
         AclRowId::Token(id) => format!("acl/token/{id}"),
@@ -102,6 +103,7 @@ fn without_writing_templates(mut links: AclLinks) -> AclLinks {
     links
 }
 
+/// Whether `row` is the fence's own policy, by its name and description.
 pub fn is_fence_policy(row: &AclRow) -> bool {
     matches!(row, AclRow::Policy(policy) if policy.spec.name == FENCE_POLICY && policy.spec.description == MARK)
 }

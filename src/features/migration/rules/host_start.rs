@@ -21,6 +21,7 @@ pub fn fingerprint(digest: &[u8; 32]) -> String {
         .collect()
 }
 
+/// Identifies a gossip key without revealing it.
 pub fn key_fingerprint(key: &GossipKey) -> String {
     fingerprint(&sha256(key.reveal().as_bytes()))
 }
@@ -28,6 +29,7 @@ pub fn key_fingerprint(key: &GossipKey) -> String {
 /// What is known about a host.
 #[derive(Debug, Clone, Copy)]
 pub struct MovingHost<'a> {
+    /// Its node name.
     pub node: &'a str,
     /// The new agent's, if the operator has named it.
     pub config: Option<&'a Config>,
@@ -39,42 +41,56 @@ pub struct MovingHost<'a> {
     pub join_token: Option<&'a Value>,
 }
 
+/// Why a host's new agent would not join Muster's cluster.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HostObstacle {
+    /// A setting of the new agent does not fit the cluster.
     #[error("{key} is {}, and must be {}", quote(.found), quote(.wanted))]
     Setting {
+        /// The configuration key.
         key: &'static str,
+        /// The new agent's value.
         found: String,
+        /// The value that the cluster needs.
         wanted: String,
     },
+    /// `retry_join` is empty.
     #[error("retry_join is empty: give it Muster's servers")]
     NoJoinAddress,
+    /// The new agent needs a join token, and has none.
     #[error("the new agent has no join_token: get one from 'muster join-token create'")]
     NoJoinToken,
+    /// The join token can no longer be used. With its status, such as `expired`.
     #[error("join_token is {0}: get a new one from 'muster join-token create'")]
     SpentJoinToken(String),
+    /// The join token does not admit a client agent of this name.
     #[error(
         "join_token does not admit a client agent of this name: get one from 'muster join-token create'"
     )]
     UnfitJoinToken,
+    /// The join token is unknown, or of another cluster's CA.
     #[error(
         "join_token is unknown, or of another cluster's CA: get one from 'muster join-token create'"
     )]
     ForeignJoinToken,
+    /// The new agent needs a certificate, and the servers issue none.
     #[error(
         "Muster's servers issue no certificates: give them Consul's auto_encrypt or auto_config block"
     )]
     NoIssuer,
+    /// The host's keyring file overrides `encrypt`, and the cluster uses another key.
     #[error(
         "the gossip keys in serf/local.keyring override encrypt, and Muster's cluster uses another key. Run \
          'muster keyring -install' and then '-use' with the first key of that file. Or rename the file, and keep it for the way back"
     )]
     KeyringDiffers,
+    /// The host's keyring file has keys, and the cluster does not encrypt gossip.
     #[error(
         "serf/local.keyring has gossip keys, and Muster's cluster does not encrypt gossip. Give its agents the first key \
          of that file in encrypt. Or rename the file, and keep it for the way back"
     )]
     ClusterIsPlain,
+    /// `encrypt` is not the cluster's gossip key.
     #[error(
         "encrypt is not the gossip key of Muster's cluster: give the host the same as its servers"
     )]

@@ -20,9 +20,13 @@ const STEPS_TIME: Duration = Duration::from_millis(200);
 /// How the connections that Consul allows one address are divided.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ConnectionShares {
+    /// For ordinary requests.
     pub requests: usize,
+    /// For session renewals.
     pub renewals: usize,
+    /// For polls on behalf of the watches that have no connection.
     pub polls: usize,
+    /// For blocking queries.
     pub watches: usize,
 }
 
@@ -66,6 +70,7 @@ impl ConsulLimits {
         }
     }
 
+    /// Divides Consul's limit of connections, or its default if the limit is not reported.
     pub fn shares(&self) -> ConnectionShares {
         ConnectionShares::of(match self.connections {
             None => DEFAULT_CONNECTIONS,

@@ -29,6 +29,7 @@ pub(super) const MUSTER: &str = "muster";
 /// One cluster. All keys are lowercase names.
 #[derive(Debug, Clone, Default)]
 pub struct MirrorSide {
+    /// Its catalog, by node.
     pub nodes: CatalogRows,
     /// Each gossip member's name, and whether it is alive or leaving.
     pub members: BTreeMap<Arc<str>, (NodeName, bool)>,
@@ -66,6 +67,7 @@ pub struct SideChanges {
     pub prunes: Vec<NodeName>,
     /// The registrations of each node, in order.
     pub writes: Vec<Vec<CatalogCommand>>,
+    /// The deregistrations of each node, in order.
     pub deletions: Vec<Vec<CatalogCommand>>,
 }
 
@@ -147,6 +149,7 @@ fn read_node_rows(
     Ok(rows)
 }
 
+/// Replaces the ID `from` by `to` among a session's node checks.
 pub fn rename_check(spec: &mut SessionSpec, from: &str, to: &str) {
     spec.node_checks
         .iter_mut()

@@ -15,6 +15,7 @@ use muster_model::{AclId, Instant, duration};
 use muster_state::migration::{Migration, MigrationPhase, MigrationStep, SwitchStage};
 use std::time::Duration;
 
+/// One piece of the leader's work in a migration.
 #[derive(Debug, Clone, PartialEq)]
 pub enum PhaseAction {
     /// Ask Consul which token may still write. Ends with [`PhaseEvent::Mover`].
@@ -27,21 +28,26 @@ pub enum PhaseAction {
     Pause,
     /// Stage Consul's snapshot, without the fence around this token. Ends with [`PhaseEvent::Staged`].
     StageSnapshot(Option<AclId>),
+    /// Give Consul's tokens their right to write back.
     LiftFence,
     /// End the sessions whose checks failed before Consul learned of it.
     EndFailedSessions,
+    /// Turn the copies of Consul's nodes into Muster's own, or remove them.
     ReleaseCopies,
+    /// Commit this step to the log.
     Commit(MigrationStep),
 }
 
 /// How an action has ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PhaseEvent {
+    /// It has succeeded, and has no result.
     Done,
     /// `None` if no fence can be set.
     Mover(Option<AclId>),
     /// With the ID of the restore.
     Staged(u128),
+    /// It has failed for this reason.
     Failed(String),
     /// The run's deadline has passed.
     TimedOut,
@@ -50,8 +56,10 @@ pub enum PhaseEvent {
 /// Why a run has not reached its goal.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PhaseFailure {
+    /// An action has failed for this reason.
     #[error("{0}")]
     Action(String),
+    /// The pause has reached `-max-pause`, which is this long.
     #[error("the pause has reached -max-pause, {}", duration::format(*.0))]
     PauseTooLong(Duration),
 }
@@ -59,11 +67,13 @@ pub enum PhaseFailure {
 /// What a run wants next.
 #[derive(Debug, Clone, PartialEq)]
 pub enum PhaseProgress {
+    /// The driver is to perform this action, and report how it ends.
     Perform(PhaseAction),
     /// After a failure the epoch may be the same, and then needs another run.
     Ended(Result<(), PhaseFailure>),
 }
 
+/// The state machine that takes a migration through the actions of a phase.
 #[derive(Debug)]
 pub struct PhaseRun {
     progress: PhaseProgress,
@@ -99,6 +109,7 @@ impl PhaseRun {
         })
     }
 
+    /// What the run wants next.
     pub fn progress(&self) -> &PhaseProgress {
         &self.progress
     }

@@ -172,6 +172,7 @@ fn readable<'a, T>(
     Ok(rows.into_iter().flatten().collect())
 }
 
+/// Reads a session, and gives the stand-in for `serfHealth` among its checks that name back.
 pub fn read_session(row: ConsulRow<'_>) -> Result<Arc<Session>, String> {
     let mut session = sessions::read_session(row)?;
     rename_check(&mut session.spec, STAND_IN, SERF_HEALTH);

@@ -12,6 +12,7 @@ pub enum ConsulHealth {
     Dead,
     /// It answers, and knows no leader.
     Leaderless,
+    /// It answers with a leader, or has not been found to fail yet.
     Serving,
 }
 
@@ -45,6 +46,7 @@ pub struct ServerChoice {
 }
 
 impl ServerChoice {
+    /// Counts all `servers` as serving, and begins with the first. Panics if there is none.
     pub fn new(servers: usize) -> ServerChoice {
         assert!(servers > 0);
         ServerChoice {
@@ -63,6 +65,7 @@ impl ServerChoice {
         self.set(server, ConsulHealth::Dead);
     }
 
+    /// Updates the health of `server` from its response to a probe.
     pub fn probed(&mut self, server: usize, response: &ConsulResponse) {
         self.set(server, ConsulHealth::of(response));
     }

@@ -13,15 +13,22 @@ const MAX_NAMES_IN_ERROR: usize = 10;
 /// What the leader does for an operation on a migration that was started.
 #[derive(Debug, PartialEq, Eq)]
 pub enum OperatorStep<'a> {
+    /// Cancel any switch, so that the hosts can move back.
     Abort,
     /// With the addresses that the operator has declared dead.
     TakeOver(&'a [String]),
+    /// Begin the switch.
     Switch(SwitchOptions),
+    /// Keep a host's services visible while its agent is replaced.
     Announce {
+        /// The host's node.
         node: &'a NodeName,
+        /// Whether it moves back to Consul.
         back: bool,
     },
+    /// Cancel the announced move of this host.
     CancelMove(&'a NodeName),
+    /// Report the locks that the sessions of these nodes hold.
     ListLocks(&'a [NodeName]),
     /// There is nothing to do but to report.
     Report,
@@ -30,32 +37,45 @@ pub enum OperatorStep<'a> {
 /// Why a step does not run.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StepObstacle {
+    /// The write block of the last switch is still being lifted.
     #[error(
         "the write block of the last switch is still being lifted: see 'muster migrate status'"
     )]
     Lifting,
+    /// The step is only possible before the switch begins.
     #[error("the switch has begun: just replace the host's agent")]
     SwitchHasBegun,
+    /// The switch is already done.
     #[error("the switch is done: restore backups with 'muster snapshot restore'")]
     SwitchIsDone,
+    /// This host has announced its move, and has not completed it.
     #[error(
         "{0} is still moving: replace its agent and wait until its checks have run, or run 'muster migrate host -cancel {0}'"
     )]
     HostIsMoving(String),
+    /// These hosts still run Consul's agent.
     #[error("hosts have not moved ({}): move them, or use -force, which freezes their health", some_of(.0, ", "))]
     HostsHaveNotMoved(Vec<String>),
+    /// The write block cannot hold, for these reasons.
     #[error(
         "the write block cannot hold: {}. Keep all programs from writing to Consul, such as by a firewall, and use -force",
         .0.join("; ")
     )]
     FenceCannotHold(Vec<String>),
+    /// These objects could not be read, and the switch would drop them.
     #[error("objects are skipped: {}. Fix them, or use -drop-skipped", some_of(.0, "; "))]
     ObjectsAreSkipped(Vec<String>),
+    /// The pause would last longer than `-max-pause`.
     #[error(
         "the pause would last about {}, and -max-pause is {}: nothing was changed",
         duration::format(*.expected), duration::format(*.max)
     )]
-    PauseTooLong { expected: Duration, max: Duration },
+    PauseTooLong {
+        /// The estimated length of the pause.
+        expected: Duration,
+        /// The value of `-max-pause`.
+        max: Duration,
+    },
 }
 
 impl From<StepObstacle> for String {
@@ -73,6 +93,7 @@ fn some_of(names: &[String], separator: &str) -> String {
     }
 }
 
+/// The step for `operation`, or why the migration's phase does not allow it.
 pub fn step_for<'a>(
     migration: &Migration,
     operation: &'a MigrationOperation,

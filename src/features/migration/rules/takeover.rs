@@ -21,13 +21,16 @@ const SAMPLED_TOKENS: usize = 16;
 /// A port at which a server of Consul may listen.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ConsulPort {
+    /// A host name or an IP address, without brackets.
     pub host: String,
+    /// The port number, as text.
     pub port: String,
     /// `None` for the RPC port. It is the only one that every server binds at its node's address.
     pub scheme: Option<String>,
 }
 
 impl ConsulPort {
+    /// `HOST:PORT`, with an IPv6 address in brackets.
     pub fn authority(&self) -> String {
         let ConsulPort { host, port, .. } = self;
         if host.contains(':') {
@@ -117,24 +120,29 @@ impl PortEvidence {
     }
 }
 
+/// Why Consul cannot be taken for dead.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TakeoverObstacle {
+    /// Consul responds at these addresses.
     #[error(
         "Consul still responds at {}. If it has a leader, give 'muster migrate start' its addresses and run \
          'muster migrate switch', which loses nothing. Otherwise stop its remaining servers first",
         .0.join(", ")
     )]
     ConsulResponds(Vec<String>),
+    /// Something accepts connections at these addresses.
     #[error(
         "Consul may still run: connections are accepted at {}. Stop it there. If that is another program, add -assume-dead={} to the command",
         .0.join(", "), .0.join(",")
     )]
     PortsAreOpen(Vec<String>),
+    /// No address was found for these names.
     #[error(
         "Consul may still run: no address was found for {}. If its host is gone, add -assume-dead={} to the command",
         .0.join(", "), .0.join(",")
     )]
     NamesAreUnresolved(Vec<String>),
+    /// An address of `-assume-dead` is none of Consul's, which are the second field.
     #[error("-assume-dead {} is none of Consul's addresses: {}", quote(.0), .1.join(", "))]
     UnknownAddress(String, Vec<String>),
 }
@@ -190,6 +198,7 @@ pub enum BackupOrigin {
     Nodes(Vec<String>),
     /// No node, but a token. All servers were replaced since, or the two clusters are clones.
     Token,
+    /// Nothing: the backup seems to be of another cluster.
     Foreign,
 }
 

@@ -17,6 +17,7 @@ use muster_state::{
 };
 use serde_json::{Value, json};
 
+/// The error for a request that Consul cannot serve, and that works only after the switch.
 pub const ONLY_IN_MUSTER: &str = "Consul has no key TTLs, fencing tokens, sequences, history or key streams: they work after 'muster migrate switch'";
 const NO_LOCK_QUERIES: &str =
     "Consul has no Service.Lock in prepared queries: it works after 'muster migrate switch'";
@@ -252,6 +253,7 @@ pub(super) fn txn_read(read: &TxnRead) -> Result<Value, String> {
     })
 }
 
+/// The request that makes `change` in Consul's catalog.
 pub fn catalog_request(change: &CatalogCommand) -> ConsulRequest {
     let deregister = |more| {
         ConsulRequest::put(
