@@ -168,6 +168,31 @@ fn a_plan_is_shrunk_to_its_cause_which_is_explained() {
     );
 }
 
+#[test]
+#[ignore = "long tier"]
+fn the_readmes_seed_prints_what_is_shown() {
+    const COMMAND: &str = "$ cargo sim-dev run 7\n";
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../README.md");
+    let readme = std::fs::read_to_string(path).unwrap();
+
+    // The first screen has the command too, without its output.
+    let (before, rest) = readme.rsplit_once(COMMAND).unwrap();
+    let (shown, after) = rest.split_once("```").unwrap();
+    assert!(shown.starts_with("chaos: "), "{shown}");
+
+    // A hint names the program as it was called.
+    let printed = sim("run 7", 0).replace("cargo sim ", "cargo sim-dev ");
+
+    if std::env::var_os("UPDATE_DOCS").is_some() {
+        std::fs::write(path, format!("{before}{COMMAND}{printed}```{after}")).unwrap();
+    } else {
+        assert_eq!(
+            shown, printed,
+            "README.md is out of date. Run: UPDATE_DOCS=1 cargo test --workspace --test commands -- --ignored readmes_seed"
+        );
+    }
+}
+
 /// Its commands, word for word.
 #[test]
 #[ignore = "long tier"]
@@ -194,7 +219,12 @@ fn the_readmes_failure_shrinks_to_one_fault_and_the_harm() {
 
     let page = page("run.html");
     let text = page["text"].as_str().unwrap();
-    for part in ["Planted: ", "fault: freeze", "is stale", "PUT /v1/kv/"] {
+    for part in [
+        "Planted: ",
+        "fault: freeze",
+        "(get: nothing) is stale",
+        "PUT /v1/kv/",
+    ] {
         assert!(text.contains(part), "{part}: {text}");
     }
     assert!(lanes_with(&page, "paused").is_subset(&lanes_with(&page, "leader")));
