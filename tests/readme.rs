@@ -153,28 +153,6 @@ fn every_muster_command_and_flag_is_known() {
     assert!(tried >= 45, "only {tried} commands were tried");
 }
 
-#[test]
-fn every_simulator_command_is_declared() {
-    let declared: String = text("sim/src/cli/commands.rs");
-    let lines = all_commands();
-    let tried = lines
-        .iter()
-        .filter_map(|line| {
-            line.strip_prefix("cargo sim -- ")
-                .or_else(|| line.strip_prefix("cargo sim-dev "))
-        })
-        .map(|line| {
-            let (words, flags) = parts(line);
-            for name in words.iter().take(1).chain(&flags) {
-                assert!(
-                    declared.contains(&format!("name: \"{name}\"")),
-                    "`cargo sim -- {line}`: {name} is not declared"
-                );
-            }
-        });
-    assert!(tried.count() >= 6);
-}
-
 /// `.ci/smoke` runs README's first commands word for word.
 #[test]
 fn the_first_commands_are_smoked() {

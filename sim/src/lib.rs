@@ -43,7 +43,11 @@
 //! on the host of the calling task, and panic outside a simulation. `docs/test/simulation-library.md` in the repository
 //! has the setup, the faults, the environment variables and the rules of determinism.
 
+// The crate's private tools are in use only where its commands are.
+#![cfg_attr(not(feature = "commands"), allow(dead_code, unused_imports))]
+
 // The hidden modules serve the simulator's own commands, and may change in any release.
+#[cfg(feature = "commands")]
 #[doc(hidden)]
 pub mod cli;
 #[doc(hidden)]

@@ -76,15 +76,22 @@ fn every_command_has_help_with_an_example_and_stands_in_the_manual() {
     let help = sim("help --all", 0);
     let names: Vec<&str> = help
         .lines()
-        .skip(2)
-        .filter(|line| !line.starts_with("   "))
+        .skip_while(|line| *line != "Commands:")
+        .skip(1)
         .map_while(|line| line.split_whitespace().next())
+        .filter(|name| !["help", "version"].contains(name))
         .collect();
-    assert!(names.contains(&"shrink"));
+    assert!(names.contains(&"shrink") && names.contains(&"footprints"));
     assert!(help.lines().count() <= 40, "{help}");
     assert!(help.lines().all(|line| line.len() <= 100), "{help}");
 
-    assert!(sim("version", 0).contains(env!("CARGO_PKG_VERSION")));
+    let version = concat!("muster-sim ", env!("CARGO_PKG_VERSION"), "\n");
+    assert_eq!(sim("version", 0), version);
+    assert_eq!(sim("--version", 0), version);
+
+    assert_eq!(sim("help check live", 0), sim("check live -h", 0));
+    assert!(sim("help nothing", 2).contains("\"nothing\" must be a command"));
+    assert!(sim("--", 2).contains("Commands:"));
     for (topic, value) in [
         ("scenarios", "chaos"),
         ("faults", "crash"),
@@ -341,16 +348,11 @@ fn a_run_can_require_that_every_invariant_judges() {
     let line = "run --scenario hello --seed 0";
     sim(line, 0);
 
-    for flags in [
-        "--checked --require-checked",
-        "--judgements --require-judged",
-    ] {
-        let output = sim(&format!("{line} {flags}"), 1);
-        assert!(
-            output.contains("checked nothing: R1-election-safety"),
-            "{output}"
-        );
-    }
+    let output = sim(&format!("{line} --checked --require-checked"), 1);
+    assert!(
+        output.contains("checked nothing: R1-election-safety"),
+        "{output}"
+    );
 }
 
 #[test]

@@ -452,7 +452,10 @@ fn what_it_must_not_touch_is_refused_with_the_reason() {
             "--http 127.255.0.1:1 --nemesis kill --pid 2147483647",
             "there is no process 2147483647",
         ),
-        ("--http 127.255.0.1:1 --start 3", "give one of them"),
+        (
+            "--http 127.255.0.1:1 --start 3",
+            "cannot be used with '--start <N>'",
+        ),
         (
             "--http 127.255.0.1:1 --nemesis kill-all",
             "could not start the servers again",
@@ -463,7 +466,7 @@ fn what_it_must_not_touch_is_refused_with_the_reason() {
         ),
         (
             "--start 1 --workload discovery --notify-within 1ms",
-            "--notify-within 1ms must be from 500ms to 180s",
+            "'1ms' for '--notify-within <TIME>': must be from 500ms to 180s",
         ),
         (
             "--http 127.255.0.1:1 --workload discovery --dns 127.255.0.1:1,127.255.0.1:2",
@@ -473,7 +476,7 @@ fn what_it_must_not_touch_is_refused_with_the_reason() {
             "--http 127.255.0.1:1 --workload discovery --domain a..b",
             "must be a DNS name",
         ),
-        ("--start 10", "--start 10 must be from 1 to 9"),
+        ("--start 10", "'--start <N>': 10 is not in 1..=9"),
         (
             "--start 1 --binary /nowhere",
             "server s1 of /nowhere has ended",

@@ -341,7 +341,11 @@ fn exit_codes_and_the_check_decide_each_seed() {
 #[test]
 fn bad_flags_are_refused_by_name() {
     for (flags, program, rule) in [
-        ("--copies 2", &[][..], "--copies needs a command"),
+        (
+            "--copies 2",
+            &[][..],
+            "serve --copies <N> [FILE|NAME] -- <COMMAND>",
+        ),
         (
             "zone-cut --copies 4",
             &["true"],
@@ -350,7 +354,7 @@ fn bad_flags_are_refused_by_name() {
         (
             "zone-cut --only freeze",
             &[],
-            "--only cannot be used with a file",
+            "'[FILE|NAME]' cannot be used with '--only <FAULT>'",
         ),
         ("--only wipe", &[], "must be one of partition"),
         ("--fail-on typo", &[], "unfenced-write"),
@@ -359,7 +363,11 @@ fn bad_flags_are_refused_by_name() {
             &["true"],
             "must be a regular expression",
         ),
-        ("--check-within 1s", &["true"], "needs --check"),
+        (
+            "--check-within 1s",
+            &["true"],
+            "not provided:\n  --check <SHELL>",
+        ),
         ("--port 65500", &[], "--port 65500 must be from 1 to"),
         (
             "--no-faults",

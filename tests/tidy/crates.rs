@@ -100,6 +100,17 @@ fn the_simulators_library_needs_no_real_agent_and_no_command_line() {
 }
 
 #[test]
+fn only_the_simulators_commands_need_clap() {
+    for selection in [
+        &["--package=sim", "--no-default-features"][..],
+        &["--package=muster"],
+    ] {
+        let tree = cargo_tree(&[selection, &["--edges=normal"]].concat());
+        assert!(!tree.lines().any(|it| it.starts_with("clap ")), "{tree}");
+    }
+}
+
+#[test]
 fn every_machine_is_under_the_laws() {
     let tests = ["src", "tests/machine_laws"]
         .into_iter()

@@ -1,7 +1,10 @@
 //! `check` and `check history`: check recorded histories.
 
+use super::choice::JsonFlag;
 use super::tally::under_faults;
-use super::{Args, Exit, Failure, json_of, terminal};
+use super::values::one_of;
+use super::{Exit, Failure, terminal};
+use clap::{ArgAction, Args};
 use muster_checker::page::Page;
 use muster_checker::rounds::Budget;
 use muster_checker::{FailedCas, InitialValues, Recording, Report, Staleness, Verdict, counted};
@@ -13,10 +16,43 @@ use std::path::Path;
 /// The name of standard input.
 const STDIN: &str = "-";
 
+#[derive(Args)]
+pub(super) struct HistoryFlags {
+    /// JSON lines, or Jepsen's EDN, JSON, log or store directory. `-` is standard input.
+    #[arg(value_name = "FILE")]
+    files: Vec<String>,
+    /// refused: Jepsen's :fail of a :cas means that the comparison failed.
+    #[arg(long, value_name = "MEANING", default_value = "ignored")]
+    #[arg(value_parser = one_of([("ignored", FailedCas::Ignored), ("refused", FailedCas::Refused)]))]
+    failed_cas: FailedCas,
+    /// The value that all keys, or one, begin with. May be repeated. Default: none.
+    #[arg(long, value_name = "[KEY=]VALUE", allow_hyphen_values = true)]
+    initial: Vec<String>,
+    #[command(flatten)]
+    checker: CheckerFlags,
+}
+
+/// How a history is checked, and how its verdict is shown.
+#[derive(Args)]
+pub(super) struct CheckerFlags {
+    /// strict: stale reads must be linearizable too.
+    #[arg(long = "stale-reads", value_name = "RULE", default_value = "allowed", action = ArgAction::Set)]
+    #[arg(value_parser = one_of([("allowed", false), ("strict", true)]))]
+    has_strict_stale_reads: bool,
+    /// Step limit of the linearizability search. Default: about 250000000.
+    #[arg(long, value_name = "STEPS")]
+    budget: Option<u64>,
+    /// Write an HTML timeline that marks the violation.
+    #[arg(long, value_name = "FILE")]
+    html: Option<String>,
+    #[command(flatten)]
+    format: JsonFlag,
+}
+
 /// Checks each file. The worst verdict sets the exit code, and the first file with it gets the HTML page. A file that
 /// cannot be read is an error, but the others are still checked.
-pub fn run(args: &Args) -> Result<Exit, Failure> {
-    let mut names = Vec::from_iter(args.words.iter().map(String::as_str));
+pub(super) fn run(flags: &HistoryFlags) -> Result<Exit, Failure> {
+    let mut names = Vec::from_iter(flags.files.iter().map(String::as_str));
     if names.is_empty() {
         if stdin().is_terminal() {
             return Err("which file?".into());
@@ -24,13 +60,10 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
         names.push(STDIN);
     }
 
-    let failed_cas = if args.one_of("failed-cas", &["ignored", "refused"])? == "refused" {
-        FailedCas::Refused
-    } else {
-        FailedCas::Ignored
-    };
-    let (mut check, initial, mut are_all_read) =
-        (HistoryChecker::new(args)?, initial_of(args)?, true);
+    let failed_cas = flags.failed_cas;
+    let initial = initial_of(&flags.initial)?;
+    let mut check = HistoryChecker::new(&flags.checker, &flags.files)?;
+    let mut are_all_read = true;
     for name in names {
         let (name, loaded) = match name {
             STDIN => (
@@ -71,9 +104,9 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
 }
 
 /// The values of `--initial`, each `VALUE` or `KEY=VALUE`.
-fn initial_of(args: &Args) -> Result<Option<InitialValues>, String> {
+fn initial_of(values: &[String]) -> Result<Option<InitialValues>, String> {
     let mut initial = InitialValues::default();
-    for given in args.texts("initial") {
+    for given in values {
         let earlier = match given
             .split_once('=')
             .filter(|(key, _)| key.matches('"').count() % 2 == 0)
@@ -87,7 +120,7 @@ fn initial_of(args: &Args) -> Result<Option<InitialValues>, String> {
             ));
         }
     }
-    Ok(args.has("initial").then_some(initial))
+    Ok((!values.is_empty()).then_some(initial))
 }
 
 /// Remarks on the assumptions that a violation rests on. With a `budget`, it looks for initial values.
@@ -152,20 +185,16 @@ pub struct HistoryChecker<'a> {
 }
 
 impl<'a> HistoryChecker<'a> {
-    /// Configured by `--format`, `--html`, `--budget` and `--stale-reads`.
-    pub fn new(args: &'a Args) -> Result<HistoryChecker<'a>, String> {
-        let (json, html, budget) = (
-            json_of(args)?,
-            page_path(args)?,
-            args.number("budget")?.map(Budget::of),
-        );
-        let has_strict_stale_reads =
-            args.one_of("stale-reads", &["allowed", "strict"])? == "strict";
+    /// `inputs` are the files of the histories, which the page must not replace.
+    pub(super) fn new(
+        flags: &'a CheckerFlags,
+        inputs: &[String],
+    ) -> Result<HistoryChecker<'a>, String> {
         Ok(HistoryChecker {
-            json,
-            html,
-            budget,
-            has_strict_stale_reads,
+            json: flags.format.is_json,
+            html: page_path(flags.html.as_deref(), inputs)?,
+            budget: flags.budget.map(Budget::of),
+            has_strict_stale_reads: flags.has_strict_stale_reads,
             worst: None,
             more_fields: Map::new(),
         })
@@ -300,8 +329,8 @@ fn faults_of(recording: &Recording) -> String {
 }
 
 /// The path of `--html`, validated before any work: it must be writable and not an input.
-pub fn page_path(args: &Args) -> Result<Option<&str>, String> {
-    let Some(path) = args.text("html") else {
+pub fn page_path<'a>(html: Option<&'a str>, inputs: &[String]) -> Result<Option<&'a str>, String> {
+    let Some(path) = html else {
         return Ok(None);
     };
     let real = |path: &str| {
@@ -309,13 +338,7 @@ pub fn page_path(args: &Args) -> Result<Option<&str>, String> {
             .or_else(|_| std::path::absolute(path))
             .unwrap_or_default()
     };
-    if args
-        .words
-        .iter()
-        .map(String::as_str)
-        .chain(args.text("history"))
-        .any(|other| real(other) == real(path))
-    {
+    if inputs.iter().any(|other| real(other) == real(path)) {
         return Err(format!(
             "--html {path} would overwrite what it is made from; name another file"
         ));

@@ -1,11 +1,13 @@
 //! `cargo sim determinism`: checks that runs are reproducible.
 
-use super::{Args, Exit, Failure, in_turn, scenarios_of, terminal};
+use super::choice::{ScenarioFlag, SeedsFlag, in_turn};
+use super::{Exit, Failure, terminal};
 use crate::harness::Report;
 use crate::harness::report::DEFAULT_SCENARIO;
 use crate::harness::run::ViewOptions;
 use crate::scenarios::{Scenario, lookup, simulate};
 use crate::tools::parallel;
+use clap::Args;
 use muster_checker::counted;
 use sim_plan::Plan;
 use std::collections::BTreeMap;
@@ -19,6 +21,14 @@ const DEFAULT_SEEDS: Range<u64> = 0..20;
 /// Threads of the parallel comparison.
 const AT_ONCE: usize = 4;
 
+#[derive(Args)]
+pub(super) struct TraceFlags {
+    #[command(flatten)]
+    seeds: SeedsFlag,
+    #[command(flatten)]
+    scenario: ScenarioFlag,
+}
+
 /// A seed's trace hash and number of events.
 type Prints = BTreeMap<u64, (String, u64)>;
 
@@ -30,11 +40,11 @@ fn print_of(report: &Report) -> (String, u64) {
 }
 
 /// Prints the trace hashes of seeds, a line each.
-pub fn footprints(args: &Args) -> Result<Exit, Failure> {
-    let scenarios = scenarios_of(args)?;
-    for seed in args
-        .seeds("seeds")?
-        .unwrap_or(DEFAULT_SEEDS)
+pub(super) fn footprints(flags: &TraceFlags) -> Result<Exit, Failure> {
+    let scenarios = flags.scenario.scenarios()?;
+    for seed in flags
+        .seeds
+        .or(DEFAULT_SEEDS)
         .take_while(|_| terminal::should_continue())
     {
         let (hash, events) = print_of(&in_turn(&scenarios, seed).simulate(seed));
@@ -46,15 +56,13 @@ pub fn footprints(args: &Args) -> Result<Exit, Failure> {
 const WHOLE: [&str; 4] = [DEFAULT_SCENARIO, "catalog", "locks", "changes"];
 
 /// Runs every seed twice in this process and once in another one, and compares.
-pub fn run(args: &Args) -> Result<Exit, Failure> {
-    let seeds = args.seeds("seeds")?.unwrap_or(DEFAULT_SEEDS);
+pub(super) fn run(flags: &TraceFlags) -> Result<Exit, Failure> {
+    let seeds = flags.seeds.or(DEFAULT_SEEDS);
     let mut repeats = true;
-    for name in args
-        .text("scenario")
-        .map_or(WHOLE.to_vec(), |name| vec![name])
-    {
-        let scenarios = if args.has("scenario") {
-            scenarios_of(args)?
+    let given = flags.scenario.names.as_deref();
+    for name in given.map_or(WHOLE.to_vec(), |name| vec![name]) {
+        let scenarios = if given.is_some() {
+            flags.scenario.scenarios()?
         } else {
             vec![Scenario::find(name)?]
         };

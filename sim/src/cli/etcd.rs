@@ -1,20 +1,33 @@
 //! `cargo sim etcd`: the scenarios modelled on known etcd bugs.
 
-use super::choice::out_of;
+use super::choice::{JobsFlag, JsonFlag, OutFlag, SeedsFlag};
 use super::run::keep_if_failed;
-use super::{Args, Exit, Failure, jobs_of, json_of, terminal};
+use super::{Exit, Failure, terminal};
 use crate::harness::Report;
 use crate::scenarios::etcd::{Bug, Counterpart, RECORD, Runs};
 use crate::tools::parallel;
+use clap::Args;
 use serde_json::json;
 use std::ops::Range;
 
 const DEFAULT_SEEDS: Range<u64> = 0..3;
 
+#[derive(Args)]
+pub(super) struct EtcdFlags {
+    #[command(flatten)]
+    seeds: SeedsFlag,
+    #[command(flatten)]
+    jobs: JobsFlag,
+    #[command(flatten)]
+    format: JsonFlag,
+    #[command(flatten)]
+    out: OutFlag,
+}
+
 /// Runs the scenario for each bug, and prints a table.
-pub fn run(args: &Args) -> Result<Exit, Failure> {
-    let (jobs, json) = (jobs_of(args)?, json_of(args)?);
-    let seeds = args.seeds("seeds")?.unwrap_or(DEFAULT_SEEDS);
+pub(super) fn run(flags: &EtcdFlags) -> Result<Exit, Failure> {
+    let jobs = flags.jobs.count();
+    let seeds = flags.seeds.or(DEFAULT_SEEDS);
     let mut ending = Exit::Success;
     for bug in RECORD {
         let mut wrong = match &bug.counterpart {
@@ -26,8 +39,8 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
         }
         wrong
             .iter_mut()
-            .for_each(|report| keep_if_failed(report, &out_of(args)));
-        match json {
+            .for_each(|report| keep_if_failed(report, &flags.out.directory));
+        match flags.format.is_json {
             true => terminal::print(object(bug, &seeds, &wrong)),
             false => print!("{}", lines(bug, &seeds, &wrong)),
         }

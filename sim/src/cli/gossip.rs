@@ -1,20 +1,36 @@
 //! `cargo sim gossip`: thousands of gossip state machines on one event queue.
 
-use super::{Args, Exit, Failure, jobs_of, json_of, terminal};
+use super::choice::{JobsFlag, JsonFlag, SeedsFlag};
+use super::{Exit, Failure, terminal};
 use crate::scenarios::gossip_scale::{GossipReport, GossipScenario, large_scenarios, scenarios};
 use crate::tools::parallel;
+use clap::Args;
 use serde_json::{Map, Value, json};
 use std::io::{IsTerminal, Write};
 use std::ops::Range;
 
 const DEFAULT_SEEDS: Range<u64> = 0..5;
 
+#[derive(Args)]
+pub(super) struct GossipFlags {
+    /// Gossip scenario to run. Default: those with up to 1,000 members.
+    #[arg(long, value_name = "NAME", value_parser = find)]
+    scenario: Option<&'static GossipScenario>,
+    #[command(flatten)]
+    seeds: SeedsFlag,
+    #[command(flatten)]
+    jobs: JobsFlag,
+    #[command(flatten)]
+    format: JsonFlag,
+}
+
 /// Runs one scenario, or all, and checks the targets.
-pub fn run(args: &Args) -> Result<Exit, Failure> {
-    let seeds = args.seeds("seeds")?.unwrap_or(DEFAULT_SEEDS);
-    let (jobs, json) = (jobs_of(args)?, json_of(args)?);
+pub(super) fn run(flags: &GossipFlags) -> Result<Exit, Failure> {
+    let seeds = flags.seeds.or(DEFAULT_SEEDS);
+    let jobs = flags.jobs.count();
+    let json = flags.format.is_json;
     let mut ending = Exit::Success;
-    for scenario in chosen(args.text("scenario"))? {
+    for scenario in flags.scenario.map_or(scenarios(), std::slice::from_ref) {
         let is_large = large_scenarios().iter().any(|it| it.name == scenario.name);
         let jobs = if is_large { 1 } else { jobs };
 
@@ -36,20 +52,12 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
     Ok(ending)
 }
 
-fn chosen(name: Option<&str>) -> Result<&'static [GossipScenario], String> {
-    let Some(name) = name else {
-        return Ok(scenarios());
-    };
+fn find(name: &str) -> Result<&'static GossipScenario, String> {
     let all = || scenarios().iter().chain(large_scenarios());
     let names: Vec<&str> = all().map(|scenario| scenario.name).collect();
 
     let found = all().find(|scenario| scenario.name == name);
-    found.map(std::slice::from_ref).ok_or_else(|| {
-        format!(
-            "there is no gossip scenario {name:?}; there are {}",
-            names.join(", ")
-        )
-    })
+    found.ok_or_else(|| format!("must be one of {}", names.join(", ")))
 }
 
 fn simulate(scenario: &GossipScenario, seeds: Range<u64>, jobs: usize, json: bool) -> GossipReport {

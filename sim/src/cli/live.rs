@@ -1,23 +1,28 @@
 //! `check live`: records a client history on a real cluster, and checks it.
 
-use super::check::{HistoryChecker, Objection};
-use super::choice::planted_of;
-use super::{Args, Exit, Failure, terminal};
+use super::check::{CheckerFlags, HistoryChecker, Objection};
+use super::choice::PlantFlag;
+use super::given::GivenLine;
+use super::values::{number_in, time_in};
+use super::{Exit, Failure, terminal};
 use crate::harness::dns::DNS;
 use crate::live::{
     self, Access, Api, DiscoveryBounds, DiscoveryReport, DiscoverySettings, Endpoint, GivenServer,
     Launch, LiveFault, LiveProblem, LiveWorkload, Settings, StatusLine, Target,
 };
+use crate::tools::fault_names;
+use clap::{ArgGroup, Args};
 use muster_checker::{Outcome, Recording, Verdict, counted};
 use muster_config::TlsFiles;
 use muster_runtime::Runtime;
 use muster_runtime::tokio::Tokio;
 use muster_runtime::tokio::sys::require_linux;
 use muster_tls::{ServerTrust, https_client};
+use sim_record::PlanSyntax;
 use std::fs::File;
 use std::io::{BufWriter, Write};
-use std::ops::RangeInclusive;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 const DEFAULT_KEYS: u32 = 4;
@@ -37,26 +42,122 @@ const MIN_BOUND: Duration = Duration::from_millis(500);
 /// Three times this must fit into the longest `wait` of a blocking query, which is 10 minutes.
 const MAX_BOUND: Duration = Duration::from_secs(180);
 
+#[derive(Args)]
+#[command(group(ArgGroup::new("cluster").args(["http", "start"]).required(true)))]
+#[command(mut_arg("plant", |it| it.conflicts_with("http").help("With --start: enable a deliberate bug")))]
+pub(super) struct LiveFlags {
+    /// Agents of a running cluster: `host:port` or `https://host:port`.
+    #[arg(long, value_name = "ADDRESS", value_delimiter = ',')]
+    http: Vec<String>,
+    /// Start a temporary cluster of N servers instead.
+    #[arg(long, value_name = "N", value_parser = number_in::<u8>(1..=9))]
+    start: Option<u8>,
+    /// Test etcd 3 instead of Consul's API.
+    #[arg(long)]
+    etcd: bool,
+    /// Duration of the workload.
+    #[arg(long = "for", value_name = "TIME", default_value = "1m", value_parser = positive_time)]
+    duration: Duration,
+    /// Faults to inject in turn (a,b): kill, freeze, or (with --start) partition and kill-all.
+    #[arg(long, value_name = "FAULT", value_delimiter = ',', value_parser = live_fault)]
+    nemesis: Vec<LiveFault>,
+    /// With --http: the processes that may be killed or paused (a,b).
+    #[arg(
+        long,
+        value_name = "ID",
+        value_delimiter = ',',
+        conflicts_with = "start",
+        requires = "nemesis"
+    )]
+    pid: Vec<String>,
+    /// With --start: the server binary. Default: this program, or etcd.
+    #[arg(long, value_name = "PATH", conflicts_with = "http")]
+    binary: Option<PathBuf>,
+    #[command(flatten)]
+    plant: PlantFlag,
+    /// keys, transactions, locks, or discovery (watches, health and DNS).
+    #[arg(long, value_name = "NAME", default_value = "keys", value_parser = LiveWorkload::from_words)]
+    workload: LiveWorkload,
+    /// Concurrent clients. Default: five per agent, and at least 15. For discovery, watchers: two per key and agent.
+    #[arg(long, value_name = "N", value_parser = number_in::<u32>(1..=200))]
+    clients: Option<u32>,
+    /// Number of keys in use at a time. Default: 4, and for locks at least one per four clients.
+    #[arg(long, value_name = "N", value_parser = number_in::<u32>(1..=100))]
+    keys: Option<u32>,
+    /// Requests per second, over all clients. Default: 500, and 200 for discovery.
+    #[arg(long, value_name = "N", value_parser = number_in::<u32>(1..=100_000))]
+    rate: Option<u32>,
+    /// Request timeout.
+    #[arg(long, value_name = "TIME", default_value = "2s", value_parser = positive_time)]
+    timeout: Duration,
+    /// Each check writes under a new prefix below this one.
+    #[arg(long, value_name = "KEY", default_value = "muster-check", value_parser = Arc::<str>::from_words)]
+    prefix: Arc<str>,
+    /// ACL token. Default: CONSUL_HTTP_TOKEN.
+    // It has no parser, because clap's error would print the secret.
+    #[arg(long, value_name = "SECRET", allow_hyphen_values = true)]
+    token: Option<String>,
+    /// CA certificate for https addresses. Default: CONSUL_CACERT.
+    #[arg(long, value_name = "FILE")]
+    ca_file: Option<String>,
+    /// Client certificate for mTLS. Default: CONSUL_CLIENT_CERT.
+    #[arg(long, value_name = "FILE")]
+    client_cert: Option<String>,
+    /// Key of the client certificate. Default: CONSUL_CLIENT_KEY.
+    #[arg(long, value_name = "FILE")]
+    client_key: Option<String>,
+    /// File for the recorded history. Default: a new one in the temporary directory.
+    #[arg(long, value_name = "FILE")]
+    history: Option<String>,
+    #[command(flatten)]
+    checker: CheckerFlags,
+    #[command(flatten)]
+    discovery: DiscoveryFlags,
+}
+
+#[derive(Args)]
+#[command(next_help_heading = "With --workload discovery")]
+struct DiscoveryFlags {
+    /// The DNS address of each agent of --http (a,b). Default: DNS is checked only with --start.
+    #[arg(long, value_name = "ADDRESS", value_delimiter = ',', value_parser = dns_address, conflicts_with = "start")]
+    dns: Vec<Endpoint>,
+    /// The DNS domain of the agents of --http.
+    #[arg(long, value_name = "NAME", default_value = "consul", value_parser = domain, conflicts_with = "start")]
+    domain: String,
+    /// How soon a watcher must get a change.
+    #[arg(long, value_name = "TIME", default_value = "5s", value_parser = time_in(MIN_BOUND..=MAX_BOUND))]
+    notify_within: Duration,
+    /// How soon a failed instance must be hidden.
+    #[arg(long, value_name = "TIME", default_value = "1s", value_parser = time_in(MIN_BOUND..=MAX_BOUND))]
+    hide_within: Duration,
+    /// How long failures are not judged after an election or an outage.
+    #[arg(long, value_name = "TIME", default_value = "0s", value_parser = time_in(Duration::ZERO..=MAX_BOUND))]
+    resync_within: Duration,
+    /// How soon an instance must be listed after its recovery or its agent's return.
+    #[arg(long, value_name = "TIME", default_value = "15s", value_parser = time_in(MIN_BOUND..=MAX_BOUND))]
+    show_within: Duration,
+}
+
 /// Runs the workload, saves its history and checks it.
-pub fn run(args: &Args) -> Result<Exit, Failure> {
-    let (seed, mut check) = (terminal::fresh_seed(), HistoryChecker::new(args)?);
-    let api = if args.has("etcd") {
-        Api::Etcd
-    } else {
-        Api::Consul
-    };
-    let faults: Vec<LiveFault> = args.faults("nemesis", LiveFault::WORDS)?;
-    for flag in ["start", "pid"].into_iter().filter(|flag| args.has(flag)) {
+pub(super) fn run(flags: &LiveFlags, given: &GivenLine) -> Result<Exit, Failure> {
+    let seed = terminal::fresh_seed();
+    let mut check = HistoryChecker::new(&flags.checker, flags.history.as_slice())?;
+    let api = if flags.etcd { Api::Etcd } else { Api::Consul };
+
+    for flag in ["start", "pid"].into_iter().filter(|flag| given.has(flag)) {
         require_linux(&format!("'check live --{flag}'")).map_err(|error| error.to_string())?;
     }
+    let has_discovery = flags.workload == LiveWorkload::Discovery;
+    if !has_discovery && let Some(flag) = OF_DISCOVERY.into_iter().find(|flag| given.has(flag)) {
+        return Err(format!("--{flag} needs --workload discovery").into());
+    }
 
-    let target = if args.has("start") {
-        own(args, api, &faults, seed)?
-    } else {
-        running(args, api, &faults)?
+    let target = match flags.start {
+        Some(count) => own(flags, count, api, seed)?,
+        None => running(flags, api)?,
     };
-    let settings = settings(args, api, faults, &target, seed)?;
-    let discovery = discovery(args, settings.workload, &target)?;
+    let settings = settings(flags, api, &target, seed)?;
+    let discovery = has_discovery.then(|| discovery(flags)).transpose()?;
     if settings.faults.contains(&LiveFault::Partition) {
         live::enter_own_network().map_err(Failure::File)?;
     }
@@ -67,14 +168,14 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
             .display()
             .to_string()
     };
-    let path = args.text("history").map_or_else(temporary, str::to_owned);
+    let path = flags.history.clone().unwrap_or_else(temporary);
     let unwritable =
         |e: std::io::Error| Failure::File(format!("{path}: {e}; name another file with --history"));
     let is_new = !std::path::Path::new(&path).exists();
     // Others may write to the temporary directory, so a file that is already there is not ours.
     File::options()
         .create(true)
-        .create_new(!args.has("history"))
+        .create_new(flags.history.is_none())
         .append(true)
         .open(&path)
         .map_err(unwritable)?;
@@ -146,32 +247,16 @@ fn summary(recording: &Recording) -> String {
     )
 }
 
-fn count(args: &Args, flag: &str, usual: u32, allowed: RangeInclusive<u32>) -> Result<u32, String> {
-    let given = args.number(flag)?.unwrap_or(usual);
-    if allowed.contains(&given) {
-        Ok(given)
-    } else {
-        Err(format!(
-            "--{flag} {given} must be from {} to {}",
-            allowed.start(),
-            allowed.end()
-        ))
-    }
-}
-
-fn own(args: &Args, api: Api, faults: &[LiveFault], seed: u64) -> Result<Target, String> {
-    if let Some(flag) = ["http", "pid", "dns", "domain"]
-        .into_iter()
-        .find(|flag| args.has(flag))
-    {
+fn own(flags: &LiveFlags, count: u8, api: Api, seed: u64) -> Result<Target, String> {
+    let are_apart = flags.nemesis.contains(&LiveFault::Partition);
+    if are_apart && count < 2 {
         return Err(format!(
-            "--{flag} names a running cluster, --start creates a new one; give one of them"
+            "--start {count} must be at least 2 for --nemesis partition"
         ));
     }
-    let are_apart = faults.contains(&LiveFault::Partition);
-    let count = count(args, "start", 3, if are_apart { 2..=9 } else { 1..=9 })? as u8;
-    let planted = planted_of(args)?.map(|planted| planted.name);
-    let program = match (args.text("binary"), api) {
+
+    let planted = flags.plant.bug().map(|planted| planted.name);
+    let program = match (&flags.binary, api) {
         (None, Api::Consul) => std::env::current_exe()
             .map_err(|e| format!("this program was not found: {e}; give --binary"))?,
         _ if planted.is_some() => {
@@ -180,7 +265,7 @@ fn own(args: &Args, api: Api, faults: &[LiveFault], seed: u64) -> Result<Target,
                     .to_owned(),
             );
         }
-        (binary, _) => binary.unwrap_or("etcd").into(),
+        (binary, _) => binary.clone().unwrap_or_else(|| "etcd".into()),
     };
     Ok(Target::Own(Launch {
         count,
@@ -191,94 +276,76 @@ fn own(args: &Args, api: Api, faults: &[LiveFault], seed: u64) -> Result<Target,
     }))
 }
 
-fn running(args: &Args, api: Api, faults: &[LiveFault]) -> Result<Target, Failure> {
+fn running(flags: &LiveFlags, api: Api) -> Result<Target, Failure> {
     let port = if api == Api::Etcd { 2379 } else { 8500 };
-    let endpoints: Vec<Endpoint> = args
-        .items("http")
-        .map(|text| Endpoint::parse(text, port))
-        .collect::<Result<_, _>>()?;
-    let refusal = match ["binary", "plant"].into_iter().find(|flag| args.has(flag)) {
-        _ if endpoints.is_empty() => "which cluster? Name its agents with --http, or let --start 3 make one".to_owned(),
-        Some(flag) => format!("--{flag} needs --start"),
-        None if faults.contains(&LiveFault::Partition) => {
-            "--nemesis partition is refused with --http: it would change the network of a cluster that this command did not start. \
-             Give --start 3 instead"
-                .to_owned()
-        }
-        None if faults.contains(&LiveFault::KillAll) => {
-            "--nemesis kill-all is refused with --http: this command could not start the servers again. Give --start 3 instead".to_owned()
-        }
-        None if !faults.is_empty() && !args.has("pid") => {
-            "--nemesis touches only processes that this command started or was given; name them with --pid, or give --start 3".to_owned()
-        }
-        None if faults.is_empty() && args.has("pid") => "--pid needs --nemesis kill or pause".to_owned(),
-        None => {
-            return Ok(Target::Running(
-                endpoints,
-                args.items("pid").map(GivenServer::open).collect::<Result<_, _>>().map_err(Failure::File)?,
-            ));
-        }
-    };
-    Err(refusal.into())
-}
+    let endpoints = flags.http.iter().map(|text| Endpoint::parse(text, port));
+    let endpoints = endpoints.collect::<Result<_, _>>()?;
 
-/// The settings of the workload `discovery`, if that was chosen.
-fn discovery(
-    args: &Args,
-    workload: LiveWorkload,
-    target: &Target,
-) -> Result<Option<DiscoverySettings>, String> {
-    if workload != LiveWorkload::Discovery {
-        return match OF_DISCOVERY.into_iter().find(|flag| args.has(flag)) {
-            Some(flag) => Err(format!("--{flag} needs --workload discovery")),
-            None => Ok(None),
-        };
+    if flags.nemesis.contains(&LiveFault::Partition) {
+        return Err("--nemesis partition is refused with --http: it would change the network of a cluster that this \
+                    command did not start. Give --start 3 instead".into());
+    }
+    if flags.nemesis.contains(&LiveFault::KillAll) {
+        return Err("--nemesis kill-all is refused with --http: this command could not start the servers again. \
+                    Give --start 3 instead".into());
+    }
+    if !flags.nemesis.is_empty() && flags.pid.is_empty() {
+        return Err("--nemesis touches only processes that this command started or was given; name them with --pid, \
+                    or give --start 3".into());
     }
 
-    let bound = |flag, min, default_secs| match args.value::<Duration>(flag)? {
-        Some(given) if !(min..=MAX_BOUND).contains(&given) => Err(format!(
-            "--{flag} {given:?} must be from {min:?} to {MAX_BOUND:?}"
-        )),
-        given => Ok(given.unwrap_or(Duration::from_secs(default_secs))),
-    };
-    let bounds = DiscoveryBounds {
-        notify: bound("notify-within", MIN_BOUND, 5)?,
-        hide: bound("hide-within", MIN_BOUND, 1)?,
-        resync: bound("resync-within", Duration::ZERO, 0)?,
-        show: bound("show-within", MIN_BOUND, 15)?,
-    };
+    let servers = flags.pid.iter().map(|id| GivenServer::open(id));
+    let servers = servers.collect::<Result<_, _>>().map_err(Failure::File)?;
+    Ok(Target::Running(endpoints, servers))
+}
 
-    let parse = |text: &str| match Endpoint::parse(text, DNS) {
-        Ok(endpoint) if !text.contains('/') => Ok(endpoint),
-        _ => Err(format!("--dns {text:?} must be host or host:port")),
-    };
-    let dns = args
-        .items("dns")
-        .map(parse)
-        .collect::<Result<Vec<_>, _>>()?;
-    if let Target::Running(agents, _) = target
-        && args.has("dns")
-        && dns.len() != agents.len()
-    {
+fn discovery(
+    LiveFlags {
+        discovery, http, ..
+    }: &LiveFlags,
+) -> Result<DiscoverySettings, String> {
+    if !discovery.dns.is_empty() && discovery.dns.len() != http.len() {
         return Err(format!(
             "--dns names {} and --http {}; give one for each agent, in the same order",
-            counted(dns.len(), "agent"),
-            agents.len()
+            counted(discovery.dns.len(), "agent"),
+            http.len()
         ));
     }
 
-    Ok(Some(DiscoverySettings {
-        bounds,
-        dns,
-        domain: domain(args)?,
-    }))
+    Ok(DiscoverySettings {
+        bounds: DiscoveryBounds {
+            notify: discovery.notify_within,
+            hide: discovery.hide_within,
+            resync: discovery.resync_within,
+            show: discovery.show_within,
+        },
+        dns: discovery.dns.clone(),
+        domain: discovery.domain.clone(),
+    })
 }
 
-fn domain(args: &Args) -> Result<String, String> {
+fn live_fault(word: &str) -> Result<LiveFault, String> {
+    LiveFault::from_words(fault_names::among(word, LiveFault::WORDS))
+}
+
+fn positive_time(text: &str) -> Result<Duration, String> {
+    match Duration::from_words(text)? {
+        Duration::ZERO => Err("must be longer than 0s".to_owned()),
+        time => Ok(time),
+    }
+}
+
+fn dns_address(text: &str) -> Result<Endpoint, &'static str> {
+    match Endpoint::parse(text, DNS) {
+        Ok(endpoint) if !text.contains('/') => Ok(endpoint),
+        _ => Err("must be host or host:port"),
+    }
+}
+
+fn domain(given: &str) -> Result<String, String> {
     // The service's name and `.service.` take the rest of a name's 253 bytes.
     const MAX_BYTES: usize = 200;
 
-    let given = args.text("domain").unwrap_or("consul");
     let domain = given.trim_matches('.').to_ascii_lowercase();
     let is_label = |label: &str| {
         (1..=63).contains(&label.len())
@@ -289,52 +356,39 @@ fn domain(args: &Args) -> Result<String, String> {
 
     if domain.len() > MAX_BYTES || !domain.split('.').all(is_label) {
         return Err(format!(
-            "--domain {given:?} must be a DNS name of up to {MAX_BYTES} bytes, such as consul"
+            "must be a DNS name of up to {MAX_BYTES} bytes, such as consul"
         ));
     }
     Ok(domain)
 }
 
-fn settings(
-    args: &Args,
-    api: Api,
-    faults: Vec<LiveFault>,
-    target: &Target,
-    seed: u64,
-) -> Result<Settings, String> {
-    let workload = args.value("workload")?.unwrap_or(LiveWorkload::Keys);
+fn settings(flags: &LiveFlags, api: Api, target: &Target, seed: u64) -> Result<Settings, String> {
+    let workload = flags.workload;
     if api == Api::Etcd && workload != LiveWorkload::Keys {
         return Err(format!(
             "--workload {} needs Consul's API; with --etcd it must be keys",
             workload.word()
         ));
     }
-    let time = |flag, usual| match args.value::<Duration>(flag)? {
-        Some(Duration::ZERO) => Err(format!("--{flag} must be longer than 0s")),
-        given => Ok(given.unwrap_or(Duration::from_secs(usual))),
-    };
-    let prefix = args
-        .value::<std::sync::Arc<str>>("prefix")?
-        .unwrap_or("muster-check".into());
+
     let (endpoints, agents) = match target {
         Target::Running(endpoints, _) => (&endpoints[..], endpoints.len() as u32),
         Target::Own(launch) => (&[][..], launch.count.into()),
     };
-    let given = |flag, variable| {
-        args.text(flag)
-            .map(str::to_owned)
+    let given = |flag: &Option<String>, variable| {
+        flag.clone()
             .or_else(|| std::env::var(variable).ok().filter(|_| api == Api::Consul))
     };
-    let token = given("token", "CONSUL_HTTP_TOKEN")
+    let token = given(&flags.token, "CONSUL_HTTP_TOKEN")
         .filter(|token| !token.is_empty() && !endpoints.is_empty());
     let token = token
         .map(|token| token.parse().map_err(|_| "--token must be printable ASCII"))
         .transpose()?;
-    let identity = given("client-cert", "CONSUL_CLIENT_CERT")
+    let identity = given(&flags.client_cert, "CONSUL_CLIENT_CERT")
         .map(PathBuf::from)
-        .zip(given("client-key", "CONSUL_CLIENT_KEY").map(PathBuf::from));
+        .zip(given(&flags.client_key, "CONSUL_CLIENT_KEY").map(PathBuf::from));
     let files = TlsFiles {
-        ca_file: given("ca-file", "CONSUL_CACERT").map(PathBuf::from),
+        ca_file: given(&flags.ca_file, "CONSUL_CACERT").map(PathBuf::from),
         identity,
         ..TlsFiles::default()
     };
@@ -354,16 +408,16 @@ fn settings(
 
     let (keys, clients, rate) = if workload == LiveWorkload::Discovery {
         // A default and a stale watcher of each key at each agent. Probes and heartbeats come on top of the rate.
-        let keys = count(args, "keys", DEFAULT_KEYS, 1..=100)?;
-        let clients = count(args, "clients", (2 * keys * agents).min(200), 1..=200)?;
+        let keys = flags.keys.unwrap_or(DEFAULT_KEYS);
+        let clients = flags.clients.unwrap_or((2 * keys * agents).min(200));
         (keys, clients, 200)
     } else {
-        let clients = count(args, "clients", (5 * agents).clamp(15, 200), 1..=200)?;
+        let clients = flags.clients.unwrap_or((5 * agents).clamp(15, 200));
         let keys = match workload {
             LiveWorkload::Locks => DEFAULT_KEYS.max(clients.div_ceil(CLIENTS_PER_LOCK)),
             _ => DEFAULT_KEYS,
         };
-        (count(args, "keys", keys, 1..=100)?, clients, 500)
+        (flags.keys.unwrap_or(keys), clients, 500)
     };
 
     Ok(Settings {
@@ -371,17 +425,17 @@ fn settings(
         access: Access {
             token,
             tls,
-            timeout: time("timeout", 2)?,
+            timeout: flags.timeout,
         },
         workload,
         clients,
-        prefix: format!("{}/{seed}/", prefix.trim_matches('/'))
+        prefix: format!("{}/{seed}/", flags.prefix.trim_matches('/'))
             .trim_start_matches('/')
             .to_owned(),
         keys,
-        rate: count(args, "rate", rate, 1..=100_000)?,
-        duration: time("for", 60)?,
-        faults,
+        rate: flags.rate.unwrap_or(rate),
+        duration: flags.duration,
+        faults: flags.nemesis.clone(),
         seed,
     })
 }

@@ -1,12 +1,12 @@
 //! The command line of the simulator.
 
-mod args;
 mod check;
 mod choice;
 mod commands;
 mod determinism;
 mod etcd;
 mod floors;
+mod given;
 mod gossip;
 mod help;
 mod live;
@@ -22,13 +22,16 @@ mod shrink;
 mod speed;
 mod tally;
 mod terminal;
+#[cfg(test)]
+mod tests;
+mod values;
 mod what_if;
 
 use crate::tools::serve::{SUPERVISE, supervise};
-use args::Args;
-use choice::{in_turn, jobs_of, json_of, scenarios_of};
-use commands::{COMMANDS, Command};
-use help::{usage, usage_of};
+use clap::error::ErrorKind;
+use clap::{ArgMatches, Command, CommandFactory, FromArgMatches};
+use commands::SimCommand;
+use given::GivenLine;
 use sim_plan::planted::Planted;
 use std::process::ExitCode;
 
@@ -72,9 +75,6 @@ impl<T: Into<String>> From<T> for Failure {
     }
 }
 
-const HELP: [&str; 3] = ["--help", "-h", "-help"];
-const VERSION: [&str; 4] = ["version", "--version", "-version", "-V"];
-
 impl From<Exit> for ExitCode {
     fn from(ending: Exit) -> ExitCode {
         ExitCode::from(match ending {
@@ -93,78 +93,58 @@ impl From<Exit> for ExitCode {
 /// `muster` is Muster's own command line. It is passed in so that this crate does not link `muster`: the compiler
 /// would reuse the unoptimised generic code of that crate here.
 pub fn main(given: Vec<String>, muster: fn(&[String]) -> ExitCode) -> ExitCode {
-    let mut given: &[String] = &given;
-    while given.first().is_some_and(|word| word == "--") {
-        given = &given[1..];
+    // What follows `cargo sim` also works after `muster-sim`.
+    let given = Vec::from_iter(given.into_iter().skip_while(|word| word == "--"));
+
+    // The arguments of these two belong to other programs.
+    match given.split_first() {
+        Some((name, rest)) if name == "agent" => agent(rest, muster),
+        Some((name, rest)) if name == SUPERVISE => supervise(rest),
+        _ => parse_and_run(&given).unwrap_or_else(print_usage).into(),
     }
-    let Some((name, rest)) = given.split_first() else {
-        terminal::complain(usage());
-        return Exit::Usage.into();
-    };
-    if name == "help" || HELP.contains(&name.as_str()) {
-        let of_command = find(rest).map(|(command, _)| usage_of(command));
-        let text = of_command.or_else(|| help::list(rest.first()?));
-        terminal::print(text.unwrap_or_else(usage));
-        return Exit::Success.into();
-    }
-    if VERSION.contains(&name.as_str()) {
-        terminal::print(concat!("muster-sim ", env!("CARGO_PKG_VERSION")));
-        return Exit::Success.into();
-    }
-    if name == "agent" {
-        return agent(rest, muster);
-    }
-    if name == SUPERVISE {
-        return supervise(rest);
-    }
-    let Some((command, rest)) = find(given) else {
-        terminal::complain(format!("unknown command {name:?}\n\n{}", usage()));
-        return Exit::Usage.into();
-    };
-    let (rest, program) = match rest.iter().position(|word| word == "--") {
-        Some(at) if command.words.contains("-- COMMAND") => (&rest[..at], &rest[at + 1..]),
-        _ => (rest, &[][..]),
-    };
-    if rest.iter().any(|word| HELP.contains(&word.as_str())) {
-        terminal::print(usage_of(command));
-        return Exit::Success.into();
-    }
-    let ended = Args::parse(rest, command.flags)
-        .map_err(Failure::Usage)
-        .and_then(|mut args| {
-            args.program = program.to_vec();
-            let unwanted = args.words.first().filter(|_| command.words.is_empty());
-            unwanted.map_or_else(
-                || (command.run)(&args),
-                |word| Err(format!("unexpected {word:?}").into()),
-            )
-        });
-    match ended {
-        Ok(ending) => return ending.into(),
-        Err(Failure::Usage(what)) => {
-            terminal::complain(format!("{}: {what}\n\n{}", command.name, usage_of(command)))
-        }
-        Err(Failure::File(what)) => terminal::complain(what),
-    }
-    Exit::Usage.into()
 }
 
-/// The command that the first words name, and the words after them. A history may be called `history` or `live`.
-fn find(given: &[String]) -> Option<(&'static Command, &[String])> {
-    let is_only_a_file = matches!(given, [_, word] if std::path::Path::new(word).is_file());
-    let lengths = if is_only_a_file {
-        1..=1
+fn parse_and_run(words: &[String]) -> Result<Exit, clap::Error> {
+    let mut program = SimCommand::command();
+    let matches = program.try_get_matches_from_mut(words)?;
+    let chosen = SimCommand::from_arg_matches(&matches)?;
+    let (command, matches) = innermost(&mut program, &matches);
+
+    match chosen.run(&GivenLine::of(command, matches)) {
+        Ok(exit) => Ok(exit),
+        Err(Failure::Usage(rule)) => Err(command.error(ErrorKind::ValueValidation, rule)),
+        Err(Failure::File(reason)) => {
+            terminal::complain(reason);
+            Ok(Exit::Usage)
+        }
+    }
+}
+
+/// The subcommand that was named, and its arguments.
+fn innermost<'a>(
+    command: &'a mut Command,
+    matches: &'a ArgMatches,
+) -> (&'a mut Command, &'a ArgMatches) {
+    match matches.subcommand() {
+        Some((name, matches)) => {
+            let command = command.find_subcommand_mut(name).expect("it was matched");
+            innermost(command, matches)
+        }
+        None => (command, matches),
+    }
+}
+
+/// Prints a usage error, or the text of `--help` or `--version`, which clap also returns as an error.
+fn print_usage(error: clap::Error) -> Exit {
+    let text = error.to_string();
+
+    if error.use_stderr() {
+        terminal::complain(text.trim_end());
+        Exit::Usage
     } else {
-        1..=given.len().min(2)
-    };
-    lengths.rev().find_map(|length| {
-        Some((
-            COMMANDS
-                .iter()
-                .find(|it| it.name == given[..length].join(" "))?,
-            &given[length..],
-        ))
-    })
+        terminal::print(text.trim_end());
+        Exit::Success
+    }
 }
 
 /// Runs Muster's agent for real, as `muster agent` does, but with the fault of a leading `--plant NAME`.

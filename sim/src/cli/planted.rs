@@ -1,12 +1,12 @@
 //! `cargo sim planted`: proves that the invariants detect each deliberate bug.
 
-use super::args::Args;
-use super::choice::{jobs_of, json_of, out_of, planted_of};
+use super::choice::{JobsFlag, JsonFlag, OutFlag, PlantFlag, SeedsFlag};
 use super::run::keep_if_failed;
 use super::{Exit, Failure, terminal};
 use crate::harness::Report;
 use crate::scenarios::Scenario;
 use crate::tools::parallel;
+use clap::Args;
 use serde_json::json;
 use sim_plan::planted::{ALL, Planted};
 use sim_record::PlanSyntax;
@@ -24,6 +24,23 @@ Where a scenario lists kinds of faults, its runs inject only those.
 |---|---|---|---|---|
 ";
 
+#[derive(Args)]
+pub(super) struct PlantedFlags {
+    #[command(flatten)]
+    plant: PlantFlag,
+    #[command(flatten)]
+    seeds: SeedsFlag,
+    /// Where to write the table after a full run.
+    #[arg(long, value_name = "FILE", default_value = PAGE, hide_default_value = true)]
+    page: String,
+    #[command(flatten)]
+    jobs: JobsFlag,
+    #[command(flatten)]
+    format: JsonFlag,
+    #[command(flatten)]
+    out: OutFlag,
+}
+
 #[derive(Default)]
 struct FaultTrial {
     /// The seeds that detected it.
@@ -34,13 +51,12 @@ struct FaultTrial {
 }
 
 /// Runs every planted fault, or the one given, until it is detected. With `--seeds` it runs all of those seeds.
-pub fn run(args: &Args) -> Result<Exit, Failure> {
-    let (jobs, json, seeds, one) = (
-        jobs_of(args)?,
-        json_of(args)?,
-        args.seeds("seeds")?,
-        planted_of(args)?,
-    );
+pub(super) fn run(flags: &PlantedFlags) -> Result<Exit, Failure> {
+    let jobs = flags.jobs.count();
+    let json = flags.format.is_json;
+    let seeds = &flags.seeds.given;
+    let one = flags.plant.bug();
+
     let (mut page, mut are_all_caught) = (HEAD.to_owned(), true);
     terminal::catch_interrupt();
     let faults = one.map_or(ALL, std::slice::from_ref);
@@ -50,7 +66,6 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
         .collect::<Result<Vec<_>, Failure>>()?;
     // Most faults are detected with their first seed, so parallelize over faults instead of seeds.
     let (jobs_for_faults, jobs_for_seeds) = if one.is_some() { (1, jobs) } else { (jobs, 1) };
-    let out = out_of(args);
     let try_fault = |number: u64| {
         let (planted, scenario, mut trial) = (
             &faults[number as usize],
@@ -63,7 +78,7 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
                 .catch(&report.violations)
                 .map(|violation| violation.id)
             {
-                keep_if_failed(&mut report, &out);
+                keep_if_failed(&mut report, &flags.out.directory);
                 trial.by.get_or_insert(id);
                 trial.caught.push(seed);
             }
@@ -115,7 +130,7 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
         return Ok(Exit::of(are_all_caught));
     }
     if one.is_none() && seeds.is_none() {
-        let path = args.text("page").unwrap_or(PAGE);
+        let path = &flags.page;
         std::fs::write(path, page).map_err(|e| {
             Failure::File(format!(
                 "cannot write {path}: {e}; --page names another file"

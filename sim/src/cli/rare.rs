@@ -1,24 +1,42 @@
 //! `cargo sim rare`: checks the coverage of rare code paths.
 
-use super::args::Args;
-use super::choice::{in_turn, jobs_of, json_of, out_of};
+use super::choice::{JobsFlag, JsonFlag, OutFlag, SeedsFlag, in_turn};
 use super::run::keep_if_failed;
 use super::{Exit, Failure, terminal};
 use crate::harness::Report;
 use crate::scenarios::Scenario;
 use crate::tools::parallel;
+use clap::Args;
 use serde_json::json;
 use sim_plan::rare::{BUGGIFY_POINTS, PLACES, RUNS};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
+#[derive(Args)]
+pub(super) struct RareFlags {
+    #[command(flatten)]
+    seeds: SeedsFlag,
+    /// Run these seeds (a,b) before the others.
+    #[arg(long, value_name = "N", value_delimiter = ',')]
+    first: Vec<u64>,
+    #[command(flatten)]
+    jobs: JobsFlag,
+    #[command(flatten)]
+    format: JsonFlag,
+    #[command(flatten)]
+    out: OutFlag,
+}
+
 /// Runs the fixed seeds until each path was reached, and prints by which seed.
-pub fn run(args: &Args) -> Result<Exit, Failure> {
+pub(super) fn run(flags: &RareFlags) -> Result<Exit, Failure> {
     let scenarios = RUNS.0.iter().copied().map(Scenario::find);
     let scenarios = scenarios.collect::<Result<Vec<_>, _>>()?;
-    let order = SeedOrder::of(args)?;
+    let order = SeedOrder {
+        first: flags.first.clone(),
+        rest: flags.seeds.or(RUNS.1),
+    };
     let places = [BUGGIFY_POINTS, PLACES].concat();
-    let json = json_of(args)?;
+    let json = flags.format.is_json;
 
     let mut first = BTreeMap::new();
     let mut has_passed = true;
@@ -28,7 +46,7 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
             first.entry(*place).or_insert((report.plan.scenario, seed));
         }
 
-        keep_if_failed(&mut report, &out_of(args));
+        keep_if_failed(&mut report, &flags.out.directory);
         if !report.has_passed() {
             has_passed = false;
             terminal::print(if json {
@@ -49,7 +67,7 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
         let seed = order.seed_at(position);
         in_turn(&scenarios, seed).simulate(seed)
     };
-    parallel::each(order.positions(), jobs_of(args)?, simulate, note);
+    parallel::each(order.positions(), flags.jobs.count(), simulate, note);
 
     for (place, about) in &places {
         let (scenario, seed) = first.get(place).copied().unzip();
@@ -82,18 +100,6 @@ struct SeedOrder {
 }
 
 impl SeedOrder {
-    fn of(args: &Args) -> Result<SeedOrder, String> {
-        let parse = |text: &str| {
-            text.parse::<u64>()
-                .map_err(|_| format!("--first {text:?} must be a number"))
-        };
-
-        Ok(SeedOrder {
-            first: args.items("first").map(parse).collect::<Result<_, _>>()?,
-            rest: args.seeds("seeds")?.unwrap_or(RUNS.1),
-        })
-    }
-
     fn positions(&self) -> Range<u64> {
         let rest = self.rest.end.saturating_sub(self.rest.start);
         0..rest.saturating_add(self.first.len() as u64)

@@ -1,17 +1,31 @@
 //! `cargo sim regressions`.
 
-use super::args::Args;
-use super::choice::{jobs_of, json_of, out_of};
+use super::choice::{JobsFlag, JsonFlag, OutFlag};
 use super::run::keep_if_failed;
 use super::{Exit, Failure, terminal};
 use crate::tools::parallel;
 use crate::tools::regressions::{DIRECTORY, RegressionResult, check, load};
-use std::path::Path;
+use clap::Args;
+use std::path::PathBuf;
+
+#[derive(Args)]
+pub(super) struct RegressionsFlags {
+    /// Directory of the plans. Default: sim/regressions.
+    #[arg(long, value_name = "DIR", default_value = DIRECTORY, hide_default_value = true)]
+    from: PathBuf,
+    #[command(flatten)]
+    jobs: JobsFlag,
+    #[command(flatten)]
+    format: JsonFlag,
+    #[command(flatten)]
+    out: OutFlag,
+}
 
 /// Runs every regression plan, with and without its planted fault.
-pub fn run(args: &Args) -> Result<Exit, Failure> {
-    let plans = load(Path::new(args.text("from").unwrap_or(DIRECTORY))).map_err(Failure::File)?;
-    let (jobs, json, out) = (jobs_of(args)?, json_of(args)?, out_of(args));
+pub(super) fn run(flags: &RegressionsFlags) -> Result<Exit, Failure> {
+    let plans = load(&flags.from).map_err(Failure::File)?;
+    let jobs = flags.jobs.count();
+    let json = flags.format.is_json;
     let (mut simulated, mut wrong, mut blunt) = (0, 0, 0);
     terminal::catch_interrupt();
     let report = |number: u64,
@@ -26,7 +40,7 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
             plans[number as usize].0.display(),
             &plans[number as usize].1,
         );
-        keep_if_failed(&mut repaired, &out);
+        keep_if_failed(&mut repaired, &flags.out.directory);
         (simulated, wrong, blunt) = (
             simulated + 1,
             wrong + u64::from(!repaired.has_passed()),

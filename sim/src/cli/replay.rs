@@ -1,38 +1,59 @@
 //! `cargo sim plan`, `replay` and `explain`: inspect one run.
 
-use super::args::Args;
 use super::check::{page_path, write_page};
-use super::choice::{json_of, plan_of};
+use super::choice::{JsonFlag, PlanFlags};
 use super::{Exit, Failure, terminal};
 use crate::harness::Report;
 use crate::harness::run::{Footprint, ViewOptions};
 use crate::scenarios::simulate;
 use crate::tools::explain::explain as explanation_of;
+use clap::Args;
 use sim_plan::Plan;
 use sim_record::{HostId, PlanSyntax};
 use sim_world::log::Capture;
 use std::io::{BufWriter, Write, stderr, stdout};
+use std::time::Duration;
 use tracing::Level;
 
+#[derive(Args)]
+pub(super) struct ReplayFlags {
+    #[command(flatten)]
+    plan: PlanFlags,
+    /// Stop at this simulated time, without the final checks.
+    #[arg(long, value_name = "TIME", value_parser = Duration::from_words)]
+    until: Option<Duration>,
+    /// Print the logs of these nodes, such as node3=debug,all=warn.
+    #[arg(long, value_name = "NODE=LEVEL", value_delimiter = ',', value_parser = log_level)]
+    log: Vec<(Option<HostId>, Level)>,
+    /// Print every packet, timer and disk operation.
+    #[arg(long)]
+    trace: bool,
+    /// Write an HTML timeline that marks the violation.
+    #[arg(long, value_name = "FILE")]
+    html: Option<String>,
+    #[command(flatten)]
+    format: JsonFlag,
+}
+
 /// Prints a plan without running it.
-pub fn plan(args: &Args) -> Result<Exit, Failure> {
-    terminal::print(plan_of(args)?.0.to_string().trim_end());
+pub(super) fn plan(flags: &PlanFlags) -> Result<Exit, Failure> {
+    terminal::print(flags.load()?.0.to_string().trim_end());
     Ok(Exit::Success)
 }
 
 /// Runs a plan, and prints what happens. With a page, which has every request, it prints only a summary.
-pub fn replay(args: &Args) -> Result<Exit, Failure> {
-    let (plan, file) = plan_of(args)?;
-    let json = json_of(args)?;
-    let page = page_path(args)?;
+pub(super) fn replay(flags: &ReplayFlags) -> Result<Exit, Failure> {
+    let (plan, file) = flags.plan.load()?;
+    let json = flags.format.is_json;
+    let page = page_path(flags.html.as_deref(), flags.plan.source.as_slice())?;
 
-    let traces = args.has("trace");
-    let mut logs = logs_of(args, &plan)?;
+    let traces = flags.trace;
+    let mut logs = logs_of(&flags.log, &plan)?;
     if traces && logs.0.is_empty() {
         logs.0.insert(None, Level::DEBUG);
     }
 
-    let wants_events = traces || args.has("log") || !json && page.is_none();
+    let wants_events = traces || !flags.log.is_empty() || !json && page.is_none();
     let text: Option<Box<dyn Write + Send>> = match (wants_events, json) {
         (false, _) => None,
         (true, false) => Some(Box::new(BufWriter::new(stdout()))),
@@ -44,7 +65,7 @@ pub fn replay(args: &Args) -> Result<Exit, Failure> {
         traces,
         logs,
         timeline: page.is_some(),
-        until: args.value("until")?,
+        until: flags.until,
     };
     let report = Report {
         file,
@@ -102,38 +123,33 @@ fn draw(report: &Report, path: &str) -> Result<(), Failure> {
         .map_or(Ok(()), |page| write_page(path, &page))
 }
 
-/// Parses `node3=debug,n1=info`. A bare level applies to all other nodes.
-fn logs_of(args: &Args, plan: &Plan) -> Result<Capture, String> {
-    let read = |text: &str| {
-        let (node, level) = text.split_once('=').unwrap_or(("all", text));
-        let host = (node != "all")
-            .then(|| HostId::from_words(node))
-            .transpose()?;
-        if let Some(host) = host.filter(|host| !plan.is_scripted() && !plan.agents().contains(host))
-        {
-            return Err(format!(
-                "{host} must be an agent of this plan: {}",
-                plan.agents().words()
-            ));
-        }
-        Ok((
-            host,
-            level
-                .parse()
-                .map_err(|_| format!("{level:?} must be error, warn, info, debug or trace"))?,
-        ))
-    };
-    args.items("log")
-        .map(read)
-        .collect::<Result<_, _>>()
-        .map(Capture)
-        .map_err(|rule| format!("--log: {rule}"))
+/// Parses `node3=debug`. A bare level applies to all other nodes.
+fn log_level(text: &str) -> Result<(Option<HostId>, Level), String> {
+    let (node, level) = text.split_once('=').unwrap_or(("all", text));
+    let host = (node != "all").then(|| HostId::from_words(node));
+    let level = level
+        .parse()
+        .map_err(|_| format!("{level:?} must be error, warn, info, debug or trace"));
+
+    Ok((host.transpose()?, level?))
+}
+
+fn logs_of(levels: &[(Option<HostId>, Level)], plan: &Plan) -> Result<Capture, String> {
+    let mut hosts = levels.iter().filter_map(|(host, _)| *host);
+    if let Some(host) = hosts.find(|host| !plan.is_scripted() && !plan.agents().contains(host)) {
+        let agents = plan.agents().words();
+        return Err(format!(
+            "--log: {host} must be an agent of this plan: {agents}"
+        ));
+    }
+
+    Ok(Capture(levels.iter().copied().collect()))
 }
 
 /// Runs a plan and prints the first violation.
-pub fn explain(args: &Args) -> Result<Exit, Failure> {
+pub(super) fn explain(flags: &PlanFlags) -> Result<Exit, Failure> {
     let report = simulate(
-        plan_of(args)?.0,
+        flags.load()?.0,
         ViewOptions {
             requests: true,
             ..ViewOptions::default()

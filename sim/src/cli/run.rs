@@ -1,14 +1,15 @@
 //! `cargo sim run`.
 
-use super::args::{Args, parse_seeds};
-use super::choice::{in_turn, jobs_of, out_of, scenarios_of};
+use super::choice::{JobsFlag, OutFlag, ScenarioFlags, VerdictFormat, in_turn};
 use super::tally::{Tally, junit_case};
-use super::{Exit, Failure, terminal};
+use super::{Exit, Failure, terminal, values};
 use crate::harness::Report;
 use crate::harness::report::{DEV_INVOCATION, invocation};
 use crate::harness::run::ViewOptions;
 use crate::scenarios::simulate;
 use crate::tools::parallel;
+use clap::Args;
+use sim_record::PlanSyntax;
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::path::Path;
@@ -19,19 +20,56 @@ const DEFAULT_SEEDS: u64 = 20;
 /// With more seeds than this, the unoptimised build names the fast one.
 const MAX_DEV_SEEDS: u64 = 20;
 
+#[derive(Args)]
+pub(super) struct RunFlags {
+    /// One seed, or a range that excludes B.
+    #[arg(value_name = "SEED|A..B", group = "which", value_parser = seeds_but_no_plan)]
+    range: Option<Range<u64>>,
+    /// The range, as a flag.
+    #[arg(long, value_name = "A..B", group = "which", value_parser = values::seeds)]
+    seeds: Option<Range<u64>>,
+    /// The seed, as a flag.
+    #[arg(long, value_name = "N", group = "which", value_parser = values::seeds)]
+    seed: Option<Range<u64>>,
+    /// Stop after this much wall-clock time, such as 5m.
+    #[arg(long = "for", value_name = "TIME", value_parser = Duration::from_words)]
+    limit: Option<Duration>,
+    #[command(flatten)]
+    choice: ScenarioFlags,
+    /// Print every packet, timer and disk operation.
+    #[arg(long)]
+    trace: bool,
+    #[command(flatten)]
+    jobs: JobsFlag,
+    /// Output format. json prints one object per line.
+    #[arg(long, default_value = "human")]
+    format: VerdictFormat,
+    #[command(flatten)]
+    out: OutFlag,
+    /// Print how often each kind of request, fault and rare path occurred.
+    #[arg(long)]
+    counters: bool,
+    /// Print how many observations each invariant has checked, and how many were exempt.
+    #[arg(long)]
+    checked: bool,
+    /// Fail if any invariant has checked nothing. It needs --scenario all.
+    #[arg(long)]
+    require_checked: bool,
+    /// Fail if faults, recovery paths or checked shares are below the gate's floors.
+    #[arg(long)]
+    require_floors: bool,
+}
+
 /// Runs seeds and reports them, or prints the trace of one.
-pub fn run(args: &Args) -> Result<Exit, Failure> {
-    let (scenarios, limit, out) = (
-        scenarios_of(args)?,
-        args.value::<Duration>("for")?,
-        out_of(args),
-    );
-    let (format, jobs) = (
-        args.one_of("format", &["human", "json", "junit"])?,
-        jobs_of(args)?,
-    );
-    let given = seeds_of(args)?;
-    if args.has("trace") {
+pub(super) fn run(flags: &RunFlags) -> Result<Exit, Failure> {
+    let RunFlags { limit, format, .. } = *flags;
+    let scenarios = flags.choice.scenarios()?;
+    let out = &flags.out.directory;
+    let given = [&flags.range, &flags.seeds, &flags.seed]
+        .into_iter()
+        .find_map(Option::clone);
+
+    if flags.trace {
         let seed = given
             .filter(|seeds| seeds.end - seeds.start == 1)
             .ok_or("--trace needs one seed")?
@@ -41,7 +79,7 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
             in_turn(&scenarios, seed).plan(seed),
             ViewOptions::of_all(Some(Box::new(text))),
         );
-        keep_if_failed(&mut report, &out);
+        keep_if_failed(&mut report, out);
         eprint!(
             "{}\n{}",
             report.line(),
@@ -71,12 +109,12 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
     let (mut tally, mut cases, passed) = (Tally::default(), String::new(), terminal::stopwatch());
     let mut page_command = None;
     let report = |_, mut report: Report| {
-        keep_if_failed(&mut report, &out);
+        keep_if_failed(&mut report, out);
         tally.add(&report);
         page_command = report.has_passed().then(|| report.page_command());
         match format {
-            "json" => terminal::print(report.json()),
-            "junit" => cases += &junit_case(&report),
+            VerdictFormat::Json => terminal::print(report.json()),
+            VerdictFormat::Junit => cases += &junit_case(&report),
             _ if report.has_passed() => {}
             _ => terminal::print(format!("{}\n{}", report.line(), report.explanation())),
         }
@@ -89,17 +127,20 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
     };
     parallel::each(
         seeds.clone(),
-        jobs,
+        flags.jobs.count(),
         |seed| in_turn(&scenarios, seed).simulate(seed),
         report,
     );
-    let name = &label(args.text("scenario").unwrap_or(scenarios[0].name));
+    let names = flags.choice.scenario.names.as_deref();
+    let name = &label(names.unwrap_or(scenarios[0].name));
     match format {
-        "json" => terminal::progress(&[]),
-        "junit" => terminal::print(tally.junit(name, passed(), &cases)),
+        VerdictFormat::Json => terminal::progress(&[]),
+        VerdictFormat::Junit => terminal::print(tally.junit(name, passed(), &cases)),
         _ => terminal::print(tally.summary(name)),
     }
-    if let Some(command) = page_command.filter(|_| format == "human" && tally.done == 1) {
+    if let Some(command) =
+        page_command.filter(|_| format == VerdictFormat::Human && tally.done == 1)
+    {
         terminal::print(format!("page: {command}"));
     }
     if seeds.start + tally.done < seeds.end {
@@ -118,14 +159,14 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
         );
     }
 
-    if args.has("counters") {
+    if flags.counters {
         remark(format, &tally.counters());
     }
-    if args.has("checked") {
+    if flags.checked {
         remark(format, &tally.judgement_table());
     }
     let vacuous = tally.vacuous();
-    if args.has("require-checked") && !vacuous.is_empty() {
+    if flags.require_checked && !vacuous.is_empty() {
         let ids = vacuous.join(", ");
         remark(
             format,
@@ -135,7 +176,7 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
     }
 
     let shortfalls = tally.shortfalls();
-    if args.has("require-floors") && !shortfalls.is_empty() {
+    if flags.require_floors && !shortfalls.is_empty() {
         let lines = shortfalls.join("\n  ");
         remark(
             format,
@@ -154,23 +195,14 @@ fn label(names: &str) -> String {
     distinct.collect::<Vec<_>>().join(",")
 }
 
-fn seeds_of(args: &Args) -> Result<Option<Range<u64>>, Failure> {
-    let flags = ["seeds", "seed"]
-        .into_iter()
-        .filter_map(|flag| args.text(flag));
-    let given = Vec::from_iter(args.words.iter().map(String::as_str).chain(flags));
-
-    match given[..] {
-        [] => Ok(None),
-        [file] if file.ends_with(".plan") => {
-            Err(format!("{file} is a plan file; run it with `replay`").into())
-        }
-        [seeds] => Ok(Some(parse_seeds(seeds)?)),
-        _ => Err("name one seed or one range: --seed and --seeds exclude each other".into()),
+fn seeds_but_no_plan(text: &str) -> Result<Range<u64>, &'static str> {
+    if text.ends_with(".plan") {
+        return Err("it is a plan file; run it with `replay`");
     }
+    values::seeds(text)
 }
 
-fn fresh_seeds(count: Option<u64>, format: &str) -> Range<u64> {
+fn fresh_seeds(count: Option<u64>, format: VerdictFormat) -> Range<u64> {
     let first = terminal::fresh_seed();
     remark(
         format,
@@ -185,8 +217,8 @@ fn fresh_seeds(count: Option<u64>, format: &str) -> Range<u64> {
 }
 
 /// Prints a remark without disturbing machine-readable output.
-fn remark(format: &str, line: &str) {
-    if format == "human" {
+fn remark(format: VerdictFormat, line: &str) {
+    if format == VerdictFormat::Human {
         terminal::print(line)
     } else {
         eprintln!("{line}")

@@ -1,26 +1,46 @@
 //! `cargo sim search`.
 
-use super::args::Args;
-use super::choice::{jobs_of, json_of, scenarios_of};
+use super::choice::{JobsFlag, JsonFlag, ScenarioFlags};
 use super::{Exit, Failure, terminal};
 use crate::harness::Report;
 use crate::harness::report::invocation;
 use crate::harness::run::ViewOptions;
-use crate::scenarios::{self, Scenario, simulate};
+use crate::scenarios::{self, simulate};
 use crate::tools::search::{Search, SearchDirectory};
 use crate::tools::shrink::shrink_run;
+use clap::Args;
 use serde_json::json;
-use std::path::Path;
+use sim_record::PlanSyntax;
+use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
-const DEFAULT_DIRECTORY: &str = "target/search";
 /// The time that one worker spends on shrinking a failure.
 const MAX_SHRINKING: Duration = Duration::from_secs(120);
 /// The cause of a run that ends the process.
 const CRASH: &str = "crash";
+
+#[derive(Args)]
+#[command(mut_arg("scenario", |it| it.help("Scenarios to search (a,b). Default: all that generate their faults")))]
+pub(super) struct SearchFlags {
+    /// Stop after this much wall-clock time, such as 5m.
+    #[arg(long = "for", value_name = "TIME", value_parser = Duration::from_words)]
+    limit: Option<Duration>,
+    #[command(flatten)]
+    choice: ScenarioFlags,
+    /// The first seed. Default: a fresh one.
+    #[arg(long, value_name = "N")]
+    seed: Option<u64>,
+    #[command(flatten)]
+    jobs: JobsFlag,
+    #[command(flatten)]
+    format: JsonFlag,
+    /// Directory of the search, from which it resumes.
+    #[arg(long, value_name = "DIR", default_value = "target/search")]
+    out: PathBuf,
+}
 
 /// One invocation of a search, shared by its workers.
 struct Workers<'a> {
@@ -34,24 +54,25 @@ struct Workers<'a> {
 }
 
 /// Runs plans until the time is over or the user interrupts, and reports the failures by cause.
-pub(super) fn run(args: &Args) -> Result<Exit, Failure> {
-    let scenarios = chosen_scenarios(args)?;
-    let limit = args.value::<Duration>("for")?;
-    let jobs = jobs_of(args)?;
-    let json = json_of(args)?;
-    let first_seed = args.number("seed")?.unwrap_or_else(terminal::fresh_seed);
+pub(super) fn run(flags: &SearchFlags) -> Result<Exit, Failure> {
+    let scenarios = if flags.choice.is_given() {
+        flags.choice.scenarios()?
+    } else {
+        scenarios::default_mix()
+    };
+    let jobs = flags.jobs.count();
+    let first_seed = flags.seed.unwrap_or_else(terminal::fresh_seed);
 
-    let path = Path::new(args.text("out").unwrap_or(DEFAULT_DIRECTORY));
-    let directory = SearchDirectory::open(path).map_err(Failure::File)?;
+    let directory = SearchDirectory::open(&flags.out).map_err(Failure::File)?;
     let search = Search::open(directory.clone(), scenarios, first_seed);
 
     let workers = Workers {
         search: Mutex::new(search.map_err(Failure::File)?),
         directory,
-        limit,
+        limit: flags.limit,
         passed: &terminal::stopwatch(),
         has_failed: AtomicBool::new(false),
-        json,
+        json: flags.format.is_json,
     };
     workers.examine_unfinished().map_err(Failure::File)?;
 
@@ -66,16 +87,6 @@ pub(super) fn run(args: &Args) -> Result<Exit, Failure> {
     workers.print_summary();
     outcome.map_err(Failure::File)?;
     Ok(Exit::of(workers.search().progress.failures.is_empty()))
-}
-
-/// Those that the flags name. By default, all that generate their faults.
-fn chosen_scenarios(args: &Args) -> Result<Vec<Scenario>, String> {
-    let is_chosen = ["scenario", "plant", "only", "without"].map(|flag| args.has(flag));
-    if is_chosen.contains(&true) {
-        return scenarios_of(args);
-    }
-
-    Ok(scenarios::default_mix())
 }
 
 impl Workers<'_> {

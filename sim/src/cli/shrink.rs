@@ -1,26 +1,39 @@
 //! `cargo sim shrink`.
 
-use super::args::Args;
-use super::choice::{jobs_of, json_of, out_of, plan_of};
+use super::choice::{JobsFlag, JsonFlag, OutFlag, PlanFlags};
 use super::{Exit, Failure, terminal};
 use crate::harness::run::ViewOptions;
 use crate::scenarios::simulate;
 use crate::tools::explain::explain;
 use crate::tools::shrink::shrink_run;
+use clap::Args;
 use serde_json::json;
 use sim_plan::Plan;
+use sim_record::PlanSyntax;
 use std::time::Duration;
 
-/// Leaves time for the runs in progress, so that it ends within a minute.
-const USUAL_LIMIT: Duration = Duration::from_secs(50);
+#[derive(Args)]
+pub(super) struct ShrinkFlags {
+    #[command(flatten)]
+    plan: PlanFlags,
+    /// Stop after this much wall-clock time.
+    // The default leaves time for the runs in progress, so that it ends within a minute.
+    #[arg(long = "for", value_name = "TIME", default_value = "50s", value_parser = Duration::from_words)]
+    limit: Duration,
+    #[command(flatten)]
+    jobs: JobsFlag,
+    #[command(flatten)]
+    format: JsonFlag,
+    #[command(flatten)]
+    out: OutFlag,
+}
 
 /// Shrinks a failing run, and writes the smallest plan that it finds.
-pub fn run(args: &Args) -> Result<Exit, Failure> {
-    let ((plan, file), jobs, json) = (plan_of(args)?, jobs_of(args)?, json_of(args)?);
-    let (limit, passed) = (
-        args.value("for")?.unwrap_or(USUAL_LIMIT),
-        terminal::stopwatch(),
-    );
+pub(super) fn run(flags: &ShrinkFlags) -> Result<Exit, Failure> {
+    let (plan, file) = flags.plan.load()?;
+    let json = flags.format.is_json;
+    let passed = terminal::stopwatch();
+
     terminal::catch_interrupt();
     let first = simulate(plan, ViewOptions::default());
     let Some(id) = first.main_violation().map(|violation| violation.id) else {
@@ -37,15 +50,15 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
 
     let should_continue = |plan: &Plan| {
         terminal::progress(&[format!("{id}, {} s: {}", passed().as_secs(), plan.size())]);
-        terminal::should_continue() && passed() < limit
+        terminal::should_continue() && passed() < flags.limit
     };
-    let mut report = shrink_run(&first, jobs, &should_continue);
+    let mut report = shrink_run(&first, flags.jobs.count(), &should_continue);
     let is_finished = should_continue(&report.plan);
 
     let name = file
         .and_then(|file| Some(file.file_stem()?.to_string_lossy().into_owned()))
         .unwrap_or_else(|| first.name());
-    let path = out_of(args).join(format!("{name}-shrunk.plan"));
+    let path = flags.out.directory.join(format!("{name}-shrunk.plan"));
     report
         .keep(&path)
         .map_err(|why| Failure::File(format!("{why}; --out names another directory")))?;

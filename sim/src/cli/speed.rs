@@ -1,17 +1,29 @@
 //! `cargo sim speed`.
 
-use super::{Args, Exit, Failure, in_turn, json_of, scenarios_of};
+use super::choice::{JsonFlag, ScenarioFlag, SeedsFlag, in_turn};
+use super::{Exit, Failure};
+use clap::Args;
 use serde_json::json;
 use sim_world::runtime::meter::cpu_seconds;
 
 const DEFAULT_SEEDS: std::ops::Range<u64> = 0..10;
 
+#[derive(Args)]
+pub(super) struct SpeedFlags {
+    #[command(flatten)]
+    seeds: SeedsFlag,
+    #[command(flatten)]
+    scenario: ScenarioFlag,
+    #[command(flatten)]
+    format: JsonFlag,
+}
+
 /// Runs seeds one after the other and divides virtual time by CPU time.
-pub fn run(args: &Args) -> Result<Exit, Failure> {
-    let scenarios = scenarios_of(args)?;
-    let name = args.text("scenario").unwrap_or(scenarios[0].name);
-    let seeds = args.seeds("seeds")?.unwrap_or(DEFAULT_SEEDS);
-    let json = json_of(args)?;
+pub(super) fn run(flags: &SpeedFlags) -> Result<Exit, Failure> {
+    let scenarios = flags.scenario.scenarios()?;
+    let name = flags.scenario.names.as_deref().unwrap_or(scenarios[0].name);
+    let seeds = flags.seeds.or(DEFAULT_SEEDS);
+    let json = flags.format.is_json;
     let (mut simulated, mut spent, mut events, mut wrong) = (0.0, 0.0, 0, 0);
     let (mut repairs, mut recoveries) = (0, 0);
     for seed in seeds {

@@ -1,29 +1,47 @@
 //! `play`: measures a cluster under faults, over many seeds.
 
 use super::check::{page_path, write_page};
-use super::choice::{jobs_of, json_of};
-use super::{Args, Exit, Failure, terminal};
+use super::choice::{JobsFlag, JsonFlag, SeedsFlag};
+use super::{Exit, Failure, terminal};
 use crate::tools::parallel;
 use crate::tools::what_if::{self, SHIPPED, WhatIf, WhatIfStats};
+use clap::Args;
 use muster_checker::page::Page;
 use std::path::Path;
 use std::sync::Arc;
 
-/// The name and the text of the file or the shipped scenario.
-pub(super) fn text_of(args: &Args) -> Result<(&str, String), Failure> {
-    let names = || SHIPPED.map(|(name, _)| name).join(", ");
-    let [word] = &args.words[..] else {
-        return Err(format!("name one file, or one of {}", names()).into());
-    };
-    let text = match SHIPPED
+#[derive(Args)]
+pub(super) struct PlayFlags {
+    #[arg(value_name = "FILE|NAME", help = format!("A scenario file, or one of {}", shipped_names()))]
+    source: String,
+    #[command(flatten)]
+    seeds: SeedsFlag,
+    /// Print the scenario file, as a template for your own.
+    #[arg(long)]
+    print: bool,
+    /// Write an HTML timeline of the first seed.
+    #[arg(long, value_name = "FILE")]
+    html: Option<String>,
+    #[command(flatten)]
+    jobs: JobsFlag,
+    #[command(flatten)]
+    format: JsonFlag,
+}
+
+fn shipped_names() -> String {
+    SHIPPED.map(|(name, _)| name).join(", ")
+}
+
+/// The text of a file or a shipped scenario.
+pub(super) fn text_of(word: &str) -> Result<String, Failure> {
+    match SHIPPED
         .iter()
-        .find(|(name, _)| name == word && !Path::new(word).is_file())
+        .find(|(name, _)| *name == word && !Path::new(word).is_file())
     {
-        Some((_, text)) => (*text).to_owned(),
+        Some((_, text)) => Ok((*text).to_owned()),
         None => what_if::read_text(Path::new(word))
-            .map_err(|e| Failure::File(format!("{e}. Shipped scenarios: {}", names())))?,
-    };
-    Ok((word, text))
+            .map_err(|e| Failure::File(format!("{e}. Shipped scenarios: {}", shipped_names()))),
+    }
 }
 
 pub(super) fn parse(name: &str, text: &str) -> Result<WhatIf, Failure> {
@@ -32,9 +50,10 @@ pub(super) fn parse(name: &str, text: &str) -> Result<WhatIf, Failure> {
 }
 
 /// Runs a file or a shipped scenario, and prints the distributions.
-pub fn run(args: &Args) -> Result<Exit, Failure> {
-    let (word, text) = text_of(args)?;
-    if args.has("print") {
+pub(super) fn run(flags: &PlayFlags) -> Result<Exit, Failure> {
+    let word = &flags.source;
+    let text = text_of(word)?;
+    if flags.print {
         terminal::print(text.trim_end());
         return Ok(Exit::Success);
     }
@@ -46,17 +65,15 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
         )));
     }
 
-    let (json, seeds) = (
-        json_of(args)?,
-        args.seeds("seeds")?.unwrap_or(0..story.seeds),
-    );
+    let json = flags.format.is_json;
+    let seeds = flags.seeds.or(0..story.seeds);
     let (mut figures, mut page) = (WhatIfStats::new(&story), None);
-    let html = page_path(args)?;
+    let html = page_path(flags.html.as_deref(), std::slice::from_ref(word))?;
     terminal::catch_interrupt();
     let simulate = |seed| what_if::simulate(&story, seed, html.is_some() && seed == seeds.start);
     parallel::each(
         seeds.clone(),
-        jobs_of(args)?,
+        flags.jobs.count(),
         simulate,
         |seed, (measured, drawn)| {
             page = page.take().or(drawn);

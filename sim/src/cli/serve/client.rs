@@ -1,14 +1,17 @@
 //! `check client`: runs a program under each hazard in a cluster of its own, and prints a row for each.
 
 use super::batch::{MAX_AT_ONCE, run_all};
-use super::flags::{out_of, spec_of, within};
+use super::flags::{ClusterFlags, ProgramFlags, spec_of};
 use super::judged::{JudgedSeed, RunOrder, printable};
 use super::{JunitCase, junit_suite, reruns};
-use crate::cli::{Args, Exit, Failure, terminal};
-use crate::tools::fault_names;
+use crate::cli::choice::{MAX_JOBS, VerdictFormat};
+use crate::cli::given::GivenLine;
+use crate::cli::values::{fault_among, number_in};
+use crate::cli::{Exit, Failure, terminal};
 use crate::tools::serve::{
-    FaultSource, HAZARDS, HazardOutcome, Misuse, RestartPolicy, ServeEvent, ServeSpec, ServeVerdict,
+    FaultSource, HAZARDS, HazardOutcome, ServeEvent, ServeSpec, ServeVerdict,
 };
+use clap::Args;
 use muster_checker::counted;
 use muster_runtime::tokio::sys::require_linux;
 use serde_json::{Value, json};
@@ -23,6 +26,32 @@ const USUAL_SECONDS: u64 = 180;
 /// The name of the only row if a file has the faults.
 const FILE_ROW: &str = "file";
 
+// A program needs no specification: every note fails, and exiting is a way to stop leading.
+#[derive(Args)]
+#[command(mut_arg("fail_on", |it| it.default_value("all")))]
+#[command(mut_arg("restart", |it| it.default_value("after-lock-loss")))]
+#[command(mut_arg("command", |it| it.required(true)))]
+pub(in crate::cli) struct ClientFlags {
+    /// Run only these rows of the verdict (a,b). Default: all.
+    #[arg(
+        long,
+        value_name = "NAME",
+        value_delimiter = ',',
+        conflicts_with = "file"
+    )]
+    #[arg(value_parser = fault_among(HAZARDS.iter().map(|it| it.name), |name| name))]
+    hazards: Vec<&'static str>,
+    #[command(flatten)]
+    program: ProgramFlags,
+    /// The seed of the clusters.
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    seed: u64,
+    /// The most clusters at once. Use 1 if the program has fixed ports.
+    #[arg(long, value_name = "N", default_value_t = MAX_AT_ONCE)]
+    #[arg(value_parser = number_in::<usize>(1..=MAX_JOBS as u64))]
+    jobs: usize,
+}
+
 /// The verdict on one hazard.
 struct HazardRow {
     name: &'static str,
@@ -34,29 +63,25 @@ struct HazardRow {
 }
 
 /// Runs the hazards, or one file, and prints the verdict.
-pub fn run(args: &Args) -> Result<Exit, Failure> {
+pub(in crate::cli) fn run(flags: &ClientFlags, given: &GivenLine) -> Result<Exit, Failure> {
     require_linux("'check client'").map_err(|error| error.to_string())?;
-    if args.program.is_empty() {
-        return Err("name the program after --".into());
-    }
 
-    let format = args.one_of("format", &["human", "json", "junit"])?;
-    let seed = args.number("seed")?.unwrap_or(0);
-    let jobs = within(args, "jobs", MAX_AT_ONCE, 1..=1_024)?;
-    let reruns = reruns::count_of(args)?;
-    let out = out_of(args)?;
-    let spec = client_spec(args)?;
-    let sources = sources_of(args)?;
+    let ClientFlags { seed, jobs, .. } = *flags;
+    let format = flags.program.format;
+    let reruns = flags.program.reruns();
+    let out = flags.program.out()?;
+    let spec = client_spec(&flags.program)?;
+    let sources = sources_of(flags);
 
     terminal::catch_interrupt();
     let elapsed = terminal::stopwatch();
     let judge = |number: usize| {
         let (name, faults) = sources[number].clone();
         let again = match faults {
-            FaultSource::File => format!("check client{}", args.line_without(&["format"])),
+            FaultSource::File => format!("check client{}", given.without(&["format"])),
             _ => format!(
                 "check client --hazards {name}{}",
-                args.line_without(&["format", "hazards"])
+                given.without(&["format", "hazards"])
             ),
         };
 
@@ -65,7 +90,7 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
             ..spec.clone()
         });
         let mut judged = RunOrder {
-            args,
+            given,
             spec,
             seed,
             name: name.to_owned(),
@@ -90,8 +115,8 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
     };
     verdict.write_files(&out)?;
     terminal::print(match format {
-        "json" => verdict.json().to_string(),
-        "junit" => verdict.junit(),
+        VerdictFormat::Json => verdict.json().to_string(),
+        VerdictFormat::Junit => verdict.junit(),
         _ => verdict.text(&out, reruns.is_some()),
     });
 
@@ -103,16 +128,9 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
     Ok(verdict.exit())
 }
 
-/// It needs no specification: every note fails, and exiting is a way to stop leading.
-fn client_spec(args: &Args) -> Result<ServeSpec, Failure> {
-    let mut spec = spec_of(args)?;
+fn client_spec(flags: &ProgramFlags) -> Result<ServeSpec, Failure> {
+    let mut spec = spec_of(flags, &ClusterFlags::default())?;
     spec.stops_at_failure = true;
-    if !args.has("fail-on") {
-        spec.fail_on = Misuse::ALL.to_vec();
-    }
-    if !args.has("restart") {
-        spec.restart = RestartPolicy::AfterLockLoss;
-    }
 
     let announced = AtomicU64::new(USUAL_SECONDS / 60);
     spec.announce = Arc::new(move |event| {
@@ -129,34 +147,16 @@ fn client_spec(args: &Args) -> Result<ServeSpec, Failure> {
 }
 
 /// The name and the faults of each row.
-fn sources_of(args: &Args) -> Result<Vec<(&'static str, FaultSource)>, String> {
-    if !args.words.is_empty() {
-        if args.has("hazards") {
-            return Err(
-                "--hazards cannot be used with a file, which has its own faults".to_owned(),
-            );
-        }
-        return Ok(vec![(FILE_ROW, FaultSource::File)]);
+fn sources_of(flags: &ClientFlags) -> Vec<(&'static str, FaultSource)> {
+    if flags.program.file.is_some() {
+        return vec![(FILE_ROW, FaultSource::File)];
     }
 
-    let names = HAZARDS.each_ref().map(|it| it.name);
-    let chosen = Vec::from_iter(
-        args.items("hazards")
-            .map(|word| fault_names::among(word, &names)),
-    );
-    if let Some(word) = chosen.iter().find(|word| !names.contains(word)) {
-        return Err(format!(
-            "--hazards {word:?} must be one of {}",
-            names.join(", ")
-        ));
-    }
-
-    let hazards = HAZARDS
+    HAZARDS
         .iter()
-        .filter(|it| chosen.is_empty() || chosen.contains(&it.name));
-    Ok(hazards
+        .filter(|it| flags.hazards.is_empty() || flags.hazards.contains(&it.name))
         .map(|it| (it.name, FaultSource::Hazard(it)))
-        .collect())
+        .collect()
 }
 
 impl HazardRow {

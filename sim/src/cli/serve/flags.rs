@@ -1,13 +1,16 @@
-//! Turns the flags of `serve` and `check client` into what is to be served.
+//! The flags that `serve` and `check client` share, and how they become what is to be served.
 
-use crate::cli::{Args, Failure, terminal, what_if};
-use crate::tools::fault_names;
+use crate::cli::choice::VerdictFormat;
+use crate::cli::values::{fault_among, number_in, one_of, time_in};
+use crate::cli::{Failure, terminal, what_if};
 use crate::tools::serve::{
     DNS_PORT_OFFSET, FaultSource, LeaderPatterns, Misuse, RestartPolicy, ServeSpec, ServedFault,
 };
 use crate::tools::what_if::WhatIf;
+use clap::Args;
 use regex::Regex;
-use sim_record::HostId;
+use sim_record::{HostId, PlanSyntax};
+use std::fmt::Debug;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -16,40 +19,167 @@ use std::time::Duration;
 const DEFAULT_AGENTS: usize = 3;
 const DEFAULT_DURATION: Duration = Duration::from_secs(60);
 const MAX_DURATION: Duration = Duration::from_secs(3_600);
-const DEFAULT_MAX_LAG: Duration = Duration::from_millis(500);
-const DEFAULT_MAX_OVERLAP: Duration = Duration::from_secs(2);
+const ANY_TIME: RangeInclusive<Duration> = Duration::ZERO..=MAX_DURATION;
 /// Each has an HTTP port below the first DNS port.
 const MAX_AGENTS: usize = DNS_PORT_OFFSET as usize;
 
-/// The directory for the files of runs.
-pub(super) fn out_of(args: &Args) -> Result<PathBuf, String> {
-    let out = args.text("out").unwrap_or("target/serve");
-    std::path::absolute(out).map_err(|e| format!("--out: {e}"))
+const RESTART_POLICIES: [(&str, RestartPolicy); 4] = [
+    ("no", RestartPolicy::No),
+    ("after-lock-loss", RestartPolicy::AfterLockLoss),
+    ("on-failure", RestartPolicy::OnFailure),
+    ("always", RestartPolicy::Always),
+];
+
+/// How a program runs and is judged.
+#[derive(Args)]
+pub(super) struct ProgramFlags {
+    /// A scenario file or a shipped scenario, as for `play`. It has its own agents and faults.
+    #[arg(value_name = "FILE|NAME")]
+    pub file: Option<String>,
+    /// The program to test, and its arguments.
+    #[arg(last = true)]
+    pub command: Vec<String>,
+    /// Copies of COMMAND, each at its own client agent. Default: one for each.
+    #[arg(long, value_name = "N", requires = "command")]
+    copies: Option<usize>,
+    /// Runs at the end, while the copies still run. It must exit with 0.
+    #[arg(long, value_name = "SHELL", requires = "command")]
+    check: Option<String>,
+    /// Retry a failing --check every second for this long.
+    #[arg(long, value_name = "TIME", default_value = "0s", value_parser = time_in(ANY_TIME), requires = "check")]
+    check_within: Duration,
+    /// Restart a copy that exits.
+    #[arg(
+        long,
+        value_name = "POLICY",
+        default_value = "no",
+        requires = "command"
+    )]
+    #[arg(value_parser = one_of(RESTART_POLICIES))]
+    restart: RestartPolicy,
+    /// A line of output with which a copy begins to lead. Two leaders get a note.
+    #[arg(long, value_name = "REGEX", value_parser = pattern, allow_hyphen_values = true, requires = "command")]
+    leader_begins: Option<Regex>,
+    /// A line with which it stops leading. Default: only its exit.
+    #[arg(long, value_name = "REGEX", value_parser = pattern, allow_hyphen_values = true, requires = "leader_begins")]
+    leader_ends: Option<Regex>,
+    /// How long two copies may lead by their output.
+    #[arg(
+        long,
+        value_name = "TIME",
+        default_value = "2s",
+        requires = "leader_begins"
+    )]
+    #[arg(value_parser = time_in(ANY_TIME))]
+    max_overlap: Duration,
+    /// Time to recover after the last fault. Default: 30s, two TTLs and the lock-delay.
+    #[arg(long, value_name = "TIME", requires = "command")]
+    #[arg(value_parser = time_in(Duration::from_secs(1)..=MAX_DURATION))]
+    recover_within: Option<Duration>,
+    /// The notes that fail a run (a,b), or `all`.
+    #[arg(long, value_name = "NOTE", value_delimiter = ',', value_parser = selected_notes)]
+    fail_on: Vec<SelectedNotes>,
+    /// The least time before the faults, which also wait for the program to settle.
+    #[arg(long, value_name = "TIME", default_value = "0s", value_parser = time_in(ANY_TIME))]
+    warm_up: Duration,
+    /// Servers, without a file.
+    #[arg(long, value_name = "N", default_value_t = DEFAULT_AGENTS, conflicts_with = "file")]
+    #[arg(value_parser = number_in::<usize>(1..=9))]
+    servers: usize,
+    /// A run that falls further behind real time has no verdict.
+    #[arg(long, value_name = "TIME", default_value = "500ms")]
+    #[arg(value_parser = time_in(Duration::from_millis(1)..=MAX_DURATION))]
+    max_lag: Duration,
+    /// Shrink a failure's regression file by reruns, and measure how often it fails.
+    #[arg(long, requires = "command")]
+    shrink: bool,
+    /// The runs of that measurement, with the faults and without.
+    #[arg(long, value_name = "N", default_value_t = 10, requires = "shrink")]
+    #[arg(value_parser = number_in::<usize>(1..=1_000))]
+    reruns: usize,
+    /// Directory for the reports, pages, logs and regression files.
+    #[arg(
+        long,
+        value_name = "DIR",
+        default_value = "target/serve",
+        requires = "command"
+    )]
+    out: PathBuf,
+    /// Output format. json prints one object per line.
+    #[arg(long, default_value = "human")]
+    pub format: VerdictFormat,
 }
 
-fn check_companions(args: &Args) -> Result<(), String> {
-    for (flag, needed) in [
-        ("check-within", "check"),
-        ("leader-ends", "leader-begins"),
-        ("max-overlap", "leader-begins"),
-        ("reruns", "shrink"),
-    ] {
-        if args.has(flag) && !args.has(needed) {
-            return Err(format!("--{flag} needs --{needed}"));
-        }
+impl ProgramFlags {
+    /// The directory for the files of runs.
+    pub fn out(&self) -> Result<PathBuf, String> {
+        std::path::absolute(&self.out).map_err(|e| format!("--out: {e}"))
     }
-    Ok(())
+
+    /// How many runs measure a failure. `None` without `--shrink`.
+    pub fn reruns(&self) -> Option<usize> {
+        self.shrink.then_some(self.reruns)
+    }
+}
+
+/// The choices of `serve` that `check client` makes by itself.
+#[derive(Args, Default)]
+pub(super) struct ClusterFlags {
+    /// Duration of a run. Default: 1m or the file's, and 1h without COMMAND.
+    #[arg(long = "for", value_name = "TIME", value_parser = Duration::from_words)]
+    duration: Option<Duration>,
+    /// Client agents, without a file. Default: --copies, or 3.
+    #[arg(long, value_name = "N", conflicts_with = "file")]
+    clients: Option<usize>,
+    /// Generate only these kinds of faults (a,b).
+    #[arg(
+        long,
+        value_name = "FAULT",
+        value_delimiter = ',',
+        conflicts_with = "file"
+    )]
+    #[arg(value_parser = fault_among(ServedFault::ALL, |it| it.word()))]
+    only: Vec<ServedFault>,
+    /// Generate all other kinds of faults.
+    #[arg(
+        long,
+        value_name = "FAULT",
+        value_delimiter = ',',
+        conflicts_with = "file"
+    )]
+    #[arg(value_parser = fault_among(ServedFault::ALL, |it| it.word()))]
+    without: Vec<ServedFault>,
+    /// Inject no faults.
+    #[arg(long, conflicts_with_all = ["file", "only"])]
+    no_faults: bool,
+    /// The first agent's HTTP port. DNS is 100 higher. Default: free ports.
+    #[arg(long, value_name = "N")]
+    pub port: Option<u16>,
+}
+
+/// The notes that one word of `--fail-on` stands for.
+#[derive(Clone)]
+struct SelectedNotes(Vec<Misuse>);
+
+fn selected_notes(word: &str) -> Result<SelectedNotes, String> {
+    let notes = Vec::from_iter(Misuse::ALL.into_iter().filter(|it| it.is_selected_by(word)));
+    if notes.is_empty() {
+        let codes = Misuse::ALL.map(Misuse::code).join(", ");
+        return Err(format!("must be all, or one of {codes}"));
+    }
+    Ok(SelectedNotes(notes))
+}
+
+fn pattern(text: &str) -> Result<Regex, String> {
+    Regex::new(text).map_err(|error| format!("must be a regular expression: {error}"))
 }
 
 /// It announces nothing.
-pub(super) fn spec_of(args: &Args) -> Result<ServeSpec, Failure> {
-    check_companions(args)?;
-
-    let has_file = !args.words.is_empty();
-    let story = if has_file {
-        file_story(args)?
-    } else {
-        default_story(args)?
+pub(super) fn spec_of(flags: &ProgramFlags, cluster: &ClusterFlags) -> Result<ServeSpec, Failure> {
+    let has_file = flags.file.is_some();
+    let story = match &flags.file {
+        Some(name) => what_if::parse(name, &what_if::text_of(name)?)?,
+        None => default_story(flags, cluster)?,
     };
     if story.agents.len() > MAX_AGENTS {
         return Err(format!(
@@ -59,7 +189,7 @@ pub(super) fn spec_of(args: &Args) -> Result<ServeSpec, Failure> {
         .into());
     }
 
-    let usual = match (args.program.is_empty(), has_file) {
+    let usual = match (flags.command.is_empty(), has_file) {
         (true, _) => MAX_DURATION,
         (false, true) => story.duration,
         (false, false) => DEFAULT_DURATION,
@@ -69,70 +199,47 @@ pub(super) fn spec_of(args: &Args) -> Result<ServeSpec, Failure> {
     } else {
         Duration::from_secs(1)
     };
-    let duration = time_within(args, "for", usual, shortest..=MAX_DURATION)?;
+    let duration = within(
+        "for",
+        cluster.duration.unwrap_or(usual),
+        shortest..=MAX_DURATION,
+    )?;
 
-    let last_port = usize::from(u16::MAX - DNS_PORT_OFFSET) + 1 - story.agents.len();
-    let first_port = args
-        .has("port")
-        .then(|| within(args, "port", 0, 1..=last_port))
+    let last_port = u16::MAX - DNS_PORT_OFFSET + 1 - story.agents.len() as u16;
+    let first_port = cluster
+        .port
+        .map(|port| within("port", port, 1..=last_port))
         .transpose()?;
-    if let Some(program) = args.program.first().filter(|program| !is_found(program)) {
+    if let Some(program) = flags.command.first().filter(|program| !is_found(program)) {
         return Err(Failure::File(format!(
             "cannot find the program {program:?}"
         )));
     }
 
+    let leader_patterns = flags.leader_begins.clone().map(|begins| LeaderPatterns {
+        begins,
+        ends: flags.leader_ends.clone(),
+        max_overlap: flags.max_overlap,
+    });
+
     Ok(ServeSpec {
         faults: if has_file {
             FaultSource::File
         } else {
-            FaultSource::Seed(kinds_of(args)?)
+            FaultSource::Seed(kinds_of(cluster))
         },
-        warm_up: time_within(
-            args,
-            "warm-up",
-            Duration::ZERO,
-            Duration::ZERO..=MAX_DURATION,
-        )?,
+        warm_up: flags.warm_up,
         duration,
-        command: args.program.clone(),
-        copies: hosts_of_copies(args, &story)?,
-        check: args.text("check").map(str::to_owned),
-        check_within: time_within(
-            args,
-            "check-within",
-            Duration::ZERO,
-            Duration::ZERO..=MAX_DURATION,
-        )?,
-        restart: match args.one_of(
-            "restart",
-            &["no", "after-lock-loss", "on-failure", "always"],
-        )? {
-            "after-lock-loss" => RestartPolicy::AfterLockLoss,
-            "on-failure" => RestartPolicy::OnFailure,
-            "always" => RestartPolicy::Always,
-            _ => RestartPolicy::No,
-        },
-        leader_patterns: leader_patterns_of(args)?,
-        recover_within: args
-            .has("recover-within")
-            .then(|| {
-                time_within(
-                    args,
-                    "recover-within",
-                    Duration::ZERO,
-                    Duration::from_secs(1)..=MAX_DURATION,
-                )
-            })
-            .transpose()?,
-        fail_on: misuses_of(args)?,
-        first_port: first_port.map(|port| port as u16),
-        max_lag: time_within(
-            args,
-            "max-lag",
-            DEFAULT_MAX_LAG,
-            Duration::from_millis(1)..=MAX_DURATION,
-        )?,
+        command: flags.command.clone(),
+        copies: hosts_of_copies(flags, &story)?,
+        check: flags.check.clone(),
+        check_within: flags.check_within,
+        restart: flags.restart,
+        leader_patterns,
+        recover_within: flags.recover_within,
+        fail_on: flags.fail_on.iter().flat_map(|it| it.0.clone()).collect(),
+        first_port,
+        max_lag: flags.max_lag,
         story: Arc::new(story),
         announce: Arc::new(drop),
         stops_at_failure: false,
@@ -140,26 +247,11 @@ pub(super) fn spec_of(args: &Args) -> Result<ServeSpec, Failure> {
     })
 }
 
-fn file_story(args: &Args) -> Result<WhatIf, Failure> {
-    let mut of_seeds = ["servers", "clients", "only", "without", "no-faults"].into_iter();
-    if let Some(flag) = of_seeds.find(|flag| args.has(flag)) {
-        return Err(format!(
-            "--{flag} cannot be used with a file, which has its own agents and faults"
-        )
-        .into());
-    }
-    if args.words.len() > 1 {
-        return Err("name at most one file, and put -- before the command".into());
-    }
-
-    let (name, text) = what_if::text_of(args)?;
-    what_if::parse(name, &text)
-}
-
-fn default_story(args: &Args) -> Result<WhatIf, Failure> {
-    let servers = within(args, "servers", DEFAULT_AGENTS, 1..=9)?;
-    let copies = within(args, "copies", DEFAULT_AGENTS, 1..=MAX_AGENTS - servers)?;
-    let clients = within(args, "clients", copies, 0..=MAX_AGENTS - servers)?;
+fn default_story(flags: &ProgramFlags, cluster: &ClusterFlags) -> Result<WhatIf, Failure> {
+    let servers = flags.servers;
+    let room = MAX_AGENTS - servers;
+    let copies = within("copies", flags.copies.unwrap_or(DEFAULT_AGENTS), 1..=room)?;
+    let clients = within("clients", cluster.clients.unwrap_or(copies), 0..=room)?;
 
     let text = format!(
         "duration = \"1s\"\n[[zone]]\nname = \"a\"\nservers = {servers}\nclients = {clients}"
@@ -168,8 +260,8 @@ fn default_story(args: &Args) -> Result<WhatIf, Failure> {
 }
 
 /// The zones take turns, so that a fault in any of them meets a copy.
-fn hosts_of_copies(args: &Args, story: &WhatIf) -> Result<Vec<HostId>, String> {
-    if args.program.is_empty() {
+fn hosts_of_copies(flags: &ProgramFlags, story: &WhatIf) -> Result<Vec<HostId>, String> {
+    if flags.command.is_empty() {
         return Ok(Vec::new());
     }
 
@@ -182,7 +274,7 @@ fn hosts_of_copies(args: &Args, story: &WhatIf) -> Result<Vec<HostId>, String> {
     }));
     hosts.sort();
 
-    let copies = args.number("copies")?.unwrap_or(hosts.len().max(1));
+    let copies = flags.copies.unwrap_or(hosts.len().max(1));
     if copies == 0 || copies > hosts.len() {
         return Err(format!(
             "--copies {copies} must be at least 1, and each needs one of the {} client agents",
@@ -192,105 +284,31 @@ fn hosts_of_copies(args: &Args, story: &WhatIf) -> Result<Vec<HostId>, String> {
     Ok(hosts[..copies].iter().map(|(_, host)| *host).collect())
 }
 
-fn leader_patterns_of(args: &Args) -> Result<Option<LeaderPatterns>, String> {
-    let pattern = |flag| {
-        let compiled = args.text(flag).map(Regex::new).transpose();
-        compiled.map_err(|error| format!("--{flag} must be a regular expression: {error}"))
+fn kinds_of(flags: &ClusterFlags) -> Vec<ServedFault> {
+    let is_offered = |kind: &ServedFault| {
+        flags.only.is_empty() && kind.is_default() || flags.only.contains(kind)
     };
-    let Some(begins) = pattern("leader-begins")? else {
-        return Ok(None);
-    };
+    let is_chosen = |kind: &ServedFault| is_offered(kind) && !flags.without.contains(kind);
 
-    Ok(Some(LeaderPatterns {
-        begins,
-        ends: pattern("leader-ends")?,
-        max_overlap: time_within(
-            args,
-            "max-overlap",
-            DEFAULT_MAX_OVERLAP,
-            Duration::ZERO..=MAX_DURATION,
-        )?,
-    }))
-}
-
-fn kinds_of(args: &Args) -> Result<Vec<ServedFault>, String> {
-    let words = ServedFault::ALL.map(ServedFault::word);
-    let [only, without] = ["only", "without"].map(|flag| {
-        let served = |word: &str| {
-            let word = fault_names::among(word, &words);
-            ServedFault::ALL
-                .into_iter()
-                .find(|kind| kind.word() == word)
-        };
-
-        let kinds = args.items(flag).map(|word| {
-            served(word)
-                .ok_or_else(|| format!("--{flag} {word:?} must be one of {}", words.join(", ")))
-        });
-        kinds.collect::<Result<Vec<_>, _>>()
-    });
-    let (only, without) = (only?, without?);
-    if args.has("no-faults") && !only.is_empty() {
-        return Err("--no-faults and --only contradict each other".to_owned());
-    }
-
-    let is_offered =
-        |kind: &ServedFault| only.is_empty() && kind.is_default() || only.contains(kind);
-    let is_chosen = |kind: &ServedFault| is_offered(kind) && !without.contains(kind);
-    Ok(ServedFault::ALL
+    ServedFault::ALL
         .into_iter()
-        .filter(|kind| is_chosen(kind) && !args.has("no-faults"))
-        .collect())
+        .filter(|kind| is_chosen(kind) && !flags.no_faults)
+        .collect()
 }
 
-fn misuses_of(args: &Args) -> Result<Vec<Misuse>, String> {
-    let mut chosen = Vec::new();
-
-    for word in args.items("fail-on") {
-        let named = Vec::from_iter(Misuse::ALL.into_iter().filter(|it| it.is_selected_by(word)));
-        if named.is_empty() {
-            return Err(format!(
-                "--fail-on {word:?} must be all, or one of {}",
-                Misuse::ALL.map(Misuse::code).join(", ")
-            ));
-        }
-        chosen.extend(named);
+/// Checks a range that depends on other flags, and that clap therefore cannot check.
+fn within<T: PartialOrd + Debug>(
+    flag: &str,
+    value: T,
+    range: RangeInclusive<T>,
+) -> Result<T, String> {
+    if !range.contains(&value) {
+        let (min, max) = range.into_inner();
+        return Err(format!(
+            "--{flag} {value:?} must be from {min:?} to {max:?}"
+        ));
     }
-    Ok(chosen)
-}
-
-pub(super) fn within(
-    args: &Args,
-    flag: &str,
-    usual: usize,
-    range: RangeInclusive<usize>,
-) -> Result<usize, String> {
-    let value = args.number(flag)?.unwrap_or(usual);
-    let rule = || {
-        format!(
-            "--{flag} {value} must be from {} to {}",
-            range.start(),
-            range.end()
-        )
-    };
-    range.contains(&value).then_some(value).ok_or_else(rule)
-}
-
-fn time_within(
-    args: &Args,
-    flag: &str,
-    usual: Duration,
-    range: RangeInclusive<Duration>,
-) -> Result<Duration, String> {
-    let value = args.value(flag)?.unwrap_or(usual);
-    let rule = || {
-        format!(
-            "--{flag} {value:?} must be from {:?} to {:?}",
-            range.start(),
-            range.end()
-        )
-    };
-    range.contains(&value).then_some(value).ok_or_else(rule)
+    Ok(value)
 }
 
 fn is_found(program: &str) -> bool {

@@ -1,9 +1,9 @@
 //! One served run as the user sees it: its verdict, its page and its regression file.
 
-use crate::cli::args::quoted;
 use crate::cli::check::write_page;
+use crate::cli::given::{GivenLine, quoted};
 use crate::cli::tally::under_faults;
-use crate::cli::{Args, Failure, terminal};
+use crate::cli::{Failure, terminal};
 use crate::tools::serve::{
     FailureKind, MisuseNote, Regression, ServeSpec, ServeVerdict, ServedRun, run_seed,
 };
@@ -43,7 +43,7 @@ pub(super) struct JudgedSeed {
 
 /// One run to make.
 pub(super) struct RunOrder<'a> {
-    pub args: &'a Args,
+    pub given: &'a GivenLine,
     pub spec: Arc<ServeSpec>,
     pub seed: u64,
     /// The start of its directory's name, and of its page's title.
@@ -124,7 +124,7 @@ impl RunOrder<'_> {
     /// The command that runs a regression file as this run was.
     fn command_for(&self, file: &Path) -> String {
         let is_of_serve = !self.spec.stops_at_failure;
-        let restart = if is_of_serve && !self.args.has("restart") {
+        let restart = if is_of_serve && !self.given.has("restart") {
             " --restart no"
         } else {
             ""
@@ -134,7 +134,7 @@ impl RunOrder<'_> {
         format!(
             "{} check client {file}{restart}{}",
             own_command(),
-            self.args.line_with(&PROGRAM_FLAGS)
+            self.given.with_only(&PROGRAM_FLAGS)
         )
     }
 }

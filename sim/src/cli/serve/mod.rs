@@ -7,11 +7,15 @@ mod judged;
 mod reruns;
 
 use super::check::{page_path, write_page};
+use super::choice::{MAX_JOBS, SeedsFlag, VerdictFormat};
+use super::given::GivenLine;
 use super::tally::escape;
-use super::{Args, Exit, Failure, terminal};
+use super::values::number_in;
+use super::{Exit, Failure, terminal};
 use crate::tools::parallel;
 use crate::tools::serve::{ServeEvent, ServeSpec, ServeVerdict, ServedRun};
-use flags::{out_of, spec_of, within};
+use clap::Args;
+use flags::{ClusterFlags, ProgramFlags, spec_of};
 use judged::{JudgedSeed, RunOrder, evidence, note_text, printable};
 use muster_checker::counted;
 use muster_runtime::tokio::sys::require_linux;
@@ -21,58 +25,60 @@ use std::sync::Arc;
 
 const HEADER: &str = "seed  verdict      faults  requests  failed  notes";
 
+#[derive(Args)]
+#[command(mut_arg("seeds", |it| it.help("Seeds to run, excluding B, or a single one. Default: 0")))]
+pub(super) struct ServeFlags {
+    #[command(flatten)]
+    seeds: SeedsFlag,
+    #[command(flatten)]
+    cluster: ClusterFlags,
+    #[command(flatten)]
+    program: ProgramFlags,
+    /// Parallel runs. Default: 1, because programs may use fixed ports.
+    #[arg(long, value_name = "N", value_parser = number_in::<usize>(1..=MAX_JOBS as u64), requires = "command")]
+    jobs: Option<usize>,
+    /// Write the page of the first seed that does not pass, or else of the first.
+    #[arg(long, value_name = "FILE", requires = "command")]
+    html: Option<String>,
+}
+
 /// Serves each seed in turn, and prints the verdicts.
-pub fn run(args: &Args) -> Result<Exit, Failure> {
+pub(super) fn run(flags: &ServeFlags, given: &GivenLine) -> Result<Exit, Failure> {
     require_linux("'serve'").map_err(|error| error.to_string())?;
 
-    let format = args.one_of("format", &["human", "json", "junit"])?;
-    let seeds = args.seeds("seeds")?.unwrap_or(0..1);
+    let ServeFlags {
+        program, cluster, ..
+    } = flags;
+    let format = program.format;
+    let seeds = flags.seeds.or(0..1);
     let is_one_seed = seeds.end - seeds.start == 1;
-    let jobs = within(args, "jobs", 1, 1..=1_024)?;
+    let jobs = flags.jobs.unwrap_or(1);
 
-    if args.program.is_empty() {
-        let mut for_copies = [
-            "copies",
-            "check",
-            "out",
-            "jobs",
-            "html",
-            "restart",
-            "leader-begins",
-            "recover-within",
-            "shrink",
-        ]
-        .into_iter();
-        if let Some(flag) = for_copies.find(|flag| args.has(flag)) {
-            return Err(format!("--{flag} needs a command after --").into());
-        }
-        if !is_one_seed || format == "junit" {
-            return Err("several seeds, and --format junit, need a command after --".into());
-        }
+    if program.command.is_empty() && (!is_one_seed || format == VerdictFormat::Junit) {
+        return Err("several seeds, and --format junit, need a command after --".into());
     }
-    if jobs > 1 && args.has("port") {
+    if jobs > 1 && cluster.port.is_some() {
         return Err("--port needs --jobs 1, because two runs cannot share their ports".into());
     }
 
     let announce: fn(ServeEvent) = match format {
-        "human" if is_one_seed => print_event,
-        "json" if is_one_seed => |event| terminal::print(json!(event)),
+        VerdictFormat::Human if is_one_seed => print_event,
+        VerdictFormat::Json if is_one_seed => |event| terminal::print(json!(event)),
         _ => drop,
     };
     let spec = Arc::new(ServeSpec {
         announce: Arc::new(announce),
-        ..spec_of(args)?
+        ..spec_of(program, cluster)?
     });
-    let out = out_of(args)?;
-    let reruns = reruns::count_of(args)?;
-    let html = page_path(args)?;
+    let out = program.out()?;
+    let html = page_path(flags.html.as_deref(), program.file.as_slice())?;
 
     let mut runs: Vec<JudgedSeed> = Vec::new();
     let mut failure = None;
     let progress =
         |done: usize| terminal::progress(&[format!("{done} of {} seeds", seeds.end - seeds.start)]);
     terminal::catch_interrupt();
-    if format == "human" && !is_one_seed {
+    if format == VerdictFormat::Human && !is_one_seed {
         terminal::print(HEADER);
         progress(0);
     }
@@ -80,10 +86,10 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
     let serve = |seed| {
         let again = format!(
             "serve --seeds {seed}{}",
-            args.line_without(&["seeds", "jobs", "format"])
+            given.without(&["seeds", "jobs", "format"])
         );
         let order = RunOrder {
-            args,
+            given,
             spec: spec.clone(),
             seed,
             name: format!("Seed {seed}"),
@@ -105,8 +111,8 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
 
         let latest = runs.last().filter(|_| failure.is_none());
         match (format, latest) {
-            ("json", Some(run)) => terminal::print(run.json()),
-            ("human", Some(run)) if !is_one_seed => {
+            (VerdictFormat::Json, Some(run)) => terminal::print(run.json()),
+            (VerdictFormat::Human, Some(run)) if !is_one_seed => {
                 terminal::print(run.row());
                 progress(runs.len());
             }
@@ -119,15 +125,15 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
     }
 
     match format {
-        "junit" => terminal::print(junit(&runs)),
-        "human" if !spec.command.is_empty() => terminal::print(summary(&runs, html)),
+        VerdictFormat::Junit => terminal::print(junit(&runs)),
+        VerdictFormat::Human if !spec.command.is_empty() => terminal::print(summary(&runs, html)),
         _ => {}
     }
 
     let failed = runs.iter().find(|it| it.regression.is_some());
-    if let Some((failed, reruns)) = failed.zip(reruns) {
-        let jobs = within(args, "jobs", batch::MAX_AT_ONCE, 1..=1_024)?;
-        let jobs = if args.has("port") { 1 } else { jobs };
+    if let Some((failed, reruns)) = failed.zip(program.reruns()) {
+        let jobs = flags.jobs.unwrap_or(batch::MAX_AT_ONCE);
+        let jobs = if cluster.port.is_some() { 1 } else { jobs };
         reruns::shrink(&spec, failed, reruns, jobs, &out)?.print(format);
     }
     Ok(exit_of(&spec, &runs))

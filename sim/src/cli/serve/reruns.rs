@@ -1,9 +1,9 @@
 //! `--shrink`: reruns a failure with fewer faults, and measures how often it then fails with them and without.
 
 use super::batch::run_all;
-use super::flags::within;
 use super::judged::{JudgedSeed, write_regression};
-use crate::cli::{Args, Failure, terminal, what_if};
+use crate::cli::choice::VerdictFormat;
+use crate::cli::{Failure, terminal, what_if};
 use crate::tools::serve::{
     FailureKind, FaultShrinker, FaultSource, Regression, SHRINKING_TRIES, ServeSpec, ServeVerdict,
     ServedRun, run_seed,
@@ -14,15 +14,8 @@ use serde_json::json;
 use std::path::Path;
 use std::sync::Arc;
 
-const DEFAULT_RERUNS: usize = 10;
 /// A file that fails less often than 9 times of 10 gets its faults this often.
 const REPETITIONS: u32 = 4;
-
-/// How many runs measure a failure. `None` without `--shrink`.
-pub(super) fn count_of(args: &Args) -> Result<Option<usize>, String> {
-    let count = within(args, "reruns", DEFAULT_RERUNS, 1..=1_000)?;
-    Ok(args.has("shrink").then_some(count))
-}
 
 /// Only runs with a verdict count.
 #[derive(Debug, Clone, Copy, Default, Serialize)]
@@ -186,14 +179,14 @@ impl Reruns<'_> {
 
 impl ShrunkFailure {
     /// JUnit XML has no place for it, so then it goes to standard error.
-    pub fn print(&self, format: &str) {
+    pub fn print(&self, format: VerdictFormat) {
         match format {
-            "json" => {
+            VerdictFormat::Json => {
                 let mut object = json!(self);
                 object["event"] = json!("shrunk");
                 terminal::print(object);
             }
-            "junit" => terminal::complain(self.text()),
+            VerdictFormat::Junit => terminal::complain(self.text()),
             _ => terminal::print(self.text()),
         }
     }
