@@ -69,8 +69,8 @@ impl Drop for Terminal {
     }
 }
 
-/// Runs all commands of a page in `docs/`, in order.
-fn follow(path: &str) {
+/// Runs the commands of a page in `docs/`, in order, except those below the headings in `left_out`.
+fn follow(path: &str, left_out: &[&str]) {
     if !has_programs(&["curl", "dig", "python3"]) {
         return;
     }
@@ -87,10 +87,12 @@ fn follow(path: &str) {
     let commands: Vec<Typed> = page
         .lines()
         .filter_map(|line| line.strip_prefix("## "))
+        .filter(|heading| !left_out.contains(heading))
         .flat_map(|heading| section(path, heading))
         .collect();
+    let not_run = left_out.iter().flat_map(|heading| section(path, heading));
     assert_eq!(
-        commands.len(),
+        commands.len() + not_run.count(),
         page.lines().filter(|line| line.starts_with("$ ")).count()
     );
     commands.iter().for_each(|typed| terminal.run(typed));
@@ -98,10 +100,11 @@ fn follow(path: &str) {
 
 #[test]
 fn every_command_prints_what_the_page_shows() {
-    follow("start/tutorial.md");
+    // `.ci/smoke` runs the set-up, which calls cargo.
+    follow("start/tutorial.md", &["Set up"]);
 }
 
 #[test]
 fn the_recipes_for_roles_and_zones_print_what_the_page_shows() {
-    follow("use/roles.md");
+    follow("use/roles.md", &[]);
 }
