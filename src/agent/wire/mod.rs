@@ -537,7 +537,7 @@ pub fn decode_request(body: &[u8]) -> Result<AgentRequest, CodecError> {
     codec::decode("agent request", VERSION, body)
 }
 
-/// Decodes a response. A denial or a missing session that an older layout sends as a reply becomes a refusal.
+/// Decodes a response.
 pub fn decode_response(body: &[u8]) -> Result<AgentResponse, CodecError> {
     codec::decode("agent response", VERSION, body)
 }
