@@ -681,6 +681,12 @@ fn the_plans_of_0_5_0_are_read_whole_and_run() {
     sim("replay 2bb0d52/unproven-reads-1.plan --plant none", 0);
 }
 
+#[test]
+fn the_plans_of_0_6_0_are_read_whole_and_run() {
+    assert_read_whole("495fd1a", 204);
+    sim("replay 495fd1a/unproven-reads-1.plan --plant none", 0);
+}
+
 /// Unpacks and reads a release's generated and shrunk plans, which together use every word of its format.
 fn assert_read_whole(release: &str, number: usize) {
     let root = env!("CARGO_MANIFEST_DIR");

@@ -13,6 +13,7 @@ const V0_2_0: &str = "5d270ed";
 pub(super) const V0_3_0: &str = "56b40a3";
 const V0_4_0: &str = "017b93f";
 const V0_5_0: &str = "2bb0d52";
+const V0_6_0: &str = "495fd1a";
 
 // The secrets in the stored data were made up for it, and protect nothing.
 const MANAGEMENT_TOKEN: &str = "sample-root-secret";
@@ -172,6 +173,9 @@ fn answer(agent: &Agent, token: &str, name: &str) -> Option<Value> {
         "auth method" => read("acl/auth-method/jobs"),
         "binding rules" => read("acl/binding-rules"),
         "roots" => column(&read("connect/ca/roots")?["Roots"], "RootCert"),
+        "tag check" => Some(read("agent/checks")?["lag"]["ServiceID"].clone()),
+        "lock" => Some(read("query/primary.db/execute")?["Lock"]["Node"].clone()),
+        "template" => Some(read("query/go-.db/execute")?["Service"].clone()),
         "tokens" => {
             let mut tokens = Vec::new();
             for listed in rows("acl/tokens")? {
@@ -300,6 +304,13 @@ fn backup_recovers_whole(stored: &Stored) {
     assert!(holds(&recorded["keys"], &keys), "{keys}");
 }
 
+/// A server with a query that follows a lock, a template in Go's dialect, a check that grants a tag, and an edited
+/// service.
+fn roles_open_whole(stored: &Stored) {
+    let server = stored.start(9, "s1", "roles", &SERVER, "");
+    stored.compare(&server, "", "roles", None);
+}
+
 #[test]
 fn what_0_1_0_stored_opens_whole() {
     open_cluster_opens_whole(&Stored::unpack(V0_1_0));
@@ -336,6 +347,7 @@ fn what_0_4_0_stored_opens_whole() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn what_0_5_0_stored_opens_whole() {
     let stored = Stored::unpack(V0_5_0);
 
@@ -343,4 +355,15 @@ fn what_0_5_0_stored_opens_whole() {
     closed_cluster_opens_whole(&stored);
     secure_cluster_opens_whole(&stored);
     backup_recovers_whole(&stored);
+}
+
+#[test]
+fn what_0_6_0_stored_opens_whole() {
+    let stored = Stored::unpack(V0_6_0);
+
+    open_cluster_opens_whole(&stored);
+    closed_cluster_opens_whole(&stored);
+    secure_cluster_opens_whole(&stored);
+    backup_recovers_whole(&stored);
+    roles_open_whole(&stored);
 }
