@@ -82,7 +82,7 @@ pub fn parse(body: &[u8]) -> Result<DefinitionValue, DefinitionError> {
     if text.trim().is_empty() {
         return Err(DefinitionError::unreadable("", "EOF"));
     }
-    serde_json::from_str(&text)
+    DefinitionValue::from_json(&text)
         .map_err(|error| DefinitionError::unreadable("", json_fault(&text, &error)))
 }
 

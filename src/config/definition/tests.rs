@@ -924,6 +924,20 @@ fn a_mistake_in_a_file_names_the_field_from_the_definitions_root() {
 }
 
 #[test]
+fn a_body_has_a_limited_number_of_values() {
+    let list =
+        |item: &str, count| super::parse(format!("[{}]", vec![item; count].join(",")).as_bytes());
+
+    assert!(list("0", 65_535).is_ok());
+    assert_eq!(
+        list("0", 65_536).unwrap_err().text,
+        "too many values: a body of this size may have 65536, and has another at line 1 column 131071"
+    );
+    assert!(list(r#"{"":[0]}"#, 30_000).is_err());
+    assert!(list(r#"{"KV":{"Verb":"get","Key":"xy"}}"#, 20_000).is_ok());
+}
+
+#[test]
 fn two_checks_of_a_service_with_one_id_are_both_kept_unless_they_are_told_by_it() {
     let checks = |kind: &str| {
         service(&format!(

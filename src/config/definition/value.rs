@@ -3,9 +3,16 @@
 //! Unlike [`ConfigTree`] it preserves field order, because Go's decoder takes the last of two spellings of a field.
 
 use crate::tree::ConfigTree;
-use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
+use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use serde::ser::{Serialize, SerializeMap, Serializer};
+use std::cell::Cell;
 use std::fmt;
+
+/// A value takes as little as 2 bytes of JSON, and up to 56 in the tree. So a body may have this many, or one for every
+/// [`JSON_BYTES_PER_VALUE`] bytes if that is more.
+const MAX_VALUES: usize = 65_536;
+/// That of the shortest operation of a transaction, so that `limits.txn_max_req_len` can be used up.
+const JSON_BYTES_PER_VALUE: usize = 8;
 
 /// A value without a schema.
 #[derive(Debug, Clone, PartialEq)]
@@ -29,6 +36,20 @@ pub enum DefinitionValue {
 }
 
 impl DefinitionValue {
+    /// Parses JSON, and stops at the first value too many. Anybody can send a body, and the limits on its lists apply
+    /// only to the finished tree.
+    pub(super) fn from_json(text: &str) -> Result<DefinitionValue, serde_json::Error> {
+        let seed = AnyValue {
+            count: &Cell::new(0),
+            max: MAX_VALUES.max(text.len() / JSON_BYTES_PER_VALUE),
+        };
+
+        let mut json = serde_json::Deserializer::from_str(text);
+        let value = seed.deserialize(&mut json)?;
+        json.end()?;
+        Ok(value)
+    }
+
     /// Whether it is null, false, zero or empty.
     pub fn is_blank(&self) -> bool {
         match self {
@@ -152,15 +173,30 @@ impl Serialize for DefinitionValue {
     }
 }
 
-impl<'de> Deserialize<'de> for DefinitionValue {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<DefinitionValue, D::Error> {
-        deserializer.deserialize_any(AnyValue)
+/// Builds a value, and counts it and those within it.
+#[derive(Clone, Copy)]
+struct AnyValue<'a> {
+    count: &'a Cell<usize>,
+    max: usize,
+}
+
+impl<'de> DeserializeSeed<'de> for AnyValue<'_> {
+    type Value = DefinitionValue;
+
+    fn deserialize<D: Deserializer<'de>>(self, json: D) -> Result<DefinitionValue, D::Error> {
+        if self.count.get() == self.max {
+            return Err(D::Error::custom(format_args!(
+                "too many values: a body of this size may have {}, and has another",
+                self.max
+            )));
+        }
+
+        self.count.set(self.count.get() + 1);
+        json.deserialize_any(self)
     }
 }
 
-struct AnyValue;
-
-impl<'de> Visitor<'de> for AnyValue {
+impl<'de> Visitor<'de> for AnyValue<'_> {
     type Value = DefinitionValue;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -197,17 +233,22 @@ impl<'de> Visitor<'de> for AnyValue {
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<DefinitionValue, A::Error> {
         let mut items = Vec::new();
-        while let Some(item) = seq.next_element()? {
+        while let Some(item) = seq.next_element_seed(self)? {
             items.push(item);
         }
+
+        // A vector begins with room for four, which nested lists of one item would multiply.
+        items.shrink_to_fit();
         Ok(DefinitionValue::List(items))
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<DefinitionValue, A::Error> {
         let mut fields = Vec::new();
-        while let Some(field) = map.next_entry()? {
-            fields.push(field);
+        while let Some(name) = map.next_key()? {
+            fields.push((name, map.next_value_seed(self)?));
         }
+
+        fields.shrink_to_fit();
         Ok(DefinitionValue::Object(fields))
     }
 }
