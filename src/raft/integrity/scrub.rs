@@ -79,6 +79,12 @@ pub(super) async fn scrub_periodically<R: Runtime>(inner: Weak<RaftInner<R>>) ->
 }
 
 impl<R: Runtime> Raft<R> {
+    /// Waits for the scrub that is running, and delays the next one until the result is dropped. A scrub has a whole
+    /// segment in memory, which would distort a measurement of the heap.
+    pub async fn pause_scrubs(&self) -> impl Sized + '_ {
+        self.0.integrity.damage.lock().await
+    }
+
     pub(super) async fn scrub_on_request(&self) -> io::Result<Vec<String>> {
         let mut damage = self.0.integrity.damage.lock().await;
         let _change = ChangeInProgress;

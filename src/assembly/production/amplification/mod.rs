@@ -16,6 +16,7 @@ use muster_agent::support::certificates::read_certificates;
 use muster_agent::support::hooks::{AgentHooks, ResourceUsage};
 use muster_agent::support::log_stream::LogStream;
 use muster_config::{DefaultsProfile, Host, Sources, load};
+use muster_raft::Raft;
 use muster_route::response_budget::max_response_bytes;
 use muster_runtime::tokio::{PRETENDED_MEMORY_LIMIT, Tokio};
 use muster_runtime::{Runtime, sleep, timeout};
@@ -82,7 +83,7 @@ fn examine(fill: impl AsyncFnOnce(&Site)) {
         let site = Site::start().await;
         fill(&site).await;
 
-        let mut meter = PeakMeter::default();
+        let mut meter = PeakMeter::new(&site);
         routes::try_all(&mut meter).await;
         try_dns(&mut meter).await;
         rpcs::try_all(&site, &mut meter).await;
@@ -92,13 +93,34 @@ fn examine(fill: impl AsyncFnOnce(&Site)) {
 }
 
 /// Collects the requests that exceed the budget.
-#[derive(Default)]
 struct PeakMeter {
+    raft: Raft<Tokio>,
     findings: Vec<String>,
 }
 
 impl PeakMeter {
+    fn new(site: &Site) -> PeakMeter {
+        PeakMeter {
+            raft: site.server.raft().expect("it is a server").clone(),
+            findings: Vec::new(),
+        }
+    }
+
+    /// The allocator cannot tell a request's memory from that of the periodic scrub, which takes a quarter of the
+    /// budget. So the scrub runs only between requests.
     async fn measure(
+        &mut self,
+        at: AgentUnderTest,
+        what: &str,
+        request: impl Future<Output = String>,
+    ) {
+        let raft = self.raft.clone();
+        let _paused = raft.pause_scrubs().await;
+        self.measure_with_scrubs(at, what, request).await;
+    }
+
+    /// For a request that scrubs. Scrubs take turns, so the periodic one adds nothing to its peak.
+    async fn measure_with_scrubs(
         &mut self,
         at: AgentUnderTest,
         what: &str,
@@ -147,7 +169,7 @@ impl AgentUnderTest {
 
 struct Site {
     client: Agent<Tokio>,
-    _server: Agent<Tokio>,
+    server: Agent<Tokio>,
 }
 
 impl Site {
@@ -157,7 +179,7 @@ impl Site {
             AgentUnderTest::Server.addr(8301)
         );
         let site = Site {
-            _server: start_agent(
+            server: start_agent(
                 AgentUnderTest::Server,
                 "bootstrap = true limits { state_max_bytes = -1 }",
             )

@@ -14,7 +14,10 @@ const READ_PARAMETERS: [&str; 4] = [
 ];
 /// Just within the limits of small bodies and of large ones.
 const BODY_BYTES: [usize; 2] = [63 << 10, 511 << 10];
+/// Just within the limit on the values of a body.
+const MAX_VALUES: usize = 65_500;
 
+const SCRUBBING_ROUTE: &str = "/v1/operator/raft/verify";
 /// With a token, these would end the agent, or never end themselves.
 const WITHOUT_TOKEN_ONLY: [&str; 3] = ["/v1/agent/leave", "/v1/agent/monitor", "/v1/agent/token/"];
 
@@ -42,7 +45,11 @@ pub(super) async fn try_all(meter: &mut PeakMeter) {
                     let (status, text) = ask(at, token, &line, body.as_bytes()).await;
                     format!("{status} {:.60}", text.escape_debug().to_string())
                 };
-                meter.measure(at, &what, request).await;
+                if path == SCRUBBING_ROUTE {
+                    meter.measure_with_scrubs(at, &what, request).await;
+                } else {
+                    meter.measure(at, &what, request).await;
+                }
             }
         }
     }
@@ -72,10 +79,17 @@ fn requests(method: &str, path: &str) -> Vec<(String, String)> {
     Vec::from_iter(bodies.map(|body| (target.clone(), body)))
 }
 
-/// JSON with as many values as fit into `bytes`.
-fn dense_bodies(bytes: usize) -> [String; 2] {
-    let list = format!("[{}{{}}]", "{},".repeat(bytes / 3 - 20));
-    [format!(r#"{{"Name":"absent","Checks":{list}}}"#), list]
+/// JSON with as many values as fit into `bytes`: flat lists that are still parsed whole, and a nested one.
+fn dense_bodies(bytes: usize) -> [String; 3] {
+    let list_of = |item: &str, max_items: usize| {
+        let items = max_items.min(bytes / (item.len() + 1) - 20);
+        format!("[{}]", vec![item; items].join(","))
+    };
+
+    let flat = list_of("{}", MAX_VALUES);
+    let checks = format!(r#"{{"Name":"absent","Checks":{flat}}}"#);
+    let nested = list_of(r#"[[[[{"":{"":0}}]]]]"#, usize::MAX);
+    [checks, flat, nested]
 }
 
 /// Valid requests whose work or response is much larger than they are.
