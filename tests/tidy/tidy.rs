@@ -95,7 +95,9 @@ fn whatever_is_read_from_disk_or_wire_is_tried_with_all_its_values() {
         .collect();
     assert_none(codecs::breaches(&files));
 
-    for release in ["fbae89b", "5d270ed", "56b40a3", "017b93f", "2bb0d52"] {
+    for release in [
+        "fbae89b", "5d270ed", "56b40a3", "017b93f", "2bb0d52", "495fd1a",
+    ] {
         let samples = source::text(&format!("tests/released/{release}.samples"));
         assert_none(codecs::unread_samples(&files, &samples));
     }

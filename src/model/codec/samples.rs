@@ -16,7 +16,7 @@ use serde::{Serialize, forward_to_deserialize_any};
 use std::collections::BTreeMap;
 
 /// What each release wrote of each type: a line is the type's name and a sample in hexadecimal digits.
-const RELEASED: [(&str, &str); 5] = [
+const RELEASED: [(&str, &str); 6] = [
     (
         "0.1.0",
         include_str!("../../../tests/released/fbae89b.samples"),
@@ -36,6 +36,10 @@ const RELEASED: [(&str, &str); 5] = [
     (
         "0.5.0",
         include_str!("../../../tests/released/2bb0d52.samples"),
+    ),
+    (
+        "0.6.0",
+        include_str!("../../../tests/released/495fd1a.samples"),
     ),
 ];
 /// The depth from which optional parts stay empty, since some types are recursive.
