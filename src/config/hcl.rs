@@ -38,13 +38,17 @@ fn parse_with(text: &str, typos: Option<Vec<String>>) -> Result<(Object, Vec<Str
 }
 
 fn is_json(text: &str) -> bool {
-    text.trim_start_matches('\u{feff}')
-        .trim_start()
-        .starts_with('{')
+    text.trim_start().starts_with('{')
+}
+
+/// ACL rules arrive as a JSON string and are stored as sent, so they keep the byte-order mark of their file.
+fn without_mark(rules: &str) -> &str {
+    rules.trim_start_matches('\u{feff}')
 }
 
 /// Parses HCL, which takes JSON, too.
 pub fn parse_hcl_or_json(text: &str) -> Result<Object, String> {
+    let text = without_mark(text);
     if is_json(text) {
         parse_json(text)
     } else {
@@ -66,7 +70,7 @@ pub(super) fn parse_leniently(text: &str) -> Result<(Object, Vec<String>), Strin
 /// such as `key`, `app`, `policy`; each is searched for after the previous one.
 pub fn place_of_words(text: &str, words: &[&str]) -> String {
     // With `=` for `:`, JSON has the tokens of HCL in the same places.
-    let text = text.replace(':', "=");
+    let text = without_mark(text).replace(':', "=");
     let mut lexer = Lexer::new(&text);
     let mut place = lexer.place();
     let mut tokens =
@@ -247,11 +251,24 @@ pub(super) fn parse_json(text: &str) -> Result<Object, String> {
 #[cfg(test)]
 mod tests {
     use super::super::tree::ConfigTree;
-    use super::parse;
+    use super::{parse, parse_hcl_or_json, place_of_words};
     use proptest::prelude::*;
 
     fn same(hcl: &str, json: &str) {
         assert_eq!(parse(hcl), ConfigTree::from_json(json), "{hcl}");
+    }
+
+    #[test]
+    fn rules_may_begin_with_a_byte_order_mark() {
+        for rules in [r#"acl = "read""#, r#"{"acl": "read"}"#] {
+            let marked = format!("\u{feff}{rules}");
+
+            assert_eq!(parse_hcl_or_json(&marked), parse(r#"acl = "read""#));
+            assert_eq!(
+                place_of_words(&marked, &["acl", "read"]),
+                place_of_words(rules, &["acl", "read"])
+            );
+        }
     }
 
     #[test]

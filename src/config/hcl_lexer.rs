@@ -28,7 +28,7 @@ pub(super) struct Lexer<'a> {
 impl<'a> Lexer<'a> {
     pub(super) fn new(text: &'a str) -> Lexer<'a> {
         Lexer {
-            chars: text.trim_start_matches('\u{feff}').chars().peekable(),
+            chars: text.chars().peekable(),
             line: 1,
             column: 1,
         }

@@ -49,7 +49,6 @@ pub(super) fn children<'a>(tree: &'a ConfigTree, key: &str) -> Vec<&'a ConfigTre
 impl ConfigTree {
     /// Parses JSON. Empty input is an empty object, as in Consul.
     pub fn from_json(text: &str) -> Result<Object, String> {
-        let text = text.trim_start_matches('\u{feff}');
         if text.trim().is_empty() {
             return Ok(Object::new());
         }

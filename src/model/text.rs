@@ -1,5 +1,6 @@
 //! Decodes text files in the encodings that common editors write.
 
+use encoding_rs::UTF_8;
 use std::borrow::Cow;
 
 /// A text decoding error.
@@ -16,31 +17,50 @@ pub enum TextError {
     /// Invalid UTF-16: truncated, or with an unpaired surrogate.
     #[error("it is marked as UTF-16 and is none: save the file as UTF-8")]
     Utf16,
-    /// UTF-32.
-    #[error("it is UTF-32: save the file as UTF-8")]
-    Utf32,
+    /// Zeros within the text. They are valid Unicode, and would reach a parser that cannot name their cause.
+    #[error(
+        "it has zero bytes, like UTF-32 or UTF-16 without a byte-order mark: save the file as UTF-8"
+    )]
+    Zeros,
 }
 
-/// Decodes UTF-8, or UTF-16 as Windows saves it (`Out-File` of PowerShell 5, "Unicode" in Notepad), and strips the
-/// byte-order mark.
-///
-/// UTF-16 without a mark is detected by a zero in its first two bytes, since configuration and JSON start with an ASCII
-/// character.
+/// Decodes UTF-8, or UTF-16 with a byte-order mark, as Windows saves it (`Out-File` of PowerShell 5, "Unicode" in
+/// Notepad). The text has no mark.
 pub fn decode_text(bytes: Vec<u8>) -> Result<String, TextError> {
-    match bytes.as_slice() {
-        [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => Err(TextError::Utf32),
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
-        [1..=255, 0, 1..=255, ..] => utf16(&bytes, u16::from_le_bytes),
-        [0, 1..=255, 0, ..] => utf16(&bytes, u16::from_be_bytes),
-        _ => utf8(bytes),
+    let (text, fault) = decode(&bytes);
+
+    // Programs in C may write a string with its final zero.
+    if text.trim_end_matches('\0').contains('\0') {
+        return Err(TextError::Zeros);
+    }
+    match fault {
+        Some(fault) => Err(fault),
+        None => Ok(text.into_owned()),
     }
 }
 
+/// The text with U+FFFD for whatever is malformed, and the first such fault.
+fn decode(bytes: &[u8]) -> (Cow<'_, str>, Option<TextError>) {
+    let (text, encoding, is_malformed) = UTF_8.decode(bytes);
+
+    let fault = is_malformed.then(|| match str::from_utf8(bytes) {
+        Err(error) if encoding == UTF_8 => {
+            let (valid, rest) = bytes.split_at(error.valid_up_to());
+            TextError::CodePage {
+                line: 1 + valid.iter().filter(|byte| **byte == b'\n').count(),
+                byte: rest[0],
+            }
+        }
+        _ => TextError::Utf16,
+    });
+    (text, fault)
+}
+
 /// Replaces what is not Unicode in a JSON document by U+FFFD, as Go's decoder does: bytes that are not UTF-8, and
-/// escaped surrogates without their other half. Programs produce both when they cut a text short.
+/// escaped surrogates without their other half. Programs produce both when they cut a text short. Like a file, the
+/// document may have a byte-order mark.
 pub fn repair_json(document: &[u8]) -> Cow<'_, str> {
-    let mut text = String::from_utf8_lossy(document);
+    let (mut text, _) = decode(document);
     let mut at = 0;
 
     while let Some(distance) = text.bytes().skip(at).position(|byte| byte == b'\\') {
@@ -84,28 +104,6 @@ pub fn json_fault(text: &str, error: &serde_json::Error) -> String {
     format!("{error}{cause}")
 }
 
-fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, TextError> {
-    let (units, rest) = bytes.as_chunks::<2>();
-    let text: Result<String, _> = char::decode_utf16(units.iter().map(|two| unit(*two))).collect();
-    text.ok()
-        .filter(|_| rest.is_empty())
-        .ok_or(TextError::Utf16)
-}
-
-fn utf8(bytes: Vec<u8>) -> Result<String, TextError> {
-    let text = String::from_utf8(bytes).map_err(|error| {
-        let (at, bytes) = (error.utf8_error().valid_up_to(), error.as_bytes());
-        TextError::CodePage {
-            line: 1 + bytes[..at].iter().filter(|byte| **byte == b'\n').count(),
-            byte: bytes[at],
-        }
-    })?;
-    Ok(text
-        .strip_prefix('\u{feff}')
-        .map(str::to_owned)
-        .unwrap_or(text))
-}
-
 #[cfg(test)]
 mod tests {
     use super::{TextError, decode_text, json_fault};
@@ -137,12 +135,12 @@ mod tests {
             marked(b"\xef\xbb\xbf", text.as_bytes().to_vec()),
             marked(b"\xff\xfe", wide(u16::to_le_bytes)),
             marked(b"\xfe\xff", wide(u16::to_be_bytes)),
-            wide(u16::to_le_bytes),
-            wide(u16::to_be_bytes),
         ] {
+            assert_eq!(super::repair_json(&bytes), text, "{bytes:?}");
             assert_eq!(decode_text(bytes.clone()).as_deref(), Ok(text), "{bytes:?}");
         }
         assert_eq!(decode_text(Vec::new()).as_deref(), Ok(""));
+        assert_eq!(decode_text(b"a\n\0".to_vec()).as_deref(), Ok("a\n\0"));
     }
 
     #[test]
@@ -165,17 +163,19 @@ mod tests {
 
     #[test]
     fn what_is_no_text_is_told_with_its_cause() {
-        assert_eq!(
-            decode_text(b"a\nb\n\xe9t\xe9".to_vec()),
-            Err(TextError::CodePage {
-                line: 3,
-                byte: 0xe9
-            })
-        );
-        assert_eq!(decode_text(b"\xff\xfe{\0}".to_vec()), Err(TextError::Utf16));
-        assert_eq!(
-            decode_text(b"\xff\xfe\0\0{\0\0\0".to_vec()),
-            Err(TextError::Utf32)
-        );
+        let code_page = |line, byte| TextError::CodePage { line, byte };
+
+        for (bytes, fault) in [
+            (&b"a\nb\n\xe9t\xe9"[..], code_page(3, 0xe9)),
+            (b"\xef\xbb\xbf\xef\xbf\xbd\n\xe9", code_page(2, 0xe9)),
+            (b"\xff\xfe{\0}", TextError::Utf16),
+            (b"\xfe\xff\xd8\x3d\0}", TextError::Utf16),
+            (b"{\0\xe9\0}\0", TextError::Zeros),
+            (b"\0{\0}", TextError::Zeros),
+            (b"\xff\xfe\0\0{\0\0\0", TextError::Zeros),
+            (b"\0\0\xfe\xff\0\0\0{", TextError::Zeros),
+        ] {
+            assert_eq!(decode_text(bytes.to_vec()), Err(fault), "{bytes:?}");
+        }
     }
 }

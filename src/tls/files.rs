@@ -53,7 +53,7 @@ impl TlsFileError {
     }
 }
 
-/// Decodes text that has a byte order mark or is UTF-16.
+/// Decodes text that may have a byte order mark.
 fn text(bytes: Vec<u8>) -> Result<Vec<u8>, String> {
     decode_text(bytes)
         .map(String::into_bytes)

@@ -78,7 +78,7 @@ pub(crate) fn read_with(
             "config-file" | "config-dir" => read_path(Path::new(given), format, &mut sources)?,
             "config-dir-shared" => read_shared_dir(Path::new(given), format, &mut sources)?,
             "config-env" => sources.files.extend(read_variable(given, variable(given))?),
-            "hcl" => sources.fragments.push(given.clone()),
+            "hcl" => sources.fragments.push(read_fragment(given)?),
             "config-format" | "dev" => {}
             name => {
                 let flag =
@@ -90,13 +90,17 @@ pub(crate) fn read_with(
     Ok(sources)
 }
 
+/// A fragment is decoded like a file, because `-hcl "$(cat FILE)"` passes a byte-order mark on.
+fn read_fragment(given: &str) -> Result<String, String> {
+    decode_text(given.into()).map_err(|error| format!("failed to read -hcl: {error}"))
+}
+
 /// The configuration in an environment variable; `None` if it is unset or empty.
 fn read_variable(name: &str, value: Option<OsString>) -> Result<Option<ConfigSource>, String> {
     let Some(value) = value.filter(|value| !value.is_empty()) else {
         return Ok(None);
     };
-    let text = value
-        .into_string()
+    let text = decode_text(value.into_encoded_bytes())
         .map_err(|_| format!("failed to read the variable {name}: not UTF-8"))?;
     Ok(Some(ConfigSource {
         name: name.to_owned(),
@@ -299,6 +303,7 @@ mod tests {
             (source.name.as_str(), source.text.as_str()),
             ("LOCAL", r#"{"server": true}"#)
         );
+        assert_eq!(read(Some(b"\xef\xbb\xbf{}")).unwrap().unwrap().text, "{}");
         assert_eq!(
             read(Some(&[0xff])),
             Err("failed to read the variable LOCAL: not UTF-8".to_owned())

@@ -32,8 +32,7 @@ pub use value::DefinitionValue;
 pub(super) use value::written_number;
 
 use super::tree::ConfigTree;
-use muster_model::{CheckDefinition, ServiceDefinition, decode_text, json_fault};
-use std::borrow::Cow;
+use muster_model::{CheckDefinition, ServiceDefinition, json_fault, repair_json};
 
 /// Reads the body of a service's registration.
 ///
@@ -72,13 +71,7 @@ pub(super) fn check_from_file(block: &ConfigTree) -> Result<CheckDefinition, Def
 
 /// Invalid UTF-8 becomes U+FFFD, as in Go's decoder; Windows encodings are accepted. The parser limits nesting.
 pub fn parse(body: &[u8]) -> Result<DefinitionValue, DefinitionError> {
-    let text = match body {
-        [0xef, 0xbb, 0xbf, ..] | [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => Cow::Owned(
-            decode_text(body.to_vec())
-                .map_err(|error| DefinitionError::unreadable("", error.to_string()))?,
-        ),
-        body => muster_model::repair_json(body),
-    };
+    let text = repair_json(body);
     if text.trim().is_empty() {
         return Err(DefinitionError::unreadable("", "EOF"));
     }

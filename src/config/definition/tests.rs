@@ -955,6 +955,17 @@ fn two_checks_of_a_service_with_one_id_are_both_kept_unless_they_are_told_by_it(
     assert_eq!(ids(r#""TTL":"1s""#), ["x"]);
 }
 
+#[test]
+fn a_body_may_have_a_byte_order_mark() {
+    let plain = r#"{"Name":"web"}"#;
+    let marked = format!("\u{feff}{plain}");
+    let wide = Vec::from_iter(marked.encode_utf16().flat_map(u16::to_le_bytes));
+
+    for body in [marked.as_bytes(), &wide] {
+        assert_eq!(service_from_json(body), Ok(service(plain)));
+    }
+}
+
 proptest! {
     #[test]
     fn no_body_makes_reading_it_panic(body in proptest::collection::vec(any::<u8>(), 0..64)) {

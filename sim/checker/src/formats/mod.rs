@@ -15,6 +15,7 @@ pub(crate) use jepsen::unquoted;
 use crate::history::{Clock, History, Nanos};
 use crate::warning::Warnings;
 use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, Read, Write};
 use std::path::{Path, PathBuf};
@@ -118,17 +119,17 @@ fn begins_json_object(text: &str) -> bool {
     inside.is_some_and(|rest| rest.trim_start().starts_with('"'))
 }
 
-/// The text of a file, and its first line that is not UTF-8.
-fn decode(bytes: Vec<u8>) -> (String, Option<usize>) {
-    match String::from_utf8(bytes) {
-        Ok(text) => (text, None),
-        Err(error) => {
-            let valid = &error.as_bytes()[..error.utf8_error().valid_up_to()];
-            let line = 1 + valid.iter().filter(|byte| **byte == b'\n').count();
-            let text = String::from_utf8_lossy(error.as_bytes()).into_owned();
-            (text, Some(line))
-        }
-    }
+/// The text of a file, and its first line that has a replacement character, if any bytes were replaced.
+fn decode(bytes: &[u8]) -> (Cow<'_, str>, Option<usize>) {
+    let (text, _, is_malformed) = encoding_rs::UTF_8.decode(bytes);
+
+    let damaged_line = is_malformed.then(|| {
+        let intact = text
+            .chars()
+            .take_while(|c| *c != char::REPLACEMENT_CHARACTER);
+        1 + intact.filter(|c| *c == '\n').count()
+    });
+    (text, damaged_line)
 }
 
 impl Recording {
@@ -139,6 +140,7 @@ impl Recording {
 
     /// Like [`parse`](Self::parse), with an explicit meaning for a failed `:cas`.
     pub fn parse_as(text: &str, failed_cas: FailedCas) -> Result<Recording, LineError> {
+        // A caller's `read_to_string` keeps the byte-order mark.
         let text = text.trim_start_matches('\u{feff}');
         if text.contains('\r') && !text.contains('\n') {
             return Recording::parse_as(&text.replace('\r', "\n"), failed_cas);
@@ -215,13 +217,10 @@ impl Recording {
             [0x1f, 0x8b, ..] => {
                 return Err(refuse("is compressed; unpack it with gunzip".to_owned()));
             }
-            [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => {
-                return Err(refuse("is UTF-16; save it as UTF-8".to_owned()));
-            }
             _ => {}
         }
 
-        let (text, damaged_line) = decode(bytes);
+        let (text, damaged_line) = decode(&bytes);
         let mut recording =
             Recording::parse_as(&text, failed_cas).map_err(|e| refuse(e.to_string()))?;
         if let Some(line) = damaged_line {

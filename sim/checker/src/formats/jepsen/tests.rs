@@ -539,6 +539,15 @@ fn bytes_that_are_not_utf_8_get_a_warning() {
 }
 
 #[test]
+fn utf_16_with_a_mark_is_read() {
+    let text = "\u{feff}0 :invoke :read nil\n0 :ok :read nil\n";
+    let bytes = Vec::from_iter(text.encode_utf16().flat_map(u16::to_le_bytes));
+
+    let recording = Recording::read(&bytes[..], Path::new("wide"), FailedCas::Ignored).unwrap();
+    assert_eq!(recording.history.operations.len(), 1);
+}
+
+#[test]
 fn a_mistake_in_the_first_json_object_is_named() {
     for (text, expected) in [
         (
