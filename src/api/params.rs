@@ -1,6 +1,15 @@
 //! URL query strings, parsed like Go's `url.ParseQuery`.
 
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use std::borrow::Cow;
+
+/// What Go's `url.QueryEscape` percent-encodes. `form_urlencoded` would escape `~`, and leave `*`.
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'-')
+    .remove(b'.')
+    .remove(b'_')
+    .remove(b'~')
+    .remove(b' ');
 
 /// Names and values in the order given. A name without `=` has an empty value; pairs that are not validly escaped are
 /// left out.
@@ -77,17 +86,8 @@ fn unescape(text: &str) -> Option<Cow<'_, str>> {
 }
 
 fn escape(text: &str) -> String {
-    let mut out = String::new();
-    for byte in text.bytes() {
-        match byte {
-            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'_' | b'.' | b'~' => {
-                out.push(char::from(byte))
-            }
-            b' ' => out.push('+'),
-            byte => out.push_str(&format!("%{byte:02X}")),
-        }
-    }
-    out
+    let escaped = utf8_percent_encode(text, ESCAPED).to_string();
+    escaped.replace(' ', "+")
 }
 
 #[cfg(test)]
@@ -121,6 +121,14 @@ mod tests {
     #[test]
     fn a_pair_with_a_bad_escape_is_left_out() {
         assert_eq!(Params::parse("a=%zz&b=1&c=%4").encode(), "b=1");
+    }
+
+    #[test]
+    fn encoding_escapes_what_go_does() {
+        assert_eq!(
+            Params::parse("a=-_.~*%20%2B%25é").encode(),
+            "a=-_.~%2A+%2B%25%C3%A9"
+        );
     }
 
     #[test]

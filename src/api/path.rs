@@ -2,6 +2,7 @@
 //!
 //! Cleaning happens before unescaping, so a name that contains `//` is always reachable by escaping the slashes.
 
+use percent_encoding::percent_decode;
 use std::borrow::Cow;
 
 /// The clean form of a path: no empty, `.` or `..` segments, a final slash kept. `None` if it is clean already.
@@ -58,14 +59,8 @@ fn is_dirty(path: &[u8]) -> bool {
 
 /// Whether a path begins with `start` once it is unescaped.
 pub fn begins_with(path: &[u8], start: &[u8]) -> bool {
-    let mut rest = path;
-    start.iter().all(|want| {
-        let Some((byte, behind)) = unescape_first(rest) else {
-            return false;
-        };
-        rest = behind;
-        byte == *want
-    })
+    let mut unescaped = percent_decode(path);
+    start.iter().all(|wanted| unescaped.next() == Some(*wanted))
 }
 
 /// Undoes percent-escapes; `None` if one is not two hex digits.
@@ -73,25 +68,13 @@ pub fn unescape(text: &[u8]) -> Option<Cow<'_, [u8]>> {
     if !text.contains(&b'%') {
         return Some(Cow::Borrowed(text));
     }
-    let mut out = Vec::with_capacity(text.len());
-    let mut rest = text;
-    while !rest.is_empty() {
-        let (byte, behind) = unescape_first(rest)?;
-        out.push(byte);
-        rest = behind;
-    }
-    Some(Cow::Owned(out))
-}
 
-/// The first byte, and what follows it; `None` at the end and at an escape that is not two hex digits.
-fn unescape_first(text: &[u8]) -> Option<(u8, &[u8])> {
-    let (&byte, behind) = text.split_first()?;
-    if byte != b'%' {
-        return Some((byte, behind));
-    }
-    let (digits, behind) = behind.split_first_chunk::<2>()?;
-    let [high, low] = digits.map(|digit| char::from(digit).to_digit(16));
-    Some(((high? * 16 + low?) as u8, behind))
+    // The library passes a malformed escape on, and Go refuses it.
+    let mut escapes = text.split(|byte| *byte == b'%').skip(1);
+    let is_valid = escapes.all(|escape| {
+        matches!(escape, [high, low, ..] if high.is_ascii_hexdigit() && low.is_ascii_hexdigit())
+    });
+    is_valid.then(|| percent_decode(text).into())
 }
 
 /// Whether every character can be printed: no control characters, no whitespace but the space. Bytes that are not UTF-8

@@ -6,6 +6,8 @@
 //! It must never touch a body, so it follows each request to its end. hyper alone decides where that is. Where the two
 //! could disagree, as on a request with two lengths, the escaper leaves the rest of the connection as it is.
 
+use percent_encoding::percent_encode_byte;
+
 /// The start of a line that is kept. It fits `Content-Length` with any number.
 const MAX_LINE_BYTES: usize = 40;
 
@@ -80,7 +82,7 @@ impl TargetEscaper {
         while at < input.len() {
             if self.position == RequestPosition::Target && needs_escape(input[at]) {
                 escaped.extend_from_slice(&input[copied..at]);
-                escaped.extend_from_slice(format!("%{:02X}", input[at]).as_bytes());
+                escaped.extend_from_slice(percent_encode_byte(input[at]).as_bytes());
                 at += 1;
                 copied = at;
             } else {

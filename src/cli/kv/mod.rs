@@ -18,6 +18,7 @@ use super::client::{
 use super::files::{MAX_INPUT_BYTES, read_file};
 use base64::engine::general_purpose::STANDARD;
 use muster_api::from_base64;
+use percent_encoding::percent_encode_byte;
 use serde::{Deserialize, Serialize};
 
 pub(super) const COMMANDS: &[CliCommand] = &[
@@ -133,7 +134,10 @@ impl KvPair {
 /// Escapes a key for a URL path.
 fn path(key: &str) -> String {
     match super::raw_args::invalid_key(key) {
-        Some(bytes) => bytes.iter().map(|byte| format!("%{byte:02X}")).collect(),
+        Some(bytes) => bytes
+            .iter()
+            .map(|byte| percent_encode_byte(*byte))
+            .collect(),
         None => super::client::path(key),
     }
 }
