@@ -4,7 +4,7 @@
 use muster_config::ChangedKeys;
 use serde::{Deserialize, Serialize};
 
-/// The body of a request that wants a [`ReloadReport`]. Consul and older releases ignore it.
+/// The body of a request that wants a [`ReloadReport`]. Consul ignores it.
 pub const REPORT_REQUEST: &str = r#"{"Report":true}"#;
 
 /// Listed as changed when the content of a certificate or key file has changed.

@@ -23,7 +23,7 @@ use tokio::sync::Notify;
 
 /// A client agent's [`ClusterMemory`].
 const FILE: &str = "serf/cluster";
-/// Its [`HistoryMemory`]. It exists only after a recovery, and releases up to 0.4.0 ignore it.
+/// Its [`HistoryMemory`]. It exists only after a recovery.
 const HISTORY_FILE: &str = "serf/history";
 
 /// Addresses that are asked at once.

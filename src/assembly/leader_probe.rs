@@ -1,4 +1,4 @@
-//! Asks a server for its leader before `peers.json` is applied, with requests that older releases answer too.
+//! Asks a server for its leader before `peers.json` is applied.
 
 use futures_util::FutureExt;
 use muster_agent::wire::{self, AgentRequest, AgentResponse, Relay};

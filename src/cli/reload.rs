@@ -82,7 +82,7 @@ fn reload_locally(pid: u64, socket: Option<String>) -> CommandResult {
     }
 }
 
-/// Prints Consul's message and the changed keys. Consul and older releases send no report.
+/// Prints Consul's message and the changed keys. Consul sends no report.
 fn shown(body: &[u8]) -> Report {
     let report: ReloadReport = serde_json::from_slice(body).unwrap_or_default();
     let lists = [

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 /// The tag with the index of a cluster's last restore.
 pub const RESTORE_TAG: &str = "restore";
 
-/// The tag with the IDs of its recoveries. Releases up to 0.4.0 have only their number, in [`EPOCH_TAG`].
+/// The tag with the IDs of its recoveries. [`EPOCH_TAG`] has their number.
 const HISTORY_TAG: &str = "dc_history";
 
 /// The history that a server names.

@@ -14,7 +14,7 @@ use muster_runtime::{Disk, checked_file};
 use serde::{Deserialize, Serialize};
 use std::io;
 
-/// In the Raft directory. Releases up to 0.4.0 ignore both.
+/// In the Raft directory.
 const DIRECTORY: &str = "replaced";
 const MANIFEST: &str = "replaced/manifest";
 

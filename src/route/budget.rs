@@ -334,7 +334,7 @@ pub struct StateUsageJson {
     /// The budget and the lists, whose fields are at the top level of the JSON.
     #[serde(flatten)]
     pub usage: StateUsage,
-    /// Where the budget comes from. A leader of 0.4.0 does not say.
+    /// Where the budget comes from.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub budget_source: Option<String>,
 }

@@ -66,7 +66,7 @@ impl AgentTls {
             .await;
         let stream = secured.map_err(|error| handshake_text(&error))?;
         if stream.get_ref().1.alpn_protocol() != Some(ALPN) {
-            return Err("it issues no certificates: it needs release 0.3 or later, with auto_encrypt.allow_tls, auto_config.authorization or -secure".to_owned());
+            return Err("it issues no certificates: it needs auto_encrypt.allow_tls, auto_config.authorization or -secure".to_owned());
         }
         self.check_server(MaybeTls::Tls(Box::new(stream.into())))
     }

@@ -81,7 +81,7 @@ pub(super) fn refusal(error: ApiError) -> HttpReply {
     let status = StatusCode::from_u16(error.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     let mut reply = text(status, error.text.into_owned());
 
-    // Without the header a client would take this for an older agent, and read the message.
+    // Without the header a client would take this for Consul, and read the message.
     let name = error.kind.map_or("other", ErrorKind::name);
     reply
         .headers_mut()

@@ -86,7 +86,7 @@ pub(super) fn cluster_settings(
 }
 
 fn not_ready() -> EnrollmentError {
-    Unavailable("the cluster has no built-in CA yet: it needs a leader, and release 0.3 or later on every server".to_owned())
+    Unavailable("the cluster has no built-in CA yet: it needs a leader".to_owned())
 }
 
 impl<R: Runtime> IdentityKeeper<'_, R> {

@@ -290,7 +290,7 @@ pub enum Operation {
     Verify,
     /// Lists what takes up the state.
     StateUsage,
-    /// Says where the state's budget comes from. 0.4.0 refuses it.
+    /// Says where the state's budget comes from.
     BudgetSource,
 }
 

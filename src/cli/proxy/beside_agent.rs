@@ -21,7 +21,7 @@ const DISTANCES_WITHIN: Duration = Duration::from_millis(250);
 /// Timeout for the preferred instances, which come from the agent's cache.
 const PREFERENCE_WITHIN: Duration = Duration::from_secs(1);
 const REPORT_EVERY: Duration = Duration::from_millis(500);
-/// Delay after the agent rejects a report, because the token lacks write access or the agent is an older release.
+/// Delay after the agent rejects a report, because the token lacks write access.
 const REPORT_AGAIN: Duration = Duration::from_secs(60);
 /// Maximum instances in a report, to stay within the agent's body limit.
 const MAX_REPORTED: usize = 500;

@@ -3,7 +3,7 @@
 //! Unlike [`ConfigTree`] it preserves field order, because Go's decoder takes the last of two spellings of a field.
 
 use crate::tree::ConfigTree;
-use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
+use serde::de::{Deserialize, DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use serde::ser::{Serialize, SerializeMap, Serializer};
 use std::cell::Cell;
 use std::fmt;
@@ -170,6 +170,16 @@ impl Serialize for DefinitionValue {
                 map.end()
             }
         }
+    }
+}
+
+impl<'de> Deserialize<'de> for DefinitionValue {
+    fn deserialize<D: Deserializer<'de>>(json: D) -> Result<DefinitionValue, D::Error> {
+        let seed = AnyValue {
+            count: &Cell::new(0),
+            max: MAX_VALUES,
+        };
+        seed.deserialize(json)
     }
 }
 

@@ -42,7 +42,7 @@ enum Edits {
     Names(Vec<Edit<ServiceName>>),
     /// A token's permissions, which are always sent in full.
     Grant(Arc<Grant>),
-    // The others are for confirmed views, which older releases do not ask for.
+    // The others are for confirmed views.
     Nodes(Vec<Edit<Arc<Node>>>),
     Checks(Vec<Edit<Arc<Check>>>),
     Entries(Vec<Edit<Arc<Entry>>>),

@@ -7,8 +7,7 @@ use std::time::Duration;
 
 /// One second at 1 Mbit/s.
 const MIN_BYTES: usize = 128 << 10;
-/// The target duration of a full batch. A follower confirms a batch only when it has all of it, and an older release
-/// sends no keepalive meanwhile.
+/// The target duration of a full batch. A follower confirms a batch only when it has all of it.
 const TARGET: Duration = Duration::from_secs(2);
 /// The factor by which one fast RPC may grow the batch.
 const MAX_GROWTH: usize = 4;

@@ -6,11 +6,11 @@ use muster_runtime::{Disk, checked_file, is_media_error, replace_file};
 use serde::{Deserialize, Serialize};
 use std::io;
 
-/// In the Raft directory. It exists only while something is wrong, and releases up to 0.3.0 ignore it.
+/// In the Raft directory. It exists only while something is wrong.
 pub(super) const FILE: &str = "standing";
 const VERSION: u8 = 1;
 
-/// In the Raft directory. It exists only after a recovery, and releases up to 0.4.0 ignore it.
+/// In the Raft directory. It exists only after a recovery.
 const HISTORY_FILE: &str = "history";
 
 /// What a server knows to be wrong with itself. The default is a server in good standing.

@@ -1,7 +1,7 @@
 //! `limits.request_limits`: the rate limit on the reads and writes that a server accepts.
 //!
 //! Each server that a request passes charges it once. The cluster's own work is recognized by the kind of request, so
-//! it is exempt also when an agent of an older release sends it.
+//! no agent has to mark it as exempt.
 
 use super::rpc_rate::WARN_EVERY;
 use crate::wire::Refusal;

@@ -53,7 +53,7 @@ pub struct AgentVitals {
     /// Whether its self-test is still running.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_testing: bool,
-    /// Whether the test of its disk has timed out. It is not among `faults`, because 0.5.0 could not read those then.
+    /// Whether the test of its disk has timed out.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_disk_hung: bool,
     /// Whether the test of its agent token has timed out.
@@ -62,7 +62,7 @@ pub struct AgentVitals {
     /// What its self-test has found.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub faults: Vec<super::OwnFault>,
-    /// `None` from 0.4.0.
+    /// Its own instances, if the query asked for them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub instances: Option<super::OwnInstances>,
     /// Whether it has lately received gossip that it cannot decrypt.
