@@ -1,7 +1,10 @@
 //! Indents compact JSON by four spaces, as Go does.
 
+/// The output for more than this is measured first. A buffer that has to grow takes three times its size for a moment.
+const MAX_UNMEASURED_BYTES: usize = 1 << 20;
+
 /// It can be fed a document in parts, cut at any byte.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct PrettyPrinter {
     depth: usize,
     after: LastToken,
@@ -20,7 +23,12 @@ enum LastToken {
 impl PrettyPrinter {
     /// The last part ends with a newline.
     pub(super) fn print(&mut self, compact: &[u8], is_last: bool) -> Vec<u8> {
-        let mut out = Vec::with_capacity(compact.len() * 2);
+        let capacity = match compact.len() {
+            length @ ..=MAX_UNMEASURED_BYTES => length * 2,
+            _ => self.length_of(compact) + usize::from(is_last),
+        };
+
+        let mut out = Vec::with_capacity(capacity);
         for &byte in compact {
             self.after = self.step(byte, &mut out);
         }
@@ -29,6 +37,13 @@ impl PrettyPrinter {
             out.push(b'\n');
         }
         out
+    }
+
+    /// The length of the output for `compact`, without the final newline.
+    fn length_of(&self, compact: &[u8]) -> usize {
+        let mut printer = self.clone();
+        let pieces = compact.chunks(MAX_UNMEASURED_BYTES / 16);
+        pieces.map(|piece| printer.print(piece, false).len()).sum()
     }
 
     fn step(&mut self, byte: u8, out: &mut Vec<u8>) -> LastToken {
@@ -70,5 +85,18 @@ impl PrettyPrinter {
     fn break_line(&self, out: &mut Vec<u8>) {
         out.push(b'\n');
         out.resize(out.len() + 4 * self.depth, b' ');
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{MAX_UNMEASURED_BYTES, PrettyPrinter};
+
+    #[test]
+    fn a_large_document_gets_a_buffer_of_its_size() {
+        let compact = format!("[{}0]", r#"{"a":[1]},"#.repeat(MAX_UNMEASURED_BYTES / 9));
+        let pretty = PrettyPrinter::default().print(compact.as_bytes(), true);
+
+        assert_eq!(pretty.capacity(), pretty.len());
     }
 }
