@@ -3,7 +3,7 @@
 
 use super::cluster::Cluster;
 use super::{Agent, LONG, Site, eventually};
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::io::{Read, Write};
 use std::net::TcpListener;
 use std::sync::Arc;
@@ -302,4 +302,31 @@ fn heartbeats_that_say_the_same_are_not_in_the_log() {
     let written = agent.last_log_index() - before;
     assert!(written < 20, "{written} entries{}", agent.said());
     assert_eq!(index(&agent), seen, "{}", agent.said());
+}
+
+#[test]
+fn an_alias_check_that_a_registration_has_reset_gets_its_status_at_once() {
+    let site = Site::new("reset-alias");
+    let agent = site.agent(1, &["-server", "-bootstrap-expect=1"]).started();
+    agent.until("it leads", || agent.put("a", "1"));
+    agent.change(
+        "/v1/catalog/register",
+        r#"{"Node": "far", "Address": "far.invalid"}"#,
+    );
+
+    for grants_tag in ["up", ""] {
+        let check = json!({"CheckID": "c", "AliasNode": "far", "GrantsTag": grants_tag});
+        agent.change(
+            "/v1/agent/service/register",
+            &json!({"Name": "web", "Check": check}).to_string(),
+        );
+
+        let checks = || agent.json("/v1/agent/checks").unwrap_or_default();
+        eventually(
+            "it passes",
+            SEEN,
+            || checks()["c"]["Status"] == "passing",
+            || checks().to_string(),
+        );
+    }
 }

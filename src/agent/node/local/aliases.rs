@@ -31,8 +31,10 @@ const TOKEN_INTERVAL: Duration = Duration::from_millis(500);
 type Followers = BTreeSet<(CheckId, String)>;
 
 /// The followed nodes, by lower-case name and token.
-fn followed(view: &LocalView, own: &NodeName) -> BTreeMap<(String, Option<Secret>), Followers> {
-    let mut nodes: BTreeMap<(String, Option<Secret>), Followers> = BTreeMap::new();
+type FollowedNodes = BTreeMap<(String, Option<Secret>), Followers>;
+
+fn followed(view: &LocalView, own: &NodeName) -> FollowedNodes {
+    let mut nodes = FollowedNodes::new();
     for (id, check) in view.all_checks() {
         if let Some(AliasTarget::Elsewhere { node, service }) =
             alias_target(&check.definition.probe, own)
@@ -53,6 +55,13 @@ fn followed(view: &LocalView, own: &NodeName) -> BTreeMap<(String, Option<Secret
         }
     }
     nodes
+}
+
+/// Whether one of the checks has no result, as when a new registration has reset it. Its query would go on waiting for a
+/// change of the target.
+fn lacks_verdict(view: &LocalView, nodes: &FollowedNodes) -> bool {
+    let mut followers = nodes.values().flatten();
+    followers.any(|(id, _)| view.any_check(id).is_some_and(|it| it.output.is_empty()))
 }
 
 /// Whether an alias check or a service's token changed. It compares only the differing entries.
@@ -91,7 +100,9 @@ impl<R: Runtime> RegistrationDriver<R> {
                     self.local.0.aliases.notified().await;
                     let before = std::mem::replace(&mut view, self.local.view());
                     let own = &self.router.config().node_name;
-                    if may_follow_others(&before, &view, own) && followed(&view, own) != nodes {
+                    if may_follow_others(&before, &view, own)
+                        && (followed(&view, own) != nodes || lacks_verdict(&view, &nodes))
+                    {
                         return;
                     }
                 }
