@@ -322,7 +322,7 @@ impl ExpiryTimers {
         batch
     }
 
-    /// Returns a batch to the queue. Its timers are still due, but renewable again.
+    /// Returns a batch to the front of the queue. Its timers are still due, but renewable again.
     fn spare(&mut self, batch: Vec<Expiry>) {
         for Expiry {
             timer,
@@ -338,7 +338,7 @@ impl ExpiryTimers {
             if self.doomed.remove(&timer)
                 && let Some(span) = stands
             {
-                let due = self.clock.time();
+                let due = Duration::ZERO;
                 self.queue.insert((due, timer.clone()));
                 self.running.insert(
                     timer,

@@ -224,6 +224,19 @@ fn what_was_certainly_not_ended_can_be_renewed_and_else_ends_later() {
 }
 
 #[test]
+fn what_was_refused_ends_before_what_fell_due_after_it() {
+    muster_model::simulation::switches(|run| run.rare.insert("expiry-batch"));
+    let mut world = World::new();
+    world.set(session(1), millis(10_000));
+    world.set(session(2), millis(10_010));
+
+    assert_eq!(world.expire(millis(20_100)), [expiry(session(1), 1)]);
+    assert_eq!(world.pass(millis(50)), None);
+    world.input(ExpiryInput::Proposed(ProposalResult::Refused));
+    assert_eq!(world.expire(millis(100)), [expiry(session(1), 1)]);
+}
+
+#[test]
 fn without_a_proof_nothing_ends() {
     let mut world = World::new();
     world.set(session(1), millis(10_000));
