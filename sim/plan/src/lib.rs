@@ -21,6 +21,7 @@ mod rules;
 mod runbooks;
 mod schedule;
 mod settings;
+mod stuttering_disk;
 
 pub use fault_kind::FaultKind;
 pub use features::Feature;

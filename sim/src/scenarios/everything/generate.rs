@@ -18,6 +18,9 @@ use std::time::Duration;
 /// The servers of dc2 and dc3.
 const REMOTE: [HostId; 2] = [HostId(21), HostId(31)];
 const LONG_RUN: Duration = Duration::from_secs(240);
+/// After the longest recovery from a fault, and the longest backoff of anti-entropy.
+const RECOVERED_AFTER: Duration = Duration::from_secs(18);
+const DEPLOY: Duration = Duration::from_millis(2_500);
 const SECOND: Duration = Duration::from_secs(1);
 
 /// Faults are further apart than elsewhere: time limits apply only between them.
@@ -89,6 +92,29 @@ fn finish(plan: &mut Plan, overrides: &ScenarioOverrides) {
     } else {
         add_datacenters(plan);
     }
+    add_late_deploy(plan, [clients[0], plan.servers[0]]);
+}
+
+/// Changes the registrations of `agents` once they have recovered from the last fault. Only then must every change
+/// reach the catalog in time, and a storm seldom leaves such a pause.
+fn add_late_deploy(plan: &mut Plan, agents: [HostId; 2]) {
+    let has_acls = plan.has(Feature::Acls);
+    let begins = plan.storm + RECOVERED_AFTER;
+    let pacing = Pacing {
+        think: 20..100,
+        until: DEPLOY,
+    };
+
+    for agent in agents {
+        plan.generate_program(Job::Client, &pacing, |rng| {
+            RandomRequest(rng).local(has_acls)
+        });
+        for step in last_steps(plan) {
+            step.at += begins;
+            step.agent = agent;
+        }
+    }
+    plan.afterwards = plan.afterwards.max(RECOVERED_AFTER + DEPLOY + 2 * SECOND);
 }
 
 /// Lets the whole workload meet full disks, in some plans.
