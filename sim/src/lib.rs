@@ -82,3 +82,8 @@ pub use {
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/test/simulation-library.md")]
 struct LibraryManual;
+
+/// Uses the other items that the manual names.
+#[cfg(doctest)]
+#[doc = include_str!("library/manual_items.md")]
+struct ManualItems;
