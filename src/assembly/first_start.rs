@@ -15,7 +15,7 @@ use muster_config::{Config, IdentityMode, JoinEntry};
 use muster_gossip::UnsupportedMember;
 use muster_model::NodeName;
 use muster_model::VERSION;
-use muster_model::simulation::is_older_release;
+use muster_model::simulation::{if_planted, is_older_release};
 use muster_runtime::{Disk, Runtime, replace_file, timeout};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -40,7 +40,7 @@ type PoolContact = (SocketAddr, Option<NodeName>);
 #[derive(Debug)]
 pub(crate) struct FirstStart {
     is_first: bool,
-    /// Set until a member has shown that none is too old.
+    /// Set until the table of a pool has shown that no member is too old, or this agent has joined.
     must_ask: AtomicBool,
 }
 
@@ -71,7 +71,7 @@ impl FirstStart {
         self.is_first
     }
 
-    /// Asks the agents at `addrs`, unless a member has answered before.
+    /// Asks the agents at `addrs`, unless that is no longer needed.
     pub(crate) async fn check_join<R: Runtime>(
         &self,
         config: &Config,
@@ -86,13 +86,16 @@ impl FirstStart {
         Box::pin(self.ask(config, keys, contacts)).await
     }
 
-    /// Ends the checks, because this agent is a member now.
-    pub(crate) fn note_member(&self) {
+    /// Lets all further joins go ahead without asking.
+    pub(crate) fn stop_asking(&self) {
         self.must_ask.store(false, Ordering::Relaxed);
     }
 
     /// Records that this release has started. After a failure the next start asks again.
     pub(crate) async fn record(&self, disk: &impl Disk) {
+        // The file's sync would also make the keyring's directory durable.
+        if_planted!("unsynced-keyring" => return);
+
         if self.is_first
             && let Err(error) = replace_file(disk, RELEASE_FILE, VERSION.as_bytes()).await
         {
@@ -129,8 +132,8 @@ impl FirstStart {
                 if let Some(member) = pool.unsupported.into_iter().next() {
                     return Err(member);
                 }
-                self.note_member();
                 if pool.has_others {
+                    self.stop_asking();
                     break;
                 }
             }
@@ -153,7 +156,7 @@ fn stored_keys<R: Runtime>(config: &Config, disk: &R::Disk) -> Option<PoolEncryp
     (keys.keyring().is_some() || !enrolls).then_some(keys)
 }
 
-/// The join addresses, and then the remembered members. Lookups at a provider wait for the join, because they may be slow.
+/// The join addresses, and then the remembered members. A provider is asked only at the join, because it may be slow.
 async fn contacts<R: Runtime>(config: &Config, disk: &R::Disk) -> Vec<PoolContact> {
     let port = config.listen.serf_lan.port();
     let resolve = async |entry: &String| {

@@ -129,7 +129,7 @@ impl<R: Runtime> Agent<R> {
     async fn check_releases(&self, addrs: &[SocketAddr]) -> Result<(), JoinRefused> {
         let first_start = &self.0.first_start;
         if self.lan().member_list().count() > 1 {
-            first_start.note_member();
+            first_start.stop_asking();
         }
 
         let checked = first_start

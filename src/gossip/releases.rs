@@ -1,8 +1,8 @@
 //! Keeps releases before [`PREVIOUS_RELEASE`] out of the LAN pool, without evicting one that is in it.
 //!
 //! Such an agent cannot join through this one, nor this one through it. But the previous release admits it. So it is a
-//! member if a member of a supported release says so, and it stays one until it leaves or is reaped. The WAN pool admits
-//! every release, so that an older datacenter is seen and reported.
+//! member if a member of a supported release says so, and it stays one until it leaves or is reaped. The WAN pool
+//! admits every release, so that an older datacenter is seen and reported.
 
 use super::frame::{LastingCondition, MemberRow};
 use super::join_failure::SyncRefusal;

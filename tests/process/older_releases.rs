@@ -6,7 +6,11 @@ use super::cluster::Cluster;
 use super::load::Load;
 use super::mixed::{binary_in, check, old_binary, this_release};
 use super::{Agent, LONG, Site, eventually, text};
-use muster_model::FormatLevel;
+use muster_agent::gossip::{self, GossipPool, PoolEncryption, PoolSetup, RejoinAfterLeave};
+use muster_config::GossipTuning;
+use muster_gossip::Tags;
+use muster_model::{Datacenter, FormatLevel, NodeName};
+use muster_runtime::tokio::Tokio;
 use rustix::process::Signal;
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -59,6 +63,77 @@ impl Agent {
         self.signal(Signal::TERM);
         self.ended(LONG);
     }
+}
+
+/// A member `old` at `address` that only gossips, and says that it runs 0.5.0. It ends with the runtime.
+fn stand_in(address: &str) -> (GossipPool<Tokio>, tokio::runtime::Runtime) {
+    let tags = [("dc", "dc1"), ("role", "node"), ("build", "1.10.11:0.5.0")];
+    let addr = format!("{address}:8301").parse().unwrap();
+    let setup = PoolSetup {
+        name: NodeName::parse("old").unwrap(),
+        tags: Tags::parse(
+            tags.map(|(key, value)| (key.to_owned(), value.to_owned()))
+                .into(),
+        )
+        .unwrap(),
+        bind: addr,
+        advertise: addr,
+        datacenter: Datacenter::parse("dc1").ok(),
+        tuning: GossipTuning::lan(),
+        reconnect_timeout: LONG,
+        memory: None,
+        public: None,
+        rejoin_after_leave: RejoinAfterLeave::No,
+        encryption: PoolEncryption::off().into(),
+    };
+
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    (runtime.block_on(gossip::start(setup)).unwrap(), runtime)
+}
+
+#[test]
+fn only_the_first_start_is_refused() {
+    let site = Site::new("first-start");
+    let old = stand_in(&site.address(1));
+    let mut agent = site.agent(
+        2,
+        &[
+            "-server",
+            "-bootstrap",
+            &format!("-retry-join={}", site.address(1)),
+        ],
+    );
+    let data = site.folder.join("n2");
+
+    for _ in 0..2 {
+        agent.start();
+        assert_eq!(agent.ended(LONG), Some(1));
+    }
+    let named = format!(
+        "member 'old' at {}:8301 runs release 0.5.0",
+        site.address(1)
+    );
+    assert!(
+        agent.said().contains(&named) && agent.said().contains(STEP),
+        "{}",
+        agent.said()
+    );
+    assert!(files_in(&data).values().all(Vec::is_empty));
+
+    drop(old);
+    agent.start();
+    agent.until("it leads", || agent.put("a", "0"));
+    agent.until("it has recorded its start", || {
+        data.join("release").exists()
+    });
+    agent.kill();
+
+    let _old = stand_in(&site.address(1));
+    agent.flags.push(format!("-join={}", site.address(1)));
+    agent.start();
+    agent.await_log("gossip: member rejected");
+    agent.until("it leads again", || agent.put("a", "1"));
+    assert_eq!(agent.status_of("old"), None);
 }
 
 #[test]

@@ -109,6 +109,7 @@ impl Planted {
 mod tests {
     use super::{ALL, HARMLESS, Planted};
     use crate::rare::{BUGGIFY_POINTS, PLACES};
+    use muster_model::simulation::NEXT_LEVEL;
     use std::collections::BTreeSet;
     use std::path::Path;
 
@@ -157,7 +158,7 @@ mod tests {
                 .collect();
         assert_eq!(unlisted, BTreeSet::new());
         assert_eq!(
-            names(&[" bound", "is_at_bound", "takes_rare_turn"]),
+            &names(&[" bound", "is_at_bound", "takes_rare_turn"]) | &[NEXT_LEVEL].into(),
             BUGGIFY_POINTS.iter().map(|(name, _)| *name).collect()
         );
         assert_eq!(
