@@ -62,7 +62,7 @@ const UNPRODUCED_ERRORS: &[(&str, &[&str])] = &[
         "Deadlock", "InvalidData", "Other", "ResourceBusy", "WriteZero",
     ]),
     ("only the production `Runtime` or the command line meets it", &[
-        "AlreadyExists", "FileTooLarge", "Unsupported", "WouldBlock",
+        "AlreadyExists", "FileTooLarge", "WouldBlock",
     ]),
 ];
 

@@ -446,18 +446,21 @@ mod tests {
     fn all_read_what_the_oldest_reads_unless_it_has_left() {
         let server = |n, status, format| member(n, status, &[("format", format)]);
         let (new, old) = (
-            server(1, MemberStatus::Alive, "2"),
-            server(2, MemberStatus::Failed, "1"),
+            server(1, MemberStatus::Alive, "22"),
+            server(2, MemberStatus::Failed, "21"),
         );
-        assert_eq!(directory(&[]).format(), FormatLevel::FIRST);
-        assert_eq!(directory(&[new.clone(), old]).format(), FormatLevel::new(1));
+        assert_eq!(directory(&[]).format(), FormatLevel::PREVIOUS);
         assert_eq!(
-            directory(&[new.clone(), member(2, MemberStatus::Alive, &[])]).format(),
-            FormatLevel::FIRST
+            directory(&[new.clone(), old]).format(),
+            FormatLevel::new(21)
         );
         assert_eq!(
-            directory(&[new, server(2, MemberStatus::Left, "1")]).format(),
-            FormatLevel::new(2)
+            directory(&[new.clone(), server(2, MemberStatus::Failed, "4")]).format(),
+            FormatLevel::PREVIOUS
+        );
+        assert_eq!(
+            directory(&[new, server(2, MemberStatus::Left, "21")]).format(),
+            FormatLevel::new(22)
         );
     }
 

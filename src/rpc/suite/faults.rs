@@ -136,9 +136,7 @@ pub async fn a_hello_that_does_not_come_is_not_waited_for<R: Runtime>(host: IpAd
     let patient = pool.call(addr, ECHO, Bytes::new(), LONG * 9);
     assert_eq!(
         soon::<R, _>("an answer", patient).await,
-        Err(CallError::NotSent(Cause::Dial(
-            "deadline elapsed".to_owned()
-        )))
+        Err(CallError::NotSent(Cause::DialTimeout))
     );
     assert_eq!(counted::<R>(|| pool.tally().refused).await, 1);
 }
