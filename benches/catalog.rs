@@ -3,12 +3,13 @@
 //!
 //! The catalog has that many instances (default: a million) of 1,000 services, ten per node, with one check each.
 
+use muster_model::Touched;
 use muster_model::{CheckStatus, NodeId, NodeName, ServiceSpec, Timestamp, Topic};
 use muster_query::{Query, RowFilter, Rows};
 use muster_runtime::{Runtime, tokio::Tokio};
 use muster_state::checks::CheckSpec;
 use muster_state::nodes::NodeSpec;
-use muster_state::{CatalogCommand, Command, NodeUpdate, Stamped, State, Touched};
+use muster_state::{CatalogCommand, Command, NodeUpdate, Stamped, State};
 use muster_watch::Watches;
 use std::hint::black_box;
 

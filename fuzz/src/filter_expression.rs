@@ -1,7 +1,8 @@
 //! Fuzzes `filter=` expressions: parsed, printed and parsed again, compiled for every kind of row, and applied.
 
+use muster_filter::CheckRecord;
 use muster_filter::{Expression, FilterError, TextList};
-use muster_query::{CheckRecord, RowFilter, RowShape};
+use muster_query::{RowFilter, RowShape};
 
 const SUBJECTS: [RowShape; 5] = [
     RowShape::Nodes,

@@ -147,7 +147,7 @@ pub fn put(key: &[u8], params: &Params<'_>) -> Result<Put, ApiError> {
 }
 
 fn ttl(text: &str) -> Result<Duration, ApiError> {
-    let bounds = MIN_TTL..=super::session::MAX_TTL;
+    let bounds = MIN_TTL..=muster_config::MAX_SESSION_TTL;
     let broken = |why: &str| {
         let (least, max) = (
             duration::format(*bounds.start()),

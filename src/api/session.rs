@@ -2,7 +2,7 @@
 
 use super::ApiError;
 /// Maximum TTL of a session or key.
-pub use muster_config::MAX_SESSION_TTL as MAX_TTL;
+use muster_config::MAX_SESSION_TTL;
 use muster_config::definition::{
     self as bodies, DefinitionError, DefinitionValue, Dialect, Fields, ObjectShape, field,
 };
@@ -160,8 +160,8 @@ fn parse_ttl(text: String) -> Result<Option<SessionTtl>, ApiError> {
 /// The message that Consul's clients match on.
 pub fn check_ttl(ttl: Option<&SessionTtl>, least: Duration) -> Result<(), String> {
     match ttl.map(|ttl| ttl.length) {
-        Some(length) if !length.is_zero() && !(least..=MAX_TTL).contains(&length) => {
-            let (least, max) = (duration::format(least), duration::format(MAX_TTL));
+        Some(length) if !length.is_zero() && !(least..=MAX_SESSION_TTL).contains(&length) => {
+            let (least, max) = (duration::format(least), duration::format(MAX_SESSION_TTL));
             Err(format!(
                 "Invalid Session TTL '{}', must be between [{least}={max}]",
                 length.as_nanos()

@@ -2,10 +2,9 @@
 //!
 //! The host may be empty for this machine, or an IPv6 address with a zone. The port may be a name in `/etc/services`.
 
-pub use muster_runtime::os_text;
-
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
+use muster_runtime::os_text;
 use muster_runtime::{Runtime, sleep};
 use std::fmt;
 use std::io;

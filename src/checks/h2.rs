@@ -1,6 +1,6 @@
 //! The part of HTTP/2 that checks need: a PING (RFC 9113, section 6.7), or one gRPC call.
 
-use super::tls::{self, ApplicationProtocol, MaybeTls, TlsError};
+use super::tls::{self, ApplicationProtocol, TlsError};
 use super::{ProbeSetting, RunLimits, critical, passing};
 use bytes::Bytes;
 use h2::client::{Builder, Connection, SendRequest};
@@ -8,6 +8,7 @@ use h2::{Ping, PingPong};
 use muster_health::CheckResult;
 use muster_model::TlsProbe;
 use muster_runtime::{Runtime, timeout};
+use muster_tls::MaybeTls;
 use std::fmt;
 use std::future::Future;
 use std::pin::pin;
@@ -118,7 +119,7 @@ pub struct Http2Error<'a>(pub &'a h2::Error);
 impl fmt::Display for Http2Error<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0.get_io() {
-            Some(cause) => f.write_str(&super::dial::os_text(cause)),
+            Some(cause) => f.write_str(&muster_runtime::os_text(cause)),
             None => self.0.fmt(f),
         }
     }

@@ -81,7 +81,7 @@ fn not_started(args: &[String], cause: &io::Error) -> String {
         io::ErrorKind::NotFound if !program.contains('/') => {
             format!("exec: {program:?}: executable file not found in $PATH")
         }
-        _ => format!("fork/exec {program}: {}", super::dial::os_text(cause)),
+        _ => format!("fork/exec {program}: {}", muster_runtime::os_text(cause)),
     }
 }
 

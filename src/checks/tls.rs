@@ -3,9 +3,8 @@
 use super::dial::{self, DialError};
 use muster_model::{CertificateTrust, TlsProbe};
 use muster_runtime::Runtime;
-pub use muster_tls::MaybeTls;
 use muster_tls::{
-    AcceptAny, AgentTls, Authorities, CertificateNames, CheckCredentials, WallClock,
+    AcceptAny, AgentTls, Authorities, CertificateNames, CheckCredentials, MaybeTls, WallClock,
     crypto_provider, handshake_text,
 };
 use rustls::client::Resumption;

@@ -15,7 +15,7 @@ pub async fn run<R: Runtime>(addr: &str, bounds: RunLimits) -> CheckResult {
             .map_err(|cause| cause.to_string())?;
         ask::<R>(to[0])
             .await
-            .map_err(|cause| format!("read udp {}: {}", to[0], dial::os_text(&cause)))
+            .map_err(|cause| format!("read udp {}: {}", to[0], muster_runtime::os_text(&cause)))
     };
     match timeout::<R, _>(bounds.timeout, asking).await {
         Ok(Ok(())) | Err(_) => success(),

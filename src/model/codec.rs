@@ -133,13 +133,6 @@ fn encode_with<T: Serialize + ?Sized>(
     layout.has_omitted()
 }
 
-/// The format level of encoded data, by its version byte.
-pub fn level_of(bytes: &[u8]) -> FormatLevel {
-    bytes.first().map_or(FormatLevel::FIRST, |version| {
-        FormatLevel::of_version(*version)
-    })
-}
-
 /// Reads what [`encode_compact_into`] wrote, under the rules of [`decode`].
 pub fn decode_compact<T: DeserializeOwned>(
     what: &'static str,

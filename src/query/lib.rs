@@ -40,7 +40,6 @@ pub use blocking::{BlockingDecision, Wait, judge, patience};
 pub use choice::{HealthFilter, PreparedFilter, RowFilter, RowShape};
 pub use instance_list::{InstanceList, ListBuilder, ListStretch, RowPosition};
 pub use muster_api::read::{CacheControl, ReadMode, ReadOptions};
-pub use muster_filter::CheckRecord;
 pub use near::sort_by_distance;
 pub use node_scan::NodeScan;
 pub use pages::{ListCursor, PAGE_BYTES, PageRows, PartialList, PinnedSample};

@@ -47,7 +47,7 @@ pub use command::{
     CatalogCommand, Command, Condition, KvCommand, NodeUpdate, Reply, Stamped, StampedFields,
     WriteOrder, WriteOrderFields,
 };
-pub use muster_model::Touched;
+use muster_model::Touched;
 pub use queries::QueryCommand;
 pub use restore::RestoreCommand;
 pub use rows::{CatalogRows, NodeRows, StateRows, WithIndexes};

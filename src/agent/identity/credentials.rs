@@ -3,9 +3,9 @@
 use crate::wire::enrollment::{ClusterSettings, Enrollment, FoundingRecord};
 use muster_api::identity::roots_pem;
 use muster_config::{AclSettings, AgentTokenKind, Config, DefaultPolicy, IdentityMode};
+use muster_model::BuiltInCa;
 use muster_model::{GossipKey, PrivateScalar, Secret, TrustBundle, codec, sha256};
 use muster_runtime::{Disk, replace_file};
-use muster_state::identity::BuiltInCa;
 use muster_tls::LeafCertificate;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};

@@ -9,13 +9,13 @@ mod url;
 pub use expectation::Patterns;
 pub use response::{Body, ResponseError, ResponseHead, ResponseReader};
 
-use super::dial;
 use super::script::captured;
-use super::tls::{self, ApplicationProtocol, MaybeTls, TlsError};
+use super::tls::{self, ApplicationProtocol, TlsError};
 use super::{ProbeSetting, RunLimits, critical};
 use muster_health::CheckResult;
 use muster_model::{CheckStatus, HttpExpectation, HttpProbe, Redirects, quote};
 use muster_runtime::{OutputTail, Runtime, timeout};
+use muster_tls::MaybeTls;
 use request::{CheckRequest, CheckRequestError};
 use std::fmt;
 use std::io;
@@ -128,7 +128,9 @@ impl fmt::Display for HttpError {
             HttpError::Url(cause) => cause.fmt(f),
             HttpError::Request(cause) => cause.fmt(f),
             HttpError::Connect(cause) => cause.fmt(f),
-            HttpError::Stream(step, cause) => write!(f, "{step}: {}", dial::os_text(cause)),
+            HttpError::Stream(step, cause) => {
+                write!(f, "{step}: {}", muster_runtime::os_text(cause))
+            }
             HttpError::Response(cause) => cause.fmt(f),
             HttpError::TooManyRedirects => write!(f, "stopped after {MAX_REDIRECTS} redirects"),
         }
@@ -224,7 +226,7 @@ async fn exchange(
             Ok(_) => reader.take(&piece, &mut |bytes| answer.take_body(bytes)),
             Err(cause) if reader.head().is_none() => return Err(HttpError::Stream("read", cause)),
             Err(cause) => {
-                answer.broken = Some(dial::os_text(&cause));
+                answer.broken = Some(muster_runtime::os_text(&cause));
                 return Ok(None);
             }
         };

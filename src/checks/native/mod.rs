@@ -54,7 +54,7 @@ impl fmt::Display for NativeError {
         match self {
             NativeError::Dial(cause) => cause.fmt(f),
             NativeError::Tls(cause) => cause.fmt(f),
-            NativeError::Stream(cause) => f.write_str(&dial::os_text(cause)),
+            NativeError::Stream(cause) => f.write_str(&muster_runtime::os_text(cause)),
             NativeError::Ended => f.write_str("the server closed the connection"),
             NativeError::TooLong(max) => write!(f, "the answer is longer than {max} bytes"),
             NativeError::Unexpected(expected, came) => {

@@ -2,9 +2,10 @@
 
 use super::connection::{ServerConnection, quoted};
 use super::{NativeError, NativeRequest};
-use crate::tls::{self, ApplicationProtocol, MaybeTls};
+use crate::tls::{self, ApplicationProtocol};
 use crate::{ProbeSetting, dial};
 use muster_runtime::{Runtime, RuntimeRng, TcpStream};
+use muster_tls::MaybeTls;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha20Rng;
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, SHA256, digest};

@@ -3,12 +3,13 @@
 use super::connection::{ServerConnection, quoted};
 use super::scram::Scram;
 use super::{NativeError, NativeRequest};
-use crate::tls::{self, ApplicationProtocol, MaybeTls};
+use crate::tls::{self, ApplicationProtocol};
 use crate::{ProbeSetting, dial};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use md5::{Digest, Md5};
 use muster_runtime::{Runtime, TcpStream};
+use muster_tls::MaybeTls;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 const MAX_MESSAGE_BYTES: usize = 256 * 1024;

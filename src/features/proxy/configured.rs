@@ -1,12 +1,13 @@
 //! An agent's proxies: the configured ones, and the status that external ones report.
 
 use super::{InstanceSource, ProxyListener, ProxyPhase, ServiceProxy};
-use crate::rules::{ProxiedInstance, Upstream, upstreams, worst_status};
+use crate::rules::{ProxiedInstance, Upstream, upstreams};
 use muster_agent::cluster::requests::CallOrigin;
 use muster_agent::node::subscriptions::Subscriptions;
 use muster_api::proxy::ProxyStatus;
 use muster_config::ProxySettings;
 use muster_model::{CheckStatus, Index, Instant, quote};
+use muster_query::worst_status;
 use muster_query::{
     CacheControl, CallerPlace, Instance, Query, ReadMode, ReadOptions, RowFilter, Rows,
     sort_by_distance,

@@ -1,7 +1,5 @@
 //! The proxy's load balancing and PROXY protocol headers.
 
-pub use muster_query::worst_status;
-
 use muster_config::{ListenAddress, ProxyProtocol, ProxySettings};
 use muster_model::{CheckStatus, Weights};
 use std::collections::BTreeMap;

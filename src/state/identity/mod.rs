@@ -11,7 +11,7 @@ mod tests;
 
 pub(super) use agent_tokens::{apply, carry_over, token_changes_of};
 pub use command::{IdentityCommand, REVOKED_NODE};
-pub use muster_model::BuiltInCa;
+use muster_model::BuiltInCa;
 
 pub use join_tokens::matches_pattern;
 

@@ -2,9 +2,10 @@
 
 use super::lowercase;
 use crate::state_model::differing;
+use muster_model::BuiltInCa;
 use muster_model::{AclId, NodeRole, SecretDigest, Timestamp, short_id};
 use muster_state::identity::{
-    BuiltInCa, EnrolledNode, IdentityCommand, IdentityRow, IdentityTable, StoredJoinToken,
+    EnrolledNode, IdentityCommand, IdentityRow, IdentityTable, StoredJoinToken,
 };
 use std::collections::{BTreeMap, BTreeSet};
 

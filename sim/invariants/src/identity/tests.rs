@@ -1,13 +1,14 @@
 //! Each test shows the laws one command, and the state that another has produced.
 
 use super::{AGENT_TOKENS, BY_THE_MODEL, IdentityAudit};
+use muster_model::BuiltInCa;
 use muster_model::{
     AclId, CaRoot, Datacenter, FormatLevel, NodeName, NodeRole, PrivateScalar, Secret, Timestamp,
     TrustBundle,
 };
 use muster_state::acl::{AclCommand, TokenIds, TokenSpec};
 use muster_state::identity::{
-    BuiltInCa, EnrolledNode, IdentityCommand, IdentityRow, NodeToken, StoredJoinToken,
+    EnrolledNode, IdentityCommand, IdentityRow, NodeToken, StoredJoinToken,
 };
 use muster_state::{Command, Reply, RestoreCommand, Stamped, State};
 use std::sync::Arc;

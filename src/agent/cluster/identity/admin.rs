@@ -13,6 +13,7 @@ use muster_api::identity::{
 };
 use muster_config::{Config, IdentityMode};
 use muster_gossip::{Member, MemberStatus};
+use muster_model::BuiltInCa;
 use muster_model::{
     AclId, JoinToken, NodeId, NodeName, NodeRole, Requester, Timestamp, TrustBundle, sha256,
     short_id,
@@ -21,9 +22,7 @@ use muster_raft::Raft;
 use muster_route::admission::WriteSource;
 use muster_runtime::Runtime;
 use muster_state::Command;
-use muster_state::identity::{
-    BuiltInCa, IdentityCommand, IdentityTable, JoinTokenFields, StoredJoinToken,
-};
+use muster_state::identity::{IdentityCommand, IdentityTable, JoinTokenFields, StoredJoinToken};
 use muster_state::nodes::fold;
 use muster_tls::secret_bytes;
 use std::collections::BTreeMap;
