@@ -119,6 +119,7 @@ fn only_the_first_start_is_refused() {
         agent.said()
     );
     assert!(files_in(&data).values().all(Vec::is_empty));
+    assert!(!data.join("serf").exists());
 
     drop(old);
     agent.start();

@@ -63,15 +63,20 @@ struct MemberFileUpdate {
 }
 
 impl<D: Disk> MemberFileWriter<D> {
-    /// Reads the file. A missing one counts as empty.
+    /// Creates the file's directory, and reads the file.
     pub fn open(disk: D, name: String) -> io::Result<(MemberFileWriter<D>, MemberFile)> {
         if let Some((dir, _)) = name.rsplit_once('/') {
             disk.create_dir(dir)?;
         }
+        Self::read(disk, name)
+    }
+
+    /// Changes nothing on the disk. A missing file counts as empty.
+    fn read(disk: D, name: String) -> io::Result<(MemberFileWriter<D>, MemberFile)> {
         let memory = match disk.read(&name) {
             // Consul needs its file to start here again, and its members are not ours.
             Ok(bytes) if is_member_file(&bytes) && !name.ends_with(BESIDE_CONSUL) => {
-                return Self::open(disk, name + BESIDE_CONSUL);
+                return Self::read(disk, name + BESIDE_CONSUL);
             }
             Ok(bytes) => MemberFile::read(&bytes),
             Err(error) if error.kind() == io::ErrorKind::NotFound => MemberFile::default(),
@@ -221,7 +226,7 @@ impl WantedMembers {
 
 /// The members and their gossip addresses in the file `name`, or none if it cannot be read.
 pub fn remembered_members(disk: &impl Disk, name: &str) -> BTreeMap<NodeName, SocketAddr> {
-    match MemberFileWriter::open(disk.clone(), name.to_owned()) {
+    match MemberFileWriter::read(disk.clone(), name.to_owned()) {
         Ok((_, file)) => file.members,
         Err(_) => BTreeMap::new(),
     }
