@@ -57,8 +57,8 @@ fn followed(view: &LocalView, own: &NodeName) -> FollowedNodes {
     nodes
 }
 
-/// Whether one of the checks has no result, as when a new registration has reset it. Its query would go on waiting for a
-/// change of the target.
+/// Whether one of the checks has no result, as when a new registration has reset it. Its query would go on waiting for
+/// a change of the target.
 fn lacks_verdict(view: &LocalView, nodes: &FollowedNodes) -> bool {
     let mut followers = nodes.values().flatten();
     followers.any(|(id, _)| view.any_check(id).is_some_and(|it| it.output.is_empty()))
