@@ -171,7 +171,7 @@ impl Plan {
         plan.generate_lease_reads();
         plan.generate_lan_points();
         plan.generate_full_disk_at_install();
-        plan.generate_stuttering_disk(profile, overrides);
+        plan.generate_lagging_followers(profile, overrides);
         plan.generate_quiet_tail(overrides);
         plan.generate_world();
         plan

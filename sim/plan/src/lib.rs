@@ -11,6 +11,7 @@ pub mod fault_kind;
 pub mod features;
 mod file;
 mod generate;
+mod lagging_follower;
 pub mod outsiders;
 pub mod overrides;
 pub mod planted;
@@ -21,7 +22,6 @@ mod rules;
 mod runbooks;
 mod schedule;
 mod settings;
-mod stuttering_disk;
 
 pub use fault_kind::FaultKind;
 pub use features::Feature;
