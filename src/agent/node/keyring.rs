@@ -128,7 +128,7 @@ fn list(ring: &Keyring) -> String {
         .join("\n")
 }
 
-/// The request as text for [`parse`]. It contains the key in the clear.
+/// The request as text for [`parse`]. It contains the key in plaintext.
 pub fn in_words(request: &KeyringRequest) -> String {
     match request {
         KeyringRequest::List => "list".to_owned(),
