@@ -1,7 +1,6 @@
 //! The disk interface: files written in place, with explicit durability.
 
 use bytes::Bytes;
-use futures_util::{StreamExt, stream};
 use std::future::Future;
 use std::io;
 
@@ -29,10 +28,6 @@ pub trait Disk: Clone + Send + Sync + 'static {
     fn remove(&self, name: &str) -> io::Result<()>;
     /// Makes the entries of directory `dir` durable.
     fn sync_dir(&self, dir: &str) -> impl Future<Output = io::Result<()>> + Send;
-    /// The same as [`DiskFile::sync`] for each of `files`, which a disk may do at less cost.
-    fn sync_files(&self, files: Vec<Self::File>) -> impl Future<Output = io::Result<()>> + Send {
-        async move { sync_each(&files).await }
-    }
     /// Locks the directory until this value and its clones are dropped, or the process ends. Fails with `AddrInUse` if
     /// another process holds the lock.
     fn lock(&self) -> io::Result<()>;
@@ -48,13 +43,6 @@ pub trait Disk: Clone + Send + Sync + 'static {
     fn syncer(&self) -> impl FileSyncer<Self::File> {
         PlainSyncer
     }
-}
-
-/// Syncs concurrently, so that the device can merge the writes.
-pub(crate) async fn sync_each<F: DiskFile>(files: &[F]) -> io::Result<()> {
-    let syncs = Vec::from_iter(files.iter().map(F::sync));
-    let synced = stream::iter(syncs).buffered(files.len().max(1));
-    synced.collect::<Vec<_>>().await.into_iter().collect()
 }
 
 /// Syncs one file at a time, and may keep state between calls to be faster.

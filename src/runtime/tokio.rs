@@ -474,16 +474,6 @@ impl Disk for TokioDisk {
         Tokio::spawn_blocking(move || opened(|| File::open(&dir))?.sync_all()).await?
     }
 
-    async fn sync_files(&self, files: Vec<Arc<File>>) -> io::Result<()> {
-        if files.len() > 1 {
-            let files = files.clone();
-            if Tokio::spawn_blocking(move || system().sync_at_once(&files)).await? {
-                return Ok(());
-            }
-        }
-        crate::disk::sync_each(&files).await
-    }
-
     fn lock(&self) -> io::Result<()> {
         let file = OpenOptions::new()
             .write(true)

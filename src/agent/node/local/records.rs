@@ -2,6 +2,7 @@
 
 use super::NotStored;
 use super::consul_files::{is_consuls, take_up};
+use futures_util::{StreamExt, stream};
 use muster_config::ScriptChecks;
 use muster_model::CheckStatus;
 use muster_node::local::{FileChange, RecordFile, RecordFolder, StoredRecord};
@@ -207,9 +208,17 @@ async fn prepare<D: Disk>(disk: &D, changes: &[&FileChange]) -> io::Result<()> {
             file.write_at(0, bytes)?;
             files.push(file);
         }
-        disk.sync_files(files).await?;
+        sync_each(&files).await?;
     }
     Ok(())
+}
+
+/// Syncs concurrently, so that the device can merge the writes. One `syncfs` would also wait for the pages of other
+/// programs.
+async fn sync_each<F: DiskFile>(files: &[F]) -> io::Result<()> {
+    let syncs = Vec::from_iter(files.iter().map(F::sync));
+    let synced = stream::iter(syncs).buffered(files.len().max(1));
+    synced.collect::<Vec<_>>().await.into_iter().collect()
 }
 
 /// Makes prepared changes visible. Returns the directories that have changed, and are yet to be synced.

@@ -1,7 +1,6 @@
 //! Linux's own system calls, and its tables in `/proc` (proc(5)).
 
 mod memory;
-mod syncfs;
 
 use super::{PidEntry, System, read_clock};
 use muster_model::Instant;
@@ -26,7 +25,6 @@ use std::os::fd::{BorrowedFd, OwnedFd};
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::Duration;
 
 pub(super) struct Linux;
@@ -78,11 +76,6 @@ impl System for Linux {
         // The kernel keeps a page, or a larger folio, that the range covers only in part. So the range is the whole
         // file, in which pages that are being written stay anyway.
         let _ = fadvise(file, 0, None, Advice::DontNeed);
-    }
-
-    fn sync_at_once(&self, files: &[Arc<File>]) -> bool {
-        let meminfo = self.kernel_file(Path::new("/proc/meminfo"));
-        meminfo.is_some_and(|meminfo| syncfs::try_sync(files, &meminfo))
     }
 
     fn anonymous_file(&self, name: &str) -> io::Result<File> {

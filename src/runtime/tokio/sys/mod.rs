@@ -18,7 +18,6 @@ use std::io;
 use std::os::fd::{BorrowedFd, OwnedFd};
 use std::os::unix::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 /// The variant that this process runs on.
 #[inline]
@@ -99,10 +98,6 @@ pub trait System: Sync {
     fn allocate(&self, file: &File, size: u64) -> io::Result<()>;
     /// Drops a file from the page cache, if possible.
     fn evict(&self, file: &File);
-    /// Makes all `files` durable with one call, if that is cheap. After `false` each still needs a sync of its own.
-    fn sync_at_once(&self, _files: &[Arc<File>]) -> bool {
-        false
-    }
     /// An empty file without a path, which no other user can open. On Linux it stays in memory.
     fn anonymous_file(&self, name: &str) -> io::Result<File>;
 
