@@ -3,6 +3,7 @@
 use crate::cluster::archives::SavedSnapshot;
 use crate::node::local::NotStored;
 use crate::support::log_stream::LogLines;
+use crate::support::request_clock::RequestClock;
 use crate::wire::{FailoverResult, PoolKind, QueryAnswer, RequestError};
 use bytes::Bytes;
 use futures_util::Stream;
@@ -39,7 +40,9 @@ use std::sync::Arc;
 
 /// The running agent, as the HTTP server sees it. `dc` is the request's datacenter; `None` is the agent's own.
 ///
-/// When the client disconnects, the method's future is dropped.
+/// A method's future is dropped when the connection is lost, or at the request's deadline. That deadline spares reads,
+/// writes, renewals, changes of registrations, saves, gossip queries, verifications and the steps of a migration. Only
+/// the backend sees their progress, so it must end them when they stall.
 pub trait Backend: Clone + Send + Sync + 'static {
     /// The current ACL settings.
     fn acl(&self) -> Arc<AclSettings>;
@@ -221,12 +224,13 @@ pub trait Backend: Clone + Send + Sync + 'static {
         dc: Option<String>,
     ) -> impl Future<Output = Result<SavedSnapshot, RequestError>> + Send;
 
-    /// Replaces the cluster's state with the archive in `body`.
+    /// Replaces the cluster's state with the archive in `body`. It reports its progress to `clock`.
     fn restore_snapshot(
         &self,
         requester: &Requester,
         body: impl Stream<Item = Result<Bytes, String>> + Send,
         dc: Option<String>,
+        clock: &RequestClock,
     ) -> impl Future<Output = Result<(), RequestError>> + Send;
 
     /// The known datacenters, nearest first.
@@ -276,6 +280,9 @@ pub trait Backend: Clone + Send + Sync + 'static {
         &self,
         change: LocalChange,
     ) -> impl Future<Output = Result<Option<NotStored>, LocalError>> + Send;
+
+    /// If `change` is a removal, applies it to the registrations that wait for the disk and that `rights` allow.
+    fn withdraw_pending(&self, change: &LocalChange, rights: &Rights);
 
     /// Reloads the configuration. After an error, which names the problem, nothing has changed.
     fn reload(&self) -> impl Future<Output = Result<ChangedKeys, RequestError>> + Send;

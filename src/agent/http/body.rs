@@ -1,65 +1,180 @@
-//! Reads request bodies, up to a size limit.
+//! A request's body. The HTTP layer owns it, and lends it to the endpoint.
+//!
+//! So whatever the endpoint leaves unread is dealt with in one place: it is discarded before the response, or else the
+//! response says that the connection closes.
 
-use http_body_util::BodyExt;
+use crate::support::request_clock::RequestClock;
+use bytes::Bytes;
+use http_body_util::{Either, Full};
 use hyper::HeaderMap;
 use hyper::body::{Body, Incoming};
 use hyper::header::EXPECT;
 use muster_api::ApiError;
 use muster_api::limit::BodyLimit;
 use muster_runtime::{Runtime, timeout};
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+/// How much of an unwanted body is read to keep its connection.
+pub(super) const MAX_DISCARD: u64 = 4 * 1_024 * 1_024;
+
+/// After this the response is sent anyway.
+pub(super) const DISCARD_TIMEOUT: Duration = Duration::from_millis(500);
+
 /// The body of a request from a client, or of one that the web UI makes within the process.
-pub(super) type ApiBody = http_body_util::Either<Incoming, http_body_util::Full<bytes::Bytes>>;
-
-/// How much of an oversized body is drained, so that the client receives the error instead of a connection reset.
-const DISCARD: u64 = 4 * 1_024 * 1_024;
-
-/// After this the error is sent anyway.
-const DISCARD_TIMEOUT: Duration = Duration::from_millis(500);
-
-/// Reads a body within `limit` into its own allocation, so that a stored value does not pin the connection's buffer.
-pub(super) async fn collect<R: Runtime>(
-    mut body: ApiBody,
-    headers: &HeaderMap,
-    limit: BodyLimit,
-) -> Result<Vec<u8>, ApiError> {
-    let announced = body.size_hint().exact();
-    if let Some(length) = announced.filter(|length| *length > limit.bytes) {
-        // A client that sent `Expect` has not sent the body yet.
-        if !headers.contains_key(EXPECT) {
-            discard::<R>(&mut body, DISCARD).await;
-        }
-        return Err(limit.refusal(length));
-    }
-    let mut collected = Vec::with_capacity(announced.unwrap_or(0) as usize);
-    while let Some(frame) = body.frame().await {
-        let frame =
-            frame.map_err(|error| ApiError::bad_request(format!("Request body: {error}")))?;
-        let Some(chunk) = frame.data_ref() else {
-            continue;
-        };
-        let length = (collected.len() + chunk.len()) as u64;
-        if length > limit.bytes {
-            let rest = discard::<R>(&mut body, DISCARD).await;
-            return Err(limit.refusal(length + rest));
-        }
-        collected.extend_from_slice(chunk);
-    }
-    Ok(collected)
+pub(super) struct ApiBody {
+    source: Either<Incoming, Full<Bytes>>,
+    state: BodyState,
 }
 
-/// Drains up to `max` bytes until the timeout. Returns how many it read.
-async fn discard<R: Runtime>(body: &mut ApiBody, max: u64) -> u64 {
-    let mut count = 0;
-    let _over = timeout::<R, _>(DISCARD_TIMEOUT, async {
-        while count < max {
-            match body.frame().await {
-                Some(Ok(frame)) => count += frame.data_ref().map_or(0, |chunk| chunk.len() as u64),
-                Some(Err(_)) | None => break,
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum BodyState {
+    /// The client has sent `Expect`, and waits until the first read asks it for the body.
+    Withheld,
+    /// More is to come.
+    Open,
+    /// The same, and the last read has found nothing.
+    Awaited,
+    Complete,
+    /// Reading has failed or was given up, so the connection cannot take another request.
+    Lost,
+}
+
+/// Why the rest of a body cannot be read.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum BodyError {
+    #[error("{0}")]
+    Transfer(Box<dyn std::error::Error + Send + Sync>),
+    #[error("it has not arrived in time")]
+    Lost,
+}
+
+impl BodyState {
+    /// Whether the response waits for the rest of a body that nobody needs. At least `bytes_left` are to come.
+    fn is_worth_discarding(self, bytes_left: u64) -> bool {
+        match self {
+            BodyState::Open => bytes_left <= MAX_DISCARD,
+            // Its time is already up.
+            BodyState::Awaited => false,
+            BodyState::Withheld | BodyState::Complete | BodyState::Lost => false,
+        }
+    }
+}
+
+impl ApiBody {
+    pub(super) fn of_client(body: Incoming, headers: &HeaderMap) -> ApiBody {
+        let state = if body.is_end_stream() {
+            BodyState::Complete
+        } else if headers.contains_key(EXPECT) {
+            BodyState::Withheld
+        } else {
+            BodyState::Open
+        };
+
+        ApiBody {
+            source: Either::Left(body),
+            state,
+        }
+    }
+
+    pub(super) fn in_process(bytes: Bytes) -> ApiBody {
+        ApiBody {
+            source: Either::Right(Full::new(bytes)),
+            state: BodyState::Open,
+        }
+    }
+
+    /// Whether it was read to its end, so that the next bytes of the connection are a request.
+    pub(super) fn is_complete(&self) -> bool {
+        self.state == BodyState::Complete
+    }
+
+    /// Whether its reader was last waiting for the client.
+    pub(super) fn is_awaited(&self) -> bool {
+        self.state == BodyState::Awaited
+    }
+
+    /// The next bytes; `None` at the end.
+    pub(super) fn poll_chunk(
+        &mut self,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Bytes, BodyError>>> {
+        loop {
+            match self.state {
+                BodyState::Complete => return Poll::Ready(None),
+                BodyState::Lost => return Poll::Ready(Some(Err(BodyError::Lost))),
+                BodyState::Withheld | BodyState::Open | BodyState::Awaited => {}
+            }
+
+            self.state = BodyState::Awaited;
+            match ready!(Pin::new(&mut self.source).poll_frame(cx)) {
+                None => self.state = BodyState::Complete,
+                Some(Err(error)) => {
+                    self.state = BodyState::Lost;
+                    return Poll::Ready(Some(Err(BodyError::Transfer(error))));
+                }
+                Some(Ok(frame)) => {
+                    self.state = BodyState::Open;
+                    // Trailers are skipped.
+                    if let Ok(chunk) = frame.into_data() {
+                        return Poll::Ready(Some(Ok(chunk)));
+                    }
+                }
             }
         }
-    })
-    .await;
-    count
+    }
+
+    /// Reads it within `limit` into its own allocation, so that a stored value does not pin the connection's buffer.
+    pub(super) async fn collect<R: Runtime>(
+        &mut self,
+        limit: BodyLimit,
+        clock: &RequestClock,
+    ) -> Result<Vec<u8>, ApiError> {
+        let announced = self.source.size_hint().exact().unwrap_or(0);
+        if announced > limit.bytes {
+            return Err(limit.refusal(announced));
+        }
+
+        let mut collected = Vec::with_capacity(announced as usize);
+        while let Some(chunk) = poll_fn(|cx| self.poll_chunk(cx)).await {
+            let chunk =
+                chunk.map_err(|error| ApiError::bad_request(format!("Request body: {error}")))?;
+            clock.note_progress(R::now());
+
+            let length = (collected.len() + chunk.len()) as u64;
+            if length > limit.bytes {
+                // The error names the body's size.
+                let rest = Box::pin(self.discard_rest::<R>()).await;
+                return Err(limit.refusal(length + rest));
+            }
+            collected.extend_from_slice(&chunk);
+        }
+        Ok(collected)
+    }
+
+    /// Reads to the end if that takes little, and otherwise gives the body up. Returns how many bytes it has read.
+    pub(super) async fn discard_rest<R: Runtime>(&mut self) -> u64 {
+        let mut count = 0;
+
+        if self
+            .state
+            .is_worth_discarding(self.source.size_hint().lower())
+        {
+            let discarding = async {
+                while count <= MAX_DISCARD
+                    && let Some(Ok(chunk)) = poll_fn(|cx| self.poll_chunk(cx)).await
+                {
+                    count += chunk.len() as u64;
+                }
+            };
+            let _too_slow = timeout::<R, _>(DISCARD_TIMEOUT, discarding).await;
+        }
+
+        if !self.is_complete() {
+            self.state = BodyState::Lost;
+        }
+        count
+    }
 }

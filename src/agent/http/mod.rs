@@ -10,6 +10,7 @@ mod authorize;
 mod backend;
 mod body;
 mod browser;
+mod deadline;
 mod documents;
 mod endpoints;
 mod finish;
@@ -30,6 +31,7 @@ pub use crate::support::start_error::HeaderRefused;
 pub use crate::wire::{CacheStatus, PoolKind, QueryAnswer, QueryBackend, RequestError};
 pub use authorize::route_permissions;
 pub use backend::{AnswerSource, Backend, LeaveTrace};
+pub use deadline::ResponseDeadline;
 pub use muster_ui::UiSite;
 pub use settings::{HttpSettings, LiveHttpSettings};
 
@@ -55,7 +57,9 @@ use muster_runtime::{
     Runtime, TcpListener, TcpStream, UnixConnections, absorb_own_wakes, sleep, timeout,
 };
 use muster_tls::{AgentTls, MaybeTls, PeekedStream};
-use parking::{Driven, MAX_BUFFERED_IDLE, ParkingSlot, is_blocking, may_wait, park_idle, stand_in};
+use parking::{
+    Driven, IdleRule, MAX_BUFFERED_IDLE, ParkingSlot, is_blocking, may_wait, park_idle, stand_in,
+};
 use reply::HttpReply;
 use std::convert::Infallible;
 use std::io;
@@ -72,7 +76,7 @@ use turn_away::{ConnectionCounts, RejectReason, Rejector};
 const MAX_CONNECTIONS: usize = 20_000;
 /// The timeout for an idle connection, and for a client that does not read its response.
 const IDLE_LIMIT: Duration = Duration::from_secs(300);
-/// The timeout for receiving a request.
+/// The timeout for receiving a request's head.
 const ARRIVAL_LIMIT: Duration = Duration::from_secs(30);
 /// How often these timeouts are checked.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
@@ -198,7 +202,7 @@ impl<R: Runtime, B: Backend> Http<R, B> {
                 biased;
                 () = &mut finish => return,
                 () = &mut sweep => {
-                    self.shared.connections.sweep(R::now());
+                    self.sweep();
                     sweep = Box::pin(sleep::<R>(SWEEP_INTERVAL));
                 }
                 accepted = &mut accept => {
@@ -213,6 +217,14 @@ impl<R: Runtime, B: Backend> Http<R, B> {
                 }
             }
         }
+    }
+
+    fn sweep(&self) {
+        let now = R::now();
+        let late_after = self.shared.settings.deadline.late_after();
+
+        self.shared.connections.sweep(now);
+        self.shared.connections.wake_late_requests(now, late_after);
     }
 
     /// All current metrics of the agent that its filter allows.
@@ -277,13 +289,14 @@ impl<R: Runtime, B: Backend> Http<R, B> {
     }
 
     fn welcome(&self, stream: R::TcpStream, client: SocketAddr, tls: Option<&Arc<AgentTls>>) {
-        let has_room = R::open_files().has_room_for_client(stream.descriptor());
+        let address = client.ip().to_canonical();
+        let has_room = self.has_file_for(address, stream.descriptor());
         let per_client = self.shared.settings.live.load().max_connections_per_client;
-        let reason = match self.shared.connections.admit_up_to(
-            per_client,
-            client.ip().to_canonical(),
-            R::now(),
-        ) {
+        let reason = match self
+            .shared
+            .connections
+            .admit_up_to(per_client, address, R::now())
+        {
             Admission::Admitted(admitted) if has_room => {
                 match tls {
                     None => drop(R::spawn(contain(self.clone().converse(
@@ -314,16 +327,20 @@ impl<R: Runtime, B: Backend> Http<R, B> {
         }
     }
 
+    /// Whether a new connection may keep its `descriptor`, if need be in exchange for an abandoned one.
+    fn has_file_for(&self, client: IpAddr, descriptor: usize) -> bool {
+        R::open_files().has_room_for_client(descriptor) || self.shared.connections.evict_for(client)
+    }
+
     /// File permissions control who may connect, and those clients are indistinguishable. So there is no per-client
     /// limit, and they are counted apart from the loopback address that they otherwise appear as.
     fn welcome_unix(&self, stream: R::UnixStream, descriptor: usize) {
         let stream = ClientStream::<R>::Unix(stream);
-        match self
-            .shared
-            .connections
-            .admit(Ipv4Addr::UNSPECIFIED.into(), R::now())
-        {
-            Admission::Admitted(admitted) if R::open_files().has_room_for_client(descriptor) => {
+        let address = Ipv4Addr::UNSPECIFIED.into();
+        let has_room = self.has_file_for(address, descriptor);
+
+        match self.shared.connections.admit(address, R::now()) {
+            Admission::Admitted(admitted) if has_room => {
                 drop(R::spawn(contain(self.clone().converse(
                     stream,
                     (Ipv4Addr::LOCALHOST, 0).into(),
@@ -391,22 +408,19 @@ impl<R: Runtime, B: Backend> Http<R, B> {
         let (shared, activity) = (&self.shared, &admitted.activity);
         activity.set_peer_port(client.port());
         let place = ParkingSlot::new();
-        let mut stream = WatchedStream::<R>::new(
-            stream,
-            admitted.activity.clone(),
-            shared.long_writes.clone(),
-        );
-        let parks_idle = shared.connections.count() > MAX_BUFFERED_IDLE;
+        let mut stream = WatchedStream::<R>::new(stream, &admitted, shared.long_writes.clone());
+        let is_crowded = shared.connections.count() > MAX_BUFFERED_IDLE;
 
         loop {
+            let idle_rule = IdleRule::new(is_crowded);
             let service = service_fn(|request: Request<Incoming>| {
                 // Outside the future, which hyper need not poll at once: the connection is no longer idle.
                 let brought = place.brought();
-                let parks_after = parks_idle && request.body().is_end_stream();
+                let has_body = !request.body().is_end_stream();
+                let parking = idle_rule.after_request(request.body().size_hint().exact());
                 let place = &place;
                 // A blocking query that cannot be parked ends at the client's EOF.
-                activity
-                    .set_owes_response(request.body().is_end_stream() || !is_blocking(&request));
+                activity.set_owes_response(!has_body || !is_blocking(&request));
 
                 async move {
                     let reply = match brought {
@@ -415,9 +429,7 @@ impl<R: Runtime, B: Backend> Http<R, B> {
                             answer_at::<R, B>(place, shared, activity, client.ip(), request).await
                         }
                     };
-                    if parks_after {
-                        place.finish(&reply);
-                    }
+                    place.finish::<R>(&reply, has_body, parking);
                     Ok::<_, Infallible>(reply.map(|body| body.settling_debt(activity)))
                 }
             });
@@ -426,7 +438,7 @@ impl<R: Runtime, B: Backend> Http<R, B> {
                 Box::pin(shared.wire.serve_connection(TokioIo::new(stream), service));
             let turn = tokio::select! {
                 biased;
-                turn = place.drive(&mut connection, activity) => turn,
+                turn = place.drive::<R, _>(&mut connection, activity) => turn,
                 () = activity.ordered(ConnectionSignal::Finish) => {
                     connection.as_mut().graceful_shutdown();
                     Driven::Ended(until_cut(&mut connection, activity).await)
@@ -435,6 +447,10 @@ impl<R: Runtime, B: Backend> Http<R, B> {
             let waiting = match turn {
                 Driven::Waits(waiting) => Some(waiting),
                 Driven::Idle => None,
+                Driven::Ended(Ok(())) if place.is_closing() => {
+                    stream = Pin::into_inner(connection).into_parts().io.into_inner();
+                    return linger(&mut stream, activity).await;
+                }
                 Driven::Ended(Ok(())) => return,
                 Driven::Ended(Err(error)) => {
                     return tracing::debug!(%client, %error, "http: connection ended");
@@ -484,6 +500,15 @@ async fn answer_at<'a, R: Runtime, B: Backend>(
         return place.answer(stand_in, answer(request)).await;
     }
     answer(request).await
+}
+
+/// Lets a client finish sending a body that nobody reads, unless the server closes its connections.
+async fn linger<R: Runtime>(stream: &mut WatchedStream<'_, R>, activity: &ConnectionActivity) {
+    tokio::select! {
+        biased;
+        () = activity.ordered(ConnectionSignal::Finish) => {}
+        () = Box::pin(stream.linger()) => {}
+    }
 }
 
 /// Drives `connection` until its in-flight request is done or it is cut off.

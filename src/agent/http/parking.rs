@@ -18,20 +18,23 @@
 //! sending would lose bytes, so it is not dropped. Pipelined requests that hyper has already read are put back into the
 //! stream.
 //!
-//! A server with many connections also parks them between requests. That too is safe only after a request without a
-//! body: hyper may still be discarding an unread body, and a new connection would take the rest of it for a request.
+//! A server with many connections also parks them between requests, and any server does so after a large body, which has
+//! grown hyper's read buffer. That is safe because a response leaves its connection open only if the request's body was
+//! read to its end: a new connection would take the rest of it for a request.
 
 use super::answer::AnswerBody;
-use super::reply::HttpReply;
+use super::reply::{self, HttpReply};
 use super::stream::{InputEnd, WatchedStream};
 use crate::support::connections::{ConnectionActivity, ConnectionPhase, ConnectionSignal};
 use bytes::Bytes;
 use hyper::body::{Body, Incoming};
 use hyper::header::CONNECTION;
 use hyper::{Method, Request, Version};
+use muster_model::Instant;
 use muster_runtime::Runtime;
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
@@ -39,6 +42,12 @@ use std::time::Duration;
 /// Connections that are opened while this many exist are parked between requests. The others keep their buffers, which
 /// saves them two allocations a request.
 pub(super) const MAX_BUFFERED_IDLE: usize = 256;
+
+/// hyper's read buffer begins with this size, and a larger body grows it.
+const INITIAL_BUFFER: u64 = 8 << 10;
+
+/// After a body a connection is parked only this much later, so that a busy writer keeps its buffer.
+const WRITER_PAUSE: Duration = Duration::from_millis(20);
 
 /// A client that has closed its sending side looks like one that has gone. And a blocking query whose result is on its
 /// way from a server looks like one that waits. So an EOF ends a query only once that is this old.
@@ -56,8 +65,52 @@ enum SlotState<'a> {
     Waiting(ParkedRequest<'a>),
     /// The response of a parked request. The next request to arrive is its replayed head.
     Answered(HttpReply),
-    /// hyper has the whole response to its last request. Once that is sent, the connection can be parked.
-    Finished,
+    /// hyper has the whole response to its last request. Once that is sent, the connection can be parked, but not
+    /// before this time.
+    Finished(Option<Instant>),
+    /// The last response closes the connection, while its client may still be sending.
+    Closing,
+}
+
+/// What decides whether a connection is parked between requests.
+pub(super) struct IdleRule {
+    is_crowded: bool,
+    /// Whether hyper's present connection has read a large body.
+    has_grown_buffer: AtomicBool,
+}
+
+/// When a connection is parked after a response.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum IdleParking {
+    Never,
+    AtOnce,
+    AfterPause,
+}
+
+impl IdleRule {
+    /// For a new connection of hyper's. `is_crowded` refers to [`MAX_BUFFERED_IDLE`].
+    pub(super) fn new(is_crowded: bool) -> IdleRule {
+        IdleRule {
+            is_crowded,
+            has_grown_buffer: AtomicBool::new(false),
+        }
+    }
+
+    /// Decides for the next request. `body_bytes` is `None` for a chunked body.
+    pub(super) fn after_request(&self, body_bytes: Option<u64>) -> IdleParking {
+        if body_bytes.is_none_or(|bytes| bytes > INITIAL_BUFFER) {
+            self.has_grown_buffer.store(true, Ordering::Relaxed);
+        }
+
+        if self.has_grown_buffer.load(Ordering::Relaxed) {
+            return IdleParking::AfterPause;
+        }
+        match (self.is_crowded, body_bytes) {
+            (false, _) => IdleParking::Never,
+            (true, Some(0)) => IdleParking::AtOnce,
+            (true, _) => IdleParking::AfterPause,
+        }
+    }
 }
 
 pub(super) struct ParkedRequest<'a> {
@@ -116,11 +169,32 @@ impl<'a> ParkingSlot<'a> {
         *self.held() = SlotState::Answered(reply);
     }
 
-    /// Lets the connection be parked after `reply`, which answers a request without a body.
-    pub(super) fn finish(&self, reply: &HttpReply) {
-        if matches!(reply.body(), AnswerBody::Whole(_)) {
-            *self.held() = SlotState::Finished;
+    /// Notes what becomes of the connection after `reply`.
+    pub(super) fn finish<R: Runtime>(
+        &self,
+        reply: &HttpReply,
+        had_body: bool,
+        parking: IdleParking,
+    ) {
+        if had_body && reply::closes_connection(reply) {
+            *self.held() = SlotState::Closing;
+            return;
         }
+        if !matches!(reply.body(), AnswerBody::Whole(_)) {
+            return;
+        }
+
+        let not_before = match parking {
+            IdleParking::Never => return,
+            IdleParking::AtOnce => None,
+            IdleParking::AfterPause => Some(R::now() + WRITER_PAUSE),
+        };
+        *self.held() = SlotState::Finished(not_before);
+    }
+
+    /// Whether the last request's body may still be arriving.
+    pub(super) fn is_closing(&self) -> bool {
+        matches!(*self.held(), SlotState::Closing)
     }
 
     /// Empties the slot for a new request, and returns the stored response.
@@ -130,7 +204,7 @@ impl<'a> ParkingSlot<'a> {
             SlotState::Answered(reply) => Some(reply),
             // Left over from a request that hyper abandoned. Otherwise no new request could precede its response.
             SlotState::Waiting(_) => None,
-            SlotState::Finished | SlotState::Nothing => None,
+            SlotState::Finished(_) | SlotState::Closing | SlotState::Nothing => None,
         }
     }
 
@@ -159,7 +233,7 @@ impl<'a> ParkingSlot<'a> {
     }
 
     /// Drives `connection` until it ends or can be parked.
-    pub(super) async fn drive<C>(
+    pub(super) async fn drive<R: Runtime, C>(
         &self,
         connection: &mut C,
         activity: &ConnectionActivity,
@@ -167,21 +241,44 @@ impl<'a> ParkingSlot<'a> {
     where
         C: Future<Output = hyper::Result<()>> + Unpin,
     {
+        let mut timer = None;
+
         poll_fn(|cx| match Pin::new(&mut *connection).poll(cx) {
             Poll::Ready(ended) => Poll::Ready(Driven::Ended(ended)),
             // hyper must first finish sending an earlier response.
             Poll::Pending if activity.is_sending() => Poll::Pending,
-            Poll::Pending => self.take_parkable().map_or(Poll::Pending, Poll::Ready),
+            Poll::Pending => {
+                ready!(self.poll_pause::<R>(cx, &mut timer));
+                self.take_parkable().map_or(Poll::Pending, Poll::Ready)
+            }
         })
         .await
+    }
+
+    /// Waits out the pause of a finished connection. A busy writer shares one `timer` among the requests of a pause.
+    fn poll_pause<R: Runtime>(
+        &self,
+        cx: &mut Context<'_>,
+        timer: &mut Option<Pin<Box<R::Sleep>>>,
+    ) -> Poll<()> {
+        let SlotState::Finished(Some(end)) = *self.held() else {
+            return Poll::Ready(());
+        };
+
+        while R::now() < end {
+            let sleep = timer.get_or_insert_with(|| Box::pin(R::sleep_until(end)));
+            ready!(sleep.as_mut().poll(cx));
+            *timer = None;
+        }
+        Poll::Ready(())
     }
 
     fn take_parkable(&self) -> Option<Driven<'a>> {
         let mut held = self.held();
         match std::mem::replace(&mut *held, SlotState::Nothing) {
             SlotState::Waiting(waiting) => Some(Driven::Waits(waiting)),
-            SlotState::Finished => Some(Driven::Idle),
-            other @ (SlotState::Answered(_) | SlotState::Nothing) => {
+            SlotState::Finished(_) => Some(Driven::Idle),
+            other @ (SlotState::Answered(_) | SlotState::Closing | SlotState::Nothing) => {
                 // A stored response is for the service, which hyper has not called yet.
                 *held = other;
                 None
@@ -195,7 +292,7 @@ impl ParkedRequest<'_> {
     /// or the connection is to be closed.
     pub(super) async fn answer<R: Runtime>(
         mut self,
-        stream: &mut WatchedStream<R>,
+        stream: &mut WatchedStream<'_, R>,
         activity: &ConnectionActivity,
     ) -> Option<HttpReply> {
         activity.enter(ConnectionPhase::Parked, R::now());
@@ -220,7 +317,7 @@ impl ParkedRequest<'_> {
 
 /// Parks an idle connection until a request begins or the server closes it. Returns false if the client disconnects.
 pub(super) async fn park_idle<R: Runtime>(
-    stream: &mut WatchedStream<R>,
+    stream: &mut WatchedStream<'_, R>,
     activity: &ConnectionActivity,
 ) -> bool {
     activity.enter(ConnectionPhase::ParkedIdle, R::now());
@@ -237,7 +334,7 @@ pub(super) async fn park_idle<R: Runtime>(
 
 #[cfg(test)]
 mod tests {
-    use super::{Driven, ParkedRequest, ParkingSlot};
+    use super::{Driven, IdleParking, IdleRule, ParkedRequest, ParkingSlot};
     use crate::http::stream::WatchedStream;
     use crate::http::{plaintext, reply};
     use crate::support::connections::{
@@ -256,6 +353,25 @@ mod tests {
     use std::time::Duration;
 
     #[test]
+    fn a_crowd_is_parked_and_its_writers_only_after_a_pause() {
+        let rule = IdleRule::new(true);
+
+        assert_eq!(rule.after_request(Some(10)), IdleParking::AfterPause);
+        assert_eq!(rule.after_request(Some(0)), IdleParking::AtOnce);
+    }
+
+    #[test]
+    fn a_grown_buffer_is_dropped_without_a_crowd_whatever_request_follows() {
+        for large in [Some(400_000), None] {
+            let rule = IdleRule::new(false);
+            assert_eq!(rule.after_request(Some(10)), IdleParking::Never);
+
+            assert_eq!(rule.after_request(large), IdleParking::AfterPause);
+            assert_eq!(rule.after_request(Some(0)), IdleParking::AfterPause);
+        }
+    }
+
+    #[test]
     fn a_connection_that_has_something_to_send_is_not_taken_apart_before_it_was_sent() {
         let (place, activity) = (ParkingSlot::new(), ConnectionActivity::new(Instant::ZERO));
         let mut cx = Context::from_waker(Waker::noop());
@@ -266,7 +382,7 @@ mod tests {
         let mut connection = pin!(service);
         activity.sends(WriteProgress::Begun);
         {
-            let mut driven = pin!(place.drive(&mut connection, &activity));
+            let mut driven = pin!(place.drive::<Tokio, _>(&mut connection, &activity));
             assert!(driven.as_mut().poll(&mut cx).is_pending());
             activity.sends(WriteProgress::Done);
             assert!(matches!(
@@ -274,7 +390,7 @@ mod tests {
                 Poll::Ready(Driven::Waits(_))
             ));
         }
-        let mut driven = pin!(place.drive(&mut connection, &activity));
+        let mut driven = pin!(place.drive::<Tokio, _>(&mut connection, &activity));
         assert!(
             driven.as_mut().poll(&mut cx).is_pending(),
             "it was taken once"
@@ -293,7 +409,7 @@ mod tests {
             pending().await
         };
         let mut connection = pin!(service);
-        let mut driven = pin!(place.drive(&mut connection, &activity));
+        let mut driven = pin!(place.drive::<Tokio, _>(&mut connection, &activity));
         assert!(driven.as_mut().poll(&mut cx).is_pending());
         assert!(place.brought().is_none());
     }
@@ -318,7 +434,7 @@ mod tests {
             };
             let mut stream = WatchedStream::<Tokio>::new(
                 plaintext::<Tokio>(stream),
-                admitted.activity.clone(),
+                &admitted,
                 tokio::sync::Semaphore::new(1).into(),
             );
             let waiting = ParkedRequest {

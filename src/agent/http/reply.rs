@@ -118,6 +118,12 @@ pub(super) fn after_panic(panic: RequestPanic) -> HttpReply {
     reply
 }
 
+/// Whether `reply` tells its client that the connection takes no further request.
+pub(super) fn closes_connection(reply: &HttpReply) -> bool {
+    let connection = reply.headers().get(CONNECTION);
+    connection.is_some_and(|value| value == "close")
+}
+
 /// The value of `X-Consul-Effective-Consistency`.
 pub(super) fn word_of(mode: ReadMode) -> &'static str {
     match mode {

@@ -6,14 +6,14 @@ use super::audit::{AuditClass, RequestTrail, WebActor, log_request};
 use super::authorize::{Guard, authorize, header_token, token};
 use super::body::ApiBody;
 use super::endpoints::{self, RequestContext};
-use super::parking::may_wait;
+use super::parking::is_blocking;
 use super::reply::{self, HttpReply};
 use super::routes::{
     Catalog, Endpoint, EndpointRoute, HealthRoute, ROUTES, RoutePattern, Verb, find,
 };
 use super::{SharedHttp, browser, finish, web};
 use crate::support::connections::{ConnectionActivity, ConnectionPhase, ConnectionSignal};
-use hyper::body::{Body, Incoming};
+use hyper::body::Incoming;
 use hyper::header::{ALLOW, CONNECTION, HeaderValue, LOCATION};
 use hyper::http::request::Parts;
 use hyper::{Method, Request, StatusCode, Uri, Version};
@@ -25,9 +25,10 @@ use muster_model::{Requester, Secret};
 use muster_runtime::Runtime;
 use std::borrow::Cow;
 use std::net::{IpAddr, SocketAddr};
+use std::pin::pin;
 use std::sync::Arc;
 
-/// Answers one HTTP request of `client`.
+/// Answers one HTTP request of `client`. Either its body is read to the end, or the response closes the connection.
 pub async fn answer<R: Runtime, B: Backend>(
     shared: &Arc<SharedHttp<B>>,
     activity: &Arc<ConnectionActivity>,
@@ -35,17 +36,23 @@ pub async fn answer<R: Runtime, B: Backend>(
     request: Request<Incoming>,
 ) -> HttpReply {
     let began = R::now();
-    if request.body().is_end_stream() {
-        activity.enter(ConnectionPhase::Answering, began);
-    }
-    let waits = may_wait(&request);
+    let waits = is_blocking(&request);
     let (head, body) = request.into_parts();
     let head = if waits { of_its_own(head) } else { head };
-    let body = ApiBody::Left(body);
+    let mut body = ApiBody::of_client(body, &head.headers);
+
+    activity.enter(ConnectionPhase::Answering, began);
+    if !waits {
+        activity.clock.start(began);
+    } else if !body.is_complete() {
+        // A blocking query has no deadline, so its endpoint must not wait for a body.
+        Box::pin(body.discard_rest::<R>()).await;
+    }
+
     let peer = SocketAddr::new(client, activity.peer_port());
     let mut reply = match way(shared, &head.method, &head.uri) {
         _ if let Some(ui) = shared.web.as_ref().filter(|ui| ui.serves(&head)) => {
-            let page = web::answer::<R, B>(ui, shared, activity, client, &head, body);
+            let page = web::answer::<R, B>(ui, shared, activity, client, &head, &mut body);
             let reply = Box::pin(page).await;
             // A form's writes have records of their own, with the token.
             let is_read = shared.settings.audit_scope.includes_reads
@@ -57,7 +64,8 @@ pub async fn answer<R: Runtime, B: Backend>(
             }
         }
         PathTarget::To { route, path } => {
-            let reply = serve::<R, B>(shared, activity, client, route, &path, &head, body).await;
+            let reply =
+                serve::<R, B>(shared, activity, client, route, &path, &head, &mut body).await;
             if let Some(verb) =
                 Verb::parse(&head.method).filter(|verb| ROUTES[route].need(*verb).is_some())
             {
@@ -77,6 +85,11 @@ pub async fn answer<R: Runtime, B: Backend>(
         ),
         PathTarget::Malformed(rule) => reply::text(StatusCode::BAD_REQUEST, rule),
     };
+    activity.clock.stop();
+
+    if !body.is_complete() {
+        Box::pin(body.discard_rest::<R>()).await;
+    }
     if finish::takes_gzip(&head.headers) {
         reply = finish::compress::<R>(reply, &shared.documents.threads).await;
     }
@@ -94,7 +107,7 @@ pub async fn answer<R: Runtime, B: Backend>(
         policy,
         shared.date.at(R::wall()),
     );
-    if activity.order() >= ConnectionSignal::Finish {
+    if !body.is_complete() || activity.order() >= ConnectionSignal::Finish {
         reply
             .headers_mut()
             .insert(CONNECTION, HeaderValue::from_static("close"));
@@ -212,7 +225,7 @@ pub(super) async fn serve<R: Runtime, B: Backend>(
     at: usize,
     path: &[u8],
     head: &Parts,
-    body: ApiBody,
+    body: &mut ApiBody,
 ) -> HttpReply {
     let route = &ROUTES[at];
     if head.method == Method::OPTIONS {
@@ -269,6 +282,7 @@ pub(super) async fn serve<R: Runtime, B: Backend>(
         route: route.path,
         connections: &shared.connections,
         activity,
+        now: R::now,
         verb,
         headers: &head.headers,
         params: &params,
@@ -294,15 +308,24 @@ async fn execute<R: Runtime, B: Backend>(
     route: &EndpointRoute,
     need: Guard,
     head: &Parts,
-    body: ApiBody,
+    body: &mut ApiBody,
 ) -> HttpReply {
     if let Err(error) = permit(call, call.peer).and_then(|()| check_stream(call, route)) {
         return reply::refusal(error);
     }
-    let answered = match authorize(call, need).await {
-        Ok(()) => endpoints::answer::<R, B>(route.endpoint, call, body).await,
-        Err(error) => Err(error),
+
+    let deadline = call.settings.deadline;
+    let in_time = {
+        let answering = pin!(async {
+            authorize(call, need).await?;
+            endpoints::answer::<R, B>(route.endpoint, call, body).await
+        });
+        deadline
+            .enforce::<R, _>(&call.activity.clock, answering)
+            .await
     };
+    let answered = in_time.unwrap_or_else(|_| Err(deadline.refusal(&head.method, body)));
+
     match answered {
         Ok(reply) => reply,
         // During a migration: Consul has no keys with `//` or `..`.

@@ -1,5 +1,6 @@
 //! The HTTP server's settings.
 
+use super::deadline::ResponseDeadline;
 use crate::support::start_error::HeaderRefused;
 use arc_swap::ArcSwap;
 use hyper::header::{HeaderName, HeaderValue};
@@ -30,6 +31,8 @@ pub struct HttpSettings {
     pub txn_max_req_len: u64,
     /// The maximum size of a request head, in bytes.
     pub max_header_bytes: usize,
+    /// The time within which a request without progress is answered.
+    pub deadline: ResponseDeadline,
     /// Path prefixes that get a 403.
     pub blocked: Vec<String>,
     /// The networks that may write, as address and prefix length. Empty allows all.
@@ -118,6 +121,7 @@ impl HttpSettings {
             audit_scope: config.audit_scope,
             txn_max_req_len: config.limits.txn_max_req_len,
             max_header_bytes: config.http.max_header_bytes,
+            deadline: ResponseDeadline::of(config),
             blocked: config.http.block_endpoints.clone(),
             writers: config.http.allow_write_http_from.clone(),
             discovery_max_stale: Some(config.discovery_max_stale).filter(|age| !age.is_zero()),

@@ -1,22 +1,28 @@
 //! A client's byte stream, with activity tracking.
 
 use super::parse_error;
-use crate::support::connections::{ConnectionActivity, ConnectionPhase, WriteProgress};
+use crate::support::connections::{AdmittedConnection, ConnectionPhase, WriteProgress};
 use bytes::{Buf, Bytes};
 use futures_util::future::BoxFuture;
 use muster_api::request_target::TargetEscaper;
-use muster_runtime::{Runtime, TcpStream};
+use muster_runtime::{Runtime, TcpStream, timeout};
 use muster_tls::{MaybeTls, PeekedStream};
 use std::future::poll_fn;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// The read size on a parked connection.
 const GLANCE: usize = 256;
+
+/// A lingering connection is closed when its client has sent nothing for this long.
+const LINGER_PAUSE: Duration = Duration::from_secs(2);
+const MAX_LINGER: Duration = Duration::from_secs(30);
+const LINGER_READ: usize = 16 << 10;
 
 /// A longer write must wait for a turn.
 const SHORT_WRITE: usize = 128 << 10;
@@ -78,16 +84,16 @@ impl<R: Runtime> AsyncWrite for ClientStream<R> {
     }
 }
 
-/// A stream that reports its traffic to a [`ConnectionActivity`], and can put back bytes that were read ahead.
+/// A stream that reports its traffic to its [`AdmittedConnection`], and can put back bytes that were read ahead.
 ///
 /// Large responses are written in turns, a few connections at a time. Otherwise 200 watchers with 10 MB each would all
 /// be copying at once, and a small request would queue behind them.
 ///
 /// It also adapts hyper to what Go's server does. Request targets are escaped, parse errors get a body, and a client's
 /// EOF is hidden until its response is sent. hyper's own `half_close` would never end an abandoned stream.
-pub(super) struct WatchedStream<R: Runtime> {
+pub(super) struct WatchedStream<'a, R: Runtime> {
     stream: ClientStream<R>,
-    activity: Arc<ConnectionActivity>,
+    connection: &'a AdmittedConnection,
     ahead: Bytes,
     turns: Arc<Semaphore>,
     turn: WriteTurn,
@@ -116,15 +122,15 @@ enum WriteTurn {
     Held(Option<OwnedSemaphorePermit>),
 }
 
-impl<R: Runtime> WatchedStream<R> {
+impl<'a, R: Runtime> WatchedStream<'a, R> {
     pub(super) fn new(
         stream: ClientStream<R>,
-        activity: Arc<ConnectionActivity>,
+        connection: &'a AdmittedConnection,
         turns: Arc<Semaphore>,
-    ) -> WatchedStream<R> {
+    ) -> WatchedStream<'a, R> {
         WatchedStream {
             stream,
-            activity,
+            connection,
             ahead: Bytes::new(),
             turns,
             turn: WriteTurn::None,
@@ -178,7 +184,10 @@ impl<R: Runtime> WatchedStream<R> {
     pub(super) async fn input_end(&mut self) -> InputEnd {
         poll_fn(|cx| match ready!(self.poll_input(cx)) {
             true => Poll::Pending,
-            false if self.is_half_closed => Poll::Ready(InputEnd::Closed),
+            false if self.is_half_closed => {
+                self.connection.mark_abandoned();
+                Poll::Ready(InputEnd::Closed)
+            }
             false => Poll::Ready(InputEnd::Broken),
         })
         .await
@@ -187,6 +196,18 @@ impl<R: Runtime> WatchedStream<R> {
     /// Waits for input without consuming it. Returns false if the client disconnects first.
     pub(super) async fn has_input(&mut self) -> bool {
         poll_fn(|cx| self.poll_input(cx)).await
+    }
+
+    /// Discards the rest of a request after its response. A close with unread input would reset the connection, and a
+    /// client that is still sending would see that instead of the response.
+    pub(super) async fn linger(&mut self) {
+        let mut space = vec![0; LINGER_READ];
+        let discarding = async {
+            while let Ok(Ok(1..)) =
+                timeout::<R, _>(LINGER_PAUSE, self.stream.read(&mut space)).await
+            {}
+        };
+        let _still_sending = timeout::<R, _>(MAX_LINGER, discarding).await;
     }
 
     fn poll_input(&mut self, cx: &mut Context<'_>) -> Poll<bool> {
@@ -224,8 +245,10 @@ impl<R: Runtime> WatchedStream<R> {
             return Poll::Ready(Ok(()));
         }
 
-        if self.activity.phase() == ConnectionPhase::Idle {
-            self.activity.enter(ConnectionPhase::Arriving, R::now());
+        if self.connection.activity.phase() == ConnectionPhase::Idle {
+            self.connection
+                .activity
+                .enter(ConnectionPhase::Arriving, R::now());
         }
         if let Some(escaped) = self.escaper.escape(input) {
             buf.set_filled(before);
@@ -243,7 +266,8 @@ impl<R: Runtime> WatchedStream<R> {
 
     /// Whether hyper must not see the EOF yet, at which it would drop the request and its response.
     fn hides_eof(&self) -> bool {
-        self.is_half_closed && (self.activity.owes_response() || self.activity.is_sending())
+        self.is_half_closed
+            && (self.connection.activity.owes_response() || self.connection.activity.is_sending())
     }
 
     fn poll_substitute(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -259,13 +283,15 @@ impl<R: Runtime> WatchedStream<R> {
 
     /// Records progress: a connection that is receiving its response is not idle.
     fn sent(&self, count: usize) {
-        if count > 0 && self.activity.phase() == ConnectionPhase::Idle {
-            self.activity.enter(ConnectionPhase::Idle, R::now());
+        if count > 0 && self.connection.activity.phase() == ConnectionPhase::Idle {
+            self.connection
+                .activity
+                .enter(ConnectionPhase::Idle, R::now());
         }
     }
 }
 
-impl<R: Runtime> AsyncRead for WatchedStream<R> {
+impl<R: Runtime> AsyncRead for WatchedStream<'_, R> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -278,15 +304,20 @@ impl<R: Runtime> AsyncRead for WatchedStream<R> {
 
         ready!(self.poll_socket(cx, buf))?;
         self.has_hidden_eof = self.hides_eof();
-        if self.has_hidden_eof {
-            // `poll_flush` wakes the task once the response is sent.
-            return Poll::Pending;
+        if !self.has_hidden_eof {
+            return Poll::Ready(Ok(()));
         }
-        Poll::Ready(Ok(()))
+
+        // A client that has gone resets the connection when its response arrives.
+        if !self.connection.activity.is_sending() {
+            self.connection.mark_abandoned();
+        }
+        // `poll_flush` wakes the task once the response is sent.
+        Poll::Pending
     }
 }
 
-impl<R: Runtime> AsyncWrite for WatchedStream<R> {
+impl<R: Runtime> AsyncWrite for WatchedStream<'_, R> {
     fn poll_write(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -301,8 +332,8 @@ impl<R: Runtime> AsyncWrite for WatchedStream<R> {
         bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         // The rest of a value could look like anything, so only the start of a response counts.
-        let is_start = !self.activity.is_sending();
-        self.activity.sends(WriteProgress::Begun);
+        let is_start = !self.connection.activity.is_sending();
+        self.connection.activity.sends(WriteProgress::Begun);
         if is_start
             && let [written] = bufs
             && let Some(substitute) = parse_error::explained(written)
@@ -311,7 +342,7 @@ impl<R: Runtime> AsyncWrite for WatchedStream<R> {
             return Poll::Ready(Ok(written.len()));
         }
 
-        if self.activity.has_open_ended_body() {
+        if self.connection.activity.has_open_ended_body() {
             self.set_reset_on_close(true);
         }
 
@@ -337,7 +368,7 @@ impl<R: Runtime> AsyncWrite for WatchedStream<R> {
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         ready!(self.poll_substitute(cx))?;
         ready!(Pin::new(&mut self.stream).poll_flush(cx))?;
-        self.activity.sends(WriteProgress::Done);
+        self.connection.activity.sends(WriteProgress::Done);
 
         if self.has_hidden_eof && !self.hides_eof() {
             self.has_hidden_eof = false;
@@ -348,8 +379,8 @@ impl<R: Runtime> AsyncWrite for WatchedStream<R> {
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         // TLS sends an alert, and the connection must not be parked while that waits.
-        self.activity.sends(WriteProgress::Begun);
-        if self.activity.has_open_ended_body() {
+        self.connection.activity.sends(WriteProgress::Begun);
+        if self.connection.activity.has_open_ended_body() {
             self.set_reset_on_close(true);
             return Poll::Ready(Ok(()));
         }

@@ -1,6 +1,8 @@
+mod bodies;
 mod catalog;
 mod conduct;
 mod coordinates;
+mod deadlines;
 mod events;
 mod history;
 mod idle;

@@ -1,7 +1,8 @@
 //! Tracks a server's connections: limits, activity and timeouts.
 
+use super::request_clock::RequestClock;
 use muster_model::Instant;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU16, AtomicU64, Ordering};
@@ -17,7 +18,7 @@ pub(crate) struct ConnectionLimits {
     pub(crate) per_client: usize,
     /// The timeout for a connection that sends no request, or does not read its response.
     pub(crate) idle: Duration,
-    /// The timeout from a request's first byte to its last.
+    /// The timeout of the phase [`ConnectionPhase::Arriving`].
     pub(crate) arrival: Duration,
 }
 
@@ -26,7 +27,7 @@ pub(crate) struct ConnectionLimits {
 pub(crate) enum ConnectionPhase {
     /// Idle, or sending a finished response.
     Idle,
-    /// A request is arriving.
+    /// A request is arriving. For HTTP that is its head.
     Arriving,
     /// A request is being served, under its own timeouts.
     Answering,
@@ -67,6 +68,7 @@ pub struct ConnectionActivity {
     has_open_ended_body: AtomicBool,
     owes_response: AtomicBool,
     peer_port: AtomicU16,
+    pub(crate) clock: RequestClock,
 }
 
 impl ConnectionActivity {
@@ -81,6 +83,7 @@ impl ConnectionActivity {
             has_open_ended_body: AtomicBool::new(false),
             owes_response: AtomicBool::new(false),
             peer_port: AtomicU16::new(0),
+            clock: RequestClock::default(),
         }
     }
 
@@ -208,6 +211,8 @@ struct OpenConnections {
     draining: bool,
     by_number: BTreeMap<u64, Arc<ConnectionActivity>>,
     by_client: BTreeMap<IpAddr, usize>,
+    /// The connections that give way at a limit, by client and number.
+    abandoned: BTreeSet<(IpAddr, u64)>,
 }
 
 /// The result of admitting a connection.
@@ -244,14 +249,17 @@ impl Connections {
     /// The same, with another per-client limit.
     pub(crate) fn admit_up_to(&self, per_client: usize, client: IpAddr, now: Instant) -> Admission {
         let mut open = self.shared.lock();
-        if open.draining || open.by_number.len() >= self.allowed.connections {
+        if open.draining {
             return Admission::Full;
         }
-        let count = open.by_client.entry(client).or_default();
-        if *count >= per_client {
+        if open.by_number.len() >= self.allowed.connections && !open.evict_for(client) {
+            return Admission::Full;
+        }
+        if open.count_of(client) >= per_client && !open.evict_own(client) {
             return Admission::TooMany;
         }
-        *count += 1;
+
+        *open.by_client.entry(client).or_default() += 1;
         open.admitted += 1;
         let number = open.admitted;
         let activity = Arc::new(ConnectionActivity::new(now));
@@ -262,6 +270,11 @@ impl Connections {
             activity,
             shared: self.shared.clone(),
         })
+    }
+
+    /// Closes an abandoned connection, so that `client` can have its open file. Returns whether there was one.
+    pub(crate) fn evict_for(&self, client: IpAddr) -> bool {
+        self.shared.lock().evict_for(client)
     }
 
     pub(crate) fn count(&self) -> usize {
@@ -287,6 +300,16 @@ impl Connections {
             .filter(|activity| activity.is_overdue(now, &self.allowed))
         {
             activity.give(ConnectionSignal::Cut);
+        }
+    }
+
+    /// Wakes the requests that have made no progress for `late_after`, so that they time their deadline.
+    pub(crate) fn wake_late_requests(&self, now: Instant, late_after: Duration) {
+        for activity in self.shared.lock().by_number.values() {
+            if activity.clock.sweep(now, late_after) {
+                // A connection's task always listens for an order.
+                activity.ordered.notify_waiters();
+            }
         }
     }
 
@@ -333,16 +356,60 @@ impl SharedConnections {
     }
 }
 
+impl OpenConnections {
+    fn count_of(&self, client: IpAddr) -> usize {
+        self.by_client.get(&client).copied().unwrap_or(0)
+    }
+
+    /// Closes the oldest abandoned connection of `client`. Returns whether there was one.
+    fn evict_own(&mut self, client: IpAddr) -> bool {
+        let own = (client, 0)..=(client, u64::MAX);
+        let Some(&(_, number)) = self.abandoned.range(own).next() else {
+            return false;
+        };
+
+        let evicted = self.remove(client, number);
+        evicted.expect("an abandoned connection is open").cut();
+        true
+    }
+
+    /// The same, or else one of any other client.
+    fn evict_for(&mut self, client: IpAddr) -> bool {
+        let Some(&(other, _)) = self.abandoned.first() else {
+            return false;
+        };
+        self.evict_own(client) || self.evict_own(other)
+    }
+
+    /// Frees a connection's place. `None` if an eviction has already done that.
+    fn remove(&mut self, client: IpAddr, number: u64) -> Option<Arc<ConnectionActivity>> {
+        let activity = self.by_number.remove(&number)?;
+        self.abandoned.remove(&(client, number));
+
+        let count = self.by_client.get_mut(&client).expect("it was counted");
+        *count -= 1;
+        if *count == 0 {
+            self.by_client.remove(&client);
+        }
+        Some(activity)
+    }
+}
+
+impl AdmittedConnection {
+    /// Notes that the client has closed its sending side before its response. It may still read, but most have gone. So
+    /// the connection keeps its place only until another needs it.
+    pub(crate) fn mark_abandoned(&self) {
+        let mut open = self.shared.lock();
+        if open.by_number.contains_key(&self.number) {
+            open.abandoned.insert((self.client, self.number));
+        }
+    }
+}
+
 impl Drop for AdmittedConnection {
     fn drop(&mut self) {
         let mut open = self.shared.lock();
-        open.by_number.remove(&self.number);
-        if let Some(count) = open.by_client.get_mut(&self.client) {
-            *count -= 1;
-            if *count == 0 {
-                open.by_client.remove(&self.client);
-            }
-        }
+        open.remove(self.client, self.number);
         if open.by_number.is_empty() {
             self.shared.emptied.notify_waiters();
         }
@@ -392,6 +459,41 @@ mod tests {
         let _other = admit(&connections, 2).unwrap();
         drop(first);
         assert!(admit(&connections, 1).is_some());
+    }
+
+    #[test]
+    fn the_oldest_abandoned_connection_of_a_client_gives_way_to_its_next() {
+        let connections = connections(3);
+        let [other, live, older, newer] =
+            [2, 1, 1, 1].map(|last| admit(&connections, last).unwrap());
+        for connection in [&other, &newer, &older] {
+            connection.mark_abandoned();
+        }
+
+        let _first = admit(&connections, 1).unwrap();
+        let is_cut =
+            [&other, &live, &older, &newer].map(|it| it.activity.order() == ConnectionSignal::Cut);
+        assert_eq!(is_cut, [false, false, true, false]);
+
+        // Its place is freed once, whatever its task does before it ends.
+        older.mark_abandoned();
+        drop(older);
+        let _second = admit(&connections, 1).unwrap();
+        assert!(admit(&connections, 1).is_none());
+    }
+
+    #[test]
+    fn at_the_total_limit_any_abandoned_connection_gives_way() {
+        let connections = connections(9);
+        let open = Vec::from_iter((1..=10).map(|last| admit(&connections, last).unwrap()));
+        open[4].mark_abandoned();
+
+        let _admitted = admit(&connections, 11).unwrap();
+        assert_eq!(open[4].activity.order(), ConnectionSignal::Cut);
+        assert!(matches!(
+            connections.admit(client(12), Instant::ZERO),
+            Admission::Full
+        ));
     }
 
     #[test]

@@ -182,7 +182,8 @@ impl DefinitionRefused {
             | LocalError::ContentChanged { .. }
             | LocalError::OwnedByFile { .. }
             | LocalError::OwnedByContainer { .. }
-            | LocalError::Disk(_) => None,
+            | LocalError::Disk(_)
+            | LocalError::DiskTimeout => None,
         };
         DefinitionRefused { place, why }
     }

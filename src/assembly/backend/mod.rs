@@ -15,6 +15,7 @@ use muster_agent::http::{AnswerSource, Backend, LeaveTrace};
 use muster_agent::node::events::ask_for;
 use muster_agent::node::local::NotStored;
 use muster_agent::support::log_stream::LogLines;
+use muster_agent::support::request_clock::RequestClock;
 use muster_agent::wire::{
     AgentResponse, FailoverResult, FederationRequest, FederationResponse, FromResponse, Operation,
     PoolKind, QueryAnswer, RaftPeers, RequestError,
@@ -358,12 +359,17 @@ impl<R: Runtime> Backend for Agent<R> {
         requester: &Requester,
         body: impl Stream<Item = Result<Bytes, String>> + Send,
         dc: Option<String>,
+        clock: &RequestClock,
     ) -> Result<(), RequestError> {
         // A restore counts as one request, however many writes it takes.
         self.router().charge_rpc_rate()?;
 
         let context = CallContext::of_agent(requester).in_datacenter(dc.as_deref());
-        Ok(self.0.archives.restore_snapshot(context, body).await?)
+        Ok(self
+            .0
+            .archives
+            .restore_snapshot(context, body, clock)
+            .await?)
     }
 
     fn proxies(&self) -> Vec<ProxyStatus> {
@@ -459,6 +465,10 @@ impl<R: Runtime> Backend for Agent<R> {
                 .map(|it| it.source);
         }
         changed
+    }
+
+    fn withdraw_pending(&self, change: &LocalChange, rights: &Rights) {
+        Agent::local(self).withdraw_pending(change, &self.config().node_name, rights);
     }
 
     async fn reload(&self) -> Result<ChangedKeys, RequestError> {

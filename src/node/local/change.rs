@@ -1,5 +1,6 @@
 //! Requests to change the agent's local registrations.
 
+use super::LocalView;
 use muster_config::definition::ServiceEdit;
 use muster_health::TreeFault;
 use muster_model::{CheckDefinition, CheckStatus, Secret, ServiceDefinition};
@@ -68,6 +69,31 @@ impl LocalChange {
             | LocalChange::EditService { .. }
             | LocalChange::Heartbeat { .. } => false,
         }
+    }
+
+    /// Whether it deregisters a service or a check.
+    pub fn is_removal(&self) -> bool {
+        matches!(
+            self,
+            LocalChange::DeregisterService { .. } | LocalChange::DeregisterCheck { .. }
+        )
+    }
+
+    /// The check of the `earlier` registration of a service that this change removes. In `view` another owner may have
+    /// the ID, whose check is then meant.
+    pub fn removed_check_of(&self, earlier: &LocalChange, view: &LocalView) -> Option<&str> {
+        let LocalChange::DeregisterCheck { id } = self else {
+            return None;
+        };
+        let LocalChange::RegisterService { definition, .. } = earlier else {
+            return None;
+        };
+
+        let is_defined = definition.checks.iter().any(|check| check.id == *id);
+        let is_of_other = view
+            .any_check(id)
+            .is_some_and(|check| check.definition.service_id != definition.spec.id);
+        (is_defined && !is_of_other).then_some(id)
     }
 
     /// Whether this withdrawal leaves nothing of the `earlier` change.
@@ -182,6 +208,12 @@ pub enum LocalError {
     /// The change could not be persisted.
     #[error("failed to persist: {0}")]
     Disk(String),
+    /// The change still waits for the disk, and takes effect if that recovers.
+    #[error(
+        "the disk does not respond, and the change waits for it; it may still take effect. Check the volume with \
+         data_dir. It is safe to repeat the request, and a deregistration cancels it"
+    )]
+    DiskTimeout,
     /// The check cannot grant its tag to its service.
     #[error("check {id:?} cannot grant the tag {tag:?}: {rule}")]
     InvalidTagCheck {

@@ -15,6 +15,8 @@ use std::time::Duration;
 
 /// A file in the leader's data directory that allows one more ACL bootstrap.
 const RESET_FILE: &str = "acl-bootstrap-reset";
+/// How long a bootstrap waits for the disk to read or remove it.
+const RESET_FILE_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl<R: Runtime> ClusterAcl<'_, R> {
     /// The permissions of `requester`, if they can be resolved without contacting the leader.
@@ -193,9 +195,7 @@ impl<R: Runtime> ClusterAcl<'_, R> {
     /// The index in the file that allows another bootstrap.
     pub async fn reset_index(&self) -> Option<Index> {
         let disk = self.router.access().disk.clone();
-        let read = R::spawn_blocking(move || disk.read(RESET_FILE))
-            .await
-            .and_then(|read| read);
+        let read = on_reset_file::<R, _>(move || disk.read(RESET_FILE)).await;
         if read
             .as_ref()
             .is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
@@ -225,9 +225,17 @@ impl<R: Runtime> ClusterAcl<'_, R> {
     /// Removes `acl-bootstrap-reset` once it has been used. A failure is only logged.
     pub async fn remove_reset_file(&self) {
         let disk = self.router.access().disk.clone();
-        let removed = R::spawn_blocking(move || disk.remove(RESET_FILE)).await;
-        if let Err(error) = removed.and_then(|removed| removed) {
+        let removed = on_reset_file::<R, _>(move || disk.remove(RESET_FILE)).await;
+        if let Err(error) = removed {
             tracing::warn!(file = RESET_FILE, %error, "the file was used and allows no further bootstrap, but it cannot be removed");
         }
     }
+}
+
+/// Makes a call to the disk, for which a request waits.
+async fn on_reset_file<R: Runtime, T: Send + 'static>(
+    call: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    let called = timeout::<R, _>(RESET_FILE_TIMEOUT, R::spawn_blocking(call)).await;
+    called.map_err(|_| io::Error::new(io::ErrorKind::TimedOut, "the disk does not respond"))??
 }

@@ -3,6 +3,7 @@
 use super::SnapshotArchives;
 use super::temporary_files::{TemporaryFile, TemporaryFiles};
 use crate::cluster::requests::CallContext;
+use crate::support::request_clock::RequestClock;
 use crate::wire::Refusal;
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
@@ -32,18 +33,20 @@ enum RestoreSource<R: Runtime> {
 }
 
 impl<R: Runtime> SnapshotArchives<R> {
-    /// Replaces the cluster's state with the archive's, atomically on all servers.
+    /// Replaces the cluster's state with the archive's, atomically on all servers. Each step is progress for `clock`,
+    /// whose owner ends a restore that hangs.
     pub async fn restore_snapshot(
         &self,
         context: CallContext<'_>,
         body: impl Stream<Item = Result<Bytes, String>> + Send,
+        clock: &RequestClock,
     ) -> Result<(), Refusal> {
-        let temp_file = take_in::<R>(&self.temp_files, body).await?;
+        let temp_file = take_in::<R>(&self.temp_files, body, clock).await?;
         let datacenter = context
             .datacenter
             .unwrap_or(self.router.config().datacenter.as_str())
             .to_owned();
-        let (meta, needed, source) = check::<R>(temp_file, datacenter).await?;
+        let (meta, needed, source) = check::<R>(temp_file, datacenter, clock).await?;
         let there = self
             .router
             .other_datacenter(context.datacenter)
@@ -69,7 +72,10 @@ impl<R: Runtime> SnapshotArchives<R> {
         }
         let restore = u128::from(R::random()) << 64 | u128::from(R::random() | 1);
         tracing::info!(id = meta.id, bytes = meta.size, "restoring a snapshot");
-        match self.send_state(context, source, restore, meta.size).await {
+        match self
+            .send_state(context, source, restore, meta.size, clock)
+            .await
+        {
             Ok(index) => {
                 tracing::info!(id = meta.id, index, "the snapshot is restored");
                 if in_force < FormatLevel::FENCED_RESTORES {
@@ -82,7 +88,7 @@ impl<R: Runtime> SnapshotArchives<R> {
             Err(refusal) => {
                 // If the abort is lost too, the leader discards the restore after a timeout.
                 let _ = self
-                    .restore_step(context, RestoreCommand::Forget { restore })
+                    .restore_step(context, RestoreCommand::Forget { restore }, clock)
                     .await;
                 Err(refusal)
             }
@@ -95,8 +101,9 @@ impl<R: Runtime> SnapshotArchives<R> {
         mut source: RestoreSource<R>,
         restore: u128,
         bytes: u64,
+        clock: &RequestClock,
     ) -> Result<Index, Refusal> {
-        self.restore_step(context, RestoreCommand::Begin { restore, bytes })
+        self.restore_step(context, RestoreCommand::Begin { restore, bytes }, clock)
             .await?;
         let mut offset = 0;
         loop {
@@ -118,11 +125,12 @@ impl<R: Runtime> SnapshotArchives<R> {
                     offset,
                     bytes: piece.into(),
                 },
+                clock,
             )
             .await?;
             offset += length;
         }
-        self.restore_step(context, RestoreCommand::Commit { restore })
+        self.restore_step(context, RestoreCommand::Commit { restore }, clock)
             .await
     }
 
@@ -130,11 +138,12 @@ impl<R: Runtime> SnapshotArchives<R> {
         &self,
         context: CallContext<'_>,
         step: RestoreCommand,
+        clock: &RequestClock,
     ) -> Result<Index, Refusal> {
         let writing = self
             .router
             .write_for(context, WriteSource::Own, Command::Restore(step));
-        let (index, reply) = writing.await?;
+        let (index, reply) = clock.supervised(R::now, writing).await?;
 
         let rejected = |why| Refusal::Refused(format!("failed to restore snapshot: {why}"));
         reply.settled().map_err(rejected)?;
@@ -147,6 +156,7 @@ impl<R: Runtime> SnapshotArchives<R> {
 async fn take_in<R: Runtime>(
     temp_files: &TemporaryFiles<R::Disk>,
     body: impl Stream<Item = Result<Bytes, String>> + Send,
+    clock: &RequestClock,
 ) -> Result<Arc<TemporaryFile<R::Disk>>, Refusal> {
     let mut temp_file = temp_files.create::<R>().await;
     let mut body = std::pin::pin!(body);
@@ -159,6 +169,8 @@ async fn take_in<R: Runtime>(
                 "the snapshot is longer than {MAX_ARCHIVE_BYTES} bytes, the most that is taken"
             )));
         }
+
+        clock.note_progress(R::now());
 
         let offset = length;
         length += bytes.len() as u64;
@@ -175,6 +187,7 @@ async fn take_in<R: Runtime>(
 async fn check<R: Runtime>(
     temp_file: Arc<TemporaryFile<R::Disk>>,
     datacenter: String,
+    clock: &RequestClock,
 ) -> Result<(Meta, FormatLevel, RestoreSource<R>), Refusal> {
     let mut reader = begin::<R>(temp_file.clone()).await?;
     let meta = reader.meta().clone();
@@ -188,7 +201,9 @@ async fn check<R: Runtime>(
                 .for_each(|rows| tracing::warn!(rows, "left out of Consul's snapshot"));
             snapshot.rows.encode()
         });
-        let sections = converted
+        // The conversion is one long computation, on a file that has just been written.
+        let sections = clock
+            .supervised(R::now, converted)
             .await
             .map_err(|e| lost(&e))?
             .map_err(|why| Refusal::Refused(format!("failed to restore snapshot: {why}")))?;
@@ -207,6 +222,8 @@ async fn check<R: Runtime>(
     loop {
         let (next, piece) = turn::<R>(reader).await?;
         reader = next;
+        clock.note_progress(R::now());
+
         if piece.is_none() {
             return Ok((
                 meta.clone(),

@@ -7,6 +7,7 @@ use crate::cluster::requests::CallOrigin;
 use crate::cluster::requests::{
     AgentCall, AttemptEnd, CallContext, CallTarget, ClientRequest, RoutedRequest, Router,
 };
+use crate::support::progress::{ProgressMark, unless_stalled};
 use crate::wire::policy::RequestPolicy;
 use crate::wire::{AgentRequest, AgentResponse, ArchiveOffer, FromResponse, Refusal};
 use bytes::Bytes;
@@ -21,10 +22,41 @@ use muster_route::{Destination, Hop, RouteRules};
 use muster_runtime::{FileCursor, Runtime, timeout};
 use muster_state::archive::{self, Meta};
 use muster_state::migration::NO_SNAPSHOTS;
+use std::io::{self, Seek, SeekFrom, Write};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
+
+/// A server that cannot create a file in this time is passed over. It is short, because several disks may hang.
+const CREATE_TIMEOUT: Duration = Duration::from_secs(3);
+/// The same for a file that takes no more bytes.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(7);
+
+/// A file whose writes count as progress.
+struct ReportingFile<F> {
+    file: F,
+    progress: Arc<ProgressMark>,
+    now: fn() -> Instant,
+}
+
+impl<F: Write> Write for ReportingFile<F> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let count = self.file.write(bytes)?;
+        self.progress.note((self.now)());
+        Ok(count)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.file.flush()
+    }
+}
+
+impl<F: Seek> Seek for ReportingFile<F> {
+    fn seek(&mut self, to: SeekFrom) -> io::Result<u64> {
+        self.file.seek(to)
+    }
+}
 
 struct SavedArchive<R: Runtime> {
     temp_file: Arc<TemporaryFile<R::Disk>>,
@@ -168,20 +200,31 @@ impl<R: Runtime> SnapshotArchives<R> {
     }
 
     async fn make_archive(&self, mode: ReadMode) -> Result<SavedArchive<R>, Refusal> {
-        let no_file = |error: std::io::Error| self.unable(&error.to_string());
-        let temp_file = self.temp_files.create::<R>().await.map_err(no_file)?;
+        let no_file = |error: io::Error| self.unable(&error.to_string());
+        let hung = |_| self.unable("its disk does not respond: check the volume with data_dir");
+
+        let created = timeout::<R, _>(CREATE_TIMEOUT, self.temp_files.create::<R>()).await;
+        let temp_file = created.map_err(hung)?.map_err(no_file)?;
+
         let (view, known_leader, last_contact) = self.view_to_save(mode).await?;
         if view.state.is_following() {
             return Err(Refusal::Refused(NO_SNAPSHOTS.to_owned()));
         }
-        let (index, at) = (
-            view.state.last_change(),
-            FileCursor::start(temp_file.clone()),
-        );
+
+        let index = view.state.last_change();
         let term = self.router.raft().map_or(0, |raft| raft.leadership().term);
         let meta = Meta::new(index, term, R::wall().as_unix_nanos() / 1_000_000);
-        let written = R::spawn_blocking(move || archive::write(at, &view.state, meta)).await;
-        let (_, bytes) = written.and_then(|written| written).map_err(no_file)?;
+
+        let progress = Arc::new(ProgressMark::default());
+        let file = ReportingFile {
+            file: FileCursor::start(temp_file.clone()),
+            progress: progress.clone(),
+            now: R::now,
+        };
+        let writing = R::spawn_blocking(move || archive::write(file, &view.state, meta));
+        let written = unless_stalled::<R, _>(WRITE_TIMEOUT, &progress, writing).await;
+        let (_, bytes) = written.map_err(hung)?.flatten().map_err(no_file)?;
+
         Ok(SavedArchive {
             temp_file,
             offer: ArchiveOffer {

@@ -33,7 +33,7 @@ const TOKEN_FILTERS: [&str; 3] = ["policy", "role", "servicename"];
 pub(super) async fn answer<R: Runtime, B: Backend>(
     route: AclRoute,
     call: &RequestContext<'_, B>,
-    body: ApiBody,
+    body: &mut ApiBody,
 ) -> Result<HttpReply, ApiError> {
     if !call.backend.has_acls() {
         return Err(ApiError::new(401, DISABLED));

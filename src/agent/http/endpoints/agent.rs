@@ -111,7 +111,7 @@ pub(super) fn monitor<R: Runtime, B: Backend>(
 
 pub(super) async fn log_level<R: Runtime, B: Backend>(
     call: &RequestContext<'_, B>,
-    body: ApiBody,
+    body: &mut ApiBody,
 ) -> Result<HttpReply, ApiError> {
     if call.verb == Verb::Put {
         call.backend
@@ -139,7 +139,7 @@ pub(super) async fn leave<B: Backend>(call: &RequestContext<'_, B>) -> Result<Ht
 
 pub(super) async fn reload<R: Runtime, B: Backend>(
     call: &RequestContext<'_, B>,
-    body: ApiBody,
+    body: &mut ApiBody,
 ) -> Result<HttpReply, ApiError> {
     let is_asked = ReloadReport::is_asked_by(&call.body::<R>(body, MAX_JSON_BODY).await?);
     let report = ReloadReport::from(call.backend.reload().await?);

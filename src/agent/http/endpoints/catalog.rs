@@ -19,7 +19,7 @@ use std::time::Duration;
 pub(super) async fn answer<R: Runtime, B: Backend>(
     endpoint: Catalog,
     call: &RequestContext<'_, B>,
-    body: ApiBody,
+    body: &mut ApiBody,
 ) -> Result<HttpReply, ApiError> {
     match endpoint {
         Catalog::Register => Box::pin(register::<R, B>(call, body)).await,
@@ -41,7 +41,7 @@ pub(super) async fn answer<R: Runtime, B: Backend>(
 
 async fn register<R: Runtime, B: Backend>(
     call: &RequestContext<'_, B>,
-    body: ApiBody,
+    body: &mut ApiBody,
 ) -> Result<HttpReply, ApiError> {
     call.check_namespace()?;
     let body = call.body::<R>(body, registration::MAX_BODY).await?;
@@ -50,7 +50,7 @@ async fn register<R: Runtime, B: Backend>(
 
 async fn deregister<R: Runtime, B: Backend>(
     call: &RequestContext<'_, B>,
-    body: ApiBody,
+    body: &mut ApiBody,
 ) -> Result<HttpReply, ApiError> {
     call.check_namespace()?;
     let body = call.body::<R>(body, registration::MAX_BODY).await?;

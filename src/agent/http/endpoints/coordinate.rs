@@ -17,7 +17,7 @@ use muster_runtime::Runtime;
 pub(super) async fn answer<R: Runtime, B: Backend>(
     endpoint: CoordinateRoute,
     call: &RequestContext<'_, B>,
-    body: ApiBody,
+    body: &mut ApiBody,
 ) -> Result<HttpReply, ApiError> {
     if !call.settings.coordinates {
         return Err(ApiError::new(401, coordinate::DISABLED));

@@ -31,7 +31,7 @@ fn check(scope: &Scope) -> Result<(), ApiError> {
 /// `PUT /v1/event/fire/:name`.
 pub(super) async fn fire<R: Runtime, B: Backend>(
     call: &RequestContext<'_, B>,
-    body: ApiBody,
+    body: &mut ApiBody,
 ) -> Result<HttpReply, ApiError> {
     let mut bytes = [0; 16];
     bytes[..8].copy_from_slice(&R::random().to_le_bytes());
@@ -102,15 +102,14 @@ fn listed<B: Backend>(
 /// `PUT /v1/event/query/:name`, a Muster extension: queries every agent, and returns when enough have responded.
 pub(super) async fn query<R: Runtime, B: Backend>(
     call: &RequestContext<'_, B>,
-    body: ApiBody,
+    body: &mut ApiBody,
 ) -> Result<HttpReply, ApiError> {
     let name = call.needed("Missing name")?;
     let body = call.body::<R>(body, event::MAX_BODY).await?;
     check(&event::scope(call.params)?)?;
     let ask = event::question(&name, call.params, body)?;
     let answers = call
-        .backend
-        .ask_everybody(call.requester, ask, call.dc())
+        .supervised(call.backend.ask_everybody(call.requester, ask, call.dc()))
         .await?;
     Ok(reply::json(call.layout, &AnswersShape::from(&answers)))
 }

@@ -16,7 +16,7 @@ use muster_runtime::Runtime;
 pub(super) async fn answer<R: Runtime, B: Backend>(
     route: IdentityRoute,
     call: &RequestContext<'_, B>,
-    body: ApiBody,
+    body: &mut ApiBody,
 ) -> Result<HttpReply, ApiError> {
     let operation = match (route, call.verb) {
         (IdentityRoute::Roots, _) => return roots(call).await,

@@ -15,7 +15,7 @@ use muster_runtime::Runtime;
 pub(super) async fn keyring<R: Runtime, B: Backend>(
     call: &RequestContext<'_, B>,
     verb: Verb,
-    body: ApiBody,
+    body: &mut ApiBody,
 ) -> Result<HttpReply, ApiError> {
     let change: Option<ChangeOfKey> = match verb {
         Verb::Get | Verb::Patch => None,
@@ -29,7 +29,9 @@ pub(super) async fn keyring<R: Runtime, B: Backend>(
         change.map(|change| (change, &body[..])),
         call.backend.datacenter().as_str(),
     )?;
-    let rings = call.backend.keyring(call.requester, asked.clone()).await?;
+    let rings = call
+        .supervised(call.backend.keyring(call.requester, asked.clone()))
+        .await?;
     if let Some(failure) = keyring::failure(&rings) {
         return Err(failure);
     }

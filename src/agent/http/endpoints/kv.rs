@@ -29,7 +29,7 @@ use std::sync::Arc;
 
 pub(super) async fn answer<R: Runtime, B: Backend>(
     call: &RequestContext<'_, B>,
-    body: ApiBody,
+    body: &mut ApiBody,
 ) -> Result<HttpReply, ApiError> {
     match call.verb {
         Verb::Get => lookup::<R, B>(call).await,
@@ -283,7 +283,7 @@ fn entry_with_ttl(entry: &Entry) -> EntryShape<'_> {
 
 async fn put<R: Runtime, B: Backend>(
     call: &RequestContext<'_, B>,
-    body: ApiBody,
+    body: &mut ApiBody,
 ) -> Result<HttpReply, ApiError> {
     call.check_namespace()?;
     let put = kv::put(call.segment, call.params)?;
@@ -362,8 +362,10 @@ async fn refresh<B: Backend>(
     key: Key,
 ) -> Result<HttpReply, ApiError> {
     match call
-        .backend
-        .renew(call.requester, Timer::Key(key), call.dc())
+        .supervised(
+            call.backend
+                .renew(call.requester, Timer::Key(key), call.dc()),
+        )
         .await?
     {
         RenewalResult::Gone => Ok(reply::json(call.layout, &false)),

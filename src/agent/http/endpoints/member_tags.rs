@@ -10,7 +10,7 @@ use muster_runtime::Runtime;
 
 pub(super) async fn answer<R: Runtime, B: Backend>(
     call: &RequestContext<'_, B>,
-    body: ApiBody,
+    body: &mut ApiBody,
 ) -> Result<HttpReply, ApiError> {
     if call.verb == Verb::Get {
         return Ok(reply::json(call.layout, &call.backend.member_tags().await));

@@ -26,7 +26,7 @@ struct LockRequest {
 
 pub(super) async fn answer<R: Runtime, B: Backend>(
     call: &RequestContext<'_, B>,
-    body: ApiBody,
+    body: &mut ApiBody,
 ) -> Result<HttpReply, ApiError> {
     let body = call.body::<R>(body, MAX_BODY).await?;
 
@@ -65,13 +65,17 @@ pub(super) async fn answer<R: Runtime, B: Backend>(
         }
     };
 
-    Ok(reply::json(
-        call.layout,
-        &call
-            .backend
-            .manage_migration(call.requester, operation, call.dc())
-            .await?,
-    ))
+    // A step may read all of Consul, and only the leader sees its progress.
+    let is_step = !matches!(operation, MigrationOperation::Status);
+    let executing = call
+        .backend
+        .manage_migration(call.requester, operation, call.dc());
+    let status = if is_step {
+        call.supervised(executing).await?
+    } else {
+        executing.await?
+    };
+    Ok(reply::json(call.layout, &status))
 }
 
 fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {

@@ -40,10 +40,9 @@ use super::reply::{self, HttpReply};
 use super::routes::{Endpoint, Verb};
 use super::settings::HttpSettings;
 use super::telemetry::Telemetry;
-use super::{Backend, QueryAnswer, RequestError};
-use super::{Connections, body};
+use super::{Backend, Connections, QueryAnswer, RequestError};
 use crate::http::body::ApiBody;
-use crate::support::connections::{ConnectionActivity, ConnectionPhase, ConnectionSignal};
+use crate::support::connections::{ConnectionActivity, ConnectionSignal};
 use hyper::header::{CACHE_CONTROL, HeaderName};
 use hyper::{HeaderMap, StatusCode};
 use muster_acl::Rights;
@@ -52,7 +51,7 @@ use muster_api::json::Layout;
 use muster_api::limit::BodyLimit;
 use muster_api::params::Params;
 use muster_api::read::{CacheControl, ReadMode, check_namespace, check_partition};
-use muster_model::{CheckStatus, Datacenter, Index, Requester};
+use muster_model::{CheckStatus, Datacenter, Index, Instant, Requester};
 use muster_node::audit::ChangeNotes;
 use muster_query::{Query, ReadOptions};
 use muster_runtime::{Runtime, sleep};
@@ -96,6 +95,7 @@ pub(super) struct RequestContext<'a, B> {
     pub(super) route: &'static str,
     pub(super) connections: &'a Connections,
     pub(super) activity: &'a Arc<ConnectionActivity>,
+    pub(super) now: fn() -> Instant,
     pub(super) verb: Verb,
     /// The request's token, or else the agent's default token.
     pub(super) requester: &'a Requester,
@@ -113,7 +113,7 @@ pub(super) struct RequestContext<'a, B> {
 pub(super) async fn answer<R: Runtime, B: Backend>(
     endpoint: Endpoint,
     call: &RequestContext<'_, B>,
-    body: ApiBody,
+    body: &mut ApiBody,
 ) -> Result<HttpReply, ApiError> {
     match endpoint {
         // A blocking query keeps its future for minutes, so each of these gets its own box, sized for it alone.
@@ -127,7 +127,7 @@ pub(super) async fn answer<R: Runtime, B: Backend>(
 async fn answer_other<R: Runtime, B: Backend>(
     endpoint: Endpoint,
     call: &RequestContext<'_, B>,
-    body: ApiBody,
+    body: &mut ApiBody,
 ) -> Result<HttpReply, ApiError> {
     match endpoint {
         Endpoint::Kv => kv::answer::<R, B>(call, body).await,
@@ -291,7 +291,7 @@ impl<B: Backend> RequestContext<'_, B> {
         async move {
             if options.min_index == 0 {
                 // Boxed, or every blocking query would reserve space for it.
-                return Box::pin(self.backend.read(query, options)).await;
+                return Box::pin(self.supervised(self.backend.read(query, options))).await;
             }
             let mut waiting = Box::pin(self.backend.read(query.clone(), options.clone()));
             let answered = tokio::select! {
@@ -355,22 +355,27 @@ impl<B: Backend> RequestContext<'_, B> {
     ) -> Result<(Index, Reply), RequestError> {
         self.note(|notes| notes.note_command(&command));
         let (index, reply) = self
-            .backend
-            .write_for(self.peer, requester, command, dc)
+            .supervised(self.backend.write_for(self.peer, requester, command, dc))
             .await?;
 
         self.note(|notes| notes.note_reply(index, &reply));
         Ok((index, reply))
     }
 
-    /// Reads the request body within `limit`. The response's latency is measured from its end.
+    /// Exempts `wait` from the request's deadline. It must have a timeout of its own, also on a hung disk.
+    fn supervised<T, E>(
+        &self,
+        wait: impl Future<Output = Result<T, E>>,
+    ) -> impl Future<Output = Result<T, E>> {
+        self.activity.clock.supervised(self.now, wait)
+    }
+
+    /// Reads the request body within `limit`.
     async fn body<R: Runtime>(
         &self,
-        incoming: ApiBody,
+        body: &mut ApiBody,
         limit: BodyLimit,
     ) -> Result<Vec<u8>, ApiError> {
-        let collected = body::collect::<R>(incoming, self.headers, limit).await;
-        self.activity.enter(ConnectionPhase::Answering, R::now());
-        collected
+        body.collect::<R>(limit, &self.activity.clock).await
     }
 }

@@ -62,8 +62,7 @@ pub(super) async fn verify<B: Backend>(
     call: &RequestContext<'_, B>,
 ) -> Result<HttpReply, ApiError> {
     let report = call
-        .backend
-        .verify_servers(call.requester, call.dc())
+        .supervised(call.backend.verify_servers(call.requester, call.dc()))
         .await?;
     Ok(reply::json(call.layout, &report))
 }
@@ -126,7 +125,7 @@ pub(super) async fn autopilot_configuration<B: Backend>(
 
 pub(super) async fn set_autopilot<R: Runtime, B: Backend>(
     call: &RequestContext<'_, B>,
-    body: ApiBody,
+    body: &mut ApiBody,
 ) -> Result<HttpReply, ApiError> {
     let condition = match call.params.given("cas").map(number::parse_u64) {
         None => Condition::Always,

@@ -74,9 +74,8 @@ pub(super) async fn answer<R: Runtime, B: Backend>(
 async fn cpu<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
     let (length, began) = (profile_length(call.params)?, R::wall());
     let failed = |error| ApiError::internal(format!("Could not enable CPU profiling: {error}"));
-    let samples = R::sample_cpu(length, call.activity.ordered(ConnectionSignal::Finish))
-        .await
-        .map_err(failed)?;
+    let sampling = R::sample_cpu(length, call.activity.ordered(ConnectionSignal::Finish));
+    let samples = call.supervised(sampling).await.map_err(failed)?;
     let profile = R::spawn_blocking(move || {
         gzip(&cpu_profile(
             &samples.stacks,

@@ -14,7 +14,7 @@ use muster_runtime::Runtime;
 
 pub(super) async fn answer<R: Runtime, B: Backend>(
     call: &RequestContext<'_, B>,
-    body: ApiBody,
+    body: &mut ApiBody,
 ) -> Result<HttpReply, ApiError> {
     if call.verb == Verb::Get {
         return Ok(reply::json(

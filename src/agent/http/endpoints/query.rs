@@ -29,7 +29,7 @@ struct CreatedQuery {
 /// `/v1/query`.
 pub(super) async fn all<R: Runtime, B: Backend>(
     call: &RequestContext<'_, B>,
-    body: ApiBody,
+    body: &mut ApiBody,
 ) -> Result<HttpReply, ApiError> {
     match call.verb {
         Verb::Get => list::<R, B>(call, None).await,
@@ -40,7 +40,7 @@ pub(super) async fn all<R: Runtime, B: Backend>(
 /// `/v1/query/`.
 pub(super) async fn one<R: Runtime, B: Backend>(
     call: &RequestContext<'_, B>,
-    body: ApiBody,
+    body: &mut ApiBody,
 ) -> Result<HttpReply, ApiError> {
     let name = call.name();
     match (QueryPath::of(&name), call.verb) {
@@ -95,7 +95,7 @@ async fn list<R: Runtime, B: Backend>(
 
 async fn create<R: Runtime, B: Backend>(
     call: &RequestContext<'_, B>,
-    body: ApiBody,
+    body: &mut ApiBody,
 ) -> Result<HttpReply, ApiError> {
     call.check_namespace()?;
     let sent = query::parse(&call.body::<R>(body, MAX_JSON_BODY).await?)?;
@@ -120,7 +120,7 @@ async fn create<R: Runtime, B: Backend>(
 async fn update<R: Runtime, B: Backend>(
     call: &RequestContext<'_, B>,
     id: &str,
-    body: ApiBody,
+    body: &mut ApiBody,
 ) -> Result<HttpReply, ApiError> {
     call.check_namespace()?;
     let sent = query::parse(&call.body::<R>(body, MAX_JSON_BODY).await?)?;

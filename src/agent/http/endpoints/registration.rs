@@ -13,7 +13,7 @@ use muster_api::ApiError;
 use muster_api::definition::{check_from_json, edit_from_json, service_from_json};
 use muster_api::limit::BodyLimit;
 use muster_api::local::{HeartbeatBody, parse_heartbeat};
-use muster_model::{CheckStatus, Secret, quote};
+use muster_model::{CheckStatus, ErrorKind, Secret, quote};
 use muster_node::access::{authorize_local, local_service, unknown_target};
 use muster_node::local::{LocalChange, LocalError, Maintenance, OtherChecks};
 use muster_runtime::Runtime;
@@ -23,7 +23,7 @@ const MAX_BODY: BodyLimit = BodyLimit::fixed(512 * 1_024);
 
 pub(super) async fn register_service<R: Runtime, B: Backend>(
     call: &RequestContext<'_, B>,
-    body: ApiBody,
+    body: &mut ApiBody,
 ) -> Result<HttpReply, ApiError> {
     call.check_namespace()?;
     let body = call.body::<R>(body, MAX_BODY).await?;
@@ -55,7 +55,7 @@ pub(super) async fn register_service<R: Runtime, B: Backend>(
 /// `PATCH /v1/agent/service/:id`. It responds with the service, as a read does.
 pub(super) async fn edit_service<R: Runtime, B: Backend>(
     call: &RequestContext<'_, B>,
-    body: ApiBody,
+    body: &mut ApiBody,
 ) -> Result<HttpReply, ApiError> {
     call.check_namespace()?;
     let id = call.needed("Missing service ID")?;
@@ -80,7 +80,7 @@ pub(super) async fn edit_service<R: Runtime, B: Backend>(
 
 pub(super) async fn register_check<R: Runtime, B: Backend>(
     call: &RequestContext<'_, B>,
-    body: ApiBody,
+    body: &mut ApiBody,
 ) -> Result<HttpReply, ApiError> {
     call.check_namespace()?;
     let mut definition = check_from_json(&call.body::<R>(body, MAX_BODY).await?)?;
@@ -191,7 +191,7 @@ pub(super) async fn told<B: Backend>(
 /// `/v1/agent/check/update/:id`.
 pub(super) async fn update<R: Runtime, B: Backend>(
     call: &RequestContext<'_, B>,
-    body: ApiBody,
+    body: &mut ApiBody,
 ) -> Result<HttpReply, ApiError> {
     let HeartbeatBody { status, output } = parse_heartbeat(&call.body::<R>(body, MAX_BODY).await?)?;
     change(
@@ -212,13 +212,22 @@ async fn if_allowed<B: Backend>(
 ) -> Result<Result<Option<NotStored>, LocalError>, ApiError> {
     call.note(|notes| notes.note_local(&change));
     let rights = call.rights().await?;
-    let view = call.backend.local();
+    let mut view = call.backend.local();
+
+    // The target's registration may still wait for the disk, and must not take effect after its removal.
+    if !rights.is_unrestricted() && unknown_target(&change, &view).is_some() {
+        call.backend.withdraw_pending(&change, &rights);
+        view = call.backend.local();
+    }
+
     authorize_local(&change, &view, call.backend.node_name(), &rights)?;
     // An unknown target needed no permission. Fail here, because it may be registered before the change is applied.
     if let Some(unknown) = unknown_target(&change, &view).filter(|_| !rights.is_unrestricted()) {
         return Ok(Err(unknown));
     }
-    Ok(call.backend.change_local_or_warn(change).await)
+    Ok(call
+        .supervised(call.backend.change_local_or_warn(change))
+        .await)
 }
 
 async fn change<B: Backend>(
@@ -264,6 +273,10 @@ fn finish(done: Result<Option<NotStored>, LocalError>) -> Result<HttpReply, ApiE
             | LocalError::OwnedByFile { .. }
             | LocalError::OwnedByContainer { .. }),
         ) => Err(ApiError::new(409, error.to_string())),
+        Err(error @ LocalError::DiskTimeout) => Err(ApiError::of_kind(
+            ErrorKind::UnknownOutcome,
+            error.to_string(),
+        )),
         Err(error) => Err(ApiError::internal(error.to_string())),
     }
 }

@@ -20,7 +20,7 @@ use muster_state::{Command, SessionCommand};
 pub(super) async fn answer<R: Runtime, B: Backend>(
     endpoint: EndpointRoute,
     call: &RequestContext<'_, B>,
-    body: ApiBody,
+    body: &mut ApiBody,
 ) -> Result<HttpReply, ApiError> {
     match endpoint {
         EndpointRoute::Create => create::<R, B>(call, body).await,
@@ -46,7 +46,7 @@ fn id<B: Backend>(call: &RequestContext<'_, B>) -> Result<SessionId, ApiError> {
 
 async fn create<R: Runtime, B: Backend>(
     call: &RequestContext<'_, B>,
-    body: ApiBody,
+    body: &mut ApiBody,
 ) -> Result<HttpReply, ApiError> {
     call.check_namespace()?;
     let body = call.body::<R>(body, MAX_JSON_BODY).await?;
@@ -83,8 +83,10 @@ async fn renew<B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, Ap
     call.check_namespace()?;
     let id = id(call)?;
     match call
-        .backend
-        .renew(call.requester, Timer::Session(id), call.dc())
+        .supervised(
+            call.backend
+                .renew(call.requester, Timer::Session(id), call.dc()),
+        )
         .await?
     {
         RenewalResult::Session(session) => {

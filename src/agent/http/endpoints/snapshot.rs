@@ -6,9 +6,7 @@ use crate::http::body::ApiBody;
 use crate::http::reply::{self, HttpReply};
 use crate::http::routes::Verb;
 use crate::http::{Backend, CacheStatus, QueryAnswer, QueryBackend};
-use crate::support::connections::ConnectionPhase;
-use futures_util::StreamExt;
-use http_body_util::BodyExt;
+use futures_util::{TryStreamExt, stream};
 use hyper::StatusCode;
 use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderValue};
 use muster_api::ApiError;
@@ -18,11 +16,11 @@ use muster_state::IndexMarks;
 
 pub(super) async fn answer<R: Runtime, B: Backend>(
     call: &RequestContext<'_, B>,
-    body: ApiBody,
+    body: &mut ApiBody,
 ) -> Result<HttpReply, ApiError> {
     match call.verb {
         Verb::Get => save::<R, B>(call).await,
-        Verb::Put | Verb::Post | Verb::Delete | Verb::Patch => restore::<R, B>(call, body).await,
+        Verb::Put | Verb::Post | Verb::Delete | Verb::Patch => restore(call, body).await,
     }
 }
 
@@ -30,8 +28,7 @@ async fn save<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Result<Ht
     let options = call.read_options()?;
     let mode = options.mode;
     let saved = call
-        .backend
-        .save_snapshot(call.requester, mode, options.dc)
+        .supervised(call.backend.save_snapshot(call.requester, mode, options.dc))
         .await?;
     let (answer, bytes) = (
         Answer::new(IndexMarks::at(saved.index), Rows::Absent),
@@ -58,26 +55,13 @@ async fn save<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Result<Ht
     Ok(reply::mark(reply, &answered))
 }
 
-async fn restore<R: Runtime, B: Backend>(
+async fn restore<B: Backend>(
     call: &RequestContext<'_, B>,
-    body: ApiBody,
+    body: &mut ApiBody,
 ) -> Result<HttpReply, ApiError> {
-    let activity = call.activity.clone();
-    let parts = body.into_data_stream().map(move |part| {
-        // The upload may take any time in total, but must not stall.
-        activity.enter(ConnectionPhase::Arriving, R::now());
-        part.map_err(|e| e.to_string())
-    });
-    let activity = call.activity.clone();
-    let arrived = futures_util::stream::poll_fn(move |_| {
-        activity.enter(ConnectionPhase::Answering, R::now());
-        std::task::Poll::Ready(None)
-    });
-    let restored = call
-        .backend
-        .restore_snapshot(call.requester, parts.chain(arrived), call.dc())
-        .await;
-    call.activity.enter(ConnectionPhase::Answering, R::now());
-    restored?;
+    let parts = stream::poll_fn(|cx| body.poll_chunk(cx)).map_err(|error| error.to_string());
+    call.backend
+        .restore_snapshot(call.requester, parts, call.dc(), &call.activity.clock)
+        .await?;
     Ok(reply::empty(StatusCode::OK))
 }

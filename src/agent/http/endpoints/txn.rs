@@ -17,7 +17,7 @@ use muster_state::{Command, Reply as Outcome, TxnRead, TxnReply};
 /// Executes a transaction atomically. A read-only one is answered from a single view.
 pub(super) async fn answer<R: Runtime, B: Backend>(
     call: &RequestContext<'_, B>,
-    body: ApiBody,
+    body: &mut ApiBody,
 ) -> Result<HttpReply, ApiError> {
     call.check_namespace()?;
     let limit = BodyLimit::of_txn(

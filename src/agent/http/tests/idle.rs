@@ -1,6 +1,8 @@
 //! Connections that are parked between requests.
 
-use super::wire::{Client, Served, live, serve, settings};
+use super::wire::{
+    Client, Served, at_standstill, live, pass, serve, serve_on_virtual_time, settings,
+};
 use crate::http::HttpSettings;
 use crate::http::parking::MAX_BUFFERED_IDLE;
 use crate::support::connections::ConnectionPhase::ParkedIdle;
@@ -80,14 +82,48 @@ fn an_unread_body_is_never_taken_for_a_request() {
         );
 
         client.send(head.as_bytes()).await;
-        assert_eq!(client.reply("PUT").await.status, 404);
-        client.send(format!("{body}{READ}").as_bytes()).await;
+        let reply = client.reply("PUT").await;
+        assert_eq!(
+            (reply.status, reply.header("Connection")),
+            (404, Some("close"))
+        );
 
-        // hyper discards the body if it has arrived in time, and closes the connection otherwise.
-        if !client.is_closed().await {
-            assert_eq!(client.reply("GET").await.text(), "1");
-        }
+        client.send(format!("{body}{READ}").as_bytes()).await;
+        assert!(client.is_closed().await);
         assert_eq!(served.get("/v1/kv/a?raw").await.text(), "1");
+    });
+}
+
+#[test]
+fn it_is_parked_after_a_body_whether_its_endpoint_reads_that_or_not() {
+    crowded(async |served, mut client| {
+        for target in ["/v1/kv/a", "/v1/nothing"] {
+            client.ask("PUT", target, b"2").await;
+            served.until_in(ParkedIdle, 1).await;
+
+            assert_eq!(client.ask("GET", "/v1/kv/a?raw", b"").await.text(), "2");
+        }
+    });
+}
+
+#[test]
+fn a_writer_of_large_values_is_parked_without_a_crowd_but_only_when_it_pauses() {
+    serve_on_virtual_time(settings(), async |served| {
+        let parked = || served.http.shared.connections.count_in(ParkedIdle);
+        let mut client = at_standstill(served.connect()).await;
+
+        for _ in 0..5 {
+            let reply = at_standstill(client.ask("PUT", "/v1/kv/a", &[b'v'; 400_000])).await;
+            assert_eq!(reply.text(), "true");
+
+            pass(Duration::from_millis(10)).await;
+            assert_eq!(parked(), 0);
+        }
+
+        pass(Duration::from_millis(20)).await;
+        assert_eq!(parked(), 1);
+        let reply = at_standstill(client.ask("GET", "/v1/kv/a?raw", b"")).await;
+        assert_eq!(reply.body.len(), 400_000);
     });
 }
 

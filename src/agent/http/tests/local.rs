@@ -7,6 +7,7 @@ use crate::http::{
 };
 use crate::node::local::NotStored;
 use crate::support::log_stream::{LogLines, LogStream};
+use crate::support::request_clock::RequestClock;
 use crate::wire::FailoverResult;
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
@@ -41,7 +42,7 @@ use muster_query::{
 use muster_query::{ListCursor, Rows};
 use muster_route::budget::StateUsage;
 use muster_runtime::tokio::Tokio;
-use muster_runtime::{timeout, watch};
+use muster_runtime::{sleep, timeout, watch};
 use muster_state::coordinates::Located;
 use muster_state::timers::Timer;
 use muster_state::{Command, Reply, Stamped, State};
@@ -79,6 +80,17 @@ struct Store {
     has_own_verdicts: bool,
     calls: Vec<String>,
     change_refused: Option<LocalError>,
+    delays: CallDelays,
+    rights: Rights,
+}
+
+/// How long the backend's calls take.
+#[derive(Clone, Copy, Default)]
+pub(super) struct CallDelays {
+    pub(super) rights: Duration,
+    /// Those that [`Backend`] must end by itself.
+    pub(super) supervised: Duration,
+    pub(super) others: Duration,
 }
 
 /// Removes a waiter when its request is dropped.
@@ -103,6 +115,8 @@ impl Local {
             has_own_verdicts: false,
             calls: vec![],
             change_refused: None,
+            delays: CallDelays::default(),
+            rights: Rights::UNRESTRICTED,
         };
         let datacenter = Datacenter::parse("dc1").unwrap();
         let node = NodeName::parse("n1").unwrap();
@@ -126,6 +140,22 @@ impl Local {
 
     fn store(&self) -> MutexGuard<'_, Store> {
         self.0.store.lock().unwrap()
+    }
+
+    /// Sets the permissions of all requests for the agent's own rows.
+    pub(super) fn restrict(&self, rights: Rights) {
+        self.store().rights = rights;
+    }
+
+    pub(super) fn slow_down(&self, delays: CallDelays) {
+        self.store().delays = delays;
+    }
+
+    async fn delay(&self, of: fn(CallDelays) -> Duration) {
+        let delay = of(self.store().delays);
+        if !delay.is_zero() {
+            sleep::<Tokio>(delay).await;
+        }
     }
 
     pub(super) fn lose_the_leader(&self) {
@@ -250,10 +280,12 @@ impl Backend for Local {
     }
 
     async fn rights(&self, _: &Requester) -> Result<Rights, RequestError> {
-        Ok(Rights::UNRESTRICTED)
+        self.delay(|it| it.rights).await;
+        Ok(self.store().rights.clone())
     }
 
     async fn cluster_rights(&self, _: &Requester) -> Result<Rights, RequestError> {
+        self.delay(|it| it.rights).await;
         Ok(Rights::UNRESTRICTED)
     }
 
@@ -262,10 +294,12 @@ impl Backend for Local {
     }
 
     async fn read_page(&self, _: ListCursor) -> Result<Rows, RequestError> {
+        self.delay(|it| it.others).await;
         refused("this agent has no pages")
     }
 
     async fn budget_source(&self, _: &Requester, _: Option<String>) -> Option<String> {
+        self.delay(|it| it.others).await;
         None
     }
 
@@ -279,6 +313,7 @@ impl Backend for Local {
         _: IdentityOperation,
         _: Option<String>,
     ) -> Result<IdentityOutcome, RequestError> {
+        self.delay(|it| it.others).await;
         refused("there is no built-in CA")
     }
 
@@ -288,6 +323,7 @@ impl Backend for Local {
         _: MigrationOperation,
         _: Option<String>,
     ) -> Result<MigrationStatus, RequestError> {
+        self.delay(|it| it.others).await;
         refused("this backend cannot migrate")
     }
 
@@ -296,6 +332,7 @@ impl Backend for Local {
         _: &Requester,
         _: Option<String>,
     ) -> Result<VerificationReport, RequestError> {
+        self.delay(|it| it.supervised).await;
         refused("this backend cannot be verified")
     }
 
@@ -304,6 +341,7 @@ impl Backend for Local {
         _: &Requester,
         _: Option<String>,
     ) -> Result<StateUsage, RequestError> {
+        self.delay(|it| it.others).await;
         refused("this backend has no state to measure")
     }
 
@@ -313,10 +351,12 @@ impl Backend for Local {
         _: UpgradeOperation,
         _: Option<String>,
     ) -> Result<UpgradeStatus, RequestError> {
+        self.delay(|it| it.others).await;
         refused("this backend cannot be upgraded")
     }
 
     async fn explain(&self, _: &Requester, _: ExplainRequest) -> Result<Diagnosis, RequestError> {
+        self.delay(|it| it.others).await;
         refused("this backend cannot explain")
     }
 
@@ -325,6 +365,7 @@ impl Backend for Local {
         _: &Requester,
         _: &str,
     ) -> Result<Option<NodeRevocation>, RequestError> {
+        self.delay(|it| it.others).await;
         Ok(None)
     }
 
@@ -358,6 +399,7 @@ impl Backend for Local {
     }
 
     async fn read(&self, query: Query, options: ReadOptions) -> Result<QueryAnswer, RequestError> {
+        self.delay(|it| it.supervised).await;
         self.check(options.dc.as_deref())?;
         let waiting = async {
             loop {
@@ -406,6 +448,7 @@ impl Backend for Local {
         command: Command,
         dc: Option<String>,
     ) -> Result<(Index, Reply), RequestError> {
+        self.delay(|it| it.supervised).await;
         self.check(dc.as_deref())?;
         Ok(self.apply(command))
     }
@@ -417,6 +460,7 @@ impl Backend for Local {
         timer: Timer,
         dc: Option<String>,
     ) -> Result<RenewalResult, RequestError> {
+        self.delay(|it| it.supervised).await;
         self.check(dc.as_deref())?;
         let state = &self.store().state;
         Ok(match &timer {
@@ -431,6 +475,7 @@ impl Backend for Local {
     }
 
     async fn leader(&self, dc: Option<String>) -> Result<Option<SocketAddr>, RequestError> {
+        self.delay(|it| it.others).await;
         match self.check(dc.as_deref()) {
             Ok(()) => Ok(Some(SocketAddr::from(([127, 0, 0, 1], 8300)))),
             Err(RequestError::NoLeader) => Ok(None),
@@ -452,6 +497,7 @@ impl Backend for Local {
         source: AnswerSource,
         dc: Option<String>,
     ) -> Result<RaftConfiguration, RequestError> {
+        self.delay(|it| it.others).await;
         self.note(format!("configuration from {source:?}"));
         self.check(dc.as_deref())?;
         Ok(RaftConfiguration {
@@ -466,6 +512,7 @@ impl Backend for Local {
         peer: PeerSelector,
         _dc: Option<String>,
     ) -> Result<(), RequestError> {
+        self.delay(|it| it.others).await;
         Err(RequestError::Refused(peer.not_found()))
     }
 
@@ -475,6 +522,7 @@ impl Backend for Local {
         to: Option<String>,
         _dc: Option<String>,
     ) -> Result<(), RequestError> {
+        self.delay(|it| it.others).await;
         self.note(format!("transfer to {to:?}"));
         Ok(())
     }
@@ -484,6 +532,7 @@ impl Backend for Local {
         _: &Requester,
         _dc: Option<String>,
     ) -> Result<ServersHealth, RequestError> {
+        self.delay(|it| it.others).await;
         Ok(ServersHealth {
             healthy: self.store().healthy,
             failure_tolerance: 0,
@@ -496,6 +545,7 @@ impl Backend for Local {
         _: &Requester,
         _dc: Option<String>,
     ) -> Result<AutopilotState, RequestError> {
+        self.delay(|it| it.others).await;
         Ok(AutopilotState {
             healthy: true,
             failure_tolerance: 0,
@@ -512,6 +562,7 @@ impl Backend for Local {
         mode: ReadMode,
         _dc: Option<String>,
     ) -> Result<SavedSnapshot, RequestError> {
+        self.delay(|it| it.supervised).await;
         self.note(format!("save {mode:?}"));
         let parts = Box::pin(futures_util::stream::iter([
             Bytes::from_static(b"arch"),
@@ -531,7 +582,9 @@ impl Backend for Local {
         _: &Requester,
         body: impl Stream<Item = Result<Bytes, String>> + Send,
         _dc: Option<String>,
+        _: &RequestClock,
     ) -> Result<(), RequestError> {
+        self.delay(|it| it.others).await;
         let parts: Vec<Result<Bytes, String>> = body.collect().await;
         let bytes = parts
             .into_iter()
@@ -548,10 +601,12 @@ impl Backend for Local {
         _: Execution,
         _: ReadOptions,
     ) -> Result<FailoverResult, RequestError> {
+        self.delay(|it| it.others).await;
         Ok(FailoverResult::default())
     }
 
     async fn acl_replication(&self, _: Option<String>) -> Result<ReplicationShape, RequestError> {
+        self.delay(|it| it.others).await;
         Ok(ReplicationShape::of_primary())
     }
 
@@ -564,6 +619,7 @@ impl Backend for Local {
     }
 
     async fn datacenters(&self) -> Result<Vec<String>, RequestError> {
+        self.delay(|it| it.others).await;
         Ok(vec!["dc1".to_owned()])
     }
 
@@ -582,8 +638,13 @@ impl Backend for Local {
     }
 
     async fn change_local(&self, change: LocalChange) -> Result<(), LocalError> {
+        self.delay(|it| it.supervised).await;
         self.note(format!("{change:?}"));
         self.store().change_refused.clone().map_or(Ok(()), Err)
+    }
+
+    fn withdraw_pending(&self, change: &LocalChange, _: &Rights) {
+        self.note(format!("withdraw pending by {change:?}"));
     }
 
     fn monitor(&self, wants: Monitor) -> Result<LogLines, RequestError> {
@@ -594,15 +655,18 @@ impl Backend for Local {
     }
 
     async fn reload(&self) -> Result<ChangedKeys, RequestError> {
+        self.delay(|it| it.others).await;
         self.note("reload");
         Ok(ChangedKeys::default())
     }
 
     async fn member_tags(&self) -> MemberTags {
+        self.delay(|it| it.others).await;
         MemberTags::default()
     }
 
     async fn edit_member_tags(&self, edit: TagEdit) -> Result<MemberTags, String> {
+        self.delay(|it| it.others).await;
         MemberTags::default().edited(edit)
     }
 
@@ -612,6 +676,7 @@ impl Backend for Local {
         event: UserEvent,
         dc: Option<String>,
     ) -> Result<(), RequestError> {
+        self.delay(|it| it.others).await;
         self.check(dc.as_deref())?;
         self.0.rings.send_if_modified(|ring| {
             Arc::make_mut(ring).push(UserEvent { at: 7, ..event }.into());
@@ -632,6 +697,7 @@ impl Backend for Local {
         ask: QuestionSpec,
         dc: Option<String>,
     ) -> Result<GossipAnswers, RequestError> {
+        self.delay(|it| it.supervised).await;
         self.check(dc.as_deref())?;
         self.note(format!("ask {} until {}", ask.name, ask.until));
         Ok(GossipAnswers {
@@ -647,12 +713,14 @@ impl Backend for Local {
         located: Located,
         dc: Option<String>,
     ) -> Result<(), RequestError> {
+        self.delay(|it| it.others).await;
         self.check(dc.as_deref())?;
         self.apply(Command::Locate(vec![located]));
         Ok(())
     }
 
     async fn servers_in_wan(&self) -> Result<Vec<DatacenterMap>, RequestError> {
+        self.delay(|it| it.others).await;
         Ok(vec![])
     }
 
@@ -661,10 +729,12 @@ impl Backend for Local {
         _: &Requester,
         _: KeyringCall,
     ) -> Result<Vec<RingReport>, RequestError> {
+        self.delay(|it| it.supervised).await;
         Ok(vec![])
     }
 
     async fn agent_self(&self) -> Result<AgentSelf, RequestError> {
+        self.delay(|it| it.others).await;
         let config = SelfConfig {
             datacenter: "dc1".to_owned(),
             primary_datacenter: "dc1".to_owned(),
@@ -687,6 +757,7 @@ impl Backend for Local {
     }
 
     async fn members(&self, pool: PoolKind) -> Result<Option<Vec<MemberShape>>, RequestError> {
+        self.delay(|it| it.others).await;
         Ok(match pool {
             PoolKind::Lan => Some(vec![member()]),
             PoolKind::Wan => None,
@@ -694,11 +765,13 @@ impl Backend for Local {
     }
 
     async fn join(&self, address: String, pool: PoolKind) -> Result<(), RequestError> {
+        self.delay(|it| it.others).await;
         self.note(format!("join {address} {pool:?}"));
         Ok(())
     }
 
     async fn leave(&self) -> Result<(), RequestError> {
+        self.delay(|it| it.others).await;
         self.note("leave");
         Ok(())
     }
@@ -709,11 +782,13 @@ impl Backend for Local {
         pool: PoolKind,
         trace: LeaveTrace,
     ) -> Result<(), RequestError> {
+        self.delay(|it| it.others).await;
         self.note(format!("force-leave {node} {pool:?} {trace:?}"));
         Ok(())
     }
 
     async fn host(&self) -> Result<HostShape, RequestError> {
+        self.delay(|it| it.others).await;
         let memory = MemoryShape::default();
         Ok(HostShape {
             memory,

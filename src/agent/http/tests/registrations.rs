@@ -1,4 +1,5 @@
 use super::wire::{serve, settings};
+use muster_acl::Rights;
 use muster_model::{CheckDefinition, CheckStatus, Probe, ServiceSpec, Thresholds};
 use muster_node::local::{
     Embedding, LocalCheck, LocalError, LocalService, LocalView, RegistrationOrigin,
@@ -431,6 +432,36 @@ fn an_agent_s_refusal_has_the_status_clients_of_consul_know() {
                     .starts_with("Scripts are disabled on this agent"),
             "{}",
             reply.text()
+        );
+    });
+}
+
+#[test]
+fn a_registration_that_the_disk_holds_up_has_an_unknown_outcome() {
+    serve(settings(), async |served| {
+        served.backend.refuse_changes(LocalError::DiskTimeout);
+        let reply = served
+            .put("/v1/agent/service/register", br#"{"Name":"a"}"#)
+            .await;
+
+        assert_eq!(
+            (reply.status, reply.header("X-Muster-Outcome")),
+            (500, Some("unknown"))
+        );
+        assert!(reply.text().contains("it may still take effect"));
+    });
+}
+
+#[test]
+fn a_restricted_token_deregisters_what_still_waits_for_the_disk() {
+    serve(settings(), async |served| {
+        served.backend.restrict(Rights::of_unconfirmed_token());
+        let reply = served.put("/v1/agent/service/deregister/a", b"").await;
+
+        assert_eq!(reply.status, 200);
+        assert_eq!(
+            served.backend.calls(),
+            [r#"withdraw pending by DeregisterService { id: "a" }"#]
         );
     });
 }

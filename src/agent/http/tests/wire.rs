@@ -1,13 +1,14 @@
 //! A raw HTTP client, and a loopback server for it.
 
 use super::local::Local;
-use crate::http::{Http, HttpSettings, LiveHttpSettings};
+use crate::http::routes::ROUTES;
+use crate::http::{Http, HttpSettings, LiveHttpSettings, ResponseDeadline};
 use crate::support::connections::ConnectionPhase;
 use arc_swap::ArcSwap;
 use muster_api::json::Layout;
 use muster_config::TelemetryTuning;
-use muster_runtime::tokio::Tokio;
-use muster_runtime::{Runtime, TcpListener, timeout};
+use muster_runtime::tokio::{Tokio, virtual_time};
+use muster_runtime::{Runtime, TcpListener, sleep, timeout};
 use std::future::Future;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -37,6 +38,7 @@ pub(super) fn settings() -> HttpSettings {
         txn_max_req_len: 524_288,
         live: live(|_| {}),
         max_header_bytes: 1 << 20,
+        deadline: ResponseDeadline::new(Duration::from_secs(7), true),
         ui: None,
         blocked: vec![],
         writers: vec![],
@@ -69,21 +71,73 @@ pub(super) fn serve<F: Future<Output = ()>>(
     settings: HttpSettings,
     test: impl FnOnce(Served) -> F,
 ) {
-    Tokio::block_on(async {
-        let listener = Tokio::tcp_listen(SocketAddr::from(([127, 0, 0, 1], 0)))
-            .await
-            .unwrap();
-        let backend = Local::new();
-        let http = Http::new(settings, backend.clone());
-        let served = Served {
-            addr: TcpListener::local_addr(&listener).unwrap(),
-            backend,
-            http: http.clone(),
-        };
-        let accepting = Tokio::spawn(async move { http.serve(listener, None).await });
-        test(served).await;
-        drop(accepting);
-    });
+    Tokio::block_on(with_server(settings, test));
+}
+
+/// The same on virtual time, which passes only in [`pass`]. Everything else happens in [`at_standstill`].
+pub(super) fn serve_on_virtual_time<F: Future<Output = ()>>(
+    settings: HttpSettings,
+    test: impl FnOnce(Served) -> F,
+) {
+    virtual_time::block_on(with_server(settings, test));
+}
+
+async fn with_server<F: Future<Output = ()>>(
+    settings: HttpSettings,
+    test: impl FnOnce(Served) -> F,
+) {
+    let listener = Tokio::tcp_listen(SocketAddr::from(([127, 0, 0, 1], 0)))
+        .await
+        .unwrap();
+    let backend = Local::new();
+    let http = Http::new(settings, backend.clone());
+    let served = Served {
+        addr: TcpListener::local_addr(&listener).unwrap(),
+        backend,
+        http: http.clone(),
+    };
+
+    let accepting = Tokio::spawn(async move { http.serve(listener, None).await });
+    test(served).await;
+    drop(accepting);
+}
+
+/// Awaits `work` while virtual time stands still, so that it can wait for sockets.
+pub(super) async fn at_standstill<F: Future>(work: F) -> F::Output {
+    // tokio holds the clock while a blocking task runs.
+    let (_running, ended) = std::sync::mpsc::channel::<()>();
+    let holding = Tokio::spawn_blocking(move || ended.recv_timeout(Duration::from_secs(30)));
+
+    tokio::select! {
+        biased;
+        _ = holding => panic!("it waits for something that does not happen without time"),
+        output = work => output,
+    }
+}
+
+/// Lets virtual time pass.
+pub(super) async fn pass(time: Duration) {
+    sleep::<Tokio>(time).await;
+}
+
+/// The method and target of a request for each row of the route table, and of those that reach no endpoint.
+pub(super) fn every_request() -> Vec<(&'static str, String)> {
+    let mut requests = vec![
+        ("PUT", "/v1/nothing".to_owned()),
+        ("PUT", "/v1/kv".to_owned()),
+        ("PUT", "/v1/kv/%zz".to_owned()),
+        ("PUT", "/v1/status/leader".to_owned()),
+        ("OPTIONS", "/v1/kv/a".to_owned()),
+    ];
+
+    for route in ROUTES {
+        let takes_name = route.path.len() > 1 && route.path.ends_with('/');
+        let name = if takes_name { "x" } else { "" };
+        for (verb, _) in route.verbs {
+            requests.push((verb.as_str(), format!("{}{name}", route.path)));
+        }
+    }
+    requests
 }
 
 impl Served {
@@ -251,6 +305,12 @@ impl Client {
             .read_buf(&mut self.read)
             .await
             .is_ok_and(|count| count > 0)
+    }
+
+    /// Whether a response has begun to arrive.
+    pub(super) fn has_input(&mut self) -> bool {
+        _ = self.stream.try_read_buf(&mut self.read);
+        !self.read.is_empty()
     }
 
     /// Whether the server closes without another byte.

@@ -1,7 +1,6 @@
 //! Fetches one value for a page.
 
 use super::WebVisitor;
-use crate::http::body::ApiBody;
 use crate::http::routes::{RoutePattern, find};
 use crate::http::{RequestError, browser};
 use futures_util::future::join_all;
@@ -227,7 +226,7 @@ impl WebVisitor {
             .into_parts();
         let (reply, body) = self
             .host
-            .serve(route, &call.path, &head, ApiBody::Right(call.body.into()))
+            .serve(route, &call.path, &head, call.body.into())
             .await
             .into_parts();
         let body = http_body_util::Limited::new(body, MAX_DOCUMENT_BYTES)

@@ -2,12 +2,12 @@
 
 use super::WebUi;
 use crate::http::answer::Stream;
-use crate::http::body::{self, ApiBody};
+use crate::http::body::ApiBody;
 use crate::http::reply::{self, HttpReply};
 use crate::http::{
     Backend, HttpSettings, PoolKind, QueryAnswer, RequestError, SharedHttp, request,
 };
-use crate::support::connections::{ConnectionActivity, ConnectionPhase};
+use crate::support::connections::ConnectionActivity;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
@@ -24,6 +24,7 @@ use muster_runtime::{Runtime, sleep};
 use muster_state::{Command, Reply};
 use std::marker::PhantomData;
 use std::net::IpAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -68,7 +69,7 @@ pub(super) trait WebHost: Send + Sync {
         route: usize,
         path: &'a [u8],
         head: &'a Parts,
-        body: ApiBody,
+        body: Bytes,
     ) -> BoxFuture<'a, HttpReply>;
     fn stream(&self, parts: BoxStream<'static, Bytes>) -> HttpReply;
 }
@@ -87,7 +88,7 @@ pub(in crate::http) async fn answer<R: Runtime, B: Backend>(
     activity: &Arc<ConnectionActivity>,
     client: IpAddr,
     head: &Parts,
-    body: ApiBody,
+    body: &mut ApiBody,
 ) -> HttpReply {
     let host = Box::new(AgentHost::<R, B> {
         shared: shared.clone(),
@@ -98,14 +99,21 @@ pub(in crate::http) async fn answer<R: Runtime, B: Backend>(
     let limit = BodyLimit::fixed(
         FORM_BYTES_PER_BYTE * shared.settings.kv_max_value_size.max(512 << 10) + (64 << 10),
     );
-    let form = match super::admit(&*host, head) {
-        Ok(()) if head.method == Method::POST => body::collect::<R>(body, &head.headers, limit)
-            .await
-            .map(Some),
-        admitted => admitted.map(|()| None),
+
+    let deadline = shared.settings.deadline;
+    let in_time = {
+        let answering = pin!(async {
+            let form = match super::admit(&*host, head) {
+                Ok(()) if head.method == Method::POST => {
+                    body.collect::<R>(limit, &activity.clock).await.map(Some)
+                }
+                admitted => admitted.map(|()| None),
+            };
+            super::respond(ui, host, head, form).await
+        });
+        deadline.enforce::<R, _>(&activity.clock, answering).await
     };
-    activity.enter(ConnectionPhase::Answering, R::now());
-    super::respond(ui, host, head, form).await
+    in_time.unwrap_or_else(|_| reply::refusal(deadline.refusal(&head.method, body)))
 }
 
 impl<R: Runtime, B: Backend> WebHost for AgentHost<R, B> {
@@ -187,7 +195,7 @@ impl<R: Runtime, B: Backend> WebHost for AgentHost<R, B> {
         route: usize,
         path: &'a [u8],
         head: &'a Parts,
-        body: ApiBody,
+        body: Bytes,
     ) -> BoxFuture<'a, HttpReply> {
         // The request may outlive the browser's, so it must not change the phase of that connection.
         let activity = Arc::new(ConnectionActivity::new(R::now()));
@@ -201,7 +209,7 @@ impl<R: Runtime, B: Backend> WebHost for AgentHost<R, B> {
                 route,
                 path,
                 head,
-                body,
+                &mut ApiBody::in_process(body),
             )
             .await
         })

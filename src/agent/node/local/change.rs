@@ -4,6 +4,7 @@ use super::core::StatusTurn;
 use super::group_commit::CommitOutcome;
 use super::withdrawals::{DISK_TIMEOUT, PendingChange};
 use super::{LocalAgent, NotStored, records};
+use crate::support::progress::unless_stalled;
 use muster_config::{CheckTuning, ScriptChecks, runs_programs};
 use muster_model::simulation::refusal_of_probe;
 use muster_model::{CheckDefinition, ServiceAddress, ServiceDefinition, ServiceSpec};
@@ -22,7 +23,8 @@ impl<R: Runtime> LocalAgent<R> {
     /// retried later. A TTL update is persisted at once only if it changes the check's status. For the others, the time
     /// of the last one is written periodically.
     ///
-    /// A withdrawal or a TTL update takes effect even if the disk fails. The result then says so.
+    /// A withdrawal or a TTL update takes effect even if the disk fails. The result then says so. Any other change
+    /// fails with [`LocalError::DiskTimeout`] if the disk stands still, and goes on waiting for it.
     pub async fn change(&self, change: LocalChange) -> Result<Option<NotStored>, LocalError> {
         if let LocalChange::Heartbeat { .. } = change {
             return self.heartbeat(change).await;
@@ -33,10 +35,20 @@ impl<R: Runtime> LocalAgent<R> {
 
         self.refuse_checks(&change)?;
         let pending = self.unstored().begin(completed(change))?;
+        let watched = Arc::downgrade(&pending);
         let agent = self.clone();
         // Spawned, so that files and registrations stay consistent even if the client disconnects.
-        let made = R::spawn(async move { agent.register(&pending).await });
-        made.await.unwrap_or_else(|error| {
+        let mut making = R::spawn(async move { agent.register(&pending).await });
+
+        let awaits_disk = || watched.upgrade().is_some_and(|it| it.awaits_disk());
+        let made =
+            match unless_stalled::<R, _>(DISK_TIMEOUT, &self.0.disk_progress, &mut making).await {
+                Ok(made) => made,
+                Err(_) if awaits_disk() => return Err(LocalError::DiskTimeout),
+                // What follows the commit has timeouts of its own.
+                Err(_) => making.await,
+            };
+        made.unwrap_or_else(|error| {
             Err(LocalError::Disk(format!("the agent is stopping: {error}")))
         })
     }
@@ -66,7 +78,10 @@ impl<R: Runtime> LocalAgent<R> {
         pending: &Arc<PendingChange>,
     ) -> Result<Option<NotStored>, LocalError> {
         let change = &pending.change;
-        let (attempted, is_stored) = match self.commit(pending.clone()).await {
+        let outcome = self.commit(pending.clone()).await;
+        pending.end_disk_wait();
+
+        let (attempted, is_stored) = match outcome {
             CommitOutcome::Applied {
                 attempted,
                 is_stored,
@@ -139,7 +154,7 @@ impl<R: Runtime> LocalAgent<R> {
         if !files.is_empty() {
             self.0.records_written.notify_one();
         }
-        records::write(&self.0.disk, &files)
+        records::write_concurrently(&self.0.disk, &[&files], &|| self.note_sync())
             .await
             .map_err(|error| LocalError::Disk(error.to_string()))
     }

@@ -70,7 +70,7 @@ impl<R: Runtime> LocalAgent<R> {
         if !files.is_empty() {
             self.0.records_written.notify_one();
         }
-        let written = records::write_together(&self.0.disk, files).await;
+        let written = records::write_together(&self.0.disk, files, &|| self.note_sync()).await;
         written.map_err(|error| LocalError::Disk(error.to_string()).to_string())
     }
 }

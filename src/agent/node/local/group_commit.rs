@@ -155,7 +155,8 @@ impl<R: Runtime> LocalAgent<R> {
         }
 
         let sequences = Vec::from_iter(durable.iter().map(Vec::as_slice));
-        let written = records::write_concurrently(&self.0.disk, &sequences).await;
+        let written =
+            records::write_concurrently(&self.0.disk, &sequences, &|| self.note_sync()).await;
 
         for member in group {
             let outcome = match &written {
@@ -178,7 +179,9 @@ impl<R: Runtime> LocalAgent<R> {
             let needed = core.local.clone().apply(now.wall, change.clone())?.files;
             self.0.removals.note(change, RemovalCause::Deregistered);
             let touched = core.change(now, change.clone(), self)?;
-            let is_stored = self.unstored().note_written(&member.files, needed);
+            let has_all_files = self.unstored().note_written(&member.files, needed);
+            let has_lost_checks = self.repeat_check_removals(core, now, pending);
+            let is_stored = has_all_files && !has_lost_checks;
             Ok(Some(CommitOutcome::Applied {
                 attempted: core.attempted(touched),
                 is_stored,

@@ -27,6 +27,7 @@ pub use driver::RegistrationDriver;
 pub use withdrawals::NotStored;
 
 use self::core::{LocalCore, RunExecutor, StepTime};
+use crate::support::progress::ProgressMark;
 use crate::support::start_error::{DefinitionRefused, StartError};
 use arc_swap::ArcSwap;
 use muster_checks::ProbeSetting;
@@ -56,6 +57,8 @@ struct SharedLocal<R: Runtime> {
     /// Held while a change is validated, written and applied, so that the files are in the order of the changes.
     changing: tokio::sync::Mutex<()>,
     commits: group_commit::CommitQueue,
+    /// When the holder of `changing` last completed a sync.
+    disk_progress: ProgressMark,
     /// Locked inside a step, or alone.
     unstored: Mutex<withdrawals::UnstoredFiles>,
     /// Wakes the driver.
@@ -198,6 +201,7 @@ impl<R: Runtime> LocalAgent<R> {
             services: watch::channel(view).0,
             changing: tokio::sync::Mutex::default(),
             commits: Default::default(),
+            disk_progress: ProgressMark::default(),
             unstored: Mutex::default(),
             driver: Notify::new(),
             states: Notify::new(),
@@ -327,6 +331,10 @@ impl<R: Runtime> LocalAgent<R> {
         if !same_services {
             self.0.services.send(view);
         }
+    }
+
+    fn note_sync(&self) {
+        self.0.disk_progress.note(R::now());
     }
 
     fn done(&self, check: CheckId, run: RunNumber, found: CheckResult) {

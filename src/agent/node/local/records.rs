@@ -93,20 +93,22 @@ pub(super) async fn write<D: Disk>(
     disk: &D,
     changes: &[FileChange],
 ) -> io::Result<Vec<FileChange>> {
-    write_concurrently(disk, &[changes]).await
+    write_concurrently(disk, &[changes], &|| {}).await
 }
 
-/// Like [`write`], for `sequences` that have no file in common. They share their syncs.
+/// Like [`write`], for `sequences` that have no file in common. They share their syncs, and `on_sync` is
+/// called after each.
 pub(super) async fn write_concurrently<D: Disk>(
     disk: &D,
     sequences: &[&[FileChange]],
+    on_sync: &(impl Fn() + Sync),
 ) -> io::Result<Vec<FileChange>> {
     let mut undo = Vec::new();
     let written = async {
         for stage in stages_of(steps_of(sequences)) {
             let changes = stage.concat();
             let making = async {
-                prepare(disk, &changes).await?;
+                prepare(disk, &changes, on_sync).await?;
 
                 for step in &stage {
                     // Noted first: a change whose directory sync fails has already replaced its file.
@@ -115,6 +117,7 @@ pub(super) async fn write_concurrently<D: Disk>(
                     }
                     for folder in publish(disk, step)? {
                         disk.sync_dir(folder.path()).await?;
+                        on_sync();
                     }
                 }
                 io::Result::Ok(())
@@ -193,7 +196,11 @@ fn stages_of(steps: Vec<Vec<&FileChange>>) -> Vec<Vec<Vec<&FileChange>>> {
 }
 
 /// Makes the contents of changes of different files durable, beside those files.
-async fn prepare<D: Disk>(disk: &D, changes: &[&FileChange]) -> io::Result<()> {
+async fn prepare<D: Disk>(
+    disk: &D,
+    changes: &[&FileChange],
+    on_sync: &(impl Fn() + Sync),
+) -> io::Result<()> {
     create_tag_check_directory(disk, changes).await?;
 
     let contents = Vec::from_iter(changes.iter().filter_map(|change| match change {
@@ -208,17 +215,23 @@ async fn prepare<D: Disk>(disk: &D, changes: &[&FileChange]) -> io::Result<()> {
             file.write_at(0, bytes)?;
             files.push(file);
         }
-        sync_each(&files).await?;
+        sync_each(&files, on_sync).await?;
     }
     Ok(())
 }
 
 /// Syncs concurrently, so that the device can merge the writes. One `syncfs` would also wait for the pages of other
 /// programs.
-async fn sync_each<F: DiskFile>(files: &[F]) -> io::Result<()> {
+async fn sync_each<F: DiskFile>(files: &[F], on_sync: &(impl Fn() + Sync)) -> io::Result<()> {
     let syncs = Vec::from_iter(files.iter().map(F::sync));
-    let synced = stream::iter(syncs).buffered(files.len().max(1));
-    synced.collect::<Vec<_>>().await.into_iter().collect()
+    let mut syncs = stream::iter(syncs).buffered(files.len().max(1));
+
+    let mut result = Ok(());
+    while let Some(synced) = syncs.next().await {
+        on_sync();
+        result = result.and(synced);
+    }
+    result
 }
 
 /// Makes prepared changes visible. Returns the directories that have changed, and are yet to be synced.
@@ -323,13 +336,17 @@ pub(super) fn write_lazily<D: Disk>(disk: &D, change: &FileChange) -> io::Result
 
 /// Writes a batch. The contents are fsynced together but the directories are not, so after a power loss each file is
 /// intact but may be old.
-pub(super) async fn write_together<D: Disk>(disk: &D, changes: Vec<FileChange>) -> io::Result<()> {
+pub(super) async fn write_together<D: Disk>(
+    disk: &D,
+    changes: Vec<FileChange>,
+    on_sync: &(impl Fn() + Sync),
+) -> io::Result<()> {
     // The last change of each file wins.
     let last = BTreeMap::from_iter(changes.iter().map(|change| (file_of(change), change)));
     let last = Vec::from_iter(last.into_values());
 
     for batch in last.chunks(MAX_BATCH_SIZE) {
-        let prepared = prepare(disk, batch).await;
+        let prepared = prepare(disk, batch, on_sync).await;
         let published = prepared.and_then(|()| publish(disk, batch));
         published.inspect_err(|_| discard(disk, batch))?;
     }

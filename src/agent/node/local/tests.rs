@@ -1,6 +1,7 @@
-use super::withdrawals::MAX_PENDING_BYTES;
+use super::withdrawals::{DISK_TIMEOUT, MAX_PENDING_BYTES};
 use super::{LocalAgent, NotStored};
 use futures_util::FutureExt;
+use muster_acl::Rights;
 use muster_checks::ProbeSetting;
 use muster_config::{CheckTuning, Config, DefaultsProfile, Host, ScriptChecks, Sources, load};
 use muster_model::{
@@ -9,8 +10,8 @@ use muster_model::{
 use muster_node::local::{
     LocalChange, LocalError, Maintenance, OtherChecks, RecordFile, RecordFolder, StoredRecord,
 };
-use muster_runtime::Runtime;
 use muster_runtime::tokio::{Tokio, virtual_time};
+use muster_runtime::{Runtime, sleep};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -640,6 +641,101 @@ fn a_registration_that_waits_for_the_disk_does_not_undo_a_later_deregistration()
         assert_eq!(registering.await, Ok(None));
         assert!(agent.view().services.is_empty());
         assert!(!place.file(RecordFolder::Services, "w1").exists());
+    });
+}
+
+/// Registers `change` on a disk that hangs, runs `meanwhile` after the timeout, and lets the disk recover.
+async fn after_timeout(agent: &LocalAgent<Tokio>, change: LocalChange, meanwhile: impl Future) {
+    let hung_write = agent.0.changing.lock().await;
+    let began = Tokio::now();
+    assert_eq!(agent.change(change).await, Err(LocalError::DiskTimeout));
+    assert_eq!(Tokio::now().since(began).as_secs(), 7);
+
+    meanwhile.await;
+
+    drop(hung_write);
+    while agent.unstored().count_pending() > 0 {
+        sleep::<Tokio>(Duration::from_millis(10)).await;
+    }
+}
+
+#[test]
+fn a_registration_that_has_timed_out_takes_effect_unless_it_is_deregistered() {
+    on_tokio(async |place| {
+        let agent = place.open_with(&impatient()).await;
+        let removal = LocalChange::DeregisterService {
+            id: "w2".to_owned(),
+        };
+
+        after_timeout(&agent, service("w1", Vec::new()), async {}).await;
+        after_timeout(&agent, service("w2", Vec::new()), agent.change(removal)).await;
+
+        for view in [agent.view(), place.open().await.view()] {
+            assert_eq!(Vec::from_iter(view.services.keys().map(|id| &**id)), ["w1"]);
+        }
+    });
+}
+
+#[test]
+fn a_registration_that_has_timed_out_does_not_bring_back_a_deregistered_check() {
+    on_tokio(async |place| {
+        let agent = place.open_with(&impatient()).await;
+        let registration = service("w1", vec![ttl("c1", "w1"), ttl("c2", "w1")]);
+        changed(&agent, registration.clone()).await;
+
+        let removal = LocalChange::DeregisterCheck {
+            id: "c1".to_owned(),
+        };
+        after_timeout(&agent, registration, agent.change(removal)).await;
+
+        for view in [agent.view(), place.open().await.view()] {
+            assert_eq!(Vec::from_iter(view.checks.keys().map(|id| &**id)), ["c2"]);
+        }
+    });
+}
+
+#[test]
+fn only_a_token_that_could_have_made_a_waiting_registration_withdraws_it() {
+    on_tokio(async |place| {
+        let agent = place.open_with(&impatient()).await;
+        let node = config().node_name;
+
+        for (rights, is_registered) in [
+            (Rights::of_unconfirmed_token(), false),
+            (Rights::of_recovery_token(&node), true),
+        ] {
+            let removal = LocalChange::DeregisterService {
+                id: "w1".to_owned(),
+            };
+            let withdrawing = async { agent.withdraw_pending(&removal, &node, &rights) };
+            after_timeout(&agent, service("w1", Vec::new()), withdrawing).await;
+
+            assert_eq!(agent.view().services.contains_key("w1"), is_registered);
+        }
+    });
+}
+
+#[test]
+fn a_registration_waits_for_a_slow_disk_as_long_as_that_syncs() {
+    on_tokio(async |place| {
+        let agent = place.open_with(&impatient()).await;
+        let slow_write = async {
+            let _turn = agent.0.changing.lock().await;
+            for _ in 0..10 {
+                sleep::<Tokio>(DISK_TIMEOUT / 2).await;
+                agent.note_sync();
+            }
+        };
+
+        let ((), registered) =
+            tokio::join!(biased; slow_write, agent.change(service("w1", Vec::new())));
+        assert_eq!(registered, Ok(None));
+
+        // Its own syncs count too.
+        sleep::<Tokio>(DISK_TIMEOUT).await;
+        let began = Tokio::now();
+        changed(&agent, service("w2", Vec::new())).await;
+        assert!(agent.0.disk_progress.last() >= began);
     });
 }
 

@@ -1,14 +1,17 @@
 //! Deregistration and the start of maintenance. They take effect at once and are stored afterwards, so that a full,
 //! broken or hung disk cannot keep an instance in service.
 
+use super::core::{LocalCore, StepTime};
 use super::{LocalAgent, SharedLocal, records};
-use muster_model::codec;
-use muster_node::local::{FileChange, LocalChange, LocalError, RecordFolder};
+use muster_acl::Rights;
+use muster_model::{NodeName, codec};
+use muster_node::access::authorize_local;
+use muster_node::local::{FileChange, LocalChange, LocalError, LocalView, RecordFolder};
 use muster_runtime::{Runtime, timeout};
 use muster_state::journal::RemovalCause;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, MutexGuard, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 use tokio::sync::{Notify, oneshot};
 
@@ -50,12 +53,38 @@ pub(super) struct PendingChange {
     pub(super) change: LocalChange,
     bytes: u64,
     is_withdrawn: AtomicBool,
+    /// The checks of its service that later requests have deregistered.
+    removed_checks: Mutex<BTreeSet<String>>,
+    awaits_disk: AtomicBool,
 }
 
 impl PendingChange {
     /// Whether a later request has already undone it. It must not take effect then.
     pub(super) fn is_withdrawn(&self) -> bool {
         self.is_withdrawn.load(Ordering::Acquire)
+    }
+
+    /// Whether its commit has yet to end.
+    pub(super) fn awaits_disk(&self) -> bool {
+        self.awaits_disk.load(Ordering::Acquire)
+    }
+
+    pub(super) fn end_disk_wait(&self) {
+        self.awaits_disk.store(false, Ordering::Release);
+    }
+
+    /// Keeps it from undoing a later `withdrawal`.
+    fn yield_to(&self, withdrawal: &LocalChange, view: &LocalView) {
+        if withdrawal.undoes(&self.change) {
+            self.is_withdrawn.store(true, Ordering::Release);
+        }
+        if let Some(id) = withdrawal.removed_check_of(&self.change, view) {
+            self.removed_checks().insert(id.to_owned());
+        }
+    }
+
+    fn removed_checks(&self) -> MutexGuard<'_, BTreeSet<String>> {
+        self.removed_checks.lock().expect("no panic while held")
     }
 }
 
@@ -74,8 +103,7 @@ pub(super) struct UnstoredFiles {
 impl UnstoredFiles {
     pub(super) fn begin(&mut self, change: LocalChange) -> Result<Arc<PendingChange>, LocalError> {
         self.pending.retain(|other| other.strong_count() > 0);
-        let others = self.pending.iter().filter_map(Weak::upgrade);
-        if others.map(|other| other.bytes).sum::<u64>() >= MAX_PENDING_BYTES {
+        if self.pending().map(|other| other.bytes).sum::<u64>() >= MAX_PENDING_BYTES {
             return Err(LocalError::Disk(format!(
                 "{} registrations already wait for the disk. Check the volume with data_dir, and try again",
                 self.pending.len()
@@ -92,6 +120,8 @@ impl UnstoredFiles {
             change,
             bytes: TASK_BYTES + definition_bytes,
             is_withdrawn: AtomicBool::new(false),
+            removed_checks: Mutex::default(),
+            awaits_disk: AtomicBool::new(true),
         });
         self.pending.push(Arc::downgrade(&pending));
         Ok(pending)
@@ -129,12 +159,8 @@ impl UnstoredFiles {
         self.add(newer);
     }
 
-    fn withdraw_pending(&self, withdrawal: &LocalChange) {
-        for pending in self.pending.iter().filter_map(Weak::upgrade) {
-            if withdrawal.undoes(&pending.change) {
-                pending.is_withdrawn.store(true, Ordering::Release);
-            }
-        }
+    fn pending(&self) -> impl Iterator<Item = Arc<PendingChange>> {
+        self.pending.iter().filter_map(Weak::upgrade)
     }
 
     /// Forgets the changes of files that `newer` changes too.
@@ -164,14 +190,13 @@ impl<R: Runtime> LocalAgent<R> {
         &self,
         change: LocalChange,
     ) -> Result<Option<NotStored>, LocalError> {
-        let is_removal = matches!(
-            change,
-            LocalChange::DeregisterService { .. } | LocalChange::DeregisterCheck { .. }
-        );
+        let is_removal = change.is_removal();
         let applied = self.step(|core, now| {
             let effects = core.local.clone().apply(now.wall, change.clone());
             if effects.is_ok() || is_removal {
-                self.unstored().withdraw_pending(&change);
+                for pending in self.unstored().pending() {
+                    pending.yield_to(&change, core.view());
+                }
             }
 
             let files = effects?.files;
@@ -203,6 +228,49 @@ impl<R: Runtime> LocalAgent<R> {
         };
         let (warning, ()) = tokio::join!(biased; self.store_files(), synced);
         Ok(warning)
+    }
+
+    /// If `change` is a removal, applies it to the registrations that wait for the disk. No view shows those, so it
+    /// takes only the ones that `rights` could have made on this `node`.
+    pub fn withdraw_pending(&self, change: &LocalChange, node: &NodeName, rights: &Rights) {
+        if !change.is_removal() {
+            return;
+        }
+
+        self.step(|core, _| {
+            for pending in self.unstored().pending() {
+                if authorize_local(&pending.change, core.view(), node, rights).is_ok() {
+                    pending.yield_to(change, core.view());
+                }
+            }
+        });
+    }
+
+    /// Removes the checks that were deregistered while `pending`, which has just been applied, waited for the disk.
+    /// Returns whether there were any. Their files are yet to be deleted.
+    pub(super) fn repeat_check_removals(
+        &self,
+        core: &mut LocalCore<R::JoinHandle<()>>,
+        now: StepTime,
+        pending: &PendingChange,
+    ) -> bool {
+        let removed = std::mem::take(&mut *pending.removed_checks());
+        let mut has_removed = false;
+
+        for id in removed {
+            // A check whose ID has been taken meanwhile is registered under another.
+            let removal = LocalChange::DeregisterCheck { id };
+            if removal
+                .removed_check_of(&pending.change, core.view())
+                .is_some()
+                && let Ok(effects) = core.local.apply(now.wall, removal)
+            {
+                self.unstored().add(effects.files.clone());
+                core.carry_out(now, effects, self);
+                has_removed = true;
+            }
+        }
+        has_removed
     }
 
     /// Waits for one attempt to store the unstored files, if there are any.
@@ -258,6 +326,7 @@ impl<R: Runtime> LocalAgent<R> {
                 Ok(()) => self.unstored().changes.retain(|other| *other != change),
                 Err(error) => warning = Some(NotStored::OldStateKept(error.to_string())),
             }
+            self.note_sync();
         }
         self.0.records_written.notify_one();
         for waiter in waiters {
