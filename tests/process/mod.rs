@@ -7,6 +7,7 @@ mod certificates;
 mod cluster;
 mod containers;
 mod containment;
+mod deadlines;
 mod definitions;
 mod detour;
 mod diagnose;

@@ -87,9 +87,8 @@ impl<R: Runtime> SnapshotArchives<R> {
             }
             Err(refusal) => {
                 // If the abort is lost too, the leader discards the restore after a timeout.
-                let _ = self
-                    .restore_step(context, RestoreCommand::Forget { restore }, clock)
-                    .await;
+                let forgetting = self.restore_step(context, RestoreCommand::Forget { restore });
+                let _ = clock.supervised(R::now, forgetting).await;
                 Err(refusal)
             }
         }
@@ -103,8 +102,12 @@ impl<R: Runtime> SnapshotArchives<R> {
         bytes: u64,
         clock: &RequestClock,
     ) -> Result<Index, Refusal> {
-        self.restore_step(context, RestoreCommand::Begin { restore, bytes }, clock)
+        // A step is tried for several hold timeouts, so that an outage does not waste the pieces before it. The first
+        // has nothing to lose, and keeps the request's deadline.
+        self.restore_step(context, RestoreCommand::Begin { restore, bytes })
             .await?;
+        clock.note_progress(R::now());
+
         let mut offset = 0;
         loop {
             let piece;
@@ -118,32 +121,31 @@ impl<R: Runtime> SnapshotArchives<R> {
             };
             let Some(piece) = piece else { break };
             let length = piece.len() as u64;
-            self.restore_step(
-                context,
-                RestoreCommand::Piece {
-                    restore,
-                    offset,
-                    bytes: piece.into(),
-                },
-                clock,
-            )
-            .await?;
+            let piece = RestoreCommand::Piece {
+                restore,
+                offset,
+                bytes: piece.into(),
+            };
+
+            clock
+                .supervised(R::now, self.restore_step(context, piece))
+                .await?;
             offset += length;
         }
-        self.restore_step(context, RestoreCommand::Commit { restore }, clock)
-            .await
+
+        let committing = self.restore_step(context, RestoreCommand::Commit { restore });
+        clock.supervised(R::now, committing).await
     }
 
     async fn restore_step(
         &self,
         context: CallContext<'_>,
         step: RestoreCommand,
-        clock: &RequestClock,
     ) -> Result<Index, Refusal> {
         let writing = self
             .router
             .write_for(context, WriteSource::Own, Command::Restore(step));
-        let (index, reply) = clock.supervised(R::now, writing).await?;
+        let (index, reply) = writing.await?;
 
         let rejected = |why| Refusal::Refused(format!("failed to restore snapshot: {why}"));
         reply.settled().map_err(rejected)?;

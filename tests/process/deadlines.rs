@@ -1,0 +1,212 @@
+//! Real agents answer in time on a hung disk, and wait for a client that is only slow.
+
+use super::{Agent, LONG, Site, eventually, text};
+use crate::http::{self, Answer, Request};
+use muster_agent::http::route_permissions;
+use std::collections::BTreeMap;
+use std::io::{BufReader, Write};
+use std::net::TcpStream;
+use std::path::PathBuf;
+use std::process::Command;
+use std::thread;
+use std::time::Duration;
+use test_support::skip::{has, has_namespaces, has_programs};
+
+const SHORT_HOLD: &str = r#"-hcl=performance { rpc_hold_timeout = "1s" }"#;
+/// The guaranteed time of a server with that hold.
+const DEADLINE: Duration = Duration::from_secs(11);
+/// A client agent's further hold, and the allowance for a loaded host.
+const SLACK: Duration = Duration::from_secs(4);
+
+/// A file system of its own, mounted at a directory.
+struct LoopVolume(PathBuf);
+
+/// Every write to the volume hangs until this is dropped.
+struct FrozenVolume<'a>(&'a LoopVolume);
+
+impl LoopVolume {
+    fn mount(at: PathBuf) -> LoopVolume {
+        let volume = LoopVolume(at);
+        let script = r#"mkdir "$0" && truncate -s 400M "$0.img" && mkfs.ext4 -q "$0.img" && mount -o loop "$0.img" "$0""#;
+        assert!(volume.run(script), "the volume is mounted");
+        volume
+    }
+
+    fn freeze(&self) -> FrozenVolume<'_> {
+        assert!(self.run(r#"fsfreeze --freeze "$0""#));
+        FrozenVolume(self)
+    }
+
+    fn run(&self, script: &str) -> bool {
+        let status = Command::new("sh")
+            .args(["-c", script])
+            .arg(&self.0)
+            .status();
+        status.is_ok_and(|status| status.success())
+    }
+}
+
+impl Drop for LoopVolume {
+    fn drop(&mut self) {
+        self.run(r#"umount --lazy "$0""#);
+    }
+}
+
+impl Drop for FrozenVolume<'_> {
+    fn drop(&mut self) {
+        self.0.run(r#"fsfreeze --unfreeze "$0""#);
+    }
+}
+
+fn await_cluster(agent: &Agent) {
+    eventually("a write", LONG, || agent.put("up", "1"), || agent.said());
+}
+
+fn server(site: &Site) -> Agent {
+    let flags = ["-server", "-bootstrap-expect=1", SHORT_HOLD];
+    let server = site.agent(1, &flags).started();
+    await_cluster(&server);
+    server
+}
+
+fn archive_of(server: &Agent) -> Vec<u8> {
+    let saved = server.get("/v1/snapshot").expect("a response");
+    assert_eq!(saved.status, 200);
+    saved.body
+}
+
+/// A request for each route, with a body that reaches the disk where one is needed.
+fn every_request(archive: &[u8]) -> Vec<Request> {
+    let mut requests = Vec::new();
+
+    for (method, path, _) in route_permissions() {
+        let body: &[u8] = match path {
+            // One has no end, and the other ends the agent.
+            "/v1/agent/monitor" | "/v1/agent/leave" => continue,
+            "/v1/agent/service/register" => br#"{"Name":"late"}"#,
+            "/v1/agent/check/register" => br#"{"Name":"late","TTL":"1h"}"#,
+            "/v1/snapshot" => archive,
+            _ => b"{}",
+        };
+        let takes_name = path.len() > 1 && path.ends_with('/');
+        let name = if takes_name { "x" } else { "" };
+
+        requests.push(Request {
+            method: method.to_owned(),
+            body: (method != "GET").then(|| body.to_vec()),
+            ..Request::get(&format!("{path}{name}"), DEADLINE + SLACK)
+        });
+    }
+    requests
+}
+
+/// Sends all `requests` at once. Returns the responses by method and path, and fails if one is missing.
+fn answers(address: &str, requests: &[Request]) -> BTreeMap<String, Answer> {
+    let answer = |request: &Request| {
+        let name = format!("{} {}", request.method, request.path);
+        match http::call(address, request) {
+            Ok(answer) => (name, answer),
+            Err(error) => panic!("{name} at {address}: {error}"),
+        }
+    };
+
+    thread::scope(|scope| {
+        let calls = Vec::from_iter(requests.iter().map(|it| scope.spawn(move || answer(it))));
+        BTreeMap::from_iter(
+            calls
+                .into_iter()
+                .map(|call| call.join().expect("a response")),
+        )
+    })
+}
+
+#[test]
+#[ignore = "long tier"]
+fn every_route_answers_in_time_on_a_hung_disk() {
+    if !has_namespaces()
+        || !has_programs(&["mkfs.ext4", "fsfreeze"])
+        || !has("a loop device", "losetup --find")
+    {
+        return;
+    }
+    let site = Site::new("hung-disk");
+    let volumes = ["n1", "n2"].map(|name| LoopVolume::mount(site.folder.join(name)));
+
+    let server = server(&site);
+    let join = format!("-retry-join={}", server.address);
+    let client = site.agent(2, &[&join, SHORT_HOLD]).started();
+    await_cluster(&client);
+    let requests = every_request(&archive_of(&server));
+
+    let _frozen = volumes.each_ref().map(LoopVolume::freeze);
+    let of_agents = thread::scope(|scope| {
+        let addresses = [&server.http, &client.http];
+        let asking = addresses.map(|address| scope.spawn(|| answers(address, &requests)));
+        asking.map(|it| it.join().expect("all responses"))
+    });
+
+    for answers in of_agents {
+        for change in ["PUT /v1/agent/service/register", "PUT /v1/snapshot"] {
+            let outcome = answers[change].header("X-Muster-Outcome");
+            assert_eq!(outcome, Some("unknown"), "{change}");
+        }
+        let save = text(&answers["GET /v1/snapshot"].body);
+        assert!(save.contains("its disk does not respond"), "{save}");
+    }
+}
+
+#[test]
+#[ignore = "long tier"]
+fn a_restore_may_take_longer_than_the_deadline_while_it_moves() {
+    const PARTS: u32 = 12;
+
+    let site = Site::new("slow-restore");
+    let server = server(&site);
+    let archive = archive_of(&server);
+    assert!(server.put("up", "2"));
+
+    let mut stream = TcpStream::connect(&server.http).expect("a connection");
+    stream.set_read_timeout(Some(LONG)).expect("a timeout");
+    let head = format!(
+        "PUT /v1/snapshot HTTP/1.1\r\nHost: l\r\nContent-Length: {}\r\n\r\n",
+        archive.len()
+    );
+    stream.write_all(head.as_bytes()).expect("it is sent");
+
+    for part in archive.chunks(archive.len() / PARTS as usize) {
+        thread::sleep(DEADLINE / PARTS);
+        stream.write_all(part).expect("it is sent");
+    }
+
+    let (status, _) = http::read_head(&mut BufReader::new(stream)).expect("a response");
+    assert_eq!(status, "HTTP/1.1 200 OK");
+    assert_eq!(server.value("up").as_deref(), Some("1"));
+}
+
+#[test]
+#[ignore = "long tier"]
+fn a_restore_without_a_leader_is_answered_in_time() {
+    let site = Site::new("leaderless-restore");
+    let archive = archive_of(&server(&site));
+
+    // A restore repeats its writes for five holds, which would exceed the deadline of 14 s.
+    let hold = r#"-hcl=performance { rpc_hold_timeout = "4s" }"#;
+    let waiting = site
+        .agent(2, &["-server", "-bootstrap-expect=3", hold])
+        .started();
+    let is_up = || waiting.get("/v1/status/leader").is_some();
+    eventually("a response", LONG, is_up, || waiting.said());
+
+    let restore = Request {
+        method: "PUT".to_owned(),
+        body: Some(archive),
+        ..Request::get("/v1/snapshot", Duration::from_secs(14) + SLACK)
+    };
+    let answer = http::call(&waiting.http, &restore).expect("a response in time");
+    assert_eq!(
+        answer.header("X-Muster-Outcome"),
+        Some("unknown"),
+        "{}",
+        text(&answer.body)
+    );
+}
