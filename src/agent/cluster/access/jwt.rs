@@ -2,6 +2,7 @@
 
 use crate::cluster::cloud_client::CloudClient;
 use arc_swap::ArcSwapOption;
+use futures_util::FutureExt;
 use muster_join::discover::CloudRequest;
 use muster_login::{JwtConfig, JwtKeys, KeySource, LoginError, MappedClaims};
 use muster_model::{Instant, Secret};
@@ -112,7 +113,8 @@ impl JwtValidator {
         if let Some((_, result)) = fetches.last.as_ref().filter(|_| !is_due) {
             return result.clone();
         }
-        let fetched = timeout::<R, _>(ISSUER_TIMEOUT, Box::pin(self.fetch::<R>())).await;
+        // Its type is erased: in an incremental build, the check that it is `Send` can exceed the recursion limit.
+        let fetched = timeout::<R, _>(ISSUER_TIMEOUT, self.fetch::<R>().boxed()).await;
         let fetched =
             fetched.unwrap_or_else(|_| Err(format!("no response within {ISSUER_TIMEOUT:?}")));
         match &fetched {
