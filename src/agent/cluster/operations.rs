@@ -18,6 +18,8 @@ use std::time::Duration;
 /// How long a removal waits for the other voters to respond to the leader.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// How often a verification looks whether the log still moves.
+const STALL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 router_part! {
     /// Executes operators' requests.
@@ -95,10 +97,9 @@ impl<R: Runtime> Operations<'_, R> {
             Operation::Upgrade(operation) => {
                 Box::pin(self.manage_upgrade_here(raft, *operation)).await
             }
-            Operation::Verify => {
-                let verification = Box::pin(raft.verify_cluster()).await;
-                AttemptEnd::Done(Ok(AgentResponse::Verified(verification)))
-            }
+            Operation::Verify => AttemptEnd::Done(
+                Box::pin(verify(raft, self.router.config().rpc_hold_timeout)).await,
+            ),
             Operation::StateUsage => match Box::pin(self.router.budget().state_usage(raft)).await {
                 Ok(mut usage) => {
                     // Prefixes are names of keys.
@@ -261,5 +262,30 @@ fn end_of_change(changed: Result<(), ChangeError>) -> AttemptEnd<AgentResponse> 
             | ChangeError::Refused(_)
             | ChangeError::Stopped(_)),
         ) => AttemptEnd::refused(Refusal::Refused(e.to_string())),
+    }
+}
+
+/// Verifies all servers, unless the log stands still for `hold`. A comparison of their states needs an entry then, and
+/// each one in the queue would wait for its own in turn.
+async fn verify<R: Runtime>(raft: &Raft<R>, hold: Duration) -> Result<AgentResponse, Refusal> {
+    let stalled = async {
+        loop {
+            sleep::<R>(STALL_CHECK_INTERVAL).await;
+
+            let applying = raft.applied(raft.stats().last_log_index);
+            // A deposed leader's comparison goes on without the entry.
+            if raft.commit_timeout(hold, applying).await.is_err() && raft.leadership().is_us() {
+                return;
+            }
+        }
+    };
+
+    tokio::select! {
+        biased;
+        verification = raft.verify_cluster() => Ok(AgentResponse::Verified(verification)),
+        () = stalled => {
+            let why = "cannot verify the servers while no write is committed: run 'muster doctor' to look for hung disks";
+            Err(Refusal::Full(why.to_owned()))
+        }
     }
 }
