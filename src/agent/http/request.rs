@@ -29,98 +29,102 @@ use std::pin::pin;
 use std::sync::Arc;
 
 /// Answers one HTTP request of `client`. Either its body is read to the end, or the response closes the connection.
-pub async fn answer<R: Runtime, B: Backend>(
+pub fn answer<R: Runtime, B: Backend>(
     shared: &Arc<SharedHttp<B>>,
     activity: &Arc<ConnectionActivity>,
     client: IpAddr,
     request: Request<Incoming>,
-) -> HttpReply {
-    let began = R::now();
+) -> impl Future<Output = HttpReply> {
     let waits = is_blocking(&request);
     let (head, body) = request.into_parts();
     let head = if waits { of_its_own(head) } else { head };
     let mut body = ApiBody::of_client(body, &head.headers);
 
-    activity.enter(ConnectionPhase::Answering, began);
-    if !waits {
-        activity.clock.start(began);
-    } else if !body.is_complete() {
-        // A blocking query has no deadline, so its endpoint must not wait for a body.
-        Box::pin(body.discard_rest::<R>()).await;
-    }
+    // An `async fn` would hold the request beside its parts, for every blocking query.
+    async move {
+        let began = R::now();
+        activity.enter(ConnectionPhase::Answering, began);
+        if !waits {
+            activity.clock.start(began);
+        } else if !body.is_complete() {
+            // A blocking query has no deadline, so its endpoint must not wait for a body.
+            Box::pin(body.discard_rest::<R>()).await;
+        }
 
-    let peer = SocketAddr::new(client, activity.peer_port());
-    let mut reply = match way(shared, &head.method, &head.uri) {
-        _ if let Some(ui) = shared.web.as_ref().filter(|ui| ui.serves(&head)) => {
-            let page = web::answer::<R, B>(ui, shared, activity, client, &head, &mut body);
-            let reply = Box::pin(page).await;
-            // A form's writes have records of their own, with the token.
-            let is_read = shared.settings.audit_scope.includes_reads
-                && reply.extensions().get::<WebActor>().is_some();
-            if is_read || head.method == Method::POST || reply.status() == StatusCode::FORBIDDEN {
-                Box::pin(record_unrouted::<R, B>(shared, peer, &head, reply)).await
-            } else {
+        let peer = SocketAddr::new(client, activity.peer_port());
+        let mut reply = match way(shared, &head.method, &head.uri) {
+            _ if let Some(ui) = shared.web.as_ref().filter(|ui| ui.serves(&head)) => {
+                let page = web::answer::<R, B>(ui, shared, activity, client, &head, &mut body);
+                let reply = Box::pin(page).await;
+                // A form's writes have records of their own, with the token.
+                let is_read = shared.settings.audit_scope.includes_reads
+                    && reply.extensions().get::<WebActor>().is_some();
+                if is_read || head.method == Method::POST || reply.status() == StatusCode::FORBIDDEN
+                {
+                    Box::pin(record_unrouted::<R, B>(shared, peer, &head, reply)).await
+                } else {
+                    reply
+                }
+            }
+            PathTarget::To { route, path } => {
+                let reply =
+                    serve::<R, B>(shared, activity, client, route, &path, &head, &mut body).await;
+                if let Some(verb) =
+                    Verb::parse(&head.method).filter(|verb| ROUTES[route].need(*verb).is_some())
+                {
+                    shared.telemetry.answered(route, verb, began, R::now());
+                }
                 reply
             }
-        }
-        PathTarget::To { route, path } => {
-            let reply =
-                serve::<R, B>(shared, activity, client, route, &path, &head, &mut body).await;
-            if let Some(verb) =
-                Verb::parse(&head.method).filter(|verb| ROUTES[route].need(*verb).is_some())
-            {
-                shared.telemetry.answered(route, verb, began, R::now());
+            PathTarget::Blocked => {
+                let text = "Endpoint is blocked by agent configuration";
+                let reply = reply::text(StatusCode::FORBIDDEN, text);
+                Box::pin(record_unrouted::<R, B>(shared, peer, &head, reply)).await
             }
-            reply
-        }
-        PathTarget::Blocked => {
-            let text = "Endpoint is blocked by agent configuration";
-            let reply = reply::text(StatusCode::FORBIDDEN, text);
-            Box::pin(record_unrouted::<R, B>(shared, peer, &head, reply)).await
-        }
-        PathTarget::Elsewhere(path) => moved(&head.method, &path, head.uri.query()),
-        PathTarget::Nowhere => reply::text(
-            StatusCode::NOT_FOUND,
-            "No endpoint has this path: check its spelling, and that it begins with /v1/",
-        ),
-        PathTarget::Malformed(rule) => reply::text(StatusCode::BAD_REQUEST, rule),
-    };
-    activity.clock.stop();
+            PathTarget::Elsewhere(path) => moved(&head.method, &path, head.uri.query()),
+            PathTarget::Nowhere => reply::text(
+                StatusCode::NOT_FOUND,
+                "No endpoint has this path: check its spelling, and that it begins with /v1/",
+            ),
+            PathTarget::Malformed(rule) => reply::text(StatusCode::BAD_REQUEST, rule),
+        };
+        activity.clock.stop();
 
-    if !body.is_complete() {
-        Box::pin(body.discard_rest::<R>()).await;
-    }
-    if finish::takes_gzip(&head.headers) {
-        reply = finish::compress::<R>(reply, &shared.documents.threads).await;
-    }
-    let ended = R::now();
-    log_request(&head, client, reply.status(), ended.since(began));
-    let acl = shared.backend.acl();
-    let policy = if acl.enabled {
-        acl.default_policy
-    } else {
-        DefaultPolicy::Allow
-    };
-    finish::add_headers(
-        &mut reply,
-        &shared.settings,
-        policy,
-        shared.date.at(R::wall()),
-    );
-    if !body.is_complete() || activity.order() >= ConnectionSignal::Finish {
+        if !body.is_complete() {
+            Box::pin(body.discard_rest::<R>()).await;
+        }
+        if finish::takes_gzip(&head.headers) {
+            reply = finish::compress::<R>(reply, &shared.documents.threads).await;
+        }
+        let ended = R::now();
+        log_request(&head, client, reply.status(), ended.since(began));
+        let acl = shared.backend.acl();
+        let policy = if acl.enabled {
+            acl.default_policy
+        } else {
+            DefaultPolicy::Allow
+        };
+        finish::add_headers(
+            &mut reply,
+            &shared.settings,
+            policy,
+            shared.date.at(R::wall()),
+        );
+        if !body.is_complete() || activity.order() >= ConnectionSignal::Finish {
+            reply
+                .headers_mut()
+                .insert(CONNECTION, HeaderValue::from_static("close"));
+        }
+        if head.version == Version::HTTP_10 {
+            reply = reply.map(|body| body.ended_by_close(activity));
+        }
+        match reply.body() {
+            AnswerBody::Whole(_) => activity.enter(ConnectionPhase::Idle, ended),
+            // A stream is busy until its last chunk is sent.
+            AnswerBody::Stream(_) | AnswerBody::Pages(_) => {}
+        }
         reply
-            .headers_mut()
-            .insert(CONNECTION, HeaderValue::from_static("close"));
     }
-    if head.version == Version::HTTP_10 {
-        reply = reply.map(|body| body.ended_by_close(activity));
-    }
-    match reply.body() {
-        AnswerBody::Whole(_) => activity.enter(ConnectionPhase::Idle, ended),
-        // A stream is busy until its last chunk is sent.
-        AnswerBody::Stream(_) | AnswerBody::Pages(_) => {}
-    }
-    reply
 }
 
 /// Writes a request that has reached no endpoint of the API to the audit log.
