@@ -26,11 +26,11 @@ pub(super) const DISCARD_TIMEOUT: Duration = Duration::from_millis(500);
 /// The body of a request from a client, or of one that the web UI makes within the process.
 pub(super) struct ApiBody {
     source: Either<Incoming, Full<Bytes>>,
-    state: BodyState,
+    state: RequestBodyState,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum BodyState {
+enum RequestBodyState {
     /// The client has sent `Expect`, and waits until the first read asks it for the body.
     Withheld,
     /// More is to come.
@@ -44,21 +44,23 @@ enum BodyState {
 
 /// Why the rest of a body cannot be read.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum BodyError {
+pub(super) enum RequestBodyError {
     #[error("{0}")]
     Transfer(Box<dyn std::error::Error + Send + Sync>),
     #[error("it has not arrived in time")]
     Lost,
 }
 
-impl BodyState {
+impl RequestBodyState {
     /// Whether the response waits for the rest of a body that nobody needs. At least `bytes_left` are to come.
     fn is_worth_discarding(self, bytes_left: u64) -> bool {
         match self {
-            BodyState::Open => bytes_left <= MAX_DISCARD,
+            RequestBodyState::Open => bytes_left <= MAX_DISCARD,
             // Its time is already up.
-            BodyState::Awaited => false,
-            BodyState::Withheld | BodyState::Complete | BodyState::Lost => false,
+            RequestBodyState::Awaited => false,
+            RequestBodyState::Withheld | RequestBodyState::Complete | RequestBodyState::Lost => {
+                false
+            }
         }
     }
 }
@@ -66,11 +68,11 @@ impl BodyState {
 impl ApiBody {
     pub(super) fn of_client(body: Incoming, headers: &HeaderMap) -> ApiBody {
         let state = if body.is_end_stream() {
-            BodyState::Complete
+            RequestBodyState::Complete
         } else if headers.contains_key(EXPECT) {
-            BodyState::Withheld
+            RequestBodyState::Withheld
         } else {
-            BodyState::Open
+            RequestBodyState::Open
         };
 
         ApiBody {
@@ -82,41 +84,42 @@ impl ApiBody {
     pub(super) fn in_process(bytes: Bytes) -> ApiBody {
         ApiBody {
             source: Either::Right(Full::new(bytes)),
-            state: BodyState::Open,
+            state: RequestBodyState::Open,
         }
     }
 
     /// Whether it was read to its end, so that the next bytes of the connection are a request.
     pub(super) fn is_complete(&self) -> bool {
-        self.state == BodyState::Complete
+        self.state == RequestBodyState::Complete
     }
 
     /// Whether its reader was last waiting for the client.
     pub(super) fn is_awaited(&self) -> bool {
-        self.state == BodyState::Awaited
+        self.state == RequestBodyState::Awaited
     }
 
     /// The next bytes; `None` at the end.
     pub(super) fn poll_chunk(
         &mut self,
         cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Bytes, BodyError>>> {
+    ) -> Poll<Option<Result<Bytes, RequestBodyError>>> {
         loop {
             match self.state {
-                BodyState::Complete => return Poll::Ready(None),
-                BodyState::Lost => return Poll::Ready(Some(Err(BodyError::Lost))),
-                BodyState::Withheld | BodyState::Open | BodyState::Awaited => {}
+                RequestBodyState::Complete => return Poll::Ready(None),
+                RequestBodyState::Lost => return Poll::Ready(Some(Err(RequestBodyError::Lost))),
+                RequestBodyState::Withheld | RequestBodyState::Open | RequestBodyState::Awaited => {
+                }
             }
 
-            self.state = BodyState::Awaited;
+            self.state = RequestBodyState::Awaited;
             match ready!(Pin::new(&mut self.source).poll_frame(cx)) {
-                None => self.state = BodyState::Complete,
+                None => self.state = RequestBodyState::Complete,
                 Some(Err(error)) => {
-                    self.state = BodyState::Lost;
-                    return Poll::Ready(Some(Err(BodyError::Transfer(error))));
+                    self.state = RequestBodyState::Lost;
+                    return Poll::Ready(Some(Err(RequestBodyError::Transfer(error))));
                 }
                 Some(Ok(frame)) => {
-                    self.state = BodyState::Open;
+                    self.state = RequestBodyState::Open;
                     // Trailers are skipped.
                     if let Ok(chunk) = frame.into_data() {
                         return Poll::Ready(Some(Ok(chunk)));
@@ -173,7 +176,7 @@ impl ApiBody {
         }
 
         if !self.is_complete() {
-            self.state = BodyState::Lost;
+            self.state = RequestBodyState::Lost;
         }
         count
     }

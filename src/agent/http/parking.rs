@@ -18,9 +18,9 @@
 //! sending would lose bytes, so it is not dropped. Pipelined requests that hyper has already read are put back into the
 //! stream.
 //!
-//! A server with many connections also parks them between requests, and any server does so after a large body, which has
-//! grown hyper's read buffer. That is safe because a response leaves its connection open only if the request's body was
-//! read to its end: a new connection would take the rest of it for a request.
+//! A server with many connections also parks them between requests, and any server does so after a large body, which
+//! has grown hyper's read buffer. That is safe because a response leaves its connection open only if the request's body
+//! was read to its end: a new connection would take the rest of it for a request.
 
 use super::answer::AnswerBody;
 use super::reply::{self, HttpReply};

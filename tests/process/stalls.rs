@@ -1,6 +1,6 @@
-//! Real agents answer in time on a hung disk, and wait for a client that is only slow.
+//! Real agents answer in time when a disk or a client stalls, and wait for a client that is only slow.
 
-use super::{Agent, LONG, Site, eventually, text};
+use super::{Agent, LONG, SOON, Site, eventually, text};
 use crate::http::{self, Answer, Request};
 use muster_agent::http::route_permissions;
 use std::collections::BTreeMap;
@@ -118,6 +118,25 @@ fn answers(address: &str, requests: &[Request]) -> BTreeMap<String, Answer> {
                 .map(|call| call.join().expect("a response")),
         )
     })
+}
+
+#[test]
+fn a_body_that_never_comes_does_not_hold_up_a_response_that_needs_none() {
+    let site = Site::new("missing-body");
+    let agent = site.agent(1, &[]).started();
+    let is_up = || agent.get("/v1/agent/version").is_some();
+    eventually("a response", LONG, is_up, || agent.said());
+
+    let request = Request {
+        headers: vec![("Content-Length".to_owned(), "2".to_owned())],
+        ..Request::get("/v1/agent/version", SOON)
+    };
+    let answer = http::call(&agent.http, &request).expect("a response");
+
+    assert_eq!(
+        (answer.status, answer.header("Connection")),
+        (200, Some("close"))
+    );
 }
 
 #[test]
