@@ -279,8 +279,7 @@ impl Plan {
         });
 
         self.features.retain(|feature| match feature {
-            Feature::Secure => !has_outsiders && !is_federated,
-            Feature::BootstrapSecret => !has_outsiders && !is_federated && self.older.is_empty(),
+            Feature::Secure | Feature::BootstrapSecret => !has_outsiders && !is_federated,
             Feature::AutoEncrypt | Feature::AutoConfig => !has_outsiders,
             Feature::NodeTokens | Feature::Logins => !has_outsiders && !restores,
             Feature::Migration => !has_outsiders && !alters_state,
@@ -298,10 +297,6 @@ impl Plan {
             | Feature::IdleLog => true,
         });
 
-        // The previous formats have no checksums of RPCs or of the state, and no ID of the cluster.
-        if has_outsiders || alters_state || self.has_fault(|it| matches!(it, Fault::FlipBits(_))) {
-            self.older.clear();
-        }
         // Its files would be among those that rot, and its archives could be of an altered state.
         let spoils_backups = |fault: &Fault| {
             matches!(
@@ -374,10 +369,9 @@ impl Plan {
             Runbook::RecoverByPeers => (has_spare_servers, "three or more servers"),
             Runbook::AbandonedRecovery => (
                 has_spare_servers
-                    && self.older.is_empty()
                     && !self.agents().contains(&ABANDONED_SERVER)
                     && !self.users.contains(&ABANDONED_SERVER),
-                "three or more servers, no agent in `older`, and no host n238",
+                "three or more servers, and no host n238",
             ),
             Runbook::RotateKey => (self.has(Feature::GossipKey), "the feature gossip-key"),
             Runbook::RotateCa => (

@@ -386,15 +386,12 @@ impl Operator {
         Ok(())
     }
 
-    /// Whether `host` comes from an image that has a reusable join token. The previous release has none.
+    /// Whether `host` comes from an image that has a reusable join token.
     fn shares_join_token(&self, host: HostId) -> bool {
         let plan = &self.plan;
         let has_image = Prng::new(plan.seed, "reusable-join-token", 0).chance(400_000);
 
-        has_image
-            && plan.has(Feature::Secure)
-            && plan.older.is_empty()
-            && plan.clients.contains(&host)
+        has_image && plan.has(Feature::Secure) && plan.clients.contains(&host)
     }
 
     /// It has fewer uses than most plans have client agents, so that they race for the last one.
