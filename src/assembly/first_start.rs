@@ -8,8 +8,8 @@ use crate::start::LAN_MEMBERS;
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
-use muster_agent::discover::addresses_of;
-use muster_agent::gossip::{PoolEncryption, PoolInquiry, remembered_members};
+use muster_agent::discover::{addresses_of, hosts_of};
+use muster_agent::gossip::{PoolEncryption, PoolInquiry, RejoinAfterLeave, sought_members};
 use muster_agent::identity::lan_keyring;
 use muster_config::{Config, IdentityMode, JoinEntry};
 use muster_gossip::UnsupportedMember;
@@ -27,7 +27,7 @@ const RELEASE_FILE: &str = "release";
 /// How many addresses are dialled.
 const MAX_CONTACTS: usize = 64;
 
-/// How long the names of join addresses may take to resolve.
+/// How long a provider may take to list its hosts, and a name to resolve. The join itself waits longer.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long all members together may take to answer.
@@ -49,6 +49,7 @@ impl FirstStart {
     pub(crate) async fn check<R: Runtime>(
         config: &Config,
         disk: &R::Disk,
+        shell: &str,
     ) -> Result<FirstStart, UnsupportedMember> {
         let has_started = disk
             .read(RELEASE_FILE)
@@ -60,7 +61,7 @@ impl FirstStart {
         };
 
         if is_first && let Some(keys) = stored_keys::<R>(config, disk) {
-            let contacts = contacts::<R>(config, disk).await;
+            let contacts = contacts::<R>(config, disk, shell).await;
             start.ask(config, &keys, contacts).await?;
         }
         Ok(start)
@@ -156,29 +157,30 @@ fn stored_keys<R: Runtime>(config: &Config, disk: &R::Disk) -> Option<PoolEncryp
     (keys.keyring().is_some() || !enrolls).then_some(keys)
 }
 
-/// The join addresses, and then the remembered members. A provider is asked only at the join, because it may be slow.
-async fn contacts<R: Runtime>(config: &Config, disk: &R::Disk) -> Vec<PoolContact> {
+/// The gossip addresses that a join entry stands for, as far as they are known in time.
+async fn resolve<R: Runtime>(entry: &str, port: u16, shell: &str) -> Option<Vec<SocketAddr>> {
+    let entry = JoinEntry::parse(entry).ok()?;
+    let listing = timeout::<R, _>(RESOLVE_TIMEOUT, hosts_of::<R>(&entry, shell));
+    let hosts = listing.await.ok()?.ok()?;
+
+    let resolve = |host| timeout::<R, _>(RESOLVE_TIMEOUT, addresses_of::<R>(host, port));
+    let resolving = hosts
+        .iter()
+        .map(String::as_str)
+        .take(MAX_CONTACTS)
+        .map(resolve);
+    let resolved = join_all(resolving).await.into_iter().flatten();
+    Some(resolved.flatten().flatten().collect())
+}
+
+/// The join addresses, and then the members that gossip is going to look for.
+async fn contacts<R: Runtime>(config: &Config, disk: &R::Disk, shell: &str) -> Vec<PoolContact> {
     let port = config.listen.serf_lan.port();
-    let resolve = async |entry: &String| {
-        let Ok(JoinEntry::Host(host)) = JoinEntry::parse(entry) else {
-            return None;
-        };
-        timeout::<R, _>(RESOLVE_TIMEOUT, addresses_of::<R>(&host, port))
-            .await
-            .ok()?
-            .ok()
-    };
-    let resolved = join_all(
-        config
-            .start_join
-            .iter()
-            .chain(&config.retry_join)
-            .map(resolve),
-    )
-    .await;
+    let entries = config.start_join.iter().chain(&config.retry_join);
+    let resolved = join_all(entries.map(|entry| resolve::<R>(entry, port, shell))).await;
     let configured = Vec::from_iter(resolved.into_iter().flatten().flatten());
 
-    let mut remembered = remembered_members(disk, LAN_MEMBERS);
+    let mut remembered = sought_members(disk, LAN_MEMBERS, RejoinAfterLeave::of(config));
     remembered.retain(|_, addr| !configured.contains(addr));
 
     let remembered = remembered

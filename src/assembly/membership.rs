@@ -414,6 +414,14 @@ impl<R: Runtime> Agent<R> {
                 {
                     tracing::info!(again_in = ?pause, "the servers have not agreed on a gossip key yet");
                 }
+                // Only a first start may fail because of a member's release.
+                Err(why)
+                    if why.kind() == JoinFailureKind::OtherVersions
+                        && !self.0.first_start.is_first() =>
+                {
+                    max = 0;
+                    tracing::warn!(%why, again_in = ?pause, "join failed");
+                }
                 Err(why) if pool == PoolKind::Wan => {
                     tracing::warn!(%why, attempt, again_in = ?pause, "(WAN) couldn't join")
                 }

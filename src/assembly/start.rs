@@ -102,7 +102,7 @@ async fn open_agent<R: Runtime>(
     let path = config.data_dir.clone().ok_or(StartError::NoDataDir)?;
     let settings = HttpSettings::from_config(&config)?;
     let disk = data_dir::lock::<R>(&path, &config)?;
-    let first_start = Box::pin(FirstStart::check::<R>(&config, &disk));
+    let first_start = Box::pin(FirstStart::check::<R>(&config, &disk, &hooks.shell));
     let first_start = wait.during(RemoteStep::Join, first_start).await?;
 
     let DataDir { disk, node_id } = data_dir::open_locked::<R>(disk, path.clone(), &config).await?;
@@ -641,11 +641,7 @@ async fn start_gossip<R: Runtime>(
     (guard, history): (&rpc::ClusterGuard, &RaftHistory),
     [public, of_wan]: [mpsc::Sender<gossip::PublicPool>; 2],
 ) -> Result<GossipPools<R>, StartError> {
-    let rejoin_after_leave = if config.rejoin_after_leave {
-        RejoinAfterLeave::Yes
-    } else {
-        RejoinAfterLeave::No
-    };
+    let rejoin_after_leave = RejoinAfterLeave::of(config);
     let tags = Agent::<R>::tags(config, node_id);
     let setup = |name: NodeName,
                  tags: Tags,

@@ -101,6 +101,8 @@ pub struct Gossip {
     pub(super) cluster: Option<u64>,
     /// The members of an unsupported release that this agent has known alive. See [`super::releases`].
     pub(super) tolerated: BTreeSet<NodeName>,
+    /// Those from before a restart, with their addresses, until they are met again.
+    pub(super) formerly_tolerated: BTreeMap<NodeName, SocketAddr>,
     pub(super) clone_check: CloneCheck,
     pub(super) intents: Intents,
     pub(super) departure: LeaveProgress,
@@ -167,6 +169,7 @@ impl Gossip {
             has_address: true,
             cluster: None,
             tolerated: BTreeSet::new(),
+            formerly_tolerated: BTreeMap::new(),
             clone_check: CloneCheck::new(now),
             intents: Intents::default(),
             departure: LeaveProgress::Member,

@@ -9,6 +9,7 @@ use super::join_failure::SyncRefusal;
 use super::machine::{Gossip, GossipOutput};
 use super::member::{JoinRefusal, Profile};
 use muster_model::{Instant, NodeName, PREVIOUS_RELEASE, is_unsupported_release};
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 /// An agent whose release does not share a cluster with this one.
@@ -44,6 +45,12 @@ impl Profile {
 }
 
 impl Gossip {
+    /// Names the members of an unsupported release from before this agent's restart. They are still members, even if
+    /// no other agent is left to say so.
+    pub fn tolerate(&mut self, members: BTreeMap<NodeName, SocketAddr>) {
+        self.formerly_tolerated = members;
+    }
+
     /// Fails for an agent of an unsupported release that is not a member yet.
     pub(super) fn vet_release(&self, profile: &Profile) -> Result<(), UnsupportedMember> {
         let is_wan = self.setup.datacenter.is_none();
@@ -57,7 +64,12 @@ impl Gossip {
                 && slot.profile.id() == profile.id()
                 && slot.mark() != LastingCondition::Left
         });
-        if is_member { Ok(()) } else { Err(unsupported) }
+        let was_member = self.formerly_tolerated.get(&profile.name) == Some(&profile.addr);
+        if is_member || was_member {
+            Ok(())
+        } else {
+            Err(unsupported)
+        }
     }
 
     /// [`vet_release`](Gossip::vet_release) for the other end of a stream.
@@ -100,6 +112,7 @@ impl Gossip {
             return;
         };
 
+        self.formerly_tolerated.remove(&profile.name);
         if slot.profile.unsupported().is_none() {
             self.tolerated.remove(&profile.name);
         } else if slot.mark().is_live() {

@@ -135,6 +135,52 @@ fn only_the_first_start_is_refused() {
     agent.await_log("gossip: member rejected");
     agent.until("it leads again", || agent.put("a", "1"));
     assert_eq!(agent.status_of("old"), None);
+    agent.kill();
+
+    agent.flags.pop();
+    agent
+        .flags
+        .extend(["-retry-max=1", "-retry-interval=100ms"].map(String::from));
+    let before = agent.said().matches("join failed").count();
+    agent.start();
+    agent.until("it has tried more often than retry_max", || {
+        agent.said().matches("join failed").count() > before + 5
+    });
+    agent.until("it still leads", || agent.put("a", "2"));
+}
+
+#[test]
+fn the_hosts_of_a_provider_are_asked_before_any_data_is_written() {
+    let site = Site::new("first-provider");
+    let _old = stand_in(&site.address(1));
+    let join = format!("-retry-join=exec=echo {}", site.address(1));
+    let mut agent = site.agent(2, &["-server", "-bootstrap", &join]).started();
+
+    assert_eq!(agent.ended(LONG), Some(1));
+    assert!(agent.said().contains(STEP), "{}", agent.said());
+    assert!(
+        files_in(&site.folder.join("n2"))
+            .values()
+            .all(Vec::is_empty)
+    );
+}
+
+#[test]
+#[ignore = "long tier"]
+fn an_agent_that_has_left_such_a_cluster_starts_without_it() {
+    let Some(older) = older_binary() else { return };
+    let site = Site::new("left-older");
+    let server = running(site.agent(1, &["-server", "-bootstrap-expect=1"]), &older);
+    let join = format!("-retry-join={}", server.address);
+    let mut client = running(site.agent(2, &[&join]), &older);
+    client.await_alive("n1");
+    client.stop();
+
+    client.flags.retain(|flag| *flag != join);
+    client.program = this_release().to_owned();
+    client.start();
+    client.await_alive("n2");
+    assert_eq!(client.status_of("n1"), None);
 }
 
 #[test]
@@ -157,6 +203,7 @@ fn an_upgraded_agent_refuses_to_start_beside_them_and_leaves_its_data_as_it_is()
         agent
             .flags
             .retain(|flag| !flag.starts_with("-retry-join") && flag != GOSSIP_KEY);
+        agent.flags.push("-rejoin".to_owned());
         agent.program = this_release().to_owned();
         for attempt in 1..=2 {
             agent.start();
@@ -254,12 +301,16 @@ fn one_that_joins_is_turned_away_and_one_that_got_in_stays_and_stops_no_restart(
     drop(joiner);
 
     // The previous release admits it.
-    let door = running(site.agent(3, &[&join(1)]), &previous);
+    let mut door = running(site.agent(3, &[&join(1)]), &previous);
     door.await_alive("n1");
     let inside = running(site.agent(4, &[&join(3)]), &older);
     server.await_alive("n4");
     server.says("doctor", &["The agent on n4 is too old for this cluster"]);
 
+    // No other member is left to vouch for it.
+    door.stop();
+    let recorded = site.folder.join("n1/serf/local.snapshot.unsupported");
+    server.until("it has recorded the member", || recorded.exists());
     server.kill();
     server.start();
     server.await_alive("n4");

@@ -3,6 +3,7 @@
 
 use super::member_memory::{self, MemberFile, MemberFileLine};
 use super::pool::PublishedPool;
+use super::start::{RejoinAfterLeave, sought};
 use muster_consul::is_member_file;
 use muster_gossip::{Member, MemberList, MemberStatus};
 use muster_model::NodeName;
@@ -27,6 +28,10 @@ const SMALL: u64 = 64 * 1024;
 /// Added to the file's name if Consul has written a file of that name.
 const BESIDE_CONSUL: &str = ".muster";
 
+/// Added to the name of a second file, which lists the members of a release that could not join again. It exists only
+/// once there was such a member. The previous release would take a new kind of record for a torn end.
+const OF_UNSUPPORTED: &str = ".unsupported";
+
 /// A request to the file writer. If the queue is full, the request already in it covers the change.
 #[derive(Debug)]
 pub(super) enum MemberFileRequest {
@@ -42,11 +47,15 @@ pub(super) struct MemberFileWriter<D: Disk> {
     name: String,
     /// The bytes and the records in the file. `None` if it must be rewritten.
     size: Option<(u64, usize)>,
+    /// What the second file says.
+    unsupported: MemberFile,
 }
 
 /// What the file should say. It follows the member list at a cost that depends only on the changes.
 struct WantedMembers {
     file: MemberFile,
+    /// Those of its members that are of an unsupported release.
+    unsupported: MemberFile,
     /// Members from before the restart stay in the file until they are met, so that a second restart tries them too.
     sought: BTreeMap<SocketAddr, BTreeSet<NodeName>>,
     /// The list that `file` reflects.
@@ -86,8 +95,25 @@ impl<D: Disk> MemberFileWriter<D> {
             }
             Err(error) => return Err(error),
         };
-        let size = None;
-        Ok((MemberFileWriter { disk, name, size }, memory))
+
+        let unsupported = disk.read(&format!("{name}{OF_UNSUPPORTED}"));
+        let writer = MemberFileWriter {
+            unsupported: MemberFile::read(&unsupported.unwrap_or_default()),
+            disk,
+            name,
+            size: None,
+        };
+        Ok((writer, memory))
+    }
+
+    /// Those of the remembered `members` that were of an unsupported release.
+    pub fn unsupported_among(
+        &self,
+        members: &BTreeMap<NodeName, SocketAddr>,
+    ) -> BTreeMap<NodeName, SocketAddr> {
+        let mut unsupported = self.unsupported.members.clone();
+        unsupported.retain(|name, addr| members.get(name) == Some(addr));
+        unsupported
     }
 
     /// Serves requests until the driver is gone.
@@ -98,6 +124,7 @@ impl<D: Disk> MemberFileWriter<D> {
         sought: MemberFile,
     ) {
         let mut wanted = WantedMembers::new(sought.members);
+        wanted.unsupported.members = self.unsupported_among(&wanted.file.members);
 
         while let Some(request) = requests.recv().await {
             if matches!(request, MemberFileRequest::Changed) {
@@ -108,6 +135,9 @@ impl<D: Disk> MemberFileWriter<D> {
             if let Err(error) = self.write(&wanted.file, update).await {
                 tracing::warn!(file = self.name, %error, "cannot write the gossip snapshot; retrying with the next change");
                 self.size = None;
+            }
+            if let Err(error) = self.write_unsupported(&wanted.unsupported).await {
+                tracing::warn!(file = self.name, %error, "cannot record the members of older releases; retrying with the next change");
             }
             if let MemberFileRequest::Flush(done) = request {
                 let _nobody_waits = done.send(());
@@ -139,6 +169,15 @@ impl<D: Disk> MemberFileWriter<D> {
         Ok(())
     }
 
+    async fn write_unsupported(&mut self, wanted: &MemberFile) -> io::Result<()> {
+        if self.unsupported != *wanted {
+            let name = format!("{}{OF_UNSUPPORTED}", self.name);
+            replace_file(&self.disk, &name, &member_memory::write(&wanted.records())).await?;
+            self.unsupported = wanted.clone();
+        }
+        Ok(())
+    }
+
     async fn rewrite(&mut self, wanted: &MemberFile) -> io::Result<()> {
         let records = wanted.records();
         let bytes = member_memory::write(&records);
@@ -165,6 +204,7 @@ impl WantedMembers {
                 members,
                 ..MemberFile::default()
             },
+            unsupported: MemberFile::default(),
             sought,
             seen: Arc::default(),
         }
@@ -184,11 +224,17 @@ impl WantedMembers {
             let replaced = member.and_then(|it| self.sought.remove(&it.addr()));
             for other in replaced.unwrap_or_default() {
                 self.set(&other, None, &mut update);
+                self.unsupported.members.remove(&other);
             }
 
             // Failed members are kept, because the cause may be a partition.
             let kept = member.filter(|it| it.status != MemberStatus::Left && name != local.name());
             self.set(name, kept.map(Member::addr), &mut update);
+
+            match kept.filter(|it| it.profile.unsupported().is_some() && !it.profile.is_of_wan()) {
+                Some(member) => self.unsupported.members.insert(name.clone(), member.addr()),
+                None => self.unsupported.members.remove(name),
+            };
         }
 
         if self.file.incarnation != Some(local.incarnation) {
@@ -228,6 +274,18 @@ impl WantedMembers {
 pub fn remembered_members(disk: &impl Disk, name: &str) -> BTreeMap<NodeName, SocketAddr> {
     match MemberFileWriter::read(disk.clone(), name.to_owned()) {
         Ok((_, file)) => file.members,
+        Err(_) => BTreeMap::new(),
+    }
+}
+
+/// Those of the [`remembered_members`] that a start looks for.
+pub fn sought_members(
+    disk: &impl Disk,
+    name: &str,
+    rejoin: RejoinAfterLeave,
+) -> BTreeMap<NodeName, SocketAddr> {
+    match MemberFileWriter::read(disk.clone(), name.to_owned()) {
+        Ok((_, file)) => sought(file, rejoin).members,
         Err(_) => BTreeMap::new(),
     }
 }

@@ -24,7 +24,7 @@ pub use encryption::WAN_KEYRING;
 pub use encryption::{KeyringChangeError, PoolEncryption, parse_ring};
 pub use events::{EventReader, PoolNotice};
 pub use identify::{IdentifiedAgent, PoolInquiry};
-pub use member_file::remembered_members;
+pub use member_file::{remembered_members, sought_members};
 pub use pool::{GossipPool, JoinError, Prune, PublicPool, UnknownMember};
 pub use query_replies::{QueryReplies, QueryReply};
 pub use start::start_in_cluster;

@@ -52,6 +52,16 @@ pub enum RejoinAfterLeave {
     Yes,
 }
 
+impl RejoinAfterLeave {
+    /// What `config` asks for.
+    pub fn of(config: &Config) -> RejoinAfterLeave {
+        match config.rejoin_after_leave {
+            true => RejoinAfterLeave::Yes,
+            false => RejoinAfterLeave::No,
+        }
+    }
+}
+
 /// The settings for starting a pool.
 #[derive(Debug, Clone)]
 pub struct PoolSetup<R: Runtime> {
@@ -109,6 +119,9 @@ pub async fn start_in_cluster<R: Runtime>(
             addrs: memory.members.values().copied().collect(),
         },
     );
+    if let Some(member_file) = &member_file {
+        machine.tolerate(member_file.unsupported_among(&memory.members));
+    }
     if let Some(cluster) = cluster {
         machine.handle(R::now(), GossipInput::SetCluster(cluster));
     }
@@ -271,7 +284,7 @@ pub(super) fn machine_setup<R: Runtime>(
 }
 
 /// The remembered members to rejoin. After a graceful leave there are none, unless `rejoin` says so.
-fn sought(memory: MemberFile, rejoin: RejoinAfterLeave) -> MemberFile {
+pub(super) fn sought(memory: MemberFile, rejoin: RejoinAfterLeave) -> MemberFile {
     let members = match (memory.left, rejoin) {
         (Some(LeftInOrder), RejoinAfterLeave::No) => BTreeMap::new(),
         (Some(LeftInOrder), RejoinAfterLeave::Yes)

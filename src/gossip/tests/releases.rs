@@ -204,3 +204,15 @@ fn a_survey_of_something_else_ends_without_a_result() {
         SurveyStep::Done(None)
     );
 }
+
+#[test]
+fn an_older_member_from_before_a_restart_returns_without_a_witness() {
+    for (remembered, is_admitted) in [(addr(2), true), (addr(7), false)] {
+        let mut net = net_of(2);
+        let restarted = net.machines.get_mut(&1).unwrap();
+        restarted.tolerate([(name(2), remembered)].into());
+
+        assert_eq!(join(&mut net, 1, 2).is_empty(), is_admitted);
+        assert_eq!(net.machines[&1].member(&name(2)).is_some(), is_admitted);
+    }
+}
