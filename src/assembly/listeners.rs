@@ -4,7 +4,7 @@ use muster_agent::dns::DnsSockets;
 use muster_agent::support::start_error::StartError;
 use muster_config::{Config, ProxySettings};
 use muster_proxy::{ConfiguredProxies, ProxyListener};
-use muster_runtime::{Runtime, UnixConnections};
+use muster_runtime::{Executor, Runtime, UnixConnections};
 use std::net::SocketAddr;
 
 pub(super) struct Listeners<R: Runtime> {
@@ -55,7 +55,8 @@ pub(super) async fn listen_for_rpc<R: Runtime>(
 ) -> Result<Option<R::TcpListener>, StartError> {
     Ok(match config.listen.rpc {
         Some(addr) if config.server => {
-            Some(listen::<R>(addr, "RPC between servers", "-server-port or ports.server").await?)
+            let binding = listen::<R>(addr, "RPC between servers", "-server-port or ports.server");
+            Some(R::run_on(Executor::Control, binding).await?)
         }
         Some(_) | None => None,
     })

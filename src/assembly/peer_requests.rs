@@ -18,9 +18,9 @@ use muster_route::response_budget::ResultTooLarge;
 use muster_rpc::{Caller, Handler, Method, PeerRole, ServerStatus, room_for_reply};
 use muster_runtime::contain_with_disk;
 use muster_runtime::panics::{RequestPanic, contain};
-use muster_runtime::{Runtime, watch};
+use muster_runtime::{Executor, Runtime, watch};
 use muster_tls::PublicPoint;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 /// The error for a client agent that sends a Raft RPC.
@@ -52,6 +52,18 @@ impl<R: Runtime> Handler for Agent<R> {
         };
         let enrolled = contain_with_disk::<R, _>(enrolling).await;
         enrolled.map_err(|panic| panic.to_string())?
+    }
+
+    fn executor_of(&self, asked: Method) -> Executor {
+        match method::is_raft(asked) {
+            true => Executor::Control,
+            false => Executor::Main,
+        }
+    }
+
+    fn has_server_at(&self, address: IpAddr) -> bool {
+        let servers = self.router().directory().all();
+        servers.iter().any(|server| server.addr.ip() == address)
     }
 
     fn status(&self) -> watch::Receiver<ServerStatus> {

@@ -20,7 +20,7 @@ use muster_raft::{
     self as raft, LogRebuild, Observer, OpenError, Raft, RebuildError, RpcPeers, Safeguards,
 };
 use muster_rpc::{self as rpc, Caller, Handler, Method, PeerRole, ServerStatus};
-use muster_runtime::{Disk, Incidents, Runtime, watch};
+use muster_runtime::{Disk, Executor, Incidents, Runtime, watch};
 use muster_tls::AgentTls;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -100,7 +100,9 @@ impl<R: Runtime> RaftStart<'_, R> {
         disk: R::Disk,
         observer: Option<Arc<dyn Observer>>,
     ) -> Result<Raft<R>, StartError> {
-        let log = WalStorage::new(Wal::<R>::open(disk.clone(), Options::default()).await?);
+        // Their tasks stay on the executor that opens them.
+        let opening = Wal::<R>::open(disk.clone(), Options::default());
+        let log = WalStorage::new(R::run_on(Executor::Control, opening).await?);
         let wal = log.handle();
         let setup = raft::LogSetup {
             id: self.id,
@@ -119,7 +121,7 @@ impl<R: Runtime> RaftStart<'_, R> {
             leader_probe: Some(leader_probe(self.probe_pool())),
         };
 
-        let opened = Raft::open_guarded(setup, safeguards).await;
+        let opened = R::run_on(Executor::Control, Raft::open_guarded(setup, safeguards)).await;
         if let Err(OpenError::SnapshotMissing { .. }) = opened {
             wal.closed().await;
         }

@@ -54,7 +54,7 @@ use muster_raft::{Consistency, Raft};
 use muster_rpc as rpc;
 use muster_runtime::panics::Supervisor;
 use muster_runtime::without_disk;
-use muster_runtime::{Incidents, Runtime};
+use muster_runtime::{Executor, Incidents, Runtime};
 use muster_tls::AgentTls;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -323,7 +323,8 @@ impl<R: Runtime> Agent<R> {
                 served,
                 self.guard().clone(),
             );
-            *self.0.rpc_server.lock().expect("no panic while held") = Some(R::spawn(serving));
+            let server = R::spawn_on(Executor::Control, serving);
+            *self.0.rpc_server.lock().expect("no panic while held") = Some(server);
         }
         self.0
             .proxies

@@ -49,10 +49,10 @@ pub use serve::serve_guarded;
 pub use source::SourceAddress;
 
 use bytes::Bytes;
-use muster_runtime::watch;
+use muster_runtime::{Executor, watch};
 use muster_tls::PublicPoint;
 use std::future::Future;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 /// An RPC's method number, assigned by the module that owns it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -101,6 +101,16 @@ pub trait Handler: Clone + Send + Sync + 'static {
     ) -> impl Future<Output = Result<Bytes, String>> + Send {
         drop((peer, key, body));
         std::future::ready(Err("this server issues no certificates".to_owned()))
+    }
+
+    /// Where a server's connection is served if its first request has `method`. Default: with all others.
+    fn executor_of(&self, _method: Method) -> Executor {
+        Executor::Main
+    }
+
+    /// Whether a server is known at `address`, so that its handshakes must not wait behind requests. Default: no.
+    fn has_server_at(&self, _address: IpAddr) -> bool {
+        false
     }
 
     /// Watches this server's status. Default: always serving.

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use muster_model::Datacenter;
 use muster_model::Instant;
 use muster_runtime::Incidents;
-use muster_runtime::{Runtime, timeout, watch};
+use muster_runtime::{Executor, Runtime, timeout, watch};
 use muster_tls::AgentTls;
 use std::collections::{BTreeMap, BTreeSet};
 use std::marker::PhantomData;
@@ -38,6 +38,8 @@ pub struct RpcPool<R> {
 
 struct SharedPool {
     side: Arc<PoolSide>,
+    /// Drives the connections, whichever task has opened them.
+    executor: Executor,
     /// The newest connection to each peer, with its [`AgentTls`] generation. Closed ones are removed when a peer is
     /// added.
     connections: Mutex<BTreeMap<SocketAddr, (u64, Arc<Queue>)>>,
@@ -87,7 +89,7 @@ impl<R: Runtime> RpcPool<R> {
         guard: Arc<ClusterGuard>,
     ) -> RpcPool<R> {
         let (counters, round_trips) = Default::default();
-        RpcPool::on(Arc::new(PoolSide {
+        let side = PoolSide {
             guard,
             hello,
             limits,
@@ -96,7 +98,8 @@ impl<R: Runtime> RpcPool<R> {
             counters,
             round_trips,
             statuses: watch::channel(()).0,
-        }))
+        };
+        RpcPool::on(Arc::new(side), Executor::Main)
     }
 
     /// The guard that keeps other clusters out.
@@ -104,10 +107,11 @@ impl<R: Runtime> RpcPool<R> {
         &self.shared.side.guard
     }
 
-    fn on(side: Arc<PoolSide>) -> RpcPool<R> {
+    fn on(side: Arc<PoolSide>, executor: Executor) -> RpcPool<R> {
         RpcPool {
             shared: Arc::new(SharedPool {
                 side,
+                executor,
                 connections: Mutex::default(),
             }),
             runtime: PhantomData,
@@ -115,8 +119,8 @@ impl<R: Runtime> RpcPool<R> {
     }
 
     /// A pool with separate connections, whose calls never queue behind this one's. They share their counters.
-    pub fn sibling(&self) -> RpcPool<R> {
-        RpcPool::on(self.shared.side.clone())
+    pub fn sibling(&self, executor: Executor) -> RpcPool<R> {
+        RpcPool::on(self.shared.side.clone(), executor)
     }
 
     /// A pool for another datacenter's servers, to which this agent acts as a client agent.
@@ -210,11 +214,7 @@ impl<R: Runtime> RpcPool<R> {
             let begun = queue.begin(limits, method, body.clone(), order, (limit, until));
             // Only after queueing: a dial that fails before that would be retried without limit.
             if is_new {
-                drop(R::spawn(conn::run::<R>(
-                    queue,
-                    self.shared.side.clone(),
-                    to,
-                )));
+                self.start_connection(queue, to);
             }
             // A connection may close between lookup and use. The next iteration opens a new one.
             if let Some(call) = begun? {
@@ -238,12 +238,13 @@ impl<R: Runtime> RpcPool<R> {
     /// Dials `to` unless there is a connection, so that a later call need not wait for that.
     pub fn connect(&self, to: SocketAddr) {
         if let (queue, true) = self.connection(to) {
-            drop(R::spawn(conn::run::<R>(
-                queue,
-                self.shared.side.clone(),
-                to,
-            )));
+            self.start_connection(queue, to);
         }
+    }
+
+    fn start_connection(&self, queue: Arc<Queue>, to: SocketAddr) {
+        let connection = conn::run::<R>(queue, self.shared.side.clone(), to);
+        drop(R::spawn_on(self.shared.executor, connection));
     }
 
     /// Fails the calls that wait for the dial to `to`, as not sent.

@@ -1,4 +1,7 @@
 //! The RPC server. One task per connection drives its reads, handlers and writes.
+//!
+//! Raft shares its port with all other calls, but not its connections. So a server's first request shows on which
+//! [`Executor`] its connection belongs. Those of client agents always belong on the main one.
 
 use super::checksum::{checked_hello, verify_hello};
 use super::counters::{Counters, count};
@@ -13,7 +16,8 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use muster_runtime::Incidents;
 use muster_runtime::panics::{RequestPanic, contain};
 use muster_runtime::{
-    OpenFiles, Runtime, TcpListener, TcpStream, absorb_own_wakes, sleep, timeout,
+    Executor, OpenFiles, Placement, Runtime, TcpListener, TcpStream, absorb_own_wakes, movable,
+    sleep, timeout,
 };
 use muster_tls::{AgentTls, MaybeTls, PeekedStream, PeerAdmission};
 use std::collections::BTreeMap;
@@ -168,8 +172,14 @@ fn admit<R: Runtime, H: Handler>(
         },
     };
 
-    let conversation = contain(converse::<R, H, _>(place, stream, peer, kept));
-    tasks.0.push(R::spawn(conversation));
+    let executor = match side.handler.has_server_at(peer.ip().to_canonical()) {
+        true => Executor::Control,
+        false => Executor::Main,
+    };
+    let conversation = movable::<R, _>(executor, move |placement| {
+        contain(converse::<R, H>(place, stream, peer, kept, placement))
+    });
+    tasks.0.push(R::spawn_on(executor, conversation));
 }
 
 /// The error for an agent that connects in plaintext.
@@ -229,17 +239,21 @@ fn turn_away<S: AsyncRead + AsyncWrite + Unpin>(tls: &AgentTls, stream: S, why: 
 }
 
 /// Serves one connection to its end. `kept` is its reserved slot, if it needed one.
-async fn converse<R: Runtime, H: Handler, S: AsyncRead + AsyncWrite + Unpin>(
+async fn converse<R: Runtime, H: Handler>(
     place: ConnectionSlot<H>,
-    stream: S,
+    mut stream: R::TcpStream,
     peer: SocketAddr,
     kept: Option<OwnedSemaphorePermit>,
+    placement: Placement,
 ) {
+    stream.adopt();
+
     let side = &*place.side;
     let limits = side.limits.current();
     let (mut wire, them, _place_of_client_agent) =
-        match timeout::<R, _>(limits.handshake, meet::<R, H, S>(side, stream, peer, kept)).await {
+        match timeout::<R, _>(limits.handshake, meet::<R, H, _>(side, stream, peer, kept)).await {
             Ok(Ok(AcceptedPeer::Enrolling(request, _place))) => {
+                placement.move_to(Executor::Main).await;
                 return Box::pin(request.answer::<R>(&side.handler, peer)).await;
             }
             Ok(Ok(AcceptedPeer::Agent(wire, them, place))) => {
@@ -271,11 +285,16 @@ async fn converse<R: Runtime, H: Handler, S: AsyncRead + AsyncWrite + Unpin>(
     };
     let revoked = side.tls.revoked(wire.stream().issued_peer());
     let mut serving =
-        Serving::<R, _, _, _>::new(wire, start, &limits, &side.counters, &side.guard, peer);
+        Serving::<R, _, _>::new(wire, start, &limits, &side.counters, &side.guard, peer);
+    let executor_of = |method| match them.role {
+        PeerRole::Server => side.handler.executor_of(method),
+        PeerRole::Client => Executor::Main,
+    };
+    let running = serving.run(side.handler.status(), &placement, &executor_of);
     let why = tokio::select! {
         biased;
         why = revoked => why,
-        why = absorb_own_wakes(|| false, serving.run(side.handler.status())) => why,
+        why = absorb_own_wakes(|| false, running) => why,
     };
     count(&side.counters.closed);
     if serving.in_flight() > 0 {

@@ -13,7 +13,7 @@ use futures_util::future::{AbortHandle, Abortable};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use muster_model::Instant;
 use muster_model::simulation::{if_planted, is_at_bound};
-use muster_runtime::{Runtime, timeout, watch};
+use muster_runtime::{Executor, Placement, Runtime, TcpStream, timeout, watch};
 use std::collections::BTreeMap;
 use std::future::{Future, poll_fn};
 use std::io;
@@ -22,7 +22,6 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncWrite};
 
 /// Backpressure: with more bytes of replies queued, handlers [pause](super::backpressure) and nothing is read.
 const REPLIES: usize = 1 << 20;
@@ -54,9 +53,11 @@ const RECORD_TIMEOUT: Duration = Duration::from_secs(5);
 type ServedOutcome = (u64, Result<Bytes, String>);
 
 /// A connection after its hello. `B` starts the handler of a request.
-pub(super) struct Serving<'a, R: Runtime, S, B, F> {
-    wire: AgentFrames<S>,
+pub(super) struct Serving<'a, R: Runtime, B, F> {
+    wire: AgentFrames<R::TcpStream>,
     begin: B,
+    /// That of the first request.
+    first_method: Option<Method>,
     limits: &'a RpcLimits,
     counters: &'a Counters,
     guard: &'a ClusterGuard,
@@ -98,15 +99,22 @@ enum RequestWeight {
     Wait,
 }
 
-impl<'a, R, S, B, F> Serving<'a, R, S, B, F>
+/// Why [`Serving::poll`] is ready.
+enum ServingEvent {
+    /// The connection belongs on another executor. No handler has been polled.
+    Misplaced(Executor),
+    /// It has ended, for this reason.
+    Ended(String),
+}
+
+impl<'a, R, B, F> Serving<'a, R, B, F>
 where
     R: Runtime,
-    S: AsyncRead + AsyncWrite + Unpin,
     B: Fn(u64, Method, Bytes) -> F,
     F: Future<Output = ServedOutcome>,
 {
     pub(super) fn new(
-        wire: AgentFrames<S>,
+        wire: AgentFrames<R::TcpStream>,
         begin: B,
         limits: &'a RpcLimits,
         counters: &'a Counters,
@@ -119,6 +127,7 @@ where
             partial_record: PartialRecord::none(wire.stream().ciphertext_bytes()),
             wire,
             begin,
+            first_method: None,
             limits,
             counters,
             guard,
@@ -144,13 +153,27 @@ where
     }
 
     /// Serves requests and reports each change of `status`. Returns the reason why the connection ended.
-    pub(super) async fn run(&mut self, mut status: watch::Receiver<ServerStatus>) -> String {
+    pub(super) async fn run(
+        &mut self,
+        mut status: watch::Receiver<ServerStatus>,
+        placement: &Placement,
+        executor_of: &(dyn Fn(Method) -> Executor + Sync),
+    ) -> String {
         let mut reported = ServerStatus::Serving;
         loop {
+            let here = placement.executor();
+            let destination = |method| Some(executor_of(method)).filter(|it| *it != here);
+
             tokio::select! {
                 biased;
                 Ok(new) = status.wait_for(|status| *status != reported) => reported = new,
-                why = poll_fn(|cx| self.poll(cx)) => return why,
+                event = poll_fn(|cx| self.poll(cx, &destination)) => match event {
+                    ServingEvent::Ended(why) => return why,
+                    ServingEvent::Misplaced(executor) => {
+                        self.move_to(executor, placement).await;
+                        continue;
+                    }
+                },
             }
             let kind = match reported {
                 ServerStatus::Serving => FrameKind::Serving,
@@ -164,6 +187,12 @@ where
             };
             self.push(&Frame::plain(kind, 0, Bytes::new()));
         }
+    }
+
+    async fn move_to(&mut self, executor: Executor, placement: &Placement) {
+        placement.move_to(executor).await;
+        self.wire.stream_mut().socket_mut().adopt();
+        self.arm(self.armed);
     }
 
     /// Sends the finished replies, then lists the other calls that were started. The caller sets the timeout.
@@ -214,19 +243,27 @@ where
         }
     }
 
-    /// Ready with the reason why the connection ended.
-    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<String> {
+    /// `destination` names the executor for a first request, if that is not the current one.
+    fn poll(
+        &mut self,
+        cx: &mut Context<'_>,
+        destination: &dyn Fn(Method) -> Option<Executor>,
+    ) -> Poll<ServingEvent> {
         loop {
             let heard = match self.read(cx) {
                 Ok(heard) => heard,
-                Err(why) => return Poll::Ready(why),
+                Err(why) => return Poll::Ready(ServingEvent::Ended(why)),
             };
+            if let Some(executor) = self.first_method.and_then(destination) {
+                return Poll::Ready(ServingEvent::Misplaced(executor));
+            }
+
             let full = !self.has_room();
             let has_more = self.drive_handlers(cx);
             let stuck = self.is_stuck();
             self.sign();
             if let Err(why) = self.write(cx) {
-                return Poll::Ready(why);
+                return Poll::Ready(ServingEvent::Ended(why));
             }
             if has_more {
                 cx.waker().wake_by_ref();
@@ -237,7 +274,7 @@ where
             }
             match self.poll_clock(cx) {
                 Poll::Ready(Ok(())) => {}
-                Poll::Ready(Err(why)) => return Poll::Ready(why),
+                Poll::Ready(Err(why)) => return Poll::Ready(ServingEvent::Ended(why)),
                 Poll::Pending => return Poll::Pending,
             }
         }
@@ -398,6 +435,7 @@ where
             return Err(self.malformed(format!("request id {id} is in use")));
         }
         count(&self.counters.requests);
+        self.first_method.get_or_insert(method);
         if let Some(caller) = &self.credentials
             && let Err(refusal) = self.guard.check_incoming(caller)
         {

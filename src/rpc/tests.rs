@@ -10,7 +10,7 @@ use bytes::Bytes;
 use muster_config::{TlsFiles, TlsSettings};
 use muster_model::{Datacenter, NodeName};
 use muster_runtime::tokio::Tokio;
-use muster_runtime::{Runtime, TcpListener, own_wakes_let_others_run};
+use muster_runtime::{Executor, Runtime, TcpListener, own_wakes_let_others_run};
 use muster_tls::{AgentTls, MaybeTls, ReadFiles, TlsSetup};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::Path;
@@ -416,4 +416,57 @@ async fn a_tls_record_that_stays_incomplete_ends_the_keepalives_and_the_connecti
     muster_runtime::timeout::<Tokio, _>(Duration::from_secs(60), closed)
         .await
         .expect("the server closes");
+}
+
+/// Replies with the name of its thread. Method 1 belongs on the control executor.
+#[derive(Clone)]
+struct ThreadNames {
+    knows_server: bool,
+}
+
+impl Handler for ThreadNames {
+    async fn handle(&self, _: Caller, _: Method, _: Bytes) -> Result<Bytes, String> {
+        Ok(std::thread::current().name().unwrap().to_owned().into())
+    }
+
+    fn executor_of(&self, method: Method) -> Executor {
+        match method {
+            Method(1) => Executor::Control,
+            _ => Executor::Main,
+        }
+    }
+
+    fn has_server_at(&self, _: IpAddr) -> bool {
+        self.knows_server
+    }
+}
+
+#[test]
+fn only_a_server_gets_its_connection_served_on_the_control_executor() {
+    let cases = [
+        (PeerRole::Server, Method(1), true),
+        (PeerRole::Server, Method(100), false),
+        (PeerRole::Client, Method(1), false),
+    ];
+
+    Tokio::block_on(async {
+        for knows_server in [true, false] {
+            let listener = Tokio::tcp_listen(SocketAddr::new(HOST, 0)).await.unwrap();
+            let addr = TcpListener::local_addr(&listener).unwrap();
+            let settings = (RpcLimits::default(), Arc::default());
+            let handler = ThreadNames { knows_server };
+            let serving = serve::<Tokio, _>(listener, hello(), handler, settings, Arc::default());
+            drop(Tokio::spawn_on(Executor::Control, serving));
+
+            for (role, method, is_on_control) in cases {
+                let caller = Hello { role, ..hello() };
+                let pool = RpcPool::<Tokio>::new(caller, RpcLimits::default(), Arc::default());
+                for _ in 0..2 {
+                    let thread = pool.call(addr, method, Bytes::new(), Duration::from_secs(9));
+                    let thread = thread.await.unwrap();
+                    assert_eq!(thread == "control", is_on_control, "{role:?} {method:?}");
+                }
+            }
+        }
+    });
 }

@@ -73,6 +73,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> FrameStream<S> {
         &self.stream
     }
 
+    pub(super) fn stream_mut(&mut self) -> &mut S {
+        &mut self.stream
+    }
+
     /// A side that has paused reading sees no acknowledgements, so it must not wait for them.
     pub(super) fn set_reading(&mut self, is_reading: bool) {
         self.is_paced = is_reading;

@@ -14,6 +14,7 @@ pub mod checked_file;
 mod command;
 mod disk;
 mod disk_free;
+mod executor;
 mod file_cursor;
 mod incidents;
 mod net;
@@ -33,6 +34,7 @@ pub use command::{ProgramEnd, ProgramOutcome, ProgramSpec, shell};
 pub use disk::is_media_error;
 pub use disk::{Disk, DiskFile, FileSyncer, is_no_room, replace_file};
 pub use disk_free::{DiskFree, disk_free_task, without_disk};
+pub use executor::{Executor, Placement, movable};
 pub use file_cursor::{FileCursor, FileHolder};
 pub use incidents::Incidents;
 pub use net::{TcpListener, TcpStream, UdpSocket, os_text};
@@ -103,6 +105,17 @@ pub trait Runtime:
     where
         F: Future + Send + 'static,
         F::Output: Send + 'static;
+    /// Spawns a task on `executor`, instead of the caller's.
+    fn spawn_on<F>(executor: Executor, task: F) -> Self::JoinHandle<F::Output>
+    where
+        F: Future + Send + 'static,
+        F::Output: Send + 'static;
+    /// Awaits `work` on `executor`, to which its tasks, timers and sockets then belong. As with any `await`, dropping
+    /// the caller cancels it, and its panic is the caller's.
+    fn run_on<T: Send + 'static>(
+        executor: Executor,
+        work: impl Future<Output = T> + Send + 'static,
+    ) -> impl Future<Output = T> + Send;
     /// Runs `work` on a thread that may block. In the simulator it takes up to 2 ms.
     fn spawn_blocking<F, T>(work: F) -> impl Future<Output = io::Result<T>> + Send + 'static
     where

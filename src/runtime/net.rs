@@ -47,6 +47,8 @@ pub trait TcpStream: AsyncRead + AsyncWrite + Send + Sync + Unpin + 'static {
     fn peer_addr(&self) -> io::Result<SocketAddr>;
     /// The file descriptor's number, for [`OpenFiles`](super::OpenFiles).
     fn descriptor(&self) -> usize;
+    /// Lets the caller's [`Executor`](super::Executor) watch the socket, instead of the one that opened it.
+    fn adopt(&mut self);
     /// Makes dropping the stream send a reset instead of a clean EOF.
     fn reset_on_close(&self) {}
     /// Undoes [`reset_on_close`](TcpStream::reset_on_close).

@@ -130,6 +130,14 @@ pub(super) fn supervise_task<F: Future + Unpin>(future: F) -> Supervised<F> {
     }
 }
 
+/// Prepares a part of the current task for another executor. Its panic goes to whoever awaits it.
+pub(super) fn supervise_part<F: Future + Unpin>(future: F) -> Supervised<F> {
+    Supervised {
+        is_task: false,
+        ..supervise_task(future)
+    }
+}
+
 impl<F: Future + Unpin> Future for Supervised<F> {
     type Output = F::Output;
 

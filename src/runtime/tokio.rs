@@ -4,6 +4,7 @@ mod blocking;
 mod command;
 pub mod descendants;
 mod descriptors;
+mod executors;
 mod ownership;
 mod profile;
 pub mod resolver;
@@ -16,13 +17,13 @@ pub mod virtual_time;
 
 use super::panics::{supervise_blocking, supervise_task};
 use super::{
-    CpuSamples, Disk, DiskFile, FileSyncer, OpenFiles, ProgramEnd, ProgramOutcome, ProgramSpec,
-    Runtime, TcpListener, TcpStream, UnixConnections,
+    CpuSamples, Disk, DiskFile, Executor, FileSyncer, OpenFiles, ProgramEnd, ProgramOutcome,
+    ProgramSpec, Runtime, TcpListener, TcpStream, UnixConnections,
 };
 use blocking::may_block;
 pub use blocking::statvfs_unless_hung;
 use descriptors::opened;
-use futures_util::future::{BoxFuture, LocalBoxFuture};
+use futures_util::future::BoxFuture;
 use muster_config::SocketAccess;
 use muster_model::{Instant, Timestamp};
 use rustix::fs::FlockOperation;
@@ -150,6 +151,23 @@ impl Runtime for Tokio {
         tokio::spawn(supervise_task(task))
     }
 
+    fn spawn_on<F>(executor: Executor, task: F) -> tokio::task::JoinHandle<F::Output>
+    where
+        F: Future + Send + 'static,
+        F::Output: Send + 'static,
+    {
+        let runtime = executors::other_runtime(executor);
+        let _entered = runtime.as_ref().map(tokio::runtime::Handle::enter);
+        Tokio::spawn(task)
+    }
+
+    fn run_on<T: Send + 'static>(
+        executor: Executor,
+        work: impl Future<Output = T> + Send + 'static,
+    ) -> impl Future<Output = T> + Send {
+        executors::run_on(executor, Box::pin(work))
+    }
+
     #[expect(clippy::disallowed_methods, reason = "this is the door")]
     fn spawn_blocking<F, T>(work: F) -> impl Future<Output = io::Result<T>> + Send + 'static
     where
@@ -177,12 +195,7 @@ impl Runtime for Tokio {
     }
 
     fn block_on<F: Future>(task: F) -> F::Output {
-        let runtime = tokio::runtime::Builder::new_multi_thread()
-            .enable_all()
-            .build();
-        runtime
-            .expect("the operating system gives threads")
-            .block_on(Box::pin(task) as LocalBoxFuture<'_, F::Output>)
+        executors::block_on(Box::pin(task))
     }
 
     fn memory_limit() -> Option<u64> {
@@ -382,6 +395,12 @@ impl TcpStream for tokio::net::TcpStream {
 
     fn descriptor(&self) -> usize {
         descriptors::number(self)
+    }
+
+    fn adopt(&mut self) {
+        if let Err(error) = executors::adopt(self) {
+            tracing::debug!(%error, "a socket stays with the executor that opened it");
+        }
     }
 
     fn reset_on_close(&self) {

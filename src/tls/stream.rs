@@ -41,6 +41,14 @@ impl<S> MaybeTls<PeekedStream<S>> {
         }
     }
 
+    /// The same, to change how it is watched. Reading or writing it would break the TLS session.
+    pub fn socket_mut(&mut self) -> &mut S {
+        match self {
+            MaybeTls::Plain(stream) => &mut stream.stream,
+            MaybeTls::Tls(stream) => &mut stream.get_mut().0.stream,
+        }
+    }
+
     /// The bytes of TLS records that have been read so far, including those of an incomplete one.
     pub fn ciphertext_bytes(&self) -> u64 {
         match self {

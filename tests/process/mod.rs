@@ -16,6 +16,7 @@ mod dns_clients;
 mod docker;
 mod drop_in;
 mod dual_stack;
+mod embedded;
 mod encryption;
 mod engines;
 mod events;

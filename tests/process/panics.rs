@@ -2,12 +2,9 @@
 
 use super::dns::{answers, ask_udp, question};
 use super::preload::preload;
-use super::{Agent, LONG, Site, eventually, text};
-use muster_agent::support::certificates::read_certificates;
-use muster_agent::support::hooks::{AgentHooks, ResourceUsage};
-use muster_agent::support::log_stream::LogStream;
+use super::{Agent, LONG, Site, embedded, eventually, text};
+use muster_agent::support::hooks::AgentHooks;
 use muster_assembly::start;
-use muster_config::{Host, Sources, load};
 use muster_model::{Index, NodeId};
 use muster_raft::{AppliedEntry, Observer};
 use muster_runtime::Runtime;
@@ -162,31 +159,15 @@ impl Observer for PoisonedApply {
 fn an_embedded_agent_reports_a_panic_in_apply_with_its_index() {
     let site = Site::new("panic-embedded");
     let api = site.agent(1, &[]);
-    let settings = format!(
-        "node_name = \"n1\" server = true bootstrap_expect = 1 bind_addr = {0:?} client_addr = {0:?} data_dir = {1:?}",
-        api.address,
-        site.folder.join("n1")
-    );
-    let sources = Sources {
-        fragments: vec![settings],
-        ..Sources::default()
-    };
-    let config = load(&sources, &Host::default()).expect("a configuration");
+    let config = embedded::config(&site, "bootstrap_expect = 1");
 
     let (report, reports) = mpsc::channel();
     let index = Arc::new(AtomicU64::new(0));
     let noted = index.clone();
     let hooks = AgentHooks {
         on_fatal: Arc::new(move |why| drop(report.send(why.to_owned()))),
-        host: Arc::new(|| panic!("a bug in a request")),
-        process: ResourceUsage::default,
-        reread: Arc::new(|| Err("no reloads".to_owned())),
-        certificates: Arc::new(read_certificates),
-        notify: Arc::new(|_| ()),
-        docker: None,
-        shell: "/bin/sh".to_owned(),
-        log: LogStream::new(),
         observer: Some(Arc::new(move |_| Arc::new(PoisonedApply(noted.clone())))),
+        ..embedded::hooks()
     };
 
     // The runtime's workers serve the agent while this thread blocks.

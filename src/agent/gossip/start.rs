@@ -12,10 +12,10 @@ use super::streams::{StreamContext, accept};
 use super::wire::{MAX_DATAGRAM, receive_datagram};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
-use muster_config::GossipTuning;
+use muster_config::{Config, GossipTuning};
 use muster_gossip::{self as gossip, Clocks, Gossip, GossipInput, MemberList, RejoinKind, Tags};
 use muster_model::{Datacenter, Machine, NodeName};
-use muster_runtime::{Incidents, watch, without_disk};
+use muster_runtime::{Executor, Incidents, watch, without_disk};
 use muster_runtime::{Runtime, TcpListener, sleep};
 use std::collections::BTreeMap;
 use std::io;
@@ -96,6 +96,14 @@ pub async fn start<R: Runtime>(setup: PoolSetup<R>) -> io::Result<GossipPool<R>>
 
 /// [`start`], for an agent that may already belong to a cluster.
 pub async fn start_in_cluster<R: Runtime>(
+    setup: PoolSetup<R>,
+    cluster: Option<u64>,
+    incidents: Incidents,
+) -> io::Result<GossipPool<R>> {
+    R::run_on(Executor::Control, open(setup, cluster, incidents)).await
+}
+
+async fn open<R: Runtime>(
     setup: PoolSetup<R>,
     cluster: Option<u64>,
     incidents: Incidents,

@@ -16,7 +16,7 @@ use muster_dns::Transport;
 use muster_leader::reconcile::SERVERS;
 use muster_model::{Instant, Requester};
 use muster_rpc::transfer_time;
-use muster_runtime::{Runtime, timeout};
+use muster_runtime::{Executor, Runtime, timeout};
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
@@ -292,7 +292,7 @@ impl<R: Runtime> Explainer<'_, R> {
         let request = ("", ServerTopic::Echo(" ".repeat(bytes)));
         let body = Bytes::from(serde_json::to_vec(&request).expect("texts are JSON"));
 
-        let pool = self.router.rpc_pool().sibling();
+        let pool = self.router.rpc_pool().sibling(Executor::Main);
         let limit =
             pool.limits().dial + self.config.raft.max_round_trip() + transfer_time(2 * bytes);
 

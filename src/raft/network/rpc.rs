@@ -4,7 +4,7 @@ use super::{PeerCalls, PeerError};
 use bytes::Bytes;
 use muster_model::{Instant, NodeId};
 use muster_rpc::{CallError, Method, RpcPool};
-use muster_runtime::Runtime;
+use muster_runtime::{Executor, Runtime};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,7 +27,7 @@ impl<R: Runtime> RpcPeers<R> {
     /// Uses a sibling of `pool`. Addresses come from `address_book`, or else from the Raft configuration.
     pub fn new(pool: RpcPool<R>, address_book: AddressBook) -> RpcPeers<R> {
         RpcPeers {
-            pool: pool.sibling(),
+            pool: pool.sibling(Executor::Control),
             forwarding: pool,
             address_book,
         }

@@ -30,7 +30,7 @@ use muster_config::SocketAccess;
 use muster_model::simulation::if_planted;
 use muster_model::{Instant, Timestamp};
 use muster_runtime::{
-    CpuSamples, OpenFiles, OutputTail, ProgramEnd, ProgramOutcome, ProgramSpec, Runtime,
+    CpuSamples, Executor, OpenFiles, OutputTail, ProgramEnd, ProgramOutcome, ProgramSpec, Runtime,
     UnixConnections,
 };
 use std::future::Future;
@@ -116,6 +116,23 @@ impl Runtime for Sim {
         F::Output: Send + 'static,
     {
         JoinHandle::spawn(task)
+    }
+
+    // A poll takes no time, so no task waits for a thread, and one executor stands for both.
+    #[track_caller]
+    fn spawn_on<F>(_executor: Executor, task: F) -> JoinHandle<F::Output>
+    where
+        F: Future + Send + 'static,
+        F::Output: Send + 'static,
+    {
+        JoinHandle::spawn(task)
+    }
+
+    fn run_on<T: Send + 'static>(
+        _executor: Executor,
+        work: impl Future<Output = T> + Send + 'static,
+    ) -> impl Future<Output = T> + Send {
+        work
     }
 
     fn spawn_blocking<F, T>(work: F) -> impl Future<Output = io::Result<T>> + Send + 'static

@@ -213,6 +213,9 @@ impl AsyncWrite for Stream {
 }
 
 impl TcpStream for Stream {
+    // A host has one executor.
+    fn adopt(&mut self) {}
+
     fn local_addr(&self) -> io::Result<SocketAddr> {
         Ok(self.local)
     }
