@@ -101,7 +101,7 @@ fn visible<'a>(
 }
 
 /// Where a key is cut: after the first `separator` behind the prefix. `None` if there is none.
-fn folded_length(key: &[u8], prefix: usize, separator: &[u8]) -> Option<usize> {
+pub(crate) fn folded_length(key: &[u8], prefix: usize, separator: &[u8]) -> Option<usize> {
     let behind = &key[prefix..];
     let at = match separator {
         [] => None,

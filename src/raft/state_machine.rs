@@ -29,6 +29,8 @@ const NO_SPACE_BACKOFF: Duration = Duration::from_secs(1);
 /// openraft's state machine: the state, its views and its snapshots.
 pub struct StateMachine<R: Runtime> {
     state: State,
+    /// See [`View::replacements`].
+    replacements: u64,
     last: Option<LogId<R>>,
     membership: StoredMembership<R>,
     published: Arc<PublishedViews>,
@@ -62,6 +64,7 @@ impl<R: Runtime> StateMachine<R> {
         (
             StateMachine {
                 state,
+                replacements: 0,
                 last,
                 membership,
                 published: published.clone(),
@@ -131,6 +134,7 @@ impl<R: Runtime> StateMachine<R> {
     /// Publishes `state` as that of the last applied entry. Returns the previous state.
     pub(super) fn replace_state(&mut self, state: State) -> State {
         let previous = std::mem::replace(&mut self.state, state);
+        self.replacements += 1;
         self.observe_installed();
         self.restart_backup();
         self.published.republish(self.view());
@@ -210,7 +214,10 @@ impl<R: Runtime> StateMachine<R> {
     }
 
     fn view(&self) -> View {
-        view_of::<R>(&self.last, &self.state)
+        View {
+            replacements: self.replacements,
+            ..view_of::<R>(&self.last, &self.state)
+        }
     }
 
     fn observe_snapshot(&self) {
@@ -236,6 +243,7 @@ fn view_of<R: Runtime>(last: &Option<LogId<R>>, state: &State) -> View {
     View {
         index: if log == 0 { 0 } else { state.index_of(log) },
         log,
+        replacements: 0,
         state: state.clone(),
     }
 }

@@ -18,6 +18,8 @@ pub struct View {
     pub index: Index,
     /// That entry's log index. It is below `index` after restoring a state with higher indexes.
     pub log: Index,
+    /// How often this process has replaced its state, by a snapshot or a repair. That may change rows at any index.
+    pub replacements: u64,
     /// The tables as of that entry.
     pub state: State,
 }
@@ -178,6 +180,7 @@ mod tests {
         View {
             index,
             log: index,
+            replacements: 0,
             state: State::default(),
         }
     }

@@ -21,6 +21,7 @@ use super::timers::{Timer, Timers};
 use super::{AppliedAt, Condition, IndexMarks, KvCommand, Reply};
 use imbl::OrdMap;
 use muster_model::{Index, Key, Topic, Touched};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use table::EntryTable;
@@ -114,6 +115,30 @@ impl Kv {
         self.entries.latest_below(prefix)
     }
 
+    /// The number of entries under `prefix`. It visits one row in hundreds.
+    pub fn count_below(&self, prefix: &Key) -> usize {
+        self.entries.count_below(prefix)
+    }
+
+    /// The keys under `prefix` that were written or deleted after `index`, each with the index of its last change.
+    /// `None` if a deletion since then has left no tombstone for each key.
+    pub fn changes_below(&self, prefix: &Key, index: Index) -> Option<BTreeMap<Key, Index>> {
+        if self.last_unlisted_delete_around(prefix) > index {
+            return None;
+        }
+
+        // In this order, a key's last change replaces its earlier ones.
+        let mut changes = BTreeMap::new();
+        for (deleted_at, batch) in self.tombstone_batches.range(index + 1..) {
+            let deleted = batch.keys.iter().filter(|key| key.starts_with(prefix));
+            changes.extend(deleted.map(|key| (key.clone(), *deleted_at)));
+        }
+
+        let written = self.entries.written_after(prefix, index);
+        changes.extend(written.map(|entry| (entry.key.clone(), entry.modify_index)));
+        Some(changes)
+    }
+
     /// The bytes of all keys and values.
     pub fn bytes(&self) -> u64 {
         self.entries.bytes()
@@ -150,16 +175,25 @@ impl Kv {
         latest: Index,
         counts: impl Fn(&Key) -> bool,
     ) -> IndexMarks {
-        let unlisted =
-            self.last_unlisted_delete(|tree| tree.starts_with(prefix) || prefix.starts_with(tree));
+        let unlisted = self.last_unlisted_delete_around(prefix);
         let changed = self.last_tombstone(prefix, latest.max(unlisted), counts);
+        self.marks_of_list(changed, latest > 0)
+    }
+
+    /// Index marks for a read of a prefix whose last write or deletion was at `changed`.
+    pub fn marks_of_list(&self, changed: Index, has_rows: bool) -> IndexMarks {
+        let changed = changed.max(self.reaped);
 
         // A prefix without a trace has the table's index. Reaping must not take that back.
-        let has_trace = latest > 0 || changed > self.reaped;
+        let has_trace = has_rows || changed > self.reaped;
         IndexMarks {
             index: if has_trace { changed } else { self.index },
             changed,
         }
+    }
+
+    fn last_unlisted_delete_around(&self, prefix: &Key) -> Index {
+        self.last_unlisted_delete(|tree| tree.starts_with(prefix) || prefix.starts_with(tree))
     }
 
     pub(super) fn apply(

@@ -32,6 +32,8 @@ impl Specimen for OfViews {
                 fetch_interval,
                 fetch_burst: 2,
                 most: 3,
+                // The rows of a few small views.
+                max_bytes: 20_000,
             },
             seed,
         )

@@ -147,6 +147,10 @@ pub const PLACES: &[(&str, &str)] = &[
         "a client agent answers from a view that its server has confirmed",
     ),
     (
+        "deferred-view",
+        "a server evaluates a view on a side thread, while it sends the agent's other views",
+    ),
+    (
         "exposed-root",
         "a leader replaces a root whose key a revoked server has",
     ),

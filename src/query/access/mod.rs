@@ -2,6 +2,7 @@
 //!
 //! The matches here are exhaustive, so a new query or command does not compile until it declares its permissions.
 
+mod by_key;
 mod by_node;
 mod catalog;
 mod filter;
@@ -17,6 +18,7 @@ mod txn_rows;
 mod update;
 mod write;
 
+pub(crate) use by_key::{AnswerByKey, PrefixChanges};
 pub use by_node::AnswerByNode;
 pub use filter::{filter_rows, filter_txn};
 pub use outage::rights_in_outage;

@@ -50,7 +50,7 @@ impl ConfirmedList {
         let list = match query {
             Query::HealthService { service, .. } => ConfirmedList::Health(service.clone()),
             Query::CatalogService { service, .. } => ConfirmedList::Instances(service.clone()),
-            // The server filters the other lists, on a task that must not stall.
+            // The server filters the other lists, and a confirmation must not wait for a slow filter.
             _ if query.may_be_slow() => return None,
             Query::CatalogServices { choice } => ConfirmedList::Names(choice.clone()),
             Query::CatalogNodes { choice } => ConfirmedList::Nodes(choice.clone()),

@@ -175,6 +175,10 @@ impl HeldRows {
         HeldRows { salt, rows }
     }
 
+    pub(super) fn len(&self) -> usize {
+        self.rows.len()
+    }
+
     /// The number of digests that a result would have.
     pub(super) fn size(answer: &Answer) -> usize {
         ViewRows::of(&answer.rows).map_or(0, |rows| rows.len())
@@ -233,20 +237,6 @@ impl Delta {
             marks: new.marks,
             base: Base::Held,
             edits: ViewRows::of(&new.rows)?.edits_from(holding),
-        })
-    }
-
-    /// The delta of a cached view that changes only its indexes. It visits no row.
-    pub(super) fn unchanged(answer: &Answer) -> Option<Delta> {
-        let edits = match ViewRows::of(&answer.rows)? {
-            ViewRows::Instances(rows) => Edits::Instances(edit::keeping(rows.len())),
-            ViewRows::Names(rows) => Edits::Names(edit::keeping(rows.len())),
-            _ => return Delta::between(answer, answer),
-        };
-        Some(Delta {
-            marks: answer.marks,
-            base: Base::Held,
-            edits,
         })
     }
 

@@ -122,13 +122,6 @@ pub(super) fn between_by<T: ViewRow>(
     script.finish()
 }
 
-/// The script that keeps all of `rows` rows.
-pub(super) fn keeping<T: ViewRow>(rows: usize) -> Vec<Edit<T>> {
-    let mut script = EditScript::new();
-    script.keep(rows);
-    script.finish()
-}
-
 /// Like [`between`], skipping the rows that both lists share.
 pub(super) fn between_lists(old: &InstanceList, new: &InstanceList) -> Vec<Edit<Instance>> {
     let mut script = EditScript::new();

@@ -6,6 +6,9 @@
 //! and tracks what was sent. [`AnswerCache`] holds the latest result of every subscribed view, so that a change is
 //! evaluated, diffed and encoded once for all subscribers.
 //!
+//! Neither of those two computes anything long. They hand out an [`Evaluation`] or a [`PendingDelta`], which owns its
+//! inputs, so the driver runs it on any thread and holds no lock meanwhile.
+//!
 //! Each token has views of its own, and the server authorizes each. Those that may see the same rows share them: the
 //! server sends the rows for one, and refers the others to it ([`RowsUpdate::SameAs`]).
 //!
@@ -18,10 +21,13 @@
 //! cluster was rebuilt ([`HistoryMatch::Anew`]).
 
 mod answer_cache;
+mod batch;
 mod confirmed;
+mod deferred;
 mod delta;
 mod demand;
 mod edit;
+mod evaluation;
 mod interface;
 mod publisher;
 mod recent;
@@ -30,16 +36,22 @@ mod shared_list;
 mod subscriber;
 #[cfg(test)]
 mod tests;
+mod version;
+mod view_memory;
 mod wire;
 
-pub use answer_cache::AnswerCache;
+pub use answer_cache::{AnswerCache, EvictedLists, ViewLookup};
+pub use batch::{BatchBuilder, PublishedChange};
 pub use confirmed::{ConfirmationRequest, ConfirmedList, ViewConfirmation, ViewCopy, ViewId};
 pub use delta::{Delta, HeldRows};
 pub use demand::ViewDemand;
+pub use evaluation::{Evaluated, Evaluation, ListOutcome, StatePosition, ViewResult};
 pub use interface::{LastContact, SubscriberInput, SubscriberOutput, SubscriptionTuning};
-pub use publisher::{PublishedChange, Publisher};
+pub use publisher::{NumberedView, Publisher};
 pub use recent::{RecentViews, ViewUse};
+pub use shared_list::{AuthorizedView, NotServed, ViewCost};
 pub use subscriber::SubscribedViews;
+pub use version::PendingDelta;
 pub use wire::{
     HiddenRows, HistoryMatch, RowsUpdate, SubscriptionChanges, SubscriptionReply,
     SubscriptionRequest, UpdateBatch, ViewStamp, ViewState, ViewUpdate, WantedView,

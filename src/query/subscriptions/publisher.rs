@@ -1,17 +1,29 @@
 //! The server's side of a subscription.
+//!
+//! A view goes through these steps. Between them the driver holds no lock, so results may arrive in any order, and the
+//! newest wins.
+//!
+//! ```text
+//! touch ─▶ due ─▶ needs_result ─▶ looked up or evaluated at once ─▶ offer ─▶ ready ─▶ fill ─▶ sent
+//!                      └─▶ defer ─▶ evaluated on a side thread ──────┘▲
+//!                          a read ─▶ evaluated ─▶ confirm ────────────┘
+//! ```
 
-use super::answer_cache::{AnswerCache, AnswerVersion, ViewResult};
+use super::answer_cache::{AnswerCache, EvictedLists};
+use super::batch::BatchBuilder;
 use super::confirmed::{ConfirmationRequest, ConfirmedList, ViewConfirmation};
-use super::delta::{Delta, HeldRows};
-use super::shared_list::AuthorizedView;
-use super::wire::{RowsUpdate, SubscriptionChanges, ViewStamp, ViewState, ViewUpdate, WantedView};
-use super::{BATCH_BYTES, MAX_CONFIRMED_BYTES, MAX_CONFIRMED_BYTES_PER_AGENT, MAX_VIEWS};
-use crate::access::AccessContext;
-use crate::{Answer, Query, topics_of_grant};
+use super::deferred::{DeferredViews, RoundRobin};
+use super::delta::HeldRows;
+use super::evaluation::{StatePosition, ViewResult};
+use super::shared_list::{AuthorizedView, NotServed, ViewCost};
+use super::version::{AnswerVersion, DeltaBase, PendingDelta};
+use super::wire::{RowsUpdate, SubscriptionChanges, ViewStamp, ViewState, WantedView};
+use super::{MAX_CONFIRMED_BYTES, MAX_CONFIRMED_BYTES_PER_AGENT, MAX_VIEWS};
+use crate::{Query, ServiceView, topics_of_grant};
 use bytes::Bytes;
-use muster_model::simulation::{bound, is_at_bound, reached};
-use muster_model::{Index, Topic};
-use muster_state::{IndexMarks, State};
+use muster_model::Topic;
+use muster_model::simulation::reached;
+use muster_state::State;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -21,22 +33,44 @@ pub struct Publisher {
     views: BTreeMap<u64, PublishedQuery>,
     /// Rejected view numbers that have not been reported yet.
     refused: Vec<u64>,
-    /// The view to evaluate first next time, so that those left out of a full batch get their turn.
-    next: u64,
-    /// Views that were added, removed or possibly changed since their last evaluation.
+    /// Views that were added, removed or possibly changed since they were last looked at.
     due: BTreeSet<u64>,
+    /// The second queue is for filters that may take seconds, so that large lists do not wait behind them.
+    deferred: [DeferredViews; 2],
+    /// Views with a result that the subscriber lacks.
+    ready: RoundRobin,
+    /// Cached views without a first result, of which the subscriber may hold an old copy.
+    unfilled: BTreeSet<u64>,
     held: HeldVersions,
     /// How many views are of a single key.
     key_views: usize,
     is_for_tokens_only: bool,
-    /// Whether the last evaluation filled a batch.
+    /// Whether the last batch was full.
     was_full: bool,
+}
+
+/// A view of a subscription. It is void once the view is removed, even if its number returns.
+#[derive(Debug, Clone)]
+pub struct NumberedView {
+    number: u64,
+    query: Arc<Query>,
+}
+
+impl NumberedView {
+    /// What the view shows.
+    pub fn query(&self) -> &Query {
+        &self.query
+    }
 }
 
 #[derive(Debug)]
 struct PublishedQuery {
-    query: Query,
+    query: Arc<Query>,
     last: LastSent,
+    /// The result that the next update brings.
+    ready: Option<ViewResult>,
+    /// The state of the newest result that was offered.
+    at: StatePosition,
     /// How many updates were sent.
     updates: u64,
     delivery: UpdateDelivery,
@@ -49,8 +83,8 @@ enum UpdateDelivery {
     Push,
     /// When a read asks for a confirmation. So a list that changes faster than it is polled costs no more than before.
     OnRead,
-    /// Such a read waits for the next update.
-    Promised,
+    /// Once, and then as for `OnRead`.
+    Once,
 }
 
 /// What the subscriber has of a view.
@@ -73,22 +107,6 @@ struct HeldVersions {
     confirmed_bytes: usize,
 }
 
-/// The result of [`Publisher::look`].
-#[derive(Debug, PartialEq, Eq)]
-pub struct PublishedChange {
-    /// The updates to send.
-    pub news: Vec<ViewUpdate>,
-    /// The highest index that they reflect.
-    pub index: Index,
-    /// Whether all due views were evaluated. If not, more may be ready immediately.
-    pub all: bool,
-    /// The evaluated views, each with the topics that make it due again; none if it was removed.
-    pub topics: Vec<(u64, Vec<Topic>)>,
-}
-
-/// A view cannot be served: its token is denied, it is too large, or views do not support its kind of rows.
-struct NotServed;
-
 impl Publisher {
     /// From now on, rejects all views but those of tokens. The agent then reads from the servers without delay.
     pub fn serve_only_tokens(&mut self) {
@@ -98,9 +116,7 @@ impl Publisher {
     /// Adds and removes views. Invalid ones and those beyond [`MAX_VIEWS`] are rejected in the next batch.
     pub fn change(&mut self, changes: SubscriptionChanges) {
         for number in changes.remove {
-            if self.remove(number).is_some() {
-                self.due.insert(number);
-            }
+            self.remove(number);
         }
 
         for WantedView {
@@ -120,40 +136,62 @@ impl Publisher {
                 continue;
             }
 
-            let delivery = if query.is_confirmed_view() {
-                UpdateDelivery::Promised
-            } else {
-                UpdateDelivery::Push
-            };
-            let view = PublishedQuery {
-                query,
-                last: LastSent::Held(holding),
-                updates: 0,
-                delivery,
-            };
             self.remove(number);
-            self.key_views += usize::from(view.is_of_one_key());
-            self.views.insert(number, view);
-            self.due.insert(number);
+            self.add(number, query, holding);
         }
     }
 
-    fn remove(&mut self, number: u64) -> Option<PublishedQuery> {
-        let view = self.views.remove(&number)?;
+    fn add(&mut self, number: u64, query: Query, holding: Option<HeldRows>) {
+        let is_confirmed = query.is_confirmed_view();
+        // No batch waits for a slow filter, unless the agent has shown that it holds a copy.
+        if !is_confirmed && (holding.is_some() || !has_slow_filter(&query)) {
+            self.unfilled.insert(number);
+        }
+
+        let view = PublishedQuery {
+            query: Arc::new(query),
+            last: LastSent::Held(holding),
+            ready: None,
+            at: StatePosition::default(),
+            updates: 0,
+            delivery: match is_confirmed {
+                true => UpdateDelivery::Once,
+                false => UpdateDelivery::Push,
+            },
+        };
+        self.key_views += usize::from(view.is_of_one_key());
+        self.views.insert(number, view);
+        self.due.insert(number);
+    }
+
+    /// The number stays due, so that its topics are dropped.
+    fn remove(&mut self, number: u64) {
+        let Some(view) = self.views.remove(&number) else {
+            return;
+        };
+
         self.held.forget(number, &view);
         self.key_views -= usize::from(view.is_of_one_key());
-        Some(view)
+        self.ready.remove(number);
+        self.unfilled.remove(&number);
+        self.deferred.iter_mut().for_each(|it| it.remove(number));
+        self.due.insert(number);
+    }
+
+    fn refuse(&mut self, number: u64) {
+        self.remove(number);
+        self.refused.push(number);
     }
 
     /// Ends the subscription, and evicts the lists that had no other subscriber.
-    pub fn close(self, answers: &mut AnswerCache) {
+    pub fn close(self, answers: &mut AnswerCache) -> EvictedLists {
+        let mut evicted = EvictedLists::default();
         for view in self.views.into_values() {
-            if let LastSent::Sent(version, _) = view.last {
-                let list = version.list.clone();
-                drop(version);
-                answers.release(&list);
-            }
+            let list = view.newest().map(|version| version.list.clone());
+            drop(view);
+            list.inspect(|list| answers.release(list, &mut evicted));
         }
+        evicted
     }
 
     /// Number of subscribed views.
@@ -176,9 +214,9 @@ impl Publisher {
         self.key_views == 0
     }
 
-    /// Whether a view waits for [`look`](Publisher::look).
-    pub fn has_due_views(&self) -> bool {
-        !self.due.is_empty()
+    /// Whether a view is due, or has something to be sent.
+    pub fn has_work(&self) -> bool {
+        !self.due.is_empty() || !self.ready.is_empty() || !self.refused.is_empty()
     }
 
     /// Marks views as due because their topics fired.
@@ -192,98 +230,169 @@ impl Publisher {
         self
     }
 
-    /// Says what the agent needs for its `view` to be as new as `state`, which is at `index`. If that is another
-    /// update, the view becomes due. `None` if the read needs its rows instead.
+    /// The numbers that are due. Each needs its [`topics`](Self::topics) again, even if it has no view.
+    pub fn take_due(&mut self) -> BTreeSet<u64> {
+        std::mem::take(&mut self.due)
+    }
+
+    /// The view with this number.
+    pub fn view(&self, number: u64) -> Option<NumberedView> {
+        let query = self.views.get(&number)?.query.clone();
+        Some(NumberedView { number, query })
+    }
+
+    /// The topics that make a view due again; none if it was removed.
+    pub fn topics(&self, number: u64, state: &State) -> Vec<Topic> {
+        let view = self.views.get(&number);
+        view.map(|view| view.topics(state)).unwrap_or_default()
+    }
+
+    fn find(&mut self, view: &NumberedView) -> Option<&mut PublishedQuery> {
+        let published = self.views.get_mut(&view.number);
+        published.filter(|it| Arc::ptr_eq(&it.query, &view.query))
+    }
+
+    /// Whether a due view must be [offered](Self::offer) a result.
+    pub fn needs_result(&mut self, view: &NumberedView, authorized: &AuthorizedView) -> bool {
+        let Some(published) = self.find(view) else {
+            return false;
+        };
+        if published.delivery != UpdateDelivery::OnRead {
+            return true;
+        }
+
+        if published.ready.is_none() && published.newest().is_some_and(|it| it.must_be_evicted()) {
+            self.refuse(view.number);
+            return false;
+        }
+        // Even without a reader, the agent must drop the rows that the token may no longer see.
+        published.has_other_scope(authorized)
+    }
+
+    /// Queues a view whose evaluation is long. Returns whether the caller must start a worker, which takes
+    /// [`next_deferred`](Self::next_deferred) until there is none.
+    pub fn defer(
+        &mut self,
+        view: &NumberedView,
+        authorized: &AuthorizedView,
+        cost: ViewCost,
+    ) -> bool {
+        let Some(published) = self.find(view) else {
+            return false;
+        };
+
+        let is_urgent =
+            published.has_other_scope(authorized) || self.unfilled.contains(&view.number);
+        self.deferred[usize::from(cost.is_slow)].push(view.number, is_urgent)
+    }
+
+    /// The next view for the worker of slow filters, or for the other one.
+    pub fn next_deferred(&mut self, is_slow: bool) -> Option<NumberedView> {
+        let number = self.deferred[usize::from(is_slow)].pop()?;
+        Some(self.view(number).expect("a removed view leaves the queue"))
+    }
+
+    /// Makes `result` the view's next update, unless the subscriber has its rows or the view has had a newer one.
+    pub fn offer(&mut self, view: &NumberedView, result: Result<ViewResult, NotServed>) {
+        let Some(published) = self.find(view) else {
+            return;
+        };
+        let Ok(result) = result else {
+            return self.refuse(view.number);
+        };
+        if result.at < published.at {
+            return;
+        }
+
+        published.at = result.at;
+        if published.delivery == UpdateDelivery::Once {
+            published.delivery = UpdateDelivery::OnRead;
+        }
+
+        if published.lacks(&result) {
+            published.ready = Some(result);
+            self.ready.insert(view.number);
+        } else {
+            published.ready = None;
+            self.ready.remove(view.number);
+        }
+        self.unfilled.remove(&view.number);
+    }
+
+    /// Says what the agent needs for its `view` to be as new as `result`. `None` if the read needs its rows instead.
     pub fn confirm(
         &mut self,
-        (request, view): (ConfirmationRequest, &Query),
-        answers: &mut AnswerCache,
-        (index, state): (Index, &State),
-        access: &dyn AccessContext,
+        request: ConfirmationRequest,
+        view: &NumberedView,
+        result: Result<ViewResult, NotServed>,
     ) -> Option<ViewConfirmation> {
-        let number = request.view.number;
-        let published = self.views.get_mut(&number).filter(|it| it.query == *view)?;
-        let list = view.confirmed_list()?;
+        self.find(view)?;
+        let published = self.views.get_mut(&view.number)?;
 
-        let authorized = AuthorizedView::of(view, state, access);
-        let result = authorized.and_then(|view| answers.result(&view, Some(list), index, state));
-        let Some(result) = result.filter(|result| self.held.has_room(published, &result.version))
-        else {
+        let result = result.ok();
+        let Some(result) = result.filter(|it| self.held.has_room(published, &it.version)) else {
             // The next batch rejects it, unless the cause is gone by then. Its watchers then still need their updates.
             if published.delivery == UpdateDelivery::OnRead {
-                published.delivery = UpdateDelivery::Promised;
+                published.delivery = UpdateDelivery::Once;
             }
-            self.due.insert(number);
+            self.due.insert(view.number);
             return None;
         };
 
-        let is_behind = reached("awaited-view-update", published.lacks(&result));
-        let delivery = match published.delivery {
-            _ if request.is_watched => UpdateDelivery::Push,
-            UpdateDelivery::OnRead if is_behind => UpdateDelivery::Promised,
-            same => same,
-        };
         // A view that begins to push needs its topics.
-        if is_behind || delivery != published.delivery {
-            self.due.insert(number);
+        if request.is_watched && published.delivery != UpdateDelivery::Push {
+            published.delivery = UpdateDelivery::Push;
+            self.due.insert(view.number);
         }
-        published.delivery = delivery;
 
-        Some(ViewConfirmation {
-            updates: published.updates + u64::from(is_behind),
-            marks: result.stamp.marks,
-        })
+        let marks = result.stamp.marks;
+        self.offer(view, Ok(result));
+
+        let published = &self.views[&view.number];
+        let is_behind = reached("awaited-view-update", published.ready.is_some());
+        let updates = published.updates + u64::from(is_behind);
+        Some(ViewConfirmation { updates, marks })
     }
 
-    /// Computes the updates for the due views from `state`, which is at `index`. They count as sent: a lost batch ends
-    /// the subscription.
-    pub fn look(
-        &mut self,
-        answers: &mut AnswerCache,
-        index: Index,
-        state: &State,
-        access: &dyn AccessContext,
-    ) -> PublishedChange {
-        let refusal = |number| ViewUpdate {
-            number,
-            verdict: ViewState::Refused,
-        };
-        let mut found = PublishedChange {
-            news: self.refused.drain(..).map(refusal).collect(),
-            index,
-            all: true,
-            topics: Vec::new(),
-        };
+    /// Whether the next batch must wait for an evaluation. The agent would take it as proof that its copies of the
+    /// cached views are current.
+    pub fn has_unfilled_views(&self) -> bool {
+        !self.unfilled.is_empty()
+    }
 
-        let mut bytes = 0;
-        // Resume where the last full batch stopped and wrap around, so that busy low-numbered views cannot starve the
-        // others.
-        while let Some(&number) = self.due.range(self.next..).next().or(self.due.first()) {
-            if is_at_bound("view-batch", bytes, BATCH_BYTES, 1) {
-                (found.all, self.next) = (false, number);
-                break;
+    /// Rejects those views, so that the batch can leave.
+    pub fn refuse_unfilled_views(&mut self) {
+        while let Some(number) = self.unfilled.pop_first() {
+            self.refuse(number);
+        }
+    }
+
+    /// Adds the ready updates to `batch`. If it returns a delta, pass its encoding to
+    /// [`add_encoded`](Self::add_encoded) and call this again.
+    pub fn fill(&mut self, batch: &mut BatchBuilder) -> Option<PendingDelta> {
+        assert!(batch.pending.is_none(), "updates are added in their order");
+
+        while self.ready.peek().is_some_and(|it| batch.has_room_for(it)) {
+            let number = self.ready.pop().expect("it was just seen");
+            if let Some(delta) = self.send(number, batch) {
+                return Some(delta);
             }
-            self.due.remove(&number);
-
-            match self.update(number, answers, (index, state), access) {
-                Ok(None) => {}
-                Ok(Some((verdict, valid_at))) => {
-                    bytes += verdict.delta_bytes();
-                    found.index = found.index.max(valid_at);
-                    found.news.push(ViewUpdate { number, verdict });
-                }
-                Err(NotServed) => {
-                    self.remove(number);
-                    found.news.push(refusal(number));
-                }
-            }
-
-            let topics = self.views.get(&number).map(|view| view.topics(state));
-            found.topics.push((number, topics.unwrap_or_default()));
         }
 
-        self.was_full = bytes >= bound("view-batch", BATCH_BYTES, 1);
-        found
+        for number in self.refused.drain(..) {
+            batch.push(number, ViewState::Refused);
+        }
+        self.was_full = batch.is_full();
+        None
+    }
+
+    /// Adds the delta that [`fill`](Self::fill) has returned. `None` if it could not be encoded.
+    pub fn add_encoded(&mut self, batch: &mut BatchBuilder, delta: Option<Bytes>) {
+        let (number, stamp) = batch.pending.take().expect("a delta was handed out");
+        match delta {
+            Some(bytes) => batch.push(number, ViewState::Stamped(stamp, RowsUpdate::Delta(bytes))),
+            None => self.refuse(number),
+        }
     }
 
     /// Whether the next batch is due at once, even if it is empty. After a full one the agent expects more, and takes
@@ -292,45 +401,51 @@ impl Publisher {
         self.was_full
     }
 
-    /// The update that a view lacks, if any, and the index for which it is valid.
-    fn update(
-        &mut self,
-        number: u64,
-        answers: &mut AnswerCache,
-        (index, state): (Index, &State),
-        access: &dyn AccessContext,
-    ) -> Result<Option<(ViewState, Index)>, NotServed> {
-        let Some(view) = self.views.get_mut(&number) else {
-            return Ok(None);
-        };
-        let authorized = AuthorizedView::of(&view.query, state, access).ok_or(NotServed)?;
-
-        // Even without a reader, the agent must drop the rows that the token may no longer see.
-        let has_same_scope =
-            matches!(&view.last, LastSent::Sent(sent, _) if *sent.list == authorized.list);
-        let is_evicted = matches!(&view.last, LastSent::Sent(sent, _) if answers.must_evict(sent));
-        match view.delivery {
-            UpdateDelivery::OnRead if is_evicted => return Err(NotServed),
-            UpdateDelivery::OnRead if has_same_scope => return Ok(None),
-            UpdateDelivery::Promised => view.delivery = UpdateDelivery::OnRead,
-            UpdateDelivery::OnRead | UpdateDelivery::Push => {}
+    /// Counts a ready view's update as sent, and adds it to `batch` unless its delta must be encoded first.
+    fn send(&mut self, number: u64, batch: &mut BatchBuilder) -> Option<PendingDelta> {
+        let view = self.views.get_mut(&number).expect("a ready view exists");
+        let result = view.ready.take().expect("a ready view has a result");
+        if !self.held.has_room(view, &result.version) {
+            self.refuse(number);
+            return None;
         }
-
-        let result = answers.result(&authorized, view.query.confirmed_list(), index, state);
-        let result = result
-            .filter(|result| self.held.has_room(view, &result.version))
-            .ok_or(NotServed)?;
-        if !view.lacks(&result) {
-            return Ok(None);
-        }
-
-        let verdict = view.stamped_update(&result, &self.held).ok_or(NotServed)?;
+        let holder = self.held.holder_of(&result.version);
 
         self.held.forget(number, view);
-        view.last = LastSent::Sent(result.version, result.stamp);
+        let sent = LastSent::Sent(result.version.clone(), result.stamp);
+        let from = match std::mem::replace(&mut view.last, sent) {
+            LastSent::Held(holding) => DeltaBase::Reported(holding),
+            LastSent::Sent(version, _) => DeltaBase::Sent(version),
+        };
         view.updates += 1;
         self.held.note(number, view);
-        Ok(Some((verdict, result.index)))
+        batch.reflect(result.at.index);
+
+        let to = result.version;
+        let is_unchanged = matches!(&from, DeltaBase::Sent(sent) if sent.serial == to.serial);
+        let delta = PendingDelta { from, to };
+        let rows = if is_unchanged {
+            RowsUpdate::Unchanged
+        } else if let Some(holder) = holder {
+            reached("shared-view", true);
+            RowsUpdate::SameAs(holder)
+        } else if let Some(bytes) = delta.shared() {
+            RowsUpdate::Delta(bytes)
+        } else {
+            batch.pending = Some((number, result.stamp));
+            return Some(delta);
+        };
+
+        batch.push(number, ViewState::Stamped(result.stamp, rows));
+        None
+    }
+}
+
+/// Whether a cached view has a filter that may take seconds.
+fn has_slow_filter(view: &Query) -> bool {
+    match view {
+        Query::ViewOf { view, .. } => ServiceView::query(view).may_be_slow(),
+        other => other.may_be_slow(),
     }
 }
 
@@ -345,6 +460,20 @@ impl PublishedQuery {
             topics.extend(self.query.topics(state));
         }
         topics
+    }
+
+    /// The version that the subscriber has, or is about to get.
+    fn newest(&self) -> Option<&Arc<AnswerVersion>> {
+        match (&self.ready, &self.last) {
+            (Some(ready), _) => Some(&ready.version),
+            (None, LastSent::Sent(sent, _)) => Some(sent),
+            (None, LastSent::Held(_)) => None,
+        }
+    }
+
+    /// Whether the token's permissions select other rows than they did for that version.
+    fn has_other_scope(&self, authorized: &AuthorizedView) -> bool {
+        self.newest().is_some_and(|it| *it.list != authorized.list)
     }
 
     /// Whether the subscriber needs an update to have `result`.
@@ -365,48 +494,6 @@ impl PublishedQuery {
                 wakes || (stamp.hidden, stamp.restored_at) != (new.hidden, new.restored_at)
             }
         }
-    }
-
-    fn stamped_update(&self, result: &ViewResult, held: &HeldVersions) -> Option<ViewState> {
-        let version = &result.version;
-        let is_unchanged =
-            matches!(&self.last, LastSent::Sent(sent, _) if sent.serial == version.serial);
-
-        let rows = match held.holder_of(version) {
-            _ if is_unchanged => RowsUpdate::Unchanged,
-            Some(number) => {
-                reached("shared-view", true);
-                RowsUpdate::SameAs(number)
-            }
-            None => RowsUpdate::Delta(self.delta_to(version, version.answer.marks)?),
-        };
-        Some(ViewState::Stamped(result.stamp, rows))
-    }
-
-    /// The encoded delta to the rows of `version`, with `marks`.
-    fn delta_to(&self, version: &AnswerVersion, marks: IndexMarks) -> Option<Bytes> {
-        // Most subscribers have the previous version and share one encoding. One that missed a version gets its own.
-        if marks == version.answer.marks {
-            match (&self.last, &version.step) {
-                (LastSent::Sent(sent, _), Some((from, step))) if *from == sent.serial => {
-                    return Some(step.bytes.clone());
-                }
-                (LastSent::Held(None), _) => return version.whole(),
-                _ => {}
-            }
-        }
-
-        let answer = Answer {
-            marks,
-            ..version.answer.clone()
-        };
-        let delta = match &self.last {
-            LastSent::Sent(sent, _) if sent.serial == version.serial => Delta::unchanged(&answer),
-            LastSent::Sent(sent, _) => Delta::between(&sent.answer, &answer),
-            LastSent::Held(Some(holding)) => Delta::resumed(holding, &answer),
-            LastSent::Held(None) => Delta::whole(&answer),
-        };
-        Some(delta?.encode())
     }
 }
 

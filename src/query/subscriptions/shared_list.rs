@@ -4,12 +4,17 @@ use super::MAX_CONFIRMED_ROWS;
 use super::confirmed::ConfirmedList;
 use super::wire::{HiddenRows, ViewStamp};
 use crate::access::{AccessContext, KEY_LIST};
-use crate::{Query, catalog, health, prepared};
+use crate::{LONG_FROM, Query, catalog, health, is_long, prepared};
 use muster_acl::{Denial, ReadScope, Resource, Rights};
 use muster_model::simulation::is_planted;
 use muster_model::{Index, Secret};
+use muster_state::kv::Entry;
 use muster_state::queries::Resolved;
 use muster_state::{IndexMarks, State};
+use std::sync::Arc;
+
+/// Copying this much of a value into a delta takes as long as evaluating a row.
+pub(super) const COPIED_BYTES_PER_ROW: usize = 4 << 10;
 
 /// Views with equal lists have the same rows.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -21,10 +26,34 @@ pub(super) struct SharedList {
 }
 
 /// A view whose token is resolved.
-pub(super) struct AuthorizedView {
+#[derive(Debug)]
+pub struct AuthorizedView {
     pub(super) list: SharedList,
+    /// Set if it is a confirmed view.
+    pub(super) confirmed: Option<ConfirmedList>,
     /// The permissions that filter the rows: the token's, or those of a prepared query's own.
     rights: Rights,
+}
+
+/// A view cannot be served: its token is denied, it is too large, or views do not support its kind of rows. The agent
+/// then reads from the servers, which explain a denial.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct NotServed;
+
+/// What evaluating a list anew would take.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ViewCost {
+    /// In rows of the usual size. It is exact only below [`LONG_FROM`].
+    pub rows: usize,
+    /// Whether its filter may take seconds.
+    pub is_slow: bool,
+}
+
+impl ViewCost {
+    /// Whether it is too much for a task that serves requests.
+    pub fn is_long(self) -> bool {
+        self.is_slow || is_long(self.rows)
+    }
 }
 
 /// Gives every token the same permissions. The checks that differ between tokens have been made.
@@ -51,13 +80,16 @@ pub(super) struct ListInputs {
 }
 
 impl AuthorizedView {
-    /// `None` if the token is denied, or no view can serve the list. The agent then reads from the servers, which
-    /// explain a denial.
-    pub(super) fn of(
+    /// Resolves the token of `view`. The result holds only for `state`.
+    pub fn of(
         view: &Query,
         state: &State,
         access: &dyn AccessContext,
-    ) -> Option<AuthorizedView> {
+    ) -> Result<AuthorizedView, NotServed> {
+        AuthorizedView::resolve(view, state, access).ok_or(NotServed)
+    }
+
+    fn resolve(view: &Query, state: &State, access: &dyn AccessContext) -> Option<AuthorizedView> {
         // Consul answers these reads.
         if view.is_confirmed_view() && state.is_following() {
             return None;
@@ -134,7 +166,31 @@ impl AuthorizedView {
             nodes,
             names,
         };
-        Some(AuthorizedView { list, rights })
+        let confirmed = view.confirmed_list().cloned();
+        Some(AuthorizedView {
+            list,
+            confirmed,
+            rights,
+        })
+    }
+
+    /// An upper bound, since any update may have to start anew.
+    pub fn cost(&self, state: &State) -> ViewCost {
+        let weight = |entry: &Arc<Entry>| 1 + entry.value.len() / COPIED_BYTES_PER_ROW;
+
+        let query = &self.list.query;
+        let rows = match query {
+            Query::KvGet { key } => state.kv().get(key).map_or(1, weight),
+            Query::KvList { prefix } => state.kv().below(prefix).take(LONG_FROM).map(weight).sum(),
+            Query::ExecutePrepared { name, execution } => {
+                let service = prepared::service_of(state, name, &execution.segment);
+                service.map_or(1, |service| state.services().count_named(&service))
+            }
+            _ => query.extent(state).map_or(1, |extent| extent.rows),
+        };
+
+        let is_slow = query.may_be_slow();
+        ViewCost { rows, is_slow }
     }
 
     /// The permissions with which the list is evaluated for all who share it.
@@ -241,11 +297,9 @@ impl ConfirmedList {
             ConfirmedList::ChecksIn(word, _) => {
                 health::count_up_to(state, word, MAX_CONFIRMED_ROWS + 1)
             }
-            ConfirmedList::Entries(prefix) | ConfirmedList::Keys(prefix, _) => state
-                .kv()
-                .below(prefix)
-                .take(MAX_CONFIRMED_ROWS + 1)
-                .count(),
+            ConfirmedList::Entries(prefix) | ConfirmedList::Keys(prefix, _) => {
+                state.kv().count_below(prefix)
+            }
             ConfirmedList::Entry(_) => 1,
         };
         rows > MAX_CONFIRMED_ROWS

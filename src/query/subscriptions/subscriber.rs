@@ -22,6 +22,7 @@
 use super::confirmed::{ViewCopy, ViewId};
 use super::delta::{Delta, HeldRows};
 use super::interface::{LastContact, SubscriberInput, SubscriberOutput, SubscriptionTuning};
+use super::view_memory::ViewMemory;
 use super::wire::{
     HiddenRows, HistoryMatch, RowsUpdate, SubscriptionChanges, SubscriptionReply,
     SubscriptionRequest, UpdateBatch, ViewStamp, ViewState, ViewUpdate, WantedView,
@@ -79,6 +80,7 @@ pub struct SubscribedViews {
     is_lagging: bool,
     transfer: Option<AnnouncedTransfer>,
     policy_texts: PolicyTexts,
+    memory: ViewMemory,
     /// No view expires before this time.
     sweep: Option<Instant>,
     outputs: VecDeque<SubscriberOutput>,
@@ -148,6 +150,7 @@ impl SubscribedViews {
             is_lagging: false,
             transfer: None,
             policy_texts: PolicyTexts::default(),
+            memory: ViewMemory::default(),
             sweep: None,
             outputs: VecDeque::new(),
         }
@@ -269,6 +272,7 @@ impl SubscribedViews {
             return;
         };
         self.queries.remove(&view.number);
+        view.answer.inspect(|answer| self.memory.release(answer));
         self.confirmed_views -= usize::from(query.is_confirmed_view());
         // The server needs a removal only for a view that it knows.
         if !self.unknown.remove(&view.number) {
@@ -443,6 +447,7 @@ impl SubscribedViews {
             self.update(now, id, verdict)?;
         }
 
+        self.give_up_excess(now);
         self.end_transfer();
         self.advance_resync(is_full);
         if self.resync_batches == 0 {
@@ -466,6 +471,7 @@ impl SubscribedViews {
             delta.apply(old).map_err(|e| e.to_string())
         };
 
+        let delta_bytes = verdict.delta_bytes();
         let (answer, stamp) = match verdict {
             ViewState::Changed(_) | ViewState::Filtered(_) => {
                 return Err(MalformedUpdate("it has no stamp").to_string());
@@ -504,6 +510,9 @@ impl SubscribedViews {
             }
             ViewState::Lagging | ViewState::Announced => return Ok(()),
         };
+
+        self.memory.hold(&answer, old, delta_bytes);
+        old.inspect(|old| self.memory.release(old));
         self.fill(query, id, answer, stamp)
     }
 
@@ -554,9 +563,34 @@ impl SubscribedViews {
             .views
             .get_mut(query)
             .expect("a number belongs to a view");
-        (view.refused, view.answer, view.copy) = (Some(now + REFUSED), None, None);
+        view.answer.take().inspect(|it| self.memory.release(it));
+        (view.refused, view.copy) = (Some(now + REFUSED), None);
         self.outputs
             .push_back(SubscriberOutput::Refuse(query.clone()));
+    }
+
+    /// Refuses views until the rest fit into the agent's memory. The newest go first, so that a crowd of new filters
+    /// displaces no view that is in use.
+    fn give_up_excess(&mut self, now: Instant) {
+        let max_bytes = self.tuning.max_bytes;
+
+        for (is_confirmed, max_bytes) in [(true, max_bytes / 2), (false, max_bytes)] {
+            while self.memory.bytes() > max_bytes
+                && let Some(query) = self.newest_with_rows(is_confirmed)
+            {
+                // The server must drop it too, and its updates in flight no longer apply.
+                self.renumber(query);
+                self.unknown.remove(&self.last_number);
+                self.refuse(now, self.last_number);
+            }
+        }
+    }
+
+    fn newest_with_rows(&self, is_confirmed: bool) -> Option<Query> {
+        let has_rows = |query: &&Query| self.answer(query).is_some_and(|it| self.memory.counts(it));
+
+        let of_kind = (self.queries.values()).filter(|it| it.is_confirmed_view() == is_confirmed);
+        of_kind.rev().find(has_rows).cloned()
     }
 
     /// Requests a view again under a new number, so that the updates in flight for the old one are skipped.
@@ -860,6 +894,14 @@ impl Machine for SubscribedViews {
                 .filter(|query| query.is_confirmed_view())
                 .count(),
             "the confirmed views are counted"
+        );
+        let answers = self.views.values().filter_map(|view| view.answer.as_ref());
+        assert_eq!(
+            self.memory.views(),
+            answers
+                .filter(|it| !matches!(*it.rows, Rows::Grant(_)))
+                .count(),
+            "the memory of all rows is counted"
         );
         for (query, view) in &self.views {
             assert_eq!(

@@ -1,6 +1,8 @@
 //! Agents and servers without sockets: under any faults, views converge to the servers' results and never go back.
 
 mod confirmed;
+mod evaluations;
+mod server;
 mod world;
 
 use super::RowsUpdate;
@@ -156,9 +158,9 @@ fn a_large_view_is_filtered_again_when_the_rights_of_its_token_change() {
         DefaultPolicy::Deny,
     );
     let mut rows_seen = |rights| {
-        let view =
-            super::shared_list::AuthorizedView::of(&health("a"), &state, &Fixed(rights)).unwrap();
-        let result = answers.result(&view, None, index, &state).unwrap();
+        let result = answers
+            .result(&health("a"), server::at(index), &state, &Fixed(rights))
+            .unwrap();
         result.version.answer.rows.count()
     };
     assert_eq!(
@@ -372,7 +374,7 @@ fn a_batch_that_is_full_leaves_the_rest_to_the_next_which_begins_there() {
             },
         }
         .apply(&mut state, index);
-        if found.all {
+        if !publisher.owes_batch() {
             break;
         }
     }
@@ -478,7 +480,7 @@ fn a_full_batch_is_followed_by_another_even_without_updates() {
     });
 
     let full = publisher.look(&mut answers, index, &state, &Unprotected);
-    assert!(full.all && full.news.len() == 1);
+    assert!(full.news.len() == 1);
     assert!(publisher.owes_batch());
 
     let empty = publisher.look(&mut answers, index, &state, &Unprotected);

@@ -52,6 +52,12 @@ impl SummarizedShard {
         *self.latest.get_or_init(|| latest_of(self.rows.values()))
     }
 
+    /// Whether all its keys have `prefix`.
+    fn is_below(&self, prefix: &Key) -> bool {
+        let has_prefix = |row: Option<&(Key, _)>| row.is_some_and(|it| it.0.starts_with(prefix));
+        has_prefix(self.rows.get_min()) && has_prefix(self.rows.get_max())
+    }
+
     fn insert(&mut self, entry: Arc<Entry>) -> Option<Arc<Entry>> {
         let index = entry.modify_index;
         self.bytes += bytes_of(&entry);
@@ -111,15 +117,38 @@ impl EntryTable {
 
     /// The highest `modify_index` under `prefix`, or 0.
     pub fn latest_below(&self, prefix: &Key) -> Index {
-        let has_prefix = |row: Option<&(Key, _)>| row.is_some_and(|it| it.0.starts_with(prefix));
         let latest = self.shards_around(prefix).map(|(_, shard)| {
-            if has_prefix(shard.rows.get_min()) && has_prefix(shard.rows.get_max()) {
+            if shard.is_below(prefix) {
                 shard.latest()
             } else {
                 latest_of(rows_below(&shard.rows, prefix))
             }
         });
         latest.max().unwrap_or(0)
+    }
+
+    /// The number of entries under `prefix`.
+    pub fn count_below(&self, prefix: &Key) -> usize {
+        let counts = self.shards_around(prefix).map(|(_, shard)| {
+            if shard.is_below(prefix) {
+                shard.rows.len()
+            } else {
+                rows_below(&shard.rows, prefix).count()
+            }
+        });
+        counts.sum()
+    }
+
+    /// The entries under `prefix` that were written after `index`. It visits only the shards that have changed.
+    pub fn written_after<'a>(
+        &'a self,
+        prefix: &'a Key,
+        index: Index,
+    ) -> impl Iterator<Item = &'a Arc<Entry>> {
+        self.shards_around(prefix)
+            .filter(move |(_, shard)| shard.latest() > index)
+            .flat_map(|(_, shard)| rows_below(&shard.rows, prefix))
+            .filter(move |entry| entry.modify_index > index)
     }
 
     /// The shards that may have keys with `prefix`.

@@ -39,9 +39,12 @@ enum ReadMethod {
 pub(crate) enum ReadersView<'a> {
     /// This client agent's. Its server is asked to confirm it.
     Own(ConfirmationRequest),
-    /// A client agent's. The function confirms it against this server's newest state, if it can.
-    OfPeer(&'a (dyn Fn() -> Option<ViewConfirmation> + Sync)),
+    /// A client agent's.
+    OfPeer(&'a ConfirmView<'a>),
 }
+
+/// Confirms a client agent's view against this server's newest state, if it can.
+type ConfirmView<'a> = dyn Fn() -> BoxFuture<'a, Option<ViewConfirmation>> + Sync + 'a;
 
 pub(super) struct RoutedRead<'a, R: Runtime> {
     router: &'a Router<R>,
@@ -216,7 +219,7 @@ impl<'a, R: Runtime> RoutedRead<'a, R> {
     /// read needs its rows after all.
     async fn confirm_here(
         &self,
-        confirm: &(dyn Fn() -> Option<ViewConfirmation> + Sync),
+        confirm: &ConfirmView<'_>,
         deadline: Instant,
     ) -> Option<AttemptEnd<Answered>> {
         // This query has no rows, and fails for the same reasons as any other.
@@ -225,7 +228,7 @@ impl<'a, R: Runtime> RoutedRead<'a, R> {
             failed => return Some(failed),
         };
 
-        let confirmation = confirm()?;
+        let confirmation = confirm().await?;
         answered.answer.marks = confirmation.marks;
         answered.confirmed_updates = Some(confirmation.updates);
         Some(AttemptEnd::Done(Ok(answered)))

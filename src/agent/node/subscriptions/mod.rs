@@ -3,7 +3,9 @@
 
 mod confirmed_read;
 mod driver;
+mod evaluator;
 mod local_answer;
+mod look;
 mod own_verdicts;
 mod publish;
 mod read;
@@ -16,6 +18,7 @@ pub(crate) use local_answer::LocalAnswer;
 pub use served::MAX_SUBSCRIPTIONS;
 
 use crate::cluster::requests::Router;
+use evaluator::ViewEvaluator;
 use muster_config::CacheTuning;
 use muster_model::Index;
 use muster_node::local::OwnVerdicts;
@@ -38,6 +41,8 @@ pub struct Subscriptions<R: Runtime> {
     recent_views: Mutex<RecentViews>,
     /// The subscriptions of client agents that this server keeps.
     served: ServedSubscriptions,
+    /// The results of their views.
+    evaluator: Arc<ViewEvaluator>,
     /// The tokens that a client agent has resolved.
     tokens: Mutex<tokens::KnownTokens>,
     /// This agent's local check results, during an outage.
@@ -53,14 +58,20 @@ impl<R: Runtime> Subscriptions<R> {
         } else {
             R::random()
         };
-        let cache = SubscriptionCache::new(CopyTime::read::<R>(), &router.config().cache, seed);
-        let served = ServedSubscriptions::new(router.responses().max_bytes());
+        let cache = SubscriptionCache::new(
+            CopyTime::read::<R>(),
+            &router.config().cache,
+            R::memory_limit(),
+            seed,
+        );
+        let evaluator = ViewEvaluator::new::<R>(router.responses().max_bytes());
         Subscriptions {
             router,
             cache,
             confirmations: Default::default(),
             recent_views: Mutex::default(),
-            served,
+            served: ServedSubscriptions::new(evaluator.clone()),
+            evaluator,
             tokens: Mutex::new(tokens::KnownTokens::new(R::memory_limit())),
             own_verdicts: watch::channel(None).0,
         }
@@ -98,6 +109,6 @@ impl<R: Runtime> Subscriptions<R> {
 
     /// How many rows this agent has scanned for lists and subscriptions.
     pub fn rows_visited(&self) -> u64 {
-        self.served.rows_visited() + self.router.answers().rows_visited()
+        self.evaluator.rows_visited() + self.router.answers().rows_visited()
     }
 }

@@ -1,9 +1,10 @@
 //! The server side of subscriptions: sends updates to the caches of client agents.
 
 use super::Subscriptions;
-use super::served::{ServedSubscriptions, WaitingPoll};
+use super::served::WaitingPoll;
 use crate::cluster::requests::{CallOrigin, ReadersView};
 use crate::wire::{AgentResponse, Answered, Refusal, Relay};
+use futures_util::FutureExt;
 use muster_model::{Index, Instant};
 use muster_query::subscriptions::{
     ConfirmationRequest, HEARTBEAT, HistoryMatch, MIN_BATCH_INTERVAL, PublishedChange,
@@ -38,11 +39,7 @@ impl<R: Runtime> Subscriptions<R> {
         options: &ReadOptions,
         request: ConfirmationRequest,
     ) -> Result<Answered, Refusal> {
-        let confirm = || {
-            let view = query.confirmed_view(&options.requester)?;
-            self.served
-                .confirm(request, &view, self.router.raft()?, self.router.access())
-        };
+        let confirm = || self.confirm(query, options, request).boxed();
 
         let origin = CallOrigin::Peer(Relay::Client);
         self.router
@@ -94,7 +91,7 @@ impl<R: Runtime> Subscriptions<R> {
         } else {
             BatchTiming::WhenThereIsNews
         };
-        let Some((found, unconfirmed)) = self.await_news(raft, served, &poll, timing).await else {
+        let Some((found, unconfirmed)) = self.await_news(raft, &poll, timing).await else {
             return SubscriptionReply::Full;
         };
         let Some(last_contact) = raft.last_contact() else {
@@ -151,11 +148,14 @@ impl<R: Runtime> Subscriptions<R> {
 
     /// Drops abandoned subscriptions, until the server stops.
     pub async fn drop_idle_subscriptions(&self) {
-        loop {
-            self.served.any().await;
-            sleep::<R>(SUBSCRIPTION_LIFE / 2).await;
-            self.served.expire(R::now());
-        }
+        let expiring = async {
+            loop {
+                self.served.any().await;
+                sleep::<R>(SUBSCRIPTION_LIFE / 2).await;
+                self.served.expire(R::now());
+            }
+        };
+        tokio::join!(biased; expiring, self.evaluator.free_evicted::<R>());
     }
 
     /// The next updates, and for how long the leader has not confirmed them if that is too long. `None` if this server
@@ -163,7 +163,6 @@ impl<R: Runtime> Subscriptions<R> {
     async fn await_news(
         &self,
         raft: &Raft<R>,
-        served: &ServedSubscriptions,
         poll: &WaitingPoll<'_>,
         mut timing: BatchTiming,
     ) -> Option<(PublishedChange, Option<Duration>)> {
@@ -190,24 +189,31 @@ impl<R: Runtime> Subscriptions<R> {
 
             // Read before the view, so that the view is at least as new.
             let unconfirmed = self.router.cluster_acl().unconfirmed_for();
-            let mut found = served.look(&poll.subscription, raft, self.router.access());
+            let index = Box::pin(self.look(raft, &poll.subscription)).await;
 
             let is_lagging = *lagging.borrow_and_update() || raft.is_quarantined();
-            let (tells_lag, is_lag_news) = poll.subscription.note_lagging(is_lagging);
-            let has_news = is_lag_news || !found.news.is_empty();
-            if tells_lag {
-                found.news.push(ViewUpdate {
-                    number: 0,
-                    verdict: ViewState::Lagging,
-                });
+            let mut heartbeat = None;
+            if !poll.subscription.publisher().has_unfilled_views() {
+                let mut found = Box::pin(self.next_batch(&poll.subscription, index)).await;
+
+                let (tells_lag, is_lag_news) = poll.subscription.note_lagging(is_lagging);
+                let has_news = is_lag_news || !found.news.is_empty();
+                if tells_lag {
+                    found.news.push(ViewUpdate {
+                        number: 0,
+                        verdict: ViewState::Lagging,
+                    });
+                }
+
+                if poll.subscription.note_unconfirmed(unconfirmed.is_some())
+                    || has_news
+                    || timing == BatchTiming::Now
+                {
+                    return Some((found, unconfirmed));
+                }
+                heartbeat = Some(found);
             }
 
-            if poll.subscription.note_unconfirmed(unconfirmed.is_some())
-                || has_news
-                || timing == BatchTiming::Now
-            {
-                return Some((found, unconfirmed));
-            }
             let reason = tokio::select! {
                 biased;
                 _ = access_news.changed() => WakeReason::ByChange,
@@ -216,13 +222,17 @@ impl<R: Runtime> Subscriptions<R> {
                 reason = self.await_change(poll, until) => reason,
                 () = async { sleep::<R>(LEADER_CHECK_INTERVAL).await }, if awaits_leader => WakeReason::ByChange,
             };
-            match reason {
-                WakeReason::ByChange => {}
-                WakeReason::ByTime if self.router.access().is_enabled() => {
-                    timing = BatchTiming::Now
+            match (reason, heartbeat) {
+                (WakeReason::ByChange, _) => {}
+                (WakeReason::ByTime, None) => {
+                    poll.subscription.publisher().refuse_unfilled_views();
+                    timing = BatchTiming::Now;
                 }
-                WakeReason::ByTime => return Some((found, None)),
-                WakeReason::Stopping => return None,
+                (WakeReason::ByTime, Some(_)) if self.router.access().is_enabled() => {
+                    timing = BatchTiming::Now;
+                }
+                (WakeReason::ByTime, Some(found)) => return Some((found, None)),
+                (WakeReason::Stopping, _) => return None,
             }
         }
     }

@@ -1,15 +1,10 @@
 //! The subscriptions that a server serves.
 
-use crate::cluster::access::{AccessControl, ReplicatedTokens};
-use futures_util::FutureExt;
+use super::evaluator::ViewEvaluator;
 use muster_model::Instant;
-use muster_query::Query;
-use muster_query::subscriptions::{
-    AnswerCache, ConfirmationRequest, HEARTBEAT, PublishedChange, Publisher, SUBSCRIPTION_LIFE,
-    SubscriptionChanges, UpdateBatch, ViewConfirmation,
-};
-use muster_raft::{Raft, TopicFeed, TouchedNumbers};
-use muster_runtime::{Runtime, watch};
+use muster_query::subscriptions::{Publisher, SUBSCRIPTION_LIFE, SubscriptionChanges, UpdateBatch};
+use muster_raft::{TopicFeed, TouchedNumbers};
+use muster_runtime::watch;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -18,11 +13,10 @@ use tokio::sync::Notify;
 /// One for each agent of the largest pool. Beyond this limit an agent is told to use another server.
 pub const MAX_SUBSCRIPTIONS: usize = muster_gossip::MAX_MEMBERS;
 
-/// A server's subscriptions, and the newest answers of their views.
-#[derive(Default)]
+/// A server's subscriptions.
 pub(super) struct ServedSubscriptions {
     kept: Mutex<BTreeMap<u64, Arc<Subscription>>>,
-    answers: Mutex<AnswerCache>,
+    evaluator: Arc<ViewEvaluator>,
     /// Signals the first subscription.
     came: Notify,
     /// The subscriptions that were refused at the limit.
@@ -32,10 +26,10 @@ pub(super) struct ServedSubscriptions {
 #[derive(Default)]
 pub(super) struct Subscription {
     publisher: Mutex<Publisher>,
-    /// Set at its first evaluation.
+    /// Set at the first look. The waiting poll has it during a look.
     tracking: Mutex<Option<ChangeTracking>>,
     pub(super) touched: Arc<TouchedNumbers>,
-    /// Signals a change of its views, or a read that waits for an update.
+    /// Signals a change of its views, or an update that is ready.
     changed: Notify,
     last_heard: Mutex<LastHeard>,
     /// The batch that was announced, for the next poll.
@@ -51,12 +45,12 @@ pub(super) struct Subscription {
 }
 
 /// Tracks which views of a subscription must be evaluated again.
-struct ChangeTracking {
-    feed: TopicFeed,
+pub(super) struct ChangeTracking {
+    pub(super) feed: TopicFeed,
     /// A reload can change permissions without changing the state.
-    access_news: watch::Receiver<()>,
+    pub(super) access_news: watch::Receiver<()>,
     /// The last full evaluation. No topic fires when a token expires, or when the index of an absent service rises.
-    all_due: Instant,
+    pub(super) all_due: Instant,
 }
 
 /// A subscription's last activity.
@@ -72,10 +66,12 @@ struct LastHeard {
 pub(super) struct TooManySubscriptions;
 
 impl ServedSubscriptions {
-    pub(super) fn new(response_budget: usize) -> ServedSubscriptions {
+    pub(super) fn new(evaluator: Arc<ViewEvaluator>) -> ServedSubscriptions {
         ServedSubscriptions {
-            answers: Mutex::new(AnswerCache::with_budget(response_budget)),
-            ..ServedSubscriptions::default()
+            kept: Mutex::default(),
+            evaluator,
+            came: Notify::new(),
+            refused: AtomicU64::new(0),
         }
     }
 
@@ -114,7 +110,7 @@ impl ServedSubscriptions {
         if let Some(subscription) = closed {
             // The caller may still hold a reference, so free its memory now.
             let publisher = std::mem::take(&mut *subscription.publisher());
-            publisher.close(&mut self.answers());
+            self.evaluator.release(publisher);
         }
     }
 
@@ -126,97 +122,18 @@ impl ServedSubscriptions {
             last_heard.asked || now.since(last_heard.answered) < SUBSCRIPTION_LIFE
         });
         // Views and tokens also come and go within a live subscription.
-        self.answers().tidy();
+        self.evaluator.tidy();
     }
 
     /// Completes when there is a subscription, or a view that one has left behind.
     pub(super) async fn any(&self) {
-        while self.len() == 0 && self.answers().is_empty() {
+        while self.len() == 0 && self.evaluator.is_empty() {
             self.came.notified().await;
         }
     }
 
-    /// The updates that `subscription` lacks, from this server's newest state.
-    pub(super) fn look<R: Runtime>(
-        &self,
-        subscription: &Subscription,
-        raft: &Raft<R>,
-        access: &AccessControl<R>,
-    ) -> PublishedChange {
-        let (mut publisher, mut tracking) = (
-            subscription.publisher(),
-            subscription.tracking.lock().expect("no panic while held"),
-        );
-        let begin = || ChangeTracking {
-            feed: raft.feed(subscription.touched.clone()),
-            access_news: access.news(),
-            all_due: R::now(),
-        };
-        let ChangeTracking {
-            feed,
-            access_news,
-            all_due,
-        } = tracking.get_or_insert_with(begin);
-        if access_news.changed().now_or_never().is_some() || R::now().since(*all_due) >= HEARTBEAT {
-            *all_due = R::now();
-            publisher.touch_all();
-        }
-
-        // Locked first, so that no cached list is newer than the state that authorizes its readers.
-        let mut answers = self.answers();
-        let (view, touched) = feed.take();
-        publisher.touch(touched);
-        let mut found = publisher.look(
-            &mut answers,
-            view.index,
-            &view.state,
-            &ReplicatedTokens(access),
-        );
-        drop(answers);
-
-        std::mem::take(&mut found.topics)
-            .into_iter()
-            .for_each(|(number, topics)| feed.follow(number, topics, view.index));
-        found
-    }
-
-    /// What an agent needs for its `view` to be as new as this server's state.
-    pub(super) fn confirm<R: Runtime>(
-        &self,
-        request: ConfirmationRequest,
-        view: &Query,
-        raft: &Raft<R>,
-        access: &AccessControl<R>,
-    ) -> Option<ViewConfirmation> {
-        let subscription = self.find(request.view.subscription)?;
-        let mut publisher = subscription.publisher();
-        let mut answers = self.answers();
-
-        let newest = raft.view();
-        let state = (newest.index, &newest.state);
-        let confirmation = publisher.confirm(
-            (request, view),
-            &mut answers,
-            state,
-            &ReplicatedTokens(access),
-        );
-
-        if publisher.has_due_views() {
-            subscription.changed.notify_one();
-        }
-        confirmation
-    }
-
-    pub(super) fn rows_visited(&self) -> u64 {
-        self.answers().rows_visited()
-    }
-
     fn kept(&self) -> MutexGuard<'_, BTreeMap<u64, Arc<Subscription>>> {
         self.kept.lock().expect("no panic while held")
-    }
-
-    fn answers(&self) -> MutexGuard<'_, AnswerCache> {
-        self.answers.lock().expect("no panic while held")
     }
 }
 
@@ -227,6 +144,25 @@ impl Subscription {
             self.publisher().change(changes);
             self.changed.notify_one();
         }
+    }
+
+    /// Lets `update` offer a result, and wakes the waiting poll if that gives it work.
+    pub(super) fn update<T>(&self, update: impl FnOnce(&mut Publisher) -> T) -> T {
+        let mut publisher = self.publisher();
+        let output = update(&mut publisher);
+
+        if publisher.has_work() {
+            self.changed.notify_one();
+        }
+        output
+    }
+
+    pub(super) fn take_tracking(&self) -> Option<ChangeTracking> {
+        self.tracking.lock().expect("no panic while held").take()
+    }
+
+    pub(super) fn keep_tracking(&self, tracking: ChangeTracking) {
+        *self.tracking.lock().expect("no panic while held") = Some(tracking);
     }
 
     pub(super) fn serve_only_tokens(&self) {
@@ -259,7 +195,7 @@ impl Subscription {
         (is_relevant, is_news)
     }
 
-    /// Completes when its views change, or a read waits for an update.
+    /// Completes when its views change, or an update is ready.
     pub(super) async fn changed(&self) {
         self.changed.notified().await;
     }
@@ -284,7 +220,7 @@ impl Subscription {
         self.last_heard().answered
     }
 
-    fn publisher(&self) -> MutexGuard<'_, Publisher> {
+    pub(super) fn publisher(&self) -> MutexGuard<'_, Publisher> {
         self.publisher.lock().expect("no panic while held")
     }
 
@@ -340,17 +276,29 @@ impl Drop for WaitingPoll<'_> {
 #[cfg(test)]
 mod tests {
     use super::{MAX_SUBSCRIPTIONS, ServedSubscriptions, TooManySubscriptions, WaitingPoll};
+    use crate::node::subscriptions::evaluator::ViewEvaluator;
+    use futures_util::FutureExt;
     use muster_model::Instant;
+    use muster_query::access::Unprotected;
     use muster_query::subscriptions::{SUBSCRIPTION_LIFE, SubscriptionChanges, WantedView};
     use muster_query::{Query, RowFilter};
-    use muster_state::State;
+    use muster_runtime::tokio::Tokio;
+    use std::sync::Arc;
     use std::time::Duration;
 
     fn start() -> Instant {
         Instant::ZERO + Duration::from_secs(1)
     }
 
-    /// A subscription to one view that has received it.
+    fn served() -> ServedSubscriptions {
+        ServedSubscriptions::new(ViewEvaluator::new::<Tokio>(usize::MAX))
+    }
+
+    fn lists(served: &ServedSubscriptions) -> usize {
+        usize::from(!served.evaluator.is_empty())
+    }
+
+    /// A subscription to one view that has a result.
     fn subscribed(served: &ServedSubscriptions, id: u64) {
         let subscription = served.begin(id, start()).unwrap();
         let poll = WaitingPoll::take(served, id, subscription).unwrap();
@@ -366,50 +314,42 @@ mod tests {
             }],
             remove: vec![],
         });
-        assert_eq!(
-            poll.subscription
-                .publisher()
-                .look(
-                    &mut served.answers(),
-                    1,
-                    &State::default(),
-                    &muster_query::access::Unprotected
-                )
-                .news
-                .len(),
-            1
-        );
+
+        let view = poll.subscription.publisher().view(1).unwrap();
+        let result = (served.evaluator).result::<Tokio>(view.query(), &Arc::default, &Unprotected);
+        let result = result.now_or_never().unwrap();
+        poll.subscription.publisher().offer(&view, result);
         poll.answer(start());
     }
 
     #[test]
     fn a_subscription_whose_agent_stays_away_ends_and_what_it_showed_with_it() {
-        let served = ServedSubscriptions::default();
+        let served = served();
         subscribed(&served, 7);
         served.expire(start() + SUBSCRIPTION_LIFE - Duration::from_nanos(1));
-        assert_eq!((served.len(), served.answers().len()), (1, 1));
+        assert_eq!((served.len(), lists(&served)), (1, 1));
         let waiting = WaitingPoll::take(&served, 7, served.find(7).unwrap()).unwrap();
         served.expire(start() + SUBSCRIPTION_LIFE * 9);
         assert_eq!(served.len(), 1, "a question waits");
         waiting.answer(start());
         served.expire(start() + SUBSCRIPTION_LIFE);
-        assert_eq!((served.len(), served.answers().len()), (0, 0));
+        assert_eq!((served.len(), lists(&served)), (0, 0));
     }
 
     #[test]
     fn a_query_that_is_given_up_takes_its_subscription_along() {
-        let served = ServedSubscriptions::default();
+        let served = served();
         subscribed(&served, 7);
         drop(WaitingPoll::take(&served, 7, served.find(7).unwrap()));
         assert!(
-            served.find(7).is_none() && served.answers().is_empty(),
+            served.find(7).is_none() && lists(&served) == 0,
             "what was found for it may be lost"
         );
     }
 
     #[test]
     fn one_query_waits_for_a_subscription_and_a_second_does_not_end_it() {
-        let served = ServedSubscriptions::default();
+        let served = served();
         subscribed(&served, 7);
         let first = WaitingPoll::take(&served, 7, served.find(7).unwrap()).unwrap();
         assert!(WaitingPoll::take(&served, 7, served.find(7).unwrap()).is_none());
@@ -419,7 +359,7 @@ mod tests {
 
     #[test]
     fn at_the_bound_the_next_is_refused_until_one_ends() {
-        let served = ServedSubscriptions::default();
+        let served = served();
         for id in 0..MAX_SUBSCRIPTIONS as u64 {
             served.begin(id, start()).unwrap();
         }

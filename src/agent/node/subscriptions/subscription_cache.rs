@@ -16,6 +16,9 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::sync::Notify;
 
+/// The rows of views take at most an agent's memory limit divided by this.
+const MEMORY_SHARE: u64 = 4;
+
 /// The state of a cached view.
 #[derive(Debug, Clone)]
 pub(super) enum CachedView {
@@ -127,10 +130,16 @@ struct CacheCore {
 }
 
 impl SubscriptionCache {
-    pub(super) fn new(time: CopyTime, tuning: &CacheTuning, seed: u64) -> SubscriptionCache {
+    pub(super) fn new(
+        time: CopyTime,
+        tuning: &CacheTuning,
+        memory_limit: Option<u64>,
+        seed: u64,
+    ) -> SubscriptionCache {
         let tuning = SubscriptionTuning {
             fetch_interval: tuning.fetch_interval,
             fetch_burst: tuning.fetch_burst,
+            max_bytes: memory_limit.map_or(usize::MAX, |bytes| (bytes / MEMORY_SHARE) as usize),
             ..SubscriptionTuning::default()
         };
         let core = CacheCore {
@@ -419,6 +428,7 @@ mod tests {
                 behind: Duration::ZERO,
             },
             &tuning,
+            None,
             0,
         );
         cache.want(Instant::ZERO, &view("web"));

@@ -1,7 +1,8 @@
 //! An agent and its server without sockets: a confirmed view answers as the server would, for every token.
 
+use super::server::at;
 use super::world::{Change, change, state_of};
-use crate::access::{AccessContext, answer_for};
+use crate::access::{AccessContext, Unprotected, answer_for};
 use crate::subscriptions::{
     AnswerCache, ConfirmationRequest, HistoryMatch, MAX_CONFIRMED_BYTES,
     MAX_CONFIRMED_BYTES_PER_AGENT, Publisher, SubscribedViews, SubscriberInput, SubscriberOutput,
@@ -232,7 +233,7 @@ impl AgentAndServer {
         // The first poll of a subscription is answered even without news.
         let mut is_first = true;
 
-        while std::mem::take(&mut is_first) || self.publisher.has_due_views() {
+        while std::mem::take(&mut is_first) || self.publisher.has_work() {
             let news = self.next_news();
             bytes += news
                 .iter()
@@ -258,12 +259,9 @@ impl AgentAndServer {
             view: self.copies.get(view)?.id,
             is_watched,
         };
-        self.publisher.confirm(
-            (request, view),
-            &mut self.answers,
-            (self.index, &self.state),
-            &self.tokens,
-        )
+        let published = self.publisher.view(request.view.number)?;
+        let result = (self.answers).result(view, at(self.index), &self.state, &self.tokens);
+        self.publisher.confirm(request, &published, result)
     }
 
     fn read(&mut self, token: usize, query: &Query, is_watched: bool) -> Option<Answer> {
@@ -530,7 +528,7 @@ fn a_watched_view_goes_on_after_a_confirmation_that_failed_for_a_moment() {
 #[test]
 fn polled_views_give_up_replaced_rows_when_those_exceed_the_servers_budget() {
     let mut world = AgentAndServer::new((State::default(), 0));
-    world.answers = AnswerCache::with_budget(50_000);
+    world.answers = AnswerCache::new(usize::MAX, 50_000);
 
     let held = (0..5).map(|token| {
         world.put("k/a", 10_000);
@@ -542,4 +540,74 @@ fn polled_views_give_up_replaced_rows_when_those_exceed_the_servers_budget() {
         world.copies.len()
     });
     assert_eq!(Vec::from_iter(held), [1, 2, 3, 3, 3]);
+}
+
+/// Polls `k/1`, `k/2`, .. with one key of 10 kB each, and returns which of them have a view.
+fn held_of_ten_prefixes(world: &mut AgentAndServer) -> Vec<bool> {
+    world.grant(0, POLICIES[0]);
+    let prefixes = Vec::from_iter((0..10).map(|n| format!("k/{n}")));
+    for prefix in &prefixes {
+        world.put(prefix, 10_000);
+        world.read(0, &list(prefix), false);
+    }
+
+    let views = prefixes.iter().map(|it| AgentAndServer::view(0, &list(it)));
+    Vec::from_iter(views.map(|view| world.copies.contains_key(&view)))
+}
+
+#[test]
+fn an_agent_gives_up_its_newest_confirmed_views_at_half_of_its_memory_for_views() {
+    let mut world = AgentAndServer::new((State::default(), 0));
+    let tuning = SubscriptionTuning {
+        max_bytes: 70_000,
+        ..SubscriptionTuning::default()
+    };
+    world.views = SubscribedViews::new(Instant::ZERO, tuning, 1);
+
+    let held = held_of_ten_prefixes(&mut world);
+    assert_eq!(held, Vec::from_iter((0..10).map(|n| n < 3)));
+    assert_eq!(world.publisher.len(), 3, "its server drops them too");
+}
+
+#[test]
+fn a_server_refuses_confirmed_views_before_its_lists_exceed_their_memory() {
+    let mut world = AgentAndServer::new((State::default(), 0));
+    world.answers = AnswerCache::new(6_000, usize::MAX);
+
+    let held = held_of_ten_prefixes(&mut world);
+    assert_eq!(held, Vec::from_iter((0..10).map(|n| n < 4)));
+
+    let cached = (world.answers).result(&health(), at(world.index), &world.state, &Unprotected);
+    assert!(cached.is_ok() && world.answers.bytes() <= 6_000);
+}
+
+#[test]
+fn a_write_under_a_prefix_costs_each_token_the_changed_key() {
+    const TOKENS: usize = 20;
+    let mut world = AgentAndServer::new((State::default(), 0));
+    for key in 0..600 {
+        world.put(&format!("k/{}/{key}", key % TOKENS), 1);
+    }
+    for token in 0..TOKENS {
+        world.grant(
+            token,
+            &format!(r#"key_prefix "k/{token}/" {{ policy = "read" }}"#),
+        );
+        world.read(token, &list("k/"), true).unwrap();
+    }
+
+    for bytes in [1, 0] {
+        let before = world.answers.rows_visited();
+        world.put("k/7/new", bytes);
+        world.publisher.touch_all();
+        let news = world.next_news();
+
+        assert_eq!(world.answers.rows_visited() - before, 2 * TOKENS as u64);
+        assert_eq!(news.len(), 1);
+        world.deliver(news);
+        assert_eq!(
+            world.read(7, &list("k/"), true),
+            world.read_at_server(7, &list("k/"))
+        );
+    }
 }

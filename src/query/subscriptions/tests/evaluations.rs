@@ -1,0 +1,209 @@
+//! Evaluations that overlap with changes, with each other and with batches.
+
+use super::server::at;
+use super::wanted;
+use super::world::{Change, health, state_of};
+use crate::access::Unprotected;
+use crate::subscriptions::{
+    AnswerCache, AuthorizedView, ConfirmationRequest, Delta, Evaluation, Publisher, RowsUpdate,
+    StatePosition, SubscriptionChanges, ViewId, ViewLookup, ViewState, ViewUpdate,
+};
+use crate::{Answer, Query, RowFilter};
+use muster_model::{Index, Requester, Secret};
+use muster_state::State;
+
+/// Three states of the service `a`, each with one more instance.
+fn states() -> [(State, Index); 3] {
+    [1, 2, 3].map(|instances| state_of(instances, "a"))
+}
+
+fn publisher_of(views: impl IntoIterator<Item = Query>) -> Publisher {
+    let mut publisher = Publisher::default();
+    publisher.change(SubscriptionChanges {
+        add: Vec::from_iter((1..).zip(views).map(|(number, view)| wanted(number, view))),
+        remove: Vec::new(),
+    });
+    publisher
+}
+
+fn confirmed(query: &Query) -> Query {
+    let requester = Requester::Token(Secret::new("secret"));
+    query.confirmed_view(&requester).unwrap()
+}
+
+fn authorized(state: &State) -> AuthorizedView {
+    AuthorizedView::of(&health("a"), state, &Unprotected).unwrap()
+}
+
+fn begin(answers: &mut AnswerCache, (state, index): &(State, Index)) -> Box<Evaluation> {
+    match answers.begin(&authorized(state), at(*index), state) {
+        ViewLookup::Evaluate(evaluation) => evaluation,
+        other => panic!("{other:?}"),
+    }
+}
+
+fn applied(news: &[ViewUpdate], old: Option<&Answer>) -> Answer {
+    let [
+        ViewUpdate {
+            verdict: ViewState::Stamped(_, RowsUpdate::Delta(delta)),
+            ..
+        },
+    ] = news
+    else {
+        panic!("{news:?}")
+    };
+    Delta::decode(delta).unwrap().apply(old).unwrap()
+}
+
+#[test]
+fn a_list_has_one_evaluation_and_is_never_newer_than_the_state_that_authorized_its_reader() {
+    let [first, second, third] = states();
+    let mut answers = AnswerCache::default();
+    let lookup = |answers: &mut AnswerCache, (state, index): &(State, Index)| {
+        answers.begin(&authorized(state), at(*index), state)
+    };
+
+    let evaluation = begin(&mut answers, &second);
+    let id = evaluation.id();
+    assert!(matches!(lookup(&mut answers, &third), ViewLookup::Running(it) if it == id));
+
+    let _held = answers.complete(evaluation, &authorized(&second.0), &second.0);
+    assert!(matches!(lookup(&mut answers, &first), ViewLookup::Newer));
+    assert!(matches!(
+        lookup(&mut answers, &second),
+        ViewLookup::Current(_)
+    ));
+
+    let abandoned = begin(&mut answers, &third);
+    answers.abandon(abandoned.id(), Some(abandoned));
+    assert!(matches!(
+        lookup(&mut answers, &second),
+        ViewLookup::Current(_)
+    ));
+
+    let failed = begin(&mut answers, &third);
+    answers.abandon(failed.id(), None);
+    assert_eq!((answers.len(), answers.bytes()), (0, 0));
+}
+
+#[test]
+fn the_update_that_a_confirmation_promises_is_not_taken_from_an_earlier_evaluation() {
+    let [first, second, third] = states();
+    let query = confirmed(&health("a"));
+    let mut answers = AnswerCache::default();
+    let mut publisher = publisher_of([query.clone()]);
+    let news = publisher
+        .look(&mut answers, first.1, &first.0, &Unprotected)
+        .news;
+    let copy = applied(&news, None);
+
+    let late = answers.result(&query, at(second.1), &second.0, &Unprotected);
+    let newest = answers.result(&query, at(third.1), &third.0, &Unprotected);
+    let request = ConfirmationRequest {
+        view: ViewId {
+            subscription: 1,
+            number: 1,
+        },
+        is_watched: true,
+    };
+    let view = publisher.view(1).unwrap();
+    let confirmation = publisher.confirm(request, &view, newest).unwrap();
+    publisher.offer(&view, late);
+
+    let batch = publisher.next_batch(first.1);
+    assert_eq!((confirmation.updates, batch.index), (2, third.1));
+    assert_eq!(
+        applied(&batch.news, Some(&copy)),
+        health("a").answer(&third.0)
+    );
+}
+
+#[test]
+fn a_result_for_a_removed_view_does_not_reach_the_one_that_has_its_number_now() {
+    let (state, index) = state_of(1, "a");
+    let mut publisher = publisher_of([health("a")]);
+    let removed = publisher.view(1).unwrap();
+    publisher.change(SubscriptionChanges {
+        add: vec![wanted(1, health("b"))],
+        remove: vec![1],
+    });
+
+    let result = AnswerCache::default().result(&health("a"), at(index), &state, &Unprotected);
+    publisher.offer(&removed, result);
+    assert_eq!(publisher.next_batch(index).news, []);
+}
+
+#[test]
+fn a_batch_waits_only_for_cached_views_of_which_the_agent_may_hold_a_copy() {
+    let slow = Query::CatalogServices {
+        choice: RowFilter {
+            filter: r#"ServiceName matches "a""#.to_owned(),
+            ..RowFilter::default()
+        },
+    };
+    assert!(!publisher_of([slow, confirmed(&health("a"))]).has_unfilled_views());
+
+    let (state, index) = state_of(1, "a");
+    let mut publisher = publisher_of([health("a"), health("b")]);
+    let result = AnswerCache::default().result(&health("a"), at(index), &state, &Unprotected);
+    publisher.offer(&publisher.view(1).unwrap(), result);
+    assert!(publisher.has_unfilled_views());
+
+    publisher.refuse_unfilled_views();
+    let news = publisher.next_batch(index).news;
+    let refusals = news
+        .iter()
+        .map(|it| (it.number, it.verdict == ViewState::Refused));
+    assert_eq!(Vec::from_iter(refusals), [(1, false), (2, true)]);
+}
+
+#[test]
+fn a_repaired_state_is_evaluated_anew_although_its_indexes_are_the_same() {
+    let (state, index) = state_of(200, "a");
+    let mut answers = AnswerCache::default();
+
+    for (replacements, port) in [(0, 1), (1, 2)] {
+        let mut state = state.clone();
+        let change = Change::Service {
+            node: 7,
+            service: 0,
+            port,
+            tag: 0,
+        };
+        change.apply(&mut state, index + 1);
+
+        let at = StatePosition {
+            replacements,
+            index: index + 1,
+        };
+        let result = answers.result(&health("a"), at, &state, &Unprotected);
+        assert_eq!(result.unwrap().version.answer, health("a").answer(&state));
+    }
+}
+
+#[test]
+fn lists_lose_their_working_memory_before_any_view_is_refused() {
+    let (state, index) = state_of(200, "a");
+    let mut answers = AnswerCache::new(400_000, usize::MAX);
+
+    let results = (0..30).map(|port| {
+        let choice = RowFilter {
+            filter: format!("ServicePort != {port}"),
+            ..RowFilter::default()
+        };
+        let query = confirmed(&Query::CatalogServices { choice });
+        answers
+            .result(&query, at(index), &state, &Unprotected)
+            .unwrap()
+    });
+    let held = Vec::from_iter(results);
+    assert!(
+        (150_000..250_000).contains(&answers.bytes()),
+        "{}",
+        answers.bytes()
+    );
+
+    drop(held);
+    answers.tidy();
+    assert_eq!(answers.bytes(), 0);
+}
