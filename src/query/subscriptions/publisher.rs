@@ -19,13 +19,19 @@ use super::shared_list::{AuthorizedView, NotServed, ViewCost};
 use super::version::{AnswerVersion, DeltaBase, PendingDelta};
 use super::wire::{RowsUpdate, SubscriptionChanges, ViewStamp, ViewState, WantedView};
 use super::{MAX_CONFIRMED_BYTES, MAX_CONFIRMED_BYTES_PER_AGENT, MAX_VIEWS};
-use crate::{Query, ServiceView, topics_of_grant};
+use crate::{Query, topics_of_grant};
 use bytes::Bytes;
-use muster_model::Topic;
 use muster_model::simulation::reached;
+use muster_model::{Instant, Topic};
 use muster_state::State;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
+
+/// How long a cached view may wait for its evaluation. Meanwhile the agent takes its copy for current.
+const MAX_EVALUATION_DELAY: Duration = Duration::from_secs(10);
+/// The same once the token's permissions have changed, so that the copy may have rows which it must not see.
+const MAX_SCOPE_DELAY: Duration = Duration::from_secs(1);
 
 /// The server's state for one subscription: what was sent, and so what is left to send.
 #[derive(Debug, Default)]
@@ -45,6 +51,8 @@ pub struct Publisher {
     /// How many views are of a single key.
     key_views: usize,
     is_for_tokens_only: bool,
+    /// Whether a request has named views.
+    has_begun: bool,
     /// Whether the last batch was full.
     was_full: bool,
 }
@@ -119,6 +127,10 @@ impl Publisher {
             self.remove(number);
         }
 
+        // A resuming agent leaves out the digests of a copy that is very long, or whose rows another view reports.
+        let has_digests = changes.add.iter().any(|view| view.holding.is_some());
+        let may_resume = !std::mem::replace(&mut self.has_begun, true) || has_digests;
+
         for WantedView {
             number,
             query,
@@ -137,17 +149,15 @@ impl Publisher {
             }
 
             self.remove(number);
+            if may_resume && !query.is_confirmed_view() {
+                self.unfilled.insert(number);
+            }
             self.add(number, query, holding);
         }
     }
 
     fn add(&mut self, number: u64, query: Query, holding: Option<HeldRows>) {
         let is_confirmed = query.is_confirmed_view();
-        // No batch waits for a slow filter, unless the agent has shown that it holds a copy.
-        if !is_confirmed && (holding.is_some() || !has_slow_filter(&query)) {
-            self.unfilled.insert(number);
-        }
-
         let view = PublishedQuery {
             query: Arc::new(query),
             last: LastSent::Held(holding),
@@ -276,14 +286,36 @@ impl Publisher {
         view: &NumberedView,
         authorized: &AuthorizedView,
         cost: ViewCost,
+        now: Instant,
     ) -> bool {
         let Some(published) = self.find(view) else {
             return false;
         };
 
-        let is_urgent =
-            published.has_other_scope(authorized) || self.unfilled.contains(&view.number);
-        self.deferred[usize::from(cost.is_slow)].push(view.number, is_urgent)
+        // A confirmed view answers no read without its server.
+        let max_delay = match published.has_other_scope(authorized) {
+            true => MAX_SCOPE_DELAY,
+            false => MAX_EVALUATION_DELAY,
+        };
+        let deadline = (!view.query.is_confirmed_view()).then(|| now + max_delay);
+        self.deferred[usize::from(cost.is_slow)].push(view.number, deadline)
+    }
+
+    /// When a deferred view becomes [overdue](Self::refuse_overdue).
+    pub fn next_deadline(&self) -> Option<Instant> {
+        self.first_to_expire().map(|(deadline, _)| deadline)
+    }
+
+    /// Rejects the cached views whose evaluation is too late, so that their agent asks the servers instead.
+    pub fn refuse_overdue(&mut self, now: Instant) {
+        while let Some((_, number)) = self.first_to_expire().filter(|(at, _)| *at <= now) {
+            self.refuse(number);
+        }
+    }
+
+    fn first_to_expire(&self) -> Option<(Instant, u64)> {
+        let queues = self.deferred.iter();
+        queues.filter_map(DeferredViews::next_deadline).min()
     }
 
     /// The next view for the worker of slow filters, or for the other one.
@@ -360,13 +392,6 @@ impl Publisher {
         !self.unfilled.is_empty()
     }
 
-    /// Rejects those views, so that the batch can leave.
-    pub fn refuse_unfilled_views(&mut self) {
-        while let Some(number) = self.unfilled.pop_first() {
-            self.refuse(number);
-        }
-    }
-
     /// Adds the ready updates to `batch`. If it returns a delta, pass its encoding to
     /// [`add_encoded`](Self::add_encoded) and call this again.
     pub fn fill(&mut self, batch: &mut BatchBuilder) -> Option<PendingDelta> {
@@ -438,14 +463,6 @@ impl Publisher {
 
         batch.push(number, ViewState::Stamped(result.stamp, rows));
         None
-    }
-}
-
-/// Whether a cached view has a filter that may take seconds.
-fn has_slow_filter(view: &Query) -> bool {
-    match view {
-        Query::ViewOf { view, .. } => ServiceView::query(view).may_be_slow(),
-        other => other.may_be_slow(),
     }
 }
 

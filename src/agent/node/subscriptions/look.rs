@@ -14,8 +14,12 @@ use muster_query::subscriptions::{
 use muster_query::{LONG_FROM, Query, ReadOptions};
 use muster_raft::{Raft, View};
 use muster_runtime::panics::contain;
-use muster_runtime::{Runtime, yield_now};
+use muster_runtime::{Runtime, timeout, yield_now};
 use std::sync::Arc;
+use std::time::Duration;
+
+/// How long a confirmation waits for its list. Then the read gets its rows, from threads that views do not occupy.
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Authorizing a view and looking it up takes about as long as evaluating this many rows.
 const ROWS_PER_LOOKUP: usize = 4;
@@ -66,6 +70,7 @@ impl<R: Runtime> Subscriptions<R> {
             slice.spend(ROWS_PER_LOOKUP + rows).await;
         }
 
+        subscription.publisher().refuse_overdue(R::now());
         subscription.keep_tracking(tracking);
         view.index
     }
@@ -97,7 +102,10 @@ impl<R: Runtime> Subscriptions<R> {
 
         let cost = authorized.cost(&view.state);
         if reached("deferred-view", cost.is_long()) {
-            if subscription.publisher().defer(&due, &authorized, cost) {
+            if subscription
+                .publisher()
+                .defer(&due, &authorized, cost, R::now())
+            {
                 self.start_worker(raft.clone(), subscription.clone(), cost.is_slow);
             }
             return 0;
@@ -170,10 +178,10 @@ impl<R: Runtime> Subscriptions<R> {
 
         let newest = || raft.view();
         let access = ReplicatedTokens(self.router.access());
-        let result = self
-            .evaluator
-            .result::<R>(view.query(), &newest, &access)
-            .await;
+        let evaluating = self.evaluator.result::<R>(view.query(), &newest, &access);
+        let result = timeout::<R, _>(CONFIRMATION_TIMEOUT, evaluating)
+            .await
+            .ok()?;
         subscription.update(|publisher| publisher.confirm(request, &view, result))
     }
 }

@@ -25,7 +25,7 @@ pub(super) const CATCH_UP: Duration = Duration::from_secs(2);
 enum WakeReason {
     /// Something may have changed.
     ByChange,
-    /// The heartbeat is due.
+    /// The heartbeat is due, or the deadline of a view.
     ByTime,
     /// This server is shutting down, so the agent must switch.
     Stopping,
@@ -214,20 +214,24 @@ impl<R: Runtime> Subscriptions<R> {
                 heartbeat = Some(found);
             }
 
+            // A batch that is held back waits for a view, which has a deadline of its own.
+            let heartbeat_due = match heartbeat {
+                Some(_) => until,
+                None => R::now() + HEARTBEAT,
+            };
+            let view_due = poll.subscription.publisher().next_deadline();
+            let wake_at = view_due.map_or(heartbeat_due, |due| due.min(heartbeat_due));
+
             let reason = tokio::select! {
                 biased;
                 _ = access_news.changed() => WakeReason::ByChange,
                 Ok(()) = cut_off.changed() => WakeReason::ByChange,
                 Ok(()) = lagging.changed() => WakeReason::ByChange,
-                reason = self.await_change(poll, until) => reason,
+                reason = self.await_change(poll, wake_at) => reason,
                 () = async { sleep::<R>(LEADER_CHECK_INTERVAL).await }, if awaits_leader => WakeReason::ByChange,
             };
-            match (reason, heartbeat) {
-                (WakeReason::ByChange, _) => {}
-                (WakeReason::ByTime, None) => {
-                    poll.subscription.publisher().refuse_unfilled_views();
-                    timing = BatchTiming::Now;
-                }
+            match (reason, heartbeat.filter(|_| wake_at == until)) {
+                (WakeReason::ByChange, _) | (WakeReason::ByTime, None) => {}
                 (WakeReason::ByTime, Some(_)) if self.router.access().is_enabled() => {
                     timing = BatchTiming::Now;
                 }

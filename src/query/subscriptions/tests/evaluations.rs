@@ -5,12 +5,14 @@ use super::wanted;
 use super::world::{Change, health, state_of};
 use crate::access::Unprotected;
 use crate::subscriptions::{
-    AnswerCache, AuthorizedView, ConfirmationRequest, Delta, Evaluation, Publisher, RowsUpdate,
-    StatePosition, SubscriptionChanges, ViewId, ViewLookup, ViewState, ViewUpdate,
+    AnswerCache, AuthorizedView, ConfirmationRequest, Delta, Evaluation, HeldRows, Publisher,
+    RowsUpdate, StatePosition, SubscriptionChanges, ViewId, ViewLookup, ViewState, ViewUpdate,
+    WantedView,
 };
 use crate::{Answer, Query, RowFilter};
-use muster_model::{Index, Requester, Secret};
+use muster_model::{Index, Instant, Requester, Secret};
 use muster_state::State;
+use std::time::Duration;
 
 /// Three states of the service `a`, each with one more instance.
 fn states() -> [(State, Index); 3] {
@@ -135,26 +137,53 @@ fn a_result_for_a_removed_view_does_not_reach_the_one_that_has_its_number_now() 
 
 #[test]
 fn a_batch_waits_only_for_cached_views_of_which_the_agent_may_hold_a_copy() {
-    let slow = Query::CatalogServices {
-        choice: RowFilter {
-            filter: r#"ServiceName matches "a""#.to_owned(),
-            ..RowFilter::default()
-        },
-    };
-    assert!(!publisher_of([slow, confirmed(&health("a"))]).has_unfilled_views());
-
     let (state, index) = state_of(1, "a");
-    let mut publisher = publisher_of([health("a"), health("b")]);
-    let result = AnswerCache::default().result(&health("a"), at(index), &state, &Unprotected);
-    publisher.offer(&publisher.view(1).unwrap(), result);
+    let mut publisher = publisher_of([health("a"), confirmed(&health("b"))]);
     assert!(publisher.has_unfilled_views());
 
-    publisher.refuse_unfilled_views();
-    let news = publisher.next_batch(index).news;
-    let refusals = news
-        .iter()
-        .map(|it| (it.number, it.verdict == ViewState::Refused));
-    assert_eq!(Vec::from_iter(refusals), [(1, false), (2, true)]);
+    let result = AnswerCache::default().result(&health("a"), at(index), &state, &Unprotected);
+    publisher.offer(&publisher.view(1).unwrap(), result);
+    assert!(!publisher.has_unfilled_views());
+
+    let copy = health("a").answer(&state);
+    for holding in [None, Some(HeldRows::of(1, &copy))] {
+        let resumes = holding.is_some();
+        let add = vec![WantedView {
+            holding,
+            ..wanted(3, health("c"))
+        }];
+        let remove = Vec::new();
+        publisher.change(SubscriptionChanges { add, remove });
+        assert_eq!(publisher.has_unfilled_views(), resumes);
+    }
+}
+
+#[test]
+fn a_cached_view_is_refused_when_its_evaluation_is_late_and_sooner_if_its_scope_has_changed() {
+    let (state, index) = state_of(1, "a");
+    let second = |seconds| Instant::ZERO + Duration::from_secs(seconds);
+    let mut publisher = publisher_of([health("a"), health("a"), confirmed(&health("a"))]);
+    publisher.look(&mut AnswerCache::default(), index, &state, &Unprotected);
+
+    let mut narrowed = authorized(&state);
+    narrowed.list.query = health("b");
+    for (number, scope) in [
+        (1, authorized(&state)),
+        (2, narrowed),
+        (3, authorized(&state)),
+    ] {
+        let view = publisher.view(number).unwrap();
+        publisher.defer(&view, &scope, scope.cost(&state), second(100));
+    }
+
+    let refused = [100, 101, 109, 110, 999].map(|now| {
+        publisher.refuse_overdue(second(now));
+        let news = publisher.next_batch(index).news;
+        assert!(news.iter().all(|it| it.verdict == ViewState::Refused));
+        Vec::from_iter(news.iter().map(|it| it.number))
+    });
+    assert_eq!(refused, [vec![], vec![2], vec![], vec![1], vec![]]);
+    assert_eq!(publisher.next_deadline(), None);
 }
 
 #[test]
