@@ -380,7 +380,8 @@ fn a_refusal_is_logged_without_the_token_and_counts_for_retry_max() {
         said.contains("status 401: unauthorized: bad token <hidden>") && !said.contains("s3cr3t"),
         "{said}"
     );
-    assert_eq!(mock.requests.lock().expect("no panic").len(), 2);
+    // The first start asks once more, for the releases of the members.
+    assert_eq!(mock.requests.lock().expect("no panic").len(), 3);
 }
 
 #[test]
