@@ -16,7 +16,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use muster_runtime::Incidents;
 use muster_runtime::panics::{RequestPanic, contain};
 use muster_runtime::{
-    Executor, OpenFiles, Placement, Runtime, TcpListener, TcpStream, absorb_own_wakes, movable,
+    Executor, OpenFiles, Runtime, TaskPlacement, TcpListener, TcpStream, absorb_own_wakes, movable,
     sleep, timeout,
 };
 use muster_tls::{AgentTls, MaybeTls, PeekedStream, PeerAdmission};
@@ -244,7 +244,7 @@ async fn converse<R: Runtime, H: Handler>(
     mut stream: R::TcpStream,
     peer: SocketAddr,
     kept: Option<OwnedSemaphorePermit>,
-    placement: Placement,
+    placement: TaskPlacement,
 ) {
     stream.adopt();
 

@@ -13,7 +13,7 @@ use futures_util::future::{AbortHandle, Abortable};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use muster_model::Instant;
 use muster_model::simulation::{if_planted, is_at_bound};
-use muster_runtime::{Executor, Placement, Runtime, TcpStream, timeout, watch};
+use muster_runtime::{Executor, Runtime, TaskPlacement, TcpStream, timeout, watch};
 use std::collections::BTreeMap;
 use std::future::{Future, poll_fn};
 use std::io;
@@ -156,7 +156,7 @@ where
     pub(super) async fn run(
         &mut self,
         mut status: watch::Receiver<ServerStatus>,
-        placement: &Placement,
+        placement: &TaskPlacement,
         executor_of: &(dyn Fn(Method) -> Executor + Sync),
     ) -> String {
         let mut reported = ServerStatus::Serving;
@@ -189,7 +189,7 @@ where
         }
     }
 
-    async fn move_to(&mut self, executor: Executor, placement: &Placement) {
+    async fn move_to(&mut self, executor: Executor, placement: &TaskPlacement) {
         placement.move_to(executor).await;
         self.wire.stream_mut().socket_mut().adopt();
         self.arm(self.armed);

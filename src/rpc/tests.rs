@@ -7,11 +7,13 @@ use super::{
     RpcPool, serve, suite,
 };
 use bytes::Bytes;
+use futures_util::FutureExt;
 use muster_config::{TlsFiles, TlsSettings};
 use muster_model::{Datacenter, NodeName};
 use muster_runtime::tokio::Tokio;
 use muster_runtime::{Executor, Runtime, TcpListener, own_wakes_let_others_run};
 use muster_tls::{AgentTls, MaybeTls, ReadFiles, TlsSetup};
+use std::cell::Cell;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::sync::Arc;
@@ -418,15 +420,25 @@ async fn a_tls_record_that_stays_incomplete_ends_the_keepalives_and_the_connecti
         .expect("the server closes");
 }
 
-/// Replies with the name of its thread. Method 1 belongs on the control executor.
+/// Work for the caller's own executor runs on the caller's thread.
+fn is_on_control() -> bool {
+    thread_local!(static IS_CALLER: Cell<bool> = const { Cell::new(false) });
+
+    IS_CALLER.set(true);
+    let ran_here = Tokio::run_on(Executor::Control, async { IS_CALLER.get() }).now_or_never();
+    IS_CALLER.set(false);
+    ran_here == Some(true)
+}
+
+/// Replies whether it runs on the control executor. Method 1 belongs there.
 #[derive(Clone)]
-struct ThreadNames {
+struct ExecutorProbe {
     knows_server: bool,
 }
 
-impl Handler for ThreadNames {
+impl Handler for ExecutorProbe {
     async fn handle(&self, _: Caller, _: Method, _: Bytes) -> Result<Bytes, String> {
-        Ok(std::thread::current().name().unwrap().to_owned().into())
+        Ok(is_on_control().to_string().into())
     }
 
     fn executor_of(&self, method: Method) -> Executor {
@@ -454,17 +466,20 @@ fn only_a_server_gets_its_connection_served_on_the_control_executor() {
             let listener = Tokio::tcp_listen(SocketAddr::new(HOST, 0)).await.unwrap();
             let addr = TcpListener::local_addr(&listener).unwrap();
             let settings = (RpcLimits::default(), Arc::default());
-            let handler = ThreadNames { knows_server };
+            let handler = ExecutorProbe { knows_server };
             let serving = serve::<Tokio, _>(listener, hello(), handler, settings, Arc::default());
             drop(Tokio::spawn_on(Executor::Control, serving));
 
-            for (role, method, is_on_control) in cases {
+            for (role, method, expected) in cases {
                 let caller = Hello { role, ..hello() };
                 let pool = RpcPool::<Tokio>::new(caller, RpcLimits::default(), Arc::default());
                 for _ in 0..2 {
-                    let thread = pool.call(addr, method, Bytes::new(), Duration::from_secs(9));
-                    let thread = thread.await.unwrap();
-                    assert_eq!(thread == "control", is_on_control, "{role:?} {method:?}");
+                    let reply = pool.call(addr, method, Bytes::new(), Duration::from_secs(9));
+                    assert_eq!(
+                        reply.await.unwrap(),
+                        expected.to_string(),
+                        "{role:?} {method:?}"
+                    );
                 }
             }
         }

@@ -18,9 +18,9 @@ pub enum Executor {
 
 /// Lets a [`movable`] future choose its executor.
 #[derive(Debug, Clone)]
-pub struct Placement(Arc<Mutex<Executor>>);
+pub struct TaskPlacement(Arc<Mutex<Executor>>);
 
-impl Placement {
+impl TaskPlacement {
     /// The executor that polls the future.
     pub fn executor(&self) -> Executor {
         *self.chosen()
@@ -47,13 +47,13 @@ impl Placement {
 /// Runs the future that `make` returns, first on `executor`, and then wherever it moves.
 pub fn movable<R: Runtime, F>(
     executor: Executor,
-    make: impl FnOnce(Placement) -> F,
+    make: impl FnOnce(TaskPlacement) -> F,
 ) -> impl Future<Output = F::Output> + Send + 'static
 where
     F: Future + Send + 'static,
     F::Output: Send + 'static,
 {
-    let placement = Placement(Arc::new(Mutex::new(executor)));
+    let placement = TaskPlacement(Arc::new(Mutex::new(executor)));
     let mut future = Box::pin(make(placement.clone()));
 
     async move {
@@ -69,7 +69,7 @@ where
 
 async fn run_until_moved<F: Future>(
     mut future: Pin<Box<F>>,
-    placement: Placement,
+    placement: TaskPlacement,
 ) -> ControlFlow<F::Output, Pin<Box<F>>> {
     let here = placement.executor();
 

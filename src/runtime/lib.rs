@@ -34,7 +34,7 @@ pub use command::{ProgramEnd, ProgramOutcome, ProgramSpec, shell};
 pub use disk::is_media_error;
 pub use disk::{Disk, DiskFile, FileSyncer, is_no_room, replace_file};
 pub use disk_free::{DiskFree, disk_free_task, without_disk};
-pub use executor::{Executor, Placement, movable};
+pub use executor::{Executor, TaskPlacement, movable};
 pub use file_cursor::{FileCursor, FileHolder};
 pub use incidents::Incidents;
 pub use net::{TcpListener, TcpStream, UdpSocket, os_text};

@@ -20,10 +20,10 @@ use tokio::task::AbortHandle;
 const CONTROL_THREADS: usize = 2;
 
 /// Weak, because each runtime keeps one for the threads that it starts.
-type Membership = (Weak<Executors>, Executor);
+type ThreadRole = (Weak<Executors>, Executor);
 
 thread_local! {
-    static MEMBERSHIP: RefCell<Option<Membership>> = const { RefCell::new(None) };
+    static ROLE: RefCell<Option<ThreadRole>> = const { RefCell::new(None) };
 }
 
 struct Executors {
@@ -53,8 +53,8 @@ impl Executors {
     }
 }
 
-fn build(mut builder: Builder, membership: Membership) -> Runtime {
-    builder.on_thread_start(move || MEMBERSHIP.set(Some(membership.clone())));
+fn build(mut builder: Builder, role: ThreadRole) -> Runtime {
+    builder.on_thread_start(move || ROLE.set(Some(role.clone())));
     let built = builder.enable_all().build();
     built.expect("the operating system gives threads")
 }
@@ -63,8 +63,8 @@ fn build(mut builder: Builder, membership: Membership) -> Runtime {
 pub(super) fn block_on<T>(task: LocalBoxFuture<'_, T>) -> T {
     let mut main = None;
     let executors = Arc::new_cyclic(|executors| {
-        let membership = (executors.clone(), Executor::Main);
-        let runtime = main.insert(build(Builder::new_multi_thread(), membership));
+        let role = (executors.clone(), Executor::Main);
+        let runtime = main.insert(build(Builder::new_multi_thread(), role));
         Executors {
             main: runtime.handle().clone(),
             control: OnceLock::new(),
@@ -73,9 +73,9 @@ pub(super) fn block_on<T>(task: LocalBoxFuture<'_, T>) -> T {
     });
     let main = main.expect("it was just built");
 
-    MEMBERSHIP.set(Some((Arc::downgrade(&executors), Executor::Main)));
+    ROLE.set(Some((Arc::downgrade(&executors), Executor::Main)));
     let output = main.block_on(task);
-    MEMBERSHIP.set(None);
+    ROLE.set(None);
 
     // In this order no request sees Raft vanish.
     drop(main);
@@ -88,7 +88,7 @@ pub(super) fn block_on<T>(task: LocalBoxFuture<'_, T>) -> T {
 
 /// The runtime of `executor`, unless it is the caller's own.
 pub(super) fn other_runtime(executor: Executor) -> Option<Handle> {
-    let (executors, own) = MEMBERSHIP.with_borrow(Clone::clone)?;
+    let (executors, own) = ROLE.with_borrow(Clone::clone)?;
     let executors = executors.upgrade().filter(|_| own != executor)?;
     Some(executors.handle(executor).clone())
 }
@@ -103,7 +103,7 @@ pub(super) async fn run_on<T: Send + 'static>(
     };
 
     let task = runtime.spawn(supervise_part(work));
-    let _cancel = AbortOnDrop(task.abort_handle());
+    let _cancel = CancelGuard(task.abort_handle());
     match task.await.map_err(tokio::task::JoinError::try_into_panic) {
         Ok(output) => output,
         Err(Ok(panic)) => std::panic::resume_unwind(panic),
@@ -112,9 +112,9 @@ pub(super) async fn run_on<T: Send + 'static>(
     }
 }
 
-struct AbortOnDrop(AbortHandle);
+struct CancelGuard(AbortHandle);
 
-impl Drop for AbortOnDrop {
+impl Drop for CancelGuard {
     fn drop(&mut self) {
         self.0.abort();
     }
