@@ -177,7 +177,7 @@ impl PreparedFilter<'_> {
     }
 
     /// Whether the expression matches a record outside the catalog: an agent's [`muster_model::ServiceSpec`] or a
-    /// [`super::CheckRecord`].
+    /// `CheckRecord`.
     pub fn takes_record(&self, record: &dyn Filterable) -> bool {
         match &self.expression {
             RowSelection::All => true,

@@ -131,7 +131,7 @@ impl<T: AgentTransport> LockPlace<T> {
         }
     }
 
-    /// Tries to acquire it; see [`Mutex::attempt`] and [`Semaphore::attempt`].
+    /// Tries to acquire it; see `Mutex::attempt` and `Semaphore::attempt`.
     pub async fn attempt(
         &self,
         index: Option<u64>,

@@ -343,7 +343,7 @@ impl<R: Runtime> Router<R> {
             .max(self.config.raft.election_timeout().1)
     }
 
-    /// Charges one request of a client to `limits.rpc_rate`. [`Router::call`] does that, so only what makes many calls
+    /// Charges one request of a client to `limits.rpc_rate`. `Router::call` does that, so only what makes many calls
     /// for one request needs it.
     pub fn charge_rpc_rate(&self) -> Result<(), Refusal> {
         if self.raft.is_some()

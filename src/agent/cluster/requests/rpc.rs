@@ -52,7 +52,7 @@ impl<R: Runtime> Router<R> {
             .local(self.config.rpc_hold_timeout)
     }
 
-    /// [`Router::ask_as`] for a held request, whose `timeout` depends on what is left of its hold and its wait.
+    /// `Router::ask_as` for a held request, whose `timeout` depends on what is left of its hold and its wait.
     pub async fn ask_within(
         &self,
         requester: &Requester,
