@@ -99,7 +99,7 @@ impl CacheEntry {
     }
 }
 
-/// State for incremental evaluation. Without it, a list is evaluated anew.
+/// State for incremental evaluation. Without it, a list is evaluated from scratch.
 #[derive(Debug, Default)]
 pub(super) struct WorkingMemory {
     all: ListMemory,

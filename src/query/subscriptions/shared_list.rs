@@ -40,7 +40,7 @@ pub struct AuthorizedView {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NotServed;
 
-/// What evaluating a list anew would take.
+/// The cost of evaluating a list from scratch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ViewCost {
     /// In rows of the usual size. It is exact only below [`LONG_FROM`].
@@ -174,7 +174,7 @@ impl AuthorizedView {
         })
     }
 
-    /// An upper bound, since any update may have to start anew.
+    /// An upper bound, since any update may need a full scan.
     pub fn cost(&self, state: &State) -> ViewCost {
         let weight = |entry: &Arc<Entry>| 1 + entry.value.len() / COPIED_BYTES_PER_ROW;
 

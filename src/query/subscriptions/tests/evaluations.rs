@@ -187,7 +187,7 @@ fn a_cached_view_is_refused_when_its_evaluation_is_late_and_sooner_if_its_scope_
 }
 
 #[test]
-fn a_repaired_state_is_evaluated_anew_although_its_indexes_are_the_same() {
+fn a_repaired_state_is_scanned_again_although_its_indexes_are_the_same() {
     let (state, index) = state_of(200, "a");
     let mut answers = AnswerCache::default();
 
