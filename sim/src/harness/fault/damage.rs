@@ -4,6 +4,9 @@
 //! each fault looks at the disks first, and is withheld if a server would lose something unnoticed. A defect that
 //! servers can notice may take the last good copy: see [`last_copies`](super::last_copies). In return, no invariant
 //! about acknowledged writes is ever excused.
+//!
+//! A server that notices that the end of its log is lost cannot tell an empty log from one with committed entries. It
+//! waits for *witnesses*, so such a defect is also withheld while too few other servers have a log.
 
 use crate::harness::Nodes;
 use crate::harness::nodes::Condition;
@@ -32,6 +35,8 @@ enum Withheld {
     LastCopy,
     #[error("a quorum may depend on what would vanish unnoticed")]
     NeededByQuorum,
+    #[error("too few other servers have a log to replace a lost end")]
+    NoWitnesses,
     #[error("the other states would be no majority")]
     NoMajority,
 }
@@ -41,7 +46,7 @@ struct Place {
     path: String,
     offset: u64,
     entries: Option<RangeInclusive<Index>>,
-    /// Whether a defect there looks like a torn write.
+    /// Whether no later record marks it as durable, so that a flipped bit in a record looks like a torn write.
     is_in_tail: bool,
 }
 
@@ -129,6 +134,9 @@ pub(super) fn spoil(nodes: &Nodes, host: HostId, kind: RottingFile, number: u32,
                 return Err(Withheld::NeededByQuorum);
             }
             check_dispensable(w, host)?;
+            if hides_end(flaw, offset) {
+                check_witnesses(w, host)?;
+            }
         }
         if let Some(entries) = &entries
             && let Err(why) = give_up(w, host, entries.clone())
@@ -208,14 +216,19 @@ fn synced(w: &World, host: HostId) -> impl Iterator<Item = OnDisk> {
         .map(|event| event.what)
 }
 
-/// The last entry that is sure to be on a server's disk.
-fn held(w: &World, host: HostId) -> Position {
+/// The last entry that is sure to be on a server's disk, if any is.
+fn last_entry(w: &World, host: HostId) -> Option<Position> {
     let last = synced(w, host).find_map(|what| match what {
-        OnDisk::Entry(_, index, term) => Some((term, index)),
-        OnDisk::Reverted | OnDisk::Truncate(..) => Some((0, 0)),
+        OnDisk::Entry(_, index, term) => Some(Some((term, index))),
+        OnDisk::Reverted | OnDisk::Truncate(..) => Some(None),
         OnDisk::Vote(..) | OnDisk::FailedSync | OnDisk::DamagedSnapshot => None,
     });
-    last.unwrap_or_default()
+    last.flatten()
+}
+
+/// [`last_entry`], or else the lowest position.
+fn held(w: &World, host: HostId) -> Position {
+    last_entry(w, host).unwrap_or_default()
 }
 
 /// Whether the last entry of a server's log is at `position`, and is durable.
@@ -260,6 +273,27 @@ fn check_dispensable(w: &World, host: HostId) -> Result<(), Withheld> {
         return Err(Withheld::NeededByQuorum);
     }
     Ok(())
+}
+
+/// Whether a defect at `offset` in the tail of a log shows as a lost end, and not as a torn write.
+fn hides_end(flaw: Flaw, offset: u64) -> bool {
+    flaw == Flaw::BadSector || offset < RECORDS
+}
+
+/// A server may notice a lost end only if the others can replace its log. Before a cluster has formed, none can.
+fn check_witnesses(w: &World, host: HostId) -> Result<(), Withheld> {
+    let mut witnesses = peers(host);
+    witnesses.retain(|peer| last_entry(w, *peer).is_some());
+
+    if !meets_every_quorum(witnesses.len(), current_plan().servers.len()) {
+        return Err(Withheld::NoWitnesses);
+    }
+    Ok(())
+}
+
+/// Whether each majority of `servers` includes one of `witnesses`.
+fn meets_every_quorum(witnesses: usize, servers: usize) -> bool {
+    2 * witnesses >= servers
 }
 
 /// Notes that a server loses `entries`, if a peer has them and has never lost any of them.
@@ -420,4 +454,23 @@ fn log_records(w: &World, host: HostId) -> Vec<LogRecord> {
     }
 
     records
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_flipped_bit_in_a_record_passes_for_a_torn_write() {
+        assert!(!hides_end(Flaw::FlippedBit(0), RECORDS));
+        assert!(hides_end(Flaw::FlippedBit(0), 0));
+        assert!(hides_end(Flaw::BadSector, RECORDS));
+    }
+
+    #[test]
+    fn a_lost_end_needs_two_witnesses_of_three_servers_and_three_of_five() {
+        let fewest = |servers| (0..servers).find(|it| meets_every_quorum(*it, servers));
+
+        assert_eq!([1, 3, 4, 5].map(fewest), [None, Some(2), Some(2), Some(3)]);
+    }
 }
