@@ -14,12 +14,14 @@ use std::time::Duration;
 const CATCHES_UP_WITHIN: Duration = Duration::from_secs(30);
 /// A command that has failed is repeated after a pause.
 const SHIPS_WITHIN: Duration = Duration::from_secs(90);
+/// How long [`SHIP_COMMAND`] takes for one file, unless [`ship_time`] has to shorten that.
+const SHIP_TIME: Duration = Duration::from_millis(150);
 
 /// Installs [`SHIP_COMMAND`] on every agent's host.
 pub(crate) fn install_ship_command(plan: &Plan) {
     let args = ["/bin/sh", "-c", SHIP_COMMAND].map(str::to_owned);
     let program = FakeProgram {
-        takes: Duration::from_millis(150),
+        takes: ship_time(has_small_feed(plan), plan.steps().count()),
         exit: 0,
         output: Vec::new(),
     };
@@ -27,6 +29,23 @@ pub(crate) fn install_ship_command(plan: &Plan) {
     for host in plan.agents() {
         world::with(|w| w.host(host).programs.insert(args.to_vec(), program.clone()));
     }
+}
+
+/// How long [`SHIP_COMMAND`] takes for one file, in a plan with so many `operations`.
+///
+/// A server writes a log file each `log_interval`, or after 8 MiB. A small feed makes that 128 bytes, so each operation
+/// may cost a file. Files are shipped one at a time, and the destination must be able to take all in [`SHIPS_WITHIN`].
+fn ship_time(has_small_feed: bool, operations: usize) -> Duration {
+    if !has_small_feed {
+        return SHIP_TIME;
+    }
+
+    let files = u32::try_from(operations).unwrap_or(u32::MAX).max(1);
+    SHIP_TIME.min(SHIPS_WITHIN / files)
+}
+
+fn has_small_feed(plan: &Plan) -> bool {
+    plan.rare.contains(&"backup-feed")
 }
 
 /// Waits until every server's backup has its present state, and then recovers from each.
@@ -104,9 +123,26 @@ async fn await_shipping(host: HostId) {
 
 /// What the entries may weigh that wait for the backup, as in the product.
 fn feed_bytes(plan: &Plan) -> u64 {
-    if plan.rare.contains(&"backup-feed") {
+    if has_small_feed(plan) {
         1_024
     } else {
         64 << 20
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_for_each_operation_can_be_shipped_in_time() {
+        assert!(ship_time(true, 8_811) * 8_811 <= SHIPS_WITHIN);
+    }
+
+    #[test]
+    fn other_plans_keep_the_slow_command() {
+        assert_eq!(ship_time(false, 8_811), SHIP_TIME);
+        assert_eq!(ship_time(true, 600), SHIP_TIME);
+        assert_eq!(ship_time(true, 0), SHIP_TIME);
     }
 }
