@@ -192,7 +192,7 @@ impl NodeId {
 pub type Index = u64;
 
 /// openraft's storage tests create node IDs from numbers.
-#[cfg(feature = "testing")]
+#[cfg(any(test, feature = "testing"))]
 impl From<u64> for NodeId {
     fn from(number: u64) -> NodeId {
         NodeId::from_u128(number.into())
