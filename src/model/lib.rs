@@ -28,6 +28,7 @@ mod join_token;
 mod key;
 mod machine;
 mod member_tags;
+pub mod memory;
 pub mod metrics;
 mod pairs;
 pub mod past_time;

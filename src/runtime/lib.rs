@@ -51,6 +51,7 @@ pub use timeout::{Elapsed, sleep, timeout};
 use ::tokio::io::{AsyncRead, AsyncWrite};
 use ::tokio::sync::mpsc;
 use muster_config::SocketAccess;
+use muster_model::memory::MemoryLedger;
 use muster_model::{Instant, Timestamp};
 use rustls::crypto::CryptoProvider;
 use std::fmt::{Debug, Display};
@@ -140,6 +141,8 @@ pub trait Runtime:
 
     /// The bytes of memory that this process may use, if that is known.
     fn memory_limit() -> Option<u64>;
+    /// The one ledger of this process, which divides that limit.
+    fn ledger() -> MemoryLedger;
 
     /// Samples this process's CPU time for `length`, or until `enough` completes. Only one profile can run at a time.
     fn sample_cpu(

@@ -25,6 +25,7 @@ pub use blocking::statvfs_unless_hung;
 use descriptors::opened;
 use futures_util::future::BoxFuture;
 use muster_config::SocketAccess;
+use muster_model::memory::MemoryLedger;
 use muster_model::{Instant, Timestamp};
 use rustix::fs::FlockOperation;
 use std::fs::{File, OpenOptions, Permissions};
@@ -204,6 +205,12 @@ impl Runtime for Tokio {
             return Some(*bytes);
         }
         system().memory_limit()
+    }
+
+    fn ledger() -> MemoryLedger {
+        static LEDGER: OnceLock<MemoryLedger> = OnceLock::new();
+        let ledger = LEDGER.get_or_init(|| MemoryLedger::new(Tokio::memory_limit()));
+        ledger.clone()
     }
 
     fn cores() -> usize {

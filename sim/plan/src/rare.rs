@@ -89,6 +89,10 @@ pub const BUGGIFY_POINTS: &[(&str, &str)] = &[
         "shared-answer",
         "a list is encoded once for all callers, and offered to other agents",
     ),
+    (
+        "small-ledger",
+        "an agent's memory is short, so it drops results and refuses views",
+    ),
     ("snapshot-part", "a snapshot is sent in several parts"),
     (
         "snapshot-section",

@@ -6,6 +6,7 @@ use crate::runtime::disk::DiskState;
 use crate::runtime::tcp::Listening;
 use crate::runtime::udp::Mailbox;
 use crate::runtime::{FakeProgram, UnixStream};
+use muster_model::memory::MemoryLedger;
 use sim_record::{HostId, Prng};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -75,6 +76,8 @@ pub struct Host {
     /// The listeners on its Unix sockets. Scenarios install them.
     pub unix_sockets: BTreeMap<PathBuf, UnboundedSender<UnixStream>>,
     pub(crate) descriptors: DescriptorTable,
+    /// With the process that it belongs to.
+    ledger: Option<(u64, MemoryLedger)>,
     host_id: HostId,
     next_port: u16,
 }
@@ -111,9 +114,18 @@ impl Host {
             program_inputs: BTreeMap::new(),
             unix_sockets: BTreeMap::new(),
             descriptors: DescriptorTable::default(),
+            ledger: None,
             host_id,
             next_port: FIRST_EPHEMERAL,
         }
+    }
+
+    /// The memory ledger of its present process, which has this limit.
+    pub(crate) fn ledger(&mut self, memory_limit: Option<u64>) -> MemoryLedger {
+        self.ledger.take_if(|(process, _)| *process != self.process);
+
+        let first = || (self.process, MemoryLedger::new(memory_limit));
+        self.ledger.get_or_insert_with(first).1.clone()
     }
 
     /// Whether `ip` is one of the host's own addresses.

@@ -27,6 +27,7 @@ pub use unix::UnixStream;
 
 use crate::World;
 use muster_config::SocketAccess;
+use muster_model::memory::MemoryLedger;
 use muster_model::simulation::if_planted;
 use muster_model::{Instant, Timestamp};
 use muster_runtime::{
@@ -190,6 +191,13 @@ impl Runtime for Sim {
 
     fn memory_limit() -> Option<u64> {
         crate::with(|w| w.resources.memory_limit())
+    }
+
+    fn ledger() -> MemoryLedger {
+        here(|w, host_id| {
+            let memory_limit = w.resources.memory_limit();
+            w.host(host_id).ledger(memory_limit)
+        })
     }
 
     async fn sample_cpu(_: Duration, _: impl Future<Output = ()> + Send) -> io::Result<CpuSamples> {
