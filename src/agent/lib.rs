@@ -2,8 +2,8 @@
 //!
 //! This crate may use all lower layers, and no feature. All its I/O goes through the `Runtime`.
 //!
-//! A directory imports only those before it: `wire`, `support`, `gossip`, `cluster`, `node`, `discover`, `identity`,
-//! `http`, `dns`.
+//! A directory imports only those before it: `wire`, `support`, `reads`, `gossip`, `cluster`, `node`, `discover`,
+//! `identity`, `http`, `dns`.
 
 pub mod cluster;
 pub mod discover;
@@ -12,6 +12,7 @@ pub mod gossip;
 pub mod http;
 pub mod identity;
 pub mod node;
+pub mod reads;
 pub mod support;
 pub mod wire;
 

@@ -334,6 +334,7 @@ impl<R: Runtime> Agent<R> {
             self.clone(),
             self.0.hooks.log.audit_sink(),
             self.router().responses().clone(),
+            self.router().results().clone(),
         );
         self.0.http.get_or_init(|| Box::new(http.downgrade()));
         let config = self.config();
@@ -433,6 +434,8 @@ impl<R: Runtime> Agent<R> {
                 agent.router().pages().sweep_responses()
             );
         });
+        let results = self.router().results().clone();
+        self.keep(async move { results.sweep::<R>().await });
         let (subscriptions, router) = (self.0.subscriptions.clone(), self.0.router.clone());
         match self.raft() {
             None => {

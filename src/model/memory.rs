@@ -228,12 +228,23 @@ impl MemoryLedger {
         self.used(owner).saturating_sub(self.capacity(owner))
     }
 
-    /// Whether something that `owner` already holds may grow by `bytes`. That may take the whole pool, so that a crowd
-    /// of newcomers displaces nothing that is in use.
-    pub fn may_grow(&self, owner: MemoryOwner, bytes: usize) -> bool {
+    /// Charges `bytes` that take the place of `old_bytes`, if there is room for the growth. That may take the whole
+    /// pool, so that a crowd of newcomers displaces nothing that is in use.
+    pub fn try_replace(
+        &self,
+        owner: MemoryOwner,
+        old_bytes: usize,
+        bytes: usize,
+    ) -> Option<MemoryCharge> {
+        let growth = bytes.saturating_sub(old_bytes);
         let borrowed = self.borrowed_by(|other| !other.yields_to(owner));
         let pool = bound("small-ledger", self.pool(), 0);
-        bytes <= self.room(owner) || borrowed + bytes <= pool
+
+        if growth > self.room(owner) && borrowed + growth > pool {
+            self.note_refusal(owner);
+            return None;
+        }
+        Some(self.charge(owner, bytes))
     }
 
     /// Charges memory that is in use, whether or not there is room.
@@ -385,7 +396,8 @@ mod tests {
         assert!(connections.try_resize(44 * MIB) && !connections.try_resize(44 * MIB + 1));
         let rooms = [Views, Outages, Reserve].map(|it| ledger.room(it));
         assert_eq!(rooms, [MIB, 2 * MIB, 2 * MIB], "each keeps its share");
-        assert!(ledger.may_grow(Views, 6 * MIB) && !ledger.may_grow(Views, 7 * MIB));
+        let may_grow = |bytes| ledger.try_replace(Views, MIB, MIB + bytes).is_some();
+        assert!(may_grow(6 * MIB) && !may_grow(7 * MIB));
         assert_eq!(ledger.refusals(Connections), 1);
     }
 

@@ -108,7 +108,7 @@ impl<'de> Deserialize<'de> for Secret {
 }
 
 /// The identity behind a request.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Requester {
     /// A caller without a token.
     #[default]

@@ -5,6 +5,7 @@
 
 use super::Instance;
 use super::fingerprint::Fingerprint;
+use super::heap::instance_bytes;
 use super::preference::PreferredMemo;
 use super::size::encoded_bytes;
 use muster_model::simulation::bound;
@@ -39,12 +40,14 @@ pub(super) struct InstanceChunk {
     pub(super) rows: Vec<Instance>,
     fingerprint: OnceLock<Fingerprint>,
     encoded_bytes: OnceLock<usize>,
+    heap_bytes: usize,
 }
 
 impl InstanceChunk {
     pub(super) fn of(rows: Vec<Instance>) -> Option<Arc<InstanceChunk>> {
         (!rows.is_empty()).then(|| {
             Arc::new(InstanceChunk {
+                heap_bytes: size_of::<InstanceChunk>() + instance_bytes(&rows),
                 rows,
                 fingerprint: OnceLock::new(),
                 encoded_bytes: OnceLock::new(),
@@ -201,6 +204,12 @@ impl InstanceList {
             bytes += measured;
         }
         bytes
+    }
+
+    /// Its memory, without the nodes, services and checks that it points to.
+    pub(crate) fn heap_bytes(&self) -> usize {
+        let chunks = self.chunks.iter().map(|chunk| chunk.heap_bytes);
+        size_of_val(&self.chunks[..]) + chunks.sum::<usize>()
     }
 
     pub(super) fn fingerprint(&self) -> Fingerprint {

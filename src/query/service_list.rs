@@ -27,6 +27,15 @@ impl ListSubject {
         }
     }
 
+    /// Whether `query` may select from this list.
+    pub(crate) fn is_source_of(&self, query: &Query) -> bool {
+        let (Query::HealthService { service, .. } | Query::CatalogService { service, .. }) = query
+        else {
+            return false;
+        };
+        fold(service) == self.service
+    }
+
     fn marks(&self, state: &State) -> IndexMarks {
         let services = state.services();
         let marks = if self.with_checks {

@@ -9,6 +9,7 @@ use muster_state::State;
 use muster_state::kv::Entry;
 use muster_state::nodes::fold;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use std::cmp::Ordering;
 use std::ops::{Deref, DerefMut};
 use std::sync::{Arc, OnceLock, Weak};
 
@@ -70,10 +71,25 @@ impl PartialEq for RowsIdentity {
     }
 }
 
+impl Eq for RowsIdentity {}
+
+impl PartialOrd for RowsIdentity {
+    fn partial_cmp(&self, other: &RowsIdentity) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+/// By address, which differs between runs.
+impl Ord for RowsIdentity {
+    fn cmp(&self, other: &RowsIdentity) -> Ordering {
+        self.0.as_ptr().cmp(&other.0.as_ptr())
+    }
+}
+
 impl RowsIdentity {
-    /// The same as [`SharedRows::address`]. It is not reused while this identity exists.
-    pub fn address(&self) -> usize {
-        self.0.as_ptr().addr()
+    /// The rows, if anything still holds them.
+    pub(crate) fn upgrade(&self) -> Option<SharedRows> {
+        self.0.upgrade().map(SharedRows)
     }
 
     /// Whether anything still holds the rows.
@@ -86,7 +102,11 @@ impl SharedRows {
     /// A cache key for data derived from these rows, if they are worth sharing and have another holder.
     pub fn identity(&self) -> Option<RowsIdentity> {
         let is_shared = Arc::strong_count(&self.0) > 1 && is_large_enough(self.rough_bytes());
-        is_shared.then(|| RowsIdentity(Arc::downgrade(&self.0)))
+        is_shared.then(|| self.address_identity())
+    }
+
+    pub(crate) fn address_identity(&self) -> RowsIdentity {
+        RowsIdentity(Arc::downgrade(&self.0))
     }
 
     /// The rows themselves, copied if they are shared.
@@ -240,10 +260,8 @@ fn bytes_of_entries<'a>(entries: impl Iterator<Item = &'a Arc<Entry>>) -> usize 
 pub struct ListExtent {
     /// Rows to visit. If they must be counted, counting stops once the list [`is_long`].
     pub rows: usize,
-    /// Two states of one cluster with the same version give the same rows. Their indexes are the same too, once
-    /// [`Query::min_index_in`] has raised them.
-    version: (Index, Index),
-    restored_at: Index,
+    /// Two states between the same two restores that have the same version give the same rows.
+    pub(crate) version: (Index, Index),
 }
 
 impl Query {
@@ -263,15 +281,6 @@ impl Query {
             | Query::HealthState { choice, .. }
             | Query::HealthNode { choice, .. } => Some(choice),
             _ => None,
-        }
-    }
-
-    /// The lowest index of this query's answer in `state`. That of the service list follows every instance, although
-    /// few of them change its rows.
-    pub fn min_index_in(&self, state: &State) -> Index {
-        match self {
-            Query::CatalogServices { .. } => state.services().index(),
-            _ => 0,
         }
     }
 
@@ -323,10 +332,6 @@ impl Query {
             Query::Browse(_) | Query::Usage if !is_worth_sharing(rows) => 0,
             _ => rows * BYTES_PER_ROW,
         };
-        (is_large_enough(bytes) || self.may_be_slow()).then(|| ListExtent {
-            rows,
-            version,
-            restored_at: state.restored_at(),
-        })
+        (is_large_enough(bytes) || self.may_be_slow()).then_some(ListExtent { rows, version })
     }
 }

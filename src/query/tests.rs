@@ -179,7 +179,7 @@ fn a_choice() -> impl Strategy<Value = RowFilter> {
     })
 }
 
-fn a_query() -> impl Strategy<Value = Query> {
+pub(crate) fn a_query() -> impl Strategy<Value = Query> {
     let key = || "[ab]{0,2}".prop_map(|key| Key::from(key.as_str()));
     let service = || "[stS]".prop_map(String::from);
     let node = || "[abA]|a[ab]|b[ab0]|[ab]0|none".prop_map(String::from);
@@ -316,14 +316,11 @@ proptest! {
         let mut before = query.answer(&state);
         for (index, command) in (2..).zip(commands) {
             watches.register(query.topics(&state), ()).unwrap();
-            let extent = query.extent(&state);
             let (_, touched) = state.apply(index, &Stamped { optional: Default::default(), checksum: None, at: Timestamp::default(), command });
             let woken = !watches.wake(&touched).is_empty();
             let after = query.answer(&state);
             assert!(after.marks.index >= before.marks.index, "an index went back");
             assert!(after.marks.changed <= after.marks.index);
-            let shared = crate::Answer { marks: before.marks.at_least(query.min_index_in(&state)), ..before.clone() };
-            assert!(extent.is_none() || extent != query.extent(&state) || after == shared, "a shared answer would be out of date");
             assert!(after.marks.index <= state.last_change(), "a client that was told more would be taken for another cluster's");
             let differs = *after.rows != client.rows;
             if woken {

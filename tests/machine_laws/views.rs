@@ -1,6 +1,8 @@
 //! An agent's views, with random readers and arbitrary server responses.
 
 use muster_model::Instant;
+use muster_model::memory::MemoryLedger;
+use muster_query::results::Lists;
 use muster_query::subscriptions::{
     HistoryMatch, SubscribedViews, SubscriberInput, SubscriberOutput, SubscriptionReply,
     SubscriptionTuning, UpdateBatch, ViewState, ViewUpdate,
@@ -32,10 +34,10 @@ impl Specimen for OfViews {
                 fetch_interval,
                 fetch_burst: 2,
                 most: 3,
-                // The rows of a few small views.
-                max_bytes: 20_000,
             },
             seed,
+            // It has room for the rows of a few small views.
+            Lists::new(MemoryLedger::new(Some(96 << 10)), usize::MAX),
         )
     }
 

@@ -19,6 +19,7 @@ const LAYERINGS: [Layering; 2] = [
         layers: &[
             "wire",
             "support",
+            "reads",
             "gossip",
             "cluster",
             "node discover",

@@ -8,6 +8,7 @@ use crate::wire::Refusal;
 use muster_model::Requester;
 use muster_model::simulation::if_planted;
 use muster_node::local::OwnVerdicts;
+use muster_query::results::{LastKnown, LastKnownAnswers, LastKnownKey};
 use muster_query::{Answer, Execution, Query, ReadOptions};
 use muster_runtime::panics::contain;
 use muster_runtime::{Runtime, timeout};
@@ -41,14 +42,14 @@ pub(super) enum AnswerOrigin {
 }
 
 /// The cache key of a query. A prepared query's last answer serves all clients.
-fn whoever_asks(query: &Query) -> Query {
-    match query {
+fn whoever_asks(query: &Query) -> LastKnownKey {
+    LastKnownKey::Dns(match query {
         Query::ExecutePrepared { name, .. } => Query::ExecutePrepared {
             name: name.clone(),
             execution: Execution::default(),
         },
         query => query.clone(),
-    }
+    })
 }
 
 impl<R: Runtime> Dns<R> {
@@ -102,9 +103,11 @@ impl<R: Runtime> Dns<R> {
             .await
             .ok()?;
         let rights = rights
-            .inspect_err(|refusal| self.shared.held().token_refused(refusal))
+            .inspect_err(|refusal| self.shared.outage().token_refused(refusal))
             .ok()?;
-        self.shared.held().serve(&rights);
+        if self.shared.outage().serve(&rights) {
+            self.last_known(LastKnownAnswers::forget_dns);
+        }
         if let Some(LocalAnswer {
             answer,
             behind,
@@ -122,7 +125,7 @@ impl<R: Runtime> Dns<R> {
             let asked = timeout::<R, _>(MAX_LOOKUP_TIME, self.ask(query, freshness)).await;
             return asked.ok()?.ok();
         };
-        if self.shared.held().is_outage() {
+        if self.shared.outage().is_outage() {
             return Some(held);
         }
 
@@ -139,7 +142,7 @@ impl<R: Runtime> Dns<R> {
     /// Serves cached answers until a server responds. A task finds that out, because the next query may come hours
     /// later, and must not get an answer that old from an agent that has long had its servers back.
     fn begin_outage(&self, freshness: &Freshness) {
-        if !self.shared.held().miss() {
+        if !self.shared.outage().miss() {
             return;
         }
         if_planted!("lasting-dns-outage" => return);
@@ -158,7 +161,7 @@ impl<R: Runtime> Dns<R> {
     async fn probe_servers(&self, freshness: &Freshness) {
         let router = self.subscriptions.router();
 
-        while self.shared.held().keeps_probing() {
+        while self.shared.outage().keeps_probing() {
             let next = R::now() + PROBE_INTERVAL;
             let options = ReadOptions {
                 requester: self.requester(),
@@ -173,7 +176,7 @@ impl<R: Runtime> Dns<R> {
                 Err(_) => false,
             };
             if has_responded {
-                self.shared.held().end_outage();
+                self.shared.outage().end_outage();
             }
 
             R::sleep_until(next).await;
@@ -201,9 +204,7 @@ impl<R: Runtime> Dns<R> {
                     answered.last_contact
                 };
                 if self.is_kept(query) {
-                    self.shared
-                        .held()
-                        .learn(R::boot_time(), &whoever_asks(query), &answer);
+                    self.learn(query, &answer);
                 }
                 Ok(CatalogAnswer {
                     answer,
@@ -213,7 +214,8 @@ impl<R: Runtime> Dns<R> {
             }
             // A prepared query may have a token of its own. Its denial is an answer, and no outage.
             Err(refusal) if refusal.is_denial() => {
-                self.shared.held().forget(&whoever_asks(query));
+                self.shared.outage().end_outage();
+                self.last_known(|answers| answers.forget(&whoever_asks(query)));
                 Err(refusal)
             }
             Err(refusal) => {
@@ -223,13 +225,35 @@ impl<R: Runtime> Dns<R> {
         }
     }
 
+    /// Keeps a server's answer, unless it names the holder of a lock.
+    fn learn(&self, query: &Query, answer: &Arc<Answer>) {
+        self.shared.outage().end_outage();
+
+        let key = whoever_asks(query);
+        if answer.rows.followed_lock().is_some() {
+            return self.last_known(|answers| answers.forget(&key));
+        }
+
+        let bytes = answer.rows.decoded_heap_bytes();
+        let known = LastKnown {
+            answer: answer.clone(),
+            learned: R::boot_time(),
+            learned_wall: R::wall(),
+        };
+        self.last_known(|answers| answers.keep(key, known, bytes));
+    }
+
+    fn last_known<T>(&self, change: impl FnOnce(&mut LastKnownAnswers) -> T) -> T {
+        let results = self.subscriptions.router().results();
+        results.in_lists(|lists| change(&mut lists.last_known))
+    }
+
     /// The last known answer, if `freshness` allows its age.
     fn recall(&self, query: &Query, freshness: &Freshness) -> Option<CatalogAnswer> {
-        let (learned, answer) = self
-            .shared
-            .held()
-            .recall(&whoever_asks(query))
-            .filter(|_| self.is_kept(query))?;
+        let known = self.last_known(|answers| answers.recall(&whoever_asks(query)));
+        let LastKnown {
+            answer, learned, ..
+        } = known.filter(|_| self.is_kept(query))?;
         let age = R::boot_time().since(learned);
         freshness.allows(age, age).then_some(CatalogAnswer {
             answer,

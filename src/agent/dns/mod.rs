@@ -4,10 +4,10 @@
 mod answer;
 mod bridges;
 mod counters;
-mod last_known;
 mod limiter;
 mod lookup;
 mod other_datacenter;
+mod outage;
 mod prepared;
 mod recursor;
 mod settings;
@@ -20,13 +20,13 @@ use answer::AwaitedSource;
 use arc_swap::ArcSwap;
 pub use bridges::ContainerDns;
 use counters::DnsCounters;
-use last_known::LastAnswer;
 use limiter::Limiter;
 use muster_api::metrics::Metric;
 use muster_config::Config;
 use muster_dns::{CookieSecret, DomainError};
 use muster_model::Datacenter;
 use muster_runtime::{Runtime, without_disk};
+use outage::DnsOutage;
 use settings::ConfiguredDns;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -53,7 +53,7 @@ pub struct SharedDns {
     waiting_for_servers: Arc<Semaphore>,
     waiting_for_recursors: Arc<Semaphore>,
     connections: Connections,
-    held: Mutex<LastAnswer>,
+    outage: Mutex<DnsOutage>,
 }
 
 impl SharedDns {
@@ -76,7 +76,7 @@ impl SharedDns {
             waiting_for_servers: Arc::new(Semaphore::new(MAX_WAIT_LIST)),
             waiting_for_recursors: Arc::new(Semaphore::new(MAX_WAIT_LIST)),
             connections: Connections::new(allowed),
-            held: Mutex::default(),
+            outage: Mutex::default(),
         })
     }
 
@@ -121,8 +121,8 @@ impl SharedDns {
         self.limiter.lock().expect("no panic while held")
     }
 
-    fn held(&self) -> MutexGuard<'_, LastAnswer> {
-        self.held.lock().expect("no panic while held")
+    fn outage(&self) -> MutexGuard<'_, DnsOutage> {
+        self.outage.lock().expect("no panic while held")
     }
 }
 

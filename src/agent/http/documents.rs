@@ -4,15 +4,16 @@
 use super::endpoints::unexpected_response;
 use super::finish::{COMPRESS_APART_FROM, COMPRESS_FROM};
 use super::gzip::gzip;
+use crate::reads::Results;
 use crate::support::pending_responses::PendingResponses;
-use crate::support::shared_work::{SharedWork, SideThreads, WorkKey};
+use crate::support::side_threads::SideThreads;
 use crate::wire::{Refusal, RequestError};
 use bytes::Bytes;
 use futures_util::TryFutureExt;
 use muster_api::ApiError;
 use muster_api::document::{Document, DocumentParts};
 use muster_api::json::Layout;
-use muster_model::{Index, Requester};
+use muster_query::results::{DocumentForm, Form, FormSource};
 use muster_query::{PAGE_BYTES, Rows, RowsIdentity, SharedRows, is_long};
 use muster_route::response_budget::ResultTooLarge;
 use muster_runtime::Runtime;
@@ -29,55 +30,11 @@ const JSON_FACTOR: usize = 2;
 /// it is called for each part of a large document.
 pub(super) type DocumentWriter = Arc<dyn Fn(&mut Document, &Rows) -> Option<()> + Send + Sync>;
 
-/// The part of the cache key besides the rows.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum DocumentForm {
-    /// The response body of this route.
-    Body {
-        route: &'static str,
-        layout: Layout,
-        is_compressed: bool,
-        /// The only parameter that changes how the same rows are written.
-        shows_ttls: bool,
-    },
-    /// An event of a `?stream` response.
-    Event(Index),
-    /// The compressed value of a key.
-    Value,
-}
-
 /// An encoded document.
 #[derive(Clone)]
 pub(super) struct EncodedDocument {
     pub bytes: Bytes,
     pub is_compressed: bool,
-}
-
-impl WorkKey<EncodedDocument> for (RowsIdentity, DocumentForm) {
-    type Group = usize;
-
-    fn group(&self) -> usize {
-        self.0.address()
-    }
-
-    /// A larger document holds room in the budget, which other responses may need.
-    fn idle_bytes(&self, document: &EncodedDocument, _: &Self) -> Option<usize> {
-        let bytes = document.bytes.len();
-        let is_event = matches!(self.1, DocumentForm::Event(_));
-        (self.0.is_held() && !is_event && bytes <= MAX_UNBUDGETED_BYTES).then_some(bytes)
-    }
-}
-
-impl WorkKey<SharedRows> for (RowsIdentity, String, Requester) {
-    type Group = usize;
-
-    fn group(&self) -> usize {
-        self.0.address()
-    }
-
-    fn key_bytes(&self) -> usize {
-        self.1.len()
-    }
 }
 
 /// A document that is yet to be encoded.
@@ -89,11 +46,9 @@ pub(super) struct DocumentDraft {
     pub weight: usize,
 }
 
-/// The recently encoded documents.
+/// Encodes documents, and keeps them among the forms of their rows.
 pub(super) struct Documents {
-    written: SharedWork<(RowsIdentity, DocumentForm), EncodedDocument>,
-    /// Rows sorted by distance from a node, using the coordinates that the requester may read.
-    pub sorted: SharedWork<(RowsIdentity, String, Requester), SharedRows>,
+    pub results: Results,
     pub threads: SideThreads,
     pub responses: PendingResponses,
     bytes_encoded: AtomicU64,
@@ -106,14 +61,12 @@ enum NotWhole {
 }
 
 impl Documents {
-    pub fn new<R: Runtime>(responses: PendingResponses) -> Documents {
-        let (written, sorted, bytes_encoded) = Default::default();
+    pub fn new<R: Runtime>(responses: PendingResponses, results: Results) -> Documents {
         Documents {
-            written,
-            sorted,
+            results,
             threads: SideThreads::new::<R>(),
             responses,
-            bytes_encoded,
+            bytes_encoded: AtomicU64::new(0),
         }
     }
 
@@ -266,7 +219,8 @@ impl Documents {
             let bytes = document.bytes.len();
             (document, bytes)
         });
-        self.written.once::<R, _>((identity, form), measured).await
+        let key = (FormSource::Rows(identity), Form::Document(form));
+        self.results.form::<R, _, _>(key, measured).await
     }
 
     /// It gives up soon after `max_bytes`.

@@ -4,7 +4,7 @@ use super::answer::AnswerBody;
 use super::gzip::gzip;
 use super::reply::HttpReply;
 use super::settings::HttpSettings;
-use crate::support::shared_work::SideThreads;
+use crate::support::side_threads::SideThreads;
 use arc_swap::ArcSwap;
 use http_body_util::Full;
 use hyper::body::Body;

@@ -35,6 +35,7 @@ pub use deadline::ResponseDeadline;
 pub use muster_ui::UiSite;
 pub use settings::{HttpSettings, LiveHttpSettings};
 
+use crate::reads::Results;
 use crate::support::connections::{
     Admission, AdmittedConnection, ConnectionActivity, ConnectionLimits, ConnectionSignal,
     Connections,
@@ -119,15 +120,18 @@ impl<R: Runtime, B: Backend> Clone for Http<R, B> {
 impl<R: Runtime, B: Backend> Http<R, B> {
     /// Creates a server without listeners.
     pub fn new(settings: HttpSettings, backend: B) -> Http<R, B> {
-        Http::of_agent(settings, backend, None, PendingResponses::new::<R>())
+        let responses = PendingResponses::new::<R>();
+        let results = Results::new::<R>(responses.max_bytes());
+        Http::of_agent(settings, backend, None, responses, results)
     }
 
-    /// The same, with the agent's audit log, and the budget that it shares with RPC.
+    /// The same, with the agent's audit log, and the budget and the results that it shares with RPC.
     pub fn of_agent(
         settings: HttpSettings,
         backend: B,
         audit: Option<AuditSink>,
         responses: PendingResponses,
+        results: Results,
     ) -> Http<R, B> {
         let mut wire = http1::Builder::new();
         wire.title_case_headers(true)
@@ -149,11 +153,14 @@ impl<R: Runtime, B: Backend> Http<R, B> {
             turn_away: Rejector::new(R::open_files()),
             telemetry: Telemetry::new(),
             date: DateHeader::new(),
-            documents: Arc::new(documents::Documents::new::<R>(responses)),
+            documents: Arc::new(documents::Documents::new::<R>(responses, results.clone())),
             long_writes: Arc::new(tokio::sync::Semaphore::new(2 * R::cores())),
             wire,
             audit,
-            web: settings.ui.clone().map(web::WebUi::new::<R>),
+            web: settings
+                .ui
+                .clone()
+                .map(|site| web::WebUi::new::<R>(site, results)),
             settings,
         };
         Http {

@@ -17,6 +17,6 @@ pub mod pending_responses;
 pub(crate) mod progress;
 mod recent_warnings;
 pub mod request_clock;
-pub(crate) mod shared_work;
+pub(crate) mod side_threads;
 pub mod start_error;
 pub mod start_wait;

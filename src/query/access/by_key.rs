@@ -74,6 +74,11 @@ impl PrefixChanges {
         self.from <= from && self.to == KeysPosition::of(state)
     }
 
+    /// Its memory. The state has the keys.
+    pub(crate) fn heap_bytes(&self) -> usize {
+        size_of::<PrefixChanges>() + self.keys.len() * 2 * size_of::<(Key, Index)>()
+    }
+
     /// Whether it leads to a later state than `other`, or to the same from further back.
     pub(crate) fn replaces(&self, other: &PrefixChanges) -> bool {
         (self.to, other.from) > (other.to, self.from)
@@ -123,10 +128,10 @@ impl AnswerByKey {
         (answer, visited)
     }
 
-    /// Memory use in bytes.
+    /// Memory use in bytes. Its rows are the result's, unless an equal list has taken their place there.
     pub(crate) fn bytes(&self) -> usize {
         let shown = self.shown.as_ref();
-        shown.map_or(0, |(_, answer)| answer.rows.own_bytes())
+        shown.map_or(0, |(_, answer)| answer.rows.heap_bytes())
     }
 }
 

@@ -35,26 +35,6 @@ pub struct AnswerByNode {
 }
 
 impl AnswerByNode {
-    /// Estimates the rows that an update to `state` visits. Counting stops at `most`.
-    pub fn rows_to_visit(&self, scan: NodeScan<'_>, state: &State, most: usize) -> usize {
-        let Some(nodes) = self.changed_nodes(&scan.cursor(state)) else {
-            return most;
-        };
-        let on_node = |node| {
-            state
-                .services()
-                .on(node)
-                .map(drop)
-                .chain(state.checks().on(node).map(drop))
-        };
-        nodes
-            .iter()
-            .flat_map(|node| on_node(node))
-            .take(most)
-            .count()
-            + self.shown.as_ref().map_or(0, |(_, rows)| rows.count())
-    }
-
     /// Returns the same result as [`answer_for`](super::answer_for), and the number of rows visited. `scan` and
     /// `rights` must not change between calls.
     pub fn update(

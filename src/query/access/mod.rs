@@ -12,7 +12,7 @@ mod outage;
 mod read;
 mod resolver;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 mod txn_reads;
 mod txn_rows;
 mod update;

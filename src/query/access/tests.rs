@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Rights from a short form: `service:web:write node_prefix::read`.
-pub(super) fn rights(rules: &str) -> Rights {
+pub(crate) fn rights(rules: &str) -> Rights {
     let words = rules
         .split_whitespace()
         .map(|rule| rule.split(':').collect::<Vec<_>>());

@@ -13,10 +13,11 @@
 //! Counting updates of one subscription, and not comparing indexes, keeps that right where rows change without an
 //! index, or where indexes start again in a rebuilt cluster.
 
+use super::MAX_CONFIRMED_ROWS;
 use super::wire::{HiddenRows, ViewStamp};
-use crate::{Answer, Execution, HealthFilter, Query, RowFilter, ServiceView};
+use crate::{Answer, Execution, HealthFilter, Query, RowFilter, ServiceView, health, prepared};
 use muster_model::{Key, Requester};
-use muster_state::IndexMarks;
+use muster_state::{IndexMarks, State};
 use serde::{Deserialize, Serialize};
 
 /// The list that a confirmed view holds.
@@ -113,6 +114,32 @@ impl ConfirmedList {
             | ConfirmedList::Prepared(_) => false,
         }
     }
+
+    /// Whether evaluating it would visit more rows than a confirmed view may have.
+    pub(crate) fn is_too_long(&self, state: &State) -> bool {
+        let services = state.services();
+
+        let rows = match self {
+            ConfirmedList::Health(service)
+            | ConfirmedList::Instances(service)
+            | ConfirmedList::ChecksOf(service, _) => services.count_named(service),
+            ConfirmedList::Prepared(name) => {
+                let service = prepared::service_of(state, name, "");
+                service.map_or(0, |service| services.count_named(&service))
+            }
+            ConfirmedList::Names(choice) if choice.takes_all() => 0,
+            ConfirmedList::Names(_) => services.len(),
+            ConfirmedList::Nodes(_) => state.nodes().len(),
+            ConfirmedList::ChecksIn(word, _) => {
+                health::count_up_to(state, word, MAX_CONFIRMED_ROWS + 1)
+            }
+            ConfirmedList::Entries(prefix) | ConfirmedList::Keys(prefix, _) => {
+                state.kv().count_below(prefix)
+            }
+            ConfirmedList::Entry(_) => 1,
+        };
+        rows > MAX_CONFIRMED_ROWS
+    }
 }
 
 impl Query {
@@ -128,7 +155,7 @@ impl Query {
         self.confirmed_list().is_some()
     }
 
-    pub(super) fn confirmed_list(&self) -> Option<&ConfirmedList> {
+    pub(crate) fn confirmed_list(&self) -> Option<&ConfirmedList> {
         match self {
             Query::ViewOf { view, .. } => match &**view {
                 ServiceView::Confirmed(list) => Some(list),

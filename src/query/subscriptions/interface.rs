@@ -17,8 +17,6 @@ pub struct SubscriptionTuning {
     pub fetch_burst: u32,
     /// Maximum number of views.
     pub most: usize,
-    /// The memory that their rows may take. Confirmed views only save work, and give way at half of it.
-    pub max_bytes: usize,
 }
 
 impl Default for SubscriptionTuning {
@@ -27,7 +25,6 @@ impl Default for SubscriptionTuning {
             fetch_interval: Duration::ZERO,
             fetch_burst: 2,
             most: MAX_VIEWS,
-            max_bytes: usize::MAX,
         }
     }
 }

@@ -3,11 +3,9 @@
 //!
 //! An agent has one subscription for all its views. [`SubscribedViews`] is the agent's side, a
 //! [`Machine`](muster_model::Machine) that handles contents, eviction and retries. [`Publisher`] is the server's side
-//! and tracks what was sent. [`AnswerCache`] holds the latest result of every subscribed view, so that a change is
-//! evaluated, diffed and encoded once for all subscribers.
-//!
-//! Neither of those two computes anything long. They hand out an [`Evaluation`] or a [`PendingDelta`], which owns its
-//! inputs, so the driver runs it on any thread and holds no lock meanwhile.
+//! and tracks what was sent. Both keep their rows in the agent's [`Lists`](crate::results::Lists), so that a server
+//! evaluates, diffs and encodes a change once for all subscribers. The publisher computes nothing long: it hands out a
+//! [`PendingDelta`], which owns its inputs.
 //!
 //! Each token has views of its own, and the server authorizes each. Those that may see the same rows share them: the
 //! server sends the rows for one, and refers the others to it ([`RowsUpdate::SameAs`]).
@@ -20,37 +18,31 @@
 //! server responds only once it has applied that. Only a confirmed leader with a lower index may report that the
 //! cluster was rebuilt ([`HistoryMatch::Anew`]).
 
-mod answer_cache;
 mod batch;
 mod confirmed;
 mod deferred;
 mod delta;
 mod demand;
 mod edit;
-mod evaluation;
 mod interface;
 mod publisher;
 mod recent;
 mod scope;
-mod shared_list;
 mod subscriber;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 mod version;
-mod view_memory;
 mod wire;
 
-pub use answer_cache::{AnswerCache, EvictedLists, ViewLookup};
 pub use batch::{BatchBuilder, PublishedChange};
 pub use confirmed::{ConfirmationRequest, ConfirmedList, ViewConfirmation, ViewCopy, ViewId};
 pub use delta::{Delta, HeldRows};
 pub use demand::ViewDemand;
-pub use evaluation::{Evaluated, Evaluation, ListOutcome, StatePosition, ViewResult};
 pub use interface::{LastContact, SubscriberInput, SubscriberOutput, SubscriptionTuning};
 pub use publisher::{NumberedView, Publisher};
 pub use recent::{RecentViews, ViewUse};
-pub use shared_list::{AuthorizedView, NotServed, ViewCost};
 pub use subscriber::SubscribedViews;
+pub(crate) use version::AnswerVersion;
 pub use version::PendingDelta;
 pub use wire::{
     HiddenRows, HistoryMatch, RowsUpdate, SubscriptionChanges, SubscriptionReply,

@@ -9,18 +9,19 @@
 //!                          a read ─▶ evaluated ─▶ confirm ────────────┘
 //! ```
 
-use super::answer_cache::{AnswerCache, EvictedLists};
 use super::batch::BatchBuilder;
 use super::confirmed::{ConfirmationRequest, ConfirmedList, ViewConfirmation};
 use super::deferred::{DeferredViews, RoundRobin};
 use super::delta::HeldRows;
-use super::evaluation::{StatePosition, ViewResult};
-use super::shared_list::{AuthorizedView, NotServed, ViewCost};
 use super::version::{AnswerVersion, DeltaBase, PendingDelta};
 use super::wire::{RowsUpdate, SubscriptionChanges, ViewStamp, ViewState, WantedView};
 use super::{MAX_CONFIRMED_BYTES, MAX_CONFIRMED_BYTES_PER_AGENT, MAX_VIEWS};
+use crate::results::{
+    AuthorizedList, ListCost, Lists, NotServed, StatePosition, ViewResult, owner_of_view,
+};
 use crate::{Query, topics_of_grant};
 use bytes::Bytes;
+use muster_model::memory::{MemoryCharge, MemoryLedger};
 use muster_model::simulation::reached;
 use muster_model::{Instant, Topic};
 use muster_state::State;
@@ -33,9 +34,13 @@ const MAX_EVALUATION_DELAY: Duration = Duration::from_secs(10);
 /// The same once the token's permissions have changed, so that the copy may have rows which it must not see.
 const MAX_SCOPE_DELAY: Duration = Duration::from_secs(1);
 
+/// What a view takes besides its query and its digests: its places in the tables of the publisher and of the topics.
+const VIEW_BYTES: usize = 1 << 10;
+
 /// The server's state for one subscription: what was sent, and so what is left to send.
 #[derive(Debug, Default)]
 pub struct Publisher {
+    ledger: MemoryLedger,
     views: BTreeMap<u64, PublishedQuery>,
     /// Rejected view numbers that have not been reported yet.
     refused: Vec<u64>,
@@ -82,6 +87,7 @@ struct PublishedQuery {
     /// How many updates were sent.
     updates: u64,
     delivery: UpdateDelivery,
+    charge: MemoryCharge,
 }
 
 /// When a view's changes are sent.
@@ -116,12 +122,21 @@ struct HeldVersions {
 }
 
 impl Publisher {
+    /// A subscription without views, which charges `ledger`.
+    pub fn new(ledger: MemoryLedger) -> Publisher {
+        Publisher {
+            ledger,
+            ..Publisher::default()
+        }
+    }
+
     /// From now on, rejects all views but those of tokens. The agent then reads from the servers without delay.
     pub fn serve_only_tokens(&mut self) {
         self.is_for_tokens_only = true;
     }
 
-    /// Adds and removes views. Invalid ones and those beyond [`MAX_VIEWS`] are rejected in the next batch.
+    /// Adds and removes views. Invalid ones, those beyond [`MAX_VIEWS`] and those without room are rejected in the
+    /// next batch.
     pub fn change(&mut self, changes: SubscriptionChanges) {
         for number in changes.remove {
             self.remove(number);
@@ -141,22 +156,26 @@ impl Publisher {
                 Query::Acl(_) => true,
                 _ => !self.is_for_tokens_only,
             };
-            if !is_served || !query.is_view() || self.views.len() >= MAX_VIEWS {
+            let is_valid = is_served && query.is_view() && self.views.len() < MAX_VIEWS;
+
+            let bytes = view_bytes(&query, holding.as_ref());
+            let charge = is_valid.then(|| self.ledger.try_charge(owner_of_view(&query), bytes));
+            let Some(charge) = charge.flatten() else {
                 if self.refused.len() < MAX_VIEWS {
                     self.refused.push(number);
                 }
                 continue;
-            }
+            };
 
             self.remove(number);
             if may_resume && !query.is_confirmed_view() {
                 self.unfilled.insert(number);
             }
-            self.add(number, query, holding);
+            self.add(number, query, holding, charge);
         }
     }
 
-    fn add(&mut self, number: u64, query: Query, holding: Option<HeldRows>) {
+    fn add(&mut self, number: u64, query: Query, holding: Option<HeldRows>, charge: MemoryCharge) {
         let is_confirmed = query.is_confirmed_view();
         let view = PublishedQuery {
             query: Arc::new(query),
@@ -168,6 +187,7 @@ impl Publisher {
                 true => UpdateDelivery::Once,
                 false => UpdateDelivery::Push,
             },
+            charge,
         };
         self.key_views += usize::from(view.is_of_one_key());
         self.views.insert(number, view);
@@ -193,15 +213,13 @@ impl Publisher {
         self.refused.push(number);
     }
 
-    /// Ends the subscription, and evicts the lists that had no other subscriber.
-    pub fn close(self, answers: &mut AnswerCache) -> EvictedLists {
-        let mut evicted = EvictedLists::default();
+    /// Ends the subscription, and evicts the lists that had no other reader.
+    pub fn close(self, lists: &mut Lists) {
         for view in self.views.into_values() {
-            let list = view.newest().map(|version| version.list.clone());
+            let key = view.newest().map(|version| version.key.clone());
             drop(view);
-            list.inspect(|list| answers.release(list, &mut evicted));
+            key.inspect(|key| lists.release(key));
         }
-        evicted
     }
 
     /// Number of subscribed views.
@@ -263,7 +281,8 @@ impl Publisher {
     }
 
     /// Whether a due view must be [offered](Self::offer) a result.
-    pub fn needs_result(&mut self, view: &NumberedView, authorized: &AuthorizedView) -> bool {
+    pub fn needs_result(&mut self, view: &NumberedView, authorized: &AuthorizedList) -> bool {
+        let ledger = self.ledger.clone();
         let Some(published) = self.find(view) else {
             return false;
         };
@@ -271,7 +290,11 @@ impl Publisher {
             return true;
         }
 
-        if published.ready.is_none() && published.newest().is_some_and(|it| it.must_be_evicted()) {
+        if published.ready.is_none()
+            && published
+                .newest()
+                .is_some_and(|it| it.must_be_evicted(&ledger))
+        {
             self.refuse(view.number);
             return false;
         }
@@ -284,8 +307,8 @@ impl Publisher {
     pub fn defer(
         &mut self,
         view: &NumberedView,
-        authorized: &AuthorizedView,
-        cost: ViewCost,
+        authorized: &AuthorizedList,
+        cost: ListCost,
         now: Instant,
     ) -> bool {
         let Some(published) = self.find(view) else {
@@ -439,7 +462,10 @@ impl Publisher {
         self.held.forget(number, view);
         let sent = LastSent::Sent(result.version.clone(), result.stamp);
         let from = match std::mem::replace(&mut view.last, sent) {
-            LastSent::Held(holding) => DeltaBase::Reported(holding),
+            LastSent::Held(holding) => {
+                view.charge.resize(view_bytes(&view.query, None));
+                DeltaBase::Reported(holding)
+            }
             LastSent::Sent(version, _) => DeltaBase::Sent(version),
         };
         view.updates += 1;
@@ -454,8 +480,6 @@ impl Publisher {
         } else if let Some(holder) = holder {
             reached("shared-view", true);
             RowsUpdate::SameAs(holder)
-        } else if let Some(bytes) = delta.shared() {
-            RowsUpdate::Delta(bytes)
         } else {
             batch.pending = Some((number, result.stamp));
             return Some(delta);
@@ -464,6 +488,12 @@ impl Publisher {
         batch.push(number, ViewState::Stamped(result.stamp, rows));
         None
     }
+}
+
+/// Its topics repeat the names in its query.
+fn view_bytes(query: &Query, holding: Option<&HeldRows>) -> usize {
+    let digests = holding.map_or(0, HeldRows::len);
+    VIEW_BYTES + 2 * query.heap_bytes() + digests * size_of::<u64>()
 }
 
 impl PublishedQuery {
@@ -489,8 +519,8 @@ impl PublishedQuery {
     }
 
     /// Whether the token's permissions select other rows than they did for that version.
-    fn has_other_scope(&self, authorized: &AuthorizedView) -> bool {
-        self.newest().is_some_and(|it| *it.list != authorized.list)
+    fn has_other_scope(&self, authorized: &AuthorizedList) -> bool {
+        self.newest().is_some_and(|it| *it.key != authorized.key)
     }
 
     /// Whether the subscriber needs an update to have `result`.
@@ -529,10 +559,10 @@ impl HeldVersions {
         }
 
         let replaced = match &view.last {
-            LastSent::Sent(sent, _) => sent.size.bytes(),
+            LastSent::Sent(sent, _) => sent.bytes,
             LastSent::Held(_) => 0,
         };
-        let bytes = version.size.bytes();
+        let bytes = version.bytes;
         bytes <= MAX_CONFIRMED_BYTES
             && self.confirmed_bytes - replaced + bytes <= MAX_CONFIRMED_BYTES_PER_AGENT
     }
@@ -546,7 +576,7 @@ impl HeldVersions {
         if view.query.is_confirmed_view() {
             let count = self.confirmed.entry(version.serial).or_default();
             if *count == 0 {
-                self.confirmed_bytes += version.size.bytes();
+                self.confirmed_bytes += version.bytes;
             }
             *count += 1;
         }
@@ -566,7 +596,7 @@ impl HeldVersions {
             *count -= 1;
             if *count == 0 {
                 self.confirmed.remove(&version.serial);
-                self.confirmed_bytes -= version.size.bytes();
+                self.confirmed_bytes -= version.bytes;
             }
         }
     }

@@ -116,7 +116,7 @@ impl Query {
     }
 
     /// The token whose permissions filter this view.
-    pub(super) fn viewer(&self) -> &Secret {
+    pub(crate) fn viewer(&self) -> &Secret {
         match self {
             Query::ViewOf { token, .. } | Query::Acl(AclQuery::GrantOf(token, _)) => token,
             _ => Secret::anonymous(),

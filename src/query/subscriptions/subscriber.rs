@@ -19,16 +19,15 @@
 //! After an outage, a new subscription may need several requests to name the views, and several batches to update
 //! them. The cache keeps its age until that *resync* is over, because a view that is still waiting is as old as before.
 
-use super::confirmed::{ViewCopy, ViewId};
-use super::delta::{Delta, HeldRows};
+mod batches;
+
+use super::confirmed::ViewCopy;
+use super::delta::HeldRows;
 use super::interface::{LastContact, SubscriberInput, SubscriberOutput, SubscriptionTuning};
-use super::view_memory::ViewMemory;
-use super::wire::{
-    HiddenRows, HistoryMatch, RowsUpdate, SubscriptionChanges, SubscriptionReply,
-    SubscriptionRequest, UpdateBatch, ViewStamp, ViewState, ViewUpdate, WantedView,
-};
-use super::{MAX_DIGESTS, MAX_NAME_LEN, MalformedUpdate, NAMES_IN_REQUEST};
-use crate::{Answer, Query, Rows};
+use super::wire::{SubscriptionChanges, SubscriptionRequest, WantedView};
+use super::{MAX_DIGESTS, MAX_NAME_LEN, NAMES_IN_REQUEST};
+use crate::results::{ListStore, Lists};
+use crate::{Answer, Query};
 use muster_acl::PolicyTexts;
 use muster_model::simulation::{bound, is_at_bound};
 use muster_model::{Backoff, Deadline, Index, Instant, Machine, codec};
@@ -41,20 +40,13 @@ use std::time::Duration;
 
 /// A view used within this time is not evicted for another.
 const WARM: Duration = Duration::from_secs(60);
-/// Delay before a view that a server rejected is requested again.
-const REFUSED: Duration = Duration::from_secs(60);
-
-/// A cache that is at most this far behind, as after rebalancing, needs no resync to count as current.
-const MAX_SEAMLESS_GAP: Duration = Duration::from_secs(1);
-
-/// How long an announced batch may hold up the watchers of other views.
-const MAX_TRANSFER_TIME: Duration = Duration::from_millis(500);
 /// Between subscriptions that fail.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
 
-/// An agent's views. Deterministic for a given seed.
+/// An agent's views, whose rows it keeps in `S`. Deterministic for a given seed.
 #[derive(Debug)]
-pub struct SubscribedViews {
+pub struct SubscribedViews<S = Lists> {
+    lists: S,
     tuning: SubscriptionTuning,
     rng: ChaCha8Rng,
     pace: RateLimit,
@@ -80,7 +72,6 @@ pub struct SubscribedViews {
     is_lagging: bool,
     transfer: Option<AnnouncedTransfer>,
     policy_texts: PolicyTexts,
-    memory: ViewMemory,
     /// No view expires before this time.
     sweep: Option<Instant>,
     outputs: VecDeque<SubscriberOutput>,
@@ -90,7 +81,6 @@ pub struct SubscribedViews {
 struct SubscribedView {
     number: u64,
     used: Instant,
-    answer: Option<Arc<Answer>>,
     refused: Option<Instant>,
     /// The current version of a confirmed view. `None` until this subscription has sent one.
     copy: Option<Arc<ViewCopy>>,
@@ -116,7 +106,7 @@ enum SubscriptionLink {
     Resting { id: Option<u64>, until: Instant },
 }
 
-impl SubscribedViews {
+impl<S: ListStore> SubscribedViews<S> {
     /// Sets the fetch rate limit. An unchanged limit keeps its state.
     pub fn limit_fetches(&mut self, interval: Duration, burst: u32) {
         if (interval, burst) != (self.tuning.fetch_interval, self.tuning.fetch_burst) {
@@ -126,8 +116,9 @@ impl SubscribedViews {
     }
 
     /// Starts with no views.
-    pub fn new(now: Instant, tuning: SubscriptionTuning, seed: u64) -> SubscribedViews {
+    pub fn new(now: Instant, tuning: SubscriptionTuning, seed: u64, lists: S) -> Self {
         SubscribedViews {
+            lists,
             pace: RateLimit::new(tuning.fetch_interval, tuning.fetch_burst),
             tuning,
             rng: ChaCha8Rng::seed_from_u64(seed),
@@ -150,15 +141,14 @@ impl SubscribedViews {
             is_lagging: false,
             transfer: None,
             policy_texts: PolicyTexts::default(),
-            memory: ViewMemory::default(),
             sweep: None,
             outputs: VecDeque::new(),
         }
     }
 
     /// The cached result of a view.
-    pub fn answer(&self, view: &Query) -> Option<&Arc<Answer>> {
-        self.views.get(view)?.answer.as_ref()
+    pub fn answer(&self, view: &Query) -> Option<Arc<Answer>> {
+        self.lists.read(|lists| lists.copies.answer(view).cloned())
     }
 
     /// Number of views.
@@ -218,7 +208,8 @@ impl SubscribedViews {
         let is_confirmed = query.is_confirmed_view();
         let is_full = is_at_bound("view-count", self.views.len(), self.tuning.most, 2);
         // A confirmed view only saves work, so it never displaces another.
-        if too_long || (is_full && (is_confirmed || !self.make_room(now))) {
+        let has_place = !too_long && (!is_full || (!is_confirmed && self.make_room(now)));
+        if !has_place || !self.lists.write(|lists| lists.copies.add(&query)) {
             return self.outputs.push_back(SubscriberOutput::Refuse(query));
         }
         self.confirmed_views += usize::from(is_confirmed);
@@ -232,7 +223,6 @@ impl SubscribedViews {
             SubscribedView {
                 number,
                 used: now,
-                answer: None,
                 refused: None,
                 copy: None,
             },
@@ -272,7 +262,7 @@ impl SubscribedViews {
             return;
         };
         self.queries.remove(&view.number);
-        view.answer.inspect(|answer| self.memory.release(answer));
+        self.lists.write(|lists| lists.copies.remove(query));
         self.confirmed_views -= usize::from(query.is_confirmed_view());
         // The server needs a removal only for a view that it knows.
         if !self.unknown.remove(&view.number) {
@@ -356,7 +346,8 @@ impl SubscribedViews {
             && !is_at_bound("view-names", changes.add.len(), NAMES_IN_REQUEST, 1)
         {
             let query = &self.queries[&number];
-            let answer = self.views[query].answer.as_deref();
+            let answer = self.answer(query);
+            let answer = answer.as_deref();
             let answer = answer.filter(|answer| !reported_rows.contains(&answer.rows.address()));
             let size = answer.map_or(0, HeldRows::size);
             let holding = answer.filter(|_| size <= MAX_DIGESTS);
@@ -374,331 +365,6 @@ impl SubscribedViews {
             self.unknown.remove(&number);
         }
         changes
-    }
-
-    fn take_reply(&mut self, now: Instant, reply: SubscriptionReply) {
-        let SubscriptionLink::Asking { id } = self.link else {
-            return;
-        };
-        match reply {
-            SubscriptionReply::Batch(batch) if id.is_some() && batch.is_announcement() => {
-                self.transfer.get_or_insert(AnnouncedTransfer {
-                    numbers: batch.news.iter().map(|update| update.number).collect(),
-                    stalls_at: Some(now + MAX_TRANSFER_TIME),
-                });
-
-                // The batch was made for the previous request.
-                let floor = self.floor;
-                self.ask(now, id);
-                self.floor = floor;
-            }
-            SubscriptionReply::Batch(batch) => match self.take(now, id, batch) {
-                Ok(id) => {
-                    self.backoff.reset();
-                    self.ask_when_due(now, Some(id));
-                    self.tell(now);
-                }
-                Err(fault) => {
-                    self.outputs.push_back(SubscriberOutput::Fault(fault));
-                    self.fail(now);
-                }
-            },
-            SubscriptionReply::Unknown | SubscriptionReply::Behind | SubscriptionReply::Full => {
-                self.fail(now)
-            }
-        }
-    }
-
-    /// Applies a batch, and returns the subscription ID to continue with.
-    fn take(&mut self, now: Instant, id: Option<u64>, batch: UpdateBatch) -> Result<u64, String> {
-        if id.is_some_and(|id| id != batch.subscription) {
-            return Err(format!(
-                "subscription {id:?} was answered as {}",
-                batch.subscription
-            ));
-        }
-        match batch.history {
-            HistoryMatch::Same if batch.index < self.floor => {
-                return Err(format!(
-                    "index {} was sent to an agent that has seen {}",
-                    batch.index, self.floor
-                ));
-            }
-            HistoryMatch::Same => self.seen = self.seen.max(batch.index),
-            // A confirmed leader reports a rebuilt cluster. Only then may the index go back.
-            HistoryMatch::Anew => self.seen = batch.index,
-        }
-
-        if id.is_none() {
-            self.begin_resync(now);
-        }
-        let is_full = batch.is_full();
-
-        let is_lagging =
-            !batch.known_leader || batch.news.iter().any(|it| it.verdict == ViewState::Lagging);
-        self.set_lagging(is_lagging);
-
-        // A partly applied batch is harmless: the next subscription reports what each view holds.
-        for ViewUpdate { number, verdict } in batch.news {
-            let id = ViewId {
-                subscription: batch.subscription,
-                number,
-            };
-            self.update(now, id, verdict)?;
-        }
-
-        self.give_up_excess(now);
-        self.end_transfer();
-        self.advance_resync(is_full);
-        if self.resync_batches == 0 {
-            self.contact = LastContact {
-                at: now,
-                known_leader: batch.known_leader,
-                last_contact: batch.last_contact,
-            };
-        }
-        Ok(batch.subscription)
-    }
-
-    fn update(&mut self, now: Instant, id: ViewId, verdict: ViewState) -> Result<(), String> {
-        // Skip views that were dropped meanwhile.
-        let Some(query) = self.queries.get(&id.number).cloned() else {
-            return Ok(());
-        };
-        let old = self.views[&query].answer.as_deref();
-        let apply = |delta: &[u8]| {
-            let delta = Delta::decode(delta).map_err(|e| e.to_string())?;
-            delta.apply(old).map_err(|e| e.to_string())
-        };
-
-        let delta_bytes = verdict.delta_bytes();
-        let (answer, stamp) = match verdict {
-            ViewState::Changed(_) | ViewState::Filtered(_) => {
-                return Err(MalformedUpdate("it has no stamp").to_string());
-            }
-            ViewState::Stamped(stamp, update) => {
-                let rows = match update {
-                    RowsUpdate::Delta(delta) => apply(&delta)?.rows,
-                    RowsUpdate::Unchanged => {
-                        let never_sent = MalformedUpdate("it keeps rows that were never sent");
-                        old.ok_or(never_sent.to_string())?.rows.clone()
-                    }
-                    RowsUpdate::SameAs(other) => {
-                        match self.queries.get(&other).and_then(|it| self.answer(it)) {
-                            Some(other) => other.rows.clone(),
-                            // It was dropped before the server knew.
-                            None => {
-                                self.renumber(query);
-                                return Ok(());
-                            }
-                        }
-                    }
-                };
-                let filtered = stamp.hidden != HiddenRows::None;
-                (
-                    Answer {
-                        marks: stamp.marks,
-                        rows,
-                        filtered,
-                    },
-                    stamp,
-                )
-            }
-            ViewState::Refused => {
-                self.refuse(now, id.number);
-                return Ok(());
-            }
-            ViewState::Lagging | ViewState::Announced => return Ok(()),
-        };
-
-        self.memory.hold(&answer, old, delta_bytes);
-        old.inspect(|old| self.memory.release(old));
-        self.fill(query, id, answer, stamp)
-    }
-
-    fn fill(
-        &mut self,
-        query: Query,
-        id: ViewId,
-        mut answer: Answer,
-        stamp: ViewStamp,
-    ) -> Result<(), String> {
-        if matches!(*answer.rows, Rows::Grant(Ok(_)))
-            && let Rows::Grant(Ok(grant)) = &mut *answer.rows
-        {
-            self.policy_texts.share(grant);
-        }
-
-        let view = self
-            .views
-            .get_mut(&query)
-            .expect("a number belongs to a view");
-        let answer = view.answer.insert(Arc::new(answer)).clone();
-        if !query.is_confirmed_view() {
-            self.outputs
-                .push_back(SubscriberOutput::Fill(query, answer));
-            return Ok(());
-        }
-
-        let copy = Arc::new(ViewCopy {
-            id,
-            updates: view.copy.as_ref().map_or(0, |copy| copy.updates) + 1,
-            answer: Answer::clone(&answer),
-            stamp,
-        });
-        view.copy = Some(copy.clone());
-        if !self.is_lagging {
-            self.outputs
-                .push_back(SubscriberOutput::Advance(query, copy));
-        }
-        Ok(())
-    }
-
-    fn refuse(&mut self, now: Instant, number: u64) {
-        let Some(query) = self.queries.get(&number) else {
-            return;
-        };
-
-        let view = self
-            .views
-            .get_mut(query)
-            .expect("a number belongs to a view");
-        view.answer.take().inspect(|it| self.memory.release(it));
-        (view.refused, view.copy) = (Some(now + REFUSED), None);
-        self.outputs
-            .push_back(SubscriberOutput::Refuse(query.clone()));
-    }
-
-    /// Refuses views until the rest fit into the agent's memory. The newest go first, so that a crowd of new filters
-    /// displaces no view that is in use.
-    fn give_up_excess(&mut self, now: Instant) {
-        let max_bytes = self.tuning.max_bytes;
-
-        for (is_confirmed, max_bytes) in [(true, max_bytes / 2), (false, max_bytes)] {
-            while self.memory.bytes() > max_bytes
-                && let Some(query) = self.newest_with_rows(is_confirmed)
-            {
-                // The server must drop it too, and its updates in flight no longer apply.
-                self.renumber(query);
-                self.unknown.remove(&self.last_number);
-                self.refuse(now, self.last_number);
-            }
-        }
-    }
-
-    fn newest_with_rows(&self, is_confirmed: bool) -> Option<Query> {
-        let has_rows = |query: &&Query| self.answer(query).is_some_and(|it| self.memory.counts(it));
-
-        let of_kind = (self.queries.values()).filter(|it| it.is_confirmed_view() == is_confirmed);
-        of_kind.rev().find(has_rows).cloned()
-    }
-
-    /// Requests a view again under a new number, so that the updates in flight for the old one are skipped.
-    fn renumber(&mut self, query: Query) {
-        let view = self
-            .views
-            .get_mut(&query)
-            .expect("a number belongs to a view");
-        self.last_number += 1;
-        let old_number = std::mem::replace(&mut view.number, self.last_number);
-        if view.copy.take().is_some() {
-            self.outputs
-                .push_back(SubscriberOutput::Suspend(query.clone()));
-        }
-
-        self.queries.remove(&old_number);
-        self.unknown.remove(&old_number);
-        self.dropped.push(old_number);
-        self.queries.insert(self.last_number, query);
-        self.unknown.insert(self.last_number);
-    }
-
-    /// Suspends the confirmed views while their server lags.
-    fn set_lagging(&mut self, is_lagging: bool) {
-        if std::mem::replace(&mut self.is_lagging, is_lagging) == is_lagging {
-            return;
-        }
-
-        for (query, view) in &self.views {
-            self.outputs
-                .extend(view.copy.as_ref().map(|copy| match is_lagging {
-                    true => SubscriberOutput::Suspend(query.clone()),
-                    false => SubscriberOutput::Advance(query.clone(), copy.clone()),
-                }));
-        }
-    }
-
-    /// Suspends the confirmed views that wait behind a late batch.
-    fn stall(&mut self, now: Instant) {
-        let Some(transfer) = &mut self.transfer else {
-            return;
-        };
-        if transfer.stalls_at.take_if(|at| *at <= now).is_none() {
-            return;
-        }
-
-        for (query, view) in &self.views {
-            if view.copy.is_some() && !transfer.numbers.contains(&view.number) {
-                self.outputs
-                    .push_back(SubscriberOutput::Suspend(query.clone()));
-            }
-        }
-    }
-
-    /// Resumes those views.
-    fn end_transfer(&mut self) {
-        let has_stalled = self
-            .transfer
-            .take()
-            .is_some_and(|it| it.stalls_at.is_none());
-        if !has_stalled || self.is_lagging {
-            return;
-        }
-
-        for (query, view) in &self.views {
-            let copy = view.copy.clone();
-            self.outputs
-                .extend(copy.map(|copy| SubscriberOutput::Advance(query.clone(), copy)));
-        }
-    }
-
-    /// Suspends the confirmed views, whose updates were counted in a subscription that has ended.
-    fn end_copies(&mut self) {
-        self.transfer = None;
-        for (query, view) in &mut self.views {
-            if view.copy.take().is_some() {
-                self.outputs
-                    .push_back(SubscriberOutput::Suspend(query.clone()));
-            }
-        }
-    }
-
-    fn begin_resync(&mut self, now: Instant) {
-        let gap = now
-            .since(self.contact.at)
-            .saturating_add(self.contact.last_contact);
-        let mut cached = self
-            .views
-            .iter()
-            .filter(|(query, _)| !query.is_confirmed_view());
-        let has_answers = cached.any(|(_, view)| view.answer.is_some());
-
-        self.resync_batches = if has_answers && gap > MAX_SEAMLESS_GAP {
-            self.views.len()
-        } else {
-            0
-        };
-    }
-
-    /// Counts a batch. One that is not full leaves no update behind, of the views that the server knows.
-    fn advance_resync(&mut self, is_full: bool) {
-        let has_named_all = self.unknown.is_empty() && !self.changing;
-
-        self.resync_batches = if has_named_all && !is_full {
-            0
-        } else {
-            self.resync_batches.saturating_sub(1)
-        };
     }
 
     /// Notes that the subscription was live until `now`. What its server has missed keeps growing without a leader.
@@ -809,7 +475,7 @@ impl SubscribedViews {
     }
 }
 
-impl Machine for SubscribedViews {
+impl<S: ListStore> Machine for SubscribedViews<S> {
     type Input = SubscriberInput;
     type Output = SubscriberOutput;
 
@@ -895,14 +561,7 @@ impl Machine for SubscribedViews {
                 .count(),
             "the confirmed views are counted"
         );
-        let answers = self.views.values().filter_map(|view| view.answer.as_ref());
-        assert_eq!(
-            self.memory.views(),
-            answers
-                .filter(|it| !matches!(*it.rows, Rows::Grant(_)))
-                .count(),
-            "the memory of all rows is counted"
-        );
+        (self.lists).read(|lists| lists.copies.check_invariants(self.views.keys()));
         for (query, view) in &self.views {
             assert_eq!(
                 self.queries.get(&view.number),

@@ -2,15 +2,16 @@
 
 mod confirmed;
 mod evaluations;
-mod server;
-mod world;
+pub(crate) mod server;
+pub(crate) mod world;
 
 use super::RowsUpdate;
 use super::wire::ViewUpdate;
 use crate::access::{AccessContext, Unprotected};
+use crate::results::Lists;
 use crate::subscriptions::delta::{Delta, HeldRows};
 use crate::subscriptions::{
-    AnswerCache, HistoryMatch, Publisher, SubscribedViews, SubscriberInput, SubscriberOutput,
+    BatchBuilder, HistoryMatch, Publisher, SubscribedViews, SubscriberInput, SubscriberOutput,
     SubscriptionChanges, SubscriptionReply, SubscriptionRequest, SubscriptionTuning, UpdateBatch,
     ViewState, WantedView,
 };
@@ -47,7 +48,7 @@ fn wanted(number: u64, query: Query) -> WantedView {
 #[test]
 fn one_check_of_many_instances_costs_as_much_as_one_check() {
     let (mut state, mut index) = state_of(40, "a");
-    let (mut answers, mut publisher) = (AnswerCache::default(), Publisher::default());
+    let (mut answers, mut publisher) = (Lists::default(), Publisher::default());
     publisher.change(SubscriptionChanges {
         add: vec![wanted(1, health("a"))],
         remove: vec![],
@@ -92,7 +93,7 @@ fn one_check_of_many_instances_costs_as_much_as_one_check() {
 #[test]
 fn a_change_of_a_large_view_visits_few_rows_at_both_ends() {
     let (mut state, mut index) = state_of(1_000, "a");
-    let (mut answers, mut publisher) = (AnswerCache::default(), Publisher::default());
+    let (mut answers, mut publisher) = (Lists::default(), Publisher::default());
     publisher.change(SubscriptionChanges {
         add: vec![wanted(1, health("a"))],
         remove: vec![],
@@ -152,7 +153,7 @@ fn a_large_view_is_filtered_again_when_the_rights_of_its_token_change() {
             false
         }
     }
-    let ((state, index), mut answers) = (state_of(200, "a"), AnswerCache::default());
+    let ((state, index), mut answers) = (state_of(200, "a"), Lists::default());
     let nothing = Rights::of(
         Grant::empty(AclId::from_u128(9)).into(),
         DefaultPolicy::Deny,
@@ -170,9 +171,9 @@ fn a_large_view_is_filtered_again_when_the_rights_of_its_token_change() {
 }
 
 #[test]
-fn everyone_who_has_the_same_is_sent_the_same_bytes() {
+fn everyone_who_has_the_same_shares_one_form_of_the_delta() {
     let (mut state, mut index) = state_of(3, "a");
-    let mut answers = AnswerCache::default();
+    let mut answers = Lists::default();
     let mut publishers: Vec<Publisher> = (0..2).map(|_| Publisher::default()).collect();
     for publisher in &mut publishers {
         publisher.change(SubscriptionChanges {
@@ -180,24 +181,20 @@ fn everyone_who_has_the_same_is_sent_the_same_bytes() {
             remove: vec![],
         });
     }
+
+    let mut earlier = None;
     for _ in 0..2 {
-        let sent: Vec<_> = publishers
-            .iter_mut()
-            .map(|publisher| {
-                publisher
-                    .touch_all()
-                    .look(&mut answers, index, &state, &Unprotected)
-                    .news
-            })
-            .collect();
-        let [
-            ViewState::Stamped(_, RowsUpdate::Delta(one)),
-            ViewState::Stamped(_, RowsUpdate::Delta(other)),
-        ] = [&sent[0][0].verdict, &sent[1][0].verdict]
-        else {
-            panic!("{sent:?}")
-        };
-        assert_eq!(one.as_ptr(), other.as_ptr(), "encoded once");
+        let forms = Vec::from_iter(publishers.iter_mut().map(|publisher| {
+            let result = answers.result(&health("a"), server::at(index), &state, &Unprotected);
+            publisher.offer(&publisher.view(1).unwrap(), result);
+            publisher
+                .fill(&mut BatchBuilder::new(index))
+                .unwrap()
+                .form()
+        }));
+        assert!(forms[0].is_some() && forms[0] == forms[1] && forms[0] != earlier);
+
+        earlier = forms[0].clone();
         index += 1;
         Change::Check {
             node: 1,
@@ -207,7 +204,7 @@ fn everyone_who_has_the_same_is_sent_the_same_bytes() {
         .apply(&mut state, index);
     }
     drop(publishers);
-    answers.tidy();
+    answers.sweep(Instant::ZERO + crate::results::KEPT_FOR);
     assert!(answers.is_empty(), "what nobody subscribes to is not kept");
 }
 
@@ -348,7 +345,7 @@ fn a_batch_that_is_full_leaves_the_rest_to_the_next_which_begins_there() {
             .apply(&mut state, index);
         }
     }
-    let (mut answers, mut publisher) = (AnswerCache::default(), Publisher::default());
+    let (mut answers, mut publisher) = (Lists::default(), Publisher::default());
     let add = (1..4)
         .map(|number| wanted(number, health(world::SERVICES[number as usize - 1])))
         .collect();
@@ -443,7 +440,12 @@ fn after_an_outage_the_cache_keeps_its_age_until_every_view_is_updated() {
     for limit in ["view-batch", "view-names"] {
         switches(|run| run.rare = [limit].into());
 
-        let mut views = SubscribedViews::new(Instant::ZERO, SubscriptionTuning::default(), 1);
+        let mut views = SubscribedViews::new(
+            Instant::ZERO,
+            SubscriptionTuning::default(),
+            1,
+            Lists::default(),
+        );
         let mut feed = |second, input| {
             let now = Instant::ZERO + Duration::from_secs(second);
             views.handle_timeout(now);
@@ -472,7 +474,7 @@ fn after_an_outage_the_cache_keeps_its_age_until_every_view_is_updated() {
 fn a_full_batch_is_followed_by_another_even_without_updates() {
     switches(|run| run.rare = ["view-batch"].into());
     let (state, index) = state_of(1, "a");
-    let mut answers = AnswerCache::default();
+    let mut answers = Lists::default();
     let mut publisher = Publisher::default();
     publisher.change(SubscriptionChanges {
         add: vec![wanted(1, health("a"))],
@@ -496,10 +498,9 @@ fn first_update_of(number: u64) -> SubscriberInput {
         remove: vec![],
     });
 
-    let found =
-        publisher
-            .touch_all()
-            .look(&mut AnswerCache::default(), index, &state, &Unprotected);
+    let found = publisher
+        .touch_all()
+        .look(&mut Lists::default(), index, &state, &Unprotected);
     assert_eq!(found.news.len(), 1);
     batch_of(found.news)
 }
@@ -518,7 +519,7 @@ fn batch_of(news: Vec<ViewUpdate>) -> SubscriberInput {
 #[test]
 fn what_an_agent_held_while_its_machine_slept_is_as_old_as_the_last_word_of_a_server() {
     let start = Instant::ZERO + Duration::from_secs(1);
-    let mut views = SubscribedViews::new(start, SubscriptionTuning::default(), 1);
+    let mut views = SubscribedViews::new(start, SubscriptionTuning::default(), 1, Lists::default());
     let mut feed = |now, input| {
         views.handle(now, input);
         let outputs: Vec<SubscriberOutput> = std::iter::from_fn(|| views.poll_output()).collect();
@@ -605,7 +606,12 @@ fn a_released_view_is_dropped_at_once() {
     use super::{SubscribedViews, SubscriberInput, SubscriberOutput, SubscriptionTuning};
     use muster_model::{Instant, Machine};
 
-    let mut views = SubscribedViews::new(Instant::ZERO, SubscriptionTuning::default(), 0);
+    let mut views = SubscribedViews::new(
+        Instant::ZERO,
+        SubscriptionTuning::default(),
+        0,
+        Lists::default(),
+    );
     let mut feed = |input| {
         views.handle(Instant::ZERO, input);
         Vec::from_iter(std::iter::from_fn(|| views.poll_output()))
@@ -627,12 +633,7 @@ fn a_server_without_streaming_rejects_a_view_at_once() {
         remove: Vec::new(),
     });
 
-    let found = publisher.look(
-        &mut AnswerCache::default(),
-        1,
-        &State::default(),
-        &Unprotected,
-    );
+    let found = publisher.look(&mut Lists::default(), 1, &State::default(), &Unprotected);
     assert!(matches!(
         found.news[..],
         [ViewUpdate {

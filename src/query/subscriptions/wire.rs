@@ -87,7 +87,7 @@ impl UpdateBatch {
     ///
     /// An announcement says nothing about the state. It names the views that make up most of the batch.
     pub fn announcement(&self) -> Option<UpdateBatch> {
-        let bytes: usize = self.news.iter().map(|it| it.verdict.delta_bytes()).sum();
+        let bytes = self.delta_bytes();
         if bytes < bound("view-batch", LARGE_BATCH_BYTES, 16 << 10) {
             return None;
         }
@@ -112,8 +112,12 @@ impl UpdateBatch {
 
     /// Whether it has reached the size at which a server leaves further updates for the next.
     pub(super) fn is_full(&self) -> bool {
-        let bytes = self.news.iter().map(|update| update.verdict.delta_bytes());
-        bytes.sum::<usize>() >= bound("view-batch", BATCH_BYTES, 1)
+        self.delta_bytes() >= bound("view-batch", BATCH_BYTES, 1)
+    }
+
+    /// The size of its deltas, which is nearly all of it.
+    pub fn delta_bytes(&self) -> usize {
+        self.news.iter().map(|it| it.verdict.delta_bytes()).sum()
     }
 }
 

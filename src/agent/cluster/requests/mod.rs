@@ -7,7 +7,6 @@ mod call;
 mod delegate;
 mod detour;
 mod follower_read;
-mod kept_lists;
 mod leader_write;
 mod lock_delay;
 mod majority;
@@ -45,6 +44,7 @@ use crate::cluster::federation::{Federation, FederationState};
 use crate::cluster::identity::CaAdmin;
 use crate::cluster::leader::LeaderState;
 use crate::cluster::operations::Operations;
+use crate::reads::Results;
 use crate::support::directory::Directory;
 use crate::support::lifecycle::Lifecycle;
 use crate::support::meters::{AgentCount, AgentMeters};
@@ -103,7 +103,7 @@ pub struct Router<R: Runtime> {
     /// By [`Consistency`](muster_raft::Consistency).
     read_index_queues: [follower_read::ReadIndexQueue; 2],
     access: AccessControl<R>,
-    shared: Arc<shared_answers::SharedAnswers>,
+    results: Results,
     responses: PendingResponses,
     proposal_queue: write_queue::WriteQueue,
     forwarding_queue: write_queue::WriteQueue,
@@ -125,6 +125,7 @@ impl<R: Runtime> Router<R> {
         leader: Arc<LeaderState>,
         lifecycle: Lifecycle,
     ) -> Router<R> {
+        let responses = PendingResponses::new::<R>();
         Router {
             federation: FederationState::new(rpc_pool.clone(), config.rpc_hold_timeout),
             delegate: None,
@@ -143,8 +144,8 @@ impl<R: Runtime> Router<R> {
             detours: detour::Detours::new(),
             stays_until: Mutex::default(),
             read_index_queues: Default::default(),
-            shared: shared_answers::SharedAnswers::new::<R>(),
-            responses: PendingResponses::new::<R>(),
+            results: Results::new::<R>(responses.max_bytes()),
+            responses,
             proposal_queue: write_queue::WriteQueue::new::<R>(WriteTarget::Log),
             forwarding_queue: write_queue::WriteQueue::new::<R>(WriteTarget::Peer),
             access,
@@ -265,6 +266,11 @@ impl<R: Runtime> Router<R> {
     /// This agent's own counters and timers.
     pub fn meters(&self) -> &AgentMeters {
         &self.meters
+    }
+
+    /// The lists and forms that this agent keeps.
+    pub fn results(&self) -> &Results {
+        &self.results
     }
 
     /// The large responses that this agent is still sending.

@@ -1,6 +1,5 @@
 //! Answers reads and blocking queries from this server's state.
 
-use super::shared_answers::ReadPurpose;
 use super::unreached_index::is_beyond;
 use super::{AttemptEnd, RequestSubject, Router, router_part};
 use crate::support::meters::AgentCount;
@@ -8,6 +7,7 @@ use crate::wire::{Answered, Refusal};
 use muster_api::read::{ReadMode, ReadOptions};
 use muster_model::simulation::{if_planted, is_planted, takes_rare_turn};
 use muster_model::{Index, Instant, Requester, Topic};
+use muster_query::results::ReadPurpose;
 use muster_query::{Answer, BlockingDecision, Query, ReaderRole, Wait, patience, topics_of_grant};
 use muster_raft::{Consistency, Raft, ReadError, Retry, View};
 use muster_rpc::room_for_reply;
@@ -170,7 +170,7 @@ impl<R: Runtime> Reads<'_, R> {
     async fn answer_or_wait(
         self,
         raft: &Raft<R>,
-        view: Arc<View>,
+        mut view: Arc<View>,
         proof: ViewProof,
         query: &Query,
         options: &ReadOptions,
@@ -180,7 +180,7 @@ impl<R: Runtime> Reads<'_, R> {
             return Ok(self
                 .router
                 .answers()
-                .answer_as(&options.requester, query, &view, ReadPurpose::Once)
+                .answer_as(raft, (query, options), &mut view, ReadPurpose::Once)
                 .await?
                 .0);
         }
@@ -198,7 +198,7 @@ impl<R: Runtime> Reads<'_, R> {
         // A denied query does not block.
         self.router
             .answers()
-            .answer_as(&options.requester, query, &view, ReadPurpose::Once)
+            .answer_as(raft, (query, options), &mut view, ReadPurpose::Once)
             .await?;
         drop(view);
         match proof {
@@ -210,7 +210,7 @@ impl<R: Runtime> Reads<'_, R> {
     }
 
     /// The loop for a view that has reached the client's index. While it waits it holds neither a view nor an answer,
-    /// which would keep deleted rows in memory. It holds only the newest list of a large service.
+    /// which would keep deleted rows in memory. It only tells the store of lists that it will be back.
     pub(super) async fn answer_or_wait_until(
         self,
         raft: &Raft<R>,
@@ -238,9 +238,9 @@ impl<R: Runtime> Reads<'_, R> {
                     .router
                     .answers()
                     .answer_as(
-                        requester,
-                        query,
-                        &view,
+                        raft,
+                        (query, options),
+                        &mut view,
                         ReadPurpose::Watching(options.min_index),
                     )
                     .await?;

@@ -7,11 +7,11 @@
 use super::CallOrigin;
 use super::read::Reads;
 use super::read::ViewProof;
-use super::shared_answers::ReadPurpose;
 use crate::wire::{Refusal, Relay};
 use muster_api::read::ReadOptions;
 use muster_model::simulation::is_planted;
 use muster_model::{Index, Instant};
+use muster_query::results::ReadPurpose;
 use muster_query::{Answer, Query};
 use muster_raft::{Raft, View};
 use muster_runtime::{Runtime, sleep, timeout};
@@ -75,11 +75,11 @@ impl<R: Runtime> Reads<'_, R> {
             return Err(Refusal::NotLeader(None));
         }
 
-        let view = raft.view();
+        let mut view = raft.view();
         let answering =
             self.router
                 .answers()
-                .answer_as(&options.requester, query, &view, ReadPurpose::Once);
+                .answer_as(raft, (query, options), &mut view, ReadPurpose::Once);
         Ok(answering.await?.0)
     }
 

@@ -2,7 +2,7 @@
 
 use super::RequestContext;
 use crate::http::answer::AnswerBody;
-use crate::http::documents::{DocumentDraft, DocumentForm, EncodedDocument};
+use crate::http::documents::{DocumentDraft, EncodedDocument};
 use crate::http::finish::takes_gzip;
 use crate::http::paged_body::{DocumentEncoding, ListSource, PagedBody};
 use crate::http::reply::{self, HttpReply};
@@ -12,6 +12,7 @@ use hyper::StatusCode;
 use muster_api::ApiError;
 use muster_api::document::Document;
 use muster_model::Datacenter;
+use muster_query::results::DocumentForm;
 use muster_query::{PAGE_BYTES, Rows, RowsIdentity, SharedRows, is_worth_sharing};
 use muster_runtime::Runtime;
 use std::sync::Arc;

@@ -5,9 +5,10 @@ use crate::http::reply::{self, HttpReply};
 use crate::http::{Backend, QueryAnswer, QueryBackend};
 use muster_api::ApiError;
 use muster_model::{CheckStatus, NodeName, Preference};
+use muster_query::results::{Form, FormSource};
 use muster_query::{
-    CallerPlace, HealthFilter, InstanceList, Query, ROW_BYTES, ReadMode, ReadOptions, RowFilter,
-    RowShape, Rows, SharedRows, sort_by_distance,
+    CallerPlace, HealthFilter, InstanceList, Query, ReadMode, ReadOptions, RowFilter, RowShape,
+    Rows, SharedRows, sort_by_distance,
 };
 use muster_runtime::Runtime;
 use std::collections::BTreeSet;
@@ -211,12 +212,9 @@ impl<B: Backend> RequestContext<'_, B> {
         let rows = match identity {
             // Watchers woken by the same change share one sort.
             Some(identity) => {
-                Box::pin(
-                    self.documents
-                        .sorted
-                        .once::<R, _>((identity, near.to_owned(), self.requester.clone()), sorting),
-                )
-                .await?
+                let form = Form::Sorted(near.to_owned(), self.requester.clone());
+                let key = (FormSource::Rows(identity), form);
+                Box::pin(self.documents.results.form::<R, _, _>(key, sorting)).await?
             }
             None => sorting.await?.0,
         };
@@ -236,7 +234,7 @@ impl<B: Backend> RequestContext<'_, B> {
             Rows::Checks(checks) => self.nearest_first(checks, |check| check.node()).await?,
             _ => {}
         }
-        let bytes = rows.own_bytes().max(rows.count() * ROW_BYTES);
+        let bytes = rows.heap_bytes();
         Ok((rows, bytes))
     }
 }

@@ -9,9 +9,10 @@ use muster_acl::Rights;
 use muster_api::ApiError;
 use muster_config::AgentTokenKind;
 use muster_model::{ErrorKind, Index, Requester, Secret, Timestamp};
-use muster_query::{Query, ReadMode, ReadOptions, Rows};
+use muster_query::results::{LastKnown, LastKnownKey};
+use muster_query::{Answer, Query, ReadMode, ReadOptions, Rows};
+use muster_state::IndexMarks;
 use muster_ui::{LeaderOutage, UiCall, UiNeed, UiSource, UiValue};
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,19 +26,13 @@ const WAIT: Duration = Duration::from_secs(30);
 pub(super) const STALE: ReadMode = ReadMode::Stale { max_age: None };
 /// Writes that are sent together share an `fdatasync`.
 const WRITES_IN_FLIGHT: usize = 32;
-/// Of values, and of datacenters with an outage.
-const MAX_REMEMBERED: usize = 128;
+/// Datacenters with an outage.
+const MAX_OUTAGES: usize = 128;
 /// An outage that no page has observed for this long may have ended in between.
 const UNOBSERVED: Duration = Duration::from_secs(300);
 
-/// What lets a page be loaded again while no server answers.
-#[derive(Default)]
-pub(super) struct OutageMemory {
-    /// Newest first, each for one token with the permissions of one index.
-    values: VecDeque<((Requester, Index, UiNeed), Timestamp, Arc<UiValue>)>,
-    /// By datacenter, when its outage began and when it was last observed.
-    outages: Vec<(String, Timestamp, Timestamp)>,
-}
+/// By datacenter, when its outage began and when it was last observed.
+pub(super) type ObservedOutages = Vec<(String, Timestamp, Timestamp)>;
 
 pub(super) fn blocked() -> ApiError {
     ApiError::new(403, "Endpoint is blocked by agent configuration")
@@ -57,8 +52,8 @@ impl WebVisitor {
     /// Whether a page has just found that this datacenter's leader does not answer.
     pub(super) fn has_recent_outage(&self) -> bool {
         let (site, now) = (&self.ui.site, self.host.wall());
-        let memory = self.ui.memory.lock().expect("no panic while held");
-        memory.outages.iter().any(|(dc, _, observed)| {
+        let outages = self.ui.outages.lock().expect("no panic while held");
+        outages.iter().any(|(dc, _, observed)| {
             *dc == site.datacenter && now.since(*observed) < site.leader_timeout * 2
         })
     }
@@ -275,7 +270,7 @@ impl WebVisitor {
         };
         let (now, outages) = (
             self.host.wall(),
-            &mut self.ui.memory.lock().expect("no panic while held").outages,
+            &mut *self.ui.outages.lock().expect("no panic while held"),
         );
         let known = outages
             .iter()
@@ -303,7 +298,7 @@ impl WebVisitor {
             Timestamp::from_unix_nanos(began.as_unix_nanos().saturating_sub(before)),
             |(_, since, _)| since,
         );
-        if outages.len() >= MAX_REMEMBERED {
+        if outages.len() >= MAX_OUTAGES {
             outages.remove(0);
         }
         outages.push((dc.to_owned(), since, now));
@@ -317,11 +312,17 @@ impl WebVisitor {
     /// accepts the token.
     async fn remember(&self, need: &UiNeed, value: &Arc<UiValue>) -> Option<Arc<UiValue>> {
         let has_failed = matches!(&**value, UiValue::Failed(error) if error.status >= 500);
-        let is_small = matches!(&**value, UiValue::Rows(rows) if matches!(**rows, Rows::Page(_) | Rows::Entry(_)));
-        if !(has_failed || is_small) || need.round > 0 || !matches!(need.source, UiSource::Query(_))
-        {
+        let rows = match &**value {
+            UiValue::Rows(rows) if matches!(**rows, Rows::Page(_) | Rows::Entry(_)) => Some(rows),
+            _ => None,
+        };
+        let UiSource::Query(query) = &need.source else {
+            return None;
+        };
+        if !(has_failed || rows.is_some()) || need.round > 0 {
             return None;
         }
+
         let requester = self.requester();
         let rights: Rights = self
             .within(self.ui.site.leader_timeout, self.host.rights(&requester))
@@ -330,25 +331,30 @@ impl WebVisitor {
         if need.dc != self.ui.site.datacenter && !rights.is_unrestricted() {
             return None;
         }
-        let key = (
+
+        let key = LastKnownKey::Page {
+            query: query.clone(),
+            datacenter: need.dc.clone(),
             requester,
-            if rights.is_unrestricted() {
-                Index::MAX
-            } else {
-                rights.changed_at()
+            rights_index: match rights.is_unrestricted() {
+                true => Index::MAX,
+                false => rights.changed_at(),
             },
-            need.clone(),
-        );
-        let values = &mut self.ui.memory.lock().expect("no panic while held").values;
-        if has_failed {
-            return values
-                .iter()
-                .find(|(known, ..)| *known == key)
-                .map(|(_, at, value)| Arc::new(UiValue::Remembered(*at, value.clone())));
-        }
-        values.retain(|(known, ..)| *known != key);
-        values.push_front((key, self.host.wall(), value.clone()));
-        values.truncate(MAX_REMEMBERED);
+        };
+        let results = &self.ui.results;
+        let Some(rows) = rows else {
+            let known = results.in_lists(|lists| lists.last_known.recall(&key))?;
+            let value = Arc::new(UiValue::Rows(known.answer.rows.clone()));
+            return Some(Arc::new(UiValue::Remembered(known.learned_wall, value)));
+        };
+
+        let known = LastKnown {
+            answer: Arc::new(Answer::new(IndexMarks::at(0), rows.clone())),
+            learned: self.host.now(),
+            learned_wall: self.host.wall(),
+        };
+        let bytes = rows.decoded_heap_bytes();
+        results.in_lists(|lists| lists.last_known.keep(key, known, bytes));
         None
     }
 }

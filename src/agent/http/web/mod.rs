@@ -16,7 +16,8 @@ use super::audit::{SHOWN_HEADERS, WebActor};
 use super::authorize::header_token;
 use super::browser::{self, header};
 use super::reply::{self, HttpReply};
-use crate::support::shared_work::SideThreads;
+use crate::reads::Results;
+use crate::support::side_threads::SideThreads;
 use host::WebHost;
 use hyper::header::HeaderValue;
 use hyper::http::request::Parts;
@@ -50,7 +51,8 @@ const HEADERS: [(&str, &str); 7] = [
 pub(super) struct WebUi {
     site: UiSite,
     logins: Mutex<logins::BrowserLogins>,
-    memory: Mutex<fetch::OutageMemory>,
+    outages: Mutex<fetch::ObservedOutages>,
+    results: Results,
     streams: Arc<Semaphore>,
     threads: SideThreads,
 }
@@ -69,12 +71,13 @@ struct WebVisitor {
 }
 
 impl WebUi {
-    pub fn new<R: Runtime>(site: UiSite) -> Arc<WebUi> {
-        let (logins, memory) = Default::default();
+    pub fn new<R: Runtime>(site: UiSite, results: Results) -> Arc<WebUi> {
+        let (logins, outages) = Default::default();
         Arc::new(WebUi {
             site,
             logins,
-            memory,
+            outages,
+            results,
             streams: Arc::new(Semaphore::new(live::MAX_STREAMS)),
             threads: SideThreads::new::<R>(),
         })

@@ -26,7 +26,8 @@ pub(crate) struct LocalAnswer {
 
 impl<R: Runtime> Subscriptions<R> {
     /// Answers from a server's state or a client agent's cache, and subscribes to a missing view. `None` if there is no
-    /// data, a server has not applied what its clients have seen, or the token is unconfirmed.
+    /// data, a server has not applied what its clients have seen or must evaluate a long list, or the token is
+    /// unconfirmed.
     pub(crate) fn at_hand(&self, query: &Query, requester: &Requester) -> Option<LocalAnswer> {
         let rights = &self.cached_rights(requester)?.ok()?;
         match self.router.raft() {
@@ -34,11 +35,10 @@ impl<R: Runtime> Subscriptions<R> {
                 let view = raft.view();
                 // Without a leader nothing newer will be applied, so waiting is pointless.
                 let shown = view.index >= self.cache.seen() || !self.router.keeps_up(raft);
-                if shown {
-                    self.viewed(raft, query, rights)
-                } else {
-                    None
+                if !shown {
+                    return None;
                 }
+                self.viewed(raft, self.router.answers().answer_now(raft, query, rights)?)
             }
             None => self.copied(query, requester),
         }
@@ -49,22 +49,25 @@ impl<R: Runtime> Subscriptions<R> {
         let raft = self.router.raft()?;
         // After a timeout the older data is served.
         drop(timeout::<R, _>(CATCH_UP, raft.reached(self.cache.seen())).await);
-        self.viewed(raft, query, rights)
+
+        let answer = self
+            .router
+            .answers()
+            .answer_locally(raft, query, rights)
+            .await?;
+        self.viewed(raft, answer)
     }
 
-    /// Answers from a server's state. `None` until it has had a leader, because it knows nothing of what was committed.
+    /// An `answer` from a server's state, with its age. `None` until it has had a leader, because it knows nothing of what was committed.
     /// The holder of a lock needs a linearizable read.
-    fn viewed(&self, raft: &Raft<R>, query: &Query, rights: &Rights) -> Option<LocalAnswer> {
+    fn viewed(&self, raft: &Raft<R>, answer: Answer) -> Option<LocalAnswer> {
         let behind = raft.last_contact()?;
         let age = if self.router.keeps_up(raft) {
             Duration::ZERO
         } else {
             behind
         };
-        let answers = self.router.answers();
-        let answer = answers
-            .answer_inline(query, &raft.view().state, rights)
-            .ok()?;
+        let answer = Arc::new(answer);
 
         answer
             .rows

@@ -7,9 +7,9 @@ use crate::cluster::access::ReplicatedTokens;
 use futures_util::FutureExt;
 use muster_model::Index;
 use muster_model::simulation::reached;
+use muster_query::results::{AuthorizedList, NotServed};
 use muster_query::subscriptions::{
-    AuthorizedView, BatchBuilder, ConfirmationRequest, HEARTBEAT, NotServed, NumberedView,
-    PublishedChange, ViewConfirmation,
+    BatchBuilder, ConfirmationRequest, HEARTBEAT, NumberedView, PublishedChange, ViewConfirmation,
 };
 use muster_query::{LONG_FROM, Query, ReadOptions};
 use muster_raft::{Raft, View};
@@ -87,7 +87,7 @@ impl<R: Runtime> Subscriptions<R> {
             return 0;
         };
         let access = ReplicatedTokens(self.router.access());
-        let Ok(authorized) = AuthorizedView::of(due.query(), &view.state, &access) else {
+        let Ok(authorized) = AuthorizedList::of_view(due.query(), &view.state, &access) else {
             subscription.publisher().offer(&due, Err(NotServed));
             return 0;
         };
@@ -95,8 +95,9 @@ impl<R: Runtime> Subscriptions<R> {
         if !subscription.publisher().needs_result(&due, &authorized) {
             return 0;
         }
-        if let Some(result) = self.evaluator.current(&authorized, view) {
-            subscription.publisher().offer(&due, Ok(result));
+        let results = self.router.results();
+        if let Some(found) = results.current::<R>(&authorized, view) {
+            subscription.publisher().offer(&due, Ok(found.into_view()));
             return 0;
         }
 
@@ -112,9 +113,8 @@ impl<R: Runtime> Subscriptions<R> {
         }
 
         let newest = || raft.view();
-        let result = self
-            .evaluator
-            .result::<R>(due.query(), &newest, &access)
+        let result = results
+            .view_result::<R>(due.query(), &newest, &access)
             .await;
         subscription.publisher().offer(&due, result);
         cost.rows
@@ -123,7 +123,6 @@ impl<R: Runtime> Subscriptions<R> {
     /// Evaluates the deferred views of one queue, one at a time, until none is left.
     fn start_worker(&self, raft: Raft<R>, subscription: Arc<Subscription>, is_slow: bool) {
         let router = self.router.clone();
-        let evaluator = self.evaluator.clone();
 
         drop(R::spawn(async move {
             let next =
@@ -133,7 +132,11 @@ impl<R: Runtime> Subscriptions<R> {
 
             let mut slice = WorkSlice::default();
             while let Some(view) = next() {
-                let evaluating = contain(evaluator.result::<R>(view.query(), &newest, &access));
+                let evaluating = contain(router.results().view_result::<R>(
+                    view.query(),
+                    &newest,
+                    &access,
+                ));
                 let result = evaluating.await.unwrap_or(Err(NotServed));
 
                 subscription.update(|publisher| publisher.offer(&view, result));
@@ -155,8 +158,7 @@ impl<R: Runtime> Subscriptions<R> {
                 return batch.finish();
             };
 
-            let rows = delta.rows();
-            let encoded = self.evaluator.encode::<R>(delta).await;
+            let (encoded, rows) = self.router.results().encode_delta::<R>(delta).await;
             subscription.publisher().add_encoded(&mut batch, encoded);
             slice.spend(rows).await;
         }
@@ -178,7 +180,10 @@ impl<R: Runtime> Subscriptions<R> {
 
         let newest = || raft.view();
         let access = ReplicatedTokens(self.router.access());
-        let evaluating = self.evaluator.result::<R>(view.query(), &newest, &access);
+        let evaluating = self
+            .router
+            .results()
+            .view_result::<R>(view.query(), &newest, &access);
         let result = timeout::<R, _>(CONFIRMATION_TIMEOUT, evaluating)
             .await
             .ok()?;

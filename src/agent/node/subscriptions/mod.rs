@@ -3,7 +3,6 @@
 
 mod confirmed_read;
 mod driver;
-mod evaluator;
 mod local_answer;
 mod look;
 mod own_verdicts;
@@ -18,7 +17,6 @@ pub(crate) use local_answer::LocalAnswer;
 pub use served::MAX_SUBSCRIPTIONS;
 
 use crate::cluster::requests::Router;
-use evaluator::ViewEvaluator;
 use muster_config::CacheTuning;
 use muster_model::Index;
 use muster_node::local::OwnVerdicts;
@@ -41,8 +39,6 @@ pub struct Subscriptions<R: Runtime> {
     recent_views: Mutex<RecentViews>,
     /// The subscriptions of client agents that this server keeps.
     served: ServedSubscriptions,
-    /// The results of their views.
-    evaluator: Arc<ViewEvaluator>,
     /// The tokens that a client agent has resolved.
     tokens: Mutex<tokens::KnownTokens>,
     /// This agent's local check results, during an outage.
@@ -61,17 +57,15 @@ impl<R: Runtime> Subscriptions<R> {
         let cache = SubscriptionCache::new(
             CopyTime::read::<R>(),
             &router.config().cache,
-            R::memory_limit(),
+            router.results().clone(),
             seed,
         );
-        let evaluator = ViewEvaluator::new::<R>(router.responses().max_bytes());
         Subscriptions {
+            served: ServedSubscriptions::new(router.results().clone(), R::ledger()),
             router,
             cache,
             confirmations: Default::default(),
             recent_views: Mutex::default(),
-            served: ServedSubscriptions::new(evaluator.clone()),
-            evaluator,
             tokens: Mutex::new(tokens::KnownTokens::new(R::memory_limit())),
             own_verdicts: watch::channel(None).0,
         }
@@ -109,6 +103,6 @@ impl<R: Runtime> Subscriptions<R> {
 
     /// How many rows this agent has scanned for lists and subscriptions.
     pub fn rows_visited(&self) -> u64 {
-        self.evaluator.rows_visited() + self.router.answers().rows_visited()
+        self.router.results().rows_visited()
     }
 }

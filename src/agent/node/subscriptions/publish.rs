@@ -114,7 +114,7 @@ impl<R: Runtime> Subscriptions<R> {
 
         // Nobody waits on a view of a new subscription.
         if timing == BatchTiming::WhenThereIsNews {
-            batch = poll.subscription.announce(batch);
+            batch = poll.subscription.announce(batch, &R::ledger());
         }
         poll.answer(R::now());
         SubscriptionReply::Batch(batch)
@@ -148,14 +148,11 @@ impl<R: Runtime> Subscriptions<R> {
 
     /// Drops abandoned subscriptions, until the server stops.
     pub async fn drop_idle_subscriptions(&self) {
-        let expiring = async {
-            loop {
-                self.served.any().await;
-                sleep::<R>(SUBSCRIPTION_LIFE / 2).await;
-                self.served.expire(R::now());
-            }
-        };
-        tokio::join!(biased; expiring, self.evaluator.free_evicted::<R>());
+        loop {
+            self.served.any().await;
+            sleep::<R>(SUBSCRIPTION_LIFE / 2).await;
+            self.served.expire(R::now());
+        }
     }
 
     /// The next updates, and for how long the leader has not confirmed them if that is too long. `None` if this server

@@ -1,7 +1,8 @@
 //! The subscriptions that a server serves.
 
-use super::evaluator::ViewEvaluator;
+use crate::reads::Results;
 use muster_model::Instant;
+use muster_model::memory::{MemoryCharge, MemoryLedger, MemoryOwner};
 use muster_query::subscriptions::{Publisher, SUBSCRIPTION_LIFE, SubscriptionChanges, UpdateBatch};
 use muster_raft::{TopicFeed, TouchedNumbers};
 use muster_runtime::watch;
@@ -13,10 +14,14 @@ use tokio::sync::Notify;
 /// One for each agent of the largest pool. Beyond this limit an agent is told to use another server.
 pub const MAX_SUBSCRIPTIONS: usize = muster_gossip::MAX_MEMBERS;
 
+/// What a subscription takes without views, and without its waiting poll.
+const SUBSCRIPTION_BYTES: usize = 2 << 10;
+
 /// A server's subscriptions.
 pub(super) struct ServedSubscriptions {
     kept: Mutex<BTreeMap<u64, Arc<Subscription>>>,
-    evaluator: Arc<ViewEvaluator>,
+    results: Results,
+    ledger: MemoryLedger,
     /// Signals the first subscription.
     came: Notify,
     /// The subscriptions that were refused at the limit.
@@ -33,7 +38,8 @@ pub(super) struct Subscription {
     changed: Notify,
     last_heard: Mutex<LastHeard>,
     /// The batch that was announced, for the next poll.
-    announced: Mutex<Option<UpdateBatch>>,
+    announced: Mutex<Option<(UpdateBatch, MemoryCharge)>>,
+    _charge: Option<MemoryCharge>,
     /// Whether its agent knows that the leader has not confirmed this server's state.
     told_unconfirmed: AtomicBool,
     /// Whether its agent knows that this server is cut off from the leader.
@@ -66,10 +72,11 @@ struct LastHeard {
 pub(super) struct TooManySubscriptions;
 
 impl ServedSubscriptions {
-    pub(super) fn new(evaluator: Arc<ViewEvaluator>) -> ServedSubscriptions {
+    pub(super) fn new(results: Results, ledger: MemoryLedger) -> ServedSubscriptions {
         ServedSubscriptions {
             kept: Mutex::default(),
-            evaluator,
+            results,
+            ledger,
             came: Notify::new(),
             refused: AtomicU64::new(0),
         }
@@ -86,6 +93,8 @@ impl ServedSubscriptions {
             return Err(TooManySubscriptions);
         }
         let subscription = Arc::new(Subscription {
+            publisher: Mutex::new(Publisher::new(self.ledger.clone())),
+            _charge: Some(self.ledger.charge(MemoryOwner::Outages, SUBSCRIPTION_BYTES)),
             last_heard: Mutex::new(LastHeard {
                 asked: false,
                 answered: now,
@@ -107,27 +116,32 @@ impl ServedSubscriptions {
 
     fn close(&self, id: u64) {
         let closed = self.kept().remove(&id);
-        if let Some(subscription) = closed {
-            // The caller may still hold a reference, so free its memory now.
-            let publisher = std::mem::take(&mut *subscription.publisher());
-            self.evaluator.release(publisher);
-        }
+        closed.inspect(|subscription| self.release(subscription));
+    }
+
+    /// A task may still hold the subscription, so its memory is freed now.
+    fn release(&self, subscription: &Subscription) {
+        let publisher = std::mem::take(&mut *subscription.publisher());
+        self.results.change_lists(|lists| publisher.close(lists));
     }
 
     /// Ends the subscriptions whose agents have stopped polling.
     pub(super) fn expire(&self, now: Instant) {
-        self.kept().retain(|_, subscription| {
+        let is_abandoned = |_: &u64, subscription: &mut Arc<Subscription>| {
             let last_heard = *subscription.last_heard();
             // An agent with a waiting poll is alive, however long nothing has changed.
-            last_heard.asked || now.since(last_heard.answered) < SUBSCRIPTION_LIFE
-        });
-        // Views and tokens also come and go within a live subscription.
-        self.evaluator.tidy();
+            !last_heard.asked && now.since(last_heard.answered) >= SUBSCRIPTION_LIFE
+        };
+
+        let abandoned = Vec::from_iter(self.kept().extract_if(.., is_abandoned));
+        for (_, subscription) in abandoned {
+            self.release(&subscription);
+        }
     }
 
-    /// Completes when there is a subscription, or a view that one has left behind.
+    /// Completes when there is a subscription.
     pub(super) async fn any(&self) {
-        while self.len() == 0 && self.evaluator.is_empty() {
+        while self.len() == 0 {
             self.came.notified().await;
         }
     }
@@ -174,18 +188,20 @@ impl Subscription {
     }
 
     /// What to send for `batch`: its announcement if it needs one, and then it is kept for the next poll.
-    pub(super) fn announce(&self, batch: UpdateBatch) -> UpdateBatch {
+    pub(super) fn announce(&self, batch: UpdateBatch, ledger: &MemoryLedger) -> UpdateBatch {
         let has_watchers = || self.publisher().has_confirmed_views();
         let Some(announcement) = batch.announcement().filter(|_| has_watchers()) else {
             return batch;
         };
 
-        *self.announced.lock().expect("no panic while held") = Some(batch);
+        let charge = ledger.charge(MemoryOwner::Views, batch.delta_bytes());
+        *self.announced.lock().expect("no panic while held") = Some((batch, charge));
         announcement
     }
 
     pub(super) fn take_announced(&self) -> Option<UpdateBatch> {
-        self.announced.lock().expect("no panic while held").take()
+        let announced = self.announced.lock().expect("no panic while held").take();
+        announced.map(|(batch, _)| batch)
     }
 
     /// Records whether this server lags. Returns whether the agent cares, and whether it must be told at once.
@@ -276,7 +292,7 @@ impl Drop for WaitingPoll<'_> {
 #[cfg(test)]
 mod tests {
     use super::{MAX_SUBSCRIPTIONS, ServedSubscriptions, TooManySubscriptions, WaitingPoll};
-    use crate::node::subscriptions::evaluator::ViewEvaluator;
+    use crate::reads::Results;
     use futures_util::FutureExt;
     use muster_model::Instant;
     use muster_query::access::Unprotected;
@@ -291,11 +307,11 @@ mod tests {
     }
 
     fn served() -> ServedSubscriptions {
-        ServedSubscriptions::new(ViewEvaluator::new::<Tokio>(usize::MAX))
+        ServedSubscriptions::new(Results::new::<Tokio>(usize::MAX), Default::default())
     }
 
     fn lists(served: &ServedSubscriptions) -> usize {
-        usize::from(!served.evaluator.is_empty())
+        served.results.in_lists(|lists| lists.len())
     }
 
     /// A subscription to one view that has a result.
@@ -316,7 +332,8 @@ mod tests {
         });
 
         let view = poll.subscription.publisher().view(1).unwrap();
-        let result = (served.evaluator).result::<Tokio>(view.query(), &Arc::default, &Unprotected);
+        let result =
+            (served.results).view_result::<Tokio>(view.query(), &Arc::default, &Unprotected);
         let result = result.now_or_never().unwrap();
         poll.subscription.publisher().offer(&view, result);
         poll.answer(start());

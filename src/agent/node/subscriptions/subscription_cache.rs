@@ -1,5 +1,6 @@
 //! A client agent's cache of views, shared by readers and the task that updates it.
 
+use crate::reads::Results;
 use muster_config::CacheTuning;
 use muster_model::simulation::audit;
 use muster_model::{Deadline, Index, Instant, Machine};
@@ -15,9 +16,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::sync::Notify;
-
-/// The rows of views take at most an agent's memory limit divided by this.
-const MEMORY_SHARE: u64 = 4;
 
 /// The state of a cached view.
 #[derive(Debug, Clone)]
@@ -118,7 +116,7 @@ pub(super) struct SubscriptionCache {
 }
 
 struct CacheCore {
-    views: SubscribedViews,
+    views: SubscribedViews<Results>,
     watched: BTreeMap<Query, watch::Sender<CachedView>>,
     /// For some watched views: the newest answer that the servers gave instead of the cache.
     shown: BTreeMap<Query, IndexMarks>,
@@ -133,17 +131,16 @@ impl SubscriptionCache {
     pub(super) fn new(
         time: CopyTime,
         tuning: &CacheTuning,
-        memory_limit: Option<u64>,
+        results: Results,
         seed: u64,
     ) -> SubscriptionCache {
         let tuning = SubscriptionTuning {
             fetch_interval: tuning.fetch_interval,
             fetch_burst: tuning.fetch_burst,
-            max_bytes: memory_limit.map_or(usize::MAX, |bytes| (bytes / MEMORY_SHARE) as usize),
             ..SubscriptionTuning::default()
         };
         let core = CacheCore {
-            views: SubscribedViews::new(time.now, tuning, seed),
+            views: SubscribedViews::new(time.now, tuning, seed, results),
             watched: BTreeMap::new(),
             shown: BTreeMap::new(),
             confirmed: BTreeMap::new(),
@@ -428,7 +425,7 @@ mod tests {
                 behind: Duration::ZERO,
             },
             &tuning,
-            None,
+            crate::reads::Results::new::<muster_runtime::tokio::Tokio>(usize::MAX),
             0,
         );
         cache.want(Instant::ZERO, &view("web"));

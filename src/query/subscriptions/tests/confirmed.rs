@@ -3,15 +3,16 @@
 use super::server::at;
 use super::world::{Change, change, state_of};
 use crate::access::{AccessContext, Unprotected, answer_for};
+use crate::results::Lists;
 use crate::subscriptions::{
-    AnswerCache, ConfirmationRequest, HistoryMatch, MAX_CONFIRMED_BYTES,
-    MAX_CONFIRMED_BYTES_PER_AGENT, Publisher, SubscribedViews, SubscriberInput, SubscriberOutput,
-    SubscriptionReply, SubscriptionTuning, UpdateBatch, ViewConfirmation, ViewCopy, ViewState,
-    ViewUpdate,
+    ConfirmationRequest, HistoryMatch, MAX_CONFIRMED_BYTES, MAX_CONFIRMED_BYTES_PER_AGENT,
+    Publisher, SubscribedViews, SubscriberInput, SubscriberOutput, SubscriptionReply,
+    SubscriptionTuning, UpdateBatch, ViewConfirmation, ViewCopy, ViewState, ViewUpdate,
 };
 use crate::{Answer, HealthFilter, Query, RowFilter};
 use muster_acl::{Denial, Grant, GrantedPolicy, Rights};
 use muster_config::DefaultPolicy;
+use muster_model::memory::{MemoryLedger, MemoryOwner};
 use muster_model::{
     AclId, CheckStatus, Index, Instant, Key, Machine, Requester, Secret, Timestamp,
 };
@@ -108,11 +109,19 @@ impl AccessContext for Tokens {
     }
 }
 
+fn ledger_with_room_for_views(bytes: usize) -> MemoryLedger {
+    let ledger = MemoryLedger::new(Some(bytes as u64 * 128 / 31));
+    assert!(ledger.room(MemoryOwner::Views).abs_diff(bytes) < 100);
+    ledger
+}
+
 struct AgentAndServer {
     state: State,
     index: Index,
     tokens: Tokens,
-    answers: AnswerCache,
+    /// The server's.
+    ledger: MemoryLedger,
+    answers: Lists,
     publisher: Publisher,
     subscription: u64,
     views: SubscribedViews,
@@ -125,12 +134,23 @@ impl AgentAndServer {
             state,
             index,
             tokens: Tokens::default(),
-            answers: AnswerCache::default(),
+            ledger: MemoryLedger::default(),
+            answers: Lists::default(),
             publisher: Publisher::default(),
             subscription: 0,
-            views: SubscribedViews::new(Instant::ZERO, SubscriptionTuning::default(), 1),
+            views: SubscribedViews::new(
+                Instant::ZERO,
+                SubscriptionTuning::default(),
+                1,
+                Lists::default(),
+            ),
             copies: BTreeMap::new(),
         }
+    }
+
+    fn limit_server(&mut self, bytes: usize) {
+        self.ledger = ledger_with_room_for_views(bytes);
+        self.answers = Lists::new(self.ledger.clone(), usize::MAX);
     }
 
     fn grant(&mut self, token: usize, rules: &str) {
@@ -182,7 +202,8 @@ impl AgentAndServer {
             match output {
                 SubscriberOutput::Ask(ask) => {
                     if ask.subscription.is_none() {
-                        std::mem::take(&mut self.publisher).close(&mut self.answers);
+                        let next = Publisher::new(self.ledger.clone());
+                        std::mem::replace(&mut self.publisher, next).close(&mut self.answers);
                         self.subscription += 1;
                     }
                     self.publisher.change(ask.changes);
@@ -528,7 +549,7 @@ fn a_watched_view_goes_on_after_a_confirmation_that_failed_for_a_moment() {
 #[test]
 fn polled_views_give_up_replaced_rows_when_those_exceed_the_servers_budget() {
     let mut world = AgentAndServer::new((State::default(), 0));
-    world.answers = AnswerCache::new(usize::MAX, 50_000);
+    world.limit_server(45_000);
 
     let held = (0..5).map(|token| {
         world.put("k/a", 10_000);
@@ -556,13 +577,10 @@ fn held_of_ten_prefixes(world: &mut AgentAndServer) -> Vec<bool> {
 }
 
 #[test]
-fn an_agent_gives_up_its_newest_confirmed_views_at_half_of_its_memory_for_views() {
+fn an_agent_gives_up_the_new_views_for_which_it_has_no_room() {
     let mut world = AgentAndServer::new((State::default(), 0));
-    let tuning = SubscriptionTuning {
-        max_bytes: 70_000,
-        ..SubscriptionTuning::default()
-    };
-    world.views = SubscribedViews::new(Instant::ZERO, tuning, 1);
+    let lists = Lists::new(ledger_with_room_for_views(50_000), usize::MAX);
+    world.views = SubscribedViews::new(Instant::ZERO, SubscriptionTuning::default(), 1, lists);
 
     let held = held_of_ten_prefixes(&mut world);
     assert_eq!(held, Vec::from_iter((0..10).map(|n| n < 3)));
@@ -572,13 +590,13 @@ fn an_agent_gives_up_its_newest_confirmed_views_at_half_of_its_memory_for_views(
 #[test]
 fn a_server_refuses_confirmed_views_before_its_lists_exceed_their_memory() {
     let mut world = AgentAndServer::new((State::default(), 0));
-    world.answers = AnswerCache::new(6_000, usize::MAX);
+    world.limit_server(14_000);
 
     let held = held_of_ten_prefixes(&mut world);
     assert_eq!(held, Vec::from_iter((0..10).map(|n| n < 4)));
 
     let cached = (world.answers).result(&health(), at(world.index), &world.state, &Unprotected);
-    assert!(cached.is_ok() && world.answers.bytes() <= 6_000);
+    assert!(cached.is_ok() && world.ledger.excess(MemoryOwner::Views) == 0);
 }
 
 #[test]

@@ -4,12 +4,12 @@ use super::server::at;
 use super::wanted;
 use super::world::{Change, health, state_of};
 use crate::access::Unprotected;
+use crate::results::{AuthorizedList, Evaluation, ListLookup, Lists, StatePosition};
 use crate::subscriptions::{
-    AnswerCache, AuthorizedView, ConfirmationRequest, Delta, Evaluation, HeldRows, Publisher,
-    RowsUpdate, StatePosition, SubscriptionChanges, ViewId, ViewLookup, ViewState, ViewUpdate,
-    WantedView,
+    ConfirmationRequest, Delta, HeldRows, Publisher, RowsUpdate, SubscriptionChanges, ViewId,
+    ViewState, ViewUpdate, WantedView,
 };
-use crate::{Answer, Query, RowFilter};
+use crate::{Answer, Query};
 use muster_model::{Index, Instant, Requester, Secret};
 use muster_state::State;
 use std::time::Duration;
@@ -33,15 +33,12 @@ fn confirmed(query: &Query) -> Query {
     query.confirmed_view(&requester).unwrap()
 }
 
-fn authorized(state: &State) -> AuthorizedView {
-    AuthorizedView::of(&health("a"), state, &Unprotected).unwrap()
+fn authorized(state: &State) -> AuthorizedList {
+    AuthorizedList::of_view(&health("a"), state, &Unprotected).unwrap()
 }
 
-fn begin(answers: &mut AnswerCache, (state, index): &(State, Index)) -> Box<Evaluation> {
-    match answers.begin(&authorized(state), at(*index), state) {
-        ViewLookup::Evaluate(evaluation) => evaluation,
-        other => panic!("{other:?}"),
-    }
+fn begin(answers: &mut Lists, (state, index): &(State, Index)) -> Box<Evaluation> {
+    answers.begin(Instant::ZERO, &authorized(state), at(*index), state)
 }
 
 fn applied(news: &[ViewUpdate], old: Option<&Answer>) -> Answer {
@@ -60,39 +57,39 @@ fn applied(news: &[ViewUpdate], old: Option<&Answer>) -> Answer {
 #[test]
 fn a_list_has_one_evaluation_and_is_never_newer_than_the_state_that_authorized_its_reader() {
     let [first, second, third] = states();
-    let mut answers = AnswerCache::default();
-    let lookup = |answers: &mut AnswerCache, (state, index): &(State, Index)| {
-        answers.begin(&authorized(state), at(*index), state)
+    let mut answers = Lists::default();
+    let lookup = |answers: &mut Lists, (state, index): &(State, Index)| {
+        answers.look_up(Instant::ZERO, &authorized(state), at(*index), state)
     };
 
     let evaluation = begin(&mut answers, &second);
     let id = evaluation.id();
-    assert!(matches!(lookup(&mut answers, &third), ViewLookup::Running(it) if it == id));
+    assert!(matches!(lookup(&mut answers, &third), ListLookup::Running(it) if it == id));
 
     let _held = answers.complete(evaluation, &authorized(&second.0), &second.0);
-    assert!(matches!(lookup(&mut answers, &first), ViewLookup::Newer));
+    assert!(matches!(lookup(&mut answers, &first), ListLookup::Newer));
     assert!(matches!(
         lookup(&mut answers, &second),
-        ViewLookup::Current(_)
+        ListLookup::Current(_)
     ));
 
     let abandoned = begin(&mut answers, &third);
     answers.abandon(abandoned.id(), Some(abandoned));
     assert!(matches!(
         lookup(&mut answers, &second),
-        ViewLookup::Current(_)
+        ListLookup::Current(_)
     ));
 
     let failed = begin(&mut answers, &third);
     answers.abandon(failed.id(), None);
-    assert_eq!((answers.len(), answers.bytes()), (0, 0));
+    assert!(answers.is_empty());
 }
 
 #[test]
 fn the_update_that_a_confirmation_promises_is_not_taken_from_an_earlier_evaluation() {
     let [first, second, third] = states();
     let query = confirmed(&health("a"));
-    let mut answers = AnswerCache::default();
+    let mut answers = Lists::default();
     let mut publisher = publisher_of([query.clone()]);
     let news = publisher
         .look(&mut answers, first.1, &first.0, &Unprotected)
@@ -130,7 +127,7 @@ fn a_result_for_a_removed_view_does_not_reach_the_one_that_has_its_number_now() 
         remove: vec![1],
     });
 
-    let result = AnswerCache::default().result(&health("a"), at(index), &state, &Unprotected);
+    let result = Lists::default().result(&health("a"), at(index), &state, &Unprotected);
     publisher.offer(&removed, result);
     assert_eq!(publisher.next_batch(index).news, []);
 }
@@ -141,7 +138,7 @@ fn a_batch_waits_only_for_cached_views_of_which_the_agent_may_hold_a_copy() {
     let mut publisher = publisher_of([health("a"), confirmed(&health("b"))]);
     assert!(publisher.has_unfilled_views());
 
-    let result = AnswerCache::default().result(&health("a"), at(index), &state, &Unprotected);
+    let result = Lists::default().result(&health("a"), at(index), &state, &Unprotected);
     publisher.offer(&publisher.view(1).unwrap(), result);
     assert!(!publisher.has_unfilled_views());
 
@@ -163,10 +160,10 @@ fn a_cached_view_is_refused_when_its_evaluation_is_late_and_sooner_if_its_scope_
     let (state, index) = state_of(1, "a");
     let second = |seconds| Instant::ZERO + Duration::from_secs(seconds);
     let mut publisher = publisher_of([health("a"), health("a"), confirmed(&health("a"))]);
-    publisher.look(&mut AnswerCache::default(), index, &state, &Unprotected);
+    publisher.look(&mut Lists::default(), index, &state, &Unprotected);
 
     let mut narrowed = authorized(&state);
-    narrowed.list.query = health("b");
+    narrowed.key.query = health("b");
     for (number, scope) in [
         (1, authorized(&state)),
         (2, narrowed),
@@ -189,7 +186,7 @@ fn a_cached_view_is_refused_when_its_evaluation_is_late_and_sooner_if_its_scope_
 #[test]
 fn a_repaired_state_is_scanned_again_although_its_indexes_are_the_same() {
     let (state, index) = state_of(200, "a");
-    let mut answers = AnswerCache::default();
+    let mut answers = Lists::default();
 
     for (replacements, port) in [(0, 1), (1, 2)] {
         let mut state = state.clone();
@@ -208,31 +205,4 @@ fn a_repaired_state_is_scanned_again_although_its_indexes_are_the_same() {
         let result = answers.result(&health("a"), at, &state, &Unprotected);
         assert_eq!(result.unwrap().version.answer, health("a").answer(&state));
     }
-}
-
-#[test]
-fn lists_lose_their_working_memory_before_any_view_is_refused() {
-    let (state, index) = state_of(200, "a");
-    let mut answers = AnswerCache::new(400_000, usize::MAX);
-
-    let results = (0..30).map(|port| {
-        let choice = RowFilter {
-            filter: format!("ServicePort != {port}"),
-            ..RowFilter::default()
-        };
-        let query = confirmed(&Query::CatalogServices { choice });
-        answers
-            .result(&query, at(index), &state, &Unprotected)
-            .unwrap()
-    });
-    let held = Vec::from_iter(results);
-    assert!(
-        (150_000..250_000).contains(&answers.bytes()),
-        "{}",
-        answers.bytes()
-    );
-
-    drop(held);
-    answers.tidy();
-    assert_eq!(answers.bytes(), 0);
 }

@@ -2,43 +2,46 @@
 
 use crate::Query;
 use crate::access::AccessContext;
-use crate::subscriptions::{
-    AnswerCache, AuthorizedView, BatchBuilder, Evaluation, NotServed, PublishedChange, Publisher,
-    StatePosition, ViewLookup, ViewResult,
+use crate::results::{
+    AuthorizedList, Evaluation, ListLookup, Lists, NotServed, StatePosition, ViewResult,
 };
-use muster_model::Index;
+use crate::subscriptions::{BatchBuilder, PublishedChange, Publisher};
+use muster_model::{Index, Instant};
 use muster_state::State;
 
-pub(super) fn at(index: Index) -> StatePosition {
+pub(crate) fn at(index: Index) -> StatePosition {
     StatePosition {
         replacements: 0,
         index,
     }
 }
 
-impl AnswerCache {
+impl Lists {
     pub(super) fn complete(
         &mut self,
-        mut evaluation: Box<Evaluation>,
-        view: &AuthorizedView,
+        evaluation: Box<Evaluation>,
+        view: &AuthorizedList,
         state: &State,
     ) -> Result<ViewResult, NotServed> {
-        self.lend_shared_work(&mut evaluation, state);
-        let outcome = self.finish(&mut evaluation.run(state));
-        outcome.for_view(view, state).unwrap()
+        let outcome = self.finish(Instant::ZERO, evaluation.run(state));
+        let found = outcome.for_reader(view, state).unwrap();
+        found.map(|it| it.into_view()).map_err(|_| NotServed)
     }
 
-    pub(super) fn result(
+    pub(crate) fn result(
         &mut self,
         query: &Query,
         at: StatePosition,
         state: &State,
         access: &dyn AccessContext,
     ) -> Result<ViewResult, NotServed> {
-        let view = AuthorizedView::of(query, state, access)?;
-        match self.begin(&view, at, state) {
-            ViewLookup::Current(result) => Ok(result),
-            ViewLookup::Evaluate(evaluation) => self.complete(evaluation, &view, state),
+        let view = AuthorizedList::of_view(query, state, access)?;
+        match self.look_up(Instant::ZERO, &view, at, state) {
+            ListLookup::Current(found) => Ok(found.into_view()),
+            ListLookup::Missing => {
+                let evaluation = self.begin(Instant::ZERO, &view, at, state);
+                self.complete(evaluation, &view, state)
+            }
             other => panic!("{other:?}"),
         }
     }
@@ -47,7 +50,7 @@ impl AnswerCache {
 impl Publisher {
     pub(super) fn look(
         &mut self,
-        answers: &mut AnswerCache,
+        answers: &mut Lists,
         index: Index,
         state: &State,
         access: &dyn AccessContext,
@@ -56,7 +59,7 @@ impl Publisher {
             let Some(view) = self.view(number) else {
                 continue;
             };
-            let authorized = AuthorizedView::of(view.query(), state, access).ok();
+            let authorized = AuthorizedList::of_view(view.query(), state, access).ok();
             if authorized.is_none_or(|it| self.needs_result(&view, &it)) {
                 self.offer(
                     &view,

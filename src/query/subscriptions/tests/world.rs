@@ -1,8 +1,9 @@
 //! A model of one agent and three servers.
 
 use crate::access::Unprotected;
+use crate::results::Lists;
 use crate::subscriptions::{
-    AnswerCache, HistoryMatch, Publisher, SubscribedViews, SubscriberInput, SubscriberOutput,
+    HistoryMatch, Publisher, SubscribedViews, SubscriberInput, SubscriberOutput,
     SubscriptionChanges, SubscriptionReply, SubscriptionRequest, SubscriptionTuning, UpdateBatch,
 };
 use crate::{Answer, Query, RowFilter};
@@ -19,7 +20,7 @@ pub(super) const SERVICES: [&str; 3] = ["a", "b", "c"];
 /// How many different views [`view`] names.
 pub(super) const VIEWS: usize = 7;
 
-pub(super) fn health(service: &str) -> Query {
+pub(crate) fn health(service: &str) -> Query {
     Query::HealthService {
         service: service.to_owned(),
         choice: RowFilter::default(),
@@ -41,7 +42,7 @@ fn view(number: usize) -> Query {
 
 /// One change of the catalog.
 #[derive(Debug, Clone)]
-pub(super) enum Change {
+pub(crate) enum Change {
     Service {
         node: usize,
         service: usize,
@@ -114,7 +115,7 @@ fn node_spec(node: usize) -> NodeSpec {
 
 impl Change {
     /// Applies it; one that the state refuses changes nothing.
-    pub(super) fn apply(&self, state: &mut State, index: Index) {
+    pub(crate) fn apply(&self, state: &mut State, index: Index) {
         let register = |node, service, checks| CatalogCommand::Register {
             node: node_spec(node),
             update: NodeUpdate::Apply,
@@ -197,7 +198,7 @@ impl Change {
 }
 
 /// A state with so many instances of `service`, each with a check, and the index of its last change.
-pub(super) fn state_of(instances: usize, service: &str) -> (State, Index) {
+pub(crate) fn state_of(instances: usize, service: &str) -> (State, Index) {
     let (mut state, mut index) = (State::default(), 0);
     let service = SERVICES
         .iter()
@@ -252,7 +253,7 @@ pub(super) enum Happening {
 struct Server {
     state: State,
     index: Index,
-    answers: AnswerCache,
+    answers: Lists,
     subscriptions: BTreeMap<u64, Publisher>,
 }
 
@@ -286,6 +287,7 @@ impl World {
                     ..SubscriptionTuning::default()
                 },
                 seed,
+                Lists::default(),
             ),
             preferred: (seed % 3) as usize,
             at: 0,

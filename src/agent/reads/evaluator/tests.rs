@@ -1,11 +1,11 @@
 //! Long evaluations, which the tests hold up by occupying the side threads.
 
-use super::ViewEvaluator;
+use super::{ListError, ListStates, Results};
 use futures_util::{FutureExt, poll};
 use muster_acl::{Denial, Rights};
 use muster_model::{Key, Requester, Secret, Timestamp};
 use muster_query::access::{AccessContext, Unprotected};
-use muster_query::subscriptions::NotServed;
+use muster_query::results::{AuthorizedList, NotServed, ReadPurpose};
 use muster_query::{LONG_FROM, Query};
 use muster_raft::View;
 use muster_runtime::Runtime;
@@ -52,11 +52,14 @@ impl Server {
 }
 
 /// Occupies the side threads until the function is called.
-fn occupy(evaluator: &Arc<ViewEvaluator>) -> impl FnOnce() {
+fn occupy(results: &Results) -> impl FnOnce() {
     let gate = Arc::new(Barrier::new(Tokio::cores() + 1));
     for _ in 0..Tokio::cores() {
         let gate = gate.clone();
-        let waiting = evaluator.threads.run::<Tokio, _>(true, move || gate.wait());
+        let waiting = results
+            .0
+            .view_threads
+            .run::<Tokio, _>(true, move || gate.wait());
         assert!(waiting.now_or_never().is_none());
     }
     move || _ = gate.wait()
@@ -95,43 +98,43 @@ impl AccessContext for RevokedByKey {
 #[tokio::test]
 async fn a_long_list_waits_for_a_side_thread_once_for_all_and_holds_up_no_short_one() {
     let server = Server::new();
-    let evaluator = ViewEvaluator::new::<Tokio>(usize::MAX);
+    let results = Results::new::<Tokio>(usize::MAX);
     let (newest, long, short) = (|| server.view(), view_of("long/"), view_of("short/"));
-    let release = occupy(&evaluator);
+    let release = occupy(&results);
 
     let mut readers = [(); 2].map(|()| {
-        evaluator
-            .result::<Tokio>(&long, &newest, &Unprotected)
+        results
+            .view_result::<Tokio>(&long, &newest, &Unprotected)
             .boxed()
     });
     for reader in &mut readers {
         assert!(poll!(reader).is_pending());
     }
-    let quick = evaluator.result::<Tokio>(&short, &newest, &Unprotected);
+    let quick = results.view_result::<Tokio>(&short, &newest, &Unprotected);
     assert!(quick.now_or_never().unwrap().is_ok());
-    assert_eq!(evaluator.rows_visited(), 1);
+    assert_eq!(results.rows_visited(), 1);
 
     release();
     for reader in readers {
         reader.await.unwrap();
     }
-    assert_eq!(evaluator.rows_visited(), 2 + LONG_FROM as u64);
+    assert_eq!(results.rows_visited(), 2 + LONG_FROM as u64);
 }
 
 #[tokio::test]
 async fn a_reader_does_not_take_an_evaluation_that_began_before_the_state_that_it_saw() {
     let server = Server::new();
-    let evaluator = ViewEvaluator::new::<Tokio>(usize::MAX);
+    let results = Results::new::<Tokio>(usize::MAX);
     let (newest, long) = (|| server.view(), view_of("long/"));
-    let release = occupy(&evaluator);
+    let release = occupy(&results);
 
-    let mut early = evaluator
-        .result::<Tokio>(&long, &newest, &Unprotected)
+    let mut early = results
+        .view_result::<Tokio>(&long, &newest, &Unprotected)
         .boxed();
     assert!(poll!(&mut early).is_pending());
     server.put("long/new");
-    let mut late = evaluator
-        .result::<Tokio>(&long, &newest, &NeedsKey("long/new"))
+    let mut late = results
+        .view_result::<Tokio>(&long, &newest, &NeedsKey("long/new"))
         .boxed();
     assert!(poll!(&mut late).is_pending());
 
@@ -143,37 +146,46 @@ async fn a_reader_does_not_take_an_evaluation_that_began_before_the_state_that_i
 #[tokio::test]
 async fn a_token_that_is_revoked_while_its_reader_waits_gets_no_rows_of_a_later_state() {
     let server = Server::new();
-    let evaluator = ViewEvaluator::new::<Tokio>(usize::MAX);
+    let results = Results::new::<Tokio>(usize::MAX);
     let (newest, long) = (|| server.view(), view_of("long/"));
-    let release = occupy(&evaluator);
+    let release = occupy(&results);
 
     // Its thread is descheduled after it has taken the state, and another reader's evaluation overtakes it.
     let before = server.view();
     server.put("long/revoked");
-    let mut other = evaluator
-        .result::<Tokio>(&long, &newest, &Unprotected)
+    let mut other = results
+        .view_result::<Tokio>(&long, &newest, &Unprotected)
         .boxed();
     assert!(poll!(&mut other).is_pending());
-    let outdated = || before.clone();
     let access = RevokedByKey("long/revoked");
-    let mut revoked = evaluator.result::<Tokio>(&long, &outdated, &access).boxed();
+    let authorize = &|view: &View| AuthorizedList::of_view(&long, &view.state, &access);
+    let states = ListStates {
+        newest: &newest,
+        authorize,
+    };
+    let mut revoked = results
+        .find::<Tokio, _>(authorize(&before).unwrap(), before, states)
+        .boxed();
     assert!(poll!(&mut revoked).is_pending());
 
     release();
     other.await.unwrap();
-    assert_eq!(revoked.await.unwrap_err(), NotServed);
+    assert!(matches!(
+        revoked.await,
+        Err(ListError::Unauthorized(NotServed))
+    ));
 }
 
 #[tokio::test]
 async fn a_waiter_takes_over_when_the_reader_that_was_to_evaluate_leaves() {
     let server = Server::new();
-    let evaluator = ViewEvaluator::new::<Tokio>(usize::MAX);
+    let results = Results::new::<Tokio>(usize::MAX);
     let (newest, long) = (|| server.view(), view_of("long/"));
-    let release = occupy(&evaluator);
+    let release = occupy(&results);
 
     let [mut leaving, mut staying] = [(); 2].map(|()| {
-        evaluator
-            .result::<Tokio>(&long, &newest, &Unprotected)
+        results
+            .view_result::<Tokio>(&long, &newest, &Unprotected)
             .boxed()
     });
     assert!(poll!(&mut leaving).is_pending() && poll!(&mut staying).is_pending());
@@ -181,4 +193,40 @@ async fn a_waiter_takes_over_when_the_reader_that_was_to_evaluate_leaves() {
 
     release();
     staying.await.unwrap();
+}
+
+#[tokio::test]
+async fn a_read_does_not_wait_for_a_view_of_its_list_that_is_still_queued() {
+    let server = Server::new();
+    let results = Results::new::<Tokio>(usize::MAX);
+    let (newest, long) = (|| server.view(), view_of("long/"));
+    let release = occupy(&results);
+
+    let mut queued = results
+        .view_result::<Tokio>(&long, &newest, &Unprotected)
+        .boxed();
+    assert!(poll!(&mut queued).is_pending());
+
+    let query = Query::KvList {
+        prefix: Key::from("long/"),
+    };
+    let reader = || AuthorizedList::of_read(&query, Rights::UNRESTRICTED, false, ReadPurpose::Once);
+    let authorize = &|_: &View| Ok::<_, NotServed>(reader());
+    let states = ListStates {
+        newest: &newest,
+        authorize,
+    };
+    let (found, _) = results
+        .find::<Tokio, _>(reader(), newest(), states)
+        .await
+        .unwrap();
+    assert_eq!(found.into_read().0.rows.count(), LONG_FROM);
+
+    release();
+    queued.await.unwrap();
+    assert_eq!(
+        results.rows_visited(),
+        1 + LONG_FROM as u64,
+        "the view takes the read's rows"
+    );
 }
