@@ -16,6 +16,8 @@ use std::time::Duration;
 
 /// The hold timeouts of a request that is repeated [by its origin](Repeat::ByOrigin).
 const MAX_ROUNDS: u8 = 5;
+/// How many servers are tried that turn out to be unable. A hung disk takes each some seconds to notice.
+const MAX_UNABLE: usize = 5;
 
 /// Whether a request may be sent again after an attempt with an unknown outcome.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -272,6 +274,9 @@ impl Route {
 
             (AttemptOutcome::Refused(RefusalClass::Unable), AttemptTarget::AnyServer(server)) => {
                 self.unable.push(server);
+                if self.unable.len() == MAX_UNABLE {
+                    return self.fail(FailureCause::LastError);
+                }
                 RouteAction::Reroute
             }
             (AttemptOutcome::Refused(RefusalClass::Unable | RefusalClass::Final), _) => {

@@ -22,6 +22,7 @@ mod open_files;
 mod own_wakes;
 pub mod panics;
 mod profile;
+pub mod progress;
 #[cfg(any(test, feature = "contract-suite"))]
 pub mod suite;
 mod tail;

@@ -204,6 +204,46 @@ fn a_restore_may_take_longer_than_the_deadline_while_it_moves() {
 
 #[test]
 #[ignore = "long tier"]
+fn a_restore_that_loses_its_quorum_midway_is_answered_in_time() {
+    let site = Site::new("interrupted-restore");
+    let hold = r#"-hcl=performance { rpc_hold_timeout = "4s" }"#;
+    let first = site
+        .agent(1, &["-server", "-bootstrap-expect=2", hold])
+        .started();
+    let join = format!("-retry-join={}", first.address);
+    let second = site
+        .agent(2, &["-server", "-bootstrap-expect=2", &join, hold])
+        .started();
+    await_cluster(&first);
+
+    // It takes many pieces, and compresses to little.
+    let value = "x".repeat(400_000);
+    (0..60).for_each(|key| assert!(first.put(&format!("large/{key}"), &value)));
+    let restore = Request {
+        method: "PUT".to_owned(),
+        body: Some(archive_of(&first)),
+        ..Request::get("/v1/snapshot", LONG)
+    };
+
+    let address = first.http.clone();
+    let restoring = thread::spawn(move || http::call(&address, &restore));
+    let has_begun = || first.said().contains("restoring a snapshot");
+    eventually("the restore", LONG, has_begun, || first.said());
+    drop(second);
+
+    let lost = std::time::Instant::now();
+    let answer = restoring.join().expect("no panic").expect("a response");
+    assert_eq!(
+        answer.header("X-Muster-Outcome"),
+        Some("unknown"),
+        "{}",
+        text(&answer.body)
+    );
+    assert!(lost.elapsed() < Duration::from_secs(14) + SLACK);
+}
+
+#[test]
+#[ignore = "long tier"]
 fn a_restore_without_a_leader_is_answered_in_time() {
     let site = Site::new("leaderless-restore");
     let archive = archive_of(&server(&site));

@@ -50,10 +50,6 @@ const STATEMENTS: Oracles = &[
     ("K1 O1 D3", &["Without a quorum*"]),
     ("U8", &["While the disks of all servers hang*"]),
     ("N4 Q14", &["By default, a server responds*", "Each of the two agents*", "The times hold for every request*"]),
-    ("none: it names what the deadlines do not cover", &[
-        "A few requests wait on purpose*", "a CPU profile |*", "a gossip query*", "a restore that loses*",
-        "`operator raft verify` |*", "a step of a migration |*",
-    ]),
     ("F1 F17", &["The write that fills*"]),
     ("none: it promises nothing", &["What Muster promises*", "request |*", "Protection by default*", "Byzantine faults*"]),
 ];

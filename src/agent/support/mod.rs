@@ -14,7 +14,6 @@ pub mod log_stream;
 pub mod logging;
 pub mod meters;
 pub mod pending_responses;
-pub(crate) mod progress;
 mod recent_warnings;
 pub mod request_clock;
 pub(crate) mod side_threads;

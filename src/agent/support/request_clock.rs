@@ -12,9 +12,9 @@
 //! Some progress cannot be seen from here: only the leader knows that the log ahead of a write still moves. Such a wait
 //! is *supervised*: it has a timeout of its own, and the request does not expire during it.
 
-use super::progress::ProgressMark;
 use futures_util::FutureExt;
 use muster_model::Instant;
+use muster_runtime::progress::ProgressMark;
 use std::sync::atomic::{AtomicU8, AtomicU16, Ordering};
 use std::time::Duration;
 

@@ -193,6 +193,7 @@ fn lists_lose_their_working_memory_before_any_view_is_refused() {
             .unwrap()
     });
     let held = Vec::from_iter(results);
+    lists.sweep(Instant::ZERO);
     assert!(ledger.used(MemoryOwner::Lists) > 0 && ledger.excess(MemoryOwner::Lists) == 0);
 
     let _connections = ledger.charge(MemoryOwner::Connections, 1 << 20);

@@ -42,6 +42,7 @@ use super::setup::OnFatal;
 use super::wal::WalHandle;
 use futures_util::FutureExt;
 use muster_model::{Index, Instant, NodeId};
+use muster_runtime::progress::ProgressMark;
 use muster_runtime::{Incidents, Runtime};
 use muster_state::State;
 use std::collections::{BTreeMap, BTreeSet};
@@ -78,6 +79,8 @@ pub(super) struct Integrity<R: Runtime> {
     comparing: tokio::sync::Mutex<()>,
     /// Held during a scrub and its repairs.
     damage: tokio::sync::Mutex<scrub::FileDamage>,
+    /// When a scrub last read something.
+    scrub_progress: Arc<ProgressMark>,
     divergence_found: Notify,
     pub(super) scrub_due: Notify,
 }
@@ -117,6 +120,7 @@ impl<R: Runtime> Integrity<R> {
             files: Default::default(),
             comparing: Default::default(),
             damage: Default::default(),
+            scrub_progress: Arc::default(),
             divergence_found: Notify::new(),
             scrub_due: Notify::new(),
         }

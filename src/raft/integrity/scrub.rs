@@ -12,6 +12,7 @@ use crate::wal::{EntryId, Retirement, WalHandle};
 use muster_model::simulation::if_planted;
 use muster_model::{IncidentKind, Instant};
 use muster_runtime::panics::ChangeInProgress;
+use muster_runtime::progress::unless_stalled;
 use muster_runtime::{Runtime, sleep, timeout};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -27,6 +28,9 @@ const STEP_PAUSE: Duration = Duration::from_secs(1);
 const ERROR_PAUSE: Duration = Duration::from_secs(10);
 /// How long a quorum may lack an entry that this server needs, before the server stops.
 const MAX_UNOBTAINABLE: Duration = Duration::from_secs(30);
+
+/// How long an operator waits for a scrub that reads nothing. The response must still keep its deadline.
+const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The damage that is not repaired yet, each with its description.
 #[derive(Default)]
@@ -86,6 +90,18 @@ impl<R: Runtime> Raft<R> {
     }
 
     pub(super) async fn scrub_on_request(&self) -> io::Result<Vec<String>> {
+        let progress = &self.0.integrity.scrub_progress;
+        let scrubbed = unless_stalled::<R, _>(STALL_TIMEOUT, progress, self.scrub_now()).await;
+
+        scrubbed.unwrap_or_else(|_| {
+            let why = format!(
+                "it has read no file for {STALL_TIMEOUT:?}: its disk hangs, or it is repairing one"
+            );
+            Err(io::Error::new(io::ErrorKind::TimedOut, why))
+        })
+    }
+
+    async fn scrub_now(&self) -> io::Result<Vec<String>> {
         let mut damage = self.0.integrity.damage.lock().await;
         let _change = ChangeInProgress;
         self.scrub(&mut damage).await?;
@@ -101,8 +117,13 @@ impl<R: Runtime> Raft<R> {
     async fn scrub(&self, damage: &mut FileDamage) -> io::Result<u64> {
         if_planted!("no-scrub" => return Ok(0));
         let integrity = &self.0.integrity;
+        let progress = integrity.scrub_progress.clone();
+        let note_progress = move || progress.note(R::now());
+
         let snapshots = self.0.snapshots.clone();
-        let (mut bytes, damaged) = R::spawn_blocking(move || snapshots.scrub()).await??;
+        let of_snapshots = note_progress.clone();
+        let (mut bytes, damaged) =
+            R::spawn_blocking(move || snapshots.scrub(of_snapshots)).await??;
         for (name, fault) in damaged {
             let text = format!("raft/{name}: {fault}");
             integrity
@@ -114,7 +135,7 @@ impl<R: Runtime> Raft<R> {
         let Some(wal) = &integrity.wal else {
             return Ok(bytes);
         };
-        let scrubbed = wal.scrub().await?;
+        let scrubbed = wal.scrub(note_progress).await?;
         bytes += scrubbed.bytes;
         if let Some(index) = scrubbed.corrupt_in_cache {
             integrity.incidents.record(

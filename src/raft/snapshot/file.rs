@@ -148,14 +148,20 @@ fn parse_with<R: Runtime>(
 }
 
 /// Reads a file from the device and checks its checksum, without decoding it. Returns its length.
-pub(super) fn verify(file: &impl DiskFile) -> Result<u64, SnapshotDamage> {
+pub(super) fn verify(
+    file: &impl DiskFile,
+    note_progress: &impl Fn(),
+) -> Result<u64, SnapshotDamage> {
     let size = file.size()?;
     if size < MIN_FILE_BYTES as u64 {
         return Err(SnapshotDamage::NotASnapshot);
     }
 
     file.evict(size);
-    check_sum(size, &|offset, buffer| file.read_at(offset, buffer))?;
+    check_sum(size, &|offset, buffer| {
+        note_progress();
+        file.read_at(offset, buffer)
+    })?;
     Ok(size)
 }
 

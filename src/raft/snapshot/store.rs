@@ -213,7 +213,10 @@ impl<R: Runtime> SnapshotStore<R> {
     }
 
     /// Verifies all snapshots. Returns the bytes read, and the damaged files. It blocks.
-    pub(crate) fn scrub(&self) -> io::Result<(u64, Vec<(String, SnapshotDamage)>)> {
+    pub(crate) fn scrub(
+        &self,
+        note_progress: impl Fn(),
+    ) -> io::Result<(u64, Vec<(String, SnapshotDamage)>)> {
         let mut names = self.names_with(SUFFIX)?;
         names.extend(self.current().map(|(_, file)| file.name));
 
@@ -221,7 +224,7 @@ impl<R: Runtime> SnapshotStore<R> {
         let mut damaged = Vec::new();
         for name in names {
             let verified = match self.disk.open(&name) {
-                Ok(file) => file::verify(&file),
+                Ok(file) => file::verify(&file, &note_progress),
                 Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
                 Err(error) if self.is_current(&name) => Err(error.into()),
                 // A newer one has replaced it meanwhile.

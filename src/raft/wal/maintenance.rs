@@ -184,7 +184,10 @@ impl<R: Runtime> WalHandle<R> {
     }
 
     /// Verifies every durable record, as the next start would.
-    pub(crate) async fn scrub(&self) -> io::Result<ScrubbedLog> {
+    pub(crate) async fn scrub(
+        &self,
+        note_progress: impl Fn() + Send + 'static,
+    ) -> io::Result<ScrubbedLog> {
         self.writer()?;
         let (end, durable) = {
             let state = self.shared().state();
@@ -196,7 +199,7 @@ impl<R: Runtime> WalHandle<R> {
 
         let handle = self.clone();
         R::spawn_blocking(move || {
-            let mut scrubbed = handle.scrub_segments(end, durable)?;
+            let mut scrubbed = handle.scrub_segments(end, durable, note_progress)?;
             scrubbed.corrupt_in_cache = handle.scrub_cache();
             Ok(scrubbed)
         })
@@ -207,6 +210,7 @@ impl<R: Runtime> WalHandle<R> {
         &self,
         (active, offset): (u64, u64),
         durable: u64,
+        note_progress: impl Fn(),
     ) -> io::Result<ScrubbedLog> {
         let shared = self.shared();
         let segments: Vec<_> = shared
@@ -224,6 +228,7 @@ impl<R: Runtime> WalHandle<R> {
         for (seal, size) in segments.into_iter().rev() {
             let length = if seal.number == active { offset } else { size };
             scrubbed.bytes += length;
+            note_progress();
 
             let fault = match read_segment(&shared.disk, seal, size, length) {
                 Ok(bytes) => match verify_records(seal, &bytes, end) {

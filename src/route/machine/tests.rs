@@ -494,6 +494,19 @@ fn a_server_that_is_unable_is_passed_over_until_none_is_left() {
 }
 
 #[test]
+fn a_request_ends_in_time_however_many_servers_are_unable() {
+    let unable = AttemptOutcome::Refused(RefusalClass::Unable);
+    let mut route = DrivenRoute::new(READ);
+
+    let actions = [(); 5].map(|()| {
+        route.next(any_of(false, &[1, 2, 3, 4, 5, 6, 7]));
+        route.end(Duration::from_secs(3), unable)
+    });
+    assert_eq!(actions[3], RouteAction::Reroute);
+    assert_eq!(actions[4], failure(FailureCause::LastError, false));
+}
+
+#[test]
 fn silent_servers_take_turns() {
     let mut route = DrivenRoute::new(READ);
 

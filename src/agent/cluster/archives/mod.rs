@@ -7,6 +7,7 @@ mod offers;
 mod restore;
 mod save;
 mod temporary_files;
+mod watched_reads;
 
 pub use restore::restore_pieces;
 pub use temporary_files::TemporaryFiles;

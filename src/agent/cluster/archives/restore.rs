@@ -2,6 +2,7 @@
 
 use super::SnapshotArchives;
 use super::temporary_files::{TemporaryFile, TemporaryFiles};
+use super::watched_reads::{ReadWatch, WatchedReader};
 use crate::cluster::requests::CallContext;
 use crate::support::request_clock::RequestClock;
 use crate::wire::Refusal;
@@ -23,7 +24,8 @@ const PIECE: usize = 512 * 1024;
 const MAX_ARCHIVE_BYTES: u64 = 16 << 30;
 const BUFFER: usize = 256 * 1024;
 
-type RestoreReader<R> = ArchiveReader<BufReader<FileCursor<TemporaryFile<<R as Runtime>::Disk>>>>;
+type RestoreReader<R> =
+    ArchiveReader<BufReader<WatchedReader<FileCursor<TemporaryFile<<R as Runtime>::Disk>>>>>;
 
 /// The verified state that a restore sends.
 enum RestoreSource<R: Runtime> {
@@ -87,8 +89,9 @@ impl<R: Runtime> SnapshotArchives<R> {
             }
             Err(refusal) => {
                 // If the abort is lost too, the leader discards the restore after a timeout.
-                let forgetting = self.restore_step(context, RestoreCommand::Forget { restore });
-                let _ = clock.supervised(R::now, forgetting).await;
+                let _ = self
+                    .restore_step(context, RestoreCommand::Forget { restore })
+                    .await;
                 Err(refusal)
             }
         }
@@ -102,8 +105,7 @@ impl<R: Runtime> SnapshotArchives<R> {
         bytes: u64,
         clock: &RequestClock,
     ) -> Result<Index, Refusal> {
-        // A step is tried for several hold timeouts, so that an outage does not waste the pieces before it. The first
-        // has nothing to lose, and keeps the request's deadline.
+        // A step is repeated until the request's deadline, so that an election does not waste the pieces before it.
         self.restore_step(context, RestoreCommand::Begin { restore, bytes })
             .await?;
         clock.note_progress(R::now());
@@ -127,14 +129,13 @@ impl<R: Runtime> SnapshotArchives<R> {
                 bytes: piece.into(),
             };
 
-            clock
-                .supervised(R::now, self.restore_step(context, piece))
-                .await?;
+            self.restore_step(context, piece).await?;
+            clock.note_progress(R::now());
             offset += length;
         }
 
-        let committing = self.restore_step(context, RestoreCommand::Commit { restore });
-        clock.supervised(R::now, committing).await
+        self.restore_step(context, RestoreCommand::Commit { restore })
+            .await
     }
 
     async fn restore_step(
@@ -191,7 +192,8 @@ async fn check<R: Runtime>(
     datacenter: String,
     clock: &RequestClock,
 ) -> Result<(Meta, FormatLevel, RestoreSource<R>), Refusal> {
-    let mut reader = begin::<R>(temp_file.clone()).await?;
+    let reads = ReadWatch::default();
+    let mut reader = begin::<R>(temp_file.clone(), reads.clone()).await?;
     let meta = reader.meta().clone();
     if meta.is_consul() {
         let converted = R::spawn_blocking(move || {
@@ -203,9 +205,8 @@ async fn check<R: Runtime>(
                 .for_each(|rows| tracing::warn!(rows, "left out of Consul's snapshot"));
             snapshot.rows.encode()
         });
-        // The conversion is one long computation, on a file that has just been written.
-        let sections = clock
-            .supervised(R::now, converted)
+        let sections = reads
+            .report::<R, _>(clock, converted)
             .await
             .map_err(|e| lost(&e))?
             .map_err(|why| Refusal::Refused(format!("failed to restore snapshot: {why}")))?;
@@ -230,7 +231,7 @@ async fn check<R: Runtime>(
             return Ok((
                 meta.clone(),
                 meta.needs(),
-                RestoreSource::Archive(begin::<R>(temp_file).await?.into()),
+                RestoreSource::Archive(begin::<R>(temp_file, reads).await?.into()),
             ));
         }
     }
@@ -253,11 +254,12 @@ pub fn restore_pieces(sections: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
 
 async fn begin<R: Runtime>(
     temp_file: Arc<TemporaryFile<R::Disk>>,
+    reads: ReadWatch,
 ) -> Result<RestoreReader<R>, Refusal> {
     let opened = R::spawn_blocking(move || {
         ArchiveReader::open(BufReader::with_capacity(
             BUFFER,
-            FileCursor::start(temp_file),
+            reads.watch(FileCursor::start(temp_file)),
         ))
     })
     .await;

@@ -7,7 +7,6 @@ use crate::cluster::requests::CallOrigin;
 use crate::cluster::requests::{
     AgentCall, AttemptEnd, CallContext, CallTarget, ClientRequest, RoutedRequest, Router,
 };
-use crate::support::progress::{ProgressMark, unless_stalled};
 use crate::wire::policy::RequestPolicy;
 use crate::wire::{AgentRequest, AgentResponse, ArchiveOffer, FromResponse, Refusal};
 use bytes::Bytes;
@@ -19,6 +18,7 @@ use muster_model::Requester;
 use muster_query::Query;
 use muster_raft::View;
 use muster_route::{Destination, Hop, RouteRules};
+use muster_runtime::progress::{ProgressMark, unless_stalled};
 use muster_runtime::{FileCursor, Runtime, timeout};
 use muster_state::archive::{self, Meta};
 use muster_state::migration::NO_SNAPSHOTS;

@@ -27,7 +27,6 @@ pub use driver::RegistrationDriver;
 pub use withdrawals::NotStored;
 
 use self::core::{LocalCore, RunExecutor, StepTime};
-use crate::support::progress::ProgressMark;
 use crate::support::start_error::{DefinitionRefused, StartError};
 use arc_swap::ArcSwap;
 use muster_checks::ProbeSetting;
@@ -36,6 +35,7 @@ use muster_health::{self as health, CheckId, CheckResult, RunNumber};
 use muster_model::{NodeId, Probe};
 use muster_node::antientropy::{self, node_spec};
 use muster_node::local::{Local, LocalSettings, LocalView, RecordFolder};
+use muster_runtime::progress::ProgressMark;
 use muster_runtime::{Runtime, watch};
 use muster_state::nodes::NodeSpec;
 use runs::RunStart;

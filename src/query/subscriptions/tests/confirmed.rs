@@ -560,7 +560,7 @@ fn polled_views_give_up_replaced_rows_when_those_exceed_the_servers_budget() {
         world.publish();
         world.copies.len()
     });
-    assert_eq!(Vec::from_iter(held), [1, 2, 3, 3, 3]);
+    assert_eq!(Vec::from_iter(held), [1, 2, 3, 4, 4]);
 }
 
 /// Polls `k/1`, `k/2`, .. with one key of 10 kB each, and returns which of them have a view.

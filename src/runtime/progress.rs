@@ -1,27 +1,29 @@
 //! Timeouts that count only the time without progress, so that slow work finishes and hung work does not.
 
+use crate::{Elapsed, Runtime, timeout};
 use muster_model::Instant;
-use muster_runtime::{Elapsed, Runtime, timeout};
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 /// When some work last made progress. Any task or thread may note that.
 #[derive(Debug, Default)]
-pub(crate) struct ProgressMark(AtomicU64);
+pub struct ProgressMark(AtomicU64);
 
 impl ProgressMark {
-    pub(crate) fn note(&self, now: Instant) {
+    /// Records progress at `now`.
+    pub fn note(&self, now: Instant) {
         self.0.store(now.as_nanos(), Ordering::Relaxed);
     }
 
-    pub(crate) fn last(&self) -> Instant {
+    /// When that last happened.
+    pub fn last(&self) -> Instant {
         Instant::from_nanos(self.0.load(Ordering::Relaxed))
     }
 }
 
 /// Awaits `work` for `limit`, and beyond that until `progress` is as old.
-pub(crate) async fn unless_stalled<R: Runtime, F: Future>(
+pub async fn unless_stalled<R: Runtime, F: Future>(
     limit: Duration,
     progress: &ProgressMark,
     work: F,
@@ -41,8 +43,8 @@ pub(crate) async fn unless_stalled<R: Runtime, F: Future>(
 #[cfg(test)]
 mod tests {
     use super::{ProgressMark, unless_stalled};
-    use muster_runtime::tokio::{Tokio, virtual_time};
-    use muster_runtime::{Elapsed, Runtime, sleep};
+    use crate::tokio::{Tokio, virtual_time};
+    use crate::{Elapsed, Runtime, sleep};
     use std::time::Duration;
 
     const LIMIT: Duration = Duration::from_secs(7);
