@@ -5,6 +5,7 @@ use super::settings::Freshness;
 use crate::cluster::requests::CallOrigin;
 use crate::node::subscriptions::LocalAnswer;
 use crate::wire::Refusal;
+use muster_acl::Rights;
 use muster_model::Requester;
 use muster_model::simulation::if_planted;
 use muster_node::local::OwnVerdicts;
@@ -105,14 +106,14 @@ impl<R: Runtime> Dns<R> {
         let rights = rights
             .inspect_err(|refusal| self.shared.outage().token_refused(refusal))
             .ok()?;
-        if self.shared.outage().serve(&rights) {
-            self.last_known(LastKnownAnswers::forget_dns);
-        }
+        self.serve_with(&rights);
+
+        let local = self.subscriptions.at_hand_soon(query, &rights);
         if let Some(LocalAnswer {
             answer,
             behind,
             age,
-        }) = self.subscriptions.at_hand_soon(query, &rights).await
+        }) = timeout::<R, _>(MAX_LOOKUP_TIME, local).await.ok()?
             && freshness.allows(behind, age)
         {
             return Some(CatalogAnswer {
@@ -136,6 +137,14 @@ impl<R: Runtime> Dns<R> {
                 self.begin_outage(freshness);
                 Some(held)
             }
+        }
+    }
+
+    /// The lock covers both steps, or another query could recall an answer that other permissions have filtered.
+    fn serve_with(&self, rights: &Rights) {
+        let mut outage = self.shared.outage();
+        if outage.serve(rights) {
+            self.last_known(LastKnownAnswers::forget_dns);
         }
     }
 

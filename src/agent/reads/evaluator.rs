@@ -1,7 +1,7 @@
 //! Runs the evaluations of a server's lists: one at a time for each list, long ones on side threads, and none under a
 //! lock. A result goes only to a token that the result's own state has authorized.
 
-use super::Results;
+use super::{EvaluationQueue, Results};
 use muster_query::Query;
 use muster_query::access::AccessContext;
 use muster_query::results::{
@@ -68,6 +68,7 @@ impl Results {
     /// The list in `view`, which has authorized `reader`, or in a newer state. That state is returned too.
     pub(crate) async fn find<R: Runtime, E>(
         &self,
+        queue: EvaluationQueue,
         mut reader: AuthorizedList,
         mut view: Arc<View>,
         states: ListStates<'_, E>,
@@ -82,11 +83,7 @@ impl Results {
                 ListOrigin::Known(found) => return Ok((found, view)),
                 ListOrigin::Missing => {
                     let cost = reader.cost(&view.state);
-                    let threads = match reader.is_view() {
-                        true => &self.0.view_threads,
-                        false => &self.0.read_threads,
-                    };
-                    turn = Some(threads.turn(cost.is_slow, cost.is_long()).await);
+                    turn = Some(self.threads(queue).turn(cost.is_slow, cost.is_long()).await);
                     continue;
                 }
                 ListOrigin::Own(claim) => {
@@ -95,26 +92,29 @@ impl Results {
                     Some(running.await.map_err(ListError::Failed)?)
                 }
                 ListOrigin::Other(finished) => {
-                    turn = None;
+                    // A view may have to follow with an evaluation of its own, and must not queue for that again.
+                    turn.take_if(|_| !reader.is_view());
                     drop(view);
+
                     // It may be abandoned, or lack a change that the caller has seen.
                     let finished = finished.await.ok();
-                    finished.filter(|it| position(&it.view) >= called_at)
+                    let finished = finished.filter(|it| position(&it.view) >= called_at);
+                    if let Some(finished) = &finished {
+                        reader = authorize(&finished.view)?;
+                    }
+                    finished
                 }
-                ListOrigin::NewerState => {
-                    // The list may be long there.
-                    turn.take_if(|turn| turn.is_inline());
-                    None
-                }
+                ListOrigin::NewerState => None,
             };
 
-            if let Some(finished) = finished {
-                let reader = authorize(&finished.view)?;
-                if let Some(found) = finished.outcome.for_reader(&reader, &finished.view.state) {
-                    return Ok((found.map_err(ListError::Refused)?, finished.view.clone()));
-                }
+            if let Some(finished) = finished
+                && let Some(found) = finished.outcome.for_reader(&reader, &finished.view.state)
+            {
+                return Ok((found.map_err(ListError::Refused)?, finished.view.clone()));
             }
 
+            // The list may be long in the newest state.
+            turn.take_if(|turn| turn.is_inline());
             view = (states.newest)();
             reader = authorize(&view)?;
         }
@@ -161,7 +161,12 @@ impl Results {
         let view = newest();
         let reader = authorize(&view)?;
 
-        let finding = self.find::<R, _>(reader, view, ListStates { newest, authorize });
+        let finding = self.find::<R, _>(
+            EvaluationQueue::Views,
+            reader,
+            view,
+            ListStates { newest, authorize },
+        );
         let (found, _) = finding.await.map_err(|_| NotServed)?;
         Ok(found.into_view())
     }

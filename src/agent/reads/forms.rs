@@ -1,6 +1,6 @@
 //! Makes each form once for all who want it (single flight).
 
-use super::Results;
+use super::{EvaluationQueue, Results};
 use bytes::Bytes;
 use muster_query::is_long;
 use muster_query::results::{Form, FormCell, FormSource};
@@ -84,7 +84,7 @@ impl Results {
 
         let work = async {
             visited = delta.rows();
-            let threads = &self.0.view_threads;
+            let threads = self.threads(EvaluationQueue::Views);
             let encoding = threads.run::<R, _>(is_long(visited), move || delta.encode());
 
             let bytes = encoding.await.ok().flatten().ok_or(())?;

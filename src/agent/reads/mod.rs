@@ -22,9 +22,8 @@ pub struct Results(Arc<SharedResults>);
 struct SharedResults {
     lists: Mutex<ListTable>,
     forms: Mutex<Forms>,
-    read_threads: SideThreads,
-    /// Reads must not queue behind the views of a server that has died.
-    view_threads: SideThreads,
+    /// By [`EvaluationQueue`].
+    threads: [SideThreads; 3],
     /// Signals that a store has something new, which will need a sweep.
     changed: Notify,
     /// What is too large to be freed by a task that serves requests.
@@ -32,6 +31,16 @@ struct SharedResults {
     has_evicted: Notify,
     /// The rows of results that no list keeps.
     rows_visited: AtomicU64,
+}
+
+/// Who waits for a side thread. Each kind has its own, so that a crowd of one delays no other.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum EvaluationQueue {
+    Reads,
+    /// Thousands arrive at once when another server dies.
+    Views,
+    /// Its clients give up after a few seconds.
+    Dns,
 }
 
 struct ListTable {
@@ -56,8 +65,7 @@ impl Results {
         Results(Arc::new(SharedResults {
             lists: Mutex::new(table),
             forms: Mutex::new(Forms::new(R::ledger())),
-            read_threads: SideThreads::new::<R>(),
-            view_threads: SideThreads::new::<R>(),
+            threads: [(); 3].map(|()| SideThreads::new::<R>()),
             changed: Notify::new(),
             evicted: Mutex::default(),
             has_evicted: Notify::new(),
@@ -65,9 +73,8 @@ impl Results {
         }))
     }
 
-    /// The side threads of reads.
-    pub(crate) fn threads(&self) -> &SideThreads {
-        &self.0.read_threads
+    pub(crate) fn threads(&self, queue: EvaluationQueue) -> &SideThreads {
+        &self.0.threads[queue as usize]
     }
 
     /// Calls `look`, which adds nothing to the lists.

@@ -10,6 +10,9 @@ use std::time::Duration;
 /// The shortest time between two sweeps for lack of memory. Running evaluations may keep that up.
 const PRESSURE_INTERVAL: Duration = Duration::from_millis(50);
 
+/// A sweep holds the lock while it visits each list. This keeps that below a hundredth of the time.
+const PAUSE_PER_LIST: Duration = Duration::from_micros(50);
+
 impl Results {
     /// Runs for ever. While nothing is added, it wakes only when a result expires or memory becomes short.
     pub async fn sweep<R: Runtime>(&self) {
@@ -50,6 +53,12 @@ impl Results {
                 () = change => false,
             };
             next_sweep = self.sweep_now::<R>();
+
+            let lists = self.in_lists(|lists| lists.len());
+            let pause = PAUSE_PER_LIST.saturating_mul(lists.try_into().unwrap_or(u32::MAX));
+            if pause > PRESSURE_INTERVAL {
+                sleep::<R>(pause).await;
+            }
         }
     }
 

@@ -1,6 +1,6 @@
 //! What a server keeps of one list: its rows, the version that views have of them, and its working memory.
 
-use super::authorized::AuthorizedList;
+use super::authorized::{AuthorizedList, ListPurpose};
 use super::eviction::{EvictionCandidate, LastUse};
 use super::list_key::{ListInputs, ListKey};
 use crate::access::{AnswerByKey, AnswerByNode};
@@ -108,6 +108,14 @@ impl ListRows {
         self.pinned_bytes.is_some()
     }
 
+    /// Notes that a state has the same rows with these `marks`, which saves the next reader the comparison.
+    pub(super) fn advance(&mut self, at: StatePosition, marks: IndexMarks) {
+        if at > self.at.position {
+            self.at.position = at;
+            self.answer.marks = marks;
+        }
+    }
+
     /// The answer in `state`, which may be older or newer, if that has the same rows.
     pub(super) fn answer_in(
         &self,
@@ -185,6 +193,8 @@ pub(super) struct ListEntry {
     pub(super) memory: WorkingMemory,
     /// The size of the last working memory that found no room.
     pub(super) refused_bytes: usize,
+    /// Of a view that has waited for a read's evaluation in vain. The next one publishes its rows.
+    pub(super) owed_to: Option<ListPurpose>,
     pub(super) used: LastUse,
     pub(super) hold: ListHold,
     /// For all but a published version, which has its own.

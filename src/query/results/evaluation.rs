@@ -49,6 +49,8 @@ pub struct Evaluation {
     pub(super) serial: u64,
     pub(super) at: StatePosition,
     pub(super) purpose: ListPurpose,
+    /// Whether a read has begun it. Its purpose may still be a view.
+    pub(super) is_read: bool,
     pub(super) access: ListAccess,
     pub(super) entry: ListEntry,
     pub(super) shared: SharedInputs,
@@ -153,8 +155,7 @@ impl Evaluation {
     fn refresh_rows(&mut self, state: &State) -> Result<Answer, Denial> {
         let key = self.entry.key.clone();
         let old = self.entry.rows.take();
-        let is_read =
-            !self.purpose.is_view() || old.as_ref().is_some_and(ListRows::is_prepared_for_reads);
+        let is_read = self.is_read || old.as_ref().is_some_and(ListRows::is_prepared_for_reads);
 
         if let Some(known) = old
             .as_ref()

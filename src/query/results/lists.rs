@@ -27,8 +27,8 @@ const SELECTION_BYTES: usize = 512;
 pub struct Lists {
     /// What a server has evaluated.
     entries: BTreeMap<Arc<ListKey>, ListEntry>,
-    /// The lists whose entry an evaluation has, with its ID.
-    evaluating: BTreeMap<Arc<ListKey>, u64>,
+    /// The lists whose entry an evaluation has.
+    evaluating: BTreeMap<Arc<ListKey>, RunningEvaluation>,
     shared: SharedWork,
     /// What a client agent's subscription has received.
     pub(crate) copies: ViewCopies,
@@ -43,6 +43,13 @@ pub struct Lists {
     rows_visited: u64,
     /// The last ID of an evaluation, which is also that of the version it makes.
     serial: u64,
+}
+
+#[derive(Debug)]
+struct RunningEvaluation {
+    id: u64,
+    /// Of a view that waits for it.
+    awaited_for: Option<ListPurpose>,
 }
 
 /// What evaluations leave for those of other lists.
@@ -124,8 +131,11 @@ impl Lists {
         at: StatePosition,
         state: &State,
     ) -> ListLookup {
-        if let Some(id) = self.evaluating.get(&reader.key) {
-            return ListLookup::Running(*id);
+        if let Some(running) = self.evaluating.get_mut(&reader.key) {
+            if reader.is_view() {
+                running.awaited_for = Some(reader.purpose.clone());
+            }
+            return ListLookup::Running(running.id);
         }
         let Some(entry) = self.entries.get_mut(&reader.key) else {
             return ListLookup::Missing;
@@ -138,10 +148,11 @@ impl Lists {
                 self.rows_visited += 1;
                 return ListLookup::Current(FoundList::View(published.for_view(reader, state)));
             }
-        } else if let Some(rows) = &entry.rows
+        } else if let Some(rows) = &mut entry.rows
             && rows.is_prepared_for_reads()
             && let Some(answer) = rows.answer_in(&reader.key, at, state)
         {
+            rows.advance(at, answer.marks);
             entry.used = self.eviction.next_use(now);
             let answer = reader.own_answer(answer);
             return ListLookup::Current(FoundList::Read(answer, entry.hold.clone()));
@@ -163,12 +174,19 @@ impl Lists {
         state: &State,
     ) -> Box<Evaluation> {
         let known = self.entries.remove(&reader.key);
-        let entry = known.unwrap_or_else(|| self.empty_entry(now, &reader.key));
+        let mut entry = known.unwrap_or_else(|| self.empty_entry(now, &reader.key));
         assert!(entry.position() <= at, "a list never goes back");
 
         self.serial += 1;
-        let running = self.evaluating.insert(entry.key.clone(), self.serial);
-        assert_eq!(running, None, "a list has one evaluation");
+        let running = RunningEvaluation {
+            id: self.serial,
+            awaited_for: None,
+        };
+        let other = self.evaluating.insert(entry.key.clone(), running);
+        assert!(other.is_none(), "a list has one evaluation");
+
+        // Otherwise reads of a list that keeps changing could overtake a view for ever.
+        let owed = entry.owed_to.take().filter(|_| !reader.is_view());
 
         let ledger = self.eviction.ledger.clone();
         let room_to_begin = ROOM_TO_BEGIN.min(ledger.capacity(MemoryOwner::Lists) / 4);
@@ -178,7 +196,8 @@ impl Lists {
         Box::new(Evaluation {
             serial: self.serial,
             at,
-            purpose: reader.purpose.clone(),
+            purpose: owed.unwrap_or_else(|| reader.purpose.clone()),
+            is_read: !reader.is_view(),
             access: reader.list_access(),
             shared: self.shared.lend(&reader.key.query, at, state),
             entry,
@@ -196,6 +215,7 @@ impl Lists {
             published: None,
             memory: WorkingMemory::default(),
             refused_bytes: 0,
+            owed_to: None,
             used: self.eviction.next_use(now),
             hold: ListHold::default(),
             charge: self.eviction.ledger.charge(MemoryOwner::Lists, 0),
@@ -209,16 +229,19 @@ impl Lists {
             serial,
             at,
             purpose,
+            is_read,
             mut entry,
             shared,
             rows_visited,
             ..
         } = evaluated.evaluation;
         let running = self.evaluating.remove(&entry.key);
-        assert_eq!(running, Some(serial), "a list has one evaluation");
+        let running = running.expect("it was begun");
+        assert_eq!(running.id, serial, "a list has one evaluation");
+        entry.owed_to = running.awaited_for.filter(|_| !purpose.is_view());
         self.rows_visited += rows_visited as u64;
 
-        if !purpose.is_view() {
+        if is_read {
             entry.used = self.eviction.next_use(now);
         }
         self.make_room(
@@ -255,7 +278,7 @@ impl Lists {
 
     /// Ends the evaluation `id` without a result. If it has not run, `unused` returns its entry.
     pub fn abandon(&mut self, id: u64, unused: Option<Box<Evaluation>>) {
-        self.evaluating.retain(|_, running| *running != id);
+        self.evaluating.retain(|_, running| running.id != id);
 
         let entry = unused.map(|evaluation| evaluation.entry);
         if let Some(entry) = entry.filter(|entry| entry.rows.is_some()) {
@@ -311,7 +334,11 @@ impl Lists {
     /// meanwhile.
     pub fn sweep(&mut self, now: Instant) -> Option<Duration> {
         for entry in self.entries.values_mut() {
-            if !entry.has_views() && entry.published.take().is_some() {
+            if !entry.has_views()
+                && let Some(published) = entry.published.take()
+            {
+                let bytes = published.version.charge().bytes();
+                self.evicted.push(published, bytes);
                 entry.charge.resize(entry.charged_bytes());
             }
         }

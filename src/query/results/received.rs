@@ -177,6 +177,16 @@ impl ViewCopies {
         true
     }
 
+    /// Whether a cached view of this `size` would have room without the confirmed views.
+    pub(crate) fn is_crowded_out(&self, size: CopySize) -> bool {
+        let views = MemoryOwner::Views;
+        let borrowed = self
+            .ledger
+            .used(views)
+            .saturating_sub(self.ledger.share(views));
+        borrowed > 0 && size.bytes() <= self.ledger.room(MemoryOwner::Outages) + borrowed
+    }
+
     /// Drops the rows of a view.
     pub(crate) fn clear(&mut self, view: &Query) {
         let Some(answer) = self.views.get_mut(view).and_then(|it| it.answer.take()) else {

@@ -136,6 +136,23 @@ fn a_change_is_evaluated_once_for_a_view_and_for_the_reads_of_all_tokens_that_se
 }
 
 #[test]
+fn a_view_that_has_waited_for_a_read_is_served_by_the_next_one() {
+    let mut lists = Lists::default();
+    let read = AuthorizedList::of_read(&health("a"), Rights::UNRESTRICTED, false, WATCHING);
+
+    let is_served = [10, 11].map(|instances| {
+        let (state, index) = state_of(instances, "a");
+        let view = AuthorizedList::of_view(&health("a"), &state, &Unprotected).unwrap();
+
+        let evaluation = lists.begin(Instant::ZERO, &read, at(index), &state);
+        lists.look_up(Instant::ZERO, &view, at(index), &state);
+        let outcome = lists.finish(Instant::ZERO, evaluation.run(&state));
+        outcome.for_reader(&view, &state).is_some()
+    });
+    assert_eq!(is_served, [false, true]);
+}
+
+#[test]
 fn tokens_with_different_rules_share_the_rows_that_they_both_see() {
     let server = state_of(10, "a");
     let mut lists = Lists::default();

@@ -90,8 +90,12 @@ impl<R: Runtime> Raft<R> {
     }
 
     pub(super) async fn scrub_on_request(&self) -> io::Result<Vec<String>> {
+        // A scrub that hangs keeps its lock, so that the next request does not start another thread.
+        let raft = self.clone();
+        let scrubbing = async { R::run_to_end(async move { raft.scrub_now().await }).await? };
+
         let progress = &self.0.integrity.scrub_progress;
-        let scrubbed = unless_stalled::<R, _>(STALL_TIMEOUT, progress, self.scrub_now()).await;
+        let scrubbed = unless_stalled::<R, _>(STALL_TIMEOUT, progress, scrubbing).await;
 
         scrubbed.unwrap_or_else(|_| {
             let why = format!(

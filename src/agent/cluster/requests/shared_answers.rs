@@ -5,7 +5,7 @@
 //! an *offer*. The agent fetches that offer once.
 
 use super::{RequestSubject, Router, router_part};
-use crate::reads::{ListError, ListStates};
+use crate::reads::{EvaluationQueue, ListError, ListStates};
 use crate::wire::{self, AgentResponse, Answered, Refusal, RowsOffer};
 use bytes::Bytes;
 use futures_util::FutureExt;
@@ -83,7 +83,8 @@ impl<R: Runtime> Answers<'_, R> {
             Ok(self.reader(query, self.rights_for(query, options, view)?, purpose))
         };
         let reader = self.reader(query, rights, purpose);
-        let (answer, hold) = Box::pin(self.find(raft, reader, view, &authorize)).await?;
+        let (answer, hold) =
+            Box::pin(self.find(raft, EvaluationQueue::Reads, reader, view, &authorize)).await?;
         Ok((answer, Some(hold)))
     }
 
@@ -114,6 +115,7 @@ impl<R: Runtime> Answers<'_, R> {
     async fn find(
         self,
         raft: &Raft<R>,
+        queue: EvaluationQueue,
         reader: AuthorizedList,
         view: &mut Arc<View>,
         authorize: &(dyn Fn(&View) -> Result<AuthorizedList, Refusal> + Sync),
@@ -124,7 +126,7 @@ impl<R: Runtime> Answers<'_, R> {
         let finding = self
             .router
             .results
-            .find::<R, _>(reader, view.clone(), states);
+            .find::<R, _>(queue, reader, view.clone(), states);
         let found;
         (found, *view) = finding.await.map_err(|error| match error {
             ListError::Unauthorized(refusal) => refusal,
@@ -152,7 +154,8 @@ impl<R: Runtime> Answers<'_, R> {
         // Its token was resolved against no particular state.
         let authorize = |_: &View| Ok(self.reader(query, rights.clone(), ReadPurpose::Once));
         let reader = self.reader(query, rights.clone(), ReadPurpose::Once);
-        let found = Box::pin(self.find(raft, reader, &mut view, &authorize)).await;
+        let found =
+            Box::pin(self.find(raft, EvaluationQueue::Dns, reader, &mut view, &authorize)).await;
         found.ok().map(|(answer, _)| answer)
     }
 
@@ -189,7 +192,7 @@ impl<R: Runtime> Answers<'_, R> {
         rows: usize,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Refusal> {
-        let threads = self.router.results.threads();
+        let threads = self.router.results.threads(EvaluationQueue::Reads);
         let done = threads.filter::<R, T>(is_slow, is_long(rows), work).await;
         done.map_err(Refusal::Refused)
     }

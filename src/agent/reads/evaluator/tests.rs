@@ -1,6 +1,6 @@
 //! Long evaluations, which the tests hold up by occupying the side threads.
 
-use super::{ListError, ListStates, Results};
+use super::{EvaluationQueue, ListError, ListStates, Results};
 use futures_util::{FutureExt, poll};
 use muster_acl::{Denial, Rights};
 use muster_model::{Key, Requester, Secret, Timestamp};
@@ -57,8 +57,7 @@ fn occupy(results: &Results) -> impl FnOnce() {
     for _ in 0..Tokio::cores() {
         let gate = gate.clone();
         let waiting = results
-            .0
-            .view_threads
+            .threads(EvaluationQueue::Views)
             .run::<Tokio, _>(true, move || gate.wait());
         assert!(waiting.now_or_never().is_none());
     }
@@ -164,7 +163,12 @@ async fn a_token_that_is_revoked_while_its_reader_waits_gets_no_rows_of_a_later_
         authorize,
     };
     let mut revoked = results
-        .find::<Tokio, _>(authorize(&before).unwrap(), before, states)
+        .find::<Tokio, _>(
+            EvaluationQueue::Views,
+            authorize(&before).unwrap(),
+            before,
+            states,
+        )
         .boxed();
     assert!(poll!(&mut revoked).is_pending());
 
@@ -217,7 +221,7 @@ async fn a_read_does_not_wait_for_a_view_of_its_list_that_is_still_queued() {
         authorize,
     };
     let (found, _) = results
-        .find::<Tokio, _>(reader(), newest(), states)
+        .find::<Tokio, _>(EvaluationQueue::Reads, reader(), newest(), states)
         .await
         .unwrap();
     assert_eq!(found.into_read().0.rows.count(), LONG_FROM);

@@ -164,12 +164,27 @@ impl<S: ListStore> SubscribedViews<S> {
 
         let size = self.size_of(&answer, old, delta_bytes);
         let answer = Arc::new(answer);
-        if (self.lists).write(|lists| lists.copies.fill(&query, answer.clone(), size)) {
-            self.announce(query, id, answer, stamp);
-        } else {
-            self.give_up(now, query);
+        while !(self.lists).write(|lists| lists.copies.fill(&query, answer.clone(), size)) {
+            let Some(confirmed) = self.displaced_by(&query, size) else {
+                self.give_up(now, query);
+                return Ok(());
+            };
+            self.give_up(now, confirmed);
         }
+
+        self.announce(query, id, answer, stamp);
         Ok(())
+    }
+
+    /// A confirmed view only saves work, so the newest gives way to a cached one, which answers in an outage.
+    fn displaced_by(&self, view: &Query, size: CopySize) -> Option<Query> {
+        let is_crowded_out = || self.lists.read(|lists| lists.copies.is_crowded_out(size));
+        if view.is_confirmed_view() || !is_crowded_out() {
+            return None;
+        }
+
+        let has_rows = |it: &&Query| it.is_confirmed_view() && self.answer(it).is_some();
+        self.queries.values().rev().find(has_rows).cloned()
     }
 
     /// Measures outside the store, which other tasks wait for.

@@ -218,8 +218,9 @@ impl AgentAndServer {
                 | SubscriberOutput::Drop(view) => {
                     self.copies.remove(&view);
                 }
+                SubscriberOutput::Fill(view, _) => assert!(!view.is_confirmed_view()),
                 SubscriberOutput::HangUp => {}
-                SubscriberOutput::Fill(..) | SubscriberOutput::Fault(_) => panic!("{output:?}"),
+                SubscriberOutput::Fault(_) => panic!("{output:?}"),
             }
         }
 
@@ -585,6 +586,22 @@ fn an_agent_gives_up_the_new_views_for_which_it_has_no_room() {
     let held = held_of_ten_prefixes(&mut world);
     assert_eq!(held, Vec::from_iter((0..10).map(|n| n < 3)));
     assert_eq!(world.publisher.len(), 3, "its server drops them too");
+}
+
+#[test]
+fn confirmed_views_give_way_to_a_cached_one() {
+    let mut world = AgentAndServer::new(state_of(5, "a"));
+    let ledger = ledger_with_room_for_views(50_000);
+    let lists = Lists::new(ledger.clone(), usize::MAX);
+    world.views = SubscribedViews::new(Instant::ZERO, SubscriptionTuning::default(), 1, lists);
+    held_of_ten_prefixes(&mut world);
+    let held = world.copies.len();
+
+    let cached = health().seen_by(&Requester::Token(secret(0)));
+    world.feed(SubscriberInput::Want(cached.clone()));
+    let _others = ledger.charge(MemoryOwner::Outages, ledger.room(MemoryOwner::Outages));
+    world.publish();
+    assert!(world.views.answer(&cached).is_some() && world.copies.len() < held);
 }
 
 #[test]
