@@ -4,13 +4,11 @@ use super::authorizer::Authorizer;
 use super::grant::Grant;
 use super::rights::Rights;
 use muster_config::DefaultPolicy;
+use muster_model::memory::{MemoryCharge, MemoryLedger, MemoryOwner};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 
 const MIN_SWEEP: usize = 16;
-/// Compiled rules take at most an agent's memory limit divided by this.
-const MEMORY_SHARE: u64 = 16;
-const BYTES_WITHOUT_LIMIT: u64 = 512 << 20;
 /// The tables of a set of rules without any.
 const EMPTY_BYTES: u64 = 2_048;
 /// The compiled bytes for each byte of text.
@@ -36,6 +34,7 @@ pub struct CompiledPolicies {
     sweep_at: usize,
     bytes: u64,
     max_bytes: u64,
+    charge: Option<MemoryCharge>,
 }
 
 impl CompiledPolicies {
@@ -46,13 +45,27 @@ impl CompiledPolicies {
             compiled: BTreeMap::new(),
             sweep_at: MIN_SWEEP,
             bytes: 0,
-            max_bytes: BYTES_WITHOUT_LIMIT,
+            max_bytes: MemoryOwner::Policies.share_of(None) as u64,
+            charge: None,
         }
     }
 
     /// Bounds the cache by a share of the agent's memory limit, if it has one.
     pub fn limit_by_memory(&mut self, memory_bytes: Option<u64>) {
-        self.max_bytes = memory_bytes.map_or(BYTES_WITHOUT_LIMIT, |bytes| bytes / MEMORY_SHARE);
+        self.max_bytes = MemoryOwner::Policies.share_of(memory_bytes) as u64;
+    }
+
+    /// Counts the cache in the process's `ledger`, unless it already is.
+    pub fn charge_to(&mut self, ledger: fn() -> MemoryLedger) {
+        let first = || ledger().charge(MemoryOwner::Policies, self.bytes as usize);
+        self.charge.get_or_insert_with(first);
+    }
+
+    fn set_bytes(&mut self, bytes: u64) {
+        self.bytes = bytes;
+        if let Some(charge) = &mut self.charge {
+            charge.resize(bytes as usize);
+        }
     }
 
     /// What applies where no rule does.
@@ -71,7 +84,7 @@ impl CompiledPolicies {
     fn sweep(&mut self) {
         self.compiled.retain(|_, it| it.strong_count() > 0);
         self.sweep_at = MIN_SWEEP.max(2 * self.compiled.len());
-        self.bytes = self.compiled.keys().map(|texts| bytes_of(texts)).sum();
+        self.set_bytes(self.compiled.keys().map(|texts| bytes_of(texts)).sum());
     }
 
     /// The same as [`Rights::of`].
@@ -86,7 +99,7 @@ impl CompiledPolicies {
         }
 
         let authorizer = Arc::new(compile(&grant, self.default));
-        self.bytes += bytes_of(&texts);
+        self.set_bytes(self.bytes + bytes_of(&texts));
         self.compiled.insert(texts, Arc::downgrade(&authorizer));
         Rights::of_compiled(grant, authorizer)
     }
@@ -158,15 +171,20 @@ mod tests {
     #[test]
     fn only_distinct_rules_in_use_fill_it() {
         let mut policies = CompiledPolicies::new(DefaultPolicy::Deny);
-        policies.limit_by_memory(Some(MEMORY_SHARE * 10 * EMPTY_BYTES));
+        policies.limit_by_memory(Some(16 * 10 * EMPTY_BYTES));
+        policies.charge_to(MemoryLedger::default);
+        let ledger = policies.charge.as_ref().unwrap().ledger().clone();
 
         let _same = Vec::from_iter((0..100).map(|_| policies.rights_of(reader_of(0))));
         assert!(!policies.is_full());
 
         let distinct = Vec::from_iter((1..12).map(|key| policies.rights_of(reader_of(key))));
         assert!(policies.is_full());
+        assert!(ledger.used(MemoryOwner::Policies) > 10 * EMPTY_BYTES as usize);
+
         drop(distinct);
         assert!(!policies.is_full());
+        assert!(ledger.used(MemoryOwner::Policies) < 2 * EMPTY_BYTES as usize);
     }
 
     #[test]

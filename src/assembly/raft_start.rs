@@ -117,7 +117,11 @@ impl<R: Runtime> RaftStart<'_, R> {
             observer,
             incidents: self.incidents.clone(),
             wal: Some(wal.clone()),
-            backup: self.config.backup.is_some().then(Arc::default),
+            backup: self
+                .config
+                .backup
+                .is_some()
+                .then(|| Arc::new(muster_raft::BackupFeed::new(&R::ledger()))),
             leader_probe: Some(leader_probe(self.probe_pool())),
         };
 

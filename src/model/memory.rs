@@ -228,19 +228,22 @@ impl MemoryLedger {
         self.used(owner).saturating_sub(self.capacity(owner))
     }
 
-    /// Charges `bytes` that take the place of `old_bytes`, if there is room for the growth. That may take the whole
-    /// pool, so that a crowd of newcomers displaces nothing that is in use.
+    /// Whether something that `owner` already holds may grow by `bytes`. That may take the whole pool, so that a crowd
+    /// of newcomers displaces nothing that is in use.
+    pub fn may_grow(&self, owner: MemoryOwner, bytes: usize) -> bool {
+        let borrowed = self.borrowed_by(|other| !other.yields_to(owner));
+        let pool = bound("small-ledger", self.pool(), 0);
+        bytes <= self.room(owner) || borrowed + bytes <= pool
+    }
+
+    /// Charges `bytes` that take the place of `old_bytes`, if they [may grow](Self::may_grow) so far.
     pub fn try_replace(
         &self,
         owner: MemoryOwner,
         old_bytes: usize,
         bytes: usize,
     ) -> Option<MemoryCharge> {
-        let growth = bytes.saturating_sub(old_bytes);
-        let borrowed = self.borrowed_by(|other| !other.yields_to(owner));
-        let pool = bound("small-ledger", self.pool(), 0);
-
-        if growth > self.room(owner) && borrowed + growth > pool {
+        if !self.may_grow(owner, bytes.saturating_sub(old_bytes)) {
             self.note_refusal(owner);
             return None;
         }
@@ -312,6 +315,11 @@ impl MemoryCharge {
         self.owner
     }
 
+    /// The ledger that counts it.
+    pub fn ledger(&self) -> &MemoryLedger {
+        &self.ledger
+    }
+
     /// Sets its size, whether or not there is room.
     pub fn resize(&mut self, bytes: usize) {
         let before = std::mem::replace(&mut self.bytes, bytes);
@@ -321,7 +329,10 @@ impl MemoryCharge {
             used.fetch_sub(before - bytes, Ordering::Relaxed);
         } else if bytes > before {
             used.fetch_add(bytes - before, Ordering::Relaxed);
-            if self.ledger.has_pressure() {
+
+            // Queues and Raft grow with every write, and take nothing from the pool.
+            let affects_pool = self.owner.lends() || self.owner.borrows_up_to().is_some();
+            if affects_pool && self.ledger.has_pressure() {
                 self.ledger.0.on_pressure.wake();
             }
         }

@@ -4,6 +4,7 @@
 //! behind, the feed drops what it has, and starts again from the current state. That leaves a gap.
 
 use super::peers_file::epoch_of;
+use muster_model::memory::{MemoryCharge, MemoryLedger, MemoryOwner};
 use muster_model::simulation::{bound, reached};
 use muster_model::{Index, Timestamp};
 use muster_state::State;
@@ -13,8 +14,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
+/// The feed takes half of Raft's share of memory, within these bounds. A single write must not leave a gap.
+const MIN_BYTES: usize = 8 << 20;
 const MAX_BYTES: usize = 64 << 20;
-/// The backup is woken at this fraction of [`MAX_BYTES`].
+/// The backup is woken at this fraction of that.
 const WAKE_DIVISOR: usize = 8;
 /// Each stretch can keep a whole state in memory.
 const MAX_STRETCHES: usize = 4;
@@ -94,12 +97,13 @@ impl LogStretch {
 }
 
 /// The entries that the backup has not taken yet.
-#[derive(Default)]
 pub struct BackupFeed {
     /// Once the state machine has started, it is never empty. Entries go to the last one.
     stretches: Mutex<VecDeque<LogStretch>>,
     commands: AtomicU64,
     wake: Notify,
+    max_bytes: usize,
+    charge: Mutex<MemoryCharge>,
 }
 
 /// One applied entry.
@@ -113,6 +117,17 @@ pub(super) struct FedEntry<'a> {
 }
 
 impl BackupFeed {
+    /// An empty feed, whose entries count in `ledger`.
+    pub fn new(ledger: &MemoryLedger) -> BackupFeed {
+        BackupFeed {
+            stretches: Mutex::default(),
+            commands: AtomicU64::new(0),
+            wake: Notify::new(),
+            max_bytes: (ledger.share(MemoryOwner::Raft) / 2).clamp(MIN_BYTES, MAX_BYTES),
+            charge: Mutex::new(ledger.charge(MemoryOwner::Raft, 0)),
+        }
+    }
+
     /// Starts again from `state`, which was loaded or received.
     pub(super) fn start_from(&self, term: u64, index: Index, state: &State) {
         let mut stretches = self.stretches();
@@ -128,7 +143,7 @@ impl BackupFeed {
     }
 
     pub(super) fn push(&self, entry: FedEntry<'_>) {
-        let max_bytes = bound("backup-feed", MAX_BYTES, 1_024);
+        let max_bytes = bound("backup-feed", self.max_bytes, 1_024);
         let time = entry.command.as_ref().map(|(time, _)| *time);
         let until = time.map(|time| BackupTime {
             time,
@@ -166,6 +181,7 @@ impl BackupFeed {
         }
         last.term = entry.term;
         last.through = entry.index;
+        self.update_charge(&stretches);
         if bytes >= max_bytes / WAKE_DIVISOR {
             self.wake.notify_one();
         }
@@ -176,7 +192,14 @@ impl BackupFeed {
             stretches.pop_front();
         }
         stretches.push_back(next);
+        self.update_charge(stretches);
         self.wake.notify_one();
+    }
+
+    fn update_charge(&self, stretches: &VecDeque<LogStretch>) {
+        let bytes = stretches.iter().map(|it| it.records.len()).sum();
+        let mut charge = self.charge.lock().expect("no panic while held");
+        charge.resize(bytes);
     }
 
     /// Asks the backup to take the entries now.
@@ -220,6 +243,7 @@ impl BackupFeed {
         } else {
             stretches.push_back(last);
         }
+        self.update_charge(&stretches);
         taken
     }
 
@@ -260,7 +284,7 @@ mod tests {
 
     #[test]
     fn a_backup_that_falls_behind_gets_a_gap_and_a_new_start() {
-        let feed = BackupFeed::default();
+        let feed = BackupFeed::new(&MemoryLedger::default());
         feed.start_from(1, 5, &State::default());
         assert_eq!(take(&feed), [], "nothing says when that state was current");
 
@@ -277,7 +301,7 @@ mod tests {
 
     #[test]
     fn a_stretch_ends_with_its_last_time_in_the_order_of_the_log() {
-        let feed = BackupFeed::default();
+        let feed = BackupFeed::new(&MemoryLedger::default());
         feed.start_from(1, 5, &State::default());
         let until = |nanos, commands| {
             let time = Timestamp::from_unix_nanos(nanos);
@@ -294,5 +318,18 @@ mod tests {
         push(&feed, 6, 1);
         assert_eq!(until(5, 0), 6, "the command came after the proof");
         assert_eq!(until(7, 1), 7);
+    }
+
+    #[test]
+    fn a_small_machine_keeps_less_and_counts_it() {
+        let ledger = MemoryLedger::new(Some(128 << 20));
+        let feed = BackupFeed::new(&ledger);
+        feed.start_from(1, 5, &State::default());
+
+        push(&feed, 6, MIN_BYTES);
+        assert!(ledger.used(MemoryOwner::Raft) >= MIN_BYTES);
+        push(&feed, 7, 1);
+        assert_eq!(ledger.used(MemoryOwner::Raft), 0);
+        assert_eq!(take(&feed), [(7, 7, true)]);
     }
 }

@@ -7,6 +7,7 @@ use super::log_disk::DiskSpace;
 use super::meters::MeteredCommand;
 use super::setup::PROPOSALS;
 use super::types::{ProposalResponder, Types};
+use muster_model::memory::MemoryOwner;
 use muster_model::simulation::{if_planted, is_planted, takes_rare_turn};
 use muster_model::{AclId, FormatLevel, Index, Instant, codec};
 use muster_rpc::{FRAME_BYTES, MAX_REPLY_BYTES};
@@ -35,6 +36,8 @@ const MAX_COMMAND_BYTES: u64 = (MAX_REPLY_BYTES - ENTRY_OVERHEAD) as u64;
 
 /// Followers can commit without the leader's disk, so what waits for that disk needs a bound of its own.
 const MAX_UNSYNCED_BYTES: u64 = 16 << 20;
+/// On a small machine it is a quarter of Raft's share of memory, but still several writes for each sync.
+const MIN_UNSYNCED_BYTES: u64 = 2 << 20;
 const UNSYNCED_POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// How long a proposal waits at that bound.
 const MAX_UNSYNCED_WAIT: Duration = Duration::from_secs(3);
@@ -74,9 +77,7 @@ impl<R: Runtime> Raft<R> {
             return Err(ProposeError::NoSpace);
         }
         // The probe of the followers' disks must pass.
-        if self.0.space.unsynced_bytes() > MAX_UNSYNCED_BYTES
-            && !matches!(command, Command::Kv(KvCommand::ReapTombstones))
-        {
+        if self.is_disk_behind() && !matches!(command, Command::Kv(KvCommand::ReapTombstones)) {
             Box::pin(self.await_own_disk()).await?;
         }
         if takes_rare_turn("unsettled-leader", 16)
@@ -230,9 +231,20 @@ impl<R: Runtime> Raft<R> {
         bytes > MAX_FRAMED_COMMAND_BYTES && !self.0.space.can_grow_by(bytes)
     }
 
+    /// The bytes of the log that wait in memory for the disk.
+    pub fn unsynced_bytes(&self) -> u64 {
+        self.0.space.unsynced_bytes()
+    }
+
+    fn is_disk_behind(&self) -> bool {
+        let bytes = self.unsynced_bytes();
+        let allowed = || R::ledger().share(MemoryOwner::Raft) as u64 / 4;
+        bytes > MIN_UNSYNCED_BYTES && bytes > MAX_UNSYNCED_BYTES.min(allowed())
+    }
+
     async fn await_own_disk(&self) -> Result<(), ProposeError> {
         let draining = async {
-            while self.0.space.unsynced_bytes() > MAX_UNSYNCED_BYTES && self.leads_quorum() {
+            while self.is_disk_behind() && self.leads_quorum() {
                 sleep::<R>(UNSYNCED_POLL_INTERVAL).await;
             }
         };

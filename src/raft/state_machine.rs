@@ -8,6 +8,7 @@ use super::snapshot::{SnapshotFile, SnapshotStore, final_name};
 use super::types::{LogEntry, LogId, Payload, SnapshotMeta, StoredMembership, Types};
 use super::view::{PublishedViews, View};
 use futures_util::{Stream, TryStreamExt};
+use muster_model::memory::{MemoryCharge, MemoryOwner};
 use muster_model::simulation::{is_at_bound, reached, takes_rare_turn};
 use muster_model::{Index, Timestamp, Touched};
 use muster_runtime::panics::applying;
@@ -40,6 +41,8 @@ pub struct StateMachine<R: Runtime> {
     integrity: Option<Arc<Integrity<R>>>,
     backup: Option<Arc<BackupFeed>>,
     memory_limit: Option<u64>,
+    history_charge: MemoryCharge,
+    restore_charge: MemoryCharge,
 }
 
 impl<R: Runtime> StateMachine<R> {
@@ -74,6 +77,8 @@ impl<R: Runtime> StateMachine<R> {
                 integrity: None,
                 backup: None,
                 memory_limit: R::memory_limit(),
+                history_charge: R::ledger().charge(MemoryOwner::History, 0),
+                restore_charge: R::ledger().charge(MemoryOwner::Restore, 0),
             },
             published,
         )
@@ -135,6 +140,7 @@ impl<R: Runtime> StateMachine<R> {
     pub(super) fn replace_state(&mut self, state: State) -> State {
         let previous = std::mem::replace(&mut self.state, state);
         self.replacements += 1;
+        self.update_charges();
         self.observe_installed();
         self.restart_backup();
         self.published.republish(self.view());
@@ -142,6 +148,12 @@ impl<R: Runtime> StateMachine<R> {
             integrity.note_new_state();
         }
         previous
+    }
+
+    fn update_charges(&mut self) {
+        self.history_charge.resize(self.state.history_bytes());
+        self.restore_charge
+            .resize(self.state.restoring_bytes() as usize);
     }
 
     fn apply_entry(&mut self, entry: LogEntry<R>, touched: &mut Touched) -> Reply {
@@ -307,6 +319,7 @@ impl<R: Runtime> RaftStateMachine<Types<R>> for StateMachine<R> {
         if batch.entries > 0 {
             batch.finish(self.view(), &self.published);
         }
+        self.update_charges();
         self.meters.batches.since::<R>(began);
         Ok(())
     }
@@ -337,7 +350,7 @@ impl<R: Runtime> RaftStateMachine<Types<R>> for StateMachine<R> {
             state,
         } = snapshot;
         let state = match state {
-            Some(state) => *state,
+            Some(received) => received.state,
             None => when_there_is_room::<R, _, _>(|| self.snapshots.read(&name)).await?,
         };
         let open = || std::future::ready(self.snapshots.disk().open(&name));

@@ -9,12 +9,13 @@
 //! - A large write that is slow alone may have met either. The leader then *probes* the log with an empty entry.
 //! - Within a lane the sources share the bytes equally (self-clocked fair queueing). When the queue is full, the source
 //!   that is furthest ahead loses its newest write.
+//! - All lanes count as [`MemoryOwner::Queues`]. Bulk writes leave a part of that share to health and control.
 
+use muster_model::memory::{MemoryCharge, MemoryLedger, MemoryOwner};
 use muster_model::{Instant, codec};
 use muster_state::{CatalogCommand, Command, KvCommand, TxnOp};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::ops::RangeInclusive;
 use std::time::Duration;
 
 const MAX_QUEUEING: Duration = Duration::from_millis(250);
@@ -26,17 +27,18 @@ const MEASUREMENT_LIFE: Duration = Duration::from_secs(3);
 const MEASUREMENT_SPACING: u32 = 60;
 /// Half a second at 1 Mbit/s. A larger write passes alone.
 const MIN_WINDOW_BYTES: u64 = 64 << 10;
-/// The largest window is the agent's memory limit divided by this, within these bounds. RPC queues take 32 MiB.
-const MEMORY_SHARE: u64 = 16;
-const MAX_WINDOW_BYTES: RangeInclusive<u64> = 4 << 20..=28 << 20;
+/// RPC queues take 32 MiB.
+const MAX_WINDOW_BYTES: u64 = 28 << 20;
+/// A queue may hold the share of all queues divided by this, whatever the others hold.
+const GUARANTEED_DIVISOR: usize = 64;
 
 /// A larger write is [`WriteClass::Large`], whatever it does.
 const MAX_SMALL_BYTES: u64 = 16 << 10;
 
 /// The writes and the bytes that may wait in one lane, besides one of any size.
-pub const MAX_QUEUED_WRITES: usize = 8_192;
+const MAX_QUEUED_WRITES: usize = 8_192;
 /// The bytes that may wait in one lane. A write that waits alone may be larger.
-pub const MAX_QUEUED_BYTES: u64 = 32 << 20;
+const MAX_QUEUED_BYTES: u64 = 32 << 20;
 
 /// The lane of a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -80,6 +82,25 @@ impl WriteClass {
             WriteClass::Small => 1_664,
             WriteClass::Large => 512,
         }
+    }
+
+    /// Whether a queue of this class that holds `bytes` takes more memory than it may, beside the other queues.
+    ///
+    /// The last quarter of the share is for what is guaranteed: the windows, and a few writes in each queue.
+    pub fn exceeds_share(self, bytes: u64, ledger: &MemoryLedger) -> bool {
+        let share = ledger.share(MemoryOwner::Queues);
+        let eighths = match self {
+            WriteClass::Health | WriteClass::Control => 6,
+            WriteClass::Small | WriteClass::Large => 5,
+        };
+        bytes as usize > share / GUARANTEED_DIVISOR
+            && ledger.used(MemoryOwner::Queues) > share / 8 * eighths
+    }
+
+    fn max_window(self, ledger: &MemoryLedger) -> u64 {
+        let divisor = if self == WriteClass::Large { 4 } else { 16 };
+        let bytes = ledger.share(MemoryOwner::Queues) as u64 / divisor;
+        bytes.clamp(MIN_WINDOW_BYTES, MAX_WINDOW_BYTES)
     }
 }
 
@@ -159,6 +180,9 @@ struct QueuedWrite<W> {
 /// One class of writes. `W` stands for a write that waits.
 #[derive(Debug)]
 pub struct WriteLane<W> {
+    class: WriteClass,
+    /// For the writes in flight and in the queue.
+    charge: MemoryCharge,
     max_in_flight: usize,
     in_flight: usize,
     in_flight_bytes: u64,
@@ -182,11 +206,11 @@ pub struct WriteLane<W> {
 }
 
 impl<W> WriteLane<W> {
-    /// An empty lane. `memory_limit`, in bytes, bounds how wide its window may grow.
-    pub fn new(class: WriteClass, target: WriteTarget, memory_limit: Option<u64>) -> WriteLane<W> {
-        let max_window = memory_limit.map_or(u64::MAX, |bytes| bytes / MEMORY_SHARE);
-
+    /// An empty lane. `ledger` bounds its window and its queue.
+    pub fn new(class: WriteClass, target: WriteTarget, ledger: &MemoryLedger) -> WriteLane<W> {
         WriteLane {
+            class,
+            charge: ledger.charge(MemoryOwner::Queues, 0),
             max_in_flight: class.max_in_flight(),
             in_flight: 0,
             in_flight_bytes: 0,
@@ -196,7 +220,7 @@ impl<W> WriteLane<W> {
             sources: BTreeMap::new(),
             serial: 0,
             window: MIN_WINDOW_BYTES,
-            max_window: max_window.clamp(*MAX_WINDOW_BYTES.start(), *MAX_WINDOW_BYTES.end()),
+            max_window: class.max_window(ledger),
             is_probed: class == WriteClass::Large && target == WriteTarget::Log,
             last_commit: Instant::ZERO,
             is_saturated: false,
@@ -228,10 +252,10 @@ impl<W> WriteLane<W> {
         };
         self.queue.insert(place, write);
         self.queued_bytes += bytes;
+        self.update_charge();
 
-        while self.queue.len() > MAX_QUEUED_WRITES
-            || (self.queue.len() > 1 && self.queued_bytes > MAX_QUEUED_BYTES)
-        {
+        while self.is_overfull() {
+            self.charge.ledger().note_refusal(MemoryOwner::Queues);
             let (&last, _) = self.queue.last_key_value().expect("it is not empty");
             self.withdraw(last);
         }
@@ -242,6 +266,7 @@ impl<W> WriteLane<W> {
     pub fn withdraw(&mut self, place: QueuePlace) -> Option<W> {
         let write = self.queue.remove(&place)?;
         self.queued_bytes -= write.bytes;
+        self.update_charge();
 
         let (finish, count) = self.sources.get_mut(&write.source).expect("it had a write");
         *count -= 1;
@@ -280,6 +305,7 @@ impl<W> WriteLane<W> {
     pub fn release(&mut self, now: Instant, write: AdmittedWrite, is_committed: bool) {
         self.in_flight -= 1;
         self.in_flight_bytes -= write.bytes;
+        self.update_charge();
         if !is_committed {
             return;
         }
@@ -315,12 +341,25 @@ impl<W> WriteLane<W> {
         let ahead = self.in_flight_bytes;
         self.in_flight += 1;
         self.in_flight_bytes += bytes;
+        self.update_charge();
         AdmittedWrite {
             at: now,
             bytes,
             ahead,
             needs_probe: false,
         }
+    }
+
+    fn is_overfull(&self) -> bool {
+        let bytes = self.queued_bytes;
+        let is_too_large =
+            bytes > MAX_QUEUED_BYTES || self.class.exceeds_share(bytes, self.charge.ledger());
+        self.queue.len() > MAX_QUEUED_WRITES || (self.queue.len() > 1 && is_too_large)
+    }
+
+    fn update_charge(&mut self) {
+        self.charge
+            .resize((self.in_flight_bytes + self.queued_bytes) as usize);
     }
 
     fn fits(&self, bytes: u64) -> bool {
@@ -381,7 +420,11 @@ mod tests {
 
     #[test]
     fn a_bystander_overtakes_a_flood_and_is_never_the_one_to_be_dropped() {
-        let mut lane = WriteLane::new(WriteClass::Large, WriteTarget::Log, None);
+        let mut lane = WriteLane::new(
+            WriteClass::Large,
+            WriteTarget::Log,
+            &MemoryLedger::default(),
+        );
         let mut in_flight = lane.try_admit(at(0), LARGE).unwrap();
         assert!(lane.try_admit(at(0), LARGE).is_none());
 
@@ -402,6 +445,42 @@ mod tests {
         assert_eq!(order, ["noisy", "bystander", "noisy"]);
     }
 
+    #[test]
+    fn floods_in_all_lanes_stay_within_the_share_and_leave_room_for_health() {
+        let ledger = MemoryLedger::new(Some(64 << 20));
+        let flooded = |class, bytes| {
+            let mut lane = WriteLane::new(class, WriteTarget::Log, &ledger);
+            lane.window = lane.max_window;
+            while lane.try_admit(at(0), bytes).is_some() {}
+            (0..2_000).for_each(|_| _ = lane.enqueue(NOISY, bytes, ()));
+            lane
+        };
+
+        let lanes = [
+            flooded(WriteClass::Large, 100_000),
+            flooded(WriteClass::Small, 10_000),
+            flooded(WriteClass::Health, 1_000),
+            flooded(WriteClass::Control, 1_000),
+        ];
+        assert!(ledger.used(MemoryOwner::Queues) <= ledger.share(MemoryOwner::Queues));
+        assert!(lanes[2..].iter().all(|lane| lane.queue.len() > 60));
+        assert!(ledger.refusals(MemoryOwner::Queues) > 0);
+
+        drop(lanes);
+        assert_eq!(ledger.used(MemoryOwner::Queues), 0);
+    }
+
+    #[test]
+    fn a_write_that_is_larger_than_the_share_waits_and_passes() {
+        let ledger = MemoryLedger::new(Some(64 << 20));
+        let mut lane = WriteLane::new(WriteClass::Large, WriteTarget::Log, &ledger);
+        let first = lane.try_admit(at(0), 7 << 20).unwrap();
+        lane.enqueue(NOISY, 7 << 20, ());
+
+        lane.release(at(1), first, true);
+        assert!(lane.admit_next(at(1)).is_some());
+    }
+
     /// A lane before a log that commits whatever has arrived in one batch.
     struct Flood {
         lane: WriteLane<()>,
@@ -418,7 +497,7 @@ mod tests {
             } else {
                 WriteClass::Small
             };
-            let mut lane = WriteLane::new(class, WriteTarget::Log, None);
+            let mut lane = WriteLane::new(class, WriteTarget::Log, &MemoryLedger::default());
             for _ in 0..64 {
                 lane.enqueue(NOISY, bytes, ());
             }
@@ -514,7 +593,11 @@ mod tests {
     #[test]
     fn only_a_recent_commit_opens_the_window() {
         let admitted = |is_committed, millis| {
-            let mut lane = WriteLane::<()>::new(WriteClass::Large, WriteTarget::Peer, None);
+            let mut lane = WriteLane::<()>::new(
+                WriteClass::Large,
+                WriteTarget::Peer,
+                &MemoryLedger::default(),
+            );
             let first = lane.try_admit(at(0), LARGE).unwrap();
             lane.release(at(50), first, is_committed);
 

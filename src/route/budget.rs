@@ -13,9 +13,6 @@ use muster_state::{
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The default budget is the smallest voter's memory limit divided by this. A server that receives a snapshot or a
-/// restore holds two states, and the process needs some memory besides.
-pub const MEMORY_SHARE: u64 = 4;
 /// The room beyond the budget that only [reserved](StateGrowth::is_reserved) writes may use, as a share of it.
 const RESERVE_SHARE: u64 = 10;
 const WARN_PERCENT: u64 = 70;

@@ -8,17 +8,16 @@
 //! A reply that travels between agents whole takes its encoded size, which is measured first.
 
 use muster_model::Instant;
+use muster_model::memory::{MemoryCharge, MemoryLedger, MemoryOwner};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-/// The budget is the agent's memory limit divided by this.
-const MEMORY_SHARE: u64 = 8;
+/// The budget is the share of [`MemoryOwner::Responses`], and at least this.
 const MIN_BYTES: u64 = 8 << 20;
-const BYTES_WITHOUT_LIMIT: u64 = 1 << 30;
 
 /// The budget of an agent with this memory limit.
 pub fn max_response_bytes(memory_limit: Option<u64>) -> u64 {
-    let bytes = memory_limit.map_or(BYTES_WITHOUT_LIMIT, |bytes| bytes / MEMORY_SHARE);
+    let bytes = MemoryOwner::Responses.share_of(memory_limit) as u64;
     bytes.max(MIN_BYTES)
 }
 
@@ -49,6 +48,7 @@ pub enum CutOffCause {
 #[derive(Debug)]
 pub struct ResponseBudget<T> {
     max_bytes: u64,
+    charge: MemoryCharge,
     document_bytes: u64,
     lists: BTreeMap<u128, BudgetedList<T>>,
     /// The bytes of whole replies, by reader.
@@ -70,10 +70,11 @@ struct BudgetedList<T> {
 }
 
 impl<T> ResponseBudget<T> {
-    /// An empty budget for a process with this memory limit, in bytes.
-    pub fn new(memory_limit: Option<u64>) -> ResponseBudget<T> {
+    /// An empty budget that counts in `ledger`.
+    pub fn new(ledger: &MemoryLedger) -> ResponseBudget<T> {
         ResponseBudget {
-            max_bytes: max_response_bytes(memory_limit),
+            max_bytes: max_response_bytes(Some(ledger.limit() as u64)),
+            charge: ledger.charge(MemoryOwner::Responses, 0),
             replies: BTreeMap::new(),
             waiting: BTreeMap::new(),
             document_bytes: 0,
@@ -107,6 +108,7 @@ impl<T> ResponseBudget<T> {
             && self.used_bytes() + bytes <= self.max_bytes;
         if fits {
             self.document_bytes += bytes;
+            self.update_charge();
         }
         fits
     }
@@ -114,6 +116,7 @@ impl<T> ResponseBudget<T> {
     /// Corrects a reservation, or ends it with a size of 0.
     pub fn resize_document(&mut self, before: u64, after: u64) {
         self.document_bytes = self.document_bytes - before + after;
+        self.update_charge();
     }
 
     /// Makes room for a whole reply, if there is any. A reader's only response may exceed its share.
@@ -124,6 +127,7 @@ impl<T> ResponseBudget<T> {
         let fits = is_within_share && self.used_bytes() + bytes <= self.max_bytes;
         if fits {
             *self.replies.entry(reader).or_default() += bytes;
+            self.update_charge();
         }
         fits
     }
@@ -135,6 +139,7 @@ impl<T> ResponseBudget<T> {
         if *reserved == 0 {
             self.replies.remove(&reader);
         }
+        self.update_charge();
     }
 
     /// Returns whether a reader may wait for room with these `rows`, which hold `bytes` meanwhile. All waiting rows
@@ -184,6 +189,7 @@ impl<T> ResponseBudget<T> {
             content,
         };
         self.lists.insert(id, list);
+        self.update_charge();
         Ok(())
     }
 
@@ -196,7 +202,9 @@ impl<T> ResponseBudget<T> {
 
     /// Removes the list `id` and returns its content; `None` if it is not open.
     pub fn close(&mut self, id: u128) -> Option<T> {
-        Some(self.lists.remove(&id)?.content)
+        let list = self.lists.remove(&id)?;
+        self.update_charge();
+        Some(list.content)
     }
 
     /// Removes the lists that must be cut off. `pinned_by` measures the bytes that only a list keeps in memory.
@@ -223,7 +231,17 @@ impl<T> ResponseBudget<T> {
             let list = self.lists.remove(&id).expect("it was just found");
             cut.push((list.reader, CutOffCause::PinsTooMuch, list.content));
         }
+        self.update_charge();
         cut
+    }
+
+    /// Counts a response that found no room in time.
+    pub fn note_refusal(&self) {
+        self.charge.ledger().note_refusal(MemoryOwner::Responses);
+    }
+
+    fn update_charge(&mut self) {
+        self.charge.resize(self.used_bytes() as usize);
     }
 
     /// The list that has grown the most, among those that exceed a limit.
@@ -270,7 +288,7 @@ mod tests {
 
     /// Of 100 MiB.
     fn budget() -> ResponseBudget<u128> {
-        ResponseBudget::new(Some(800 * MIB))
+        ResponseBudget::new(&MemoryLedger::new(Some(800 * MIB)))
     }
 
     fn open(budget: &mut ResponseBudget<u128>, id: u128, reader: u8, mebibytes: u64) -> bool {
@@ -352,5 +370,21 @@ mod tests {
         assert!(swept(&mut budget, 1, &[200]).is_empty());
         assert!(swept(&mut budget, 2, &[200]).is_empty());
         assert!(!open(&mut budget, 1, 1, 1) && open(&mut budget, 1, 2, 1));
+    }
+
+    #[test]
+    fn the_ledger_shows_what_is_pending() {
+        let ledger = MemoryLedger::default();
+        let mut budget = ResponseBudget::new(&ledger);
+        let reader = IpAddr::from([10, 0, 0, 1]);
+
+        assert!(budget.reserve_document(1) && budget.reserve_reply(reader, 20));
+        budget.open(7, reader, 300, Instant::ZERO, ()).unwrap();
+        assert_eq!(ledger.used(MemoryOwner::Responses), 321);
+
+        budget.resize_document(1, 0);
+        budget.release_reply(reader, 20);
+        budget.close(7);
+        assert_eq!(ledger.used(MemoryOwner::Responses), 0);
     }
 }

@@ -9,6 +9,7 @@ use super::{CallError, Cause, Hello, Method, PeerRole, RpcLimits};
 use bytes::Bytes;
 use muster_model::Datacenter;
 use muster_model::Instant;
+use muster_model::memory::MemoryOwner;
 use muster_runtime::Incidents;
 use muster_runtime::{Executor, Runtime, timeout, watch};
 use muster_tls::AgentTls;
@@ -340,7 +341,11 @@ impl<R: Runtime> RpcPool<R> {
             // A connection with the old TLS settings finishes its calls, and closes when it is idle.
             Some(_) | None => {
                 connections.retain(|_, (_, queue)| !queue.has_ended());
-                let queue = Arc::new(Queue::new());
+                let owner = match self.shared.executor {
+                    Executor::Control => MemoryOwner::Raft,
+                    Executor::Main => MemoryOwner::Queues,
+                };
+                let queue = Arc::new(Queue::new(R::ledger().charge(owner, 0)));
                 connections.insert(to, (generation, queue.clone()));
                 (queue, true)
             }

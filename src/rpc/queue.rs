@@ -4,6 +4,7 @@ use super::frame::{Frame, FrameKind, millis};
 use super::{CallError, CallTimeout, Cause, Method, RpcLimits};
 use bytes::Bytes;
 use muster_model::Instant;
+use muster_model::memory::{MemoryCharge, MemoryOwner};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Waker};
@@ -15,6 +16,9 @@ const GATHER_FROM: usize = 4;
 
 /// Ordered calls are sent without flow control while at most this many of their bytes await a reply: 65 ms at 1 Mbit/s.
 const MAX_UNPACED_BYTES: usize = 8 << 10;
+
+/// A larger call is queued only while the share of all queues has room for it. Renewals and heartbeats are smaller.
+const MAX_SMALL_BYTES: usize = 32 << 10;
 
 /// Whether a call may overtake the large ones before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,14 +42,14 @@ pub(super) enum FrameLane {
 /// The calls of one connection.
 pub(super) struct Queue(Mutex<PendingCalls>);
 
-#[derive(Default)]
 struct PendingCalls {
     last_id: u64,
     /// Every call without a reply.
     waiting: BTreeMap<u64, Waiter>,
     /// The unsent ones, oldest first. Cancelled calls are not removed from here.
     unsent: VecDeque<Unsent>,
-    unsent_bytes: usize,
+    /// For their bodies.
+    charge: MemoryCharge,
     /// Calls cancelled after sending, for which the peer gets a cancel frame.
     given_up: Vec<u64>,
     task: Option<Waker>,
@@ -98,8 +102,19 @@ pub(super) enum TakenCall {
 }
 
 impl Queue {
-    pub(super) fn new() -> Queue {
-        Queue(Mutex::default())
+    /// An empty queue, whose unsent calls count in `charge`.
+    pub(super) fn new(charge: MemoryCharge) -> Queue {
+        Queue(Mutex::new(PendingCalls {
+            last_id: 0,
+            waiting: BTreeMap::new(),
+            unsent: VecDeque::new(),
+            charge,
+            given_up: Vec::new(),
+            task: None,
+            gathering: false,
+            ended: None,
+            peer: PeerCondition::default(),
+        }))
     }
 
     fn calls(&self) -> MutexGuard<'_, PendingCalls> {
@@ -124,8 +139,7 @@ impl Queue {
         if calls.peer.is_unresponsive && !matches!(timeout, CallTimeout::Fixed(_)) {
             return Err(CallError::NotSent(Cause::Silent));
         }
-        let full = !calls.unsent.is_empty() && calls.unsent_bytes + body.len() > limits.queue_bytes;
-        if full || calls.waiting.len() >= limits.calls {
+        if !calls.has_room(body.len(), limits) || calls.waiting.len() >= limits.calls {
             return Err(CallError::NotSent(Cause::QueueFull));
         }
         calls.last_id += 1;
@@ -139,7 +153,8 @@ impl Queue {
                 ordered_bytes: (order == CallOrder::Sequential).then_some(body.len()),
             },
         );
-        calls.unsent_bytes += body.len();
+        let unsent_bytes = calls.charge.bytes() + body.len();
+        calls.charge.resize(unsent_bytes);
         calls.unsent.push_back(Unsent {
             id,
             method,
@@ -194,7 +209,8 @@ impl Queue {
                 until,
             }) = calls.unsent.pop_front()
         {
-            calls.unsent_bytes -= body.len();
+            let unsent_bytes = calls.charge.bytes() - body.len();
+            calls.charge.resize(unsent_bytes);
             let Some(lane) = calls.mark_sent(id) else {
                 continue;
             };
@@ -309,7 +325,7 @@ impl Queue {
         let mut calls = self.calls();
         calls.ended.get_or_insert_with(|| cause.clone());
         calls.unsent.clear();
-        calls.unsent_bytes = 0;
+        calls.charge.resize(0);
         let waiting = std::mem::take(&mut calls.waiting);
         let task = calls.task.take();
         drop(calls);
@@ -353,6 +369,14 @@ impl Waiter {
 }
 
 impl PendingCalls {
+    /// One call of any size always fits, and Raft's are never refused for memory.
+    fn has_room(&self, bytes: usize, limits: &RpcLimits) -> bool {
+        let is_bulk = bytes > MAX_SMALL_BYTES && self.charge.owner() == MemoryOwner::Queues;
+        let exceeds_share = is_bulk && bytes > self.charge.ledger().room(MemoryOwner::Queues);
+        let exceeds_limit = self.charge.bytes() + bytes > limits.queue_bytes;
+        self.unsent.is_empty() || !(exceeds_share || exceeds_limit)
+    }
+
     /// Returns how call `id` is sent, or `None` if it has been cancelled.
     fn mark_sent(&mut self, id: u64) -> Option<FrameLane> {
         let waiter = self.waiting.get_mut(&id)?;
@@ -419,11 +443,14 @@ impl Drop for Call {
 mod tests {
     use super::FrameLane::{BySize, InOrder, Paced};
     use super::{Arc, CallOrder, CallTimeout, Context, Instant, Method, Queue, RpcLimits, Waker};
+    use muster_model::memory::{MemoryLedger, MemoryOwner};
     use std::time::Duration;
 
     #[test]
     fn ordered_calls_get_flow_control_while_many_of_their_bytes_await_a_reply() {
-        let queue = Arc::new(Queue::new());
+        let queue = Arc::new(Queue::new(
+            MemoryLedger::default().charge(MemoryOwner::Raft, 0),
+        ));
         let mut calls = Vec::new();
         let mut send = |order, bytes| {
             let timeout = (CallTimeout::Fixed(Duration::ZERO), Instant::ZERO);
@@ -449,5 +476,29 @@ mod tests {
 
         queue.answer(1, Ok(Default::default()));
         assert_eq!(send(CallOrder::Sequential, 300), InOrder);
+    }
+
+    #[test]
+    fn only_large_calls_that_are_not_rafts_are_refused_for_memory() {
+        let ledger = MemoryLedger::new(Some(64 << 20));
+        let queued = |owner| {
+            let queue = Arc::new(Queue::new(ledger.charge(owner, 0)));
+            [5 << 20, 1 << 20, 100].map(|bytes| {
+                let timeout = (CallTimeout::Fixed(Duration::ZERO), Instant::ZERO);
+                let body = vec![0; bytes].into();
+                queue
+                    .begin(
+                        &RpcLimits::default(),
+                        Method(1),
+                        body,
+                        CallOrder::Any,
+                        timeout,
+                    )
+                    .is_ok()
+            })
+        };
+
+        assert_eq!(queued(MemoryOwner::Queues), [true, false, true]);
+        assert_eq!(queued(MemoryOwner::Raft), [true; 3]);
     }
 }

@@ -246,6 +246,16 @@ impl State {
         self.kv.history.limit_by_memory(memory_bytes);
     }
 
+    /// The memory of the history of keys.
+    pub fn history_bytes(&self) -> usize {
+        self.kv.history.bytes()
+    }
+
+    /// The bytes that a restore in progress has loaded beside this state.
+    pub fn restoring_bytes(&self) -> u64 {
+        self.restoring.as_ref().map_or(0, |restore| restore.taken)
+    }
+
     fn clear_detached(&mut self, most: usize, touched: &mut Touched) {
         self.kv.clear_detached(
             most,

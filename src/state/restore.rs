@@ -92,7 +92,7 @@ pub(super) struct RestoreInProgress {
     pub(super) bytes: u64,
     /// Timestamp of the last step.
     pub(super) at: Timestamp,
-    taken: u64,
+    pub(super) taken: u64,
     loader: Loader,
 }
 

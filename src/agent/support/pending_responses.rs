@@ -69,7 +69,7 @@ struct WaitForRoom<'a> {
 impl PendingResponses {
     /// An empty budget, sized by the process's memory limit.
     pub fn new<R: Runtime>() -> PendingResponses {
-        let budget = ResponseBudget::new(R::memory_limit());
+        let budget = ResponseBudget::new(&R::ledger());
         PendingResponses(Arc::new(SharedResponses {
             max_bytes: budget.max_bytes().try_into().unwrap_or(usize::MAX),
             budget: Mutex::new(budget),
@@ -210,6 +210,7 @@ impl PendingResponses {
     }
 
     fn no_room(&self) -> Refusal {
+        self.budget().note_refusal();
         Refusal::Overloaded(format!(
             "too many large responses: they may take {} MiB at this agent, and those for one address half of that; \
              retry later, with fewer at a time",

@@ -175,7 +175,7 @@ impl<R: Runtime> Raft<R> {
             .peers
             .snapshot::<R>(donor, self.view().log, &integrity.disk)
             .await?;
-        let state = *file.state.take().expect("it was read back");
+        let received = file.state.take().expect("it was read back");
         let index = meta.last_log_id.map_or(0, |last| last.index());
 
         // openraft's snapshot must never be ahead of its state machine.
@@ -188,7 +188,7 @@ impl<R: Runtime> Raft<R> {
 
         self.0.snapshots.adopt_received(meta, file).await?;
         self.0.snapshots.drop_older()?;
-        Ok((index, state))
+        Ok((index, received.state))
     }
 }
 

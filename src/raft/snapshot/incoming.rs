@@ -1,12 +1,14 @@
 //! Receives a snapshot in chunks. The received part is kept if the sender stalls, so that the transfer can resume.
 
 use super::file::SnapshotDamage;
-use super::store::{self, DIRECTORY, SnapshotFile, name_of};
+use super::store::{self, DIRECTORY, ReceivedState, SnapshotFile, name_of};
 use crate::types::{LogId, SnapshotMeta};
 use crate::wire::layout;
+use muster_model::memory::MemoryOwner;
 use muster_runtime::{Disk, DiskFile, Runtime};
 use serde::{Deserialize, Serialize};
 use std::io;
+use std::sync::Arc;
 
 /// The temporary file, removed at startup.
 const NAME: &str = "incoming.tmp";
@@ -83,6 +85,14 @@ impl<R: Runtime> IncomingSnapshot<R> {
         // Some file systems report a full disk only at fsync. Later that would be fatal for the server, not just for
         // this attempt.
         self.file.sync().await?;
+
+        // Its rows are not measured. It is larger than its file, and most often like the state that it replaces.
+        let ledger = R::ledger();
+        let estimate = ledger
+            .used(MemoryOwner::State)
+            .max(self.offer.bytes as usize);
+        let charge = ledger.charge(MemoryOwner::Restore, estimate);
+
         let name = format!("{DIRECTORY}/{NAME}");
         let parsed = match store::check::<R>(disk, &name).await? {
             Ok(parsed) => parsed,
@@ -98,7 +108,10 @@ impl<R: Runtime> IncomingSnapshot<R> {
             name,
             bytes: self.offer.bytes,
             sum: parsed.sum,
-            state: Some(Box::new(parsed.state)),
+            state: Some(Box::new(ReceivedState {
+                state: parsed.state,
+                _charge: Arc::new(charge),
+            })),
         };
         Ok(Ok((parsed.meta, file)))
     }

@@ -6,13 +6,14 @@ use crate::types::Membership;
 use crate::types::{LogId, SnapshotMeta};
 use muster_model::IncidentKind;
 use muster_model::codec::CodecError;
+use muster_model::memory::MemoryCharge;
 use muster_model::simulation::{is_planted, reached};
 use muster_runtime::{Disk, DiskFile, Runtime};
 use muster_runtime::{Incidents, is_media_error};
 use muster_state::State;
 use std::collections::BTreeSet;
 use std::io;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 
 /// Relative to the Raft directory.
 pub(crate) const DIRECTORY: &str = "snapshots";
@@ -33,7 +34,14 @@ pub struct SnapshotFile {
     /// The file's CRC-32. With the last entry and the length it identifies the snapshot.
     pub(crate) sum: u32,
     /// The state, if it has just been read and verified. Boxed, because it is set only during an install.
-    pub(crate) state: Option<Box<State>>,
+    pub(crate) state: Option<Box<ReceivedState>>,
+}
+
+/// The state of a received snapshot, which a server holds beside its own until the install.
+#[derive(Debug, Clone)]
+pub(crate) struct ReceivedState {
+    pub(crate) state: State,
+    pub(super) _charge: Arc<MemoryCharge>,
 }
 
 /// The snapshots of one server.

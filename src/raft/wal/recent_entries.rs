@@ -1,10 +1,11 @@
 //! An in-memory cache of the newest entries, which serves almost every read.
 
+use muster_model::memory::{MemoryCharge, MemoryLedger, MemoryOwner};
 use muster_model::simulation::is_at_bound;
 use std::collections::VecDeque;
 use std::ops::Range;
 
-/// The cache's size in encoded bytes. It keeps at least one entry of any size.
+/// The cache's size in encoded bytes, or a quarter of Raft's share of memory. It keeps at least one entry of any size.
 const BYTES: usize = 8 << 20;
 /// The cache's size in entries.
 const ENTRIES: usize = 16 << 10;
@@ -16,34 +17,42 @@ pub(super) struct LogTail<E> {
     first: u64,
     entries: VecDeque<(E, usize)>,
     bytes: usize,
+    max_bytes: usize,
+    charge: MemoryCharge,
 }
 
-impl<E> Default for LogTail<E> {
-    fn default() -> LogTail<E> {
+impl<E: Clone> LogTail<E> {
+    pub(super) fn new(ledger: &MemoryLedger) -> LogTail<E> {
         LogTail {
             first: 0,
             entries: VecDeque::new(),
             bytes: 0,
+            max_bytes: BYTES.min(ledger.share(MemoryOwner::Raft) / 4),
+            charge: ledger.charge(MemoryOwner::Raft, 0),
         }
     }
-}
 
-impl<E: Clone> LogTail<E> {
     /// Appends entry `index`. If it does not follow the last one, the cache is cleared first.
     pub(super) fn push(&mut self, index: u64, entry: E, bytes: usize) {
         if index != self.first + self.entries.len() as u64 {
-            *self = LogTail {
-                first: index,
-                ..LogTail::default()
-            };
+            self.entries.clear();
+            self.bytes = 0;
+            self.first = index;
         }
         self.entries.push_back((entry, bytes));
         self.bytes += bytes;
         while self.entries.len() > 1
-            && (self.bytes > BYTES || is_at_bound("log-cache", self.entries.len(), ENTRIES + 1, 4))
+            && (self.bytes > self.max_bytes
+                || is_at_bound("log-cache", self.entries.len(), ENTRIES + 1, 4))
         {
             self.pop_front();
         }
+        self.update_charge();
+    }
+
+    fn update_charge(&mut self) {
+        let slots = self.entries.len() * size_of::<(E, usize)>();
+        self.charge.resize(self.bytes + slots);
     }
 
     /// The cached indexes.
@@ -65,6 +74,7 @@ impl<E: Clone> LogTail<E> {
         {
             self.bytes -= bytes;
         }
+        self.update_charge();
     }
 
     /// Drops all entries up to `index`.
@@ -72,6 +82,7 @@ impl<E: Clone> LogTail<E> {
         while self.first <= index && !self.entries.is_empty() {
             self.pop_front();
         }
+        self.update_charge();
     }
 
     /// Clones the entries of `range` that fit in `bound` bytes, at least one. `None` if its first is not cached.
@@ -100,10 +111,10 @@ impl<E: Clone> LogTail<E> {
 
 #[cfg(test)]
 mod tests {
-    use super::{BYTES, LogTail};
+    use super::{BYTES, LogTail, MemoryLedger, MemoryOwner};
 
     fn tail(range: std::ops::RangeInclusive<u64>) -> LogTail<u64> {
-        let mut tail = LogTail::default();
+        let mut tail = LogTail::new(&MemoryLedger::default());
         range.for_each(|index| tail.push(index, index * 10, 100));
         tail
     }
@@ -139,11 +150,23 @@ mod tests {
 
     #[test]
     fn the_oldest_entries_go_when_the_bytes_run_out() {
-        let mut tail = LogTail::default();
+        let mut tail = LogTail::new(&MemoryLedger::default());
         (1..=5u64).for_each(|index| tail.push(index, index, BYTES / 2));
         assert_eq!(tail.read(3..4, 1), None);
         assert_eq!(tail.read(4..6, usize::MAX), Some(vec![4, 5]));
         tail.push(6, 6, BYTES * 3);
         assert_eq!(tail.read(6..7, 1), Some(vec![6]));
+    }
+
+    #[test]
+    fn a_small_machine_keeps_less_and_counts_it() {
+        let ledger = MemoryLedger::new(Some(128 << 20));
+        let mut tail = LogTail::new(&ledger);
+        (1..=9u64).for_each(|index| tail.push(index, index, 400_000));
+        assert_eq!(tail.range(), 8..10);
+        assert!(ledger.used(MemoryOwner::Raft) >= 800_000);
+
+        tail.purge(9);
+        assert_eq!(ledger.used(MemoryOwner::Raft), 0);
     }
 }

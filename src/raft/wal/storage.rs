@@ -67,7 +67,7 @@ impl<R: Runtime, D: Disk> WalStorage<R, D> {
     pub fn new(wal: Wal<R, D>) -> WalStorage<R, D> {
         let reader = WalReader {
             reader: wal.reader(),
-            tail: Arc::default(),
+            tail: Arc::new(Mutex::new(LogTail::new(&R::ledger()))),
             patches: Arc::default(),
         };
         WalStorage {

@@ -9,6 +9,7 @@ use super::table::EntryTable;
 use crate::backup::MAX_DISORDER;
 use imbl::OrdMap;
 use muster_model::codec::optional_fields;
+use muster_model::memory::MemoryOwner;
 use muster_model::simulation::is_at_bound;
 use muster_model::{AclId, Index, Key, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -22,8 +23,6 @@ pub const LIFE: Duration = Duration::from_secs(10 * 60);
 pub const MAX_CHANGES: usize = 100_000;
 /// Maximum bytes of keys and replaced values retained.
 pub const MAX_BYTES: usize = 64 << 20;
-/// They also take at most a server's memory limit divided by this.
-const MEMORY_SHARE: u64 = 8;
 /// Estimated overhead of a change, in addition to its key and value.
 const CHANGE_BYTES: usize = 320;
 
@@ -139,7 +138,12 @@ impl History {
     }
 
     pub(crate) fn limit_by_memory(&mut self, memory_bytes: u64) {
-        self.max_bytes = usize::try_from(memory_bytes / MEMORY_SHARE).ok();
+        self.max_bytes = Some(MemoryOwner::History.share_of(Some(memory_bytes)));
+    }
+
+    /// The memory of the changes and of the deleted trees.
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes + self.trees.iter().map(|tree| tree.bytes).sum::<usize>()
     }
 
     fn max_bytes(&self) -> usize {

@@ -9,10 +9,11 @@ use crate::cluster::leader::LeaderTerms;
 use crate::wire::{self, Refusal};
 use futures_util::future::join_all;
 use muster_config::StateLimit;
+use muster_model::memory::MemoryOwner;
 use muster_model::{Index, Instant, NodeId};
 use muster_raft::Raft;
 use muster_route::budget::{
-    BudgetStatus, MEMORY_SHARE, StateGrowth, StateQuota, StateUsage, UsageRow, largest_prefixes,
+    BudgetStatus, StateGrowth, StateQuota, StateUsage, UsageRow, largest_prefixes,
 };
 use muster_runtime::{Runtime, sleep};
 use muster_state::Command;
@@ -105,7 +106,8 @@ impl BudgetLedger {
             StateLimit::ByMemory => {
                 let memory = self.memory_limits.values().min();
                 let is_enforced = memory.is_some() && raft.view().state.has_default_budget();
-                (memory.map(|bytes| bytes / MEMORY_SHARE), is_enforced)
+                let share = |bytes: &u64| MemoryOwner::State.share_of(Some(*bytes)) as u64;
+                (memory.map(share), is_enforced)
             }
         };
         Some(BudgetStatus {

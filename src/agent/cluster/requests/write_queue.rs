@@ -8,8 +8,7 @@ use crate::wire::Refusal;
 use muster_model::Instant;
 use muster_raft::PROPOSALS;
 use muster_route::admission::{
-    AdmittedWrite, MAX_QUEUED_BYTES, MAX_QUEUED_WRITES, QueuePlace, WriteClass, WriteLane,
-    WriteSource, WriteTarget,
+    AdmittedWrite, QueuePlace, WriteClass, WriteLane, WriteSource, WriteTarget,
 };
 use muster_runtime::Runtime;
 use muster_state::Command;
@@ -54,10 +53,10 @@ struct QueuedCaller<'a>(&'a SharedLane, QueuePlace);
 
 impl WriteQueue {
     pub(super) fn new<R: Runtime>(target: WriteTarget) -> WriteQueue {
-        let memory_limit = R::memory_limit();
+        let ledger = R::ledger();
         WriteQueue(WriteClass::ALL.map(|class| {
             Arc::new(SharedLane {
-                lane: Mutex::new(WriteLane::new(class, target, memory_limit)),
+                lane: Mutex::new(WriteLane::new(class, target, &ledger)),
                 now: R::now,
                 is_stalled: AtomicBool::new(false),
             })
@@ -86,10 +85,10 @@ impl WriteQueue {
         // A small write may have become the first, and fit where the former first does not.
         shared.admit_queued();
         admitted.await.map_err(|_| {
-            Refusal::Overloaded(format!(
-                "too many writes: {MAX_QUEUED_WRITES} or {} MiB are waiting at one agent; retry later, with fewer at a time",
-                MAX_QUEUED_BYTES >> 20
-            ))
+            Refusal::Overloaded(
+                "too many writes: an agent's queue is full, or takes its share of the memory limit; retry later, with \
+                 fewer at a time".to_owned()
+            )
         })
     }
 }

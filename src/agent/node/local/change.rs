@@ -34,7 +34,7 @@ impl<R: Runtime> LocalAgent<R> {
         }
 
         self.refuse_checks(&change)?;
-        let pending = self.unstored().begin(completed(change))?;
+        let pending = self.unstored().begin(completed(change), &R::ledger())?;
         let watched = Arc::downgrade(&pending);
         let agent = self.clone();
         // Spawned, so that files and registrations stay consistent even if the client disconnects.

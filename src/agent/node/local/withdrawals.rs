@@ -4,9 +4,11 @@
 use super::core::{LocalCore, StepTime};
 use super::{LocalAgent, SharedLocal, records};
 use muster_acl::Rights;
+use muster_model::memory::{MemoryCharge, MemoryLedger, MemoryOwner};
 use muster_model::{NodeName, codec};
 use muster_node::access::authorize_local;
 use muster_node::local::{FileChange, LocalChange, LocalError, LocalView, RecordFolder};
+use muster_route::admission::WriteClass;
 use muster_runtime::{Runtime, timeout};
 use muster_state::journal::RemovalCause;
 use std::collections::BTreeSet;
@@ -17,7 +19,7 @@ use tokio::sync::{Notify, oneshot};
 
 /// How long a request waits for the disk, before it is told that its change is not stored.
 pub(super) const DISK_TIMEOUT: Duration = Duration::from_secs(7);
-/// The registrations that wait for the disk take at most this much memory.
+/// The registrations that wait for the disk take at most this much memory, and stay within the share of queues.
 pub(super) const MAX_PENDING_BYTES: u64 = 64 << 20;
 /// The memory of such a registration's task.
 const TASK_BYTES: u64 = 4 << 10;
@@ -51,7 +53,7 @@ impl NotStored {
 #[derive(Debug)]
 pub(super) struct PendingChange {
     pub(super) change: LocalChange,
-    bytes: u64,
+    charge: MemoryCharge,
     is_withdrawn: AtomicBool,
     /// The checks of its service that later requests have deregistered.
     removed_checks: Mutex<BTreeSet<String>>,
@@ -101,9 +103,18 @@ pub(super) struct UnstoredFiles {
 }
 
 impl UnstoredFiles {
-    pub(super) fn begin(&mut self, change: LocalChange) -> Result<Arc<PendingChange>, LocalError> {
+    pub(super) fn begin(
+        &mut self,
+        change: LocalChange,
+        ledger: &MemoryLedger,
+    ) -> Result<Arc<PendingChange>, LocalError> {
         self.pending.retain(|other| other.strong_count() > 0);
-        if self.pending().map(|other| other.bytes).sum::<u64>() >= MAX_PENDING_BYTES {
+        let bytes = self
+            .pending()
+            .map(|other| other.charge.bytes() as u64)
+            .sum();
+        if bytes >= MAX_PENDING_BYTES || WriteClass::Health.exceeds_share(bytes, ledger) {
+            ledger.note_refusal(MemoryOwner::Queues);
             return Err(LocalError::Disk(format!(
                 "{} registrations already wait for the disk. Check the volume with data_dir, and try again",
                 self.pending.len()
@@ -118,7 +129,10 @@ impl UnstoredFiles {
         };
         let pending = Arc::new(PendingChange {
             change,
-            bytes: TASK_BYTES + definition_bytes,
+            charge: ledger.charge(
+                MemoryOwner::Queues,
+                (TASK_BYTES + definition_bytes) as usize,
+            ),
             is_withdrawn: AtomicBool::new(false),
             removed_checks: Mutex::default(),
             awaits_disk: AtomicBool::new(true),

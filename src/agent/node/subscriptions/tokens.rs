@@ -64,7 +64,12 @@ impl KnownTokens {
     }
 
     /// Compiles `grant` for a known token, unless that has been done.
-    fn rights(&mut self, secret: &Secret, grant: Arc<Grant>, default: DefaultPolicy) -> Rights {
+    fn rights<R: Runtime>(
+        &mut self,
+        secret: &Secret,
+        grant: Arc<Grant>,
+        default: DefaultPolicy,
+    ) -> Rights {
         if default != self.policies.default_policy() {
             self.policies = compiled_policies(default, self.memory_limit);
             self.drop_compiled(1);
@@ -80,6 +85,7 @@ impl KnownTokens {
         if self.policies.is_full() {
             self.drop_compiled(2);
         }
+        self.policies.charge_to(R::ledger);
         let rights = self.policies.rights_of(grant);
         if let Some(token) = self.by_digest.get_mut(secret.digest()) {
             token.compiled = Some(rights.clone());
@@ -298,7 +304,7 @@ impl<R: Runtime> Subscriptions<R> {
         }
 
         let default = self.router.access().settings().default_policy;
-        Ok(known.rights(secret, grant, default))
+        Ok(known.rights::<R>(secret, grant, default))
     }
 
     fn knowledge(&self, secret: &Secret) -> TokenKnowledge {
@@ -332,7 +338,7 @@ impl<R: Runtime> Subscriptions<R> {
         } else {
             freshness.behind + UNNOTICED
         };
-        let rights = tokens.rights(
+        let rights = tokens.rights::<R>(
             secret,
             pushed.unwrap_or(told),
             access.settings().default_policy,
