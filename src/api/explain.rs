@@ -2,6 +2,7 @@
 
 use super::date;
 use muster_model::Timestamp;
+use muster_model::memory::{MemoryLedger, MemoryOwner};
 use serde::{Deserialize, Serialize};
 
 /// What to explain.
@@ -83,6 +84,33 @@ pub struct Finding {
     pub accepted: bool,
 }
 
+/// One row of an agent's memory ledger.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct OwnerMemory {
+    /// What the memory is used for, such as `connections`.
+    pub owner: String,
+    /// What is charged to it.
+    pub used_bytes: u64,
+    /// What it may use now.
+    pub capacity_bytes: u64,
+    /// How often it has lacked room since the agent's start.
+    pub refused: u64,
+}
+
+impl OwnerMemory {
+    /// A row for every owner.
+    pub fn all_of(ledger: &MemoryLedger) -> Vec<OwnerMemory> {
+        let rows = MemoryOwner::ALL.map(|owner| OwnerMemory {
+            owner: owner.name().to_owned(),
+            used_bytes: ledger.used(owner) as u64,
+            capacity_bytes: ledger.capacity(owner) as u64,
+            refused: ledger.refusals(owner),
+        });
+        rows.into()
+    }
+}
+
 /// The answer to an [`ExplainRequest`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
@@ -105,6 +133,9 @@ pub struct Diagnosis {
     pub servers: Vec<ServerSummary>,
     /// The counters of the agent that answered, if `servers` is filled and it is a client agent.
     pub agent_load: Option<LoadCounters>,
+    /// For the cluster: the memory of the agent that answered, by owner.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub memory: Vec<OwnerMemory>,
     /// For the timeline: what has happened, oldest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub events: Vec<TimelineEvent>,

@@ -4,6 +4,7 @@ use crate::start::wan_name;
 use muster_agent::dns;
 use muster_agent::http::HttpSettings;
 use muster_agent::identity::IntroVerifier;
+use muster_agent::support::connection_room::ConnectionRoom;
 use muster_agent::support::start_error::{DefinitionRefused, StartError, check_scripts};
 use muster_config::Config;
 use muster_model::Timestamp;
@@ -28,7 +29,7 @@ pub fn check_start<R: Runtime>(config: &Config) -> Result<(), StartError> {
         config.checks.clone(),
     );
     resumed.map_err(|why| DefinitionRefused::of(config, why))?;
-    dns::SharedDns::new::<R>(config)?;
+    dns::SharedDns::new::<R>(config, ConnectionRoom::new::<R>())?;
     wan_name(config)?;
     IntroVerifier::of(config).map_err(StartError::Identity)?;
     Ok(())

@@ -21,6 +21,7 @@ use muster_agent::node::subscriptions::Subscriptions;
 use muster_agent::node::watches::ConfiguredWatches;
 use muster_agent::support::certificates::CertificatesDigest;
 use muster_agent::support::changes_under_way::ChangesUnderWay;
+use muster_agent::support::connection_room::ConnectionRoom;
 use muster_agent::support::hooks::AgentHooks;
 use muster_agent::support::lifecycle::{AgentPhase, Lifecycle};
 use muster_agent::support::start_error::StartError;
@@ -91,6 +92,8 @@ pub(crate) struct AgentInner<R: Runtime> {
     pub has_reload_failed: AtomicBool,
     pub backup: Option<Arc<ContinuousBackup<R>>>,
     pub bootstrap: Arc<Bootstrap<R>>,
+    /// The memory of all listeners' connections.
+    pub connection_room: ConnectionRoom,
     /// DNS settings and counters.
     pub dns: Arc<dns::SharedDns>,
     /// Held during a reload. Identifies the certificates in use.

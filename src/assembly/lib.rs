@@ -19,6 +19,7 @@ mod listeners;
 mod maintenance;
 mod member_tags;
 mod membership;
+mod memory;
 mod peer_requests;
 mod raft_start;
 mod reload;

@@ -9,6 +9,7 @@ use muster_config::{RequestLimitMode, RequestLimits, RequestRate};
 use muster_explain::rules::{FleetLimit, LimitUse};
 use muster_gossip::{MAX_ACCEPTED, MAX_MEMBERS};
 use muster_model::Instant;
+use muster_model::memory::MemoryOwner;
 use muster_runtime::{Runtime, sleep};
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -141,6 +142,22 @@ impl<R: Runtime> Agent<R> {
                 http.over_per_client,
             );
         }
+
+        // Both borrow what is free, so being near the capacity means little.
+        let ledger = R::ledger();
+        let mebibytes = |owner| ledger.capacity(owner) >> 20;
+        measure(
+            FleetLimit::ConnectionMemory,
+            mebibytes(MemoryOwner::Connections),
+            None,
+            ledger.refusals(MemoryOwner::Connections),
+        );
+        measure(
+            FleetLimit::ViewMemory,
+            mebibytes(MemoryOwner::Views),
+            None,
+            ledger.refusals(MemoryOwner::Views) + ledger.refusals(MemoryOwner::Outages),
+        );
 
         let per_second = |interval: Duration| interval.as_secs_f64().recip().ceil() as usize;
         if !config.limits.rpc_interval.is_zero() {

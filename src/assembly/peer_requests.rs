@@ -148,6 +148,16 @@ impl<R: Runtime> Agent<R> {
                         Refusal::NotLeader(None),
                     )));
                 }
+                // What has no rate limit keeps tokens and certificates current.
+                let waits = blocks && rate_class.is_some();
+                let admitted = waits.then(|| self.0.connection_room.admit_peer_query(body.len()));
+                let _charge = match admitted.transpose() {
+                    Ok(charge) => charge,
+                    Err(refusal) => {
+                        return Ok(wire::encode_response(&AgentResponse::Refused(refusal)));
+                    }
+                };
+
                 let response = match self.router().other_datacenter(dc.as_deref()) {
                     Some(datacenter) => {
                         let context = CallContext::of_peer(&requester, Relay::Client);

@@ -30,6 +30,7 @@ use muster_agent::node::subscriptions::Subscriptions;
 use muster_agent::node::watches::ConfiguredWatches;
 use muster_agent::support::certificates::{CertificatesDigest, load_certificates};
 use muster_agent::support::changes_under_way::ChangesUnderWay;
+use muster_agent::support::connection_room::ConnectionRoom;
 use muster_agent::support::data_dir::{self, DataDir, DataDirError};
 use muster_agent::support::directory::Directory;
 use muster_agent::support::hooks::AgentHooks;
@@ -154,7 +155,8 @@ async fn assemble<R: Runtime>(
         .map_err(StartError::Identity)?;
     let incidents = Incidents::new::<R>();
     let listeners = Listeners::<R>::open(&config).await?;
-    let dns = Arc::new(dns::SharedDns::new::<R>(&config)?);
+    let connection_room = ConnectionRoom::new::<R>();
+    let dns = Arc::new(dns::SharedDns::new::<R>(&config, connection_room.clone())?);
     let hello = hello_of(&config);
     let directory = Arc::new(Directory::new(R::random()));
     let guard = open_guard(
@@ -264,6 +266,7 @@ async fn assemble<R: Runtime>(
         bootstrap: Arc::new(Bootstrap::new(router.clone(), node_id, disk.clone())),
         router,
         migrations,
+        connection_room,
         dns,
         reloads: certificates.into(),
         hooks,
@@ -335,6 +338,7 @@ impl<R: Runtime> Agent<R> {
             self.0.hooks.log.audit_sink(),
             self.router().responses().clone(),
             self.router().results().clone(),
+            self.0.connection_room.clone(),
         );
         self.0.http.get_or_init(|| Box::new(http.downgrade()));
         let config = self.config();
@@ -394,6 +398,8 @@ impl<R: Runtime> Agent<R> {
             let explainer = agent.explainer();
             tokio::join!(biased; explainer.run_self_tests(), agent.watch_limits());
         });
+        let agent = self.clone();
+        self.keep(async move { agent.keep_sampled_charges().await });
         let agent = self.clone();
         let receiver = EventReceiver {
             vitals: Box::new(move |payload| agent.explainer().answer_vitals_query(payload)),

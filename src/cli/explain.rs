@@ -7,7 +7,7 @@ use super::client::{
 };
 use super::report::{CommandResult, FORMAT, OutputFormat, Report};
 use super::table::{header, table};
-use muster_api::explain::{Diagnosis, ServerSummary, Severity};
+use muster_api::explain::{Diagnosis, OwnerMemory, ServerSummary, Severity};
 use muster_model::past_time::PastTime;
 use muster_model::{duration, visible};
 
@@ -272,6 +272,7 @@ fn show(call: &Invocation<'_>, diagnosis: &Diagnosis, has_codes: bool) -> Comman
         } else {
             server_table(&diagnosis.servers)
         },
+        memory_table(&diagnosis.memory),
     ];
     Ok(Report::text(
         parts
@@ -280,6 +281,35 @@ fn show(call: &Invocation<'_>, diagnosis: &Diagnosis, has_codes: bool) -> Comman
             .collect::<Vec<_>>()
             .join("\n"),
     ))
+}
+
+/// The owners that take a MiB or more, or have refused anything. Empty if there is none.
+fn memory_table(owners: &[OwnerMemory]) -> String {
+    const MIB: u64 = 1 << 20;
+    let size = |bytes: u64| format!("{:.1} MiB", bytes as f64 / MIB as f64);
+
+    let mut rows = vec![header([
+        "This agent's memory",
+        "Used",
+        "Capacity",
+        "Refused",
+    ])];
+    for row in owners
+        .iter()
+        .filter(|it| it.used_bytes >= MIB || it.refused > 0)
+    {
+        rows.push([
+            row.owner.clone(),
+            size(row.used_bytes),
+            size(row.capacity_bytes),
+            row.refused.to_string(),
+        ]);
+    }
+
+    if rows.len() == 1 {
+        return String::new();
+    }
+    table(&rows)
 }
 
 pub(super) fn server_table(servers: &[ServerSummary]) -> String {

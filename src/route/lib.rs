@@ -4,6 +4,7 @@
 
 pub mod admission;
 pub mod budget;
+pub mod connection_memory;
 pub mod federation;
 mod hold;
 mod machine;

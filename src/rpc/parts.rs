@@ -205,6 +205,11 @@ impl PartReceiver {
         self.begun.is_some()
     }
 
+    /// The memory of that frame.
+    pub(super) fn held_bytes(&self) -> usize {
+        self.begun.as_ref().map_or(0, |body| body.bytes.capacity())
+    }
+
     /// Handles any frame. A reassembled body may have up to `limit` bytes.
     pub(super) fn take(&mut self, frame: Frame, limit: usize) -> Result<Received, FrameError> {
         let is_last =

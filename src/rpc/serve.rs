@@ -13,6 +13,7 @@ use super::serving::Serving;
 use super::wire::FrameStream;
 use super::{Caller, Handler, ListenerLimits, PeerRole, ServerStatus};
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use muster_model::memory::MemoryOwner;
 use muster_runtime::Incidents;
 use muster_runtime::panics::{RequestPanic, contain};
 use muster_runtime::{
@@ -34,6 +35,13 @@ const ACCEPT_AGAIN: Duration = Duration::from_millis(50);
 
 /// Reserved slots of each kind, for when clients have used up their file descriptors.
 const MAX_KEPT_PLACES: usize = 256;
+
+/// The memory of a connection's task and socket, besides its buffers.
+const CONNECTION_BYTES: usize = 8 << 10;
+/// What TLS adds.
+const TLS_BYTES: usize = 12 << 10;
+/// The read buffer of a handshake.
+const HANDSHAKE_BYTES: usize = 16 << 10;
 
 /// State shared by all connections of a listener.
 struct ListenerSide<H> {
@@ -250,6 +258,11 @@ async fn converse<R: Runtime, H: Handler>(
 
     let side = &*place.side;
     let limits = side.limits.current();
+
+    // It is never refused for memory, because it may carry heartbeats and renewals.
+    let bytes = CONNECTION_BYTES + HANDSHAKE_BYTES;
+    let mut charge = R::ledger().charge(MemoryOwner::Connections, bytes);
+
     let (mut wire, them, _place_of_client_agent) =
         match timeout::<R, _>(limits.handshake, meet::<R, H, _>(side, stream, peer, kept)).await {
             Ok(Ok(AcceptedPeer::Enrolling(request, _place))) => {
@@ -269,6 +282,9 @@ async fn converse<R: Runtime, H: Handler>(
                 return tracing::debug!(%peer, "rpc: handshake timed out");
             }
         };
+    let is_tls = matches!(wire.stream(), MaybeTls::Tls(_));
+    charge.resize(CONNECTION_BYTES + usize::from(is_tls) * TLS_BYTES);
+
     count(&side.counters.connected);
     wire.set_limit(limits.frame);
     wire.set_chunked_limit(limits.max_request(them.role));

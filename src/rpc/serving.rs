@@ -12,6 +12,7 @@ use bytes::Bytes;
 use futures_util::future::{AbortHandle, Abortable};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use muster_model::Instant;
+use muster_model::memory::{MemoryCharge, MemoryOwner};
 use muster_model::simulation::{if_planted, is_at_bound};
 use muster_runtime::{Executor, Runtime, TaskPlacement, TcpStream, timeout, watch};
 use std::collections::BTreeMap;
@@ -49,6 +50,11 @@ const IDLE_SIGN_TICK_NANOS: u64 = 20_000_000;
 /// behind it are swallowed, while our keepalives tell the client to go on waiting.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The memory of a request in flight, besides its handler's future and its body.
+const REQUEST_BYTES: usize = 256;
+/// The charge changes in these steps, so that most requests leave the ledger alone.
+const CHARGE_STEP: usize = 4 << 10;
+
 /// A request's ID and result.
 type ServedOutcome = (u64, Result<Bytes, String>);
 
@@ -70,6 +76,8 @@ pub(super) struct Serving<'a, R: Runtime, B, F> {
     /// The number of blocking queries in flight, and the bytes of all bodies.
     waits: usize,
     bytes: usize,
+    /// For its buffers and handlers.
+    charge: MemoryCharge,
     /// A cancel arrived, so a keepalive is due even if nothing is in flight.
     owes_sign: bool,
     /// The last frame sent, the last frame received, and the last scan for expired requests.
@@ -138,6 +146,7 @@ where
             in_flight: BTreeMap::new(),
             waits: 0,
             bytes: 0,
+            charge: R::ledger().charge(MemoryOwner::Connections, 0),
             owes_sign: false,
             spoke: now,
             heard: now,
@@ -162,6 +171,7 @@ where
         let mut reported = ServerStatus::Serving;
         loop {
             let here = placement.executor();
+            self.charge_on(here);
             let destination = |method| Some(executor_of(method)).filter(|it| *it != here);
 
             tokio::select! {
@@ -187,6 +197,23 @@ where
             };
             self.push(&Frame::plain(kind, 0, Bytes::new()));
         }
+    }
+
+    /// Raft's entries must not displace clients, so its connections count as its own memory.
+    fn charge_on(&mut self, executor: Executor) {
+        let owner = match executor {
+            Executor::Control => MemoryOwner::Raft,
+            Executor::Main => MemoryOwner::Connections,
+        };
+        if owner != self.charge.owner() {
+            self.charge = self.charge.ledger().charge(owner, self.charge.bytes());
+        }
+    }
+
+    fn update_charge(&mut self) {
+        let handlers = self.in_flight.len() * (size_of::<F>() + REQUEST_BYTES);
+        let bytes = self.wire.buffer_bytes() + handlers + self.bytes;
+        self.charge.resize(bytes.next_multiple_of(CHARGE_STEP));
     }
 
     async fn move_to(&mut self, executor: Executor, placement: &TaskPlacement) {
@@ -265,6 +292,7 @@ where
             if let Err(why) = self.write(cx) {
                 return Poll::Ready(ServingEvent::Ended(why));
             }
+            self.update_charge();
             if has_more {
                 cx.waker().wake_by_ref();
                 return Poll::Pending;

@@ -138,6 +138,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> FrameStream<S> {
         self.large_out.backlog() >= MAX_BACKLOG
     }
 
+    /// The memory of its buffers. Large bodies on their way out belong to their senders.
+    pub(super) fn buffer_bytes(&self) -> usize {
+        let input = self.input.capacity().max(READ);
+        input + self.large_in.held_bytes() + self.output.tail.capacity()
+    }
+
     /// Whether a frame is partly received.
     pub(super) fn is_receiving(&self) -> bool {
         !self.input.is_empty() || self.large_in.has_begun()

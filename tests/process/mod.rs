@@ -34,6 +34,7 @@ mod list_streams;
 mod load;
 mod lock_delays;
 mod locks;
+mod memory_ledger;
 mod minority;
 mod mixed;
 mod observe;

@@ -15,6 +15,7 @@ mod tcp;
 mod udp;
 
 use crate::node::subscriptions::Subscriptions;
+use crate::support::connection_room::ConnectionRoom;
 use crate::support::connections::{ConnectionLimits, ConnectionSignal, Connections};
 use answer::AwaitedSource;
 use arc_swap::ArcSwap;
@@ -59,7 +60,10 @@ pub struct SharedDns {
 impl SharedDns {
     /// # Errors
     /// A configured domain is invalid.
-    pub fn new<R: Runtime>(config: &Config) -> Result<SharedDns, DomainError> {
+    pub fn new<R: Runtime>(
+        config: &Config,
+        room: ConnectionRoom,
+    ) -> Result<SharedDns, DomainError> {
         let [high, low] = [R::random().to_le_bytes(), R::random().to_le_bytes()];
         let secret = std::array::from_fn(|at| if at < 8 { high[at] } else { low[at - 8] });
         let allowed = ConnectionLimits {
@@ -75,7 +79,7 @@ impl SharedDns {
             limiter: Mutex::default(),
             waiting_for_servers: Arc::new(Semaphore::new(MAX_WAIT_LIST)),
             waiting_for_recursors: Arc::new(Semaphore::new(MAX_WAIT_LIST)),
-            connections: Connections::new(allowed),
+            connections: Connections::new(allowed, room),
             outage: Mutex::default(),
         })
     }

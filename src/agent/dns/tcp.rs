@@ -8,6 +8,8 @@ use crate::support::connections::{
     Admission, AdmittedConnection, ConnectionPhase, ConnectionSignal,
 };
 use muster_dns::Transport;
+use muster_model::memory::MemoryOwner;
+use muster_route::connection_memory::{RoomAccess, dns_bytes};
 use muster_runtime::panics::contain;
 use muster_runtime::{Runtime, TcpListener, TcpStream, sleep};
 use std::io;
@@ -67,9 +69,13 @@ impl<R: Runtime> Dns<R> {
             .connections
             .admit(client.ip().to_canonical(), R::now())
         {
-            Admission::Admitted(admitted) if has_room => drop(R::spawn(contain(
-                self.clone().converse(stream, client, admitted, worker),
-            ))),
+            Admission::Admitted(admitted)
+                if has_room && fit::<R>(&admitted, READ_AHEAD, 0).is_ok() =>
+            {
+                drop(R::spawn(contain(
+                    self.clone().converse(stream, client, admitted, worker),
+                )))
+            }
             Admission::Admitted(_) | Admission::TooMany | Admission::Full => self
                 .shared
                 .counters(worker)
@@ -142,6 +148,7 @@ impl<R: Runtime> TcpConversation<'_, R> {
                 .answer_what_came(&mut read, &mut replies, &done, waiting)
                 .await?;
             let progress = read.len() < before || !replies.is_empty();
+            fit::<R>(self.admitted, read.capacity() + replies.capacity(), waiting)?;
             self.write(&mut replies).await?;
             self.note(progress, !read.is_empty(), waiting);
             if ended && waiting == 0 {
@@ -209,6 +216,11 @@ impl<R: Runtime> TcpConversation<'_, R> {
                 }
             }
             if replies.len() > WRITE_BEHIND {
+                fit::<R>(
+                    self.admitted,
+                    read.capacity() + replies.capacity(),
+                    waiting + more,
+                )?;
                 self.write(replies).await?;
             }
         }
@@ -247,6 +259,20 @@ impl<R: Runtime> TcpConversation<'_, R> {
         replies.clear();
         Ok(())
     }
+}
+
+/// Finds memory for a connection with these buffers and waiting queries. The error closes it.
+fn fit<R: Runtime>(
+    admitted: &AdmittedConnection,
+    buffer_bytes: usize,
+    waiting: usize,
+) -> io::Result<()> {
+    let bytes = dns_bytes(buffer_bytes, waiting);
+    let placed = admitted.activity.fit(bytes, RoomAccess::Ordinary);
+    placed.map(drop).map_err(|error| {
+        R::ledger().note_refusal(MemoryOwner::Connections);
+        io::Error::other(error)
+    })
 }
 
 /// Appends a response with its length prefix.

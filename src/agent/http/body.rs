@@ -3,7 +3,9 @@
 //! So whatever the endpoint leaves unread is dealt with in one place: it is discarded before the response, or else the
 //! response says that the connection closes.
 
-use crate::support::request_clock::RequestClock;
+use super::reserve;
+use crate::support::connection_room::BodyCharge;
+use crate::support::connections::ConnectionActivity;
 use bytes::Bytes;
 use http_body_util::{Either, Full};
 use hyper::HeaderMap;
@@ -11,6 +13,7 @@ use hyper::body::{Body, Incoming};
 use hyper::header::EXPECT;
 use muster_api::ApiError;
 use muster_api::limit::BodyLimit;
+use muster_route::connection_memory::{MAX_SMALL_BODY_BYTES, ORDINARY_BYTES};
 use muster_runtime::{Runtime, timeout};
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -27,6 +30,8 @@ pub(super) const DISCARD_TIMEOUT: Duration = Duration::from_millis(500);
 pub(super) struct ApiBody {
     source: Either<Incoming, Full<Bytes>>,
     state: RequestBodyState,
+    /// For what was collected, which the endpoint holds until it responds. Boxed, because no blocking query has one.
+    charge: Option<Box<BodyCharge>>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -78,6 +83,7 @@ impl ApiBody {
         ApiBody {
             source: Either::Left(body),
             state,
+            charge: None,
         }
     }
 
@@ -85,6 +91,7 @@ impl ApiBody {
         ApiBody {
             source: Either::Right(Full::new(bytes)),
             state: RequestBodyState::Open,
+            charge: None,
         }
     }
 
@@ -133,18 +140,31 @@ impl ApiBody {
     pub(super) async fn collect<R: Runtime>(
         &mut self,
         limit: BodyLimit,
-        clock: &RequestClock,
+        activity: &ConnectionActivity,
     ) -> Result<Vec<u8>, ApiError> {
         let announced = self.source.size_hint().exact().unwrap_or(0);
         if announced > limit.bytes {
             return Err(limit.refusal(announced));
         }
 
+        let mut charged = ORDINARY_BYTES.max(announced as usize);
+        if charged > ORDINARY_BYTES {
+            Box::pin(self.charge::<R>(activity, charged)).await?;
+        }
+
+        // On the reserve, a body that trickles must not keep its place.
+        let counts_progress = !activity.is_on_reserve();
+        activity.await_body(R::now());
+
         let mut collected = Vec::with_capacity(announced as usize);
         while let Some(chunk) = poll_fn(|cx| self.poll_chunk(cx)).await {
             let chunk =
                 chunk.map_err(|error| ApiError::bad_request(format!("Request body: {error}")))?;
-            clock.note_progress(R::now());
+            let now = R::now();
+            activity.clock.note_progress(now);
+            if counts_progress {
+                activity.await_body(now);
+            }
 
             let length = (collected.len() + chunk.len()) as u64;
             if length > limit.bytes {
@@ -152,9 +172,34 @@ impl ApiBody {
                 let rest = Box::pin(self.discard_rest::<R>()).await;
                 return Err(limit.refusal(length + rest));
             }
+
+            // A chunked body takes all that it may need at once, so that no two wait for each other's room.
+            if length as usize > charged {
+                let is_small = length as usize <= MAX_SMALL_BODY_BYTES;
+                charged = if is_small {
+                    MAX_SMALL_BODY_BYTES
+                } else {
+                    limit.bytes as usize
+                };
+                Box::pin(self.charge::<R>(activity, charged)).await?;
+            }
             collected.extend_from_slice(&chunk);
         }
+
+        activity.end_body_wait();
         Ok(collected)
+    }
+
+    async fn charge<R: Runtime>(
+        &mut self,
+        activity: &ConnectionActivity,
+        length: usize,
+    ) -> Result<(), ApiError> {
+        let charge = activity.charge_body::<R>(length).await;
+        self.charge = charge
+            .map_err(|_| reserve::refusal(activity))?
+            .map(Box::new);
+        Ok(())
     }
 
     /// Reads to the end if that takes little, and otherwise gives the body up. Returns how many bytes it has read.

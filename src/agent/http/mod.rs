@@ -20,6 +20,7 @@ mod parking;
 mod parse_error;
 mod reply;
 pub mod request;
+mod reserve;
 mod routes;
 mod settings;
 mod stream;
@@ -36,9 +37,10 @@ pub use muster_ui::UiSite;
 pub use settings::{HttpSettings, LiveHttpSettings};
 
 use crate::reads::Results;
+use crate::support::connection_room::ConnectionRoom;
 use crate::support::connections::{
-    Admission, AdmittedConnection, ConnectionActivity, ConnectionLimits, ConnectionSignal,
-    Connections,
+    Admission, AdmittedConnection, ConnectionActivity, ConnectionLimits, ConnectionPhase,
+    ConnectionSignal, Connections,
 };
 use crate::support::log_stream::AuditSink;
 use crate::support::pending_responses::PendingResponses;
@@ -53,6 +55,8 @@ use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use muster_acl::Rights;
 use muster_api::metrics::Metric;
+use muster_model::memory::MemoryOwner;
+use muster_route::connection_memory::HttpStage;
 use muster_runtime::panics::contain;
 use muster_runtime::{
     Runtime, TcpListener, TcpStream, UnixConnections, absorb_own_wakes, sleep, timeout,
@@ -84,6 +88,9 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Delay after a failed accept, which usually means that file descriptors ran out.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
+
+/// The stage of a connection that reads a request, or a TLS handshake.
+const READING: HttpStage = HttpStage::Buffered { head_bytes: 0 };
 
 /// The HTTP server. Clones refer to the same server, which may serve several sockets.
 pub struct Http<R: Runtime, B: Backend> {
@@ -122,16 +129,18 @@ impl<R: Runtime, B: Backend> Http<R, B> {
     pub fn new(settings: HttpSettings, backend: B) -> Http<R, B> {
         let responses = PendingResponses::new::<R>();
         let results = Results::new::<R>(responses.max_bytes());
-        Http::of_agent(settings, backend, None, responses, results)
+        let room = ConnectionRoom::new::<R>();
+        Http::of_agent(settings, backend, None, responses, results, room)
     }
 
-    /// The same, with the agent's audit log, and the budget and the results that it shares with RPC.
+    /// The same, with the agent's audit log, and the memory and the results that it shares with the other listeners.
     pub fn of_agent(
         settings: HttpSettings,
         backend: B,
         audit: Option<AuditSink>,
         responses: PendingResponses,
         results: Results,
+        room: ConnectionRoom,
     ) -> Http<R, B> {
         let mut wire = http1::Builder::new();
         wire.title_case_headers(true)
@@ -143,13 +152,16 @@ impl<R: Runtime, B: Backend> Http<R, B> {
         let shared = SharedHttp {
             audited_tokens: Default::default(),
             backend,
-            connections: Connections::new(ConnectionLimits {
-                connections: MAX_CONNECTIONS,
-                // The limit is reloadable, so it is passed with each connection.
-                per_client: usize::MAX,
-                idle: IDLE_LIMIT,
-                arrival: ARRIVAL_LIMIT,
-            }),
+            connections: Connections::new(
+                ConnectionLimits {
+                    connections: MAX_CONNECTIONS,
+                    // The limit is reloadable, so it is passed with each connection.
+                    per_client: usize::MAX,
+                    idle: IDLE_LIMIT,
+                    arrival: ARRIVAL_LIMIT,
+                },
+                room,
+            ),
             turn_away: Rejector::new(R::open_files()),
             telemetry: Telemetry::new(),
             date: DateHeader::new(),
@@ -304,6 +316,9 @@ impl<R: Runtime, B: Backend> Http<R, B> {
             .connections
             .admit_up_to(per_client, address, R::now())
         {
+            Admission::Admitted(admitted) if has_room && !has_memory(&admitted, tls.is_some()) => {
+                self.out_of_memory()
+            }
             Admission::Admitted(admitted) if has_room => {
                 match tls {
                     None => drop(R::spawn(contain(self.clone().converse(
@@ -334,6 +349,14 @@ impl<R: Runtime, B: Backend> Http<R, B> {
         }
     }
 
+    /// Counts a connection for which not even the reserve has room.
+    fn out_of_memory(&self) -> RejectReason {
+        let ledger = self.shared.connections.room().ledger();
+        ledger.note_refusal(MemoryOwner::Connections);
+        ledger.note_refusal(MemoryOwner::Reserve);
+        RejectReason::OutOfMemory
+    }
+
     /// Whether a new connection may keep its `descriptor`, if need be in exchange for an abandoned one.
     fn has_file_for(&self, client: IpAddr, descriptor: usize) -> bool {
         R::open_files().has_room_for_client(descriptor) || self.shared.connections.evict_for(client)
@@ -347,6 +370,10 @@ impl<R: Runtime, B: Backend> Http<R, B> {
         let has_room = self.has_file_for(address, descriptor);
 
         match self.shared.connections.admit(address, R::now()) {
+            Admission::Admitted(admitted) if has_room && !has_memory(&admitted, false) => self
+                .shared
+                .turn_away
+                .answer::<R>(stream, self.out_of_memory()),
             Admission::Admitted(admitted) if has_room => {
                 drop(R::spawn(contain(self.clone().converse(
                     stream,
@@ -374,9 +401,16 @@ impl<R: Runtime, B: Backend> Http<R, B> {
         admitted: AdmittedConnection,
     ) {
         let time_limit = self.shared.settings.live.load().tls_handshake;
-        match Box::pin(timeout::<R, _>(time_limit, tls.accept_client(stream))).await {
+        admitted.activity.enter(ConnectionPhase::Arriving, R::now());
+        let handshake = tokio::select! {
+            biased;
+            handshake = Box::pin(timeout::<R, _>(time_limit, tls.accept_client(stream))) => handshake,
+            () = admitted.activity.ordered(ConnectionSignal::Cut) => return,
+        };
+
+        match handshake {
             Ok(Ok(stream @ MaybeTls::Tls(_))) => {
-                admitted.activity.mark_tls();
+                admitted.activity.enter(ConnectionPhase::Idle, R::now());
                 tokio::select! {
                     biased;
                     why = tls.revoked(stream.issued_peer()) => tracing::debug!(%client, why, "https: connection closed"),
@@ -418,7 +452,18 @@ impl<R: Runtime, B: Backend> Http<R, B> {
         let mut stream = WatchedStream::<R>::new(stream, &admitted, shared.long_writes.clone());
         let is_crowded = shared.connections.count() > MAX_BUFFERED_IDLE;
 
+        // A connection that stays silent then never gets buffers.
+        if (is_crowded || activity.is_on_reserve()) && !park_idle(&mut stream, activity).await {
+            return;
+        }
+
         loop {
+            if activity.fit_http(READING).is_err() {
+                return shared
+                    .turn_away
+                    .answer::<R>(stream.into_client(), self.out_of_memory());
+            }
+
             let idle_rule = IdleRule::new(is_crowded);
             let service = service_fn(|request: Request<Incoming>| {
                 // Outside the future, which hyper need not poll at once: the connection is no longer idle.
@@ -459,6 +504,12 @@ impl<R: Runtime, B: Backend> Http<R, B> {
                     return linger(&mut stream, activity).await;
                 }
                 Driven::Ended(Ok(())) => return,
+                Driven::Ended(Err(error)) if stream::is_out_of_memory(&error) => {
+                    stream = Pin::into_inner(connection).into_parts().io.into_inner();
+                    return shared
+                        .turn_away
+                        .answer::<R>(stream.into_client(), self.out_of_memory());
+                }
                 Driven::Ended(Err(error)) => {
                     return tracing::debug!(%client, %error, "http: connection ended");
                 }
@@ -484,6 +535,15 @@ impl<R: Runtime, B: Backend> Http<R, B> {
             place.bring(reply);
         }
     }
+}
+
+/// Finds room for a connection that has just been accepted.
+fn has_memory(admitted: &AdmittedConnection, is_tls: bool) -> bool {
+    if is_tls {
+        admitted.activity.mark_tls();
+    }
+    let stage = if is_tls { READING } else { HttpStage::Parked };
+    admitted.activity.fit_http(stage).is_ok()
 }
 
 fn plaintext<R: Runtime>(stream: R::TcpStream) -> ClientStream<R> {

@@ -296,6 +296,7 @@ impl ParkedRequest<'_> {
         activity: &ConnectionActivity,
     ) -> Option<HttpReply> {
         activity.enter(ConnectionPhase::Parked, R::now());
+        activity.charge_parked(true);
         let grace_end = R::now() + HALF_CLOSE_GRACE;
         let abandoned = async {
             if stream.input_end().await == InputEnd::Closed {
@@ -310,6 +311,7 @@ impl ParkedRequest<'_> {
             reply = &mut self.answer => Some(reply),
             () = activity.ordered(ConnectionSignal::Cut) => None,
         }?;
+        activity.charge_resumed();
         stream.put_back(&self.head);
         Some(reply)
     }
@@ -321,6 +323,7 @@ pub(super) async fn park_idle<R: Runtime>(
     activity: &ConnectionActivity,
 ) -> bool {
     activity.enter(ConnectionPhase::ParkedIdle, R::now());
+    activity.charge_parked(false);
     let is_open = tokio::select! {
         biased;
         is_open = stream.has_input() => is_open,
@@ -423,12 +426,15 @@ mod tests {
                 .await
                 .unwrap();
             let (stream, _) = TcpListener::accept(&listener).await.unwrap();
-            let connections = Connections::new(ConnectionLimits {
-                connections: 1,
-                per_client: 1,
-                idle: Duration::from_secs(120),
-                arrival: Duration::from_secs(10),
-            });
+            let connections = Connections::new(
+                ConnectionLimits {
+                    connections: 1,
+                    per_client: 1,
+                    idle: Duration::from_secs(120),
+                    arrival: Duration::from_secs(10),
+                },
+                crate::support::connection_room::ConnectionRoom::new::<Tokio>(),
+            );
             let Admission::Admitted(admitted) = connections.admit(here, Tokio::now()) else {
                 panic!("there is room")
             };

@@ -11,7 +11,7 @@ use super::reply::{self, HttpReply};
 use super::routes::{
     Catalog, Endpoint, EndpointRoute, HealthRoute, ROUTES, RoutePattern, Verb, find,
 };
-use super::{SharedHttp, browser, finish, web};
+use super::{SharedHttp, browser, finish, reserve, web};
 use crate::support::connections::{ConnectionActivity, ConnectionPhase, ConnectionSignal};
 use hyper::body::Incoming;
 use hyper::header::{ALLOW, CONNECTION, HeaderValue, LOCATION};
@@ -51,8 +51,15 @@ pub fn answer<R: Runtime, B: Backend>(
             Box::pin(body.discard_rest::<R>()).await;
         }
 
+        let endpoint = || match way(shared, &head.method, &head.uri) {
+            PathTarget::To { route, .. } if !waits => Some(ROUTES[route].endpoint),
+            _ => None,
+        };
+        let has_memory = reserve::admit(activity, &head, endpoint);
+
         let peer = SocketAddr::new(client, activity.peer_port());
         let mut reply = match way(shared, &head.method, &head.uri) {
+            _ if !has_memory => reply::refusal(reserve::refusal(activity)),
             _ if let Some(ui) = shared.web.as_ref().filter(|ui| ui.serves(&head)) => {
                 let page = web::answer::<R, B>(ui, shared, activity, client, &head, &mut body);
                 let reply = Box::pin(page).await;
@@ -90,7 +97,7 @@ pub fn answer<R: Runtime, B: Backend>(
         };
         activity.clock.stop();
 
-        if !body.is_complete() {
+        if has_memory && !body.is_complete() {
             Box::pin(body.discard_rest::<R>()).await;
         }
         if finish::takes_gzip(&head.headers) {
@@ -110,7 +117,7 @@ pub fn answer<R: Runtime, B: Backend>(
             policy,
             shared.date.at(R::wall()),
         );
-        if !body.is_complete() || activity.order() >= ConnectionSignal::Finish {
+        if !has_memory || !body.is_complete() || activity.order() >= ConnectionSignal::Finish {
             reply
                 .headers_mut()
                 .insert(CONNECTION, HeaderValue::from_static("close"));

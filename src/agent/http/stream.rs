@@ -1,10 +1,12 @@
 //! A client's byte stream, with activity tracking.
 
 use super::parse_error;
+use crate::support::connection_charge::NoConnectionMemory;
 use crate::support::connections::{AdmittedConnection, ConnectionPhase, WriteProgress};
 use bytes::{Buf, Bytes};
 use futures_util::future::BoxFuture;
 use muster_api::request_target::TargetEscaper;
+use muster_route::connection_memory::HttpStage;
 use muster_runtime::{Runtime, TcpStream, timeout};
 use muster_tls::{MaybeTls, PeekedStream};
 use std::future::poll_fn;
@@ -18,6 +20,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// The read size on a parked connection.
 const GLANCE: usize = 256;
+
+/// hyper doubles its buffer whenever a read fills it. Reads of this size keep it small, until more has been charged.
+const SMALL_READ: usize = (16 << 10) - 1;
 
 /// A lingering connection is closed when its client has sent nothing for this long.
 const LINGER_PAUSE: Duration = Duration::from_secs(2);
@@ -106,6 +111,8 @@ pub(super) struct WatchedStream<'a, R: Runtime> {
     has_hidden_eof: bool,
     /// What is yet to be sent in place of hyper's response to a parse error.
     substitute: Bytes,
+    /// What has arrived of the present request's head.
+    head_bytes: usize,
 }
 
 /// How a client's input has ended.
@@ -114,6 +121,13 @@ pub(super) enum InputEnd {
     /// In order. The client may still read.
     Closed,
     Broken,
+}
+
+/// Whether hyper's connection has ended because there was no room for a request's head.
+pub(super) fn is_out_of_memory(error: &hyper::Error) -> bool {
+    let cause = std::error::Error::source(error).and_then(|it| it.downcast_ref::<io::Error>());
+    let inner = cause.and_then(io::Error::get_ref);
+    inner.is_some_and(|it| it.is::<NoConnectionMemory>())
 }
 
 enum WriteTurn {
@@ -139,7 +153,12 @@ impl<'a, R: Runtime> WatchedStream<'a, R> {
             is_half_closed: false,
             has_hidden_eof: false,
             substitute: Bytes::new(),
+            head_bytes: 0,
         }
+    }
+
+    pub(super) fn into_client(self) -> ClientStream<R> {
+        self.stream
     }
 
     fn set_reset_on_close(&mut self, resets: bool) {
@@ -231,7 +250,13 @@ impl<'a, R: Runtime> WatchedStream<'a, R> {
         }
 
         let before = buf.filled().len();
-        match ready!(Pin::new(&mut self.stream).poll_read(cx, buf)) {
+        let polled = if buf.remaining() <= SMALL_READ || self.connection.activity.has_large_buffer()
+        {
+            Pin::new(&mut self.stream).poll_read(cx, buf)
+        } else {
+            Pin::new(&mut (&mut self.stream).take(SMALL_READ as u64)).poll_read(cx, buf)
+        };
+        match ready!(polled) {
             // TLS without `close_notify`. No request is cut short by it.
             Err(error)
                 if error.kind() == io::ErrorKind::UnexpectedEof
@@ -245,17 +270,33 @@ impl<'a, R: Runtime> WatchedStream<'a, R> {
             return Poll::Ready(Ok(()));
         }
 
-        if self.connection.activity.phase() == ConnectionPhase::Idle {
-            self.connection
-                .activity
-                .enter(ConnectionPhase::Arriving, R::now());
-        }
+        self.note_input(input.len()).map_err(io::Error::other)?;
         if let Some(escaped) = self.escaper.escape(input) {
             buf.set_filled(before);
             self.ahead = escaped.into();
             self.read_ahead(buf);
         }
         Poll::Ready(Ok(()))
+    }
+
+    /// Records that a request is arriving, and charges a long head as it grows.
+    fn note_input(&mut self, count: usize) -> Result<(), NoConnectionMemory> {
+        let activity = &self.connection.activity;
+        let phase = activity.phase();
+        if phase == ConnectionPhase::Idle {
+            activity.enter(ConnectionPhase::Arriving, R::now());
+        }
+        if phase != ConnectionPhase::Arriving {
+            self.head_bytes = 0;
+        }
+
+        // The last read may have brought the body, so only the earlier ones are known to be of the head.
+        let head_bytes = self.head_bytes;
+        self.head_bytes += count;
+        if head_bytes > SMALL_READ {
+            activity.fit_http(HttpStage::Buffered { head_bytes })?;
+        }
+        Ok(())
     }
 
     fn read_ahead(&mut self, buf: &mut ReadBuf<'_>) {

@@ -23,6 +23,11 @@ const AGENT_IS_FULL: &[u8] = b"HTTP/1.1 503 Service Unavailable\r\nContent-Type:
     Connection: close\r\n\r\n\
     This agent has too many connections, try again or another agent\n";
 
+const OUT_OF_MEMORY: &[u8] = b"HTTP/1.1 503 Service Unavailable\r\nContent-Type: text/plain\r\nContent-Length: 174\r\nRetry-After: 1\r\n\
+    Connection: close\r\n\r\n\
+    too many connections and waiting queries: they take all that the memory limit of this agent leaves them; \
+    retry later, spread the clients over more agents, or raise that limit";
+
 /// The response of Go's server.
 const PLAIN_TO_HTTPS: &[u8] =
     b"HTTP/1.0 400 Bad Request\r\nContent-Type: text/plain; charset=utf-8\r\nContent-Length: 48\r\nConnection: close\r\n\r\n\
@@ -36,6 +41,8 @@ pub(super) enum RejectReason {
     AgentIsFull,
     /// The limit on open files is reached.
     OutOfFiles,
+    /// Not even the reserve has memory for it.
+    OutOfMemory,
     /// A plaintext request on the HTTPS port.
     PlainToHttps,
 }
@@ -44,7 +51,7 @@ pub(super) enum RejectReason {
 pub(super) struct Rejector {
     places: Arc<Semaphore>,
     /// By [`RejectReason`].
-    counts: [AtomicU64; 4],
+    counts: [AtomicU64; 5],
 }
 
 /// The HTTP server's connections, and those that it has rejected since its start.
@@ -80,6 +87,7 @@ impl Rejector {
     pub(super) fn answer<R: Runtime>(&self, mut stream: ClientStream<R>, reason: RejectReason) {
         let answer = match reason {
             RejectReason::TooManyOfClient => TOO_MANY_OF_CLIENT,
+            RejectReason::OutOfMemory => OUT_OF_MEMORY,
             RejectReason::PlainToHttps => PLAIN_TO_HTTPS,
             RejectReason::AgentIsFull | RejectReason::OutOfFiles => AGENT_IS_FULL,
         };
@@ -110,11 +118,16 @@ impl Rejector {
 
 #[cfg(test)]
 mod tests {
-    use super::{AGENT_IS_FULL, PLAIN_TO_HTTPS, TOO_MANY_OF_CLIENT};
+    use super::{AGENT_IS_FULL, OUT_OF_MEMORY, PLAIN_TO_HTTPS, TOO_MANY_OF_CLIENT};
 
     #[test]
     fn answers_are_as_long_as_they_say() {
-        for answer in [AGENT_IS_FULL, TOO_MANY_OF_CLIENT, PLAIN_TO_HTTPS] {
+        for answer in [
+            AGENT_IS_FULL,
+            OUT_OF_MEMORY,
+            TOO_MANY_OF_CLIENT,
+            PLAIN_TO_HTTPS,
+        ] {
             let text = std::str::from_utf8(answer).unwrap();
             let (head, body) = text.split_once("\r\n\r\n").unwrap();
             assert!(

@@ -1,7 +1,10 @@
 //! Tracks a server's connections: limits, activity and timeouts.
 
+use super::connection_charge::ConnectionCharge;
+use super::connection_room::ConnectionRoom;
 use super::request_clock::RequestClock;
 use muster_model::Instant;
+use muster_route::connection_memory::ClientWait;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::pin::pin;
@@ -67,7 +70,10 @@ pub struct ConnectionActivity {
     is_tls: AtomicBool,
     has_open_ended_body: AtomicBool,
     owes_response: AtomicBool,
+    awaits_body: AtomicBool,
     peer_port: AtomicU16,
+    /// `None` for a request within the process.
+    pub(super) memory: Option<ConnectionCharge>,
     pub(crate) clock: RequestClock,
 }
 
@@ -82,7 +88,9 @@ impl ConnectionActivity {
             is_tls: AtomicBool::new(false),
             has_open_ended_body: AtomicBool::new(false),
             owes_response: AtomicBool::new(false),
+            awaits_body: AtomicBool::new(false),
             peer_port: AtomicU16::new(0),
+            memory: None,
             clock: RequestClock::default(),
         }
     }
@@ -134,7 +142,7 @@ impl ConnectionActivity {
     }
 
     pub(crate) fn phase(&self) -> ConnectionPhase {
-        match self.phase.load(Ordering::Relaxed) {
+        match self.phase.load(Ordering::SeqCst) {
             0 => ConnectionPhase::Idle,
             1 => ConnectionPhase::Arriving,
             2 => ConnectionPhase::Answering,
@@ -146,7 +154,47 @@ impl ConnectionActivity {
     /// Enters `phase`, or records progress within it.
     pub(crate) fn enter(&self, phase: ConnectionPhase, now: Instant) {
         self.since.store(now.as_nanos(), Ordering::Relaxed);
-        self.phase.store(phase as u8, Ordering::Relaxed);
+        self.awaits_body.store(false, Ordering::Relaxed);
+        self.phase.store(phase as u8, Ordering::SeqCst);
+
+        if !matches!(phase, ConnectionPhase::Answering | ConnectionPhase::Parked) {
+            self.note_client_wait();
+        }
+    }
+
+    /// Notes that the request waits for more of its body, until [`end_body_wait`](Self::end_body_wait).
+    pub(crate) fn await_body(&self, now: Instant) {
+        self.since.store(now.as_nanos(), Ordering::Relaxed);
+        self.awaits_body.store(true, Ordering::SeqCst);
+        self.note_client_wait();
+    }
+
+    pub(crate) fn end_body_wait(&self) {
+        self.awaits_body.store(false, Ordering::SeqCst);
+    }
+
+    /// What it waits for from its client, and since when. `None` while the client waits for this agent.
+    pub(super) fn client_wait(&self) -> Option<(ClientWait, Instant)> {
+        let wait = match self.phase() {
+            ConnectionPhase::Answering if self.awaits_body.load(Ordering::SeqCst) => {
+                ClientWait::Transfer
+            }
+            ConnectionPhase::Answering | ConnectionPhase::Parked => return None,
+            _ if self.is_sending() => ClientWait::Transfer,
+            _ => ClientWait::Request,
+        };
+        Some((
+            wait,
+            Instant::from_nanos(self.since.load(Ordering::Relaxed)),
+        ))
+    }
+
+    pub(super) fn is_between_requests(&self) -> bool {
+        let is_idle = matches!(
+            self.phase(),
+            ConnectionPhase::Idle | ConnectionPhase::ParkedIdle
+        );
+        is_idle && !self.is_sending()
     }
 
     /// The last command from the server.
@@ -163,7 +211,7 @@ impl ConnectionActivity {
         self.give(ConnectionSignal::Cut);
     }
 
-    fn give(&self, order: ConnectionSignal) {
+    pub(super) fn give(&self, order: ConnectionSignal) {
         if self.order.fetch_max(order as u8, Ordering::AcqRel) < order as u8 {
             self.ordered.notify_waiters();
         }
@@ -195,6 +243,7 @@ impl ConnectionActivity {
 #[derive(Debug, Clone)]
 pub(crate) struct Connections {
     allowed: ConnectionLimits,
+    room: ConnectionRoom,
     shared: Arc<SharedConnections>,
 }
 
@@ -235,13 +284,19 @@ pub(crate) struct AdmittedConnection {
 }
 
 impl Connections {
-    pub(crate) fn new(allowed: ConnectionLimits) -> Connections {
+    pub(crate) fn new(allowed: ConnectionLimits, room: ConnectionRoom) -> Connections {
         Connections {
             allowed,
+            room,
             shared: Arc::default(),
         }
     }
 
+    pub(crate) fn room(&self) -> &ConnectionRoom {
+        &self.room
+    }
+
+    /// Counts a connection. Its listener must then find memory for it.
     pub(crate) fn admit(&self, client: IpAddr, now: Instant) -> Admission {
         self.admit_up_to(self.allowed.per_client, client, now)
     }
@@ -262,7 +317,14 @@ impl Connections {
         *open.by_client.entry(client).or_default() += 1;
         open.admitted += 1;
         let number = open.admitted;
-        let activity = Arc::new(ConnectionActivity::new(now));
+        let activity = Arc::new_cyclic(|connection| ConnectionActivity {
+            memory: Some(ConnectionCharge::new(
+                &self.room,
+                client,
+                connection.clone(),
+            )),
+            ..ConnectionActivity::new(now)
+        });
         open.by_number.insert(number, activity.clone());
         Admission::Admitted(AdmittedConnection {
             number,
@@ -290,8 +352,10 @@ impl Connections {
             .count()
     }
 
-    /// Closes the connections that have exceeded a timeout.
+    /// Closes the connections that have exceeded a timeout, and idle ones whose memory others have taken.
     pub(crate) fn sweep(&self, now: Instant) {
+        self.room.close_excess();
+
         for activity in self
             .shared
             .lock()
@@ -408,6 +472,8 @@ impl AdmittedConnection {
 
 impl Drop for AdmittedConnection {
     fn drop(&mut self) {
+        self.activity.release_memory();
+
         let mut open = self.shared.lock();
         open.remove(self.client, self.number);
         if open.by_number.is_empty() {
@@ -431,12 +497,15 @@ mod tests {
     const ARRIVAL_LIMIT: Duration = Duration::from_secs(30);
 
     fn connections(per_client: usize) -> Connections {
-        Connections::new(ConnectionLimits {
-            connections: 10,
-            per_client,
-            idle: IDLE_LIMIT,
-            arrival: ARRIVAL_LIMIT,
-        })
+        Connections::new(
+            ConnectionLimits {
+                connections: 10,
+                per_client,
+                idle: IDLE_LIMIT,
+                arrival: ARRIVAL_LIMIT,
+            },
+            super::ConnectionRoom::in_ledger(Default::default(), || Instant::ZERO),
+        )
     }
 
     fn client(last: u8) -> IpAddr {

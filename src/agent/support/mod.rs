@@ -2,6 +2,8 @@
 
 pub mod certificates;
 pub mod changes_under_way;
+pub(crate) mod connection_charge;
+pub mod connection_room;
 pub(crate) mod connections;
 pub mod data_dir;
 pub mod definition_warnings;

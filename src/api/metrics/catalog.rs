@@ -583,6 +583,36 @@ const METRICS: &[(&str, MetricKind, &str, &str)] = &[
         "Servers that are alive. On servers only.",
     ),
     (
+        "memory.capacity_bytes",
+        Gauge,
+        "owner",
+        "The memory that an owner may use now: its share, and what it can borrow.",
+    ),
+    (
+        "memory.connections_closed",
+        Counter,
+        "",
+        "Idle connections that were closed for their memory.",
+    ),
+    (
+        "memory.limit_bytes",
+        Gauge,
+        "",
+        "The memory limit from which the shares derive.",
+    ),
+    (
+        "memory.refused",
+        Counter,
+        "owner",
+        "What an owner has refused for lack of memory.",
+    ),
+    (
+        "memory.used_bytes",
+        Gauge,
+        "owner",
+        "The memory that is charged to an owner.",
+    ),
+    (
         "prepared-query.apply",
         Summary,
         "",

@@ -17,6 +17,7 @@ impl<R: Runtime> Agent<R> {
         metrics.extend(self.gossip_metrics());
         metrics.extend(self.incident_metrics());
         metrics.extend(self.limit_metrics());
+        metrics.extend(self.memory_metrics());
         metrics.extend(self.registration_metrics());
         metrics.extend(self.0.dns.metrics());
         metrics.extend(self.0.hooks.log.metrics());

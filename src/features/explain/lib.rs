@@ -31,7 +31,7 @@ use muster_acl::{Resource, Rights};
 use muster_agent::cluster::requests::CallOrigin;
 use muster_agent::wire::RequestError;
 use muster_api::ApiError;
-use muster_api::explain::{Diagnosis, ExplainRequest, ExplainSubject, Severity};
+use muster_api::explain::{Diagnosis, ExplainRequest, ExplainSubject, OwnerMemory, Severity};
 use muster_config::IdentityMode;
 use muster_model::{Requester, Timestamp};
 use muster_query::{Execution, Query, ReadMode, ReadOptions, RowFilter, Rows};
@@ -636,6 +636,7 @@ impl<R: Runtime> Collector<'_, R> {
             .not_asked
             .extend(of_servers.diagnosis.not_asked);
         self.inquiry.diagnosis.agent_load = of_servers.diagnosis.agent_load;
+        self.inquiry.diagnosis.memory = OwnerMemory::all_of(&R::ledger());
         let catalog = if let Some(Rows::WholeNodes(nodes)) = catalog {
             let rows = nodes.iter().flat_map(ListedInstance::all_on).collect();
             let compared = self.compare_with_agents(

@@ -120,7 +120,10 @@ pub(super) async fn answer<R: Runtime, B: Backend>(
         Endpoint::Kv => Box::pin(kv::answer::<R, B>(call, body)).await,
         Endpoint::Catalog(one) => Box::pin(catalog::answer::<R, B>(one, call, body)).await,
         Endpoint::Health(one) => Box::pin(health::answer::<R, B>(one, call)).await,
-        other => Box::pin(answer_other::<R, B>(other, call, body)).await,
+        other => {
+            call.activity.note_shared_handler();
+            Box::pin(answer_other::<R, B>(other, call, body)).await
+        }
     }
 }
 
@@ -376,6 +379,6 @@ impl<B: Backend> RequestContext<'_, B> {
         body: &mut ApiBody,
         limit: BodyLimit,
     ) -> Result<Vec<u8>, ApiError> {
-        body.collect::<R>(limit, &self.activity.clock).await
+        body.collect::<R>(limit, self.activity).await
     }
 }

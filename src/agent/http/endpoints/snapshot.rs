@@ -6,6 +6,7 @@ use crate::http::body::ApiBody;
 use crate::http::reply::{self, HttpReply};
 use crate::http::routes::Verb;
 use crate::http::{Backend, CacheStatus, QueryAnswer, QueryBackend};
+use crate::support::connection_charge::MAX_BUFFER_BYTES;
 use futures_util::{TryStreamExt, stream};
 use hyper::StatusCode;
 use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderValue};
@@ -59,6 +60,7 @@ async fn restore<B: Backend>(
     call: &RequestContext<'_, B>,
     body: &mut ApiBody,
 ) -> Result<HttpReply, ApiError> {
+    call.activity.grow_buffer(MAX_BUFFER_BYTES);
     let parts = stream::poll_fn(|cx| body.poll_chunk(cx)).map_err(|error| error.to_string());
     call.backend
         .restore_snapshot(call.requester, parts, call.dc(), &call.activity.clock)

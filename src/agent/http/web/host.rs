@@ -105,7 +105,7 @@ pub(in crate::http) async fn answer<R: Runtime, B: Backend>(
         let answering = pin!(async {
             let form = match super::admit(&*host, head) {
                 Ok(()) if head.method == Method::POST => {
-                    body.collect::<R>(limit, &activity.clock).await.map(Some)
+                    body.collect::<R>(limit, activity).await.map(Some)
                 }
                 admitted => admitted.map(|()| None),
             };

@@ -33,6 +33,10 @@ pub enum FleetLimit {
     ReadRate,
     /// Writes a second.
     WriteRate,
+    /// MiB of memory for connections.
+    ConnectionMemory,
+    /// MiB of memory for views.
+    ViewMemory,
     /// One that a later release has added.
     #[serde(other)]
     Other,
@@ -97,6 +101,16 @@ impl FleetLimit {
                 "writes a second",
                 "Find the client in the audit or debug log, or raise limits.request_limits.write_rate.",
             ),
+            FleetLimit::ConnectionMemory => (
+                "connection-memory",
+                "MiB of memory for connections and waiting queries",
+                "Raise the agent's memory limit and restart it, or spread the clients over more agents.",
+            ),
+            FleetLimit::ViewMemory => (
+                "view-memory",
+                "MiB of memory for views",
+                "Reads without a view cost the servers more. Raise the agent's memory limit and restart it, or use fewer distinct filters and tokens.",
+            ),
             FleetLimit::Other => (
                 "other",
                 "something that a newer release counts",
@@ -113,7 +127,7 @@ pub struct LimitUse {
     pub limit: FleetLimit,
     /// The most that the agent accepts.
     pub max: u64,
-    /// `None` for a rate, and for a limit that applies to each address.
+    /// `None` for a rate, for memory, and for a limit that applies to each address.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub used: Option<u64>,
     /// Since the agent's start in its metrics. In its vitals, only those of the last minutes.
