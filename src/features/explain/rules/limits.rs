@@ -109,7 +109,7 @@ impl FleetLimit {
             FleetLimit::ViewMemory => (
                 "view-memory",
                 "MiB of memory for views",
-                "Reads without a view cost the servers more. Raise the agent's memory limit and restart it, or use fewer distinct filters and tokens.",
+                "Raise the agent's memory limit and restart it, or use fewer distinct filters and tokens.",
             ),
             FleetLimit::Other => (
                 "other",
