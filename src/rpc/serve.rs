@@ -13,7 +13,7 @@ use super::serving::Serving;
 use super::wire::FrameStream;
 use super::{Caller, Handler, ListenerLimits, PeerRole, ServerStatus};
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use muster_model::memory::MemoryOwner;
+use muster_model::memory::{MemoryCharge, MemoryOwner};
 use muster_runtime::Incidents;
 use muster_runtime::panics::{RequestPanic, contain};
 use muster_runtime::{
@@ -33,7 +33,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 /// Delay after a failed accept, which usually means that file descriptors ran out.
 const ACCEPT_AGAIN: Duration = Duration::from_millis(50);
 
-/// Reserved slots of each kind, for when clients have used up their file descriptors.
+/// Reserved slots of each kind, for when clients have used up their file descriptors or memory.
 const MAX_KEPT_PLACES: usize = 256;
 
 /// The memory of a connection's task and socket, besides its buffers.
@@ -55,7 +55,47 @@ struct ListenerSide<H> {
     kept: KeptPlaces,
 }
 
-/// Reserved slots for when clients have used up their file descriptors. Only servers are always admitted.
+/// What the clients have used up.
+#[derive(Debug, Clone, Copy)]
+enum Shortage {
+    OpenFiles,
+    Memory,
+}
+
+/// One of the [`KeptPlaces`].
+struct KeptPlace {
+    shortage: Shortage,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl<H> ListenerSide<H> {
+    /// Takes one of `places`, or returns the error for a client agent that should switch to another server.
+    fn keep_place<R: Runtime>(
+        &self,
+        places: &Arc<Semaphore>,
+        shortage: Shortage,
+    ) -> Result<KeptPlace, String> {
+        if let Ok(_permit) = places.clone().try_acquire_owned() {
+            return Ok(KeptPlace { shortage, _permit });
+        }
+
+        let limit = match shortage {
+            Shortage::OpenFiles => {
+                count(&self.counters.out_of_files);
+                "limit of open files"
+            }
+            Shortage::Memory => {
+                R::ledger().note_refusal(MemoryOwner::Connections);
+                "memory limit"
+            }
+        };
+        Err(format!(
+            "this server has as many connections as its {limit} allows"
+        ))
+    }
+}
+
+/// Reserved slots for a [`Shortage`]. Only servers are always admitted.
 struct KeptPlaces {
     /// For peers that have not sent their hello yet.
     unknown: Arc<Semaphore>,
@@ -169,23 +209,31 @@ fn admit<R: Runtime, H: Handler>(
             ),
         );
     };
-    let kept = match R::open_files().has_room_for_client(stream.descriptor()) {
-        true => None,
-        false => match side.kept.unknown.clone().try_acquire_owned() {
-            Ok(kept) => Some(kept),
-            Err(_) => {
-                count(&side.counters.out_of_files);
-                return turn_away(&side.tls, stream, NO_FILES_LEFT.to_owned());
-            }
-        },
+    let ledger = R::ledger();
+    let bytes = CONNECTION_BYTES + HANDSHAKE_BYTES;
+    let shortage = if !R::open_files().has_room_for_client(stream.descriptor()) {
+        Some(Shortage::OpenFiles)
+    } else if !ledger.may_grow(MemoryOwner::Connections, bytes) {
+        Some(Shortage::Memory)
+    } else {
+        None
     };
+
+    let kept = shortage.map(|shortage| side.keep_place::<R>(&side.kept.unknown, shortage));
+    let kept = match kept.transpose() {
+        Ok(kept) => kept,
+        Err(why) => return turn_away(&side.tls, stream, why),
+    };
+    let charge = ledger.charge(MemoryOwner::Connections, bytes);
 
     let executor = match side.handler.has_server_at(peer.ip().to_canonical()) {
         true => Executor::Control,
         false => Executor::Main,
     };
     let conversation = movable::<R, _>(executor, move |placement| {
-        contain(converse::<R, H>(place, stream, peer, kept, placement))
+        contain(converse::<R, H>(
+            place, stream, peer, kept, charge, placement,
+        ))
     });
     tasks.0.push(R::spawn_on(executor, conversation));
 }
@@ -196,9 +244,6 @@ const PLAINTEXT: &str = "Non-TLS connection attempted with VerifyIncoming set: t
 /// The error for an agent that claims to be a server without a server's certificate.
 const NOT_A_SERVERS_CERTIFICATE: &str =
     "its certificate is not that of a server, which verify_server_hostname asks for";
-
-/// The error for a client agent that should switch to another server.
-const NO_FILES_LEFT: &str = "this server has as many connections as its limit of open files allows";
 
 /// Counts a connection towards its address's limit.
 struct ConnectionSlot<H> {
@@ -251,17 +296,14 @@ async fn converse<R: Runtime, H: Handler>(
     place: ConnectionSlot<H>,
     mut stream: R::TcpStream,
     peer: SocketAddr,
-    kept: Option<OwnedSemaphorePermit>,
+    kept: Option<KeptPlace>,
+    mut charge: MemoryCharge,
     placement: TaskPlacement,
 ) {
     stream.adopt();
 
     let side = &*place.side;
     let limits = side.limits.current();
-
-    // It is never refused for memory, because it may carry heartbeats and renewals.
-    let bytes = CONNECTION_BYTES + HANDSHAKE_BYTES;
-    let mut charge = R::ledger().charge(MemoryOwner::Connections, bytes);
 
     let (mut wire, them, _place_of_client_agent) =
         match timeout::<R, _>(limits.handshake, meet::<R, H, _>(side, stream, peer, kept)).await {
@@ -323,11 +365,8 @@ pub(super) type AgentFrames<S> = FrameStream<MaybeTls<PeekedStream<S>>>;
 
 /// A connection after its handshakes, with its reserved slot if it needed one.
 enum AcceptedPeer<S> {
-    Agent(AgentFrames<S>, Hello, Option<OwnedSemaphorePermit>),
-    Enrolling(
-        PendingEnrollment<PeekedStream<S>>,
-        Option<OwnedSemaphorePermit>,
-    ),
+    Agent(AgentFrames<S>, Hello, Option<KeptPlace>),
+    Enrolling(PendingEnrollment<PeekedStream<S>>, Option<KeptPlace>),
 }
 
 /// Performs the TLS and hello handshakes. A plaintext peer is told why it is rejected.
@@ -335,7 +374,7 @@ async fn meet<R: Runtime, H, S: AsyncRead + AsyncWrite + Unpin>(
     side: &ListenerSide<H>,
     stream: S,
     peer: SocketAddr,
-    kept: Option<OwnedSemaphorePermit>,
+    kept: Option<KeptPlace>,
 ) -> Result<AcceptedPeer<S>, String> {
     let (stream, admission) = side
         .tls
@@ -359,9 +398,9 @@ async fn greet<R: Runtime, H, S: AsyncRead + AsyncWrite + Unpin>(
     side: &ListenerSide<H>,
     wire: &mut FrameStream<MaybeTls<S>>,
     peer: SocketAddr,
-    kept: Option<OwnedSemaphorePermit>,
+    kept: Option<KeptPlace>,
     admission: PeerAdmission,
-) -> Result<(Hello, Option<OwnedSemaphorePermit>), String> {
+) -> Result<(Hello, Option<KeptPlace>), String> {
     let first = wire.receive().await.map_err(|e| {
         if e.kind() == std::io::ErrorKind::InvalidData {
             count(&side.counters.malformed);
@@ -381,20 +420,16 @@ async fn greet<R: Runtime, H, S: AsyncRead + AsyncWrite + Unpin>(
         FrameKind::Hello if admission == PeerAdmission::Revoked => {
             Err("the certificate of this node is revoked".to_owned())
         }
-        FrameKind::Hello if kept.is_some() => {
-            side.hello
-                .meet(&first.body)
-                .and_then(|them| match them.role {
-                    PeerRole::Server => Ok((them, None)),
-                    PeerRole::Client => match side.kept.client_agents.clone().try_acquire_owned() {
-                        Ok(place) => Ok((them, Some(place))),
-                        Err(_) => {
-                            count(&side.counters.out_of_files);
-                            Err(NO_FILES_LEFT.to_owned())
-                        }
-                    },
-                })
-        }
+        FrameKind::Hello if let Some(KeptPlace { shortage, .. }) = kept => side
+            .hello
+            .meet(&first.body)
+            .and_then(|them| match them.role {
+                PeerRole::Server => Ok((them, None)),
+                PeerRole::Client => {
+                    let place = side.keep_place::<R>(&side.kept.client_agents, shortage)?;
+                    Ok((them, Some(place)))
+                }
+            }),
         FrameKind::Hello => side.hello.meet(&first.body).map(|them| (them, None)),
         other => {
             count(&side.counters.malformed);

@@ -2,6 +2,7 @@
 
 use muster_acl::{CompiledPolicies, Denial, Rights};
 use muster_config::DefaultPolicy;
+use muster_model::memory::MemoryLedger;
 use muster_model::{Datacenter, Index, Secret, SecretDigest};
 use muster_state::State;
 use std::collections::BTreeMap;
@@ -36,6 +37,12 @@ impl RightsCache {
     /// Bounds the compiled rules by a share of the agent's memory limit.
     pub fn limited_by_memory(mut self, memory_bytes: Option<u64>) -> RightsCache {
         self.policies.limit_by_memory(memory_bytes);
+        self
+    }
+
+    /// Counts the compiled rules in the process's `ledger`.
+    pub fn charged_to(mut self, ledger: fn() -> MemoryLedger) -> RightsCache {
+        self.policies.charge_to(ledger);
         self
     }
 

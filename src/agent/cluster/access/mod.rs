@@ -63,7 +63,8 @@ impl<R: Runtime> AccessControl<R> {
             sources: tokio::sync::Mutex::new(sources),
             cache: Mutex::new(
                 RightsCache::new(config.datacenter.clone(), config.acl.default_policy)
-                    .limited_by_memory(R::memory_limit()),
+                    .limited_by_memory(R::memory_limit())
+                    .charged_to(R::ledger),
             ),
             remote: Mutex::default(),
             validators: Mutex::default(),
@@ -163,7 +164,8 @@ impl<R: Runtime> AccessControl<R> {
         }
         *self.cache.lock().expect("no panic while held") =
             RightsCache::new(self.config.datacenter.clone(), settings.default_policy)
-                .limited_by_memory(R::memory_limit());
+                .limited_by_memory(R::memory_limit())
+                .charged_to(R::ledger);
         self.settings.store(Arc::new(settings));
         self.expire_remote();
         self.news.send(());

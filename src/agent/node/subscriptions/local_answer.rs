@@ -58,8 +58,8 @@ impl<R: Runtime> Subscriptions<R> {
         self.viewed(raft, answer)
     }
 
-    /// An `answer` from a server's state, with its age. `None` until it has had a leader, because it knows nothing of what was committed.
-    /// The holder of a lock needs a linearizable read.
+    /// An `answer` from a server's state, with its age. `None` until it has had a leader, because it knows nothing of
+    /// what was committed. The holder of a lock needs a linearizable read.
     fn viewed(&self, raft: &Raft<R>, answer: Answer) -> Option<LocalAnswer> {
         let behind = raft.last_contact()?;
         let age = if self.router.keeps_up(raft) {
