@@ -21,7 +21,7 @@ const PADDING: usize = 30_000;
 
 /// `None` if the test is skipped.
 fn small_server(site: &Site) -> Option<Agent> {
-    let limits = "-hcl=limits { http_max_conns_per_client = 0 }";
+    let limits = r#"-hcl=limits { http_max_conns_per_client = 0 rpc_max_conns_per_client = 0 rpc_handshake_timeout = "5m" }"#;
     let mut agent = site.agent(1, &["-server", "-bootstrap-expect=1", limits]);
     if !cfg!(target_os = "linux") || !preload(site, &mut agent, SMALL_MACHINE) {
         return None;
@@ -168,6 +168,25 @@ fn fill_with_watchers(agent: &Agent, path: &str) -> Vec<KeptConnection> {
         }
     }
     watchers
+}
+
+#[test]
+fn silent_rpc_connections_are_turned_away_when_the_pool_is_full() {
+    let site = Site::new("memory-rpc");
+    let Some(agent) = small_server(&site) else {
+        return;
+    };
+    let _watchers = fill_with_watchers(&agent, &watch_path(&agent));
+
+    // The rest of the pool holds about 130, and the reserved places 256.
+    let host = agent.address.as_str();
+    let mut silent = Vec::from_iter((0..500).map(|_| TcpStream::connect((host, 8300)).unwrap()));
+
+    let mut refusal = Vec::new();
+    let last = silent.last_mut().unwrap();
+    last.set_read_timeout(Some(LONG)).unwrap();
+    last.read_to_end(&mut refusal).unwrap();
+    assert!(text(&refusal).contains("as many connections as its memory limit allows"));
 }
 
 #[test]
