@@ -1,5 +1,5 @@
 //! The simulator's hooks in product code: planted faults (deliberately injected bugs) and buggify points (rare but
-//! legal paths, called rare turns).
+//! legal paths, called rare turns), and reports of work.
 //!
 //! Without the `simulation` feature, which only the simulator enables, every function here is a constant and compiles
 //! away. With it they read thread-local switches: each run has its own thread.
@@ -38,6 +38,8 @@ pub struct RunSwitches {
     pub unreadable: Option<&'static str>,
     /// Why the run cannot execute a check of this kind, whose registration is then refused.
     pub refusal_of_probe: Option<fn(&Probe) -> Option<String>>,
+    /// Called with the rows that are [`visited`].
+    pub on_visit: Option<fn(usize)>,
     /// Call counts of the hooks that fire only periodically.
     passes: BTreeMap<&'static str, u64>,
 }
@@ -195,8 +197,34 @@ pub(super) fn newest_readable(what: &'static str, found: u8, known: u8) -> u8 {
 #[inline]
 pub fn audit(machine: &'static str, check: impl FnOnce()) {
     if switches(|run| run.audits && run.is_turn_of(machine, 7)) {
-        check();
+        uncounted(check);
     }
+}
+
+/// Reports work on `rows` rows. It costs virtual time, and a task that serves requests, gossip or Raft may do only
+/// little of it in one poll. Call it where the rows are visited, so that no caller can forget it.
+#[inline]
+pub fn visited(rows: usize) {
+    if let Some(on_visit) = switches(|run| run.on_visit) {
+        on_visit(rows);
+    }
+}
+
+/// [`visited`], for a count that takes time to compute.
+#[inline]
+pub fn visited_with(rows: impl FnOnce() -> usize) {
+    if let Some(on_visit) = switches(|run| run.on_visit) {
+        on_visit(rows());
+    }
+}
+
+/// Runs `check`, which a release build does not have, without counting the rows that it [visits](visited).
+#[inline]
+pub fn uncounted<T>(check: impl FnOnce() -> T) -> T {
+    let on_visit = switches(|run| run.on_visit.take());
+    let output = check();
+    switches(|run| run.on_visit = on_visit);
+    output
 }
 
 /// Adds a query to [`RunSwitches::queries`].
@@ -211,7 +239,8 @@ pub fn evaluated(query: &impl serde::Serialize) {
 
 #[cfg(test)]
 mod tests {
-    use super::{is_at_bound, is_planted, switches, takes_rare_turn};
+    use super::{is_at_bound, is_planted, switches, takes_rare_turn, uncounted, visited};
+    use std::sync::atomic::{AtomicUsize, Ordering};
 
     #[test]
     fn only_what_is_switched_on_takes_effect_and_is_counted() {
@@ -224,5 +253,16 @@ mod tests {
             [false, true, false, true]
         );
         assert_eq!(switches(|run| run.reached[name]), 3);
+    }
+
+    #[test]
+    fn the_rows_of_a_check_are_not_counted() {
+        static ROWS: AtomicUsize = AtomicUsize::new(0);
+        switches(|run| run.on_visit = Some(|rows| _ = ROWS.fetch_add(rows, Ordering::Relaxed)));
+
+        visited(2);
+        uncounted(|| visited(100));
+        visited(3);
+        assert_eq!(ROWS.load(Ordering::Relaxed), 5);
     }
 }
