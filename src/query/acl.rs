@@ -2,6 +2,7 @@
 
 use super::{Answer, AuthQuery, Rows};
 use muster_acl::{Denial, Grant};
+use muster_model::simulation::visited;
 use muster_model::{AclId, Datacenter, Index, Secret, Table, Topic};
 use muster_state::acl::{AclLink, AclPolicy, AclRole, AclRow, AclTables, AclToken, RoleSpec};
 use muster_state::{IndexMarks, State};
@@ -169,6 +170,7 @@ fn one(table: Index, found: Option<ShownRow>) -> Answer {
 
 fn all(table: Index, rows: impl Iterator<Item = ShownRow>) -> Answer {
     let (changes, rows): (Vec<Index>, Vec<AclRow>) = rows.unzip();
+    visited(rows.len());
     Answer::new(
         IndexMarks::at(changes.into_iter().fold(table, Index::max)),
         Rows::Acl(rows),

@@ -5,6 +5,7 @@ use super::visible::{AllRows, SkippedRows, VisibleRows};
 use super::{InstanceList, Query, SharedRows, catalog, health, kv, near, past};
 use muster_acl::Grant;
 use muster_api::usage::CatalogUsage;
+use muster_model::simulation::visited;
 use muster_model::{FormatLevel, Index, Key, TrustBundle};
 use muster_state::acl::{AclRow, AuthRow};
 use muster_state::autopilot::AutopilotRow;
@@ -256,7 +257,7 @@ fn sessions<'a>(
     visible: &dyn VisibleRows,
 ) -> Answer {
     let skipped = SkippedRows::default();
-    let rows = rows.into_iter();
+    let rows = rows.into_iter().inspect(|_| visited(1));
     let shown = rows.filter(|session| skipped.keeps(visible.has_session(session)));
 
     let sessions = shown.cloned().collect();

@@ -2,6 +2,7 @@
 
 use super::acl::role;
 use super::{AclQuery, Answer, Rows};
+use muster_model::simulation::visited;
 use muster_model::{AclId, Secret, Table, Topic};
 use muster_state::acl::{AclPolicy, AclRow, AclTables, AclToken, AuthRow};
 use muster_state::{IndexMarks, State};
@@ -68,7 +69,12 @@ impl AuthQuery {
                 .map(AuthRow::Method)
                 .into_iter()
                 .collect(),
-            AuthQuery::Methods => auth.methods().cloned().map(AuthRow::Method).collect(),
+            AuthQuery::Methods => auth
+                .methods()
+                .inspect(|_| visited(1))
+                .cloned()
+                .map(AuthRow::Method)
+                .collect(),
             AuthQuery::Rule(id) => auth
                 .rule(*id)
                 .map(|rule| AuthRow::Rule(*id, rule.clone()))
@@ -76,6 +82,7 @@ impl AuthQuery {
                 .collect(),
             AuthQuery::Rules => auth
                 .rules()
+                .inspect(|_| visited(1))
                 .map(|(id, rule)| AuthRow::Rule(id, rule.clone()))
                 .collect(),
             AuthQuery::Token(..) | AuthQuery::TokenOf(..) | AuthQuery::Tokens => {

@@ -2,6 +2,7 @@
 
 use super::visible::SkippedRows;
 use super::{Answer, Instance, NodeServices, RowFilter, RowShape, Rows, VisibleRows, WholeNode};
+use muster_model::simulation::visited;
 use muster_state::checks::Check;
 use muster_state::nodes::{Node, fold};
 use muster_state::recent_changes::ChangedPlace;
@@ -18,6 +19,7 @@ pub(super) fn nodes(state: &State, choice: &RowFilter, visible: &dyn VisibleRows
     let nodes = state
         .nodes()
         .iter()
+        .inspect(|_| visited(1))
         .filter(|node| chooser.takes_node(node) && skipped.keeps(visible.has_node(node)))
         .cloned()
         .collect();
@@ -30,6 +32,7 @@ pub(super) fn services(state: &State, choice: &RowFilter, visible: &dyn VisibleR
         let skipped = SkippedRows::default();
         let names = state
             .services_listed()
+            .inspect(|_| visited(1))
             .filter(|(name, _)| skipped.keeps(visible.has_service_name(name)))
             .collect();
         // Gateways such as APISIX block on this list, and take its index as the signal that any instance has changed.
@@ -130,6 +133,7 @@ pub(super) fn seats_at<'a>(
         .services()
         .named_with_checks(name, place)
         .filter_map(move |(service, own)| {
+            visited(1);
             let (node, above) = match last {
                 Some(last) if last.service.folded_node() == service.folded_node() => {
                     (last.node, last.above)
@@ -163,6 +167,7 @@ pub(super) fn node(
             let services = state
                 .services()
                 .on(&folded)
+                .inspect(|_| visited(1))
                 .filter(|service| chooser.takes_service(service))
                 .filter(|service| skipped.keeps(visible.has_service(service)))
                 .cloned()
@@ -249,14 +254,15 @@ fn whole_of(
     visible: &dyn VisibleRows,
     skipped: &SkippedRows,
 ) -> Option<WholeNode> {
+    visited(1);
     if !skipped.keeps(visible.has_node(node)) {
         return None;
     }
 
     let folded = fold(node.spec.name.as_str());
-    let services = state.services().on(&folded);
+    let services = state.services().on(&folded).inspect(|_| visited(1));
     let services = services.filter(|service| skipped.keeps(visible.has_service(service)));
-    let checks = state.checks().on(&folded);
+    let checks = state.checks().on(&folded).inspect(|_| visited(1));
     let checks = checks.filter(|check| skipped.keeps(visible.has_check(check)));
 
     Some(WholeNode {

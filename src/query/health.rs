@@ -4,6 +4,7 @@ use super::catalog::{PlacedInstance, seats};
 use super::visible::SkippedRows;
 use super::{Answer, CheckHistory, LONG_FROM, RowFilter, RowShape, Rows, VisibleRows};
 use muster_model::CatalogStatus;
+use muster_model::simulation::visited;
 use muster_state::checks::Check;
 use muster_state::nodes::{Node, fold};
 use muster_state::services::Service;
@@ -114,6 +115,7 @@ pub(super) fn state(
     let chooser = choice.ready(RowShape::Checks);
     let by_node = !choice.node_meta.is_empty();
     let takes = |check: &&Arc<Check>| {
+        visited(1);
         let node = if by_node {
             state.nodes().at(check.folded_node())
         } else {
@@ -174,6 +176,7 @@ pub(super) fn node(
     let checks = state
         .checks()
         .on(&folded)
+        .inspect(|_| visited(1))
         .filter(|check| chooser.takes_check(None, check))
         .filter(|check| skipped.keeps(visible.has_check(check)))
         .cloned()

@@ -2,6 +2,7 @@
 
 use super::{Answer, Rows};
 use muster_model::Key;
+use muster_model::simulation::visited;
 use muster_state::kv::{Entry, Kv};
 use std::sync::Arc;
 
@@ -34,6 +35,7 @@ pub(crate) fn all_keys(kv: &Kv, prefix: &Key, separator: &Key) -> Answer {
     let mut rest = kv.starting_at(prefix.clone());
 
     while let Some(entry) = rest.next().filter(|entry| entry.key.starts_with(prefix)) {
+        visited(1);
         let Some(length) = folded_length(&entry.key, prefix.len(), separator) else {
             names.push(entry.key.clone());
             continue;
@@ -94,6 +96,7 @@ fn visible<'a>(
     filtered: &mut bool,
 ) -> impl Iterator<Item = &'a Arc<Entry>> {
     kv.below(prefix).filter(move |entry| {
+        visited(1);
         let shown = is_visible(&entry.key);
         *filtered |= !shown;
         shown

@@ -24,6 +24,7 @@ mod preference;
 mod prepared;
 mod records;
 pub mod results;
+mod scan;
 mod selection;
 mod sent_rows;
 mod service_list;
@@ -49,10 +50,13 @@ pub use preference::{CallerPlace, MAX_ZONE_LOAD_PERCENT, PreferredScope, ScopeCh
 pub use prepared::FollowedLock;
 pub use prepared::has_tags_of;
 pub use prepared::{Execution, NotExecuted, PreparedResult, ResolvedQuery};
+pub use scan::QueryScan;
 pub use selection::{ROW_BYTES, RowVerdict, Selection};
 pub use sent_rows::{ResumeError, SentRows};
 pub use service_list::{ListPlan, ListSubject, ServiceList};
-pub use sharing::{LONG_FROM, ListExtent, RowsIdentity, SharedRows, is_long, is_worth_sharing};
+pub use sharing::{
+    LONG_FROM, ListExtent, RowsIdentity, SharedRows, is_long, is_worth_sharing, long_from,
+};
 pub use source::{
     CacheDecision, CachePolicy, ClientIndex, HeldFreshness, ReadSource, ReaderRole, RefreshAttempt,
     RefreshFailure,

@@ -2,6 +2,7 @@
 
 use super::{Answer, Rows, VisibleRows};
 use muster_model::Coordinate;
+use muster_model::simulation::visited;
 use muster_state::State;
 use muster_state::coordinates::Located;
 use muster_state::nodes::fold;
@@ -24,6 +25,8 @@ pub(super) fn coordinates(
             found.into_values().collect()
         }
     };
+    visited(rows.len());
+
     // A coordinate may spell its node's name in another case than the catalog.
     rows.retain(|row| {
         state

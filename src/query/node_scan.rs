@@ -3,6 +3,7 @@
 use super::catalog::{self, seats_at};
 use super::{Instance, PreparedFilter, Query, RowFilter, RowShape, Rows, health};
 use muster_model::CatalogStatus;
+use muster_model::simulation::visited;
 use muster_state::recent_changes::{ChangeCursor, ChangedPlace, is_large};
 use muster_state::{IndexMarks, State};
 use std::collections::BTreeSet;
@@ -86,6 +87,17 @@ impl NodeScan<'_> {
         marks.at_least(state.restored_at())
     }
 
+    /// The rows that a scan of all nodes visits, which may be many more than a plain scan does.
+    pub(crate) fn rows_to_visit(&self, state: &State) -> usize {
+        let nodes = state.nodes().len();
+        match self.rows {
+            ScannedRows::Nodes => nodes,
+            ScannedRows::ServiceNames => nodes + state.services().len(),
+            ScannedRows::ChecksIn(_) => nodes + state.checks().len(),
+            ScannedRows::ChecksOf(service) => state.services().count_named(service),
+        }
+    }
+
     /// The lowercase names of all nodes that may contribute rows.
     pub fn nodes(&self, state: &State) -> BTreeSet<Arc<str>> {
         let names: BTreeSet<&str> = match self.rows {
@@ -163,6 +175,8 @@ impl NodeScan<'_> {
                 Rows::Checks(checks)
             }
         };
+
+        visited(seen);
         (rows, seen)
     }
 }

@@ -1,6 +1,7 @@
 //! Point-in-time KV reads and change feeds, within this server's retained history.
 
 use super::{Answer, PAGE_BYTES, Rows, VisibleRows};
+use muster_model::simulation::visited;
 use muster_model::simulation::{bound, reached};
 use muster_model::{Index, Key, Timestamp};
 use muster_state::kv::{Change, History, HistoryWindow};
@@ -49,6 +50,8 @@ pub(super) fn list(state: &State, prefix: &Key, index: Index, visible: &dyn Visi
     let mut filtered = false;
     let answer = as_of(state, index, |history| {
         let now = state.kv().below(prefix).filter(|entry| {
+            visited(1);
+
             // A key that is younger was not hidden then. If it had a predecessor, that is filtered afterwards.
             let is_visible = visible.has_key(&entry.key);
             filtered |= !is_visible && entry.create_index <= index;

@@ -4,6 +4,7 @@ use super::catalog::seats;
 use super::{Answer, Instance, InstanceList, Rows, VisibleRows, sort_by_distance};
 use muster_model::NodeName;
 use muster_model::simulation::is_planted;
+use muster_model::simulation::visited;
 use muster_state::queries::{QuerySpec, Resolved, ServiceQuery, TemplateInput};
 use muster_state::services::Service;
 use muster_state::{IndexMarks, State};
@@ -107,7 +108,7 @@ pub(super) fn list(state: &State, id: Option<&str>) -> Answer {
     let queries = state.queries();
     let rows = match id {
         Some(id) => queries.get(id).cloned().into_iter().collect(),
-        None => queries.iter().cloned().collect(),
+        None => queries.iter().inspect(|_| visited(1)).cloned().collect(),
     };
     Answer::new(IndexMarks::at(queries.index()), Rows::PreparedQueries(rows))
 }

@@ -2,6 +2,7 @@
 
 use super::instance_list::InstanceChunk;
 use super::{Instance, InstanceList};
+use muster_model::simulation::visited;
 use std::sync::{Arc, Weak};
 
 /// Estimated size of a result row, which only points into the state.
@@ -92,6 +93,8 @@ impl Selection {
 }
 
 fn filtered(chunk: &Arc<InstanceChunk>, judge: impl Fn(&Instance) -> RowVerdict) -> FilteredChunk {
+    visited(chunk.rows.len());
+
     let verdicts: Vec<RowVerdict> = chunk.rows.iter().map(judge).collect();
     let taken = if verdicts.iter().all(|verdict| *verdict == RowVerdict::Taken) {
         Some(chunk.clone())

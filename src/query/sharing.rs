@@ -4,7 +4,7 @@ use super::fingerprint::Fingerprint;
 use super::size::BYTES_PER_ROW;
 use super::{Query, RowFilter, Rows};
 use muster_model::Index;
-use muster_model::simulation::is_at_bound;
+use muster_model::simulation::{bound, is_at_bound, reached};
 use muster_state::State;
 use muster_state::kv::Entry;
 use muster_state::nodes::fold;
@@ -37,7 +37,12 @@ fn is_large_enough(bytes: usize) -> bool {
 
 /// Whether this many rows are processed outside the tasks that serve requests.
 pub fn is_long(rows: usize) -> bool {
-    is_at_bound("long-answer", rows, LONG_FROM, 2)
+    reached("long-answer", rows >= long_from())
+}
+
+/// [`LONG_FROM`], which some simulated runs lower.
+pub fn long_from() -> usize {
+    bound("long-answer", LONG_FROM, 2)
 }
 
 /// The rows of a result, shared between clones and copied on write.
@@ -286,6 +291,12 @@ impl Query {
 
     /// `None` unless the answer is worth sharing.
     pub fn extent(&self, state: &State) -> Option<ListExtent> {
+        let (extent, is_shared) = self.list_extent(state)?;
+        is_shared.then_some(extent)
+    }
+
+    /// With whether the answer is worth sharing. `None` if answers of its kind are never shared.
+    pub(crate) fn list_extent(&self, state: &State) -> Option<(ListExtent, bool)> {
         let (nodes, services, checks) = (state.nodes(), state.services(), state.checks());
         let catalog = (nodes.index().max(services.index()), checks.index());
         let (rows, version) = match self {
@@ -332,6 +343,7 @@ impl Query {
             Query::Browse(_) | Query::Usage if !is_worth_sharing(rows) => 0,
             _ => rows * BYTES_PER_ROW,
         };
-        (is_large_enough(bytes) || self.may_be_slow()).then_some(ListExtent { rows, version })
+        let is_shared = is_large_enough(bytes) || self.may_be_slow();
+        Some((ListExtent { rows, version }, is_shared))
     }
 }

@@ -10,7 +10,7 @@ use muster_model::Requester;
 use muster_model::simulation::if_planted;
 use muster_node::local::OwnVerdicts;
 use muster_query::results::{LastKnown, LastKnownAnswers, LastKnownKey};
-use muster_query::{Answer, Execution, Query, ReadOptions};
+use muster_query::{Answer, Execution, Query, ReadOptions, is_long};
 use muster_runtime::panics::contain;
 use muster_runtime::{Runtime, timeout};
 use std::sync::Arc;
@@ -58,12 +58,16 @@ impl<R: Runtime> Dns<R> {
         self.subscriptions.router().dns_requester()
     }
 
-    /// The answer from local data, if that is fresh enough.
+    /// The answer from local data, if that is fresh enough and takes no long work.
     pub(super) fn look_now(&self, query: &Query, freshness: &Freshness) -> Option<CatalogAnswer> {
         let Some(verdicts) = self.subscriptions.own_verdicts(query) else {
             return self.catalog_now(query, freshness);
         };
         let wide = self.catalog_now(&OwnVerdicts::widen(query), freshness)?;
+        if is_long(wide.answer.rows.count()) {
+            return None;
+        }
+
         Some(CatalogAnswer {
             answer: Arc::new(verdicts.answer(query, &wide.answer)),
             ..wide
@@ -92,8 +96,12 @@ impl<R: Runtime> Dns<R> {
             return self.catalog(query, freshness).await;
         };
         let wide = self.catalog(&OwnVerdicts::widen(query), freshness).await?;
+
+        let overlay = move |query: &Query, wide: &Answer| verdicts.answer(query, wide);
+        let answers = self.subscriptions.router().answers();
+        let answer = Box::pin(answers.with_filter(query, &wide.answer, overlay)).await;
         Some(CatalogAnswer {
-            answer: Arc::new(verdicts.answer(query, &wide.answer)),
+            answer: Arc::new(answer),
             ..wide
         })
     }
@@ -108,7 +116,7 @@ impl<R: Runtime> Dns<R> {
             .ok()?;
         self.serve_with(&rights);
 
-        let local = self.subscriptions.at_hand_soon(query, &rights);
+        let local = self.subscriptions.at_hand_soon(query, &requester, &rights);
         if let Some(LocalAnswer {
             answer,
             behind,

@@ -6,12 +6,14 @@ use super::counters::{CountedEvent, DnsCounters};
 use super::limiter::RateDecision;
 use super::{Dns, MAX_WAIT_LIST};
 use muster_dns::{CookieStatus, Transport, cut_short};
-use muster_runtime::{Runtime, UdpSocket, sleep};
+use muster_runtime::{Runtime, UdpSocket, sleep, yield_now};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 const MAX_DATAGRAM_BYTES: usize = 65_535;
+/// Each query may scan a short list, and a backlog never lets the task wait.
+const MAX_QUERIES_IN_A_ROW: usize = 16;
 /// Delay after a failed receive. The kernel also reports ICMP errors for earlier responses this way.
 const PAUSE: Duration = Duration::from_millis(1);
 
@@ -20,7 +22,13 @@ impl<R: Runtime> Dns<R> {
     pub(super) async fn serve_udp(self, socket: R::UdpSocket, worker: usize) {
         let socket = Arc::new(socket);
         let (mut message, mut buffer) = (vec![0; MAX_DATAGRAM_BYTES], ResponseBuffer::default());
+        let mut queries = 0;
         loop {
+            queries = (queries + 1) % MAX_QUERIES_IN_A_ROW;
+            if queries == 0 {
+                yield_now().await;
+            }
+
             let (length, client) = match socket.recv_from(&mut message).await {
                 Ok(received) => received,
                 Err(error) => {

@@ -13,6 +13,7 @@ use futures_util::TryFutureExt;
 use muster_api::ApiError;
 use muster_api::document::{Document, DocumentParts};
 use muster_api::json::Layout;
+use muster_model::simulation::visited;
 use muster_query::results::{DocumentForm, Form, FormSource};
 use muster_query::{PAGE_BYTES, Rows, RowsIdentity, SharedRows, is_long};
 use muster_route::response_budget::ResultTooLarge;
@@ -189,6 +190,8 @@ impl Documents {
         let max_bytes = self.responses.max_reply_bytes() / 2;
 
         let measuring = self.threads.run::<R, _>(true, move || {
+            visited(rows.count());
+
             let mut parts = DocumentParts::new(Layout::Compact);
             let mut length = 0;
             while !parts.is_complete() && length <= max_bytes {
@@ -244,6 +247,8 @@ impl Documents {
         let is_slow =
             is_long(draft.weight) || (is_compressed && expected_bytes >= COMPRESS_APART_FROM);
         let written = self.threads.run::<R, _>(is_slow, move || {
+            visited(rows.count());
+
             let mut parts = DocumentParts::new(layout);
             let mut outcome = None;
             let plain = parts.next(max_bytes, expected_bytes, |to| outcome = writer(to, &rows));

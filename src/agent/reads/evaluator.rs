@@ -78,18 +78,23 @@ impl Results {
 
         // A list is claimed only with a thread in hand, so that nobody waits for an evaluation that is still queued.
         let mut turn = None;
+        let mut inline_rows = 0;
         loop {
             let finished = match self.origin::<R>(&reader, &view, turn.is_some()) {
                 ListOrigin::Known(found) => return Ok((found, view)),
                 ListOrigin::Missing => {
                     let cost = reader.cost(&view.state);
+                    inline_rows = if cost.is_long() { 0 } else { cost.rows };
                     turn = Some(self.threads(queue).turn(cost.is_slow, cost.is_long()).await);
                     continue;
                 }
                 ListOrigin::Own(claim) => {
                     let turn = turn.take().expect("it may begin only with a turn");
                     let running = turn.run::<R, _>(move || claim.run::<R>(view));
-                    Some(running.await.map_err(ListError::Failed)?)
+                    let finished = running.await.map_err(ListError::Failed)?;
+
+                    self.pace(inline_rows).await;
+                    Some(finished)
                 }
                 ListOrigin::Other(finished) => {
                     // A view may have to follow with an evaluation of its own, and must not queue for that again.

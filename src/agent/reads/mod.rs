@@ -3,6 +3,7 @@
 
 mod evaluator;
 mod forms;
+mod pace;
 mod sweeper;
 
 pub(crate) use evaluator::{ListError, ListStates};
@@ -11,6 +12,7 @@ use crate::support::side_threads::SideThreads;
 use evaluator::EvaluationWaiters;
 use muster_query::results::{EvictedResults, Forms, ListStore, Lists};
 use muster_runtime::Runtime;
+use pace::InlinePace;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::sync::Notify;
@@ -24,6 +26,7 @@ struct SharedResults {
     forms: Mutex<Forms>,
     /// By [`EvaluationQueue`].
     threads: [SideThreads; 3],
+    pace: InlinePace,
     /// Signals that a store has something new, which will need a sweep.
     changed: Notify,
     /// What is too large to be freed by a task that serves requests.
@@ -66,6 +69,7 @@ impl Results {
             lists: Mutex::new(table),
             forms: Mutex::new(Forms::new(R::ledger())),
             threads: [(); 3].map(|()| SideThreads::new::<R>()),
+            pace: InlinePace::default(),
             changed: Notify::new(),
             evicted: Mutex::default(),
             has_evicted: Notify::new(),
@@ -75,6 +79,11 @@ impl Results {
 
     pub(crate) fn threads(&self, queue: EvaluationQueue) -> &SideThreads {
         &self.0.threads[queue as usize]
+    }
+
+    /// Follows work on `rows` rows outside the side threads, and yields if such work has added up.
+    pub(crate) async fn pace(&self, rows: usize) {
+        self.0.pace.spend(rows).await;
     }
 
     /// Calls `look`, which adds nothing to the lists.

@@ -33,6 +33,7 @@ use muster_config::MAX_VALUE_BYTES;
 use muster_leader::expiry::RenewalResult;
 use muster_model::codec::optional_fields;
 use muster_model::codec::{self, CodecError};
+use muster_model::simulation::visited;
 use muster_model::{FormatLevel, Index, NodeId, Requester, Verification, octets};
 use muster_query::subscriptions::{
     self, ConfirmationRequest, SubscriptionReply, SubscriptionRequest,
@@ -449,11 +450,14 @@ impl From<Answered> for AgentResponse {
 
 /// Encodes rows once for all callers.
 pub(crate) fn encode_rows(rows: &SharedRows) -> Bytes {
+    visited(rows.count());
     codec::encode(LAYOUT.version(), rows).into()
 }
 
 pub(crate) fn decode_rows(body: &[u8]) -> Result<SharedRows, CodecError> {
-    codec::decode("offered rows", VERSION, body)
+    let rows: SharedRows = codec::decode("offered rows", VERSION, body)?;
+    visited(rows.count());
+    Ok(rows)
 }
 
 /// An answer, with the staleness of the server that gave it.

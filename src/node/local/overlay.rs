@@ -5,6 +5,7 @@ use super::rows::check_row;
 use super::view::{LocalCheck, LocalView};
 use crate::antientropy::CONSUL_SERVICE;
 use muster_model::NodeName;
+use muster_model::simulation::visited;
 use muster_query::{Answer, Instance, Query, Rows, has_tags_of};
 use muster_state::checks::Check;
 use muster_state::services::Service;
@@ -69,6 +70,8 @@ impl OwnVerdicts {
 
     /// Derives the result of `query` from that of the [wider](OwnVerdicts::widen) one. The index is unchanged.
     pub fn answer(&self, query: &Query, wide: &Answer) -> Answer {
+        visited(wide.rows.count());
+
         let mut wide = wide.clone();
         match &mut *wide.rows {
             Rows::Instances(instances) => {

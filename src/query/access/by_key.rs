@@ -6,6 +6,7 @@
 use crate::{Answer, Query, Rows, kv};
 use muster_acl::{Resource, Rights};
 use muster_model::simulation::reached;
+use muster_model::simulation::visited;
 use muster_model::{Index, Key};
 use muster_state::State;
 use muster_state::kv::{Entry, Kv};
@@ -119,13 +120,13 @@ impl AnswerByKey {
         reached("updated-answer", updated.is_some());
 
         let scanned = || (keys.scanned(), state.kv().count_below(scan.prefix));
-        let (mut answer, visited) = updated.unwrap_or_else(scanned);
+        let (mut answer, rows) = updated.unwrap_or_else(scanned);
         self.shown = Some((KeysPosition::of(state), answer.clone()));
 
         let floor = state.restored_at().max(rights.changed_at());
         answer.marks = answer.marks.at_least(floor);
         answer.filtered &= !rights.is_anonymous();
-        (answer, visited)
+        (answer, rows)
     }
 
     /// Memory use in bytes. Its rows are the result's, unless an equal list has taken their place there.
@@ -168,6 +169,7 @@ impl VisibleKeys<'_> {
         let mut visible = Vec::new();
         let mut hidden = Vec::new();
         for (key, index) in changes {
+            visited(1);
             if self.is_visible(key) {
                 changed = changed.max(*index);
                 visible.push(key);

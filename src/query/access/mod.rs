@@ -23,7 +23,7 @@ pub use by_node::AnswerByNode;
 pub use filter::{filter_rows, filter_txn};
 pub use outage::rights_in_outage;
 pub use read::KEY_LIST;
-pub use read::{AccessContext, Unprotected, answer_for};
+pub use read::{AccessContext, ResolvedAccess, Unprotected, answer_for};
 pub use resolver::RightsCache;
 pub use txn_reads::hide_txn_reads;
 pub use txn_rows::{TxnResultLimits, TxnResultSize, answer_txn, list_txn};

@@ -42,6 +42,49 @@ impl AccessContext for Unprotected {
     }
 }
 
+/// What one query needs of an [`AccessContext`] in one state. It borrows nothing, so a side thread can have it.
+#[derive(Debug)]
+pub struct ResolvedAccess {
+    /// Of a prepared query's own token.
+    stored_rights: Result<Rights, Denial>,
+    key_list_policy: bool,
+}
+
+impl ResolvedAccess {
+    /// Resolves the token that `query` has stored in `state`, if any.
+    pub fn of(query: &Query, state: &State, context: &dyn AccessContext) -> ResolvedAccess {
+        let stored = match query {
+            Query::ViewOf { view, .. } => return ResolvedAccess::of(&view.query(), state, context),
+            Query::ExecutePrepared { name, .. } => stored_token(state, name),
+            _ => None,
+        };
+
+        let resolve = |secret| context.rights_of(state, &secret);
+        ResolvedAccess {
+            stored_rights: stored.map_or(Err(Denial::NotFound), resolve),
+            key_list_policy: context.key_list_policy(),
+        }
+    }
+}
+
+impl AccessContext for ResolvedAccess {
+    fn rights_of(&self, _: &State, _: &Secret) -> Result<Rights, Denial> {
+        self.stored_rights.clone()
+    }
+
+    fn key_list_policy(&self) -> bool {
+        self.key_list_policy
+    }
+}
+
+/// The token with which the prepared query `name` is executed, if it has its own.
+fn stored_token(state: &State, name: &str) -> Option<Secret> {
+    match state.queries().resolve(name) {
+        Resolved::Query(query) => Secret::given(&query.spec.token),
+        Resolved::TemplateById | Resolved::Nothing => None,
+    }
+}
+
 /// Executes `query`, restricted to `rights`.
 pub fn answer_for(
     query: &Query,
@@ -298,11 +341,7 @@ impl RestrictedRead<'_> {
 
     /// Executes a prepared query, with its own token if it has one. The limit counts visible instances.
     fn executed(&self, name: &str, execution: &Execution) -> Result<Answer, Denial> {
-        let stored = match self.state.queries().resolve(name) {
-            Resolved::Query(query) => Secret::given(&query.spec.token),
-            Resolved::TemplateById | Resolved::Nothing => None,
-        };
-        let rights = stored.map_or_else(
+        let rights = stored_token(self.state, name).map_or_else(
             || Ok(self.rights.clone()),
             |secret| self.context.rights_of(self.state, &secret),
         )?;

@@ -9,6 +9,7 @@ mod tests;
 use super::{Answer, LONG_FROM, Rows};
 use crate::maintenance::{CATALOG_MAINTENANCE, is_maintenance};
 use muster_acl::{Permission, Resource, Rights};
+use muster_model::simulation::visited_with;
 use muster_model::{Index, Key, SessionId, Table, Timestamp, Topic};
 use muster_state::State;
 use muster_state::checks::{Check, StatusChange};
@@ -235,6 +236,8 @@ impl Browse {
 
     /// Lists only the keys on which `rights` have `needed`.
     pub(crate) fn answer_with(&self, state: &State, rights: &Rights, needed: Permission) -> Answer {
+        visited_with(|| self.rows_to_visit(state));
+
         let (marks, page) = match self.subject.key_prefix() {
             Some(prefix) => keys::page(self, &prefix, state, rights, needed),
             None => catalog::page(self, state, rights),

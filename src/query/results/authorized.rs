@@ -3,7 +3,7 @@
 use super::list_key::{ListKey, ListScope, RightsIdentity};
 use crate::access::AccessContext;
 use crate::subscriptions::{ConfirmedList, HiddenRows, ViewStamp};
-use crate::{Answer, LONG_FROM, ListExtent, Query, is_long, prepared};
+use crate::{Answer, LONG_FROM, Query, is_long};
 use muster_acl::{Denial, Rights};
 use muster_model::simulation::if_planted;
 use muster_model::{Index, Secret};
@@ -176,13 +176,10 @@ impl AuthorizedList {
             Query::KvList { prefix } if self.is_view() => {
                 state.kv().below(prefix).take(LONG_FROM).map(weight).sum()
             }
-            Query::ExecutePrepared { name, execution } => {
-                let service = prepared::service_of(state, name, &execution.segment);
-                service.map_or(1, |service| state.services().count_named(&service))
-            }
-            _ => query
-                .extent(state)
-                .map_or(1, |ListExtent { rows, .. }| rows),
+            _ => match query.node_scan(state, !self.rights.reads_catalog()) {
+                Some(scan) => scan.rows_to_visit(state),
+                None => query.scan(state).rows.max(1),
+            },
         };
 
         let is_slow = query.may_be_slow();

@@ -14,7 +14,7 @@ use crate::{
 };
 use muster_acl::Denial;
 use muster_model::memory::{MemoryCharge, MemoryLedger, MemoryOwner};
-use muster_model::simulation::reached;
+use muster_model::simulation::{reached, uncounted};
 use muster_state::State;
 use std::sync::Arc;
 
@@ -345,7 +345,7 @@ impl Evaluation {
 
         debug_assert_eq!(
             Ok(&answer),
-            answer_for(query, state, &rights, &self.access).as_ref(),
+            uncounted(|| answer_for(query, state, &rights, &self.access)).as_ref(),
             "an updated result equals a fresh one"
         );
         self.rows_visited += visited;

@@ -6,6 +6,7 @@ use crate::{Answer, Instance, InstanceList, PreparedResult, Rows};
 use bytes::Bytes;
 use muster_acl::Grant;
 use muster_model::codec::{self, CodecError};
+use muster_model::simulation::visited;
 use muster_model::{FormatLevel, Key};
 use muster_state::IndexMarks;
 use muster_state::checks::Check;
@@ -172,6 +173,8 @@ impl HeldRows {
             Some(ViewRows::Executed(result)) => digests(salt, result.instances.iter()),
             Some(ViewRows::Grant(_)) | None => Vec::new(),
         };
+
+        visited(rows.len());
         HeldRows { salt, rows }
     }
 
@@ -371,6 +374,7 @@ fn found<'a, T: edit::ViewRow + 'a>(
     // Example: the agent holds a, b, c, d and the view now has a, d, c, e. The script is: keep a, skip b and c, keep d,
     // put c, put e. A script only goes forward, so c, which is now behind d, is sent again.
     for row in rows {
+        visited(1);
         let digest = (!places.is_empty()).then(|| digest(holding.salt, row, &mut scratch));
         match digest.and_then(|digest| places.get(&digest)) {
             Some(&place) if place >= at => {

@@ -3,6 +3,7 @@
 use super::MalformedUpdate;
 use crate::{Instance, InstanceList, ListBuilder};
 use muster_model::Key;
+use muster_model::simulation::visited;
 use muster_state::checks::Check;
 use muster_state::kv::Entry;
 use muster_state::nodes::Node;
@@ -138,6 +139,8 @@ fn add_steps<T: ViewRow>(
     new: &[impl Borrow<T>],
     order: fn(&T, &T) -> Ordering,
 ) {
+    visited(old.len().max(new.len()));
+
     // Merge the two sorted lists. Example, `c2` is a later `c`:
     // | next of `old` | next of `new` | step |
     // | a | a | keep |
@@ -190,6 +193,8 @@ pub(super) fn is_idle<T: ViewRow>(edits: &[Edit<T>], rows: usize) -> bool {
 /// # Errors
 /// If it was not computed for `old`.
 pub(super) fn apply<T: ViewRow>(old: &[T], edits: Vec<Edit<T>>) -> Result<Vec<T>, MalformedUpdate> {
+    visited(edits.len());
+
     let mut rest = old;
     let mut new = Vec::with_capacity(old.len());
     for edit in edits {
@@ -226,6 +231,8 @@ pub(super) fn apply_to_list(
     old: &InstanceList,
     edits: Vec<Edit<Instance>>,
 ) -> Result<InstanceList, MalformedUpdate> {
+    visited(edits.len());
+
     let mut list = ListBuilder::new(old);
     for edit in edits {
         match edit {

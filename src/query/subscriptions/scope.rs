@@ -4,6 +4,7 @@ use crate::{
     AclQuery, Answer, InstanceList, PreparedFilter, Query, RowFilter, RowShape, RowVerdict, Rows,
     Selection, ServiceView,
 };
+use muster_model::simulation::visited;
 use muster_model::{Requester, Secret};
 
 /// How long a view of instances and their health is kept after its last use, as in Consul's streaming.
@@ -156,6 +157,8 @@ impl Query {
         let (Some(chooser), Rows::Instances(instances)) = (self.narrowing(), &*wide.rows) else {
             return wide.clone();
         };
+        visited(instances.len());
+
         let rows = instances
             .iter()
             .filter(|instance| chooser.takes_instance(instance))

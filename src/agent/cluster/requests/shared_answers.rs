@@ -10,7 +10,7 @@ use crate::wire::{self, AgentResponse, Answered, Refusal, RowsOffer};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use muster_acl::Rights;
-use muster_query::access::{AccessContext, answer_for};
+use muster_query::access::{AccessContext, ResolvedAccess, answer_for};
 use muster_query::results::{AuthorizedList, Form, FormSource, ListHold, ListRefusal, ReadPurpose};
 use muster_query::{
     Answer, BlockingDecision, Query, ReadOptions, Rows, SharedRows, is_long, is_worth_sharing,
@@ -60,15 +60,17 @@ impl<R: Runtime> Answers<'_, R> {
             return Ok((Box::pin(self.read_txn(reads, view, rights)).await?, None));
         }
 
-        let Some(extent) = query.extent(&view.state) else {
-            return Ok((self.answer_alone(query, view, &rights)?, None));
-        };
+        let scan = query.scan(&view.state);
+        if !scan.is_shared {
+            let answer = self.answer_alone(query, scan.rows, view, &rights).await?;
+            return Ok((answer, None));
+        }
         // A short list is shared for the sake of its body, which a query that goes on waiting does not need.
         if let ReadPurpose::Watching(min_index) = purpose
-            && !is_worth_sharing(extent.rows)
+            && !is_worth_sharing(scan.rows)
             && !query.may_be_slow()
         {
-            let answer = self.answer_alone(query, view, &rights)?;
+            let answer = self.answer_alone(query, scan.rows, view, &rights).await?;
             if judge(min_index, &answer) == BlockingDecision::Wait {
                 return Ok((answer, None));
             }
@@ -105,11 +107,39 @@ impl<R: Runtime> Answers<'_, R> {
         AuthorizedList::of_read(query, rights, key_list_policy, purpose)
     }
 
-    /// For a result that is not worth keeping.
-    fn answer_alone(self, query: &Query, view: &View, rights: &Rights) -> Result<Answer, Refusal> {
-        let answer = answer_for(query, &view.state, rights, self.router.access())?;
-        self.router.results.count_rows(answer.rows.count());
+    /// For a result that no list keeps, and that takes a scan of `rows` rows.
+    async fn answer_alone(
+        self,
+        query: &Query,
+        rows: usize,
+        view: &Arc<View>,
+        rights: &Rights,
+    ) -> Result<Answer, Refusal> {
+        let results = &self.router.results;
+        let answer = if is_long(rows) {
+            Box::pin(self.answer_apart(query, rows, view, rights)).await?
+        } else {
+            let answer = answer_for(query, &view.state, rights, self.router.access())?;
+            results.pace(rows).await;
+            answer
+        };
+
+        results.count_rows(answer.rows.count());
         Ok(answer)
+    }
+
+    async fn answer_apart(
+        self,
+        query: &Query,
+        rows: usize,
+        view: &Arc<View>,
+        rights: &Rights,
+    ) -> Result<Answer, Refusal> {
+        let access = ResolvedAccess::of(query, &view.state, self.router.access());
+        let (query, view, rights) = (query.clone(), view.clone(), rights.clone());
+
+        let evaluate = move || answer_for(&query, &view.state, &rights, &access);
+        Ok(self.apart(rows, evaluate).await??)
     }
 
     async fn find(
@@ -139,7 +169,7 @@ impl<R: Runtime> Answers<'_, R> {
         Ok(found.into_read())
     }
 
-    /// Answers `query` from this server's newest state, for DNS. `None` if `rights` are denied it.
+    /// Answers `query` from this server's newest state, for DNS. `None` if `rights` are denied it, or it is too large.
     pub(crate) async fn answer_locally(
         self,
         raft: &Raft<R>,
@@ -147,7 +177,17 @@ impl<R: Runtime> Answers<'_, R> {
         rights: &Rights,
     ) -> Option<Answer> {
         let mut view = raft.view();
-        if !self.is_kept_for_dns(query, &view, rights)? {
+        let max_bytes = self.router.responses.max_bytes();
+        query.check_cost(&view.state, rights, max_bytes).ok()?;
+
+        // No body is encoded from it, so a short list is rebuilt faster than it is looked up.
+        let scan = query.scan(&view.state);
+        let is_kept = scan.is_shared && is_worth_sharing(scan.rows);
+        if !is_kept && is_long(scan.rows) {
+            let answering = self.answer_apart(query, scan.rows, &view, rights);
+            return Box::pin(answering).await.ok();
+        }
+        if !is_kept {
             return answer_for(query, &view.state, rights, self.router.access()).ok();
         }
 
@@ -167,15 +207,6 @@ impl<R: Runtime> Answers<'_, R> {
         rights: &Rights,
     ) -> Option<Answer> {
         self.answer_locally(raft, query, rights).now_or_never()?
-    }
-
-    /// No body is encoded from it, so a short list is rebuilt faster than it is looked up. `None` if it is too large.
-    fn is_kept_for_dns(self, query: &Query, view: &View, rights: &Rights) -> Option<bool> {
-        let max_bytes = self.router.responses.max_bytes();
-        query.check_cost(&view.state, rights, max_bytes).ok()?;
-
-        let extent = query.extent(&view.state);
-        Some(extent.is_some_and(|extent| is_worth_sharing(extent.rows)))
     }
 
     pub(super) async fn apart<T: Send + 'static>(
@@ -199,10 +230,12 @@ impl<R: Runtime> Answers<'_, R> {
 
     /// An incremental [`Query::narrow`], shared by all readers of the rows of a view.
     pub(crate) async fn narrow(self, query: &Query, wide: &Answer) -> HeldAnswer {
+        if !query.narrows() {
+            return (wide.clone(), None);
+        }
+
         let own = wide.rows.clone();
-        let (Some(identity), Rows::Instances(instances)) =
-            (own.identity().filter(|_| query.narrows()), &*own)
-        else {
+        let (Some(identity), Rows::Instances(instances)) = (own.identity(), &*own) else {
             return (self.with_filter(query, wide, Query::narrow).await, None);
         };
 
@@ -231,17 +264,35 @@ impl<R: Runtime> Answers<'_, R> {
         }
     }
 
-    /// Runs `filter` on `wide`, on a side thread if the filter of `query` may be slow.
+    /// The same without waiting. `None` if `wide` is long, and no reader has narrowed it yet.
+    pub(crate) fn narrow_now(self, query: &Query, wide: &Answer) -> Option<Answer> {
+        if !is_long(wide.rows.count()) || !query.narrows() {
+            return Some(query.narrow(wide));
+        }
+
+        // Only rows with another holder have an identity.
+        let own = wide.rows.clone();
+        let form = Form::Narrowed(Box::new(query.clone()));
+        let key = (FormSource::Rows(own.identity()?), form);
+
+        let rows = self.router.results.made_form::<R, SharedRows>(&key)?;
+        Some(Answer { rows, ..*wide })
+    }
+
+    /// Runs `filter` on `wide`, on a side thread if that is long or the filter of `query` may be slow.
     pub(crate) async fn with_filter<T: Send + 'static>(
         self,
         query: &Query,
         wide: &Answer,
         filter: impl Fn(&Query, &Answer) -> T + Clone + Send + 'static,
     ) -> T {
-        if query.may_be_slow() {
+        let is_slow = query.may_be_slow();
+        let rows = wide.rows.count();
+
+        if is_slow || is_long(rows) {
             let (query, wide, filter) = (query.clone(), wide.clone(), filter.clone());
             if let Ok(found) =
-                Box::pin(self.filter_apart(true, 0, move || filter(&query, &wide))).await
+                Box::pin(self.filter_apart(is_slow, rows, move || filter(&query, &wide))).await
             {
                 return found;
             }

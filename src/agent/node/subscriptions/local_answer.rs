@@ -4,7 +4,7 @@ use super::Subscriptions;
 use super::subscription_cache::{CachedView, CopyTime};
 use muster_acl::Rights;
 use muster_model::Requester;
-use muster_query::{Answer, Query};
+use muster_query::{Answer, Query, is_long};
 use muster_raft::Raft;
 use muster_runtime::{Runtime, timeout};
 use std::sync::Arc;
@@ -26,8 +26,8 @@ pub(crate) struct LocalAnswer {
 
 impl<R: Runtime> Subscriptions<R> {
     /// Answers from a server's state or a client agent's cache, and subscribes to a missing view. `None` if there is no
-    /// data, a server has not applied what its clients have seen or must evaluate a long list, or the token is
-    /// unconfirmed.
+    /// data, a server has not applied what its clients have seen, a long list must be evaluated or narrowed, or the
+    /// token is unconfirmed.
     pub(crate) fn at_hand(&self, query: &Query, requester: &Requester) -> Option<LocalAnswer> {
         let rights = &self.cached_rights(requester)?.ok()?;
         match self.router.raft() {
@@ -40,13 +40,29 @@ impl<R: Runtime> Subscriptions<R> {
                 }
                 self.viewed(raft, self.router.answers().answer_now(raft, query, rights)?)
             }
-            None => self.copied(query, requester),
+            None => {
+                let (copy, is_whole) = self.copied(query, requester)?;
+                if is_whole {
+                    return Some(copy);
+                }
+
+                let answer = Arc::new(self.router.answers().narrow_now(query, &copy.answer)?);
+                Some(LocalAnswer { answer, ..copy })
+            }
         }
     }
 
-    /// Like [`Subscriptions::at_hand`] on a server, after a short wait to apply what its clients have seen.
-    pub(crate) async fn at_hand_soon(&self, query: &Query, rights: &Rights) -> Option<LocalAnswer> {
-        let raft = self.router.raft()?;
+    /// Like [`Subscriptions::at_hand`], after a short wait: for a long list, or for a server to apply what its clients
+    /// have seen.
+    pub(crate) async fn at_hand_soon(
+        &self,
+        query: &Query,
+        requester: &Requester,
+        rights: &Rights,
+    ) -> Option<LocalAnswer> {
+        let Some(raft) = self.router.raft() else {
+            return self.narrowed_copy(query, requester).await;
+        };
         // After a timeout the older data is served.
         drop(timeout::<R, _>(CATCH_UP, raft.reached(self.cache.seen())).await);
 
@@ -80,7 +96,24 @@ impl<R: Runtime> Subscriptions<R> {
             })
     }
 
-    fn copied(&self, query: &Query, requester: &Requester) -> Option<LocalAnswer> {
+    /// `None` unless the copy is long, because [`Subscriptions::at_hand`] has narrowed any other.
+    async fn narrowed_copy(&self, query: &Query, requester: &Requester) -> Option<LocalAnswer> {
+        if !query.narrows() || !matches!(self.cached_rights(requester), Some(Ok(_))) {
+            return None;
+        }
+
+        let (copy, _) = self.copied(query, requester)?;
+        if !is_long(copy.answer.rows.count()) {
+            return None;
+        }
+
+        let (answer, _) = Box::pin(self.router.answers().narrow(query, &copy.answer)).await;
+        let answer = Arc::new(answer);
+        Some(LocalAnswer { answer, ..copy })
+    }
+
+    /// The cached view that serves `query`, and whether that is the query itself.
+    fn copied(&self, query: &Query, requester: &Requester) -> Option<(LocalAnswer, bool)> {
         let view = query.view()?;
         let is_whole_view = view == *query;
         let view = self.view_for(view, requester);
@@ -96,14 +129,11 @@ impl<R: Runtime> Subscriptions<R> {
             freshness.behind
         };
 
-        Some(LocalAnswer {
-            answer: if is_whole_view {
-                held
-            } else {
-                Arc::new(query.narrow(&held))
-            },
+        let copy = LocalAnswer {
+            answer: held,
             behind: freshness.behind,
             age,
-        })
+        };
+        Some((copy, is_whole_view))
     }
 }

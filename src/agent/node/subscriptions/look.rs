@@ -11,7 +11,7 @@ use muster_query::results::{AuthorizedList, NotServed};
 use muster_query::subscriptions::{
     BatchBuilder, ConfirmationRequest, HEARTBEAT, NumberedView, PublishedChange, ViewConfirmation,
 };
-use muster_query::{LONG_FROM, Query, ReadOptions};
+use muster_query::{Query, ReadOptions, long_from};
 use muster_raft::{Raft, View};
 use muster_runtime::panics::contain;
 use muster_runtime::{Runtime, timeout, yield_now};
@@ -33,7 +33,7 @@ struct WorkSlice {
 impl WorkSlice {
     async fn spend(&mut self, rows: usize) {
         self.rows += rows;
-        if self.rows >= LONG_FROM {
+        if self.rows >= long_from() {
             self.rows = 0;
             yield_now().await;
         }
