@@ -1,6 +1,7 @@
 //! A simulated host: its clock, disk, sockets and power.
 
 use super::NodeClock;
+use crate::ledger_audit::LedgerAudit;
 use crate::resources::DescriptorTable;
 use crate::runtime::disk::DiskState;
 use crate::runtime::tcp::Listening;
@@ -76,8 +77,10 @@ pub struct Host {
     /// The listeners on its Unix sockets. Scenarios install them.
     pub unix_sockets: BTreeMap<PathBuf, UnboundedSender<UnixStream>>,
     pub(crate) descriptors: DescriptorTable,
+    /// When the work of its tasks' earlier polls is done.
+    pub(crate) busy_until: u64,
     /// With the process that it belongs to.
-    ledger: Option<(u64, MemoryLedger)>,
+    ledger: Option<(u64, MemoryLedger, LedgerAudit)>,
     host_id: HostId,
     next_port: u16,
 }
@@ -114,6 +117,7 @@ impl Host {
             program_inputs: BTreeMap::new(),
             unix_sockets: BTreeMap::new(),
             descriptors: DescriptorTable::default(),
+            busy_until: 0,
             ledger: None,
             host_id,
             next_port: FIRST_EPHEMERAL,
@@ -122,10 +126,23 @@ impl Host {
 
     /// The memory ledger of its present process, which has this limit.
     pub(crate) fn ledger(&mut self, memory_limit: Option<u64>) -> MemoryLedger {
-        self.ledger.take_if(|(process, _)| *process != self.process);
+        self.ledger
+            .take_if(|(process, ..)| *process != self.process);
 
-        let first = || (self.process, MemoryLedger::new(memory_limit));
+        let first = || {
+            (
+                self.process,
+                MemoryLedger::new(memory_limit),
+                LedgerAudit::default(),
+            )
+        };
         self.ledger.get_or_insert_with(first).1.clone()
+    }
+
+    /// That ledger with its audit, once the process has asked for it.
+    pub(crate) fn audited_ledger(&mut self) -> Option<(&MemoryLedger, &mut LedgerAudit)> {
+        let (process, ledger, audit) = self.ledger.as_mut()?;
+        (*process == self.process).then_some((&*ledger, audit))
     }
 
     /// Whether `ip` is one of the host's own addresses.

@@ -12,6 +12,7 @@ mod events;
 mod host;
 mod impairments;
 mod journal;
+mod ledger_audit;
 mod link;
 pub mod log;
 mod network;
@@ -169,6 +170,7 @@ pub fn begin(seed: u64, text: Option<Box<dyn Write + Send>>) {
     };
     world.add_host(SUPERVISOR, madsim::plugin::node());
     WORLD.set(Some(world));
+    runtime::work::enable();
     drop(madsim::task::spawn(drive()));
 }
 

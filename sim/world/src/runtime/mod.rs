@@ -18,6 +18,7 @@ mod task;
 pub mod tcp;
 pub mod udp;
 pub mod unix;
+pub(crate) mod work;
 
 pub use kernel_wait::KernelWait;
 pub use program::FakeProgram;
@@ -119,7 +120,7 @@ impl Runtime for Sim {
         JoinHandle::spawn(task)
     }
 
-    // A poll takes no time, so no task waits for a thread, and one executor stands for both.
+    // One executor stands for both, as on one core: the work of any task delays all others.
     #[track_caller]
     fn spawn_on<F>(_executor: Executor, task: F) -> JoinHandle<F::Output>
     where
@@ -147,8 +148,8 @@ impl Runtime for Sim {
         // As on a thread, other tasks run meanwhile, and the work is done even if nobody awaits it.
         let task = JoinHandle::spawn(async move {
             KernelWait::after(before).await;
-            let output = work();
-            KernelWait::after(after).await;
+            let (output, took) = work::on_side_thread(work);
+            KernelWait::after(took + after).await;
             output
         });
         async move { task.await.map_err(io::Error::other) }

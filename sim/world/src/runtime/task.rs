@@ -3,6 +3,7 @@
 use super::disk::stoppable;
 use super::meter::metered;
 use super::preemption::preemptible;
+use super::work::charged;
 use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
@@ -30,7 +31,7 @@ impl<T: Send + 'static> JoinHandle<T> {
     /// Starts a task of the running task's node.
     #[track_caller]
     pub fn spawn(task: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
-        let task = preemptible(metered(Box::pin(task)));
+        let task = preemptible(charged(metered(Box::pin(task))));
         JoinHandle(madsim::task::spawn(stoppable(task)))
     }
 
@@ -39,7 +40,7 @@ impl<T: Send + 'static> JoinHandle<T> {
         node: &madsim::runtime::NodeHandle,
         task: impl Future<Output = T> + Send + 'static,
     ) -> JoinHandle<T> {
-        JoinHandle(node.spawn(stoppable(metered(Box::pin(task)))))
+        JoinHandle(node.spawn(stoppable(charged(metered(Box::pin(task))))))
     }
 }
 
