@@ -162,6 +162,7 @@ impl Plan {
         plan.generate_features(profile.features, &runbooks);
         (profile.finish)(&mut plan, overrides);
 
+        plan.generate_reading_crowds(overrides, intensity != Intensity::Sparse);
         plan.generate_releases_and_periods(&runbooks);
         plan.generate_backups();
         plan.generate_runbooks(&runbooks, profile.lasts);

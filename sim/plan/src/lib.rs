@@ -18,6 +18,7 @@ pub mod planted;
 mod program;
 mod quiet_tail;
 pub mod rare;
+mod reading_crowds;
 mod rules;
 mod runbooks;
 mod schedule;

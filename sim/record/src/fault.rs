@@ -455,16 +455,21 @@ pub enum Crowd {
     DeafReaders,
     /// Writes large values without a pause, while the links behind its agent carry 1 MB/s.
     Flood,
+    /// Watches one prefix with a token that may read only its own folder. The first client keeps changing the keys.
+    Tokens,
+    /// Watches a list of the catalog with a filter of its own. The first client keeps changing the instances.
+    Filters,
 }
 
 words!(Crowd, "a kind of crowd";
     "watchers" => Watchers, "churn" => Churn, "sessions" => Sessions, "reconnects" => Reconnects, "dns" => Dns,
     "huge-values" => HugeValues, "slow-readers" => SlowReaders, "deaf-readers" => DeafReaders, "flood" => Flood,
+    "tokens" => Tokens, "filters" => Filters,
 );
 
 impl Crowd {
     /// All kinds.
-    pub const ALL: [Crowd; 9] = [
+    pub const ALL: [Crowd; 11] = [
         Crowd::Watchers,
         Crowd::Churn,
         Crowd::Sessions,
@@ -474,12 +479,20 @@ impl Crowd {
         Crowd::SlowReaders,
         Crowd::DeafReaders,
         Crowd::Flood,
+        Crowd::Tokens,
+        Crowd::Filters,
     ];
+
+    /// Whether each of its clients wants another result of the same long list.
+    pub fn reads_long_lists(self) -> bool {
+        matches!(self, Crowd::Tokens | Crowd::Filters)
+    }
 
     /// Generated crowds are smaller than this, so that runs stay short. A plan file may name a larger one.
     pub fn max_generated(self) -> u64 {
         match self {
             Crowd::HugeValues | Crowd::SlowReaders | Crowd::DeafReaders => 3,
+            Crowd::Tokens | Crowd::Filters => 32,
             Crowd::Churn | Crowd::Sessions | Crowd::Flood => 40,
             Crowd::Watchers | Crowd::Reconnects | Crowd::Dns => 300,
         }

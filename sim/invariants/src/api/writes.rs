@@ -125,12 +125,15 @@ fn is_probe(command: &Command) -> bool {
     matches!(command, Command::Acl(AclCommand::Bootstrap { ids, .. }) if ids.secret.reveal() == PROBE_SECRET)
 }
 
-/// Whether the operator or a crowd has sent it. Their requests are not recorded.
+/// Whether the operator or a crowd has sent it. Their writes are not recorded.
 fn is_of_harness(run: &ApiRun, command: &Command) -> bool {
     match command {
         Command::Acl(_) | Command::Autopilot { .. } => !run.has_api_clients,
         Command::Kv(KvCommand::Put { key, .. } | KvCommand::Delete { key, .. }) => {
             key.starts_with(b"crowd/")
+        }
+        Command::Txn(ops) => {
+            matches!(ops.first(), Some(TxnOp::Kv(KvCommand::Put { key, .. })) if key.starts_with(b"crowd/"))
         }
         Command::Session(SessionCommand::Create { spec, .. }) => {
             let mut faults = run.faults.iter();

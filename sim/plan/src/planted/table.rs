@@ -350,6 +350,12 @@ pub const ALL: &[Planted] = &[
         .about("the Kubernetes sync goes on watching from a version that has expired"),
     planted("unfenced-sync", "kubernetes", &["Y3-rows-by-the-objects", "Y4-mapped-rows-stay"], 10)
         .about("a replica of the Kubernetes sync writes after it has lost the lock"),
+    planted("inline-views", "crowds", &["U9-short-polls"], 20)
+        .with_features()
+        .about("a server evaluates long views on the task that serves their agent's connection"),
+    planted("uncharged-working-memory", "crowds", &["M1-no-panic"], 20)
+        .with_features()
+        .about("the ledger does not count what a server keeps to update a list"),
 ];
 
 /// Faults that older plan files may plant, but that violate no invariant.

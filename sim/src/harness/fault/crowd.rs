@@ -1,5 +1,6 @@
 //! Abusive clients. They get no guarantees, but those of the other clients must still hold.
 
+use super::reading_crowd;
 use crate::harness::dns::{self, DNS, DnsTransport};
 use crate::harness::real_agent::{HTTP, TOKEN};
 use crate::harness::workload::Connection;
@@ -104,6 +105,8 @@ pub(super) async fn member(crowd: Crowd, number: u32, agent: HostId) {
                     continue;
                 }
             }
+            Crowd::Tokens => reading_crowd::with_token(number, agent).await,
+            Crowd::Filters => reading_crowd::with_filter(number, agent).await,
             Crowd::SlowReaders | Crowd::DeafReaders => {
                 drop(dawdle(agent, crowd == Crowd::SlowReaders).await)
             }

@@ -7,6 +7,7 @@ pub(crate) mod last_copies;
 mod operator;
 pub(crate) mod outsiders;
 mod quorum;
+mod reading_crowd;
 mod schedule;
 #[cfg(test)]
 mod tests;

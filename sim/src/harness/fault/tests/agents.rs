@@ -151,6 +151,10 @@ fn crowds_get_to_their_agent() {
     });
     changes("crowd 1 huge-values at n11", |_| told("xxx...: 200", 1));
     changes("crowd 2 flood at n11", |_| told("xxx...: 200", 5));
+    changes("crowd 5 tokens at n11", |_| {
+        told("crowd/tree/?recurse&index=", 8)
+    });
+    changes("crowd 5 filters at n11", |_| told("==pool1&index=", 2));
     changes("crowd 1 slow-readers at n1", is_backed_up);
     changes("crowd 1 deaf-readers at n1", is_backed_up);
 }
