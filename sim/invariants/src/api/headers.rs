@@ -108,7 +108,7 @@ fn knows_leader(run: &ApiRun, call: &ApiCall, response: &ApiResponse) -> bool {
 fn may_be_filtered(run: &ApiRun, call: &ApiCall, response: &ApiResponse) -> bool {
     // A prepared query may have a token of its own.
     let may_be_limited = call.secret().is_some() || call.url.path.starts_with("query/");
-    response.claim(FILTERED) != Some("true") || run.tokens.is_some() && may_be_limited
+    response.claim(FILTERED) != Some("true") || run.secret_of(call).is_some() && may_be_limited
 }
 
 fn names_held_lock(run: &ApiRun, call: &ApiCall, response: &ApiResponse) -> bool {

@@ -54,6 +54,9 @@ const SECOND: Nanos = 1_000 * MILLISECOND;
 /// The datacenter that owns the ACLs, and has several servers.
 pub const PRIMARY: &str = "dc1";
 
+/// Begins the secret of each token of a crowd. The model judges its permissions even in a run without API clients.
+pub const CROWD_SECRET_PREFIX: &str = "c0ffee00-0001-4000-8000-";
+
 /// Everything that the laws need of a run.
 pub struct ApiRun {
     /// The requests, in order of their responses.
@@ -183,7 +186,8 @@ impl ApiRun {
         secret: Option<&str>,
         datacenter: &str,
     ) -> Vec<Option<Permissions>> {
-        let Some(secret) = secret.filter(|_| self.tokens.is_some()) else {
+        let is_judged = |it: &&str| self.tokens.is_some() || it.starts_with(CROWD_SECRET_PREFIX);
+        let Some(secret) = secret.filter(is_judged) else {
             return vec![Some(Permissions::all())];
         };
         let is_current =
@@ -250,7 +254,11 @@ impl ApiRun {
 
     /// `None` if ACLs are off.
     fn secret_of<'a>(&'a self, call: &'a ApiCall) -> Option<&'a str> {
-        let tokens = self.tokens.as_ref()?;
+        let Some(tokens) = &self.tokens else {
+            return call
+                .secret()
+                .filter(|it| it.starts_with(CROWD_SECRET_PREFIX));
+        };
         Some(if call.method == DNS {
             &tokens.dns
         } else {

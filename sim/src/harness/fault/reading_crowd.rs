@@ -7,6 +7,7 @@ use crate::harness::real_agent::OWN_TOKEN;
 use crate::harness::workload::{Connection, txn};
 use hyper::Method;
 use serde_json::{Value, json};
+use sim_invariants::api::CROWD_SECRET_PREFIX;
 use sim_record::HostId;
 use sim_world::runtime::KernelWait;
 use sim_world::{self as world, now};
@@ -55,12 +56,16 @@ pub(super) async fn with_filter(number: u32, agent: HostId) {
 }
 
 fn set_node(half: u32) -> Value {
-    let node = json!({"Node": format!("crowd-{half}"), "Address": format!("192.0.2.{}", half + 1)});
+    let address = format!("192.0.2.{}", half + 1);
+    let node =
+        json!({"Node": format!("crowd-{half}"), "Address": address, "Meta": {"of": "crowd"}});
     json!({"Node": {"Verb": "set", "Node": node}})
 }
 
 fn set_instance(half: u32, group: u32, tag: &str) -> Value {
-    let service = json!({"ID": format!("pool{group}"), "Service": "crowd-pool", "Tags": [tag]});
+    let id = format!("pool{group}");
+    let service =
+        json!({"ID": id, "Service": "crowd-pool", "Tags": [tag], "Meta": {"of": "crowd"}});
     json!({"Service": {"Verb": "set", "Node": format!("crowd-{half}"), "Service": service}})
 }
 
@@ -100,8 +105,8 @@ async fn put(connection: &mut Connection, path: &str, body: Value) -> Option<()>
 
 /// The secret of a token that may read one folder. An earlier crowd may have created it.
 async fn provide_token(number: u32, agent: HostId) -> Option<String> {
-    let [accessor, secret] =
-        [0, 1].map(|kind| format!("c0ffee00-000{kind}-4000-8000-{number:012}"));
+    let accessor = format!("c0ffee00-0000-4000-8000-{number:012}");
+    let secret = format!("{CROWD_SECRET_PREFIX}{number:012}");
     let mut connection = Connection::new(agent);
 
     let path = format!("/v1/acl/token/{accessor}");
