@@ -2,6 +2,7 @@
 //! lock. A result goes only to a token that the result's own state has authorized.
 
 use super::{EvaluationQueue, Results};
+use muster_model::simulation::audit;
 use muster_query::Query;
 use muster_query::access::AccessContext;
 use muster_query::results::{
@@ -205,6 +206,12 @@ impl EvaluationClaim {
             (outcome, table.waiters.remove(&id))
         });
         self.id = None;
+
+        // A panic under the lock would be followed by another in a destructor, which aborts a simulation.
+        audit("lists", || {
+            let bytes = self.results.in_lists(|lists| lists.uncharged_bytes());
+            assert_eq!(bytes, 0, "the ledger counts all bytes of lists");
+        });
 
         let finished = Arc::new(FinishedEvaluation { outcome, view });
         for waiter in waiters.into_iter().flatten() {

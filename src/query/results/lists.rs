@@ -10,7 +10,6 @@ use super::received::ViewCopies;
 use crate::access::PrefixChanges;
 use crate::{ListSubject, Query, RowsIdentity, Selection, ServiceList};
 use muster_model::memory::{MemoryCharge, MemoryLedger, MemoryOwner};
-use muster_model::simulation::audit;
 use muster_model::{Instant, Key};
 use muster_state::State;
 use std::collections::{BTreeMap, BTreeSet};
@@ -257,7 +256,6 @@ impl Lists {
             self.entries.insert(entry.key.clone(), entry);
         }
 
-        audit("lists", || self.check_invariants());
         evaluated.outcome
     }
 
@@ -401,14 +399,11 @@ impl Lists {
         std::mem::take(&mut self.evicted)
     }
 
-    /// Panics unless the ledger knows all that this store holds.
-    pub(crate) fn check_invariants(&self) {
+    /// The bytes that this store holds and the ledger does not know. It must be zero.
+    pub fn uncharged_bytes(&self) -> usize {
         let entries: usize = self.entries.values().map(ListEntry::own_bytes).sum();
         let charged = self.eviction.ledger.used(MemoryOwner::Lists);
-        assert!(
-            entries <= charged,
-            "the ledger counts {charged} bytes of lists, which hold {entries}"
-        );
+        entries.saturating_sub(charged)
     }
 }
 

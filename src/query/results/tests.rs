@@ -33,7 +33,7 @@ impl Lists {
             ListLookup::Missing => {
                 let evaluation = self.begin(Instant::ZERO, reader, at(index), state);
                 let outcome = self.finish(Instant::ZERO, evaluation.run(state));
-                self.check_invariants();
+                assert_eq!(self.uncharged_bytes(), 0);
                 Some(outcome.for_reader(reader, state).unwrap())
             }
         }
