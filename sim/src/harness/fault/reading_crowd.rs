@@ -57,15 +57,13 @@ pub(super) async fn with_filter(number: u32, agent: HostId) {
 
 fn set_node(half: u32) -> Value {
     let address = format!("192.0.2.{}", half + 1);
-    let node =
-        json!({"Node": format!("crowd-{half}"), "Address": address, "Meta": {"of": "crowd"}});
+    let node = json!({"Node": format!("crowd-{half}"), "Address": address});
     json!({"Node": {"Verb": "set", "Node": node}})
 }
 
 fn set_instance(half: u32, group: u32, tag: &str) -> Value {
     let id = format!("pool{group}");
-    let service =
-        json!({"ID": id, "Service": "crowd-pool", "Tags": [tag], "Meta": {"of": "crowd"}});
+    let service = json!({"ID": id, "Service": "crowd-pool", "Tags": [tag], "Port": 80});
     json!({"Service": {"Verb": "set", "Node": format!("crowd-{half}"), "Service": service}})
 }
 
