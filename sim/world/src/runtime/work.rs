@@ -1,7 +1,7 @@
 //! The cost of the rows that code [reports](muster_model::simulation::visited).
 //!
-//! A poll is atomic, so its work is paid afterwards: no task of its host runs until that time has passed. Work on a side
-//! thread delays only its own result.
+//! A poll is atomic, so its work is paid afterwards: no task of its host runs until that time has passed. Work on a
+//! side thread delays only its own result.
 
 use super::KernelWait;
 use crate::World;
@@ -18,7 +18,7 @@ use std::time::Duration;
 const ID: &str = "U9-short-polls";
 
 const NANOS_PER_ROW: u64 = 2_000;
-/// A shorter backlog delays no task. It is below the jitter of every link, and waiting would double the events of a run.
+/// A shorter backlog delays no task. It is below the latency of a link, and each wait adds an event to the run.
 const MAX_UNPAID_NANOS: u64 = 50_000;
 /// A poll may visit this many times the rows from which a list is long, which takes 33 ms with the usual threshold. It
 /// may scan, filter and encode several short lists before it yields.
