@@ -2,7 +2,7 @@
 
 use super::Backend;
 use crate::wire::RequestError;
-use muster_model::{Instant, Requester, Secret, Timestamp};
+use muster_model::{Instant, Requester, Secret, SecretDigest, Timestamp};
 use muster_query::{AclQuery, Query, ReadOptions, Rows};
 use muster_runtime::{Runtime, timeout};
 use muster_state::acl::AclRow;
@@ -21,8 +21,8 @@ pub(super) struct TokenFacts {
     pub created: Timestamp,
 }
 
-/// When each token was last read, and what is known of it.
-type FactsBySecret = BTreeMap<Secret, (Instant, Option<Arc<TokenFacts>>)>;
+/// When each token was last read, and what is known of it. In an outage any secret gets an entry, however long.
+type FactsBySecret = BTreeMap<SecretDigest, (Instant, Option<Arc<TokenFacts>>)>;
 
 #[derive(Default)]
 pub(super) struct AuditedTokens(Mutex<FactsBySecret>);
@@ -38,7 +38,7 @@ impl AuditedTokens {
             Requester::Token(secret) => secret.clone(),
             _ => Secret::anonymous().clone(),
         };
-        let known = self.known().get(&secret).cloned();
+        let known = self.known().get(secret.digest()).cloned();
         if let Some((at, facts)) = &known
             && R::now().since(*at) < TTL
         {
@@ -61,7 +61,7 @@ impl AuditedTokens {
         if known.len() >= MAX_TOKENS {
             known.clear();
         }
-        known.insert(secret, (R::now(), facts.clone()));
+        known.insert(*secret.digest(), (R::now(), facts.clone()));
         facts
     }
 

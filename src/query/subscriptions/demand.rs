@@ -2,10 +2,9 @@
 
 use super::confirmed::ConfirmedList;
 use crate::Query;
+use muster_model::Instant;
 use muster_model::simulation::bound;
-use muster_model::{Instant, codec};
 use std::collections::BTreeMap;
-use std::hash::{DefaultHasher, Hasher};
 use std::time::Duration;
 
 /// A read is remembered for at least this long, unless the table is full.
@@ -44,10 +43,7 @@ impl ViewDemand {
         };
         self.forget_old_reads(now);
 
-        let mut hasher = DefaultHasher::new();
-        hasher.write(&codec::encode(0, view));
-        let hash = hasher.finish();
-
+        let hash = view.view_hash();
         let earlier = self.previous.get(&hash).copied().unwrap_or(0);
         let count = self.current.entry(hash).or_default();
         *count = count.saturating_add(1);

@@ -18,13 +18,15 @@ pub enum ViewUse {
 /// An LRU set of at most [`MAX_VIEWS`] views.
 #[derive(Debug, Default)]
 pub struct RecentViews {
-    used: BTreeMap<Query, Instant>,
+    /// By a hash of the view, which bounds the memory. A collision only reports a miss as a hit.
+    used: BTreeMap<u64, Instant>,
 }
 
 impl RecentViews {
     /// Records a use of `view`.
     pub fn note(&mut self, now: Instant, view: &Query) -> ViewUse {
-        if let Some(used) = self.used.get_mut(view) {
+        let hash = view.view_hash();
+        if let Some(used) = self.used.get_mut(&hash) {
             let before = std::mem::replace(used, now);
             return if now.since(before) < view.view_life() {
                 ViewUse::Again
@@ -38,10 +40,10 @@ impl RecentViews {
                 .used
                 .iter()
                 .min_by_key(|(_, used)| **used)
-                .map(|(view, _)| view.clone());
-            oldest.map(|view| self.used.remove(&view));
+                .map(|(hash, _)| *hash);
+            oldest.map(|hash| self.used.remove(&hash));
         }
-        self.used.insert(view.clone(), now);
+        self.used.insert(hash, now);
         ViewUse::First
     }
 }

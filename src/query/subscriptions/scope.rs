@@ -5,7 +5,8 @@ use crate::{
     Selection, ServiceView,
 };
 use muster_model::simulation::visited;
-use muster_model::{Requester, Secret};
+use muster_model::{Requester, Secret, codec};
+use std::hash::{DefaultHasher, Hasher};
 
 /// How long a view of instances and their health is kept after its last use, as in Consul's streaming.
 const STREAMED: std::time::Duration = std::time::Duration::from_secs(20 * 60);
@@ -140,6 +141,13 @@ impl Query {
             _ if self.is_streamed() => STREAMED,
             _ => CACHED,
         }
+    }
+
+    /// Stands for a view in a table that must not keep its filter.
+    pub(super) fn view_hash(&self) -> u64 {
+        let mut hasher = DefaultHasher::new();
+        hasher.write(&codec::encode(0, self));
+        hasher.finish()
     }
 
     /// Whether Consul also serves it by streaming.
