@@ -3,6 +3,7 @@
 use super::authorizer::{implied, lower_case};
 use super::permission::Resource;
 use super::rules::{Disposition, Rule, RulesError, UnknownWords, parse_rules};
+use muster_model::heap_size_by_fields;
 use muster_model::{AclId, Index, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
@@ -111,3 +112,7 @@ impl Grant {
         Ok(matches)
     }
 }
+
+heap_size_by_fields!(Grant { policies; accessor, expires, changed });
+// Grants share the text of a policy, which is charged where it is compiled.
+heap_size_by_fields!(GrantedPolicy { name, role; rules });

@@ -6,6 +6,7 @@
 
 use super::codec::{has_optional_fields, optional_fields};
 use super::{NamedPort, RegionAndZone, field_key};
+use crate::heap_size_by_fields;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -214,6 +215,10 @@ pub trait WithCatalogFields: Clone {
         Cow::Owned(copy)
     }
 }
+
+heap_size_by_fields!(CatalogFields { locality, ports, tag_checks; has_empty_meta, has_empty_addresses });
+heap_size_by_fields!(TagCheck { id, tag; is_passing });
+heap_size_by_fields!(OwnedLocality { region, zone });
 
 #[cfg(test)]
 mod tests {

@@ -1,5 +1,6 @@
 //! Names and IDs, validated at construction.
 
+use crate::heap_size::{HeapSize, arc_bytes};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -196,6 +197,12 @@ pub type Index = u64;
 impl From<u64> for NodeId {
     fn from(number: u64) -> NodeId {
         NodeId::from_u128(number.into())
+    }
+}
+
+impl HeapSize for NodeName {
+    fn heap_size(&self) -> usize {
+        arc_bytes(self.as_str().len())
     }
 }
 

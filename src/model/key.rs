@@ -1,5 +1,6 @@
 //! Byte strings: a shared, ordered key, and the way bytes are serialized (as one run, not one element a byte).
 
+use crate::heap_size::HeapSize;
 use serde::de::{Error, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::borrow::Borrow;
@@ -94,6 +95,12 @@ impl Visitor<'_> for BytesVisitor {
 
     fn visit_byte_buf<E: Error>(self, bytes: Vec<u8>) -> Result<Vec<u8>, E> {
         Ok(bytes)
+    }
+}
+
+impl HeapSize for Key {
+    fn heap_size(&self) -> usize {
+        self.0.heap_size()
     }
 }
 

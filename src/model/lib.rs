@@ -20,6 +20,7 @@ mod error_kind;
 mod format;
 pub mod go_regex;
 mod gossip_key;
+pub mod heap_size;
 mod history;
 mod ids;
 mod incident;

@@ -1,5 +1,6 @@
 //! Compact storage for metadata (`Meta`), which many rows have.
 
+use crate::heap_size::HeapSize;
 use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::collections::BTreeMap;
@@ -85,6 +86,12 @@ impl<'de> Visitor<'de> for PairsVisitor {
             map.insert(key, value);
         }
         Ok(Pairs(map.into_iter().collect()))
+    }
+}
+
+impl HeapSize for Pairs {
+    fn heap_size(&self) -> usize {
+        self.0.heap_size()
     }
 }
 

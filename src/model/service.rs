@@ -1,6 +1,7 @@
 //! What is registered about an instance of a service, on an agent or in the catalog.
 
 use super::{CatalogFields, WithCatalogFields};
+use crate::heap_size_by_fields;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::collections::BTreeMap;
 
@@ -158,3 +159,5 @@ pub struct Mesh {
     /// `Connect.Native`.
     pub native: bool,
 }
+
+heap_size_by_fields!(Mesh { kind, proxy; native });

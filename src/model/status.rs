@@ -1,5 +1,6 @@
 //! Check statuses.
 
+use crate::heap_size::HeapSize;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::sync::Arc;
@@ -90,6 +91,15 @@ impl PartialEq<CheckStatus> for CatalogStatus {
 impl From<CheckStatus> for CatalogStatus {
     fn from(status: CheckStatus) -> CatalogStatus {
         CatalogStatus::Known(status)
+    }
+}
+
+impl HeapSize for CatalogStatus {
+    fn heap_size(&self) -> usize {
+        match self {
+            CatalogStatus::Known(_) => 0,
+            CatalogStatus::Word(word) => word.heap_size(),
+        }
     }
 }
 

@@ -2,6 +2,7 @@
 //! [optional fields](super::CatalogFields) of nodes and services.
 
 use super::Pairs;
+use crate::heap_size_by_fields;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -114,3 +115,5 @@ impl StoredMeta for Pairs {
         self.get(key)
     }
 }
+
+heap_size_by_fields!(NamedPort { name; port, default });

@@ -8,6 +8,7 @@ use super::fingerprint::Fingerprint;
 use super::heap::instance_bytes;
 use super::preference::PreferredMemo;
 use super::size::encoded_bytes;
+use muster_model::heap_size::{HeapSize, arc_bytes, buffer_bytes};
 use muster_model::simulation::bound;
 use serde::ser::SerializeSeq;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -40,17 +41,19 @@ pub(super) struct InstanceChunk {
     pub(super) rows: Vec<Instance>,
     fingerprint: OnceLock<Fingerprint>,
     encoded_bytes: OnceLock<usize>,
-    heap_bytes: usize,
+    decoded_bytes: OnceLock<usize>,
+    pub(super) heap_bytes: usize,
 }
 
 impl InstanceChunk {
     pub(super) fn of(rows: Vec<Instance>) -> Option<Arc<InstanceChunk>> {
         (!rows.is_empty()).then(|| {
             Arc::new(InstanceChunk {
-                heap_bytes: size_of::<InstanceChunk>() + instance_bytes(&rows),
+                heap_bytes: arc_bytes(size_of::<InstanceChunk>()) + instance_bytes(&rows),
                 rows,
                 fingerprint: OnceLock::new(),
                 encoded_bytes: OnceLock::new(),
+                decoded_bytes: OnceLock::new(),
             })
         })
     }
@@ -209,7 +212,7 @@ impl InstanceList {
     /// Its memory, without the nodes, services and checks that it points to.
     pub(crate) fn heap_bytes(&self) -> usize {
         let chunks = self.chunks.iter().map(|chunk| chunk.heap_bytes);
-        size_of_val(&self.chunks[..]) + chunks.sum::<usize>()
+        buffer_bytes(&self.chunks) + chunks.sum::<usize>()
     }
 
     pub(super) fn fingerprint(&self) -> Fingerprint {
@@ -336,6 +339,19 @@ impl Index<RowPosition> for InstanceList {
 
     fn index(&self, at: RowPosition) -> &Instance {
         &self.chunks[at.chunk as usize].rows[at.row as usize]
+    }
+}
+
+/// A chunk is measured once for all lists that share it.
+impl HeapSize for InstanceList {
+    fn heap_size(&self) -> usize {
+        buffer_bytes(&self.chunks) + self.chunks[..].heap_size()
+    }
+}
+
+impl HeapSize for InstanceChunk {
+    fn heap_size(&self) -> usize {
+        *self.decoded_bytes.get_or_init(|| self.rows.heap_size())
     }
 }
 

@@ -2,6 +2,7 @@
 
 use super::instance_list::InstanceChunk;
 use super::{Instance, InstanceList};
+use muster_model::heap_size::buffer_bytes;
 use muster_model::simulation::visited;
 use std::sync::{Arc, Weak};
 
@@ -72,10 +73,7 @@ impl Selection {
                 .as_ref()
                 .filter(|taken| Arc::as_ptr(taken) != chunk.source.as_ptr())
         });
-        size_of_val(&self.0[..])
-            + own
-                .map(|taken| size_of::<InstanceChunk>() + taken.rows.len() * ROW_BYTES)
-                .sum::<usize>()
+        buffer_bytes(&self.0) + own.map(|taken| taken.heap_bytes).sum::<usize>()
     }
 
     fn paired_with<'a>(

@@ -25,6 +25,9 @@ pub const LONG_FROM: usize = 512;
 /// The size of shared rows is remembered up to this.
 const MAX_MEASURED_BYTES: usize = 16 << 20;
 
+/// The value behind the pointer of [`SharedRows`].
+pub(super) const SHARED_ROWS_BYTES: usize = size_of::<FingerprintedRows>();
+
 /// Whether a list of this many rows is worth sharing, whatever their size.
 pub fn is_worth_sharing(rows: usize) -> bool {
     is_at_bound("shared-answer", rows, SHARED_FROM, 1)

@@ -1,6 +1,7 @@
 //! Case folding of node and service names.
 
 use muster_model::NodeName;
+use muster_model::heap_size_by_fields;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -51,3 +52,5 @@ impl From<NodeKey> for NodeName {
         home.name
     }
 }
+
+heap_size_by_fields!(NodeKey { name, folded });

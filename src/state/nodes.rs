@@ -10,6 +10,7 @@ pub use super::node_key::{fold, folded};
 use super::removed_names::RemovedNames;
 use super::{IndexMarks, State};
 use imbl::OrdMap;
+use muster_model::heap_size_by_fields;
 use muster_model::simulation::if_planted;
 use muster_model::{
     CatalogFields, CheckStatus, Index, NodeId, NodeName, Table, Topic, Touched, WithCatalogFields,
@@ -499,3 +500,6 @@ pub(super) fn write(
     }
     home
 }
+
+heap_size_by_fields!(NodeSpec { name, address, tagged_addresses, meta, optional; id });
+heap_size_by_fields!(Node { spec; create_index, modify_index });

@@ -91,6 +91,7 @@ impl PrefixChanges {
 pub(crate) struct AnswerByKey {
     /// The state that the result reflects. Its marks are those of the keys alone.
     shown: Option<(KeysPosition, Answer)>,
+    bytes: usize,
 }
 
 impl AnswerByKey {
@@ -122,6 +123,10 @@ impl AnswerByKey {
         let scanned = || (keys.scanned(), state.kv().count_below(scan.prefix));
         let (mut answer, rows) = updated.unwrap_or_else(scanned);
         self.shown = Some((KeysPosition::of(state), answer.clone()));
+        self.bytes = match scan.separator {
+            Some(separator) if !separator.is_empty() => answer.rows.decoded_heap_bytes(),
+            _ => answer.rows.heap_bytes(),
+        };
 
         let floor = state.restored_at().max(rights.changed_at());
         answer.marks = answer.marks.at_least(floor);
@@ -131,8 +136,7 @@ impl AnswerByKey {
 
     /// Memory use in bytes. Its rows are the result's, unless an equal list has taken their place there.
     pub(crate) fn bytes(&self) -> usize {
-        let shown = self.shown.as_ref();
-        shown.map_or(0, |(_, answer)| answer.rows.heap_bytes())
+        self.bytes
     }
 }
 

@@ -4,9 +4,10 @@
 //! the instances of its node; the other nodes' contributions are cached.
 
 use super::filter::filter_rows;
-use crate::{Answer, NodeScan, ROW_BYTES, RowFilter, RowShape, Rows, SharedRows};
+use crate::{Answer, NodeScan, RowFilter, RowShape, Rows, SharedRows};
 use imbl::{OrdMap, OrdSet};
 use muster_acl::{Resource, Rights};
+use muster_model::heap_size::{HeapSize, arc_bytes};
 use muster_model::simulation::reached;
 use muster_state::State;
 use muster_state::nodes::Node;
@@ -31,7 +32,8 @@ pub struct AnswerByNode {
     hiding: OrdSet<Arc<str>>,
     /// Whether untracked nodes may have hidden rows too.
     more_may_hide: bool,
-    rows_in_parts: usize,
+    /// The memory of the contributions and their keys.
+    part_bytes: usize,
 }
 
 impl AnswerByNode {
@@ -96,8 +98,13 @@ impl AnswerByNode {
 
     /// Memory use in bytes.
     pub fn bytes(&self) -> usize {
-        self.parts.len() * (size_of::<Rows>() + ROW_BYTES)
-            + (self.rows_in_parts + self.names.len() + self.hiding.len()) * ROW_BYTES
+        let tables = table_bytes(&self.parts) + table_bytes(&self.names);
+        let hiding = tree_bytes::<Arc<str>>(self.hiding.len())
+            + self.hiding.iter().map(Arc::heap_size).sum::<usize>();
+        // They are the result's rows, unless an equal list has taken their place there.
+        let shown = self.shown.as_ref().map_or(0, |(_, rows)| rows.heap_bytes());
+
+        size_of::<AnswerByNode>() + tables + self.part_bytes + hiding + shown
     }
 
     fn changed_nodes(&self, cursor: &ChangeCursor) -> Option<BTreeSet<Arc<str>>> {
@@ -130,9 +137,12 @@ impl AnswerByNode {
         if old == new {
             return false;
         }
-        let [old_rows, rows] =
-            [&old, &new].map(|part| part.as_ref().map_or(0, |part| part.count()));
-        self.rows_in_parts = self.rows_in_parts + rows - old_rows;
+        let bytes_of = |part: &Option<Arc<Rows>>| {
+            let fixed = node.heap_size() + arc_bytes(size_of::<Rows>());
+            part.as_ref().map_or(0, |part| fixed + part.pointer_bytes())
+        };
+        self.part_bytes = self.part_bytes + bytes_of(&new) - bytes_of(&old);
+
         // Count the new rows first, so that a name that stays never drops to zero.
         let rows_differ = [(&new, 1), (&old, -1)].map(|(part, step)| {
             part.as_ref()
@@ -190,4 +200,15 @@ impl AnswerByNode {
             Rows::Checks(checks)
         }
     }
+}
+
+fn table_bytes<K, V>(table: &OrdMap<K, V>) -> usize {
+    tree_bytes::<(K, V)>(table.len())
+}
+
+/// The nodes of one of `imbl`'s trees. A leaf has room for 16 items and is at least half full.
+fn tree_bytes<T>(items: usize) -> usize {
+    let leaves = items.div_ceil(8);
+    let branches = leaves.saturating_sub(1).div_ceil(7);
+    (leaves + branches) * arc_bytes(17 * size_of::<T>()) + branches * 17 * size_of::<usize>()
 }

@@ -190,7 +190,7 @@ impl Evaluation {
         self.entry.rows = Some(ListRows {
             answer: answer.clone(),
             at: EvaluatedAt::new(&key, self.at, state),
-            heap_bytes: answer.rows.heap_bytes(),
+            heap_bytes: key.query.result_bytes(&answer.rows),
             pinned_bytes: is_read.then(|| self.prepare_for_reads(&answer.rows)),
         });
         Ok(answer)

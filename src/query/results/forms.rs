@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// What a form takes besides its value and its key: its cell, and its place in the table.
-const SLOT_BYTES: usize = 768;
+const SLOT_BYTES: usize = 576;
 /// A larger document holds room for responses, which others may need.
 const MAX_IDLE_DOCUMENT_BYTES: usize = 2 * PAGE_BYTES;
 

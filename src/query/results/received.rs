@@ -10,8 +10,8 @@ use std::sync::Arc;
 const VIEW_BYTES: usize = 1_536;
 /// How many tables have a view's query as their key.
 const COPIES_OF_QUERY: usize = 5;
-/// A decoded row takes at most about this many times its size in a delta.
-const DECODED_FACTOR: usize = 16;
+/// A decoded row takes at most this many times its size in a delta. The worst is a node with two tiny maps.
+const DECODED_FACTOR: usize = 128;
 
 /// Lends the [`Lists`] to a machine. The agent shares them between tasks, and a test owns them.
 pub trait ListStore: std::fmt::Debug {
@@ -83,7 +83,7 @@ impl CopySize {
         }
 
         CopySize {
-            // The rules of a token are charged where they are compiled.
+            // A token's grant is charged with its compiled rules, so that its view always has room.
             measured: match rows {
                 Rows::Grant(_) => 0,
                 _ => rows.decoded_heap_bytes(),

@@ -4,6 +4,7 @@ use super::CheckSpec;
 use crate::interner::RowInterner;
 use crate::node_key::NodeKey;
 use crate::services::{InstanceLabel, Service};
+use muster_model::heap_size_by_fields;
 use muster_model::{CatalogStatus, Index, NodeName};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -241,3 +242,14 @@ impl Check {
             && self.definition() == spec.definition
     }
 }
+
+heap_size_by_fields!(Check { home, id, shape, status, output, owner; create_index, modify_index });
+heap_size_by_fields!(Owner { id, label });
+heap_size_by_fields!(CheckShape {
+    name,
+    notes,
+    kind,
+    interval,
+    timeout,
+    definition
+});

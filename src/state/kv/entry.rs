@@ -1,5 +1,7 @@
 //! A KV entry, with its optional lock and TTL.
 
+use muster_model::heap_size::HeapSize;
+use muster_model::heap_size_by_fields;
 use muster_model::{Index, Key, LockToken, SessionId};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -65,5 +67,13 @@ impl Entry {
             create_index: self.create_index,
             lock_index: self.lock_index(),
         })
+    }
+}
+
+heap_size_by_fields!(Entry { key, value, hold; flags, create_index, modify_index });
+
+impl HeapSize for LockAndTtl {
+    fn heap_size(&self) -> usize {
+        0
     }
 }

@@ -1,6 +1,7 @@
 //! The definition of a prepared query.
 
 use crate::checks::Check;
+use muster_model::heap_size_by_fields;
 use muster_model::{EmptyFields, Secret};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -99,3 +100,5 @@ impl ServiceQuery {
         })
     }
 }
+
+heap_size_by_fields!(ServiceQuery { service, datacenters, ignore_check_ids, near, tags, node_meta, service_meta; nearest_n, only_passing, connect });

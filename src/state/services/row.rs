@@ -2,6 +2,7 @@
 
 use crate::interner::RowInterner;
 use crate::node_key::{NodeKey, folded_shared};
+use muster_model::heap_size_by_fields;
 use muster_model::{
     CatalogFields, Index, Mesh, NodeName, Pairs, ServiceAddress, ServiceSpec, TagAuthority,
     Weights, WithCatalogFields, is_reserved_key,
@@ -349,3 +350,8 @@ impl Service {
                 })
     }
 }
+
+heap_size_by_fields!(Service { home, id, shape, address, tagged_addresses; port, create_index, modify_index });
+heap_size_by_fields!(SharedService { label, meta, socket_path, mesh, optional; weights, tag_authority });
+heap_size_by_fields!(InstanceLabel { name, tags, folded });
+heap_size_by_fields!(TaggedAddress { tag, address; port });

@@ -15,6 +15,7 @@ use super::nodes::fold;
 use super::timers::Timer;
 use super::{IndexMarks, Reply, State};
 use imbl::{OrdMap, OrdSet};
+use muster_model::heap_size_by_fields;
 use muster_model::{CheckStatus, Index, Key, NodeName, SessionId, Table, Topic, Touched};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -442,3 +443,8 @@ pub(super) fn restore_delay(state: &mut State, id: SessionId, delay: LockDelays)
     state.sessions.delay(id, delay);
     ascends && free
 }
+
+heap_size_by_fields!(Session { spec; id, create_index, modify_index });
+heap_size_by_fields!(SessionSpec { name, node, ttl, node_checks, service_checks; lock_delay, behavior });
+heap_size_by_fields!(SessionTtl { text; length });
+heap_size_by_fields!(ServiceCheck { id, namespace });
