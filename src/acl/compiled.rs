@@ -75,10 +75,16 @@ impl CompiledPolicies {
 
     /// Whether the rules in use exceed their share of the memory, so that the caller must drop some permissions.
     pub fn is_full(&mut self) -> bool {
-        if self.bytes > self.max_bytes {
+        if self.exceeds_share() {
             self.sweep();
         }
-        self.bytes > self.max_bytes
+        self.exceeds_share()
+    }
+
+    /// The ledger also counts the caller's tokens.
+    fn exceeds_share(&self) -> bool {
+        let has_excess = |charge: &MemoryCharge| charge.ledger().excess(charge.owner()) > 0;
+        self.bytes > self.max_bytes || self.charge.as_ref().is_some_and(has_excess)
     }
 
     fn sweep(&mut self) {

@@ -40,7 +40,7 @@ pub enum MemoryOwner {
     Restore,
     /// The history of keys.
     History,
-    /// Compiled ACL rules.
+    /// Resolved tokens, and compiled ACL rules.
     Policies,
     /// Large responses that are still being sent.
     Responses,

@@ -2,7 +2,8 @@
 
 use muster_acl::{CompiledPolicies, Denial, Rights};
 use muster_config::DefaultPolicy;
-use muster_model::memory::MemoryLedger;
+use muster_model::heap_size::HeapSize;
+use muster_model::memory::{MemoryCharge, MemoryLedger, MemoryOwner};
 use muster_model::{Datacenter, Index, Secret, SecretDigest};
 use muster_state::State;
 use std::collections::BTreeMap;
@@ -11,6 +12,8 @@ use std::sync::Arc;
 /// Maximum cached tokens. Unknown secrets are not cached.
 const MAX_TOKENS: usize = 16_384;
 const MIN_SWEEP: usize = 64;
+/// A token's place in the table.
+const TOKEN_BYTES: usize = 256;
 
 /// Cache of compiled permissions. Results are always consistent with the state passed in.
 #[derive(Debug)]
@@ -18,7 +21,8 @@ pub struct RightsCache {
     datacenter: Datacenter,
     policies: CompiledPolicies,
     /// Each entry has the ACL index at which it was last validated.
-    known: BTreeMap<SecretDigest, (Index, Rights)>,
+    known: BTreeMap<SecretDigest, (Index, Rights, MemoryCharge)>,
+    ledger: MemoryLedger,
     /// The tokens that may still be added before the deleted ones are dropped.
     until_sweep: usize,
 }
@@ -30,6 +34,7 @@ impl RightsCache {
             datacenter,
             policies: CompiledPolicies::new(default),
             known: BTreeMap::new(),
+            ledger: MemoryLedger::default(),
             until_sweep: MIN_SWEEP,
         }
     }
@@ -40,9 +45,10 @@ impl RightsCache {
         self
     }
 
-    /// Counts the compiled rules in the process's `ledger`.
+    /// Counts the tokens and their rules in the process's `ledger`.
     pub fn charged_to(mut self, ledger: fn() -> MemoryLedger) -> RightsCache {
         self.policies.charge_to(ledger);
+        self.ledger = ledger();
         self
     }
 
@@ -52,18 +58,22 @@ impl RightsCache {
             state.acl().index().max(state.restored_at()),
             secret.digest(),
         );
-        if let Some((_, rights)) = self
+        if let Some((_, rights, _)) = self
             .known
             .get(digest)
-            .filter(|(checked, _)| *checked == version)
+            .filter(|(checked, ..)| *checked == version)
         {
             return Ok(rights.clone());
         }
-        let before = self.known.remove(digest).map(|(_, rights)| rights);
+        let before = self.known.remove(digest).map(|(_, rights, _)| rights);
         let grant = Arc::new(state.acl().resolve(secret, &self.datacenter)?);
         if before.is_none() {
             self.sweep_if_due(state);
         }
+
+        // A grant repeats the names of its policies, which may be hundreds.
+        let bytes = TOKEN_BYTES + grant.heap_size();
+        let charge = self.ledger.charge(MemoryOwner::Policies, bytes);
 
         // Most changes concern other tokens, and comparing is far cheaper than compiling.
         let rights = before
@@ -86,7 +96,8 @@ impl RightsCache {
                 .map(|(digest, _)| *digest);
             self.known.remove(&neighbour.expect("the table is full"));
         }
-        self.known.insert(*digest, (version, rights.clone()));
+        self.known
+            .insert(*digest, (version, rights.clone(), charge));
         Ok(rights)
     }
 
@@ -97,7 +108,7 @@ impl RightsCache {
             return;
         }
 
-        self.known.retain(|_, (_, rights)| {
+        self.known.retain(|_, (_, rights, _)| {
             let grant = rights.grant();
             grant.is_some_and(|grant| state.acl().token(grant.accessor).is_some())
         });

@@ -13,6 +13,8 @@ use crate::support::meters::AgentCount;
 use crate::wire::Refusal;
 use muster_acl::{CompiledPolicies, Grant, PolicyTexts, Rights};
 use muster_config::{DefaultPolicy, DownPolicy};
+use muster_model::heap_size::HeapSize;
+use muster_model::memory::{MemoryCharge, MemoryOwner};
 use muster_model::{Index, Instant, Requester, Secret, SecretDigest};
 use muster_query::subscriptions::{MAX_VIEWS, SubscriberInput};
 use muster_query::{AclQuery, Query, ReadMode, ReadOptions, Rows};
@@ -23,6 +25,8 @@ use std::time::Duration;
 
 /// Beyond this the least recently used token is evicted.
 const MAX_TOKENS: usize = MAX_VIEWS / 2;
+/// A token's place in the table, and its secret.
+const TOKEN_BYTES: usize = 512;
 /// How long a subscription may have been dead before that is noticed.
 const UNNOTICED: Duration = Duration::from_secs(3);
 /// How often a token's view is marked as still in use.
@@ -43,6 +47,12 @@ struct KnownToken {
     view: watch::Receiver<CachedView>,
     wanted: Instant,
     compiled: Option<Rights>,
+    charge: MemoryCharge,
+}
+
+/// The memory of a token with the grant that a server has `told`, and the one that its view has.
+fn token_bytes(told: &Arc<Grant>, pushed: &Arc<Grant>) -> usize {
+    TOKEN_BYTES + told.heap_size() + pushed.heap_size()
 }
 
 /// What a client agent knows of a token.
@@ -86,21 +96,28 @@ impl KnownTokens {
             self.drop_compiled(2);
         }
         self.policies.charge_to(R::ledger);
-        let rights = self.policies.rights_of(grant);
+        let rights = self.policies.rights_of(grant.clone());
         if let Some(token) = self.by_digest.get_mut(secret.digest()) {
+            token.charge.resize(token_bytes(&token.told.0, &grant));
             token.compiled = Some(rights.clone());
         }
         rights
     }
 
-    /// Evicts the least recently used token if the cache is full.
-    fn make_room(&mut self) -> Option<Secret> {
-        if self.by_digest.len() < MAX_TOKENS {
-            return None;
-        }
+    /// Evicts the least recently used tokens until one of `bytes` fits. Half of the share is left to compiled rules.
+    fn make_room(&mut self, bytes: usize) -> Vec<Secret> {
+        let max_bytes = MemoryOwner::Policies.share_of(self.memory_limit) / 2;
+        let mut used: usize = self.by_digest.values().map(|it| it.charge.bytes()).sum();
+        let mut evicted = Vec::new();
 
-        let (&oldest, _) = self.by_digest.iter().min_by_key(|(_, it)| it.wanted)?;
-        self.by_digest.remove(&oldest).map(|token| token.secret)
+        while (self.by_digest.len() >= MAX_TOKENS || used + bytes > max_bytes)
+            && let Some((&oldest, _)) = self.by_digest.iter().min_by_key(|(_, it)| it.wanted)
+            && let Some(token) = self.by_digest.remove(&oldest)
+        {
+            used -= token.charge.bytes();
+            evicted.push(token.secret);
+        }
+        evicted
     }
 
     /// Drops the compiled rules of one token in `every` that have any.
@@ -283,7 +300,8 @@ impl<R: Runtime> Subscriptions<R> {
         known.texts.share(&mut grant);
         let replaced = known.by_digest.remove(secret.digest());
         let compiled = replaced.and_then(|old| old.compiled);
-        let evicted = known.make_room();
+        let bytes = token_bytes(&grant, &grant);
+        let evicted = known.make_room(bytes);
         let token = KnownToken {
             secret: secret.clone(),
             told: (
@@ -294,11 +312,12 @@ impl<R: Runtime> Subscriptions<R> {
             view,
             wanted: asked,
             compiled,
+            charge: R::ledger().charge(MemoryOwner::Policies, bytes),
         };
         known.by_digest.insert(*secret.digest(), token);
 
         // Its view would otherwise take memory here and at the server until it expires.
-        if let Some(evicted) = evicted {
+        for evicted in evicted {
             let release = SubscriberInput::Release(self.view_of(&evicted));
             self.cache.feed(R::boot_time(), release);
         }
