@@ -148,9 +148,11 @@ impl<R: Runtime> Agent<R> {
                         Refusal::NotLeader(None),
                     )));
                 }
-                // What has no rate limit keeps tokens and certificates current.
-                let waits = blocks && rate_class.is_some();
-                let admitted = waits.then(|| self.0.connection_room.admit_peer_query(body.len()));
+                let admitted = blocks.then(|| match rate_class {
+                    Some(_) => self.0.connection_room.admit_peer_query(body.len()),
+                    // What has no rate limit keeps tokens and certificates current.
+                    None => Ok(self.0.connection_room.charge_peer_query(body.len())),
+                });
                 let _charge = match admitted.transpose() {
                     Ok(charge) => charge,
                     Err(refusal) => {

@@ -20,12 +20,12 @@ use std::time::Duration;
 const PARKED_BYTES: usize = 4 << 10;
 /// What TLS adds.
 const TLS_BYTES: usize = 12 << 10;
-/// What hyper's buffers and a request in progress add.
-const BUFFERED_BYTES: usize = 24 << 10;
+/// What hyper's buffers and a request in progress add. The largest is a blocking query that is not parked.
+const BUFFERED_BYTES: usize = 29 << 10;
 /// What a parked blocking query for keys, health or the catalog adds.
 const WAITING_BYTES: usize = 6 << 10;
-/// The other endpoints share one future, which is this much larger.
-const SHARED_HANDLER_BYTES: usize = 5 << 10;
+/// The other endpoints share one larger future. The list of prepared queries takes the most, which is this much more.
+const SHARED_HANDLER_BYTES: usize = 10 << 10;
 /// A head is held as it arrived, as parameters, and in the query and its copies.
 const HEAD_COPIES: usize = 4;
 /// [`BUFFERED_BYTES`] covers a head or a body of this size, so that most requests leave the ledger alone.
@@ -41,7 +41,7 @@ const DNS_BYTES: usize = 4 << 10;
 /// The task of a DNS query that waits for a server or a recursor.
 const DNS_QUERY_BYTES: usize = 4 << 10;
 /// A blocking query of another agent, besides what RPC counts for every request.
-const PEER_QUERY_BYTES: usize = 2 << 10;
+const PEER_QUERY_BYTES: usize = 8 << 10;
 
 /// A client pauses for less between connecting and its request, or between two requests of a watch.
 const MIN_IDLE: Duration = Duration::from_secs(1);

@@ -91,11 +91,16 @@ impl ConnectionRoom {
 
     /// Makes room for another agent's blocking query, whose request has `length` bytes.
     pub fn admit_peer_query(&self, length: usize) -> Result<MemoryCharge, Refusal> {
-        let bytes = peer_query_bytes(length);
-        if !self.make_room(bytes) {
+        if !self.make_room(peer_query_bytes(length)) {
             return Err(Refusal::Overloaded(self.refuse("a server")));
         }
-        Ok(self.0.ledger.charge(MemoryOwner::Connections, bytes))
+        Ok(self.charge_peer_query(length))
+    }
+
+    /// Charges one that must not be refused, whether or not there is room.
+    pub fn charge_peer_query(&self, length: usize) -> MemoryCharge {
+        let bytes = peer_query_bytes(length);
+        self.0.ledger.charge(MemoryOwner::Connections, bytes)
     }
 
     /// Counts a refusal, and returns its text. `who` is this agent, as the client sees it.
