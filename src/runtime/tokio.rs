@@ -80,7 +80,10 @@ mod clock {
             return now();
         }
 
-        super::system().boot_time()
+        let since_boot = super::system().boot_time();
+        #[cfg(feature = "testing")]
+        let since_boot = since_boot + super::pretended_suspend();
+        since_boot
     }
 
     pub fn std_instant(at: Instant) -> std::time::Instant {
@@ -109,6 +112,16 @@ pub(super) fn is_unwinding() -> bool {
 /// Replaces the memory limit of a test's process.
 #[cfg(feature = "testing")]
 pub static PRETENDED_MEMORY_LIMIT: std::sync::OnceLock<u64> = std::sync::OnceLock::new();
+
+/// For how many seconds a test's process believes that its host has been suspended.
+#[cfg(feature = "testing")]
+pub static PRETENDED_SUSPEND_SECS: std::sync::atomic::AtomicU64 =
+    std::sync::atomic::AtomicU64::new(0);
+
+#[cfg(feature = "testing")]
+fn pretended_suspend() -> Duration {
+    Duration::from_secs(PRETENDED_SUSPEND_SECS.load(Ordering::Relaxed))
+}
 
 impl Runtime for Tokio {
     type JoinError = tokio::task::JoinError;

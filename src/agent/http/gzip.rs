@@ -10,11 +10,17 @@ const HEADER: [u8; 10] = [0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0xff];
 pub(super) const LEVEL: Compression = Compression::new(3);
 /// Further idle compressors are freed.
 const MAX_IDLE: usize = 8;
+const COMPRESSOR_BYTES: usize = 312 << 10;
 
 static IDLE: Mutex<Vec<Compress>> = Mutex::new(Vec::new());
 
 fn idle() -> MutexGuard<'static, Vec<Compress>> {
     IDLE.lock().expect("no panic while held")
+}
+
+/// The memory of the idle compressors. It is a fixed cost of the process, which no ledger counts.
+pub fn idle_compressor_bytes() -> usize {
+    idle().len() * COMPRESSOR_BYTES
 }
 
 pub(super) fn gzip(plain: &[u8]) -> Bytes {

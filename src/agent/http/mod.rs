@@ -33,6 +33,7 @@ pub use crate::wire::{CacheStatus, PoolKind, QueryAnswer, QueryBackend, RequestE
 pub use authorize::route_permissions;
 pub use backend::{AnswerSource, Backend, LeaveTrace};
 pub use deadline::ResponseDeadline;
+pub use gzip::idle_compressor_bytes;
 pub use muster_ui::UiSite;
 pub use settings::{HttpSettings, LiveHttpSettings};
 

@@ -151,8 +151,13 @@ impl<R: Runtime> Subscriptions<R> {
         loop {
             self.served.any().await;
             sleep::<R>(SUBSCRIPTION_LIFE / 2).await;
-            self.served.expire(R::now());
+            self.expire_subscriptions(R::now());
         }
+    }
+
+    /// Drops the subscriptions that count as abandoned at `now`.
+    pub fn expire_subscriptions(&self, now: Instant) {
+        self.served.expire(now);
     }
 
     /// The next updates, and for how long the leader has not confirmed them if that is too long. `None` if this server

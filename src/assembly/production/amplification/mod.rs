@@ -3,7 +3,12 @@
 //! A server and a client agent run in this process, under a counting allocator. Each [lopsided state](states) meets
 //! every [HTTP route](routes), DNS, and every [RPC of an agent](rpcs), with and without a token. The routes come from
 //! their table and the RPCs from their enums, so a new one is tried or fails the test.
+//!
+//! The same requests also come in [crowds](crowd), which look for memory that outlives them. [`estimates`] checks the
+//! sizes that the ledger is told.
 
+mod crowd;
+mod estimates;
 mod routes;
 mod rpcs;
 mod states;
@@ -21,7 +26,7 @@ use muster_route::response_budget::max_response_bytes;
 use muster_runtime::tokio::{PRETENDED_MEMORY_LIMIT, Tokio};
 use muster_runtime::{Runtime, sleep, timeout};
 use peak_alloc::PeakAlloc;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,6 +42,22 @@ const BUDGETS_OF_TWO_AGENTS: usize = 3;
 /// A reader hangs up after so many bytes.
 const MAX_READ_BYTES: usize = 4 << 20;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+
+const DNS_NAMES: [&str; 6] = [
+    "x.service.consul.",
+    "x.x.service.consul.",
+    "_x._tcp.service.consul.",
+    "x.node.consul.",
+    "x.query.consul.",
+    "9.0.0.127.in-addr.arpa.",
+];
+const DNS_TYPES: [RecordType; 5] = [
+    RecordType::A,
+    RecordType::SRV,
+    RecordType::TXT,
+    RecordType::PTR,
+    RecordType::ANY,
+];
 
 const ROOT: &str = "11111111-2222-3333-4444-555555555555";
 /// Set in the process that runs one test alone.
@@ -60,21 +81,35 @@ fn repeated_fields_stay_within_the_budget() {
     examine(states::repeated_fields);
 }
 
-/// The allocator counts the whole process, so the test runs again in one of its own.
-fn examine(fill: impl AsyncFnOnce(&Site)) {
-    if std::env::var_os(DATA_DIR).is_none() {
-        let thread = std::thread::current();
-        let test = thread.name().expect("libtest names its threads");
-        let mut alone = Command::new(std::env::current_exe().unwrap());
-        let data = std::env::temp_dir().join(format!("muster-{test}-{}", std::process::id()));
-        alone
-            .args([test, "--exact", "--ignored"])
-            .env(DATA_DIR, &data);
+/// The command that runs the current test again, in a process of its own.
+fn rerun() -> Command {
+    let thread = std::thread::current();
+    let test = thread.name().expect("libtest names its threads");
 
-        let output = alone.output().unwrap();
-        std::fs::remove_dir_all(data).unwrap();
-        let text = String::from_utf8_lossy(&output.stdout);
-        assert!(text.contains("1 passed"), "{text}");
+    let mut command = Command::new(std::env::current_exe().unwrap());
+    command.args([test, "--exact", "--ignored"]);
+    command
+}
+
+/// The allocator counts the whole process. So unless the test has one of its own, this runs it again in one.
+fn is_alone() -> bool {
+    if std::env::var_os(DATA_DIR).is_some() {
+        return true;
+    }
+    let thread = std::thread::current();
+    let test = thread.name().expect("libtest names its threads");
+    let data = std::env::temp_dir().join(format!("muster-{test}-{}", std::process::id()));
+    std::fs::create_dir_all(&data).unwrap();
+
+    let output = rerun().env(DATA_DIR, &data).output().unwrap();
+    std::fs::remove_dir_all(data).unwrap();
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert!(text.contains("1 passed"), "{text}");
+    false
+}
+
+fn examine(fill: impl AsyncFnOnce(&Site)) {
+    if !is_alone() {
         return;
     }
 
@@ -160,11 +195,20 @@ enum AgentUnderTest {
 impl AgentUnderTest {
     const BOTH: [AgentUnderTest; 2] = [AgentUnderTest::Server, AgentUnderTest::ClientAgent];
 
-    /// A loopback address that no other test has.
     fn addr(self, port: u16) -> SocketAddr {
-        let [_, _, high, low] = std::process::id().to_be_bytes();
-        (Ipv4Addr::new(127, high | 0x80, low, self as u8), port).into()
+        (loopback(self as u8), port).into()
     }
+
+    async fn start(self, settings: &str) -> Agent<Tokio> {
+        let name = format!("{self:?}");
+        start_agent(&name, loopback(self as u8), DefaultsProfile::Dev, settings).await
+    }
+}
+
+/// A loopback address that no other process has.
+fn loopback(host: u8) -> IpAddr {
+    let [_, _, high, low] = std::process::id().to_be_bytes();
+    Ipv4Addr::new(127, high | 0x80, low, host).into()
 }
 
 struct Site {
@@ -179,12 +223,10 @@ impl Site {
             AgentUnderTest::Server.addr(8301)
         );
         let site = Site {
-            server: start_agent(
-                AgentUnderTest::Server,
-                "bootstrap = true limits { state_max_bytes = -1 }",
-            )
-            .await,
-            client: start_agent(AgentUnderTest::ClientAgent, &join).await,
+            server: AgentUnderTest::Server
+                .start("bootstrap = true limits { state_max_bytes = -1 }")
+                .await,
+            client: AgentUnderTest::ClientAgent.start(&join).await,
         };
 
         while ask(
@@ -209,19 +251,23 @@ impl Site {
     }
 }
 
-async fn start_agent(at: AgentUnderTest, settings: &str) -> Agent<Tokio> {
-    let ip = at.addr(0).ip();
+async fn start_agent(
+    name: &str,
+    ip: IpAddr,
+    profile: DefaultsProfile,
+    settings: &str,
+) -> Agent<Tokio> {
     let data = std::env::var(DATA_DIR).unwrap();
     let common = format!(
-        r#"node_name = "{at:?}" bind_addr = "{ip}" client_addr = "{ip}" advertise_addr = "{ip}"
-        data_dir = "{data}/{at:?}"
+        r#"node_name = "{name}" bind_addr = "{ip}" client_addr = "{ip}" advertise_addr = "{ip}"
+        data_dir = "{data}/{name}"
         acl {{
           enabled = true default_policy = "deny"
           tokens {{ initial_management = "{ROOT}" agent = "{ROOT}" dns = "{ROOT}" }}
         }}"#
     );
     let sources = Sources {
-        profile: DefaultsProfile::Dev,
+        profile,
         fragments: vec![common, settings.to_owned()],
         ..Sources::default()
     };
@@ -276,27 +322,8 @@ async fn ask(at: AgentUnderTest, token: Option<&str>, line: &str, body: &[u8]) -
 }
 
 async fn try_dns(meter: &mut PeakMeter) {
-    let names = [
-        "x.service",
-        "x.x.service",
-        "_x._tcp.service",
-        "x.node",
-        "x.query",
-    ];
-    let names = names.map(|name| format!("{name}.consul."));
-    let names = names
-        .iter()
-        .map(String::as_str)
-        .chain(["9.0.0.127.in-addr.arpa."]);
-
-    for name in names {
-        for kind in [
-            RecordType::A,
-            RecordType::SRV,
-            RecordType::TXT,
-            RecordType::PTR,
-            RecordType::ANY,
-        ] {
+    for name in DNS_NAMES {
+        for kind in DNS_TYPES {
             for at in AgentUnderTest::BOTH {
                 meter
                     .measure(at, &format!("DNS {kind} {name}"), look_up(at, name, kind))
@@ -307,12 +334,16 @@ async fn try_dns(meter: &mut PeakMeter) {
 }
 
 async fn look_up(at: AgentUnderTest, name: &str, kind: RecordType) -> String {
+    let mut stream = Tokio::tcp_connect(at.addr(8600)).await.unwrap();
+    stream.write_all(&dns_query(name, kind)).await.unwrap();
+    format!("{} bytes", stream.read_u16().await.unwrap())
+}
+
+/// With the length that precedes it on TCP.
+fn dns_query(name: &str, kind: RecordType) -> Vec<u8> {
     let mut message = Message::query();
     message.add_query(Query::query(Name::from_ascii(name).unwrap(), kind));
     let message = message.to_vec().unwrap();
 
-    let mut stream = Tokio::tcp_connect(at.addr(8600)).await.unwrap();
-    stream.write_u16(message.len() as u16).await.unwrap();
-    stream.write_all(&message).await.unwrap();
-    format!("{} bytes", stream.read_u16().await.unwrap())
+    [&(message.len() as u16).to_be_bytes()[..], &message].concat()
 }

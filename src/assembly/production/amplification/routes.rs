@@ -55,9 +55,9 @@ pub(super) async fn try_all(meter: &mut PeakMeter) {
     }
 }
 
-/// The targets and bodies for a route.
-fn requests(method: &str, path: &str) -> Vec<(String, String)> {
-    let name = match path {
+/// What follows the path of a route in a request.
+pub(super) fn name_below(method: &str, path: &str) -> &'static str {
+    match path {
         _ if !path.ends_with('/') || path == "/" => "",
         // No name here may be resolved or dialled.
         "/v1/agent/join/" => "127.0.0.1:1",
@@ -67,8 +67,12 @@ fn requests(method: &str, path: &str) -> Vec<(String, String)> {
         "/v1/health/state/" => "any",
         "/v1/query/" => "x/execute",
         _ => "x",
-    };
-    let target = format!("{path}{name}");
+    }
+}
+
+/// The targets and bodies for a route.
+fn requests(method: &str, path: &str) -> Vec<(String, String)> {
+    let target = format!("{path}{}", name_below(method, path));
 
     if method == "GET" {
         let with = |parameters| (format!("{target}{parameters}"), String::new());

@@ -22,10 +22,31 @@ const WRAPPERS: &str = "Federation ExecuteForOther ViewOf ChangeSubscription";
 /// The response to these is one row at most, or of a fixed size.
 const SMALL: &str = "Renew ReadIndex Session WebLogin KvIndexAt";
 
+/// What the requests ask about.
+pub(super) struct RpcSubject {
+    pub(super) name: String,
+    pub(super) choice: RowFilter,
+    /// The reader of queries and views.
+    pub(super) requester: Requester,
+    /// Bounds the lists in a request.
+    pub(super) max_repeats: usize,
+}
+
+impl Default for RpcSubject {
+    fn default() -> RpcSubject {
+        RpcSubject {
+            name: "x".to_owned(),
+            choice: RowFilter::default(),
+            requester: Requester::Anonymous,
+            max_repeats: usize::MAX,
+        }
+    }
+}
+
 pub(super) async fn try_all(site: &Site, meter: &mut PeakMeter) {
     let token = Requester::Token(Secret::new(ROOT));
 
-    for request in requests() {
+    for request in requests(&RpcSubject::default()) {
         for requester in [&Requester::Anonymous, &token] {
             let what = format!(
                 "{:.80} (token: {})",
@@ -53,10 +74,11 @@ pub(super) async fn try_all(site: &Site, meter: &mut PeakMeter) {
     }
 }
 
-fn queries() -> Vec<Query> {
-    let x = || "x".to_owned();
-    let key = || Key::from("x");
-    let choice = RowFilter::default;
+fn queries(subject: &RpcSubject) -> Vec<Query> {
+    let x = || subject.name.clone();
+    let key = || Key::from(subject.name.as_str());
+    let choice = || subject.choice.clone();
+    let times = |count: usize| count.min(subject.max_repeats);
 
     vec![
         Query::KvGet { key: key() },
@@ -113,7 +135,7 @@ fn queries() -> Vec<Query> {
         Query::AutopilotConfiguration,
         Query::Coordinates { nodes: None },
         Query::Coordinates {
-            nodes: Some(vec![x(); 100_000]),
+            nodes: Some(vec![x(); times(100_000)]),
         },
         Query::PreparedQueries { id: None },
         Query::ExplainPrepared {
@@ -124,10 +146,10 @@ fn queries() -> Vec<Query> {
         Query::Sessions,
         Query::SessionsOfNode { node: x() },
         Query::Txn {
-            reads: vec![TxnRead::GetTree { prefix: key() }; 128],
+            reads: vec![TxnRead::GetTree { prefix: key() }; times(128)],
         },
         Query::Txn {
-            reads: vec![TxnRead::Get { key: key() }; 20_000],
+            reads: vec![TxnRead::Get { key: key() }; times(20_000)],
         },
         Query::NodeBelow { name: x() },
         Query::PreparedBelow { name: x() },
@@ -136,8 +158,8 @@ fn queries() -> Vec<Query> {
     ]
 }
 
-fn requests() -> Vec<AgentRequest> {
-    let servers = Vec::from_iter((0..50_000).map(NodeId::from));
+pub(super) fn requests(subject: &RpcSubject) -> Vec<AgentRequest> {
+    let servers = Vec::from_iter((0..subject.max_repeats.min(50_000) as u64).map(NodeId::from));
     let mut requests = vec![
         AgentRequest::Peers,
         AgentRequest::WanCoordinates,
@@ -153,8 +175,12 @@ fn requests() -> Vec<AgentRequest> {
         },
     ];
 
-    for query in queries() {
-        let (options, relay) = (ReadOptions::default(), Relay::Client);
+    for query in queries(subject) {
+        let options = ReadOptions {
+            requester: subject.requester.clone(),
+            ..ReadOptions::default()
+        };
+        let relay = Relay::Client;
         let view = |number| WantedView {
             number,
             query: query.clone(),
@@ -165,7 +191,7 @@ fn requests() -> Vec<AgentRequest> {
             remove: Vec::new(),
         };
 
-        let confirmed = query.confirmed_view(&Requester::Anonymous).map(|view| {
+        let confirmed = query.confirmed_view(&subject.requester).map(|view| {
             let wanted = |number| WantedView {
                 number,
                 query: view.clone(),
@@ -224,10 +250,14 @@ fn missing<T: DeserializeOwned + Debug>(samples: &[T]) -> BTreeSet<String> {
         BTreeSet::from_iter(variants.split('`').skip(1).step_by(2).map(str::to_owned));
 
     for sample in samples {
-        let text = format!("{sample:?}");
-        missing.remove(text.split([' ', '(']).next().unwrap());
+        missing.remove(&variant_name(sample));
     }
     missing
+}
+
+pub(super) fn variant_name(value: &impl Debug) -> String {
+    let text = format!("{value:?}");
+    text.split([' ', '(']).next().unwrap().to_owned()
 }
 
 #[test]
@@ -235,5 +265,9 @@ fn no_request_and_no_query_is_left_out() {
     let excused = [SENT_FOR_ROUTES, WRAPPERS, SMALL].join(" ");
     let excused = BTreeSet::from_iter(excused.split(' ').map(str::to_owned));
 
-    assert_eq!(&missing(&requests()) | &missing(&queries()), excused);
+    let subject = RpcSubject::default();
+    assert_eq!(
+        &missing(&requests(&subject)) | &missing(&queries(&subject)),
+        excused
+    );
 }
