@@ -219,6 +219,7 @@ fn lists_lose_their_working_memory_before_any_view_is_refused() {
 
     drop(held);
     lists.sweep(Instant::ZERO + KEPT_FOR);
+    drop(lists.take_evicted());
     assert!(
         lists.is_empty()
             && MemoryOwner::ALL

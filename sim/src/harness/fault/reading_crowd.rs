@@ -115,10 +115,9 @@ async fn provide_token(number: u32, agent: HostId) -> Option<String> {
 
     // If the policy is missing after this, the token is refused.
     let name = format!("crowd-{number}");
-    let rules = format!(
-        r#"key_prefix "crowd/tree/{}/" {{ policy = "read" }}"#,
-        number % GROUPS
-    );
+    let folder = format!("crowd/tree/{}/", number % GROUPS);
+    // The reference model reads only JSON.
+    let rules = json!({"key_prefix": {folder: {"policy": "read"}}}).to_string();
     _ = put(
         &mut connection,
         "/v1/acl/policy",

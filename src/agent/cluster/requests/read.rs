@@ -170,19 +170,14 @@ impl<R: Runtime> Reads<'_, R> {
     async fn answer_or_wait(
         self,
         raft: &Raft<R>,
-        mut view: Arc<View>,
+        view: Arc<View>,
         proof: ViewProof,
         query: &Query,
         options: &ReadOptions,
     ) -> Result<Answer, Refusal> {
         self.router.meters().count(AgentCount::QueryServed);
         if options.min_index == 0 {
-            return Ok(self
-                .router
-                .answers()
-                .answer_as(raft, (query, options), &mut view, ReadPurpose::Once)
-                .await?
-                .0);
+            return self.answer_once(raft, view, query, options).await;
         }
         if !is_beyond(options.min_index, &view) {
             return Box::pin(self.answer_or_wait_until(
@@ -196,17 +191,27 @@ impl<R: Runtime> Reads<'_, R> {
             .await;
         }
         // A denied query does not block.
-        self.router
-            .answers()
-            .answer_as(raft, (query, options), &mut view, ReadPurpose::Once)
-            .await?;
-        drop(view);
+        self.answer_once(raft, view, query, options).await?;
         match proof {
             ViewProof::OfLeader | ViewProof::OfFollower => {
                 Box::pin(self.answer_after_pause(raft, query, options)).await
             }
             ViewProof::None => Box::pin(self.look_for_index(raft, query, options)).await,
         }
+    }
+
+    /// Boxed, or every blocking query would reserve space for it.
+    pub(super) async fn answer_once(
+        self,
+        raft: &Raft<R>,
+        mut view: Arc<View>,
+        query: &Query,
+        options: &ReadOptions,
+    ) -> Result<Answer, Refusal> {
+        let answers = self.router.answers();
+        let answering =
+            Box::pin(answers.answer_as(raft, (query, options), &mut view, ReadPurpose::Once));
+        Ok(answering.await?.0)
     }
 
     /// The loop for a view that has reached the client's index. While it waits it holds neither a view nor an answer,

@@ -11,7 +11,6 @@ use crate::wire::{Refusal, Relay};
 use muster_api::read::ReadOptions;
 use muster_model::simulation::is_planted;
 use muster_model::{Index, Instant};
-use muster_query::results::ReadPurpose;
 use muster_query::{Answer, Query};
 use muster_raft::{Raft, View};
 use muster_runtime::{Runtime, sleep, timeout};
@@ -75,12 +74,7 @@ impl<R: Runtime> Reads<'_, R> {
             return Err(Refusal::NotLeader(None));
         }
 
-        let mut view = raft.view();
-        let answering =
-            self.router
-                .answers()
-                .answer_as(raft, (query, options), &mut view, ReadPurpose::Once);
-        Ok(answering.await?.0)
+        self.answer_once(raft, raft.view(), query, options).await
     }
 
     /// Answers a stale read whose index is ahead of this server.

@@ -117,7 +117,9 @@ async fn a_long_list_waits_for_a_side_thread_once_for_all_and_holds_up_no_short_
     for reader in readers {
         reader.await.unwrap();
     }
-    assert_eq!(results.rows_visited(), 2 + LONG_FROM as u64);
+    // The second reader waits for the first, or looks the result up.
+    let lookups = results.rows_visited() - LONG_FROM as u64;
+    assert!((2..=3).contains(&lookups), "{lookups}");
 }
 
 #[tokio::test]

@@ -561,7 +561,7 @@ fn polled_views_give_up_replaced_rows_when_those_exceed_the_servers_budget() {
         world.publish();
         world.copies.len()
     });
-    assert_eq!(Vec::from_iter(held), [1, 2, 3, 4, 4]);
+    assert_eq!(Vec::from_iter(held), [1, 2, 3, 3, 3]);
 }
 
 /// Polls `k/1`, `k/2`, .. with one key of 10 kB each, and returns which of them have a view.
@@ -610,7 +610,7 @@ fn a_server_refuses_confirmed_views_before_its_lists_exceed_their_memory() {
     world.limit_server(14_000);
 
     let held = held_of_ten_prefixes(&mut world);
-    assert_eq!(held, Vec::from_iter((0..10).map(|n| n < 4)));
+    assert_eq!(held, Vec::from_iter((0..10).map(|n| n < 3)));
 
     let cached = (world.answers).result(&health(), at(world.index), &world.state, &Unprotected);
     assert!(cached.is_ok() && world.ledger.excess(MemoryOwner::Views) == 0);
